@@ -184,8 +184,9 @@ func scanConfName(line string) confWord {
 			name += 1 + second
 		}
 	}
+	isUnquoted := func(c byte) bool { return confLetter(c) || decimalDigit(c) || strings.IndexByte("-./:", c) >= 0 }
 	word := 0
-	for word < len(line) && (confLetter(line[word]) || decimalDigit(line[word]) || strings.IndexByte("-./:", line[word]) >= 0) {
+	for word < len(line) && isUnquoted(line[word]) {
 		word++
 	}
 	switch {
@@ -198,11 +199,13 @@ func scanConfName(line string) confWord {
 }
 
 func nameLength(text string) int {
-	n := 0
-	for n < len(text) && (confLetter(text[n]) || n > 0 && decimalDigit(text[n])) {
-		n++
+	for n := range len(text) {
+		isLaterDigit := n > 0 && decimalDigit(text[n])
+		if !confLetter(text[n]) && !isLaterDigit {
+			return n
+		}
 	}
-	return n
+	return len(text)
 }
 
 func decimalDigit(c byte) bool { return '0' <= c && c <= '9' }

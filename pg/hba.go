@@ -284,7 +284,8 @@ func (r *hbaRule) checkCIDR(text string) error {
 
 func checkHostname(name string) error {
 	for _, c := range []byte(name) {
-		if !asciiLetter(c) && !decimalDigit(c) && c != '_' && c != '-' && c != '.' {
+		isPunctuation := c == '_' || c == '-' || c == '.'
+		if !asciiLetter(c) && !decimalDigit(c) && !isPunctuation {
 			return fmt.Errorf("address %q is neither an IP address nor a host name", name)
 		}
 	}

@@ -95,8 +95,9 @@ func (r *hbaRule) checkOptionValue(name, value string) error {
 func ldapURL(text string) bool {
 	scheme, rest, found := strings.Cut(text, "://")
 	parts := strings.Split(rest, "?")
-	return found && (scheme == "ldap" || scheme == "ldaps") && len(parts) <= 4 &&
-		(len(parts) < 3 || slices.Contains([]string{"", "base", "one", "sub"}, parts[2]))
+	isLDAP := found && (scheme == "ldap" || scheme == "ldaps")
+	validScope := len(parts) < 3 || slices.Contains([]string{"", "base", "one", "sub"}, parts[2])
+	return isLDAP && len(parts) <= 4 && validScope
 }
 
 func oneOf(name string, values ...string) error {

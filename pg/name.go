@@ -29,7 +29,10 @@ func PatroniSlotName(member string) string { return nameFor("", member) }
 
 func nameFor(prefix, node string) string {
 	name := prefix + strings.Map(func(c rune) rune {
-		if c = foldASCII(c); 'a' <= c && c <= 'z' || '0' <= c && c <= '9' {
+		c = foldASCII(c)
+		isLetter := 'a' <= c && c <= 'z'
+		isDigit := '0' <= c && c <= '9'
+		if isLetter || isDigit {
 			return c
 		}
 		return '_'

@@ -30,7 +30,13 @@ const (
 
 // StuckAfter reports whether replay counts as stuck when the wait has lasted for d.
 func (w ReplayWait) StuckAfter(d time.Duration) bool {
-	return w == ReplayWaitHung && d >= hungLimit || w == ReplayWaitRestore && d >= restoreLimit
+	switch w {
+	case ReplayWaitHung:
+		return d >= hungLimit
+	case ReplayWaitRestore:
+		return d >= restoreLimit
+	}
+	return false
 }
 
 // Cause describes the wait as a clause, such as "restore_command does not return". It is empty for the zero value.

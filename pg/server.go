@@ -222,8 +222,12 @@ func (s Server) IsStandby() bool {
 // Replaying reports whether a running standby is not streaming and either has local WAL left to replay or has replay
 // paused or stuck. PostgreSQL does not connect to an upstream in that state.
 func (s Server) Replaying() bool {
-	return s.State == ServerRunning && s.Recovery && !s.Receiver.Streaming() &&
-		(s.ReplayPending || s.ReplayPaused || !s.AllWALRead || s.ReplayStuck())
+	isStandby := s.State == ServerRunning && s.Recovery
+	if !isStandby || s.Receiver.Streaming() {
+		return false
+	}
+	hasWALLeft := s.ReplayPending || !s.AllWALRead
+	return hasWALLeft || s.ReplayPaused || s.ReplayStuck()
 }
 
 // StuckAtDamage reports whether a standby has found damage in WAL that it has received since its last start. PostgreSQL

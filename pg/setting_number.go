@@ -149,7 +149,10 @@ func scanFloat(value string) (v float64, rest string, err error) {
 	if match == nil {
 		return 0, "", strconv.ErrSyntax
 	}
-	number, hexMantissa, hexExponent, mantissa := match[0], match[1], match[2], match[3]
+	number := match[0]
+	hexMantissa := match[1]
+	hexExponent := match[2]
+	mantissa := match[3]
 	rest = text[len(number):]
 	if hexMantissa != "" && hexExponent == "" {
 		number += "p0" // ParseFloat requires it
@@ -171,7 +174,8 @@ func (s Setting) numberText(v float64) string {
 		for _, u := range units {
 			scaled := v * base / u.size
 			word = u.name
-			if s.isWhole(scaled) || u.size <= base && s.Type == SettingInteger || u.size == 1 {
+			reachedBaseUnit := u.size <= base && s.Type == SettingInteger
+			if s.isWhole(scaled) || reachedBaseUnit || u.size == 1 {
 				v = scaled
 				break
 			}

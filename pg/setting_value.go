@@ -39,7 +39,9 @@ func (s Setting) checkNumber(value string) error {
 	}
 	low, lowErr := strconv.ParseFloat(s.Min, 64)
 	high, highErr := strconv.ParseFloat(s.Max, 64)
-	if lowErr == nil && v < low || highErr == nil && v > high {
+	tooLow := lowErr == nil && v < low
+	tooHigh := highErr == nil && v > high
+	if tooLow || tooHigh {
 		return fmt.Errorf("%s = %q is out of range; use %s", s.Name, value, s.rangeText())
 	}
 	return nil
@@ -162,8 +164,10 @@ func SplitList(value string) []string {
 		item.Reset()
 	}
 	for i := 0; i < len(value); i++ {
-		switch c := value[i]; {
-		case c == '"' && quoted && i+1 < len(value) && value[i+1] == '"':
+		c := value[i]
+		isDoubledQuote := strings.HasPrefix(value[i:], `""`)
+		switch {
+		case quoted && isDoubledQuote:
 			item.WriteByte(c)
 			i++
 		case c == '"':

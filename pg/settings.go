@@ -152,7 +152,8 @@ func SettingNames(major int) []string {
 // customName reports whether a name has the form of an extension's parameter: two names joined by a dot.
 func customName(name string) bool {
 	class, parameter, _ := strings.Cut(name, ".")
-	return class != "" && nameLength(class) == len(class) && parameter != "" && nameLength(parameter) == len(parameter)
+	isName := func(text string) bool { return text != "" && nameLength(text) == len(text) }
+	return isName(class) && isName(parameter)
 }
 
 // settingSuccessors maps removed parameters to their replacements, if the two names differ too much for NearestSetting

@@ -72,7 +72,9 @@ func (s StoredWAL) Resume(primary WALSource, r WALRetention) (StoredWAL, error) 
 		return beginStore(primary, r)
 	}
 	next := s
-	next.History, next.End, next.CatchUpTo = primary.History, min(s.End, s.History.sharedWith(primary.History)), 0
+	next.History = primary.History
+	next.End = min(s.End, s.History.sharedWith(primary.History)) // the rest has diverged
+	next.CatchUpTo = 0
 	if !s.Complete() {
 		next.CatchUpTo = primary.End
 	}

@@ -23,7 +23,11 @@ func ParseTimestamp(text string, local *time.Location) (time.Time, error) {
 	if parts == nil {
 		return time.Time{}, fmt.Errorf("%q is not a time: write one as in 2006-01-02 15:04:05+00", text)
 	}
-	date, clock, half, year, zone := parts[1], parts[2], parts[3], parts[4], parts[5]
+	date := parts[1]
+	clock := parts[2]
+	half := parts[3]
+	year := parts[4]
+	zone := parts[5]
 	at, err := parseWallTime(strings.TrimSpace(strings.TrimSuffix(date, "T")+year), strings.Replace(clock, ",", ".", 1)+half)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("%q is not a time: %w", text, err)
@@ -145,8 +149,12 @@ func parseOffset(parts []string) (time.Duration, error) {
 		if parts[i+2] == "" {
 			continue
 		}
+		limit := 59
+		if unit == time.Hour {
+			limit = 15
+		}
 		n, err := strconv.Atoi(parts[i+2])
-		if err != nil || unit != time.Hour && n > 59 || n > 15 && unit == time.Hour {
+		if err != nil || n > limit {
 			return 0, fmt.Errorf("%s is not an offset from UTC: write one such as +02 or +05:30", parts[0])
 		}
 		offset += time.Duration(n) * unit

@@ -176,31 +176,41 @@ func (r *recordReader) load(start LSN) bool {
 // continues where that call ended.
 func (r *recordReader) next(at, end LSN) (state RecordState, reached LSN) {
 	if r.incomplete.at != at || r.incomplete.remaining == 0 {
-		r.incomplete, r.header = partialRecord{nextPage: at - at%walPage}, r.header[:0]
+		r.incomplete = partialRecord{nextPage: at - at%walPage}
+		r.header = r.header[:0]
 	}
-	page, start, remaining, crc := r.page, r.incomplete.nextPage, r.incomplete.remaining, r.incomplete.crc
+	page := r.page
+	start := r.incomplete.nextPage
+	remaining := r.incomplete.remaining // bytes of the record that have not been read
+	crc := r.incomplete.crc
 	r.incomplete = partialRecord{}
 	for ; max(at, start) < end; start += walPage {
 		reached = max(at, start)
 		if !r.load(start) {
 			return RecordDamaged, reached
 		}
-		begun, offset := len(r.header) > 0, int(reached-start)
+		begun := len(r.header) > 0 // the record began on an earlier page
+		offset := int(reached - start)
 		if offset == 0 {
-			flags, rest := binary.NativeEndian.Uint16(page[2:]), int(binary.NativeEndian.Uint32(page[16:]))
+			flags := binary.NativeEndian.Uint16(page[2:])      // xlp_info
+			rest := int(binary.NativeEndian.Uint32(page[16:])) // xlp_rem_len
 			if overwritesRecord, _ := pageFlags(page); begun && flags&overwritesRecord != 0 {
 				r.header = r.header[:0]
 				return RecordValid, start // the primary abandoned the record in a crash, and replay skips it
 			}
-			if begun != (flags&pageContinuesRecord != 0) || begun && rest != remaining {
+			continuesRecord := flags&pageContinuesRecord != 0
+			wrongLength := begun && rest != remaining
+			if begun != continuesRecord || wrongLength {
 				return RecordDamaged, reached
 			}
-			if offset = walPageHeader; flags&pageHasLongHeader != 0 {
+			offset = walPageHeader
+			if flags&pageHasLongHeader != 0 {
 				offset = walSegmentHeader
 			}
 		}
 		if !begun {
-			if remaining = int(binary.NativeEndian.Uint32(page[offset:])); remaining < recordHeaderSize {
+			remaining = int(binary.NativeEndian.Uint32(page[offset:])) // xl_tot_len
+			if remaining < recordHeaderSize {
 				return RecordDamaged, reached
 			}
 		}
@@ -210,8 +220,11 @@ func (r *recordReader) next(at, end LSN) (state RecordState, reached LSN) {
 			return RecordDamaged, reached
 		}
 		inHeader := min(len(part), recordHeaderSize-len(r.header))
-		r.header, crc = append(r.header, part[:inHeader]...), crc32.Update(crc, r.table, part[inHeader:])
-		if remaining -= len(part); remaining > 0 {
+		// The checksum covers the record's data first, and its header last.
+		r.header = append(r.header, part[:inHeader]...)
+		crc = crc32.Update(crc, r.table, part[inHeader:])
+		remaining -= len(part)
+		if remaining > 0 {
 			continue
 		}
 		if crc32.Update(crc, r.table, r.header[:recordCRCOffset]) != binary.NativeEndian.Uint32(r.header[recordCRCOffset:]) {
@@ -280,7 +293,9 @@ func nextLargeSegment(wal io.ReaderAt, page LSN) (start LSN, found bool) {
 // WAL that was written. The WAL is known to reach the position known, which need not be the end of a record; the result
 // is at least that. Unlike EndOfWAL it does not stop at damage, and reads only page headers and the last page.
 func WALEndAfter(wal WAL, known LSN) LSN {
-	order, page, start := binary.NativeEndian, make([]byte, walPage), lastPage(wal, known)
+	order := binary.NativeEndian
+	page := make([]byte, walPage)
+	start := lastPage(wal, known)
 	if !readPage(wal, start, page) {
 		return known
 	}
@@ -291,7 +306,8 @@ func WALEndAfter(wal WAL, known LSN) LSN {
 	}
 	end := start
 	if flags&pageContinuesRecord != 0 {
-		if at += aligned(order.Uint32(page[16:])); at <= start+walPage {
+		at += aligned(order.Uint32(page[16:])) // xlp_rem_len
+		if at <= start+walPage {
 			end = at
 		}
 	}

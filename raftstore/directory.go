@@ -52,7 +52,8 @@ func openDirectory(path, cluster, node string) (_ *directory, err error) {
 		return nil, fmt.Errorf("raft directory: %w", err)
 	}
 	d := &directory{path: path}
-	if d.lock, err = lockDirectory(path); err != nil {
+	d.lock, err = lockDirectory(path)
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -60,7 +61,8 @@ func openDirectory(path, cluster, node string) (_ *directory, err error) {
 			d.close()
 		}
 	}()
-	if d.identity, err = readIdentity(path); errors.Is(err, fs.ErrNotExist) {
+	d.identity, err = readIdentity(path)
+	if errors.Is(err, fs.ErrNotExist) {
 		d.identity, err = createIdentity(path, cluster, node)
 	}
 	if err != nil {

@@ -75,10 +75,14 @@ func (s *Store) hasDiverged(request any) bool {
 	snapshot := *s.snapshots.latest.Load()
 	term := s.raft.CurrentTerm()
 	differs := func(entry *raft.Log) bool {
+		if snapshot.conflicts(position{entry.Index, entry.Term}) {
+			return true
+		}
 		var stored raft.Log
-		return snapshot.conflicts(position{entry.Index, entry.Term}) ||
-			s.log.GetLog(entry.Index, &stored) == nil &&
-				stored.Term == entry.Term && !bytes.Equal(stored.Data, entry.Data)
+		if s.log.GetLog(entry.Index, &stored) != nil {
+			return false
+		}
+		return stored.Term == entry.Term && !bytes.Equal(stored.Data, entry.Data)
 	}
 	switch r := request.(type) {
 	case *raft.AppendEntriesRequest:

@@ -40,7 +40,8 @@ func openDurableLog(d *directory) (*durableLog, error) {
 	}
 	reserveSpace(d.file(logFile))
 	j := &durableLog{stable: bolt}
-	if j.LogCache, err = raft.NewLogCache(cachedEntries, bolt); err == nil {
+	j.LogCache, err = raft.NewLogCache(cachedEntries, bolt)
+	if err == nil {
 		j.applied, err = os.OpenFile(d.file(appliedFile), os.O_RDWR|os.O_CREATE, 0o600)
 	}
 	if err == nil {

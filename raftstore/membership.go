@@ -100,6 +100,7 @@ func (s *Store) addMember(ctx context.Context, member Member) error {
 	}
 	s.membership.Lock()
 	defer s.membership.Unlock()
+	// An earlier incarnation of the node is replaced.
 	if err := s.removeMembers(ctx, func(m Member) bool {
 		return m.Name == member.Name && m.Incarnation != member.Incarnation
 	}); err != nil {
@@ -167,6 +168,7 @@ func (s *Store) ensureMember(ctx context.Context, member Member) error {
 		return err
 	}
 	if losesVote {
+		// AddNonvoter does not demote a voter. It is needed afterwards only to change the address.
 		if err := s.appendEntry(ctx, func() raft.Future { return s.raft.DemoteVoter(wanted.ID, 0, 0) }); err != nil {
 			return err
 		}

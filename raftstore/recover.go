@@ -95,7 +95,8 @@ func (r *Recovery) read() error {
 	if configuration, err = r.readLog(configuration); err != nil {
 		return err
 	}
-	if r.Term, err = s.log.stable.GetUint64(currentTermKey); err != nil {
+	r.Term, err = s.log.stable.GetUint64(currentTermKey)
+	if err != nil {
 		return fmt.Errorf("raft directory %s: the term: %w", r.dir, err)
 	}
 	r.Members = membersOf(configuration.Servers)
@@ -299,13 +300,16 @@ func finishRecovery(dir string) error {
 	var err error
 	switch {
 	case here.absent && there.id != "" && there.from != "":
+		// The old directory has been moved away, and the new one has yet to take its place.
 		err = os.Rename(next, dir)
 	case there.id != "" && here.from == there.id:
+		// The directories have been exchanged, so next is the old one. It is kept.
 		var newPath string
 		if newPath, err = freeName(dir + ".lost-"); err == nil {
 			err = os.Rename(next, newPath)
 		}
 	case there.from != "" && there.from == here.id, here.id != "" && there.empty:
+		// The exchange has not begun, so next is an unused new directory.
 		err = os.RemoveAll(next)
 	default:
 		return fmt.Errorf("an earlier recovery was interrupted, but neither of %s and %s was made from the other; "+

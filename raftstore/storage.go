@@ -25,10 +25,12 @@ type storage struct {
 // openStorage opens and checks all files, and restores the Machine. The caller must call close.
 func openStorage(cfg Config) (_ *storage, err error) {
 	s := &storage{logger: cfg.Logger, raftLog: newRaftLogger(cfg.Logger)}
-	if s.directory, err = openDirectory(cfg.Dir, cfg.Cluster, cfg.Name); err != nil {
+	s.directory, err = openDirectory(cfg.Dir, cfg.Cluster, cfg.Name)
+	if err != nil {
 		return nil, err
 	}
-	if s.log, err = openDurableLog(s.directory); err != nil {
+	s.log, err = openDurableLog(s.directory)
+	if err != nil {
 		s.directory.close()
 		return nil, err
 	}

@@ -127,10 +127,11 @@ func (i authenticIdentity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 
 func (i authenticIdentity) check(stanzas []*age.Stanza, code []byte) error {
 	n := slices.IndexFunc(stanzas, func(s *age.Stanza) bool { return s.Type == macStanza })
+	hasMAC := n >= 0
 	switch {
-	case n >= 0 && !hmac.Equal(stanzas[n].Body, code):
+	case hasMAC && !hmac.Equal(stanzas[n].Body, code):
 		return errWrongMAC
-	case n < 0 && !i.allowUnauthenticated:
+	case !hasMAC && !i.allowUnauthenticated:
 		return errNoMAC
 	}
 	return nil

@@ -96,7 +96,8 @@ func (r *Repository) readAnnotations(ctx context.Context, e *Entry, files []stri
 		err = r.readRetention(ctx, e)
 	}
 	if err == nil && slices.Contains(files, verificationFile) {
-		if e.Verification, err = r.readVerification(ctx, *e); errors.Is(err, ErrFormat) {
+		e.Verification, err = r.readVerification(ctx, *e)
+		if errors.Is(err, ErrFormat) {
 			e.Retention.KeepUntil, err = forever, nil
 		}
 	}
@@ -170,7 +171,9 @@ func (r *Repository) Publish(ctx context.Context, e Entry) error {
 	if err := ident.ValidID(e.ID); err != nil {
 		return err
 	}
-	e.Format, e.Verification, e.Damaged = formatVersion, nil, ""
+	e.Format = formatVersion
+	e.Verification = nil
+	e.Damaged = ""
 	return r.writeRecord(ctx, entryName(e.ID), true, e)
 }
 

@@ -58,15 +58,23 @@ func newCodec(compression string) (*codec, error) {
 	c := &codec{name: cmp.Or(compression, "zstd"), chunk: defaultChunk}
 	switch compression {
 	case "", "zstd":
-		c.ext, c.compress, c.encoders.New = zstdExt, (*codec).zstdFrame, newZstdEncoder
+		c.ext = zstdExt
+		c.compress = (*codec).zstdFrame
+		c.encoders.New = newZstdEncoder
 	case "lz4":
-		c.ext, c.compress, c.encoders.New = lz4Ext, (*codec).lz4Frame, newLZ4Encoder
+		c.ext = lz4Ext
+		c.compress = (*codec).lz4Frame
+		c.encoders.New = newLZ4Encoder
 	case "none":
-		c.ext, c.compress = zstdExt, (*codec).rawZstdFrame
+		c.ext = zstdExt
+		c.compress = (*codec).rawZstdFrame
 	default:
 		return nil, fmt.Errorf(`unknown compression %q; write "zstd", "lz4" or "none"`, compression)
 	}
-	c.chunks.New = func() any { chunk := make([]byte, 0, c.chunk); return &chunk }
+	c.chunks.New = func() any {
+		chunk := make([]byte, 0, c.chunk)
+		return &chunk
+	}
 	c.frames.New = func() any { return new(bytes.Buffer) }
 	return c, nil
 }

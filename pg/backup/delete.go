@@ -143,7 +143,9 @@ func (used references) unused(objects []Object) []string {
 	var unused []string
 	for _, o := range objects {
 		writer := writerOf(o.Stored)
-		if !used.all && !used.packs[PackName(o.Stored)] && !used.writers[writer] && ident.ValidID(writer) == nil {
+		referenced := used.all || used.packs[PackName(o.Stored)] || used.writers[writer]
+		namedAfterBackup := ident.ValidID(writer) == nil
+		if !referenced && namedAfterBackup {
 			unused = append(unused, o.Stored)
 		}
 	}

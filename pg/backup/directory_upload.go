@@ -43,7 +43,8 @@ func (d *directory) create(ctx context.Context, name string, o CreateOptions) (u
 	}
 	d.sweep.Do(func() { removeStaleTempFiles(root) })
 	u := &fileUpload{ctx: ctx, d: d, root: root, name: name, ifAbsent: o.IfAbsent, temp: path.Join(tempDir, rand.Text())}
-	if u.f, err = u.openTemp(); err != nil {
+	u.f, err = u.openTemp()
+	if err != nil {
 		root.Close()
 		return nil, d.failure(name, err)
 	}
@@ -157,8 +158,9 @@ func (u *fileUpload) rename() error {
 	if !u.ifAbsent {
 		return u.root.Rename(u.temp, u.name)
 	}
+	// Unlike a rename, a hard link fails if the name exists.
 	err := u.root.Link(u.temp, u.name)
-	if errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist) || err == nil {
+	if err == nil || errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return u.renameNoReplace(err)

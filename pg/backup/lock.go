@@ -57,7 +57,8 @@ func (b *bucket) writeOptions(name string, ifAbsent bool) objstore.WriteOptions 
 	o := objstore.WriteOptions{IfAbsent: ifAbsent, Lock: b.config.Lock.at(time.Now())}
 	switch plain := "/" + plainName(name); {
 	case strings.HasPrefix(name, checkPrefix):
-		if o.StorageClass = b.config.StorageClass; b.config.Lock.Days > 0 {
+		o.StorageClass = b.config.StorageClass
+		if b.config.Lock.Days > 0 {
 			o.Lock.Until = time.Now().UTC().Add(checkLock).Truncate(time.Second)
 		}
 	case strings.HasSuffix(plain, ".pack"):

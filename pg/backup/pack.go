@@ -52,8 +52,9 @@ func writerOf(object string) string {
 // check rejects a pack whose objects are not below data/. An attacker may have written the record that lists it.
 func (p Pack) check() error {
 	name := p.Name()
-	if !strings.HasPrefix(name, dataPrefix) || validObject(p.Data.Object) != nil || validObject(p.Index.Object) != nil ||
-		plainName(p.Data.Object) != name+PackSuffix || plainName(p.Index.Object) != name+IndexSuffix {
+	validNames := validObject(p.Data.Object) == nil && validObject(p.Index.Object) == nil
+	isPair := plainName(p.Data.Object) == name+PackSuffix && plainName(p.Index.Object) == name+IndexSuffix
+	if !strings.HasPrefix(name, dataPrefix) || !validNames || !isPair {
 		return fmt.Errorf("%q and %q are not the objects of a pack", p.Data.Object, p.Index.Object)
 	}
 	return nil

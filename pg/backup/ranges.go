@@ -153,8 +153,11 @@ func (s *rangeReader) decrypt() (io.ReaderAt, error) {
 
 // expect extends the next request to cover the compressed content up to offset end.
 func (s *rangeReader) expect(end int64) {
-	if s.limit = end; s.header > 0 {
-		s.limit = s.header + (end+ageChunk-1)/ageChunk*(ageChunk+ageTag)
+	s.limit = end
+	if s.header > 0 {
+		// The object is encrypted. age decrypts only whole chunks, each of which is followed by a tag.
+		chunks := (end + ageChunk - 1) / ageChunk
+		s.limit = s.header + chunks*(ageChunk+ageTag)
 	}
 }
 
@@ -164,16 +167,19 @@ func (s *rangeReader) ReadAt(p []byte, offset int64) (int, error) {
 	if end > s.object.Size {
 		return 0, io.ErrUnexpectedEOF
 	}
-	if s.body == nil || offset != s.at || end > s.end {
+	continuesRequest := s.body != nil && offset == s.at && end <= s.end
+	if !continuesRequest {
 		s.close()
-		s.at, s.end = offset, min(max(end, s.limit), s.object.Size)
+		s.at = offset
+		s.end = min(max(end, s.limit), s.object.Size)
 		s.body, s.err = s.r.store.open(s.ctx, s.object.Object, objstore.Range{Offset: offset, Length: s.end - offset})
 		if s.err != nil {
 			return 0, s.err
 		}
 	}
 	n, err := io.ReadFull(s.body, p)
-	if s.at += int64(n); err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
+	s.at += int64(n)
+	if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
 		s.err = err
 	}
 	return n, err

@@ -48,10 +48,12 @@ func (s *source) Read(p []byte) (int, error) {
 func newReader(ctx context.Context, r *Repository, stored io.ReadCloser, object string, allowUnauthenticated bool) (_ *reader, err error) {
 	reader := &reader{r: r, object: object, source: &source{ReadCloser: stored}, plainCRC: newCRC(), frameCRC: newCRC()}
 	reader.ext = compressionExt(object)
-	if reader.compressed, err = reader.decrypt(ctx, allowUnauthenticated); err != nil {
+	reader.compressed, err = reader.decrypt(ctx, allowUnauthenticated)
+	if err != nil {
 		return nil, err
 	}
-	if reader.decoder, err = r.decoders.get(reader.ext); err != nil {
+	reader.decoder, err = r.decoders.get(reader.ext)
+	if err != nil {
 		return nil, fmt.Errorf("object %s: %w", object, err)
 	}
 	reader.frame = r.codec.frames.Get().(*bytes.Buffer)
@@ -194,7 +196,9 @@ func (r *reader) Close() error {
 		r.r.codec.frames.Put(r.frame)
 		r.chunk = r.chunk[:0]
 		r.r.codec.chunks.Put(&r.chunk)
-		r.decoder, r.rest, r.err = nil, nil, fmt.Errorf("object %s: read after Close", r.object)
+		r.decoder = nil
+		r.rest = nil
+		r.err = fmt.Errorf("object %s: read after Close", r.object)
 	}
 	return r.source.Close()
 }

@@ -266,7 +266,8 @@ func (r *Repository) IsAuthentic(ctx context.Context, name string) (bool, error)
 //   - objects that Config.AllowUnauthenticated permits.
 func (r *Repository) IsForged(ctx context.Context, name string) (bool, error) {
 	problem, err := r.authenticityError(ctx, name)
-	if errors.Is(problem, errNoMAC) || errors.Is(problem, ErrKey) || r.allowUnauthenticated && errors.Is(problem, errNotEncrypted) {
+	permitted := r.allowUnauthenticated && errors.Is(problem, errNotEncrypted)
+	if errors.Is(problem, errNoMAC) || errors.Is(problem, ErrKey) || permitted {
 		return false, err
 	}
 	return problem != nil, err
@@ -294,6 +295,7 @@ func (r *Repository) read(ctx context.Context, name string, allowUnauthenticated
 	object := name + r.ext
 	stored, err := r.store.open(ctx, object, objstore.Range{})
 	if errors.Is(err, ErrNotFound) {
+		// The object may have been written with another extension.
 		var found Object
 		if found, err = r.Stat(ctx, name); err != nil {
 			return nil, err

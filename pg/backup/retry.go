@@ -66,7 +66,11 @@ func (c retryingClient) withRetries(ctx context.Context, attempt func() error) e
 	for retry := 0; ; retry++ {
 		delay := backoff.Delay(minRetryDelay, maxRetryDelay, retry)
 		err := attempt()
-		if !isTemporary(err) || ctx.Err() != nil || ctx.Value(withoutRetryKey{}) != nil || !time.Now().Before(deadline) {
+		if !isTemporary(err) || ctx.Err() != nil {
+			return err
+		}
+		retriesDisabled := ctx.Value(withoutRetryKey{}) != nil
+		if retriesDisabled || !time.Now().Before(deadline) {
 			return err
 		}
 		if c.retry.Notify != nil {
@@ -187,7 +191,10 @@ func (d *retryingDownload) open() error {
 	body := &watchedBody{ctx: ctx, cancel: cancel, timer: timer, r: r}
 	skipped := crc32.NewIEEE()
 	_, err = io.CopyN(skipped, body, d.offset)
-	if err == io.EOF || err == nil && skipped.Sum32() != d.crc {
+	// The part that was already returned must be the same, or the caller would receive a mixture of two objects.
+	isShorter := err == io.EOF
+	differs := err == nil && skipped.Sum32() != d.crc
+	if isShorter || differs {
 		err = errReplaced
 	}
 	if err != nil {

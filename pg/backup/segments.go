@@ -52,15 +52,19 @@ type SegmentList struct {
 func (l *SegmentList) Add(o objstore.Object) {
 	name := plainName(o.Key)
 	file := name[max(len(name)-24, 0):]
-	if len(file) < 24 || strings.Trim(file, "0123456789ABCDEF") != "" ||
-		name != walPrefix+file[:8]+"/"+file[:16]+"/"+file || file[:8] == "00000000" {
+	if len(file) < 24 || strings.Trim(file, "0123456789ABCDEF") != "" {
+		return
+	}
+	timeline := file[:8]
+	if name != walPrefix+timeline+"/"+file[:16]+"/"+file || timeline == "00000000" {
 		return
 	}
 	digits := func(at int) uint32 {
 		n, _ := strconv.ParseUint(file[at:at+8], 16, 32)
 		return uint32(n)
 	}
-	key, segment := [2]uint32{digits(0), digits(8)}, Segment{digits(16), uint32(o.Size), o.At.UnixMicro()}
+	key := [2]uint32{digits(0), digits(8)}
+	segment := Segment{digits(16), uint32(o.Size), o.At.UnixMicro()}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.directories == nil {

@@ -82,7 +82,8 @@ func (r *Repository) Systems(ctx context.Context) ([]*Repository, error) {
 	systems := []*Repository{r.view(owner.SystemID, owner.SystemID)}
 	for _, o := range records {
 		id, err := pg.ParseSystemID(strings.TrimSuffix(strings.TrimPrefix(o.Stored, systemsPrefix), ".json"))
-		if err == nil && id != 0 && id != owner.SystemID && o.Stored == systemRecordName(id) {
+		isRecord := err == nil && id != 0 && o.Stored == systemRecordName(id)
+		if isRecord && id != owner.SystemID {
 			systems = append(systems, r.view(id, owner.SystemID))
 		}
 	}

@@ -112,7 +112,8 @@ func newWriter(ctx context.Context, r *Repository, object string, others []Objec
 		crc:    newCRC(), stream: newCRC(),
 		workers: make(chan struct{}, workers), queue: make(chan chan result, workers), written: make(chan struct{}),
 	}
-	if w.encrypted, err = w.encrypt(ctx); err != nil {
+	w.encrypted, err = w.encrypt(ctx)
+	if err != nil {
 		upload.abort()
 		cancel(nil)
 		return nil, fmt.Errorf("object %s: %w", object, err)
@@ -188,7 +189,8 @@ func (w *Writer) compress(chunk []byte) result {
 	r.frame.Reset()
 	for content := range slices.Chunk(chunk, w.frameSize) {
 		start := r.frame.Len()
-		if r.err = codec.compress(codec, r.frame, content); r.err != nil {
+		r.err = codec.compress(codec, r.frame, content)
+		if r.err != nil {
 			break
 		}
 		r.sizes = append(r.sizes, uint32(r.frame.Len()-start))

@@ -58,9 +58,13 @@ func (v *volatileBytes) movePage(page []byte) {
 		return
 	}
 	field := func(offset int) int { return int(binary.LittleEndian.Uint16(page[offset:])) }
-	lower, upper, special := field(pageLower), field(pageUpper), field(pageSpecial)
-	if field(pageSizeField)&0xff00 != blockSize ||
-		lower < pageHeaderSize || lower > upper || upper > special || special > blockSize {
+	lower := field(pageLower)
+	upper := field(pageUpper)
+	special := field(pageSpecial)
+	hasPageSize := field(pageSizeField)&0xff00 == blockSize
+	inOrder := lower <= upper && upper <= special
+	inBounds := lower >= pageHeaderSize && special <= blockSize
+	if !hasPageSize || !inOrder || !inBounds {
 		return
 	}
 	v.move(page[:pageLower])

@@ -86,7 +86,9 @@ const maxPatchSize = 8 * batchSize
 
 // diff returns the patch for a batch. digests holds the receiver's digests, with one element for each extent.
 func (d *differ) diff(b *batch, digests [][]byte, encoder *zstd.Encoder) *patch {
-	d.actions, d.volatile, d.literal = d.actions[:0], d.volatile[:0], d.literal[:0]
+	d.actions = d.actions[:0]
+	d.volatile = d.volatile[:0]
+	d.literal = d.literal[:0]
 	_ = b.contents(func(i int, _ extent, content []byte) error {
 		theirs := digests[i]
 		for block := range slices.Chunk(content, blockSize) {
@@ -122,15 +124,20 @@ var errPatch = errors.New("the received data does not match its checksum; check 
 
 // apply patches the content of a batch, and reports for each extent whether it was changed.
 func (d *differ) apply(b *batch, p *patch, decoder *zstd.Decoder) (changed []bool, err error) {
-	if d.literal, err = decoder.DecodeAll(p.Compressed, d.literal[:0]); err != nil {
+	d.literal, err = decoder.DecodeAll(p.Compressed, d.literal[:0])
+	if err != nil {
 		return nil, err
 	}
-	if p.Actions < 0 || p.Volatile < 0 || p.Actions > len(d.literal) || p.Volatile > len(d.literal)-p.Actions {
+	actionsFit := p.Actions >= 0 && p.Actions <= len(d.literal)
+	volatileFits := p.Volatile >= 0 && p.Volatile <= len(d.literal)-p.Actions
+	if !actionsFit || !volatileFits {
 		return nil, errPatch
 	}
 	actionsAt := len(d.literal) - p.Actions
 	volatileAt := actionsAt - p.Volatile
-	literal, volatile, actions := d.literal[:volatileAt], d.literal[volatileAt:actionsAt], d.literal[actionsAt:]
+	literal := d.literal[:volatileAt]
+	volatile := d.literal[volatileAt:actionsAt]
+	actions := d.literal[actionsAt:]
 	changed = make([]bool, len(b.extents))
 	err = b.contents(func(i int, _ extent, content []byte) error {
 		for block := range slices.Chunk(content, blockSize) {
@@ -144,12 +151,16 @@ func (d *differ) apply(b *batch, p *patch, decoder *zstd.Decoder) (changed []boo
 				volatile, ok = joinVolatile(block, volatile)
 			case replaceBlock:
 				n := copy(block, literal)
-				literal, ok = literal[n:], n == len(block)
+				literal = literal[n:]
+				ok = n == len(block)
 			}
 			if !ok {
 				return errPatch
 			}
-			changed[i], actions = changed[i] || actions[0] != keepBlock, actions[1:]
+			if actions[0] != keepBlock {
+				changed[i] = true
+			}
+			actions = actions[1:]
 		}
 		return nil
 	})

@@ -91,7 +91,9 @@ func (r *receiver) receive() error {
 			return err
 		}
 	}
-	r.key, r.total, r.tree = first.Key, first.Header.Size, newTree(r.Dir, r.Basis, *first.Header)
+	r.key = first.Key
+	r.total = first.Header.Size
+	r.tree = newTree(r.Dir, r.Basis, *first.Header)
 	if r.Prepare != nil {
 		if err := r.Prepare(*first.Header); err != nil {
 			return err
@@ -153,7 +155,9 @@ func (r *receiver) handleOffers(patched chan *incoming) error {
 func (r *receiver) sendDigests(offer []extent, d *differ) (*incoming, error) {
 	size := int64(0)
 	for _, e := range offer {
-		if !filepath.IsLocal(e.Path) || e.Path != filepath.Clean(e.Path) || e.Length < 0 || e.Length > batchSize-size {
+		validPath := filepath.IsLocal(e.Path) && e.Path == filepath.Clean(e.Path)
+		fitsBatch := e.Length >= 0 && e.Length <= batchSize-size
+		if !validPath || !fitsBatch {
 			return nil, fmt.Errorf("the other node offered an invalid part of %q", e.Path)
 		}
 		size += e.Length

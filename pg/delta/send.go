@@ -211,7 +211,9 @@ func (w *Writer) reserve() (room int64, err error) {
 		if b.content == nil {
 			b.content = make([]byte, batchSize)
 		}
-		b.extents, b.content, w.current = nil, b.content[:0], b
+		b.extents = nil
+		b.content = b.content[:0]
+		w.current = b
 	}
 	return int64(batchSize-len(w.current.content)) / blockSize * blockSize, nil
 }

@@ -178,6 +178,7 @@ func (g *guard) renew(r request) *Error {
 	return err
 }
 
+// feedWatchdog postpones the reset of the machine, unless the server is being killed or could commit without a lease.
 func (g *guard) feedWatchdog() {
 	mayRun := g.commitsEnded || g.lease.heldAt(clock.SinceBoot())
 	if g.state != Killing && mayRun {

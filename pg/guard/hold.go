@@ -129,7 +129,7 @@ func (h *hold) isOver() bool {
 // coverUntilReady holds new clients of a starting server until the server accepts connections or end is called.
 func (h *hold) coverUntilReady(pid int, dataDir string) error {
 	defer h.end()
-	complete := false
+	complete := false // all sockets of the postmaster are covered
 	for ; !h.isOver(); time.Sleep(holdPollInterval) {
 		lock := readLock(filepath.Join(dataDir, "postmaster.pid"))
 		started := lock.PID == pid && lock.Status != "" // the postmaster has opened all its sockets
@@ -155,7 +155,8 @@ func (g *guard) decideHold() {
 		return
 	}
 	g.holdDecided = true
-	if g.state == Running && g.crashHold != nil {
+	crashed := g.state == Running // no stop was requested
+	if crashed && g.crashHold != nil {
 		g.hold.end()
 		g.hold = newHold(*g.crashHold, true)
 		if err := g.hold.take(g.spare); err != nil {
@@ -167,7 +168,11 @@ func (g *guard) decideHold() {
 	}
 	closeAll(g.spare)
 	g.spare = nil
-	if g.hold != nil && (g.state != Stopping || !g.hold.keepPort) {
+	if g.hold == nil {
+		return
+	}
+	restarts := g.state == Stopping && g.hold.keepPort
+	if !restarts {
 		g.hold.end()
 	}
 }

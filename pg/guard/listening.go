@@ -15,8 +15,11 @@ func copyListeners(pid int) ([]int, error) { return socket.Copy(pid, listensForT
 
 func listensForTCP(socket int) bool {
 	listens, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_ACCEPTCONN)
-	protocol, protocolErr := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_PROTOCOL)
-	return err == nil && protocolErr == nil && listens == 1 && protocol == unix.IPPROTO_TCP
+	if err != nil || listens != 1 {
+		return false
+	}
+	protocol, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_PROTOCOL)
+	return err == nil && protocol == unix.IPPROTO_TCP
 }
 
 func closeAll(sockets []int) { socket.CloseAll(sockets) }

@@ -108,11 +108,13 @@ func (s *server) reap() {
 			continue
 		}
 		if err != nil || pid == 0 {
-			break
+			break // no child is left, or none has exited
 		}
 		switch {
 		case pid == s.pid:
-			s.pid, s.status, s.exitedAt = 0, status, time.Now()
+			s.pid = 0
+			s.status = status
+			s.exitedAt = time.Now()
 			close(s.postmasterGone)
 			time.AfterFunc(logGrace, s.killRest)
 		case s.pid == 0:
@@ -120,6 +122,7 @@ func (s *server) reap() {
 		}
 	}
 	if s.pid == 0 {
+		// The log collector touches no data, and has until killRest to write the last messages.
 		killAll(slices.DeleteFunc(childrenOf(os.Getpid()), isLogCollector))
 	}
 }

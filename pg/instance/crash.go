@@ -43,19 +43,23 @@ func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.
 	crashed := false
 	switch {
 	case rejected && pgErr.Code == sqlStateCannotConnectNow:
+		// A server that has been ready rejects connections only while it recovers from a crash.
 		if lock.PID == pid && lock.Status == "ready" {
-			crashed = !c.recovering
-			c.recovering, c.sharedMemory = true, ""
+			crashed = !c.recovering // each recovery counts once
+			c.recovering = true
+			c.sharedMemory = ""
 		}
 	case err == nil || rejected:
 		c.recovering = false
 		if lock.PID == pid && lock.SharedMemoryKey != "" {
+			// New shared memory reveals a recovery that began and ended between two probes.
 			crashed = c.sharedMemory != "" && c.sharedMemory != lock.SharedMemoryKey
 			c.sharedMemory = lock.SharedMemoryKey
 		}
 	}
 	if crashed {
-		c.crashes, c.lastCrash = c.recent(now)+1, now
+		c.crashes = c.recent(now) + 1
+		c.lastCrash = now
 	}
 }
 

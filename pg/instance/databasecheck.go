@@ -98,19 +98,24 @@ func (mon *Monitor) CheckDatabases(ctx context.Context, sequences bool) pg.Datab
 		return pg.DatabaseCheck{Error: fmt.Sprintf("check the databases: %v", err)}
 	}
 	earlier := *cmp.Or(mon.requirements.Load(), new(requirementsByDatabase))
-	known, met := requirementsByDatabase{}, map[string]bool{}
+	known := requirementsByDatabase{}
+	met := map[string]bool{} // the digests of the requirements that this call has found the host to meet
 	for _, database := range databases {
-		if r := earlier[database]; !sequences && met[r.digest] && c.stamps[database].Unchanged(r.stamp) {
-			known[database] = r
+		previous := earlier[database]
+		stillMet := met[previous.digest] && c.stamps[database].Unchanged(previous.stamp)
+		if stillMet && !sequences {
+			known[database] = previous
 			continue
 		}
-		findings := c.findings
+		findingsBefore := c.findings
 		digest, err := c.check(ctx, database)
 		if err != nil && c.found.Error == "" {
 			c.found.Error = fmt.Sprintf("check database %s: %v", database, err)
 		}
-		if err == nil && digest != "" && c.findings == findings {
-			known[database], met[digest] = requirements{c.stamps[database], digest}, true
+		passed := err == nil && c.findings == findingsBefore
+		if passed && digest != "" {
+			known[database] = requirements{c.stamps[database], digest}
+			met[digest] = true
 		}
 	}
 	mon.requirements.Store(&known)
@@ -147,7 +152,8 @@ func (c *databaseChecker) begin(ctx context.Context) (databases []string, err er
 		if err := conn.QueryRow(ctx, "SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'").Scan(&c.libDir); err != nil {
 			return err
 		}
-		if c.stamps, err = session.ReadCatalogStamps(ctx, conn); err != nil {
+		c.stamps, err = session.ReadCatalogStamps(ctx, conn)
+		if err != nil {
 			return err
 		}
 		databases, err = session.Databases(ctx, conn)
@@ -188,8 +194,11 @@ func (c *databaseChecker) check(ctx context.Context, database string) (digest st
 // SQLSTATE of its own, and its message may be translated.
 func lacksDatabaseLocale(err error) bool {
 	server, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && (server.Routine == "CheckMyDatabase" && strings.Contains(server.Detail, "setlocale()") ||
-		server.Routine == "report_newlocale_failure")
+	if !ok {
+		return false
+	}
+	lacksLibcLocale := server.Routine == "CheckMyDatabase" && strings.Contains(server.Detail, "setlocale()")
+	return lacksLibcLocale || server.Routine == "report_newlocale_failure"
 }
 
 func (c *databaseChecker) add(x pg.Incompatibility) {
@@ -252,7 +261,8 @@ func (c *databaseChecker) compareVersions(ctx context.Context, conn *pgx.Conn, c
 		return nil
 	}
 	rows, _ := conn.Query(ctx, collationIndexesQuery, collation)
-	if x.Indexes, err = pgx.CollectRows(rows, pgx.RowTo[string]); err != nil {
+	x.Indexes, err = pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
 		return err
 	}
 	x.IndexCount = len(x.Indexes)

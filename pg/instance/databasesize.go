@@ -49,7 +49,8 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 	case s.failures > 0:
 		pause = backoff.Delay(firstSizeRetry, lastSizeRetry, s.failures-1)
 		if outdated {
-			s.bytes, s.byDatabase = 0, nil
+			s.bytes = 0
+			s.byDatabase = nil
 		}
 	case outdated:
 		pause = sizeMinInterval
@@ -73,11 +74,15 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 		return err
 	})
 	err := conn.SendBatch(ctx, batch).Close()
-	switch _, fromServer := errors.AsType[*pgconn.PgError](err); {
+	_, fromServer := errors.AsType[*pgconn.PgError](err)
+	switch {
 	case fromServer:
 		s.failures++
 	case err == nil:
-		s.bytes, s.byDatabase, s.readAt, s.failures = total, byDatabase, end, 0
+		s.bytes = total
+		s.byDatabase = byDatabase
+		s.readAt = end
+		s.failures = 0
 	}
 	if !conn.IsClosed() {
 		_, _ = conn.Exec(ctx, "SET statement_timeout = 0")

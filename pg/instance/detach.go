@@ -186,9 +186,11 @@ func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) erro
 //
 // See WaitForWALToBecomeAvailable in PostgreSQL's source.
 func (f *detacher) awaitNoReceiver(ctx context.Context) error {
-	begin, proven := time.Now(), false
+	begin := time.Now()
+	proven := false        // one of the observations above has been made
+	forced := false        // forceReload has been called
 	var positions []pg.LSN // the distinct replay positions in earlier iterations
-	for forced := false; ; {
+	for {
 		r, err := readWALReaders(ctx, f.conn)
 		if err != nil {
 			return err
@@ -201,7 +203,11 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 				return err
 			}
 		}
-		proven = proven || r.status == "streaming" || r.event == retryWaitEvent || r.event == delayWaitEvent || len(positions) > 2
+		waitsAndReloads := r.event == retryWaitEvent || r.event == delayWaitEvent
+		advancedTwice := len(positions) > 2
+		if r.status == "streaming" || waitsAndReloads || advancedTwice {
+			proven = true
+		}
 		positions = slices.Compact(append(positions, r.replayed))
 		if r.slotSync != 0 {
 			// Promotion waits for this worker, which may itself be waiting for the old primary.
@@ -216,6 +222,7 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 			return err
 		}
 		if !forced && !proven && time.Since(begin) > forceReloadAfter {
+			// The receiver had already exited, and replay is paused, blocked or slow.
 			forced = true
 			if err := f.forceReload(ctx, r); err != nil {
 				return err

@@ -199,7 +199,9 @@ func (w *applyWorkers) update(workers []applyWorker, now time.Time) (failing []s
 	next := make(applyWorkers, len(workers))
 	for _, worker := range workers {
 		last, known := (*w)[worker.Subscription]
-		if !known || worker.PID != 0 && worker.PID == last.pid {
+		// A worker that fails is restarted with another process ID.
+		survived := worker.PID != 0 && worker.PID == last.pid
+		if !known || survived {
 			last.worked = now
 		}
 		last.pid = worker.PID

@@ -51,10 +51,15 @@ func (in *installation) divergedOn(ctx context.Context, conn *pgx.Conn, s standb
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.startup != s.startup {
-		w.startup, w.replaying, w.verdict, w.warned = s.startup, 1, divergenceUnknown, false
+		// A new startup process may have replayed local WAL without comparing it with the history.
+		w.startup = s.startup
+		w.replaying = 1
+		w.verdict = divergenceUnknown
+		w.warned = false
 	}
 	if w.verdict == divergenceUnknown && s.startup != 0 {
-		switch diverged, err := in.hasDiverged(ctx, conn, s); {
+		diverged, err := in.hasDiverged(ctx, conn, s)
+		switch {
 		case err != nil && ctx.Err() != nil:
 			return 0, err
 		case err != nil:
@@ -87,9 +92,13 @@ func (in *installation) hasDiverged(ctx context.Context, conn *pgx.Conn, s stand
 		return false, err
 	}
 	for _, read := range []func(context.Context, *pgx.Conn) (pg.Timeline, error){controlTimeline, replayTimeline} {
-		t, err := read(ctx, conn)
-		if w.replaying = max(w.replaying, t); err != nil || w.replaying > s.timeline || h.Contains(w.replaying, s.replayed) {
+		timeline, err := read(ctx, conn)
+		w.replaying = max(w.replaying, timeline)
+		if err != nil {
 			return false, err
+		}
+		if w.replaying > s.timeline || h.Contains(w.replaying, s.replayed) {
+			return false, nil
 		}
 	}
 	return true, nil

@@ -77,8 +77,11 @@ func (hist *History) RecordStandby(timeline pg.Timeline) error {
 // upgrade, which resets the timeline to 1.
 func (hist *History) ForgetTimelines() error {
 	var l launch
-	if err := hist.readLaunch(&l); err != nil || l.Timeline == 0 && l.StandbyTimeline == 0 {
+	if err := hist.readLaunch(&l); err != nil {
 		return err
+	}
+	if l.Timeline == 0 && l.StandbyTimeline == 0 {
+		return nil
 	}
 	return hist.dir.State.Write(launchFile, launch{Serial: l.Serial})
 }

@@ -104,24 +104,28 @@ func Open(cfg Config) (*Instance, error) {
 		return nil, fmt.Errorf("port %d of PostgreSQL is not between 1 and 65535", cfg.Port)
 	}
 	var err error
-	if cfg.StateDir, err = filepath.Abs(cfg.StateDir); err != nil {
+	cfg.StateDir, err = filepath.Abs(cfg.StateDir)
+	if err != nil {
 		return nil, err
 	}
 	named := cfg.DataDir
-	if cfg.DataDir, err = datadir.Resolve(named); err != nil {
+	cfg.DataDir, err = datadir.Resolve(named)
+	if err != nil {
 		return nil, err
 	}
 	if err := CheckStateDir(cfg.StateDir, cfg.Port); err != nil {
 		return nil, err
 	}
 	programs := program.Runner{Env: cfg.Env, StallTimeout: cfg.StallTimeout}
-	if programs.User, err = sysuser.LookUp(cfg.User); err != nil {
+	programs.User, err = sysuser.LookUp(cfg.User)
+	if err != nil {
 		return nil, err
 	}
 	if programs.User.CanRedirect(named) { // the user could have made the path a symlink to a directory owned by root
 		programs.User = programs.User.WithoutRoot()
 	}
-	if programs.Binaries, err = program.Find(cfg.BinDir, cfg.Major, programs.User); err != nil {
+	programs.Binaries, err = program.Find(cfg.BinDir, cfg.Major, programs.User)
+	if err != nil {
 		return nil, err
 	}
 	return assemble(cfg, programs), nil

@@ -167,7 +167,8 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 	}
 	if state := mon.process.guardState(); state == guard.Stopping || state == guard.KillingOrphans {
 		mon.sessions.cached.drop() // a session would delay the shutdown
-		server.State, server.KillingOrphans = pg.ServerStopping, state == guard.KillingOrphans
+		server.State = pg.ServerStopping
+		server.KillingOrphans = state == guard.KillingOrphans
 		return server, nil
 	}
 	result, err := mon.queryServer(ctx, server.PID, names)
@@ -180,12 +181,16 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 		if server.State == pg.ServerStarting {
 			mon.describeStarting(ctx, &server)
 		}
-		cached, now := &mon.sessions.cached, time.Now()
+		cached := &mon.sessions.cached
+		now := time.Now()
 		cached.crashes.describe(&server, now)
-		server.RecoveryAbandoned = cached.crashes.isAbandoned(server, cached.walWait.reads.pid != 0, now)
+		hasStartupProcess := cached.walWait.reads.pid != 0
+		server.RecoveryAbandoned = cached.crashes.isAbandoned(server, hasStartupProcess, now)
 		return server, err
 	}
-	result.State, result.PID, result.Guarded = pg.ServerRunning, server.PID, server.Guarded
+	result.State = pg.ServerRunning
+	result.PID = server.PID
+	result.Guarded = server.Guarded
 	if mon.process.guardState() != guard.Running {
 		result.State = pg.ServerStopping
 	}
@@ -223,9 +228,12 @@ func (mon *Monitor) queryServer(ctx context.Context, postmaster int, names []str
 	if m.conn != nil && !mon.sessions.loginCache.IsReusable(m.conn) {
 		m.drop()
 	}
-	cached := m.conn != nil
+	wasCached := m.conn != nil
 	result, err := mon.connectAndQuery(ctx, postmaster, names)
-	if err != nil && ctx.Err() == nil && (cached || session.HasCode(err, sqlStateAdminShutdown)) {
+	if err == nil || ctx.Err() != nil {
+		return result, err
+	}
+	if wasCached || session.HasCode(err, sqlStateAdminShutdown) {
 		return mon.connectAndQuery(ctx, postmaster, names)
 	}
 	return result, err
@@ -275,7 +283,8 @@ func (mon *Monitor) classifyFailure(ctx context.Context, failure error) (pg.Serv
 		return pg.ServerRunning, fmt.Errorf("probe PostgreSQL: %w", failure)
 	}
 	netErr, isNetErr := errors.AsType[net.Error](failure)
-	if ctx.Err() != nil || errors.Is(failure, os.ErrDeadlineExceeded) || isNetErr && netErr.Timeout() {
+	networkTimeout := isNetErr && netErr.Timeout()
+	if ctx.Err() != nil || errors.Is(failure, os.ErrDeadlineExceeded) || networkTimeout {
 		return pg.ServerUnresponsive, nil
 	}
 	if file.Ready() {

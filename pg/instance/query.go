@@ -135,18 +135,25 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	}
 	if server.Recovery {
 		position := standbyPosition{startup.pid, server.Timeline, server.ReplayLSN, server.Receiver.Streaming()}
-		if timeline, err := mon.divergedOn(ctx, m.conn, position); err != nil {
+		divergedTimeline, err := mon.divergedOn(ctx, m.conn, position)
+		if err != nil {
 			return pg.Server{}, err
-		} else if timeline != 0 {
+		}
+		if divergedTimeline != 0 {
 			// The WAL that it receives does not continue its data.
-			server.Timeline, server.LSN, server.Receiver, received = timeline, server.ReplayLSN, nil, server.ReplayLSN
+			server.Timeline = divergedTimeline
+			server.LSN = server.ReplayLSN
+			server.Receiver = nil
+			received = server.ReplayLSN
 		}
 		startup.received, startup.replayed = received, server.ReplayLSN
 		server.ReplayWait, server.ReplayWaitFor = mon.replayWait(ctx, startup)
 	}
+	// A standby that is not streaming may be about to be promoted, so its probe omits the slow queries.
 	urgent := server.Recovery && !server.Receiver.Streaming()
 	if urgent && startup.event == delayWaitEvent { // this can last for hours, and no promotion is imminent
-		server.ReplayPending, urgent = true, false
+		server.ReplayPending = true
+		urgent = false
 	}
 	if urgent {
 		if err := mon.inspectReplay(ctx, &server, received); err != nil {
@@ -235,7 +242,8 @@ func (m *cachedSession) refreshSettings(
 		}
 		s.names, s.loadedAt = slices.Clone(names), loadedAt
 	}
-	if due || !urgent && !loadedAt.Equal(s.pendingOf) {
+	pendingOutdated := !loadedAt.Equal(s.pendingOf)
+	if due || (pendingOutdated && !urgent) {
 		if err := m.readPending(ctx, oldest); err != nil {
 			return err
 		}
@@ -283,7 +291,9 @@ func (m *cachedSession) readPending(ctx context.Context, oldest oldestWALFunc) e
 	if err := m.conn.SendBatch(ctx, batch).Close(); err != nil {
 		return err
 	}
-	m.slow.pending, m.slow.defaults, m.slow.transactions = pending, defaults, transactions
+	m.slow.pending = pending
+	m.slow.defaults = defaults
+	m.slow.transactions = transactions
 	m.slow.oldestWAL = cmp.Or(oldest(segments, segmentSize), m.slow.oldestWAL)
 	return nil
 }

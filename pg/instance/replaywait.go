@@ -24,8 +24,15 @@ type startupSample struct {
 
 // blocked reports whether replay is waiting for a client session. PostgreSQL 19 renamed BufferPin to BufferCleanup.
 func (s startupSample) blocked() bool {
-	return s.eventType == "Lock" || s.eventType == "BufferPin" || s.event == "BufferPin" || s.event == "BufferCleanup" ||
-		s.event == "RecoveryConflictSnapshot" || s.event == "RecoveryConflictTablespace"
+	switch s.eventType {
+	case "Lock", "BufferPin":
+		return true
+	}
+	switch s.event {
+	case "BufferPin", "BufferCleanup", "RecoveryConflictSnapshot", "RecoveryConflictTablespace":
+		return true
+	}
+	return false
 }
 
 // wait classifies a startup process whose replay position has not changed. state is the state in /proc/PID/stat. A
@@ -86,12 +93,18 @@ func (in *installation) replayWait(ctx context.Context, s startupSample) (pg.Rep
 	w, now := &in.replay, time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	progress, wait := replayProgress{s.pid, s.replayed, stat.CMinFlt}, s.wait(stat.State, in.cfg.Major)
-	if progress == w.progress && wait == "" && s.event == streamWaitEvent && in.hasNextRecord(ctx, s) {
+	progress := replayProgress{s.pid, s.replayed, stat.CMinFlt}
+	wait := s.wait(stat.State, in.cfg.Major)
+	progressed := progress != w.progress
+	waitsForStream := wait == "" && s.event == streamWaitEvent
+	if !progressed && waitsForStream && in.hasNextRecord(ctx, s) {
 		wait = pg.ReplayWaitHung // it waits for WAL that has arrived
 	}
-	if progress != w.progress || wait != w.wait || wait == "" {
-		w.progress, w.wait, w.since = progress, wait, now
+	if progressed || wait != w.wait || wait == "" {
+		// Only the same wait without any progress counts, so the measurement begins again.
+		w.progress = progress
+		w.wait = wait
+		w.since = now
 		return "", 0
 	}
 	return wait, now.Sub(w.since)

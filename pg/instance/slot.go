@@ -44,11 +44,11 @@ func (sl *Slots) CreateUnusedSlot(ctx context.Context, name string) error {
 
 func (sl *Slots) createSlot(ctx context.Context, name string, keepsWAL bool) error {
 	return sl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		have, err := findSlot(ctx, conn, name)
-		if have != nil && have.kind != "physical" {
+		existing, err := findSlot(ctx, conn, name)
+		if existing != nil && existing.kind != "physical" {
 			return fmt.Errorf("%w: %s; drop it or choose another name", ErrSlotKind, name)
 		}
-		if err != nil || have != nil {
+		if err != nil || existing != nil {
 			return err
 		}
 		if _, err := conn.Exec(ctx, "SELECT pg_create_physical_replication_slot($1, $2)", name, keepsWAL); err != nil {

@@ -91,7 +91,8 @@ func (mon *Monitor) Statistics(ctx context.Context) ([]Statistic, error) {
 	}
 	rows, err := s.read(ctx, query)
 	if s.conn == nil || s.conn.IsClosed() { // on first use, and after a server restart
-		if s.conn, err = mon.sessions.login().Connect(ctx); err != nil {
+		s.conn, err = mon.sessions.login().Connect(ctx)
+		if err != nil {
 			return nil, err
 		}
 		if _, err = s.conn.Exec(ctx, "SET statement_timeout = '"+statisticsTimeout.String()+"'"); err == nil {

@@ -127,7 +127,9 @@ func (repl *Replication) removeObstacles(ctx context.Context, conn *pgx.Conn, s 
 		return 0, err
 	}
 	segments, err := repl.segments(s.segmentSize)
-	h, first := file.History(timeline), uint64(redo)/uint64(s.segmentSize)
+	h := file.History(timeline)
+	// first is the number of the oldest segment from which there is no gap up to the checkpoint.
+	first := uint64(redo) / uint64(s.segmentSize)
 	for first > 0 && slices.Contains(segments[first-1],
 		pg.SegmentName(h.SegmentTimeline(first-1, s.segmentSize), first-1, s.segmentSize)) {
 		first--
@@ -141,8 +143,10 @@ func (repl *Replication) removeObstacles(ctx context.Context, conn *pgx.Conn, s 
 		for _, name := range names {
 			f, _ := pg.ParseWALFile(name)
 			done := repl.walPath("archive_status", name+".done")
-			_, notDone := repl.dir.User.Lstat(done)
-			if (number < first || f.Timeline <= misread) && (notDone == nil || !archives) {
+			_, statErr := repl.dir.User.Lstat(done)
+			isObstacle := number < first || f.Timeline <= misread
+			awaitsArchiving := archives && statErr != nil
+			if isObstacle && !awaitsArchiving {
 				repl.logger.Info().Str("segment", name).Msg("removing an old segment that blocks the WAL summarizer")
 				err = errors.Join(err, repl.dir.User.Remove(repl.walPath(name)), datadir.RemoveIfExists(repl.dir.User, done))
 			}
@@ -263,9 +267,13 @@ func (repl *Replication) AwaitSummaries(ctx context.Context, redo pg.LSN) error 
 		var pending pg.LSN
 		for progressedAt := time.Now(); time.Since(progressedAt) < summarizerTimeout; {
 			s, err := repl.wakeSummarizer(ctx, conn)
-			// If the summarizer started at redo, as on a new clone, no summary will ever end there.
-			if err != nil || s.summarized >= redo || s.pending > redo || s.pid == 0 {
+			if err != nil {
 				return err
+			}
+			// If the summarizer started at redo, as on a new clone, no summary will ever end there.
+			reachedRedo := s.summarized >= redo || s.pending > redo
+			if reachedRedo || s.pid == 0 {
+				return nil
 			}
 			if s.pending > pending {
 				pending, progressedAt = s.pending, time.Now()
@@ -298,7 +306,8 @@ func (repl *Replication) BackupSource(ctx context.Context) (pg.BackupSource, err
 			return err
 		}
 		s.SystemID = pg.SystemID(id)
-		if s.History, _, err = history.Read(repl.dir.User, repl.cfg.DataDir, timeline); err != nil || !s.Summarizes {
+		s.History, _, err = history.Read(repl.dir.User, repl.cfg.DataDir, timeline)
+		if err != nil || !s.Summarizes {
 			return err
 		}
 		rows, _ := conn.Query(ctx, "SELECT tli, start_lsn, end_lsn FROM pg_available_wal_summaries() ORDER BY 2, 1")

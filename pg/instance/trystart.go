@@ -139,8 +139,12 @@ var serverFiles = []string{
 }
 
 func isServerFile(name string) bool {
-	return slices.Contains(serverFiles, name) || strings.HasPrefix(name, "postmaster.") || strings.HasPrefix(name, "postgresql.") ||
-		strings.HasSuffix(name, ".signal") || strings.HasPrefix(name, "ram.")
+	for _, prefix := range []string{"postmaster.", "postgresql.", "ram."} {
+		if strings.HasPrefix(name, prefix) {
+			return true
+		}
+	}
+	return slices.Contains(serverFiles, name) || strings.HasSuffix(name, ".signal")
 }
 
 // checkHugePages returns ErrWouldNotStart if the server requires huge pages and the kernel has too few in total. needed
@@ -157,7 +161,8 @@ func (p *Process) checkHugePages(files pg.ConfigFiles, needed string) error {
 	}
 	available, known := kernelHugePages()
 	count, _ := strconv.Atoi(needed)
-	if !known || available > 0 && count <= available {
+	enough := available > 0 && count <= available // without a count, any number may suffice
+	if !known || enough {
 		return nil
 	}
 	return fmt.Errorf("%w: with huge_pages = on it needs %d huge pages, and the kernel has %d: "+

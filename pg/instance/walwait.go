@@ -62,7 +62,8 @@ func (w *walWait) isWaiting(dataDir string) bool {
 		if reads.pid != w.reads.pid {
 			w.valid, w.validatedAt = pg.Server{}, time.Time{}
 		}
-		if reads != w.reads || !sleeping && w.awake {
+		activeTwice := !sleeping && w.awake // once proves nothing; see walWait.awake
+		if reads != w.reads || activeTwice {
 			w.reads, w.since = reads, time.Time{}
 		}
 		w.awake = !sleeping
@@ -87,6 +88,8 @@ var startupTitle = regexp.MustCompile(`:\s+startup(?:\s+(?:waiting for|recoverin
 
 var receiverTitle = regexp.MustCompile(`:\s+walreceiver(?:\s+(?:streaming|restarting at|idle).*)?$`)
 
+// findWALReaders identifies the startup process and the walreceiver of a server by their titles. The process ID of each
+// is zero if it is not found. sleeping is the state of the startup process.
 func findWALReaders(dataDir string) (startup startupProcess, sleeping bool, receiver int) {
 	processes, err := guard.Processes(dataDir)
 	if err != nil {
@@ -127,15 +130,21 @@ func (mon *Monitor) describeStarting(ctx context.Context, s *pg.Server) {
 		w.waited = w.reads.pid
 	}
 	waited := w.reads.pid == w.waited
-	if w.reads.pid == 0 || !waited && !w.isReceiving() && !w.valid.Recovery {
+	stillReplaying := !waited && !w.isReceiving() && !w.valid.Recovery
+	if w.reads.pid == 0 || stillReplaying {
 		return
 	}
 	control, err := mon.dir.Control.Read(ctx)
 	switch {
 	case err != nil:
 	case mon.hasBeenConsistent(ctx) && w.validate(ctx, mon.dir, control):
-		s.Recovery, s.Timeline, s.LSN, s.ReplayLSN = true, w.valid.Timeline, w.valid.LSN, w.valid.LSN
-		s.AllWALRead, s.DamagedUpTo = w.valid.AllWALRead, w.valid.DamagedUpTo
+		// The server is consistent, and awaits a snapshot. Its position is the end of the valid WAL on the disk.
+		s.Recovery = true
+		s.Timeline = w.valid.Timeline
+		s.LSN = w.valid.LSN
+		s.ReplayLSN = w.valid.LSN
+		s.AllWALRead = w.valid.AllWALRead
+		s.DamagedUpTo = w.valid.DamagedUpTo
 		if w.isReceiving() {
 			s.Receiver = &pg.WALReceiver{Status: "streaming"}
 		}

@@ -81,10 +81,12 @@ func (src Source) awaitTimeline(ctx context.Context, conn *pgconn.PgConn) (pg.LS
 
 func (src Source) identify(ctx context.Context, conn *pgconn.PgConn) (p pg.WALSource, err error) {
 	p = pg.WALSource{SystemID: src.SystemID, Generation: src.Generation, History: pg.TimelineHistory{Timeline: 1}}
-	if p.End, err = src.awaitTimeline(ctx, conn); err != nil {
+	p.End, err = src.awaitTimeline(ctx, conn)
+	if err != nil {
 		return p, err
 	}
-	if p.SegmentSize, err = replication.SegmentSize(ctx, conn); err != nil {
+	p.SegmentSize, err = replication.SegmentSize(ctx, conn)
+	if err != nil {
 		return p, err
 	}
 	if conn.ParameterStatus("in_hot_standby") == "on" { // reported since version 14
@@ -135,10 +137,12 @@ func (s *Store) begin(ctx context.Context, src Source) (*pgconn.HijackedConn, er
 		return nil, err
 	}
 	next := control{SegmentSize: primary.SegmentSize, Version: conn.ParameterStatus("server_version")}
-	if next.WAL, err = s.current().WAL.Resume(primary, src.Retention()); err != nil {
+	next.WAL, err = s.current().WAL.Resume(primary, src.Retention())
+	if err != nil {
 		return nil, err
 	}
-	if next.Histories, err = fetchHistories(ctx, conn, next.WAL); err != nil {
+	next.Histories, err = fetchHistories(ctx, conn, next.WAL)
+	if err != nil {
 		return nil, err
 	}
 	if err := s.resume(next); err != nil {

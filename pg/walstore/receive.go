@@ -172,10 +172,12 @@ func (r *receiver) handleBatch(first []byte, queued <-chan []byte) error {
 	return r.confirm(false)
 }
 
+// handle writes the WAL of one replication message, without flushing it. It ignores WAL beyond the switchpoint.
 func (r *receiver) handle(m []byte) error {
 	wal, at, ok := replication.ParseXLogData(m)
+	isKeepalive := len(m) == keepaliveSize && m[0] == 'k'
 	switch {
-	case len(m) == keepaliveSize && m[0] == 'k', r.written == r.switchpoint:
+	case isKeepalive, r.written == r.switchpoint:
 		return nil
 	case !ok:
 		return errors.New("the primary sent an invalid replication message")
@@ -265,16 +267,18 @@ func (r *receiver) maintain() error {
 func (r *receiver) scrub() error {
 	c := r.current()
 	if r.stored == nil || r.stored.valid < c.WAL.Start {
-		r.stored, r.scrubbed = r.segmentsOf(c).checkFrom(c.WAL.Start), c.WAL.Start
+		r.stored = r.segmentsOf(c).checkFrom(c.WAL.Start)
+		r.scrubbed = c.WAL.Start
 	}
 	defer r.stored.files.close()
 	r.scrubbed = min(r.scrubbed+scrubSize, c.WAL.End)
 	valid, state := r.stored.check(r.scrubbed, r.scrubbed)
-	last := r.scrubbed == c.WAL.End
-	if last {
-		r.stored = nil
+	atEnd := r.scrubbed == c.WAL.End
+	if atEnd {
+		r.stored = nil // the next call begins again
 	}
-	if state == pg.RecordDamaged || last && state != pg.RecordValid {
+	// A part may end within a record, but the stored WAL may not.
+	if state == pg.RecordDamaged || (atEnd && state != pg.RecordValid) {
 		return r.markDamaged(valid)
 	}
 	return nil

@@ -24,7 +24,8 @@ func (s *Store) makeRoom(src Source, start pg.LSN) error {
 		}
 	}
 	err := s.checkRoom(src.Limit, start)
-	if s.refused = 0; err != nil {
+	s.refused = 0
+	if err != nil {
 		s.refused = start
 	}
 	return err

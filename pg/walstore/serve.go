@@ -243,7 +243,8 @@ func (s *Store) readValid(c *cursor, p []byte) error {
 		return fmt.Errorf("the WAL store no longer has the WAL at %s", c.at)
 	}
 	c.files.start = max(c.files.start, wal.Start)
-	if c.valid, _ = c.files.checkFrom(max(c.valid, c.files.start)).check(to, wal.End); c.valid < to {
+	c.valid, _ = c.files.checkFrom(max(c.valid, c.files.start)).check(to, wal.End)
+	if c.valid < to {
 		if c.files.readErr != nil {
 			return c.files.readErr // the standby reconnects
 		}

@@ -207,8 +207,13 @@ func (s *Store) resume(next control) error {
 	if end := s.current().WAL.End; !empty && end < next.WAL.End { // Tail has found damage meanwhile
 		return fmt.Errorf("%w after %s", ErrDamaged, end)
 	}
-	if c := s.current(); empty || next.WAL.End < c.WAL.End || !c.WAL.Complete() {
-		if c.WAL.End, c.WAL.CatchUpTo = next.WAL.End, pg.UnknownLSN; empty {
+	c := s.current()
+	discardsWAL := empty || next.WAL.End < c.WAL.End
+	if discardsWAL || !c.WAL.Complete() {
+		// The store is marked as incomplete before any WAL is removed.
+		c.WAL.End = next.WAL.End
+		c.WAL.CatchUpTo = pg.UnknownLSN
+		if empty {
 			c = control{}
 		}
 		if err := s.save(c); err != nil {

@@ -261,7 +261,8 @@ func preflight(s FailoverService, r *http.Request) (dryrun.Preview, error) {
 		*field = value
 	}
 	var err error
-	if request.At, err = queryTime(q, "at"); err != nil {
+	request.At, err = queryTime(q, "at")
+	if err != nil {
 		return none, err
 	}
 	kind := state.FailoverKind(r.PathValue("cause"))

@@ -101,8 +101,12 @@ func (c *Client) authFor(token string) tokenAuth {
 
 // renewToken reloads the token if err is an authentication failure, and reports whether the token changed.
 func (c *Client) renewToken(err error) bool {
+	if c.config.CurrentToken == nil {
+		return false
+	}
 	var unreachable *unreachableError
-	if c.config.CurrentToken == nil || !errors.Is(err, ErrUnauthorized) && !(errors.As(err, &unreachable) && unreachable.unverified()) {
+	serverUnverified := errors.As(err, &unreachable) && unreachable.unverified()
+	if !errors.Is(err, ErrUnauthorized) && !serverUnverified {
 		return false
 	}
 	token, err := c.config.CurrentToken()
@@ -144,8 +148,8 @@ func (c *Client) do(ctx context.Context, call call, out any) error {
 		if !extended && errors.Is(err, errLeaderChanging) { // the leader may have worked on the request for a long time
 			deadline, extended = time.Now().Add(c.config.RetryFor), true
 		}
-		retry := errors.Is(err, errLeaderChanging) || errors.Is(err, errTooManyRequests) ||
-			idempotent && errors.Is(err, ErrUnavailable)
+		hadNoEffect := errors.Is(err, errLeaderChanging) || errors.Is(err, errTooManyRequests)
+		retry := hadNoEffect || (idempotent && errors.Is(err, ErrUnavailable))
 		if !retry || time.Now().After(deadline) {
 			return err
 		}

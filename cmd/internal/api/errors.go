@@ -70,7 +70,13 @@ func (e *Error) Error() string {
 // Is reports whether target is the sentinel error for the status.
 func (e *Error) Is(target error) bool {
 	known, ok := statusErrors[e.Status]
-	return ok && (known == target || known == ErrStalePlan && target == ErrConflict || known == errLeaderChanging && target == ErrUnavailable)
+	if !ok {
+		return false
+	}
+	// Two sentinels are special cases of others.
+	isConflict := known == ErrStalePlan && target == ErrConflict
+	isUnavailable := known == errLeaderChanging && target == ErrUnavailable
+	return known == target || isConflict || isUnavailable
 }
 
 // HasStatus reports whether err is an *Error with this HTTP status.
@@ -104,7 +110,10 @@ func (e *attemptError) reason() string {
 	var timeout net.Error
 	var op *net.OpError
 	isOp := errors.As(e.err, &op)
-	if isOp && op.Timeout() || errors.As(e.err, &timeout) && timeout.Timeout() {
+	if isOp && op.Timeout() {
+		return "timed out"
+	}
+	if errors.As(e.err, &timeout) && timeout.Timeout() {
 		return "timed out"
 	}
 	if unverified, ok := errors.AsType[*transport.AuthenticationError](e.err); ok {

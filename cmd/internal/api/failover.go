@@ -91,8 +91,9 @@ type DecisionResponse struct {
 // check returns an error if At is set in a request for a failover, or together with AcceptLoss or Site, and if Force is
 // set in anything but an immediate switchover to a named node.
 func (r FailoverRequest) check(kind state.FailoverKind) error {
+	mayBeForced := kind == state.KindSwitchover && r.To != "" && r.At.IsZero()
 	switch {
-	case r.Force && (kind != state.KindSwitchover || r.To == "" || !r.At.IsZero()):
+	case r.Force && !mayBeForced:
 		return Errorf(http.StatusBadRequest, "only an immediate switchover to a named node can be forced: name the node "+
 			"with to, or omit force")
 	case r.At.IsZero():

@@ -229,7 +229,8 @@ func (s Server) Converge(ctx context.Context, c *spec.Cluster, pending []string)
 		case pass == maxPasses:
 			rest.Problems = append(rest.Problems, statements[0].Path+": the statements succeed, but the object still differs from the spec")
 		default:
-			if run.execute(ctx, statements, rest.Unreadable); run.transient {
+			run.execute(ctx, statements, rest.Unreadable)
+			if run.transient {
 				clock.Sleep(ctx, time.Duration(pass+1)*100*time.Millisecond)
 			}
 			continue
@@ -270,19 +271,26 @@ func (e *execution) conflictsIn(statements []objects.Statement) (conflicts []sta
 // execute runs one pass. A failure postpones only the statements that are in the same database or depend on the failed
 // object.
 func (e *execution) execute(ctx context.Context, statements []objects.Statement, unreadable []string) {
-	e.problems, e.refused, e.transient = nil, map[string]error{}, false
+	e.problems = nil
+	e.refused = map[string]error{}
+	e.transient = false
 	e.failedPaths, e.failedDatabases = map[string]bool{}, map[string]bool{}
 	for _, path := range unreadable {
 		e.failedPaths[path] = true
 	}
 	for len(statements) > 0 {
-		first, n := statements[0], 1
-		for !first.Phase.Standalone() && n < len(statements) && statements[n].Phase == first.Phase &&
-			statements[n].Database == first.Database {
+		// A batch has the consecutive statements of one phase and database.
+		first := statements[0]
+		belongsToBatch := func(s objects.Statement) bool {
+			return !first.Phase.Standalone() && s.Phase == first.Phase && s.Database == first.Database
+		}
+		n := 1
+		for n < len(statements) && belongsToBatch(statements[n]) {
 			n++
 		}
 		batch := slices.DeleteFunc(slices.Clone(statements[:n]), e.postpones)
-		for statements = statements[n:]; len(batch) > 0 && ctx.Err() == nil; {
+		statements = statements[n:]
+		for len(batch) > 0 && ctx.Err() == nil {
 			batch = e.commit(ctx, batch)
 		}
 	}
@@ -319,7 +327,9 @@ func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest
 		return nil
 	}
 	server, fromServer := errors.AsType[*pgconn.PgError](err)
-	e.transient = e.transient || fromServer && slices.Contains(transient, server.Code)
+	if fromServer && slices.Contains(transient, server.Code) {
+		e.transient = true
+	}
 	if fromServer && server.Detail != "" && at.PasswordOf == "" {
 		err = fmt.Errorf("%w: %.300s", err, server.Detail)
 	}
@@ -334,7 +344,8 @@ func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest
 		e.failedDatabases[spec.DatabasePath(at.Database)] = true
 	}
 	return slices.DeleteFunc(batch, func(s objects.Statement) bool {
-		failed := s.Path == at.Path || s.Database != "" || !fromServer && at.PasswordOf == ""
+		affectsAll := !fromServer && at.PasswordOf == ""
+		failed := s.Path == at.Path || s.Database != "" || affectsAll
 		e.failedPaths[s.Path] = e.failedPaths[s.Path] || failed
 		return failed
 	})

@@ -47,5 +47,6 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 func beginsFailover(rec *state.Record, self string, acceptLoss bool) bool {
 	allowed := rec.Admits(state.ToFailOver)
 	needed := rec.Primary != self || acceptLoss
-	return rec.SystemID != 0 && allowed && needed && (rec.Primary != "" || rec.Failover != nil)
+	hasHadPrimary := rec.SystemID != 0 && (rec.Primary != "" || rec.Failover != nil)
+	return hasHadPrimary && allowed && needed
 }

@@ -131,14 +131,17 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 		logger.Warn().Str("reason", rejected).Msg("log_file in the legacy ramd.conf is not used; name the file with --log-file")
 	}
 	environ := os.Environ()
-	if f.Service, err = systemd.FromEnvironment(); err != nil {
+	f.Service, err = systemd.FromEnvironment()
+	if err != nil {
 		return err
 	}
 	program, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	f.GuardCommand, f.PoolerCommand, f.Env = []string{program, guardCommand}, []string{program, poolerCommand}, runtimeEnvironment()
+	f.GuardCommand = []string{program, guardCommand}
+	f.PoolerCommand = []string{program, poolerCommand}
+	f.Env = runtimeEnvironment()
 	f.KeeperCommand = []string{program, keeperCommand}
 	// Use the running binary: a version installed since may encode specs differently.
 	f.Evaluator = &specfile.Evaluator{Command: []string{"/proc/self/exe", evaluateCommand}}

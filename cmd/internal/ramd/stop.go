@@ -98,12 +98,13 @@ func (l *localRamd) postgresAfterStop(ctx context.Context, f stopFlags) string {
 }
 
 func describeAfterStop(info api.Info, known bool, f stopFlags) string {
+	hasServer := known && info.Report != nil && info.Report.Server.PID != 0
 	switch {
-	case f.postgres && known && info.Report != nil && info.Report.Server.PID != 0 && info.Report.Data.NotAdopted(info.Report.Server):
+	case f.postgres && hasServer && info.Report.Data.NotAdopted(info.Report.Server):
 		return "PostgreSQL keeps running, because it does not belong to ram"
 	case f.postgres:
 		return "so has PostgreSQL"
-	case known && (info.Report == nil || info.Report.Server.PID == 0):
+	case known && !hasServer:
 		return "there was no PostgreSQL running on this node"
 	case info.Lease > 0:
 		return fmt.Sprintf("THE PRIMARY ON THIS NODE STOPS WITHIN %s (failover.lease) "+

@@ -120,7 +120,9 @@ func decisionNodes(c state.DecisionRecord) []decisionNode {
 		n := decisionNode{NodeDecision: v}
 		for i, candidate := range c.Input.Nodes {
 			if candidate.Node == v.Node {
-				n.candidate, n.lsn, n.zone = &c.Input.Nodes[i], candidate.LSN, candidate.Zone
+				n.candidate = &c.Input.Nodes[i]
+				n.lsn = candidate.LSN
+				n.zone = candidate.Zone
 			}
 		}
 		if d := c.Input.OldPrimary; d.Node == v.Node {

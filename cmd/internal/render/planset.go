@@ -104,7 +104,8 @@ func (c ClusterPlan) has(impact spec.Impact) bool { return c.Plan != nil && c.Pl
 
 // notable reports whether the cluster has anything to show: an outcome other than unchanged, a moved spec, or warnings.
 func (c ClusterPlan) notable() bool {
-	return c.Outcome != OutcomeUnchanged || c.MovedFrom != "" || c.Plan != nil && len(c.Plan.Warnings) > 0
+	hasWarnings := c.Plan != nil && len(c.Plan.Warnings) > 0
+	return c.Outcome != OutcomeUnchanged || c.MovedFrom != "" || hasWarnings
 }
 
 func (c ClusterPlan) title() string {

@@ -264,7 +264,9 @@ func clip(text string, width int) string {
 		return text
 	}
 	var out strings.Builder
-	room, escape, colored := width-1, false, false
+	room := width - 1
+	escape := false
+	colored := false
 	for _, r := range text {
 		switch {
 		case r == '\x1b':

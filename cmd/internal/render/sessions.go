@@ -49,7 +49,9 @@ func Sessions(node string, a pg.Activity, o SessionOptions, style Style) string 
 	for _, b := range t.blockersFirst(roots) {
 		isSession := b.Type == pg.BackendClient || b.Type == pg.BackendAutovacuum
 		isBusy := b.State != "idle" && !b.OfRamd()
-		if len(t.waiters[b.PID]) > 0 || isSession && (isBusy || o.All) {
+		blocksOthers := len(t.waiters[b.PID]) > 0
+		isListed := isSession && (isBusy || o.All)
+		if blocksOthers || isListed {
 			t.write(b, 0)
 		}
 	}

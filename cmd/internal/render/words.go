@@ -55,7 +55,7 @@ func printable(text string) string {
 		switch {
 		case r == '\n' || r == '\t':
 			return ' '
-		case r < 0x20 || r == 0x7f || r >= 0x80 && r < 0xa0:
+		case r < 0x20, r >= 0x7f && r < 0xa0: // control characters
 			return -1
 		}
 		return r

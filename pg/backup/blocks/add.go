@@ -37,10 +37,12 @@ func (w *Writer) beginFile(path string, size int64) (f *fileWriter, found bool, 
 	for i := range f.blocks {
 		f.blocks[i] = candidate{digest: zeroDigest}
 	}
-	if f.resumable, err = w.leftovers.of(w.ctx, path); err != nil || w.parent == nil {
+	f.resumable, err = w.leftovers.of(w.ctx, path)
+	if err != nil || w.parent == nil {
 		return f, false, err
 	}
-	if f.old, found, err = w.parent.file(path); err != nil {
+	f.old, found, err = w.parent.file(path)
+	if err != nil {
 		return nil, false, err
 	}
 	err = w.parent.fill(w.ctx, f.old, f.blocks)
@@ -59,7 +61,8 @@ func (w *Writer) AddFile(path string, size int64, content io.Reader) (crc32c uin
 	// A partially written page has the same LSN as the complete page, so LSNs are compared only if both versions of the
 	// file consist of whole pages. A backup can read a partial page while CREATE DATABASE copies the file. Pages of
 	// the free space map and the visibility map change without a new LSN.
-	byLSN := w.trustLSNs && size%Size == 0 && f.old.Size%Size == 0 && pg.IsMainFork(path)
+	wholePages := size%Size == 0 && f.old.Size%Size == 0
+	byLSN := w.trustLSNs && wholePages && pg.IsMainFork(path)
 	var tail uint32 // the CRC of a short last block
 	for block, rest := uint32(0), size; rest > 0; {
 		read := w.buffer[:min(rest, int64(len(w.buffer)))]
@@ -137,7 +140,9 @@ func (f *fileWriter) storePending(pending, moved []uint32, content io.Reader) er
 	for _, block := range pending {
 		data := f.buffer[:Size]
 		if len(moved) > 0 && moved[0] == block {
-			data, fetched, moved = fetched[:Size], fetched[Size:], moved[1:]
+			data = fetched[:Size]
+			fetched = fetched[Size:]
+			moved = moved[1:]
 		} else if _, err := io.ReadFull(content, data); err != nil {
 			return fmt.Errorf("read %s: %w", f.file.Path, err)
 		}
@@ -184,7 +189,7 @@ func (b *Buffer) WriteAt(p []byte, offset int64) (int, error) {
 // put stores a block unless the parent's block at the same position can be reused.
 func (f *fileWriter) put(block uint32, digest Digest, data []byte, byLSN bool) error {
 	if old := f.blocks[block]; old.pack != nil {
-		same := old.digest == digest || byLSN && f.samePage(old.digest, digest)
+		same := old.digest == digest || (byLSN && f.samePage(old.digest, digest))
 		if same && !f.compaction.rewrites(old) {
 			return nil
 		}
@@ -197,8 +202,10 @@ func (f *fileWriter) put(block uint32, digest Digest, data []byte, byLSN bool) e
 
 // samePage reports whether no WAL record has modified a page since the parent stored it. See TrustPageLSNs.
 func (f *fileWriter) samePage(old, current Digest) bool {
-	return old.LSN == current.LSN && old.LSN >= firstLSN && old.LSN <= f.parent.entry.StartLSN &&
-		old.AllVisible == current.AllVisible
+	if old.LSN != current.LSN || old.AllVisible != current.AllVisible {
+		return false
+	}
+	return old.LSN >= firstLSN && old.LSN <= f.parent.entry.StartLSN
 }
 
 // store sets the location of a block. It writes the block to a new pack, unless the block contains only zeros or an

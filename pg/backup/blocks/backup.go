@@ -148,7 +148,8 @@ func (b *Backup) index(ctx context.Context, pack uint32, withSlots bool) (*loade
 	loaded, p := &b.indexes[pack], b.packs[pack]
 	loaded.mu.Lock()
 	defer loaded.mu.Unlock()
-	if loaded.hasSlots || loaded.frames != nil && !withSlots {
+	framesSuffice := loaded.frames != nil && !withSlots
+	if loaded.hasSlots || framesSuffice {
 		return loaded, nil
 	}
 	x, _, err := readIndex(ctx, b.repository, p.Name())

@@ -100,11 +100,14 @@ func (s *survey) add(f File) {
 	}
 	for i, region := range regions {
 		first := uint32(i) * regionBlocks
-		end, list := min(first+regionBlocks, f.Blocks()), &s.behind
+		end := min(first+regionBlocks, f.Blocks())
+		list := &s.behind
 		if cursor < int64(end) {
 			// The previous backup may have stopped in the middle of the region.
 			start := uint32(max(cursor, int64(first)))
-			list, first, region.cost = &s.ahead, start, region.cost*int64(end-start)/int64(end-first)
+			region.cost = region.cost * int64(end-start) / int64(end-first)
+			first = start
+			list = &s.ahead
 		}
 		if float64(region.breaks) >= fragmentedShare*float64(max(end-first, minRegion)) {
 			// The total is not known yet, but the size of the packs is an upper bound.
@@ -137,17 +140,22 @@ func (s *survey) retire(limit int64) (cost int64) {
 	var order []int
 	small := 0
 	for i, pack := range s.parent.refs {
-		if pack != nil {
-			if order = append(order, i); s.packs[i].blocks < smallPack {
-				small++
-			}
+		if pack == nil {
+			continue
+		}
+		order = append(order, i)
+		if s.packs[i].blocks < smallPack {
+			small++
 		}
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(s.packs[a].blocks, s.packs[b].blocks) })
 	for rank, i := range order {
 		pack, live := s.parent.refs[i], s.packs[i]
-		if cost < limit && (live.blocks*deadRatio < int64(pack.Blocks) || rank < small-maxSmallPacks) {
-			pack.retired, cost = true, min(cost+live.cost, limit)
+		mostlyDead := live.blocks*deadRatio < int64(pack.Blocks)
+		tooManySmall := rank < small-maxSmallPacks
+		if cost < limit && (mostlyDead || tooManySmall) {
+			pack.retired = true
+			cost = min(cost+live.cost, limit)
 		}
 	}
 	return cost

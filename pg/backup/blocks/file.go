@@ -96,7 +96,8 @@ func (line mapLine) decode(packs []backup.Pack) (File, error) {
 	if err := errors.Join(err, checkFile(f.Path, f.Size)); err != nil {
 		return File{}, err
 	}
-	ends, block := map[int64]int64{}, int64(0)
+	ends := map[int64]int64{} // by pack, the slot after its previous run
+	block := int64(0)
 	for runs := line.Runs; len(runs) > 0; runs = runs[3:] {
 		if len(runs) < 3 || runs[0] <= 0 || block+int64(runs[0]) > int64(f.Blocks()) {
 			return File{}, fmt.Errorf("the blocks of %q do not match its size", f.Path)
@@ -104,7 +105,8 @@ func (line mapLine) decode(packs []backup.Pack) (File, error) {
 		count, pack := int64(runs[0]), int64(runs[1])
 		if pack != -1 {
 			slot := ends[pack] + int64(runs[2])
-			if pack < 0 || pack >= int64(len(packs)) || slot < 0 || slot+count > int64(packs[pack].Blocks) {
+			packExists := pack >= 0 && pack < int64(len(packs))
+			if !packExists || slot < 0 || slot+count > int64(packs[pack].Blocks) {
 				return File{}, fmt.Errorf("block %d of %q is outside the packs", block, f.Path)
 			}
 			f.Extents = append(f.Extents, Extent{uint32(block), uint32(count), uint32(pack), uint32(slot)})

@@ -88,6 +88,8 @@ func decodeIndex(b []byte) (*index, error) {
 	for i := range x.frames {
 		x.frames[i] = binary.LittleEndian.Uint32(b[4*i:])
 	}
+	// Each field of the n slots has its own column: 4 bytes for the difference from the previous block number, 8 for the
+	// LSN, 8 for the hash, 4 for the CRC and 1 for the flag.
 	columns, block := b[4*frames:], uint32(0)
 	for i := range x.slots {
 		block += binary.LittleEndian.Uint32(columns[4*i:])

@@ -89,7 +89,8 @@ func (p *packWriter) add(path string, s slot, content []byte) (location, error) 
 	}
 	c.index.Files[len(c.index.Files)-1].Blocks++
 	at := location{c.ref, uint32(len(c.index.slots))}
-	if c.index.slots = append(c.index.slots, s); len(c.index.slots) == packBlocks(p.limit, p.inherited+p.count) {
+	c.index.slots = append(c.index.slots, s)
+	if len(c.index.slots) == packBlocks(p.limit, p.inherited+p.count) {
 		p.flush()
 	}
 	return at, nil
@@ -131,10 +132,13 @@ func (p *packWriter) flush() {
 
 // commit stores a pack and then its index, so a pack with an index is complete.
 func (p *packWriter) commit(c *openPack) (err error) {
-	if c.index.Data, err = c.object.Commit(); err != nil {
+	c.index.Data, err = c.object.Commit()
+	if err != nil {
 		return err
 	}
-	c.index.Encoding, c.index.FrameBlocks, c.index.frames = p.repository.Encoding(), frameBlocks, c.object.FrameSizes()
+	c.index.Encoding = p.repository.Encoding()
+	c.index.FrameBlocks = frameBlocks
+	c.index.frames = c.object.FrameSizes()
 	content, err := c.index.encode()
 	if err != nil {
 		return err

@@ -165,14 +165,15 @@ func (r Request) selection() (extents []Extent, zeros []uint32, err error) {
 	}
 	rest := r.File.Extents
 	for i, block := range r.Blocks {
-		if block >= r.File.Blocks() || i > 0 && block <= r.Blocks[i-1] {
+		outOfOrder := i > 0 && block <= r.Blocks[i-1]
+		if block >= r.File.Blocks() || outOfOrder {
 			return nil, nil, fmt.Errorf("block %d of %q is out of range or out of order", block, r.File.Path)
 		}
 		for len(rest) > 0 && rest[0].Block+rest[0].Count <= block {
 			rest = rest[1:]
 		}
 		if len(rest) == 0 || rest[0].Block > block {
-			zeros = append(zeros, block)
+			zeros = append(zeros, block) // no extent contains the block
 			continue
 		}
 		extents = appendBlock(extents, block, rest[0].Pack, rest[0].Slot+block-rest[0].Block)
@@ -196,10 +197,13 @@ func planPack(pack uint32, index *loadedIndex, pieces []piece) (jobs []job) {
 	byFrame := make([][]piece, len(index.frames))
 	for _, p := range pieces {
 		for p.Count > 0 {
-			head, frame := p, p.Slot/index.frameBlocks
+			frame := p.Slot / index.frameBlocks
+			head := p // the part of the piece in this frame
 			head.Count = min(p.Count, index.frameBlocks-p.Slot%index.frameBlocks)
 			byFrame[frame] = append(byFrame[frame], head)
-			p.Block, p.Slot, p.Count = p.Block+head.Count, p.Slot+head.Count, p.Count-head.Count
+			p.Block += head.Count
+			p.Slot += head.Count
+			p.Count -= head.Count
 		}
 	}
 	offset := int64(0)
@@ -209,7 +213,8 @@ func planPack(pack uint32, index *loadedIndex, pieces []piece) (jobs []job) {
 				jobs = append(jobs, job{pack: pack, index: index})
 			}
 			j := &jobs[len(jobs)-1]
-			j.numbers, j.pieces = append(j.numbers, uint32(number)), append(j.pieces, byFrame[number])
+			j.numbers = append(j.numbers, uint32(number))
+			j.pieces = append(j.pieces, byFrame[number])
 			j.frames = append(j.frames, backup.Frame{Offset: offset, Size: int64(size)})
 		}
 		offset += int64(size)

@@ -50,7 +50,8 @@ func (l *leftovers) loadPack(ctx context.Context, r *backup.Repository, inventor
 		return err
 	}
 	ref := &packRef{Pack: backup.Pack{Data: x.Data, Blocks: uint32(len(x.slots))}}
-	if ref.Index, err = r.Describe(ctx, object, nil); err != nil {
+	ref.Index, err = r.Describe(ctx, object, nil)
+	if err != nil {
 		return err
 	}
 	ref.Index.Plain = plain
@@ -59,8 +60,10 @@ func (l *leftovers) loadPack(ctx context.Context, r *backup.Repository, inventor
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	number, first := uint32(len(l.packs.packs)), uint32(0)
-	l.packs.packs, l.packs.indexes = append(l.packs.packs, ref.Pack), append(l.packs.indexes, loadedIndex{})
+	number := uint32(len(l.packs.packs))
+	l.packs.packs = append(l.packs.packs, ref.Pack)
+	l.packs.indexes = append(l.packs.indexes, loadedIndex{})
+	first := uint32(0) // the slot at which the next file begins
 	for _, f := range x.Files {
 		l.runs[f.Path] = append(l.runs[f.Path], leftoverRun{pack: ref, number: number, first: first, count: f.Blocks})
 		first += f.Blocks

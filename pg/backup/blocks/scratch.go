@@ -22,7 +22,8 @@ func (s *scratchFile) append(dir string, b []byte) (offset int64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.file == nil {
-		if s.file, err = os.CreateTemp(dir, ".ram-blocks-"); err == nil {
+		s.file, err = os.CreateTemp(dir, ".ram-blocks-")
+		if err == nil {
 			err = os.Remove(s.file.Name())
 		}
 	}

@@ -89,9 +89,12 @@ func Begin(ctx context.Context, r *backup.Repository, o Options) (*Writer, error
 }
 
 func (w *Writer) begin() (err error) {
-	ctx, r, o := w.ctx, w.repository, w.options
+	ctx := w.ctx
+	r := w.repository
+	o := w.options
 	if o.Parent != nil {
-		if w.parent, err = openParent(ctx, r, *o.Parent, o.ScratchDir); w.dropParent(err) != nil {
+		w.parent, err = openParent(ctx, r, *o.Parent, o.ScratchDir)
+		if w.dropParent(err) != nil {
 			return err
 		}
 	}
@@ -115,7 +118,8 @@ func (w *Writer) begin() (err error) {
 		}
 	}
 	if w.parent != nil {
-		if w.compaction, err = w.parent.load(ctx, inventory); w.dropParent(err) != nil {
+		w.compaction, err = w.parent.load(ctx, inventory)
+		if w.dropParent(err) != nil {
 			return err
 		}
 	}
@@ -127,7 +131,8 @@ func (w *Writer) begin() (err error) {
 		return err
 	}
 	w.packs.inherited += len(w.leftovers.packs.packs)
-	if w.mapObject, err = r.Create(ctx, backup.MapName(o.ID), backup.CreateOptions{}); err != nil {
+	w.mapObject, err = r.Create(ctx, backup.MapName(o.ID), backup.CreateOptions{})
+	if err != nil {
 		return fmt.Errorf("begin the map: %w", err)
 	}
 	w.mapLines = json.NewEncoder(w.mapObject)
@@ -209,7 +214,8 @@ func (w *Writer) Finish() (err error) {
 	if err := w.packs.wait(); err != nil {
 		return err
 	}
-	if w.mapStored, err = w.mapObject.Commit(); err != nil {
+	w.mapStored, err = w.mapObject.Commit()
+	if err != nil {
 		return fmt.Errorf("write the map: %w", err)
 	}
 	list := backup.PackList{Compaction: backup.Compaction{Blocks: w.stored}}
@@ -259,12 +265,19 @@ func (w *Writer) Publish(e backup.Entry) (backup.Entry, error) {
 }
 
 func (w *Writer) complete(e backup.Entry) backup.Entry {
-	e.ID, e.Size, e.Map, e.PackCount = w.options.ID, w.size, w.mapStored, len(w.used)
-	e.Compression, e.Encrypted = w.repository.Compression(), len(w.repository.KeyFingerprints()) > 0
-	e.Stored, e.Added = e.Map.Size, e.Map.Size
+	e.ID = w.options.ID
+	e.Size = w.size
+	e.Map = w.mapStored
+	e.PackCount = len(w.used)
+	e.Compression = w.repository.Compression()
+	e.Encrypted = len(w.repository.KeyFingerprints()) > 0
+	e.Stored = e.Map.Size
+	e.Added = e.Map.Size
 	for _, pack := range w.used {
-		if e.Stored += pack.Data.Size + pack.Index.Size; pack.inherited == 0 {
-			e.Added += pack.Data.Size + pack.Index.Size
+		size := pack.Data.Size + pack.Index.Size
+		e.Stored += size
+		if pack.inherited == 0 {
+			e.Added += size
 		}
 	}
 	if w.parent == nil {
@@ -290,7 +303,8 @@ func (w *Writer) checkStored() error {
 		}
 	}
 	object, err := w.repository.Stat(w.ctx, backup.MapName(w.options.ID))
-	if errors.Is(err, backup.ErrNotFound) || err == nil && object.Size != w.mapStored.Size {
+	wrongSize := err == nil && object.Size != w.mapStored.Size
+	if errors.Is(err, backup.ErrNotFound) || wrongSize {
 		return fmt.Errorf(changed, w.mapStored.Object)
 	}
 	if err != nil {

@@ -66,10 +66,13 @@ func (b *asOf) List(ctx context.Context, prefix, page string) ([]Object, string,
 		if v.Key == decided || v.At.After(b.at) || strings.Contains(v.Key, "\n") {
 			continue
 		}
+		chosen, found := current[v.Key]
 		// Timestamps may have a resolution of one second. In a tie, the object is considered to exist, because a
 		// wrongly missing segment would end a recovery early.
-		if c, found := current[v.Key]; !found || v.At.After(c.At) || v.At.Equal(c.At) && c.Deleted {
-			current[v.Key], last = v, max(last, v.Key)
+		winsTie := v.At.Equal(chosen.At) && chosen.Deleted
+		if !found || v.At.After(chosen.At) || winsTie {
+			current[v.Key] = v
+			last = max(last, v.Key)
 		}
 	}
 	var objects []Object

@@ -53,7 +53,9 @@ type batch struct {
 
 // add adds a request and reports whether the batch is full.
 func (b *batch) add(r blocks.Request, workers int) (full bool) {
-	b.requests, b.extents, b.bytes = append(b.requests, r), b.extents+len(r.File.Extents), b.bytes+r.File.Size
+	b.requests = append(b.requests, r)
+	b.extents += len(r.File.Extents)
+	b.bytes += r.File.Size
 	return len(b.requests) >= batchFiles || b.extents >= batchExtents ||
 		b.bytes >= max(batchBytes, int64(workers)*workerBytes)
 }
@@ -74,10 +76,16 @@ func DownloadSize(ctx context.Context, o Options) (pg.Bytes, error) {
 		return err
 	}
 	for f, err := range from.Files(ctx) {
-		if err == nil && !f.Dir && o.choose(f.Path, f.Size) == Whole && pending.add(blocks.Request{File: f}, o.Workers) {
-			err = flush()
-		}
 		if err != nil {
+			return 0, err
+		}
+		if f.Dir || o.choose(f.Path, f.Size) != Whole {
+			continue
+		}
+		if full := pending.add(blocks.Request{File: f}, o.Workers); !full {
+			continue
+		}
+		if err := flush(); err != nil {
 			return 0, err
 		}
 	}

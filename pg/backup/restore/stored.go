@@ -48,7 +48,10 @@ func (e *DamageError) Record(ctx context.Context, r *backup.Repository, v backup
 	if err != nil {
 		return err
 	}
-	v.OK, v.Fault, v.Error, e.Affected = false, backup.FaultObjects, e.Error(), nil
+	v.OK = false
+	v.Fault = backup.FaultObjects
+	v.Error = e.Error()
+	e.Affected = nil
 	for _, entry := range affected {
 		e.Affected = append(e.Affected, entry.ID)
 		if err := r.SaveVerification(ctx, entry.ID, v); err != nil && !errors.Is(err, backup.ErrNotFound) {

@@ -98,7 +98,8 @@ func (t *targets) checkPaths() error {
 	}
 	for oid, a := range t.byOID {
 		for other, b := range t.byOID {
-			if oid != other && (a.path == b.path || strings.HasPrefix(a.path, b.path+string(filepath.Separator))) {
+			isWithin := a.path == b.path || strings.HasPrefix(a.path, b.path+string(filepath.Separator))
+			if oid != other && isWithin {
 				return fmt.Errorf("%s (%s) overlaps %s (%s); choose a separate directory for each",
 					describeTarget(oid), a.path, describeTarget(other), b.path)
 			}
@@ -138,7 +139,8 @@ func (d *target) make(path string) error {
 }
 
 func (d *target) open() (err error) {
-	if d.dir, err = d.user.OpenDir(d.path); err != nil {
+	d.dir, err = d.user.OpenDir(d.path)
+	if err != nil {
 		return err
 	}
 	d.created, d.last = map[string]bool{".": true}, make(map[string]memoryFile)
@@ -224,7 +226,7 @@ func (d *target) create(name string, size int64) (targetFile, error) {
 
 // leaveOut handles a file whose content is not restored. For Sparse it creates an empty file of the given size.
 func (d *target) leaveOut(name string, size int64, choice Choice) error {
-	if choice == Omit || d.isDataDir && isOmitted(name) {
+	if choice == Omit || (d.isDataDir && isOmitted(name)) {
 		return nil
 	}
 	if err := d.makeDir(filepath.Dir(name)); err != nil {

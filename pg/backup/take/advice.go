@@ -33,7 +33,8 @@ func nextAction(err error, role string) string {
 		return serverAction(serverError, role)
 	}
 	_, isNetwork := errors.AsType[net.Error](err)
-	if isNetwork || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
+	disconnected := errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed)
+	if isNetwork || disconnected {
 		return "make sure that the server is running (see its log for why it stopped), then take another backup"
 	}
 	return ""

@@ -85,14 +85,16 @@ func connConfig(c pg.Conninfo, password string) (*pgconn.Config, error) {
 // identify reads the server's version, system identifier, WAL segment size and use of checksums.
 func (s *source) identify(ctx context.Context) error {
 	var err error
-	if s.major, s.version, err = serverVersion(s.conn.ParameterStatus("server_version")); err != nil {
+	s.major, s.version, err = serverVersion(s.conn.ParameterStatus("server_version"))
+	if err != nil {
 		return err
 	}
 	row, err := replication.QueryRow(ctx, s.conn, "IDENTIFY_SYSTEM", 4)
 	if err != nil {
 		return err
 	}
-	if s.systemID, err = pg.ParseSystemID(row[0]); err != nil {
+	s.systemID, err = pg.ParseSystemID(row[0])
+	if err != nil {
 		return fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
 	}
 	size, err := replication.SegmentSize(ctx, s.conn)
@@ -139,7 +141,8 @@ func (s *source) createSlot(ctx context.Context) error {
 // startBackup sends the command and returns the stream of the response, whose reads fail once ctx is done. The
 // connection cannot be used for anything else afterwards.
 func (s *source) startBackup(ctx context.Context, command string, logger zerolog.Logger) (_ *stream, err error) {
-	if s.hijacked, err = s.conn.Hijack(); err != nil {
+	s.hijacked, err = s.conn.Hijack()
+	if err != nil {
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { _ = s.hijacked.Conn.SetDeadline(time.Unix(1, 0)) })

@@ -94,11 +94,16 @@ func (r *receiver) begin() (err error) {
 		return err
 	}
 	r.result.start = start
-	if p := o.Parent; p != nil && start.timeline == o.Descendant && start.lsn >= p.StopLSN && p.Checksums && r.source.checksums {
-		r.writer.TrustPageLSNs()
+	if parent := o.Parent; parent != nil {
+		continuesParent := start.timeline == o.Descendant && start.lsn >= parent.StopLSN
+		// Without checksums, hint bits can change a page without a new LSN.
+		if continuesParent && parent.Checksums && r.source.checksums {
+			r.writer.TrustPageLSNs()
+		}
 	}
 	if o.Summaries != nil {
-		if r.truncations, err = o.Summaries.Check(r.writer.Context(), start.timeline, start.lsn); err != nil {
+		r.truncations, err = o.Summaries.Check(r.writer.Context(), start.timeline, start.lsn)
+		if err != nil {
 			return summariesError{err}
 		}
 	}
@@ -122,7 +127,8 @@ func (r *receiver) receiveAll() error {
 	if err := r.receiveContents(); err != nil {
 		return err
 	}
-	if r.result.stop, err = r.stream.end(); err != nil {
+	r.result.stop, err = r.stream.end()
+	if err != nil {
 		return err
 	}
 	return r.verify()
@@ -130,7 +136,9 @@ func (r *receiver) receiveAll() error {
 
 // receiveContents receives all archives and then the manifest.
 func (r *receiver) receiveContents() error {
-	for archives, hasManifest := 0, false; ; {
+	archives := 0
+	hasManifest := false
+	for {
 		kind, tablespace, err := r.stream.next()
 		if err != nil {
 			return err
@@ -140,7 +148,8 @@ func (r *receiver) receiveContents() error {
 			archives++
 			err = r.receiveArchive(tablespace)
 		case kind == contentManifest && !hasManifest && archives == len(r.stream.tablespaces):
-			hasManifest, err = true, r.receiveManifest()
+			hasManifest = true
+			err = r.receiveManifest()
 		case kind == contentEnd && hasManifest:
 			return nil
 		default:
@@ -213,7 +222,8 @@ func (r *receiver) receiveLabel(content io.Reader) error {
 		return err
 	}
 	r.files.Add(manifest.File{Path: name, Size: int64(len(text)), CRC32C: crc32.Checksum(text, castagnoli)})
-	if r.label, err = parseBackupLabel(string(text)); err != nil {
+	r.label, err = parseBackupLabel(string(text))
+	if err != nil {
 		return err
 	}
 	text = completeLabel(text)

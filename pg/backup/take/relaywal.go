@@ -170,12 +170,15 @@ func (r *walRelay) fill() (more bool, err error) {
 	for len(r.data) == 0 {
 		ctx := r.copying
 		if context.Cause(r.copying) == errCopied {
-			if ctx = r.ctx; r.next >= r.stop {
+			// The files have been copied, so the end of the backup is known.
+			ctx = r.ctx
+			if r.next >= r.stop {
 				return false, nil
 			}
 		}
 		m, err := r.conn.ReceiveMessage(ctx)
-		if err != nil && ctx == r.copying && context.Cause(ctx) == errCopied && !r.conn.IsClosed() {
+		copyingEnded := ctx == r.copying && context.Cause(ctx) == errCopied
+		if err != nil && copyingEnded && !r.conn.IsClosed() {
 			continue // interrupted by stopAt
 		}
 		if err != nil {

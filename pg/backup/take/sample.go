@@ -49,7 +49,8 @@ type Sample struct {
 // ErrStale at the first difference, and another error if either side cannot be read.
 func (s Sample) Compare(ctx context.Context, b *blocks.Backup) (pages int, err error) {
 	stride := s.Size/blocks.Size/sampledBlocks + 1
-	next, files := rand.Int64N(stride), 0
+	next := rand.Int64N(stride) // the next block of the sample, counted from the start of the current file
+	files := 0
 	for f, err := range b.Files(ctx) {
 		if err != nil {
 			return pages, err
@@ -62,14 +63,18 @@ func (s Sample) Compare(ctx context.Context, b *blocks.Backup) (pages int, err e
 			chosen = append(chosen, uint32(next))
 		}
 		next -= int64(f.Blocks())
-		if files++; rand.IntN(files) < sampledFiles && (chosen == nil || chosen[len(chosen)-1] != f.Blocks()-1) {
+		// Add the last block of each of the first sampledFiles files, and of later files with a decreasing probability.
+		files++
+		hasLastBlock := chosen != nil && chosen[len(chosen)-1] == f.Blocks()-1
+		if rand.IntN(files) < sampledFiles && !hasLastBlock {
 			chosen = append(chosen, f.Blocks()-1)
 		}
 		if chosen == nil {
 			continue
 		}
 		n, err := s.compareFile(ctx, b, f, chosen)
-		if pages += n; err != nil {
+		pages += n
+		if err != nil {
 			return pages, err
 		}
 	}
@@ -95,7 +100,9 @@ func (s Sample) compareFile(ctx context.Context, b *blocks.Backup, f blocks.File
 			return pages, err
 		}
 		pages++
-		if changed := lsn >= s.Since && lsn < s.Start; !changed && !(isEmpty && s.Recent) {
+		changed := lsn >= s.Since && lsn < s.Start
+		mayHaveChanged := isEmpty && s.Recent
+		if !changed && !mayHaveChanged {
 			continue
 		}
 		if digests == nil {

@@ -22,7 +22,9 @@ const (
 func withoutStaleWAL(name string, size int64, content io.Reader) io.Reader {
 	dir, base := path.Split(name)
 	file, err := pg.ParseWALFile(base)
-	if dir != "pg_wal/" || err != nil || file.Kind != pg.WALSegment || size == 0 || size%blocks.Size != 0 {
+	isSegment := dir == "pg_wal/" && err == nil && file.Kind == pg.WALSegment
+	wholePages := size != 0 && size%blocks.Size == 0
+	if !isSegment || !wholePages {
 		return content
 	}
 	start := file.Number(size) * uint64(size)
@@ -45,14 +47,16 @@ func (r *segmentReader) Read(p []byte) (int, error) {
 		if _, err := io.ReadFull(r.from, r.page[:]); err != nil {
 			return 0, err
 		}
+		// A stale page has the address from the segment's previous use.
 		current := binary.NativeEndian.Uint64(r.page[pageAddressOffset:]) == r.address
-		if r.address == r.start {
+		if isFirstPage := r.address == r.start; isFirstPage {
 			r.recognized = current && binary.NativeEndian.Uint32(r.page[pageSizeOffset:]) == blocks.Size
 		}
 		if r.recognized && !current {
 			clear(r.page[:])
 		}
-		r.rest, r.address = r.page[:], r.address+blocks.Size
+		r.rest = r.page[:]
+		r.address += blocks.Size
 	}
 	n := copy(p, r.rest)
 	r.rest = r.rest[n:]

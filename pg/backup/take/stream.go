@@ -129,9 +129,9 @@ func (s *stream) nextCopy() (contentKind, tablespace, error) {
 // announced returns the tablespace of a new archive. The message contains the archive name and the tablespace location,
 // each NUL-terminated. Both must match the tablespace list that the server sent earlier.
 func (s *stream) announced(text []byte) (tablespace, error) {
-	name, rest, ok := bytes.Cut(text, []byte{0})
-	location, _, ok2 := bytes.Cut(rest, []byte{0})
-	if !ok || !ok2 || s.archives >= len(s.tablespaces) {
+	name, rest, hasName := bytes.Cut(text, []byte{0})
+	location, _, hasLocation := bytes.Cut(rest, []byte{0})
+	if !hasName || !hasLocation || s.archives >= len(s.tablespaces) {
 		return tablespace{}, fmt.Errorf("the server sent an archive that it had not announced: %q", text)
 	}
 	t := s.tablespaces[s.archives]

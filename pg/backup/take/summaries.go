@@ -161,7 +161,8 @@ func readIncrementalHeader(content io.Reader, size int64, maxBlocks uint32) (len
 	}
 	length = min(header.Length, maxBlocks)
 	for i, block := range changed {
-		if block >= maxBlocks || i > 0 && block <= changed[i-1] {
+		outOfOrder := i > 0 && block <= changed[i-1]
+		if block >= maxBlocks || outOfOrder {
 			return 0, nil, fmt.Errorf("block %d is out of range or out of order", block)
 		}
 		length = max(length, block+1)

@@ -93,18 +93,21 @@ func (a *Archiver) queueMissingOnce(ctx context.Context, role Role, checked pg.T
 // completeFiles returns the files of the server's history that will not change. status has the extension of each file's
 // status file. A segment of the current timeline is known to be complete if a later one has a status.
 func (l localWAL) completeFiles(status map[string]string) (files []string) {
-	var complete bool
+	var laterHasStatus bool
 	for _, file := range slices.Backward(slices.Concat(l.histories, l.segments)) {
 		f, _ := pg.ParseWALFile(file)
 		if l.isSuperseded(file) || f.Timeline > l.history.Timeline {
 			continue
 		}
+		hasStatus := status[file] != ""
+		ofEarlierTimeline := f.Timeline < l.history.Timeline
+		isCompleteSegment := f.Kind == pg.WALSegment && laterHasStatus
 		// PostgreSQL gives the history file of a promotion its status itself.
-		if f.Timeline < l.history.Timeline || f.Kind == pg.WALSegment && complete ||
-			f.Kind == pg.TimelineHistoryFile && status[file] != "" {
+		isCompleteHistory := f.Kind == pg.TimelineHistoryFile && hasStatus
+		if ofEarlierTimeline || isCompleteSegment || isCompleteHistory {
 			files = append(files, file)
 		}
-		complete = complete || status[file] != ""
+		laterHasStatus = laterHasStatus || hasStatus
 	}
 	slices.Reverse(files)
 	return files

@@ -142,7 +142,10 @@ func (s *sender) wake() {
 func (s *sender) step(ctx context.Context) (sent bool, err error) {
 	if s.mayHaveSuccessor() {
 		s.mu.Lock()
-		s.position, s.backlog, s.unsaved, s.term = nil, nil, false, s.cfg.Term()
+		s.position = nil
+		s.backlog = nil
+		s.unsaved = false
+		s.term = s.cfg.Term()
 		s.mu.Unlock()
 		if s.mayHaveSuccessor() {
 			return false, nil
@@ -231,7 +234,8 @@ func (s *sender) save(ctx context.Context) error {
 		}
 		return writePosition(ctx, r.Repository, s.destination, *s.position, backup.CreateOptions{})
 	})
-	if s.unsaved = err != nil; s.unsaved {
+	s.unsaved = err != nil
+	if s.unsaved {
 		return fmt.Errorf("store the position in the archive: %w", err)
 	}
 	return nil
@@ -263,7 +267,8 @@ func (s *sender) refresh(ctx context.Context) error {
 		s.listAt = time.Time{}
 		return fmt.Errorf("read the archive: %w", err)
 	}
-	if s.listAt = time.Now().Add(s.cfg.ListInterval); s.position == nil {
+	s.listAt = time.Now().Add(s.cfg.ListInterval)
+	if s.position == nil {
 		s.listAt = time.Now().Add(min(s.cfg.ListInterval, scanInterval))
 	}
 	return nil
@@ -426,7 +431,9 @@ func (s *sender) state() DestinationState {
 	defer s.mu.Unlock()
 	state := DestinationState{Name: s.destination.Name, Backlog: len(s.backlog), Error: s.failure, ErrorSince: s.failedFrom}
 	if s.position != nil {
-		state.Last, state.Gap, state.Jump = s.position.last(), s.position.Gap.recent(), s.position.Jump.recent()
+		state.Last = s.position.last()
+		state.Gap = s.position.Gap.recent()
+		state.Jump = s.position.Jump.recent()
 		state.Backlog += len(s.position.Placeholders)
 	}
 	if len(s.backlog) > 0 {

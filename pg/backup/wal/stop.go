@@ -26,19 +26,20 @@ func FindStop(ctx context.Context, r *backup.Repository, e backup.Entry, window 
 		return 0, nil
 	}
 	var err error
-	if window.first, err = segmentBefore(ctx, r, e, window, target); err != nil {
+	window.first, err = segmentBefore(ctx, r, e, window, target)
+	if err != nil {
 		return 0, err
 	}
 	var candidate, stop pg.LSN
 	err = readRecords(ctx, r, e, window, func(rec record) bool {
 		switch {
 		case rec.start < target.LSN:
-		case rec.effect.isPermanent() || rec.effect == prepares && !target.includes(rec):
+		case rec.effect.isPermanent(), rec.effect == prepares && !target.includes(rec):
 			if candidate == 0 {
 				candidate = rec.start
 			}
 		case rec.effect != rollsBack && target.includes(rec):
-			candidate = 0
+			candidate = 0 // a stop at the candidate would lose this transaction
 		}
 		if !target.stopsAt(rec) {
 			return true

@@ -110,13 +110,16 @@ func (u User) follow(path string, whole bool) (real string, ok bool) {
 		return "", false
 	}
 	const root = string(filepath.Separator)
-	at, rest, links := root, strings.Split(path, root), 0
+	at := root // the part that has been resolved
+	rest := strings.Split(path, root)
+	links := 0
 	for len(rest) > 0 {
 		next := filepath.Join(at, rest[0])
 		rest = rest[1:]
 		info, err := os.Lstat(next)
 		isLink := err == nil && info.Mode().Type() == fs.ModeSymlink
-		if !whole && (errors.Is(err, fs.ErrNotExist) || !isLink && len(rest) == 0) {
+		isLast := !isLink && len(rest) == 0
+		if !whole && (errors.Is(err, fs.ErrNotExist) || isLast) {
 			info, err = os.Lstat(at) // if the user can modify the parent, the user could replace the element with a link
 			return next, err == nil && u.cannotModify(info, true)
 		}
@@ -131,7 +134,8 @@ func (u User) follow(path string, whole bool) (real string, ok bool) {
 			continue
 		}
 		target, err := os.Readlink(next)
-		if links++; err != nil || links > maxLinks {
+		links++
+		if err != nil || links > maxLinks {
 			return "", false
 		}
 		if filepath.IsAbs(target) {

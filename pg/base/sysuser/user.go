@@ -52,10 +52,12 @@ func LookUp(name string) (User, error) {
 			"create it (useradd --system %s) or name another in postgres.user", name, name)
 	}
 	u := User{Name: name, Other: true}
-	if u.UID, err = number(found.Uid); err != nil {
+	u.UID, err = number(found.Uid)
+	if err != nil {
 		return User{}, err
 	}
-	if u.GID, err = number(found.Gid); err != nil {
+	u.GID, err = number(found.Gid)
+	if err != nil {
 		return User{}, err
 	}
 	if u.UID == 0 {

@@ -108,7 +108,9 @@ func (s *Staging) prepareBuild(m *Marker) (err error) {
 	if err := s.state.Prepare(); err != nil {
 		return err
 	}
-	if earlier, ok := s.interruptedClone(); ok && m.Cloned && earlier.Generation == m.Generation {
+	earlier, interrupted := s.interruptedClone()
+	resumes := interrupted && m.Cloned && earlier.Generation == m.Generation
+	if resumes {
 		m.Tablespaces = earlier.Tablespaces
 		return s.resumeBuild(*m)
 	}
@@ -118,7 +120,8 @@ func (s *Staging) prepareBuild(m *Marker) (err error) {
 	if err := s.dir.User.MakeDir(s.buildDir()); err != nil {
 		return fmt.Errorf("create the staging directory for a new data directory: %w", err)
 	}
-	if s.buildLock, err = Lock(s.dir.User, s.buildDir()); err != nil {
+	s.buildLock, err = Lock(s.dir.User, s.buildDir())
+	if err != nil {
 		return err
 	}
 	s.dir.Step("new directory made")
@@ -138,7 +141,8 @@ func (s *Staging) interruptedClone() (Marker, bool) {
 // resumeBuild reuses the files of an interrupted clone. It first replaces the marker, which may show the build as
 // complete.
 func (s *Staging) resumeBuild(m Marker) (err error) {
-	if s.buildLock, err = Lock(s.dir.User, s.buildDir()); err != nil {
+	s.buildLock, err = Lock(s.dir.User, s.buildDir())
+	if err != nil {
 		return err
 	}
 	if err := s.dir.WriteMarker(s.buildDir(), m); err != nil {
@@ -285,8 +289,12 @@ func (s *Staging) LinkTablespaces(m *Marker, locations map[uint32]string) error 
 // beforehand.
 func (s *Staging) clearTablespaces() error {
 	m, marked, err := ReadMarker(s.dir.User, s.buildDir())
-	if err != nil || !marked || m.Restored == nil && len(m.Tablespaces) == 0 || !s.dir.isOwn(m) {
+	if err != nil || !marked {
 		return err
+	}
+	mayHaveTablespaces := m.Restored != nil || len(m.Tablespaces) > 0
+	if !mayHaveTablespaces || !s.dir.isOwn(m) {
+		return nil
 	}
 	tsDirs := m.Tablespaces
 	if m.Restored != nil {

@@ -52,13 +52,16 @@ func (c *Certificate) Save(files pg.ConfigFiles) error {
 		return err
 	}
 	saved := c.savedDir()
-	if _, rewinding, _ := c.state.Rewinding(mark); (rewinding || c.dir.isAbsent()) && c.dir.User.Owns(saved) {
+	_, rewinding, _ := c.state.Rewinding(mark)
+	originalsMayBeLost := rewinding || c.dir.isAbsent()
+	if originalsMayBeLost && c.dir.User.Owns(saved) {
 		return nil
 	}
 	err = c.removeSaved()
 	for name, relative := range c.paths(files) {
 		target := c.followInside(relative)
-		path, copied := filepath.Join(c.dir.Path, target), filepath.Join(saved, name)
+		path := filepath.Join(c.dir.Path, target)
+		copied := filepath.Join(saved, name)
 		if err == nil && c.dir.has(path) {
 			err = errors.Join(c.dir.User.WithRoot().MakeDir(saved), c.copyPrivately(path, copied))
 			if target != relative {

@@ -53,7 +53,8 @@ func (d *Dir) checkFree(m Marker) (done bool, err error) {
 		return false, err
 	}
 	// Later changes to other fields of the marker are irrelevant here.
-	if current.Cluster == m.Cluster && current.Node == m.Node && current.Generation == m.Generation && current.Removed == "" {
+	sameNode := current.Cluster == m.Cluster && current.Node == m.Node
+	if sameNode && current.Generation == m.Generation && current.Removed == "" {
 		return true, nil
 	}
 	return false, fmt.Errorf("%s %w; move it away or change data_dir", d.Path, ErrExists)

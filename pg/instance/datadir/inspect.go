@@ -87,7 +87,8 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 		return pg.DataDirectory{}, err
 	}
 	found := pg.DataDirectory{State: pg.DirCluster}
-	if found.Version, err = strconv.Atoi(strings.TrimSpace(string(version))); err != nil {
+	found.Version, err = strconv.Atoi(strings.TrimSpace(string(version)))
+	if err != nil {
 		return pg.DataDirectory{}, fmt.Errorf("%s/PG_VERSION contains %q, which is not a version", dir, version)
 	}
 	if found.Version != d.Major {
@@ -99,20 +100,26 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	if markErr != nil && !errors.Is(markErr, strictjson.ErrDamaged) {
 		return pg.DataDirectory{}, markErr
 	}
-	found.Generation, found.RewoundForTerm, found.Copied = mark.Generation, mark.RewoundForTerm, !d.isOwn(mark)
+	found.Generation = mark.Generation
+	found.RewoundForTerm = mark.RewoundForTerm
+	found.Copied = !d.isOwn(mark)
 	if mark.Restored != nil {
 		found.RestoreWarnings = mark.Restored.Warnings
 	}
 	if dir == d.Path {
-		state, is, err := d.State.Rewinding(mark)
+		rewind, interrupted, err := d.State.Rewinding(mark)
 		if err != nil {
 			return pg.DataDirectory{}, err
 		}
-		if markErr != nil && !is {
+		if markErr != nil && !interrupted {
 			return pg.DataDirectory{}, markErr
 		}
-		if is { // pg_rewind may have overwritten the marker with the primary's
-			found.Rewinding, found.Generation, found.RewoundForTerm, found.SystemID = true, state.Before, 0, state.SystemID
+		if interrupted {
+			// pg_rewind may have overwritten the marker with the primary's.
+			found.Rewinding = true
+			found.Generation = rewind.Before
+			found.RewoundForTerm = 0
+			found.SystemID = rewind.SystemID
 		}
 	}
 	found.Standby = d.has(filepath.Join(dir, StandbySignal))
@@ -121,21 +128,29 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	found.BackupLabel = d.has(filepath.Join(dir, "backup_label"))
 	control, err := d.Control.ReadIn(ctx, dir)
 	if err != nil && found.SystemID != 0 {
-		return found, nil // pg_rewind 13 empties the file before it writes it
+		// Only an interrupted rewind has set SystemID so far. pg_rewind 13 empties the file before it writes it.
+		return found, nil
 	}
 	if err != nil {
 		return pg.DataDirectory{}, err
 	}
-	found.SystemID, found.Timeline, found.RecoveryTimeline = control.SystemID, control.Timeline, control.MinRecoveryEndTimeline
-	found.Checkpoint, found.SegmentSize, found.ControlState = control.Checkpoint, control.SegmentSize, control.State
+	found.SystemID = control.SystemID
+	found.Timeline = control.Timeline
+	found.RecoveryTimeline = control.MinRecoveryEndTimeline
+	found.Checkpoint = control.Checkpoint
+	found.SegmentSize = control.SegmentSize
+	found.ControlState = control.State
 	found.StandbyMinimum = control.StandbyMinimum()
 	if control.State == "shut down" && control.Checkpoint == mark.LinkedAt {
+		// A major upgrade has built this standby with the primary's control file, and it has not been started since.
 		found.ControlState = "shut down in recovery"
 	}
-	if found.WasPrimary() && (control.State != mark.RewoundState || control.Checkpoint != mark.RewoundCheckpoint) {
+	changedSinceRewind := control.State != mark.RewoundState || control.Checkpoint != mark.RewoundCheckpoint
+	if found.WasPrimary() && changedSinceRewind {
 		found.RewoundForTerm = 0 // the server has run as a primary since the rewind
 	}
-	if found.Copied && dir == d.Path && (found.Standby || guard.Postmaster(dir) == 0) {
+	isCopiedDataDir := found.Copied && dir == d.Path
+	if isCopiedDataDir && (found.Standby || guard.Postmaster(dir) == 0) {
 		found.NextWAL, err = d.WAL.streamingStart(control, found.BackupLabel)
 	}
 	return found, err

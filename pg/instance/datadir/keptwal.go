@@ -102,8 +102,9 @@ func (s *KeptStore) copyWAL(dir, to string, wal pg.DivergedWAL, segmentSize int6
 			continue
 		}
 		begin := file.StartLSN(segmentSize)
-		// PostgreSQL preallocates segments beyond the end of WAL.
-		if file.Kind != pg.TimelineHistoryFile && (begin+pg.LSN(segmentSize) <= wal.From || begin > wal.To) {
+		endsBefore := begin+pg.LSN(segmentSize) <= wal.From
+		beginsAfter := begin > wal.To // PostgreSQL preallocates segments beyond the end of WAL
+		if file.Kind != pg.TimelineHistoryFile && (endsBefore || beginsAfter) {
 			continue
 		}
 		from := filepath.Join(dir, "pg_wal", entry.Name())

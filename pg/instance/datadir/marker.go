@@ -123,8 +123,12 @@ func (l *Location) CheckOwn(dir string) error {
 	if err != nil {
 		return err
 	}
-	if m, marked, err := ReadMarker(l.User, dir); err != nil || marked && l.isOwn(m) {
+	m, marked, err := ReadMarker(l.User, dir)
+	if err != nil {
 		return err
+	}
+	if marked && l.isOwn(m) {
+		return nil
 	}
 	for _, entry := range entries {
 		if entry.Name() != MarkerFile+sysuser.TempSuffix {

@@ -61,8 +61,10 @@ func (p *Preseeded) checkWAL(wal string) error {
 		return err
 	}
 	for _, server := range servers {
-		if other, err := p.dir.User.Readlink(filepath.Join(server, "pg_wal")); filepath.Join(server, "pg_wal") == wal ||
-			err == nil && other == wal {
+		serverWAL := filepath.Join(server, "pg_wal")
+		target, err := p.dir.User.Readlink(serverWAL)
+		linksToSame := err == nil && target == wal
+		if serverWAL == wal || linksToSame {
 			return fmt.Errorf("%w: its pg_wal points to %s, which the server in %s uses", errIncomplete, wal, server)
 		}
 	}
@@ -103,7 +105,9 @@ func (p *Preseeded) Use(generation, term uint64, control pg.ControlData) error {
 	}
 	m := Marker{Cluster: p.dir.Cluster, Node: p.dir.Node, Generation: generation}
 	if term != 0 {
-		m.RewoundForTerm, m.RewoundState, m.RewoundCheckpoint = term, control.State, control.Checkpoint
+		m.RewoundForTerm = term
+		m.RewoundState = control.State
+		m.RewoundCheckpoint = control.Checkpoint
 	}
 	return p.dir.WriteMarker(p.dir.Path, m)
 }

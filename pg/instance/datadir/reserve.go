@@ -25,8 +25,14 @@ const reserveSuffix = ".ram-reserve"
 // returns the zero Reserve if dir is a mount point, because a sibling file would be on another file system.
 func ReserveOf(as sysuser.User, dir string) (r Reserve, taken pg.Bytes) {
 	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return Reserve{}, 0
+	}
 	var inside, beside, file unix.Stat_t
-	if err != nil || unix.Stat(dir, &inside) != nil || unix.Stat(filepath.Dir(dir), &beside) != nil || inside.Dev != beside.Dev {
+	if unix.Stat(dir, &inside) != nil || unix.Stat(filepath.Dir(dir), &beside) != nil {
+		return Reserve{}, 0
+	}
+	if isMountPoint := inside.Dev != beside.Dev; isMountPoint {
 		return Reserve{}, 0
 	}
 	if !as.Owns(dir) { // pg_wal may be a symlink to any location
@@ -34,7 +40,7 @@ func ReserveOf(as sysuser.User, dir string) (r Reserve, taken pg.Bytes) {
 	}
 	r = Reserve{dir + reserveSuffix, as}
 	if unix.Lstat(r.Path, &file) == nil {
-		taken = pg.Bytes(file.Blocks) * 512
+		taken = pg.Bytes(file.Blocks) * 512 // the unit of st_blocks; see stat(2)
 	}
 	return r, taken
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
@@ -35,7 +36,8 @@ func (l *ServerLog) logDir(files pg.ConfigFiles) (path string, inside bool) {
 	}
 	relative, inside := l.dir.relative(filepath.Clean(path))
 	top, _, _ := strings.Cut(relative, "/")
-	mayContainData := top == "." || top == "base" || top == "global" || strings.HasPrefix(top, "pg_") && !isLogName(top)
+	isServerDir := strings.HasPrefix(top, "pg_") && !isLogName(top) // such as pg_wal, but not pg_log
+	mayContainData := isServerDir || slices.Contains([]string{".", "base", "global"}, top)
 	return filepath.Join(l.dir.Path, relative), inside && !mayContainData
 }
 

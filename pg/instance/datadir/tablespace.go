@@ -27,10 +27,16 @@ type Tablespaces struct {
 // function returns the tablespace's location on the source, or a new sibling of that location if the location is in use
 // on this host.
 func (t *Tablespaces) Locator(generation uint64) func(location string) string {
-	taken := map[string]bool{}
+	taken := map[string]bool{} // the results of earlier calls
+	inUse := func(tsDir string) bool {
+		if taken[tsDir] {
+			return true
+		}
+		return !t.isFree(tsDir) && !t.isInaccessible(tsDir)
+	}
 	return func(location string) string {
 		tsDir := location
-		for n := 1; n < 100 && (taken[tsDir] || !t.isFree(tsDir) && !t.isInaccessible(tsDir)); n++ {
+		for n := 1; n < 100 && inUse(tsDir); n++ {
 			tsDir = fmt.Sprintf("%s%s-%d", t.siblingPrefix(location), t.dir.Node, generation)
 			if n > 1 {
 				tsDir += fmt.Sprintf(".%d", n)

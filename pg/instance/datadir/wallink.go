@@ -19,18 +19,22 @@ const walDir = "pg_wal"
 const walLocationFile = "wal-location.json"
 
 // LinkedWAL returns the target of pg_wal if it is a symlink that points outside the data directory, or an empty string.
-func LinkedWAL(as sysuser.User, dir string) (tsDir string) {
+func LinkedWAL(as sysuser.User, dir string) (target string) {
 	link := filepath.Join(dir, walDir)
 	if _, err := as.Readlink(link); err != nil {
 		return ""
 	}
-	if as.Do(func() (err error) { tsDir, err = filepath.EvalSymlinks(link); return err }) != nil {
+	err := as.Do(func() (err error) {
+		target, err = filepath.EvalSymlinks(link)
+		return err
+	})
+	if err != nil {
 		return ""
 	}
-	if relative, err := filepath.Rel(dir, tsDir); err == nil && filepath.IsLocal(relative) {
+	if relative, err := filepath.Rel(dir, target); err == nil && filepath.IsLocal(relative) {
 		return ""
 	}
-	return tsDir
+	return target
 }
 
 // externalDirs returns the directories of a data directory's tablespaces, and that of its WAL if pg_wal is a link.
@@ -154,5 +158,5 @@ const archiveStatus = "archive_status"
 // isWAL reports whether name is an entry that PostgreSQL or copyWALTo creates in pg_wal.
 func isWAL(name string) bool {
 	_, err := pg.ParseWALFile(name)
-	return err == nil || name == archiveStatus || name == "summaries" || name == unfinishedMark
+	return err == nil || slices.Contains([]string{archiveStatus, "summaries", unfinishedMark}, name)
 }

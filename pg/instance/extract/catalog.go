@@ -50,7 +50,8 @@ ORDER BY t.root, c.oid <> t.root, c.oid`
 // readTables finds the tables of the object. It returns ErrNoObject if the object does not exist.
 func (e *extraction) readTables(ctx context.Context) (err error) {
 	rows, _ := e.source.Query(ctx, tablesQuery, e.Object.Schema, e.Object.Table)
-	if e.tables, err = pgx.CollectRows(rows, pgx.RowToStructByPos[table]); err != nil {
+	e.tables, err = pgx.CollectRows(rows, pgx.RowToStructByPos[table])
+	if err != nil {
 		return fmt.Errorf("read the recovered catalog: %w", err)
 	}
 	switch {
@@ -123,16 +124,19 @@ func (e *extraction) checkTables() error {
 	if e.Object.Table != "" && len(e.tables) == 1 && e.tables[0].Unlogged {
 		return fmt.Errorf("%w: %s is unlogged, so neither the backup nor the WAL has its rows", ErrNoObject, e.Object)
 	}
+	isDump := e.DumpFile != ""
+	isSchema := e.Object.Table == "" && !e.Object.IsDatabase()
 	var unlogged, foreign, elsewhere, children []string
 	for _, t := range e.tables {
+		isInheritanceChild := t.OID != t.Root && !t.Partition
 		switch {
 		case t.Unlogged && t.Kind == "r":
 			unlogged = append(unlogged, t.String())
 		case t.Kind == "f":
 			foreign = append(foreign, t.String())
-		case e.DumpFile != "" && e.Object.Table == "" && !e.Object.IsDatabase() && t.Schema != e.Object.Schema:
+		case isDump && isSchema && t.Schema != e.Object.Schema:
 			elsewhere = append(elsewhere, t.String())
-		case e.DumpFile == "" && !e.Object.IsDatabase() && t.OID != t.Root && !t.Partition:
+		case !isDump && !e.Object.IsDatabase() && isInheritanceChild:
 			children = append(children, t.String())
 		}
 	}

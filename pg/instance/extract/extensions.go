@@ -14,7 +14,8 @@ import (
 // recovered database. Without its library, such an extension may reject the queries of pg_dump.
 func (e *extraction) addLibraries(ctx context.Context, settings map[string]string) (err error) {
 	const parameter = "shared_preload_libraries"
-	if e.extensions, err = e.list(ctx, "SELECT extname::text FROM pg_extension"); err != nil {
+	e.extensions, err = e.list(ctx, "SELECT extname::text FROM pg_extension")
+	if err != nil {
 		return err
 	}
 	var libraries []string

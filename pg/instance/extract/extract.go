@@ -177,11 +177,13 @@ func (e *extraction) inspect(ctx context.Context) error {
 		return err
 	}
 	var err error
-	if e.source, err = e.workspace.Connect(ctx, e.Object.Database); session.HasCode(err, invalidCatalogName) {
+	e.source, err = e.workspace.Connect(ctx, e.Object.Database)
+	switch {
+	case session.HasCode(err, invalidCatalogName):
 		return e.absent(pg.ObjectName{Database: e.Object.Database})
-	} else if err != nil && strings.Contains(err.Error(), invalidDatabase) {
+	case err != nil && strings.Contains(err.Error(), invalidDatabase):
 		return fmt.Errorf("%w: DROP DATABASE had begun at %s; choose a target before that statement began", ErrNoObject, e.Target)
-	} else if err != nil {
+	case err != nil:
 		return err
 	}
 	if err := e.readTables(ctx); err != nil || e.selection.IsWhole() {

@@ -97,7 +97,10 @@ func scanPage(page []byte, visit func(tuple)) {
 	lower := min(int(binary.NativeEndian.Uint16(page[pageLowerAt:])), len(page))
 	for at := pageHeaderSize; at+4 <= lower; at += 4 {
 		item := binary.NativeEndian.Uint32(page[at:])
-		start, flags, length := int(item&0x7fff), item>>15&3, int(item>>17)
+		// The fields of a line pointer; see ItemIdData in PostgreSQL's itemid.h.
+		start := int(item & 0x7fff)
+		flags := item >> 15 & 3
+		length := int(item >> 17)
 		if flags != itemNormal || length < tupleHeaderSize || start+length > len(page) {
 			continue
 		}

@@ -101,7 +101,8 @@ func (l *loader) load(ctx context.Context) error {
 			name = pgx.Identifier{to.Schema, cmp.Or(to.Table, t.Name)}.Sanitize()
 			columns, err = l.createTable(ctx, t, name)
 		}
-		if err == nil && (t.Kind == "r" || t.Kind == "m") {
+		hasRows := t.Kind == "r" || t.Kind == "m" // an ordinary table or a materialized view
+		if err == nil && hasRows {
 			err = l.copyRows(ctx, t.quoted()+columns, name)
 		}
 		if err != nil {

@@ -176,12 +176,16 @@ func (s *Selection) addCatalogs(ctx context.Context, files Files, database uint3
 		catalogs[oid] = []uint32{filenode}
 		s.add(database, filenode)
 	}
-	readable := false
+	readable := false // pg_class has been found to list itself
 	err = scan(ctx, files, dir, mapped[classOID], func(t tuple) {
 		oid, filenode := t.oid(0), t.oid(filenodeAt)
 		readable = readable || oid == classOID
-		if oid < firstNormalOID && oid != largeObjectOID && oid != largeObjectIndexOID && filenode != 0 &&
-			!slices.Contains(catalogs[oid], filenode) {
+		isLargeObjects := oid == largeObjectOID || oid == largeObjectIndexOID
+		if oid >= firstNormalOID || isLargeObjects {
+			return
+		}
+		// The file number is zero for a mapped catalog, and for a relation without storage.
+		if filenode != 0 && !slices.Contains(catalogs[oid], filenode) {
 			catalogs[oid] = append(catalogs[oid], filenode)
 			s.add(database, filenode)
 		}
@@ -207,8 +211,11 @@ func (s *Selection) addTables(
 			err = errors.Join(err, scan(ctx, s.backup, s.dirs[database], filenode, visit))
 		}
 	}
-	schemas, indexes, wanted := map[uint32]bool{}, map[uint32]bool{}, map[uint32]bool{}
-	children := map[uint32][]uint32{}
+	// All keys are OIDs.
+	schemas := map[uint32]bool{} // true for a schema with the object's name
+	indexes := map[uint32]bool{}
+	wanted := map[uint32]bool{}
+	children := map[uint32][]uint32{} // by parent
 	read(namespaceOID, func(t tuple) { schemas[t.oid(0)] = schemas[t.oid(0)] || t.name() == object.Schema })
 	read(inheritsOID, func(t tuple) { children[t.oid(parentAt)] = append(children[t.oid(parentAt)], t.oid(0)) })
 	if object.Table == "" {
@@ -224,7 +231,8 @@ func (s *Selection) addTables(
 		}
 	}
 	read(classOID, func(t tuple) {
-		if schemas[t.oid(namespaceAt)] && !indexes[t.oid(0)] && (object.Table == "" || t.name() == object.Table) {
+		nameMatches := object.Table == "" || t.name() == object.Table
+		if schemas[t.oid(namespaceAt)] && !indexes[t.oid(0)] && nameMatches {
 			want(t.oid(0))
 		}
 	})
@@ -233,7 +241,9 @@ func (s *Selection) addTables(
 		read(sequenceOID, func(t tuple) { want(t.oid(0)) })
 	}
 	read(classOID, func(t tuple) {
-		if toast := toastName.FindStringSubmatch(t.name()); wanted[t.oid(0)] || toast != nil && wanted[parseOID(toast[1])] {
+		toast := toastName.FindStringSubmatch(t.name()) // the name contains the OID of the owning table
+		isToastOfWanted := toast != nil && wanted[parseOID(toast[1])]
+		if wanted[t.oid(0)] || isToastOfWanted {
 			s.add(database, t.oid(filenodeAt))
 		}
 	})

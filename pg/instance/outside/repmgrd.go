@@ -25,9 +25,12 @@ import (
 func findRepmgrd(as sysuser.User, dataDir string) (found, unknown Manager) {
 	all := processes()
 	for _, p := range all {
+		if p.name != repmgrd {
+			continue
+		}
 		// A child of another repmgrd is a fork that is about to execute a command.
-		if p.name != repmgrd || slices.ContainsFunc(all,
-			func(other process) bool { return other.pid == p.parent && other.name == repmgrd }) {
+		isFork := slices.ContainsFunc(all, func(other process) bool { return other.pid == p.parent && other.name == repmgrd })
+		if isFork {
 			continue
 		}
 		m := Manager{Name: repmgrd, PID: p.pid}
@@ -37,7 +40,9 @@ func findRepmgrd(as sysuser.User, dataDir string) (found, unknown Manager) {
 		case managed == "":
 			unknown = m
 		case isSameDir(as, managed, dataDir):
-			m.Unit, m.ConfigFile, m.Database = unitOf(p.pid), file, databaseIn(conf["conninfo"])
+			m.Unit = unitOf(p.pid)
+			m.ConfigFile = file
+			m.Database = databaseIn(conf["conninfo"])
 			m.Paused = isRepmgrdPaused(as, dataDir, conf["node_id"])
 			m.pauseCommand = pauseCommand(as, p.pid, file)
 			return m, Manager{}

@@ -72,10 +72,16 @@ func Configured(files pg.ConfigFiles) (map[string]string, error) {
 // ForUpgrade returns the subset of a cluster's settings for the servers that pg_upgrade starts.
 func ForUpgrade(settings map[string]string) map[string]string {
 	return subset(settings, func(name string) bool {
-		_, isCapacity := capacities[name]
-		return isCapacity || slices.Contains(recorded, name) || slices.Contains(ofHost, name) || isOfLibrary(name) ||
-			name == pg.OutputPluginsSetting || name == "fsync" ||
-			name == "min_wal_size" || name == "max_wal_size" // the defaults are too low for large segments
+		switch name {
+		case pg.OutputPluginsSetting, "fsync":
+			return true
+		case "min_wal_size", "max_wal_size":
+			return true // the defaults are too low for large segments
+		}
+		if _, isCapacity := capacities[name]; isCapacity {
+			return true
+		}
+		return slices.Contains(recorded, name) || slices.Contains(ofHost, name) || isOfLibrary(name)
 	})
 }
 

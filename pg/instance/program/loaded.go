@@ -78,7 +78,8 @@ func (c *Comparison) Refresh(ctx context.Context, r Runner, pid int, running str
 	}
 	if err != nil || loaded.differsFrom(onDisk) {
 		found.Replaced = append(found.Replaced, "postgres")
-		if found.Installed, err = c.versionOf(ctx, r, onDisk); err != nil {
+		found.Installed, err = c.versionOf(ctx, r, onDisk)
+		if err != nil {
 			c.found = nil
 			return
 		}
@@ -91,8 +92,9 @@ func (c *Comparison) Refresh(ctx context.Context, r Runner, pid int, running str
 // versionOf returns the version of the installed binaries, or an empty string if they are incomplete. It runs postgres
 // only if the binary was replaced since the last comparison. It returns an error only on cancellation or timeout.
 func (c *Comparison) versionOf(ctx context.Context, r Runner, onDisk fs.FileInfo) (string, error) {
-	same := c.installed != nil && onDisk != nil && os.SameFile(c.installed, onDisk) && c.installed.ModTime().Equal(onDisk.ModTime())
-	if same && c.found != nil && c.found.Installed != "" {
+	sameFile := c.installed != nil && onDisk != nil && os.SameFile(c.installed, onDisk)
+	unchanged := sameFile && c.installed.ModTime().Equal(onDisk.ModTime())
+	if unchanged && c.found != nil && c.found.Installed != "" {
 		return c.found.Installed, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
@@ -117,7 +119,10 @@ type loadedFiles struct {
 // wrapper script, in which case only the deletion of the executable can be detected.
 func (l loadedFiles) differsFrom(onDisk fs.FileInfo) bool {
 	path, deleted := strings.CutSuffix(l.path, deletedMark)
-	return deleted || onDisk != nil && filepath.Base(path) == "postgres" && !os.SameFile(l.program, onDisk)
+	if deleted {
+		return true
+	}
+	return onDisk != nil && filepath.Base(path) == "postgres" && !os.SameFile(l.program, onDisk)
 }
 
 // isScript reports whether a file begins with "#!".
@@ -140,10 +145,12 @@ func isScript(as sysuser.User, path string) bool {
 func loadedBy(as sysuser.User, pid int) (loaded loadedFiles, err error) {
 	process := "/proc/" + strconv.Itoa(pid)
 	err = as.Do(func() (err error) {
-		if loaded.path, err = os.Readlink(process + "/exe"); err != nil {
+		loaded.path, err = os.Readlink(process + "/exe")
+		if err != nil {
 			return err
 		}
-		if loaded.program, err = os.Stat(process + "/exe"); err != nil {
+		loaded.program, err = os.Stat(process + "/exe")
+		if err != nil {
 			return err
 		}
 		loaded.deletedLibraries, err = deletedLibraries(pid)

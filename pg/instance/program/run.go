@@ -90,7 +90,9 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 		cmd.ExtraFiles = []*os.File{c.Inherit}
 	}
 	cmd.Env = append(r.Environment("PGAPPNAME=ramd"), c.Env...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.Stdin, c.Stdout, writer
+	cmd.Stdin = c.Stdin
+	cmd.Stdout = c.Stdout
+	cmd.Stderr = writer
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Setpgid: true, Pdeathsig: cmp.Or(c.DeathSignal, syscall.SIGKILL), Credential: r.User.Credential(),
 	}

@@ -179,7 +179,10 @@ JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname = 'amcheck'`).Scan
 // See https://www.postgresql.org/docs/current/amcheck.html.
 func checkIndex(ctx context.Context, conn *pgx.Conn, function string, index btreeIndex) error {
 	_, err := conn.Exec(ctx, "SELECT "+function+"($1::pg_catalog.oid::pg_catalog.regclass, true)", index.OID)
-	if err == nil || isCorrupt(err) || ctx.Err() != nil || conn.IsClosed() {
+	if err == nil || isCorrupt(err) {
+		return err
+	}
+	if ctx.Err() != nil || conn.IsClosed() {
 		return err
 	}
 	_, err = conn.Exec(ctx, "SELECT "+function+"($1::pg_catalog.oid::pg_catalog.regclass, false)", index.OID)

@@ -57,7 +57,8 @@ func (s Staged) Inspect(ctx context.Context, o StageOptions, serving func(contex
 			return err
 		}
 		var endpoint Endpoint
-		if endpoint, f.Reached, err = server.awaitPause(ctx, atEnd); err == nil {
+		endpoint, f.Reached, err = server.awaitPause(ctx, atEnd)
+		if err == nil {
 			err = s.save(f)
 		}
 		if err == nil {
@@ -85,7 +86,8 @@ func (s Staged) precedes(ctx context.Context, f stageFile, t Target) bool {
 	case t.Before != 0:
 		return t.Before >= f.Reached.LSN
 	case t.Kind == TargetLSN:
-		return t.LSN >= f.Reached.LSN || t.LSN == from.LSN && t.Inclusive == from.Inclusive
+		sameTarget := t.LSN == from.LSN && t.Inclusive == from.Inclusive
+		return t.LSN >= f.Reached.LSN || sameTarget
 	case t.Kind == TargetTime:
 		passed := cmp.Or(from.Time, f.Reached.Time)
 		return !passed.IsZero() && !t.Time.Before(passed)
@@ -156,13 +158,15 @@ func (s *tempServer) awaitPause(ctx context.Context, atEnd *TargetError) (e Endp
 		if err := conn.QueryRow(ctx, query).Scan(&paused, &position, &commit); err != nil {
 			return e, at, fmt.Errorf("wait for the staged server to reach its target: %w", err)
 		}
-		if at.LSN = position; commit != nil {
+		at.LSN = position
+		if commit != nil {
 			at.Time = commit.UTC()
 		}
-		switch ended := atEnd != nil && position > atEnd.Reached.LSN; {
-		case ended && position < atEnd.Target.LSN:
+		replayedLastRecord := atEnd != nil && position > atEnd.Reached.LSN
+		switch {
+		case replayedLastRecord && position < atEnd.Target.LSN:
 			return e, at, atEnd
-		case ended, paused:
+		case replayedLastRecord, paused:
 			return e, at, nil
 		}
 	}

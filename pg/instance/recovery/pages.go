@@ -32,6 +32,7 @@ var (
 	pagesProgress = regexp.MustCompile(`^\s*(\d+)/(\d+) MB`)
 )
 
+// line processes a line of the output of pg_checksums, and reports whether it belongs in an error message.
 func (b *badPages) line(text string) bool {
 	if match := pagesProgress.FindStringSubmatch(text); match != nil {
 		done, _ := strconv.ParseInt(match[1], 10, 64)
@@ -43,7 +44,8 @@ func (b *badPages) line(text string) bool {
 	if match == nil {
 		return true
 	}
-	if b.count++; b.count <= maxNamed {
+	b.count++
+	if b.count <= maxNamed {
 		b.found = append(b.found, strings.TrimPrefix(match[1], b.dir+"/")+" block "+match[2])
 	}
 	return false
@@ -55,7 +57,8 @@ func (r *Recoverer) checkPages(ctx context.Context, dir string, progress func(Re
 	if err != nil {
 		return err
 	}
-	if checked.Checksums = control.ChecksumVersion != 0; !checked.Checksums {
+	checked.Checksums = control.ChecksumVersion != 0
+	if !checked.Checksums {
 		r.dir.Logger.Warn().Msg("data checksums are off: the pages of the backup cannot be checked; " +
 			"turn them on with pg_checksums --enable")
 		return nil

@@ -90,6 +90,7 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 	}
 	commit, missedTarget := r.promoteAtTarget(ctx, s, o.Target.settings(o.RestoreCommand), o.Target)
 	if missedTarget != nil {
+		// PostgreSQL misses a target at the very end of the WAL. Promote there, and check the position afterwards.
 		atEnd := o.Target.mayBeAtEnd(missedTarget)
 		if atEnd == nil {
 			return datadir.Recovered{}, missedTarget

@@ -92,7 +92,11 @@ func (s *tempServer) start(ctx context.Context) error {
 			s.buffers = nil // the kernel's limits are lower than its spare memory
 			continue
 		}
-		if err == nil || ctx.Err() != nil || s.log == nil || !s.sources.Relieve(s.settings, strings.Join(s.log.lines, "\n")) {
+		if err == nil || ctx.Err() != nil || s.log == nil {
+			return err
+		}
+		raisedLimit := s.sources.Relieve(s.settings, strings.Join(s.log.lines, "\n"))
+		if !raisedLimit {
 			return err
 		}
 		s.r.dir.Logger.Info().Err(err).Msg("starting the temporary server again with the settings that its data needs")

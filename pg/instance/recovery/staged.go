@@ -188,7 +188,10 @@ func (s Staged) Fetch(ctx context.Context, o StageOptions) error {
 // resume returns the state of the copy. Unless that is usable, it fetches the backup first.
 func (s Staged) resume(ctx context.Context, o StageOptions, usable func(stageFile) bool) (stageFile, error) {
 	f := s.load(o.Operation)
-	if f.Stage == stageFetched || f.Stage != stageNone && usable(f) {
+	if f.Stage == stageFetched {
+		return f, nil // nothing has been replayed yet
+	}
+	if f.Stage != stageNone && usable(f) {
 		return f, nil
 	}
 	if o.Fetch == nil {

@@ -69,7 +69,8 @@ func (t Target) Check() error {
 // record, which may not exist.
 func (t Target) mayBeAtEnd(missed error) *TargetError {
 	targetErr, ok := errors.AsType[*TargetError](missed)
-	if !ok || targetErr.Early || t.Kind != TargetImmediate && t.Kind != TargetLSN {
+	needsNextRecord := t.Kind == TargetImmediate || t.Kind == TargetLSN
+	if !ok || targetErr.Early || !needsNextRecord {
 		return nil
 	}
 	return targetErr

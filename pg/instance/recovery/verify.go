@@ -72,7 +72,8 @@ func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checke
 	err = r.useScratch(ctx, o.Dir, func(s *scratchDir) error {
 		r.dir.Step("verifying")
 		server := s.server("verify", o.Progress)
-		if checked.Recovered, err = s.restore(ctx, server, o.SystemID, o.Fetch, o.RecoveryOptions); err != nil {
+		checked.Recovered, err = s.restore(ctx, server, o.SystemID, o.Fetch, o.RecoveryOptions)
+		if err != nil {
 			return r.explainTablespaces(err, s.data())
 		}
 		if o.ReplayOnly {

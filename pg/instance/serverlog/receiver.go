@@ -20,10 +20,14 @@ const maxReasonBytes = 400
 func ReceiverError(lines []string) string {
 	for _, line := range slices.Backward(lines) {
 		m := messageStart.FindStringSubmatchIndex(line)
-		if m == nil || line[0] == '\t' || line[m[2]:m[3]] != "FATAL" || !receiverError.MatchString(line[m[1]:]) {
+		if m == nil || line[0] == '\t' { // a tab begins the continuation of a message
 			continue
 		}
+		severity := line[m[2]:m[3]]
 		text := line[m[1]:]
+		if severity != "FATAL" || !receiverError.MatchString(text) {
+			continue
+		}
 		if line[m[1]-1] == '"' { // csvlog or jsonlog
 			text = quotedText.FindString(text)
 			text, _, _ = strings.Cut(strings.NewReplacer(`""`, `"`, `\"`, `"`).Replace(text), `\n`)

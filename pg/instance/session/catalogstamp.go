@@ -28,8 +28,10 @@ const activityLifetime = 10 * time.Minute
 // at the time of s. That is the case if no transaction has finished on the server, or if the database has had no session
 // that could have written to it.
 func (s CatalogStamp) Unchanged(earlier CatalogStamp) bool {
-	return s.snapshot != "" && s.snapshot == earlier.snapshot ||
-		s.activity != "" && s.activity == earlier.activity && s.at.Sub(earlier.at) < activityLifetime
+	noTransactionFinished := s.snapshot != "" && s.snapshot == earlier.snapshot
+	noActivity := s.activity != "" && s.activity == earlier.activity
+	expired := s.at.Sub(earlier.at) >= activityLifetime
+	return noTransactionFinished || (noActivity && !expired)
 }
 
 // serverStampQuery returns:
@@ -75,8 +77,11 @@ func ReadCatalogStamps(ctx context.Context, conn *pgx.Conn) (map[string]CatalogS
 	var text *string
 	var logins int64
 	own := ownLogins(conn)
-	at, sessions, stamps := time.Now(), map[string]*string{}, map[string]CatalogStamp{}
+	at := time.Now()
+	sessions := map[string]*string{} // by database; nil if one of its sessions may be writing
+	stamps := map[string]CatalogStamp{}
 	err := conn.QueryRow(ctx, serverStampQuery).Scan(&run, &snapshot, &roles)
+	statisticsReliable := roles != "" // see serverStampQuery
 	if err == nil {
 		rows, _ := conn.Query(ctx, sessionStampQuery)
 		_, err = pgx.ForEachRow(rows, []any{&name, &text}, func() error {
@@ -86,7 +91,7 @@ func ReadCatalogStamps(ctx context.Context, conn *pgx.Conn) (map[string]CatalogS
 	}
 	if err == nil {
 		query := databaseStampQuery
-		if roles == "" {
+		if !statisticsReliable {
 			query = "SELECT datname, '', 0::int8 FROM pg_database"
 		}
 		rows, _ := conn.Query(ctx, query)
@@ -95,7 +100,9 @@ func ReadCatalogStamps(ctx context.Context, conn *pgx.Conn) (map[string]CatalogS
 			if snapshot != "" {
 				stamp.snapshot = run + " " + snapshot
 			}
-			if idle, inUse := sessions[name]; roles != "" && (!inUse || idle != nil) {
+			idle, inUse := sessions[name]
+			mayBeWriting := inUse && idle == nil
+			if statisticsReliable && !mayBeWriting {
 				stamp.activity = fmt.Sprint(run, roles, *text, " ", logins-own[name], " ", *cmp.Or(idle, new("")))
 			}
 			stamps[name] = stamp

@@ -113,7 +113,9 @@ func (e *LoginCache) remember(role, database int) {
 	defer e.mu.Unlock()
 	e.externalRole = ""
 	if role != e.role || database != e.database || time.Since(e.since) > retryAfter {
-		e.role, e.database, e.since = role, database, time.Now()
+		e.role = role
+		e.database = database
+		e.since = time.Now()
 	}
 }
 

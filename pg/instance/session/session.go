@@ -57,7 +57,10 @@ func (c Config) connConfig(host, sslmode, role, database, requireAuth string) (*
 	if err != nil {
 		return nil, err
 	}
-	config.User, config.Database, config.Password, config.RequireAuth = role, database, c.Password, requireAuth
+	config.User = role
+	config.Database = database
+	config.Password = c.Password
+	config.RequireAuth = requireAuth
 	config.RuntimeParams = pg.SessionSettings(c.Major)
 	config.RuntimeParams["application_name"] = "ramd"
 	if c.LoginCache != nil {

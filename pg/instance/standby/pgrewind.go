@@ -49,7 +49,9 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 				begun = true // pg_rewind prints this right before its first change
 				d.Step("rewinding")
 			}
-			return !copied && (!strings.HasPrefix(text, "pg_rewind: ") || diagnosticLine.MatchString(text))
+			// Keep only warnings and errors for the error message.
+			isInformation := strings.HasPrefix(text, "pg_rewind: ") && !diagnosticLine.MatchString(text)
+			return !copied && !isInformation
 		},
 	})
 	if err == nil && syncfs {
@@ -57,6 +59,7 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 	}
 	switch {
 	case err != nil && begun:
+		// The directory mixes two histories, so only a clone can repair it.
 		return fmt.Errorf("%w: %w: %w", ErrRewindImpossible, datadir.ErrRewinding, err)
 	case err != nil:
 		if cannotRewind.MatchString(err.Error()) {

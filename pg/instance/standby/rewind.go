@@ -96,7 +96,8 @@ func (d dir) checkRewindable(ctx context.Context, o RewindOptions) (done bool, e
 	case current.Rewinding:
 		return false, fmt.Errorf("%w: %w", ErrRewindImpossible, datadir.ErrRewinding)
 	}
-	return o.Term != 0 && current.RewoundForTerm == o.Term && current.Standby && current.Generation == o.Generation, nil
+	rewoundForThisTerm := o.Term != 0 && current.RewoundForTerm == o.Term
+	return rewoundForThisTerm && current.Standby && current.Generation == o.Generation, nil
 }
 
 // rewindTo makes the directory able to follow the source, running pg_rewind only if necessary.
@@ -151,9 +152,9 @@ const maxCheckpointRecord = 256
 // checkpoint, as in a switchover. There is nothing to rewind in that case. pg_rewind would reach the same conclusion,
 // but rejects servers that have neither data checksums nor wal_log_hints.
 func sourceHasAllWAL(source rewindSource, control pg.ControlData) bool {
-	left, isAncestor := source.history.Switchpoint(control.Timeline)
-	return control.State == "shut down" && isAncestor &&
-		left > control.Checkpoint && left < control.Checkpoint+maxCheckpointRecord
+	switchpoint, isAncestor := source.history.Switchpoint(control.Timeline)
+	followsCheckpoint := switchpoint > control.Checkpoint && switchpoint < control.Checkpoint+maxCheckpointRecord
+	return control.State == "shut down" && isAncestor && followsCheckpoint
 }
 
 // findFork returns the position at which the directory left the primary's history. It returns ErrRewindImpossible if
@@ -236,7 +237,9 @@ func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.
 	if err != nil {
 		return err
 	}
-	if string(own) != source.historyFile && (len(own) > 0 || control.Timeline == source.timeline) {
+	// A directory on an earlier timeline need not have the history file yet.
+	hasTimeline := len(own) > 0 || control.Timeline == source.timeline
+	if hasTimeline && string(own) != source.historyFile {
 		return fmt.Errorf("%w: its timeline %d began at a different position than the primary's", ErrRewindImpossible, source.timeline)
 	}
 	if control.InRecovery() {

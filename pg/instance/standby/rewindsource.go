@@ -112,6 +112,9 @@ func checkpoint(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
+// queryRewindSource reads the identity and the timeline history of a primary. upToDate reports whether its control file
+// has the current timeline, which it lacks until the first checkpoint after a promotion. It returns errSourceStandby
+// for a server in recovery.
 func queryRewindSource(ctx context.Context, conn *pgx.Conn) (source rewindSource, upToDate bool, err error) {
 	var recovery bool
 	var id, inControl, inWAL int64

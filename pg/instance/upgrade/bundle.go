@@ -76,7 +76,8 @@ func walk(root, dir string, major int, visit func(dir string, entries []fs.DirEn
 		return err
 	}
 	for _, entry := range entries {
-		if entry.IsDir() || dir == tablespaceDir && entry.Type() == fs.ModeSymlink {
+		isTablespace := dir == tablespaceDir && entry.Type() == fs.ModeSymlink
+		if entry.IsDir() || isTablespace {
 			if err := walk(root, filepath.Join(dir, entry.Name()), major, visit); err != nil {
 				return err
 			}
@@ -336,7 +337,8 @@ func (b *bundleReader) Read(p []byte) (int, error) {
 		if !errors.Is(err, io.EOF) || b.complete {
 			return n, err
 		}
-		if b.complete, err = b.host.bundleState(b.attempt); err != nil {
+		b.complete, err = b.host.bundleState(b.attempt)
+		if err != nil {
 			return 0, err
 		}
 		if !b.complete && !clock.Sleep(b.ctx, pollInterval) {

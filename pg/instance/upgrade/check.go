@@ -118,7 +118,8 @@ type checker struct {
 
 func (c *checker) checkPaths() {
 	for _, path := range []string{c.dir.Path, c.socketDir, c.dir.Binaries.Dir, c.to.Binaries.Dir} {
-		if strings.ContainsAny(path, "\"'`$\\\n") || path == c.socketDir && strings.Contains(path, ",") {
+		splitsList := path == c.socketDir && strings.Contains(path, ",") // unix_socket_directories is a list
+		if strings.ContainsAny(path, "\"'`$\\\n") || splitsList {
 			c.problem("pg_upgrade cannot pass the path %q to a shell: use one without quotes, backslashes, commas and $", path)
 		}
 	}
@@ -295,8 +296,10 @@ func columnVersionProblem(to Target) string {
 func (c *checker) checkDatabase(ctx context.Context, database string, conn *pgx.Conn) error {
 	extensions, extensionsErr := column(ctx, conn, "SELECT extname FROM pg_extension ORDER BY 1")
 	for _, name := range extensions {
-		if c.shareDir != "" && name != "pgraft" && // ramd installs it
-			!isInstalled(c.to.Settings["extension_control_path"], "$system", c.shareDir, "extension/"+name+".control") {
+		if c.shareDir == "" || name == "pgraft" { // ramd installs pgraft
+			continue
+		}
+		if !isInstalled(c.to.Settings["extension_control_path"], "$system", c.shareDir, "extension/"+name+".control") {
 			c.problem("database %s has the extension %s, which PostgreSQL %d lacks on this host: install its package, "+
 				"or drop the extension", database, name, c.to.Binaries.Major)
 		}
@@ -397,7 +400,9 @@ func (c *checker) checkCluster(ctx context.Context, conn *pgx.Conn) error {
 	}
 	for _, r := range rules {
 		otherVersion := r.before != 0 && c.dir.Major >= r.before
-		if otherVersion || isStandby && !r.onStandby || c.private && r.needsClients {
+		leftToPrimary := isStandby && !r.onStandby
+		lacksClients := c.private && r.needsClients
+		if otherVersion || leftToPrimary || lacksClients {
 			continue
 		}
 		names, err := column(ctx, conn, r.query+" ORDER BY 1")

@@ -98,7 +98,8 @@ func (h *Host) buildAndSwap(
 	if err := build(*r, old, &marker); err != nil {
 		return err
 	}
-	if r.Control, err = h.controlDigest(h.newDir()); err != nil {
+	r.Control, err = h.controlDigest(h.newDir())
+	if err != nil {
 		return err
 	}
 	h.dir.Step("upgraded directory built")
@@ -229,12 +230,15 @@ func (h *Host) explain(output string) string {
 		}
 	}
 	lines = slices.DeleteFunc(lines, func(line string) bool {
-		return strings.Contains(line, h.workDir()) || strings.HasPrefix(line, "---") || strings.HasPrefix(line, "Failure, ") ||
+		isBoilerplate := strings.HasPrefix(line, "---") || strings.HasPrefix(line, "Failure, ") ||
 			strings.HasPrefix(line, "the probable cause")
+		return isBoilerplate || strings.Contains(line, h.workDir())
 	})
 	_ = h.dir.User.Do(func() error {
 		return filepath.WalkDir(h.workDir(), func(path string, entry fs.DirEntry, err error) error {
-			if ext := filepath.Ext(path); err == nil && entry.Type().IsRegular() && (ext == ".txt" || ext == ".log") {
+			ext := filepath.Ext(path)
+			isReport := ext == ".txt" || ext == ".log"
+			if err == nil && entry.Type().IsRegular() && isReport {
 				lines = append(lines, details(path)...)
 			}
 			return nil

@@ -110,7 +110,11 @@ func (c *copier) copyFiles(ctx context.Context, major int) error {
 	}
 	err := walk(c.from, ".", major, func(dir string, entries []fs.DirEntry) ([]fs.DirEntry, error) {
 		entries = only(entries, func(name string) bool {
-			return !temporaryFile.MatchString(name) && (dir != "." || name == "PG_VERSION" || slices.Contains(copiedDirs, name))
+			if temporaryFile.MatchString(name) {
+				return false
+			}
+			isTopLevel := dir == "."
+			return !isTopLevel || name == "PG_VERSION" || slices.Contains(copiedDirs, name)
 		})
 		for _, entry := range entries {
 			if err := errors.Join(ctx.Err(), c.copyEntry(dir, entry)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -124,13 +128,17 @@ func (c *copier) copyFiles(ctx context.Context, major int) error {
 	}
 	for range 10 { // the server may be writing the control file
 		content, err := os.ReadFile(filepath.Join(c.from, controlFile))
-		if _, damage := pg.ParseControlData(content); err != nil || !errors.Is(damage, pg.ErrControlDamaged) {
+		_, parseErr := pg.ParseControlData(content)
+		isTorn := err == nil && errors.Is(parseErr, pg.ErrControlDamaged)
+		if !isTorn {
 			return errors.Join(err, os.WriteFile(filepath.Join(c.to, controlFile), content, 0o600))
 		}
 	}
 	return fmt.Errorf("%s: %w", controlFile, pg.ErrControlDamaged)
 }
 
+// copyEntry copies one entry of the directory dir. A tablespace gets a new location beside the copy, and a relation in
+// holes becomes a sparse file of the same size.
 func (c *copier) copyEntry(dir string, entry fs.DirEntry) error {
 	path := filepath.Join(dir, entry.Name())
 	switch relation := linkedFork(entry.Name()); {
@@ -174,7 +182,8 @@ func (c *copier) copyWAL(first, last string) error {
 	entries, err := os.ReadDir(filepath.Join(c.from, "pg_wal"))
 	for _, entry := range entries {
 		name := entry.Name()
-		if len(name) == len(first) && first <= name && name <= last || strings.HasSuffix(name, ".history") {
+		inRange := len(name) == len(first) && first <= name && name <= last
+		if inRange || strings.HasSuffix(name, ".history") {
 			err = errors.Join(err, c.copyFile(filepath.Join("pg_wal", name)))
 		}
 	}

@@ -135,12 +135,12 @@ func (u *unpacker) extract(in *tar.Reader) error {
 		entry, err := in.Next()
 		switch {
 		case errors.Is(err, io.EOF) && last == controlFile:
-			return nil
+			return nil // a complete bundle ends with the control file
 		case errors.Is(err, io.EOF):
 			return io.ErrUnexpectedEOF
 		case err != nil:
 			return err
-		case !filepath.IsLocal(entry.Name) || entry.Linkname != "" && !filepath.IsLocal(entry.Linkname):
+		case !filepath.IsLocal(entry.Name), entry.Linkname != "" && !filepath.IsLocal(entry.Linkname):
 			return fmt.Errorf("entry %q is outside the data directory", entry.Name)
 		case entry.Typeflag == tar.TypeDir:
 			err = u.makeDir(entry.Name)

@@ -83,7 +83,8 @@ func (h *Host) ensurePrepared(ctx context.Context, to Target, connect Connector)
 	if err != nil {
 		return fmt.Errorf("query the encoding and locale of template0: %w", err)
 	}
-	if p.Basis, err = h.basisFor(ctx, to); err != nil {
+	p.Basis, err = h.basisFor(ctx, to)
+	if err != nil {
 		return err
 	}
 	if err := errors.Join(h.makeWorkDir(), h.forgetPrepared()); err != nil {

@@ -30,6 +30,7 @@ func (h *Host) Revert(ctx context.Context) error {
 		}
 		defer lock.Close()
 		if r.Progress == pg.UpgradeConverted && (h.dir.CheckStopped() != nil || h.started(r)) {
+			// Both directories share their relation files, so a server on the new one may have changed the old data.
 			return ErrStarted
 		}
 		if r.Progress == pg.UpgradeSetAside {
@@ -150,7 +151,8 @@ func (h *Host) CleanUp() error {
 		if err != nil || r.Progress == "" {
 			return err
 		}
-		if r.Progress == pg.UpgradeIncomplete || r.Progress == pg.UpgradeConverted && !h.started(r) {
+		notYetStarted := r.Progress == pg.UpgradeConverted && !h.started(r)
+		if r.Progress == pg.UpgradeIncomplete || notYetStarted {
 			return errors.New("the old data directory is kept until a server has run on the new one")
 		}
 		if err := errors.Join(h.removeTablespaces(h.oldDir(), r.From), h.removeWAL(h.oldDir())); err != nil {

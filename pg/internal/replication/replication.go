@@ -33,7 +33,8 @@ func Config(c pg.Conninfo, password string) (*pgconn.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if config.Password = password; password != "" {
+	config.Password = password
+	if password != "" {
 		config.RequireAuth = pg.SCRAM
 	}
 	return config, nil

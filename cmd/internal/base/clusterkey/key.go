@@ -156,7 +156,8 @@ func (f *File) refresh() (contents, error) {
 		return f.contents, f.problem
 	}
 	c, readErr := read(f.path)
-	if f.problem = cmp.Or(readErr, err); f.problem == nil {
+	f.problem = cmp.Or(readErr, err)
+	if f.problem == nil {
 		f.contents, f.changed = c, info.ModTime()
 	}
 	return f.contents, f.problem

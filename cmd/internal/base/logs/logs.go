@@ -79,7 +79,8 @@ func Open(w *os.File, o Options) (*Log, error) {
 		return nil, fmt.Errorf("unknown log format %q: use auto, json or text", o.Format)
 	}
 	if o.File != "" {
-		if l.file, err = openFile(o.File); err != nil {
+		l.file, err = openFile(o.File)
+		if err != nil {
 			return nil, err
 		}
 		l.out = zerolog.MultiLevelWriter(l.out, l.file)

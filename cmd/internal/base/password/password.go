@@ -55,7 +55,10 @@ func Parse(text []byte) (string, error) {
 //
 // See https://www.rfc-editor.org/rfc/rfc4013.
 func isMapped(r rune) bool {
-	return r > unicode.MaxASCII && (r == 0x034F || r == 0x1806 || unicode.In(r, unicode.Cf, unicode.Zs, unicode.Variation_Selector))
+	if r <= unicode.MaxASCII {
+		return false
+	}
+	return r == 0x034F || r == 0x1806 || unicode.In(r, unicode.Cf, unicode.Zs, unicode.Variation_Selector)
 }
 
 // padding hides the length of a password, which is padded with NUL bytes to a multiple of this size.

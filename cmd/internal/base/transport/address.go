@@ -54,8 +54,10 @@ func ParseAddress(addr, defaultPort string) (string, error) {
 	joined := net.JoinHostPort(host, port)
 	// Validate the host name by parsing it as part of a URL.
 	parsed, err := url.Parse(URL(joined, "/"))
-	if _, portErr := strconv.ParseUint(port, 10, 16); host == "" || err != nil || portErr != nil ||
-		parsed.Host != joined || parsed.Path != "/" || strings.ContainsAny(host, "[]%") {
+	parsesUnchanged := err == nil && parsed.Host == joined && parsed.Path == "/"
+	validHost := host != "" && !strings.ContainsAny(host, "[]%")
+	_, portErr := strconv.ParseUint(port, 10, 16)
+	if !parsesUnchanged || !validHost || portErr != nil {
 		return "", fmt.Errorf("address %q is not of the form host:port", addr)
 	}
 	return joined, nil

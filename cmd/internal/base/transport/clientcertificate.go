@@ -20,7 +20,9 @@ type CertificateFiles struct{ Certificate, Key string }
 // If caSecret is nil or returns "", the CA is that of the members. ServeClients must be called before the first
 // connection.
 func (c *Credentials) ServeClients(names []string, caSecret func() string, files func() CertificateFiles) {
-	c.names, c.caSecret, c.files = names, caSecret, files
+	c.names = names
+	c.caSecret = caSecret
+	c.files = files
 }
 
 // ClientCertificateProblem returns an error if the operator-supplied certificate cannot be loaded, has expired or
@@ -108,7 +110,10 @@ func (l *loadedCertificate) load(files CertificateFiles, now time.Time) (*tls.Ce
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if files != l.files {
-		l.files, l.changed, l.cert, l.problem = files, [2]time.Time{}, nil, nil
+		l.files = files
+		l.changed = [2]time.Time{}
+		l.cert = nil
+		l.problem = nil
 	}
 	if files.Certificate == "" {
 		return nil, nil
@@ -126,7 +131,9 @@ func (l *loadedCertificate) load(files CertificateFiles, now time.Time) (*tls.Ce
 	}
 	if changed != l.changed {
 		cert, err := readPair(files)
-		if l.changed, l.problem = changed, err; err == nil {
+		l.changed = changed
+		l.problem = err
+		if err == nil {
 			l.cert = &cert
 		} else {
 			l.problem = fmt.Errorf("%s and %s: %w", files.Certificate, files.Key, err)

@@ -50,7 +50,8 @@ type issuer struct {
 // isFresh reports whether the certificates are not yet due for renewal, and were issued for caSecret.
 func (i issuer) isFresh(now time.Time, caSecret string) bool {
 	age := now.Round(0).Sub(i.issued)
-	return i.own != nil && age >= 0 && age <= renewAfter && i.caSecret == caSecret
+	isRecent := age >= 0 && age <= renewAfter // the age is negative if the clock was set back
+	return i.own != nil && isRecent && i.caSecret == caSecret
 }
 
 var errNoCluster = errors.New("this ramd does not belong to a cluster yet")

@@ -62,7 +62,9 @@ func (h *Heartbeats) SetPrimary(primary string, term uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.primary != primary || h.term != term {
-		h.primary, h.term, h.primarySince = primary, term, time.Now()
+		h.primary = primary
+		h.term = term
+		h.primarySince = time.Now()
 	}
 }
 

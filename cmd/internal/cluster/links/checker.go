@@ -194,16 +194,21 @@ func (e *entry) record(began time.Time, err error) {
 	delay := retryDelay
 	switch {
 	case err == nil:
-		e.Error, e.failures, delay = "", 0, Interval
+		e.Error = ""
+		e.failures = 0
+		delay = Interval
 	case e.known && e.failures == 0:
 		e.failures++
 	default:
 		e.Error = err.Error()
-		if e.failures++; e.failures > fastRetries {
+		e.failures++
+		if e.failures > fastRetries {
 			delay = slowRetryDelay
 		}
 	}
-	e.known, e.began, e.due = true, began, time.Now().Add(delay)
+	e.known = true
+	e.began = began
+	e.due = time.Now().Add(delay)
 }
 
 // CheckNow checks the given links, and returns Results afterwards. It skips links that this node's copy of the cluster

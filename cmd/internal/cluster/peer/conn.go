@@ -123,7 +123,8 @@ func (p *pool) call(ctx context.Context, to Node, path string, in, out any) erro
 // CheckReceiver).
 func (p *pool) release(to Node, c *conn, err error) (responded bool) {
 	_, rejected := errors.AsType[*api.Error](err)
-	if err != nil && !rejected || api.HasStatus(err, http.StatusUnauthorized) || api.HasStatus(err, http.StatusPreconditionFailed) {
+	isBroken := err != nil && !rejected
+	if isBroken || api.HasStatus(err, http.StatusUnauthorized) || api.HasStatus(err, http.StatusPreconditionFailed) {
 		c.close()
 		return false
 	}

@@ -93,7 +93,8 @@ Ctrl-C stops the progress display but does not cancel the job. The exit code is
 	names.CompleteSpecFlag(a.App, cmd, "node", names.DataNodes)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		var err error
-		if r.Backup, err = names.BackupArg(args); err != nil {
+		r.Backup, err = names.BackupArg(args)
+		if err != nil {
 			return err
 		}
 		r.By = a.Sys.User

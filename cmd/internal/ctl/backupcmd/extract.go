@@ -83,11 +83,13 @@ func (a app) completeRequest(f *extractFlags) (err error) {
 	if _, _, err := r.Names(pg.Database); err != nil {
 		return cli.Usagef("%s", err)
 	}
-	if r.Target, err = f.target(a.Sys.Zone); err != nil {
+	r.Target, err = f.target(a.Sys.Zone)
+	if err != nil {
 		return err
 	}
 	if f.diskLimit != "" {
-		if r.DiskLimit, err = pg.ParseBytes(f.diskLimit); err != nil || r.DiskLimit == 0 {
+		r.DiskLimit, err = pg.ParseBytes(f.diskLimit)
+		if err != nil || r.DiskLimit == 0 {
 			return cli.Usagef("--disk-limit %q is not a size such as 20GB", f.diskLimit)
 		}
 	}
@@ -130,7 +132,9 @@ func (a app) extract(ctx context.Context, f extractFlags) error {
 		return err
 	}
 	// Use the backup and the node that were confirmed.
-	r.Repository, r.Backup, r.Node = plan.Backup.Repository, plan.Backup.ID, plan.Job.Node
+	r.Repository = plan.Backup.Repository
+	r.Backup = plan.Backup.ID
+	r.Node = plan.Job.Node
 	if plan, err = client.Extract(ctx, r); err != nil {
 		return err
 	}

@@ -109,7 +109,9 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 		return err
 	}
 	// Restore the backup that was confirmed, even if a newer one has completed since.
-	r.Repository, r.Backup, r.Node = plan.Backup.Repository, plan.Backup.ID, plan.Node
+	r.Repository = plan.Backup.Repository
+	r.Backup = plan.Backup.ID
+	r.Node = plan.Node
 	plan, err = client.Restore(ctx, r)
 	if err != nil {
 		return err

@@ -42,14 +42,16 @@ the point-in-time recovery window, it can be restored only to its end.`,
 	cmd.Flags().BoolVar(&clear, "clear", false, "let retention apply to the backup again")
 	names.AddRepositoryFlag(a.App, cmd, &r.Repository)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) (err error) {
-		if r.Backup, err = names.BackupArg(args); err != nil {
+		r.Backup, err = names.BackupArg(args)
+		if err != nil {
 			return err
 		}
 		if clear == (until != "") {
 			return cli.Usagef("specify either --until DATE or --clear")
 		}
 		if !clear {
-			if r.Until, err = parseUntil(until, a.Sys.Zone); err != nil {
+			r.Until, err = parseUntil(until, a.Sys.Zone)
+			if err != nil {
 				return cli.Usagef("--until %s", err)
 			}
 		}

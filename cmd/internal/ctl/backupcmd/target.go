@@ -42,12 +42,14 @@ func (f *targetFlags) target(zone *time.Location) (state.RecoveryTarget, error) 
 	}
 	var err error
 	if f.time != "" {
-		if t.Time, err = pg.ParseTimestamp(f.time, cmp.Or(zone, time.UTC)); err != nil {
+		t.Time, err = pg.ParseTimestamp(f.time, cmp.Or(zone, time.UTC))
+		if err != nil {
 			return t, cli.Usagef("--to-time %s", err)
 		}
 	}
 	if f.lsn != "" {
-		if t.LSN, err = pg.ParseLSN(f.lsn); err != nil || t.LSN == 0 {
+		t.LSN, err = pg.ParseLSN(f.lsn)
+		if err != nil || t.LSN == 0 {
 			return t, cli.Usagef("--to-lsn %q is not of the form 0/16B3748", f.lsn)
 		}
 	}

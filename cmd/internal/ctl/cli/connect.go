@@ -41,7 +41,8 @@ func (a *App) ClientWithFallback(nodes []string, timeout time.Duration) (*api.Cl
 	addrs := a.addrs()
 	for _, addr := range nodes {
 		host, _, err := net.SplitHostPort(addr)
-		if err == nil && (ca != "" || transport.IsLoopback(host)) && !slices.Contains(addrs, addr) {
+		protectsToken := ca != "" || transport.IsLoopback(host)
+		if err == nil && protectsToken && !slices.Contains(addrs, addr) {
 			addrs = append(addrs, addr)
 		}
 	}

@@ -115,7 +115,9 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 			a.Warn("This string lists the nodes, because the endpoint leads to the poolers. Add --pooled to use it.")
 		}
 	}
-	e.user, e.dbname, e.caFile = f.user, f.dbname, a.serverCAFile(resp)
+	e.user = f.user
+	e.dbname = f.dbname
+	e.caFile = a.serverCAFile(resp)
 	s, err := format(e)
 	if err != nil {
 		return err
@@ -177,7 +179,8 @@ func directTo(c *spec.Cluster, nodes []spec.Node, readOnly bool) destination {
 
 // useEndpoint replaces the nodes with the first name of the spec's endpoint, or else with its addresses.
 func (e *destination) useEndpoint(c *spec.Cluster) {
-	if e.hosts = c.EndpointHosts(); len(c.Endpoint.Names) > 0 {
+	e.hosts = c.EndpointHosts()
+	if len(c.Endpoint.Names) > 0 {
 		e.hosts = e.hosts[:1]
 	}
 	e.ports = slices.Repeat(e.ports[:1], len(e.hosts))

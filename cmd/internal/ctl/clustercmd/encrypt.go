@@ -52,7 +52,8 @@ key, so you can encrypt passwords before the cluster exists.`,
 		}
 		out, line := encryptOutput{Format: cli.OutputFormat, PublicKey: key}, key
 		if !showKey {
-			if out.Value, err = a.encryptInput(key); err != nil {
+			out.Value, err = a.encryptInput(key)
+			if err != nil {
 				return err
 			}
 			line = out.Value

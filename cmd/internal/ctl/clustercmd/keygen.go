@@ -85,7 +85,8 @@ func (a app) keygen(path string, write func(string) error, done string) error {
 	if a.JSON() {
 		return a.PrintJSON(keygenOutput{Format: cli.OutputFormat, File: path, PublicKey: public})
 	}
-	if a.Info(done, path); public != "" {
+	a.Info(done, path)
+	if public != "" {
 		a.Info("Public key for ramctrl encrypt --key: %s", public)
 	}
 	return nil

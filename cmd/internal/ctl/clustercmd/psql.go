@@ -152,8 +152,9 @@ func findPsql(c *spec.Cluster) (string, error) {
 	}
 	for _, dir := range dirs {
 		path := filepath.Join(dir, "psql")
-		if info, err := os.Stat(path); dir != "" && err == nil && info.Mode()&0o111 != 0 &&
-			hostfile.ReplaceableReason(path, uint32(os.Geteuid())) == "" {
+		info, err := os.Stat(path)
+		isProgram := dir != "" && err == nil && info.Mode()&0o111 != 0
+		if isProgram && hostfile.ReplaceableReason(path, uint32(os.Geteuid())) == "" {
 			return path, nil
 		}
 	}

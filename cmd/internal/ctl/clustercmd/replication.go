@@ -22,7 +22,9 @@ func (a app) replicationCommand() *cobra.Command {
 		stopped: true, request: (*api.Client).StopReplication,
 		done: "Replication to standby %s is stopped. Restart it with: ramctrl replication start %[1]s",
 	})
-	stop.Use, stop.Short, stop.Example = "stop NODE", "Stop replication to a standby", "  ramctrl replication stop c"
+	stop.Use = "stop NODE"
+	stop.Short = "Stop replication to a standby"
+	stop.Example = "  ramctrl replication stop c"
 	stop.Long = `Stop the WAL receiver of a standby. It stays stopped across restarts of
 PostgreSQL and ramd. The standby keeps serving reads, and commits do not wait
 for it. The request is rejected if it would block all commits.
@@ -33,7 +35,9 @@ disk.`
 		request: (*api.Client).StartReplication,
 		done:    "Replication to standby %s is starting.",
 	})
-	start.Use, start.Short, start.Example = "start NODE", "Restart replication to a standby", "  ramctrl replication start c"
+	start.Use = "start NODE"
+	start.Short = "Restart replication to a standby"
+	start.Example = "  ramctrl replication start c"
 	cmd.AddCommand(a.replicationStatusCommand(), stop, start, a.resetSlotCommand())
 	return cmd
 }

@@ -158,7 +158,8 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 			if got.err != nil && ctx.Err() == nil && !follow.IsTransient(got.err) {
 				return got.err
 			}
-			if w.problem = got.err; got.err == nil {
+			w.problem = got.err
+			if got.err == nil {
 				w.last, w.received = got.status, time.Now()
 			}
 		case <-tick.C:

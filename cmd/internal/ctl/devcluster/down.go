@@ -171,9 +171,10 @@ func (p *clusterDir) stopServer(ctx context.Context, node string, mode guard.Mod
 	}
 	defer client.Close()
 	dataDir = client.Last().DataDir
-	var guardErr *guard.Error
 	err = client.Stop(ctx, mode, postgresTimeout)
-	if err != nil && !errors.Is(err, guard.ErrLost) && !(errors.As(err, &guardErr) && guardErr.Code == guard.CodeEnded) {
+	guardErr, rejected := errors.AsType[*guard.Error](err)
+	hasEnded := errors.Is(err, guard.ErrLost) || (rejected && guardErr.Code == guard.CodeEnded)
+	if err != nil && !hasEnded {
 		return dataDir, fmt.Errorf("stop PostgreSQL of node %s: %w", node, err)
 	}
 	select {

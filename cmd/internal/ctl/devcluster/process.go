@@ -76,7 +76,9 @@ func (p *clusterDir) identify(pid int) (process, bool) {
 	case slices.Contains(dataDirPrograms, filepath.Base(args[0])):
 		for _, arg := range args {
 			if i := strings.IndexByte(arg, '/'); i >= 0 {
-				if q.kind, q.node = program, p.nodeOf(arg[i:]); q.node != "" {
+				q.kind = program
+				q.node = p.nodeOf(arg[i:])
+				if q.node != "" {
 					return q, true
 				}
 			}

@@ -36,7 +36,8 @@ func findRamd(ramctrl, path string) (string, error) {
 	for _, dir := range append([]string{filepath.Dir(ramctrl)}, filepath.SplitList(path)...) {
 		candidate := filepath.Join(dir, "ramd")
 		info, err := os.Stat(candidate)
-		if err == nil && filepath.IsAbs(dir) && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
+		isProgram := err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0
+		if isProgram && filepath.IsAbs(dir) {
 			return candidate, nil
 		}
 	}

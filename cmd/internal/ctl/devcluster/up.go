@@ -108,7 +108,8 @@ func (d *dev) prepareDir(c *spec.Cluster, path string, f upFlags) (*clusterDir, 
 		return nil, err
 	}
 	now := savedState{Cluster: c.Name, Vars: f.vars, Watch: f.watch}
-	if now.Spec, err = filepath.Abs(path); err != nil {
+	now.Spec, err = filepath.Abs(path)
+	if err != nil {
 		return nil, err
 	}
 	for _, file := range f.varFiles {
@@ -130,7 +131,10 @@ func (d *dev) prepareDir(c *spec.Cluster, path string, f upFlags) (*clusterDir, 
 			"remove it with ramctrl dev down --dir %s, or choose another directory with --dir",
 			dir, p.Cluster, p.Spec, shellWord(dir))
 	}
-	p.Spec, p.Vars, p.VarFiles, p.Watch = now.Spec, now.Vars, now.VarFiles, now.Watch
+	p.Spec = now.Spec
+	p.Vars = now.Vars
+	p.VarFiles = now.VarFiles
+	p.Watch = now.Watch
 	return p, nil
 }
 

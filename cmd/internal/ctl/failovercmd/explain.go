@@ -106,8 +106,10 @@ func (a app) explainFile(path string) error {
 
 // sameOutcome compares two decisions without their explanations, whose wording may differ between versions.
 func sameOutcome(a, b state.Decision) bool {
-	return a.Term == b.Term && a.Chosen == b.Chosen && a.PromoteDiverged == b.PromoteDiverged &&
-		a.AwaitReplay == b.AwaitReplay && (a.PossibleLoss == "") == (b.PossibleLoss == "")
+	sameChoice := a.Term == b.Term && a.Chosen == b.Chosen
+	sameMethod := a.PromoteDiverged == b.PromoteDiverged && a.AwaitReplay == b.AwaitReplay
+	sameRisk := (a.PossibleLoss == "") == (b.PossibleLoss == "")
+	return sameChoice && sameMethod && sameRisk
 }
 
 func decisionLine(v state.Decision) string {

@@ -155,7 +155,8 @@ func (a app) switchOver(ctx context.Context, f failoverFlags) error {
 	}
 	if f.at != "" {
 		var err error
-		if f.when, err = a.parseTime(f.at, time.Now()); err != nil {
+		f.when, err = a.parseTime(f.at, time.Now())
+		if err != nil {
 			return err
 		}
 	}

@@ -94,7 +94,8 @@ func (a app) upgradeAction(
 		if err != nil {
 			return err
 		}
-		if until.ID = started.Operation; started.Rollback != nil {
+		until.ID = started.Operation
+		if started.Rollback != nil {
 			until.Plan = started.Rollback
 		}
 		return until.Run(ctx, a.App, client)

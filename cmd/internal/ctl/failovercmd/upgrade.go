@@ -126,8 +126,13 @@ func (a app) previewUpgrade(ctx context.Context, client *api.Client) (api.MinorU
 	deadline := time.Now().Add(comparisonDelay)
 	for first := true; ; first = false {
 		r, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{DryRun: true})
-		if err != nil || r.Operation != 0 || !r.Plan.Empty() && len(r.Plan.Rejections) == 0 || time.Now().After(deadline) {
+		if err != nil {
 			return r, err
+		}
+		inProgress := r.Operation != 0
+		canStart := !r.Plan.Empty() && len(r.Plan.Rejections) == 0
+		if inProgress || canStart || time.Now().After(deadline) {
+			return r, nil
 		}
 		if first {
 			a.Info("Waiting up to %s for every node to check its installed files.", render.Elapsed(comparisonDelay))

@@ -59,8 +59,12 @@ func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, 
 		end = Result{Outcome: Superseded, Reason: fmt.Sprintf("revision %d was replaced by revision %d before "+
 			"it was complete", result.Revision, now)}
 	}
-	result.Run, result.Outcome, result.Reason = w.run, end.Outcome, end.Reason
-	result.Steps, result.ElapsedMS, result.Leftovers = w.last.Run.Steps, w.last.Elapsed.Milliseconds(), w.last.Leftovers
+	result.Run = w.run
+	result.Outcome = end.Outcome
+	result.Reason = end.Reason
+	result.Steps = w.last.Run.Steps
+	result.ElapsedMS = w.last.Elapsed.Milliseconds()
+	result.Leftovers = w.last.Leftovers
 	result.Failovers, result.Warnings = w.last.Failovers, w.last.Warnings
 	for _, warning := range result.Warnings {
 		a.Warn("Warning: %s.", warning)

@@ -76,7 +76,8 @@ func (a app) drift(ctx context.Context, client *api.Client, f driftFlags) error 
 		a.Warn("Warning: could not compare %s.", text)
 	}
 	if f.patch && len(out.Drift) > 0 {
-		if out.Patch, err = a.driftPatch(ctx, client, out.Drift); err != nil {
+		out.Patch, err = a.driftPatch(ctx, client, out.Drift)
+		if err != nil {
 			return err
 		}
 	}

@@ -45,8 +45,8 @@ func isStillManaged(c *spec.Cluster, n api.NodeInfo) bool {
 func releasedPrimary(nodes []api.NodeInfo) (string, error) {
 	var primaries []string
 	for _, n := range nodes {
-		if n.Report.ReleasedTo != "" && n.State != status.NodeUnreachable && n.Report.Data.State == pg.DirCluster &&
-			!n.Report.Data.Standby {
+		hasPrimaryData := n.Report.Data.State == pg.DirCluster && !n.Report.Data.Standby
+		if n.Report.ReleasedTo != "" && n.State != status.NodeUnreachable && hasPrimaryData {
 			primaries = append(primaries, n.Name)
 		}
 	}

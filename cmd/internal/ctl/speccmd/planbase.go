@@ -109,7 +109,8 @@ func exportBase(ctx context.Context, target, revision string) (baseTree, error) 
 	if !strings.HasPrefix(commit.ID, revision) {
 		base.name = fmt.Sprintf("%s (%s)", revision, base.name)
 	}
-	if base.dir, err = os.MkdirTemp("", "ramctrl-base-"); err != nil {
+	base.dir, err = os.MkdirTemp("", "ramctrl-base-")
+	if err != nil {
 		return baseTree{}, err
 	}
 	if err := repo.Export(ctx, commit.ID, base.dir); err != nil {
@@ -132,7 +133,9 @@ func (b baseTree) locate(path string) string {
 // variable file is read from the commit if it exists there. Otherwise both sides of the comparison use the local file,
 // which may be a file of secrets that Git ignores.
 func (b baseTree) load(ctx context.Context, target string, find finder, opts specfile.Options) ([]fleet.Spec, error) {
-	opts.Root, opts.IgnoreUndeclared, opts.VarFiles = b.dir, true, slices.Clone(opts.VarFiles)
+	opts.Root = b.dir
+	opts.IgnoreUndeclared = true
+	opts.VarFiles = slices.Clone(opts.VarFiles)
 	for i, path := range opts.VarFiles {
 		if _, err := os.Stat(b.locate(path)); err == nil {
 			opts.VarFiles[i] = b.locate(path)
@@ -170,7 +173,10 @@ func pairSpecs(before, after []fleet.Spec) []specPair {
 			continue
 		}
 		moved := slices.IndexFunc(pairs, func(p specPair) bool {
-			return p.before == nil && p.after.Cluster != nil && s.Cluster != nil && p.after.Cluster.Name == s.Cluster.Name
+			if p.before != nil || p.after.Cluster == nil || s.Cluster == nil {
+				return false
+			}
+			return p.after.Cluster.Name == s.Cluster.Name
 		})
 		if moved >= 0 {
 			pairs[moved].before = &before[i]

@@ -16,10 +16,12 @@ import (
 
 // concernsPoolers reports whether the plan may start or restart poolers.
 func concernsPoolers(plan planner.Plan, c *spec.Cluster) bool {
-	return c != nil && c.Pooler != nil && c.ReleaseTo == "" &&
-		slices.ContainsFunc(plan.Changes, func(change planner.Change) bool {
-			return change.Object == "pooler" || strings.HasPrefix(change.Object, "node ")
-		})
+	if c == nil || c.Pooler == nil || c.ReleaseTo != "" {
+		return false
+	}
+	return slices.ContainsFunc(plan.Changes, func(change planner.Change) bool {
+		return change.Object == "pooler" || strings.HasPrefix(change.Object, "node ")
+	})
 }
 
 // awaitPoolers waits until the poolers are listening, so that a script can connect right after ramctrl apply. The run

@@ -120,7 +120,9 @@ func (a app) write(ctx context.Context, path string, f specFlags, loaded specfil
 		return edited.Spec, err
 	}
 	sources, err := editSources(loaded, current.Spec, evaluate)
-	if err != nil && !errors.Is(err, hclspec.ErrGenerated) && len(loaded.Sources) == 1 && len(loaded.Modules) == 0 {
+	isSingleFile := len(loaded.Sources) == 1 && len(loaded.Modules) == 0
+	if err != nil && !errors.Is(err, hclspec.ErrGenerated) && isSingleFile {
+		// The file cannot be edited in place, so it is replaced as a whole.
 		only := loaded.Sources[0]
 		sources = []hclspec.Source{{Name: only.Name, Text: hclspec.WithSensitiveDefaults([]byte(current.Source), only.Text)}}
 		if c, _ := evaluate(sources); c != nil && c.PublicDigest() == current.Spec.PublicDigest() {

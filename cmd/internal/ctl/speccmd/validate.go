@@ -186,7 +186,9 @@ func validated(s fleet.Spec) validatedSpec {
 		v.Error = s.Err.Error()
 	}
 	if s.Cluster != nil {
-		v.Valid, v.Cluster, v.Digest = true, s.Cluster.Name, s.Cluster.PublicDigest()
+		v.Valid = true
+		v.Cluster = s.Cluster.Name
+		v.Digest = s.Cluster.PublicDigest()
 		v.Survival = survival.Of(s.Cluster.Topology())
 	}
 	return v

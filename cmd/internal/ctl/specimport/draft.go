@@ -112,12 +112,15 @@ func (d *draftBuilder) addNodes() {
 	onHost := map[string]int{}
 	for i, s := range d.servers {
 		n := spec.NewNode(names[i], i+1)
-		n.Host, n.DataDir, n.Priority = s.host, s.dataDir, s.priority
+		n.Host = s.host
+		n.DataDir = s.dataDir
+		n.Priority = s.priority
 		n.Ports.Postgres, _ = strconv.Atoi(s.text("port"))
 		n.Ports.Health, n.Tags = s.healthPort, s.tags
 		at := "node." + n.Name
 		if s.localOnly() {
-			if n.Host = externalAddress(s); n.Host == "" {
+			n.Host = externalAddress(s)
+			if n.Host == "" {
 				n.Host = loopback(s)
 				d.after(at+".host", "set this to the address that other hosts and clients use")
 			}
@@ -136,7 +139,9 @@ func (d *draftBuilder) addNodes() {
 		case !s.started.IsZero():
 			d.before(at, "The primary.")
 		}
-		if delay := s.text("recovery_min_apply_delay"); s.standby && s.copiedFrom == "" && delay != "" && delay != "0" {
+		delay := s.text("recovery_min_apply_delay")
+		isDelayed := delay != "" && delay != "0"
+		if s.standby && s.copiedFrom == "" && isDelayed {
 			n.Priority = 0
 			d.after(at+".priority", "it has a replay delay of "+delay+", so it is never promoted")
 		}
@@ -173,8 +178,9 @@ func nodeNames(servers []*server) []string {
 	}
 	for i, name := range names {
 		// "standby" and "primary" are keywords in a backup block's from attribute.
-		if name == "" || name == spec.FromStandby || name == spec.FromPrimary ||
-			slices.Index(names, name) != i || slices.Contains(names[i+1:], name) {
+		isKeyword := name == spec.FromStandby || name == spec.FromPrimary
+		isDuplicate := slices.Index(names, name) != i || slices.Contains(names[i+1:], name)
+		if name == "" || isKeyword || isDuplicate {
 			for i := range names {
 				names[i] = "node" + strconv.Itoa(i+1)
 			}

@@ -207,7 +207,9 @@ func (s *server) localOnly() bool { return isLocal(s.host) }
 
 func isLocal(host string) bool {
 	ip := net.ParseIP(host)
-	return strings.HasPrefix(host, "/") || strings.HasPrefix(host, "@") || host == "localhost" || ip != nil && ip.IsLoopback()
+	isSocket := strings.HasPrefix(host, "/") || strings.HasPrefix(host, "@")
+	isLoopback := host == "localhost" || (ip != nil && ip.IsLoopback())
+	return isSocket || isLoopback
 }
 
 // connect connects to an address with the role, password and TLS of a connection string.

@@ -82,7 +82,9 @@ func unreadableRule(lines []string, number int, problem string) (text, reason st
 // they are written in the file.
 func hbaOptions(lines []string, number int, method string) (options []string) {
 	const earliest = 3 // after type, databases and users
-	field, found, joined := 0, false, false
+	field := 0
+	found := false
+	joined := false
 	for _, word := range hbaWords.FindAllStringSubmatch(ruleAt(lines, number), -1) {
 		if word[1] == "" {
 			break

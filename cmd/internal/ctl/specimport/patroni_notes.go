@@ -31,7 +31,9 @@ func (f *found) addPatroni(members []memberConfig, api apiResponses, shared dyna
 	for _, s := range f.servers {
 		for _, m := range known {
 			if m.Host == s.host && cmp.Or(m.Port, defaultPort) == s.port {
-				s.hostname, s.healthPort, s.priority = m.Name, healthPort(m.URL), priorityOf(m.Tags)
+				s.hostname = m.Name
+				s.healthPort = healthPort(m.URL)
+				s.priority = priorityOf(m.Tags)
 				f.addTags(s, m)
 			}
 		}
@@ -122,8 +124,8 @@ func (c memberConfig) unsupported() []part {
 }
 
 func (f *found) note(what string, node yaml.Node, file, reason string) {
-	if node.IsZero() || node.Kind == yaml.ScalarNode && isOff(node) ||
-		slices.ContainsFunc(f.leftOut, func(l LeftOut) bool { return l.What == what }) {
+	isDisabled := node.IsZero() || (node.Kind == yaml.ScalarNode && isOff(node))
+	if isDisabled || slices.ContainsFunc(f.leftOut, func(l LeftOut) bool { return l.What == what }) {
 		return
 	}
 	f.leftOut = append(f.leftOut, LeftOut{What: what, Source: fileLine(file, node.Line), Why: reason})

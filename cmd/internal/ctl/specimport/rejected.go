@@ -17,7 +17,11 @@ const systemIDPath = "bootstrap.existing.system_identifier"
 func (d *draftBuilder) removeRejected() error {
 	for {
 		problems := slices.DeleteFunc(d.Spec.Validate(), func(p spec.Problem) bool {
-			return p.Severity != spec.SeverityError || p.Path == systemIDPath && d.primary.systemID == "" || d.needsSecret(p)
+			if p.Severity != spec.SeverityError {
+				return true
+			}
+			systemIDUnknown := p.Path == systemIDPath && d.primary.systemID == ""
+			return systemIDUnknown || d.needsSecret(p)
 		})
 		if len(problems) == 0 {
 			return nil

@@ -135,9 +135,12 @@ func (s *server) readSettings(ctx context.Context, conn *pgx.Conn) error {
 		case "command line":
 			current.set, current.source = true, source
 		case "environment variable":
-			current.set, current.source = name != "max_stack_depth", "environment of the server" // max_stack_depth derives from the kernel's limit
+			current.set = name != "max_stack_depth" // max_stack_depth derives from the kernel's limit
+			current.source = "environment of the server"
 		case "database", "user", "database user", "client", "session":
-			current.set, current.source, current.value = writtenIn != "", fileLine(writtenIn, writtenAt), written
+			current.set = writtenIn != ""
+			current.source = fileLine(writtenIn, writtenAt)
+			current.value = written
 		}
 		if pending && writtenIn != "" {
 			current.pendingValue = written

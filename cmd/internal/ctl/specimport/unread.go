@@ -52,7 +52,11 @@ func isThisHost(host string) bool {
 // network addresses.
 func (f *found) matchSocketServers() {
 	f.missing = slices.DeleteFunc(f.missing, func(m missing) bool {
-		i := slices.IndexFunc(f.servers, func(s *server) bool { return m.at.reason != "" && (!m.isReceiver || m.at.node != nil) && s.isAt(m.at) })
+		mayMatch := m.at.reason != "" && (!m.isReceiver || m.at.node != nil)
+		if !mayMatch {
+			return false
+		}
+		i := slices.IndexFunc(f.servers, func(s *server) bool { return s.isAt(m.at) })
 		if i >= 0 {
 			f.servers[i].host = m.at.host
 		}
@@ -77,8 +81,13 @@ func (f *found) addStandbys() {
 // standIn returns a copy of s with another address, as a stand-in for a standby that could not be read.
 func (s *server) standIn(host string, port int) *server {
 	other := *s
-	other.host, other.port, other.standby, other.copiedFrom = host, port, true, s.host
-	other.upstream, other.ownSlot, other.receivers = nil, "", nil
+	other.host = host
+	other.port = port
+	other.standby = true
+	other.copiedFrom = s.host
+	other.upstream = nil
+	other.ownSlot = ""
+	other.receivers = nil
 	other.settings = maps.Clone(s.settings)
 	listens := other.settings["listen_addresses"]
 	listens.value = strings.ReplaceAll(listens.value, s.host, host)

@@ -232,10 +232,12 @@ func replacesPrimary(a state.Assignment) bool {
 // ago.
 func (s Server) checkRole(ctx context.Context, a state.Assignment) (err error) {
 	var now nodeplan.HostState
-	if now.Data, err = s.Instance.Data.Inspect(ctx); err != nil {
+	now.Data, err = s.Instance.Data.Inspect(ctx)
+	if err != nil {
 		return err
 	}
-	if now.Server, err = s.Instance.Monitor.Probe(ctx, nil); err != nil {
+	now.Server, err = s.Instance.Monitor.Probe(ctx, nil)
+	if err != nil {
 		return err
 	}
 	if reason := nodeplan.OtherRole(a, now); reason != "" {
@@ -287,7 +289,10 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (origina
 // rollBackIfStopped handles the result of an attempt to start a server. After any failure during the adoption, it
 // restores the previous configuration and restarts the server with it. It returns the failure.
 func (s Server) rollBackIfStopped(ctx context.Context, a state.Assignment, failure error) error {
-	if failure == nil || ctx.Err() != nil || !a.BeingAdopted() || guard.Postmaster(s.Instance.DataDir()) != 0 {
+	if failure == nil || ctx.Err() != nil || !a.BeingAdopted() {
+		return failure
+	}
+	if stillRuns := guard.Postmaster(s.Instance.DataDir()) != 0; stillRuns {
 		return failure
 	}
 	original, known, err := ReadOriginal(s.Instance)
@@ -365,7 +370,8 @@ func ReadSettings(
 		return found, err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	if found.Settings, err = outside.Settings(ctx, conn); err != nil {
+	found.Settings, err = outside.Settings(ctx, conn)
+	if err != nil {
 		return found, err
 	}
 	rules, err := outside.HBARules(ctx, conn, major)

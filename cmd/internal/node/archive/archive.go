@@ -126,18 +126,20 @@ func (ar *Archive) assignedSystem() pg.SystemID {
 func (ar *Archive) role() wal.Role {
 	a, stopping := ar.latest.Activity()
 	hasLease := ar.lease.Holds(a.Term)
+	isPrimary := a.Role() == state.RolePrimary
+	servesAsPrimary := isPrimary && hasLease && !stopping
 	switch {
 	case ar.released.Load():
 		return wal.NoRole
-	case pgconf.HasExternalArchiver(a) && a.Role() == state.RolePrimary && hasLease && !stopping:
+	case pgconf.HasExternalArchiver(a) && servesAsPrimary:
 		return wal.ExternalPrimary
 	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal
 		return wal.NoRole
 	case stopping, a.Role() == state.RoleRetired, a.Detached():
 		return wal.Stopping
-	case a.Role() == state.RolePrimary && !hasLease:
+	case isPrimary && !hasLease:
 		return wal.NoRole
-	case a.Role() == state.RolePrimary:
+	case isPrimary:
 		return wal.Primary
 	case a.Role() == state.RoleStandby:
 		return wal.Standby

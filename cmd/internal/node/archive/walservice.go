@@ -102,7 +102,10 @@ func (s *walService) role() wal.Role {
 	role := s.archive.role()
 	// The spec of an earlier cluster state may name another repository.
 	outdated := s.skipsDestination(s.repositories.Record().Spec) || !s.archive.env.CatchUp.Done()
-	if role != wal.Stopping && role != wal.ExternalPrimary && (s.repository() == "" || !s.servesData() || outdated) {
+	if role == wal.Stopping || role == wal.ExternalPrimary {
+		return role
+	}
+	if s.repository() == "" || !s.servesData() || outdated {
 		return wal.NoRole
 	}
 	return role
@@ -294,8 +297,8 @@ func (s *walService) report(r *state.Report) *state.ArchiveReport {
 func (s *walService) standbyArchives() bool {
 	rec := s.repositories.Record()
 	a := rec.Assignments[s.archive.env.Node]
-	return pgconf.StandbyArchives(a) && a.Role() == state.RoleStandby && a.Upstream() != nil &&
-		s.repositories.System == rec.SystemID
+	hasPrimary := a.Role() == state.RoleStandby && a.Upstream() != nil
+	return pgconf.StandbyArchives(a) && hasPrimary && s.repositories.System == rec.SystemID
 }
 
 // externalReport returns the backlog of an external archiving tool, or nil if the spec configures none.

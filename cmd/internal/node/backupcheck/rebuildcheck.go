@@ -33,14 +33,16 @@ type rebuildCheck struct {
 func (b *Checker) checkRebuild(ctx context.Context, before rebuildCheck) rebuildCheck {
 	rec, host := b.env.Record(), b.latest.Observation()
 	isPrimary := rec.Primary == b.env.Node && host.Server.State == pg.ServerRunning && !host.Server.Recovery
-	if !isPrimary || rec.Spec == nil || rec.Spec.Archive == nil || rec.SystemID != host.Data.SystemID {
+	archives := rec.Spec != nil && rec.Spec.Archive != nil
+	if !isPrimary || !archives || rec.SystemID != host.Data.SystemID {
 		return rebuildCheck{}
 	}
 	block, _ := b.env.Repositories.Find(rec.Spec.Archive.Repository)
 	subject := fmt.Sprint(block.URL, repositories.KeyFileVersion(block), rec.LastOperation, len(rec.ActiveJobs()),
 		rec.SystemID, host.Server.Timeline)
 	pruning := rec.LockedBy(state.LockBackups) != nil
-	if pruning || host.Data.SegmentSize == 0 || subject == before.subject && time.Now().Before(before.next) {
+	stillValid := subject == before.subject && time.Now().Before(before.next)
+	if pruning || host.Data.SegmentSize == 0 || stillValid {
 		return before
 	}
 	user, err := b.server.PostgresUser()

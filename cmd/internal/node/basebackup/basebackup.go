@@ -196,7 +196,8 @@ func (r *Request) takeWithNewID(ctx context.Context) (entry backup.Entry, err er
 		}
 	}
 	for ; ; at = at.Add(time.Second) {
-		if r.Options.ID, err = ident.NewID(at, r.Name); err != nil {
+		r.Options.ID, err = ident.NewID(at, r.Name)
+		if err != nil {
 			return entry, err
 		}
 		if entry, err = take.Take(ctx, r.Options); !errors.Is(err, backup.ErrExists) || at.After(limit) {
@@ -219,8 +220,8 @@ func Compare(ctx context.Context, server *instance.Instance, r *backup.Repositor
 		return 0, nil
 	}
 	source, err := server.Replication.BackupSource(ctx)
-	if err != nil || source.SystemID != e.SystemID || source.BlockSize != blocks.Size ||
-		!source.History.Contains(e.Timeline, e.StopLSN) {
+	isComparable := err == nil && source.SystemID == e.SystemID && source.BlockSize == blocks.Size
+	if !isComparable || !source.History.Contains(e.Timeline, e.StopLSN) {
 		return 0, ctx.Err()
 	}
 	stored, err := blocks.Open(ctx, r, e)

@@ -96,7 +96,9 @@ func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assi
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		c := &k.certificate
-		c.version, c.verified, c.inUse = rec.Rotation.Version, false, nil
+		c.version = rec.Rotation.Version
+		c.verified = false
+		c.inUse = nil
 		if a.TLS == state.TLSOff {
 			c.expiryWarning = ""
 			k.warnOfRenewal(nil)
@@ -112,7 +114,8 @@ func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assi
 	if err == nil && replaced {
 		err = inst.Process.Reload()
 	}
-	if k.warnOfRenewal(err); err != nil {
+	k.warnOfRenewal(err)
+	if err != nil {
 		return
 	}
 	if observed.LoadedSerial != a.Serial {
@@ -130,7 +133,9 @@ func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assi
 		c.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, k.certificateFile.operatorFile, ends, time.Now())}
 	}
 	if k.certificateFile.problem != "" { // the certificate may have expired since it was verified
-		c.problem, c.verified, c.verifiedFor = k.certificateFile.problem, false, presentedCertificate{}
+		c.problem = k.certificateFile.problem
+		c.verified = false
+		c.verifiedFor = presentedCertificate{}
 		return
 	}
 	if c.verifiedFor == presented {
@@ -184,7 +189,10 @@ func (k *Keeper) checkCertificate(
 	c := &k.certificate
 	c.checking = false
 	if err == nil {
-		c.verifiedFor, c.verified, c.problem, c.failures = presented, true, "", 0
+		c.verifiedFor = presented
+		c.verified = true
+		c.problem = ""
+		c.failures = 0
 		return
 	}
 	c.failures++
@@ -202,7 +210,9 @@ func (k *Keeper) Ensure(
 	if a.TLSCAFile != "" {
 		return k.operatorCertificate(inst, a)
 	}
-	now, rec, f := time.Now(), k.env.Record(), &k.certificateFile
+	now := time.Now()
+	rec := k.env.Record()
+	f := &k.certificateFile
 	purpose := func() string { return strings.Join(append(k.certificateNames(a), rec.Secrets.CASecret()), "\n") }
 	known := f.purpose == purpose() && now.Sub(f.checkedAt) < certificateInterval
 	if known && !reread {
@@ -223,7 +233,8 @@ func (k *Keeper) Ensure(
 	}
 	before := transport.Replaced{Certificate: f.current}
 	if previous := rec.Rotation.Previous; previous != nil && previous.CASecret() != rec.Secrets.CASecret() {
-		if before.CA, err = transport.NewCA([]byte(previous.CASecret())); err != nil {
+		before.CA, err = transport.NewCA([]byte(previous.CASecret()))
+		if err != nil {
 			return f.current, false, err
 		}
 	}
@@ -237,9 +248,15 @@ func (k *Keeper) Ensure(
 		if err := inst.SystemUser().WriteFile(inst.CertificateFile(), next.PEM); err != nil {
 			return f.current, false, fmt.Errorf("write the certificate of PostgreSQL: %w", err)
 		}
-		f.current, f.names, replaced = next, names, true
+		f.current = next
+		f.names = names
+		replaced = true
 	}
-	f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.operatorFile = purpose(), now, "", "", ""
+	f.purpose = purpose()
+	f.checkedAt = now
+	f.problem = ""
+	f.expiryWarning = ""
+	f.operatorFile = ""
 	return f.current, replaced, nil
 }
 
@@ -251,7 +268,9 @@ func (k *Keeper) operatorCertificate(
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(inst.DataDir(), path)
 	}
-	f, purpose, now := &k.certificateFile, path+"\n"+a.TLSCAFile, time.Now()
+	f := &k.certificateFile
+	purpose := path + "\n" + a.TLSCAFile
+	now := time.Now()
 	if f.purpose == purpose && now.Sub(f.checkedAt) < certificateInterval {
 		return f.current, false, nil
 	}
@@ -265,7 +284,12 @@ func (k *Keeper) operatorCertificate(
 			Msg("the PostgreSQL certificate is unusable, so other nodes cannot replicate from this node")
 	}
 	replaced = f.purpose == purpose && !bytes.Equal(current.PEM, f.current.PEM)
-	f.current, f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.operatorFile = current, purpose, now, problem, "", path
+	f.current = current
+	f.purpose = purpose
+	f.checkedAt = now
+	f.problem = problem
+	f.expiryWarning = ""
+	f.operatorFile = path
 	if err := current.CheckExpiry(now); err != nil {
 		f.expiryWarning = fmt.Sprintf("%s: %v", path, err)
 	}

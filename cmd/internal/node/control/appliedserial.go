@@ -81,7 +81,8 @@ func (s *AppliedSerials) RestoreAppliedSerial(observed nodeplan.HostState) {
 	if saved.Needs < needsVersion && !observed.Server.Recovery {
 		return
 	}
-	if s.appliedSerial == 0 && saved.PID == observed.Server.PID && saved.PID != 0 && saved.Serial == observed.LoadedSerial {
+	sameServer := saved.PID != 0 && saved.PID == observed.Server.PID
+	if s.appliedSerial == 0 && sameServer && saved.Serial == observed.LoadedSerial {
 		s.appliedSerial = saved.Serial
 	}
 }

@@ -211,7 +211,8 @@ func (c *Controller) Start(
 		options.Args["external_pid_file"] = previous.PIDFile
 	}
 	start := func() (err error) {
-		if options.SocketDirs, err = c.chooseSockets(ctx, inst, a); err != nil {
+		options.SocketDirs, err = c.chooseSockets(ctx, inst, a)
+		if err != nil {
 			return err
 		}
 		if a.Role() == state.RolePrimary {
@@ -219,7 +220,8 @@ func (c *Controller) Start(
 				options.Hold = c.Clients.hold(ctx) // may perform a DNS lookup
 			}
 			// Read the lease just before the start, because the preceding steps have used part of it.
-			if options.Lease, err = c.lease.RemainingFor(a.Term); err != nil {
+			options.Lease, err = c.lease.RemainingFor(a.Term)
+			if err != nil {
 				return err
 			}
 			options.Term = a.Term

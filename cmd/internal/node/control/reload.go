@@ -69,7 +69,8 @@ func (c *Controller) revertErrors(ctx context.Context, inst *instance.Instance, 
 			s := c.Settings.Saved()
 			s.RejectedReload = s.RejectedReload.With(a, s.LastLoaded, errs, reason)
 			c.Settings.save(s)
-			if host.RejectedReload = s.RejectedReload; pgconf.FilesFor(a, host) == files {
+			host.RejectedReload = s.RejectedReload
+			if pgconf.FilesFor(a, host) == files {
 				return false, nil
 			}
 		}
@@ -94,8 +95,11 @@ func configErrors(ctx context.Context, inst *instance.Instance) ([]pg.ConfigErro
 // retryRejectedReload makes a new assignment try the rejected values again, because the host may have been repaired. It
 // does nothing while the server is stopped or takes part in a failover.
 func (st *StartSettingsStore) retryRejectedReload(a state.Assignment, server pg.Server) {
-	works := server.State == pg.ServerRunning && !a.Detached() && (!server.Recovery || server.Receiver.Streaming())
-	if s := st.Saved(); works && s.RejectedReload != nil && s.RejectedReload.Serial != a.Serial {
+	mayBePromoted := server.Recovery && !server.Receiver.Streaming()
+	works := server.State == pg.ServerRunning && !a.Detached() && !mayBePromoted
+	s := st.Saved()
+	rejectedForOtherSerial := s.RejectedReload != nil && s.RejectedReload.Serial != a.Serial
+	if works && rejectedForOtherSerial {
 		s.RejectedReload = nil
 		st.save(s)
 	}

@@ -80,7 +80,9 @@ func (st *StartSettingsStore) LearnStartSettings(a state.Assignment, observed no
 	s := observed.Server
 	// A standby that is not streaming may be about to be promoted, so its pending settings are not queried.
 	pendingKnown := !s.Recovery || s.Receiver.Streaming()
-	if a.Serial == 0 || observed.LoadedSerial != a.Serial || observed.Rejected != nil || !pendingKnown || len(s.PendingRestart) > 0 {
+	nonePending := pendingKnown && len(s.PendingRestart) == 0
+	loadedAssignment := a.Serial != 0 && observed.LoadedSerial == a.Serial && observed.Rejected == nil
+	if !loadedAssignment || !nonePending {
 		return
 	}
 	if known := st.Saved(); known.LastStarted == nil {
@@ -249,7 +251,11 @@ func (c *Controller) startOrDiscardDrift(ctx context.Context, inst *instance.Ins
 		failure = start() // the postmaster may have been killed
 	}
 	startErr := failedStart(failure)
-	if len(kept) == 0 || startErr == nil || startErr.Reason != nil && !errors.Is(startErr.Reason, serverlog.ErrConfiguration) {
+	if len(kept) == 0 || startErr == nil {
+		return failure
+	}
+	hasOtherCause := startErr.Reason != nil && !errors.Is(startErr.Reason, serverlog.ErrConfiguration)
+	if hasOtherCause {
 		return failure
 	}
 	writeWithDriftOf := func(files pg.ConfigFiles) error {

@@ -123,15 +123,20 @@ func (o *Objects) primaryPID(rec *state.Record) int {
 // task returns the current task and the cluster state that it is for.
 func (o *Objects) task() (objectTask, *state.Record) {
 	rec := o.env.Record()
-	a, observed, opened := o.latest.Assignment(), o.latest.Observation(), o.server.Opened() != nil
+	a := o.latest.Assignment()
+	observed := o.latest.Observation()
+	opened := o.server.Opened() != nil
 	server := observed.Server
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch {
-	case rec.Spec == nil, rec.Primary != o.env.Node, rec.SystemID == 0, rec.Revision != o.leaderRevision,
-		!rec.Admits(state.ToPlan),
-		!rec.Spec.HasObjects() && !rec.Spec.HasLogicalSlots(),
-		a.Role() != state.RolePrimary, !opened, server.State != pg.ServerRunning, server.Recovery:
+	case rec.Spec == nil, !rec.Spec.HasObjects() && !rec.Spec.HasLogicalSlots():
+		return objectTask{}, rec // nothing is declared
+	case rec.SystemID == 0, rec.Revision != o.leaderRevision, !rec.Admits(state.ToPlan):
+		return objectTask{}, rec
+	case rec.Primary != o.env.Node, a.Role() != state.RolePrimary:
+		return objectTask{}, rec
+	case !opened, server.State != pg.ServerRunning, server.Recovery:
 		return objectTask{}, rec
 	}
 	task := objectTask{revision: rec.Revision, paused: rec.Pause != nil, pid: server.PID, run: rec.LastRun}
@@ -210,7 +215,9 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 			}
 		}
 	}()
-	c, a, applied := *rec.RunningSpec(rec.Spec), o.latest.Assignment(), o.latest.Observation().AppliedSerial
+	c := *rec.RunningSpec(rec.Spec)
+	a := o.latest.Assignment()
+	applied := o.latest.Observation().AppliedSerial
 	// A slot that is not assigned yet could be dropped again as undeclared.
 	c.Slots = slices.DeleteFunc(slices.Clone(c.Slots), func(s spec.Slot) bool {
 		_, existed := rec.Slots.Named(s.Name)
@@ -252,7 +259,9 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 		}
 	}
 	report := plan.ShortReport(reportedStatements)
-	report.Revision, report.Run, report.Drift = task.revision, task.run, objects.ManualChanges(plan.Statements)
+	report.Revision = task.revision
+	report.Run = task.run
+	report.Drift = objects.ManualChanges(plan.Statements)
 	report.Drift = report.Drift[:min(len(report.Drift), reportedChanges)]
 	report.Waiting = waiting
 	o.setReport(&report, plan.Kept)
@@ -314,7 +323,8 @@ func (o *Objects) writeRestorePoint(ctx context.Context, task objectTask, rec *s
 		return last.RestorePoint, nil
 	}
 	point = state.RestorePoint{Name: rec.NextDropRestorePoint(), SystemID: rec.SystemID}
-	if point.Timeline, point.LSN, err = write(ctx, point.Name); err == nil {
+	point.Timeline, point.LSN, err = write(ctx, point.Name)
+	if err == nil {
 		o.restorePoint = restorePoint{point, task.revision, task.pid}
 	}
 	return point, err
@@ -369,8 +379,11 @@ func (o *Objects) RolePassword(r spec.Role) (string, error) {
 func (o *Objects) Plan(ctx context.Context, c *spec.Cluster) (*objects.Plan, error) {
 	rec := o.env.Record()
 	inst, server := o.server.Opened(), o.latest.Observation().Server
-	if inst == nil || rec.Primary != o.env.Node || rec.SystemID == 0 || rec.Releasing() || server.Recovery ||
-		server.State != pg.ServerRunning && server.State != pg.ServerUnresponsive {
+	isPrimary := rec.Primary == o.env.Node && rec.SystemID != 0 && !server.Recovery
+	if inst == nil || !isPrimary || rec.Releasing() {
+		return nil, nil
+	}
+	if server.State != pg.ServerRunning && server.State != pg.ServerUnresponsive {
 		return nil, nil
 	}
 	if server.State == pg.ServerUnresponsive { // the plan may be for the remedy, and must not wait for the timeout

@@ -49,7 +49,8 @@ func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Clus
 	for _, text := range outside.Blockers(ctx, as, server, dir.Path, found) {
 		h.add(errors.New(text), object, attribute)
 	}
-	if found.Files, err = dir.Conf.Names(); err == nil && found.Archives() {
+	found.Files, err = dir.Conf.Names()
+	if err == nil && found.Archives() {
 		found.Unarchived, err = dir.WAL.Unarchived()
 	}
 	h.add(err, object, attribute)

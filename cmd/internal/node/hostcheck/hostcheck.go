@@ -110,7 +110,8 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	node := "node " + n.Name
 	var programs program.Runner
 	var err error
-	if programs.User, err = sysuser.LookUp(c.Postgres.User); err != nil {
+	programs.User, err = sysuser.LookUp(c.Postgres.User)
+	if err != nil {
 		h.add(err, "postgres", "user")
 		return
 	}
@@ -151,7 +152,8 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 		Major: major, Runner: programs,
 	})
 	h.add(dir.State.CheckOwnership(), "postgres", "user")
-	if h.Data, err = dir.Read(ctx); err != nil {
+	h.Data, err = dir.Read(ctx)
+	if err != nil {
 		h.add(err, node, "data_dir")
 		return
 	}

@@ -60,15 +60,21 @@ func (r Runner) extract(ctx context.Context, job state.Job, progress jobProgress
 	o.Backup, o.Progress = files, r.ofRecovery(progress)
 	o.Fetch = func(ctx context.Context, dir string, s *extract.Selection) error {
 		fetch := repositories.FetchOptions(repository, entry, s)
-		fetch.Dir, fetch.User, fetch.Tablespace = dir, inst.SystemUser(), scratchTablespaces(dir)
-		fetch.MakeTablespace, fetch.Progress, fetch.Logger = inst.Data.Tablespaces.Make, progress.in("restoring"), r.env.Log
+		fetch.Dir = dir
+		fetch.User = inst.SystemUser()
+		fetch.Tablespace = scratchTablespaces(dir)
+		fetch.MakeTablespace = inst.Data.Tablespaces.Make
+		fetch.Progress = progress.in("restoring")
+		fetch.Logger = r.env.Log
 		return restore.Fetch(ctx, fetch)
 	}
 	done, err := extract.Run(ctx, o)
 	if err != nil {
 		return result, source.Explain(err)
 	}
-	result.LSN, result.Size, result.SHA256 = done.LSN, done.DumpSize, done.DumpSHA256
+	result.LSN = done.LSN
+	result.Size = done.DumpSize
+	result.SHA256 = done.DumpSHA256
 	result.Text, result.Warning = describeExtraction(e, done), strings.Join(done.Warnings, "; ")
 	return result, nil
 }

@@ -236,8 +236,9 @@ func (r Runner) backupResult(b basebackup.Result) state.JobResult {
 // recovered one.
 func backupOfJob(backups []backup.Entry, clusterID string, job state.Job) (backup.Entry, bool) {
 	i := slices.IndexFunc(backups, func(e backup.Entry) bool {
-		return e.ClusterID == clusterID && e.Job == job.ID && e.Name == job.Name && e.Damaged == "" && !e.Unauthenticated &&
-			e.Started.After(job.Started.Add(-time.Minute))
+		sameJob := e.ClusterID == clusterID && e.Job == job.ID && e.Name == job.Name
+		isUsable := e.Damaged == "" && !e.Unauthenticated
+		return sameJob && isUsable && e.Started.After(job.Started.Add(-time.Minute))
 	})
 	if i < 0 {
 		return backup.Entry{}, false
@@ -307,7 +308,8 @@ func (r Runner) prune(ctx context.Context, job state.Job, progress jobProgress) 
 		return result, err
 	}
 	defer repository.Close()
-	if job.Delete, result.Warning, err = prepareDeletion(ctx, repository, job); err != nil {
+	job.Delete, result.Warning, err = prepareDeletion(ctx, repository, job)
+	if err != nil {
 		return result, err
 	}
 	for i, id := range job.Delete {
@@ -333,7 +335,8 @@ func (r Runner) prune(ctx context.Context, job state.Job, progress jobProgress) 
 		if err != nil {
 			return result, err
 		}
-		expired.Objects, expired.Awaited = expired.Objects+e.Objects, expired.Awaited+e.Awaited
+		expired.Objects += e.Objects
+		expired.Awaited += e.Awaited
 		expired.Unreadable = cmp.Or(expired.Unreadable, e.Unreadable)
 	}
 	if expired.Awaited > 0 {

@@ -54,7 +54,9 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress)
 			fault, err = "", mismatch
 		}
 	}
-	if ctx.Err() != nil || err != nil && !isBackupFault(err) {
+	hostFailed := err != nil && !isBackupFault(err)
+	if ctx.Err() != nil || hostFailed {
+		// The attempt shows nothing about the backup, so no result is stored.
 		return result, err
 	}
 	if errors.Is(err, backup.ErrDamaged) {
@@ -63,7 +65,9 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress)
 			err = all
 		}
 	}
-	result.LSN, result.Timeline, result.Size = checked.LSN, checked.Timeline, pg.Bytes(entry.Size)
+	result.LSN = checked.LSN
+	result.Timeline = checked.Timeline
+	result.Size = pg.Bytes(entry.Size)
 	result.Text = describeChecks(checked)
 	if sampled > 0 {
 		result.Text += fmt.Sprintf(", compared a sample of %d pages with node %s", sampled, r.env.Node)
@@ -134,7 +138,9 @@ func (r Runner) saveVerification(
 	if repository.ReadOnly() {
 		return result, fault
 	}
-	v.At, v.Node, v.OK = time.Now().UTC(), r.env.Node, fault == nil
+	v.At = time.Now().UTC()
+	v.Node = r.env.Node
+	v.OK = fault == nil
 	if damage := (*restore.DamageError)(nil); errors.As(fault, &damage) {
 		if err := damage.Record(ctx, repository, backup.Verification{At: v.At, Node: v.Node}); err != nil {
 			return result, errors.Join(fault, err)
@@ -155,8 +161,16 @@ func (r Runner) saveVerification(
 
 // isBackupFault reports whether an error is caused by the backup rather than by the host that restores it.
 func isBackupFault(err error) bool {
-	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrNotFound) || errors.Is(err, recovery.ErrMissingFiles) ||
-		errors.Is(err, recovery.ErrCorrupt) || errors.Is(err, recovery.ErrTarget) || errors.Is(err, take.ErrStale)
+	faults := []error{
+		backup.ErrDamaged, backup.ErrNotFound, recovery.ErrMissingFiles, recovery.ErrCorrupt, recovery.ErrTarget,
+		take.ErrStale,
+	}
+	for _, fault := range faults {
+		if errors.Is(err, fault) {
+			return true
+		}
+	}
+	return false
 }
 
 func describeChecks(c recovery.Checked) string {

@@ -124,7 +124,10 @@ func EscapeGlob(path string) string {
 // isOwn reports whether a directory contains this node's data.
 func (p *Policy) isOwn(as sysuser.User, path string) bool {
 	marker, marked, err := datadir.ReadMarker(as, path)
-	return err == nil && marked && marker.Cluster == p.env.Cluster && marker.Node == p.env.Node
+	if err != nil || !marked {
+		return false
+	}
+	return marker.Cluster == p.env.Cluster && marker.Node == p.env.Node
 }
 
 // ranFrom reports whether the server in path was last started with the binaries in binDir.

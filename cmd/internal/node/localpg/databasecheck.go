@@ -51,30 +51,41 @@ func (dc *DatabaseChecker) Watch(ctx context.Context) error {
 	sequences := false // they break only at the end of recovery, so one check without findings is sufficient
 	for clock.Sleep(ctx, shortInterval) {
 		inst, server := dc.server.Opened(), dc.latest.Observation().Server
+		if inst == nil || server.State != pg.ServerRunning || !server.Guarded {
+			continue
+		}
 		// A standby without an upstream may be about to be promoted.
-		if inst == nil || server.State != pg.ServerRunning || !server.Guarded || server.Recovery && !server.Receiver.Streaming() {
+		if server.Recovery && !server.Receiver.Streaming() {
 			continue
 		}
 		began := time.Now()
-		if now := (serverRun{server.PID, server.Recovery}); now != run {
-			run, due, succeededAt, sequences = now, began, began, !server.Recovery
+		if current := (serverRun{server.PID, server.Recovery}); current != run {
+			// The server has been started or promoted.
+			run = current
+			due = began
+			succeededAt = began
+			sequences = !server.Recovery
 		}
 		if began.Before(due) {
 			continue
 		}
-		found, interval := inst.Monitor.CheckDatabases(ctx, sequences), diagnoseInterval
+		found := inst.Monitor.CheckDatabases(ctx, sequences)
 		if found.Error != "" {
 			dc.log.Debug().Str("error", found.Error).Msg("could not check the databases; retrying")
 		} else {
-			succeededAt, sequences = began, len(found.BrokenSequences) > 0
+			succeededAt = began
+			sequences = len(found.BrokenSequences) > 0
 		}
+		// A failure replaces the previous result only once it has lasted.
 		if found.Error == "" || began.Sub(succeededAt) >= diagnoseGrace {
 			dc.result.Store(&checkedDatabases{server.PID, found})
 		}
+		interval := diagnoseInterval
 		if found.Error == "" && len(found.Incompatibilities)+len(found.BrokenSequences) == 0 {
 			interval = databaseCheckInterval
 		}
-		due = time.Now().Add(max(interval, min(databaseCheckPause*time.Since(began), maxDatabaseCheckPause)))
+		pause := min(databaseCheckPause*time.Since(began), maxDatabaseCheckPause) // in proportion to the check's cost
+		due = time.Now().Add(max(interval, pause))
 	}
 	return nil
 }

@@ -80,7 +80,10 @@ func (dg *diagnoser) diagnose(
 	d := dg.diagnostics
 	dg.mu.Unlock()
 	if d.pid != server.PID {
-		d.pid, d.latest, d.due, d.succeededAt = server.PID, nil, now, now
+		d.pid = server.PID
+		d.latest = nil
+		d.due = now
+		d.succeededAt = now
 		d.forgetSessions()
 	}
 	if dg.expired.Swap(false) {
@@ -104,15 +107,21 @@ func (dg *diagnoser) diagnose(
 	dg.diagnostics = d
 }
 
+// readLog updates the last fault that the server has logged. A fault is forgotten after loggedFaultMemory, and when the
+// data directory is replaced.
 func (d *diagnostics) readLog(inst *instance.Instance, generation uint64, now time.Time) {
 	if fault := inst.Monitor.NewLoggedFault(); fault != "" {
-		d.loggedFault, d.loggedAt = fault, now
+		d.loggedFault = fault
+		d.loggedAt = now
 	}
 	if d.generation != generation || now.Sub(d.loggedAt) > loggedFaultMemory {
-		d.loggedFault, d.generation = "", generation
+		d.loggedFault = ""
+		d.generation = generation
 	}
 }
 
+// check queries the server, stores the result and sets the time of the next check. A failure becomes part of the result
+// only after it has lasted for diagnoseGrace.
 func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spec.Cluster, now time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
 	defer cancel()
@@ -128,16 +137,19 @@ func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spe
 			d.due = now.Add(shortInterval)
 		}
 		return err
-	case d.latest != nil:
-		found = *d.latest
-		fallthrough
 	default:
-		found.Error, found.CommitWait = err.Error(), 0
+		// The previous findings remain, except for the commit wait, which is a momentary value.
+		if d.latest != nil {
+			found = *d.latest
+		}
+		found.Error = err.Error()
+		found.CommitWait = 0
 	}
 	if found.CommitWait > 0 {
 		d.due = now.Add(shortInterval)
 	}
-	found.LoggedFault, d.latest = d.loggedFault, &found
+	found.LoggedFault = d.loggedFault
+	d.latest = &found
 	return err
 }
 

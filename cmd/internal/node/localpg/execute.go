@@ -276,7 +276,8 @@ func (m *Manager) StopServer(ctx context.Context) error {
 		return err
 	}
 	_, isOutside := inst.Sessions.ExternalServer()
-	if !inst.Process.IsManaged() || isOutside && known && released.Failed == "" {
+	isReleased := isOutside && known && released.Failed == ""
+	if !inst.Process.IsManaged() || isReleased {
 		m.env.Log.Info().Msg("leaving PostgreSQL running, because ram does not manage it")
 		return nil
 	}

@@ -57,11 +57,14 @@ func (k *keptFiles) list(ctx context.Context, inst *instance.Instance) []pg.Kept
 		case !seen && file.Temporary:
 			at = now // a temporary file is usually removed soon, so postpone its measurement
 		case !k.measuring && found[i].Size == 0 && now.Sub(at) > remeasureAfter:
-			at, due = now, append(due, file.Path)
+			at = now
+			due = append(due, file.Path)
 		}
 		measured[file.Path] = at
 	}
-	k.files, k.scannedAt, k.measured = found, now, measured
+	k.files = found
+	k.scannedAt = now
+	k.measured = measured
 	if len(due) > 0 {
 		k.measuring = true
 		go k.measure(ctx, inst, due)
@@ -124,7 +127,8 @@ func (m *Manager) Leftovers() state.Leftovers {
 // Abandon is like Retire, but also forgets the start permits that the node has used, because it joins an unrelated Raft
 // group. If it returns an error, it must be repeated.
 func (m *Manager) Abandon(ctx context.Context, id pg.SystemID) error {
-	if m.Retire(ctx, id); ctx.Err() != nil {
+	m.Retire(ctx, id)
+	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	inst, err := m.Server.Instance(ctx)
@@ -142,7 +146,8 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 	for ctx.Err() == nil {
 		observed, err := m.Observe(ctx, a)
 		if err == nil {
-			if observed.Data.State == pg.DirCluster && (id == 0 || observed.Data.SystemID != id) {
+			isOwnSystem := id != 0 && observed.Data.SystemID == id
+			if observed.Data.State == pg.DirCluster && !isOwnSystem {
 				m.env.Log.Warn().Stringer("system_id", observed.Data.SystemID).
 					Msg("left the data directory of PostgreSQL as it is, because it may belong to another cluster; " +
 						"move it away before this node joins again")

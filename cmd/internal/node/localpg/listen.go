@@ -34,7 +34,11 @@ type listenWatcher struct {
 // update checks a server once after its start, and again as long as an address is missing. host is the node's.
 func (w *listenWatcher) update(ctx context.Context, server pg.Server, host string) {
 	listens, known := server.Settings[pgconf.ListenSetting]
-	if !known || !server.Guarded || server.PID == w.pid && (len(w.unbound) == 0 || time.Since(w.checkedAt) < unboundInterval) {
+	if !known || !server.Guarded {
+		return
+	}
+	retryDue := len(w.unbound) > 0 && time.Since(w.checkedAt) >= unboundInterval
+	if server.PID == w.pid && !retryDue {
 		return
 	}
 	var unbound []state.UnboundAddress

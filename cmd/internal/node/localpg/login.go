@@ -72,7 +72,9 @@ func (h *loginHistory) record(pid int, err error, now time.Time) (rejected bool)
 	if h.message == "" || h.pid != pid {
 		h.first = now
 	}
-	h.pid, h.message, h.last = pid, permanentLoginError(err), now
+	h.pid = pid
+	h.message = permanentLoginError(err)
+	h.last = now
 	return h.message != ""
 }
 
@@ -80,7 +82,9 @@ func (h *loginHistory) record(pid int, err error, now time.Time) (rejected bool)
 func (h *loginHistory) report(server pg.Server) *state.LoginFailure {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.message == "" || !h.last.After(h.first) || server.State != pg.ServerRunning || server.PID != h.pid {
+	failedRepeatedly := h.message != "" && h.last.After(h.first)
+	sameServer := server.State == pg.ServerRunning && server.PID == h.pid
+	if !failedRepeatedly || !sameServer {
 		return nil
 	}
 	return &state.LoginFailure{Error: h.message, For: h.last.Sub(h.first)}

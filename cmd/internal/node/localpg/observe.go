@@ -81,7 +81,8 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if err != nil {
 		return observed, err
 	}
-	if observed.Upgrade, err = upgrade.New(inst.Data).State(); err != nil {
+	observed.Upgrade, err = upgrade.New(inst.Data).State()
+	if err != nil {
 		return observed, err
 	}
 	if observed.Upgrade.Progress == pg.UpgradeIncomplete {
@@ -165,8 +166,11 @@ func (m *Manager) PrimaryOnly(ctx context.Context) pg.PrimaryOnly {
 // may be called at any time.
 func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
 	inst, server := m.Server.Opened(), m.latest.Observation().Server
+	if inst == nil || server.State != pg.ServerRunning {
+		return nil
+	}
 	// A standby without an upstream may be about to be promoted.
-	if inst == nil || server.State != pg.ServerRunning || server.Recovery && !server.Receiver.Streaming() {
+	if server.Recovery && !server.Receiver.Streaming() {
 		return nil
 	}
 	statistics, err := inst.Monitor.Statistics(ctx)
@@ -183,15 +187,18 @@ func (m *Manager) observeFiles(
 ) (promotedPID int, err error) {
 	observed.LoadedSerial = control.SerialIn(observed.Server, pgconf.SerialSetting)
 	observed.StartedSerial = control.SerialIn(observed.Server, pgconf.StartedSetting)
-	if observed.UsedStartPermit, promotedPID, err = inst.History.LastStart(); err != nil {
+	observed.UsedStartPermit, promotedPID, err = inst.History.LastStart()
+	if err != nil {
 		return 0, err
 	}
-	if observed.Data, err = inst.Data.Inspect(ctx); err != nil {
+	observed.Data, err = inst.Data.Inspect(ctx)
+	if err != nil {
 		observed.Data = pg.DataDirectory{Generation: inst.Data.OwnGeneration()}
 		return 0, err
 	}
 	if observed.Data.State == pg.DirCluster {
-		if observed.Files, err = inst.Data.Conf.Read(); err != nil {
+		observed.Files, err = inst.Data.Conf.Read()
+		if err != nil {
 			return 0, err
 		}
 	}
@@ -309,7 +316,8 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 	}
 	names := server.Settings[syncNamesSetting]
 	isPrimary := server.State == pg.ServerRunning && !server.Recovery
-	if isStandby := server.State == pg.ServerRunning && server.Recovery; !isStandby || names == "" {
+	isStandby := server.State == pg.ServerRunning && server.Recovery
+	if !isStandby || names == "" {
 		w.asyncStandby.Store(isStandby)
 	}
 	last := w.syncNames
@@ -348,7 +356,9 @@ func (m *Manager) AddToReport(r *state.Report) {
 	r.Conditions = append(r.Conditions, m.diagnoser.sessionConditions(r.Server)...)
 	r.Databases = m.Databases.report(r.Server)
 	r.Cache = m.Warmer.Report()
-	r.LoginFailure, r.Unbound, r.ReceiverError = m.logins.report(r.Server), m.listens.report(r.Server), m.stream.report()
+	r.LoginFailure = m.logins.report(r.Server)
+	r.Unbound = m.listens.report(r.Server)
+	r.ReceiverError = m.stream.report()
 	m.certificates.AddToReport(r)
 	m.Archive.AddToReport(r)
 	m.Summarizer.AddToReport(r)

@@ -53,23 +53,37 @@ func (w *streamWatcher) update(
 	log receiverLog, a state.Assignment, server pg.Server, upstream upstreamState, now time.Time,
 ) (slow bool) {
 	var current outage
-	if nodeplan.LacksStream(a, server) && a.Duty.Kind == state.DutyFollow && !a.StopReceiver && !a.StreamsFromRamd() {
+	shouldStream := a.Duty.Kind == state.DutyFollow && !a.StopReceiver
+	if nodeplan.LacksStream(a, server) && shouldStream && !a.StreamsFromRamd() {
 		current = outage{a.Serial, server.PID, upstream}
 	}
 	w.mu.Lock()
-	previous, since, logEnd, readAt, reason := w.outage, w.since, w.logEnd, w.readAt, w.reason
+	previous := w.outage
+	since := w.since
+	logEnd := w.logEnd
+	readAt := w.readAt
+	reason := w.reason
 	w.mu.Unlock()
 	switch { // without the lock, because reports must not wait for the disk
 	case current == outage{}:
 		reason = ""
 	case current != previous:
-		since, readAt, logEnd, reason = now, now, log.LogEnd(), ""
+		// A new outage begins. Earlier messages in the log do not explain it.
+		since = now
+		readAt = now
+		logEnd = log.LogEnd()
+		reason = ""
 	case now.Sub(readAt) >= reasonInterval:
-		readAt, reason = now, log.ReceiverError(logEnd)
+		readAt = now
+		reason = log.ReceiverError(logEnd)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.outage, w.since, w.logEnd, w.readAt, w.reason = current, since, logEnd, readAt, reason
+	w.outage = current
+	w.since = since
+	w.logEnd = logEnd
+	w.readAt = readAt
+	w.reason = reason
 	return current != outage{} && now.Sub(since) >= slowRetryAfter
 }
 

@@ -85,7 +85,11 @@ func (b *bouncer) runOnce(ctx context.Context, command func(context.Context) ([]
 	b.mu.Lock()
 	err = child.Start()
 	if err == nil {
-		b.child, b.problem, b.startError, b.listens, b.listenError = child, "", "", false, ""
+		b.child = child
+		b.problem = ""
+		b.startError = ""
+		b.listens = false
+		b.listenError = ""
 	}
 	b.mu.Unlock()
 	if err != nil {

@@ -129,7 +129,8 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 		p.extendHold(r.Settings.ExtendHold)
 		err = p.apply(ctx, *r.Settings)
 	case r.Op == opHold:
-		if resp.Idle, err = p.holdClients(ctx, r.HoldNS); err == nil && !resp.Idle && p.hook == nil {
+		resp.Idle, err = p.holdClients(ctx, r.HoldNS)
+		if err == nil && !resp.Idle && p.hook == nil {
 			resp.Open = p.openTransactions(ctx)
 		}
 	case r.Op == opResume:
@@ -188,8 +189,11 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 		}
 		return nil
 	}
-	p.restart = p.restart || pooling.NeedsRestart(before.Config, s.Config) || before.Binary != s.Binary
-	p.outdated = p.outdated || before.Config != s.Config || before.Password != s.Password || p.certificate != identify(s.Config)
+	if pooling.NeedsRestart(before.Config, s.Config) || before.Binary != s.Binary {
+		p.restart = true
+	}
+	settingsChanged := before.Config != s.Config || before.Password != s.Password
+	p.outdated = p.outdated || settingsChanged || p.certificate != identify(s.Config)
 	if moved, ok := s.server(p.target.Node); ok && moved != p.target && p.hold == nil {
 		p.target, p.outdated = moved, true
 	}

@@ -19,7 +19,10 @@ func (p *process) reconnectWhenAvailable(ctx context.Context, load Load) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	allLoggingIn := load.Waiting > 0 && load.loggingIn > 0 && load.loggingIn == load.Connections
-	if p.hook != nil || p.hold != nil || p.awaitsReconnect || !allLoggingIn {
+	if !allLoggingIn || p.awaitsReconnect {
+		return
+	}
+	if p.hook != nil || p.hold != nil {
 		return
 	}
 	p.awaitsReconnect = true

@@ -139,7 +139,9 @@ func (w *watch) poll(ctx context.Context, s Settings, server pooling.Server) {
 			return
 		}
 		w.set(pooling.Observation{Server: server})
-		if rerouted = !rerouted && conn != nil && w.reroute != nil && w.reroute(ctx) == nil; rerouted {
+		mayReroute := !rerouted && conn != nil && w.reroute != nil
+		rerouted = mayReroute && w.reroute(ctx) == nil
+		if rerouted {
 			continue
 		}
 		pause := w.pace.reconnect
@@ -198,7 +200,8 @@ func observe(ctx context.Context, conn *pgconn.PgConn, server pooling.Server) (p
 		return pooling.Observation{Server: server}, nil // it would reject writers and readers alike
 	}
 	s := pooling.Observation{Server: server, Primary: string(row[0]) == "t"}
-	if s.Started, err = strconv.ParseInt(string(row[1]), 10, 64); err != nil {
+	s.Started, err = strconv.ParseInt(string(row[1]), 10, 64)
+	if err != nil {
 		return s, err
 	}
 	timeline, err := strconv.ParseUint(string(row[2]), 16, 32)

@@ -68,7 +68,8 @@ func ResolveTarget(
 		target = recovery.Target{Kind: recovery.TargetLSN, LSN: cmp.Or(source.PointLSN, point.LSN)}
 	}
 	goal := wal.Target{LSN: source.Target.LSN, Time: source.Target.Time}
-	if target.Before, err = wal.FindStop(ctx, repository, entry, window, goal); err != nil {
+	target.Before, err = wal.FindStop(ctx, repository, entry, window, goal)
+	if err != nil {
 		return target, window, err
 	}
 	target.Timeline = window.Timeline

@@ -34,7 +34,8 @@ func (n *Node) ensureLogin(ctx context.Context, rec *state.Record, inst *instanc
 	}
 	n.loginEnsured = time.Now()
 	var err error
-	if n.databases, err = inst.Roles.EnsurePoolerLogin(ctx, loginWith(rec.Secrets), n.databases); err != nil {
+	n.databases, err = inst.Roles.EnsurePoolerLogin(ctx, loginWith(rec.Secrets), n.databases)
+	if err != nil {
 		n.cfg.Logger.Debug().Err(err).Msg("could not make sure that poolers can look up roles; retrying")
 	}
 }

@@ -111,8 +111,11 @@ func (n *Node) LogFiles() []string { return []string{n.writes.logFile, n.reads.l
 // AddToReport adds the state of PgBouncer, or of the hook that replaces it, to r if the spec has a pooler.
 func (n *Node) AddToReport(r *state.Report) {
 	r.Pooler, r.ReadPooler = n.writes.report.Load(), n.reads.report.Load()
-	if rec := n.cfg.Record(); r.Pooler != nil && rec.Spec != nil && rec.Spec.Pooler != nil && rec.Spec.Pooler.Hook != nil {
-		r.Pooler, r.PoolerHook = nil, &state.HookReport{Problem: r.Pooler.Problem, Held: r.Pooler.Held}
+	rec := n.cfg.Record()
+	usesHook := rec.Spec != nil && rec.Spec.Pooler != nil && rec.Spec.Pooler.Hook != nil
+	if r.Pooler != nil && usesHook {
+		r.PoolerHook = &state.HookReport{Problem: r.Pooler.Problem, Held: r.Pooler.Held}
+		r.Pooler = nil
 	}
 }
 

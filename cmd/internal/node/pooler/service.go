@@ -38,7 +38,13 @@ type service struct {
 
 // wanted reports whether the spec enables this service.
 func (s *service) wanted(p *spec.Pooler) bool {
-	return p != nil && (!s.reads || p.ReadPort != 0 && p.Hook == nil)
+	if p == nil {
+		return false
+	}
+	if s.reads {
+		return p.ReadPort != 0 && p.Hook == nil
+	}
+	return true
 }
 
 // recordStatus stores the status for the next report, and logs a new problem.
@@ -126,7 +132,9 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 	}
 	cmd := exec.Command(s.cfg.Command[0], append(slices.Clone(s.cfg.Command[1:]), role)...)
 	cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C"}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), outWriter, logs
+	cmd.Stdin = bytes.NewReader(input)
+	cmd.Stdout = outWriter
+	cmd.Stderr = logs
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: as.Credential()}
 	if settings.Hook == nil {
 		cmd.SysProcAttr.AmbientCaps = pgbouncer.FilterCapability() // see cmd/internal/node/pgbouncer/sockets.go
@@ -154,7 +162,8 @@ func (s *service) stop(ctx context.Context) error {
 	s.warnOfVersion(nil)
 	_, err := (pgbouncer.Client{Dir: s.dir}).Stop(ctx)
 	// A supervisor that is already exiting closes the connection, possibly without reading the request.
-	if isDialError(err) || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) {
+	closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	if isDialError(err) || closed {
 		return nil
 	}
 	return err
@@ -172,9 +181,12 @@ func (s *service) hold(ctx context.Context, p *spec.Pooler) ([]pooling.OpenTrans
 	ctx, cancel := context.WithTimeout(ctx, limit+requestTimeout)
 	defer cancel()
 	resp, err := (pgbouncer.Client{Dir: s.dir}).Hold(ctx, limit)
-	notRunning := resp.Status.Problem != "" && !resp.Status.Hook
-	if err != nil || resp.Idle || notRunning || p.Mode != spec.PoolTransactions {
+	if err != nil {
 		return nil, err
+	}
+	notRunning := resp.Status.Problem != "" && !resp.Status.Hook
+	if resp.Idle || notRunning || p.Mode != spec.PoolTransactions {
+		return nil, nil
 	}
 	if p.HoldTimeoutAction != spec.HoldFail {
 		s.cfg.Logger.Warn().Dur("waited", limit).

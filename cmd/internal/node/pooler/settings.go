@@ -104,7 +104,9 @@ func forReaders(s pgbouncer.Settings, rec *state.Record, node, dir string) pgbou
 			return server.Node != rec.Primary && server.Node != rec.Upgrade.Fallback
 		})
 	}
-	s.Config.Reads, s.Config.Dir, s.Config.Pooler.Port = true, dir, c.Pooler.ReadPort
+	s.Config.Reads = true
+	s.Config.Dir = dir
+	s.Config.Pooler.Port = c.Pooler.ReadPort
 	s.Readers = pooling.NewReaders(c, node)
 	s.Readers.Standbys = slices.DeleteFunc(s.Readers.Standbys, rec.Unfit.Has)
 	return s

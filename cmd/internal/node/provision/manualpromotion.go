@@ -70,7 +70,10 @@ func (pw *PromotionWatcher) Detect(
 	}
 	// The first commit must be detected immediately, because ramctrl resume depends on it.
 	due := w.dump.Transactions == 0 || time.Since(w.at) > promotionWALInterval
-	if w.at.IsZero() || w.pid != server.PID || server.PID != 0 && due {
+	neverRead := w.at.IsZero()
+	startedOrStopped := w.pid != server.PID
+	mayHaveGrown := server.PID != 0 && due
+	if neverRead || startedOrStopped || mayHaveGrown {
 		ctx, cancel := context.WithTimeout(ctx, promotionWALTimeout)
 		defer cancel()
 		from := pg.Switchpoint{Timeline: history.Timeline, LSN: max(w.dump.From, w.dump.To)}

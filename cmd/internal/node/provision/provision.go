@@ -103,7 +103,9 @@ func (pr *Provisioner) Rewind(
 	restoreWAL, disableRestore := pr.archive.EnableRestoreCommand()
 	defer disableRestore()
 	o := pr.rewindOptions(a, secrets)
-	o.KeepWAL, o.RestoreWAL, o.Progress = pr.keepWALReason(ctx, a), restoreWAL, progress
+	o.KeepWAL = pr.keepWALReason(ctx, a)
+	o.RestoreWAL = restoreWAL
+	o.Progress = progress
 	err := inst.Rewind(ctx, o)
 	if errors.Is(err, standby.ErrRewindImpossible) {
 		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)

@@ -168,11 +168,15 @@ func checkSkippedBackup(
 		return err
 	}
 	latest, err := repositories.LatestBackup(entries, repositories.HistoryOf(ctx, repository))
-	if err != nil || latest.Damaged == "" && latest.RestoreError() == "" {
+	if err != nil {
 		return err
 	}
+	if latest.Damaged == "" && latest.RestoreError() == "" {
+		return nil
+	}
 	// A damaged catalog entry has a time, but no position.
-	if window.To < latest.StopLSN || latest.Damaged != "" && window.Until.Before(latest.Started) {
+	endsBeforeItsTime := latest.Damaged != "" && window.Until.Before(latest.Started)
+	if window.To < latest.StopLSN || endsBeforeItsTime {
 		return fmt.Errorf("the latest backup, %s, is damaged, and the archive ends before it; accept the loss of the "+
 			"commits after LSN %s with backup = %q in the restore block", latest.ID, window.To, chosen.ID)
 	}
@@ -283,7 +287,8 @@ func (pr *Provisioner) chooseBackup(
 		target = a.Restore().Target
 	}
 	branch, err := repositories.BranchOf(ctx, repository, entries, pr.env.Record(), target)
-	if err != nil && (target.IsMoment() || !repositories.IsBackupID(a.Restore().Backup)) {
+	needsBranch := target.IsMoment() || !repositories.IsBackupID(a.Restore().Backup)
+	if err != nil && needsBranch {
 		return entry, source, err
 	}
 	if a.SystemID == 0 {

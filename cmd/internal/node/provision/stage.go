@@ -46,11 +46,13 @@ func (s *Stager) stage(ctx context.Context, inst *instance.Instance, task state.
 	}
 	t := &stagingAttempt{stager: s, task: task, inst: inst, assignment: a}
 	t.result = state.StagingReport{ID: task.ID, State: state.StagingDone}
-	if t.repository, err = s.pr.openSource(ctx, a); err != nil {
+	t.repository, err = s.pr.openSource(ctx, a)
+	if err != nil {
 		return err
 	}
 	defer t.repository.Close()
-	if t.entry, _, err = s.pr.chooseBackup(ctx, t.repository, a); err != nil {
+	t.entry, _, err = s.pr.chooseBackup(ctx, t.repository, a)
+	if err != nil {
 		return err
 	}
 	t.options = recovery.StageOptions{
@@ -134,7 +136,9 @@ func (t *stagingAttempt) withTarget(ctx context.Context, run func(context.Contex
 	if err != nil {
 		return err
 	}
-	t.window, t.options.Target, t.options.AtLeast = window, target, pitr.MinRecoveredLSN(target, t.entry, window)
+	t.window = window
+	t.options.Target = target
+	t.options.AtLeast = pitr.MinRecoveredLSN(target, t.entry, window)
 	t.options.Buffers = pitr.Buffers(&t.stager.pr.env, t.entry, window.To)
 	return explainGap(t.withWAL(ctx, pitr.NeededSegments(ctx, t.repository, t.entry, window, target), run), window)
 }
@@ -150,13 +154,15 @@ func (t *stagingAttempt) inspect(ctx context.Context) error {
 }
 
 func (t *stagingAttempt) promote(ctx context.Context) (err error) {
-	if t.result.NextTimeline, err = wal.NextTimeline(ctx, t.repository); err != nil {
+	t.result.NextTimeline, err = wal.NextTimeline(ctx, t.repository)
+	if err != nil {
 		return err
 	}
 	if t.result.NextTimeline > t.task.Timeline {
 		return nil // the leader reserves a later timeline
 	}
-	if t.options.Copy, err = t.stager.pr.restoresCopy(ctx, t.repository, t.assignment); err != nil {
+	t.options.Copy, err = t.stager.pr.restoresCopy(ctx, t.repository, t.assignment)
+	if err != nil {
 		return err
 	}
 	reached, b, err := t.inst.Recovery.Staged().Promote(ctx, t.options)

@@ -175,7 +175,10 @@ func (s *Stager) attempt(ctx context.Context, task state.StagingTask) error {
 
 func (s *Stager) publish(r state.StagingReport) {
 	s.mu.Lock()
-	s.report, s.started, s.done, s.total = r, time.Now(), 0, 0
+	s.report = r
+	s.started = time.Now()
+	s.done = 0
+	s.total = 0
 	s.mu.Unlock()
 	s.cfg.ReportNow()
 }

@@ -25,8 +25,11 @@ import (
 // complete new postgresql.conf.
 func (r *State) useOriginal(inst *instance.Instance) (*adopt.Original, error) {
 	previous, was, err := adopt.ReadOriginal(inst)
-	if err != nil || !was || !previous.Adopted || previous.ConfigFile == "" {
+	if err != nil {
 		return nil, err
+	}
+	if !was || !previous.Adopted || previous.ConfigFile == "" {
+		return nil, nil
 	}
 	conf, replaced := inst.Data.Adoption.OriginalConfig(previous.ConfigFile)
 	if _, err := inst.SystemUser().Lstat(conf); errors.Is(err, fs.ErrNotExist) {

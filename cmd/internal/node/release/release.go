@@ -284,7 +284,8 @@ func (rl *Releaser) prepareRelease(
 		OwnCertificate: inst.CertificateFile(), SystemUser: inst.SystemUser().Name,
 		Certificate: filepath.Join(inst.DataDir(), "server.pem"), Passfile: filepath.Join(inst.DataDir(), "standby.pgpass"),
 	}
-	if host.Running, err = inst.Sessions.RunningSettings(ctx); err != nil {
+	host.Running, err = inst.Sessions.RunningSettings(ctx)
+	if err != nil {
 		return r, err
 	}
 	r.Server = outside.Server{PID: guard.Postmaster(inst.DataDir())}
@@ -304,7 +305,8 @@ func (rl *Releaser) prepareRelease(
 	}
 	access := accessFiles{hba: filepath.Join(inst.DataDir(), "pg_hba.conf"), ident: filepath.Join(inst.DataDir(), "pg_ident.conf")}
 	if previous != nil {
-		if host.Original, err = access.readOriginal(ctx, inst, *previous, host.Running); err != nil {
+		host.Original, err = access.readOriginal(ctx, inst, *previous, host.Running)
+		if err != nil {
 			return r, err
 		}
 	}

@@ -103,7 +103,8 @@ func ConfigOf(r spec.Repository) backup.Config {
 // before, because its file system is probably not mounted.
 func (s Set) OpenForWriting(ctx context.Context, name string) (*backup.Repository, error) {
 	owner := s.Owner()
-	if s.System = owner.SystemID; s.System == 0 {
+	s.System = owner.SystemID
+	if s.System == 0 {
 		return nil, fmt.Errorf("the cluster has no data yet: set up PostgreSQL with ramctrl apply first")
 	}
 	repository, err := s.Open(ctx, name)

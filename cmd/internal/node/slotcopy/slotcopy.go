@@ -136,7 +136,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 	for failures := 0; clock.Sleep(ctx, poll); {
 		t, a, server := k.task()
 		if t != last {
-			last, due, failures = t, time.Time{}, 0
+			last = t
+			due = time.Time{}
+			failures = 0
 			k.setProblem(nil)
 		}
 		if a.Serial != serial {
@@ -151,7 +153,10 @@ func (k *Keeper) Run(ctx context.Context) error {
 		due = time.Now().Add(max(interval, min(idleFactor*time.Since(began), time.Minute)))
 		if err == nil {
 			failures = 0
-		} else if failures++; failures == 1 { // the primary may just have been promoted, or have dropped the slot
+		} else {
+			failures++
+		}
+		if failures == 1 { // the primary may just have been promoted, or have dropped the slot
 			k.env.Log.Debug().Err(err).Msg("could not update the copies of the logical slots; retrying")
 			due = time.Now().Add(time.Second)
 			continue
@@ -183,7 +188,8 @@ func (k *Keeper) trackSlots(a state.Assignment, now time.Time) {
 func (k *Keeper) setProblem(err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.problem = ""; err != nil {
+	k.problem = ""
+	if err != nil {
 		k.problem = err.Error()
 	}
 }

@@ -152,7 +152,8 @@ func (u *Upgrader) stopServer(ctx context.Context, inst *instance.Instance, chec
 	ctx = agent.Committed(ctx)
 	if len(server.LogicalSlots) > 0 && inst.Data.Major < pg.SlotUpgradeVersion {
 		var err error
-		if u.drained, err = inst.Replication.DrainConsumers(ctx, drainTimeout); err != nil {
+		u.drained, err = inst.Replication.DrainConsumers(ctx, drainTimeout)
+		if err != nil {
 			u.env.Log.Warn().Err(err).Msg("the logical consumers may lack changes, so the upgrade will be rolled back")
 		}
 	}
@@ -182,8 +183,10 @@ func awaitReplay(ctx context.Context, inst *instance.Instance, lsn pg.LSN) {
 	var replayed pg.LSN
 	for advanced := time.Now(); lsn != 0 && time.Since(advanced) < replayStallTimeout; {
 		s, err := inst.Monitor.Probe(ctx, nil)
-		exhausted := s.State == pg.ServerRunning && !s.Receiver.Streaming() && !s.Replaying() && s.LSN <= lsn
-		if err == nil && (s.State == pg.ServerStopped || s.ReplayLSN > lsn || exhausted) {
+		isIdle := s.State == pg.ServerRunning && !s.Receiver.Streaming() && !s.Replaying()
+		exhausted := isIdle && s.LSN <= lsn // the record will not arrive
+		finished := s.State == pg.ServerStopped || s.ReplayLSN > lsn || exhausted
+		if err == nil && finished {
 			return
 		}
 		if s.ReplayLSN > replayed {

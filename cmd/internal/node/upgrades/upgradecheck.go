@@ -101,18 +101,26 @@ func (u *Upgrader) Update(inst *instance.Instance, rec *state.Record, a state.As
 	switch up := rec.Upgrade; {
 	case up == nil || up.Halted != "":
 		b.required = nil
-		if !b.cleaned && a.Upgrade() == nil && !b.check.isRunning() && b.finishing == b.finished {
+		tasksEnded := !b.check.isRunning() && b.finishing == b.finished
+		if !b.cleaned && a.Upgrade() == nil && tasksEnded {
 			b.cleaned = true
 			u.startLocked(func(ctx context.Context) { u.cleanUp(ctx, inst) })
 		}
 	case rec.Upgraded():
-		if isPrimary && observed.Data.SystemID == up.To.ID && b.finishing != up.Attempt &&
-			(len(observed.Server.Senders) > 0 || time.Since(b.primarySince) > standbyWait || len(rec.Spec.Nodes) == 1) {
+		isUpgradedPrimary := isPrimary && observed.Data.SystemID == up.To.ID
+		if !isUpgradedPrimary || b.finishing == up.Attempt {
+			return
+		}
+		hasStandby := len(observed.Server.Senders) > 0
+		if hasStandby || time.Since(b.primarySince) > standbyWait || len(rec.Spec.Nodes) == 1 {
 			b.finishing = up.Attempt
 			u.startLocked(func(ctx context.Context) { u.finish(ctx, inst, rec.Spec, up.Attempt) })
 		}
-	case up.Check != "" && (b.required == nil || b.required.ID != up.Check) && readyForCheck(rec.Primary == u.env.Node, observed):
-		b.required = u.startCheckLocked(up.Check, rec.Spec, true)
+	case up.Check != "":
+		begun := b.required != nil && b.required.ID == up.Check
+		if !begun && readyForCheck(rec.Primary == u.env.Node, observed) {
+			b.required = u.startCheckLocked(up.Check, rec.Spec, true)
+		}
 	}
 }
 
@@ -120,7 +128,8 @@ func (u *Upgrader) Update(inst *instance.Instance, rec *state.Record, a state.As
 // a rehearsal, so it waits for the server to run, for example after a restart of the host.
 func readyForCheck(primary bool, observed nodeplan.HostState) bool {
 	server := observed.Server
-	return observed.Upgrade.Progress == "" && (!primary || server.State == pg.ServerRunning && !server.Recovery)
+	runsAsPrimary := server.State == pg.ServerRunning && !server.Recovery
+	return observed.Upgrade.Progress == "" && (!primary || runsAsPrimary)
 }
 
 func (u *Upgrader) cleanUp(ctx context.Context, inst *instance.Instance) {
@@ -317,8 +326,10 @@ func (u *Upgrader) AddToReport(r *state.Report) {
 	defer b.mu.Unlock()
 	r.UpgradeAnalyzed, r.UpgradeUnfinished = b.finished, b.failed
 	check := b.required
-	if check == nil && b.check != nil && (b.check.isRunning() || time.Since(b.check.ended) < checkLifetime) {
-		check = b.check
+	if check == nil && b.check != nil {
+		if b.check.isRunning() || time.Since(b.check.ended) < checkLifetime {
+			check = b.check
+		}
 	}
 	if check != nil {
 		r.UpgradeCheck = new(check.UpgradeCheck)

@@ -30,7 +30,8 @@ func checkCAFile(path string) error {
 		return nil
 	}
 	info, err := os.Stat(path)
-	if err == nil && info.Mode().IsRegular() && info.Size() > 0 && pg.Bytes(info.Size()) <= maxCAFile {
+	isFile := err == nil && info.Mode().IsRegular()
+	if isFile && info.Size() > 0 && pg.Bytes(info.Size()) <= maxCAFile {
 		return nil
 	}
 	return fmt.Errorf("the CA file %s is missing or invalid: copy it from the host of a data node", path)

@@ -92,11 +92,16 @@ func (s *Service) update(change func()) {
 // Follow carries out an assignment until ctx is done. When it returns, no connection is left.
 func (s *Service) Follow(ctx context.Context, a state.Assignment) {
 	for err := s.prepare(a); err != nil; err = s.prepare(a) {
-		if s.fail(err); !clock.Sleep(ctx, slowRetry) {
+		s.fail(err)
+		if !clock.Sleep(ctx, slowRetry) {
 			return
 		}
 	}
-	s.update(func() { s.assignment, s.failure, s.lostAt = a, nil, time.Now() })
+	s.update(func() {
+		s.assignment = a
+		s.failure = nil
+		s.lostAt = time.Now()
+	})
 	switch a.Duty.Kind {
 	case state.DutyReceive:
 		s.receive(ctx, a)
@@ -274,7 +279,8 @@ func (s *Service) AddToReport(r *state.Report) {
 	r.AppliedSerial = s.assignment.Serial
 	switch {
 	case s.store != nil:
-		if r.WALStore = s.report(); !s.streamed && r.Serial != 0 {
+		r.WALStore = s.report()
+		if !s.streamed && r.Serial != 0 {
 			r.ColdStartID = s.coldStartID
 		}
 	case s.failure != nil:

@@ -114,7 +114,8 @@ func (o Options) readRecord() (s Start, revision uint64, err error) {
 	}
 	defer log.Close()
 	rec := machine.Record()
-	if o.Node != "" && log.Self.Name != o.Node || rec.Spec == nil {
+	isOtherNode := o.Node != "" && log.Self.Name != o.Node
+	if isOtherNode || rec.Spec == nil {
 		return s, 0, errNoAppliedSpec
 	}
 	o.Node = log.Self.Name

@@ -123,7 +123,8 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 	if err := opts.noteSpecPath(dataDir); err != nil {
 		d.log.Warn().Err(err).Msg("could not save the path of the spec file; it is needed only if that file becomes unusable")
 	}
-	if d.audit, err = openAudit(filepath.Join(dataDir, auditFile)); err != nil {
+	d.audit, err = openAudit(filepath.Join(dataDir, auditFile))
+	if err != nil {
 		return err
 	}
 	defer d.audit.Close()

@@ -137,10 +137,13 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 		return reason, nil
 	}
 	members := slices.DeleteFunc(slices.Clone(j.start.Spec.Nodes), func(n spec.Node) bool { return !responses[n.Name].HasState })
-	if len(members) > 0 || j.superseded.Mark != "" {
-		if members = j.inNewestGroup(members, responses); len(members) == 0 {
+	wasSuperseded := j.superseded.Mark != ""
+	if len(members) > 0 || wasSuperseded {
+		members = j.inNewestGroup(members, responses)
+		if len(members) == 0 {
 			return "a site has taken over, and none of its nodes responds", nil
 		}
+		// The members take turns, with attemptsPerMember requests each.
 		n := members[j.joinRequests/attemptsPerMember%len(members)]
 		j.joinRequests++
 		if cluster := responses[n.Name].Cluster; cluster != j.start.Spec.Name {
@@ -255,6 +258,7 @@ func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (
 	if err != nil {
 		return none, api.Errorf(http.StatusConflict, "%s", err)
 	}
+	// As for a join, the ramd at the founder's address in the spec must confirm that it made the request.
 	founder, _ := j.start.Spec.Node(r.Founder)
 	info, err := j.queryNode(ctx, founder)
 	if err != nil || info.Node != r.Founder || info.BootstrapFingerprint != peer.Fingerprint(id.PeerToken) {
@@ -285,7 +289,8 @@ func (j *joiner) join(ctx context.Context, member spec.Node, responses map[strin
 		return err.Error()
 	}
 	ca, err := transport.CAIDOf(id.PeerToken)
-	if err != nil || j.joining != nil && ca != responses[member.Name].CAID {
+	hasClusterKey := j.joining != nil
+	if err != nil || (hasClusterKey && ca != responses[member.Name].CAID) {
 		return fmt.Sprintf("node %s at %s returned a cluster identity that does not match its CA: "+
 			"check that ramd listens on ports.api of each node", member.Name, member.Host)
 	}
@@ -322,7 +327,9 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (resp peer.J
 			"the address of node %s in the spec (%s): if this persists, check host and ports.api of the node, "+
 			"and the firewall", addr, r.Node, err)
 	}
-	if info.Node != r.Node || info.Incarnation != r.Incarnation || info.HasState || info.JoinFingerprint != peer.Fingerprint(r.Nonce) {
+	isRequester := info.Node == r.Node && info.Incarnation == r.Incarnation &&
+		info.JoinFingerprint == peer.Fingerprint(r.Nonce)
+	if !isRequester || info.HasState {
 		return resp, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, "+
 			"does not confirm the join request: if this persists, check host and ports.api of the node", addr, r.Node)
 	}

@@ -24,9 +24,13 @@ func (o Options) bootstrapSource() *spec.Source {
 	if o.Git.URL == "" {
 		return nil
 	}
-	s, defaults := o.Git, spec.NewSource()
-	s.Path, s.VarFiles = cmp.Or(s.Path, defaults.Path), o.VarFiles
-	s.Interval, s.Timeout, s.RequireApprovalFor = spec.Duration(bootstrapInterval), defaults.Timeout, defaults.RequireApprovalFor
+	defaults := spec.NewSource()
+	s := o.Git
+	s.Path = cmp.Or(s.Path, defaults.Path)
+	s.VarFiles = o.VarFiles
+	s.Interval = spec.Duration(bootstrapInterval)
+	s.Timeout = defaults.Timeout
+	s.RequireApprovalFor = defaults.RequireApprovalFor
 	return &s
 }
 
@@ -63,7 +67,8 @@ func (o Options) moveAsInGit(ctx context.Context, s Start) (Start, error) {
 	}
 	before := s.Node
 	s.Spec = withAddressesOf(s.Spec, head.Spec)
-	if s.Node, _ = s.Spec.Node(before.Name); s.Node.Host == before.Host && s.Node.Ports == before.Ports {
+	s.Node, _ = s.Spec.Node(before.Name)
+	if s.Node.Host == before.Host && s.Node.Ports == before.Ports {
 		return s, errors.New("if the node has moved, commit its new address")
 	}
 	return s, nil

@@ -107,7 +107,9 @@ func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
 		id.ClusterID = rec.ClusterID
 	}
 	if lost || rec.Rotation.Version > id.SecretsVersion {
-		id.SecretsVersion, id.PeerToken, id.OtherToken = rec.Rotation.Version, rec.Secrets.PeerToken, ""
+		id.SecretsVersion = rec.Rotation.Version
+		id.PeerToken = rec.Secrets.PeerToken
+		id.OtherToken = ""
 		if accepted := rec.AcceptedSecrets(); len(accepted) > 1 {
 			id.OtherToken = accepted[1].PeerToken
 		}

@@ -45,7 +45,9 @@ func (l *lastLeader) update(name string, now time.Time) {
 		l.seen = now
 	}
 	if name != "" && name != l.name {
-		if l.previous.IsZero() || l.seen.Sub(l.began) >= briefLeadership {
+		// A new leadership begins.
+		lastWasBrief := l.seen.Sub(l.began) < briefLeadership
+		if l.previous.IsZero() || !lastWasBrief {
 			l.previous = l.seen
 		}
 		l.began = now

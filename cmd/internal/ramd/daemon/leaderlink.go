@@ -86,7 +86,10 @@ func (l *leaderLink) await(ctx context.Context) (peer.Node, bool) {
 	for {
 		changed := l.raft.Changed()
 		name, _, known := l.raft.Leader()
-		if ramd, ok := l.ramd(); ok && known && (name != l.start.Node.Name || l.Leads()) {
+		ramd, ok := l.ramd()
+		// Raft may have elected this node before its leader's loop has begun.
+		isReady := known && (name != l.start.Node.Name || l.Leads())
+		if ok && isReady {
 			return ramd, true
 		}
 		select {
@@ -146,7 +149,8 @@ func (l *leaderLink) whileLeader(ctx context.Context, name string) (context.Cont
 // Forward implements api.Forwarder. A GET request is retried on the new leader if the leader changes meanwhile.
 func (l *leaderLink) Forward(w http.ResponseWriter, r *http.Request) bool {
 	leader, ok := l.await(r.Context())
-	if !ok || r.Header.Get(peer.ForwardedHeader) != "" {
+	alreadyForwarded := r.Header.Get(peer.ForwardedHeader) != ""
+	if !ok || alreadyForwarded {
 		return false
 	}
 	ctx := r.Context()

@@ -107,7 +107,8 @@ func (b localBackend) Info(ctx context.Context) (api.Info, error) {
 	report := m.agent.CurrentReport()
 	info.Report = &report
 	var err error
-	if info.Host, err = hostinfo.Read("/proc", report.FileSystems); err != nil {
+	info.Host, err = hostinfo.Read("/proc", report.FileSystems)
+	if err != nil {
 		b.daemon.log.Debug().Err(err).Msg("could not read the load of the host")
 	}
 	isPrimary := report.Server.State == pg.ServerRunning && !report.Server.Recovery
@@ -187,7 +188,8 @@ func (b localBackend) localState() httpapi.LocalState {
 	}
 	switch {
 	case h.Running && r.Server.Recovery:
-		h.Role, h.Sync = state.RoleStandby, rec.Sync.Current.K > 0 && slices.Contains(rec.Sync.Current.Members, h.Node)
+		h.Role = state.RoleStandby
+		h.Sync = rec.Sync.Current.K > 0 && slices.Contains(rec.Sync.Current.Members, h.Node)
 		lag, known := m.host.PrimaryWAL.ReplayLag(r.Server.ReplayLSN)
 		h.Lag, h.LagUnknown = lag, !known
 	case h.Running:

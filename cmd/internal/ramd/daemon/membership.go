@@ -287,8 +287,9 @@ func (m *membership) awaitNewTimeouts(ctx context.Context) error {
 			return nil
 		}
 		report := m.agent.CurrentReport()
-		if raftTimeouts(m.start.Spec, m.store.Record()) != m.raftTimeouts && report.Activity == nil &&
-			len(report.Jobs) == 0 && m.raft.HasQuorum() {
+		stillDiffer := raftTimeouts(m.start.Spec, m.store.Record()) != m.raftTimeouts
+		agentIsIdle := report.Activity == nil && len(report.Jobs) == 0
+		if stillDiffer && agentIsIdle && m.raft.HasQuorum() {
 			m.log.Info().Msg("failover.detect has changed: reopening Raft with new timeouts")
 			return errOldTimeouts
 		}
@@ -302,7 +303,9 @@ const secretsInterval = 10 * time.Second
 func (m *membership) addToReport(r *state.Report) {
 	r.SecretsVersion = m.identity.Get().SecretsVersion
 	files := cmp.Or(m.files.Load(), &fileState{})
-	r.KeyID, r.PreviousKeyID, r.LacksPasswordKey = files.keyID, files.previousKeyID, files.lacksPasswordKey
+	r.KeyID = files.keyID
+	r.PreviousKeyID = files.previousKeyID
+	r.LacksPasswordKey = files.lacksPasswordKey
 	r.Certificates, r.CertificateProblem = files.certificates, files.certificateProblem
 	leader, _, _ := m.raft.Leader()
 	m.lastLeader.update(leader, time.Now())

@@ -67,7 +67,9 @@ func (m *membership) metrics() metrics.Node {
 	}
 	if m.host != nil {
 		report := m.agent.CurrentReport().Displayed()
-		n.Report, n.Lease, n.Certificates = &report, m.host.Lease.Remaining(), report.Certificates
+		n.Report = &report
+		n.Lease = m.host.Lease.Remaining()
+		n.Certificates = report.Certificates
 	}
 	return n
 }

@@ -58,7 +58,8 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	if err != nil {
 		return nil, err
 	}
-	if m.identity, err = peer.OpenIdentity(d.dataDir); err != nil {
+	m.identity, err = peer.OpenIdentity(d.dataDir)
+	if err != nil {
 		return nil, err
 	}
 	d.identity.Store(m.identity)

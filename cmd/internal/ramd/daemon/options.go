@@ -132,7 +132,9 @@ func (o Options) startAlone() (Start, error) {
 
 // find adds this node to a Start that has the spec.
 func (o Options) find(s Start) (Start, error) {
-	if o.Node == "" && o.NodeID == 0 && o.Address == "" && o.Port == 0 {
+	nodeIsChosen := o.Node != "" || o.NodeID != 0
+	addressIsChosen := o.Address != "" || o.Port != 0
+	if !nodeIsChosen && !addressIsChosen {
 		o.NodeID = s.loaded.Legacy.NodeID
 	}
 	var err error
@@ -257,7 +259,12 @@ func nodeWithAddress(c *spec.Cluster, isOwn func(host string) bool) (spec.Node, 
 func isOneOf(ip net.IP, own []net.Addr) bool {
 	return slices.ContainsFunc(own, func(a net.Addr) bool {
 		network, ok := a.(*net.IPNet)
-		return ok && (network.IP.Equal(ip) || network.IP.IsLoopback() && network.Contains(ip))
+		if !ok {
+			return false
+		}
+		// Every address of a loopback network is local, not only the configured one.
+		inLoopback := network.IP.IsLoopback() && network.Contains(ip)
+		return network.IP.Equal(ip) || inLoopback
 	})
 }
 

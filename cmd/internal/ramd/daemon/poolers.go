@@ -97,7 +97,9 @@ func (p poolers) setHold(ctx context.Context, rec *state.Record, hold bool) (ope
 	var nodes []string
 	views := p.leader.Observed().Nodes
 	for node := range rec.Members {
-		if n, ok := rec.Spec.Node(node); ok && n.HasData() && (!hold || views[node].Reachable) {
+		n, inSpec := rec.Spec.Node(node)
+		wouldDelayHold := hold && !views[node].Reachable
+		if inSpec && n.HasData() && !wouldDelayHold {
 			nodes = append(nodes, node)
 		}
 	}

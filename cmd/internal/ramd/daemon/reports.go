@@ -42,9 +42,9 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 		return m.handleReport(ctx, r)
 	}
 	name, _, _ := m.raft.Leader()
-	to, known := m.link.ramd()
-	ok := known
-	if !known {
+	to, leaderKnown := m.link.ramd()
+	ok := leaderKnown
+	if !leaderKnown {
 		to, ok = m.link.otherNode()
 	}
 	if !ok {
@@ -59,7 +59,8 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 		m.log.Warn().Str("reason", err.Error()).Msg("this node was removed from the cluster")
 		m.remove(errRemoved)
 	}
-	if err != nil && !known && wasMember && m.missedRotation(ctx, to.Addr) {
+	mayBeRemoved := err != nil && !leaderKnown && wasMember
+	if mayBeRemoved && m.missedRotation(ctx, to.Addr) {
 		m.log.Warn().Msg("this node was removed from the cluster, which has since rotated its tokens")
 		m.remove(errRemoved)
 	}
@@ -96,7 +97,9 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 		return agent.Instructions{}, api.Errorf(http.StatusConflict, "node %s belongs to another Raft group", r.Node)
 	}
 	member, known := rec.Members[r.Node]
-	if rec.Formed() && (!known || member.Incarnation != r.Incarnation) {
+	isMember := known && member.Incarnation == r.Incarnation
+	if rec.Formed() && !isMember {
+		// The response makes the node retire its data, so it must not come from a deposed leader's outdated state.
 		if err := m.raft.VerifyLeader(ctx); err != nil {
 			return agent.Instructions{}, errNoLeader
 		}
@@ -131,7 +134,9 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 // started.
 func (m *membership) instructionsFor(rec *state.Record, node string, isAssigned bool) agent.Instructions {
 	in := m.instructions(rec, node, rec.Assignments[node], isAssigned)
-	in.Paused, in.LatestRun, in.Revision = in.Paused || rec.Pause != nil, rec.LastRun, rec.Revision
+	in.Paused = in.Paused || rec.Pause != nil
+	in.LatestRun = rec.LastRun
+	in.Revision = rec.Revision
 	in.Version = rec.Version
 	in.Jobs = slices.DeleteFunc(rec.ActiveJobs(), func(op state.Operation) bool { return op.Job.Node != node })
 	return in
@@ -142,11 +147,18 @@ func (m *membership) instructionsFor(rec *state.Record, node string, isAssigned 
 // nodes' reports, or has waited long enough for them.
 func (m *membership) instructions(rec *state.Record, node string, a state.Assignment, isAssigned bool) agent.Instructions {
 	in := agent.Instructions{Assignment: a, Timeouts: rec.Timeouts()}
-	if rec.SystemID != 0 || rec.Assignments[node].Role() != state.RolePrimary || state.ExistingData(rec.Spec) == nil {
+	adoptsPrimary := rec.SystemID == 0 && rec.Assignments[node].Role() == state.RolePrimary &&
+		state.ExistingData(rec.Spec) != nil
+	if !adoptsPrimary {
 		return in
 	}
 	other, certain := adopt.OtherPrimary(rec, m.leader.Observed(), node)
-	in.Paused, in.OtherPrimary = other != "" || !isAssigned && !m.leader.ReadyToDecide(), certain
+	in.OtherPrimary = certain
+	if other != "" {
+		in.Paused = true
+	} else if !isAssigned {
+		in.Paused = !m.leader.ReadyToDecide()
+	}
 	return in
 }
 

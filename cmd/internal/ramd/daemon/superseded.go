@@ -104,14 +104,17 @@ const (
 func (m *membership) watchForTakeover(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	inRepositories, firstRead := make(chan string, 1), make(chan struct{})
+	inRepositories := make(chan string, 1)
+	firstRead := make(chan struct{})
 	// An unmounted file system can block a read indefinitely, so nothing waits for this goroutine.
 	go m.searchRepositories(ctx, inRepositories, sync.OnceFunc(func() { close(firstRead) }))
 	limit := time.After(discoveryTimeout)
-	searched, left := sync.OnceFunc(func() { close(m.searched) }), m.joiner.superseded.Mark
+	searched := sync.OnceFunc(func() { close(m.searched) })
+	left := m.joiner.superseded.Mark // the takeover for which this node last left a group; empty if there was none
 	for first := true; ; first = false {
 		rec := m.store.Record()
-		if left != "" && slices.Contains(rec.SupersededMarks(), left) && os.Remove(supersessionPath(m.dataDir)) == nil {
+		hasJoinedNewGroup := left != "" && slices.Contains(rec.SupersededMarks(), left)
+		if hasJoinedNewGroup && os.Remove(supersessionPath(m.dataDir)) == nil {
 			left = ""
 		}
 		if rec.MayBeSuperseded() {
@@ -141,9 +144,14 @@ func (m *membership) watchForTakeover(ctx context.Context) error {
 // and the primary periodically. It calls searched after each search, and when it returns.
 func (m *membership) searchRepositories(ctx context.Context, found chan<- string, searched func()) {
 	defer searched()
-	for last := (time.Time{}); m.host != nil; {
+	if m.host == nil {
+		return
+	}
+	var last time.Time
+	for {
 		rec := m.store.Record()
-		due := last.IsZero() || rec.Primary == m.start.Node.Name && time.Since(last) >= repositoryTakeoverInterval
+		isPrimary := rec.Primary == m.start.Node.Name
+		due := last.IsZero() || (isPrimary && time.Since(last) >= repositoryTakeoverInterval)
 		if due && rec.MayBeSuperseded() {
 			if mark := m.markInRepositories(ctx, rec); mark != "" {
 				found <- mark
@@ -151,7 +159,8 @@ func (m *membership) searchRepositories(ctx context.Context, found chan<- string
 			}
 			last = time.Now()
 		}
-		if searched(); !clock.Sleep(ctx, takeoverInterval) {
+		searched()
+		if !clock.Sleep(ctx, takeoverInterval) {
 			return
 		}
 	}
@@ -219,7 +228,8 @@ func (s searcher) toSearch(rec *state.Record) map[string]state.Member {
 	}
 	maps.DeleteFunc(nodes, func(name string, _ state.Member) bool {
 		missed := s.leads && !s.views[name].Reachable
-		return name == s.name || !all && !missed
+		queried := all || missed
+		return name == s.name || !queried
 	})
 	return nodes
 }
@@ -249,7 +259,8 @@ func (m *membership) leaveGroup(ctx context.Context, s *supersession) error {
 	m.log.Warn().Msg("a site has taken over: this node leaves its Raft group, and joins the new one as a standby")
 	var killed error
 	// A standby keeps serving reads, unless it is being promoted.
-	if standby := m.agent.CurrentReport().Server.Recovery; m.host != nil && (!standby || m.host.Lease.Remaining() > 0) {
+	isStandby := m.agent.CurrentReport().Server.Recovery
+	if m.host != nil && (!isStandby || m.host.Lease.Remaining() > 0) {
 		killed = m.host.KillServer(context.WithoutCancel(ctx))
 	}
 	if err := errors.Join(killed, statedir.WriteJSON(supersessionPath(m.dataDir), s)); err != nil {

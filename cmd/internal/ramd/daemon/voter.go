@@ -93,7 +93,8 @@ func (v *voter) untilSilent(detect, interval time.Duration) time.Duration {
 // probe, since other nodes receive no heartbeats. probeSilentPrimary returns the time until the next check.
 func (v *voter) probeSilentPrimary(detect, interval time.Duration) time.Duration {
 	rec := v.store.Record()
-	if rec.Spec == nil || rec.Primary == "" || rec.Primary == v.name || !slices.Contains(v.Names(), v.name) {
+	otherIsPrimary := rec.Primary != "" && rec.Primary != v.name
+	if rec.Spec == nil || !otherIsPrimary || !slices.Contains(v.Names(), v.name) {
 		return interval
 	}
 	server := rec.Assignments[rec.Primary].Server
@@ -148,7 +149,9 @@ func (v *voter) grantLease(ctx context.Context, r liveness.LeaseRequest) (livene
 		return liveness.LeaseReply{}, err
 	}
 	rec := v.store.Record()
-	if m, ok := rec.Members[r.Node]; rec.Formed() && (!ok || m.Incarnation != r.Incarnation) {
+	member, known := rec.Members[r.Node]
+	isMember := known && member.Incarnation == r.Incarnation
+	if rec.Formed() && !isMember {
 		return liveness.LeaseReply{}, api.Errorf(http.StatusGone, "node %s (incarnation %s) is not a member", r.Node, r.Incarnation)
 	}
 	highestTerm := v.heartbeats.Record(r, rec.Term)
@@ -193,7 +196,8 @@ func (v *voter) RequestLease(ctx context.Context, node string, r liveness.LeaseR
 	}
 	var reply liveness.LeaseReply
 	var err error
-	if r.Receiver, err = v.incarnationOf(node); err == nil {
+	r.Receiver, err = v.incarnationOf(node)
+	if err == nil {
 		err = v.call(ctx, node, peer.PathLease, r, &reply)
 	}
 	return reply, err
@@ -241,7 +245,8 @@ func (v *voter) RevokeLeases(ctx context.Context, node string, term uint64) erro
 		return err
 	}
 	var err error
-	if r.Receiver, err = v.incarnationOf(node); err != nil {
+	r.Receiver, err = v.incarnationOf(node)
+	if err != nil {
 		return err
 	}
 	return v.call(ctx, node, peer.PathRevokeLeases, r, nil)

@@ -193,7 +193,10 @@ func (l *leadership) close() {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.served, l.servedVersion, l.head, l.fetchedAt = l.requested, 0, nil, time.Time{}
+	l.served = l.requested
+	l.servedVersion = 0
+	l.head = nil
+	l.fetchedAt = time.Time{}
 }
 
 // round starts a fetch if one was requested, and proposes the pending decisions. It returns the time after which it must
@@ -201,7 +204,9 @@ func (l *leadership) close() {
 func (l *leadership) round(ctx context.Context) time.Duration {
 	rec := l.cfg.Store.Record()
 	if rules := gitsync.Rules(rec, l.cfg.Bootstrap); !reflect.DeepEqual(rules, l.rules) {
-		if l.rules, l.latest = rules, nil; l.cancel != nil {
+		l.rules = rules
+		l.latest = nil
+		if l.cancel != nil {
 			l.cancel()
 		}
 		l.Sync()
@@ -262,8 +267,11 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 	}
 	rec, err := l.propose(ctx, rec, gitsync.Track(rec, obs, time.Now().UTC()))
 	r := l.latest
-	if err != nil || r == nil || l.decided != nil && *l.decided == basisOf(rec) {
+	if err != nil || r == nil {
 		return rec, err
+	}
+	if l.decided != nil && *l.decided == basisOf(rec) {
+		return rec, nil
 	}
 	if !reflect.DeepEqual(r.rules, gitsync.Rules(rec, l.cfg.Bootstrap)) {
 		return rec, state.ErrStale

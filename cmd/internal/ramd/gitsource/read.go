@@ -182,8 +182,9 @@ func (r Reader) read(ctx context.Context, s spec.Source, from state.Source, prev
 	if err != nil {
 		return gitsync.Candidate{}, err
 	}
+	baseIsCurrent := previous.Base == from.Applied.ID || head.ID == from.Applied.ID
 	// An invalid commit is inspected again: the evaluator may have hit its time limit on a busy host.
-	if previous.Invalid == "" && previous.Commit.ID == head.ID && (previous.Base == from.Applied.ID || head.ID == from.Applied.ID) {
+	if previous.Invalid == "" && previous.Commit.ID == head.ID && baseIsCurrent {
 		return previous, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, inspectTimeout,
@@ -216,12 +217,16 @@ func (r Reader) inspect(ctx context.Context, mirror *gitrepo.Mirror, s spec.Sour
 	if err != nil {
 		return err
 	}
-	c.Spec, c.Text, c.Inputs, c.Positions = loaded.Spec, loaded.Text(), state.Inputs(loaded.Inputs), loaded.Positions
+	c.Spec = loaded.Spec
+	c.Text = loaded.Text()
+	c.Inputs = state.Inputs(loaded.Inputs)
+	c.Positions = loaded.Positions
 	next := loaded.Spec.Source
 	if next == nil || next.AllowedSigners == "" {
 		return nil
 	}
-	if c.Signers, err = readSigners(ctx, mirror, c.Commit.ID, next.AllowedSigners); err != nil {
+	c.Signers, err = readSigners(ctx, mirror, c.Commit.ID, next.AllowedSigners)
+	if err != nil {
 		return err
 	}
 	if c.Base == "" && s.AllowedSigners == "" { // the first commit of a new cluster is checked against its own signers

@@ -23,10 +23,11 @@ func (s Sender) setStatuses(ctx context.Context, n spec.Notify, m notify.Message
 		}
 		response, err = s.request(ctx, n, http.MethodPost, "statuses/"+status.Commit, body)
 		rejected, ok := errors.AsType[statusError](err)
+		unknownCommit := ok && (rejected.code == http.StatusNotFound || rejected.code == http.StatusUnprocessableEntity)
 		switch {
 		case err == nil:
 		case ok && strings.Contains(response, "Cannot transition status"): // GitLab already has this status
-		case ok && i < len(m.Statuses)-1 && (rejected.code == http.StatusNotFound || rejected.code == http.StatusUnprocessableEntity):
+		case unknownCommit && i < len(m.Statuses)-1:
 			// A force-push removed the commit. A wrong URL causes the same error, but is detected at the last status.
 		default:
 			return response, err

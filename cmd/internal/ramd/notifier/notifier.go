@@ -140,7 +140,8 @@ func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *st
 		if block.Format == spec.NotifyAlertmanager {
 			m = m.WithAlerts(rec.Cluster, block, open, r.fired, now)
 			repeatIn := r.deliveredAt.Add(notify.AlertInterval).Sub(now)
-			ok = ok || len(m.Resolved) > 0 || len(m.Firing) > 0 && repeatIn <= 0
+			repeatDue := len(m.Firing) > 0 && repeatIn <= 0
+			ok = ok || len(m.Resolved) > 0 || repeatDue
 			if !ok && len(m.Firing) > 0 {
 				next = min(next, repeatIn)
 			}
@@ -197,7 +198,9 @@ func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m n
 // save writes the delivery progress to the cluster state, and returns the time until it should be called again.
 func (n *Notifier) save(ctx context.Context, rec *state.Record) time.Duration {
 	n.mu.Lock()
-	delivered, last, now := map[string]state.DeliveryPosition{}, time.Time{}, time.Now()
+	delivered := map[string]state.DeliveryPosition{}
+	last := time.Time{}
+	now := time.Now()
 	for name, r := range n.receivers {
 		if recorded, known := rec.Notified[name]; known && r.unsaved.Event > recorded.Event {
 			delivered[name] = r.unsaved

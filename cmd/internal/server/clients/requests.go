@@ -208,8 +208,11 @@ func IsLocal(r *http.Request) bool {
 // isHealthCheck reports whether a request may be a health check: it is not for the API, the metrics, the files of the
 // live page or Patroni's other paths.
 func isHealthCheck(r *http.Request) bool {
-	return !strings.HasPrefix(r.URL.Path, api.Root) && !strings.HasPrefix(r.URL.Path, page.Prefix) &&
-		r.URL.Path != MetricsPath && !httpapi.IsPatroniPath(r.URL.Path)
+	path := r.URL.Path
+	if strings.HasPrefix(path, api.Root) || strings.HasPrefix(path, page.Prefix) {
+		return false
+	}
+	return path != MetricsPath && !httpapi.IsPatroniPath(path)
 }
 
 // MetricsPath is the path of the metrics.

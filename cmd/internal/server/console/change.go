@@ -34,6 +34,7 @@ func parseChange(words []string) (statement, error) {
 	}
 	_, err := strconv.Atoi(words[2])
 	id, command := api.NodeRef(words[2]), strings.Join(words, " ")
+	hasQuotedHost := len(words) == 5 && len(words[3]) > 2 && words[3][0] == '\''
 	var c change
 	switch {
 	case err != nil:
@@ -42,7 +43,7 @@ func parseChange(words []string) (statement, error) {
 		c = func(ctx context.Context, c Cluster, by string) (api.NodesChanged, error) {
 			return nodechange.Remove(ctx, c, api.RemoveNodeRequest{Node: id, Message: command, By: by})
 		}
-	case s.tag == "ADD" && len(words) == 5 && len(words[3]) > 2 && words[3][0] == '\'':
+	case s.tag == "ADD" && hasQuotedHost:
 		port, err := strconv.Atoi(words[4])
 		if err != nil {
 			return s, errSyntax

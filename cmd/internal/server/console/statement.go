@@ -110,10 +110,11 @@ func parseShow(name string, words []string) (statement, error) {
 		option := strings.ToUpper(strings.Join(rest[:min(2, len(rest))], " "))
 		limit, isLimit := strings.CutPrefix(option, "LIMIT ")
 		n, err := strconv.Atoi(limit)
+		validLimit := err == nil && n > 0 && n <= maxLimit
 		switch {
 		case option == "AS JSON":
 			s.json = true
-		case isLimit && s.table.limit > 0 && err == nil && n > 0 && n <= maxLimit:
+		case isLimit && s.table.limit > 0 && validLimit:
 			s.limit = n
 		case isLimit && s.table.limit > 0:
 			return s, &sqlError{invalidValue, fmt.Sprintf("LIMIT must be a number from 1 to %d", maxLimit), ""}

@@ -77,7 +77,9 @@ func errInClearText(holder access.Holder) error {
 // that follows the audit log is logged only once; otherwise each poll would produce the next entry.
 func isAudited(r api.Route, request *http.Request, status int) bool {
 	follows := r.Path == "/audit" && request.URL.Query().Has("latest")
-	return r.Role != api.Viewer && r.Role != api.Public && !follows || status == http.StatusUnauthorized || status == http.StatusForbidden
+	isPrivileged := r.Role != api.Viewer && r.Role != api.Public
+	denied := status == http.StatusUnauthorized || status == http.StatusForbidden
+	return denied || (isPrivileged && !follows)
 }
 
 // audit logs the result of a request; err is nil on success.

@@ -31,8 +31,9 @@ func (s *Server) withCORS(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		origin := r.Header.Get("Origin")
 		_, addr, _ := strings.Cut(origin, "://")
-		isOfNode := s.Nodes != nil && addr != "" && strings.HasPrefix(r.URL.Path, api.Prefix) && slices.Contains(s.Nodes(), addr)
-		if !isOfNode || s.InClearText != nil && s.InClearText(r) {
+		mayBeOfNode := s.Nodes != nil && addr != "" && strings.HasPrefix(r.URL.Path, api.Prefix)
+		isOfNode := mayBeOfNode && slices.Contains(s.Nodes(), addr)
+		if !isOfNode || (s.InClearText != nil && s.InClearText(r)) {
 			next.ServeHTTP(w, r)
 			return
 		}

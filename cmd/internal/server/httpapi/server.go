@@ -57,7 +57,9 @@ func (s *Server) Handler() http.Handler {
 		mux.HandleFunc(a.method+" "+a.path, func(w http.ResponseWriter, r *http.Request) {
 			// Rewrite the request, because it may be forwarded to a leader that is too old to support the alias.
 			r = r.Clone(r.Context())
-			r.Method, r.URL.Path, r.URL.RawPath = a.routeMethod, a.routePath, ""
+			r.Method = a.routeMethod
+			r.URL.Path = a.routePath
+			r.URL.RawPath = ""
 			mux.ServeHTTP(w, r)
 		})
 	}
@@ -126,7 +128,13 @@ func (s *Server) execute(route api.Route) http.Handler {
 		if route.Role != api.Public { // monitoring systems add their own parameters to health checks
 			err = route.CheckQuery(r)
 		}
-		led := route.ServedBy == api.Leader && route.Path != api.EventsPath || route.ServedBy == api.PreferLeader && s.Forward.StillLeads()
+		var servedAsLeader bool
+		switch route.ServedBy {
+		case api.Leader:
+			servedAsLeader = route.Path != api.EventsPath // every node has the events
+		case api.PreferLeader:
+			servedAsLeader = s.Forward.StillLeads()
+		}
 		if err == nil {
 			data, err = route.Call(s.Backend, r)
 		}
@@ -134,7 +142,7 @@ func (s *Server) execute(route api.Route) http.Handler {
 			err = api.Errorf(http.StatusBadRequest,
 				"%s: check its name, or upgrade the ramd of node %s, which does not support it", err, s.Node)
 		}
-		if led && !s.Forward.StillLeads() {
+		if servedAsLeader && !s.Forward.StillLeads() {
 			if r.Method == http.MethodGet && s.Forward.Forward(w, r) {
 				return
 			}
@@ -154,8 +162,9 @@ func (s *Server) execute(route api.Route) http.Handler {
 // by api.ErrLeaderChanged. Requests for events do not get here, because every node has the events.
 func resultAfterLeadershipLoss(r api.Route, err error) error {
 	status := api.HTTPStatus(err)
-	isReading := r.ServedBy == api.Leader && r.Role == api.Viewer
-	if isReading && err == nil || status >= 400 && status < 500 {
+	wasRead := r.ServedBy == api.Leader && r.Role == api.Viewer && err == nil
+	wasRejected := status >= 400 && status < 500
+	if wasRead || wasRejected {
 		return api.ErrLeaderChanged
 	}
 	return err

@@ -101,9 +101,11 @@ func (s *BackupService) Backup(ctx context.Context, name, id string) (api.Backup
 		archive, archives := s.catalog.archiveOf(rec, repository.name)
 		window, err := wal.FindRecoveryWindow(ctx, repository.Repository, entry)
 		detail.Range = recoveryRange(entry, window)
-		detail.Range.UntilNow = err == nil && detail.Range.Gap == "" && entry.SystemID == rec.SystemID &&
-			history.ReachableFrom(entry.Timeline, entry.StopLSN) &&
-			archives && archiveProblem(archive, window, entry.SegmentSize) == ""
+		isUnbroken := err == nil && detail.Range.Gap == ""
+		leadsToPrimary := entry.SystemID == rec.SystemID && history.ReachableFrom(entry.Timeline, entry.StopLSN)
+		if isUnbroken && leadsToPrimary {
+			detail.Range.UntilNow = archives && archiveProblem(archive, window, entry.SegmentSize) == ""
+		}
 	}
 	return detail, nil
 }
@@ -131,6 +133,8 @@ func (s *BackupService) ClaimRepository(
 	return resp, err
 }
 
+// claim makes this cluster the owner of a repository. A repository with another owner must contain this cluster's
+// system; claim then transfers it and ends the isolation. The response describes the previous owner.
 func (s *BackupService) claim(ctx context.Context, r api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
 	var resp api.ClaimRepositoryResponse
 	if r.EndIsolation {

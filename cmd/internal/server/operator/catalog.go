@@ -117,7 +117,8 @@ func (c *catalog) chooseBackup(
 		target = state.RecoveryTarget{LSN: point.LSN}
 	}
 	branch, err := repositories.BranchOf(ctx, repository.Repository, entries, rec, r.Target)
-	if err != nil && len(entries) > 0 && (r.Target.IsMoment() || !repositories.IsBackupID(r.Backup)) {
+	needsBranch := r.Target.IsMoment() || !repositories.IsBackupID(r.Backup)
+	if err != nil && len(entries) > 0 && needsBranch {
 		return chosenBackup{}, err
 	}
 	entry, err := repositories.ChooseBackup(entries, r.Backup, target, branch.ClusterHistory)
@@ -138,14 +139,15 @@ func (c *catalog) chooseBackup(
 		return reject("%s", err)
 	}
 	archive, archives := c.archiveOf(rec, repository.name) // before listing the WAL; see archiveProblem
-	if target == (state.RecoveryTarget{}) {
+	toEndOfWAL := target == (state.RecoveryTarget{})
+	if toEndOfWAL {
 		primary := c.leader.Observed().Nodes[rec.Primary].Report
 		if warning := copyWarning(rec.Spec, primary.Archive, repository.name); warning != "" {
 			warnings = append(warnings, warning)
 		}
 	}
 	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, branch.Abandoned)
-	if err == nil && archives && target == (state.RecoveryTarget{}) {
+	if err == nil && archives && toEndOfWAL {
 		found, err = wal.AwaitUploads(ctx, repository.Repository, entry, found, r.AcceptGap)
 	}
 	if err != nil && !target.Immediate {
@@ -161,7 +163,8 @@ func (c *catalog) chooseBackup(
 	if problem != "" {
 		chosen.warnings = append(chosen.warnings, problem)
 	}
-	window.UntilNow = !chosen.abandoned && window.Gap == "" && archives && problem == ""
+	archivingWorks := archives && problem == ""
+	window.UntilNow = !chosen.abandoned && window.Gap == "" && archivingWorks
 	if reason := unreachable(target, window, time.Now()); reason != "" {
 		return chosenBackup{}, chosen.rejection(reason)
 	}

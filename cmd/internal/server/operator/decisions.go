@@ -17,7 +17,8 @@ import (
 func (s *FailoverService) Decision(_ context.Context, event uint64) (api.DecisionResponse, error) {
 	rec := s.store.Record()
 	begun := failoverBefore(rec, rec.LastEvent)
-	if rec.Failover != nil && (event == 0 || begun != nil && begun.Seq == event) {
+	wantsLatest := event == 0 || (begun != nil && begun.Seq == event)
+	if rec.Failover != nil && wantsLatest {
 		in := failover.GatherInput(rec, s.leader.Observed())
 		d := state.DecisionRecord{At: time.Now().UTC(), Input: in, Decision: failover.ChoosePrimary(in)}
 		return api.DecisionResponse{DecisionRecord: d, Began: begun}, nil
@@ -38,7 +39,9 @@ func decisionOf(rec *state.Record, event uint64) (state.DecisionRecord, bool) {
 		return e.Seq == event && e.Kind == state.EventFailover
 	})
 	for _, d := range rec.Decisions {
-		if d.Event == event && event > 0 || beginsFailover && d.Event > event {
+		isReported := event > 0 && d.Event == event
+		completesFailover := beginsFailover && d.Event > event
+		if isReported || completesFailover {
 			return d, true
 		}
 	}

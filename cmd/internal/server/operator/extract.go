@@ -62,7 +62,8 @@ func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, 
 	if len(declared) > 0 {
 		database = declared[0].Name
 	}
-	if e.Object, e.As, err = r.Names(database); err == nil && r.Database == "" && len(declared) > 1 {
+	e.Object, e.As, err = r.Names(database)
+	if err == nil && r.Database == "" && len(declared) > 1 {
 		err = fmt.Errorf("the spec has %d databases: name one with --database", len(declared))
 	}
 	return e, err
@@ -109,7 +110,8 @@ func (s *ExtractService) planExtraction(
 		Kind: state.JobExtract, Repository: repository.name, Backup: chosen.entry.ID, Extraction: &e,
 		By: r.By, Attempt: 1,
 	}
-	if plan.Job.Node, e.DiskLimit, err = backups.PlaceExtraction(rec, obs, plan.Size, r.Node, r.DiskLimit); err != nil {
+	plan.Job.Node, e.DiskLimit, err = backups.PlaceExtraction(rec, obs, plan.Size, r.Node, r.DiskLimit)
+	if err != nil {
 		return api.ExtractResponse{}, conflict(err)
 	}
 	if err := rec.AdmitJob(plan.Job); err != nil {

@@ -82,10 +82,12 @@ func awaitCheck[T any](
 		case err == nil:
 			return result, nil
 		case ctx.Err() != nil:
+		// The error is only a result of the cancellation, so it does not replace failure.
 		case n.Host != m.Host || n.Ports.API != m.APIPort:
 			return none, fmt.Errorf("%w at its present address: %w", errUnreachable, err)
 		case failure == nil:
-			failure, firstFailed = err, time.Now()
+			failure = err
+			firstFailed = time.Now()
 		case time.Since(firstFailed) > checkPatience:
 			return none, err
 		default:

@@ -41,7 +41,8 @@ func afterPruning[Request, Response any](
 	for {
 		clock.Poll(ctx, 50*time.Millisecond, func() bool { return !waits() })
 		response, err := handle(ctx, r)
-		if err == nil || api.CodeOf(err) != state.CodeOperationInProgress || ctx.Err() != nil || !waits() {
+		isBlocked := err != nil && api.CodeOf(err) == state.CodeOperationInProgress
+		if !isBlocked || ctx.Err() != nil || !waits() {
 			return response, err
 		}
 	}
@@ -75,12 +76,15 @@ func (s *JobService) newBackup(ctx context.Context, r api.CreateBackupRequest) (
 			return state.Job{}, err
 		}
 	}
-	r.Name, r.From, r.By = cmp.Or(r.Name, r.BackupName), cmp.Or(r.From, named), requestedBy(ctx, r.By)
+	r.Name = cmp.Or(r.Name, r.BackupName)
+	r.From = cmp.Or(r.From, named)
+	r.By = requestedBy(ctx, r.By)
 	job, from, err := s.backupJob(rec, r)
 	if err != nil {
 		return state.Job{}, err
 	}
-	if job.Node, job.Note, err = backups.SourceNode(rec, s.leader.Observed(), from); err != nil {
+	job.Node, job.Note, err = backups.SourceNode(rec, s.leader.Observed(), from)
+	if err != nil {
 		return state.Job{}, conflict(err)
 	}
 	if err := rec.AdmitJob(job); err != nil {
@@ -156,7 +160,8 @@ func (s *JobService) verifyBackup(ctx context.Context, r api.VerifyBackupRequest
 		Quick: r.Quick, Node: r.Node, By: r.By, Attempt: 1,
 	}
 	if job.Node == "" {
-		if job.Node, err = backups.VerifyNode(rec, obs, repositories.CatalogEntry(entry, wal.ClusterHistory{})); err != nil {
+		job.Node, err = backups.VerifyNode(rec, obs, repositories.CatalogEntry(entry, wal.ClusterHistory{}))
+		if err != nil {
 			return api.OperationResponse{}, conflict(err)
 		}
 	}

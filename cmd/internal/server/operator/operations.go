@@ -93,12 +93,13 @@ func stepsDuring(rec *state.Record, op state.Operation) []state.RunStep {
 		for _, s := range run.Steps {
 			during := !s.Finished.Before(op.Started) && (op.InProgress() || !s.Finished.After(op.Finished))
 			remains := s.Finished.IsZero() && op.InProgress() && run.State == state.RunRunning
-			switch i := all.Step(s.ID); {
-			case !during && !remains:
-			case i < 0:
-				all.Steps = append(all.Steps, s)
-			default:
+			if !during && !remains {
+				continue
+			}
+			if i := all.Step(s.ID); i >= 0 {
 				all.Steps[i] = s
+			} else {
+				all.Steps = append(all.Steps, s)
 			}
 		}
 	}

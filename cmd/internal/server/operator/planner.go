@@ -102,7 +102,10 @@ func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bo
 // checkSource rejects a plan if its spec changes the source to one that cannot be fetched before ctx is done.
 func (p *Planner) checkSource(ctx context.Context, plan *planner.Plan, desired *spec.Cluster) {
 	current, next := gitsync.Rules(p.store.Record(), nil), desired.Source
-	if p.gitSource == nil || plan.Rejected() || next == nil || current != nil && current.SameFetch(*next) {
+	if p.gitSource == nil || plan.Rejected() || next == nil {
+		return
+	}
+	if current != nil && current.SameFetch(*next) {
 		return
 	}
 	if err := p.gitSource.TryFetch(ctx, *next); err != nil {

@@ -80,7 +80,9 @@ func (s *RestoreService) start(ctx context.Context, r api.RestoreRequest) (api.R
 	if err := checkNodeExists(rec, r.Node); err != nil {
 		return api.RestoreResponse{}, err
 	}
-	r.Backup, r.Node, r.By = cmp.Or(r.Backup, r.BackupName), cmp.Or(r.Node, named), requestedBy(ctx, r.By)
+	r.Backup = cmp.Or(r.Backup, r.BackupName)
+	r.Node = cmp.Or(r.Node, named)
+	r.By = requestedBy(ctx, r.By)
 	source, resp, err := s.prepareSource(ctx, rec, r)
 	if err != nil {
 		return resp, err
@@ -413,8 +415,11 @@ func archiveProblem(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSi
 			state.Count(a.Backlog, "file"), a.Failure)
 	}
 	last, err := pg.ParseWALFile(a.Last)
-	if err == nil && last.Kind == pg.WALSegment && last.Timeline == window.Timeline && len(window.Gaps) == 0 &&
-		last.StartLSN(segmentSize)+pg.LSN(segmentSize) > window.To {
+	if err != nil || last.Kind != pg.WALSegment {
+		return ""
+	}
+	continuesWindow := last.Timeline == window.Timeline && len(window.Gaps) == 0
+	if continuesWindow && last.StartLSN(segmentSize)+pg.LSN(segmentSize) > window.To {
 		return fmt.Sprintf("WAL segment %s was archived, but the repository no longer has a usable copy", a.Last)
 	}
 	return ""
@@ -441,11 +446,13 @@ func chainProblem(t state.RecoveryTarget, chain wal.Chain, untilNow, abandoned b
 		instead = fmt.Sprintf("the last transaction before that ends at LSN %s, at %s: choose that LSN, or an earlier time",
 			last.LSN, last.Time.Format(time.RFC3339Nano))
 	}
+	missesTime := !t.Time.IsZero() && !chain.Reached
+	moreMayFollow := chain.Unread != 0 || untilNow
 	switch {
 	case chain.Damage != nil:
 		return fmt.Sprintf("%s cannot be reached, so nothing was changed: the WAL after LSN %s is unusable (%s); %s",
 			t, chain.To, chain.Damage, instead)
-	case !t.Time.IsZero() && !chain.Reached && chain.Unread == 0 && !untilNow:
+	case missesTime && !moreMayFollow:
 		return fmt.Sprintf("%s cannot be reached, so nothing was changed: recovery needs a commit after that time, "+
 			"and the archive has none up to its end at LSN %s; %s", t, chain.To, instead)
 	}

@@ -138,7 +138,9 @@ func precedingStep(run state.Run, plan planner.Plan, s state.RunStep) (first sta
 // waitsOf returns the wait reason of each step, by ID. A step that has started may have to wait again: for its node, or
 // for other steps after the plan has changed.
 func waitsOf(rec *state.Record, run state.Run, plan planner.Plan, obs state.Observed) map[string]string {
-	waits, running, summaries := map[string]string{}, map[string]bool{}, map[string]string{}
+	// A later reason replaces an earlier one.
+	waits := map[string]string{}
+	running := map[string]bool{}
 	for _, s := range run.Steps {
 		running[s.ID] = s.State == state.StepRunning
 		if first, found := precedingStep(run, plan, s); found && running[s.ID] {
@@ -151,6 +153,7 @@ func waitsOf(rec *state.Record, run state.Run, plan planner.Plan, obs state.Obse
 			waits[s.ID] = "the restore of the cluster"
 		}
 	}
+	summaries := map[string]string{}
 	for _, s := range plan.Steps {
 		summaries[s.ID] = s.Summary
 	}

@@ -76,7 +76,10 @@ func (s *SourceService) Source(ctx context.Context) (api.SourceResponse, error) 
 
 // pendingPlan returns the plan that leads to the spec of the head commit, or nil if head is nil or the current spec.
 func pendingPlan(head *spec.Cluster, rec *state.Record, obs state.Observed) *planner.Plan {
-	if head == nil || rec.Spec != nil && rec.Spec.Digest() == head.Digest() {
+	if head == nil {
+		return nil
+	}
+	if rec.Spec != nil && rec.Spec.Digest() == head.Digest() {
 		return nil
 	}
 	plan := planner.Diff(head, rec, obs)

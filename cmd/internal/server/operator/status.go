@@ -123,10 +123,14 @@ func (s *StatusService) Nodes(ctx context.Context) ([]api.NodeInfo, error) {
 		info := api.NodeInfo{NodeStatus: node, Report: obs.Nodes[node.Name].Report, Voter: slices.Contains(raft.Voters, node.Name)}
 		if rec.Spec != nil {
 			n, _ := rec.Spec.Node(node.Name)
-			info.ID, info.Priority, info.DataDir = n.ID, n.Priority, n.DataDir
+			info.ID = n.ID
+			info.Priority = n.Priority
+			info.DataDir = n.DataDir
 		}
 		m := rec.Members[node.Name]
-		info.Incarnation, info.APIPort, info.RaftPort = m.Incarnation, m.APIPort, m.RaftPort
+		info.Incarnation = m.Incarnation
+		info.APIPort = m.APIPort
+		info.RaftPort = m.RaftPort
 		nodes = append(nodes, info)
 	}
 	return nodes, nil

@@ -33,8 +33,8 @@ var types = map[string]string{
 // health check. Some of them accept HTML, such as Uptime Kuma and Java's HttpURLConnection, but only browsers identify
 // themselves as Mozilla.
 func IsRequested(r *http.Request) bool {
-	return r.Method == http.MethodGet && r.URL.Path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html") &&
-		strings.HasPrefix(r.UserAgent(), "Mozilla/")
+	isBrowser := strings.Contains(r.Header.Get("Accept"), "text/html") && strings.HasPrefix(r.UserAgent(), "Mozilla/")
+	return r.Method == http.MethodGet && r.URL.Path == "/" && isBrowser
 }
 
 // Serve serves the page. nodes lists the host:port of every ramd, so that the page can switch to another ramd when the

@@ -99,7 +99,10 @@ func positions(n status.NodeStatus, primary pg.Server) *Positions {
 	if n.LSN == "" || n.LagBytes < 0 {
 		return p
 	}
-	p.ReceiveLSN, p.ReceiveLag, p.LSN, p.Lag = n.LSN, n.LagBytes, n.LSN, n.LagBytes
+	p.ReceiveLSN = n.LSN
+	p.ReceiveLag = n.LagBytes
+	p.LSN = n.LSN
+	p.Lag = n.LagBytes
 	for _, s := range primary.Senders {
 		if s.Application == pg.ApplicationName(n.Name) && s.ReplayLSN != 0 {
 			p.ReplayLSN, p.ReplayLag = s.ReplayLSN.String(), int64(s.ReplayLSN.Behind(primary.LSN))

@@ -106,7 +106,9 @@ func (f Facts) DescribeNode() Node {
 		text := at.UTC().Format(timeFormat)
 		x.ReplayedTimestamp = &text
 	}
-	n.XLog, n.QuorumStandby, n.ReplicationState = x, replicaRole(rec, f.Node) == roleQuorumStandby, replicationState(r)
+	n.XLog = x
+	n.QuorumStandby = replicaRole(rec, f.Node) == roleQuorumStandby
+	n.ReplicationState = replicationState(r)
 	return n
 }
 

@@ -55,8 +55,11 @@ func findAccount(p *objstore.Parameters) (account, error) {
 	if err := p.Err(); err != nil {
 		return account{}, err
 	}
-	name, key, signature := os.Getenv("AZURE_STORAGE_ACCOUNT"), os.Getenv("AZURE_STORAGE_KEY"), os.Getenv("AZURE_STORAGE_SAS_TOKEN")
-	if (name == "" || key == "") && signature == "" && connection != "" {
+	name := os.Getenv("AZURE_STORAGE_ACCOUNT")
+	key := os.Getenv("AZURE_STORAGE_KEY")
+	signature := os.Getenv("AZURE_STORAGE_SAS_TOKEN")
+	hasKey := name != "" && key != ""
+	if !hasKey && signature == "" && connection != "" {
 		return account{connection: connection}, nil
 	}
 	service, err := chosen.address()
@@ -64,7 +67,7 @@ func findAccount(p *objstore.Parameters) (account, error) {
 		return account{}, err
 	}
 	switch {
-	case name != "" && key != "":
+	case hasKey:
 		return account{service: service, name: name, key: key}, nil
 	case signature != "":
 		// The signature is valid for one service and must not be sent to a different one given in the URL.

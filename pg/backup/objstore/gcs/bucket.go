@@ -129,8 +129,10 @@ func (b *bucket) do(ctx context.Context, request func(*storage.ObjectsService) e
 		backoff := b.backoff
 		for attempt := 1; ; attempt++ {
 			err := request(s.Objects)
-			if err == nil || attempt == objstore.Attempts || !b.session.Classify(err).Temporary ||
-				gax.Sleep(ctx, backoff.Pause()) != nil {
+			if err == nil || attempt == objstore.Attempts || !b.session.Classify(err).Temporary {
+				return err
+			}
+			if gax.Sleep(ctx, backoff.Pause()) != nil {
 				return err
 			}
 		}

@@ -44,13 +44,18 @@ func open(name string, query url.Values) (objstore.Bucket, error) {
 		return nil, err
 	}
 	endpoint := o.endpointIn(cfg)
-	if u, err := url.Parse(endpoint); endpoint != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
-		return nil, errors.New("the endpoint is not a URL; write it as https://minio.example:9000")
+	if endpoint != "" {
+		u, err := url.Parse(endpoint)
+		isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+		if !isHTTP || u.Host == "" {
+			return nil, errors.New("the endpoint is not a URL; write it as https://minio.example:9000")
+		}
 	}
 	transport := objstore.NewTransport()
 	transport.TLSClientConfig = tlsConfig(cfg)
 	b := &bucket{options: o, http: objstore.NewHTTPClient(transport)}
-	b.crc = o.checksums == "when_supported" || o.checksums == "" && endpoint == ""
+	defaultOnAWS := o.checksums == "" && endpoint == ""
+	b.crc = o.checksums == "when_supported" || defaultOnAWS
 	b.session = objstore.NewSession(b.connect, classify)
 	return b, nil
 }
@@ -160,7 +165,9 @@ func (b *bucket) List(ctx context.Context, prefix, page string) ([]objstore.Obje
 	}
 	// The SDK treats an empty response as an empty listing, which would stop a recovery prematurely.
 	next := aws.ToString(out.NextContinuationToken)
-	if out.IsTruncated == nil && out.Name == nil || aws.ToBool(out.IsTruncated) && next == "" {
+	emptyResponse := out.IsTruncated == nil && out.Name == nil
+	lacksNextPage := aws.ToBool(out.IsTruncated) && next == ""
+	if emptyResponse || lacksNextPage {
 		return nil, "", errors.New("the server returned an incomplete listing")
 	}
 	objects := make([]objstore.Object, len(out.Contents))

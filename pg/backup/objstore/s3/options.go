@@ -103,7 +103,9 @@ func renewEarly(c *aws.CredentialsCacheOptions) { c.ExpiryWindow = expiryWindow 
 func credentialsClient() *awshttp.BuildableClient {
 	roots, _ := x509.SystemCertPool() // nil if there are none
 	return awshttp.NewBuildableClient().WithTimeout(credentialsTimeout).WithTransportOptions(func(t *http.Transport) {
-		t.Proxy, t.DisableKeepAlives, t.TLSClientConfig.RootCAs = objstore.Proxy, true, roots
+		t.Proxy = objstore.Proxy
+		t.DisableKeepAlives = true
+		t.TLSClientConfig.RootCAs = roots
 	})
 }
 

@@ -37,7 +37,10 @@ func (b *bucket) Versions(ctx context.Context, prefix, page string) ([]objstore.
 	if err != nil {
 		return nil, "", err
 	}
-	if out.IsTruncated == nil && out.Name == nil || aws.ToBool(out.IsTruncated) && aws.ToString(out.NextKeyMarker) == "" {
+	// The SDK treats an empty response as an empty listing.
+	emptyResponse := out.IsTruncated == nil && out.Name == nil
+	lacksNextPage := aws.ToBool(out.IsTruncated) && aws.ToString(out.NextKeyMarker) == ""
+	if emptyResponse || lacksNextPage {
 		return nil, "", errors.New("the server returned an incomplete listing")
 	}
 	var versions []objstore.Version
