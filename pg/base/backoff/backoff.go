@@ -1,5 +1,5 @@
 // Package backoff computes the delays of exponential backoff. It reads no clock and adds no jitter, so pure packages
-// can use it.
+// can use it. The retry libraries keep the attempt in a mutable object; the callers here derive it from their state.
 package backoff
 
 import "time"

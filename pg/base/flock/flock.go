@@ -2,6 +2,10 @@
 //
 // A lock belongs to the open file description. It is released when the last descriptor is closed, including those that
 // child processes have inherited. See https://man7.org/linux/man-pages/man2/flock.2.html.
+//
+// github.com/gofrs/flock does not fit, because it opens a path itself and keeps the descriptor private. The callers
+// open their files with the rights of PostgreSQL's user (package sysuser), write to them, or pass them to a child
+// process, so that the lock lasts until that has exited.
 package flock
 
 import (

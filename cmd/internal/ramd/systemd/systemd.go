@@ -3,10 +3,12 @@
 //
 // See https://www.freedesktop.org/software/systemd/man/latest/sd_notify.html and
 // https://www.freedesktop.org/software/systemd/man/latest/sd_listen_fds.html.
+//
+// Notifications do not use github.com/coreos/go-systemd. It cannot send a file descriptor, and it reads NOTIFY_SOCKET
+// for each message, so that the variable would have to stay in the environment that child processes inherit.
 package systemd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +20,9 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/coreos/go-systemd/v22/activation"
+	"github.com/coreos/go-systemd/v22/daemon"
 )
 
 // Service is this process's connection to systemd. It is nil if systemd did not start the process or the unit lacks
@@ -25,17 +30,9 @@ import (
 type Service struct {
 	notify   *net.UnixConn
 	watchdog time.Duration // zero if disabled
-	kept     []keptSocket
+	// kept are the listening sockets that this service stored in systemd before it was restarted, with their names.
+	kept []*os.File
 }
-
-// keptSocket is a listening socket that this service stored in systemd before it was restarted.
-type keptSocket struct {
-	name string
-	file *os.File
-}
-
-// firstSocket is the file descriptor of the first socket that systemd passes on.
-const firstSocket = 3
 
 // variables are the environment variables that systemd sets for a service. PostgreSQL and other children must not
 // inherit them, or they would send notifications on ramd's behalf.
@@ -44,37 +41,21 @@ var variables = []string{"NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LIST
 // FromEnvironment returns the service described by the environment, or nil, and unsets the variables. It fails if it
 // cannot connect to NOTIFY_SOCKET. It must be called once, before any file is opened or process started.
 func FromEnvironment() (*Service, error) {
-	env := map[string]string{}
-	for _, name := range variables {
-		env[name] = os.Getenv(name)
-		if err := os.Unsetenv(name); err != nil {
-			return nil, err
+	defer func() {
+		for _, name := range variables {
+			_ = os.Unsetenv(name) // it cannot fail on Unix
 		}
-	}
-	if env["NOTIFY_SOCKET"] == "" {
+	}()
+	socket := os.Getenv("NOTIFY_SOCKET")
+	if socket == "" {
 		return nil, nil
 	}
-	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: env["NOTIFY_SOCKET"], Net: "unixgram"})
+	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: socket, Net: "unixgram"})
 	if err != nil {
 		return nil, fmt.Errorf("connect to systemd (NOTIFY_SOCKET): %w", err)
 	}
-	s := &Service{notify: conn}
-	own := strconv.Itoa(os.Getpid())
-	if us, err := strconv.ParseInt(env["WATCHDOG_USEC"], 10, 64); err == nil && cmp.Or(env["WATCHDOG_PID"], own) == own {
-		s.watchdog = time.Duration(us) * time.Microsecond
-	}
-	if n, err := strconv.Atoi(env["LISTEN_FDS"]); err == nil && env["LISTEN_PID"] == own {
-		names := strings.Split(env["LISTEN_FDNAMES"], ":")
-		for i := range n {
-			syscall.CloseOnExec(firstSocket + i)
-			socket := keptSocket{file: os.NewFile(uintptr(firstSocket+i), "socket")}
-			if i < len(names) {
-				socket.name = names[i]
-			}
-			s.kept = append(s.kept, socket)
-		}
-	}
-	return s, nil
+	watchdog, _ := daemon.SdWatchdogEnabled(false) // an invalid value disables it
+	return &Service{notify: conn, watchdog: watchdog, kept: activation.Files(false)}, nil
 }
 
 // Listen returns a listener on addr (host:port). After a restart it reuses the socket stored in systemd, so that no
@@ -107,11 +88,11 @@ func (s *Service) Listen(name, addr string, open func(addr string) (net.Listener
 // takeKept returns the stored socket with the given name, or nil if there is none on addr. A socket on another address,
 // left from before a spec change, is removed from the store.
 func (s *Service) takeKept(name, addr string) net.Listener {
-	i := slices.IndexFunc(s.kept, func(k keptSocket) bool { return k.name == name })
+	i := slices.IndexFunc(s.kept, func(f *os.File) bool { return f.Name() == name })
 	if i < 0 {
 		return nil
 	}
-	file := s.kept[i].file
+	file := s.kept[i]
 	s.kept = slices.Delete(s.kept, i, i+1)
 	defer file.Close()
 	l, err := net.FileListener(file)

@@ -16,6 +16,10 @@ import (
 
 // schemaWriter converts Go types to OpenAPI's JSON Schema. Named structs become components, which other schemas refer
 // to.
+//
+// github.com/invopop/jsonschema would need more corrections than it saves code. It takes nullability from struct tags
+// instead of the Go type, refers to $defs instead of components, and selects fields only by their tags, whereas the
+// document omits those that are not stable.
 type schemaWriter struct {
 	t *testing.T
 	// internal selects the internal routes instead of the stable ones. Types that are not stable are then opaque.
