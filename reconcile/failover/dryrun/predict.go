@@ -243,6 +243,9 @@ func (p *previewer) checkOngoingWork() {
 	if p.InProgress || p.Rejected() || !primary.Running() {
 		return
 	}
+	// PostgreSQL fails a backup from a standby that is promoted meanwhile. See
+	// https://www.postgresql.org/docs/current/app-pgbasebackup.html.
+	p.Warnings = append(p.Warnings, AbortedBackups(p.rec, p.Primary, p.To)...)
 	archive := primary.Report.Archive
 	if p.leavesGap(archive) {
 		p.warn("archive_command on node %s has yet to archive %s, the oldest for %s. The new primary will not "+
@@ -261,6 +264,20 @@ func (p *previewer) checkOngoingWork() {
 			"and %s old; end them with COMMIT PREPARED or ROLLBACK PREPARED (see pg_prepared_xacts)", t.Prepared,
 			t.PreparedBy, spec.Duration(t.PreparedAge.Truncate(time.Second)))
 	}
+}
+
+// AbortedBackups returns a warning for each backup that is being taken from one of the nodes, which are about to be
+// stopped or promoted.
+func AbortedBackups(rec *state.Record, nodes ...string) []string {
+	var warnings []string
+	for _, op := range rec.ActiveJobs() {
+		if op.Job.Kind != state.JobBackup || !slices.Contains(nodes, op.Job.Node) {
+			continue
+		}
+		warnings = append(warnings, fmt.Sprintf("the backup that is being taken from node %s would be aborted: wait for "+
+			"it with ramctrl operation follow %d", op.Job.Node, op.ID))
+	}
+	return warnings
 }
 
 // usualArchiveDelay is how long a file may wait for a working archive_command.

@@ -259,3 +259,24 @@ func TestPreviewUsesReadiness(t *testing.T) {
 		},
 	})
 }
+
+func TestPreviewWarnsOfABackupThatItWouldAbort(t *testing.T) {
+	running := func(kind state.JobKind, node string) func(*state.Record) {
+		return func(rec *state.Record) {
+			job := &state.Job{Kind: kind, Node: node}
+			rec.Operations = []state.Operation{{ID: 7, Kind: state.OperationKind(kind), Job: job}}
+		}
+	}
+	const request = "switchover to b"
+	warned := func(node string) []string {
+		return []string{"a -> b", "warning: the backup that is being taken from node " + node +
+			" would be aborted: wait for it with ramctrl operation follow 7"}
+	}
+	silent := []string{"a -> b"}
+	runPreviews(t, []previewCase{
+		{name: "from the primary", spec: "a b c", request: request, prepare: running(state.JobBackup, "a"), want: warned("a")},
+		{name: "from the successor", spec: "a b c", request: request, prepare: running(state.JobBackup, "b"), want: warned("b")},
+		{name: "from another standby", spec: "a b c", request: request, prepare: running(state.JobBackup, "c"), want: silent},
+		{name: "a verification", spec: "a b c", request: request, prepare: running(state.JobVerify, "a"), want: silent},
+	})
+}

@@ -287,3 +287,16 @@ func TestRunListsTheRestartsBeforeTheSwitchover(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestPlanWarnsOfABackupFromANodeThatItRestarts(t *testing.T) {
+	for node, want := range map[string]bool{"a": true, "b": true, "c": false} {
+		rec, obs := servers(t, "a:15.17/15.18 b:15.17/15.18 c:15.18/15.18")
+		backingUp := *rec
+		job := &state.Job{Kind: state.JobBackup, Node: node}
+		backingUp.Operations = []state.Operation{{ID: 7, Kind: state.OperationKind(job.Kind), Job: job}}
+		text := strings.Join(minorupgrade.PlanOf(&backingUp, obs).Warnings, "\n")
+		if strings.Contains(text, "would be aborted") != want {
+			t.Errorf("a backup from node %s: got %q", node, text)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -18,7 +19,7 @@ type Plan struct {
 	Primary string `json:"primary,omitempty"`
 	// InPlace is set if no other node of the active site has data, so that the primary is restarted instead.
 	InPlace bool `json:"in_place,omitempty"`
-	// Warnings are the consequences of running the installed release, each with the next action.
+	// Warnings are the consequences of the restarts and of the installed release, each with the next action.
 	Warnings []string `json:"warnings,omitempty"`
 	// Rejections are the problems that prevent the upgrade, each with the next action.
 	Rejections state.Reasons `json:"rejections,omitempty"`
@@ -72,12 +73,13 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 		p.Rejections.Add(state.CodeVersionMismatch, "%s", "different releases of PostgreSQL are installed: "+strings.Join(where, ", ")+
 			"; install the same one on every host first")
 	}
-	p.Warnings = warnings(rec, obs)
+	stopped := append([]string{p.Primary}, p.Standbys...)
+	p.Warnings = append(dryrun.AbortedBackups(rec, stopped...), releaseWarnings(rec, obs)...)
 	return p
 }
 
-// warnings returns Plan.Warnings, for the releases on the primary's host.
-func warnings(rec *state.Record, obs state.Observed) (list []string) {
+// releaseWarnings returns the consequences of running the release that is installed on the primary's host.
+func releaseWarnings(rec *state.Record, obs state.Observed) (list []string) {
 	server := obs.Nodes[rec.Primary].Report.Server
 	if server.Binaries == nil {
 		return nil
