@@ -258,8 +258,10 @@ func (c *Client) Reload(ctx context.Context, request NodesRequest) (RunStarted, 
 }
 
 // Reinit re-clones a standby.
-func (c *Client) Reinit(ctx context.Context, request NodesRequest) (RunStarted, error) {
-	return post[RunStarted](ctx, c, "/reinit", request)
+func (c *Client) Reinit(ctx context.Context, request NodesRequest) (out RunStarted, err error) {
+	// The leader may wait for a deletion of backups, and then checks the backup.
+	err = c.do(ctx, call{method: http.MethodPost, path: "/reinit", in: request, wait: 10 * time.Second}, &out)
+	return out, err
 }
 
 // RotateSecrets starts rotating the cluster's tokens and passwords.

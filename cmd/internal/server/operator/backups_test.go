@@ -8,6 +8,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -43,6 +44,26 @@ func TestARequestWaitsOnlyForAShortDeletionOfBackups(t *testing.T) {
 			})
 			if (err == nil) != c.admitted {
 				t.Errorf("during a %s of %s: got %v", c.holder, c.takes, err)
+			}
+		})
+	}
+}
+
+func TestOnlyAReinitFromABackupWaitsForADeletionOfBackups(t *testing.T) {
+	converged := reconciletest.ConvergedWorld(t, "a b c").Record
+	for _, source := range []*state.RestoreSource{nil, {}} {
+		synctest.Test(t, func(t *testing.T) {
+			pruning := *converged
+			pruning.Operations = []state.Operation{{ID: 1, Kind: state.OperationKind(state.JobPrune)}}
+			fsm := statestore.NewFSM()
+			fsm.Set(&pruning)
+			// The error shows which of the two states the request has met.
+			defer time.AfterFunc(time.Second, func() { fsm.Set(&state.Record{}) }).Stop()
+			runs := &RunService{store: statestore.Store{FSM: fsm}}
+			_, err := runs.StartNodeAction(t.Context(), state.TriggerReinit, api.NodesRequest{Restore: source})
+			waited := api.CodeOf(err) == state.CodeNoSpec
+			if waited != (source != nil) {
+				t.Errorf("source %v: got %v", source, err)
 			}
 		})
 	}

@@ -191,6 +191,18 @@ func stepTimes(run state.Run, now time.Time) []time.Duration {
 func (s *RunService) StartNodeAction(
 	ctx context.Context, action state.Trigger, r api.NodesRequest,
 ) (api.RunStarted, error) {
+	start := func(ctx context.Context, r api.NodesRequest) (api.RunStarted, error) {
+		return s.startNodeAction(ctx, action, r)
+	}
+	if r.Restore == nil {
+		return start(ctx, r) // it reads no backup
+	}
+	return afterPruning(ctx, s.store, r, start)
+}
+
+func (s *RunService) startNodeAction(
+	ctx context.Context, action state.Trigger, r api.NodesRequest,
+) (api.RunStarted, error) {
 	rec := s.store.Record()
 	if rec.Spec == nil {
 		return api.RunStarted{}, errNoSpec
