@@ -21,6 +21,10 @@ const (
 	stopServerTimeout = 2 * time.Minute
 	// handoverInterval is how often ramd checks whether its switchover has finished.
 	handoverInterval = 50 * time.Millisecond
+	// catchUpTimeout is how long a host's shutdown waits for a standby that lags, and catchUpInterval how often it repeats
+	// its request for a switchover meanwhile.
+	catchUpTimeout  = 30 * time.Second
+	catchUpInterval = time.Second
 )
 
 // prepareHostShutdown moves the primary role to another node if possible, and makes PostgreSQL stop together with ramd.
@@ -68,8 +72,10 @@ func (d *Daemon) handOver(ctx context.Context) error {
 		return err
 	}
 	// With the term, the request is rejected if another node has become the primary meanwhile.
-	begun, err := cluster.Failover(ctx, state.KindSwitchover,
-		api.FailoverRequest{By: "the shutdown of the host of node " + name, Term: &rec.Term, ColdCache: true})
+	request := api.FailoverRequest{By: "the shutdown of the host of node " + name, Term: &rec.Term, ColdCache: true}
+	begun, err := retryWhileLagging(ctx, func() (api.FailoverResponse, error) {
+		return cluster.Failover(ctx, state.KindSwitchover, request)
+	})
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
@@ -88,6 +94,19 @@ func (d *Daemon) handOver(ctx context.Context) error {
 		}
 	}
 	return fmt.Errorf("wait for operation %d: %w", begun.Operation, context.Cause(ctx))
+}
+
+// retryWhileLagging repeats the request for a switchover while it is rejected because the successor lags, for up to
+// catchUpTimeout. The lag often ends within seconds, whereas other rejections need an operator and would only delay the
+// shutdown. It returns the result of the last request.
+func retryWhileLagging(
+	ctx context.Context, request func() (api.FailoverResponse, error),
+) (begun api.FailoverResponse, err error) {
+	clock.PollFor(ctx, catchUpTimeout, catchUpInterval, func() bool {
+		begun, err = request()
+		return err == nil || api.CodeOf(err) != state.CodeReplicationLag
+	})
+	return begun, err
 }
 
 func (d *Daemon) hasLeader() bool {

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 func TestAHandoverEndsAfterALeaseWithoutALeader(t *testing.T) {
@@ -32,4 +35,33 @@ func TestAHandoverEndsAfterALeaseWithoutALeader(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAHandoverIsRepeatedOnlyWhileTheSuccessorLags(t *testing.T) {
+	for _, c := range []struct {
+		rule         string
+		code         state.Code
+		rejections   int
+		wantRequests int
+	}{
+		{"a standby catches up", state.CodeReplicationLag, 3, 4},
+		{"a standby stays behind", state.CodeReplicationLag, 100, 31},
+		{"there is no standby", state.CodeNoCandidate, 3, 1},
+		{"another node is the primary", state.CodeStateChanged, 3, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			requests := 0
+			begun, err := retryWhileLagging(t.Context(), func() (api.FailoverResponse, error) {
+				requests++
+				if requests <= c.rejections {
+					return api.FailoverResponse{}, api.Conflictf(c.code, "rejected")
+				}
+				return api.FailoverResponse{Operation: 7}, nil
+			})
+			accepted := err == nil && begun.Operation == 7
+			if requests != c.wantRequests || accepted != (requests > c.rejections) {
+				t.Errorf("%s: %d requests, operation %d, error %v", c.rule, requests, begun.Operation, err)
+			}
+		})
+	}
 }

@@ -2,9 +2,12 @@ package daemon
 
 import (
 	"context"
+	"errors"
+	"io"
 	"net/http"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -273,6 +276,9 @@ func (v *voter) call(ctx context.Context, node, path string, in, out any) error 
 
 // noteImpostor logs that the server on a node's port could not be authenticated. Consecutive failures are logged once.
 func (v *voter) noteImpostor(node string, err error) {
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
+		return // a ramd that exits closes the connections whose handshake it has not completed
+	}
 	if !isAuthenticationError(err) {
 		v.impostors.Delete(node)
 	} else if _, known := v.impostors.Swap(node, true); !known {
