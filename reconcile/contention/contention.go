@@ -27,6 +27,10 @@ const (
 	// longQueue is the number of waiting sessions from which a lock queue is an error. A few may wait by design, as
 	// CREATE INDEX CONCURRENTLY does.
 	longQueue = 5
+	// smallPool is the number of waiting sessions from which a lock queue is an error once it has lasted for
+	// stuckDuration. The connection pool of an application may never reach longQueue.
+	smallPool     = 2
+	stuckDuration = time.Minute
 	// exhaustionGap is how long a server that is nearly full still counts as exhausted.
 	exhaustionGap = 30 * time.Second
 )
@@ -63,13 +67,13 @@ func (h History) Next(s Sample) (History, []state.Condition) {
 	for _, q := range queuesOf(s.Activity) {
 		id := transaction{q.head.PID, q.head.TransactionStarted.UnixMicro()}
 		next.blockingSince[id] = cmp.Or(h.blockingSince[id], s.At)
-		if s.At.Sub(next.blockingSince[id]) >= minDuration {
+		q.duration = s.At.Sub(next.blockingSince[id])
+		if q.duration >= minDuration {
 			lasting = append(lasting, q)
 		}
 	}
 	if len(lasting) > 0 {
-		longest := slices.MaxFunc(lasting, func(a, b queue) int { return a.unintended - b.unintended })
-		conditions = append(conditions, s.lockCondition(longest))
+		conditions = append(conditions, s.lockCondition(worstOf(lasting)))
 	}
 
 	clients := s.Activity.Clients()
@@ -100,6 +104,21 @@ type queue struct {
 	waiters int
 	// unintended omits the waiters for advisory locks, with which applications elect a leader.
 	unintended int
+	// duration is how long the head has been observed to block others.
+	duration time.Duration
+}
+
+func (q queue) isError() bool {
+	stuck := q.unintended >= smallPool && q.duration >= stuckDuration
+	return stuck || q.unintended >= longQueue
+}
+
+// worstOf returns the longest of the queues that are errors, or of all queues if none is. queues must not be empty.
+func worstOf(queues []queue) queue {
+	if slices.ContainsFunc(queues, queue.isError) {
+		queues = slices.DeleteFunc(slices.Clone(queues), func(q queue) bool { return !q.isError() })
+	}
+	return slices.MaxFunc(queues, func(a, b queue) int { return a.unintended - b.unintended })
 }
 
 func queuesOf(a pg.Activity) []queue {
@@ -136,7 +155,7 @@ func (s Sample) lockCondition(q queue) state.Condition {
 		Message:  fmt.Sprintf("%s blocks %s", s.describe(q.head), waiters),
 		Remedy:   s.remedy(q.head),
 	}
-	if q.unintended < longQueue {
+	if !q.isError() {
 		c.Severity = state.Info
 		c.Subject = "short" // a permanent waiter would otherwise keep the alert of an earlier queue open
 	}

@@ -105,3 +105,37 @@ func TestOnlyAWaitForThePoolIsACondition(t *testing.T) {
 		}
 	}
 }
+
+func TestAShortQueueIsAnErrorAfterAMinute(t *testing.T) {
+	holder := pg.Backend{PID: 7, Type: pg.BackendClient}
+	pair := queued(holder, 2, "tuple")
+	// The second queue is longer, but has lasted for only ten seconds.
+	two := queued(holder, 2, "tuple")
+	two.Activity.Backends = append(two.Activity.Backends, pg.Backend{PID: 8, Type: pg.BackendClient})
+	for pid := 200; pid < 203; pid++ {
+		waiter := pg.Backend{PID: pid, Type: pg.BackendClient, WaitType: "Lock", WaitEvent: "tuple", BlockedBy: []int{8}}
+		two.Activity.Backends = append(two.Activity.Backends, waiter)
+	}
+	for _, rule := range []struct {
+		name         string
+		first, later Sample
+		seconds      int64
+		want         state.Severity
+	}{
+		{"two sessions, briefly", pair, pair, 59, state.Info},
+		{"two sessions", pair, pair, 60, state.Failure},
+		{"one session", pair, queued(holder, 1, "virtualxid"), 60, state.Info},
+		{"an election", pair, queued(holder, 2, "advisory"), 60, state.Info},
+		{"beside a newer queue", pair, two, 60, state.Failure},
+	} {
+		rule.first.At = time.Unix(0, 0)
+		history, _ := History{}.Next(rule.first)
+		rule.later.At = time.Unix(rule.seconds-10, 0)
+		history, _ = history.Next(rule.later)
+		rule.later.At = time.Unix(rule.seconds, 0)
+		_, conditions := history.Next(rule.later)
+		if len(conditions) != 1 || conditions[0].Severity != rule.want {
+			t.Errorf("%s: got %+v, want the severity %s", rule.name, conditions, rule.want)
+		}
+	}
+}

@@ -17,7 +17,7 @@ var reportedRules = []rule{
 	},
 	{
 		code: contention.LockQueue, meaning: "One transaction has blocked other [sessions](#sessions) for 10 s. With fewer " +
-			"than five, it is a notice.",
+			"than five, it is a notice, until two have waited for a minute.",
 	},
 	{code: contention.ConnectionsExhausted, meaning: "A server has had no free connection for 10 s."},
 	{code: contention.ReplayBlocked, meaning: "A query has blocked the replay of a standby for 10 s."},
