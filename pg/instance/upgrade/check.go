@@ -1,13 +1,11 @@
 package upgrade
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -232,40 +230,21 @@ func (c *checker) checkParameter(name, value, command string) {
 }
 
 func (c *checker) findDirectories(ctx context.Context) {
-	var out bytes.Buffer
-	err := c.programs(c.to).Run(ctx, program.Command{
-		Program: "pg_config", Args: []string{"--pkglibdir", "--sharedir"}, Stdout: &out,
-	})
+	dirs, err := c.programs(c.to).Directories(ctx)
 	if err != nil {
 		c.Warnings = append(c.Warnings, fmt.Sprintf("the extensions of PostgreSQL %d were not checked on this host (%v): "+
 			"make sure that they are installed", c.to.Binaries.Major, err))
 		return
 	}
-	c.libDir, c.shareDir, _ = strings.Cut(strings.TrimSpace(out.String()), "\n")
-}
-
-// isInstalled reports whether a file is in a search path such as dynamic_library_path, in which macro stands for dir.
-func isInstalled(searchPath, macro, dir string, names ...string) bool {
-	for in := range strings.SplitSeq(searchPath+":"+macro, ":") {
-		for _, name := range names {
-			if !filepath.IsAbs(name) {
-				name = filepath.Join(strings.Replace(in, macro, dir, 1), name)
-			}
-			if info, err := os.Stat(name); err == nil && filepath.IsAbs(name) && !info.IsDir() {
-				return true
-			}
-		}
-	}
-	return false
+	c.libDir = dirs.Libraries
+	c.shareDir = dirs.Shared
 }
 
 // checkLibrary checks that the new version has a shared library. The argument user describes the object that needs the
 // library.
-//
-// See https://www.postgresql.org/docs/current/xfunc-c.html#XFUNC-C-DYNLOAD.
 func (c *checker) checkLibrary(library, user string) {
 	name := strings.TrimPrefix(library, "$libdir/")
-	if c.libDir != "" && !isInstalled(c.to.Settings["dynamic_library_path"], "$libdir", c.libDir, name, name+".so") {
+	if c.libDir != "" && !program.HasLibrary(c.to.Settings["dynamic_library_path"], c.libDir, name) {
 		c.problem("%s needs the library %s, which is not in %s: install its package for PostgreSQL %d",
 			user, name, c.libDir, c.to.Binaries.Major)
 	}
@@ -299,7 +278,8 @@ func (c *checker) checkDatabase(ctx context.Context, database string, conn *pgx.
 		if c.shareDir == "" || name == "pgraft" { // ramd installs pgraft
 			continue
 		}
-		if !isInstalled(c.to.Settings["extension_control_path"], "$system", c.shareDir, "extension/"+name+".control") {
+		searchPath := c.to.Settings["extension_control_path"]
+		if !program.IsInstalled(searchPath, "$system", c.shareDir, "extension/"+name+".control") {
 			c.problem("database %s has the extension %s, which PostgreSQL %d lacks on this host: install its package, "+
 				"or drop the extension", database, name, c.to.Binaries.Major)
 		}

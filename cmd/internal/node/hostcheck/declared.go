@@ -70,3 +70,26 @@ func findExtension(dirs []string, e spec.Extension) error {
 	}
 	return fmt.Errorf("extension %s is not installed in %s: install its package on every node", e.Name, dirs[0])
 }
+
+// checkPlugins checks that the output plugins of the declared slots are installed on this host. A standby needs them
+// for its copies of the slots.
+func (h *hostCheck) checkPlugins(ctx context.Context, c *spec.Cluster, n spec.Node, programs program.Runner) {
+	if !slices.ContainsFunc(c.Slots, spec.Slot.Logical) {
+		return
+	}
+	dirs, err := programs.Directories(ctx)
+	if err != nil {
+		return // ram does not require pg_config, and the creation of the slot reports a missing plugin too
+	}
+	if !program.HasLibrary("", dirs.Libraries, "pgoutput") {
+		return // every installation has it, so this one was moved, and Debian's pg_config reports the original location
+	}
+	for _, slot := range c.Slots {
+		if !slot.Logical() || program.HasLibrary(c.Parameter(n, "dynamic_library_path"), dirs.Libraries, slot.Plugin) {
+			continue
+		}
+		missing := fmt.Errorf("the output plugin %s of slot %s is not installed in %s: install its package on every "+
+			"node, or correct the name", slot.Plugin, slot.Name, dirs.Libraries)
+		h.add(missing, "slot "+slot.Name, "plugin")
+	}
+}

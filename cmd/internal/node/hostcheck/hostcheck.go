@@ -126,6 +126,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	h.add(err, "postgres", "bin_dir", "version")
 	if err == nil {
 		h.tryExtensions(ctx, c, n, programs)
+		h.checkPlugins(ctx, c, n, programs)
 		h.checkUpgrade(ctx, ck, c)
 	}
 	h.add(checkFiles(c, n, programs.User), "postgres", fileAttributes()...)

@@ -1,0 +1,55 @@
+package hostcheck
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/spec"
+)
+
+func TestOnlyAMissingOutputPluginIsAFinding(t *testing.T) {
+	programs := pgtest.New(t, "a").Programs
+	own := t.TempDir()
+	if err := os.WriteFile(filepath.Join(own, "own.so"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	node := spec.NewNode("a", 1)
+	node.Parameters = map[string]string{"dynamic_library_path": own + ":$libdir"}
+	c := spec.NewCluster("demo")
+	c.Nodes = []spec.Node{node}
+	c.Slots = []spec.Slot{
+		{Name: "physical"},
+		{Name: "plain", Plugin: "pgoutput", Database: "app"},
+		{Name: "file", Plugin: "$libdir/pgoutput.so", Database: "app"},
+		{Name: "in_path", Plugin: "own", Database: "app"},
+		{Name: "misspelled", Plugin: "pg_output", Database: "app"},
+	}
+	var found hostCheck
+	found.checkPlugins(t.Context(), c, node, programs)
+	var objects []string
+	for _, f := range found.Findings {
+		objects = append(objects, f.Object)
+	}
+	if diff := cmp.Diff([]string{"slot misspelled"}, objects); diff != "" {
+		t.Error(diff)
+	}
+
+	// The plugins are not checked if pg_config reports a directory that is not the installation's.
+	if err := os.WriteFile(filepath.Join(own, "pg_config"), []byte("#!/bin/sh\necho /moved\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	moved := program.Runner{Binaries: program.Binaries{Dir: own}}
+	if _, err := moved.Directories(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	found = hostCheck{}
+	found.checkPlugins(t.Context(), c, node, moved)
+	if len(found.Findings) > 0 {
+		t.Errorf("a moved installation: %+v", found.Findings)
+	}
+}
