@@ -145,8 +145,23 @@ func (o *options) setHosts(answer string) error {
 			return fmt.Errorf("%s is listed twice: each node needs its own host", host)
 		}
 	}
+	// Only a cluster on one machine can use loopback addresses.
+	loopback := slices.IndexFunc(hosts, isLoopback)
+	hasRemote := slices.ContainsFunc(hosts, func(host string) bool { return !isLoopback(host) })
+	if loopback >= 0 && hasRemote {
+		return fmt.Errorf("the other hosts cannot reach %s: give the address that it has in their network", hosts[loopback])
+	}
 	o.hosts = hosts
 	return nil
+}
+
+// isLoopback reports whether a name or an address always leads to the machine that uses it. See RFC 6761, section 6.3.
+func isLoopback(host string) bool {
+	if address, err := netip.ParseAddr(host); err == nil {
+		return address.IsLoopback()
+	}
+	name := strings.ToLower(strings.TrimSuffix(host, "."))
+	return name == "localhost" || strings.HasSuffix(name, ".localhost")
 }
 
 func (o *options) setZones(answer string) error {
