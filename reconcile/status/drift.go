@@ -97,7 +97,7 @@ func reportedDrift(rec *state.Record, obs state.Observed) (list []NodeDrift) {
 // AcceptDrift returns a copy of c that includes the manual changes, and a note about each change that it cannot
 // include. A later change of an attribute on a node overrides an earlier one. A parameter is set for the whole cluster
 // if every server has the same new value, or if the parameter must be equal on all nodes. Otherwise it is set for
-// single nodes. The result is not validated.
+// single nodes, each with a note. The result is not validated.
 func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, notes []string) {
 	next := *c
 	next.Nodes = slices.Clone(c.Nodes)
@@ -128,8 +128,11 @@ func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, no
 				state.DescribeDrift([]state.Drift{change}), d.Node, reason))
 		}
 	}
-	for name, byNode := range parameters {
-		acceptParameter(&next, name, byNode)
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		for _, node := range acceptParameter(&next, name, parameters[name]) {
+			notes = append(notes, fmt.Sprintf("%s is set only for node %s, because not all nodes have this change: "+
+				"move it to the postgres block if it should also apply after a failover", name, node))
+		}
 	}
 	return &next, notes
 }
@@ -166,7 +169,8 @@ func acceptLine(lines *[]string, x state.Drift) bool {
 	return true
 }
 
-func acceptParameter(c *spec.Cluster, name string, byNode map[string]string) {
+// acceptParameter adds the values of a parameter to c, and returns the nodes in whose own blocks it has set one.
+func acceptParameter(c *spec.Cluster, name string, byNode map[string]string) (nodes []string) {
 	values := slices.Compact(slices.Sorted(maps.Values(byNode)))
 	everywhere := !slices.ContainsFunc(c.Nodes, func(n spec.Node) bool { return n.HasData() && byNode[n.Name] == "" })
 	shared := len(values) == 1 && (everywhere || spec.SameOnAllNodes(name))
@@ -176,8 +180,10 @@ func acceptParameter(c *spec.Cluster, name string, byNode map[string]string) {
 	for i, n := range c.Nodes {
 		if value := byNode[n.Name]; value != "" && c.Parameter(n, name) != value {
 			c.Nodes[i].Parameters = with(n.Parameters, name, value)
+			nodes = append(nodes, n.Name)
 		}
 	}
+	return nodes
 }
 
 // with returns a copy of m in which key has the value. An existing key keeps its spelling.

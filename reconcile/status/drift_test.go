@@ -70,8 +70,11 @@ func TestAcceptDrift(t *testing.T) {
 		set("a", "my.key", spec.Mask), set("a", "port", "1"), line("", "local all all scram-sha-256"),
 	})
 	want := reconciletest.MustSpec(t, "a b(work_mem=9MB) w(witness); TimeZone=CET; max_connections=150; hba local all all reject")
-	if diff := cmp.Diff(want, got); diff != "" || len(notes) != 3 {
-		t.Errorf("notes %q; (-want +got):\n%s", notes, diff)
+	if diff := cmp.Diff(want, got); diff != "" || len(notes) != 4 {
+		t.Fatalf("notes %q; (-want +got):\n%s", notes, diff)
+	}
+	if !strings.HasPrefix(notes[3], "work_mem is set only for node b") {
+		t.Errorf("the placement of work_mem is not explained: %q", notes)
 	}
 	if diff := cmp.Diff(reconciletest.MustSpec(t, before), c); diff != "" {
 		t.Errorf("the argument was modified:\n%s", diff)
