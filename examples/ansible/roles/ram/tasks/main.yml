@@ -3,9 +3,10 @@
 - name: Inspect the host
   ansible.builtin.import_tasks: inspect.yml
 
-# A cluster that is stopped now would otherwise take the port at the next boot. An adoption disables its cluster itself.
+# A cluster that is stopped now would otherwise take the port at the next boot. Without ram_apply, a running
+# one may be about to be adopted, and the adoption disables it.
 - name: Check Debian's clusters
-  when: ram_installed_version | length == 0 and ram_apply | bool
+  when: ram_installed_version | length == 0
   block:
     - name: List Debian's clusters
       ansible.builtin.shell: if command -v pg_lsclusters >/dev/null; then pg_lsclusters --no-header --start-conf; fi
@@ -18,10 +19,14 @@
         quiet: true
         fail_msg: >-
           Debian's cluster {{ ram_conflicts | join(', ') }} uses port {{ ram_postgres_port }}, now or after the next boot. To
-          keep its data in use, adopt it (ram_apply: false). Otherwise stop it, and write "manual" to its start.conf in
-          /etc/postgresql. If this node has another port, set ram_postgres_port for the host; use 0 for a witness.
+          keep its data in use, adopt it while it runs (ram_apply: false). Otherwise stop it, and write "manual" to its
+          start.conf in /etc/postgresql.
+          If this node has another port, set ram_postgres_port for the host; use 0 for a witness.
       vars:
-        ram_line: '^(\S+) +(\S+) +{{ ram_postgres_port }} +(online|\S*,auto\b).*'
+        ram_starts_at_boot: 'down\S*,auto\b'
+        ram_runs_or_starts: 'online|\S*,auto\b'
+        ram_state: "{{ ram_runs_or_starts if ram_apply | bool else ram_starts_at_boot }}"
+        ram_line: '^(\S+) +(\S+) +{{ ram_postgres_port }} +({{ ram_state }}).*'
         ram_conflicts: "{{ ram_debian.stdout_lines | select('match', ram_line) | map('regex_replace', ram_line, ram_name) | list }}"
         ram_name: '\1/\2'
 
