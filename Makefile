@@ -2,7 +2,7 @@
 #   make test PKG=./pg/... RUN=TestParseLSN    make test-integration AREA=clusters RUN='Patroni|Repmgr'
 #   make bench PKG=./reconcile/planner BENCH=Diff BENCHTIME=2s
 #   make compare ROWS=switchover RUNS=1
-#   make sim SEEDS=10000                    make faults HOURS=1 SEED=7 NODES=5
+#   make sim SEEDS=10000                    make faults
 #   make soak HOURS=6 SEED=7                make soak LAYOUT=three,18 STEPS='backup switchover+loss'
 #   make nightly PART="sim fuzz" SEED=7
 #   make install PREFIX=/usr DESTDIR=/tmp/package VERSION=v1.2.0
@@ -25,11 +25,11 @@ SEEDS        = 2000
 HOURS        = 0.1
 FUZZTIME     = 1m
 SEED         =
-NODES        = 3
 PREFIX       = /usr/local
 
 # Variables of make soak; see CONTRIBUTING.md.
 SOAK_VARIABLES = HOURS SEED ROUNDS POSTGRES LAYOUT WITHOUT STEPS CHECKS KEEP_GOING SHORTEN
+SOAK_FLAGS     =
 
 # Variables of make compare.
 ROWS         = .
@@ -276,12 +276,9 @@ fuzz: ## run each fuzz target for FUZZTIME; PKG='./raftstore ./cmd/...' selects 
 	  ((count > 0)) || { echo 'fuzz: the packages have no fuzz target; change PKG' >&2; exit 1; }; \
 	  [ -z "$$failed" ] || { echo "fuzz: failed:$$failed" >&2; exit 1; }
 
-FAULTS      = RAM_TEST_NIGHTLY=1 RAM_FAULTS_HOURS=$(HOURS) RAM_FAULTS_SEED=$(SEED) RAM_FAULTS_NODES=$(NODES)
-FAULT_TESTS = TestFaults|TestSchedule
-
 .PHONY: faults
-faults: integration-prerequisites ## inject real faults into hosts in network namespaces for HOURS (root)
-	$(FAULTS) go test -count=1 -v -timeout 0 -run '$(FAULT_TESTS)' ./testscripts/faults
+faults: integration-prerequisites ## all fixed scenarios of real faults, on hosts in network namespaces (root)
+	RAM_TEST_NIGHTLY=1 go test -count=1 -v -timeout 0 -run TestFaults ./testscripts/faults
 
 SOAK = $(foreach v,$(SOAK_VARIABLES),RAM_SOAK_$(v)='$($(v))')
 
@@ -289,7 +286,7 @@ SOAK = $(foreach v,$(SOAK_VARIABLES),RAM_SOAK_$(v)='$($(v))')
 soak: integration-prerequisites ## operate and break long-lived clusters for HOURS, and check them without trusting ram (root)
 	@postgres=$$(.ci/postgres.sh); pgbouncer=$$(.ci/pgbouncer.sh); \
 	  RAM_TEST_BINDIRS=$$postgres RAM_TEST_PGBOUNCER=$$pgbouncer $(SOAK) \
-	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults
+	  $(RUNTESTS) -strict -verbose -- $(SOAK_FLAGS) -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults
 
 .PHONY: soak-versions
 soak-versions: integration-prerequisites ## the soak on PostgreSQL 13 and 19 side by side, or on POSTGRES (root)
@@ -330,10 +327,15 @@ nightly-sim:
 	@echo 'nightly: to repeat the simulation, run: make sim SEED=$(SEED) SEEDS=$(SEEDS)'
 	@$(MAKE) sim
 
-# Unlike make faults, this fails if a scenario is skipped, and ramd runs with the race detector.
-nightly-faults: integration-prerequisites
-	@echo 'nightly: to repeat the faults, run: make faults SEED=$(SEED) HOURS=$(HOURS) NODES=$(NODES)'
-	@$(FAULTS) CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race -count=1 -timeout 0 -run '$(FAULT_TESTS)' ./testscripts/faults
+# ramd runs with the race detector, which is too slow for busy hosts. Unlike make faults, a skipped scenario fails.
+.PHONY: race-faults race-soak
+nightly-faults: race-faults race-soak
+
+race-faults: integration-prerequisites
+	@RAM_TEST_NIGHTLY=1 CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race -count=1 -timeout 0 -run TestFaults ./testscripts/faults
+
+race-soak:
+	@$(MAKE) soak CGO_ENABLED=1 SOAK_FLAGS=-race WITHOUT='busy,$(WITHOUT)'
 
 nightly-soak:
 	@$(MAKE) --keep-going --jobs 1 soak soak-versions

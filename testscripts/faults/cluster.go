@@ -36,7 +36,7 @@ type Cluster struct {
 	// The state of the faults in partial.go.
 	repairs       []func()    // each repairs one fault
 	repairQueries []nodeQuery // each repairs one fault, and needs a running server
-	walDamaged    bool        // whether a node has lost WAL in the current Round
+	walDamaged    bool        // whether a node has lost WAL in the current round of the soak
 }
 
 // Timing is the failover block of a cluster's spec. A zero field has ram's default.

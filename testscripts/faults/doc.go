@@ -15,15 +15,14 @@
 // # Test selection
 //
 // By default, go test runs the most common failures on parallel clusters: the usual ways to lose a primary, two
-// consecutive failovers, events that must not cause a failover, and a few rounds of random faults. RAM_TEST_NIGHTLY=1
-// adds the rest: every way to lose the primary; standbys that lag, do not replay or have lost their WAL; failover
-// during changes; hosts that return in every order; async mode and witnesses; and partial failures, which require
-// strace. Random rounds run for RAM_FAULTS_HOURS. "make faults" sets both variables. In half of the random rounds, an
-// unauthenticated client also floods all ports of all nodes.
+// consecutive failovers, events that must not cause a failover, and a few fixed rounds of the soak. RAM_TEST_NIGHTLY=1,
+// which "make faults" sets, adds the rest: every way to lose the primary; standbys that lag, do not replay or have lost
+// their WAL; failover during changes; hosts that return in every order; async mode and witnesses; and partial failures,
+// which require strace.
 //
 // # The soak
 //
-// TestSoak extends the random rounds with an operator's commands, an application, backups and a logical consumer, on one
+// TestSoak combines random faults with an operator's commands, an application, backups and a logical consumer, on one
 // long-lived cluster. The files soak*.go contain it, and CONTRIBUTING.md describes it.
 //
 // # Busy hosts

@@ -93,7 +93,9 @@ func twoFailovers(c *Cluster) {
 	c.KillPostmaster(first)
 	second := c.AwaitNewPrimary(first)
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.AwaitUpstream(second, first) // between its rewind and its consistency, it can promise nothing
+	// Between its rewind and its consistency, the first primary cannot take part in a failover, which then waits. See
+	// "Failovers and switchovers" in examples/guides/known-issues.md.
+	c.AwaitUpstream(second, first)
 	c.Barrier()
 	c.KillHost(second)
 	c.AwaitNewPrimary(second)

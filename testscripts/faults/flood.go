@@ -36,7 +36,7 @@ func (c *Cluster) StartFlood() (stop func()) {
 // startFlood is like StartFlood, with the given behaviors and number of connections per port.
 func (c *Cluster) startFlood(counts map[string]int, behaviors []behavior) (stop func()) {
 	c.T().Helper()
-	host, err := NewHost(c.Net, floodHostName, netip.AddrFrom4([4]byte{10, 77, 1, 200}))
+	host, err := NewHost(c.Net, floodHostName, netip.AddrFrom4([4]byte{10, 77, 1, 199}))
 	c.must(err)
 	ctx, cancel := context.WithCancel(context.Background())
 	var connections sync.WaitGroup

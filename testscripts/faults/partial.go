@@ -21,7 +21,7 @@ import (
 )
 
 // This file contains partial failures, which Repair clears. A function that injects one returns an error if the node's
-// state does not allow the fault. Such errors are normal in a Round, whose faults overlap.
+// state does not allow the fault. Such errors are normal in the soak, whose faults overlap.
 
 // pageSize is the size of PostgreSQL's data pages and WAL pages, in bytes.
 const pageSize = 8192
@@ -87,7 +87,7 @@ func (c *Cluster) runRepairQueries() {
 }
 
 // damageWAL zeroes one page of WAL that a standby has confirmed but not replayed. Intact pages follow that page. It
-// damages WAL at most once per Round, because ram does not tolerate damage to all copies.
+// damages WAL at most once per round, because ram does not tolerate damage to all copies.
 func (c *Cluster) damageWAL(standby string) error {
 	if c.walDamaged {
 		return errors.New("WAL was already damaged in this round")

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// TestFaultsPartial injects each fault of partial.go once. A Round ignores a fault that cannot be injected, so this
+// TestFaultsPartial injects each fault of partial.go once. The soak ignores a fault that cannot be injected, so this
 // test checks that each has an effect.
 func TestFaultsPartial(t *testing.T) {
 	testenv.Nightly(t)

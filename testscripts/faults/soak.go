@@ -44,6 +44,8 @@ type soak struct {
 	// nextRamd is a ramd with a higher format, or empty if there is none. upgradedRamd is set once it is installed.
 	nextRamd     string
 	upgradedRamd bool
+	// resources is the resources block of the spec, or empty if it has none.
+	resources string
 	// access is nil except during the step access.
 	access *accessRules
 
@@ -83,6 +85,8 @@ type roundState struct {
 	restoresEarliest bool
 	// planned has the nodes that must neither crash nor be cloned, with the start of the round in their logs.
 	planned map[string]logPosition
+	// rejected is the latest of the repeatableCommands that has failed in a disturbed round, or nil.
+	rejected []string
 	// pending completes the steps whose outcome is known only after the repair.
 	pending []func()
 	// lastEvent and backups are those that preceded the round.
@@ -192,17 +196,11 @@ func (s *soak) play(steps soakRound) {
 		if step.causesAlarm() {
 			s.report("notifications", s.endQuiet())
 		}
-		if s.consumer != nil && !s.round.lackedCopies {
-			s.round.lackedCopies = !s.hasSlotCopies()
-		}
-		s.round.step = step
-		f := step.fault()
-		node := s.find(f.role, f.pick)
-		s.logf("  %s (%s)", step, node)
-		step.run(s, node, f.pick)
+		s.perform(step)
 	}
 	s.round.repaired = time.Now()
 	s.settle()
+	s.repeatRejected()
 	s.logf("  settled")
 	finishLoad()
 	if s.round.forked {
@@ -220,6 +218,18 @@ func (s *soak) play(steps soakRound) {
 	}
 	s.oldest = s.currentHorizon()
 	s.addBackups()
+}
+
+// perform selects the node of a step, and runs the step.
+func (s *soak) perform(step plannedStep) {
+	if s.consumer != nil && !s.round.lackedCopies {
+		s.round.lackedCopies = !s.hasSlotCopies()
+	}
+	s.round.step = step
+	chosen := step.choices()
+	node := s.find(chosen.role, chosen.pick)
+	s.logf("  %s (%s)", step, node)
+	step.run(s, node, chosen.pick)
 }
 
 func (s *soak) runCheck(c soakCheck) error {
@@ -278,7 +288,7 @@ func commandError(args []string, r cluster.Result) error {
 // operate runs an operator's command, and reports whether it has succeeded. It must succeed unless the round is
 // disturbed. A quarter of the commands are interrupted, so that the next step begins while their work continues.
 func (s *soak) operate(args ...string) bool {
-	f, limit := s.round.step.fault(), s.Timeout()
+	f, limit := s.round.step.choices(), s.Timeout()
 	switch {
 	case f.pick>>32%4 == 0:
 		limit = f.delay / 2
@@ -286,7 +296,8 @@ func (s *soak) operate(args ...string) bool {
 		limit = 20 * time.Second
 	}
 	r := s.CtlFor(limit, args...)
-	// The retention policy begins a prune after a backup. A command that needs the backups tells the operator to wait.
+	// The retention policy begins a prune after a backup. A command that needs the backups is rejected meanwhile; see
+	// "Backups" in examples/guides/known-issues.md.
 	if m := pruneInProgress.FindStringSubmatch(r.String()); m != nil && r.Code > 0 {
 		s.CtlFor(limit, "operation", "follow", m[1])
 		r = s.CtlFor(limit, args...)
@@ -296,11 +307,32 @@ func (s *soak) operate(args ...string) bool {
 	case err == nil:
 	case s.round.disturbed, r.Code == -1 && limit < s.Timeout():
 		s.T().Log(err)
+		if r.Code > 0 && slices.Contains(repeatableCommands, strings.Join(args, " ")) {
+			s.round.rejected = args
+		}
 	default:
 		s.report("commands", err)
 	}
 	s.round.disturbed = s.round.disturbed || err != nil
 	return err == nil
+}
+
+// repeatableCommands are valid in every settled cluster. changeSpec repeats the changes of the spec.
+var repeatableCommands = []string{
+	"switchover --auto-approve", "restart --auto-approve",
+	"backup create", "backup create --full", "backup create --from primary",
+}
+
+// repeatRejected checks that a fault or an interrupted command has caused no lasting rejection: the command must
+// succeed now that the cluster has settled.
+func (s *soak) repeatRejected() {
+	if s.round.rejected == nil {
+		return
+	}
+	s.logf("  repeating ramctrl %s", strings.Join(s.round.rejected, " "))
+	s.report("commands", s.eventually("commands", func() error { return s.run(s.round.rejected...) }))
+	s.round.repaired = time.Now()
+	s.settle()
 }
 
 var pruneInProgress = regexp.MustCompile(`operation (\d+) \(prune\) is in progress`)

@@ -147,6 +147,7 @@ func (s *soak) changeTables(_ string, pick uint64) {
 }
 
 // repairCache follows the advice in the status, if a defect of PostgreSQL has broken the unlogged sequence in a promotion.
+// See "Failovers and switchovers" in examples/guides/known-issues.md.
 func (s *soak) repairCache(now status.Status) {
 	if !strings.Contains(fmt.Sprint(cluster.NodeStatus(now, now.Primary)), "left unlogged sequences unusable") {
 		return

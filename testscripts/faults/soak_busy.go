@@ -233,11 +233,11 @@ func (s *soak) powerCut(node string, pick uint64) {
 		// Some faults keep files open, and the cut must not undo their repair.
 		s.endFaults()
 		s.SyncVolumes()
-		time.Sleep(s.round.step.fault().delay)
+		time.Sleep(s.round.step.choices().delay)
 	}
 	s.round.disturbed = true
 	nodes := oneOf(pick, []string{node}, []string{node}, s.names)
 	s.logf("  cutting the power of %v", nodes)
 	s.CutPower(nodes...)
-	time.Sleep(s.round.step.fault().delay)
+	time.Sleep(s.round.step.choices().delay)
 }

@@ -30,6 +30,7 @@ type soakCheck struct {
 var soakChecks = []soakCheck{
 	{"commands", false, nil}, // see operate
 	{"survival", false, nil}, // see inflictLoss
+	{"safety", false, nil},   // see storm
 	{"load", false, nil},     // see startLoad
 	{"lockouts", false, nil}, // see changeAccess
 	{"planned", false, (*soak).endPlanned},
@@ -55,15 +56,29 @@ var soakChecks = []soakCheck{
 	{"notifications", false, (*soak).checkNotifications},
 }
 
-// checkEvents checks that an undisturbed round has raised no error event, except for an expected loss of the slot.
+// checkEvents checks that a round without faults has raised no error event, except for an expected loss of the slot.
+// After a fault, checkNotifications checks that each error ends.
 func (s *soak) checkEvents() error {
+	if s.round.alarming && s.round.disturbed {
+		return nil
+	}
 	var problems []string
 	for _, e := range s.Since(s.round.lastEvent) {
-		if e.Severity == state.Failure && !s.round.disturbed && (e.Kind != state.EventSlot || !s.mayLoseSlot()) {
+		switch {
+		case e.Severity != state.Failure:
+		case e.Kind == state.EventSlot && s.mayLoseSlot():
+		case s.isAbortedWork(e):
+		default:
 			problems = append(problems, fmt.Sprintf("%s %s: %s", timeOfDay(e.At), e.Message, e.Reason))
 		}
 	}
 	return summarizeErrors("error events", problems)
+}
+
+// isAbortedWork reports whether an event may concern the job or the Git commit of an interrupted command, which a later
+// step has overtaken. A switchover can abort a backup, for example; see "Backups" in examples/guides/known-issues.md.
+func (s *soak) isAbortedWork(e state.Event) bool {
+	return s.round.disturbed && (e.Kind == state.EventJob || e.Kind == state.EventSource)
 }
 
 // maxOutage is five times the lease. It is no performance target: it detects a wait for a timeout.
@@ -258,7 +273,8 @@ func (s *soak) awaitVersion(want int) error {
 
 // awaitStaleSenders waits until the WAL senders of connections that a fault has cut are gone. A host that lost power
 // has not closed its connection, so its slot remains in use for up to wal_sender_timeout, and every attempt to
-// reconnect logs an error. If a sender remains for longer, the checks report the consequences.
+// reconnect logs an error. If a sender remains for longer, the checks report the consequences. See "Failovers and
+// switchovers" in examples/guides/known-issues.md.
 func (s *soak) awaitStaleSenders() {
 	query := fmt.Sprintf(`SELECT slot_name::text FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid
 		WHERE slot_type = 'physical' AND reply_time < '%s'`, s.round.repaired.Format(time.RFC3339Nano))
@@ -305,7 +321,8 @@ func (s *soak) checkLogs() error {
 		s.must(err)
 		text, err := io.ReadAll(io.NewSectionReader(file, size, 1<<24))
 		s.must(errors.Join(err, file.Close()))
-		// Before PostgreSQL 17, a standby is restarted to replace a copy that has exceeded the limit on WAL.
+		// A standby is restarted to replace a copy that has exceeded the limit on WAL, which disconnects its clients; see
+		// "Logical slots" in examples/guides/known-issues.md. From PostgreSQL 17 on, the check makes no exception for it.
 		restarts := s.layout.has("limits") && s.layout.version < 17 && copyLost.Match(text)
 		for _, line := range errorLine.FindAllString(string(text), -1) {
 			if !restarts || !strings.HasSuffix(line, "due to administrator command") {

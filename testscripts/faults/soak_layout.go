@@ -29,6 +29,8 @@ type layout struct {
 // in the first spec, and can replace node b.
 var shapes = map[string]map[string]string{
 	"three":   {"a": "", "b": "", "c": "", "x": ""},
+	"five":    {"a": "", "b": "", "c": "", "d": "", "e": "", "x": ""},
+	"seven":   {"a": "", "b": "", "c": "", "d": "", "e": "", "f": "", "g": "", "x": ""},
 	"witness": {"a": "", "b": "", "x": "", "w": "wal = true\n"},
 	"zones": {
 		"a": "zone = \"north\"\n", "b": "zone = \"north\"\n", "x": "zone = \"north\"\n", "c": "zone = \"south\"\n",
@@ -77,7 +79,7 @@ var recommendedOptions = []string{"endpoint", "pooler", "git", "slot"}
 // hosts; one adds the recommended options to a random layout; and one is entirely random.
 func newLayout(seed uint64) layout {
 	random := rand.New(rand.NewPCG(seed, 0x6c6179))
-	l := layout{shape: oneOf(random.Uint64(), "three", "three", "witness", "witness", "zones", "sites")}
+	l := layout{shape: oneOf(random.Uint64(), "three", "five", "witness", "witness", "zones", "sites")}
 	l.version = oneOf(random.Uint64(), 15, 17, 18)
 	for _, option := range layoutOptions {
 		if random.IntN(3) == 0 || option == "slot" && random.IntN(2) == 0 {
@@ -113,8 +115,8 @@ func parseLayout(text string) (layout, error) {
 			return layout{words[0], version, words[2:]}, nil
 		}
 	}
-	return layout{}, fmt.Errorf("invalid layout %q: write three, witness, zones or sites, a version, and any of %s, "+
-		"as in three,18,pooler", text, strings.Join(known, ", "))
+	return layout{}, fmt.Errorf("invalid layout %q: write three, five, seven, witness, zones or sites, a version, "+
+		"and any of %s, as in three,18,pooler", text, strings.Join(known, ", "))
 }
 
 // String returns the text of the layout.
@@ -261,6 +263,7 @@ func (s *soak) desiredSpec() cluster.Spec {
 	spec := s.base
 	spec.Version, spec.BinDir = s.layout.version, s.installed().BinDir
 	spec.Nodes = cluster.Except(s.names, s.removed...)
+	spec.Postgres += s.resources
 	spec.Parameters += "max_prepared_transactions = 10\nmax_replication_slots = 40\nwal_level = \"logical\"\n"
 	if s.layout.has("busy") {
 		spec.FullSize = true

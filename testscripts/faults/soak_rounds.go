@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // plannedStep is a step with the number that determines its node, variant and duration. Its text is NAME@NUMBER.
@@ -14,13 +15,32 @@ type plannedStep struct {
 	number uint64
 }
 
-// fault returns the random choices of the step. They are those of the first fault of the Round with its number.
-func (p plannedStep) fault() Fault { return NewRound(p.number).Faults[0] }
+// choices are the random choices of a step.
+type choices struct {
+	role  role          // selects the node at the time of the step
+	pick  uint64        // selects among several nodes or variants
+	delay time.Duration // the duration of a fault
+}
+
+// choices derives the random choices of the step from its number.
+func (p plannedStep) choices() choices {
+	random := rand.New(rand.NewPCG(p.number, 0x666c74))
+	// The numbers in the tests' fixed rounds depend on the position of each choice in this sequence.
+	random.Uint64()
+	random.Uint64()
+	// Favor the primary, where faults have the most impact.
+	roles := []role{ofPrimary, ofPrimary, ofPrimary, ofLeader, ofStandby, ofAny}
+	return choices{
+		role:  roles[random.IntN(len(roles))],
+		pick:  random.Uint64(),
+		delay: time.Duration(100+random.IntN(5000)) * time.Millisecond,
+	}
+}
 
 // String returns the text of the step.
 func (p plannedStep) String() string { return fmt.Sprintf("%s@%d", p.name, p.number) }
 
-// soakRound is like a Round, but has steps of all classes. Its text joins those of the steps with "+".
+// soakRound is a sequence of steps, whose faults are all repaired at the end. Its text joins those of the steps with "+".
 type soakRound []plannedStep
 
 // String returns the text of the round.

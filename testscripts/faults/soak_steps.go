@@ -25,7 +25,7 @@ type soakStep struct {
 	weight int
 	// needs is the shape or the option that a layout must have for the step. It is empty if any layout will do.
 	needs string
-	// run performs the step. node is chosen as for a Fault, and pick is a random number.
+	// run performs the step. node and pick follow from its choices.
 	run func(s *soak, node string, pick uint64)
 }
 
@@ -36,6 +36,7 @@ var operatorSteps = []soakStep{
 	{"reinit", 2, "", (*soak).reinit},
 	{"resize", 2, "", (*soak).resize},
 	{"parameters", 2, "", (*soak).changeParameters},
+	{"resources", 1, "", (*soak).changeResources},
 	{"access", 2, "", (*soak).changeAccess},
 	{"backup", 5, "", (*soak).backUp},
 	{"backup-burst", 1, "", (*soak).backUpRepeatedly},
@@ -51,9 +52,10 @@ var operatorSteps = []soakStep{
 	{"takeover", 4, "sites", (*soak).takeOver},
 }
 
-// faultSteps are the faults that need a soak, and those of a Round.
+// faultSteps are the faults that need a soak, and a step for each kind of fault.
 var faultSteps = append([]soakStep{
 	{"loss", 24, "", (*soak).inflictLoss},
+	{"storm", 24, "", (*soak).storm},
 	{"power-cut", 24, "busy", (*soak).powerCut},
 	{"long-outage", 8, "", (*soak).longOutage},
 	{"firewall", 6, "", (*soak).blockPort},
@@ -63,14 +65,11 @@ var faultSteps = append([]soakStep{
 // stepsOfKinds returns a step for each kind of fault.
 func stepsOfKinds() (steps []soakStep) {
 	for _, k := range kinds {
-		if slices.Contains([]string{"switchover", "rolling restart", "spec changed"}, k.name) {
-			continue // see operatorSteps
-		}
 		name := regexp.MustCompile(`\W+`).ReplaceAllString(strings.ToLower(k.name), "-")
 		steps = append(steps, soakStep{name, 1, "", func(s *soak, node string, pick uint64) {
 			s.round.disturbed = true
 			k.inject(s.Cluster, node, pick)
-			time.Sleep(s.round.step.fault().delay)
+			time.Sleep(s.round.step.choices().delay)
 		}})
 	}
 	return steps
@@ -118,6 +117,21 @@ func (s *soak) resize(_ string, pick uint64) {
 func (s *soak) changeParameters(_ string, pick uint64) {
 	s.base.Parameters = fmt.Sprintf("work_mem = \"%dMB\"\nmax_connections = %d\n", 4+pick%8, 100+pick>>8%3)
 	s.changeSpec()
+}
+
+// changeResources sets the resources block, and checks a parameter that is derived from it. The first such step also
+// raises max_worker_processes, which restarts the servers.
+func (s *soak) changeResources(_ string, pick uint64) {
+	gigabytes := oneOf(pick, 2, 4)
+	s.resources = fmt.Sprintf("resources {\nmemory = \"%dGB\"\ncpus = %d\n}\n", gigabytes, oneOf(pick>>8, 1, 2))
+	s.changeSpec()
+	if s.round.disturbed {
+		return // the rollout may be incomplete
+	}
+	want := fmt.Sprint(gigabytes << 30 * 3 / 4)
+	if got := s.query("SELECT pg_size_bytes(current_setting('effective_cache_size'))"); got != want {
+		s.report("commands", fmt.Errorf("effective_cache_size is %s bytes instead of %s", got, want))
+	}
 }
 
 func (s *soak) backUp(_ string, pick uint64) {
@@ -248,7 +262,7 @@ func (s *soak) installRamd(program string, hosts ...string) {
 		if s.runs(node) {
 			s.Kill9(node)
 			s.Start(node)
-			time.Sleep(s.round.step.fault().delay / 2)
+			time.Sleep(s.round.step.choices().delay / 2)
 		}
 	}
 }
@@ -364,14 +378,14 @@ func (s *soak) longOutage(_ string, pick uint64) {
 	s.round.disturbed = true
 	s.KillHost(oneOf(pick, s.Others(s.find(ofPrimary, pick))...))
 	s.switchWAL(80)
-	time.Sleep(s.round.step.fault().delay)
+	time.Sleep(s.round.step.choices().delay)
 }
 
 // blockPort drops new connections to PostgreSQL, Raft or the API on one host.
 func (s *soak) blockPort(_ string, pick uint64) {
 	s.round.disturbed = true
 	s.Net.BlockPort(oneOf(pick>>16, s.names...), oneOf[uint16](pick>>24, 5432, 7400, 8080))
-	time.Sleep(s.round.step.fault().delay)
+	time.Sleep(s.round.step.choices().delay)
 }
 
 // removeRepository makes the repository disappear until the repair, like a file system that is not mounted.
@@ -381,5 +395,5 @@ func (s *soak) removeRepository(string, uint64) {
 		s.repairs = append(s.repairs, func() { s.must(os.Rename(s.repository+".absent", s.repository)) })
 	}
 	s.switchWAL(1)
-	time.Sleep(s.round.step.fault().delay)
+	time.Sleep(s.round.step.choices().delay)
 }

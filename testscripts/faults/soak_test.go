@@ -57,7 +57,7 @@ func TestSoak(t *testing.T) {
 }
 
 // TestShortSoak plays fixed rounds with all checks but that of the consumer, which TestLogicalConsumers covers for each
-// commit. Like TestSchedule, it does not run in parallel with other clusters.
+// commit. It does not run in parallel with other clusters, because starved nodes raise warnings.
 func TestShortSoak(t *testing.T) {
 	Need(t)
 	rounds, err := parseSoakRounds("ddl@2+subscriptions@19+prepared-transaction@2+backup@5 " +
@@ -147,6 +147,20 @@ func (r soakRun) command(rounds soakRounds) string {
 		checks = " CHECKS=" + strings.Join(r.checks, ",")
 	}
 	return fmt.Sprintf("make soak LAYOUT=%s%s STEPS='%s'", r.layout, checks, rounds)
+}
+
+// fromEnv parses an environment variable. It returns fallback if the variable is empty.
+func fromEnv[T any](t *testing.T, name string, fallback T, parse func(string) (T, error)) T {
+	t.Helper()
+	text := os.Getenv(name)
+	if text == "" {
+		return fallback
+	}
+	value, err := parse(text)
+	if err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
+	return value
 }
 
 func checkNames() (names []string) {

@@ -2,15 +2,12 @@ package faults
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/status"
@@ -165,29 +162,4 @@ func TestFaultsWALWitnessDisk(t *testing.T) {
 			return r.Code != 0 && strings.Contains(r.String(), "(missing: w)")
 		})
 	})
-}
-
-// TestFaultsWALWitnessRandomKills kills random nodes for RAM_FAULTS_HOURS, or for one round.
-func TestFaultsWALWitnessRandomKills(t *testing.T) {
-	testenv.Nightly(t)
-	c := formed(t, withWALWitness, Relaxed)
-	seed := fromEnv(t, "RAM_FAULTS_SEED", uint64(1), func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) })
-	hours := fromEnv(t, "RAM_FAULTS_HOURS", 0.0, func(s string) (float64, error) { return strconv.ParseFloat(s, 64) })
-	for end := time.Now().Add(time.Duration(hours * float64(time.Hour))); !t.Failed(); seed++ {
-		random := rand.New(rand.NewPCG(seed, 0))
-		c.witnessScenario(strconv.FormatUint(seed, 10), func(_, _ string, commits func()) {
-			for i, node := range random.Perm(len(c.names)) {
-				c.KillHost(c.names[node])
-				if i == 0 {
-					commits() // a healthy cluster survives any one loss
-				}
-				time.Sleep(time.Duration(random.Int64N(int64(2 * c.timing.Detect)))) // the duration of the fault
-				c.Repair()
-				time.Sleep(time.Duration(random.Int64N(int64(c.timing.Detect)))) // the next one may interrupt the recovery
-			}
-		})
-		if time.Now().After(end) {
-			return
-		}
-	}
 }
