@@ -20,6 +20,7 @@ AREA         = clusters sim packages race stores versions faults
 PART         = vulnerabilities docs openapi browser service platforms containers fuzz integration sim faults soak
 REQUIRE_ALL  =
 NIGHTLY      = $(if $(filter-out .,$(RUN)),1)
+SHARE        = $(shell $(GIT) rev-parse HEAD 2>/dev/null)
 TEST_TIMEOUT = 45m
 SEEDS        = 2000
 HOURS        = 0.1
@@ -63,7 +64,7 @@ LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $
 
 # Go's test cache does not detect changes to PostgreSQL, hence -count=1. make check runs the full go vet.
 TESTFLAGS = -count=1 -vet=off -timeout $(TEST_TIMEOUT) -p 3 -parallel 4
-# Tests that call testenv.Nightly run with NIGHTLY=1, or if RUN selects them.
+# Tests that call testenv.Nightly run with NIGHTLY=1, if RUN selects them, or if they are in the share of the commit SHARE.
 export RAM_TEST_NIGHTLY = $(NIGHTLY)
 # GOGC is for the compiler and the tests; the ramd processes of clusters run without it.
 RUNTESTS  = GOGC=400 go run ./testscripts/runtests -area $(patsubst integration-%,%,$@) $(if $(REQUIRE_ALL),-require-all)
@@ -122,6 +123,7 @@ test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it
 STAGES = $(filter clusters,$(AREA)) '$(filter-out clusters versions faults,$(AREA))' $(filter versions faults,$(AREA))
 
 .PHONY: test-integration
+test-integration: export RAM_TEST_COMMIT = $(SHARE)
 test-integration: ## the other tests of each commit (root); AREA selects among clusters, sim, packages, race, stores, versions and faults
 	@failed=0; for stage in $(STAGES); do \
 	  [ -z "$$stage" ] || $(MAKE) --keep-going --jobs 2 $$(printf 'integration-%s ' $$stage) || failed=1; \

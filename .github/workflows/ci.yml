@@ -39,6 +39,8 @@ jobs:
       options: --privileged --init --shm-size 2g
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # TestRollingUpgrade builds the previous release
       # The scripts in .ci use it to install PostgreSQL 15, 17 and 18, Gitea, MinIO, SeaweedFS, Garage and client drivers.
       - uses: mamba-org/setup-micromamba@v2
         if: startsWith(matrix.target, 'test-integration')

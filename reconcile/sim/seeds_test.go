@@ -5,14 +5,25 @@ import (
 	"os"
 	"strconv"
 	"testing"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
-// Seeds returns n consecutive seeds, beginning with RAM_SIM_FIRST_SEED or 0.
+// seedShares is the number of parts into which make test-integration divides a long series of seeds. Each commit runs
+// one, and make sim runs all. A part consists of consecutive seeds, because tests choose their variants by remainders.
+const seedShares = 5
+
+// Seeds returns n consecutive seeds, beginning with RAM_SIM_FIRST_SEED or 0. Of a long series, it returns only the share
+// of the commit under test, if there is one.
 func Seeds(t *testing.T, n uint64) iter.Seq[uint64] {
 	t.Helper()
 	first, _ := NumberFromEnv(t, "RAM_SIM_FIRST_SEED")
+	isLong := n >= 4*seedShares
 	return func(yield func(uint64) bool) {
 		for i := range n {
+			if isLong && !testenv.InShare(i*seedShares/n, seedShares) {
+				continue
+			}
 			if !yield(first + i) {
 				return
 			}

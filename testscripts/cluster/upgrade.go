@@ -63,16 +63,25 @@ func BuildNextFormat(t testing.TB) string {
 }
 
 // BuildRelease builds ramd and ramctrl from a Git tag or commit of this repository, and returns their directory. The
-// programs are stamped with that name.
-func BuildRelease(t testing.TB, tag string) string {
+// programs are stamped with version. It skips the test in a source tree without that part of the history.
+func BuildRelease(t testing.TB, revision, version string) string {
 	t.Helper()
-	source := t.TempDir()
-	export := exec.Command("bash", "-o", "pipefail", "-c", `git -c safe.directory='*' archive "$0" | tar -x -C "$1"`, tag, source)
-	export.Dir = moduleRoot(t)
-	if out, err := export.CombinedOutput(); err != nil {
-		t.Fatalf("export %s; git fetch --tags may be needed: %v\n%s", tag, err, out)
+	run := func(script string, args ...string) ([]byte, error) {
+		cmd := exec.Command("bash", append([]string{"-o", "pipefail", "-c", "git() { command git -c safe.directory='*' \"$@\"; }; " + script}, args...)...)
+		cmd.Dir = moduleRoot(t)
+		return cmd.CombinedOutput()
 	}
-	return buildVersion(t, source, tag)
+	source := t.TempDir()
+	out, err := run(`git archive "$0" | tar -x -C "$1"`, revision, source)
+	if err == nil {
+		return buildVersion(t, source, version)
+	}
+	// In a complete repository, the recorded release is wrong.
+	if shallow, err := run("git rev-parse --is-shallow-repository"); err != nil || strings.TrimSpace(string(shallow)) == "true" {
+		t.Skip("missing: the Git history with the previous release; run git fetch --unshallow")
+	}
+	t.Fatalf("export %s; git fetch --tags may be needed: %v\n%s", revision, err, out)
+	return ""
 }
 
 func moduleRoot(t testing.TB) string {

@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -11,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
+	gocmp "github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
@@ -22,32 +23,32 @@ import (
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
-// previousRelease returns the tag of the latest release, or an empty string if there is none. RAM_TEST_PREVIOUS
-// overrides it with any Git revision.
+// previousRelease returns the commit or tag of the latest release. RAM_TEST_PREVIOUS overrides it with any Git revision.
 func previousRelease(t *testing.T) string {
 	text, err := os.ReadFile("../../.ci/released/tag")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, tag, _ := strings.Cut(string(text), "\n") // the first line is a comment
-	if other := os.Getenv("RAM_TEST_PREVIOUS"); other != "" {
-		return other
+	_, revision, _ := strings.Cut(string(text), "\n") // the first line is a comment
+	revision = cmp.Or(os.Getenv("RAM_TEST_PREVIOUS"), strings.TrimSpace(revision))
+	if revision == "" {
+		t.Fatal(".ci/released/tag names no release")
 	}
-	return strings.TrimSpace(tag)
+	return revision
 }
 
 func TestRollingUpgrade(t *testing.T) {
-	testenv.Nightly(t)
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	t.Parallel()
 	current := build{"current", cluster.BuildEdited(t, "current")}
 	t.Run("from the previous release", func(t *testing.T) {
-		tag := previousRelease(t)
-		if tag == "" {
-			t.Skip("optional: there is no release yet; RAM_TEST_PREVIOUS selects a commit")
-		}
-		testRollingUpgrade(t, build{tag, cluster.BuildRelease(t, tag)}, current, "")
+		const version = "released"
+		testRollingUpgrade(t, build{version, cluster.BuildRelease(t, previousRelease(t), version)}, current, "")
 	})
 	t.Run("to the next format", func(t *testing.T) {
+		testenv.OnlyNightly(t)
 		testRollingUpgrade(t, current, build{"next", cluster.BuildNextFormat(t)}, "team")
 	})
 }
@@ -159,7 +160,7 @@ func (u *rollingUpgrade) install(t *testing.T, node string, b build) {
 	u.Upgrade(node, filepath.Join(b.dir, "ramd"))
 	u.installed[node] = b
 	u.AwaitConverged()
-	if diff := cmp.Diff(started, u.StartedAt(cluster.ABC...)); diff != "" || u.Primary() != primary {
+	if diff := gocmp.Diff(started, u.StartedAt(cluster.ABC...)); diff != "" || u.Primary() != primary {
 		t.Errorf("the primary was %s and is %s; starts of PostgreSQL (-before +now):\n%s", primary, u.Primary(), diff)
 	}
 }
@@ -291,7 +292,7 @@ func checkSameState(t *testing.T, c *cluster.Cluster, revision uint64, nodes []s
 		return strings.SplitAfter(string(text), "},")
 	}
 	for _, node := range nodes[1:] {
-		if diff := cmp.Diff(lines(nodes[0]), lines(node)); diff != "" {
+		if diff := gocmp.Diff(lines(nodes[0]), lines(node)); diff != "" {
 			t.Errorf("the cluster state of node %s differs from that of node %s:\n%s", node, nodes[0], diff)
 		}
 	}

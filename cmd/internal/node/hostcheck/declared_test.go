@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -40,7 +41,7 @@ func TestOnlyAMissingOutputPluginIsAFinding(t *testing.T) {
 	}
 
 	// The plugins are not checked if pg_config reports a directory that is not the installation's.
-	if err := os.WriteFile(filepath.Join(own, "pg_config"), []byte("#!/bin/sh\necho /moved\n"), 0o700); err != nil {
+	if err := testenv.WriteProgram(filepath.Join(own, "pg_config"), []byte("#!/bin/sh\necho /moved\n")); err != nil {
 		t.Fatal(err)
 	}
 	moved := program.Runner{Binaries: program.Binaries{Dir: own}}
