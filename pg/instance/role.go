@@ -43,6 +43,21 @@ func (r *Roles) EnsureRole(ctx context.Context, role session.Role) error {
 	})
 }
 
+// ReplacePassword gives a role its password if it has the password previous. It leaves the role's attributes unchanged,
+// and is as cheap to call repeatedly as RoleState.
+func (r *Roles) ReplacePassword(ctx context.Context, role session.Role, previous string) error {
+	return r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
+		replaced, err := role.ReplacePassword(ctx, conn, previous, r.passwords.Verifies)
+		if replaced && role.Name == pg.OwnSuperuser {
+			r.sessions.loginCache.Reset()
+		}
+		if replaced {
+			r.logger.Info().Str("role", role.Name).Msg("changed the password of a role that ramd needs")
+		}
+		return err
+	})
+}
+
 // RoleState reads the state of a role. It is cheap to call repeatedly, because the password is verified only after it
 // has changed.
 func (r *Roles) RoleState(ctx context.Context, role session.Role) (state session.RoleState, err error) {

@@ -30,8 +30,16 @@ func TestWALWitnessReconnectsWithNewCredentials(t *testing.T) {
 				" AND ssl AND sync_state = 'quorum' AND backend_start > $1::text::timestamptz", since)) == 1
 		})
 	}
-	c.Part("the secrets and ramd's CA are rotated", func(*testing.T) {
+	c.Part("the secrets and ramd's CA are rotated", func(t *testing.T) {
+		// A role whose attributes were changed manually must not keep the old password.
+		const password = "SELECT rolpassword FROM pg_authid WHERE rolname = 'postgres'"
+		c.Exec(c.Primary(), "ALTER ROLE postgres VALID UNTIL '2999-01-01'")
+		before := c.Query(c.Primary(), password)[0]
 		c.CtlOK("secrets", "rotate", "--auto-approve")
+		if c.Query(c.Primary(), password)[0] == before {
+			t.Error("the role postgres has kept its password")
+		}
+		c.CheckValue("SELECT to_char(rolvaliduntil, 'YYYY') FROM pg_authid WHERE rolname = 'postgres'", "2999")
 		reconnects()
 	})
 	c.Part("the operator's CA replaces ramd's", func(t *testing.T) {

@@ -69,11 +69,7 @@ func (r Role) Ensure(ctx context.Context, conn *pgx.Conn) (changed bool, err err
 	if err != nil || state == RoleValid {
 		return false, err
 	}
-	iterations := replicationIterations
-	if r.Superuser { // operators may log in with it, and their drivers may enforce a minimum count
-		iterations = scramIterations
-	}
-	verifier, err := makeVerifier(r.Password, iterations)
+	verifier, err := r.verifier()
 	if err != nil {
 		return false, err
 	}
@@ -96,6 +92,40 @@ func (r Role) Ensure(ctx context.Context, conn *pgx.Conn) (changed bool, err err
 		err = describeOwnSuperuser(ctx, conn)
 	}
 	return true, err
+}
+
+// ReplacePassword sets r.Password if the role has the password previous, and reports whether it did. The attributes of
+// the role are neither checked nor changed. verifies is as for State. ReplacePassword returns an error if a statement
+// fails.
+func (r Role) ReplacePassword(
+	ctx context.Context, conn *pgx.Conn, previous string, verifies func(verifier, password string) bool,
+) (replaced bool, err error) {
+	var have *string
+	err = conn.QueryRow(ctx, "SELECT (SELECT rolpassword FROM pg_authid WHERE rolname = $1)", r.Name).Scan(&have)
+	if err != nil {
+		return false, fmt.Errorf("look up role %s: %w", r.Name, err)
+	}
+	hasPrevious := have != nil && verifies(*have, previous)
+	if !hasPrevious || previous == r.Password {
+		return false, nil
+	}
+	verifier, err := r.verifier()
+	if err != nil {
+		return false, err
+	}
+	statement := fmt.Sprintf("ALTER ROLE %s PASSWORD '%s'", pgx.Identifier{r.Name}.Sanitize(), verifier)
+	if _, err := conn.Exec(ctx, statement); err != nil {
+		return false, fmt.Errorf("change the password of role %s: %w", r.Name, err)
+	}
+	return true, nil
+}
+
+// verifier returns a new SCRAM-SHA-256 verifier of the role's password.
+func (r Role) verifier() (string, error) {
+	if r.Superuser { // operators may log in with it, and their drivers may enforce a minimum count
+		return makeVerifier(r.Password, scramIterations)
+	}
+	return makeVerifier(r.Password, replicationIterations)
 }
 
 func describeOwnSuperuser(ctx context.Context, conn *pgx.Conn) error {

@@ -162,11 +162,7 @@ func (k *PasswordKeeper) replicatedPasswords(
 func replacePasswords(ctx context.Context, inst *instance.Instance, previous, latest state.Secrets) error {
 	next := rolesOf(latest)
 	for i, role := range rolesOf(previous) {
-		have, err := inst.Roles.RoleState(ctx, role)
-		if err == nil && have == session.RoleValid {
-			err = inst.Roles.EnsureRole(ctx, next[i])
-		}
-		if err != nil {
+		if err := inst.Roles.ReplacePassword(ctx, next[i], role.Password); err != nil {
 			return err
 		}
 	}
@@ -178,16 +174,15 @@ func replacePasswords(ctx context.Context, inst *instance.Instance, previous, la
 func replaceRetiredPassword(ctx context.Context, inst *instance.Instance, rec *state.Record) error {
 	latest := rolesOf(rec.Secrets)[0]
 	have, err := inst.Roles.RoleState(ctx, latest)
+	if err != nil || have != session.RoleChanged {
+		return err
+	}
 	for _, previous := range rec.Rotation.Retired {
-		if err != nil || have != session.RoleChanged {
+		if err := inst.Roles.ReplacePassword(ctx, latest, previous.Superuser); err != nil {
 			return err
 		}
-		var retired session.RoleState
-		if retired, err = inst.Roles.RoleState(ctx, rolesOf(previous)[0]); err == nil && retired == session.RoleValid {
-			return inst.Roles.EnsureRole(ctx, latest)
-		}
 	}
-	return err
+	return nil
 }
 
 // rolesOf returns the roles that have the passwords of the cluster.
