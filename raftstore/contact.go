@@ -77,6 +77,7 @@ func (s *Store) SinceQuorumContact() time.Duration {
 // quorumContactAt returns when a majority of a configuration's voters last confirmed this node as the leader. It returns
 // zero if that has not happened or this node is not the leader.
 func (s *Store) quorumContactAt(c raft.Configuration, now time.Duration) time.Duration {
+	// An election between these two reads yields an older contact or zero. Both are safe.
 	term := s.raft.CurrentTerm()
 	if s.raft.State() != raft.Leader {
 		return 0

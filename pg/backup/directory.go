@@ -31,12 +31,12 @@ type directory struct {
 
 func (d *directory) close() error { return nil }
 
-// root opens the directory. It returns errNoRepository if ram.json is missing, because the directory is then probably
+// root opens the directory. It returns errNoOwnerFile if ram.json is missing, because the directory is then probably
 // the mount point of an unmounted file system. The directory is reopened for each operation, because the file system
 // can be remounted at any time.
 func (d *directory) root() (*os.Root, error) { return d.rootWith(ownerObject) }
 
-// rootWith opens the directory. It returns errNoRepository unless the named file is in it.
+// rootWith opens the directory. It returns errNoOwnerFile unless the named file is in it.
 func (d *directory) rootWith(name string) (*os.Root, error) {
 	root, err := os.OpenRoot(d.path)
 	if err == nil {
@@ -45,7 +45,7 @@ func (d *directory) rootWith(name string) (*os.Root, error) {
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("repository %s: %w", d.path, errNoRepository)
+		return nil, fmt.Errorf("repository %s: %w", d.path, errNoOwnerFile)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w: %w", d.path, ErrUnavailable, err)
@@ -83,8 +83,8 @@ func (d *directory) open(ctx context.Context, name string, part objstore.Range) 
 		return nil, err
 	}
 	root, err := d.root()
-	if errors.Is(err, errNoRepository) && strings.HasPrefix(name, systemsPrefix) { // needed to re-create a lost ram.json
-		if root, err = d.rootWith(name); errors.Is(err, errNoRepository) {
+	if errors.Is(err, errNoOwnerFile) && strings.HasPrefix(name, systemsPrefix) { // needed to re-create a lost ram.json
+		if root, err = d.rootWith(name); errors.Is(err, errNoOwnerFile) {
 			return nil, d.failure(name, fs.ErrNotExist)
 		}
 	}

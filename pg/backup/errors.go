@@ -28,6 +28,6 @@ var (
 	ErrUnavailable = errors.New("repository unavailable")
 )
 
-// errNoRepository indicates that the directory has no ram.json: it was never claimed, or its file system is not
+// errNoOwnerFile indicates that the directory has no ram.json: it was never claimed, or its file system is not
 // mounted.
-var errNoRepository = fmt.Errorf("%w: there is no %s in the directory; is its file system mounted?", ErrUnavailable, ownerObject)
+var errNoOwnerFile = fmt.Errorf("%w: there is no %s in the directory; is its file system mounted?", ErrUnavailable, ownerObject)

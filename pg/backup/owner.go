@@ -43,7 +43,7 @@ func (r *Repository) hasMoved(holder Owner) bool {
 func (r *Repository) readOwner(ctx context.Context) (Owner, error) {
 	var o Owner
 	err := r.readRecord(ctx, ownerObject, &o)
-	if errors.Is(err, errNoRepository) {
+	if errors.Is(err, errNoOwnerFile) {
 		err = fmt.Errorf("%w: owner: %w", err, ErrNotFound)
 	} else if errors.Is(err, ErrNotFound) {
 		// Some stores report a missing bucket like a missing object. Only a listing distinguishes the two.

@@ -16,7 +16,7 @@ func (r *Repository) CheckWritable(ctx context.Context) error {
 	if s, isDirectory := r.store.(interruptible); isDirectory {
 		d := &directory{path: s.path}
 		err := s.begin(ctx, d.checkClaimed, nil)
-		if errors.Is(err, errNoRepository) {
+		if errors.Is(err, errNoOwnerFile) {
 			return s.begin(ctx, d.checkCreatable, nil)
 		}
 		if err != nil {

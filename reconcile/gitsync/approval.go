@@ -24,6 +24,7 @@ func (u *update) approved(c Candidate, effects []string) bool {
 	if len(effects) == 0 || isCovered {
 		return true
 	}
+	// The event is recorded once, unless the effects change. A new head clears Unapproved.
 	if !slices.Equal(s.Unapproved, effects) {
 		u.commitEvent(s.Head, state.CommitPending, state.Warning, "awaits approval: ramctrl source approve "+c.Commit.Short(),
 			"it "+approval.Join(effects))

@@ -186,7 +186,7 @@ func publicPrivileges(on, schema string, major int) []string {
 	return []string{"usage"}
 }
 
-// template returns the contents of a new database.
+// template returns the contents of a new database. It omits the privileges of owners, which are never compared.
 func (s *scope) template(owner string) *contents {
 	toPublic := func(on, schema, owner string) aclGroup {
 		g := aclGroup{On: on, Schema: schema, Owner: owner}

@@ -43,6 +43,7 @@ const (
 )
 
 // setDefaultsForLibraries adds the settings without which the extensions of the added libraries do not work.
+// The caller applies the parameters of the spec afterwards, so those take precedence.
 func setDefaultsForLibraries(settings map[string]string, c *spec.Cluster, n spec.Node, added []string) {
 	if slices.Contains(added, "pglogical") || slices.Contains(added, "pg_squeeze") {
 		settings[walLevelSetting] = logicalLevel

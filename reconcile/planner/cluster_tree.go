@@ -190,6 +190,7 @@ func (d *cluster) chooseRelay(site string) string {
 	if len(candidates) == 0 {
 		return ""
 	}
+	// The candidates are in the order of their IDs, and MaxFunc returns the first of equal ones.
 	return slices.MaxFunc(candidates, func(a, b spec.Node) int {
 		return cmp.Or(
 			cmp.Compare(d.relayFitness(a.Name), d.relayFitness(b.Name)),

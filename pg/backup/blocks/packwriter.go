@@ -108,6 +108,7 @@ func (p *packWriter) begin() error {
 	options := backup.CreateOptions{Workers: p.workers, FrameSize: frameBlocks * Size}
 	object, err := p.repository.Create(p.ctx, name+backup.PackSuffix, options)
 	if err != nil {
+		// The place in p.open is not released, because any error ends the backup.
 		return fmt.Errorf("begin pack %d: %w", p.count, err)
 	}
 	p.current = &openPack{name: name, ref: &packRef{}, object: object}

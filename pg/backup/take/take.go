@@ -145,6 +145,7 @@ func (o Options) take(ctx context.Context) (entry backup.Entry, err error) {
 	}
 	entry = o.entry(src, received)
 	if w.Parent() != nil && entry.Timeline == o.Descendant {
+		// A verification then samples the pages that have changed since the parent.
 		entry.ParentStartLSN = o.Parent.StartLSN
 	}
 	if o.Summaries != nil {

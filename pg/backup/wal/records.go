@@ -250,7 +250,7 @@ func parseTransaction(operation byte, prefix []byte) (effect, time.Time) {
 		return rollsBack, time.Time{}
 	}
 	data := mainData(prefix)
-	if len(data) < timeOffset+8 {
+	if len(data) < timeOffset+8 { // only a malformed record is this short
 		return rollsBack, time.Time{}
 	}
 	return found, time.UnixMicro(postgresEpoch + int64(binary.NativeEndian.Uint64(data[timeOffset:]))).UTC()

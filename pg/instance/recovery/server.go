@@ -95,6 +95,7 @@ func (s *tempServer) start(ctx context.Context) error {
 		if err == nil || ctx.Err() != nil || s.log == nil {
 			return err
 		}
+		// The log may name a limit that is too low for the data, or a library that needs settings.
 		raisedLimit := s.sources.Relieve(s.settings, strings.Join(s.log.lines, "\n"))
 		if !raisedLimit {
 			return err

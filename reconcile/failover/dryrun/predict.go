@@ -80,10 +80,10 @@ func (p *previewer) predict() {
 
 func (p *previewer) describeNodes(in state.FailoverInput, decision state.Decision) {
 	primary := p.obs.Nodes[p.Primary].Report.Server
-	primary.LSN = max(primary.LSN, p.obs.Primary.LSN)
+	primary.LSN = max(primary.LSN, p.obs.Primary.LSN) // a heartbeat may be newer than the report
 	for _, n := range in.Nodes {
 		server := p.obs.Nodes[n.Node].Report.Server
-		if n.Store != nil {
+		if n.Store != nil { // a WAL witness has no server
 			server.LSN = n.Store.End
 		}
 		line := PreviewNode{Node: n.Node, LSN: server.LSN, Chosen: n.Node == decision.Chosen, Note: noteOf(decision, n.Node)}

@@ -113,7 +113,7 @@ func (a *App) finish(cmd *cobra.Command, err error) int {
 		return int(ExitDone)
 	}
 	if code, ok := errors.AsType[ExitCode](err); ok {
-		return int(code)
+		return int(code) // the command has already printed its outcome
 	}
 	exit := ExitError
 	if _, usage := errors.AsType[UsageError](err); usage || !a.ran {

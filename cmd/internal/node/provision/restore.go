@@ -23,7 +23,7 @@ import (
 )
 
 // Restore creates the data directory of a standby or of a new cluster from a backup. For the latter, it recovers the
-// backup to the assignment's target.
+// backup to the assignment's target. The primary of an existing cluster is restored by staging instead.
 func (pr *Provisioner) Restore(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
 ) error {

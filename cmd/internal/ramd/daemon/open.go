@@ -145,7 +145,8 @@ func (m *membership) openOperator(ctx context.Context, host hostfile.Host) {
 	m.gitSource = gitsource.New(gitsource.Config{
 		Node: name, Reader: m.opts.gitReader(m.dataDir), Bootstrap: m.opts.bootstrapSource(), Store: m.store, Leader: m.leader,
 		Plan: func(ctx context.Context, c *spec.Cluster) planner.Plan {
-			return m.operator.Planner.PlanOnHosts(ctx, c, false)
+			const ignoreWindows = false
+			return m.operator.Planner.PlanOnHosts(ctx, c, ignoreWindows)
 		},
 		Audit: m.audit.Audit, Logger: log,
 	})

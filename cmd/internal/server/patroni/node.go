@@ -124,6 +124,7 @@ func (f Facts) senders() []Sender {
 				continue
 			}
 			sender := Sender{UserName: state.ReplicationRole, ApplicationName: n.Name, State: s.State, SyncState: s.SyncState}
+			// The address comes from the spec. A host name is omitted, because the field holds an IP address.
 			if _, err := netip.ParseAddr(n.Host); err == nil {
 				sender.ClientAddr = n.Host
 			}
