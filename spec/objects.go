@@ -146,6 +146,8 @@ type Database struct {
 	// Parameters are the defaults for sessions in the database, as with ALTER DATABASE SET.
 	Parameters map[string]string `json:"parameters,omitempty"`
 
+	Origin *Origin `json:"origin,omitempty" since:"7"`
+
 	Schemas      []Schema       `json:"schemas,omitempty"`
 	Extensions   []Extension    `json:"extensions,omitempty"`
 	Grants       []Grant        `json:"grants,omitempty"`

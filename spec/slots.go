@@ -59,7 +59,7 @@ func (c *Cluster) validateSlots(p *problems) {
 				"slot %q has a plugin and no database", s.Name)
 		}
 	}
-	if c.HasLogicalSlots() && c.versionUsable() {
+	if (c.HasLogicalSlots() || c.ReversesMoves()) && c.versionUsable() {
 		c.validateSlotParameters(p, "postgres.parameters", c.Postgres.Parameters)
 		for i, at := range c.nodePaths() {
 			c.validateSlotParameters(p, at+".parameters", c.Nodes[i].Parameters)

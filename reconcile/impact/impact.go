@@ -67,7 +67,7 @@ var tables = []interface {
 }{
 	clusterRules, postgresRules, serverParameterRules, sessionParameterRules, nodeRules, replicationRules,
 	endpointRules, poolerRules, apiRules, sourceRules, notifyRules, archiveRules, repositoryRules, backupRules,
-	roleRules, databaseRules, schemaRules, extensionRules, grantRules, publicationRules,
+	roleRules, databaseRules, schemaRules, extensionRules, grantRules, publicationRules, originRules,
 }
 
 // table has the rules for one kind of block, whose values have the type T.

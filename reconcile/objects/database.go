@@ -130,6 +130,8 @@ func (databases) diff(s *scope) {
 		case exists:
 			s.checkImmutable(want, have)
 			s.diffDatabase(want, have, s.Catalog.Contents[have.Name])
+		case want.Origin != nil:
+			s.awaitCopy(want)
 		case !s.pending[path] && !s.Spec.Drift.Keeps(path, s.major()):
 			// An empty database would hide the loss, and accept writes that a restore would discard.
 			s.unreadable(want, fmt.Sprintf("the database no longer exists; recover it with ramctrl backup extract "+
@@ -141,7 +143,7 @@ func (databases) diff(s *scope) {
 		default:
 			s.warnOfNoRename(path, want.RenamedFrom)
 			have = database{Name: want.Name, Owner: cmp.Or(s.role(want.Owner), s.server().Superuser), ConnectionLimit: -1}
-			if s.emit(PhaseCreateDatabases, path, "%s", createDatabase(want, have.Owner)) {
+			if s.emit(PhaseCreateDatabases, path, "%s", CreateDatabase(want, have.Owner)) {
 				s.diffDatabase(want, have, s.template(have.Owner))
 			}
 		}
@@ -149,9 +151,9 @@ func (databases) diff(s *scope) {
 	listUndeclared(s.differ, s.Catalog.Databases, known, spec.DatabasePath)
 }
 
-// createDatabase returns the CREATE DATABASE statement. It copies template0, because any session in template1 would
+// CreateDatabase returns the CREATE DATABASE statement. It copies template0, because any session in template1 would
 // make the statement fail.
-func createDatabase(want spec.Database, owner string) string {
+func CreateDatabase(want spec.Database, owner string) string {
 	sql := "CREATE DATABASE " + ident(want.Name) + " OWNER " + ident(owner) + " TEMPLATE template0"
 	for _, option := range [][2]string{
 		{"ENCODING", want.Encoding},
@@ -228,6 +230,16 @@ func (s *scope) checkImmutable(want spec.Database, have database) {
 		if a.want != "" && !same {
 			s.conflict(spec.DatabasePath(want.Name),
 				"%s is %q and cannot change to %q; declare the present value, or a new database", a.name, a.have, a.want)
+		}
+	}
+}
+
+// awaitCopy keeps the objects of a database pending until its move has created it.
+func (d *differ) awaitCopy(db spec.Database) {
+	path := spec.DatabasePath(db.Name)
+	for _, pending := range d.Pending {
+		if pending == path || strings.HasPrefix(pending, path+".") {
+			d.unfinished[pending] = true
 		}
 	}
 }

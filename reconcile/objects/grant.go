@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -81,9 +82,15 @@ const defaultACLQuery = `SELECT CASE defaclobjtype WHEN 'r' THEN 'tables' WHEN '
 	FROM (SELECT *, defaclacl AS acl FROM pg_default_acl) d LEFT JOIN pg_namespace n ON n.oid = defaclnamespace
 	WHERE defaclobjtype IN ('r', 'S', 'f') ORDER BY 1, 2, 3`
 
+// isFenced is true while a move has fenced the database, whether this cluster is its origin or its target. Only a role
+// that could revoke CONNECT itself can thus keep ram from granting it.
+const isFenced = `EXISTS (SELECT FROM pg_namespace, pg_database WHERE nspname = '` + pg.FenceSchema + `'
+	AND datname = current_database() AND pg_has_role(nspowner, datdba, 'USAGE'))`
+
 func (grants) observe(s *scope) []Query {
+	fence := Query{Into: &s.have.Fence, SQL: "SELECT 1 WHERE " + isFenced}
 	if len(s.db.Grants) == 0 {
-		return nil
+		return []Query{fence}
 	}
 	names := map[string]bool{}
 	for _, g := range s.db.Grants {
@@ -97,6 +104,7 @@ func (grants) observe(s *scope) []Query {
 	return []Query{
 		{Into: &s.have.ACLs, SQL: aclQuery, Args: []any{slices.Sorted(maps.Keys(names))}},
 		{Into: &s.have.DefaultACLs, SQL: defaultACLQuery},
+		fence, // last, because it must show a fence that was set up before the ACLs were read
 	}
 }
 
@@ -222,6 +230,9 @@ func (s *scope) targets() (targets []*target) {
 			targets = append(targets, t)
 		}
 		t.add(g, s.major())
+		if g.On == spec.OnDatabase && len(s.have.Fence) > 0 {
+			delete(t.want, "connect")
+		}
 		switch {
 		case g.NoDefaults || !g.OnContents() || len(g.Objects) > 0: // the block has no default privileges
 		case len(g.Creators) == 0:
@@ -251,7 +262,10 @@ func (s *scope) aclsAfterOwnerChanges() []aclGroup {
 		}
 		groups[i].Owner = owners[g.Schema]
 		groups[i].Items = slices.Clone(g.Items)
-		for j := range g.Items {
+		if len(s.have.Fence) > 0 { // the move decides who may connect
+			groups[i].Items = slices.DeleteFunc(groups[i].Items, func(item aclItem) bool { return item.Privilege == "connect" })
+		}
+		for j := range groups[i].Items {
 			for _, name := range []*string{&groups[i].Items[j].Grantor, &groups[i].Items[j].Grantee} {
 				if *name == g.Owner {
 					*name = owners[g.Schema]
@@ -407,6 +421,9 @@ func (a aclStatement) depth() (depth int) {
 }
 
 func (grants) diff(s *scope) {
+	if len(s.have.Fence) > 0 {
+		s.plan.Fenced = append(s.plan.Fenced, s.db.Name)
+	}
 	acls, targets := s.aclsAfterOwnerChanges(), s.targets()
 	var list []aclStatement
 	for _, t := range targets {

@@ -85,6 +85,8 @@ type contents struct {
 	Publications []publication
 	Tables       []tableName // the existing tables that declared publications may refer to
 	RoleSettings []roleSetting
+	// Fence has one row while a move keeps applications out of the database.
+	Fence []struct{}
 }
 
 // Observe reads the catalogs that Diff needs for a spec. It returns an error if the cluster-wide catalogs cannot be
@@ -214,6 +216,8 @@ type Plan struct {
 	Kept []state.Drift
 	// Unfinished has the paths of Input.Pending for which work remains.
 	Unfinished []string
+	// Fenced has the declared databases that a move has fenced. Their grants of CONNECT are suspended.
+	Fenced []string
 	// Undeclared has the paths of objects that exist without a block, in the server and in declared databases.
 	Undeclared []string
 

@@ -73,6 +73,9 @@ func overrideOf(c *spec.Cluster, s pg.RoleSetting) (o Override, matters bool) {
 		setByRamd := s.Role == pg.OwnSuperuser && s.Database == "" && name == "role"
 		return Override{RoleSetting: s, Revert: true}, !setByRamd
 	}
+	if strings.HasPrefix(s.Role, pg.MovePrefix) {
+		return o, false // they determine the text in which a move transfers values
+	}
 	if s.Subscription {
 		o = Override{RoleSetting: s, Unsafe: c.UnsafeReason(name, s.Value)}
 		return o, o.Unsafe != ""

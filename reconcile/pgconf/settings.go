@@ -98,7 +98,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 	if len(c.Repositories) > 0 && c.Postgres.Version >= pg.WALSummaryMajor {
 		s[SummarizeSetting] = "on" // on every node, because any node may be the source of the next incremental backup
 	}
-	if c.HasLogicalSlots() {
+	if c.HasLogicalSlots() || c.ReversesMoves() {
 		s[walLevelSetting] = logicalLevel
 	}
 	libraries = addedLibraries(c, n, libraries)
@@ -189,6 +189,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 		}
 		seen[address] = true
 	}
+	lines = append(linesForMoves(c, host), lines...)
 	if c.Postgres.HBAFirst || c.Drift.Keeps(spec.HBAPath, c.Postgres.Version) || len(c.Postgres.HBA) > 0 {
 		lines = append(lines, linesForOwnRoles(tls)...)
 	}
@@ -201,6 +202,21 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 		if address != ownNetworks {
 			lines = append(lines, fmt.Sprintf("%s all all %s scram-sha-256", host, address))
 		}
+	}
+	return lines
+}
+
+// linesForMoves returns the lines that match every login as one of the roles of a move. host is the connection type.
+// The reader may come from any address, because a managed service does not tell from which it connects.
+func linesForMoves(c *spec.Cluster, host string) (lines []string) {
+	for _, db := range c.MovedDatabases() {
+		reader, applier := spec.MoveRoles(db.Name)
+		if db.Origin.Reverses() {
+			name := `"` + strings.ReplaceAll(db.Name, `"`, `""`) + `"`
+			lines = append(lines, fmt.Sprintf("%s %s %s all scram-sha-256", host, name, reader))
+		}
+		both := "all,replication " + reader + "," + applier
+		lines = append(lines, "local "+both+" reject", "host "+both+" all reject")
 	}
 	return lines
 }

@@ -25,7 +25,7 @@ func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
 	pgconf.KeepCronDatabase(settings, d.rec.Assignments[d.rec.Primary].Settings, d.libraries)
 	pgconf.SetLoginTimeout(settings)
 	pgconf.SetForPgraft(settings, c, n)
-	if c.HasLogicalSlots() || len(d.rec.Slots) > 0 {
+	if c.HasLogicalSlots() || c.ReversesMoves() || len(d.rec.Slots) > 0 {
 		pgconf.SetForConsumers(settings, c.Postgres.Version, n)
 	}
 	return settings

@@ -23,6 +23,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	rejected := append(Rejections(rec, desired), review.hostRejections()...)
 	rejected = slices.Concat(rejected, formatRejections(rec, desired, obs), review.releaseRejections(), out.refusedObjects())
 	rejected = append(rejected, review.backlogRejections()...)
+	rejected = append(rejected, out.refusedMoves()...)
 	c.setDesired(rec.RunningSpec(desired))
 	if out.isPreview() {
 		rejected = append(rejected, startRejections(rec.Spec, c.desired, obs)...)
@@ -103,6 +104,7 @@ func planSteps(c *cluster, out *builder) {
 	out.planSlotCopies()
 	members.planRemovals()
 	operations.planOperations(func(activeOperation) bool { return true })
+	out.planOrigins()
 	out.planPrune()
 }
 

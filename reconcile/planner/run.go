@@ -1,12 +1,14 @@
 package planner
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/move"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
@@ -67,6 +69,9 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		return state.Progress{Operations: slices.DeleteFunc(slices.Clone(p.operationChanges), advances)}
 	}
 	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p), Operations: p.operationChanges}
+	if len(rec.Moves) > 0 {
+		progress.Operations = slices.Concat(progress.Operations, move.Advance(rec, obs))
+	}
 	progress.Objects = rec.NewObjectProgress(obs.Nodes[rec.Primary].Report.Objects)
 	suspended := restore.SuspendsPlanning(rec)
 	finished := len(p.Steps) == 0 && !suspended
@@ -110,7 +115,8 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			continue
 		}
 		clone, replaced := replacingClone(k, p)
-		switch failure := majorupgrade.StepFailure(k.ID, rec, obs); {
+		_, moveFailure := move.StepOutcome(k, rec)
+		switch failure := cmp.Or(majorupgrade.StepFailure(k.ID, rec, obs), moveFailure); {
 		case !begun && k.State != state.StepPending: // it has already ended
 		case failure != "":
 			incomplete[k.ID] = failure
@@ -207,6 +213,7 @@ func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []
 var needsNoCommand = map[state.StepKind]bool{
 	state.StepJoin: true, state.StepStart: true, state.StepFollow: true, state.StepPrewarm: true,
 	state.StepSlots: true, state.StepObjects: true, state.StepFailover: true, state.StepRewind: true,
+	state.StepCopy: true, state.StepCutover: true, state.StepDetach: true,
 }
 
 // outcomeSeen reports whether the latest observation shows the outcome of a step. A step's absence from the plan is not
@@ -266,6 +273,9 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 			return o.Job.Kind == state.JobPrune && state.StepPrune.ID(o.Job.Schedule) == s.ID
 		})
 		return last.Outcome == state.OutcomeDone
+	case state.StepCopy, state.StepCutover, state.StepDetach:
+		succeeded, _ := move.StepOutcome(s, rec)
+		return succeeded
 	case state.StepRetire:
 		return view.Reachable && view.Report.Retired
 	case state.StepUpgrade:

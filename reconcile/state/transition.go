@@ -156,6 +156,9 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	if err := r.acceptVersion(cmd.Spec); err != nil {
 		return err
 	}
+	if reason := r.MoveRejection(cmd.Spec); reason != "" {
+		return fmt.Errorf("%w: %s", ErrStale, reason)
+	}
 	r.Rollout = r.RolloutOf(cmd.Spec, cmd.Immediate)
 	digest := cmd.Spec.Digest()
 	isNewRevision := r.Spec == nil || r.Spec.Digest() != digest
@@ -167,6 +170,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		before := r.Spec
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
 		r.WaitingObjects = r.stillWaiting(cmd.Spec)
+		r.Moves = r.MovesWith(cmd.Spec, r.Revision)
 		r.Spec = cmd.Spec
 		r.PendingObjects = spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
 		r.History = appendRevision(r.History, Revision{
@@ -291,6 +295,9 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 		if err := r.beginFailover(at, cmp.Or(change.BeginFailover.Failover.By, by), *change.BeginFailover); err != nil {
 			return err
 		}
+	}
+	if err := r.changeMove(at, change.Move); err != nil {
+		return err
 	}
 	if err := r.setUpgrade(change.Upgrade); err != nil {
 		return err

@@ -30,7 +30,7 @@ var plannerParts = [][]string{
 	{"data", "clone", "firstcopy"},
 	{"witness"},
 	{"sync"},
-	{"objects"},
+	{"objects", "origins"},
 	{"prune"},
 	{"diff"},
 }

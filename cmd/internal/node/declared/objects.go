@@ -57,6 +57,8 @@ type Objects struct {
 	report         *state.ObjectReport
 	kept           []state.Drift
 	reverted       []state.RevertedDrift
+	// fenced is objects.Plan.Fenced of the latest comparison.
+	fenced []string
 	// unrecorded is the restore point that was written but is not yet in the cluster state, or nil.
 	unrecorded *state.RestorePoint
 }
@@ -71,6 +73,15 @@ func (o *Objects) AddToReport(r *state.Report) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	r.Objects, r.KeptDrift = o.report, slices.Concat(r.KeptDrift, o.kept)
+	for _, database := range o.fenced {
+		if _, isMoved := o.env.Record().MoveOf(database); !isMoved {
+			r.Conditions = append(r.Conditions, state.Condition{
+				Code: state.DatabaseFenced, Subject: database, Severity: state.Info,
+				Message: fmt.Sprintf("a move has fenced database %s, so applications cannot connect to it", database),
+				Remedy:  `drop it with ensure = "absent" when the move has ended`,
+			})
+		}
+	}
 	if o.unrecorded != nil {
 		report := *cmp.Or(o.report, &state.ObjectReport{})
 		report.RestorePoint, r.Objects = o.unrecorded, &report
@@ -94,6 +105,8 @@ type objectTask struct {
 	// A change to run or missingSlots does not cancel a comparison in progress.
 	run          uint64
 	missingSlots int
+	// moveSerials changes when a move has created, fenced or opened a database. It cancels no comparison either.
+	moveSerials uint64
 }
 
 func (t objectTask) continues(other objectTask) bool {
@@ -140,6 +153,9 @@ func (o *Objects) task() (objectTask, *state.Record) {
 		return objectTask{}, rec
 	}
 	task := objectTask{revision: rec.Revision, paused: rec.Pause != nil, pid: server.PID, run: rec.LastRun}
+	for _, m := range rec.Moves {
+		task.moveSerials += m.Serial
+	}
 	if observed.AppliedSerial >= a.Serial {
 		task.missingSlots = len(a.SlotsToCreate(server, rec.Slots))
 	}
@@ -162,7 +178,7 @@ func (o *Objects) Run(ctx context.Context) error {
 		if task == (objectTask{}) {
 			last = task
 			o.catalogs.Reset()
-			o.setReport(nil, nil)
+			o.setReport(nil, objects.Plan{})
 			continue
 		}
 		if time.Now().After(filesDue) {
@@ -182,13 +198,15 @@ func (o *Objects) Run(ctx context.Context) error {
 	return nil
 }
 
-func (o *Objects) setReport(r *state.ObjectReport, kept []state.Drift) {
+func (o *Objects) setReport(r *state.ObjectReport, plan objects.Plan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if r != nil {
 		r.Reverted = o.reverted
 	}
-	o.report, o.kept = r, kept
+	o.report = r
+	o.kept = plan.Kept
+	o.fenced = plan.Fenced
 }
 
 // passwordFileStamps returns a string that changes whenever a password file changes.
@@ -264,7 +282,7 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	report.Drift = objects.ManualChanges(plan.Statements)
 	report.Drift = report.Drift[:min(len(report.Drift), reportedChanges)]
 	report.Waiting = waiting
-	o.setReport(&report, plan.Kept)
+	o.setReport(&report, plan)
 	if len(plan.Problems)+len(plan.Conflicts)+len(plan.Held)+len(done) > 0 {
 		return min(objectRetry, c.Drift.CheckInterval())
 	}

@@ -1,0 +1,285 @@
+package move
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Name is the kind of a cutover. The way back is a cutover too.
+const Name state.OperationKind = "cutover"
+
+// While applications wait, neither a pause nor a restore may hold up the cutover. A failover is permitted, and undoes it.
+var whileFenced = state.Locks{Shared: state.LockAutomation | state.LockManagement | state.LockData}
+
+var (
+	compare = state.Phase{Name: "compare", Summary: "comparing all tables", Cancel: true}
+	wait    = state.Phase{Name: "wait", Summary: "waiting to fence the database", Cancel: true, Elective: true}
+	fence   = state.Phase{
+		Name: "fence", Summary: "fencing the database, and draining its changes", Locks: whileFenced,
+		Disruption: state.DisruptsWrites,
+	}
+	open = state.Phase{
+		Name: "open", Summary: "opening the other side", Locks: whileFenced, Disruption: state.DisruptsWrites,
+	}
+	reopen = state.Phase{
+		Name: "reopen", Summary: "opening the database again", Locks: whileFenced, Disruption: state.DisruptsWrites,
+		Reverts: true,
+	}
+)
+
+// Kind defines the cutover. It is never suspended, because a failover must not keep the origin fenced.
+var Kind = operation.Kind{
+	Name: Name, Phases: []state.Phase{compare, wait, fence, open, reopen},
+	CheckParams: operation.CheckParams[Params], Next: next, Cancel: cancel, NeverSuspended: true,
+}
+
+// Params are the parameters of a cutover.
+type Params struct {
+	Database string    `json:"database"`
+	To       spec.Side `json:"to"`
+	// SkipComparison relies on state.Move.Comparison instead of a new one.
+	SkipComparison bool `json:"skip_comparison,omitempty"`
+	// AcceptSchema is the operator's statement that each change of the schema was made on both sides.
+	AcceptSchema bool `json:"accept_schema,omitempty"`
+	// Term is the term in which the phase fence began.
+	Term uint64 `json:"term,omitempty"`
+	// Poolers are the nodes whose poolers hold their clients in that phase. A node that was unreachable is omitted,
+	// because the clients of the others would wait for its timeout.
+	Poolers []string `json:"poolers,omitempty"`
+}
+
+func paramsOf(op state.Operation) Params { return operation.Params[Params](op) }
+
+// CutoverOf returns the cutover that is in progress for a move, or nil. The caller must not modify it.
+func CutoverOf(rec *state.Record, m state.Move) *state.Operation {
+	if op := rec.ActiveOperation(Name); op != nil && paramsOf(*op).Database == m.Database {
+		return op
+	}
+	return nil
+}
+
+// ParamsOf returns the parameters of the cutover that is in progress for a move, or the zero value.
+func ParamsOf(rec *state.Record, m state.Move) Params {
+	if op := CutoverOf(rec, m); op != nil {
+		return paramsOf(*op)
+	}
+	return Params{}
+}
+
+// Start returns the change that starts a cutover. It returns an error if the move does not replicate, if the side p.To
+// serves already or contradicts the spec, or if another cutover is in progress.
+func Start(rec *state.Record, p Params) (state.StateChange, error) {
+	m, err := find(rec, p.Database)
+	if err == nil {
+		err = checkStart(rec, m, p)
+	}
+	if err != nil {
+		return state.StateChange{}, err
+	}
+	phase, change := compare, m.Enter(state.MoveCompare)
+	if p.SkipComparison {
+		phase, change = wait, m.Enter(state.MoveFollow)
+	}
+	change.EndsRequest = true
+	return state.StateChange{
+		Operation: operation.Start(Name, phase, Summary(m, p.To), p), Move: change, BeginRun: state.TriggerReconcile,
+	}, nil
+}
+
+func checkStart(rec *state.Record, m state.Move, p Params) error {
+	if other := rec.ActiveOperation(Name); other != nil {
+		return other.Conflict()
+	}
+	switch declared := m.Origin.ServeFrom; {
+	case p.To != spec.SideOrigin && p.To != spec.SideCluster:
+		return fmt.Errorf("%q is not a side: name origin or cluster", p.To)
+	case p.To == m.Serving:
+		return fmt.Errorf("the %s already serves database %s", p.To, m.Database)
+	case NotFollowing(m) != "":
+		return errors.New(NotFollowing(m))
+	case declared != "" && declared != p.To:
+		return fmt.Errorf("the spec has serve_from = %q for database %s: change that, or remove it", declared, m.Database)
+	case p.To == spec.SideOrigin && !m.Origin.Reverses():
+		return fmt.Errorf("the origin of database %s lacks the cluster's writes, because the block has reverse = false", m.Database)
+	case p.SkipComparison && p.AcceptSchema:
+		return errors.New("a changed schema is accepted only together with a new comparison")
+	case p.SkipComparison && !m.Comparison.Passed():
+		return fmt.Errorf("database %s has no passed comparison: run ramctrl move compare %[1]s first", m.Database)
+	}
+	return operation.CheckStart(rec)
+}
+
+// Summary describes the cutover of a move to a side.
+func Summary(m state.Move, to spec.Side) string {
+	if to == spec.SideOrigin {
+		return fmt.Sprintf("cut database %s back to %s", m.Database, m.Origin.Host)
+	}
+	return fmt.Sprintf("cut database %s over from %s", m.Database, m.Origin.Host)
+}
+
+func cancel(in operation.Input, by string) (state.StateChange, error) {
+	change := state.StateChange{Operation: in.Finish(state.OutcomeCanceled, "canceled by "+by)}
+	if m, found := in.Record.MoveOf(paramsOf(in.Operation).Database); found {
+		change.Move = m.Enter(state.MoveFollow)
+	}
+	return change, nil
+}
+
+// cutover holds the inputs of one call of next.
+type cutover struct {
+	operation.Input
+	params Params
+	move   state.Move
+	report state.MoveReport // zero if there is no current one
+	// removed is set if the origin block is no longer in the accepted spec.
+	removed bool
+}
+
+func next(in operation.Input) operation.Result {
+	c := cutover{Input: in, params: paramsOf(in.Operation)}
+	c.move, _ = in.Record.MoveOf(c.params.Database) // Advance does not end a move during its cutover
+	c.report, _ = in.Observed.MoveReportOf(in.Record, c.move)
+	_, declared := in.Record.Spec.MovedDatabase(c.params.Database)
+	c.removed = !declared
+
+	step := operation.Step{
+		ID: state.StepCutover.ID(c.params.Database), Kind: state.StepCutover, Node: in.Record.Primary,
+		Summary: in.Operation.Summary, Reason: "requested by " + in.Operation.By,
+		Effect: operation.Effect{Kind: operation.CutsOver},
+	}
+	var r operation.Result
+	switch {
+	case in.In(compare):
+		r.Change = c.afterComparison()
+		step.WaitingFor = "the comparison of all tables"
+	case in.In(wait):
+		r.Change = c.failBeforeFence()
+		if r.Change == nil {
+			step.Change, step.WaitingFor = c.beginFence()
+		}
+	case in.In(fence):
+		r.Change = c.afterFence()
+	default:
+		r.Change = c.afterOpen()
+		if c.report.Problem != "" {
+			r.Block(in.Record.Primary, "database %s is closed on both sides: %s", c.move.Database, c.report.Problem)
+		}
+	}
+	r.Add(step)
+	return r
+}
+
+// fail returns the change that ends a cutover which has fenced nothing.
+func (c cutover) fail(change *state.MoveChange, reason string) *state.StateChange {
+	message := fmt.Sprintf("%s; the %s still serves database %s", reason, c.move.Serving, c.move.Database)
+	return &state.StateChange{Operation: c.Finish(state.OutcomeFailed, message), Move: change}
+}
+
+// failBeforeFence returns the change that ends a cutover which can no longer succeed, or nil.
+func (c cutover) failBeforeFence() *state.StateChange {
+	broken := breakage(c.Record, c.move, c.report)
+	declared := c.move.Origin.ServeFrom
+	switch {
+	case c.removed:
+		return c.fail(c.move.Enter(state.MoveRemove), "the origin block was removed")
+	case broken != "":
+		return c.fail(detach(c.move, broken), broken)
+	case declared != "" && declared != c.params.To:
+		return c.fail(c.move.Enter(state.MoveFollow), fmt.Sprintf("the spec now has serve_from = %q", declared))
+	case c.params.To == spec.SideOrigin && !c.move.Origin.Reverses():
+		return c.fail(c.move.Enter(state.MoveFollow), "the spec now has reverse = false")
+	}
+	return nil
+}
+
+func (c cutover) afterComparison() *state.StateChange {
+	if failure := c.failBeforeFence(); failure != nil || c.report.Result == "" {
+		return failure
+	}
+	change := compared(c.move, c.report)
+	if result := *change.Comparison; result.Problem != "" || len(result.Differences) > 0 {
+		return c.fail(change, Describe(result))
+	}
+	return &state.StateChange{Operation: c.Enter(wait), Move: change}
+}
+
+// beginFence returns the change that begins the phase fence, or the condition for which it waits.
+func (c cutover) beginFence() (change *state.StateChange, waitingFor string) {
+	switch {
+	case c.Record.Failover != nil || !c.Serves(c.Record.Primary):
+		return nil, "a primary that accepts writes"
+	case c.Busy:
+		// A standby may still lack the slot of the way back, or the primary may be about to restart.
+		return nil, "the other steps of the plan"
+	}
+	c.params.Term = c.Record.Term
+	for _, n := range spec.NodesByID(c.Spec.Nodes) {
+		if c.Spec.Pooler != nil && n.HasData() && c.Observed.Nodes[n.Name].Reachable {
+			c.params.Poolers = append(c.params.Poolers, n.Name)
+		}
+	}
+	update := c.Enter(fence)
+	update.Params = operation.Encode(c.params)
+	return &state.StateChange{Operation: update, Move: c.move.Enter(state.MoveFence)}, ""
+}
+
+// reportMargin is added to the primary's own limits before the leader undoes a cutover without a report.
+const reportMargin = 5 * time.Second
+
+// fenceFailure returns why the phase fence is given up, or an empty string.
+func (c cutover) fenceFailure() string {
+	// The primary has one timeout for its checks, during which applications work, and one for the rest.
+	limit := 2*c.move.Origin.Timeout() + reportMargin
+	began := c.Operation.History[len(c.Operation.History)-1].At
+	switch {
+	case c.removed:
+		return "the origin block was removed"
+	case c.Record.Term != c.params.Term:
+		return "the cluster's primary was replaced"
+	case c.Observed.Nodes[c.Record.Primary].KnownUnreachable():
+		return fmt.Sprintf("ramd on node %s is unreachable", c.Record.Primary)
+	case c.report.Result == state.MoveFailed, c.report.Result == state.MoveBroken:
+		return c.report.Reason
+	case c.report.Result == "" && c.Observed.Now.Sub(began) > limit:
+		return fmt.Sprintf("node %s has not reported a result within %s", c.Record.Primary, spec.Duration(limit))
+	}
+	return ""
+}
+
+func (c cutover) afterFence() *state.StateChange {
+	change := c.move.Enter(state.MoveOpen)
+	if reason := c.fenceFailure(); reason != "" {
+		update := c.Interrupt(reopen)
+		update.Message = fmt.Sprintf("%s; the %s still serves database %s", reason, c.move.Serving, c.move.Database)
+		return &state.StateChange{Operation: update, Move: change}
+	}
+	if c.report.Result != state.MoveDone {
+		return nil
+	}
+	// This entry is the point of no return.
+	change.Commit = true
+	change.Drained = &c.report
+	committed := event("the cutover of database %s to the %s is committed", c.move.Database, c.params.To)
+	return &state.StateChange{Operation: c.Enter(open), Move: change, Events: []state.Event{committed}}
+}
+
+func (c cutover) afterOpen() *state.StateChange {
+	switch {
+	case c.removed && c.report.Problem != "":
+		// The origin may be gone for good. The removal tries once more, and then prints the statements that open it.
+		message := cmp.Or(c.Operation.Message, "the origin block was removed")
+		return &state.StateChange{Operation: c.Finish(state.OutcomeFailed, message), Move: c.move.Enter(state.MoveRemove)}
+	case c.report.Result != state.MoveDone:
+		return nil
+	case c.In(reopen):
+		return &state.StateChange{Operation: c.Finish(state.OutcomeFailed, ""), Move: c.move.Enter(state.MoveFollow)}
+	}
+	message := fmt.Sprintf("the %s serves database %s, and the %s is fenced", c.move.Serving, c.move.Database, c.move.Serving.Other())
+	return &state.StateChange{Operation: c.Finish(state.OutcomeDone, message), Move: c.move.Enter(state.MoveFollow)}
+}

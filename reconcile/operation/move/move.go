@@ -1,0 +1,207 @@
+// Package move decides the stages of a database that is moved in from an origin, and defines the operation that cuts its
+// applications over. The primary does the work of each stage; see "Moves" in reconcile/DESIGN.md.
+package move
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Advance returns the changes that follow from the primary's reports, for the moves without a cutover in progress.
+func Advance(rec *state.Record, obs state.Observed) (changes []state.StateChange) {
+	for _, m := range rec.Moves {
+		if CutoverOf(rec, m) != nil {
+			continue
+		}
+		report, _ := obs.MoveReportOf(rec, m)
+		if change := advance(rec, m, report); change.Move != nil {
+			changes = append(changes, change)
+		}
+	}
+	return changes
+}
+
+// advance returns the next change of one move, or the zero value.
+func advance(rec *state.Record, m state.Move, report state.MoveReport) state.StateChange {
+	_, declared := rec.Spec.MovedDatabase(m.Database)
+	done := report.Result == state.MoveDone
+	switch {
+	case m.Stage == state.MoveRemove && done:
+		return state.StateChange{Move: m.Enter(""), Events: []state.Event{removalEvent(m, report)}}
+	case m.Stage == state.MoveRemove:
+	case !declared:
+		return state.StateChange{Move: m.Enter(state.MoveRemove)}
+	case m.Stage == state.MoveDetach && done:
+		return state.StateChange{Move: m.Enter(state.MoveDetached)}
+	case m.Stage == state.MoveDetach, m.Stage == state.MoveDetached:
+	case breakage(rec, m, report) != "":
+		return state.StateChange{Move: detach(m, breakage(rec, m, report))}
+	case m.Stage == state.MoveCopy && done:
+		return state.StateChange{
+			Move:   m.Enter(state.MoveCompare),
+			Events: []state.Event{event("database %s was copied, and follows %s", m.Database, m.Source())},
+		}
+	case m.Stage == state.MoveCompare && report.Result != "":
+		change := compared(m, report)
+		return state.StateChange{
+			Move: change, Events: []state.Event{event("database %s: %s", m.Database, Describe(*change.Comparison))},
+		}
+	case m.Stage != state.MoveFollow:
+	case m.Serving == spec.SideCluster && !m.Origin.Reverses():
+		// Nothing is left to replicate, and the slots would only retain WAL.
+		return state.StateChange{Move: detach(m, "")}
+	case m.Requested == m.Serving:
+		change := m.Enter(state.MoveFollow)
+		change.EndsRequest = true
+		return state.StateChange{Move: change}
+	}
+	return state.StateChange{}
+}
+
+// breakage returns why the replication of a move cannot continue, or an empty string.
+func breakage(rec *state.Record, m state.Move, report state.MoveReport) string {
+	switch {
+	case report.Result == state.MoveBroken:
+		return report.Reason
+	case m.Generation != rec.MinGeneration:
+		return "the cluster was restored from a backup"
+	}
+	return ""
+}
+
+func detach(m state.Move, reason string) *state.MoveChange {
+	change := m.Enter(state.MoveDetach)
+	change.Reason = reason
+	return change
+}
+
+// compared returns the change that records the result of MoveCompare.
+func compared(m state.Move, report state.MoveReport) *state.MoveChange {
+	comparison := report.Comparison
+	if report.Result != state.MoveDone {
+		comparison = state.MoveComparison{Problem: report.Reason}
+	}
+	change := m.Enter(state.MoveFollow)
+	change.Comparison = &comparison
+	return change
+}
+
+// Describe returns the result of a comparison as a clause.
+func Describe(c state.MoveComparison) string {
+	switch {
+	case c.Problem != "":
+		return "the comparison did not finish: " + c.Problem
+	case len(c.Differences) > 0:
+		return "the two sides differ: " + strings.Join(c.Differences, "; ")
+	}
+	return fmt.Sprintf("both sides are equal, in %s with %s", state.Count(c.Tables, "table"), state.Count(int(c.Rows), "row"))
+}
+
+func event(format string, args ...any) state.Event {
+	return state.Event{Kind: state.EventMove, Severity: state.Info, Message: fmt.Sprintf(format, args...)}
+}
+
+func removalEvent(m state.Move, report state.MoveReport) state.Event {
+	if len(report.Leftovers) == 0 {
+		return event("the move of database %s has ended", m.Database)
+	}
+	e := event("the move of database %s has ended, but the origin was not cleaned up, and may retain WAL without limit", m.Database)
+	e.Severity = state.Warning
+	e.Reason = fmt.Sprintf("%s; run these statements in %s as %s: %s",
+		report.Reason, m.Source(), m.Origin.User, strings.Join(report.Leftovers, " "))
+	return e
+}
+
+// find returns the move that an operator's request names. It returns an error if there is none, if it is being removed,
+// or if a cutover is in progress for it.
+func find(rec *state.Record, database string) (state.Move, error) {
+	m, found := rec.MoveOf(database)
+	if _, declared := rec.Spec.MovedDatabase(database); !found || !declared {
+		return m, fmt.Errorf("database %s has no origin block: see ramctrl move status", database)
+	}
+	if op := CutoverOf(rec, m); op != nil {
+		return m, op.Conflict()
+	}
+	return m, rec.Admit(state.ToChange)
+}
+
+// NotFollowing returns why the two sides of a move cannot be compared or exchanged, or an empty string.
+func NotFollowing(m state.Move) string {
+	switch {
+	case m.Stage == state.MoveFollow, m.Stage == state.MoveCompare, m.Stage.Pauses():
+		return ""
+	case m.Stage == state.MoveCopy:
+		return fmt.Sprintf("database %s is still being copied: see ramctrl move status", m.Database)
+	case m.Serving == spec.SideOrigin:
+		return fmt.Sprintf("database %s no longer follows its origin, because %s: run ramctrl move restart %[1]s", m.Database, m.Reason)
+	case m.Reason == "":
+		return fmt.Sprintf("the origin of database %s lacks the writes since the cutover, because the block has "+
+			"reverse = false: remove the block", m.Database)
+	}
+	return fmt.Sprintf("the origin no longer follows database %s, because %s: there is no way back, so remove the origin block",
+		m.Database, m.Reason)
+}
+
+// Compare returns the change that begins a comparison. It returns an error unless the move replicates.
+func Compare(rec *state.Record, database string) (state.StateChange, error) {
+	m, err := find(rec, database)
+	if err != nil {
+		return state.StateChange{}, err
+	}
+	if reason := NotFollowing(m); reason != "" {
+		return state.StateChange{}, errors.New(reason)
+	}
+	return state.StateChange{Move: m.Enter(state.MoveCompare)}, nil
+}
+
+// Restart returns the change that discards the copy and makes a new one. It returns an error unless the origin serves.
+func Restart(rec *state.Record, database, by string) (state.StateChange, error) {
+	m, err := find(rec, database)
+	if err != nil {
+		return state.StateChange{}, err
+	}
+	if m.Serving != spec.SideOrigin {
+		return state.StateChange{}, fmt.Errorf("the cluster serves database %s, and a new copy would discard its writes", database)
+	}
+	e := event("database %s is copied again", database)
+	e.Reason = "requested by " + by
+	return state.StateChange{Move: m.Enter(state.MoveCopy), Events: []state.Event{e}, BeginRun: state.TriggerReconcile}, nil
+}
+
+// StepOutcome reports whether a step of a move has succeeded, or why it has failed. Both are zero while neither is
+// known, and for any other step.
+func StepOutcome(s state.RunStep, rec *state.Record) (succeeded bool, failure string) {
+	database := strings.TrimPrefix(s.ID, s.Kind.ID(""))
+	m, exists := rec.MoveOf(database)
+	switch s.Kind {
+	case state.StepDetach:
+		return !exists, ""
+	case state.StepCopy:
+		if !exists || m.Stage == state.MoveRemove {
+			return false, "the origin block was removed"
+		}
+		if m.Stage == state.MoveDetach || m.Stage == state.MoveDetached {
+			return false, NotFollowing(m)
+		}
+		return m.Stage != state.MoveCopy, ""
+	case state.StepCutover:
+		if m.Requested != "" && m.Requested != m.Serving {
+			return false, "" // it has yet to start
+		}
+		for _, op := range slices.Backward(rec.Operations) {
+			if op.Kind != Name || paramsOf(op).Database != database {
+				continue
+			}
+			if op.InProgress() || op.Outcome == state.OutcomeDone {
+				return !op.InProgress(), ""
+			}
+			return false, op.Message
+		}
+	}
+	return false, ""
+}

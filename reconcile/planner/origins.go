@@ -1,0 +1,157 @@
+package planner
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/operation/move"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// The primary does the work of a move, and move.Advance records its stages. The planner shows the long stages as steps,
+// and starts the cutover that the spec requests.
+
+// plannedMoves returns Record.Moves as they are once the desired spec is accepted.
+func (d *builder) plannedMoves() []state.Move {
+	if !d.isPreview() {
+		return d.rec.Moves
+	}
+	return d.rec.MovesWith(d.written, d.plan.Revision)
+}
+
+// moveCheck returns the check of a database's origin, and whether a node has made one.
+func (d *builder) moveCheck(database string) (state.MoveCheck, bool) {
+	for _, node := range slices.Sorted(maps.Keys(d.obs.HostChecks)) {
+		for _, check := range d.obs.HostChecks[node].Moves {
+			if check.Database == database {
+				return check, true
+			}
+		}
+	}
+	return state.MoveCheck{}, false
+}
+
+// refusedMoves rejects a spec with an origin that cannot be moved, or with a change that a move does not permit.
+func (d *builder) refusedMoves() (rejected []Blocker) {
+	if !d.isPreview() {
+		return nil
+	}
+	reject := func(code state.Code, object, reason string) {
+		rejected = append(rejected, Blocker{Code: code, Object: object, Rejected: true, Reason: reason})
+	}
+	if reason := d.rec.MoveRejection(d.written); reason != "" {
+		reject(state.CodeUnsupportedChange, "", reason)
+	}
+	for _, m := range d.plannedMoves() {
+		object := "database " + m.Database
+		check, _ := d.moveCheck(m.Database)
+		for _, text := range check.Blockers {
+			reject(state.CodeHostCheckFailed, object, object+": "+text)
+		}
+		if len(check.Blockers) > 0 { // a rejected plan has no steps, but should show all findings at once
+			d.warnOfOrigin(m, check)
+		}
+		before, _ := d.rec.MoveOf(m.Database)
+		newlyRequested := m.Requested != before.Requested && m.Requested == m.Serving.Other()
+		hasStopped := m.Stage == state.MoveDetach || m.Stage == state.MoveDetached
+		if newlyRequested && hasStopped {
+			reject(state.CodeUnsupportedChange, object, "serve_from cannot change: "+move.NotFollowing(m))
+		}
+	}
+	return rejected
+}
+
+func (d *builder) warnOfOrigin(m state.Move, check state.MoveCheck) {
+	for _, text := range check.Warnings {
+		d.warn("database %s: %s", m.Database, text)
+	}
+}
+
+// planOrigins adds the steps of the moves. It runs after the operations, which must not wait for hours of copying.
+func (d *builder) planOrigins() {
+	for _, m := range d.plannedMoves() {
+		check, checked := d.moveCheck(m.Database)
+		d.warnOfOrigin(m, check)
+		if _, declared := d.written.MovedDatabase(m.Database); !declared {
+			d.planRemovalOfMove(m)
+			continue
+		}
+		if m.Stage == state.MoveCopy {
+			d.planCopy(m, check)
+		}
+		before, exists := d.rec.MoveOf(m.Database)
+		if !exists && !checked {
+			d.warn("database %s: the origin was not checked; only a plan with the cluster and a token with the role "+
+				"admin shows what would break or stay behind", m.Database)
+		}
+		if before.Origin.ServeFrom != "" && m.Origin.ServeFrom == "" {
+			d.warn("database %s: serve_from is no longer managed, and the %s continues to serve; to change that, "+
+				"declare serve_from = %q", m.Database, m.Serving, m.Serving.Other())
+		}
+		d.planRequestedCutover(m)
+	}
+}
+
+func (d *builder) planCopy(m state.Move, check state.MoveCheck) {
+	node := d.primary.Name
+	d.addStep(Step{
+		ID: state.StepCopy.ID(m.Database), Kind: state.StepCopy, Node: node, Bytes: check.Size, Details: check.Changes,
+		Summary: fmt.Sprintf("copy %s, and follow it as database %s", m.Source(), m.Database),
+		Reason:  "the spec declares its origin",
+		After:   d.planned(state.StepInit.ID(node), state.StepRestart.ID(node), state.StepObjects.ID(node)),
+	})
+	if report, _ := d.obs.MoveReportOf(d.rec, m); report.Problem != "" && !d.isPreview() {
+		d.block(state.CodeActionFailed, node, "database %s is not copied: %s", m.Database, report.Problem)
+	}
+}
+
+func (d *builder) planRequestedCutover(m state.Move) {
+	hasStopped := m.Stage == state.MoveDetach || m.Stage == state.MoveDetached
+	if m.Requested != m.Serving.Other() || hasStopped || move.CutoverOf(d.rec, m) != nil {
+		return
+	}
+	step := Step{
+		ID: state.StepCutover.ID(m.Database), Kind: state.StepCutover, Node: d.primary.Name,
+		Summary: move.Summary(m, m.Requested), Reason: fmt.Sprintf("the spec has serve_from = %q", m.Requested),
+		Details: []string{"all tables are compared first, while the applications continue"},
+		After:   d.planned(state.StepCopy.ID(m.Database)),
+		effect:  operation.Effect{Kind: operation.CutsOver},
+		// The operation itself waits for the window, after its comparison.
+		elective: d.isPreview(),
+	}
+	if !d.isPreview() && len(step.After) == 0 {
+		change, err := move.Start(d.rec, move.Params{Database: m.Database, To: m.Requested})
+		if err != nil {
+			step.WaitingFor = "other work: " + err.Error()
+		} else {
+			step.change = &change
+		}
+	}
+	d.addStep(step)
+}
+
+func (d *builder) planRemovalOfMove(m state.Move) {
+	step := Step{
+		ID: state.StepDetach.ID(m.Database), Kind: state.StepDetach, Node: d.primary.Name,
+		Summary: fmt.Sprintf("end the move of database %s, and remove ram's objects from %s", m.Database, m.Origin.Host),
+		Reason:  "its origin block was removed",
+	}
+	switch {
+	case m.Serving == spec.SideCluster:
+		step.Details = []string{"the origin stays fenced, and there is no way back to it"}
+	case m.Stage == state.MoveCopy:
+		step.Details = []string{"the origin continues to serve, and the incomplete copy is dropped"}
+	default:
+		step.Details = []string{`the origin continues to serve; the copy stays fenced, until you drop it with ensure = "absent"`}
+	}
+	if d.isPreview() && d.written.Pooler != nil && m.Serving == spec.SideOrigin {
+		d.addEffect(Effect{
+			Impact: spec.ImpactLockout, Object: "database " + m.Database,
+			Text: fmt.Sprintf("locks out the clients that reach %s through the poolers", m.Source()),
+		})
+	}
+	d.addStep(step)
+}
