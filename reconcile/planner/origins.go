@@ -56,8 +56,7 @@ func (d *builder) refusedMoves() (rejected []Blocker) {
 		}
 		before, _ := d.rec.MoveOf(m.Database)
 		newlyRequested := m.Requested != before.Requested && m.Requested == m.Serving.Other()
-		hasStopped := m.Stage == state.MoveDetach || m.Stage == state.MoveDetached
-		if newlyRequested && hasStopped {
+		if newlyRequested && m.Stage.Stopped() {
 			reject(state.CodeUnsupportedChange, object, "serve_from cannot change: "+move.NotFollowing(m))
 		}
 	}
@@ -109,8 +108,7 @@ func (d *builder) planCopy(m state.Move, check state.MoveCheck) {
 }
 
 func (d *builder) planRequestedCutover(m state.Move) {
-	hasStopped := m.Stage == state.MoveDetach || m.Stage == state.MoveDetached
-	if m.Requested != m.Serving.Other() || hasStopped || move.CutoverOf(d.rec, m) != nil {
+	if m.Requested != m.Serving.Other() || m.Stage.Stopped() || move.CutoverOf(d.rec, m) != nil {
 		return
 	}
 	step := Step{

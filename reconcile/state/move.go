@@ -64,6 +64,9 @@ const (
 // Pauses reports whether both sides may be fenced in the stage.
 func (s MoveStage) Pauses() bool { return s == MoveFence || s == MoveOpen }
 
+// Stopped reports whether the move has ceased to replicate, although its block is still declared.
+func (s MoveStage) Stopped() bool { return s == MoveDetach || s == MoveDetached }
+
 // MoveComparison is the result of comparing the digests of all tables.
 type MoveComparison struct {
 	// At is when the leader recorded it.

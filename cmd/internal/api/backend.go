@@ -27,6 +27,7 @@ type Backend struct {
 	Operations OperationService
 	Failover   FailoverService
 	Upgrades   UpgradeService
+	Moves      MoveService
 	Backups    BackupService
 	Jobs       JobService
 	Restore    RestoreService
@@ -133,6 +134,14 @@ type FailoverService interface {
 	// Decision explains the choice of a primary in the given event. Event zero selects the latest choice, or the one in
 	// progress.
 	Decision(ctx context.Context, event uint64) (DecisionResponse, error)
+}
+
+// MoveService shows and controls the databases that are moved in from an origin.
+type MoveService interface {
+	Moves(ctx context.Context) ([]MoveStatus, error)
+	CompareMove(ctx context.Context, r MoveRequest) (MoveStatus, error)
+	RestartMove(ctx context.Context, r MoveRequest) (MoveStatus, error)
+	CutOver(ctx context.Context, r MoveRequest) (MoveStatus, error)
 }
 
 // UpgradeService controls minor and major upgrades of PostgreSQL.

@@ -192,6 +192,23 @@ var Routes = []Route{
 	},
 
 	{
+		"GET", "/moves", Viewer, Leader, read(MoveService.Moves).internal(),
+		"Return the state of the databases that are moved in from an origin.",
+	},
+	{
+		"POST", "/moves/compare", Operator, Leader, body(MoveService.CompareMove).internal(),
+		"Compare all tables of a moved database with its origin.",
+	},
+	{
+		"POST", "/moves/restart", Admin, Leader, body(MoveService.RestartMove).internal(),
+		"Discard the copy of a moved database, and copy its origin again.",
+	},
+	{
+		"POST", "/moves/cutover", Admin, Leader, body(MoveService.CutOver).internal(),
+		"Start the operation that moves the applications of a database to the other side.",
+	},
+
+	{
 		"GET", "/source", Viewer, Leader, read(SourceService.Source),
 		"Return the state of the Git source, and the plan of a commit that is not applied.",
 	},

@@ -38,7 +38,7 @@ func advance(rec *state.Record, m state.Move, report state.MoveReport) state.Sta
 		return state.StateChange{Move: m.Enter(state.MoveRemove)}
 	case m.Stage == state.MoveDetach && done:
 		return state.StateChange{Move: m.Enter(state.MoveDetached)}
-	case m.Stage == state.MoveDetach, m.Stage == state.MoveDetached:
+	case m.Stage.Stopped():
 	case breakage(rec, m, report) != "":
 		return state.StateChange{Move: detach(m, breakage(rec, m, report))}
 	case m.Stage == state.MoveCopy && done:
@@ -185,7 +185,7 @@ func StepOutcome(s state.RunStep, rec *state.Record) (succeeded bool, failure st
 		if !exists || m.Stage == state.MoveRemove {
 			return false, "the origin block was removed"
 		}
-		if m.Stage == state.MoveDetach || m.Stage == state.MoveDetached {
+		if m.Stage.Stopped() {
 			return false, NotFollowing(m)
 		}
 		return m.Stage != state.MoveCopy, ""

@@ -169,8 +169,10 @@ func isStuck(resp api.RunResponse) bool {
 // statementFails reports whether a step executes SQL that the primary retries after an error. Such errors are blockers,
 // and not among the problems of nodes.
 func statementFails(s state.RunStep, blocked []planner.Blocker) bool {
-	return (s.Kind == state.StepObjects || s.Kind == state.StepSlots) && slices.ContainsFunc(blocked, func(b planner.Blocker) bool {
-		return b.Node == s.Node && (b.Code == state.CodeActionFailed || b.Code == state.CodeUnsupportedChange)
+	runsSQL := slices.Contains([]state.StepKind{state.StepObjects, state.StepSlots, state.StepCopy, state.StepCutover}, s.Kind)
+	return runsSQL && slices.ContainsFunc(blocked, func(b planner.Blocker) bool {
+		return b.Node == s.Node && (b.Code == state.CodeActionFailed || b.Code == state.CodeUnsupportedChange ||
+			b.Code == state.CodeOperationBlocked && s.Kind == state.StepCutover)
 	})
 }
 

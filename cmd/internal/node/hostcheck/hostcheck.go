@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/disks"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/memory"
+	"github.com/ramhq/ram/cmd/internal/node/moves"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/cmd/internal/node/upgrades"
 	"github.com/ramhq/ram/pg"
@@ -41,6 +42,7 @@ type Checker struct {
 	policy   *local.Policy
 	objects  *declared.Objects
 	upgrades *upgrades.Upgrader
+	moves    *moves.Mover
 }
 
 // Config is the argument of New. All fields are required.
@@ -49,11 +51,12 @@ type Config struct {
 	Policy   *local.Policy
 	Objects  *declared.Objects
 	Upgrades *upgrades.Upgrader
+	Moves    *moves.Mover
 }
 
 // New returns the Checker of this host.
 func New(env local.Environment, c Config) *Checker {
-	return &Checker{env: env, server: c.Server, policy: c.Policy, objects: c.Objects, upgrades: c.Upgrades}
+	return &Checker{env: env, server: c.Server, policy: c.Policy, objects: c.Objects, upgrades: c.Upgrades, moves: c.Moves}
 }
 
 // CheckHost tests the spec's requirements on this host: the system user, PostgreSQL's binaries, the location of the
@@ -128,6 +131,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 		h.tryExtensions(ctx, c, n, programs)
 		h.checkPlugins(ctx, c, n, programs)
 		h.checkUpgrade(ctx, ck, c)
+		h.checkOrigins(ctx, ck, c, programs)
 	}
 	h.add(checkFiles(c, n, programs.User), "postgres", fileAttributes()...)
 	if caCerts := c.Postgres.TLSCAFile; caCerts != "" && c.ManagesTLS() {
@@ -205,6 +209,19 @@ func (h *hostCheck) checkEndpointCertificate(c *spec.Cluster, n spec.Node, as sy
 			Object: "endpoint", Text: fmt.Sprintf("clients cannot verify the endpoint: %v; add %s to the certificate", err, host),
 		})
 	}
+}
+
+// checkOrigins checks that this node could log in to the origins, which it does if it becomes the primary.
+func (h *hostCheck) checkOrigins(ctx context.Context, ck *Checker, c *spec.Cluster, programs program.Runner) {
+	// A node that has just joined may not have the key of encrypted passwords yet.
+	hasKey := ck.env.Record().Secrets.PasswordKey != ""
+	for _, db := range c.MovedDatabases() {
+		if hasKey || db.Origin.Password == "" {
+			_, _, err := ck.moves.ReadSecrets(*db.Origin)
+			h.add(err, "database "+db.Name, "origin.password", "origin.password_file", "origin.ca_file")
+		}
+	}
+	h.Moves = ck.moves.Check(ctx, c, programs)
 }
 
 // checkUpgrade adds the blockers of the major upgrade that a spec would begin.

@@ -349,6 +349,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 // operators, and the leftovers of a removed node.
 func (m *Manager) AddToReport(r *state.Report) {
 	m.Objects.AddToReport(r)
+	m.Moves.AddToReport(r)
 	r.SuperuserRole, r.FileSystems = m.needs.SuperuserRole(), m.Disks.Latest()
 	r.Terminated = m.Disks.Terminated()
 	m.Backups.AddToReport(r)

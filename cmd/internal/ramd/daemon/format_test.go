@@ -21,6 +21,7 @@ import (
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/move"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
@@ -37,6 +38,7 @@ type formatTypes struct {
 		MinorUpgrade minorupgrade.Params `json:"minor-upgrade"`
 		Switchover   switchover.Params   `json:"switchover"`
 		Restore      restore.Params      `json:"restore"`
+		Cutover      move.Params         `json:"cutover,omitzero" since:"7"`
 	} `json:"params"`
 
 	Identity   peer.Identity                                         `json:"identity"`

@@ -71,6 +71,7 @@ type membership struct {
 	lastLeader   *lastLeader
 	host         *localpg.Manager // nil on a witness
 	pooler       *pooler.Node     // nil on a witness
+	poolers      poolers          // those of all nodes
 	witness      *witness.Service // nil on a data node
 	spool        *witness.Spool   // nil on a witness
 	endpoint     *endpoint.Node
@@ -149,6 +150,7 @@ func (m *membership) run(ctx context.Context) error {
 		group.Go(func() error { return m.host.Stager.Run(ctx) })
 		group.Go(func() error { return m.host.Scratch.Watch(ctx) })
 		group.Go(func() error { return m.host.Objects.Run(ctx) })
+		group.Go(func() error { return m.host.Moves.Run(ctx) })
 		group.Go(func() error { return m.host.SlotCopies.Run(ctx) })
 		group.Go(func() error { return m.host.Warmer.Run(ctx) })
 		group.Go(func() error { return m.host.TableStats.Run(ctx) })

@@ -105,11 +105,12 @@ func (m *membership) openLeader(ctx context.Context) {
 		name: name, timeouts: m.timeouts, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: m.log,
 		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(m.postgresResponds),
 	}
+	m.poolers = newPoolers(m)
 	m.leader.Leader = leader.New(leader.Config{
 		Name: name, Store: m.store, Group: statestore.NewGroup(m.raft), Logger: m.logs.Component(logs.Leader),
 		PrepareShutdown: newCheckpointer(m).prepareShutdown,
 		PushEpoch:       m.epochPusher(ctx),
-		Push:            m.pusher(ctx), Peers: m.voter, Poolers: newPoolers(m), UnreachableAfter: reportTimeout, Interval: reportInterval,
+		Push:            m.pusher(ctx), Peers: m.voter, Poolers: m.poolers, UnreachableAfter: reportTimeout, Interval: reportInterval,
 	})
 }
 
@@ -253,6 +254,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 			Spec: m.start.Spec, Node: m.start.Node, DataDir: m.dataDir,
 			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
 			RecordChanged: m.store.Changed, FetchStagedWAL: m.fetchStagedWAL,
+			HoldClients:    func(ctx context.Context, move state.Move, nodes []string) { m.poolers.HoldDatabase(ctx, move, nodes) },
 			FetchHotBlocks: remote(m, "hot-blocks", m.hotBlocks),
 			FetchBundle:    m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
 			Record: m.store.Record, RequestClone: m.requestClone, Resolver: m.resolver,

@@ -105,6 +105,11 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 		if c := v.Report.Cache; c != nil && switchover.AwaitingCache(rec, name) != 0 {
 			resp.Activities[name] = state.Activity{Step: state.StepPrewarm, Done: c.Cached, Total: c.Hot}
 		}
+		for _, m := range rec.Moves {
+			if r, found := obs.MoveReportOf(rec, m); found && name == rec.Primary && m.Stage == state.MoveCopy && r.Total > 0 {
+				resp.Activities[name] = state.Activity{Step: state.StepCopy, Done: r.Done, Total: r.Total}
+			}
+		}
 		if s := v.Report.Staging; s != nil && s.Activity != nil {
 			resp.Activities[name] = *s.Activity
 		}

@@ -1,0 +1,202 @@
+package logical
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/private"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/instance/session"
+)
+
+// Scratch describes the temporary server into which Inspect restores the origin's schema.
+type Scratch struct {
+	// Dir is replaced, and removed afterwards. Its path must be short enough for a socket.
+	Dir string
+	// Settings are those of the cluster, of which the server needs the libraries.
+	Settings map[string]string
+}
+
+// rehearsalTimeout limits the restore of the schema, for which a plan waits.
+const rehearsalTimeout = 40 * time.Second
+
+// Inspect finds everything that prevents the move, or that would differ afterwards. It changes nothing on the origin, and
+// needs no server of the cluster. It returns an error if the origin cannot be read.
+func (m *Move) Inspect(ctx context.Context, target Target, scratch Scratch) (Findings, error) {
+	origin, err := m.connect(ctx, OnOrigin)
+	if err != nil {
+		return Findings{}, err
+	}
+	defer origin.close()
+	f, err := origin.inspect(ctx, target)
+	if err != nil || f.Encoding == "" { // its version is not supported
+		return f, err
+	}
+	rehearsal, cancel := context.WithTimeout(ctx, rehearsalTimeout)
+	defer cancel()
+	blockers := len(f.Blockers)
+	err = m.rehearse(rehearsal, origin, target, scratch, &f)
+	switch {
+	case err == nil:
+	case rehearsal.Err() != nil && ctx.Err() == nil:
+		f.warn("the schema is too large to be restored within %s, so only the copy shows whether PostgreSQL %d accepts it",
+			rehearsalTimeout, target.Major)
+	case blockers > 0: // a missing right makes pg_dump fail too
+		f.warn("whether PostgreSQL %d accepts the schema is not known until the other problems are solved", target.Major)
+	default:
+		return f, fmt.Errorf("restore the origin's schema into a temporary server: %w", err)
+	}
+	return f, nil
+}
+
+// Reach returns an error unless the origin can be reached. If hasCopy is set, it must also have the move's tables.
+func (m *Move) Reach(ctx context.Context, hasCopy bool) error {
+	origin, err := m.connect(ctx, OnOrigin)
+	if err != nil {
+		return err
+	}
+	defer origin.close()
+	if !hasCopy {
+		return nil
+	}
+	err = origin.run(ctx, "SELECT FROM "+m.name()+".token")
+	if session.HasCode(err, undefinedTable) {
+		return fmt.Errorf("%s is not the server that was copied, because it lacks schema %s: correct host and port", m.Origin.Host, m.name())
+	}
+	return err
+}
+
+// scratchPort only names the socket in Scratch.Dir.
+const scratchPort = 5432
+
+func (m *Move) rehearse(ctx context.Context, origin *database, target Target, scratch Scratch, f *Findings) error {
+	programs := m.Cluster.Programs
+	if err := programs.User.RemoveAll(scratch.Dir); err != nil {
+		return err
+	}
+	defer programs.User.RemoveAll(scratch.Dir) // otherwise the next rehearsal removes it
+	if err := m.writeLogin(scratch.Dir); err != nil {
+		return err
+	}
+	dump := filepath.Join(scratch.Dir, "schema")
+	err := origin.yielding(ctx, nil, func(ctx context.Context) error {
+		return programs.Run(ctx, m.dumpCommand(scratch.Dir, "--format=custom", "--schema-only", "--no-sync", "--file="+dump))
+	})
+	if err != nil {
+		return err
+	}
+	server, err := startScratch(ctx, programs, scratch)
+	if err != nil {
+		return err
+	}
+	defer server.Kill()
+	login := session.Config{
+		SocketDir: scratch.Dir, Port: scratchPort, Major: programs.Binaries.Major, LoginCache: new(session.LoginCache),
+	}
+	conn, err := login.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	admin := &database{Conn: conn, move: m, side: "temporary server"}
+	defer admin.close()
+
+	missing, err := m.checkExtensions(ctx, origin, admin, f)
+	if err == nil {
+		err = m.createPlaceholders(ctx, origin, admin)
+	}
+	if err != nil {
+		return err
+	}
+	for _, role := range target.Roles { // the owner may be one that the origin lacks
+		if err := admin.run(ctx, "DO $ram$ BEGIN EXECUTE "+literal("CREATE ROLE "+ident(role))+
+			"; EXCEPTION WHEN duplicate_object OR reserved_name THEN END $ram$"); err != nil {
+			return err
+		}
+	}
+	if err := conn.PgConn().Exec(ctx, target.Create(m.name(), f.Properties)).Close(); err != nil {
+		f.block("the database cannot be created (%v): install its locale on every node, or declare another one", err)
+		return ctx.Err()
+	}
+	omits := func(name string) bool { return m.leavesExtension(name) || slices.Contains(missing, name) }
+	command, err := m.restoreCommand(ctx, dump, pg.NodeConninfo(scratch.Dir, scratchPort, pg.Superuser), omits)
+	if err != nil {
+		return err
+	}
+	var failures restoreFailures
+	command.Line = failures.add
+	err = programs.Run(ctx, command)
+	if ctx.Err() != nil || len(failures) == 0 {
+		return err
+	}
+	for _, failure := range firstOf(failures) {
+		f.block("PostgreSQL %d rejects a part of the schema (%s): change or drop that object on the origin", target.Major, failure)
+	}
+	return nil
+}
+
+func startScratch(ctx context.Context, programs program.Runner, scratch Scratch) (*private.Server, error) {
+	data := filepath.Join(scratch.Dir, "data")
+	err := programs.Run(ctx, program.Command{Program: "initdb", Args: []string{
+		"--pgdata", data, "--username", pg.Superuser, "--auth", "trust", "--encoding", "UTF8", "--locale", "C", "--no-sync",
+	}})
+	if err != nil {
+		return nil, err
+	}
+	settings := private.ForUpgrade(scratch.Settings)
+	settings["fsync"] = "off"
+	overrides, err := private.WriteConfig(programs.User, filepath.Join(scratch.Dir, "postgresql.conf"), settings)
+	if err != nil {
+		return nil, err
+	}
+	server := private.Start(private.Options{
+		Programs: programs, DataDir: data, SocketDir: scratch.Dir, Port: scratchPort, Overrides: overrides,
+	})
+	if err := server.AwaitReady(ctx); err != nil {
+		server.Kill()
+		return nil, errors.Join(err, server.Wait())
+	}
+	return server, nil
+}
+
+// checkExtensions compares the origin's extensions with those that are installed. It returns the missing ones.
+func (m *Move) checkExtensions(ctx context.Context, origin, scratch *database, f *Findings) (missing []string, err error) {
+	type extension struct{ Name, Version string }
+	used, err := rowsOf[extension](ctx, origin, "SELECT extname::text, extversion FROM pg_extension ORDER BY 1")
+	if err != nil {
+		return nil, err
+	}
+	available, err := rowsOf[extension](ctx, scratch, "SELECT name::text, coalesce(default_version, '') FROM pg_available_extensions")
+	for _, e := range used {
+		i := slices.IndexFunc(available, func(a extension) bool { return a.Name == e.Name })
+		object := "extension " + e.Name
+		switch {
+		case i < 0 || m.leaves(object):
+			missing = append(missing, e.Name)
+			f.requireConsent(m, object, object+" is not installed in the cluster: install its package on every node")
+		case available[i].Version != e.Version:
+			f.warn("%s arrives in version %s instead of %s: read its release notes", object, available[i].Version, e.Version)
+		}
+	}
+	return missing, err
+}
+
+// restoreFailures collects the errors of pg_restore, each with the first line of its statement.
+type restoreFailures []string
+
+// add implements program.Command.Line.
+func (r *restoreFailures) add(line string) bool {
+	if _, message, isError := strings.Cut(line, "could not execute query: ERROR:"); isError {
+		*r = append(*r, strings.TrimSpace(message))
+	}
+	if statement, isStatement := strings.CutPrefix(line, "Command was: "); isStatement && len(*r) > 0 {
+		last := &(*r)[len(*r)-1]
+		*last = fmt.Sprintf("%.120s: %s", strings.TrimRight(statement, " (;"), *last)
+	}
+	return true
+}

@@ -1,0 +1,181 @@
+package logical
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/instance/session"
+)
+
+// Fragments of queries about the application's objects.
+const (
+	// userSchemas are all schemas but those of PostgreSQL, including the temporary ones, and those of moves.
+	userSchemas = `(SELECT * FROM pg_namespace WHERE nspname !~
+		'^(pg_|information_schema$|` + pg.FenceSchema + `$|` + pg.MovePrefix + `[0-9a-f]{8}$)')`
+	// userRelations are the relations in those schemas that belong to no extension, with their qualified name.
+	userRelations = `(SELECT c.*, nspname, format('%I.%I', nspname, relname) AS name
+		FROM pg_class c JOIN ` + userSchemas + ` n ON n.oid = relnamespace
+		WHERE relkind IN ('r', 'p', 'v', 'm', 'S', 'f', 'c') AND c.oid NOT IN (SELECT objid FROM pg_depend
+			WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_extension'::regclass AND deptype = 'e'))`
+	// movedTables are the tables that are published. Partitions are published by name, because the root of a partitioned
+	// table would include the rows of its foreign partitions.
+	movedTables = `(SELECT * FROM ` + userRelations + ` r WHERE relkind = 'r' AND relpersistence = 'p')`
+	// lacksIdentity is true for such a table t if PostgreSQL rejects its updates and deletes while it is published.
+	lacksIdentity = `(t.relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND indimmediate
+		AND indisvalid AND CASE t.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END))`
+)
+
+// published returns a query for the OIDs of the tables in the move's publication.
+func (m *Move) published() string {
+	return "SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = " + literal(m.name())
+}
+
+// largeObjects names all large objects in Move.LeaveBehind.
+const largeObjects = "large objects"
+
+// fingerprint returns a query for the name and the digest of each object of the schema. It is compared only with an
+// earlier result of the same server.
+//
+// Columns are represented by the transaction that has last changed them, because ALTER TYPE ... USING can change all rows
+// and leave the definition as it was. Everything else is represented by its content, so that routine maintenance such as
+// REINDEX CONCURRENTLY is no change.
+func (m *Move) fingerprint() string {
+	return `WITH r AS ` + userRelations + `, n AS ` + userSchemas + `,
+of_relation(oid, part) AS (
+  SELECT oid, concat_ws(' ', oid, relkind, relowner, relacl, relpersistence, relreplident, relrowsecurity,
+    relforcerowsecurity, relpartbound) FROM r
+  UNION ALL SELECT attrelid, concat_ws(' ', attnum, xmin) FROM pg_attribute WHERE attnum > 0
+  UNION ALL SELECT indrelid, concat_ws(' ', indkey, indclass, indcollation, indoption, indisunique, indisprimary,
+    indisreplident, indexprs, indpred) FROM pg_index WHERE indisvalid
+  UNION ALL SELECT conrelid, concat_ws(' ', conname, contype, conkey, confrelid, confkey, confupdtype, confdeltype,
+    convalidated, condeferrable, conbin) FROM pg_constraint
+  UNION ALL SELECT tgrelid, concat_ws(' ', tgname, tgfoid, tgtype, tgenabled, tgargs, tgqual) FROM pg_trigger
+  UNION ALL SELECT ev_class, concat_ws(' ', rulename, xmin) FROM pg_rewrite
+  UNION ALL SELECT polrelid, p::text FROM pg_policy p
+  UNION ALL SELECT adrelid, concat_ws(' ', adnum, adbin) FROM pg_attrdef
+  UNION ALL SELECT inhrelid, inhparent::text FROM pg_inherits
+  UNION ALL SELECT seqrelid, s::text FROM pg_sequence s
+  UNION ALL SELECT prrelid, 'published' FROM (` + m.published() + `) p),
+of_type(oid, part) AS (
+  SELECT oid, t::text FROM pg_type t WHERE typtype IN ('d', 'e', 'r')
+  UNION ALL SELECT enumtypid, e::text FROM pg_enum e
+  UNION ALL SELECT contypid, concat_ws(' ', conname, conbin) FROM pg_constraint WHERE contypid <> 0),
+parts(object, part) AS (
+  SELECT CASE relkind WHEN 'S' THEN 'sequence ' WHEN 'v' THEN 'view ' WHEN 'm' THEN 'materialized view '
+    WHEN 'c' THEN 'type ' ELSE 'table ' END || name, digest::text
+    FROM r JOIN (SELECT oid, sum(hashtextextended(part, 0)) AS digest FROM of_relation GROUP BY 1) d USING (oid)
+  UNION ALL SELECT format('type %I.%I', nspname, typname), part
+    FROM of_type JOIN pg_type t USING (oid) JOIN n ON n.oid = typnamespace
+  UNION ALL SELECT format('function %I.%I', nspname, proname), p::text FROM pg_proc p JOIN n ON n.oid = pronamespace
+  UNION ALL SELECT format('schema %I', nspname), concat_ws(' ', oid, nspowner, nspacl) FROM n
+  UNION ALL SELECT format('extension %I', extname), extversion FROM pg_extension
+  UNION ALL SELECT 'default privileges', d::text FROM pg_default_acl d
+  UNION ALL (SELECT '` + largeObjects + `', '' FROM pg_largeobject_metadata LIMIT 1))
+SELECT object COLLATE "C" AS object, sum(hashtextextended(part COLLATE "C", 0)) AS digest FROM parts GROUP BY 1`
+}
+
+// saveBaseline stores the present schema as the one against which schemaChanges compares.
+func (d *database) saveBaseline(ctx context.Context) error {
+	return d.claim(ctx, func() error { return d.replaceBaseline(ctx) })
+}
+
+func (d *database) replaceBaseline(ctx context.Context) error {
+	table := d.move.name() + ".baseline"
+	return d.run(ctx, "DELETE FROM "+table, "INSERT INTO "+table+" "+d.move.fingerprint())
+}
+
+// schemaChanges describes the first objects that differ from the baseline. Subscriptions do not carry such changes, and
+// many of them alter rows without an error.
+func (d *database) schemaChanges(ctx context.Context) ([]string, error) {
+	changes, err := d.list(ctx, `SELECT object || CASE WHEN was.digest IS NULL THEN ' (new)'
+			WHEN now.digest IS NULL THEN ' (dropped)' ELSE '' END
+		FROM (SELECT object COLLATE "C" AS object, digest FROM `+d.move.name()+`.baseline) was
+		FULL JOIN (`+d.move.fingerprint()+`) now USING (object)
+		WHERE was.digest IS DISTINCT FROM now.digest AND object <> ALL (`+textArray(d.move.LeaveBehind)+`) ORDER BY 1`)
+	return firstOf(changes), err
+}
+
+// requireSameSchema returns an error if the schema differs from the baseline.
+func (d *database) requireSameSchema(ctx context.Context) error {
+	changes, err := d.schemaChanges(ctx)
+	if len(changes) > 0 {
+		return fmt.Errorf("the schema has changed on the %s: %s", d.side, commas(changes))
+	}
+	return err
+}
+
+// requireIdentities returns ErrBroken if the publication makes statements of the application fail, because a table has
+// lost its key.
+func (d *database) requireIdentities(ctx context.Context) error {
+	tables, err := d.list(ctx, `SELECT t.oid::regclass::text FROM pg_class t
+		WHERE t.oid IN (`+d.move.published()+`) AND `+lacksIdentity+` ORDER BY 1`)
+	if len(tables) > 0 {
+		return brokenf("table %s on the %s has no replica identity any more, and could not be updated while it is published",
+			commas(firstOf(tables)), d.side)
+	}
+	return err
+}
+
+const (
+	// publishBatch is the number of tables that one transaction adds to the publication.
+	publishBatch = 200
+	// publishTimeout limits the attempts to publish one table that another session keeps locked.
+	publishTimeout = time.Minute
+)
+
+// publish creates the publication unless it exists, and adds all tables to it. Its locks block no reads or writes.
+func (d *database) publish(ctx context.Context) error {
+	name := d.move.name()
+	var exists bool
+	err := d.get(ctx, "SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = "+literal(name)+")", &exists)
+	if err == nil && !exists {
+		err = d.claim(ctx, func() error {
+			return d.run(ctx, fmt.Sprintf("CREATE PUBLICATION %[1]s FOR TABLE %[1]s.marker, %[1]s.barrier", name))
+		})
+	}
+	if err != nil {
+		return err
+	}
+	// A table that has lost its key since the inspection is omitted, which the comparison then reports.
+	tables, err := d.list(ctx, `SELECT name FROM `+movedTables+` t
+		WHERE oid NOT IN (`+d.move.published()+`) AND NOT `+lacksIdentity+` ORDER BY 1`)
+	if err != nil {
+		return err
+	}
+	for batch := range slices.Chunk(tables, publishBatch) {
+		// A transaction that waits while it holds other locks could cause a deadlock, which the application might lose.
+		err = d.addTables(ctx, "10ms", batch...)
+		if session.HasCode(err, lockNotAvailable) {
+			err = d.addEachTable(ctx, batch)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *database) addEachTable(ctx context.Context, tables []string) (err error) {
+	for _, table := range tables {
+		clock.PollFor(ctx, publishTimeout, time.Second, func() bool {
+			err = d.addTables(ctx, sessionSettings["lock_timeout"], table)
+			return !session.HasCode(err, lockNotAvailable)
+		})
+		if err != nil {
+			return fmt.Errorf("publish table %s: %w", table, err)
+		}
+	}
+	return nil
+}
+
+func (d *database) addTables(ctx context.Context, lockTimeout string, tables ...string) error {
+	return d.claim(ctx, func() error {
+		return d.run(ctx, "SET LOCAL lock_timeout = "+literal(lockTimeout),
+			"ALTER PUBLICATION "+d.move.name()+" ADD TABLE ONLY "+strings.Join(tables, ", ONLY "))
+	})
+}
