@@ -37,6 +37,30 @@ func Import(major int, read Reader) (c *spec.Cluster, notes []string, err error)
 	return im.c, im.notes, nil
 }
 
+// ImportOrigin is like Import for the origin of a move. It reads only catalogs that every role may read, and only in the
+// named database. The spec has the roles, and a block for that database without the objects that a dump contains. Of
+// those it has only the extensions that need a preloaded library. The errors are those of read.
+func ImportOrigin(major int, name string, read Reader) (c *spec.Cluster, notes []string, err error) {
+	im := importer{c: spec.NewCluster(""), catalog: &Catalog{}}
+	im.c.Postgres.Version = major
+	s := &scope{differ: &differ{Input: Input{Spec: im.c, Catalog: im.catalog}}, have: &contents{}}
+	queries := s.queries([]resource{memberships{}, databases{}, extensions{}, roleSettings{}})
+	if err := read(name, append(queries, observeRoles(&im.catalog.Roles, "pg_roles"))); err != nil {
+		return nil, nil, err
+	}
+	im.roles("")
+	observed, _ := find(im.catalog.Databases, name, "")
+	db := im.database(observed, database{}) // the locales are explicit, because the cluster has another template0
+	for _, e := range s.have.Extensions {
+		if block := (spec.Extension{Name: e.Name}); block.Library() != "" {
+			db.Extensions = append(db.Extensions, block)
+		}
+	}
+	im.roleSettings(&db, s.have.RoleSettings)
+	im.c.Databases = []spec.Database{db}
+	return im.c, im.notes, nil
+}
+
 type importer struct {
 	c       *spec.Cluster
 	catalog *Catalog
@@ -127,10 +151,26 @@ func (p publication) unsupported() string {
 	return ""
 }
 
-// cluster adds a block for each role and database that a spec can declare. A locale is omitted if template0 has it.
+// cluster adds a block for each role and database that a spec can declare.
 func (im *importer) cluster() {
+	im.roles(im.catalog.Server[0].Superuser)
+	template, _ := find(im.catalog.Databases, "template0", "")
+	for _, d := range im.catalog.Databases {
+		if slices.Contains([]string{pg.Database, "template0", "template1"}, d.Name) || ofMove(d.Name) {
+			continue
+		}
+		if !d.Connectable {
+			im.note("%s is omitted, because it does not allow connections", spec.DatabasePath(d.Name))
+			continue
+		}
+		im.c.Databases = append(im.c.Databases, im.database(d, template))
+	}
+}
+
+// roles adds a block for each role that a spec can declare, except the bootstrap superuser, whose name may be empty.
+func (im *importer) roles(superuser string) {
 	for _, r := range im.catalog.Roles {
-		if spec.ReservedRole(r.Name) || r.Name == im.catalog.Server[0].Superuser {
+		if spec.ReservedRole(r.Name) || r.Name == superuser {
 			continue
 		}
 		im.c.Roles = append(im.c.Roles, r.block())
@@ -139,24 +179,18 @@ func (im *importer) cluster() {
 	for i := range im.c.Roles {
 		im.memberships(&im.c.Roles[i], func(role string) bool { return im.reference(role) != "" })
 	}
-	template, _ := find(im.catalog.Databases, "template0", "")
-	for _, d := range im.catalog.Databases {
-		if slices.Contains([]string{pg.Database, "template0", "template1"}, d.Name) {
-			continue
-		}
-		path := spec.DatabasePath(d.Name)
-		if !d.Connectable {
-			im.note("%s is omitted, because it does not allow connections", path)
-			continue
-		}
-		im.noteSecrets(path, d.Settings)
-		differing := func(value, byDefault string) string { return valueOr(unless(value, byDefault), "") }
-		im.c.Databases = append(im.c.Databases, spec.Database{
-			Name: d.Name, Owner: im.owner(path, d.Owner), Encoding: d.Encoding,
-			LCCollate: differing(d.LCCollate, template.LCCollate), LCCtype: differing(d.LCCtype, template.LCCtype),
-			ICULocale: d.ICULocale, BuiltinLocale: d.BuiltinLocale, Tablespace: differing(d.Tablespace, "pg_default"),
-			ConnectionLimit: unless(d.ConnectionLimit, -1), Parameters: importSettings(d.Settings),
-		})
+}
+
+// database returns the block for a database, without its contents. A locale is omitted if template has it.
+func (im *importer) database(d, template database) spec.Database {
+	path := spec.DatabasePath(d.Name)
+	im.noteSecrets(path, d.Settings)
+	differing := func(value, byDefault string) string { return valueOr(unless(value, byDefault), "") }
+	return spec.Database{
+		Name: d.Name, Owner: im.owner(path, d.Owner), Encoding: d.Encoding,
+		LCCollate: differing(d.LCCollate, template.LCCollate), LCCtype: differing(d.LCCtype, template.LCCtype),
+		ICULocale: d.ICULocale, BuiltinLocale: d.BuiltinLocale, Tablespace: differing(d.Tablespace, "pg_default"),
+		ConnectionLimit: unless(d.ConnectionLimit, -1), Parameters: importSettings(d.Settings),
 	}
 }
 
@@ -190,7 +224,7 @@ func (im *importer) contents() {
 		db.Grants = []spec.Grant{{On: spec.OnDatabase}} // a placeholder, so that the ACLs are observed; importer.grants replaces it
 		declared := map[string]bool{}
 		for _, s := range have.Schemas {
-			if !s.OfExtension {
+			if !s.OfExtension && !ofMove(s.Name) {
 				db.Schemas = append(db.Schemas, spec.Schema{Name: s.Name, Owner: im.owner(db.Path("schema", s.Name), s.Owner)})
 				db.Grants = append(db.Grants, spec.Grant{Schema: s.Name})
 				declared[s.Name] = true
@@ -205,21 +239,32 @@ func (im *importer) contents() {
 			}
 		}
 		for _, p := range have.Publications {
+			if ofMove(p.Name) {
+				continue
+			}
 			if reason := p.unsupported(); reason != "" {
 				im.note("%s is omitted, because no block can declare %s", db.Path("publication", p.Name), reason)
 			} else {
 				db.Publications = append(db.Publications, p.block())
 			}
 		}
-		for _, s := range have.RoleSettings {
-			path := db.Path("role_settings", s.Name)
-			if im.reference(s.Name) == "" {
-				im.note("%s is omitted, because no block can declare that role", path)
-				continue
-			}
-			im.noteSecrets(path, s.Settings)
-			db.RoleSettings = append(db.RoleSettings, spec.RoleSettings{Name: s.Name, Parameters: importSettings(s.Settings)})
+		im.roleSettings(db, have.RoleSettings)
+	}
+}
+
+// roleSettings adds the parameters that roles have in a database to its block.
+func (im *importer) roleSettings(db *spec.Database, observed []roleSetting) {
+	for _, s := range observed {
+		if ofMove(s.Name) {
+			continue
 		}
+		path := db.Path("role_settings", s.Name)
+		if im.reference(s.Name) == "" {
+			im.note("%s is omitted, because no block can declare that role", path)
+			continue
+		}
+		im.noteSecrets(path, s.Settings)
+		db.RoleSettings = append(db.RoleSettings, spec.RoleSettings{Name: s.Name, Parameters: importSettings(s.Settings)})
 	}
 }
 
@@ -233,6 +278,12 @@ func (im *importer) grants() {
 		}
 		groups := map[string][]aclGroup{} // by grantee
 		for _, g := range have.ACLs {
+			if g.On == spec.OnDatabase && len(have.Fence) > 0 {
+				// Blocks for these privileges would keep the applications out after the move.
+				im.note("%s: the privileges on the database are omitted, because a move has revoked CONNECT",
+					spec.DatabasePath(db.Name))
+				continue
+			}
 			for _, role := range im.grantees(g) {
 				groups[role] = append(groups[role], g)
 			}
@@ -250,7 +301,8 @@ func (im *importer) grantees(g aclGroup) (roles []string) {
 		return nil
 	}
 	for _, item := range g.Items {
-		if item.Grantee != g.Owner && item.Grantee != spec.Public && !slices.Contains(roles, item.Grantee) {
+		isOrdinary := item.Grantee != g.Owner && item.Grantee != spec.Public && !ofMove(item.Grantee)
+		if isOrdinary && !slices.Contains(roles, item.Grantee) {
 			roles = append(roles, item.Grantee)
 		}
 	}

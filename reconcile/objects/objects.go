@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -485,10 +486,13 @@ func find[T named](objects []T, name, previous string) (found T, ok bool) {
 	return found, false
 }
 
-// listUndeclared records the objects whose name is not known.
+// ofMove reports whether a name is that of an object which ram creates for the move of a database.
+func ofMove(name string) bool { return strings.HasPrefix(name, pg.MovePrefix) }
+
+// listUndeclared records the objects whose name is not known, except those of a move.
 func listUndeclared[T named](d *differ, objects []T, known map[string]bool, path func(name string) string) {
 	for _, o := range objects {
-		if !known[o.objectName()] {
+		if !known[o.objectName()] && !ofMove(o.objectName()) {
 			d.plan.Undeclared = append(d.plan.Undeclared, path(o.objectName()))
 		}
 	}

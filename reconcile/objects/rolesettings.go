@@ -13,7 +13,7 @@ func (r roleSetting) objectName() string { return r.Name }
 
 func (roleSettings) observe(s *scope) []Query {
 	return []Query{{Into: &s.have.RoleSettings, SQL: `SELECT rolname AS name, setconfig AS settings
-		FROM pg_db_role_setting JOIN pg_authid r ON r.oid = setrole JOIN pg_database d ON d.oid = setdatabase
+		FROM pg_db_role_setting JOIN pg_roles r ON r.oid = setrole JOIN pg_database d ON d.oid = setdatabase
 		WHERE datname = current_database() ORDER BY 1`}}
 }
 

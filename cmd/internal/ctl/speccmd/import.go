@@ -17,7 +17,7 @@ import (
 type importFlags struct {
 	name, dynamic string
 	version       int
-	objects       bool
+	objects, move bool
 }
 
 func (a app) importCommand() *cobra.Command {
@@ -47,10 +47,16 @@ spec's hba attribute. Use - as FILE to read standard input.
 
 With --objects, ramctrl instead prints the role and database blocks of one
 server, with its schemas, extensions, grants and publications. Add them to the
-cluster block. The blocks grant nothing new, and notes name what they omit.`,
+cluster block. The blocks grant nothing new, and notes name what they omit.
+
+With --move, ramctrl prints the spec of a new cluster into which ram moves the
+database of CONNINFO, for example from a managed service. The user need not be a
+superuser. The spec has the roles and parameters that the application needs,
+without those of the provider. Replace its placeholders, and add the passwords.`,
 		Example: `  ramctrl import "host=10.0.0.11 user=postgres" > orders.hcl
   ramctrl import postgresql://postgres@10.0.0.11,10.0.0.12/ --name orders
   ramctrl import --objects "host=10.0.0.11 user=postgres"
+  ramctrl import --move "host=db.example.com user=mover dbname=orders" > orders.hcl
   ramctrl import /etc/patroni/config.yml > orders.hcl
   ramctrl import a/config.yml b/config.yml --dynamic show-config.yml
   ramctrl import /etc/ramd.conf > orders.hcl`,
@@ -69,7 +75,14 @@ cluster block. The blocks grant nothing new, and notes name what they omit.`,
 	cmd.Flags().StringVar(&f.dynamic, "dynamic", "", "`FILE` with the output of patronictl show-config (default: query Patroni)")
 	cmd.Flags().IntVar(&f.version, "postgres-version", 0, "PostgreSQL major `VERSION`, if the files do not specify it")
 	cmd.Flags().BoolVar(&f.objects, "objects", false, "print the role and database blocks of a server")
+	cmd.Flags().BoolVar(&f.move, "move", false, "print the spec of a new cluster that moves a database in")
+	cmd.MarkFlagsMutuallyExclusive("move", "objects")
+	cmd.MarkFlagsMutuallyExclusive("move", "dynamic")
+	cmd.MarkFlagsMutuallyExclusive("move", "postgres-version")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
+		if f.move {
+			return a.importMove(ctx, args[0], f.name)
+		}
 		if f.objects {
 			return a.importObjects(ctx, args[0])
 		}
@@ -83,6 +96,17 @@ cluster block. The blocks grant nothing new, and notes name what they omit.`,
 		return a.showDraft(draft)
 	})
 	return cmd
+}
+
+func (a app) importMove(ctx context.Context, conninfo, name string) error {
+	if !specimport.IsConninfo(conninfo) {
+		return cli.Usagef("import --move takes a connection string, such as \"host=db.example.com user=mover dbname=orders\"")
+	}
+	draft, err := specimport.ForMove(ctx, conninfo, name)
+	if err != nil {
+		return err
+	}
+	return a.showDraft(draft)
 }
 
 // objectsOutput is the JSON output of import --objects.

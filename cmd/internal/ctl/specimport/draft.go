@@ -227,7 +227,7 @@ func (d *draftBuilder) addReplication() {
 		"in this spec.", strconv.Quote(names.value), names.source, state.Count(r.SyncStandbys, "standby")))
 }
 
-// addSlots adds the replication slots of external consumers. ram creates new slots for standbys.
+// addSlots adds the replication slots of external consumers. ram creates the slots of standbys and of moves itself.
 func (d *draftBuilder) addSlots() {
 	if d.primary.standby && d.replication == nil { // with Patroni, the slots come from its configuration
 		return
@@ -242,7 +242,7 @@ func (d *draftBuilder) addSlots() {
 		}
 	}
 	for _, s := range d.primary.slots {
-		if slices.Contains(standbySlots, s.name) {
+		if slices.Contains(standbySlots, s.name) || strings.HasPrefix(s.name, pg.MoveSlotPrefix) {
 			continue
 		}
 		if s.neverUsed {

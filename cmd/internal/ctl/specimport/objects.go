@@ -32,7 +32,8 @@ func Objects(ctx context.Context, conninfo string) (blocks []byte, notes []strin
 	read := connect.Reader(ctx)
 	var version []struct{ Major int }
 	if err := read("", []objects.Query{{Into: &version, SQL: "SELECT current_setting('server_version_num')::int / 10000 AS major"}}); err != nil {
-		return nil, nil, fmt.Errorf("%w; name a running server and a superuser, such as \"host=10.0.0.11 user=postgres\"", err)
+		return nil, nil, fmt.Errorf("%w; name a running server and a superuser, such as \"host=10.0.0.11 user=postgres\" (%s)",
+			err, moveHint)
 	}
 	c, notes, err := objects.Import(version[0].Major, read)
 	if err != nil {

@@ -101,7 +101,12 @@ func (b *unmanagedCluster) conninfo(hosts string) string {
 
 func (b *unmanagedCluster) sql(host string, statements ...string) {
 	b.t.Helper()
-	conn, err := pgx.Connect(b.t.Context(), b.conninfo(host))
+	b.sqlIn(host, "postgres", statements...)
+}
+
+func (b *unmanagedCluster) sqlIn(host, database string, statements ...string) {
+	b.t.Helper()
+	conn, err := pgx.Connect(b.t.Context(), b.conninfo(host)+" dbname="+database)
 	if err != nil {
 		b.t.Fatal(err)
 	}
