@@ -3,7 +3,9 @@ package pooling
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -40,7 +42,7 @@ func (s Server) Reachable() string { return cmp.Or(s.Address, s.Host) }
 
 // Config is the configuration of one PgBouncer process.
 type Config struct {
-	// LongWait is how long logins and queries may wait during a major upgrade. It is zero at other times.
+	// LongWait is how long logins and queries may wait during a major upgrade or a long cutover, and otherwise zero.
 	LongWait time.Duration `json:"long_wait_ns,omitempty"`
 	// Host is the name or address that PgBouncer listens on. Addresses are the last IP addresses of such a name,
 	// separated by commas. With them, PgBouncer does not wait for the resolver when it starts.
@@ -82,8 +84,11 @@ func ParseVersion(text string) (v Version, err error) {
 	return v, nil
 }
 
-// UsersFile returns the file with the password of LoginRole.
+// UsersFile returns the file with the password of LoginRole, and with Passwords.
 func (c Config) UsersFile() string { return path.Join(c.Dir, "pgbouncer.users") }
+
+// CABundleFile returns the file with the content of CAFile and Routes.CAs. PgBouncer has one file for all servers.
+func (c Config) CABundleFile() string { return path.Join(c.Dir, "pgbouncer-ca.pem") }
 
 // File returns the configuration file.
 func (c Config) File() string { return path.Join(c.Dir, "pgbouncer.ini") }
@@ -91,13 +96,13 @@ func (c Config) File() string { return path.Join(c.Dir, "pgbouncer.ini") }
 // preparedStatements is how many prepared statements PgBouncer keeps for each connection to PostgreSQL.
 const preparedStatements = 200
 
-// Text returns the configuration file for a version of PgBouncer that connects its clients to the given server.
+// Text returns the configuration file for a version of PgBouncer that connects its clients to the given server,
+// except as routes specifies.
 //
 // See https://www.pgbouncer.org/config.html.
-func (c Config) Text(to Server, v Version) string {
+func (c Config) Text(to Server, routes Routes, v Version) string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n* = host=%s port=%d\n[pgbouncer]\n",
-		to.Reachable(), to.Port)
+	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n%s[pgbouncer]\n", routes.entries(to))
 	set := func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) }
 	listens := cmp.Or(c.Addresses, c.Host)
 	if c.AllAddresses {
@@ -109,7 +114,6 @@ func (c Config) Text(to Server, v Version) string {
 	set("unix_socket_mode", "0700")
 	set("auth_type", pg.SCRAM)
 	set("auth_file", c.UsersFile())
-	set("auth_user", LoginRole)
 	set("auth_query", "SELECT * FROM "+LoginFunction+"($1)")
 	set("pool_mode", string(c.Pooler.Mode))
 	set("max_client_conn", c.Pooler.MaxClientConn)
@@ -124,7 +128,7 @@ func (c Config) Text(to Server, v Version) string {
 	if v.KeepsPreparedStatements() && c.Pooler.Mode == spec.PoolTransactions {
 		set("max_prepared_statements", preparedStatements)
 	}
-	c.setTLS(set)
+	c.setTLS(set, routes)
 	return text.String()
 }
 
@@ -155,7 +159,7 @@ func (c Config) setTimeouts(set func(name string, value any), v Version) {
 	}
 }
 
-func (c Config) setTLS(set func(name string, value any)) {
+func (c Config) setTLS(set func(name string, value any), routes Routes) {
 	if c.Certificate != "" {
 		mode := "allow"
 		if c.RequireTLS {
@@ -173,7 +177,11 @@ func (c Config) setTLS(set func(name string, value any)) {
 		return
 	}
 	set("server_tls_sslmode", "verify-full")
-	set("server_tls_ca_file", c.CAFile)
+	if routes.CAs() == "" {
+		set("server_tls_ca_file", c.CAFile)
+	} else {
+		set("server_tls_ca_file", c.CABundleFile())
+	}
 }
 
 // RequiresTLS reports whether lines of pg_hba.conf admit remote clients only with TLS. PostgreSQL cannot enforce that
@@ -197,9 +205,13 @@ func RequiresTLS(hba []string) bool {
 	return required
 }
 
-// Users returns the content of UsersFile.
-func Users(password string) string {
-	return fmt.Sprintf("%q %q\n", LoginRole, password)
+// Users returns the content of UsersFile. password is that of LoginRole.
+func Users(password string, others Passwords) string {
+	text := Quote(LoginRole) + " " + Quote(password) + "\n"
+	for _, role := range slices.Sorted(maps.Keys(others)) {
+		text += Quote(role) + " " + Quote(others[role]) + "\n"
+	}
+	return text
 }
 
 // NeedsRestart reports whether a change of configuration requires a restart of PgBouncer, which disconnects its

@@ -3,6 +3,7 @@ package pooling
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -36,6 +37,12 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 	old, next := ownPooler(before), ownPooler(after)
 	if tooMany := connectionLimitWarning(after); tooMany != "" && tooMany != connectionLimitWarning(before) {
 		warnings = append(warnings, tooMany)
+	}
+	known := moveWarnings(before)
+	for _, warning := range moveWarnings(after) {
+		if !slices.Contains(known, warning) {
+			warnings = append(warnings, warning)
+		}
 	}
 	if next == nil || old != nil && old.Mode == next.Mode {
 		return warnings

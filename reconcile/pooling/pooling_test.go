@@ -81,12 +81,12 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		text := c.Text(to, v)
+		text := c.Text(to, nil, v)
 		if strings.Contains(text, prepared) != want {
 			t.Errorf("%q: %s", version, text)
 		}
 		for _, line := range []string{
-			"* = host=10.0.0.2 port=5433\n", "listen_port = 6432\n", "server_tls_sslmode = verify-full\n",
+			"* = host=10.0.0.2 port=5433 auth_user=ram_pooler\n", "listen_port = 6432\n", "server_tls_sslmode = verify-full\n",
 			"client_tls_sslmode = allow\n", "client_tls_ca_file = /ca\n", "tcp_user_timeout = 20000\n",
 			"server_login_retry = 0.1\n",
 		} {
@@ -96,7 +96,7 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 		}
 	}
 	c.Reads = true
-	if text := c.Text(to, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "tcp_user_timeout = 5000\n") {
+	if text := c.Text(to, nil, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "tcp_user_timeout = 5000\n") {
 		t.Errorf("the read port lacks its shorter TCP timeout:\n%s", text)
 	}
 	if _, err := pooling.ParseVersion("bash: pgbouncer: command not found"); err == nil {
@@ -120,7 +120,7 @@ func TestPoolersRequireTLSWhenPostgreSQLDoes(t *testing.T) {
 		}
 	}
 	c := pooling.Config{Pooler: spec.NewPooler(), Certificate: "/c", Key: "/k", RequireTLS: true}
-	if text := c.Text(pooling.Server{}, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "client_tls_sslmode = require\n") {
+	if text := c.Text(pooling.Server{}, nil, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "client_tls_sslmode = require\n") {
 		t.Error(text)
 	}
 }

@@ -55,6 +55,11 @@ func command(ctx context.Context, c pooling.Config, text string) ([]map[string]s
 // pause makes PgBouncer hold its clients. It returns when all transactions have finished or ctx is done. PgBouncer
 // never responds to PAUSE if clients are resumed before the transactions have finished.
 func pause(ctx context.Context, c pooling.Config) error {
+	return ignoreServerError(runPause(ctx, c, "PAUSE"))
+}
+
+// runPause is like pause for any form of the command, and also returns PgBouncer's error response.
+func runPause(ctx context.Context, c pooling.Config, text string) error {
 	conn, err := openConsole(ctx, c)
 	if err != nil {
 		return err
@@ -62,13 +67,19 @@ func pause(ctx context.Context, c pooling.Config) error {
 	defer conn.Conn().Close()
 	defer context.AfterFunc(ctx, func() { conn.Conn().Close() })()
 	// Canceling the context would send PgBouncer a cancel request, which ends every hold.
-	_, err = conn.Exec(context.WithoutCancel(ctx), "PAUSE").ReadAll()
-	return ignoreServerError(err)
+	_, err = conn.Exec(context.WithoutCancel(ctx), text).ReadAll()
+	return err
 }
 
 // resume resumes clients. It is not an error if they are not held, as after a restart of PgBouncer.
 func resume(ctx context.Context, c pooling.Config) error {
 	_, err := command(ctx, c, "RESUME")
+	return ignoreServerError(err)
+}
+
+// resumeDatabase resumes the clients of one database. It is not an error if they are not held.
+func resumeDatabase(ctx context.Context, c pooling.Config, database string) error {
+	_, err := command(ctx, c, "RESUME "+pooling.Quote(database))
 	return ignoreServerError(err)
 }
 

@@ -24,7 +24,8 @@ func (p *process) dropReplaced(ctx context.Context) error {
 	servers, err := command(ctx, p.settings.Config, "SHOW SERVERS")
 	replaced := map[ports]bool{}
 	for _, server := range servers {
-		if server["close_needed"] == "1" {
+		// With TLS, a reload can mark every connection, including those to an origin.
+		if server["close_needed"] == "1" && !p.routes[server["database"]].ToOrigin() {
 			local, _ := strconv.Atoi(server["local_port"])
 			remote, _ := strconv.Atoi(server["port"])
 			replaced[ports{local, remote}] = true

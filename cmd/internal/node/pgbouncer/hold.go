@@ -234,11 +234,22 @@ func (p *process) endHold(ctx context.Context, h *hold, to pooling.Server) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.resumeOrRestart(ctx, func() error {
+		if err := p.retarget(ctx, to); err != nil || !p.bouncer.running() {
+			return err
+		}
+		return resume(ctx, p.settings.Config)
+	})
+	p.hold = nil
+	close(h.ended)
+	p.follow(ctx)
+}
+
+// resumeOrRestart repeats an attempt to resume clients until it succeeds, and restarts PgBouncer if it does not.
+func (p *process) resumeOrRestart(ctx context.Context, attempt func() error) {
 	var err error
 	for range resumeAttempts {
-		if err = p.retarget(ctx, to); err == nil && p.bouncer.running() {
-			err = resume(ctx, p.settings.Config)
-		}
+		err = attempt()
 		if err == nil || ctx.Err() != nil {
 			break
 		}
@@ -248,7 +259,4 @@ func (p *process) endHold(ctx context.Context, h *hold, to pooling.Server) {
 		p.log.Warn().Err(err).Msg("restarting PgBouncer, because it did not resume clients")
 		p.bouncer.kill()
 	}
-	p.hold = nil
-	close(h.ended)
-	p.follow(ctx)
 }

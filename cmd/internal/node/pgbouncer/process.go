@@ -3,11 +3,14 @@ package pgbouncer
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,12 +26,21 @@ type process struct {
 	bouncer *bouncer // does not run if there is a hook
 	hook    *hook    // nil if ramd runs the pooler
 	log     zerolog.Logger
+	// revoked is the random password of the roles in the users file that may no longer log in.
+	revoked string
 
 	mu       sync.Mutex // guards the following fields
 	settings Settings
 	version  pooling.Version
 	// target is the server to which PgBouncer connects its clients.
 	target pooling.Server
+	// routes and passwords are those in the files of the current PgBouncer. See move.go.
+	routes    pooling.Routes
+	passwords pooling.Passwords
+	// clusterCAs is the content of Config.CAFile when it was last read.
+	clusterCAs string
+	// databaseHolds has the holds of cutovers, by database.
+	databaseHolds map[string]*databaseHold
 	// certificate identifies the version of the certificate files that PgBouncer has loaded.
 	certificate string
 	// outdated is set until PgBouncer has reloaded its files, or external poolers have been notified of target. restart
@@ -57,6 +69,9 @@ type awaited struct {
 
 func newProcess(s Settings, logs io.Writer, log zerolog.Logger) *process {
 	p := &process{bouncer: &bouncer{log: log, logs: logs, started: make(chan struct{}, 1)}, log: log, settings: s}
+	p.revoked = rand.Text()
+	p.routes = pooling.Routes{}
+	p.databaseHolds = map[string]*databaseHold{}
 	if s.Hook != nil {
 		p.hook = &hook{node: s.Node, log: log}
 		p.outdated = true // a previous process may have left clients held
@@ -73,6 +88,9 @@ func (p *process) close() {
 	if p.stopFollowing != nil {
 		p.stopFollowing()
 	}
+	for _, h := range p.databaseHolds {
+		h.end()
+	}
 	p.mu.Unlock()
 	p.background.Wait()
 }
@@ -87,6 +105,7 @@ func (p *process) commandLine(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	p.version = version
+	p.resetRoutes()
 	if err := p.writeFiles(); err != nil {
 		return nil, err
 	}
@@ -99,7 +118,11 @@ func (p *process) commandLine(ctx context.Context) ([]string, error) {
 func (p *process) writeFiles() error {
 	p.certificate = identify(p.settings.Config)
 	c := p.settings.Config
-	return errors.Join(replaceFile(c.UsersFile(), pooling.Users(p.settings.Password)), replaceFile(c.File(), c.Text(p.target, p.version)))
+	return errors.Join(
+		p.writeCABundle(),
+		replaceFile(c.UsersFile(), pooling.Users(p.settings.Password, p.passwords)),
+		replaceFile(c.File(), c.Text(p.target, p.routes, p.version)),
+	)
 }
 
 func replaceFile(path, text string) error {
@@ -133,6 +156,8 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 		if err == nil && !resp.Idle && p.hook == nil {
 			resp.Open = p.openTransactions(ctx)
 		}
+	case r.Op == opHoldDatabase && r.Database != nil:
+		err = p.holdDatabase(ctx, *r.Database)
 	case r.Op == opResume:
 		p.resumeClients()
 	case r.Op == opClients:
@@ -151,6 +176,7 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 func (p *process) status(ctx context.Context) Status {
 	p.mu.Lock()
 	s := Status{Server: p.target.Node, Held: p.hold != nil, Hook: p.hook != nil}
+	s.Roles = slices.Sorted(maps.Keys(p.passwords))
 	config, version := p.settings.Config, p.version
 	p.mu.Unlock()
 	if s.Hook {
@@ -189,6 +215,7 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 		}
 		return nil
 	}
+	p.endFinishedHolds()
 	if pooling.NeedsRestart(before.Config, s.Config) || before.Binary != s.Binary {
 		p.restart = true
 	}
@@ -216,10 +243,8 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 		p.log.Info().Msg("restarting PgBouncer, because it cannot reload the new settings")
 		p.bouncer.restart()
 		return nil
-	case p.outdated:
-		return p.load(ctx)
 	}
-	return nil
+	return p.reload(ctx)
 }
 
 // load writes PgBouncer's files for the current settings and target, and reloads it. The caller holds mu.

@@ -36,6 +36,20 @@ type Settings struct {
 	Readers pooling.Readers `json:"readers,omitzero"`
 	// Password is the password of pooling.LoginRole.
 	Password string `json:"password"`
+	// Moves are the databases that are routed to whichever side of their move serves them.
+	Moves []pooling.Move `json:"moves,omitempty"`
+	// Passwords has the current passwords of the roles that may log in to an origin, or of Status.Roles if there is no
+	// move. See pooling.Passwords.Next.
+	Passwords pooling.Passwords `json:"passwords,omitzero"`
+}
+
+// DatabaseHold is a request to hold the clients of one database.
+type DatabaseHold struct {
+	Cutover pooling.Cutover `json:"cutover"`
+	// Wait is the time that running transactions have to finish.
+	Wait time.Duration `json:"wait_ns"`
+	// Timeout is when clients are resumed if no settings have ended the hold.
+	Timeout time.Duration `json:"timeout_ns"`
 }
 
 func (s Settings) server(node string) (pooling.Server, bool) {
@@ -64,6 +78,8 @@ type Status struct {
 	Server string `json:"server,omitempty"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`
+	// Roles are the roles in the users file. PgBouncer needs their passwords until it is restarted.
+	Roles []string `json:"roles,omitempty"`
 	// Ignored describes a field of the request or the response that its receiver does not support; empty if there is
 	// none.
 	Ignored string `json:"ignored,omitempty"`
@@ -91,15 +107,18 @@ type request struct {
 	Settings *Settings `json:"settings,omitempty"`
 	// HoldNS is the argument of opHold: the time that running transactions have to finish.
 	HoldNS time.Duration `json:"hold_ns,omitempty"`
+	// Database is the argument of opHoldDatabase.
+	Database *DatabaseHold `json:"database,omitempty"`
 }
 
 const (
-	opStatus   = "status"
-	opSettings = "settings"
-	opHold     = "hold"
-	opResume   = "resume"
-	opClients  = "clients"
-	opStop     = "stop"
+	opStatus       = "status"
+	opSettings     = "settings"
+	opHold         = "hold"
+	opHoldDatabase = "hold-database"
+	opResume       = "resume"
+	opClients      = "clients"
+	opStop         = "stop"
 )
 
 // Response is the supervisor's reply to a request.
@@ -163,7 +182,13 @@ func (c Client) Hold(ctx context.Context, limit time.Duration) (Response, error)
 	return call(ctx, c.Dir, request{Op: opHold, HoldNS: limit})
 }
 
-// Resume ends a hold.
+// HoldDatabase makes the clients of one database wait. It returns an error if their transactions do not finish in time;
+// the clients are held regardless.
+func (c Client) HoldDatabase(ctx context.Context, hold DatabaseHold) (Response, error) {
+	return call(ctx, c.Dir, request{Op: opHoldDatabase, Database: &hold})
+}
+
+// Resume ends the hold that Hold has begun.
 func (c Client) Resume(ctx context.Context) (Response, error) {
 	return call(ctx, c.Dir, request{Op: opResume})
 }

@@ -11,6 +11,8 @@ import (
 func (p *process) followStandbys(ctx context.Context) {
 	settings := p.settings
 	settings.Primary = "" // determined by polling
+	settings.Moves = nil  // they do not affect the choice of a server
+	settings.Passwords = nil
 	if p.stopFollowing != nil {
 		if reflect.DeepEqual(settings, p.watched) {
 			return

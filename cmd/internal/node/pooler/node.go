@@ -34,6 +34,8 @@ type Config struct {
 	Resolver *transport.Resolver
 	// CheckCommand returns an error if the host does not allow a command that the spec names.
 	CheckCommand func(program string) error
+	// RolePassword returns the declared password of a role. It must be safe for concurrent use.
+	RolePassword func(spec.Role) (string, error)
 	Logger       zerolog.Logger
 	Warnings     *logs.Warnings
 }
@@ -164,6 +166,11 @@ func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (
 	}
 	if s.reads {
 		settings = forReaders(settings, rec, n.cfg.Node, s.dir)
+	}
+	problems := n.addMoves(&settings, rec, s.roles)
+	if !s.reads {
+		n.cfg.Warnings.Update(n.cfg.Logger, problems, "the pooler cannot read a file or password for a moved database",
+			"correct it on this node; the pooler uses the previous value, if it has one")
 	}
 	return s.keepRunning(ctx, settings, inst.SystemUser())
 }

@@ -108,7 +108,8 @@ func newHost(t *testing.T) *host {
 	}
 	h.node = NewNode(Config{
 		Node: "a", DataDir: h.server.Config.StateDir, Command: []string{program, poolerCommand},
-		Record: h.rec.Load, Changed: func() <-chan struct{} { return nil },
+		RolePassword: plainPassword,
+		Record:       h.rec.Load, Changed: func() <-chan struct{} { return nil },
 		Instance: func(context.Context) (*instance.Instance, error) { return h.server.Instance, nil }, Logger: zerolog.New(&h.log),
 	})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -139,10 +140,15 @@ func newHost(t *testing.T) *host {
 }
 
 func (h *host) connect(port int, role, password string) (*pgx.Conn, error) {
-	config, err := pgx.ParseConfig(fmt.Sprintf("postgres://127.0.0.1:%d/postgres?sslmode=disable", port))
+	return h.connectTo(port, "postgres", role, password)
+}
+
+func (h *host) connectTo(port int, database, role, password string) (*pgx.Conn, error) {
+	config, err := pgx.ParseConfig(fmt.Sprintf("postgres://127.0.0.1:%d?sslmode=disable", port))
 	if err != nil {
 		return nil, err
 	}
+	config.Database = database
 	config.User, config.Password, config.DefaultQueryExecMode = role, password, pgx.QueryExecModeExec
 	ctx, cancel := context.WithTimeout(h.Context(), waitTimeout)
 	defer cancel()

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
 	"github.com/ramhq/ram/cmd/internal/node/prewarm"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/pg/delta"
@@ -56,6 +57,8 @@ type formatTypes struct {
 	Clone      peer.Func[delta.Request, struct{}]                    `json:"clone"`
 	HotBlocks  peer.Func[prewarm.Request, prewarm.Response]          `json:"hot-blocks"`
 	Requests   operator.Calls                                        `json:"requests"`
+
+	HoldDatabase peer.Func[pgbouncer.DatabaseHold, struct{}] `json:"hold-database" since:"7"`
 }
 
 // The list of a released format never changes. To add a field, see "Changing a format" in CONTRIBUTING.md.

@@ -5,23 +5,28 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
+	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
-// poolers controls the poolers of all nodes, which hold their clients during a planned change of the primary.
+// poolers controls the poolers of all nodes, which hold their clients during a planned change of the primary or
+// a cutover.
 type poolers struct {
 	*membership
-	startsOn peer.Func[[]int, map[int]time.Time]
-	holdOn   peer.Func[bool, holdResponse]
+	startsOn       peer.Func[[]int, map[int]time.Time]
+	holdOn         peer.Func[bool, holdResponse]
+	holdDatabaseOn peer.Func[pgbouncer.DatabaseHold, struct{}]
 }
 
 func newPoolers(m *membership) poolers {
 	return poolers{
-		membership: m,
-		startsOn:   remote(m, "transactions", m.transactionStarts),
-		holdOn:     remote(m, "hold-clients", m.holdClients),
+		membership:     m,
+		startsOn:       remote(m, "transactions", m.transactionStarts),
+		holdOn:         remote(m, "hold-clients", m.holdClients),
+		holdDatabaseOn: remote(m, "hold-database", m.holdDatabase),
 	}
 }
 
@@ -126,6 +131,36 @@ func (m *membership) holdClients(ctx context.Context, hold bool) (holdResponse, 
 		return holdResponse{open}, err
 	}
 	return holdResponse{}, m.pooler.Resume(ctx)
+}
+
+// holdResponseTimeout is how long after its wait for transactions a node may take to respond to holdDatabase.
+const holdResponseTimeout = 250 * time.Millisecond
+
+// HoldDatabase makes the poolers of the given nodes hold the clients of a move in state.MoveFence. It returns when
+// their transactions have finished, or after the wait of pooler.CutoverHold. Each pooler resumes its clients when the
+// cluster state shows the end of the cutover. Failures are only logged, because the fence stops the other clients.
+func (p poolers) HoldDatabase(ctx context.Context, m state.Move, nodes []string) {
+	c := p.store.Record().Spec
+	if c == nil || c.Pooler == nil {
+		return
+	}
+	hold := pooler.CutoverHold(*c.Pooler, m)
+	ctx, cancel := context.WithTimeout(ctx, hold.Wait+holdResponseTimeout)
+	defer cancel()
+	for _, result := range p.holdDatabaseOn.OnEach(ctx, nodes, hold) {
+		if result.Err != nil {
+			p.log.Warn().Err(result.Err).Str("pooler", result.Node).Str("database", m.Database).
+				Msg("a pooler has not held all clients for a cutover, and they may notice it")
+		}
+	}
+}
+
+// holdDatabase holds the clients of one database in this node's pooler.
+func (m *membership) holdDatabase(ctx context.Context, hold pgbouncer.DatabaseHold) (struct{}, error) {
+	if m.pooler == nil {
+		return struct{}{}, nil
+	}
+	return struct{}{}, m.pooler.HoldDatabase(ctx, hold)
 }
 
 // stopPooler stops PgBouncer before PostgreSQL is stopped together with ramd.
