@@ -7,7 +7,8 @@
 # a minor release cannot always be upgraded to a release that preceded it.
 set -euo pipefail
 
-readonly versions=(postgresql=15.18 postgresql=17.10 postgresql=18.6)
+versions=(postgresql=15.18 postgresql=17.10 postgresql=18.6)
+[[ ! ${RAM_TEST_NIGHTLY:-} ]] || versions+=(postgresql=13.23) # only as the origin of a move
 
 # Under root the servers run as another user, who cannot enter root's home directory.
 if ((EUID == 0)); then XDG_CACHE_HOME=/var/cache; fi

@@ -1,0 +1,187 @@
+package cluster
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// The roles and the database of an Origin.
+const (
+	// OriginAdmin is the superuser, which a managed service keeps for itself.
+	OriginAdmin = "rdsadmin"
+	// AppPassword is the password of the role app, which owns the database shop.
+	AppPassword   = "app's password"
+	moverPassword = `the mover's: pass\word`
+)
+
+// Origin is a plain PostgreSQL server that resembles a managed service. It requires TLS and passwords, and its role mover
+// has the rights for a move but is no superuser. Its methods fail the test on error.
+type Origin struct {
+	c *Cluster
+	// Name is the name of its host in the cluster's network.
+	Name   string
+	binDir string
+	// CAFile verifies it. PasswordFile has the password of mover, and AppPasswordFile that of app.
+	CAFile, PasswordFile, AppPasswordFile string
+}
+
+// StartOrigin creates and starts an origin on a host of its own, with the programs in binDir. settings are further lines
+// of postgresql.conf. It is stopped when the test ends.
+func (c *Cluster) StartOrigin(name, binDir string, settings ...string) *Origin {
+	c.t.Helper()
+	dir := c.Dir(name)
+	o := &Origin{
+		c: c, Name: name, binDir: binDir, CAFile: filepath.Join(dir, "ca.pem"),
+		PasswordFile: filepath.Join(dir, "mover.password"), AppPasswordFile: filepath.Join(dir, "app.password"),
+	}
+	c.makeDataDir(name)
+	o.run("initdb", "-D", c.DataDir(name), "-N", "-A", "trust", "--locale=C", "--encoding=UTF8", "-U", OriginAdmin)
+	o.writeCertificate()
+	c.must(os.WriteFile(o.PasswordFile, []byte(moverPassword+"\n"), 0o600))
+	c.must(os.WriteFile(o.AppPasswordFile, []byte(AppPassword+"\n"), 0o600))
+	c.Prepend(name, "pg_hba.conf", "hostssl all all all scram-sha-256\nhost all,replication all all reject\n")
+	c.Append(name, "postgresql.conf", strings.Join(append([]string{
+		"ssl = on", "wal_level = logical", "password_encryption = 'scram-sha-256'", "shared_buffers = 16MB",
+		"max_prepared_transactions = 5", "listen_addresses = '" + c.Host(name) + "'",
+		"unix_socket_directories = '" + c.unmanagedDir(name) + "'",
+	}, settings...), "\n")+"\n")
+	o.Start()
+	c.t.Cleanup(func() { o.Stop() })
+	o.AdminIn("postgres",
+		"CREATE ROLE app LOGIN PASSWORD $$"+AppPassword+"$$",
+		"CREATE ROLE mover LOGIN REPLICATION PASSWORD $$"+moverPassword+"$$ IN ROLE app, pg_signal_backend",
+		"DO $$ BEGIN GRANT pg_create_subscription TO mover; EXCEPTION WHEN undefined_object THEN END $$",
+		"CREATE DATABASE shop OWNER app")
+	return o
+}
+
+// writeCertificate writes a self-signed certificate to PostgreSQL's default path, and to CAFile.
+func (o *Origin) writeCertificate() {
+	c := o.c
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	c.must(err)
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: o.Host()}, IPAddresses: []net.IP{net.ParseIP(o.Host())},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	c.must(err)
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	c.must(err)
+	certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	c.must(os.WriteFile(o.CAFile, certificate, 0o644))
+	files := map[string][]byte{"server.crt": certificate, "server.key": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})}
+	for name, text := range files {
+		path := filepath.Join(c.DataDir(o.Name), name)
+		c.must(os.WriteFile(path, text, 0o600))
+		c.ChownToOwner(o.Name, path)
+	}
+}
+
+// run runs one of the origin's programs on its host, and returns the output.
+func (o *Origin) run(program string, args ...string) string {
+	o.c.t.Helper()
+	cmd := o.c.asOwner(o.Name, "psql", args...)
+	cmd.Path = filepath.Join(o.binDir, program)
+	cmd.Args[0] = cmd.Path
+	result := o.c.Run(o.Name, cmd)
+	if result.Code != 0 {
+		o.c.t.Fatalf("%s on the origin: %s\n%s", program, result, Tail(o.LogFile(), 20))
+	}
+	return result.Stdout
+}
+
+// Host returns the origin's address. Its port is 5432.
+func (o *Origin) Host() string { return o.c.Host(o.Name) }
+
+// LogFile returns the path of the server's log.
+func (o *Origin) LogFile() string { return filepath.Join(o.c.unmanagedDir(o.Name), "log") }
+
+// Start starts the server.
+func (o *Origin) Start() {
+	o.c.t.Helper()
+	o.run("pg_ctl", "start", "-w", "-t", "170", "-D", o.c.DataDir(o.Name), "-l", o.LogFile())
+}
+
+// Stop stops the server, if it runs, without a checkpoint.
+func (o *Origin) Stop() {
+	o.c.t.Helper()
+	if o.c.Postmaster(o.Name) != 0 {
+		o.run("pg_ctl", "stop", "-w", "-t", "170", "-m", "immediate", "-D", o.c.DataDir(o.Name))
+	}
+}
+
+// AdminIn runs statements as the superuser, and returns their output.
+func (o *Origin) AdminIn(database string, statements ...string) string {
+	o.c.t.Helper()
+	args := []string{"-XAtqw", "-v", "ON_ERROR_STOP=1", "-h", o.c.unmanagedDir(o.Name), "-U", OriginAdmin, "-d", database}
+	for _, sql := range statements {
+		args = append(args, "-c", sql)
+	}
+	return strings.TrimSpace(o.run("psql", args...))
+}
+
+// Admin is AdminIn for the database shop.
+func (o *Origin) Admin(statements ...string) string {
+	o.c.t.Helper()
+	return o.AdminIn("shop", statements...)
+}
+
+// App is like Admin, but runs the statements as the role app. No fence stops it.
+func (o *Origin) App(statements ...string) string {
+	o.c.t.Helper()
+	return o.Admin(append([]string{"SET SESSION AUTHORIZATION app"}, statements...)...)
+}
+
+// Block returns the origin block for it, with further attributes.
+func (o *Origin) Block(attributes ...string) string {
+	return fmt.Sprintf("origin {\nhost = %q\nuser = \"mover\"\npassword_file = %q\nca_file = %q\n%s\n}\n",
+		o.Host(), o.PasswordFile, o.CAFile, strings.Join(attributes, "\n"))
+}
+
+// Blocks returns the blocks of the role app, and of the database shop with the given contents.
+func (o *Origin) Blocks(contents string) string {
+	return fmt.Sprintf("role \"app\" {\nlogin = true\npassword_file = %q\n}\ndatabase \"shop\" {\nowner = \"app\"\n%s}\n",
+		o.AppPasswordFile, contents)
+}
+
+// Footprint describes everything on the origin that a move could change, other than the rows.
+func (o *Origin) Footprint() string {
+	o.c.t.Helper()
+	return o.Admin(`SELECT 'slot ' || slot_name FROM pg_replication_slots
+		UNION ALL SELECT 'publication ' || pubname FROM pg_publication
+		UNION ALL SELECT 'subscription ' || subname FROM pg_subscription
+		UNION ALL SELECT 'replication origin ' || roname FROM pg_replication_origin
+		UNION ALL SELECT 'schema ' || nspname FROM pg_namespace WHERE nspname !~ '^pg_'
+		UNION ALL SELECT 'role ' || rolname FROM pg_roles WHERE rolname !~ '^pg_'
+		UNION ALL SELECT 'setting ' || unnest(setconfig) FROM pg_db_role_setting
+		UNION ALL SELECT format('%s to %s', privilege_type, grantee::regrole)
+			FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE datname = 'shop'
+		ORDER BY 1`)
+}
+
+// ConnectShop connects to the database shop at an address as the role app. The connection uses no prepared statements,
+// because PgBouncer before 1.21 does not support them.
+func ConnectShop(ctx context.Context, host string, port int) (*pgx.Conn, error) {
+	conninfo := pg.NodeConninfo(host, port, "app")
+	conninfo["dbname"] = "shop"
+	conninfo["password"] = AppPassword
+	conninfo["default_query_exec_mode"] = "simple_protocol"
+	return pgx.Connect(ctx, conninfo.String())
+}
