@@ -243,7 +243,7 @@ bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt
 .PHONY: compare
 compare: build ## measure ram, Patroni and pgBackRest, and write tables and charts (root); see BENCHMARKS.md
 	@.ci/prerequisites.sh --compare
-	@peers=$$(.ci/peers.sh) && PATH=$$peers:$$PATH \
+	@peers=$$(.ci/peers.sh) && PATH=$$peers:$$PATH RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
 	  TMPDIR=$${TMPDIR:-/var/tmp} RAM_TEST_PROGRAMS='$(CURDIR)/bin' RAM_TEST_DRIVERS=$$(.ci/drivers.sh || true) \
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestCompare$$' ./testscripts/compare -args \
 	  -out '$(abspath $(OUT))' -rows '$(value ROWS)' -contenders '$(value CONTENDERS)' -runs $(RUNS) \

@@ -269,9 +269,13 @@ func (m *Move) createPlaceholders(ctx context.Context, origin, to *database) err
 	if err != nil {
 		return err
 	}
-	missing, err := origin.list(ctx, "SELECT rolname::text FROM ("+referencedRoles+") r WHERE rolname <> ALL ("+textArray(existing)+")")
+	// Only a superuser can own a foreign-data wrapper.
+	missing, err := rowsOf[struct{ Name, Attribute string }](ctx, origin, `SELECT rolname::text,
+			CASE WHEN rolsuper THEN 'SUPERUSER' ELSE 'NOSUPERUSER' END
+		FROM pg_roles WHERE rolname IN (SELECT rolname FROM (`+referencedRoles+`) r) AND rolname <> ALL (`+textArray(existing)+")")
 	for _, role := range missing {
-		create := fmt.Sprintf("CREATE ROLE %[1]s; COMMENT ON ROLE %[1]s IS %[2]s", ident(role), literal(m.placeholderComment()))
+		create := fmt.Sprintf("CREATE ROLE %[1]s NOLOGIN %[2]s; COMMENT ON ROLE %[1]s IS %[3]s",
+			ident(role.Name), role.Attribute, literal(m.placeholderComment()))
 		if err := to.run(ctx, create); err != nil {
 			return err
 		}

@@ -25,8 +25,9 @@ const (
 	// OriginAdmin is the superuser, which a managed service keeps for itself.
 	OriginAdmin = "rdsadmin"
 	// AppPassword is the password of the role app, which owns the database shop.
-	AppPassword   = "app's password"
-	moverPassword = `the mover's: pass\word`
+	AppPassword = "app's password"
+	// MoverPassword is that of the role mover.
+	MoverPassword = `the mover's: pass\word`
 )
 
 // Origin is a plain PostgreSQL server that resembles a managed service. It requires TLS and passwords, and its role mover
@@ -52,7 +53,7 @@ func (c *Cluster) StartOrigin(name, binDir string, settings ...string) *Origin {
 	c.makeDataDir(name)
 	o.run("initdb", "-D", c.DataDir(name), "-N", "-A", "trust", "--locale=C", "--encoding=UTF8", "-U", OriginAdmin)
 	o.writeCertificate()
-	c.must(os.WriteFile(o.PasswordFile, []byte(moverPassword+"\n"), 0o600))
+	c.must(os.WriteFile(o.PasswordFile, []byte(MoverPassword+"\n"), 0o600))
 	c.must(os.WriteFile(o.AppPasswordFile, []byte(AppPassword+"\n"), 0o600))
 	c.Prepend(name, "pg_hba.conf", "hostssl all all all scram-sha-256\nhost all,replication all all reject\n")
 	c.Append(name, "postgresql.conf", strings.Join(append([]string{
@@ -64,7 +65,7 @@ func (c *Cluster) StartOrigin(name, binDir string, settings ...string) *Origin {
 	c.t.Cleanup(func() { o.Stop() })
 	o.AdminIn("postgres",
 		"CREATE ROLE app LOGIN PASSWORD $$"+AppPassword+"$$",
-		"CREATE ROLE mover LOGIN REPLICATION PASSWORD $$"+moverPassword+"$$ IN ROLE app, pg_signal_backend",
+		"CREATE ROLE mover LOGIN REPLICATION PASSWORD $$"+MoverPassword+"$$ IN ROLE app, pg_signal_backend",
 		"DO $$ BEGIN GRANT pg_create_subscription TO mover; EXCEPTION WHEN undefined_object THEN END $$",
 		"CREATE DATABASE shop OWNER app")
 	return o

@@ -77,6 +77,12 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 		create = faults.NewBridged
 	}
 	d := &deployment{Cluster: create(t, cluster.Spec{Nodes: c.nodes}, faults.Defaults), contender: c, options: o}
+	var err error
+	d.setup.Machine, err = describeMachine()
+	d.must(err)
+	if c.deploy == nil {
+		return d
+	}
 	d.parameters = maps.Clone(parameters)
 	maps.Copy(d.parameters, c.overrides)
 	if c.busy {
@@ -103,9 +109,6 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 		d.setup.Data += fmt.Sprintf(", `DURATION=%s`", o.Duration)
 	}
 	d.noteVersion("PostgreSQL", d.program("postgres"), "--version")
-	var err error
-	d.setup.Machine, err = describeMachine()
-	d.must(err)
 	return d
 }
 

@@ -20,7 +20,8 @@ type contender struct {
 	busy bool
 	// earlier is set if ram's programs are those in Options.Earlier.
 	earlier bool
-	// deploy starts the servers with an empty database, and returns the superuser's password.
+	// deploy starts the servers with an empty database, and returns the superuser's password. It is nil if each row
+	// starts its own servers.
 	deploy func(d *deployment) (password string)
 }
 
@@ -104,7 +105,7 @@ var contenders = []*contender{
 	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramSitesArchive, ramDistant,
 	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramBackup, pgBackRest,
 	ramRecovery, pgBackRestRecovery, ramRemote, pgBackRestRemote,
-	ramBusy, earlierBusy, patroniBusy,
+	ramBusy, earlierBusy, patroniBusy, ramMove,
 }
 
 // The keys of a sample.
@@ -202,4 +203,8 @@ var sections = []section{
 		},
 	},
 	recoverySection,
+	cutoverSection,
+	upgradeSection,
+	copySection,
+	applySection,
 }

@@ -48,23 +48,25 @@ func newNetwork(t testing.TB, nodes []string, bridged bool) *network {
 		_ = os.RemoveAll(dir)
 		release()
 	})
-	add := func(name string, number int) *Host {
-		h, err := NewHost(n.net, name, netip.AddrFrom4([4]byte{10, 77, 1, byte(number)}))
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if err := h.Close(); err != nil {
-				t.Errorf("host %s: %v", name, err)
-			}
-		})
-		return h
-	}
 	for i, name := range nodes {
-		n.hosts[name] = add(name, i+1)
+		n.hosts[name] = n.newHost(t, name, i+1)
 	}
-	n.client = add(clientName, len(nodes)+1)
+	n.client = n.newHost(t, clientName, len(nodes)+1)
 	return n
+}
+
+// newHost creates a host whose address ends with number. It is removed when the test ends.
+func (n *network) newHost(t testing.TB, name string, number int) *Host {
+	h, err := NewHost(n.net, name, netip.AddrFrom4([4]byte{10, 77, 1, byte(number)}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := h.Close(); err != nil {
+			t.Errorf("host %s: %v", name, err)
+		}
+	})
+	return h
 }
 
 func (n *network) host(node string) *Host {

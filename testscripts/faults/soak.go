@@ -48,6 +48,8 @@ type soak struct {
 	resources string
 	// access is nil except during the step access.
 	access *accessRules
+	// moved has the blocks of the step move, and is otherwise empty.
+	moved string
 
 	writer   *Writer   // nil between rounds
 	consumer *consumer // nil unless its check is selected

@@ -123,7 +123,7 @@ func (s *soak) changeAccess(_ string, pick uint64) {
 	random := rand.New(rand.NewPCG(pick, 0x616363))
 	for range 2 {
 		s.access = openAccess(visitors)
-		s.applyAccess()
+		s.applyWithApproval()
 		admitted := visitors
 		for range 3 {
 			if len(admitted) > 0 {
@@ -133,12 +133,12 @@ func (s *soak) changeAccess(_ string, pick uint64) {
 		}
 	}
 	s.access = nil
-	s.applyAccess()
+	s.applyWithApproval()
 	s.query("DROP DATABASE IF EXISTS visited WITH (FORCE)")
 }
 
-// applyAccess rolls out the desired spec with any approval that it needs, and reports whether a commit needed one.
-func (s *soak) applyAccess() (approved bool) {
+// applyWithApproval rolls out the desired spec with any approval that it needs, and reports whether a commit needed one.
+func (s *soak) applyWithApproval() (approved bool) {
 	s.publishSpec()
 	s.await("the spec is applied", func() error {
 		command := s.applyCommand()
@@ -157,7 +157,7 @@ func (s *soak) applyAccess() (approved bool) {
 // plan. It returns the visitors that are still admitted.
 func (s *soak) checkLockouts(visitors []visitor) (admitted []visitor) {
 	effects := s.planWith(visitors)
-	approved := s.applyAccess()
+	approved := s.applyWithApproval()
 	// Poolers would continue to use the connections that they have.
 	s.query("SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename LIKE 'visitor%'")
 	for _, v := range visitors {

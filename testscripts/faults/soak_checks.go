@@ -33,6 +33,7 @@ var soakChecks = []soakCheck{
 	{"safety", false, nil},   // see storm
 	{"load", false, nil},     // see startLoad
 	{"lockouts", false, nil}, // see changeAccess
+	{"move", false, nil},     // see move
 	{"planned", false, (*soak).endPlanned},
 	{"events", false, (*soak).checkEvents},
 	{"outage", false, (*soak).checkOutage},

@@ -57,6 +57,7 @@ var faultSteps = append([]soakStep{
 	{"loss", 24, "", (*soak).inflictLoss},
 	{"storm", 24, "", (*soak).storm},
 	{"power-cut", 24, "busy", (*soak).powerCut},
+	{"move", 8, "", (*soak).move},
 	{"long-outage", 8, "", (*soak).longOutage},
 	{"firewall", 6, "", (*soak).blockPort},
 	{"repository-absent", 4, "", (*soak).removeRepository},

@@ -23,6 +23,19 @@ CREATE TABLE balance (id int PRIMARY KEY, total bigint); INSERT INTO balance VAL
 type Address struct {
 	Host string
 	Port int
+	// Config, if not nil, has the other parameters of the login. The default is as for cluster.ConnectShop.
+	Config *pgx.ConnConfig
+}
+
+// Connect opens a session, which the caller must close.
+func (a Address) Connect(ctx context.Context) (*pgx.Conn, error) {
+	if a.Config == nil {
+		return cluster.ConnectShop(ctx, a.Host, a.Port)
+	}
+	config := a.Config.Copy()
+	config.Host = a.Host
+	config.Port = uint16(a.Port)
+	return pgx.ConnectConfig(ctx, config)
 }
 
 // Ledger is an application whose database is moved. It writes to whichever of some addresses admits it, and keeps trying
@@ -53,8 +66,7 @@ const rowsPerSession = 10
 func (l *Ledger) run(ctx context.Context, addresses []Address) {
 	last := time.Now()
 	for turn := 0; clock.Sleep(ctx, 20*time.Millisecond); turn++ {
-		address := addresses[turn%len(addresses)]
-		conn, err := cluster.ConnectShop(ctx, address.Host, address.Port)
+		conn, err := addresses[turn%len(addresses)].Connect(ctx)
 		for row := 0; err == nil && (row < rowsPerSession || len(addresses) == 1); row++ {
 			var id int64
 			err = conn.QueryRow(ctx, `WITH b AS (UPDATE balance SET total = total + 1)
