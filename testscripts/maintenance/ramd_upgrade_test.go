@@ -15,6 +15,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/state"
@@ -45,16 +46,43 @@ func TestRollingUpgrade(t *testing.T) {
 	current := build{"current", cluster.BuildEdited(t, "current")}
 	t.Run("from the previous release", func(t *testing.T) {
 		const version = "released"
-		testRollingUpgrade(t, build{version, cluster.BuildRelease(t, previousRelease(t), version)}, current, "")
+		testRollingUpgrade(t, build{version, cluster.BuildRelease(t, previousRelease(t), version)}, current, newMove)
 	})
 	t.Run("to the next format", func(t *testing.T) {
 		testenv.OnlyNightly(t)
-		testRollingUpgrade(t, current, build{"next", cluster.BuildNextFormat(t)}, "team")
+		testRollingUpgrade(t, current, build{"next", cluster.BuildNextFormat(t)}, newTeam)
 	})
 }
 
 // build is a directory with ramd and ramctrl, and their version.
 type build struct{ version, dir string }
+
+// feature is a part of the spec that only the newer build has. A release that has it needs another one here.
+type feature struct {
+	// name is that of its attribute or block, and format the cluster version that it needs.
+	name   string
+	format int
+	// lines are added to the cluster block.
+	lines string
+	// check, if not nil, runs when they have been applied.
+	check func()
+}
+
+// newTeam returns the attribute that cluster.BuildNextFormat adds.
+func newTeam(*testing.T, *cluster.Cluster) feature {
+	return feature{name: "team", format: state.RecordFormat + 1, lines: "team = \"payments\"\n"}
+}
+
+// newMove starts an origin, and returns the move of its database.
+func newMove(t *testing.T, c *cluster.Cluster) feature {
+	origin := c.StartOrigin("origin", pgtest.BinDirOf(t, pgtest.Major(t)))
+	origin.App("CREATE TABLE moved (id int PRIMARY KEY)", "INSERT INTO moved VALUES (1)")
+	check := func() {
+		c.CtlOK("move", "cutover", "shop", "--auto-approve")
+		c.ExecIn(c.Primary(), "shop", "DO $$ BEGIN ASSERT (TABLE public.moved) = 1; END $$")
+	}
+	return feature{name: "origin", format: state.RecordFormat, lines: origin.Blocks(origin.Block("reverse = false")), check: check}
+}
 
 // rollingUpgrade is a cluster under load, whose nodes run either of two builds.
 type rollingUpgrade struct {
@@ -64,9 +92,8 @@ type rollingUpgrade struct {
 	spec         string
 }
 
-// testRollingUpgrade upgrades a cluster host by host. attribute is a top-level string attribute of the spec that only the
-// newer build has, or empty.
-func testRollingUpgrade(t *testing.T, older, newer build, attribute string) {
+// testRollingUpgrade upgrades a cluster host by host.
+func testRollingUpgrade(t *testing.T, older, newer build, newFeature func(*testing.T, *cluster.Cluster) feature) {
 	_, url := cluster.EmptyRepository(t)
 	key := filepath.Join(t.TempDir(), "backup.key")
 	u := newRollingUpgrade(t, older, newer, url, key)
@@ -77,14 +104,12 @@ func testRollingUpgrade(t *testing.T, older, newer build, attribute string) {
 	c.ArchiveWAL()
 	writer := workload.StartWriter(t, c, cluster.ABC...)
 	standbys := cluster.Except(cluster.ABC, first.Primary)
-	withAttribute := strings.Replace(u.spec, "{\n", "{\n  "+attribute+" = \"payments\"\n", 1)
-	rejectsAttribute := func(t *testing.T, leader, lacking string) {
+	added := newFeature(t, c)
+	withFeature := strings.Replace(u.spec, "{\n", "{\n"+added.lines, 1)
+	rejectsFeature := func(t *testing.T, leader, lacking string) {
 		u.moveLeader(leader)
-		if attribute == "" {
-			return
-		}
-		if r := c.TryApply(withAttribute); r.Code != 1 || !cluster.HasLine(r.Stdout+r.Stderr, []string{attribute, "node " + lacking}) {
-			t.Errorf("the attribute is not rejected with the name of node %s: %s", lacking, r)
+		if r := c.TryApply(withFeature); r.Code != 1 || !cluster.HasLine(r.Stdout+r.Stderr, []string{added.name, "node " + lacking}) {
+			t.Errorf("%s is not rejected with the name of node %s: %s", added.name, lacking, r)
 		}
 	}
 
@@ -96,7 +121,7 @@ func testRollingUpgrade(t *testing.T, older, newer build, attribute string) {
 		if text := c.CtlOK("status"); !cluster.HasLine(text, []string{"cluster version", older.version, newer.version}) {
 			t.Errorf("the status does not show both versions:\n%s", text)
 		}
-		rejectsAttribute(t, standbys[0], first.Primary)
+		rejectsFeature(t, standbys[0], first.Primary)
 	})
 	c.Part("the older version verifies a backup of the newer", func(*testing.T) {
 		c.CtlOK("backup", "verify", c.BackUp("--from", standbys[0]), "--node", first.Primary)
@@ -106,7 +131,7 @@ func testRollingUpgrade(t *testing.T, older, newer build, attribute string) {
 	c.Part("a host returns to the older version", func(t *testing.T) {
 		u.install(t, returned, older)
 		u.awaitVersions(first.ClusterVersion)
-		rejectsAttribute(t, returned, returned)
+		rejectsFeature(t, returned, returned)
 	})
 	c.Part("failover from the newer version to the older", func(*testing.T) { u.failOver(second) })
 	c.Part("all nodes have the same cluster state", func(t *testing.T) {
@@ -116,7 +141,7 @@ func testRollingUpgrade(t *testing.T, older, newer build, attribute string) {
 		c.Start(cluster.ABC...)
 		c.AwaitConverged()
 	})
-	c.Part("the cluster version rises with the last host", func(t *testing.T) { u.finish(t, withAttribute, attribute != "") })
+	c.Part("the cluster version rises with the last host", func(t *testing.T) { u.finish(t, withFeature, added) })
 	c.Part("no acknowledged write was lost", func(t *testing.T) {
 		writer.End()
 		writer.CheckLedger(t, c, cluster.ABC...)
@@ -195,20 +220,19 @@ func (u *rollingUpgrade) failOver(primary string) string {
 	return next
 }
 
-// finish upgrades the remaining hosts. If newFormat is set, it then applies spec, which needs that format.
-func (u *rollingUpgrade) finish(t *testing.T, spec string, newFormat bool) {
+// finish upgrades the remaining hosts. It then applies a spec with a feature of the new format, and removes that again.
+func (u *rollingUpgrade) finish(t *testing.T, spec string, added feature) {
 	for _, node := range cluster.ABC {
 		if u.installed[node] != u.newer {
 			u.install(t, node, u.newer)
 		}
 	}
-	u.awaitVersions(u.AwaitConverged().Nodes[0].SupportedVersion)
-	if !newFormat {
-		return
-	}
-	u.awaitVersions(state.RecordFormat + 1)
-	u.spec = spec
+	u.awaitVersions(added.format)
 	u.Apply(spec)
+	if added.check != nil {
+		added.check()
+	}
+	u.Apply(u.spec)
 
 	standby := cluster.Except(cluster.ABC, u.Primary())[0]
 	postmaster := u.Postmaster(standby)
