@@ -22,6 +22,7 @@ func (w *World) runRamd(h *host) {
 	}
 	h.silence(r) // notices a new primary
 	h.requestLease()
+	h.runMover()
 	if w.chance(50) {
 		h.runAgent()
 	}
@@ -92,6 +93,7 @@ func (h *host) report() state.Report {
 	h.reportWALStore(&r)
 	h.reportTransfer(&r)
 	h.keepSlotCopy(&r)
+	h.reportMove(&r)
 	rec := h.appliedRecord()
 	writable := observed.Server.State == pg.ServerRunning && !observed.Server.Recovery
 	if rec.Primary == h.name && writable && rec.Spec.HasObjects() {

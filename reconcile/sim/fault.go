@@ -90,7 +90,8 @@ func guardFaults() []faultKind {
 
 // OnlyFaults restricts Run to the given faults.
 func (w *World) OnlyFaults(only ...Fault) {
-	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults(), rollbackFaults(), storeFaults())
+	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults(), rollbackFaults(), storeFaults(),
+		moveFaults())
 	w.enabledFaults = selectFaults(kinds, only...)
 }
 
@@ -116,7 +117,8 @@ func (w *World) randomFault(kinds []faultKind) faultKind {
 // InjectFault injects a fault on the named host. It does nothing if the fault does not apply to that host, and panics
 // if the fault is unknown.
 func (w *World) InjectFault(f Fault, name string) {
-	kinds := slices.Concat(faults(), partialFaults(), manualChanges(), replayFaults(), storageFaults(), rollbackFaults(), storeFaults())
+	kinds := slices.Concat(faults(), partialFaults(), manualChanges(), replayFaults(), storageFaults(), rollbackFaults(), storeFaults(),
+		moveFaults())
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.fault == f })
 	if i < 0 {
 		panic(fmt.Sprintf("sim: there is no fault %q", f))
@@ -302,6 +304,9 @@ func (w *World) RepairFaults() {
 	w.logf("all faults are repaired")
 	clear(w.blocked)
 	w.lossPercent = 0
+	if w.move != nil {
+		w.move.unreachable = false
+	}
 	for _, h := range w.hosts {
 		h.up, h.stopped, h.slow, h.slowReplay, h.diskFull = true, false, false, false, false
 		w.repairProbes(h)

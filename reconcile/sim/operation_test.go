@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
+	"github.com/ramhq/ram/reconcile/operation/move"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
@@ -89,6 +90,22 @@ func operationCases() map[state.OperationKind]operationCase {
 			func(w *sim.World) bool {
 				return w.Unmanaged() == 0 && w.Record.SystemID == 999 && (w.KeptAllWrites() || w.Failovers() > 0)
 			},
+		},
+		move.Name: {
+			func(t *testing.T, w *sim.World) {
+				accept(t, w, parse(t, operationSpec))
+				converge(t, w)
+				if err := errors.Join(w.AcceptOrigin(sim.NewOrigin("")), w.Recover(convergeTicks)); err != nil {
+					t.Fatal(err)
+				}
+				err := w.Operate(func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
+					return move.Start(rec, move.Params{Database: sim.MovedDatabase, To: spec.SideCluster})
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+			},
+			func(w *sim.World) bool { return slices.Equal(w.OpenSides(), []spec.Side{spec.SideCluster}) },
 		},
 		tlsrollout.Name: {
 			impliedBy(func(c *spec.Cluster) { c.Postgres.TLS = spec.TLSOff }),
@@ -194,7 +211,7 @@ func TestEveryOperationSurvivesFaults(t *testing.T) {
 				switch op := ended(t, w, kind); {
 				case op.Outcome == state.OutcomeCanceled && seed%3 == 0:
 				case op.Outcome != state.OutcomeDone && kind.NeverSuspended && kind != &restore.Kind:
-					// faults may make a switchover or failover fail
+					// faults may make a switchover, a failover or a cutover fail
 				case op.Outcome != state.OutcomeDone || !c.reached(w):
 					t.Errorf("%+v\n%s", op, w.Transcript(150))
 				}

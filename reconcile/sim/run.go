@@ -69,6 +69,7 @@ func (w *World) step() {
 		}
 		w.check()
 	}
+	w.runMove()
 	w.checkServers()
 	w.runElections()
 }

@@ -45,6 +45,7 @@ type World struct {
 	messages         []message
 
 	consumer *consumer   // nil unless StartConsumer was called
+	move     *moveModel  // nil unless AcceptOrigin was called
 	git      *gitRemote  // nil unless FollowGit was called
 	rise     *formatRise // nil unless AllowRamdUpgrades was called
 
