@@ -58,6 +58,9 @@ func (d *builder) refusedMoves() (rejected []Blocker) {
 		newlyRequested := m.Requested != before.Requested && m.Requested == m.Serving.Other()
 		if newlyRequested && m.Stage.Stopped() {
 			reject(state.CodeUnsupportedChange, object, "serve_from cannot change: "+move.NotFollowing(m))
+		} else if newlyRequested && m.Requested == spec.SideOrigin && !m.Origin.Reverses() {
+			// The move would drop the reverse slot, and the cutover would never start.
+			reject(state.CodeUnsupportedChange, object, `serve_from = "origin" requires the way back: remove reverse = false`)
 		}
 	}
 	return rejected
@@ -122,9 +125,13 @@ func (d *builder) planRequestedCutover(m state.Move) {
 	}
 	if !d.isPreview() && len(step.After) == 0 {
 		change, err := move.Start(d.rec, move.Params{Database: m.Database, To: m.Requested})
-		if err != nil {
+		startsCutover := func(s Step) bool { return s.Kind == state.StepCutover && s.change != nil }
+		switch {
+		case err != nil:
 			step.WaitingFor = "other work: " + err.Error()
-		} else {
+		case slices.ContainsFunc(d.plan.Steps, startsCutover): // a second operation would supersede the first
+			step.WaitingFor = "the cutover of another database"
+		default:
 			step.change = &change
 		}
 	}
@@ -132,6 +139,9 @@ func (d *builder) planRequestedCutover(m state.Move) {
 }
 
 func (d *builder) planRemovalOfMove(m state.Move) {
+	if report, _ := d.obs.MoveReportOf(d.rec, m); len(report.Leftovers) > 0 && report.Result == state.MoveDone {
+		return // the step has failed, which UpdateRun records in the entry that ends the move
+	}
 	step := Step{
 		ID: state.StepDetach.ID(m.Database), Kind: state.StepDetach, Node: d.primary.Name,
 		Summary: fmt.Sprintf("end the move of database %s, and remove ram's objects from %s", m.Database, m.Origin.Host),

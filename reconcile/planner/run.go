@@ -115,7 +115,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			continue
 		}
 		clone, replaced := replacingClone(k, p)
-		_, moveFailure := move.StepOutcome(k, rec)
+		_, moveFailure := move.StepOutcome(k, rec, obs)
 		switch failure := cmp.Or(majorupgrade.StepFailure(k.ID, rec, obs), moveFailure); {
 		case !begun && k.State != state.StepPending: // it has already ended
 		case failure != "":
@@ -274,7 +274,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		})
 		return last.Outcome == state.OutcomeDone
 	case state.StepCopy, state.StepCutover, state.StepDetach:
-		succeeded, _ := move.StepOutcome(s, rec)
+		succeeded, _ := move.StepOutcome(s, rec, obs)
 		return succeeded
 	case state.StepRetire:
 		return view.Reachable && view.Report.Retired

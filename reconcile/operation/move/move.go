@@ -175,11 +175,14 @@ func Restart(rec *state.Record, database, by string) (state.StateChange, error) 
 
 // StepOutcome reports whether a step of a move has succeeded, or why it has failed. Both are zero while neither is
 // known, and for any other step.
-func StepOutcome(s state.RunStep, rec *state.Record) (succeeded bool, failure string) {
+func StepOutcome(s state.RunStep, rec *state.Record, obs state.Observed) (succeeded bool, failure string) {
 	database := strings.TrimPrefix(s.ID, s.Kind.ID(""))
 	m, exists := rec.MoveOf(database)
 	switch s.Kind {
 	case state.StepDetach:
+		if report, _ := obs.MoveReportOf(rec, m); exists && len(report.Leftovers) > 0 {
+			return false, "the origin was not cleaned up: " + removalEvent(m, report).Reason
+		}
 		return !exists, ""
 	case state.StepCopy:
 		if !exists || m.Stage == state.MoveRemove {
@@ -190,7 +193,11 @@ func StepOutcome(s state.RunStep, rec *state.Record) (succeeded bool, failure st
 		}
 		return m.Stage != state.MoveCopy, ""
 	case state.StepCutover:
-		if m.Requested != "" && m.Requested != m.Serving {
+		isRequested := m.Requested != "" && m.Requested != m.Serving
+		if isRequested && m.Stage.Stopped() {
+			return false, NotFollowing(m)
+		}
+		if isRequested {
 			return false, "" // it has yet to start
 		}
 		for _, op := range slices.Backward(rec.Operations) {
