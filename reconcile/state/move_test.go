@@ -83,6 +83,20 @@ func TestACommitExchangesTheSidesOnce(t *testing.T) {
 	}
 }
 
+func TestACutoverDoesNotReplaceAnother(t *testing.T) {
+	rec := &Record{Moves: []Move{{ID: "first", Stage: MoveFollow}, {ID: "second", Stage: MoveFollow}}}
+	start := func(m Move) error {
+		operation := &OperationUpdate{Kind: "cutover", Phase: Phase{Name: "compare"}}
+		return rec.applyOperationChange(time.Time{}, "ann", StateChange{Operation: operation, Move: m.Enter(MoveCompare)})
+	}
+	if err := start(rec.Moves[0]); err != nil {
+		t.Fatal(err)
+	}
+	if err := start(rec.Moves[1]); !errors.Is(err, ErrStale) {
+		t.Errorf("the second cutover returns %v, want ErrStale", err)
+	}
+}
+
 func TestMoveRejection(t *testing.T) {
 	type change = func(*spec.Cluster, *spec.Database)
 	remove := func(_ *spec.Cluster, d *spec.Database) { d.Origin = nil }

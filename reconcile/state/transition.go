@@ -269,6 +269,12 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 			return err
 		}
 	}
+	// A new operation replaces the one of its kind. A cutover that was replaced could leave its database fenced.
+	if u := change.Operation; change.Move != nil && u != nil && u.ID == 0 {
+		if other := r.ActiveOperation(u.Kind); other != nil {
+			return fmt.Errorf("%w: %s has started meanwhile", ErrStale, other.Title())
+		}
+	}
 	// If the operation enters a phase that forbids failovers, begin its failover first, while that is still permitted.
 	if u := change.Operation; change.BeginFailover != nil && u != nil && u.Phase.Locks.Excludes(ToFailOver) {
 		if err := r.beginFailover(at, by, *change.BeginFailover); err != nil {

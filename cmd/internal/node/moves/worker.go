@@ -196,6 +196,7 @@ func (w *worker) copy(ctx context.Context) {
 		return awaited == ""
 	})
 	failures := 0
+	isCopied := false
 	w.retry(ctx, func(ctx context.Context) error {
 		showActivity("waiting for the copy of another database")
 		select {
@@ -207,6 +208,7 @@ func (w *worker) copy(ctx context.Context) {
 		showActivity("checking the origin")
 		err := w.copyOnce(ctx)
 		if err == nil || ctx.Err() != nil {
+			isCopied = err == nil
 			w.finish(ctx, nil)
 			return nil
 		}
@@ -223,6 +225,10 @@ func (w *worker) copy(ctx context.Context) {
 		}
 		return err
 	})
+	// The next stage normally begins at once. During a pause it does not, and the slot must still be limited.
+	if isCopied && clock.Sleep(ctx, maintainInterval) {
+		w.follow(ctx)
+	}
 }
 
 func (w *worker) copyOnce(ctx context.Context) error {

@@ -37,10 +37,10 @@ type Settings struct {
 	// Password is the password of pooling.LoginRole.
 	Password string `json:"password"`
 	// Moves are the databases that are routed to whichever side of their move serves them.
-	Moves []pooling.Move `json:"moves,omitempty"`
+	Moves []pooling.Move `json:"moves,omitempty" since:"7"`
 	// Passwords has the current passwords of the roles that may log in to an origin, or of Status.Roles if there is no
 	// move. See pooling.Passwords.Next.
-	Passwords pooling.Passwords `json:"passwords,omitzero"`
+	Passwords pooling.Passwords `json:"passwords,omitzero" since:"7"`
 }
 
 // DatabaseHold is a request to hold the clients of one database.
@@ -79,7 +79,7 @@ type Status struct {
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`
 	// Roles are the roles in the users file. PgBouncer needs their passwords until it is restarted.
-	Roles []string `json:"roles,omitempty"`
+	Roles []string `json:"roles,omitempty" since:"7"`
 	// Ignored describes a field of the request or the response that its receiver does not support; empty if there is
 	// none.
 	Ignored string `json:"ignored,omitempty"`
@@ -108,7 +108,7 @@ type request struct {
 	// HoldNS is the argument of opHold: the time that running transactions have to finish.
 	HoldNS time.Duration `json:"hold_ns,omitempty"`
 	// Database is the argument of opHoldDatabase.
-	Database *DatabaseHold `json:"database,omitempty"`
+	Database *DatabaseHold `json:"database,omitempty" since:"7"`
 }
 
 const (
