@@ -311,7 +311,7 @@ func (c *copier) restore(ctx context.Context) error {
 		if err := c.Cluster.Programs.Run(ctx, command); err != nil {
 			return err
 		}
-		return staging.run(ctx, "SET synchronous_commit = off", "ANALYZE", "SET synchronous_commit = on")
+		return staging.analyze(ctx)
 	})
 	if err == nil {
 		err = c.finish(ctx, staging)
@@ -329,6 +329,17 @@ func (c *copier) restore(ctx context.Context) error {
 		}
 		return true, err
 	})
+}
+
+// analyze gathers the statistics of the tables. Without their names, ANALYZE would also read the foreign tables.
+func (d *database) analyze(ctx context.Context) error {
+	// The analysis of a parent reads its children, so parents are omitted if any child is foreign.
+	tables, err := d.list(ctx, "SELECT name FROM "+userRelations+` r WHERE relkind IN ('r', 'p', 'm') AND NOT (relhassubclass
+		AND EXISTS (SELECT FROM pg_inherits JOIN pg_foreign_table ON ftrelid = inhrelid))`)
+	if err != nil || len(tables) == 0 {
+		return err
+	}
+	return d.run(ctx, "SET synchronous_commit = off", "ANALYZE "+commas(tables), "SET synchronous_commit = on")
 }
 
 // finish removes the placeholders from the restored database, gives it the origin's privileges, and fences it.

@@ -415,7 +415,7 @@ func (d *database) inspectSettings(ctx context.Context, target Target, f *Findin
 		}
 	}
 	if len(missing) > 0 {
-		f.warn("the setting %s stays behind: add it to the parameters of its block", commas(missing))
+		f.warn("these settings stay behind: %s; add each to the parameters of its block", commas(missing))
 	}
 	return err
 }

@@ -32,6 +32,8 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 	maps.Copy(shown, cascade)
 	witness, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-wal-witness.txtar").sources[0].Text)
 	maps.Copy(shown, witness)
+	origins, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-origins.txtar").sources[0].Text)
+	maps.Copy(shown, origins)
 	comments := specComments(t)
 	for _, f := range specFields() {
 		path := f.path()

@@ -20,7 +20,7 @@ func (m *methods) backend() api.Backend {
 	return api.Backend{
 		Status: m, Events: m, Page: m, Spec: m, History: m, Source: m, Nodes: m, Runs: m, Pause: m, Operations: m,
 		Failover: m, Upgrades: m, Backups: m, Jobs: m, Restore: m, Extract: m, Tokens: m, Secrets: m, Logs: m,
-		Notify: m, Sessions: m, Daemon: m, Health: m,
+		Notify: m, Sessions: m, Daemon: m, Health: m, Moves: m,
 	}
 }
 
@@ -113,6 +113,22 @@ func (m *methods) Operation(_ context.Context, _ uint64) (api.OperationResponse,
 
 func (m *methods) CancelOperation(_ context.Context, _ api.CancelOperationRequest) (state.Operation, error) {
 	return record[state.Operation](m, "CancelOperation")
+}
+
+func (m *methods) Moves(context.Context) ([]api.MoveStatus, error) {
+	return record[[]api.MoveStatus](m, "Moves")
+}
+
+func (m *methods) CompareMove(context.Context, api.MoveRequest) (api.MoveStatus, error) {
+	return record[api.MoveStatus](m, "CompareMove")
+}
+
+func (m *methods) RestartMove(context.Context, api.MoveRequest) (api.MoveStatus, error) {
+	return record[api.MoveStatus](m, "RestartMove")
+}
+
+func (m *methods) CutOver(context.Context, api.MoveRequest) (api.MoveStatus, error) {
+	return record[api.MoveStatus](m, "CutOver")
 }
 
 func (m *methods) RehearseUpgrade(context.Context, api.RehearseRequest) (api.RehearseResponse, error) {
