@@ -102,9 +102,10 @@ func (l *Ledger) AwaitWrites(t testing.TB) {
 	t.Helper()
 	want := len(l.acknowledged()) + 3
 	testenv.Await(t, func() error {
-		if len(l.acknowledged()) < want {
-			failures, _ := l.TakeFailures()
-			return fmt.Errorf("the application cannot write; its latest errors: %v", failures)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if len(l.ids) < want {
+			return fmt.Errorf("the application cannot write; its latest errors: %v", l.failures[max(len(l.failures)-3, 0):])
 		}
 		return nil
 	})
