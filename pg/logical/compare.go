@@ -161,7 +161,7 @@ func (m *Move) Compare(ctx context.Context, acceptSchema bool) (result Compariso
 		return result, err
 	}
 	var before string
-	digestOfSchema := "SELECT sum(hashtextextended(object, 0) + digest)::text FROM (" + m.fingerprint() + ") f"
+	digestOfSchema := "SELECT sum(hashtextextended(object, 0) + digest)::text FROM (" + source.fingerprint() + ") f"
 	if err := source.get(ctx, digestOfSchema, &before); err != nil {
 		return result, err
 	}

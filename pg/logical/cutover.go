@@ -106,6 +106,14 @@ func (l *Link) cutOver(ctx context.Context, extensionTables []table) error {
 	if err := l.drain(ctx, source, destination); err != nil {
 		return err
 	}
+	// The fence has spared the WAL senders of other consumers, whose connections can execute SQL too.
+	hadSenders, err := source.endSessions(ctx, "true")
+	if err == nil && hadSenders {
+		err = l.drain(ctx, source, destination)
+	}
+	if err != nil {
+		return err
+	}
 	_, unequal, err := compareDigests(ctx, source, destination, extensionTables)
 	if len(unequal) > 0 {
 		return fmt.Errorf("%s, and is not replicated", unequal[0].text)

@@ -180,11 +180,13 @@ func (d *database) awaitDurable(ctx context.Context) error {
 // setTransferSettings returns the statement that gives a role transferSettings in a database, or resets them. The
 // processes of a subscription take no settings from its definition.
 func setTransferSettings(role, database string, set bool) string {
+	settings := maps.Clone(transferSettings)
+	settings["role"] = "none" // a default of the database would make those processes act as the application's role
 	var statements []string
-	for _, name := range slices.Sorted(maps.Keys(transferSettings)) {
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		action := "RESET " + name
 		if set {
-			action = fmt.Sprintf("SET %s = %s", name, literal(transferSettings[name]))
+			action = fmt.Sprintf("SET %s = %s", name, literal(settings[name]))
 		}
 		statements = append(statements, fmt.Sprintf("ALTER ROLE %s IN DATABASE %s %s", ident(role), ident(database), action))
 	}

@@ -70,7 +70,7 @@ func (d *database) release(ctx context.Context) error {
 }
 
 func (m *Move) dropStatements(side Side) []string {
-	statements := []string{"DROP PUBLICATION IF EXISTS " + m.name(), "DROP SCHEMA IF EXISTS " + m.name() + " CASCADE"}
+	statements := []string{"DROP PUBLICATION IF EXISTS " + m.publications(), "DROP SCHEMA IF EXISTS " + m.name() + " CASCADE"}
 	if side == OnOrigin {
 		statements = append(statements, setTransferSettings(m.Origin.User, m.Origin.Database, false))
 	}

@@ -115,11 +115,29 @@ func (d *database) closeDatabase(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// All sessions are signaled at once. With a timeout, pg_terminate_backend would wait 100 ms for each. The consumers of
-	// other slots may still receive the last changes.
-	return d.awaitTrue(ctx, "the sessions on the "+string(d.side)+" to end", `SELECT count(pg_terminate_backend(pid)) = 0
-		FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
-		WHERE datname = current_database() AND NOT rolsuper AND rolname <> ALL (`+textArray(exempt)+`) AND `+hasNoSlot)
+	// The consumers of other slots may still receive the last changes.
+	_, err = d.endSessions(ctx, isNoSender)
+	return err
+}
+
+// endSessions terminates the sessions of applications that satisfy a condition, and reports whether there were any.
+func (d *database) endSessions(ctx context.Context, condition string) (found bool, err error) {
+	exempt, err := d.exemptRoles(ctx)
+	if err != nil {
+		return false, err
+	}
+	// All sessions are signaled at once. With a timeout, pg_terminate_backend would wait 100 ms for each. A session
+	// outlives its role, so the roles that are spared are listed, and not those that are affected.
+	query := `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE datname = current_database()
+		AND usesysid IS NOT NULL AND ` + condition + `
+		AND usesysid NOT IN (SELECT oid FROM pg_roles WHERE rolsuper OR rolname = ANY (` + textArray(exempt) + `))`
+	err = await(ctx, "the sessions on the "+string(d.side)+" to end", func() (bool, error) {
+		var signaled int
+		err := d.get(ctx, query, &signaled)
+		found = found || signaled > 0
+		return signaled == 0, err
+	})
+	return found, err
 }
 
 // revokeConnect sets up or repairs the fence in the current transaction, and verifies it.
@@ -195,7 +213,12 @@ func (m *Move) Open(ctx context.Context, declared map[string]bool) error {
 
 func (d *database) open(ctx context.Context, declared map[string]bool) error {
 	// The claim is needed without a fence too, because it rejects one that a suspended process may yet set up.
-	err := d.claim(ctx, func() error { return d.restoreConnect(ctx, declared) })
+	err := d.claim(ctx, func() error {
+		if err := d.setPublishedActions(ctx); err != nil {
+			return err
+		}
+		return d.restoreConnect(ctx, declared)
+	})
 	if !errors.Is(err, errNoSchema) {
 		return err
 	}
@@ -236,16 +259,16 @@ func (d *database) restoreConnect(ctx context.Context, declared map[string]bool)
 	return d.run(ctx, strings.Join(openStatements(d.name, grants, temporary), "; "))
 }
 
-// hasNoSlot is true for a row of pg_stat_activity that is not the sender of a slot. An ordinary role cannot read the
-// backend_type of other roles.
-const hasNoSlot = `pid NOT IN (SELECT active_pid FROM pg_replication_slots WHERE active_pid IS NOT NULL)`
+// isNoSender is true for a row of pg_stat_activity that is not a WAL sender. An ordinary role cannot read the backend_type
+// of other roles.
+const isNoSender = `pid NOT IN (SELECT pid FROM pg_stat_replication)`
 
 // unstoppableSessions is a query for the sessions that no fence stops, apart from those of the provider and of moves.
 const unstoppableSessions = `SELECT DISTINCT format('a session of %s %I (application %L)',
 		CASE WHEN rolsuper THEN 'superuser' ELSE 'the move''s own role' END, rolname, application_name)
 	FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
 	WHERE datname = current_database() AND (rolsuper OR rolname = session_user) AND rolname !~ ` + providerRoles + `
-	AND coalesce(backend_type, 'client backend') = 'client backend' AND ` + hasNoSlot + `
+	AND coalesce(backend_type, 'client backend') = 'client backend' AND ` + isNoSender + `
 	AND NOT (rolname = session_user AND application_name = '` + applicationName + `')`
 
 // requireNoUnstoppableWrites returns an error if the database could change under a fence.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/session"
@@ -15,6 +16,8 @@ type Target struct {
 	Major int
 	// Roles are the roles that the cluster has, or will have.
 	Roles []string
+	// Rights has the attributes, such as "BYPASSRLS", and the memberships, such as "IN ROLE readers", of each declared role.
+	Rights map[string][]string
 	// Create returns the CREATE DATABASE statement for a name, given the properties of the origin's database.
 	Create func(name string, origin Properties) string
 	// Declares reports whether the cluster will have a setting of a role or of the database.
@@ -48,7 +51,7 @@ func (f *Findings) warn(format string, args ...any) {
 // Changes describes everything that the move creates or changes on the origin.
 func (m *Move) Changes() []string {
 	changes := []string{
-		fmt.Sprintf("creates schema %[1]s and publication %[1]s on the origin, and two slots %s*", m.name(), m.slotPrefix()),
+		fmt.Sprintf("creates schema %[1]s, two publications %[1]s* and two slots %s* on the origin", m.name(), m.slotPrefix()),
 		fmt.Sprintf("sets the text formats and timeouts of role %s in the origin's database", m.Origin.User),
 		fmt.Sprintf("drops those slots if they retain more than %s of WAL", m.WALLimit.Human()),
 		fmt.Sprintf("at the cutover, revokes CONNECT on the origin's database, and creates schema %s", pg.FenceSchema),
@@ -221,12 +224,8 @@ func (d *database) inspect(ctx context.Context, target Target) (f Findings, err 
 			d.major, pg.OldestKnownMajor, target.Major)
 		return f, nil
 	}
-	// The checks call functions of the application, which must not write.
-	if err := d.run(ctx, "SET default_transaction_read_only = on"); err != nil {
-		return f, err
-	}
 	steps := []func(context.Context, Target, *Findings) error{
-		d.inspectServer, d.inspectRights, d.inspectRoles, d.inspectSettings,
+		d.inspectServer, d.inspectRights, d.inspectRoles, d.inspectRoleRights, d.inspectSettings,
 		func(ctx context.Context, _ Target, f *Findings) error { return d.inspectObjects(ctx, f) },
 	}
 	for _, step := range steps {
@@ -234,7 +233,7 @@ func (d *database) inspect(ctx context.Context, target Target) (f Findings, err 
 			return f, err
 		}
 	}
-	return f, d.run(ctx, "SET default_transaction_read_only = off")
+	return f, nil
 }
 
 // runChecks adds one finding for each check that finds objects, or one for each object that needs consent.
@@ -303,6 +302,10 @@ func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) err
 	if err != nil {
 		return err
 	}
+	// PostgreSQL stores the name as the client has sent it, and cannot convert it.
+	if isASCII := len(d.name) == utf8.RuneCountInString(d.name); !isASCII && p.Encoding != "UTF8" && p.Encoding != "SQL_ASCII" {
+		f.block("no statement in the encoding %s can name the origin's database: rename it to ASCII characters", p.Encoding)
+	}
 	if isStandby {
 		f.block("the origin is a standby: set host to its primary")
 	}
@@ -347,6 +350,11 @@ func (d *database) inspectRights(ctx context.Context, _ Target, f *Findings) err
 		f.block("there is no way back to PostgreSQL %d: upgrade the origin to version %d%s", d.major, reverseVersion, orNoWayBack)
 	default:
 		checks = append(checks, check{
+			warns, `SELECT name FROM (VALUES ('log_statement', 'all'), ('log_min_duration_statement', '0'),
+				('pg_stat_statements.track', 'all')) s(name, value) WHERE current_setting(name, true) = value`,
+			"because of %s, the origin records the password with which it replicates from the cluster: change that setting" +
+				orNoWayBack,
+		}, check{
 			blocks, `SELECT rolname FROM pg_roles WHERE rolname = 'pg_create_subscription' AND NOT pg_has_role(oid, 'USAGE')
 				UNION SELECT quote_ident(pg_get_userbyid(relowner)) FROM ` + movedTables + ` t
 				WHERE pg_has_role(relowner, 'USAGE') AND NOT pg_has_role(relowner, 'SET')`,
@@ -389,6 +397,25 @@ func (d *database) inspectRoles(ctx context.Context, target Target, f *Findings)
 	}, f)
 }
 
+// inspectRoleRights warns of the attributes and memberships that a declared role has only on the origin.
+func (d *database) inspectRoleRights(ctx context.Context, target Target, f *Findings) error {
+	rights, err := rowsOf[struct{ Role, Right string }](ctx, d, `SELECT rolname::text, attribute
+		FROM pg_roles, LATERAL (VALUES ('LOGIN', rolcanlogin), ('CREATEDB', rolcreatedb), ('CREATEROLE', rolcreaterole),
+			('REPLICATION', rolreplication), ('BYPASSRLS', rolbypassrls)) a(attribute, has) WHERE has
+		UNION SELECT pg_get_userbyid(member), 'IN ROLE ' || pg_get_userbyid(roleid) FROM pg_auth_members
+			WHERE pg_get_userbyid(roleid) !~ `+providerRoles+` ORDER BY 1, 2`)
+	var missing []string
+	for _, r := range rights {
+		if declared, isDeclared := target.Rights[r.Role]; isDeclared && !slices.Contains(declared, r.Right) {
+			missing = append(missing, r.Role+" "+r.Right)
+		}
+	}
+	if len(missing) > 0 {
+		f.warn("these rights of roles stay behind: %s; add each to its role block", commas(missing))
+	}
+	return err
+}
+
 func (d *database) inspectSettings(ctx context.Context, target Target, f *Findings) error {
 	type setting struct {
 		Role       string
@@ -425,6 +452,10 @@ func (d *database) inspectObjects(ctx context.Context, f *Findings) error {
 	if err := d.runChecks(ctx, objectChecks, f); err != nil {
 		return err
 	}
+	// The probes call functions of the application, which must not run as the cluster's superuser.
+	if d.side != OnOrigin {
+		return nil
+	}
 	type probe struct{ Object, Query string }
 	// These problems show only when a statement is planned or run. The subscriber has an empty search_path too.
 	for _, c := range []check{
@@ -447,7 +478,11 @@ func (d *database) inspectObjects(ctx context.Context, f *Findings) error {
 		}
 		for _, p := range probes {
 			const undefinedFunction = "42883"
-			err := d.PgConn().Exec(ctx, p.Query).Close()
+			// A transaction that has run a query cannot become writable, and the rollback undoes any setting.
+			err := d.PgConn().Exec(ctx, "BEGIN READ ONLY; SELECT 1; "+p.Query).Close()
+			if err := d.run(ctx, "ROLLBACK"); err != nil {
+				return err
+			}
 			switch {
 			case session.HasCode(err, undefinedFunction, undefinedTable, undefinedObject):
 				f.block(c.message, p.Object, err)

@@ -104,6 +104,12 @@ func brokenf(format string, args ...any) error {
 // needs no quotes.
 func (m *Move) name() string { return pg.MovePrefix + m.ID }
 
+// markersName is that of the publication of the move's own tables, which both sides always send.
+func (m *Move) markersName() string { return m.name() + "_markers" }
+
+// publications lists both publications of a side.
+func (m *Move) publications() string { return m.name() + ", " + m.markersName() }
+
 func (m *Move) slotPrefix() string { return pg.MoveSlotPrefix + m.ID + "_" }
 
 // guardSlot is the slot on the origin that trails the changes which no failover of the cluster can lose.

@@ -44,11 +44,16 @@ const largeObjects = "large objects"
 // Columns are represented by the transaction that has last changed them, because ALTER TYPE ... USING can change all rows
 // and leave the definition as it was. Everything else is represented by its content, so that routine maintenance such as
 // REINDEX CONCURRENTLY is no change.
-func (m *Move) fingerprint() string {
+func (d *database) fingerprint() string {
+	m := d.move
+	ofDatabase := ""
+	if d.side == OnOrigin { // on the cluster, the spec changes these
+		ofDatabase = m.databaseParts()
+	}
 	return `WITH r AS ` + userRelations + `, n AS ` + userSchemas + `,
 of_relation(oid, part) AS (
   SELECT oid, concat_ws(' ', oid, relkind, relowner, relacl, relpersistence, relreplident, relrowsecurity,
-    relforcerowsecurity, relpartbound) FROM r
+    relforcerowsecurity, relpartbound, CASE relkind WHEN 'v' THEN reloptions END) FROM r
   UNION ALL SELECT attrelid, concat_ws(' ', attnum, xmin) FROM pg_attribute WHERE attnum > 0
   UNION ALL SELECT indrelid, concat_ws(' ', indkey, indclass, indcollation, indoption, indisunique, indisprimary,
     indisreplident, indexprs, indpred) FROM pg_index WHERE indisvalid
@@ -75,8 +80,29 @@ parts(object, part) AS (
   UNION ALL SELECT format('schema %I', nspname), concat_ws(' ', oid, nspowner, nspacl) FROM n
   UNION ALL SELECT format('extension %I', extname), extversion FROM pg_extension
   UNION ALL SELECT 'default privileges', d::text FROM pg_default_acl d
+  UNION ALL SELECT coalesce(pg_describe_object(classid, objid, 0), 'an object'), objid::text FROM pg_depend JOIN n ON n.oid = refobjid
+    WHERE refclassid = 'pg_namespace'::regclass AND classid = ANY ('{pg_operator, pg_opclass, pg_opfamily, pg_collation,
+      pg_conversion, pg_ts_config, pg_ts_dict}'::regclass[])
+  UNION ALL SELECT 'casts', c::text FROM pg_cast c WHERE oid >= 16384
+  UNION ALL SELECT format('server %I', srvname), s::text FROM pg_foreign_server s` + ofDatabase + `
   UNION ALL (SELECT '` + largeObjects + `', '' FROM pg_largeobject_metadata LIMIT 1))
 SELECT object COLLATE "C" AS object, sum(hashtextextended(part COLLATE "C", 0)) AS digest FROM parts GROUP BY 1`
+}
+
+// databaseParts returns the branches of fingerprint for the privileges and settings of the origin's database. They are
+// the same with and without a fence, and omit those of the move's role.
+func (m *Move) databaseParts() string {
+	return `
+  UNION ALL SELECT 'privileges on the database', privilege || ' ' || role FROM (
+    SELECT privilege_type, CASE grantee WHEN 0 THEN '' ELSE pg_get_userbyid(grantee) END::text
+      FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE datname = current_database()
+      AND (privilege_type <> 'CONNECT' OR to_regnamespace('` + pg.FenceSchema + `') IS NULL)
+    UNION SELECT 'CONNECT', g ->> 'role'
+      FROM jsonb_array_elements(obj_description(to_regnamespace('` + pg.FenceSchema + `'), 'pg_namespace')::jsonb -> 'grants') g
+    ) p(privilege, role) WHERE role <> ALL (` + textArray([]string{m.Origin.User, m.Cluster.PoolerRole}) + `)
+  UNION ALL SELECT 'settings of the database', concat_ws(' ', setrole, setconfig) FROM pg_db_role_setting
+    WHERE setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database())
+    AND pg_get_userbyid(setrole) <> session_user`
 }
 
 // saveBaseline stores the present schema as the one against which schemaChanges compares.
@@ -86,7 +112,7 @@ func (d *database) saveBaseline(ctx context.Context) error {
 
 func (d *database) replaceBaseline(ctx context.Context) error {
 	table := d.move.name() + ".baseline"
-	return d.run(ctx, "DELETE FROM "+table, "INSERT INTO "+table+" "+d.move.fingerprint())
+	return d.run(ctx, "DELETE FROM "+table, "INSERT INTO "+table+" "+d.fingerprint())
 }
 
 // schemaChanges describes the first objects that differ from the baseline. Subscriptions do not carry such changes, and
@@ -95,7 +121,7 @@ func (d *database) schemaChanges(ctx context.Context) ([]string, error) {
 	changes, err := d.list(ctx, `SELECT object || CASE WHEN was.digest IS NULL THEN ' (new)'
 			WHEN now.digest IS NULL THEN ' (dropped)' ELSE '' END
 		FROM (SELECT object COLLATE "C" AS object, digest FROM `+d.move.name()+`.baseline) was
-		FULL JOIN (`+d.move.fingerprint()+`) now USING (object)
+		FULL JOIN (`+d.fingerprint()+`) now USING (object)
 		WHERE was.digest IS DISTINCT FROM now.digest AND object <> ALL (`+textArray(d.move.LeaveBehind)+`) ORDER BY 1`)
 	return firstOf(changes), err
 }
@@ -104,7 +130,11 @@ func (d *database) schemaChanges(ctx context.Context) ([]string, error) {
 func (d *database) requireSameSchema(ctx context.Context) error {
 	changes, err := d.schemaChanges(ctx)
 	if len(changes) > 0 {
-		return fmt.Errorf("the schema has changed on the %s: %s", d.side, commas(changes))
+		remedy := "make the same change on the other side and cut over with --accept-schema"
+		if d.side == OnOrigin {
+			remedy = "run ramctrl move restart, or " + remedy
+		}
+		return fmt.Errorf("the schema has changed on the %s: %s (%s)", d.side, commas(changes), remedy)
 	}
 	return err
 }
@@ -128,14 +158,36 @@ const (
 	publishTimeout = time.Minute
 )
 
-// publish creates the publication unless it exists, and adds all tables to it. Its locks block no reads or writes.
+// publishedActions returns the option publish of this side's publication, as a literal. Only the side that serves sends
+// rows, so that a superuser's write to the fenced side cannot change the live one.
+func (d *database) publishedActions() string {
+	if d.side == d.move.Serving {
+		return "'insert, update, delete, truncate'"
+	}
+	return "''"
+}
+
+// setPublishedActions applies publishedActions in the current transaction, if the side has the publication. The sender
+// decodes each transaction with the option that was in effect when it ran.
+func (d *database) setPublishedActions(ctx context.Context) error {
+	name := d.move.name()
+	stale, err := d.list(ctx, fmt.Sprintf("SELECT pubname::text FROM pg_publication WHERE pubname = %s AND pubinsert <> %t",
+		literal(name), d.side == d.move.Serving))
+	if len(stale) == 0 {
+		return err
+	}
+	return d.run(ctx, fmt.Sprintf("ALTER PUBLICATION %s SET (publish = %s)", name, d.publishedActions()))
+}
+
+// publish creates the publications unless they exist, and adds all tables. Its locks block no reads or writes.
 func (d *database) publish(ctx context.Context) error {
 	name := d.move.name()
 	var exists bool
 	err := d.get(ctx, "SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = "+literal(name)+")", &exists)
 	if err == nil && !exists {
 		err = d.claim(ctx, func() error {
-			return d.run(ctx, fmt.Sprintf("CREATE PUBLICATION %[1]s FOR TABLE %[1]s.marker, %[1]s.barrier", name))
+			return d.run(ctx, fmt.Sprintf("CREATE PUBLICATION %s WITH (publish = %s)", name, d.publishedActions()),
+				fmt.Sprintf("CREATE PUBLICATION %[1]s FOR TABLE %[2]s.marker, %[2]s.barrier", d.move.markersName(), name))
 		})
 	}
 	if err != nil {

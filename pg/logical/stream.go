@@ -194,9 +194,12 @@ func (l *Link) attach(ctx context.Context) error {
 		return err
 	}
 	for _, d := range []*database{l.origin, l.cluster} {
-		if err := d.claim(ctx, nil); errors.Is(err, errNoSchema) {
+		// The side that no longer serves stops publishing here. Its last rows were drained before the cutover was committed.
+		err := d.claim(ctx, func() error { return d.setPublishedActions(ctx) })
+		if errors.Is(err, errNoSchema) {
 			return brokenf("%w", err)
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -363,7 +366,7 @@ func (l *Link) attachReverse(ctx context.Context) error {
 	m := l.move
 	if !m.reverses() {
 		return errors.Join(l.origin.dropSubscription(ctx), l.cluster.dropSlots(ctx, "true"),
-			l.cluster.run(ctx, "DROP PUBLICATION IF EXISTS "+m.name()))
+			l.cluster.run(ctx, "DROP PUBLICATION IF EXISTS "+m.publications()))
 	}
 	reader := m.Cluster.Reader
 	if _, err := reader.Ensure(ctx, l.cluster.Conn); err != nil {
@@ -429,7 +432,7 @@ func (m *Move) createSubscription(connection, slot string, major int, enabled bo
 		// Without streaming, one worker applies whole transactions in order, which the comparison relies on.
 		options += ", origin = none, streaming = off"
 	}
-	return fmt.Sprintf("CREATE SUBSCRIPTION %[1]s CONNECTION %[2]s PUBLICATION %[1]s WITH (%[3]s)", m.name(), connection, options)
+	return fmt.Sprintf("CREATE SUBSCRIPTION %s CONNECTION %s PUBLICATION %s WITH (%s)", m.name(), connection, m.publications(), options)
 }
 
 // writeMarker commits a new marker on a side, and returns its value.

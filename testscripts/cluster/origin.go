@@ -132,6 +132,7 @@ func (o *Origin) Stop() {
 func (o *Origin) AdminIn(database string, statements ...string) string {
 	o.c.t.Helper()
 	args := []string{"-XAtqw", "-v", "ON_ERROR_STOP=1", "-h", o.c.unmanagedDir(o.Name), "-U", OriginAdmin, "-d", database}
+	args = append(args, "-c", "SET ROLE NONE") // the database may have a default role
 	for _, sql := range statements {
 		args = append(args, "-c", sql)
 	}

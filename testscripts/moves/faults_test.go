@@ -159,7 +159,8 @@ func TestMoveProtectsItsOrigin(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
 	s := newScenario(t, cluster.OneNode, 17)
-	s.origin.App("CREATE TABLE bulk (id serial PRIMARY KEY, filler text)")
+	// The default role must not apply to the worker of the way back.
+	s.origin.App("CREATE TABLE bulk (id serial PRIMARY KEY, filler text)", "ALTER DATABASE shop SET role = app")
 	untouched := s.origin.Footprint()
 	ledger := s.startLedger(t)
 	restart := func() {
@@ -181,6 +182,15 @@ func TestMoveProtectsItsOrigin(t *testing.T) {
 		s.awaitFollowing(spec.SideOrigin)
 		s.origin.App("REINDEX TABLE CONCURRENTLY bulk", "VACUUM FULL bulk", "TRUNCATE bulk", "CREATE TEMP TABLE t (n int)")
 		s.CtlOK("move", "compare", "shop")
+		for _, c := range []struct{ change, object, undo string }{
+			{"REVOKE CONNECT ON DATABASE shop FROM PUBLIC", "privileges on the database", "GRANT CONNECT ON DATABASE shop TO PUBLIC"},
+			{"ALTER DATABASE shop SET work_mem = '5MB'", "settings of the database", "ALTER DATABASE shop RESET work_mem"},
+			{`CREATE COLLATION plain FROM "C"`, "collation public.plain", "DROP COLLATION plain"},
+		} {
+			s.origin.App(c.change)
+			s.checkFailure(s.cutOver("--skip-comparison"), c.object, "--accept-schema")
+			s.origin.App(c.undo)
+		}
 		s.origin.App("INSERT INTO bulk (filler) VALUES ('a')", "ALTER TABLE bulk ALTER filler TYPE text USING upper(filler)")
 		s.checkFailure(s.cutOver("--skip-comparison"), "the schema has changed on the origin: table public.bulk")
 		s.awaitMove("the change is reported", func(m moveStatus) bool { return len(m.SchemaChanges) > 0 })

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -31,7 +33,7 @@ var changeRows = []string{
 
 // checkRejections checks that the plan names every harmful object, and that it changes nothing.
 func (s *scenario) checkRejections(t *testing.T, attributes ...string) {
-	s.origin.Admin("CREATE ROLE undeclared", "REVOKE pg_signal_backend FROM mover")
+	s.origin.Admin("CREATE ROLE undeclared", "REVOKE pg_signal_backend FROM mover", "ALTER ROLE app BYPASSRLS", "GRANT undeclared TO app")
 	s.origin.App(readSQL(t, "harmful"))
 	before := s.origin.Footprint()
 	plan := s.Plan(s.with(attributes...))
@@ -59,12 +61,14 @@ func (s *scenario) checkRejections(t *testing.T, attributes ...string) {
 			t.Errorf("no rejection has %q:\n%s", parts, text)
 		}
 	}
-	cluster.CheckContains(t, strings.Join(plan.Warnings, "\n"), "max_slot_wal_keep_size", "DateStyle of the database", "rds_superuser")
+	cluster.CheckContains(t, strings.Join(plan.Warnings, "\n"), "max_slot_wal_keep_size", "DateStyle of the database", "rds_superuser",
+		"app BYPASSRLS, app IN ROLE undeclared")
 	if !plan.Rejected() || s.origin.Footprint() != before {
 		t.Errorf("the plan is not rejected, or has changed the origin:\n%s", s.origin.Footprint())
 	}
 	// The user mapping stays, and is left behind.
-	s.origin.Admin("DROP SCHEMA harmful CASCADE", "SELECT lo_unlink(4711)", "DROP ROLE undeclared", "GRANT pg_signal_backend TO mover")
+	s.origin.Admin("DROP SCHEMA harmful CASCADE", "SELECT lo_unlink(4711)", "DROP ROLE undeclared", "GRANT pg_signal_backend TO mover",
+		"ALTER ROLE app NOBYPASSRLS")
 }
 
 const leaveMapping = `leave_behind = ["user mapping app on elsewhere"]`
@@ -129,12 +133,10 @@ func TestMove(t *testing.T) {
 		s.CtlOK("move", "compare", "shop")
 	})
 	s.Part("a difference prevents the cutover", func(t *testing.T) {
-		// The changes are not replicated, because they seem to come from the other side.
-		const unreplicated = "SELECT pg_replication_origin_create('test'), pg_replication_origin_session_setup('test')"
-		s.inCopy(unreplicated, "UPDATE public.remarks SET amount = 1.000 WHERE amount::text = '1.00'")
+		s.inCopy("UPDATE public.remarks SET amount = 1.000 WHERE amount::text = '1.00'") // it must not reach the origin
 		s.checkFailure(s.cutOver(), "table public.remarks has other values on the cluster", "the origin still serves")
 		s.checkFailure(s.cutOver("--skip-comparison"), "no passed comparison")
-		s.inCopy("SELECT pg_replication_origin_session_setup('test')", "UPDATE public.remarks SET amount = 1.00 WHERE amount::text = '1.000'")
+		s.inCopy("UPDATE public.remarks SET amount = 1.00 WHERE amount::text = '1.000'")
 		s.CtlOK("move", "compare", "shop")
 	})
 
@@ -159,9 +161,15 @@ func TestMove(t *testing.T) {
 		checkUndisturbed(t)
 	})
 	s.Part("pooled clients only wait for the cutover", func(t *testing.T) {
+		unusual := s.openUnusualSessions()
 		result := s.cutOver()
 		if t.Log(result); result.Code != 0 {
 			t.Fatal(s.Dump())
+		}
+		for description, conn := range unusual {
+			if conn.Exec(t.Context(), "SELECT 1").Close() == nil {
+				t.Errorf("%s has outlived the fence", description)
+			}
 		}
 		s.checkOnlyOpen(spec.SideCluster)
 		s.checkLedger(ledger, spec.SideCluster)
@@ -187,6 +195,11 @@ func TestMove(t *testing.T) {
 		s.checkOnlyOpen(spec.SideCluster)
 		s.checkEqualContents()
 	})
+	s.Part("a write to the fenced origin does not reach the cluster", func(*testing.T) {
+		s.CtlOK("move", "compare", "shop")
+		s.origin.Admin("DELETE FROM remarks")
+		s.checkFailure(s.Ctl("move", "compare", "shop"), "table public.remarks", "and 0 on the origin")
+	})
 	s.Part("the removal leaves only the fence", func(t *testing.T) {
 		s.Apply(s.withBlock(""))
 		s.checkOnlyOpen(spec.SideCluster)
@@ -203,6 +216,24 @@ func TestMove(t *testing.T) {
 			}
 		}
 	})
+}
+
+// openUnusualSessions opens sessions on the origin that are easily overlooked, and returns them by their description.
+func (s *scenario) openUnusualSessions() map[string]*pgconn.PgConn {
+	connect := func(user, parameters string) *pgconn.PgConn {
+		s.origin.Admin(fmt.Sprintf("CREATE ROLE %s LOGIN REPLICATION PASSWORD 'secret'", user))
+		conn, err := pgconn.Connect(s.T().Context(),
+			fmt.Sprintf("host=%s dbname=shop user=%s password=secret %s", s.origin.Host(), user, parameters))
+		if err != nil {
+			s.T().Fatal(err)
+		}
+		s.origin.Admin("DROP ROLE " + user)
+		return conn
+	}
+	return map[string]*pgconn.PgConn{
+		"a session of a dropped role": connect("leased", ""),
+		"a replication connection":    connect("consumer", "replication=database"),
+	}
 }
 
 func (s *scenario) signal(pid int, signal syscall.Signal) {

@@ -100,9 +100,11 @@ func superuserOf(c *spec.Cluster) string {
 // targetOf describes the database that a spec declares.
 func targetOf(c *spec.Cluster, db spec.Database) logical.Target {
 	target := logical.Target{Major: c.Postgres.Version, Declares: c.DeclaresSetting, Roles: []string{superuserOf(c)}}
+	target.Rights = map[string][]string{}
 	for _, r := range c.Roles {
 		if r.Ensure != spec.Absent {
 			target.Roles = append(target.Roles, r.Name)
+			target.Rights[r.Name] = rightsOf(r)
 		}
 	}
 	declared := target.Roles
@@ -116,6 +118,21 @@ func targetOf(c *spec.Cluster, db spec.Database) logical.Target {
 		return objects.CreateDatabase(want, cmp.Or(owner, superuserOf(c)))
 	}
 	return target
+}
+
+// rightsOf returns the entry of a role in logical.Target.Rights.
+func rightsOf(r spec.Role) (rights []string) {
+	for attribute, has := range map[string]bool{
+		"LOGIN": r.Login, "CREATEDB": r.CreateDB, "CREATEROLE": r.CreateRole, "REPLICATION": r.Replication, "BYPASSRLS": r.BypassRLS,
+	} {
+		if has {
+			rights = append(rights, attribute)
+		}
+	}
+	for _, m := range r.AllMemberships() {
+		rights = append(rights, "IN ROLE "+m.Name)
+	}
+	return rights
 }
 
 // withDefaults returns a database block with the origin's encoding and locales where it has none.
