@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -24,8 +25,9 @@ func SampleOf(activity pg.Activity) Sample {
 	own := pgconf.OwnRoles()
 	for _, b := range activity.Backends {
 		isSession := b.Type == pg.BackendClient || b.Type == pg.BackendWALSender
+		isOwn := slices.Contains(own, b.User) || strings.HasPrefix(b.User, pg.MovePrefix)
 		// A session has no user until it is authenticated.
-		if !isSession || b.User == "" || slices.Contains(own, b.User) {
+		if !isSession || b.User == "" || isOwn {
 			continue
 		}
 		sample[state.ClientKind{Client: pg.Client{

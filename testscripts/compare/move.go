@@ -30,7 +30,6 @@ const (
 	moveMetric     = "move"
 	baselineMetric = "baseline"
 	pgcopydbMetric = "pgcopydb"
-	provenMetric   = "move_and_comparison"
 )
 
 var cutoverSection = section{
@@ -57,12 +56,12 @@ var upgradeSection = section{
 var copySection = section{
 	title: "Copy of a moved database",
 	method: "Two tables with three indexes each, of 15 MB for each unit of `BACKUP_SCALE`, are copied into one node with " +
-		"two jobs. The CPU time is that of both servers, of ramd, and of the programs that copy. ram's includes its plan.",
+		"two jobs. The CPU time is that of both servers, of ramd, and of the programs that copy. ram's includes its plan, " +
+		"but not its comparison.",
 	contenders: []*contender{ramMove},
 	summary:    &metric{title: "CPU time", unit: "s"},
 	metrics: []metric{
 		{name: moveMetric, title: "ram"},
-		{name: provenMetric, title: "ram, with its first comparison"},
 		{name: baselineMetric, title: "Plain subscription"},
 		{name: pgcopydbMetric, title: "pgcopydb"},
 	},
@@ -253,16 +252,15 @@ func measureCopy(t *testing.T, o Options) sample {
 	s.declare("--detach")
 	s.awaitTrue("postgres", 200*time.Millisecond, "SELECT EXISTS (SELECT FROM pg_subscription)")
 	measured[moveMetric] = (s.cpuTime() - began).Seconds()
-	s.declare()
-	measured[provenMetric] = (s.cpuTime() - began).Seconds()
+	s.declare() // waits for the rollout
 	s.Apply(s.base.String())
 
-	s.Exec("a", "DROP DATABASE shop WITH (FORCE)", "CREATE DATABASE other", "CHECKPOINT")
+	s.ExecIn("a", "postgres", "DROP DATABASE shop WITH (FORCE)", "CREATE DATABASE other", "CHECKPOINT")
 	began = s.cpuTime()
 	s.runPgcopydb("other")
 	measured[pgcopydbMetric] = (s.cpuTime() - began).Seconds()
 
-	s.Exec("a", "DROP DATABASE other", "CREATE DATABASE other", "CHECKPOINT")
+	s.ExecIn("a", "postgres", "DROP DATABASE other", "CREATE DATABASE other", "CHECKPOINT")
 	s.ExecIn("a", "other", fmt.Sprintf(copiedTable, "orders", 0), fmt.Sprintf(copiedTable, "returns", 0))
 	began = s.cpuTime()
 	s.subscribe("other", "orders, returns")

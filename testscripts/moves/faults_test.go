@@ -246,7 +246,7 @@ func TestMoveProtectsItsOrigin(t *testing.T) {
 		removed := s.withBlock("")
 		cluster.CheckContains(t, strings.Join(s.Plan(removed).Warnings, "\n"), "pg_drop_replication_slot")
 		since := s.LastEvent()
-		s.Apply(removed)
+		s.checkFailure(s.TryApply(removed), "the origin was not cleaned up", "pg_drop_replication_slot")
 		event := s.AwaitEvent(since, "the origin was not cleaned up")
 		s.origin.Start()
 		s.origin.Admin("SET SESSION AUTHORIZATION mover", regexp.MustCompile(`.* as mover: `).ReplaceAllString(event.Reason, ""))
