@@ -19,12 +19,13 @@ type setup struct {
 	Machine  string `json:"machine"`
 }
 
-var versionNumber = regexp.MustCompile(`\d+(\.\d+)+`)
+// versionNumber matches a version with the character before it, so that it does not match the time of a log line.
+var versionNumber = regexp.MustCompile(`(?:^|[\sv])\d+(\.\d+)+`)
 
 // noteVersion adds the version that a command prints to the setup, and returns it.
 func (d *deployment) noteVersion(product, program, argument string) string {
 	out, err := exec.Command(program, argument).CombinedOutput()
-	version := versionNumber.FindString(string(out))
+	version := strings.TrimLeft(versionNumber.FindString(string(out)), " \t\nv")
 	if version == "" {
 		d.T().Fatalf("%s %s printed no version (error: %v); make compare installs it", program, argument, err)
 	}
