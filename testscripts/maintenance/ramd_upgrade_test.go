@@ -160,6 +160,7 @@ func newRollingUpgrade(t *testing.T, older, newer build, url, key string) *rolli
 	s := cluster.ThreeNodes
 	s.AutoFailover = true
 	s.Lease = time.Minute // the primary keeps running while all ramds are stopped
+	s.Initdb = true       // the plan of a move runs it too
 	s.Postgres = "    hba = [\"host all,replication all all trust\"]\n"
 	u := &rollingUpgrade{older: older, newer: newer, installed: map[string]build{}}
 	u.spec = s.WithBackups(cluster.EncryptedRepository(url, key)).String()
