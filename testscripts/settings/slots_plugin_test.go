@@ -59,8 +59,9 @@ func TestSlotThatCannotBeCreatedIsNotShownAsDone(t *testing.T) {
 	}
 
 	c.Part("apply ends with the error", func(t *testing.T) {
-		r := c.TryApply(slotWithPlugin(s, "no_such").String(), "--timeout", "90s")
-		cluster.CheckContains(t, r.Stderr, "is stuck", "no_such")
+		// The plan finds this library, but it is not an output plugin.
+		r := c.TryApply(slotWithPlugin(s, "plpgsql").String(), "--timeout", "90s")
+		cluster.CheckContains(t, r.Stderr, "is stuck", "_PG_output_plugin_init")
 		checkNotDone(t)
 		c.Apply(s.String(), "--allow-destroy")
 	})
