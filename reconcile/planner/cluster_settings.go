@@ -139,12 +139,19 @@ func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current st
 		return false // the server was restarted and has exited since
 	}
 	complete := view.HasApplied(current) && !view.Report.AwaitsRestart(current)
-	if n.Name != d.primary.Name && step == state.StepRunning {
+	// A primary that lacks its address accepts no standby until its own restart, which waits for those of the standbys.
+	canStream := n.Name != d.primary.Name && !d.lacksOwnAddress(d.primary)
+	if canStream && step == state.StepRunning {
 		// Streaming is required only while the run shows the restart as running. A later disconnection is not part of
 		// the restart.
 		complete = complete && view.Follows(current)
 	}
 	return !complete && view.Report.Data.State == pg.DirCluster
+}
+
+// lacksOwnAddress reports whether a server has failed to bind its node's address, so that no other node can connect.
+func (d *cluster) lacksOwnAddress(n spec.Node) bool {
+	return slices.ContainsFunc(d.obs.Nodes[n.Name].Report.Unbound, func(u state.UnboundAddress) bool { return u.Address == n.Host })
 }
 
 // effectOfStopping returns the effect of stopping the server of n.

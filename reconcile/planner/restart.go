@@ -216,11 +216,6 @@ func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
 	})
 }
 
-// lacksOwnAddress reports whether a server has failed to bind its node's address, so that no other node can connect.
-func (d *restartPlanner) lacksOwnAddress(n spec.Node) bool {
-	return slices.ContainsFunc(d.obs.Nodes[n.Name].Report.Unbound, func(u state.UnboundAddress) bool { return u.Address == n.Host })
-}
-
 // listensElsewhere reports whether a node has moved to another address, and its server still listens on the old one.
 func (d *restartPlanner) listensElsewhere(n spec.Node) bool {
 	listens := d.obs.Nodes[n.Name].Report.Server.Settings[pgconf.ListenSetting]

@@ -220,3 +220,39 @@ func TestALaggingStandbyDoesNotKeepOthersOutOfADegradedSyncSet(t *testing.T) {
 		t.Errorf("got %+v, want a change to %+v", s, want)
 	}
 }
+
+// Node b has been restarted with the new settings, but no standby streams.
+func TestARestartedStandbyNeedNotStreamFromAPrimaryThatLacksItsAddress(t *testing.T) {
+	for _, lacksAddress := range []bool{false, true} {
+		w := reconciletest.ConvergedWorld(t, "a b c")
+		if err := w.Accept(reconciletest.MustSpec(t, "a b c; shared_buffers=1GB")); err != nil {
+			t.Fatal(err)
+		}
+		for w.Record.Assignments["b"].Restart == 0 {
+			w.Rounds(1)
+		}
+		rec := w.Record // its run shows the restart of b as running
+		for !w.Observed().Nodes["b"].Report.StartedFor(rec.Assignments["b"]) {
+			w.Rounds(1)
+		}
+		obs := w.Observed()
+		for _, name := range []string{"b", "c"} {
+			standby := obs.Nodes[name]
+			standby.Report.Server.Receiver = nil
+			obs.Nodes[name] = standby
+		}
+		if lacksAddress {
+			primary := obs.Nodes["a"]
+			primary.Report.Unbound = []state.UnboundAddress{{Address: rec.Spec.Nodes[0].Host}}
+			obs.Nodes["a"] = primary
+		}
+
+		plan := planner.Diff(rec.Spec, rec, obs)
+		if _, inProgress := stepOf(plan, "restart/b"); inProgress == lacksAddress {
+			t.Errorf("the primary lacks its address: %t, but the restart of b is in progress: %t", lacksAddress, inProgress)
+		}
+		if next, _ := stepOf(plan, "restart/c"); (next.Change() != nil) != lacksAddress {
+			t.Errorf("the primary lacks its address: %t, but the restart of c is %+v", lacksAddress, next)
+		}
+	}
+}
