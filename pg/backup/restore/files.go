@@ -216,7 +216,7 @@ func (f *fileFetcher) add(ctx context.Context, file blocks.File) error {
 	if choice != Whole {
 		return target.leaveOut(name, file.Size, choice)
 	}
-	to, err := target.create(name, file.Size)
+	to, err := target.create(name, file)
 	if err != nil {
 		return err
 	}

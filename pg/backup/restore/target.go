@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -18,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/blocks"
 	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
@@ -197,8 +199,9 @@ type targetFile interface {
 	io.Closer
 }
 
-// create creates a file that consists of size zeros.
-func (d *target) create(name string, size int64) (targetFile, error) {
+// create creates a file that has the size of content, and consists of zeros.
+func (d *target) create(name string, content blocks.File) (targetFile, error) {
+	size := content.Size
 	if err := d.makeDir(filepath.Dir(name)); err != nil {
 		return nil, err
 	}
@@ -207,11 +210,11 @@ func (d *target) create(name string, size int64) (targetFile, error) {
 			return nil, fmt.Errorf("%w: %s has %d bytes in the backup, but the limit is %d; restore another backup",
 				backup.ErrDamaged, name, size, maxLastFile)
 		}
-		content := make(memoryFile, size)
+		inMemory := make(memoryFile, size)
 		d.mu.Lock()
-		d.last[name] = content
+		d.last[name] = inMemory
 		d.mu.Unlock()
-		return content, nil
+		return inMemory, nil
 	}
 	f, err := d.createFile(name)
 	if err != nil {
@@ -221,6 +224,7 @@ func (d *target) create(name string, size int64) (targetFile, error) {
 		f.Close()
 		return nil, err
 	}
+	f.pending = pendingRangesOf(content)
 	return f, nil
 }
 
@@ -264,10 +268,52 @@ func (memoryFile) Close() error { return nil }
 // short. See https://man7.org/linux/man-pages/man2/sync_file_range.2.html.
 type diskFile struct {
 	*os.File
-	written []atomic.Int32 // bytes in each range of writeBackInterval; set by allocate
+	pending pendingRanges
 }
 
 const writeBackInterval = 4 << 20 // bytes
+
+// pendingRanges has the bytes that have yet to be written in each whole range of writeBackInterval of a file. It is safe
+// for concurrent use.
+type pendingRanges []atomic.Int32
+
+// pendingRangesOf counts only the extents of a file, because its blocks of zeros need no write.
+func pendingRangesOf(file blocks.File) pendingRanges {
+	p := make(pendingRanges, file.Size/writeBackInterval)
+	for _, e := range file.Extents {
+		for i, bytes := range p.split(int64(e.Block)*blocks.Size, int64(e.Count)*blocks.Size) {
+			p[i].Add(bytes)
+		}
+	}
+	return p
+}
+
+// split yields the index of each range that overlaps length bytes at offset, and the bytes of that overlap.
+func (p pendingRanges) split(offset, length int64) iter.Seq2[int64, int32] {
+	end := min(offset+length, int64(len(p))*writeBackInterval)
+	return func(yield func(int64, int32) bool) {
+		for at := offset; at < end; {
+			i := at / writeBackInterval
+			next := min(end, (i+1)*writeBackInterval)
+			if !yield(i, int32(next-at)) {
+				return
+			}
+			at = next
+		}
+	}
+}
+
+// written records a write, and returns the offsets of the ranges that it has completed.
+func (p pendingRanges) written(offset, length int64) (completed []int64) {
+	for i, bytes := range p.split(offset, length) {
+		// The count can become negative, because zeros are written if they are copied from a basis.
+		left := p[i].Add(-bytes)
+		if left <= 0 && left+bytes > 0 {
+			completed = append(completed, i*writeBackInterval)
+		}
+	}
+	return completed
+}
 
 // allocate sets the size of the file and reserves its space. Blocks of zeros are never written, and the others arrive in
 // any order, so the file would otherwise be sparse and fragmented.
@@ -275,7 +321,6 @@ func (f *diskFile) allocate(size int64) error {
 	if size == 0 {
 		return nil
 	}
-	f.written = make([]atomic.Int32, size/writeBackInterval)
 	err := unix.Fallocate(int(f.Fd()), 0, 0, size)
 	for errors.Is(err, unix.EINTR) {
 		err = unix.Fallocate(int(f.Fd()), 0, 0, size)
@@ -293,16 +338,11 @@ func (f *diskFile) allocate(size int64) error {
 // blocks do not cause scattered I/O.
 func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 	n, err := f.File.WriteAt(p, offset)
-	for at, end := offset, offset+int64(n); at < end && at/writeBackInterval < int64(len(f.written)); {
-		i := at / writeBackInterval
-		next := min(end, (i+1)*writeBackInterval)
-		if f.written[i].Add(int32(next-at)) == writeBackInterval {
-			_ = unix.SyncFileRange(int(f.Fd()), i*writeBackInterval, writeBackInterval, unix.SYNC_FILE_RANGE_WRITE)
-			if err := f.awaitWriteBack(next - maxWriteBack); err != nil {
-				return n, err
-			}
+	for _, start := range f.pending.written(offset, int64(n)) {
+		_ = unix.SyncFileRange(int(f.Fd()), start, writeBackInterval, unix.SYNC_FILE_RANGE_WRITE)
+		if err := f.awaitWriteBack(start + writeBackInterval - maxWriteBack); err != nil {
+			return n, err
 		}
-		at = next
 	}
 	return n, err
 }
