@@ -15,7 +15,7 @@ type Reports struct {
 	UnreachableAfter time.Duration
 
 	nodes     map[string]*nodeReports
-	lastSent  map[string]time.Time    // by application name, the last report that had a walsender for a standby
+	lastSent  map[string]time.Time    // by application name, the last report of any node with a walsender for a standby
 	confirmed map[string]confirmation // by application name
 	written   walHistory
 }
@@ -112,7 +112,7 @@ func (rs *Reports) Latest(node string, now time.Time) NodeView {
 // Nodes returns Observed.Nodes: the view of every member. A report from an earlier incarnation of a member is omitted.
 func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 	views := make(map[string]NodeView, len(rec.Members))
-	primary := rs.nodes[rec.Primary]
+	primary := rs.of(rec.Members[rec.Primary])
 	primaryRuns := primary != nil && primary.latest.Server.State == pg.ServerRunning
 	primaryWritable := primary != nil && acceptsWrites(primary.latest.Server)
 	for name, m := range rec.Members {
@@ -128,7 +128,7 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 			confirmedAt := rs.confirmed[pg.ApplicationName(name)].at
 			view.UnconfirmedFor = max(0, min(primary.at.Sub(primary.writableSince), primary.at.Sub(confirmedAt)))
 		}
-		if n := rs.nodes[name]; n != nil {
+		if n := rs.of(m); n != nil {
 			view.NewlyWritable = acceptsWrites(n.latest.Server) && n.at.Sub(n.writableSince) < StreamLossLimit
 			if view.Report.Server.Receiver.Streaming() {
 				view.StreamingFor = n.at.Sub(n.streamingSince)
@@ -148,10 +148,16 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 	return views
 }
 
-func (rs *Reports) hasReported(m Member) bool {
+// of returns the reports of a member, or nil if its current incarnation has sent none.
+func (rs *Reports) of(m Member) *nodeReports {
 	n := rs.nodes[m.Name]
-	return n != nil && n.latest.Incarnation == m.Incarnation
+	if n == nil || n.latest.Incarnation != m.Incarnation {
+		return nil
+	}
+	return n
 }
+
+func (rs *Reports) hasReported(m Member) bool { return rs.of(m) != nil }
 
 // Complete reports whether every member in the active site has reported, or has had UnreachableAfter to do so.
 func (rs *Reports) Complete(rec *Record, now time.Time) bool {
