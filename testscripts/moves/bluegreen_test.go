@@ -45,20 +45,21 @@ func TestMoveBetweenClustersUpgradesTheMajorVersion(t *testing.T) {
 	if err := os.WriteFile(password, []byte(cluster.AppPassword), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	specOf := func(major int, blocks string) cluster.Spec {
-		s := cluster.OneNode.OnMajor(t, major)
+	specOf := func(base cluster.Spec, major int, blocks string) cluster.Spec {
+		s := base.OnMajor(t, major)
 		s.Postgres = "hba = [\"hostssl all app,mover 127.0.0.0/8 scram-sha-256\"]\n"
 		s.Parameters = `wal_level = "logical"`
 		s.Cluster += "pooler {}\n" + blocks
 		return s
 	}
-	blue := cluster.NewHealthy(t, specOf(17, fmt.Sprintf(blueBlocks+shopBlocks, password, "")))
+	blueSpec := specOf(cluster.ThreeNodes.WithFailover(), 17, fmt.Sprintf(blueBlocks+shopBlocks, password, ""))
+	blue := cluster.NewHealthy(t, blueSpec)
 	blue.ExecIn("a", "shop", "SET ROLE app; "+workload.CreateLedger)
 
 	// The origin is part of the first spec.
 	origin := fmt.Sprintf("origin {\nhost = %q\nuser = \"mover\"\npassword_file = %q\nca_file = %q\n}\n",
 		blue.Host("a"), password, filepath.Join(blue.StateDir("a"), "ca.crt"))
-	green := cluster.NewHealthy(t, specOf(18, fmt.Sprintf(shopBlocks, password, origin)))
+	green := cluster.NewHealthy(t, specOf(cluster.OneNode, 18, fmt.Sprintf(shopBlocks, password, origin)))
 	ledger := workload.StartLedger(t, workload.Address{Host: green.Host("a"), Port: 6432})
 	ledger.AwaitWrites(t)
 
@@ -81,7 +82,7 @@ func TestMoveBetweenClustersUpgradesTheMajorVersion(t *testing.T) {
 	ledger.AwaitWrites(t)
 
 	green.CtlOK("move", "cutover", "shop", "--auto-approve")
-	green.Apply(specOf(18, fmt.Sprintf(shopBlocks, password, "")).String())
+	green.Apply(specOf(cluster.OneNode, 18, fmt.Sprintf(shopBlocks, password, "")).String())
 	checkFenced(blue, "true")
 	checkFenced(green, "false")
 	ledger.AwaitWrites(t)
@@ -90,4 +91,11 @@ func TestMoveBetweenClustersUpgradesTheMajorVersion(t *testing.T) {
 		t.Errorf("statements of a pooled client have failed: %v", failures)
 	}
 	blue.CheckHealthy()
+
+	// The fence is a part of blue's data, so its next primary has it too.
+	blue.KillTree("a")
+	blue.AwaitNewPrimary("a")
+	blue.Start("a")
+	blue.AwaitConverged()
+	checkFenced(blue, "true")
 }
