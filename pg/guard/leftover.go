@@ -205,9 +205,9 @@ func pidInUse(pid int) bool {
 	return true
 }
 
-// KillLeftovers kills every PostgreSQL process that uses a data directory without a guard: orphans of a dead
-// postmaster, and servers that were started manually. It returns when all have exited, or with an error when ctx is
-// done. It also removes their shared memory if it can be identified.
+// KillLeftovers kills every PostgreSQL process that uses a data directory. It is meant for those that no guard can stop:
+// orphans of a dead postmaster, servers that were started manually, and servers whose guard does not respond. It returns
+// when all have exited, or with an error when ctx is done. It also removes their shared memory if it can be identified.
 func KillLeftovers(ctx context.Context, dataDir string) error {
 	for {
 		found, err := Processes(dataDir)

@@ -239,7 +239,8 @@ func (mon *Monitor) queryServer(ctx context.Context, postmaster int, names []str
 	return result, err
 }
 
-// connectAndQuery opens the cached session if necessary, and runs query. It keeps the session only if it can be reused.
+// connectAndQuery opens the cached session if necessary, and runs query. It closes the session after an error,
+// or if LoginCache.IsReusable rejects it.
 func (mon *Monitor) connectAndQuery(ctx context.Context, postmaster int, names []string) (pg.Server, error) {
 	m := &mon.sessions.cached
 	if m.conn == nil {

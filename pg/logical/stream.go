@@ -159,7 +159,7 @@ func (d *database) checkSlots(ctx context.Context) (retained pg.Bytes, err error
 		coalesce(max(CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_lsn() - restart_lsn END), 0)::bigint,
 		coalesce(bool_or(slot_name = `+literal(needed)+` AND `+slotIsValid+`), false)
 		FROM pg_replication_slots s WHERE starts_with(slot_name, `+literal(m.slotPrefix())+`)`, &isStandby, &retained, &isUsable)
-	// While the cluster is fenced, its slot has nothing to send, and can be created anew.
+	// While the cluster is fenced, its slot has nothing to send, and can be created again.
 	isNeeded := d.side == OnOrigin || m.Serving == OnCluster && m.reverses()
 	switch {
 	case err != nil:
@@ -190,8 +190,11 @@ func (l *Link) attach(ctx context.Context) error {
 		return err
 	}
 	_, hasLogin, err := l.move.Cluster.Programs.User.ReadFile(filepath.Join(l.move.inDataDir(l.move.loginDir()), caFile))
-	if err != nil || l.attached && canStream && hasLogin {
+	if err != nil {
 		return err
+	}
+	if l.attached && canStream && hasLogin {
+		return nil
 	}
 	for _, d := range []*database{l.origin, l.cluster} {
 		// The side that no longer serves stops publishing here. Its last rows were drained before the cutover was committed.

@@ -23,7 +23,7 @@ func (c *chooser) chooseByLease() {
 
 	// If nothing may be lost, only the shutdown checkpoint or the old primary's own promise can change the outcome.
 	promisesMatter := !lossForbidden || c.awaitsSuccessor() || c.isReachable(old.Node)
-	oldBranches := old.WAL.State == state.WALBranching
+	oldBeginsTimeline := old.WAL.State == state.WALBranching
 	oldWALSuffices := len(old.WAL.Missing) == 0 && !c.in.AcceptLoss
 	noTargetRequested := c.in.Kind == state.KindFailover && c.in.Target == ""
 	// A primary that has failed again after such a restart is replaced.
@@ -40,7 +40,9 @@ func (c *chooser) chooseByLease() {
 	case c.expectsPromises() && promisesMatter:
 		// There is no quorum, so any of them may have the most WAL.
 		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
-	case lossless && oldBranches && (lossForbidden || oldWALSuffices):
+	case lossless && oldBeginsTimeline && (lossForbidden || oldWALSuffices):
+		// The old primary runs as a standby to begin a new timeline, so the end of its WAL is known. If it may lack writes,
+		// or an operator accepts a loss, the cases that permit a loss decide instead.
 		c.promote(best, grounds, fmt.Sprintf("it has all WAL of node %s", old.Node), "")
 
 	// The spec requires a quorum that was not in effect yet, so only the old primary's WAL has every write (S2).

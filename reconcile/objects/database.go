@@ -257,7 +257,7 @@ func (d *differ) unreadable(db spec.Database, reason string) {
 	}
 	for _, g := range db.Grants {
 		if len(g.Privileges) > 0 {
-			d.recordGain(db.Path("grant", g.Role), d.role(g.Role))
+			d.recordPrivilegeGain(db.Path("grant", g.Role), d.role(g.Role))
 		}
 	}
 }
@@ -273,7 +273,7 @@ func (d *differ) diffDatabase(want spec.Database, have database, inside *content
 	if owner := s.role(want.Owner); owner != "" && owner != have.Owner {
 		if admitted := s.emit(PhaseContents, path, "ALTER DATABASE %s OWNER TO %s", name, ident(owner)); admitted {
 			s.owner = owner
-			s.recordGain(path, owner)
+			s.recordPrivilegeGain(path, owner)
 		}
 	}
 	if limit := valueOr(want.ConnectionLimit, -1); limit != have.ConnectionLimit {

@@ -433,7 +433,7 @@ func (grants) diff(s *scope) {
 	slices.SortStableFunc(list, func(a, b aclStatement) int { return cmp.Compare(b.depth(), a.depth()) })
 	for _, a := range list {
 		if a.verb == "GRANT" {
-			s.recordGain(a.path, a.role)
+			s.recordPrivilegeGain(a.path, a.role)
 		}
 		if a.grantor == "" {
 			s.emit(PhaseContents, a.path, "%s", a.sql(s.name))

@@ -107,7 +107,7 @@ func (s *scope) grantMembership(member spec.Role, want spec.Membership, rows []m
 	inherit := valueOr(want.Inherit, valueOr(member.Inherit, true))
 	set := valueOr(want.Set, true)
 	if !isMember {
-		s.recordGain(path, s.role(member.Name))
+		s.recordPrivilegeGain(path, s.role(member.Name))
 	}
 	lacksAdmin := want.Admin && !have.Admin
 	missing := !isMember || lacksAdmin
@@ -135,10 +135,10 @@ func closure(graph map[string][]string, from []string) (roles []string) {
 	return roles
 }
 
-// recordGain records that the statements of a pending object grant privileges to a role. Statements that revert drift
+// recordPrivilegeGain records that the statements of a pending object grant privileges to a role. Statements that revert drift
 // are not recorded: the owner of a table can cause drift at any time, and could thereby postpone the statements that
 // depend on the object (see addNeeds).
-func (d *differ) recordGain(path, role string) {
+func (d *differ) recordPrivilegeGain(path, role string) {
 	if d.pending[path] && !slices.Contains(d.gains[role], path) {
 		d.gains[role] = append(d.gains[role], path)
 	}

@@ -392,6 +392,7 @@ func (d *differ) add(s Statement) bool {
 	return admitted
 }
 
+// emit adds a statement. It returns false if the drift policy keeps the change that the statement would revert.
 func (s *scope) emit(phase Phase, path, format string, args ...any) bool {
 	return s.add(s.statement(phase, path, format, args...))
 }

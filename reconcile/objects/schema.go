@@ -111,12 +111,12 @@ func (schemas) diff(s *scope) {
 			s.warnOfNoRename(path, want.RenamedFrom)
 			have = schema{Name: want.Name, Owner: cmp.Or(owner, s.owner)}
 			if !s.emit(PhaseContents, path, "CREATE SCHEMA %s AUTHORIZATION %s", ident(have.Name), ident(have.Owner)) {
-				continue
+				continue // the drift policy keeps the schema dropped
 			}
 		case owner != "" && owner != have.Owner:
 			if s.emit(PhaseContents, path, "ALTER SCHEMA %s OWNER TO %s", ident(have.Name), ident(owner)) {
 				have.Owner = owner
-				s.recordGain(path, owner)
+				s.recordPrivilegeGain(path, owner)
 			}
 		}
 		s.schemas[want.Name] = have

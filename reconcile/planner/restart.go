@@ -206,7 +206,7 @@ func requestRestart(a state.Assignment) *state.StateChange {
 // primary's. The latter happens after a failover in the middle of a rolling restart.
 // A standby may also need a restart to stream.
 func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
-	if d.listensElsewhere(n) || d.lacksOwnAddress(n) || d.streamRepair(n.Name) != "" {
+	if d.listensOnOldAddress(n) || d.lacksOwnAddress(n) || d.streamRepair(n.Name) != "" {
 		return true
 	}
 	return slices.ContainsFunc(pgconf.HotStandbyMinimums, func(name string) bool {
@@ -216,8 +216,8 @@ func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
 	})
 }
 
-// listensElsewhere reports whether a node has moved to another address, and its server still listens on the old one.
-func (d *restartPlanner) listensElsewhere(n spec.Node) bool {
+// listensOnOldAddress reports whether a node has moved to another address, and its server still listens on the old one.
+func (d *restartPlanner) listensOnOldAddress(n spec.Node) bool {
 	listens := d.obs.Nodes[n.Name].Report.Server.Settings[pgconf.ListenSetting]
 	return listens != "" && pgconf.ReachableAt(listens, n.Host) != n.Host
 }

@@ -54,10 +54,10 @@ func (d *restartPlanner) assignableNow(n spec.Node, next state.Assignment) state
 	if len(d.settingsNeedingRestart(current.Settings, next.Settings)) == 0 || d.out.closedWindow() == nil {
 		return next
 	}
-	// The new settings may be the remedy for a server that cannot start.
+	// The new settings may be the remedy for a server that cannot start, or that listens on its node's previous address.
 	problem := view.Report.Problem
 	startFails := problem != nil && problem.Step == state.StepStart && !view.Running()
-	if view.Report.Rejected != nil || startFails || d.listensElsewhere(n) {
+	if view.Report.Rejected != nil || startFails || d.listensOnOldAddress(n) {
 		return next
 	}
 	next.Settings = d.deferRestartSettings(current.Settings, next.Settings)

@@ -190,8 +190,9 @@ func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays
 	ofMove := strings.HasPrefix(s.Name, pg.MoveSlotPrefix) // its move detects the loss, and has its own remedy
 	// A slot that exists after its drop was applied is a new one, which a client has created.
 	dropApplied := view.HasApplied(assigned) && slices.Contains(assigned.DropSlots, s.Name)
+	lossNeedsNoReport := s.State == SlotResetting || removedFromSpec || ofMove
 	switch {
-	case !found && (s.State == SlotResetting || removedFromSpec || ofMove):
+	case !found && lossNeedsNoReport:
 		return s, false
 	case s.State == SlotResetting && defect == "":
 		// A client has created it again.

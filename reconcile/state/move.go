@@ -297,8 +297,10 @@ func (r *Record) checkMoveChange(m Move, c MoveChange) error {
 		return nil
 	}
 	drained := c.Drained
-	isProof := drained != nil && drained.Result == MoveDone && drained.ID == m.ID && drained.Serial == m.Serial
-	if m.Stage != MoveFence || !isProof {
+	// The report of an earlier attempt proves nothing, because the side was opened again after it.
+	ofThisAttempt := drained != nil && drained.ID == m.ID && drained.Serial == m.Serial
+	isDrained := ofThisAttempt && drained.Result == MoveDone
+	if m.Stage != MoveFence || !isDrained {
 		return fmt.Errorf("the %s is not known to be fenced and drained", m.Serving)
 	}
 	if drained.Term != r.Term {

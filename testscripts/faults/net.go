@@ -153,7 +153,8 @@ func (n *Net) route(p, to *port, packet []byte) (delay time.Duration, passes boo
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	from, at := n.faults[p.host], n.faults[to.host]
-	if !n.open(p, to) || lost(from.loss) || lost(at.loss) || at.blocked != 0 && opensPort(packet, at.blocked) {
+	isFiltered := at.blocked != 0 && opensPort(packet, at.blocked)
+	if !n.open(p, to) || lost(from.loss) || lost(at.loss) || isFiltered {
 		return 0, false
 	}
 	if wan := n.wans[link{p.host, to.host}]; wan != nil {
@@ -172,8 +173,8 @@ func (n *Net) open(from, to *port) bool {
 func opensPort(packet []byte, port uint16) bool {
 	const protocol, tcp, destinationPort, flags, syn, ack = 9, 6, 2, 13, 0x02, 0x10
 	segment := packet[min(int(packet[0]&0x0f)*4, len(packet)):]
-	return packet[0]>>4 == 4 && len(segment) > flags && packet[protocol] == tcp && segment[flags]&(syn|ack) == syn &&
-		binary.BigEndian.Uint16(segment[destinationPort:]) == port
+	isTCP := packet[0]>>4 == 4 && len(segment) > flags && packet[protocol] == tcp
+	return isTCP && segment[flags]&(syn|ack) == syn && binary.BigEndian.Uint16(segment[destinationPort:]) == port
 }
 
 // lost randomly decides whether to drop a packet.

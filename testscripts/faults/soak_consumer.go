@@ -185,7 +185,8 @@ func (s *soak) checkConsumer() error {
 		if rejection != nil {
 			rejections++
 		}
-		if rejections > 5 || rejection == nil && position >= end && !invalidated {
+		caughtUp := rejection == nil && position >= end && !invalidated
+		if rejections > 5 || caughtUp {
 			return nil
 		}
 		return fmt.Errorf("the consumer stays at %s, and the primary is at %s", position, end)

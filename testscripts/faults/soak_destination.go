@@ -73,7 +73,8 @@ func (s *soak) unsentFiles(system string) []string {
 	names := []string{s.round.segment}
 	for _, path := range slices.Concat(s.round.awaited, s.archivedFiles()) {
 		name, _, _ := strings.Cut(filepath.Base(path), ".zst")
-		if strings.HasPrefix(path, dir+"/wal/") && len(received) > 0 && prefix+name > received[0] && name < s.round.segment {
+		followsFirstReceived := len(received) > 0 && prefix+name > received[0]
+		if strings.HasPrefix(path, dir+"/wal/") && followsFirstReceived && name < s.round.segment {
 			names = append(names, name)
 		}
 	}

@@ -165,12 +165,13 @@ func (m *moveRun) awaitRecovery(lostSlots bool) spec.Side {
 	var now moveState
 	m.await("the move has recovered", func() error {
 		now = m.state()
+		isIdle := now.Reported && now.Problem == "" && now.Operation == 0
 		switch {
 		case now.Stage == state.MoveDetached && now.Serving == spec.SideCluster && !m.reverses:
 			return nil
 		case now.Stage == state.MoveDetached && lostSlots:
 			_ = m.run("move", "restart", "shop", "--auto-approve") // a failure shows in the next attempt
-		case now.Stage == state.MoveFollow && now.Reported && now.Problem == "" && now.Operation == 0:
+		case now.Stage == state.MoveFollow && isIdle:
 			return m.run("move", "compare", "shop")
 		}
 		return fmt.Errorf("%+v", now)

@@ -131,7 +131,8 @@ func (s *soak) checkDataLoss(l loss, last int64) error {
 	}
 	// Without a primary, only a witness may have the write. The check of the rows covers that after the repair.
 	keepsCommits := l.Outcome.DataLoss == survival.LosesNothing || l.Outcome.DataLoss == survival.LosesSubscribed
-	if !keepsCommits || last == 0 || !l.exact && l.Outcome.Commits == survival.CommitsStop {
+	mayLackPrimary := !l.exact && l.Outcome.Commits == survival.CommitsStop
+	if !keepsCommits || last == 0 || mayLackPrimary {
 		return nil
 	}
 	return retry(checkPatience, func() error {

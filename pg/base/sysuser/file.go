@@ -166,8 +166,9 @@ func (u User) Lstat(path string) (fs.FileInfo, error) { return valueAt(u, path, 
 // Remove removes a file or an empty directory.
 func (u User) Remove(path string) error { return u.At(path, os.Remove) }
 
-// RemoveAll removes a file or a directory tree without following links. In a directory owned by the user it also
-// removes files owned by root. Such files remain if ramd was killed during a restore.
+// RemoveAll removes a file or a directory tree without following links, with the privileges that At chooses. If those do
+// not suffice, and the user owns the parent directory, it makes a second attempt as root. Files of root remain in such a
+// directory if ramd was killed during a restore.
 func (u User) RemoveAll(path string) error {
 	err := u.At(path, os.RemoveAll)
 	if !u.Other || !errors.Is(err, fs.ErrPermission) {
@@ -183,7 +184,7 @@ func (u User) RemoveAll(path string) error {
 	}
 	defer parent.Close()
 	// The open directory cannot be swapped, and os.Root confines the removal to it. The user owns the directory, and so
-	// could have removed or replaced the path anyway.
+	// could have renamed or replaced the path anyway.
 	if info, statErr := parent.Stat("."); statErr != nil || !u.isOwner(info) {
 		return err
 	}

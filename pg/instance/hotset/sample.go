@@ -188,8 +188,8 @@ func (d Dir) addCached(ctx context.Context, set Set) error {
 	return nil
 }
 
-// rank sorts files by the share of their blocks that is buffered, which puts indexes and small tables first. It omits
-// files without hot blocks, and those beyond maxBitmapBytes.
+// rank sorts files by the share of buffered blocks up to their last hot block, which puts indexes and small tables first.
+// It omits files without hot blocks, and those beyond maxBitmapBytes.
 func rank(files []File) []File {
 	files = slices.DeleteFunc(files, func(f File) bool { return f.Buffered == nil && f.Cached == nil })
 	density := map[string]float64{}

@@ -96,7 +96,7 @@ func (r Role) Ensure(ctx context.Context, conn *pgx.Conn) (changed bool, err err
 
 // ReplacePassword sets r.Password if the role has the password previous, and reports whether it did. The attributes of
 // the role are neither checked nor changed. verifies is as for State. ReplacePassword returns an error if a statement
-// fails.
+// fails. A rotation calls it for each of the cluster's roles, so that a manually set password is not overwritten.
 func (r Role) ReplacePassword(
 	ctx context.Context, conn *pgx.Conn, previous string, verifies func(verifier, password string) bool,
 ) (replaced bool, err error) {

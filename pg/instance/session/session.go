@@ -28,7 +28,8 @@ type Config struct {
 	Password string
 	// Major is PostgreSQL's major version.
 	Major int
-	// LoginCache caches the role and database that this server last accepted.
+	// LoginCache caches the role and database that this server last accepted. It is required for a login, unless Role
+	// is set.
 	LoginCache *LoginCache
 	// Role is the superuser of an externally created server. It is empty for a server managed by ramd.
 	Role string

@@ -311,8 +311,8 @@ func (p *previewer) checkFitness(node string) {
 	}
 }
 
-// checkSlots rejects a switchover to a node that lacks a logical slot unless it is forced, and warns of each slot that
-// would be lost, or whose consumer may be ahead of that node.
+// checkSlots rejects a switchover to a node that lacks a protected logical slot, declared or not, unless it is forced.
+// It warns of each slot that would be lost, or whose consumer may be ahead of that node.
 func (p *previewer) checkSlots(in state.FailoverInput, decision state.Decision) {
 	node := decision.Chosen
 	if node == p.Primary {

@@ -171,8 +171,9 @@ func isStuck(resp api.RunResponse) bool {
 func statementFails(s state.RunStep, blocked []planner.Blocker) bool {
 	runsSQL := slices.Contains([]state.StepKind{state.StepObjects, state.StepSlots, state.StepCopy, state.StepCutover}, s.Kind)
 	return runsSQL && slices.ContainsFunc(blocked, func(b planner.Blocker) bool {
-		return b.Node == s.Node && (b.Code == state.CodeActionFailed || b.Code == state.CodeUnsupportedChange ||
-			b.Code == state.CodeOperationBlocked && s.Kind == state.StepCutover)
+		failed := b.Code == state.CodeActionFailed || b.Code == state.CodeUnsupportedChange
+		cutoverBlocked := b.Code == state.CodeOperationBlocked && s.Kind == state.StepCutover
+		return b.Node == s.Node && (failed || cutoverBlocked)
 	})
 }
 

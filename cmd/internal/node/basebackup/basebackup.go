@@ -214,7 +214,8 @@ func opener(server *instance.Instance) take.OpenFunc {
 
 // Compare compares a sample of an incremental backup with the files of a server, and returns the number of pages that it
 // has read. That is zero for a full backup, and if the server is not running or its history does not include the
-// backup. Compare returns take.ErrStale if the backup is wrong.
+// backup. Compare returns take.ErrStale if the backup lacks a change that was made since its parent. Only the LSNs of the
+// pages are compared.
 func Compare(ctx context.Context, server *instance.Instance, r *backup.Repository, e backup.Entry) (pages int, err error) {
 	if e.ParentStartLSN == 0 {
 		return 0, nil

@@ -92,7 +92,8 @@ func (mv *Mover) Check(ctx context.Context, c *spec.Cluster, programs program.Ru
 }
 
 func sameLogin(a, b spec.Origin) bool {
-	return a.Host == b.Host && a.Port == b.Port && a.CAFile == b.CAFile && reflect.DeepEqual(a.Login(), b.Login())
+	sameServer := a.Host == b.Host && a.Port == b.Port && a.CAFile == b.CAFile
+	return sameServer && reflect.DeepEqual(a.Login(), b.Login())
 }
 
 // checkRemoval returns a warning if the origin cannot be cleaned up. err is the error of reading its secrets.

@@ -69,13 +69,14 @@ func (mv *Mover) tasks(rec *state.Record) map[task]state.Move {
 	assigned := mv.cfg.Latest.Assignment()
 	server := mv.cfg.Latest.Observation().Server
 	isAssigned := rec.Primary == mv.env.Node && assigned.Role() == state.RolePrimary && assigned.Term == rec.Term
+	runsAsPrimary := server.State == pg.ServerRunning && !server.Recovery
 	// A server that is slow to respond keeps its tasks, because hours of copying may be the cause.
-	runs := server.State == pg.ServerRunning && !server.Recovery || server.State == pg.ServerUnresponsive
+	runs := server.PID != 0 && (runsAsPrimary || server.State == pg.ServerUnresponsive)
 	tasks := map[task]state.Move{}
 	for _, m := range rec.Moves {
 		t := task{id: m.ID, serial: m.Serial, term: rec.Term}
 		switch {
-		case isAssigned && runs && server.PID != 0 && mv.cfg.Server.Opened() != nil:
+		case isAssigned && runs && mv.cfg.Server.Opened() != nil:
 			t.pid = server.PID
 			tasks[t] = m
 		case m.Stage == state.MoveOpen && m.Serving == spec.SideOrigin:

@@ -95,8 +95,8 @@ func (p *process) close() {
 	p.background.Wait()
 }
 
-// commandLine writes PgBouncer's files and returns its command line. It checks the version again, because the binary
-// may have been upgraded.
+// commandLine writes PgBouncer's files and returns its command line. It reads the version again, because the
+// configuration depends on it, and the binary may have been upgraded.
 func (p *process) commandLine(ctx context.Context) ([]string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

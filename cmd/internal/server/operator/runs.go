@@ -106,7 +106,8 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 			resp.Activities[name] = state.Activity{Step: state.StepPrewarm, Done: c.Cached, Total: c.Hot}
 		}
 		for _, m := range rec.Moves {
-			if r, found := obs.MoveReportOf(rec, m); found && name == rec.Primary && m.Stage == state.MoveCopy && r.Total > 0 {
+			copiesHere := name == rec.Primary && m.Stage == state.MoveCopy
+			if r, found := obs.MoveReportOf(rec, m); found && copiesHere && r.Total > 0 {
 				resp.Activities[name] = state.Activity{Step: state.StepCopy, Done: r.Done, Total: r.Total}
 			}
 		}
