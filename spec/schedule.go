@@ -190,8 +190,38 @@ func (s *Schedule) matchesDay(date time.Time) bool {
 	return day && weekday
 }
 
-// firstOn returns the first time after t at which the schedule fires on a date, or the zero time.
+// firstOn returns the first time after t at which the schedule fires on a date, or the zero time. date is noon in UTC.
 func (s *Schedule) firstOn(date, t time.Time) time.Time {
+	const margin = 48 * time.Hour // exceeds the distance from date to any time of that day, in every time zone
+	local := date.In(s.location)
+	began, ends := local.ZoneBounds()
+	changedRecently := !began.IsZero() && date.Sub(began) < margin
+	changesSoon := !ends.IsZero() && ends.Sub(date) < margin
+	if changedRecently || changesSoon {
+		return s.firstNearTransition(date, t)
+	}
+	// The times of the day are in order, so the first one after t ends the search. A plan calls Next thousands of times.
+	_, offset := local.Zone()
+	midnight := date.Add(-12*time.Hour - time.Duration(offset)*time.Second)
+	for hour := range 24 {
+		start := midnight.Add(time.Duration(hour) * time.Hour)
+		hasPassed := !start.Add(time.Hour).After(t)
+		if s.hours&(1<<hour) == 0 || hasPassed {
+			continue
+		}
+		for minute := range 60 {
+			at := start.Add(time.Duration(minute) * time.Minute)
+			if s.minutes&(1<<minute) != 0 && at.After(t) {
+				return at.In(s.location)
+			}
+		}
+	}
+	return time.Time{}
+}
+
+// firstNearTransition is firstOn for a date on which the clocks may change. It compares all times of that day, because
+// an earlier time on the clock can occur again after a later one.
+func (s *Schedule) firstNearTransition(date, t time.Time) time.Time {
 	var first time.Time
 	for hour := range 24 {
 		if s.hours&(1<<hour) == 0 {

@@ -114,6 +114,33 @@ func TestDailyScheduleFiresOnceADay(t *testing.T) {
 	}
 }
 
+// The week around the change of the clocks has ordinary days too.
+func TestScheduleOfEachMinuteSkipsNone(t *testing.T) {
+	for zone, from := range map[string]time.Time{
+		"UTC":                 time.Date(2026, time.December, 28, 0, 0, 0, 0, time.UTC),
+		"Pacific/Kiritimati":  time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC),
+		"Australia/Lord_Howe": time.Date(2026, time.April, 1, 0, 0, 0, 0, time.UTC),
+		"America/St_Johns":    time.Date(2026, time.March, 5, 0, 0, 0, 0, time.UTC),
+	} {
+		location, err := spec.LoadTimezone(zone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		schedule, err := spec.ParseSchedule("* * * * *", location)
+		if err != nil {
+			t.Fatal(err)
+		}
+		// The step is no divisor of an hour, so it meets every minute.
+		for at := from; at.Before(from.AddDate(0, 0, 7)); at = at.Add(59 * time.Minute) {
+			for _, after := range []time.Time{at, at.Add(59 * time.Second)} {
+				if got, want := schedule.Next(after), at.Add(time.Minute); !got.Equal(want) || got.Location() != location {
+					t.Fatalf("%s: the time after %s is %s, want %s", zone, after, got, want)
+				}
+			}
+		}
+	}
+}
+
 func TestParseScheduleErrors(t *testing.T) {
 	for line, want := range map[string]string{
 		"":                  "not have five fields",

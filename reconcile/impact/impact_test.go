@@ -92,6 +92,7 @@ func TestEffectsOfEditsAndTheirReverts(t *testing.T) {
 		{"#cluster", "backup \"b\" {\nrepository = \"main\"\nschedule = \"0 3 * * *\"\n}", "", "weaken: stops taking backup b"},
 		{`"main" #backup`, `"plain"`, "weaken: without encryption|weaken: in repository main", "weaken: in repository plain"},
 		{"0 1 * * *", "30 4 * * *", "", ""},
+		{"0 1 * * *", "* * * * *", "", "weaken: less often"},
 		{"0 1 * * *", "0 1 * * 1-5", "weaken: less often", ""},
 		{"#schedule", `verify { schedule = "0 5 * * 0" }`, "", "weaken: stops verifying"},
 		{"#schedule", "keep { monthly = 3 }", "", "weaken: retention of backup nightly: monthly"},
