@@ -28,7 +28,7 @@ func TestCommitLag(t *testing.T) {
 		var primary Assignment
 		primary.Settings = map[string]string{"synchronous_commit": rule.level}
 		rec := &Record{
-			Primary: "a", Members: map[string]Member{"c": {Name: "c"}}, Assignments: map[string]Assignment{"a": primary},
+			Primary: "a", Members: map[string]Member{"a": {Name: "a"}, "c": {Name: "c"}}, Assignments: map[string]Assignment{"a": primary},
 			Sync: SyncState{Current: SyncSet{K: rule.k, Members: []string{"b", "c"}}},
 		}
 		server := pg.Server{State: pg.ServerRunning, Senders: []pg.WALSender{
