@@ -90,8 +90,10 @@ func TestFaultsEndpointOnAStandby(t *testing.T) {
 		holder := c.standbyHolder()
 		next := c.Others(holder, c.Primary())[0]
 		c.stopRamd(holder)
-		c.Until("the switchover is accepted", func() bool {
-			return c.Ctl("switchover", "--auto-approve", "--detach", "--to", next).Code == 0
+		// An attempt fails while the holder no longer reports, but is still in the sync set. Even an accepted one can.
+		c.Until("the switchover has begun", func() bool {
+			c.Ctl("switchover", "--auto-approve", "--detach", "--to", next)
+			return c.Primary() == next
 		})
 		c.AwaitPrimary(next)
 		checkMoved(holder)

@@ -220,6 +220,10 @@ func (c *Cluster) exec(config *pgx.ConnConfig, statements ...string) {
 	ctx, cancel := context.WithTimeout(context.Background(), cluster.Timeout)
 	defer cancel()
 	conn, err := pgx.ConnectConfig(ctx, config)
+	// The timeout of one login is short, because a host may be cut off. A busy machine can exceed it.
+	for retries := 2; retries > 0 && errors.Is(err, context.DeadlineExceeded); retries-- {
+		conn, err = pgx.ConnectConfig(ctx, config)
+	}
 	if err != nil {
 		c.T().Fatalf("%q: %v\n%s", statements, err, c.Dump())
 	}
