@@ -75,6 +75,12 @@ func (v Version) AtLeast(major, minor int) bool {
 // KeepsPreparedStatements reports whether clients can use protocol-level prepared statements in transaction mode.
 func (v Version) KeepsPreparedStatements() bool { return v.AtLeast(1, 21) }
 
+// ReloadsTLS reports whether RELOAD applies TLS settings and reads certificates again. Earlier versions keep those with
+// which they have started, without an error.
+//
+// See the release notes of 1.16.0 in https://www.pgbouncer.org/changelog.html.
+func (v Version) ReloadsTLS() bool { return v.AtLeast(1, 16) }
+
 // ParseVersion parses the first line of the output of pgbouncer --version. It returns an error if that has no version.
 func ParseVersion(text string) (v Version, err error) {
 	line, _, _ := strings.Cut(text, "\n")
@@ -157,6 +163,13 @@ func (c Config) setTimeouts(set func(name string, value any), v Version) {
 		// TCP sends no keepalives while data is unacknowledged, and by default retransmits it for 15 minutes.
 		set("tcp_user_timeout", unacknowledgedMS)
 	}
+}
+
+// TLSText returns the lines of Text that concern TLS.
+func (c Config) TLSText(routes Routes) string {
+	var text strings.Builder
+	c.setTLS(func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) }, routes)
+	return text.String()
 }
 
 func (c Config) setTLS(set func(name string, value any), routes Routes) {

@@ -81,6 +81,7 @@ func (h *host) newTestProcess(t *testing.T, change func(*Settings)) *process {
 // runFakeBouncer runs an idle process in place of PgBouncer.
 func runFakeBouncer(t *testing.T, p *process) {
 	t.Helper()
+	p.startedTLS = p.identifyTLS()
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -197,6 +198,44 @@ func TestFailedReloadIsRetried(t *testing.T) {
 	}
 	if got := c.received(); !slices.Equal(got, []string{"RELOAD"}) {
 		t.Errorf("PgBouncer received %q, want one RELOAD", got)
+	}
+}
+
+func TestAChangeOfTLSRestartsOnlyAVersionThatCannotReloadIt(t *testing.T) {
+	for _, rule := range []struct {
+		name     string
+		minor    int
+		change   func(*Settings)
+		restarts bool
+	}{
+		{"1.15, servers are no longer verified", 15, func(s *Settings) { s.Config.CAFile = "" }, true},
+		{"1.15, another setting", 15, func(s *Settings) { s.Config.Pooler.PoolSize++ }, false},
+		{"1.16, servers are no longer verified", 16, func(s *Settings) { s.Config.CAFile = "" }, false},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			s := Settings{Config: pooling.Config{Pooler: spec.NewPooler(), Dir: testenv.TempDir(t)}}
+			s.Config.CAFile = filepath.Join(s.Config.Dir, "ca.crt")
+			p := newProcess(s, io.Discard, zerolog.Nop())
+			p.version = pooling.Version{Major: 1, Minor: rule.minor}
+			runFakeBouncer(t, p)
+			first, _ := p.bouncer.state()
+			console := listenAsPgBouncer(t, s.Config)
+			console.unblock()
+
+			rule.change(&s)
+			if err := p.apply(t.Context(), s); err != nil {
+				t.Fatal(err)
+			}
+			if reloaded := slices.Contains(console.received(), "RELOAD"); reloaded == rule.restarts {
+				t.Errorf("PgBouncer received %q", console.received())
+			}
+			if rule.restarts {
+				pgtest.WaitFor(t, "another process runs", func() bool {
+					pid, _ := p.bouncer.state()
+					return pid != 0 && pid != first
+				})
+			}
+		})
 	}
 }
 

@@ -43,6 +43,8 @@ type process struct {
 	databaseHolds map[string]*databaseHold
 	// certificate identifies the version of the certificate files that PgBouncer has loaded.
 	certificate string
+	// startedTLS is the result of identifyTLS when PgBouncer was started.
+	startedTLS string
 	// outdated is set until PgBouncer has reloaded its files, or external poolers have been notified of target. restart
 	// is set if PgBouncer must be restarted to load the files.
 	outdated, restart bool
@@ -110,6 +112,7 @@ func (p *process) commandLine(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	p.outdated, p.restart = false, false
+	p.startedTLS = p.identifyTLS()
 	return []string{p.settings.Binary, p.settings.Config.File()}, nil
 }
 
@@ -141,6 +144,11 @@ func identify(c pooling.Config) (text string) {
 		}
 	}
 	return text
+}
+
+// identifyTLS returns a fingerprint of the TLS settings and certificates in the files. The caller holds mu.
+func (p *process) identifyTLS() string {
+	return p.settings.Config.TLSText(p.routes) + p.certificate + p.routes.CAs()
 }
 
 // execute runs a request from ramd.
@@ -250,7 +258,12 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 // load writes PgBouncer's files for the current settings and target, and reloads it. The caller holds mu.
 func (p *process) load(ctx context.Context) error {
 	err := p.writeFiles()
-	if err == nil && p.bouncer.running() {
+	switch {
+	case err != nil, !p.bouncer.running():
+	case !p.version.ReloadsTLS() && p.identifyTLS() != p.startedTLS:
+		p.log.Info().Msg("restarting PgBouncer, because its version cannot reload TLS settings or certificates")
+		p.bouncer.restart()
+	default:
 		_, err = command(ctx, p.settings.Config, "RELOAD")
 	}
 	p.outdated = err != nil
