@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/pgconf"
@@ -72,6 +73,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		a.Serial++
 		a.Grant.PromoteLSN = 0
 		a.Data.CascadeTimeline = 0
+		a.Settings = withMinimumsOf(primary, obs.Nodes[node].Report.Server, a.Settings)
 		// PostgreSQL connects to the new primary only after it has replayed its own WAL.
 		lags := n.Unreplayed > 0 || n.Replay != "" || obs.Nodes[n.Node].Report.Server.ReplayPaused
 		a.Duty = state.Follow{
@@ -83,6 +85,32 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	beginSpools(rec, obs, cmd)
 	cmd.Assignments = WithdrawStaged(rec, cmd.Assignments) // a takeover may have interrupted a restore
 	return cmd
+}
+
+// withMinimumsOf returns a copy of a standby's settings in which none of the pgconf.HotStandbyMinimums is lower than on
+// the new primary, whose server has reported running. The two can differ if the failover interrupts a rolling restart.
+// With a lower value, the standby would stop replaying at the promotion, also after its next start.
+func withMinimumsOf(primary state.Assignment, running pg.Server, standby map[string]string) map[string]string {
+	major := primary.Server.Version
+	defaults := cmp.Or(running.Defaults, pg.DefaultStandbyMinimum(major))
+	assigned := func(settings map[string]string, name string) int64 {
+		if value, isSet := pgconf.ParseMinimum(name, settings[name], major); isSet {
+			return value
+		}
+		return defaults.Of(name)
+	}
+	raised := maps.Clone(standby)
+	for _, name := range pgconf.HotStandbyMinimums {
+		// The primary has its assigned value after its next start.
+		least := assigned(primary.Settings, name)
+		if now, isKnown := pgconf.ParseMinimum(name, running.Settings[name], major); isKnown {
+			least = max(least, now)
+		}
+		if assigned(standby, name) < least {
+			raised[name] = strconv.FormatInt(least, 10)
+		}
+	}
+	return raised
 }
 
 // WithdrawStaged completes a list of next assignments, which it may modify, so that no node is left to swap in the

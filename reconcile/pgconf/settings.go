@@ -14,18 +14,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// HotStandbyMinimums are the settings that must be at least as high on a standby as on the primary; otherwise the
-// standby cannot replay WAL. They are raised on the standbys first, and lowered on the primary first.
-//
-// See https://www.postgresql.org/docs/current/hot-standby.html#HOT-STANDBY-ADMIN.
-var HotStandbyMinimums = []string{
-	"max_connections",
-	"max_locks_per_transaction",
-	"max_prepared_transactions",
-	"max_wal_senders",
-	"max_worker_processes",
-}
-
 const (
 	SyncNamesSetting = "synchronous_standby_names"
 	PortSetting      = "port"

@@ -46,21 +46,10 @@ func (d *cluster) awaitsSlots(current, target state.Assignment) bool {
 
 // settingValue parses one of the HotStandbyMinimums. A missing or invalid value yields PostgreSQL's default.
 func (d *cluster) settingValue(value, name string) int64 {
-	if value == "" {
-		return d.defaultMinimum(name)
+	if n, ok := pgconf.ParseMinimum(name, value, d.major()); ok {
+		return n
 	}
-	mayBeOctal := value != "0" && value[0] == '0'
-	if n, err := strconv.ParseInt(value, 10, 64); err == nil && !mayBeOctal {
-		return n // a plain decimal number, as nearly always
-	}
-	if s, ok := pg.LookupSetting(name, d.major()); ok {
-		value = s.Normalize(value)
-	}
-	n, err := strconv.ParseInt(value, 10, 64)
-	if err != nil {
-		return d.defaultMinimum(name)
-	}
-	return n
+	return d.defaultMinimum(name)
 }
 
 // defaultMinimum returns PostgreSQL's default for one of the HotStandbyMinimums. The servers report their defaults,

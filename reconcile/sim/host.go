@@ -62,13 +62,13 @@ type host struct {
 	// diskSnapshot is the latest snapshot of that state; nil for none.
 	diskSnapshot *diskSnapshot
 
-	// planned identifies the first assignment of a term that came from a plan. Assignments from a failover do not
-	// count, because they leave the settings unchanged.
-	planned struct{ term, serial uint64 }
-	parsed  parsedFiles
-	ramd    *ramd
-	guard   *guard
-	server  *server
+	// lostGeneration is the generation of the data directory that a fault has deleted last; zero for none.
+	lostGeneration uint64
+
+	parsed parsedFiles
+	ramd   *ramd
+	guard  *guard
+	server *server
 }
 
 // guard is the parent process of a postmaster. A zero lease never expires.

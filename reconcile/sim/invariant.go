@@ -9,7 +9,6 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/nodeplan"
-	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -57,8 +56,10 @@ func (w *World) checkClone(h *host, a state.Assignment) {
 	if w.Record.Assignments[up.name].Fenced() {
 		return // a restore has stopped the server, perhaps before it created any slot
 	}
-	if op := w.Record.ActiveOperation(restore.Name); w.dataLost && op != nil && op.Phase.Name == "start-primary" {
-		return // the agent replaces a lost directory without a new assignment, and retries until the slot exists
+	if a.Data.Generation == h.lostGeneration {
+		// The leader has ordered no clone: the agent replaces a lost directory by itself. The upstream rejects its
+		// attempts until the slot exists; see copySource.
+		return
 	}
 	if up.disk.state == pg.DirCluster && up.disk.slots[a.Upstream().Slot] == nil {
 		w.violation("%s: clone begins before its slot is on %s", h.name, up.name)
@@ -136,9 +137,6 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 		w.violation("a step changed the primary from %s to %s", before.Primary, after.Primary)
 	}
 	for _, a := range change.Assignments {
-		if h := w.byName[a.Node]; h.planned.term != after.Term {
-			h.planned.term, h.planned.serial = after.Term, a.Serial
-		}
 		if _, inSpec := after.Spec.Node(a.Node); a.Role() == state.RoleRetired && (inSpec || a.Node == after.Primary) {
 			w.violation("%s: its data directory is to be archived although the node is in the spec, or is the primary", a.Node)
 		}

@@ -55,6 +55,7 @@ func (w *World) loseData(h *host) {
 	w.logf("FAULT %s: the data directory is gone", h.name)
 	w.loseCopy()
 	h.terminateServer()
+	h.lostGeneration = h.disk.generation
 	h.disk = disk{}
 }
 

@@ -89,7 +89,7 @@ func configured(f pg.ConfigFiles) map[string]string {
 func (h *host) startServer(a state.Assignment) {
 	d := &h.disk
 	s := &server{postmaster: true, release: h.w.release, recovery: d.files.Standby, settings: configured(d.files)}
-	if a.Upstream() != nil && h.planned.term == a.Term && h.planned.serial <= a.Serial {
+	if a.Upstream() != nil {
 		s.follows = a.Term
 	}
 	s.startedAt = h.w.now + h.w.delay(2, 9)
