@@ -137,22 +137,83 @@ func (e *editor) body(written []*hclsyntax.Block, path string, have, want *hclsy
 		}
 	}
 	for _, b := range want.Blocks {
+		if b.Type == grantBlock {
+			continue
+		}
 		if err := e.block(written, path, b, findBlock(have.Blocks, b), b); err != nil {
 			return err
 		}
 	}
 	for _, b := range have.Blocks {
-		if findBlock(want.Blocks, b) == nil {
+		if b.Type != grantBlock && findBlock(want.Blocks, b) == nil {
 			if err := e.block(written, path, b, b, nil); err != nil {
 				return err
 			}
 		}
 	}
+	return e.grants(written, path, blocksOfType(have.Blocks, grantBlock), blocksOfType(want.Blocks, grantBlock))
+}
+
+// grantBlock is the only type of block that can occur several times without a label.
+const grantBlock = "grant"
+
+// grants edits the grant blocks within the source blocks parents. They have no labels, so they are matched by their
+// role and target, in order. A comment therefore stays with the grant that it describes.
+func (e *editor) grants(parents []*hclsyntax.Block, path string, have, want []*hclsyntax.Block) error {
+	path += grantBlock + "."
+	same := func(a, b *hclsyntax.Block) bool { return e.text(a) == e.text(b) }
+	if slices.EqualFunc(have, want, same) {
+		return nil
+	}
+	// The block that is written at an index corresponds to the one in have, unless some come from a module.
+	var written []*hclsyntax.Block
+	for _, parent := range parents {
+		written = append(written, blocksOfType(parent.Body.Blocks, grantBlock)...)
+	}
+	if len(parents) == 0 || len(written) != len(have) {
+		return cannotEdit(path, ErrGenerated)
+	}
+	for len(have) > 0 && len(want) > 0 {
+		correspondsToFirst := func(b *hclsyntax.Block) bool { return e.haveSameTarget(b, have[0]) }
+		switch {
+		case correspondsToFirst(want[0]):
+			if err := e.body(written[:1], path, have[0].Body, want[0].Body); err != nil {
+				return err
+			}
+			written, have, want = written[1:], have[1:], want[1:]
+		case slices.ContainsFunc(want, correspondsToFirst):
+			// The first block is needed later. If the wanted one has moved up, it is removed from its old place below.
+			e.insertBlock(written[0], want[0])
+			want = want[1:]
+		default:
+			e.remove(written[0], true)
+			written, have = written[1:], have[1:]
+		}
+	}
+	for _, b := range written {
+		e.remove(b, true)
+	}
+	for _, b := range want {
+		e.appendBlock(parents, b)
+	}
 	return nil
 }
 
-// block edits the inner block with the type and label of like. The argument have is nil for a new block, and want is
-// nil for a removed one.
+// haveSameTarget reports whether two encoded grants concern the same role and the same objects.
+func (e *editor) haveSameTarget(a, b *hclsyntax.Block) bool {
+	value := func(grant *hclsyntax.Block, name string) string {
+		if attribute := grant.Body.Attributes[name]; attribute != nil {
+			return e.text(attribute.Expr)
+		}
+		return ""
+	}
+	differs := func(name string) bool { return value(a, name) != value(b, name) }
+	return !slices.ContainsFunc([]string{"role", "on", "schema", "objects"}, differs)
+}
+
+// block edits the inner block with the type and label of like, within the source blocks parents. The argument have is
+// nil for a new block, and want is nil for a removed one. An implicit block is not removed as a whole; only the
+// attributes that return to their defaults are.
 func (e *editor) block(parents []*hclsyntax.Block, path string, like, have, want *hclsyntax.Block) error {
 	path += strings.Join(append([]string{like.Type}, like.Labels...), ".") + "."
 	var written []*hclsyntax.Block
@@ -174,6 +235,7 @@ func (e *editor) block(parents []*hclsyntax.Block, path string, like, have, want
 	case want == nil && len(written) == 0:
 		return cannotEdit(path, ErrGenerated)
 	case want == nil && !slices.Contains(implicitBlocks, like.Type):
+		// The empty line that separates it from the previous part is removed too.
 		e.remove(written[0], true)
 		return nil
 	}
@@ -204,6 +266,7 @@ func (e *editor) attribute(blocks []*hclsyntax.Block, path, name string, have, w
 		written = blocks[i].Body.Attributes[name]
 	}
 	if want == nil {
+		// The attribute returns to its default, so it is removed.
 		if written != nil {
 			e.expand(blocks[i])
 			e.remove(written, false)
@@ -281,6 +344,14 @@ func (e *editor) appendBlock(parents []*hclsyntax.Block, b *hclsyntax.Block) {
 	e.add(parents[0].Range().Filename, edit{at, at, text})
 }
 
+// insertBlock adds a block before the source block next, and before the comment above that.
+func (e *editor) insertBlock(next, b *hclsyntax.Block) {
+	at := next.Range()
+	text := e.files[at.Filename].Text
+	from := commentStart(text, lineStart(text, at.Start.Byte))
+	e.add(at.Filename, edit{from, from, e.text(b) + "\n\n"})
+}
+
 // remove deletes the lines of an attribute or block, the comment above them, and optionally one empty line before.
 func (e *editor) remove(n hclsyntax.Node, withEmptyLine bool) {
 	at := n.Range()
@@ -290,14 +361,24 @@ func (e *editor) remove(n hclsyntax.Node, withEmptyLine bool) {
 		e.add(at.Filename, edit{at.Start.Byte, at.End.Byte, ""})
 		return
 	}
-	above := func() []byte { return bytes.TrimSpace(text[lineStart(text, from-1):from]) }
-	for from > 0 && isComment(above()) {
-		from = lineStart(text, from-1)
-	}
-	if withEmptyLine && from > 0 && len(above()) == 0 {
+	from = commentStart(text, from)
+	if withEmptyLine && from > 0 && len(lineAbove(text, from)) == 0 {
 		from = lineStart(text, from-1)
 	}
 	e.add(at.Filename, edit{from, lineEnd(text, at.End.Byte), ""})
+}
+
+// commentStart returns the offset of the comment directly above the line that starts at line, or line if there is none.
+func commentStart(text []byte, line int) int {
+	for line > 0 && isComment(lineAbove(text, line)) {
+		line = lineStart(text, line-1)
+	}
+	return line
+}
+
+// lineAbove returns the line before the one that starts at line, without surrounding spaces. line must not be zero.
+func lineAbove(text []byte, line int) []byte {
+	return bytes.TrimSpace(text[lineStart(text, line-1):line])
 }
 
 func isComment(line []byte) bool {

@@ -2,6 +2,8 @@ package hclspec_test
 
 import (
 	"errors"
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -188,6 +190,45 @@ cluster "shop" {
 	}
 	if diff := cmp.Diff(after, string(edited[0].Text)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestEditMatchesGrantsWithoutLabels(t *testing.T) {
+	// source returns a spec with one grant for each letter. An upper-case letter has another privilege.
+	source := func(grants string) hclspec.Source {
+		var text strings.Builder
+		text.WriteString("cluster \"shop\" {\n  postgres { version = 15 }\n  node \"n\" { host = \"10.0.0.1\" }\n")
+		text.WriteString("  role \"a\" {}\n  role \"b\" {}\n  role \"c\" {}\n  database \"shop\" {\n")
+		for _, letter := range strings.Split(grants, "") {
+			role := strings.ToLower(letter)
+			privilege := "connect"
+			if letter != role {
+				privilege = "create"
+			}
+			fmt.Fprintf(&text, "\n    # For %s.\n    grant {\n      role       = %[1]q\n      on         = \"database\"\n"+
+				"      privileges = [%q]\n    }\n", role, privilege)
+		}
+		text.WriteString("  }\n}\n")
+		return hclspec.Source{Name: "x.hcl", Text: []byte(text.String())}
+	}
+	lists := []string{"", "a", "b", "ab", "ba", "aB", "ac", "bc", "abc", "aBc", "Abc", "cab", "cba", "ABC", "Bc"}
+	for _, from := range lists {
+		for _, to := range lists {
+			want := parseSources(t, source(to))
+			edited, err := hclspec.Edit([]hclspec.Source{source(from)}, parseSources(t, source(from)), want)
+			if err != nil {
+				t.Fatalf("%q to %q: %v", from, to, err)
+			}
+			text := string(edited[0].Text)
+			if parseSources(t, edited...).Digest() != want.Digest() || from == to && text != string(source(from).Text) {
+				t.Errorf("%q to %q gives\n%s", from, to, text)
+			}
+			for _, match := range regexp.MustCompile(`# For (.)\.\s+grant {\s+role += "(.)"`).FindAllStringSubmatch(text, -1) {
+				if match[1] != match[2] {
+					t.Errorf("%q to %q moves a comment to another role:\n%s", from, to, text)
+				}
+			}
+		}
 	}
 }
 

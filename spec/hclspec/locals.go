@@ -11,6 +11,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// reader.incomplete is set if a module cannot be evaluated. Parts of the cluster may then be missing, so it is not
+// read. cty.DynamicVal is the unknown value.
+
 // localValues computes the local values and calls the modules of a scope, in dependency order.
 type localValues struct {
 	r     *reader
@@ -72,6 +75,7 @@ func (l localValues) declareModule(b *hclsyntax.Block) {
 // unknown, so that expressions which use them cause no further errors.
 func (l localValues) call(name string) {
 	b := l.calls[name]
+	// A reference to an undeclared module is reported when its expression is evaluated.
 	if l.state["module."+name] != unvisited || b == nil {
 		return
 	}
@@ -103,6 +107,7 @@ func (l localValues) declare(attrs hclsyntax.Attributes) {
 // compute evaluates a local value once, after the values that it refers to. After an error the value is unknown.
 func (l localValues) compute(name string) {
 	attr := l.attrs[name]
+	// A reference to an undeclared value is reported when its expression is evaluated.
 	if l.state["local."+name] != unvisited || attr == nil {
 		return
 	}
@@ -138,6 +143,7 @@ func (l localValues) computeDependencies(attr *hclsyntax.Attribute) bool {
 		} else if reference.RootName() != "local" {
 			continue
 		}
+		// A computed name, as in local[var.name], cannot be followed.
 		if !named {
 			continue
 		}

@@ -66,7 +66,7 @@ func (r *reader) eval(expr hclsyntax.Expression) (v cty.Value, ok bool) {
 }
 
 // checkReferences reports references to undefined names. Unlike the HCL library, it suggests similar names, and
-// suggests quoting a bare word.
+// suggests quoting a bare word. It returns false if it has reported one.
 func (r *reader) checkReferences(expr hclsyntax.Expression) bool {
 	ok, s := true, r.scopeOf(expr)
 	for _, reference := range expr.Variables() {
@@ -92,7 +92,7 @@ func (r *reader) checkReferences(expr hclsyntax.Expression) bool {
 		}
 		name, named := attributeOf(reference)
 		if !named {
-			continue // var["x"] and the like; the library checks them
+			continue // the library checks a computed name
 		}
 		if !slices.Contains(declared, name) {
 			detail := fmt.Sprintf("declare it: variable %q { }", name)
@@ -125,10 +125,19 @@ func (s *scope) bareWordHint(word string, alone bool) string {
 	return "only var.NAME, local.NAME and module.NAME.OUTPUT can be referred to"
 }
 
+// attributeOf returns the name in a reference such as local.name or local["name"]. It returns false if the name is
+// computed or missing.
 func attributeOf(reference hcl.Traversal) (string, bool) {
 	if len(reference) < 2 {
 		return "", false
 	}
-	step, ok := reference[1].(hcl.TraverseAttr)
-	return step.Name, ok
+	switch step := reference[1].(type) {
+	case hcl.TraverseAttr:
+		return step.Name, true
+	case hcl.TraverseIndex:
+		if step.Key.Type() == cty.String {
+			return step.Key.AsString(), true
+		}
+	}
+	return "", false
 }
