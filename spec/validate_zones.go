@@ -5,10 +5,13 @@ import (
 	"slices"
 )
 
+// validateSurvive checks replication.survive. An explicit "zone" is an error if the site in which the cluster starts
+// does not allow it; the other sites get only warnings. If survive is omitted, it falls back to "node" instead.
 func (c *Cluster) validateSurvive(p *problems) {
 	const at = "replication.survive"
 	switch r := c.Replication; {
 	case r.Survive == SurviveNode, !slices.ContainsFunc(c.Nodes, Node.Promotable):
+		// "node" has no requirements, and validateVoters reports a cluster without a promotable node.
 	case r.Survive == "":
 		c.warnOfUnusedZones(p)
 	case r.Survive != SurviveZone:
@@ -45,6 +48,8 @@ func (c *Cluster) warnOfUnusedZones(p *problems) {
 // zoneObstacle returns why the layout of the active site does not allow SurviveZone, and which node to add or move. Both
 // are empty if it does, or if the site has no promotable node.
 func (t Topology) zoneObstacle() (obstacle, advice string) {
+	// l.zones lists up to minZones of the site's zones, and l.promotable of those with a promotable node. With fewer
+	// than minZones, one zone has at least half of the votes.
 	l, nodes := t.zoneLayout(), t.Cluster.SiteNodes(t.ActiveSite)
 	switch {
 	case l.unzoned != "":
@@ -72,7 +77,9 @@ func (t Topology) zoneThatStopsCommits() string {
 	if r.OnStandbyLoss == OnStandbyLossDegrade {
 		return ""
 	}
-	for _, zone := range t.zoneLayout().zones {
+	for _, lost := range nodes {
+		zone := lost.Zone
+		// Without the name of a primary, MayConfirm selects all promotable nodes and all witnesses that store WAL.
 		remaining := slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Zone == zone || !t.MayConfirm(n, "") })
 		if len(remaining) <= r.SyncStandbys { // one of them is the primary
 			return zone

@@ -66,6 +66,11 @@ func TestZoneProblemsNameTheNodeToAddOrMove(t *testing.T) {
 			t.Errorf("%s with survive = %q: got %+v, want %q", rule.zones, rule.survive, got, rule.want)
 		}
 	}
+	fourZones := inZones("wxyzzz", spec.SurviveZone)
+	fourZones.Replication.SyncStandbys = 3
+	if got := fmt.Sprintf("%+v", fourZones.Validate()); !strings.Contains(got, `after the loss of zone "z"`) {
+		t.Errorf("got %s, want a warning of the fourth zone", got)
+	}
 	for _, c := range []*spec.Cluster{inZones("xxyyZ", spec.SurviveZone), inZones("xyx", spec.SurviveNode), inZones("xxx", "")} {
 		if got := c.Validate(); len(got) > 0 {
 			t.Errorf("got %+v, want no problems", got)
