@@ -11,6 +11,7 @@ import (
 )
 
 // This file decides from which node each standby receives WAL. "Cascading standbys" in DESIGN.md has the argument.
+// A relay is the standby from which the other nodes of a passive site, one without the primary, receive their WAL.
 
 const (
 	// bypassAfter is how long a standby may fail to stream from a working standby before it bypasses that node.
@@ -30,6 +31,7 @@ type tree struct {
 // intendedUpstream returns the upstream that a standby has when the plan is complete.
 func (d *cluster) intendedUpstream(n spec.Node) string {
 	if d.rec.ReplicationSuspended(n.Upstream) {
+		// The upstream in the spec intentionally receives no WAL, so the default applies.
 		n.Upstream = ""
 	}
 	upstream := d.topology().Upstream(n, d.primary.Name, d.relayOf(n))
@@ -39,7 +41,8 @@ func (d *cluster) intendedUpstream(n spec.Node) string {
 	return upstream
 }
 
-// mustConfirm reports whether commits need a node, which must then be connected to the primary.
+// mustConfirm reports whether commits need a node, which must then be connected to the primary. That is so for the
+// usual members of the sync set, and for any other node that may confirm commits while too few of those work.
 func (d *cluster) mustConfirm(n spec.Node) bool {
 	replication := d.desired.Replication
 	topology := d.topology()
@@ -50,8 +53,14 @@ func (d *cluster) mustConfirm(n spec.Node) bool {
 	if slices.Contains(preferred, n.Name) {
 		return true
 	}
+	// Commits wait for K standbys. Before the first sync set K is zero, and a member that receives no WAL is probably
+	// still being cloned. With on_standby_loss = "degrade", however, the loss of the members also lowers K to zero. A
+	// node that already has data then replaces them, so that commits do not remain asynchronous.
+	commitsWait := d.rec.Sync.Target().K > 0
+	hasData := d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
+	mayBeDegraded := replication.OnStandbyLoss == spec.OnStandbyLossDegrade && hasData
 	lost := func(name string) bool {
-		return d.rec.ReplicationSuspended(name) || d.rec.Sync.Target().K > 0 && d.isCutOff(name)
+		return d.rec.ReplicationSuspended(name) || (commitsWait || mayBeDegraded) && d.isCutOff(name)
 	}
 	return len(slices.DeleteFunc(preferred, lost)) < replication.SyncStandbys
 }
@@ -97,6 +106,7 @@ func (d *cluster) mayStreamFrom(name, upstream string) bool {
 		return false
 	}
 	if d.rec.SenderOf(name) == upstream {
+		// That is its present upstream. No cascade outlasts a term, which ends with a change of the primary.
 		return d.rec.Assignments[name].Term == d.rec.Term && !d.isCutOff(upstream)
 	}
 	own := d.obs.Nodes[name].Report.Server
@@ -140,7 +150,9 @@ func (d *cluster) isCutOff(name string) bool {
 	return d.primaryTakesWrites() && !primary.NewlyWritable && unsentFor > state.StreamLossLimit
 }
 
-// bypassed returns state.Follow.Bypassed for a standby.
+// bypassed returns the working standby from which a standby has recently failed to stream, and which it therefore
+// avoids, or an empty string. The result is stored in state.Follow.Bypassed, until the standby has streamed from
+// another node for bypassFor.
 func (d *cluster) bypassed(name string) string {
 	view := d.obs.Nodes[name]
 	current := d.rec.Assignments[name]
@@ -182,6 +194,7 @@ func (d *cluster) chooseRelay(site string) string {
 			continue
 		}
 		users[d.rec.SenderOf(n.Name)]++
+		// A node that avoids a relay counts against it.
 		users[d.rec.Assignments[n.Name].Duty.Follow.Bypassed]--
 		if d.topology().MayRelay(n) && !d.rec.ReplicationSuspended(n.Name) {
 			candidates = append(candidates, n)
@@ -231,6 +244,7 @@ func (d *cluster) cloneUpstream(n spec.Node) string {
 		return d.primary.Name
 	}
 	if inProgress := current.Data.Generation > view.Report.Data.Generation; inProgress {
+		// The assigned data directory is newer than the reported one. The clone keeps its source while that works.
 		if d.rec.SenderOf(n.Name) == upstream && d.mayStreamFrom(n.Name, upstream) {
 			return upstream
 		}
@@ -250,7 +264,9 @@ func (d *cluster) willStream(name string) bool {
 	return view.Reachable && view.Report.Problem == nil && view.Report.NotStreamingFor <= bypassAfter
 }
 
-// setUpstream sets the upstream in the target assignment of a standby.
+// setUpstream sets the upstream in the target assignment of a standby. Follow.Primary is set only for a cascading
+// standby. CascadeTimeline records the primary's timeline when the cascade began: a later timeline may come from a
+// manually promoted upstream, and is not trusted in a failover.
 func (d *cluster) setUpstream(a *state.Assignment, upstream string) {
 	current := d.rec.Assignments[a.Node]
 	follow := &a.Duty.Follow

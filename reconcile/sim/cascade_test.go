@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -202,5 +203,24 @@ func TestCascadesAndDelaysBreakNoRule(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestDegradedClusterTakesAStandbyFromItsCascade(t *testing.T) {
+	for _, nodes := range []string{"a b c(upstream=b)", "a b c(upstream=d) d(priority=0)"} {
+		for seed := range uint64(5) {
+			w := newConverged(t, seed, nodes+"; on_standby_loss=degrade")
+			w.crashHost(w.byName["b"])
+			if err := w.Run(3000, 0); err != nil {
+				t.Fatal(err)
+			}
+			if set := w.Record.Sync.Current; set.K != 1 || !slices.Contains(set.Members, "c") {
+				t.Fatalf("%s: the sync set is %+v, although c can confirm commits\n%s", nodes, set, w.Transcript(40))
+			}
+			w.recoverWithoutClones(t)
+			if !w.Record.Assignments["c"].Cascaded() {
+				t.Errorf("%s: c has not returned to its upstream", nodes)
+			}
+		}
 	}
 }
