@@ -22,9 +22,11 @@ func startRejections(before, desired *spec.Cluster, obs state.Observed) []Blocke
 		}
 		server := view.Report.Server
 		if before != nil {
-			server.LogicalSlots = slices.DeleteFunc(slices.Clone(server.LogicalSlots), func(have pg.Slot) bool {
-				return slices.ContainsFunc(before.Slots, func(s spec.Slot) bool { return s.Name == have.Name })
-			})
+			willBeDropped := func(have pg.Slot) bool {
+				declares := func(s spec.Slot) bool { return s.Name == have.Name && s.Logical() }
+				return slices.ContainsFunc(before.Slots, declares) && !slices.ContainsFunc(desired.Slots, declares)
+			}
+			server.LogicalSlots = slices.DeleteFunc(slices.Clone(server.LogicalSlots), willBeDropped)
 		}
 		for _, reason := range pgconf.StartBlockers(pgconf.SettingsFor(desired, n), server, desired.Postgres.Version) {
 			rejected = append(rejected, Blocker{
@@ -90,10 +92,15 @@ func Reject(p Plan, reasons map[string]string) Plan {
 	return p
 }
 
-// Reject adds a reason why the spec is rejected, and removes the steps.
+// Reject adds a reason why the spec is rejected, and removes the steps. The reason precedes the blockers that only
+// delay a rollout, because an error reports the first blocker.
 func (p *Plan) Reject(b Blocker) {
 	b.Rejected = true
 	p.Steps = []Step{}
-	p.Blocked = append(p.Blocked, b)
+	at := slices.IndexFunc(p.Blocked, func(other Blocker) bool { return !other.Rejected })
+	if at < 0 {
+		at = len(p.Blocked)
+	}
+	p.Blocked = slices.Concat(p.Blocked[:at], []Blocker{b}, p.Blocked[at:])
 	p.Summary = Summary{Create: p.Summary.Create, Update: p.Summary.Update, Destroy: p.Summary.Destroy}
 }
