@@ -226,6 +226,28 @@ func TestBackupWithoutMACRequiresAllowUnauthenticated(t *testing.T) {
 	}
 }
 
+func TestAllowUnauthenticatedDoesNotAcceptARecordWithAWrongMAC(t *testing.T) {
+	c, dir := encryptedConfig(t)
+	c.AllowUnauthenticated = true
+	r := repository(t, c)
+	e := publish(t, r, exampleStart)
+	if err := r.SavePacks(t.Context(), e.ID, PackList{}); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{entryName(e.ID), backupObject(e.ID, packsFile)} {
+		path := filepath.Join(dir, name)
+		original, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		writeFile(t, path, forgeSum(t, bytes.Replace(original, []byte(`"format": `), []byte(`"format":  `), 1)))
+	}
+	_, err := r.Backup(t.Context(), e.ID)
+	wantError(t, "Backup", err, ErrUnauthenticated)
+	_, err = r.Packs(t.Context(), e)
+	wantError(t, "Packs", err, ErrUnauthenticated)
+}
+
 func TestVerifyKeyAddsAMissingMAC(t *testing.T) {
 	c, _ := encryptedConfig(t)
 	writeWithoutMAC(t, c, keyObject, nil)

@@ -13,6 +13,11 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
+// The catalog consists of JSON records in each backup's directory: the entry, whose existence makes the backup
+// complete, and the optional retention settings and verification result. If the repository has a key, a record without
+// a valid message authentication code (MAC) is unauthenticated: it is forged, predates the key, or has a key that this
+// host lacks. ErrFormat means that another version of ram has written a record.
+
 // concurrentRecords is the number of records that are read or deleted concurrently.
 const concurrentRecords = 8
 
@@ -109,13 +114,15 @@ func (r *Repository) readEntryRecord(ctx context.Context, id string) (Entry, err
 	var e Entry
 	err := r.readRecord(ctx, entryName(id), &e)
 	e.Unauthenticated = errors.Is(err, ErrUnauthenticated)
-	if e.Unauthenticated && r.allowUnauthenticated {
+	if r.allowUnauthenticated && errors.Is(err, errNoMAC) { // a wrong MAC is never accepted
 		err = nil
 	}
+	// readRecord has already rejected formats that are too new.
 	if err == nil && e.Format < oldestFormat {
 		err = fmt.Errorf("object %s: %w: it has format %d, which no release of ram has written; delete the backup with "+
 			"ramctrl backup delete", entryName(id), ErrFormat, e.Format)
 	}
+	// The entry may have been copied from the directory of another backup.
 	if err == nil && e.ID != id {
 		err = fmt.Errorf("object %s: %w: it is the entry of backup %q", entryName(id), ErrDamaged, e.ID)
 	}
@@ -129,12 +136,17 @@ func (r *Repository) readVerification(ctx context.Context, e Entry) (*Verificati
 	err := r.readRecord(ctx, verificationName(e.ID), p)
 	switch {
 	case errors.Is(err, ErrUnauthenticated) && e.Rejected != "" && p.OK:
+		// The backup is unauthenticated too, and must not be restored. A success can only make retention keep it
+		// longer. As in rejectedEntry, no untrusted text is passed on.
 		return &Verification{At: p.At, OK: true}, nil
-	case errors.Is(err, ErrUnauthenticated) && e.Unauthenticated && e.Rejected == "":
+	case errors.Is(err, errNoMAC) && e.Unauthenticated && e.Rejected == "":
+		// Config.AllowUnauthenticated has admitted the backup, so it admits the result too.
 		return p, nil
 	case errors.Is(err, ErrNotFound), errors.Is(err, ErrUnauthenticated), errors.Is(err, ErrDamaged) && r.key.recipient != nil:
+		// If the repository has a key, a damaged record is ignored too, because writing one needs no key.
 		return nil, nil
 	case errors.Is(err, ErrDamaged):
+		// Without a key, a damaged record counts as a failed verification.
 		return &Verification{Error: err.Error()}, nil
 	case err != nil:
 		return nil, err
@@ -174,12 +186,14 @@ func (r *Repository) Publish(ctx context.Context, e Entry) error {
 	e.Format = formatVersion
 	e.Verification = nil
 	e.Damaged = ""
+	// The argument true makes the write fail if the record exists.
 	return r.writeRecord(ctx, entryName(e.ID), true, e)
 }
 
 // SaveVerification stores the result of a backup's verification, replacing any previous result. It returns ErrNotFound
 // if there is no such backup, and ErrFormat if a newer version has written the backup or the previous result.
 func (r *Repository) SaveVerification(ctx context.Context, id string, p Verification) error {
+	// A backup with a damaged entry exists, so it can have a result.
 	if _, err := r.Backup(ctx, id); err != nil && !errors.Is(err, ErrDamaged) {
 		return err
 	}

@@ -108,10 +108,12 @@ func (r *Repository) Packs(ctx context.Context, e Entry) (PackList, error) {
 	switch err := r.readRecord(ctx, name, &list); {
 	case errors.Is(err, ErrNotFound):
 		return PackList{}, fmt.Errorf("%w: %w", ErrDamaged, err)
-	case errors.Is(err, ErrUnauthenticated) && r.allowUnauthenticated:
+	case errors.Is(err, errNoMAC) && r.allowUnauthenticated:
+		// readRecord has decoded the list despite the error.
 	case err != nil:
 		return PackList{}, err
 	}
+	// The map refers to packs by their position, so the list must be the one that the entry was published with.
 	if len(list.Packs) != e.PackCount {
 		return PackList{}, fmt.Errorf("object %s: %w: it lists %d packs instead of %d", name, ErrDamaged,
 			len(list.Packs), e.PackCount)
