@@ -14,15 +14,17 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// runRewind runs pg_rewind. If it fails before modifying anything, the datadir.RewindState is removed.
+// runRewind runs pg_rewind. The caller has recorded the start of the rewind, and removed the certificate files. If
+// pg_rewind fails before modifying anything, both steps are undone. If it fails later, the error is
+// ErrRewindImpossible.
 func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFiles, wal *rewindWAL) error {
-	line, err := pg.PassfileEntry{Password: o.Password}.Line()
-	if err != nil {
-		return err
-	}
 	passfile := filepath.Join(d.State.SocketDir(), "rewind-password")
-	if err := d.User.WriteFile(passfile, []byte(line)); err != nil {
-		return err
+	line, err := pg.PassfileEntry{Password: o.Password}.Line()
+	if err == nil {
+		err = d.User.WriteFile(passfile, []byte(line))
+	}
+	if err != nil {
+		return errors.Join(err, d.cancelRewind(files))
 	}
 	defer d.User.Remove(passfile)
 	args := []string{"-D", d.Path, "--source-server=" + o.conninfo(d.Major).String(), "--progress", "--no-ensure-shutdown"}
@@ -36,6 +38,7 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 	if err == nil {
 		defer systems.Close()
 	}
+	// One syncfs(2) afterwards can be faster than the fsync of every file by pg_rewind.
 	syncfs := err == nil && systems.PreferSyncfs(files)
 	if syncfs {
 		args = append(args, "--no-sync")
@@ -46,8 +49,8 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 		Line: func(text string) bool {
 			copied := reportProgress(text, o.Progress)
 			if !begun && (copied || strings.Contains(text, "need to copy")) {
-				begun = true // pg_rewind prints this right before its first change
-				d.Step("rewinding")
+				begun = true        // pg_rewind prints this right before its first change
+				d.Step("rewinding") // Step is a hook at which tests kill the process
 			}
 			// Keep only warnings and errors for the error message.
 			isInformation := strings.HasPrefix(text, "pg_rewind: ") && !diagnosticLine.MatchString(text)
@@ -67,9 +70,10 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 		}
 		return errors.Join(err, d.cancelRewind(files))
 	case begun:
+		// pg_rewind may have removed segments that the rewound server needs, and left others that it must not replay.
 		return wal.prepareRecovery(ctx, hasArchive)
 	}
-	return nil
+	return nil // pg_rewind has found that no rewind is required
 }
 
 // flushRewound flushes the file systems that were opened before pg_rewind ran, and those of the tablespaces that it has

@@ -365,6 +365,17 @@ func TestRetryableRewindErrors(t *testing.T) {
 			}
 		})
 	}
+	t.Run("the password file cannot be written", func(t *testing.T) {
+		obstacle := filepath.Join(a.SocketDir(), "rewind-password")
+		if err := os.Mkdir(obstacle, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		defer os.Remove(obstacle)
+		pgtest.WantError(t, a.Rewind(t.Context(), rewindOptions(t, a, b)), nil, "rewind-password")
+		if pgtest.Inspect(t, a).Rewinding {
+			t.Error("the directory needs a clone, although pg_rewind has not run")
+		}
+	})
 	rewind(t, a, b)
 	wantFollows(t, a, b, 1)
 }
