@@ -21,6 +21,11 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// The copy is restored into a staging database with the name Move.name, and then renamed. It is fenced: CONNECT is
+// revoked until the cutover. The working slot is the origin's slot from which the cluster's subscription streams. The
+// guard is a permanent slot that trails it, and from which later working slots are copied. Placeholders are temporary
+// roles that stand in for the origin's administrative roles during pg_restore.
+
 // copier holds the state of one copy.
 type copier struct {
 	*Move
@@ -47,6 +52,7 @@ func (m *Move) Copy(ctx context.Context, target Target, jobs int) error {
 		c.admin.close()
 	}()
 	if err := c.check(ctx); err != nil {
+		// The error matches ErrNotBegun, but keeps its message.
 		return markedError{err, ErrNotBegun}
 	}
 	if err := c.prepare(ctx); err != nil {
@@ -64,6 +70,10 @@ func (m *Move) Copy(ctx context.Context, target Target, jobs int) error {
 	slot, err := createTemporarySlot(ctx, replication, m.workingSlot())
 	if err != nil {
 		return c.origin.wrap(fmt.Errorf("create a slot: %w", err))
+	}
+	// This marker precedes the changes that accumulate during the copy, so the lag is known while they are applied.
+	if _, err := c.origin.writeMarker(ctx); err != nil {
+		return err
 	}
 	if err := c.dump(ctx, slot.snapshot); err != nil {
 		return err
@@ -84,6 +94,7 @@ func (m *Move) Copy(ctx context.Context, target Target, jobs int) error {
 
 // check connects to both sides, and returns an error unless the copy can succeed.
 func (c *copier) check(ctx context.Context) (err error) {
+	// The empty name selects a database other than the moved one.
 	if c.admin, err = c.connectCluster(ctx, ""); err != nil {
 		return err
 	}
@@ -111,6 +122,7 @@ func (c *copier) check(ctx context.Context) (err error) {
 		return err
 	}
 	defer earlier.close()
+	// This move's fence shows that the database is an earlier copy.
 	state, err := earlier.readFence(ctx)
 	if err == nil && (state == nil || state.Move != c.ID) {
 		return fmt.Errorf("database %s exists in the cluster, and is not a copy of this move: drop it, or choose another name",
@@ -136,6 +148,7 @@ func (c *copier) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// This creates the directory of the dump, with the password file and the CAs for pg_dump.
 	return c.writeLoginIn(c.dumpDir())
 }
 
@@ -183,6 +196,7 @@ func (c *copier) dump(ctx context.Context, snapshot string) error {
 		return size, nil
 	}
 	watch := c.watcher(ctx, "dumping the origin", c.properties.TableSize, measure)
+	// yielding calls watch periodically, and ends the dump if a statement of the application waits for its locks.
 	return c.origin.yielding(ctx, watch, func(ctx context.Context) error { return c.Cluster.Programs.Run(ctx, command) })
 }
 
@@ -375,6 +389,7 @@ func (c *copier) finish(ctx context.Context, staging *database) error {
 	if err := staging.run(ctx, statements...); err != nil {
 		return err
 	}
+	// Setting up the fence needs the move's own tables, which the dump excludes.
 	if err := staging.createSchema(ctx); err != nil {
 		return err
 	}
@@ -399,17 +414,20 @@ func (c *copier) subscribe(ctx context.Context, position string) error {
 		fmt.Sprintf("SELECT pg_replication_origin_advance('pg_' || oid, %s) FROM pg_subscription WHERE subname = %s",
 			literal(position), literal(c.name())))
 	if err == nil {
+		// The origin gets a permanent slot only when no failover of the cluster can lose the copy.
 		err = cluster.awaitDurable(ctx)
 	}
 	if err == nil {
 		err = c.admin.run(ctx, "SELECT 1") // the server has not crashed since the restore began
 	}
 	if err == nil {
+		// This fails if a later stage of the move, or a later primary, has superseded this copy.
 		err = c.origin.claim(ctx, nil)
 	}
 	if err != nil {
 		return err
 	}
+	// The last argument makes the new slot permanent.
 	return c.origin.run(ctx, fmt.Sprintf("SELECT pg_copy_logical_replication_slot(%s, %s, false)",
 		literal(c.workingSlot()), literal(c.guardSlot())))
 }

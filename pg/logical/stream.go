@@ -12,6 +12,17 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// A move copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
+// Move.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
+// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the move, or a later primary, has
+// worked on that side.
+//
+// The origin has two slots. The cluster streams from the working slot, of which each primary has its own. The guard
+// trails it at a position that no failover of the cluster can lose, and each working slot begins as a copy of the
+// guard. The way back (Move.reverses) is a subscription of the origin to the cluster's reverse slot. A marker is a
+// replicated timestamp, whose arrival shows that all earlier commits have arrived. brokenf returns an ErrBroken, after
+// which a new copy is needed.
+
 // Link is a session on each side, with which the subscriptions of a move are supervised. It connects on first use, and
 // again after an error. It is not safe for concurrent use. The caller must close it.
 type Link struct {
@@ -98,10 +109,14 @@ func (l *Link) Maintain(ctx context.Context) (Status, error) {
 			err = worse(err, worse(failure, d.requireIdentities(ctx)))
 		}
 	}
-	l.status.RetainedWAL = retained
+	// After an error, the side that retains more may not have been measured.
+	if err == nil || retained > l.status.RetainedWAL {
+		l.status.RetainedWAL = retained
+	}
 	if err == nil {
 		err = l.supervise(ctx)
 	}
+	// Any other error may have come from a broken session, so the next call connects again.
 	if err != nil && !errors.Is(err, errWorkerFails) {
 		l.Close()
 	}
@@ -116,6 +131,8 @@ func worse(a, b error) error {
 	return a
 }
 
+// supervise is the part of Maintain that needs both sides. It repairs the subscriptions and the fence, looks for
+// changes of the schema, advances the guard, and measures the lag.
 func (l *Link) supervise(ctx context.Context) error {
 	limited, cancel := context.WithTimeoutCause(ctx, commitTimeout, errors.New("a minute has passed"))
 	defer cancel()
@@ -139,7 +156,10 @@ func (l *Link) supervise(ctx context.Context) error {
 		return err
 	}
 	// The markers also give the guard a position to advance to while the application is idle.
-	l.status.Lag, err = l.measure(ctx, source, destination)
+	lag, err := l.measure(ctx, source, destination)
+	if err == nil || lag > 0 { // a failing worker has a lag, but a failed query has no result
+		l.status.Lag = lag
+	}
 	if err == nil && l.move.reverses() {
 		_, err = l.measure(ctx, destination, source)
 	}
@@ -239,6 +259,8 @@ func (m *Move) progressQuery() string {
 // an earlier primary may thus be ahead of this server, and the origin would silently skip the difference.
 func (l *Link) replaceWorkingSlot(ctx context.Context) error {
 	m := l.move
+	// Without its login files, no worker can connect until the slot has been replaced, even if this call is
+	// interrupted.
 	if err := m.Cluster.Programs.User.RemoveAll(m.inDataDir(m.loginDir())); err != nil {
 		return err
 	}
@@ -367,6 +389,7 @@ func (d *database) withSecret(ctx context.Context, statement, secret string) err
 // a slot, which waits for transactions, nor starts a worker.
 func (l *Link) attachReverse(ctx context.Context) error {
 	m := l.move
+	// The SQL condition "true" selects all slots of the move.
 	if !m.reverses() {
 		return errors.Join(l.origin.dropSubscription(ctx), l.cluster.dropSlots(ctx, "true"),
 			l.cluster.run(ctx, "DROP PUBLICATION IF EXISTS "+m.publications()))
@@ -422,6 +445,7 @@ func (l *Link) createReverseSlot(ctx context.Context) error {
 	if l.cluster.major >= pg.FailoverSlotVersion {
 		options = ", failover => true" // the origin receives no commit that a failover could lose
 	}
+	// The creation of a slot waits for running transactions, but blocks none.
 	return l.cluster.run(ctx, "SET lock_timeout = 0",
 		fmt.Sprintf("SELECT pg_create_logical_replication_slot(%s, 'pgoutput'%s)", literal(m.reverseSlot()), options),
 		"SET lock_timeout = "+literal(sessionSettings["lock_timeout"]))
@@ -506,7 +530,7 @@ func (l *Link) measure(ctx context.Context, from, to *database) (time.Duration, 
 		arrived, err = l.arrivedMarker(ctx, from, to, written)
 		return arrived >= written || time.Now().After(deadline), err
 	})
-	if arrived == 0 { // no marker has arrived since the copy
+	if arrived == 0 { // the query has failed, or the subscription has yet to apply its first marker
 		return 0, err
 	}
 	return time.Duration(max(written-arrived, 0)) * time.Microsecond, err

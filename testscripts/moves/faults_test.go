@@ -5,6 +5,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
@@ -153,6 +154,21 @@ func TestMoveSurvivesFaultsInEveryStage(t *testing.T) {
 		s.mustCutOver("--to", "origin")
 		settle(spec.SideOrigin)
 	})
+}
+
+func TestMoveReportsTheLagOfItsFirstCatchUp(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	s := newScenario(t, cluster.OneNode, 17)
+	// Only the apply worker is slow, so it stays at the first write that the ledger has made during the copy.
+	s.origin.App(`CREATE FUNCTION public.is_applied_slowly() RETURNS boolean LANGUAGE plpgsql SET search_path = '' AS $$
+		BEGIN
+			IF current_setting('session_replication_role') = 'replica' THEN PERFORM pg_sleep(3600); END IF;
+			RETURN true;
+		END $$`, "ALTER TABLE public.ledger ADD CHECK (public.is_applied_slowly())")
+	s.startLedger(t).AwaitWrites(t)
+	s.Apply(s.with(), "--detach")
+	s.awaitMove("a lag is reported", func(m moveStatus) bool { return m.Lag > time.Second })
 }
 
 func TestMoveProtectsItsOrigin(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
@@ -69,7 +70,8 @@ type moveStatus struct {
 	Activity         string
 	Stopped, Problem string
 	Operation        uint64
-	SchemaChanges    []string `json:"schema_changes"`
+	SchemaChanges    []string      `json:"schema_changes"`
+	Lag              time.Duration `json:"lag_ns"`
 }
 
 // awaitMove waits until the only move satisfies a condition.
