@@ -2,6 +2,7 @@ package backups
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -76,6 +77,7 @@ func jobEnd(rec *state.Record, obs state.Observed, op state.Operation) *state.En
 	case report != nil && report.Outcome != "":
 		return &state.EndJob{ID: job.ID, Outcome: report.Outcome, Error: report.Error, Result: report.Result}
 	case nodeLost && op.Phase.Reverts:
+		// The job was being canceled.
 		return &state.EndJob{ID: job.ID, Outcome: state.OutcomeCanceled}
 	case nodeLost:
 		return &state.EndJob{
@@ -86,9 +88,10 @@ func jobEnd(rec *state.Record, obs state.Observed, op state.Operation) *state.En
 	return nil
 }
 
-// due returns the number of the attempt that should begin now, or zero if there is none, and the time at which it became
-// due. A job is due when a scheduled time has passed since the schedule was last handled (Record.LastScheduled), or when
-// its last attempt failed and the retry delay has elapsed. If several scheduled times have passed, the job runs once.
+// due returns the number of the attempt that should begin now, or zero if there is none, and the time at which it
+// became due. A job is due when a scheduled time has passed since the schedule was last handled (Record.LastScheduled),
+// or when its last attempt failed and the retry delay has elapsed. If several scheduled times have passed, the job runs
+// once. name is the schedule's key in Record.LastScheduled.
 func due(rec *state.Record, b spec.Backup, kind state.JobKind, cron, name string, now time.Time) (int, time.Time) {
 	location, err := spec.LoadTimezone(b.Timezone)
 	if err != nil {
@@ -130,6 +133,7 @@ func replacementCause(rec *state.Record, catalog []state.CatalogBackup) (by stri
 	continued := func(b state.CatalogBackup) bool { return b.Useful() && !b.Standalone }
 	switch restores := rec.PastRestores; {
 	case newest.OtherSystem:
+		// It has another system identifier than the cluster.
 		return ByUpgrade, time.Time{}
 	case len(restores) > 0 && len(catalog) > 0 && !slices.ContainsFunc(catalog, continued):
 		return ByRestore, restores[len(restores)-1].Restored
@@ -190,6 +194,7 @@ func lastBackupJob(rec *state.Record, repository string) (state.Operation, bool)
 func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.BeginJob {
 	_, name := state.ScheduleNames(b)
 	if name == "" {
+		// The block has no verify schedule.
 		return nil
 	}
 	attempt, _ := due(rec, b, state.JobVerify, b.Verify.Schedule, name, obs.Now)
@@ -237,9 +242,9 @@ func newestOf(backups []state.CatalogBackup, name string) (state.CatalogBackup, 
 }
 
 // SourceNode chooses the node from which a backup is taken. from is spec.FromStandby for the standby with the least
-// lag, spec.FromPrimary, or a node name. If no standby is available, it falls back to the primary and explains that in
-// note. It returns an error if the chosen node holds no data, is not running, awaits a restart, or is a standby that
-// does not stream.
+// lag, spec.FromPrimary, or a node name. If spec.FromStandby finds no standby, it falls back to the primary and
+// explains that in note. It returns an error if the chosen node holds no data, is not running, awaits a restart, or is
+// a standby that is delayed or does not stream.
 func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note string, err error) {
 	node, note, err = runningSource(rec, obs, from)
 	if err == nil && obs.Nodes[node].Report.AwaitsRestart(rec.Assignments[node]) {
@@ -251,18 +256,21 @@ func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note 
 // runningSource is SourceNode without the final check for a pending restart.
 func runningSource(rec *state.Record, obs state.Observed, from string) (node, note string, err error) {
 	primary := obs.Nodes[rec.Primary]
+	primaryRuns := primary.Running() && !primary.Report.Server.Recovery
 	switch from {
 	case spec.FromStandby:
 		if name := freshestStandby(rec, obs); name != "" {
 			return name, "", nil
 		}
-		note = "no standby is available, so the backup is taken from the primary"
-		fallthrough
-	case spec.FromPrimary:
-		if !primary.Running() || primary.Report.Server.Recovery {
-			return "", "", fmt.Errorf("no backup can be taken: no standby is available, and the primary is not running")
+		if !primaryRuns {
+			return "", "", errors.New("no backup can be taken: no standby is available, and the primary is not running")
 		}
-		return rec.Primary, note, nil
+		return rec.Primary, "no standby is available, so the backup is taken from the primary", nil
+	case spec.FromPrimary:
+		if !primaryRuns {
+			return "", "", errors.New("no backup can be taken from the primary, because it is not running")
+		}
+		return rec.Primary, "", nil
 	}
 	if n, known := rec.Spec.Node(from); !known || !n.HasData() {
 		return "", "", fmt.Errorf("there is no node %q that holds data", from)

@@ -142,6 +142,15 @@ func TestAServerThatIsAboutToRestartTakesNoBackup(t *testing.T) {
 	}
 }
 
+func TestABackupFromAStoppedPrimaryDoesNotBlameTheStandbys(t *testing.T) {
+	c := scheduled(t, "2026-11-22 01:00:00", reconciletest.NightlyBackup())
+	delete(c.obs.Nodes, "a")
+	const want = "no backup can be taken from the primary, because it is not running"
+	if _, _, err := backups.SourceNode(c.rec, c.obs, spec.FromPrimary); err == nil || err.Error() != want {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
+
 func TestSeveralMissedRunsCauseOneBackup(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.want("after five days without a leader", c.at("2026-11-27 09:00:00"), "backup nightly on b, attempt 1")

@@ -6,6 +6,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A node has promised once it has disconnected from the old primary and reported the end of its WAL. A candidate with a
+// Store is a witness. WALBranching means that the old primary runs as a standby in order to begin a new timeline.
+
 // Nodes explains why each node was or was not chosen. awaitsCatchUp is set if the positions in the input are those that
 // the standbys will reach in a switchover; the reason in the decision is then adjusted.
 func Nodes(in state.FailoverInput, decision *state.Decision, awaitsCatchUp bool) (list []state.NodeDecision) {
@@ -37,6 +40,8 @@ type explainer struct {
 // NotCaughtUp describes state.Candidate.CatchingUp.
 const NotCaughtUp = "its data was restored or repaired and has not caught up, so it may lack acknowledged writes"
 
+// candidateReason returns the first reason why n is not chosen. A node for which the decision waits, or which it
+// prepares, gets the reason of the decision.
 func (c *explainer) candidateReason(n state.Candidate) string {
 	switch {
 	case n.Node == c.decision.PromoteDiverged, n.Node == c.decision.AwaitReplay, n.Node == c.decision.Transfer.To:
@@ -96,6 +101,7 @@ func (c *explainer) notChosenReason(n state.Candidate) string {
 	}
 	switch {
 	case !promised:
+		// The chosen node is not among the standbys.
 		return "the old primary is restarted"
 	case n.Timeline != chosen.Timeline:
 		return fmt.Sprintf("it is on timeline %d, node %s is on %d", n.Timeline, chosen.Node, chosen.Timeline)
@@ -103,6 +109,8 @@ func (c *explainer) notChosenReason(n state.Candidate) string {
 		return fmt.Sprintf("its WAL ends at %s, that of node %s at %s", n.LSN, chosen.Node, chosen.LSN)
 	case chosen.Node == c.in.Target:
 		return fmt.Sprintf("an operator requested node %s", chosen.Node)
+	case n.Passive && !chosen.Passive:
+		return sameWAL + ", but it is in a passive site"
 	case n.Unfit != "" && chosen.Unfit == "":
 		return "it is unfit, because " + n.Unfit
 	case n.Replay != "" && chosen.Replay == "":

@@ -24,6 +24,7 @@ func Objection(in state.FailoverInput, n state.Candidate, o *promotion.Objection
 			"--accept-data-loss --old-primary-stopped)", old.Node)
 	case o.Is(promotion.LeaseValid):
 		return fmt.Sprintf("the lease of node %s must expire, or its PostgreSQL must be confirmed stopped", old.Node)
+	// The objections above concern the cluster. Those below concern n, and are irrelevant if it is not eligible.
 	case !n.CanBeChosen():
 		return "no standby that has disconnected from the old primary can be promoted"
 	case o.Is(promotion.DamagedWAL):
@@ -43,6 +44,8 @@ func Objection(in state.FailoverInput, n state.Candidate, o *promotion.Objection
 	return fmt.Sprintf("node %s is not known to have every acknowledged write", n.Node)
 }
 
+// missingPromises describes a sync set of which too few members have disconnected from the old primary. Of n members
+// that confirm commits with k, n - k + 1 must do so.
 func missingPromises(o *promotion.Objection) string {
 	n := len(o.Set.Members)
 	members := strings.Join(o.Set.Members, ", ")

@@ -174,6 +174,8 @@ func newest(operations []state.Operation) (uint64, error) {
 	for _, op := range operations {
 		switch {
 		case !op.InProgress():
+		// A job is a backup task that one node runs in the background; other operations are workflows, such as a
+		// restore.
 		case op.Job == nil:
 			workflow = op.ID
 		default:
@@ -183,16 +185,22 @@ func newest(operations []state.Operation) (uint64, error) {
 	return cmp.Or(workflow, job, operations[len(operations)-1].ID), nil
 }
 
-// onlyCancelable is like newest, but returns an error if several operations can be canceled.
+// onlyCancelable chooses the operation that can be canceled, and returns an error if there are several. If there is
+// none, it is like newest, so that the cluster explains why that operation cannot be canceled.
 func onlyCancelable(operations []state.Operation) (uint64, error) {
+	var id uint64
 	var titles []string
 	for _, op := range operations {
 		if op.InProgress() && op.Phase.Cancel {
+			id = op.ID
 			titles = append(titles, op.Title())
 		}
 	}
-	if len(titles) > 1 {
-		return 0, fmt.Errorf("%s are in progress: specify the ID of one", strings.Join(titles, " and "))
+	switch len(titles) {
+	case 0:
+		return newest(operations)
+	case 1:
+		return id, nil
 	}
-	return newest(operations)
+	return 0, fmt.Errorf("%s are in progress: specify the ID of one", strings.Join(titles, " and "))
 }

@@ -110,6 +110,15 @@ func TestCancelDefaultsToTheOperationInProgress(t *testing.T) {
 	})
 }
 
+func TestCancelChoosesTheOnlyOperationThatPermitsIt(t *testing.T) {
+	committed := ctltest.Operation7("").Operation
+	committed.Phase.Cancel = false
+	backup := state.Operation{ID: 8, Kind: "backup", Phase: state.JobPhases[state.JobBackup], Job: &state.Job{}}
+	if id, err := onlyCancelable([]state.Operation{committed, backup}); id != backup.ID || err != nil {
+		t.Errorf("got %d, %v; want the backup", id, err)
+	}
+}
+
 func TestListAndShow(t *testing.T) {
 	for command, parts := range map[string][]string{
 		"list": {"7  restore  work", "8  tls      done"},
