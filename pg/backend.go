@@ -98,6 +98,7 @@ func (a Activity) Blockers() map[int]Backend {
 		var chosen *Backend
 		for _, pid := range waiter.BlockedBy {
 			candidate, exists := byPID[pid]
+			// A candidate that already waits for this waiter would close a cycle.
 			if !exists || RootBlocker(blockers, candidate).PID == waiter.PID {
 				continue
 			}

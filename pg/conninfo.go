@@ -173,6 +173,7 @@ func (c Conninfo) URI() string {
 	uri.WriteString("/" + percentEncode(c["dbname"], ""))
 	separator := "?"
 	for _, keyword := range c.keywords() {
+		// Without a user, the password was not written before the host, and so belongs in the query string.
 		if slices.Contains(notInQuery, keyword) && (keyword != "password" || c["user"] != "") {
 			continue
 		}

@@ -119,12 +119,15 @@ func (d *WALDump) Add(line string) {
 	}
 }
 
+// commit counts a transaction if it has changed data. details is the description of its commit record. id is zero for
+// COMMIT PREPARED.
 func (d *WALDump) commit(id uint64, details string) {
 	if prepared, _, ok := strings.Cut(strings.TrimSpace(details), ":"); ok {
 		if n, err := strconv.ParseUint(prepared, 10, 64); err == nil {
 			id = cmp.Or(id, n) // COMMIT_PREPARED names the transaction
 		}
 	}
+	// The changes of a subtransaction have its own ID, so a commit that lists any is assumed to have changed data.
 	wrote := d.writing[id] || strings.Contains(details, "subxacts: ")
 	delete(d.writing, id)
 	if !wrote {

@@ -43,6 +43,8 @@ func AdmitsClearText(line string, major int) bool {
 	return rule.otherHosts && !encrypted
 }
 
+// parseHBA parses and checks a line. It returns the zero rule for a blank line or a comment. The checks run in the
+// order of the fields; the last two read the options that follow the method.
 func parseHBA(line string, major int) (hbaRule, error) {
 	fields, err := hbaFields(line)
 	if err != nil || len(fields) == 0 {
@@ -113,7 +115,8 @@ func WithoutComment(line string) string {
 }
 
 // hbaNextToken reads a token, which ends at unquoted white space, a comma or a comment. Inside quotes, a doubled quote
-// stands for a literal one.
+// stands for a literal one. The result comma reports whether a comma ends the token, so that the next one belongs to
+// the same list.
 func hbaNextToken(line string) (token hbaToken, rest string, comma bool, err error) {
 	var text strings.Builder
 	quoting, wasQuote := false, false
@@ -126,6 +129,7 @@ func hbaNextToken(line string) (token hbaToken, rest string, comma bool, err err
 		if c != '"' || wasQuote {
 			text.WriteByte(c)
 		}
+		// wasQuote is set after a closing quote. If another quote follows at once, that one is written.
 		wasQuote = quoting && c == '"' && !wasQuote
 		if c == '"' {
 			quoting = !quoting
@@ -220,6 +224,8 @@ func (r *hbaRule) checkLists() error {
 	return nil
 }
 
+// checkAddress reads the address of a rule for TCP connections: a keyword, a network in CIDR notation, a host name, or
+// an IP address whose mask is the next field.
 func (r *hbaRule) checkAddress() error {
 	if r.kind == "local" {
 		return nil
@@ -303,6 +309,8 @@ func abbreviatedIP(name string) bool {
 	})
 }
 
+// checkMask reads the field after an IP address that has no mask length. If a method follows instead, the mask was
+// omitted.
 func (r *hbaRule) checkMask(addr netip.Addr) error {
 	if len(r.fields) == 0 || slices.Contains(hbaMethods, r.fields[0][0].text) {
 		return fmt.Errorf("address %q has no mask; write %s/%d for this address alone", addr, addr, addr.BitLen())

@@ -6,6 +6,10 @@ import (
 	"strings"
 )
 
+// The server uses the first rule that matches a client. The field unparsed of a rule is the text of a line that could
+// not be parsed: such a rule may match any client, and equals only the same text. The field network is valid only if
+// the address is an IP network; for a keyword or a host name, only the field host is set.
+
 // Preserves reports whether every client that can log in with the rules of before can log in the same way with h. It
 // compares single rules, and does not resolve names or memberships. It may therefore return false for a harmless
 // change, such as splitting a network, but never true for a harmful one.
@@ -28,6 +32,7 @@ func (h HBA) admitsClientsOf(rule hbaRule, earlier []hbaRule) bool {
 		switch {
 		case isIrrelevant, !next.overlaps(rule):
 		case !next.acceptsCredentialsOf(rule):
+			// Some of the clients may reach this rule first, and fail its authentication.
 			return false
 		case next.covers(rule):
 			return true
@@ -75,6 +80,7 @@ func (r hbaRule) coversAddress(other hbaRule) bool {
 	if !r.sharesAddress(other) {
 		return false
 	}
+	// The network of r contains the other if its mask has no bit that the other mask lacks.
 	for i, bits := range r.mask {
 		if bits&^other.mask[i] != 0 {
 			return false

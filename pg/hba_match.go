@@ -110,6 +110,7 @@ func (r hbaRule) match(c Client, groups []string) (condition string, possible bo
 	if !r.matchesTransport(c) {
 		return "", false
 	}
+	// A list matches as well as its best item, and the line as well as its worst field.
 	database, role := matchesNever, matchesNever
 	for _, item := range r.databases {
 		database = max(database, r.matchDatabase(item, c, groups))
@@ -196,6 +197,7 @@ func (r hbaRule) matchAddress(c Client) fieldMatch {
 		return matchesAlways
 	}
 	client, err := netip.ParseAddr(c.Address)
+	// The client's address is unknown, or the rule has a host name, samehost or samenet, which are not evaluated.
 	if err != nil || !r.network.IsValid() {
 		return matchesMaybe
 	}

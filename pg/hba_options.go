@@ -31,6 +31,7 @@ func hbaOptionMethods(name string) (methods []string, known bool) {
 	return nil, false
 }
 
+// checkOptions checks and stores the options, which are the fields that remain after the method has been read.
 func (r *hbaRule) checkOptions() error {
 	r.options = map[string]string{}
 	for _, field := range r.fields {
@@ -64,6 +65,7 @@ func (r *hbaRule) checkOption(name, value string) error {
 func (r *hbaRule) checkOptionValue(name, value string) error {
 	switch name {
 	case "clientcert":
+		// The method cert always verifies the name in the certificate, so PostgreSQL rejects verify-ca with it.
 		if value != "verify-full" && (value != "verify-ca" || r.method == "cert") {
 			return oneOf(name, "verify-full", "verify-ca (not with method cert)")
 		}

@@ -29,6 +29,7 @@ func ParseMainFork(name string) (relation Relation, segment uint32, ok bool) {
 		return uint32(n)
 	}
 	relation = Relation{Tablespace: number(1), Database: number(2), FileNumber: number(3)}
+	// A path in global has no database OID, and one in base has no tablespace OID.
 	switch {
 	case relation.Database == 0:
 		relation.Tablespace = globalTablespace

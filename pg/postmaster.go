@@ -39,6 +39,7 @@ func ParsePostmasterPID(text string) (PostmasterPID, error) {
 		return ""
 	}
 	pid, err := strconv.ParseInt(line(0), 10, 32)
+	// A server in single-user mode writes its process ID negated. The lowest 32-bit number has no positive counterpart.
 	if err != nil || pid == 0 || pid == -1<<31 {
 		return PostmasterPID{}, fmt.Errorf("postmaster.pid begins with %q, which is not a process ID", line(0))
 	}

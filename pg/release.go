@@ -37,6 +37,7 @@ type minors map[int]int
 
 // RestrictsOutputPlugins reports whether the release has OutputPluginsSetting. See the release notes of 15.19.
 func (r Release) RestrictsOutputPlugins() bool {
+	// No release of version 13 has it, and every release of a version after 18 does.
 	first, listed := minors{13: never, 14: 24, 15: 19, 16: 15, 17: 11, 18: 6}[r.Major()]
 	return r != 0 && (!listed || r.Minor() >= first)
 }

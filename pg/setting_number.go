@@ -87,6 +87,7 @@ func (s Setting) numberError(value string) error {
 	return fmt.Errorf("%s = %q is not %s", s.Name, value, kind)
 }
 
+// convert converts a number with the unit word to the setting's own unit.
 func (s Setting) convert(v float64, word string) (float64, error) {
 	units, base := unitFamily(s.Unit)
 	for i, u := range units {
@@ -126,6 +127,7 @@ var (
 // scanInteger reads a number as C's strtol does with base 0. If the number has a fraction or an exponent, or overflows,
 // scanInteger reads it as strtod does.
 func scanInteger(value string) (v float64, rest string, err error) {
+	// PostgreSQL accepts a leading decimal point only as the very first character, where strtol stops at it.
 	if strings.HasPrefix(value, ".") {
 		return scanFloat(value)
 	}
@@ -170,6 +172,7 @@ func (s Setting) numberText(v float64) string {
 		return fmt.Sprintf("%04o", int64(v))
 	}
 	word := ""
+	// SHOW prints zero and negative numbers, which often disable a feature, without a unit.
 	if units, base := unitFamily(s.Unit); units != nil && v > 0 {
 		for _, u := range units {
 			scaled := v * base / u.size

@@ -128,6 +128,7 @@ func (s Setting) enum(value string) (string, bool) {
 // parseBool parses on, off, true, false, yes and no, their unambiguous prefixes, and 1 and 0.
 func parseBool(value string) (v, ok bool) {
 	word := strings.ToLower(value)
+	// The prefix "o" could be on or off.
 	if word == "" || word == "o" {
 		return false, false
 	}

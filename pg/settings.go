@@ -89,7 +89,9 @@ var settingsTable = sync.OnceValue(func() map[int]majorSettings {
 	return table
 })
 
-// parseSetting parses one line of the table. A test verifies that the table is well formed.
+// parseSetting parses one line of the table. A test verifies that the table is well formed. Its columns are the name,
+// the range of major versions, the type, the unit, the context, the minimum, the maximum, the enum values and their
+// synonyms. since and until are both inclusive.
 func parseSetting(line string) (setting Setting, since, until int) {
 	column := strings.Split(line, "\t")
 	from, to, _ := strings.Cut(column[1], "-")

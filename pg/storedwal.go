@@ -69,6 +69,7 @@ type WALSource struct {
 // withdrawn. Resume returns an error if the store must stay as it is, and must not connect.
 func (s StoredWAL) Resume(primary WALSource, r WALRetention) (StoredWAL, error) {
 	if s.SystemID != primary.SystemID || s.Generation != primary.Generation {
+		// The store is new, or has the WAL from before a major upgrade or a restore.
 		return beginStore(primary, r)
 	}
 	next := s
@@ -76,23 +77,31 @@ func (s StoredWAL) Resume(primary WALSource, r WALRetention) (StoredWAL, error) 
 	next.End = min(s.End, s.History.sharedWith(primary.History)) // the rest has diverged
 	next.CatchUpTo = 0
 	if !s.Complete() {
+		// No earlier confirmation can exceed the primary's present position, so the store is complete once it is there.
 		next.CatchUpTo = primary.End
 	}
 	switch {
 	case s.Timeline() > primary.History.Timeline, next.End > primary.End:
+		// The store may have the only copy of acknowledged commits.
 		return s, fmt.Errorf("the primary lacks the stored WAL up to %s on timeline %d: check whether its disks have "+
 			"returned to an earlier state", s.End, s.Timeline())
 	case next.End <= next.Start, next.End+LSN(primary.SegmentSize) < r.Everywhere:
+		// Nothing usable is stored, or all promotable standbys are more than a segment ahead, so no failover needs the
+		// WAL in between.
 		return beginStore(primary, r)
 	case next.End >= r.Oldest:
+		// The primary still has the WAL that follows.
 		return next, nil
 	case next.End <= r.Elsewhere, next.End < r.Confirmed:
+		// The store cannot continue without a gap, but it is not the only second copy of its WAL.
 		return beginStore(primary, r)
 	}
 	return s, fmt.Errorf("the primary has removed the WAL after %s, and no standby has the stored WAL: start a standby",
 		next.End)
 }
 
+// beginStore returns an empty store that begins with the segment of r.From. It is incomplete until it reaches the
+// present end of the primary, because the node may have confirmed WAL up to there.
 func beginStore(primary WALSource, r WALRetention) (StoredWAL, error) {
 	if r.From == 0 || r.From > primary.End {
 		return StoredWAL{}, errors.New("no standby is known that could continue with the primary's WAL: start a standby")
@@ -104,7 +113,8 @@ func beginStore(primary WALSource, r WALRetention) (StoredWAL, error) {
 	}, nil
 }
 
-// sharedWith returns the position up to which two histories have the same WAL.
+// sharedWith returns the position up to which two histories have the same WAL. It is maxLSN for identical histories,
+// and zero if they have nothing in common.
 func (h TimelineHistory) sharedWith(other TimelineHistory) LSN {
 	var shared LSN
 	for i := 0; shared != maxLSN; i++ {

@@ -70,6 +70,8 @@ func ParseHistoryFile(t Timeline, text string) (f HistoryFile, err error) {
 // from the newest to the oldest; see tliOfPointInHistory in timeline.c.
 func (f HistoryFile) Effective() (effective HistoryFile) {
 	for _, e := range f {
+		// A switchpoint before that of the previous entry shows that the recovery ended on the timeline of that entry,
+		// which it therefore replaces.
 		for n := len(effective); n > 0 && e.LSN < effective[n-1].LSN; n-- {
 			e.Timeline, effective = effective[n-1].Timeline, effective[:n-1]
 		}

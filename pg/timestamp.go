@@ -76,6 +76,7 @@ var errDate = errors.New("write the date as in 2006-01-02")
 func parseWallTime(date, clock string) (time.Time, error) {
 	if parts := slashedDate.FindStringSubmatch(date); parts != nil {
 		first, second := parts[1], parts[2]
+		// Put the month first. The text does not show the order, so it must follow from the values.
 		switch {
 		case first > "12":
 			first, second = second, first
@@ -136,6 +137,7 @@ func zoneOffset(zone string, wall time.Time, local *time.Location) (time.Duratio
 		return 0, fmt.Errorf("several time zones are called %s: write the offset instead, as in %s%s", zone,
 			wall.Format(time.DateTime), formatOffset(offsets[0]))
 	}
+	// The slash restricts this to names such as Europe/Berlin. LoadLocation would also accept "Local".
 	if location, err := time.LoadLocation(zone); err == nil && strings.Contains(zone, "/") {
 		t, err := inLocation(wall.Format(time.DateTime)+" "+zone, wall, location)
 		return wall.Sub(t), err
@@ -143,6 +145,7 @@ func zoneOffset(zone string, wall time.Time, local *time.Location) (time.Duratio
 	return 0, fmt.Errorf("unknown time zone %s: write its offset, such as +02", zone)
 }
 
+// parseOffset converts the submatches of offsetForm. Like PostgreSQL, it accepts at most 15 hours.
 func parseOffset(parts []string) (time.Duration, error) {
 	var offset time.Duration
 	for i, unit := range []time.Duration{time.Hour, time.Minute, time.Second} {

@@ -123,6 +123,7 @@ func FirstRecord(wal WAL, start, end LSN) (LSN, RecordState) {
 		if flags&pageHasLongHeader != 0 {
 			at = page + walSegmentHeader
 		}
+		// Skip xlp_rem_len, the rest of a record from an earlier page. It may fill this page too.
 		if at += alignLSN(LSN(binary.NativeEndian.Uint32(header[16:])), recordAlignment); at <= min(page+walPage, end) {
 			return at, RecordValid
 		}
@@ -216,6 +217,7 @@ func (r *recordReader) next(at, end LSN) (state RecordState, reached LSN) {
 		}
 		part := page[offset : offset+min(remaining, walPage-offset)]
 		partEnd := start + LSN(offset+len(part))
+		// WAL ends only at the end of a record or of a page, so the length of this record is wrong.
 		if partEnd > end {
 			return RecordDamaged, reached
 		}
@@ -300,6 +302,7 @@ func WALEndAfter(wal WAL, known LSN) LSN {
 		return known
 	}
 	aligned := func(length uint32) LSN { return (LSN(length) + 7) &^ 7 }
+	// Find the first record that begins in the last page, and advance over the valid ones.
 	flags, at := order.Uint16(page[2:]), start+walPageHeader
 	if flags&pageHasLongHeader != 0 {
 		at = start + walSegmentHeader

@@ -42,6 +42,7 @@ func checkDirectory(
 			break
 		}
 		if errors.Is(err, ErrIncompatible) || errors.Is(err, ErrForeign) {
+			// The snapshot is from a newer ramd or another cluster. It is not damaged, and must not be moved aside.
 			return intact, 0, fmt.Errorf("raft directory %s: snapshot %s: %w", d.path, snapshot.name, err)
 		}
 		damaged = append(damaged, snapshot)
@@ -112,12 +113,14 @@ func checkLogCovers(logs raft.LogStore, start, lost uint64) error {
 	if err != nil {
 		return err
 	}
+	// A log that ends within the snapshot is not needed, wherever it begins.
 	if last > start && first > start+1 {
 		return fmt.Errorf("the log begins at %d, but the newest snapshot ends at %d", first, start)
 	}
 	if lost > last {
 		return fmt.Errorf("the log ends at %d, but the snapshot covered %d", last, lost)
 	}
+	// The log can have a gap where this node once received a snapshot instead of the entries.
 	for index := start + 1; lost > 0 && index <= last; index++ {
 		var entry raft.Log
 		if err := logs.GetLog(index, &entry); err != nil {

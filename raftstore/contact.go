@@ -35,6 +35,7 @@ func (f *followerContacts) record(
 		f.contact = map[raft.ServerID]time.Duration{}
 		f.entry = map[raft.ServerID]uint64{}
 	}
+	// A response in the same term confirms the leadership, even if the member has rejected the entries.
 	f.contact[id] = max(f.contact[id], sent)
 	if resp.Success { // a heartbeat carries no entries and leaves the index unchanged
 		f.entry[id] = max(f.entry[id], req.PrevLogEntry+uint64(len(req.Entries)))
@@ -95,10 +96,12 @@ func (s *Store) quorumContactAt(c raft.Configuration, now time.Duration) time.Du
 	}
 	needed := voters/2 + 1 - (voters - len(others)) // the number of other voters needed for a majority
 	if needed <= 0 {
+		// This node is the only voter.
 		return now
 	}
 	times := s.transport.contacts.lastContacts(term, others)
 	slices.Sort(times)
+	// This is the oldest of the most recent contacts that complete a majority.
 	return times[len(times)-needed]
 }
 

@@ -26,7 +26,8 @@ const (
 	snapshotsDir = "snapshots"
 )
 
-// identity is the content of store.json, which is read before any other file of the directory.
+// identity is the content of store.json, which is read before any other file of the directory. The incarnation is a
+// random ID that makes a node with a new directory a different Raft member.
 type identity struct {
 	Format      int    `json:"format"`
 	Cluster     string `json:"cluster"`

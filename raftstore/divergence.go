@@ -25,6 +25,8 @@ func (l guardedLog) DeleteRange(from, to uint64) error {
 		return err
 	}
 	if to >= last && from <= l.fsm.applied.Load() {
+		// Stop the store, and lower the saved applied index, so that the next start replays only the entries that both
+		// histories share.
 		l.fsm.fail(ErrOverwritten)
 		if err := l.saveApplied(from - 1); err != nil {
 			return err
@@ -79,11 +81,13 @@ func (s *Store) hasDiverged(request any) bool {
 			return true
 		}
 		var stored raft.Log
+		// An entry that is new or already compacted cannot be compared.
 		if s.log.GetLog(entry.Index, &stored) != nil {
 			return false
 		}
 		return stored.Term == entry.Term && !bytes.Equal(stored.Data, entry.Data)
 	}
+	// A request from an earlier term is no evidence, and Raft rejects it anyway.
 	switch r := request.(type) {
 	case *raft.AppendEntriesRequest:
 		return r.Term >= term &&

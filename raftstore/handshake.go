@@ -94,6 +94,8 @@ func (h clientHello) write(w io.Writer) error {
 	return err
 }
 
+// readClientHello reads the first message. For another version it returns only that version, without an error, because
+// the rest may have another layout and the server must still respond.
 func readClientHello(r io.Reader) (h clientHello, version byte, err error) {
 	start := make([]byte, len(handshakeMagic)+1)
 	if _, err := io.ReadFull(r, start); err != nil {
@@ -262,6 +264,7 @@ func (e endpoint) serverHandshake(conn io.ReadWriter) (from string, err error) {
 		return h.from, errWrongSecret
 	}
 	if tracked, ok := conn.(*trackedConn); ok {
+		// The connection is closed at its next read once this secret has been rotated out.
 		tracked.clientSecret = secret
 	}
 	_, err = conn.Write([]byte{byte(accepted)})

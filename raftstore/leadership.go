@@ -20,6 +20,7 @@ type leadership struct {
 	leading bool
 }
 
+// setLeading records a notification from Raft and wakes all waiters. Every election of this node begins a new period.
 func (s *Store) setLeading(leading bool) {
 	s.mu.Lock()
 	changed := s.leadership.leading != leading
@@ -102,6 +103,7 @@ func (s *Store) leadOnce(ctx context.Context, now leadership, lead func(ctx cont
 		defer cancel()
 		s.waitLeadershipLost(ctx, now)
 	})
+	// Wait until the Machine has applied the entries of earlier leaders.
 	if err := s.Barrier(ctx); err != nil {
 		return err
 	}
@@ -209,6 +211,7 @@ func (s *Store) transferTo(ctx context.Context, term uint64, to raft.Server) err
 	}
 	defer s.appending.Release(allEntries)
 	resp := make(chan error, 1) // buffered: the request cannot be canceled and may outlive this call
+	// The transfer has succeeded once this term of leadership is over. timeout.Stop is false if the time has expired.
 	for sent := false; s.IsLeader() && s.raft.CurrentTerm() == term; {
 		// A node that lacks log entries would not be elected.
 		if !sent && s.transport.contacts.lastEntry(term, to.ID) >= s.raft.LastIndex() && timeout.Stop() {

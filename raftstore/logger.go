@@ -77,6 +77,7 @@ func (s *zerologSink) isRedundant(msg string, args []any) bool {
 		return true
 	}
 	if len(s.lastLogged) >= maxRejections {
+		// Limit the size of the map. At worst, some warnings are repeated early.
 		clear(s.lastLogged)
 	}
 	s.lastLogged[msg] = time.Now()

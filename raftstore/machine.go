@@ -67,7 +67,8 @@ func (a *fsm) setApplied(index uint64) {
 	a.onApplied(index)
 }
 
-// Apply implements raft.FSM.
+// Apply implements raft.FSM. It returns an applyResult. A command that the Machine rejects still counts as applied,
+// unless a newer ramd has written it (ErrIncompatible).
 func (a *fsm) Apply(entry *raft.Log) any {
 	if err := a.failure(); err != nil {
 		return applyResult{err: err}
@@ -137,6 +138,7 @@ func (a *fsm) Restore(source io.ReadCloser) error {
 			err = fmt.Errorf("restore raft snapshot: %w", err)
 		}
 	}
+	// An intact snapshot that is too new, belongs to another cluster or is rejected by the Machine would fail again.
 	if err != nil {
 		a.fail(err)
 		return err

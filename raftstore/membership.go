@@ -11,6 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// An incarnation is the random ID of a node's raft directory, and is part of its member ID. A node that has lost its
+// directory is therefore a new member. The two zeros in the calls of hashicorp/raft mean that a change does not depend
+// on a particular earlier configuration, and has no timeout of its own.
+
 // Members returns all members, sorted by name, according to the latest configuration in this node's log. On a follower
 // that configuration may be stale, or uncommitted and later discarded.
 func (s *Store) Members() []Member {
@@ -143,6 +147,7 @@ func (s *Store) change(ctx context.Context, name string, change func(*Member)) e
 			return s.ensureMember(ctx, member)
 		}
 	}
+	// A follower's configuration may be stale, so only the leader can report that the member does not exist.
 	if !s.IsLeader() {
 		return s.notLeaderError()
 	}
@@ -162,6 +167,7 @@ func (s *Store) ensureMember(ctx context.Context, member Member) error {
 	}
 	losesVote := known >= 0 && servers[known].Suffrage == raft.Voter && !member.Voter
 	if losesVote && wanted.ID == s.id {
+		// A leader never demotes itself; the caller retries on the next one.
 		return s.stepDown(ctx)
 	}
 	if err := s.checkQuorumAfter(ctx, wanted.ID, wanted.Suffrage); err != nil {
@@ -208,6 +214,7 @@ func (s *Store) removeMembers(ctx context.Context, which func(Member) bool) erro
 		if id == s.id {
 			return s.stepDown(ctx)
 		}
+		// For the majority, a removal is the same as the loss of the vote.
 		if err := s.checkQuorumAfter(ctx, id, raft.Nonvoter); err != nil {
 			return err
 		}
@@ -226,6 +233,7 @@ func (s *Store) checkQuorumAfter(ctx context.Context, id raft.ServerID, suffrage
 	next := s.configuration()
 	next = next.Clone()
 	i := slices.IndexFunc(next.Servers, func(server raft.Server) bool { return server.ID == id })
+	// A new member cannot be checked, because the leader sends it no requests yet.
 	if i < 0 || next.Servers[i].Suffrage == suffrage {
 		return nil
 	}

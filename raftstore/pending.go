@@ -100,6 +100,8 @@ const (
 	maxRejectionsLogged = 30   // lines per minute
 )
 
+// failed logs a rejection, unless the peer's previous one was of the same kind or too many were logged in this minute.
+// id is the member ID that was claimed or dialed.
 func (r *rejectionLog) failed(peer, id string, reason error) {
 	kind := kindOf(reason)
 	r.mu.Lock()

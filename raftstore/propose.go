@@ -30,6 +30,7 @@ func (s *Store) Propose(ctx context.Context, command []byte) (result any, err er
 		if s.onCommit != nil {
 			s.onCommit(time.Since(began))
 		}
+		// Signal announceCommits, unless a signal is already pending.
 		select {
 		case s.proposed <- struct{}{}:
 		default:
@@ -37,6 +38,7 @@ func (s *Store) Propose(ctx context.Context, command []byte) (result any, err er
 		resp := future.Response().(applyResult)
 		return resp.result, resp.err
 	}
+	// Raft returns these errors before it appends the command. After any other, the command may still be committed.
 	rejected := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress)
 	if !begun || rejected {
 		return nil, s.translate(err)

@@ -17,6 +17,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// A Machine is the replicated state machine. An incarnation is the random ID of a raft directory, and is part of the
+// member's ID, so a new directory is a new member.
+
 // ErrNoState indicates that a directory contains no state from which to create a new group.
 var ErrNoState = errors.New("it holds no log and no snapshot of a cluster")
 
@@ -112,6 +115,8 @@ func (r *Recovery) read() error {
 // currentTermKey is the key under which hashicorp/raft stores its term.
 var currentTermKey = []byte("CurrentTerm")
 
+// readSnapshot initializes the fields from the newest snapshot, and returns its configuration. It does nothing if there
+// is none. The snapshot's name contains its creation time.
 func (r *Recovery) readSnapshot() (configuration raft.Configuration, err error) {
 	stored, err := r.store.snapshots.List()
 	if err != nil || len(stored) == 0 {
@@ -180,6 +185,7 @@ func (r *Recovery) CreateGroup(address string, content func(self Member) ([]byte
 	if err := os.Mkdir(path, 0o700); err != nil {
 		return nil, fmt.Errorf("recover: %w", err)
 	}
+	// The mark is written first, so that finishRecovery can recognize the new directory after an interruption.
 	text, err := json.Marshal(recoveryMark{From: r.store.ID()})
 	if err == nil {
 		err = writeDurably(filepath.Join(path, recoveryMarkFile), append(text, '\n'))
@@ -250,6 +256,7 @@ func (n *NewGroup) Activate() (newPath string, err error) {
 	return newPath, nil
 }
 
+// exchange puts the new directory in the place of the old one, and moves the old one to newPath.
 func (r *Recovery) exchange(newPath string) error {
 	next, parent := r.dir+recoveringSuffix, filepath.Dir(r.dir)
 	err := unix.Renameat2(unix.AT_FDCWD, next, unix.AT_FDCWD, r.dir, unix.RENAME_EXCHANGE)

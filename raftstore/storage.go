@@ -57,6 +57,7 @@ func (s *storage) restore(cfg Config) error {
 	codec := snapshotCodec{cluster: cfg.Cluster, writer: cfg.Version}
 	// The replay saves no index, because a process that is killed meanwhile would leave a lower one.
 	s.fsm = newFSM(cfg.Machine, codec, func(uint64) {})
+	// committed is the index that a damaged snapshot had covered, or zero. The last applied index is committed too.
 	snapshot, committed, err := checkDirectory(s.directory, files, s.log, codec, s.logger)
 	if err != nil {
 		return err
@@ -73,6 +74,7 @@ func (s *storage) restore(cfg Config) error {
 			return err
 		}
 	}
+	// A snapshot can contain entries beyond the index in its name; see fsm.
 	if err := s.fsm.replay(s.log, max(snapshot.index, s.Applied())+1, committed); err != nil {
 		return err
 	}

@@ -93,12 +93,14 @@ func (s *Store) start(cfg Config) error {
 		return errors.Join(fmt.Errorf("raft: %w", err), s.transport.Close())
 	}
 	s.stream.pending.setMemberHosts(s.memberHosts)
+	// The observer does not block Raft. A dropped observation is harmless, because watchRaft reads the current leader.
 	s.raft.RegisterObserver(raft.NewObserver(s.raftLeader, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	}))
 	s.background.Go(s.watchRaft)
 	s.background.Go(s.screenRequests)
+	// announceCommits passes the last commit on to idle followers. With a short timeout, Raft does that soon enough.
 	if cfg.Timeouts.Commit > commitAnnounceDelay {
 		s.background.Go(s.announceCommits)
 	}
@@ -181,6 +183,7 @@ func (s *Store) shutdown() error {
 	s.closing = true
 	s.mu.Unlock()
 	var err error
+	// Raft is nil if Open has failed before starting it.
 	if s.raft != nil {
 		s.finishCalls()
 		future := s.raft.Shutdown()
@@ -193,6 +196,7 @@ func (s *Store) shutdown() error {
 	s.setLeading(false)
 	close(s.done)
 	s.background.Wait()
+	// The wait is limited, because Raft never completes a request that was still queued.
 	waitAtMost(&s.pendingCalls, time.Second)
 	err = errors.Join(err, s.storage.close())
 	s.changes.notify()

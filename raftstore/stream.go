@@ -83,10 +83,13 @@ func (s *stream) authenticate(conn, raw net.Conn, host string) {
 	_ = conn.SetDeadline(time.Now().Add(s.timeout))
 	from, err := s.serverHandshake(conn)
 	if err == nil && s.nodeOf != nil {
+		// The handshake proves only that the client has the shared secret. If the connection itself has authenticated a
+		// node, as TLS does, the claimed member ID must be that node's.
 		if node := s.nodeOf(raw); node != "" && node != nameFromID(from) {
 			err = errOtherNode
 		}
 	}
+	// Too many other handshakes were pending, and the connection was closed to make room.
 	if !s.pending.remove(conn) {
 		err = errEvicted
 	}
@@ -117,7 +120,8 @@ func (s *stream) Accept() (net.Conn, error) {
 // Addr implements net.Listener. It returns the address that other members use.
 func (s *stream) Addr() net.Addr { return s.advertised }
 
-// Dial implements raft.StreamLayer. The target must come from targetOf.
+// Dial implements raft.StreamLayer. The target must come from targetOf. It has the form ID@address, so that the
+// handshake can verify that the expected member responds.
 func (s *stream) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	id, addr, ok := strings.Cut(string(target), targetSeparator)
 	if !ok {
@@ -134,6 +138,8 @@ func (s *stream) Dial(target raft.ServerAddress, timeout time.Duration) (net.Con
 	return conn, err
 }
 
+// dialMember connects to the member with the given ID and performs the handshake. It returns a *rejectedError if the
+// handshake fails, or if this node has not received the cluster's secret yet. A failure to connect is returned as is.
 func (s *stream) dialMember(ctx context.Context, id, addr string, timeout time.Duration) (net.Conn, error) {
 	secret := s.usableSecret()
 	if secret == nil {

@@ -29,7 +29,8 @@ func (t Topology) feedsOthers(n Node) bool {
 	return t.MayRelay(n) || slices.ContainsFunc(t.Cluster.Nodes, func(o Node) bool { return o.Upstream == n.Name })
 }
 
-// withoutCascaded removes the cascading standbys from the names of sync candidates, unless commits need them.
+// withoutCascaded removes the cascading standbys from the names of sync candidates, unless fewer than SyncStandbys
+// would remain. A standby whose upstream is the primary itself does not cascade.
 func (t Topology) withoutCascaded(names []string, primary string) []string {
 	direct := names
 	for _, n := range t.Cluster.Nodes {

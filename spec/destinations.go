@@ -82,7 +82,8 @@ func (c *Cluster) DisablesArchiveCommand(n Node) bool {
 	return at != "" && command == ""
 }
 
-// validateDestinations requires an archive block.
+// validateDestinations checks Archive.CopyTo, and that either every promotable node has an archive_command or no data
+// node does. c.Archive must not be nil.
 func (c *Cluster) validateDestinations(p *problems) {
 	for i, name := range c.Archive.CopyTo {
 		switch at := indexPath("archive.copy_to", i); {
@@ -90,6 +91,7 @@ func (c *Cluster) validateDestinations(p *problems) {
 			p.errorf(at, "remove it", "repository %q already receives the WAL", name)
 		case name == ArchiveCommand:
 			p.errorf(at, "rename the repository; a command in parameters needs no entry here", "the name %q is reserved", name)
+		// validateReference itself reports a repository that does not exist, and then returns false.
 		case c.validateReference(p, at, name) && !c.backsUpTo(name):
 			p.warnf(at, "add a backup block for this repository",
 				"no backup is stored in repository %q, so its WAL is never used or deleted", name)

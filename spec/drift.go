@@ -129,17 +129,20 @@ var criticalParameters = []struct {
 func alwaysRevertedReason(attribute string, major int) string {
 	name, isParameter := strings.CutPrefix(strings.ToLower(attribute), ParametersPath)
 	switch {
+	// DatabasePath and RolePath with an empty name return the prefix of all such paths.
 	case attribute == HBAPath, attribute == IdentPath, strings.HasPrefix(attribute, DatabasePath("")):
 		return ""
 	case strings.HasPrefix(attribute, RolePath("")) && !ReservedRole(strings.TrimPrefix(attribute, RolePath(""))):
 		return ""
 	case strings.HasPrefix(attribute, SlotsPath) && !strings.HasPrefix(attribute, SlotsPath+pg.SlotPrefix):
 		return ""
+	// This includes the roles of ram and PostgreSQL, and the slots that ram creates for its nodes.
 	case !isParameter:
 		return "ram depends on it"
 	case slices.ContainsFunc(unsafeValues, func(v unsafeValue) bool { return v.parameter == name }):
 		return "some of its values can lose data or break replication"
 	}
+	// An empty spec has no archive block, so the archive parameters are left to criticalParameters.
 	if managed, ok := new(Cluster).ManagedParameter(name); ok {
 		return managed.Reason
 	}
@@ -154,6 +157,8 @@ func alwaysRevertedReason(attribute string, major int) string {
 	return ""
 }
 
+// validateDrift checks the drift block against all attribute paths that can drift. The parameters among them depend on
+// the PostgreSQL version, so it checks nothing if that is invalid.
 func (c *Cluster) validateDrift(p *problems) {
 	if c.Drift == nil || !c.versionUsable() {
 		return
@@ -166,6 +171,7 @@ func (c *Cluster) validateDrift(p *problems) {
 		attributes = append(attributes, ParametersPath+name)
 	}
 	for _, s := range c.Slots {
+		// The policy does not apply to logical slots.
 		if !s.Logical() {
 			attributes = append(attributes, SlotsPath+s.Name)
 		}

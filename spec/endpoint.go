@@ -114,6 +114,7 @@ func (c *Cluster) validateEndpointNodes(p *problems) {
 			"the endpoint has one port, but nodes %s and %s differ in ports.postgres", nodes[0].Name, nodes[i].Name)
 	}
 	lacksAddress := func(n Node) bool { return cmp.Or(e.SiteAddresses[n.Site], e.Address) == "" }
+	// An endpoint with only names needs no address. A node without a site is left to the checks of sites.
 	if i := slices.IndexFunc(nodes, lacksAddress); i >= 0 && e.HasAddress() && nodes[i].Site != "" {
 		p.errorf("endpoint.site_addresses", "add its address", "site %s has no address", nodes[i].Site)
 	}

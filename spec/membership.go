@@ -39,6 +39,7 @@ func (c *Cluster) AddNode(name string, id int, host string, port int) (*Cluster,
 		switch {
 		case n.ID != id && n.Name != name: // an unrelated node
 		case sameAddress && nameMatches && idMatches:
+			// The request is a repetition.
 			return c, nil
 		default:
 			return nil, fmt.Errorf("the spec has another node %s", n.describe(n.ID == id))
@@ -59,13 +60,14 @@ func (c *Cluster) RemoveNode(id int) (without *Cluster, name string, err error) 
 	return c.withNodes(slices.Delete(slices.Clone(c.Nodes), i, i+1)), c.Nodes[i].Name, nil
 }
 
-// withNodes returns a copy of c with the given nodes. A non-default SyncStandbys is preserved, but capped at the number
-// of promotable standbys.
+// withNodes returns a copy of c with the given nodes. A default SyncStandbys is computed again; another value is
+// preserved, but capped at the number of promotable standbys.
 func (c *Cluster) withNodes(nodes []Node) *Cluster {
 	byDefault := *c
 	byDefault.SetDefaultSyncStandbys()
 	next := *c
 	next.Nodes = nodes
+	// Sensitive lists the paths of secret values. The paths of a removed node's parameters would fail validation.
 	values := next.Values()
 	next.Sensitive = slices.DeleteFunc(slices.Clone(c.Sensitive), func(path string) bool {
 		return !slices.ContainsFunc(values, func(v Value) bool { return v.Path == path })

@@ -89,6 +89,7 @@ func (n Notify) SetsCommitStatus() bool {
 	return n.Format == NotifyGitHub || n.Format == NotifyGitLab || n.Format == NotifyGitea
 }
 
+// validateToken checks token_file, and that a receiver of commit statuses has no events attribute.
 func (n Notify) validateToken(p *problems, at string) {
 	const example = `write token_file = "/etc/ram/forge.token"`
 	switch {
@@ -99,6 +100,7 @@ func (n Notify) validateToken(p *problems, at string) {
 	case n.TokenFile != "" && len(n.Command) > 0:
 		p.errorf(at+".token_file", "remove it", "token_file cannot be used with command")
 	}
+	// An omitted attribute has been replaced by its default, so only another value shows that it was written.
 	if n.SetsCommitStatus() && !slices.Equal(n.Events, NewNotify(n.Name).Events) {
 		p.errorf(at+".events", "remove it", "the format %q reports commit statuses, not events", n.Format)
 	}
@@ -144,7 +146,8 @@ func (n Notify) validateReceiver(p *problems, at string) {
 	}
 }
 
-// validateCommand checks an executable and its arguments.
+// validateCommand checks an executable and its arguments. An empty command is accepted. at is the path of the
+// attribute, whose last part is its name.
 func validateCommand(p *problems, at string, command []string) {
 	if len(command) > 0 && !path.IsAbs(command[0]) {
 		p.errorf(at,

@@ -519,6 +519,7 @@ func PendingObjects(before, after *Cluster, pending []string) (paths []string) {
 	}
 	for _, o := range after.Objects() {
 		changed := !reflect.DeepEqual(old[o.Path].Declaration, o.Declaration)
+		// Other changes to the block of an absent object must not cause another drop.
 		if o.Absent {
 			changed = before != nil && o.NewlyAbsent(old[o.Path])
 		}
@@ -542,6 +543,7 @@ func (c *Cluster) DeclaresSetting(s pg.RoleSetting) bool {
 		return (s.Database == d.Name || s.Database == d.RenamedFrom) && slices.ContainsFunc(d.RoleSettings, inSettings)
 	}
 	switch {
+	// As in pg_db_role_setting, a setting without a database belongs to a role, and one without a role to a database.
 	case s.Database == "":
 		return slices.ContainsFunc(c.Roles, inRole)
 	case s.Role == "":

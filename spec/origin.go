@@ -170,6 +170,7 @@ func (v objectRules) origin(at string, d Database) {
 	if o.Database != "" {
 		v.identifier(at+".database", o.Database)
 	}
+	// The rules for a role's password apply: it is either encrypted or in a file. Unlike a role, an origin needs one.
 	v.password(at, o.Login())
 	if !o.Login().HasPassword() {
 		v.errorf(at, "add password, with the output of ramctrl encrypt, or password_file", "the origin has no password")

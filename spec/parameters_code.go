@@ -14,7 +14,8 @@ var libraryParameters = []string{
 }
 
 // warnCodeExecution warns about parameters that let the spec's author run arbitrary code as PostgreSQL's user, or write
-// files outside PostgreSQL's directories. They are allowed, but the operator should review them.
+// files outside PostgreSQL's directories. They are allowed, but the operator should review them. name must be in lower
+// case.
 func warnCodeExecution(p *problems, at, name, value string) {
 	const detail = "apply the spec only if you trust its author"
 	switch {

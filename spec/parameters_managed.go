@@ -60,7 +60,8 @@ var managedInclude = Managed{
 var archiveParameters = []string{"archive_mode", "archive_command", "archive_library"}
 
 // ManagedParameter reports whether ramd manages a parameter, in which case the spec must not change it. The name is
-// case-insensitive.
+// case-insensitive. With an archive block, archive_command is reported too, although a spec may set it; see
+// archiveParameters.
 func (c *Cluster) ManagedParameter(name string) (Managed, bool) {
 	lower := strings.ToLower(name)
 	if c.Archive != nil && slices.Contains(archiveParameters, lower) {
@@ -90,6 +91,8 @@ func (c *Cluster) repeatsManaged(name, value string, nodes []Node) bool {
 	case "sync_replication_slots":
 		return equals("off")
 	case "archive_mode":
+		// ramd sets "always". ForwardsToCommand reports whether the spec has an archive_command beside its archive
+		// block.
 		return equals("always") || equals("on") && c.ForwardsToCommand() // an imported spec keeps both parameters
 	case "recovery_target_timeline":
 		return equals("latest")

@@ -105,7 +105,8 @@ func (rule unsafeValue) matches(c *Cluster, name, value string) bool {
 	return applies && slices.Contains(rule.values, value)
 }
 
-// validateSafety checks a value that PostgreSQL accepts, given as SHOW prints it.
+// validateSafety reports a value that unsafeValues forbids, or that is below one of the minimums. PostgreSQL must
+// accept the value, which is given as SHOW prints it. name is in lower case.
 func (c *Cluster) validateSafety(p *problems, at, name, value string) {
 	for _, rule := range unsafeValues {
 		if rule.matches(c, name, value) {

@@ -176,6 +176,7 @@ func (c *Cluster) validatePoolerPort(p *problems, name string, number int, hint 
 		}
 	}
 	for _, n := range c.Nodes {
+		// A witness runs no pooler, but its ports count if it shares a host with a data node.
 		if owner := taken[canonicalHost(n.Host)+":"+strconv.Itoa(number)]; owner != "" && n.HasData() {
 			p.errorf("pooler."+name, "choose another port", "port %d is already %s", number, owner)
 			return

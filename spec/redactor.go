@@ -26,6 +26,7 @@ var hbaOption = regexp.MustCompile(`=(?:"([^"]*)"|(\S+))`)
 func NewRedactor(values []Value) *Redactor {
 	r := &Redactor{}
 	for _, v := range values {
+		// A placeholder is the masked or encrypted form of a value, and discloses nothing.
 		if IsPlaceholder(v.Text) || !v.Sensitive() {
 			continue
 		}

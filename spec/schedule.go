@@ -87,6 +87,7 @@ func (f cronField) parse(text string) (uint64, error) {
 	return set, nil
 }
 
+// parsePart parses one item of a list, such as "1-5/2". In the result, bit n is set if the item matches the value n.
 func (f cronField) parsePart(part string) (uint64, error) {
 	span, stepText, stepped := strings.Cut(part, "/")
 	step := 1
@@ -108,8 +109,11 @@ func (f cronField) parsePart(part string) (uint64, error) {
 	return set, nil
 }
 
+// parseSpan returns the inclusive bounds of "*", a range or one value. If a step follows, one value begins a range that
+// ends at the field's maximum.
 func (f cronField) parseSpan(span string, stepped bool) (low, high int, err error) {
 	if span == "*" {
+		// In the day of week, 7 is only another name for 0.
 		if f.max == 7 {
 			return 0, 6, nil
 		}
@@ -149,6 +153,7 @@ func (f cronField) value(text string) (int, error) {
 	return n, nil
 }
 
+// matchesSomeDate reports whether any month of the schedule is long enough for its lowest day of month.
 func (s *Schedule) matchesSomeDate() bool {
 	longest := [13]int{0, 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31}
 	first := bits.TrailingZeros64(s.days)

@@ -150,6 +150,7 @@ func (c *Cluster) validateSensitive(p *problems) {
 	}
 	for _, v := range values {
 		switch {
+		// One error for each value is enough.
 		case invalid[v.Path]:
 		case IsPlaceholder(v.Text):
 			p.errorf(v.Path, "supply the value with a sensitive variable",
@@ -192,6 +193,7 @@ func LooksSecret(name, text string) bool {
 	switch {
 	case text == "":
 		return false
+	// The output of ssl_passphrase_command is the passphrase, so the command may well contain it.
 	case IsSecretName(name), strings.EqualFold(name, "ssl_passphrase_command"):
 		return true
 	case slices.ContainsFunc(namedPart.FindAllStringSubmatch(text, -1), isSecret):

@@ -32,6 +32,7 @@ func (c *Cluster) HasLogicalSlots() bool { return slices.ContainsFunc(c.Slots, S
 
 var slotPattern = regexp.MustCompile(`^[a-z0-9_]{1,63}$`)
 
+// validateSlots checks the slot blocks, and the parameters that logical slots need.
 func (c *Cluster) validateSlots(p *problems) {
 	paths := blockPaths("slot", c.Slots, func(s Slot) string { return s.Name })
 	names := map[string]bool{}
@@ -48,6 +49,7 @@ func (c *Cluster) validateSlots(p *problems) {
 			p.errorf(at, "give each slot a unique name", "there are two slots named %q", s.Name)
 		}
 		names[s.Name] = true
+		// An output plugin is a library, so a path causes the same warning as in a parameter that lists libraries.
 		warnCodeExecution(p, at+".plugin", pg.OutputPluginsSetting, s.Plugin)
 		switch {
 		case s.Plugin == "" && s.Database != "":
@@ -59,6 +61,8 @@ func (c *Cluster) validateSlots(p *problems) {
 				"slot %q has a plugin and no database", s.Name)
 		}
 	}
+	// With ReversesMoves, the server from which a database is moved in subscribes to the cluster through a logical
+	// slot.
 	if (c.HasLogicalSlots() || c.ReversesMoves()) && c.versionUsable() {
 		c.validateSlotParameters(p, "postgres.parameters", c.Postgres.Parameters)
 		for i, at := range c.nodePaths() {
@@ -70,6 +74,8 @@ func (c *Cluster) validateSlots(p *problems) {
 // slotParameters are the values that parameters must have if the spec declares logical slots.
 var slotParameters = map[string]string{"wal_level": "logical", "hot_standby_feedback": "on"}
 
+// validateSlotParameters reports the parameters that contradict slotParameters. It skips values that PostgreSQL
+// rejects, which validateParameters reports.
 func (c *Cluster) validateSlotParameters(p *problems, at string, parameters map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		setting, _ := pg.LookupSetting(name, c.Postgres.Version)

@@ -152,6 +152,8 @@ func (s Source) validate(p *problems) {
 	}
 }
 
+// validateRemote checks the URL, the branch or tags, and the files with credentials. Errors in the URL use secretf,
+// which hides the source line, because the URL may contain a token.
 func (s Source) validateRemote(p *problems) {
 	scheme, err := GitScheme(s.URL)
 	if err != nil {
@@ -180,6 +182,7 @@ func (s Source) validateRemote(p *problems) {
 		{"known_hosts_file", s.KnownHostsFile, "ssh"},
 		{"token_file", s.TokenFile, "https"},
 		{"ca_file", s.CAFile, "https"},
+		// The webhook works with any transport.
 		{"webhook_secret_file", s.WebhookSecretFile, scheme},
 	} {
 		switch {

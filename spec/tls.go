@@ -38,6 +38,9 @@ func (c *Cluster) tlsParameters() (paths []string) {
 	return paths
 }
 
+// validateTLS checks the attributes tls and tls_ca_file against the TLS parameters. Without tls_ca_file, such a
+// parameter contradicts an explicit tls. If tls is omitted too, the operator has taken over TLS, which is only a
+// warning.
 func (c *Cluster) validateTLS(p *problems) {
 	switch c.Postgres.TLS {
 	case "", TLSOn, TLSOff:
@@ -61,6 +64,8 @@ func (c *Cluster) validateTLS(p *problems) {
 	}
 }
 
+// validateCustomCertificates checks a spec with tls_ca_file. The operator then provides a certificate and a key for
+// every data node, and ramd still sets ssl.
 func (c *Cluster) validateCustomCertificates(p *problems) {
 	const at = "postgres.tls_ca_file"
 	if c.Postgres.TLS == TLSOff {

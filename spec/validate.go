@@ -48,6 +48,7 @@ func (c *Cluster) Validate() []Problem {
 	if !slices.Contains([]string{"", ReleaseToService, ReleaseToPatroni}, c.ReleaseTo) {
 		p.errorf("release_to", `write "service" or "patroni", or leave it out`, "servers cannot be released to %q", c.ReleaseTo)
 	}
+	// This must be last, because it removes sensitive values from the problems that precede it.
 	c.validateSensitive(&p)
 	return p
 }
@@ -81,6 +82,7 @@ func (c *Cluster) validatePostgres(p *problems) {
 	}
 	c.validateTLS(p)
 	postgres.Resources.validate(p, "postgres.resources")
+	// The nil node selects the rules for parameters that all nodes share.
 	c.validateParameters(p, "postgres.parameters", postgres.Parameters, nil)
 	validateHBA(p, "postgres.hba", postgres.HBA, postgres.Version)
 	for i, line := range postgres.Ident {

@@ -17,6 +17,8 @@ func (c *Cluster) validateRepositories(p *problems) {
 		at := paths[i]
 		validateName(p, at, "repository", r.Name)
 		names.claim(p, at, "repository", "repositories", r.Name)
+		// A repository with as_of is a read-only view of the past, and may share its URL. An empty URL is reported
+		// below.
 		if owner, taken := urls[r.URL]; taken && r.URL != "" && r.AsOf == "" {
 			p.errorf(at+".url", "give every repository its own directory or bucket prefix", "repository %q has the same URL", owner)
 		} else if r.AsOf == "" {
@@ -84,7 +86,9 @@ func validateObjectLock(p *problems, at string, r Repository) {
 	}
 }
 
+// validateAsOf checks a repository that is read as it was at an earlier time. That needs the object versions of S3.
 func (c *Cluster) validateAsOf(p *problems, at string, r Repository) {
+	// With a nil location, the text must include a time zone.
 	_, err := pg.ParseTimestamp(r.AsOf, nil)
 	switch {
 	case r.AsOf == "":
@@ -136,6 +140,7 @@ func validateRepositoryURL(p *problems, at, text string) {
 	}
 }
 
+// urlContainsSecret reports whether a URL has user information, or a query parameter that is probably a credential.
 func urlContainsSecret(u *url.URL) bool {
 	if u.User != nil {
 		return true
@@ -204,6 +209,7 @@ func (c *Cluster) validateExternalArchive(p *problems) {
 		mode = known.Normalize(mode)
 		archives := mode == "on" || mode == "always"
 		hasArchiver := command != "" || library != ""
+		// Nodes that inherit archive_mode from the postgres block have the same path, which is reported once.
 		if checked[at] || !archives || hasArchiver {
 			continue
 		}
@@ -286,6 +292,7 @@ func validateKeep(p *problems, at string, keep Keep) {
 		p.errorf(at+".last", "write 1 or more", "keep.last is %d: at least one backup must be kept", keep.Last)
 	}
 	for _, a := range keep.Attributes() {
+		// Only last has another minimum, and it is checked above.
 		if a.Min == 0 && *a.Value < 0 {
 			p.errorf(at+"."+a.Name, "write 0 to turn this rule off", "keep.%s is negative", a.Name)
 		}
@@ -322,6 +329,7 @@ func (c *Cluster) validateBootstrap(p *problems) {
 		p.errorf("bootstrap.restore.accept_gap", "write the name that ramctrl status shows for the missing file",
 			"%q is not the name of a WAL file", r.AcceptGap)
 	}
+	// With a nil location, the text must include a time zone.
 	if _, err := pg.ParseTimestamp(r.TargetTime, nil); r.TargetTime != "" && err != nil {
 		p.errorf("bootstrap.restore.target_time", `write date, time and offset, such as "2026-11-20 12:00:00+00"`, "%s", err)
 	}
@@ -344,6 +352,7 @@ func (c *Cluster) validateExisting(p *problems, existing *Existing) {
 func (c *Cluster) validateSwitchoverTo(p *problems, name string) {
 	const at = "bootstrap.existing.switchover_to"
 	const detail = "name a standby that can become primary, or remove it: then the primary is restarted in place"
+	// The spec does not state which node is the primary, so any other data node could be.
 	isPrimary := func(n Node) bool { return n.Name != name && n.HasData() }
 	switch to, found := c.Node(name); {
 	case !found:

@@ -51,9 +51,11 @@ func (c *Cluster) upstreamCycle(n Node) []string {
 func (c *Cluster) warnOfUnusedUpstream(p *problems, at string, n Node) {
 	t := c.Topology()
 	for _, primary := range c.Nodes {
+		// While its upstream is the primary, the node can both use it and confirm commits.
 		if !t.MayPromote(primary) || primary.Name == n.Upstream {
 			continue
 		}
+		// SyncCandidates includes a cascading standby only if there are too few other standbys.
 		if c.Replication.Mode == ModeQuorum && slices.Contains(t.SyncCandidates(primary.Name), n.Name) {
 			p.warnf(at, "add a standby without an upstream, or remove upstream",
 				"upstream has no effect while node %q is the primary, because node %q must confirm its commits",
@@ -70,6 +72,7 @@ func (c *Cluster) validateDelay(p *problems, at string, n Node) {
 		p.errorf(at, "remove it, or remove witness = true", "witness %q runs no PostgreSQL, so it has no delay", n.Name)
 	case delay < time.Second || delay > maxDelay:
 		p.errorf(at, `write a duration such as "1h"`, "delay %s is not between one second and 24 days", n.Delay)
+	// The parser sets the priority of a delayed node to 0, unless the spec has another.
 	case n.Priority != 0:
 		p.errorf(at, "remove priority or delay", "node %q is delayed and never promoted, so its priority must be 0", n.Name)
 	case c.Parameter(n, DelayParameter) != "":

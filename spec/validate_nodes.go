@@ -37,6 +37,7 @@ func (c *Cluster) nodePaths() []string {
 
 func (c *Cluster) validateNode(p *problems, at string, n Node) {
 	validateName(p, at, "node", n.Name)
+	// The from attribute of a backup block takes these two words as well as node names.
 	if n.Name == FromPrimary || n.Name == FromStandby {
 		p.errorf(at, "choose another name", "node name %q is the name of a role, which can change from node to node", n.Name)
 	}
@@ -90,6 +91,7 @@ func validateWitness(p *problems, at string, n Node) {
 	if len(n.Parameters) > 0 {
 		p.errorf(at+".parameters", detail, "witness %q runs no PostgreSQL, so it has no parameters", n.Name)
 	}
+	// An omitted priority has already been replaced by the default.
 	if n.Priority != DefaultPriority {
 		p.errorf(at+".priority", detail, "witness %q is never primary, so it has no priority", n.Name)
 	}
@@ -99,6 +101,8 @@ func validateWitness(p *problems, at string, n Node) {
 func (c *Cluster) validateVoters(p *problems, paths []string) {
 	voters := c.Topology().Voters()
 	for i, n := range c.Nodes {
+		// A witness that stores no WAL is useful only for its vote. It is judged as if its own site were the active
+		// one.
 		if !n.StoresWAL() && !c.Topology().InSite(n.Site).Votes(n) {
 			p.warnf(paths[i]+".witness", fmt.Sprintf("move it among the first %d nodes (by id, where ids are written), or remove it", MaxVoters),
 				"witness %q does not vote: only the first %d nodes do", n.Name, MaxVoters)
@@ -123,6 +127,7 @@ func (c *Cluster) validateVoters(p *problems, paths []string) {
 func (c *Cluster) AdviceForTwoVoters() string {
 	const witness = "add a node on a third host with witness = true: it votes, and needs about 50 MB of memory and no PostgreSQL"
 	switch r := c.Replication; {
+	// There is a witness already, and a second one would not help: no standby could replace the primary.
 	case slices.ContainsFunc(c.Nodes, func(n Node) bool { return !n.HasData() }):
 		return "add a node that holds data, on a third host"
 	case r.Mode == ModeAsync || r.OnStandbyLoss == OnStandbyLossDegrade:
@@ -180,6 +185,7 @@ func (c claims) claimAddresses(p *problems, at string, n Node) {
 	if host == "" {
 		return // validateNode has reported it
 	}
+	// A copied node block gets one error, instead of one for each port.
 	if owner, taken := c.hosts[hostPorts{host, n.Ports}]; taken {
 		p.errorf(at+".host", "correct the host, or give the node its own ports",
 			"node %q has the same host and ports as node %q", n.Name, owner)

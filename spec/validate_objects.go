@@ -45,6 +45,7 @@ func (c *Cluster) validateObjects(p *problems) {
 	for _, r := range c.Roles {
 		v.roles[r.Name] = r
 	}
+	// These blocks are at the top level, so their paths have no prefix.
 	for i, at := range checkBlocks(v, "", "role", c.Roles, func(r Role) header { return header{r.Name, r.Ensure, r.RenamedFrom} }) {
 		v.role(at, c.Roles[i])
 	}
@@ -69,7 +70,8 @@ func (v objectRules) distinctPaths() {
 // header holds the fields common to all named blocks of objects.
 type header struct{ name, ensure, renamedFrom string }
 
-// checkBlocks validates the headers of the blocks of one kind, and returns their paths.
+// checkBlocks validates the headers of the blocks of one kind, and returns their paths. outer is the path of the
+// enclosing block with a final dot, or empty.
 func checkBlocks[T any](v objectRules, outer, kind string, blocks []T, headerOf func(T) header) []string {
 	paths := blockPaths(outer+kind, blocks, func(b T) string { return headerOf(b).name })
 	taken := map[string]bool{}
@@ -85,6 +87,7 @@ func checkBlocks[T any](v objectRules, outer, kind string, blocks []T, headerOf 
 		}
 	}
 	for i, b := range blocks {
+		// A previous name must differ from all current names, which the first loop has collected.
 		h, at := headerOf(b), paths[i]+".renamed_from"
 		switch {
 		case h.renamedFrom == "":
@@ -155,6 +158,7 @@ func (v objectRules) role(at string, r Role) {
 		v.errorf(at+".reassign_to", `remove it, or add ensure = "absent"`, "only the objects of an absent role are reassigned")
 	}
 	v.optionalReference(at+".reassign_to", r.ReassignTo)
+	// The other attributes of a role that is to be dropped have no effect.
 	if r.Ensure == Absent {
 		return
 	}
@@ -166,6 +170,7 @@ func (v objectRules) role(at string, r Role) {
 	v.password(at, r)
 	v.parameters(at, r.Parameters)
 	paths := blockPaths(at+".membership", r.Memberships, func(m Membership) string { return m.Name })
+	// paths is in the order of AllMemberships: the membership blocks, and then member_of.
 	for i := range r.MemberOf {
 		paths = append(paths, indexPath(at+".member_of", i))
 	}
@@ -207,6 +212,8 @@ func (v objectRules) password(at string, r Role) {
 
 var customParameter = regexp.MustCompile(`^[A-Za-z_][\w$]*(\.[A-Za-z_][\w$]*)+$`)
 
+// parameters validates the session defaults of a role, a database or a role_settings block. They depend on the
+// PostgreSQL version, so it checks nothing if that is invalid.
 func (v objectRules) parameters(block string, parameters map[string]string) {
 	if !v.c.versionUsable() {
 		return
@@ -226,6 +233,7 @@ func (v objectRules) parameters(block string, parameters map[string]string) {
 		case strings.ContainsRune(value, 0):
 			v.errorf(at, "remove it", "%s contains a NUL character", name)
 		case name == "role":
+			// The value is the role that sessions assume, as with SET ROLE.
 			if value != "none" {
 				v.reference(at, value)
 			}
@@ -237,6 +245,7 @@ func (v objectRules) parameters(block string, parameters map[string]string) {
 		case setting.Check(value) != nil:
 			v.errorf(at, "correct the value", "%s: %v", name, setting.Check(value))
 		case v.c.UnsafeReason(name, value) != "":
+			// Unlike in postgres.parameters, such a value affects only some sessions, so it is allowed.
 			v.warnf(at, "remove it, unless these sessions can accept that", "%s = %s: %s", name, value,
 				v.c.UnsafeReason(name, value))
 		}
@@ -303,6 +312,7 @@ func (v objectRules) database(at string, d Database) {
 
 var libraryName = regexp.MustCompile(`^[\w.-]*$`)
 
+// contents validates the inner blocks of a database. outer is the database's path with a final dot.
 func (v objectRules) contents(outer string, d Database) {
 	for i, at := range checkBlocks(v, outer, "schema", d.Schemas, func(s Schema) header { return header{s.Name, s.Ensure, s.RenamedFrom} }) {
 		s := d.Schemas[i]
@@ -379,6 +389,8 @@ func (v objectRules) grant(at string, d Database, g Grant) {
 		}
 	}
 	v.grantObjects(at+".objects", g)
+	// Default privileges exist only for a grant on all tables, sequences or functions of a schema. Creators are the
+	// roles for which ram sets them.
 	hasDefaults := !g.NoDefaults && g.OnContents() && len(g.Objects) == 0
 	if len(g.Creators) > 0 && !hasDefaults {
 		v.errorf(at+".creators", "remove it", "creators has no effect, because this grant has no default privileges")

@@ -26,6 +26,9 @@ func (c *Cluster) validateParameters(p *problems, at string, parameters map[stri
 	}
 }
 
+// validateParameter checks one parameter of node, or of the postgres block if node is nil. A parameter that ramd
+// manages is accepted only if it repeats ramd's own value. archive_command is exempt: with an archive block, ramd runs
+// that command itself.
 func (c *Cluster) validateParameter(p *problems, at, name, value string, node *Node) {
 	lower := strings.ToLower(name)
 	if managed, ok := c.ManagedParameter(name); ok && lower != ArchiveCommand { // see ForwardsToCommand
@@ -55,6 +58,7 @@ func (c *Cluster) validateParameter(p *problems, at, name, value string, node *N
 		return
 	}
 	if err := setting.Check(value); err != nil {
+		// The error has the form "problem; remedy", where the remedy is optional.
 		summary, detail, found := strings.Cut(err.Error(), "; ")
 		if !found {
 			detail = fmt.Sprintf("write a value of type %s", setting.Type)
@@ -143,6 +147,7 @@ func validateHBA(p *problems, at string, lines []string, major int) {
 	for i, line := range lines {
 		linePath := indexPath(at, i)
 		if err := pg.CheckHBA(line, major); err != nil {
+			// The error has the form "problem; remedy", where the remedy is optional.
 			summary, detail, _ := strings.Cut(err.Error(), "; ")
 			if detail == "" {
 				detail = `write type, database, user, address and method, such as "host all all 10.0.0.0/8 scram-sha-256"`

@@ -29,6 +29,7 @@ func (c *Cluster) validateSyncStandbys(p *problems) {
 	switch {
 	case k < 0:
 		p.errorf(at, "write 1, or leave it out", "sync_standbys %d is negative", k)
+	// A spec without nodes has its own error.
 	case k > possible && len(c.Nodes) > 0:
 		p.errorf(at, "lower it, or add nodes that hold data and can become primary; witnesses and nodes of priority 0 do not count",
 			"sync_standbys is %d, but while one node is primary there %s", k, standbys(possible))

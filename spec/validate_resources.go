@@ -48,6 +48,7 @@ func (c *Cluster) warnOfSizes(p *problems) {
 			continue
 		}
 		c.warnOfTinySizes(&found, n)
+		// A smaller value is either unstated or already an error.
 		if memory := c.ResourcesOf(n).Memory; memory >= minMemory {
 			found = append(found, c.TooLargeFor(n, memory)...)
 			found = append(found, c.TooSmallFor(n, memory)...)
@@ -64,6 +65,7 @@ func (c *Cluster) warnOfSizes(p *problems) {
 func (c *Cluster) warnOfTinySizes(p *problems, n Node) {
 	for _, usual := range usualSizes {
 		size := c.sizeParameter(n, usual.name)
+		// The size is zero if the parameter is unset, invalid or sensitive.
 		if size == 0 || size >= usual.byDefault {
 			continue
 		}
@@ -111,6 +113,7 @@ func (c *Cluster) TooSmallFor(n Node, memory pg.Bytes) []Problem {
 	least := memory / 32 // an eighth of the usual value
 	at, written := c.locateParameter(n, "shared_buffers")
 	size := c.sizeParameter(n, "shared_buffers")
+	// If the spec states the memory, ram derives shared_buffers from it, and PostgreSQL's default does not apply.
 	usesDefault := written == "" && c.ResourcesOf(n).Memory == 0
 	switch {
 	case usesDefault && defaultSharedBuffers < least:

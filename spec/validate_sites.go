@@ -21,6 +21,8 @@ func (c *Cluster) validateSites(p *problems, paths []string) {
 	}
 }
 
+// validateSite checks that a site could have the primary and enough synchronous standbys. Only the site in which a new
+// cluster starts must have a promotable node. Another site becomes active only on request, so it gets warnings.
 func (c *Cluster) validateSite(p *problems, at, site string) {
 	nodes := c.SiteNodes(site)
 	switch primary := slices.IndexFunc(nodes, Node.Promotable); {

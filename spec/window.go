@@ -55,6 +55,7 @@ func NextWindow(windows []MaintenanceWindow, now time.Time, length time.Duration
 			valid = append(valid, scheduledWindow{w.Name, schedule, w.Duration.Std()})
 		}
 	}
+	// Follow the windows that are open without a gap from now on, until they cover the work.
 	name, closes := openWindow(valid, now)
 	for !closes.IsZero() {
 		if closes.Sub(now) >= length {

@@ -24,6 +24,7 @@ type zoneLayout struct {
 	zones, promotable []string
 }
 
+// zoneLayout returns the layout of the active site. If one of its nodes has no zone, only unzoned is set.
 func (t Topology) zoneLayout() (l zoneLayout) {
 	add := func(zones []string, zone string) []string {
 		if len(zones) == minZones || slices.Contains(zones, zone) {

@@ -59,6 +59,8 @@ func authenticationKey(identity age.Identity) ([]byte, error) {
 	return hkdf.Key(sha256.New, []byte(secret.String()), nil, "ram repository authentication", sha256.Size)
 }
 
+// origin returns the MAC context of an object of r's system. The system identifier comes from ram.json, the record of
+// the repository's owner, and is cached in r.first.
 func (r *Repository) origin(ctx context.Context, object string) (origin, error) {
 	object = r.prefix + object
 	if id := r.first.Load(); id != 0 {
@@ -110,7 +112,8 @@ type authenticIdentity struct {
 	allowUnauthenticated bool
 }
 
-// Unwrap implements age.Identity.
+// Unwrap implements age.Identity. It tries each key in turn, and verifies the MAC with the key that decrypts the
+// object. If that check fails, the error must prevent the use of the returned file key.
 func (i authenticIdentity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	for n, identity := range i.keys.identities {
 		fileKey, err := identity.Unwrap(stanzas)

@@ -28,6 +28,8 @@ type bucket struct {
 	unconditional atomic.Bool
 }
 
+// openBucket returns the store for a bucket without sending a request. With c.AsOf, which the caller permits only for a
+// driver with object versions, the store is a read-only view of that time.
 func openBucket(l location, c Config) (*bucket, error) {
 	client, err := objstore.Open(l.scheme, l.bucket, l.query)
 	if err != nil {
@@ -52,6 +54,7 @@ func (b *bucket) close() error {
 
 // failure converts an object store error to an error of this package.
 func (b *bucket) failure(ctx context.Context, name string, err error) error {
+	// A request that the caller has canceled is no evidence that the repository is unavailable.
 	if cause := context.Cause(ctx); cause != nil {
 		return fmt.Errorf("object %s in %s: %w", name, b.location, cause)
 	}
@@ -107,6 +110,7 @@ func (b *bucket) walk(ctx context.Context, prefix string, visit func(objstore.Ob
 		found, next, err := b.client.List(ctx, b.prefix+prefix, page)
 		if err != nil {
 			if err = b.failure(ctx, prefix+"*", err); errors.Is(err, ErrNotFound) {
+				// A prefix without objects yields an empty listing, so only the bucket can be missing.
 				return b.noBucket()
 			}
 			return err
@@ -123,6 +127,7 @@ func (b *bucket) walk(ctx context.Context, prefix string, visit func(objstore.Ob
 	}
 }
 
+// versions returns nil, because a bucket has no directories whose changes could be detected.
 func (*bucket) versions(context.Context, string) (map[string]directoryVersion, error) {
 	return nil, nil
 }

@@ -53,6 +53,7 @@ func (b *bucket) parts(ctx context.Context, key string, o objstore.WriteOptions,
 func (p *parts) Write(content []byte) (int, error) {
 	written := 0
 	for written < len(content) {
+		// A full part is sent only when more content follows, so that the last part is never empty.
 		if len(p.part) == uploadPart {
 			if err := p.send(); err != nil {
 				return written, err
@@ -87,6 +88,7 @@ func (p *parts) send() error {
 		p.free <- part[:0]
 		return err
 	})
+	// If a part has failed, report its error instead of the cancellation that it has caused.
 	if err := p.sendCtx.Err(); err != nil {
 		if first := p.sending.Wait(); first != nil {
 			return first

@@ -33,6 +33,7 @@ func (b *bucket) create(ctx context.Context, name string, o CreateOptions) (uplo
 		cancel(nil)
 		return nil, err
 	}
+	// b.unconditional is set once the server has rejected a conditional write; checkAbsent then replaces the condition.
 	u.parts = b.parts(ctx, b.prefix+name, b.writeOptions(name, o.IfAbsent && !b.unconditional.Load()), o.Workers)
 	return u, nil
 }
@@ -59,6 +60,8 @@ func (u *bucketUpload) Write(p []byte) (int, error) {
 	return n, err
 }
 
+// failure converts an error of the object store. If the server lacks conditional writes, failure also records that for
+// all later uploads to the bucket.
 func (u *bucketUpload) failure(err error) error {
 	err = u.b.failure(u.ctx, u.name, err)
 	switch {

@@ -66,6 +66,7 @@ func newCodec(compression string) (*codec, error) {
 		c.compress = (*codec).lz4Frame
 		c.encoders.New = newLZ4Encoder
 	case "none":
+		// The content is stored in uncompressed zstd frames, which have a checksum.
 		c.ext = zstdExt
 		c.compress = (*codec).rawZstdFrame
 	default:
@@ -101,6 +102,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
+// zstdFrame appends a compressed chunk to frame. Like the other methods, it precedes the frame with a header that holds
+// its length, which is filled in afterwards; see frame.go.
 func (c *codec) zstdFrame(frame *bytes.Buffer, chunk []byte) error {
 	e, start := c.encoders.Get().(*zstd.Encoder), frame.Len()
 	frame.Write(e.EncodeAll(chunk, appendSkippableHead(frame.AvailableBuffer())))

@@ -42,6 +42,8 @@ func (d *decoders) get(ext string) (decoder, error) {
 
 func (d *decoders) put(ext string, used decoder) { d.pool(ext).Put(used) }
 
+// newDecoder returns the decoder for zstdExt or lz4Ext. It skips ram's own header of skippableHead bytes, and limits
+// the content to maxFrame bytes, so that a damaged frame cannot exhaust memory.
 func newDecoder(ext string) decoder {
 	if ext == zstdExt {
 		z := must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxFrame)))

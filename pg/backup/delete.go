@@ -12,6 +12,11 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
+// Backups store their blocks in shared objects called packs, which are named after the backup that wrote them. A backup
+// is complete once it has a catalog entry (entryFile); packsFile then lists the packs that it uses. Until then its pin
+// (pinFile), the first record that it writes, names the backups whose packs it may use. checkReplaceable returns
+// ErrFormat for a record that a newer version of ram has written.
+
 // DeleteBackup deletes a backup, and then the packs that no other backup needs. It also completes an interrupted
 // deletion, and deletes the objects of a backup that was never published. It returns ErrNotFound if the repository has
 // no objects of the backup.
@@ -43,6 +48,7 @@ func (r *Repository) RemoveBackup(ctx context.Context, id string) error {
 	return r.deleteFiles(ctx, id, files[id])
 }
 
+// deleteFiles deletes the listed files of a backup except for its pin and its entry, which the caller handles.
 func (r *Repository) deleteFiles(ctx context.Context, id string, files []string) error {
 	var objects []string
 	for _, file := range files {
@@ -144,6 +150,7 @@ func (used references) unused(objects []Object) []string {
 	for _, o := range objects {
 		writer := writerOf(o.Stored)
 		referenced := used.all || used.packs[PackName(o.Stored)] || used.writers[writer]
+		// An object outside the directory of a backup ID was not written by ram, and is left alone.
 		namedAfterBackup := ident.ValidID(writer) == nil
 		if !referenced && namedAfterBackup {
 			unused = append(unused, o.Stored)
@@ -176,10 +183,12 @@ func (r *Repository) readReferences(ctx context.Context, backups map[string][]st
 		if complete {
 			err = r.readRecord(ctx, backupObject(id, packsFile), &list)
 		}
+		// An incomplete backup, or one without an intact list, may use any pack that it has pinned.
 		if errors.Is(err, ErrNotFound) || errors.Is(err, ErrDamaged) {
 			err = r.readRecord(ctx, backupObject(id, pinFile), &pinned)
 		}
 		if errors.Is(err, ErrNotFound) || unreadable(err) {
+			// The references are missing, damaged or in a newer format, so no pack is known to be unused.
 			used.all = true
 		} else if err != nil && !errors.Is(err, ErrUnauthenticated) {
 			return references{}, err

@@ -83,7 +83,8 @@ func (d *directory) open(ctx context.Context, name string, part objstore.Range) 
 		return nil, err
 	}
 	root, err := d.root()
-	if errors.Is(err, errNoOwnerFile) && strings.HasPrefix(name, systemsPrefix) { // needed to re-create a lost ram.json
+	if errors.Is(err, errNoOwnerFile) && strings.HasPrefix(name, systemsPrefix) {
+		// The records below systemsPrefix are needed to re-create a lost ram.json, so they can be read without it.
 		if root, err = d.rootWith(name); errors.Is(err, errNoOwnerFile) {
 			return nil, d.failure(name, fs.ErrNotExist)
 		}
@@ -92,6 +93,7 @@ func (d *directory) open(ctx context.Context, name string, part objstore.Range) 
 		return nil, err
 	}
 	defer root.Close()
+	// O_NONBLOCK keeps a named pipe from blocking the call.
 	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, d.failure(name, err)
@@ -126,6 +128,8 @@ func (r *fileReader) Read(p []byte) (int, error) {
 
 func (r *fileReader) Close() error { return r.f.Close() }
 
+// walk implements store. It starts at the deepest directory that the prefix names. It skips hidden names, such as
+// tempDir, and everything but regular files, because those are not objects.
 func (d *directory) walk(ctx context.Context, prefix string, visit func(objstore.Object)) error {
 	root, err := d.root()
 	if err != nil {
@@ -191,6 +195,7 @@ func (d *directory) remove(ctx context.Context, name string) error {
 		return d.failure(name, err)
 	}
 	dir := path.Dir(name)
+	// Remove fails at the first directory that is not empty. Syncing that one makes all the deletions durable.
 	for ; dir != "."; dir = path.Dir(dir) {
 		if err := root.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			break

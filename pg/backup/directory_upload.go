@@ -35,6 +35,8 @@ func (d *directory) create(ctx context.Context, name string, o CreateOptions) (u
 	}
 	open := d.root
 	if name == ownerObject {
+		// d.root requires ram.json as proof that the file system is mounted, so only that file may create the
+		// directory.
 		open = d.newRoot
 	}
 	root, err := open()
@@ -59,7 +61,8 @@ func (u *fileUpload) openTemp() (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	// On a file system without locks, removeStaleTempFiles only considers the age of a file.
+	// The lock keeps removeStaleTempFiles from deleting the file. On a file system without locks, that function cannot
+	// lock the file either, and leaves it.
 	if err := lock(f); err != nil && !errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, syscall.ENOLCK) {
 		f.Close()
 		return nil, err
@@ -83,6 +86,7 @@ func removeStaleTempFiles(root *os.Root) {
 		if err != nil {
 			continue
 		}
+		// A running writer holds the lock on its file.
 		if lock(f) == nil {
 			root.Remove(name)
 		}

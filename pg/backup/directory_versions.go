@@ -23,6 +23,9 @@ var versionedFileSystems = []uint32{
 // settleTime is the age below which a ctime is no version, because another change could get the same timestamp.
 const settleTime = 2 * time.Second
 
+// versions implements store. It returns the inode and ctime of each directory two levels below prefix, by which a
+// caller detects whether its cached listing is still valid. The zero directoryVersion means that the directory must be
+// listed again.
 func (d *directory) versions(ctx context.Context, prefix string) (map[string]directoryVersion, error) {
 	root, err := d.root()
 	if err != nil {
@@ -65,7 +68,9 @@ func eachSubdirectory(root *os.Root, dir string, visit func(parent *os.Root, nam
 	return err
 }
 
-// versionOf opens the directory, because only that makes an NFS client refresh its attributes.
+// versionOf returns the version of a directory. It is zero if the directory was deleted, or if its file system is not
+// known to maintain the ctime. versionOf opens the directory, because only that makes an NFS client refresh its
+// attributes.
 func versionOf(parent *os.Root, name string) (directoryVersion, error) {
 	f, err := parent.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {

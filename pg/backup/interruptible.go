@@ -94,6 +94,7 @@ func (s interruptible) versions(ctx context.Context, prefix string) (map[string]
 	return versions, nil
 }
 
+// walk implements store. An abandoned walk continues in the background, but no longer calls visit.
 func (s interruptible) walk(ctx context.Context, prefix string, visit func(objstore.Object)) error {
 	var mu sync.Mutex // guards returned, and is held during visit
 	returned := false
@@ -160,6 +161,7 @@ type openFile struct {
 // maxTransfer limits the buffer of an openFile, in bytes.
 const maxTransfer = 256 << 10
 
+// do runs a call on the file with await. Once a call has been abandoned, all later ones fail immediately.
 func (f *openFile) do(call func() error) error {
 	if hung := f.hung.Load(); hung != nil {
 		return *hung

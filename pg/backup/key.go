@@ -94,6 +94,7 @@ func (r *Repository) VerifyKey(ctx context.Context) error {
 		return err
 	}
 	if errors.Is(err, ErrNotFound) {
+		// This node is the first. If another one creates the object concurrently, that node's key counts.
 		if _, err = r.Write(ctx, keyObject, nil, CreateOptions{IfAbsent: true}); errors.Is(err, ErrExists) {
 			_, err = r.readAll(ctx, keyObject, r.allowUnauthenticated)
 		}
@@ -121,6 +122,8 @@ func (r *Repository) Reencrypt(ctx context.Context, name string) error {
 	if r.key.recipient == nil {
 		return nil
 	}
+	// Read through a copy of r that has only the current key. Only ErrKey shows that the object needs another key. Both
+	// reads reject an object without a MAC, regardless of Config.AllowUnauthenticated.
 	current := r.view(r.systemID, pg.SystemID(r.first.Load()))
 	current.key.identities = r.key.identities[:1]
 	_, err := current.readAll(ctx, name, false)

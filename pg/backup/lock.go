@@ -57,6 +57,8 @@ func (b *bucket) writeOptions(name string, ifAbsent bool) objstore.WriteOptions 
 	o := objstore.WriteOptions{IfAbsent: ifAbsent, Lock: b.config.Lock.at(time.Now())}
 	switch plain := "/" + plainName(name); {
 	case strings.HasPrefix(name, checkPrefix):
+		// The test object of CheckWritable shows whether the store accepts the storage class and the lock. It is
+		// deleted immediately, so its lock is short.
 		o.StorageClass = b.config.StorageClass
 		if b.config.Lock.Days > 0 {
 			o.Lock.Until = time.Now().UTC().Add(checkLock).Truncate(time.Second)
@@ -98,6 +100,7 @@ func (b *bucket) checkLock(ctx context.Context, name string) error {
 // locked the objects for long enough. It returns an error if the objects cannot be listed or a lock cannot be extended.
 // It calls progress with the number of requests started so far and the total number of objects.
 func (r *Repository) ExtendLocks(ctx context.Context, now time.Time, progress func(done, total int)) (int, error) {
+	// top is the whole repository, including the systems that major upgrades have added.
 	top := r.view(0, 0)
 	b, isBucket := top.store.(*bucket)
 	if !isBucket || b.config.Lock.Days == 0 {
@@ -107,6 +110,7 @@ func (r *Repository) ExtendLocks(ctx context.Context, now time.Time, progress fu
 	// A record that cannot be read or authenticated only causes the work to be repeated.
 	var last lockRecord
 	lastErr := top.readRecord(ctx, lockObject, &last)
+	// l.Until changes only once per interval; see at.
 	if lastErr == nil && last.Until.Equal(l.Until) {
 		return 0, nil
 	}
@@ -122,6 +126,7 @@ func (r *Repository) ExtendLocks(ctx context.Context, now time.Time, progress fu
 		}
 		progress(i, len(objects))
 		group.Go(func() error {
+			// An object that was deleted since the listing needs no lock.
 			if err := b.extendLock(groupCtx, o.Stored, l); err != nil && !errors.Is(err, ErrNotFound) {
 				return fmt.Errorf("extend the lock of %w", err)
 			}

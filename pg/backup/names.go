@@ -39,7 +39,7 @@ func verificationName(id string) string   { return backupObject(id, verification
 const historyPrefix = walPrefix + "history/"
 
 // WALName returns the object name of a file that PostgreSQL archives. It returns an error if pg.ParseWALFile rejects
-// the file name.
+// the file name. Segments are grouped in directories by timeline and by the first 16 digits of their names.
 func WALName(file string) (string, error) {
 	f, err := pg.ParseWALFile(file)
 	if err != nil {

@@ -9,6 +9,11 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
+// The record ram.json (ownerObject) names the owner and the system identifier of the repository's first database
+// system, which r.first caches. A system that a major upgrade has added later is stored below r.prefix. r.view(0, 0) is
+// the top level of the repository. The boolean argument of writeRecord makes it return ErrExists instead of replacing a
+// record.
+
 // Owner identifies the cluster that a repository belongs to, like a pgBackRest stanza. Other clusters may read the
 // repository but not write to it.
 type Owner struct {
@@ -44,6 +49,8 @@ func (r *Repository) readOwner(ctx context.Context) (Owner, error) {
 	var o Owner
 	err := r.readRecord(ctx, ownerObject, &o)
 	if errors.Is(err, errNoOwnerFile) {
+		// A directory without ram.json is either unclaimed or unmounted, so the error matches both ErrNotFound and
+		// ErrUnavailable.
 		err = fmt.Errorf("%w: owner: %w", err, ErrNotFound)
 	} else if errors.Is(err, ErrNotFound) {
 		// Some stores report a missing bucket like a missing object. Only a listing distinguishes the two.
@@ -62,6 +69,7 @@ func (r *Repository) ownerRecord(o Owner) (Owner, error) {
 	case r.systemID != 0 && r.systemID != o.SystemID:
 		return o, fmt.Errorf("repository %s was opened for system identifier %s, not %s", r.location, r.systemID, o.SystemID)
 	case r.prefix != "":
+		// ram.json keeps naming the first system.
 		o.SystemID = pg.SystemID(r.first.Load())
 	}
 	o.Format = formatVersion
@@ -99,7 +107,8 @@ func (r *Repository) ConfirmClaim(ctx context.Context, o Owner) error {
 	return r.confirm(ctx, holder, o)
 }
 
-// confirm completes the claim of o, given the content of ram.json.
+// confirm completes the claim of o, given the content of ram.json. It returns ErrForeign unless that names o's cluster.
+// If r's system is a later one, confirm adds it to the repository's list of systems.
 func (r *Repository) confirm(ctx context.Context, holder, o Owner) error {
 	record, err := r.ownerRecord(o)
 	if err != nil {
@@ -141,6 +150,7 @@ func (r *Repository) TransferOwnership(ctx context.Context, o Owner) error {
 	if !related {
 		return r.foreignError(ctx, holder, o)
 	}
+	// The first system must stay the same, because the location of all objects and their MACs depend on it.
 	o.Format, o.SystemID = formatVersion, holder.SystemID
 	return r.writeRecord(ctx, ownerObject, false, o)
 }
@@ -168,7 +178,9 @@ func (r *Repository) ProposeSuccessor(ctx context.Context, of, candidate string)
 	return record.ClusterID, err
 }
 
-// marksPrefix holds one record for each takeover that has reached the repository.
+// marksPrefix holds one record for each takeover that has reached the repository. In a takeover, a site replaces a lost
+// one and forms a new cluster. Its marks are values by which the replaced cluster, if it returns, detects that it was
+// superseded.
 const marksPrefix = successorsPrefix + "marks/"
 
 // maxMarkRecords limits the records that TakeoverMarks reads. Anyone with write access could create any number.

@@ -42,6 +42,7 @@ func (r *Repository) BeginBackup(ctx context.Context, id, parent string, parentP
 	if files := before[id]; len(files) > 0 {
 		return Pinned{}, fmt.Errorf("%s: %w", backupObject(id, files[0]), ErrExists)
 	}
+	// Backups without a catalog entry were interrupted or are still running. The new backup may reuse their blocks.
 	interrupted := incomplete(before)
 	writers := append([]string{id}, interrupted...)
 	for _, p := range parentPacks {

@@ -80,6 +80,7 @@ func (r *Repository) ReadFrames(ctx context.Context, object Stored, frames []Fra
 	defer r.codec.frames.Put(buffer)
 	defer r.codec.chunks.Put(content)
 	from := bufio.NewReaderSize(nil, 2*ageChunk)
+	// Each span of n nearby frames takes one request. at is the position of from, so that gaps can be skipped.
 	for next := 0; next < len(frames); {
 		span, n := nextSpan(frames[next:])
 		ranges.expect(span.end())
@@ -137,16 +138,19 @@ type rangeReader struct {
 func (s *rangeReader) decrypt() (io.ReaderAt, error) {
 	identity, err := s.r.identityFor(s.ctx, s.object.Object, s.r.allowUnauthenticated)
 	if identity == nil {
+		// The object is not encrypted, or err is the reason why it must not be read.
 		return s, err
 	}
 	s.limit = ageHeaderRead
 	compressed, size, err := age.DecryptReaderAt(s, s.object.Size, identity)
 	if err != nil {
+		// keyError is nil unless the key or the MAC is at fault. After a failed request, that would be misleading.
 		if keyErr := s.r.keyError(s.object.Object, err); keyErr != nil && s.err == nil {
 			return nil, keyErr
 		}
 		return nil, s.explain(err)
 	}
+	// The header is what remains of the stored size without the content and the tag of each chunk.
 	s.header = s.object.Size - size - (size+ageChunk-1)/ageChunk*ageTag
 	return compressed, nil
 }
@@ -179,6 +183,7 @@ func (s *rangeReader) ReadAt(p []byte, offset int64) (int, error) {
 	}
 	n, err := io.ReadFull(s.body, p)
 	s.at += int64(n)
+	// An early end is damage to the object, and not a failure of the store.
 	if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
 		s.err = err
 	}
@@ -192,7 +197,8 @@ func (s *rangeReader) close() {
 	}
 }
 
-// explain returns the store's error if it has failed, and otherwise wraps err in ErrDamaged.
+// explain returns the store's error if it has failed, and otherwise wraps err in ErrDamaged. An object that is missing
+// or truncated is damaged too, because a backup refers to it.
 func (s *rangeReader) explain(err error) error {
 	switch {
 	case errors.Is(s.err, ErrNotFound):

@@ -66,12 +66,14 @@ func newReader(ctx context.Context, r *Repository, stored io.ReadCloser, object 
 func (r *reader) decrypt(ctx context.Context, allowUnauthenticated bool) (io.Reader, error) {
 	identity, err := r.r.identityFor(ctx, r.object, allowUnauthenticated)
 	if identity == nil {
+		// The object is not encrypted, or err is the reason why it must not be read.
 		return r.source, err
 	}
 	compressed, err := age.Decrypt(r.source, identity)
 	if err == nil {
 		return compressed, nil
 	}
+	// After an I/O error, a complaint about the key would be misleading.
 	if keyErr := r.r.keyError(r.object, err); keyErr != nil && r.source.err == nil {
 		return nil, keyErr
 	}
@@ -82,6 +84,7 @@ func (r *reader) decrypt(ctx context.Context, allowUnauthenticated bool) (io.Rea
 // returns an error if the object is encrypted and there is no key, or if it is unencrypted and must not be read.
 func (r *Repository) identityFor(ctx context.Context, object string, allowUnauthenticated bool) (age.Identity, error) {
 	encrypted := strings.HasSuffix(object, ageExt)
+	// Anyone with write access could store an unencrypted object, so a repository with a key rejects it.
 	if !encrypted && r.key.recipient != nil && !allowUnauthenticated {
 		return nil, fmt.Errorf("object %s: %w", object, errNotEncrypted)
 	}
@@ -134,7 +137,9 @@ func (r *reader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next reads and verifies a frame. It returns io.EOF after the last one.
+// next reads and verifies a frame. It returns io.EOF after the last one. Each frame begins with a header of
+// skippableHead bytes that holds its length. The last one is the end mark, which has the size and the CRCs of the whole
+// object.
 func (r *reader) next() error {
 	r.frame.Reset()
 	if err := r.readFrame(skippableHead); err != nil {

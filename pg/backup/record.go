@@ -16,6 +16,10 @@ import (
 	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
+// A record is a JSON object that is stored without compression or encryption. It ends with a checksum and, if the
+// repository has a key (r.key.recipient), a message authentication code (MAC). The records for which isOwnership is
+// true, such as ram.json, never have a MAC.
+
 // formatVersion is the format version of the records that this package writes. It reads all formats from oldestFormat,
 // which is that of the first release and never changes, up to formatVersion.
 const (
@@ -74,6 +78,7 @@ func checkRecord(text []byte) (covered, code []byte, err error) {
 // decodeRecord decodes the text that checkRecord has returned. It returns ErrFormat if the record has a newer format or
 // an unknown member, and ErrDamaged if it is malformed.
 func decodeRecord(covered []byte, v any) error {
+	// covered ends after the last member that precedes the MAC and the checksum, so close the JSON object.
 	text := slices.Concat(bytes.TrimSuffix(covered, []byte(",\n")), []byte("}"))
 	var head struct{ Format int }
 	if err := json.Unmarshal(text, &head); err != nil {
@@ -101,7 +106,7 @@ func DecodeJSON(text []byte, v any) error {
 // the record concurrently, or if the server does not support conditional requests.
 const recordAttempts = 5
 
-// writeRecord creates or replaces a record.
+// writeRecord creates or replaces a record. With ifAbsent, it returns ErrExists instead of replacing one.
 func (r *Repository) writeRecord(ctx context.Context, name string, ifAbsent bool, v any) error {
 	code, err := r.recordMAC(ctx, name)
 	if err != nil {
@@ -195,6 +200,7 @@ func (r *Repository) authenticateRecord(ctx context.Context, name string, covere
 	if err != nil {
 		return err
 	}
+	// The record may have been written with an earlier key.
 	for _, key := range r.key.macKeys {
 		if hmac.Equal(code, origin.mac(key, macKindRecord, covered)) {
 			return nil

@@ -173,6 +173,7 @@ func (r *Repository) ListFunc(ctx context.Context, prefix string, keep func(Obje
 	objects := []Object{}
 	err := r.store.walk(ctx, prefix, func(o objstore.Object) {
 		object := Object{Name: plainName(o.Key), Stored: o.Key, Size: o.Size, At: o.At}
+		// A name that ram cannot have written is ignored.
 		if keep(object) && validObject(o.Key) == nil {
 			objects = append(objects, object)
 		}
@@ -203,6 +204,7 @@ func (r *Repository) Create(ctx context.Context, name string, o CreateOptions) (
 	if plainName(name) != name {
 		return nil, fmt.Errorf("object %s: the name must not have the extension of an encoding", name)
 	}
+	// The name may exist in other encodings, which a conditional write would miss. Commit deletes them.
 	others, err := r.versions(ctx, name)
 	if err != nil {
 		return nil, err
@@ -273,11 +275,13 @@ func (r *Repository) IsForged(ctx context.Context, name string) (bool, error) {
 	return problem != nil, err
 }
 
-// authenticityError returns the reason why an object fails authentication, or nil.
+// authenticityError returns the reason why an object fails authentication, or nil, as problem. err means that the
+// object could not be checked.
 func (r *Repository) authenticityError(ctx context.Context, name string) (problem, err error) {
 	if r.key.recipient == nil {
 		return nil, nil
 	}
+	// Opening the object verifies the MAC in its header.
 	object, err := r.read(ctx, name, false)
 	if errors.Is(err, ErrUnauthenticated) || errors.Is(err, ErrKey) || errors.Is(err, ErrDamaged) {
 		return err, nil

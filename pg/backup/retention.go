@@ -32,6 +32,7 @@ func (r *Repository) readRetention(ctx context.Context, e *Entry) error {
 	case err == nil:
 		e.Retention = record
 	case errors.Is(err, ErrUnauthenticated):
+		// The record may be forged. Standalone would let WAL expire, so only KeepUntil is honored.
 		e.Retention = Retention{KeepUntil: record.KeepUntil}
 	case unreadable(err):
 		e.Retention = Retention{KeepUntil: forever}
@@ -45,6 +46,7 @@ func (r *Repository) readRetention(ctx context.Context, e *Entry) error {
 // no such backup, and ErrFormat if a newer version has written the backup or its Retention. Calls for one backup must
 // not be concurrent.
 func (r *Repository) UpdateRetention(ctx context.Context, id string, change func(*Retention)) error {
+	// A backup whose entry is damaged or unauthenticated exists, and can be retained.
 	if _, err := r.Backup(ctx, id); err != nil && !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrUnauthenticated) {
 		return err
 	}

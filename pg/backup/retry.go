@@ -76,6 +76,7 @@ func (c retryingClient) withRetries(ctx context.Context, attempt func() error) e
 		if c.retry.Notify != nil {
 			c.retry.Notify(err)
 		}
+		// The jitter spreads the retries of concurrent requests. Sleep returns false once ctx is done.
 		if !clock.Sleep(ctx, delay/2+rand.N(delay/2)) {
 			return err
 		}
@@ -205,7 +206,8 @@ func (d *retryingDownload) open() error {
 	return nil
 }
 
-// Read implements io.Reader.
+// Read implements io.Reader. After an error, it discards the body and the bytes of that call, so that the next attempt
+// opens a new download.
 func (d *retryingDownload) Read(p []byte) (n int, err error) {
 	err = d.client.withRetries(d.ctx, func() (err error) {
 		if d.body == nil {

@@ -48,7 +48,8 @@ type SegmentList struct {
 	directories map[[2]uint32][]Segment // by timeline and SegmentDirectory.High
 }
 
-// Add adds an object, if it is a complete segment under the name that WALName gives it.
+// Add adds an object, if it is a complete segment under the name that WALName gives it. That is wal/, the timeline's 8
+// digits, the first 16 digits and all 24, separated by slashes. Timeline 0 does not exist.
 func (l *SegmentList) Add(o objstore.Object) {
 	name := plainName(o.Key)
 	file := name[max(len(name)-24, 0):]
@@ -110,6 +111,7 @@ const concurrentListings = 16
 // Segments returns the complete segments in the archive, in the order of their names. If from is not empty, it is the
 // name of a segment, and directories that sort before that segment's may be omitted.
 func (r *Repository) Segments(ctx context.Context, from string) ([]SegmentDirectory, error) {
+	// A file system has a version for each directory, which permits caching. An object store returns nil.
 	versions, err := r.store.versions(ctx, walPrefix)
 	if err != nil {
 		return nil, err
@@ -141,6 +143,7 @@ func (r *Repository) changedSegments(
 	stored, _ := r.segments.listings.Load(r.location)
 	earlier, _ := stored.(map[string]listedDirectory)
 	if from != "" {
+		// The first prefix is the segment's own directory.
 		from = WALPrefixesFrom(from)[0]
 	}
 	names := slices.Sorted(maps.Keys(versions))

@@ -52,6 +52,8 @@ func (r *Repository) System(ctx context.Context, id pg.SystemID) (*Repository, e
 	}
 	owner, err := first.Owner(ctx)
 	if errors.Is(err, ErrNotFound) {
+		// ram.json was never written or is lost. In the second case, the record of a later system still names the first
+		// one, and so determines the prefix.
 		var record systemRecord
 		if err = first.readRecord(ctx, systemRecordName(id), &record); errors.Is(err, ErrNotFound) {
 			return r.view(id, 0), nil
@@ -108,6 +110,7 @@ func (r *Repository) Prefix() string { return r.prefix }
 
 // view returns the Repository for system id. first is the system identifier in ram.json, or zero if it is unknown.
 func (r *Repository) view(id, first pg.SystemID) *Repository {
+	// Start from the top level, even if r is a later system.
 	v := &Repository{
 		location: strings.TrimSuffix(r.location, "/"+strings.TrimSuffix(r.prefix, "/")), store: r.store,
 		codec: r.codec, ext: r.ext, key: r.key, allowUnauthenticated: r.allowUnauthenticated, systemID: id,
@@ -116,6 +119,7 @@ func (r *Repository) view(id, first pg.SystemID) *Repository {
 	if p, later := r.store.(prefixedStore); later {
 		v.store = p.whole
 	}
+	// Only a system that is known not to be the first has a prefix.
 	if id != 0 && first != 0 && first != id {
 		v.prefix = systemPrefix(id)
 		v.store, v.location = prefixedStore{v.store, v.prefix}, v.location+"/"+strings.TrimSuffix(v.prefix, "/")

@@ -17,6 +17,7 @@ func (r *Repository) CheckWritable(ctx context.Context) error {
 		d := &directory{path: s.path}
 		err := s.begin(ctx, d.checkClaimed, nil)
 		if errors.Is(err, errNoOwnerFile) {
+			// The directory is unclaimed or unmounted, and accepts no object other than ram.json.
 			return s.begin(ctx, d.checkCreatable, nil)
 		}
 		if err != nil {
@@ -24,11 +25,13 @@ func (r *Repository) CheckWritable(ctx context.Context) error {
 		}
 	}
 	name := checkPrefix + rand.Text()
+	// The object is neither compressed nor encrypted, and the write is unconditional.
 	err := r.putRaw(ctx, name, false, []byte("write test by ram; this object can be deleted\n"))
 	if err != nil {
 		return err
 	}
 	if b, is := r.store.(*bucket); is {
+		// If object locks are configured, the credentials must also permit extending them.
 		err = b.checkLock(ctx, name)
 	}
 	return errors.Join(err, r.store.remove(ctx, name))

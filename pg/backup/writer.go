@@ -159,7 +159,8 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// flush hands the chunk to a worker. The queue preserves the frame order.
+// flush hands the chunk to a worker. The queue preserves the frame order. flush blocks while the workers are busy or
+// the queue is full, and fails once the upload has been canceled.
 func (w *Writer) flush() error {
 	chunk := w.chunk
 	w.chunk = nil
@@ -249,11 +250,13 @@ func (w *Writer) Commit() (Stored, error) {
 	defer w.cancel(nil)
 	if err := w.upload.commit(); err != nil {
 		w.upload.abort()
+		// The commit may have taken effect despite the error.
 		if err := w.resolveCommit(err); err != nil {
 			return Stored{}, err
 		}
 	}
 	for _, other := range w.others {
+		// Keep the new object itself, and an object without an extension, which is not an encoding of it.
 		if other.Stored == w.object || other.Name == other.Stored {
 			continue
 		}

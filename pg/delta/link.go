@@ -87,6 +87,7 @@ func (l *link) receive() (m message, err error) {
 	if err := l.in.Decode(&m); err != nil {
 		return m, l.explain(err)
 	}
+	// encoding/gob drops unknown fields, so a message of a later format could be misread.
 	if m.Format > format {
 		return message{}, fmt.Errorf("the other node sends clones in format %d, but this version of ramd reads formats "+
 			"up to %d: upgrade ramd on all hosts", m.Format, format)

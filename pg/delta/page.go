@@ -53,6 +53,8 @@ func joinVolatile(block, buffer []byte) (rest []byte, ok bool) {
 	return v.buffer, !v.short
 }
 
+// movePage moves all volatile bytes of a page: those of the header, the free space, the special space, and the hints
+// and padding of each item. It does nothing for a block without a plausible page header.
 func (v *volatileBytes) movePage(page []byte) {
 	if len(page) != blockSize {
 		return
@@ -76,6 +78,7 @@ func (v *volatileBytes) movePage(page []byte) {
 			v.moveLowestBit(&page[at+2])
 			continue
 		}
+		// A heap page, which has no special space. A line pointer has 15 bits of offset, 2 of flags and 15 of length.
 		pointer := binary.LittleEndian.Uint32(page[at:])
 		offset, length := int(pointer&0x7fff), int(pointer>>17)
 		end := (offset + length + maxAlign - 1) &^ (maxAlign - 1)
@@ -111,6 +114,7 @@ func (v *volatileBytes) moveLowestBit(field *byte) {
 	*field = *field&^1 | bit[0]
 }
 
+// moveCommandID is like move for a tuple's command ID, but stores the difference from that of the previous tuple.
 func (v *volatileBytes) moveCommandID(field []byte) {
 	order := binary.LittleEndian
 	switch {

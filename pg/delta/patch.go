@@ -11,6 +11,10 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
+// The volatile part of a page consists of the bytes in which a standby may differ from its primary although the rows
+// are the same, such as hint bits. The rest is its stable part. splitVolatile zeroes the volatile bytes of a block and
+// appends them to a buffer; joinVolatile puts such bytes back.
+
 const (
 	keySize  = 16
 	hashSize = 16
@@ -104,7 +108,8 @@ func (d *differ) diff(b *batch, digests [][]byte, encoder *zstd.Encoder) *patch 
 	}
 }
 
-// diffBlock returns the action for a block, and appends the data that the action needs to the buffers.
+// diffBlock returns the action for a block, and appends the data that the action needs to the buffers. digest is empty
+// if the receiver lacks the block.
 func (d *differ) diffBlock(block, digest []byte) (action byte) {
 	if len(digest) == digestSize {
 		if bytes.Equal(d.sum(block), digest[:hashSize]) {
@@ -114,6 +119,7 @@ func (d *differ) diffBlock(block, digest []byte) (action byte) {
 		if bytes.Equal(d.sumStable(block), digest[hashSize:]) {
 			return replaceVolatile
 		}
+		// The whole block is sent, so the volatile part that sumStable has appended is not needed.
 		d.volatile = d.volatile[:before]
 	}
 	d.literal = append(d.literal, block...)
@@ -147,6 +153,7 @@ func (d *differ) apply(b *batch, p *patch, decoder *zstd.Decoder) (changed []boo
 			ok := true
 			switch actions[0] {
 			case replaceVolatile:
+				// Discard the receiver's volatile part, and insert the sender's.
 				d.volatile = splitVolatile(block, d.volatile[:0])
 				volatile, ok = joinVolatile(block, volatile)
 			case replaceBlock:

@@ -16,6 +16,10 @@ import (
 	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
+// Files are split into ranges (extents), which are grouped into batches. For each batch, the sender offers the extents,
+// the receiver replies with the digests of the blocks that it has, and the sender returns a patch. At most window
+// batches are in flight. A message without content is a heartbeat, and is ignored.
+
 // Options are the options of Receive.
 type Options struct {
 	// Dir is the existing directory that receives the files. Its content, such as the files of an interrupted
@@ -52,6 +56,7 @@ func Receive(ctx context.Context, stream io.ReadWriteCloser, o Options) (Stats, 
 	err := r.receive()
 	r.link.close()
 	if err == nil {
+		// Remove the files that the sender does not have, such as those of an interrupted transfer.
 		err = o.User.Do(r.tree.pruneAll)
 	}
 	flushed := false
@@ -83,6 +88,8 @@ type incoming struct {
 	patch   *patch
 }
 
+// receive waits for the header, and then writes the files until the sender ends the transfer. An error of either
+// goroutine cancels the link, which stops the other.
 func (r *receiver) receive() error {
 	var first message
 	for first.Header == nil {
@@ -173,6 +180,7 @@ func (r *receiver) sendDigests(offer []extent, d *differ) (*incoming, error) {
 	_ = b.contents(func(i int, e extent, content []byte) error {
 		if len(content) > 0 && !isWAL(e) {
 			var n int
+			// The content comes from Dir or Basis. Blocks after the first n bytes get no digest, and so are sent whole.
 			n, b.inPlace[i] = r.tree.read(e, content)
 			digests[i] = d.digests(content[:n])
 		}
@@ -196,6 +204,7 @@ func (r *receiver) applyPatches(patched chan *incoming) error {
 	defer decoder.Close()
 	for {
 		b, err := await(r.link.ctx, patched)
+		// The channel is closed, in which case err is nil, or the link has failed.
 		if b == nil {
 			return err
 		}
@@ -208,6 +217,7 @@ func (r *receiver) applyPatches(patched chan *incoming) error {
 				r.done += pg.Bytes(e.Length)
 			}
 			if b.inPlace[i] && !changed[i] {
+				// The file has these bytes already. write must still record its path, so that it is not pruned.
 				content = nil
 			}
 			return r.tree.write(e, content)

@@ -12,6 +12,10 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
+// Files are split into ranges (extents), which are grouped into batches. For each batch, the sender offers the extents,
+// the receiver replies with the digests of the blocks that it has, and the sender returns a patch. At most window
+// batches are in flight.
+
 // Sender is the sending side of a transfer. It is safe for concurrent use.
 type Sender struct {
 	link    *link
@@ -111,6 +115,7 @@ func (s *Sender) receiveDigests() error {
 			return err
 		}
 		if m.Digests == nil {
+			// The message is a heartbeat.
 			continue
 		}
 		if len(s.offered) == 0 {
@@ -143,7 +148,7 @@ func (s *Sender) sendPatches() error {
 	}
 }
 
-// drain waits until all patches have been sent.
+// drain waits until all patches have been sent. That is the case when every batch has returned to the channel free.
 func (s *Sender) drain() error {
 	for range window {
 		if _, err := await(s.link.ctx, s.free); err != nil {
@@ -215,6 +220,7 @@ func (w *Writer) reserve() (room int64, err error) {
 		b.content = b.content[:0]
 		w.current = b
 	}
+	// Round down, so that the file's next extent begins at a block boundary.
 	return int64(batchSize-len(w.current.content)) / blockSize * blockSize, nil
 }
 

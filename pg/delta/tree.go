@@ -10,6 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// An extent is a directory, or a range of a file: Offset and Length locate it, and Size is that of the whole file. The
+// basis is an older data directory, whose blocks need not be transferred again.
+
 // tree is the receiver's directory. Its methods must be called within sysuser.User.Do. read may run concurrently with
 // write.
 type tree struct {
@@ -71,6 +74,7 @@ func (t *tree) write(e extent, content []byte) error {
 	if err != nil {
 		return err
 	}
+	// After the file's last extent, cut off the rest of a longer file that an interrupted transfer has left.
 	if _, err = f.WriteAt(content, e.Offset); err == nil && e.Offset+e.Length == e.Size {
 		err = f.Truncate(e.Size)
 	}

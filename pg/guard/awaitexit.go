@@ -29,6 +29,8 @@ func AwaitExit(ctx context.Context, pid int) error {
 	if err != nil {
 		return err
 	}
+	// A pidfd becomes readable when its process exits. Read waits for that whenever the function returns false, and
+	// fails when the file is closed.
 	return raw.Read(func(fd uintptr) (ended bool) {
 		for {
 			n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)

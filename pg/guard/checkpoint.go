@@ -42,6 +42,7 @@ func WatchCheckpointer(ctx context.Context, postmaster int, advanced func()) {
 	var previous workSample
 	for clock.Sleep(ctx, sampleInterval) {
 		current := sampleWork(previous.pid)
+		// The checkpointer has not been found yet, or has exited. A new one has no earlier sample for a comparison.
 		if current.pid == 0 {
 			current = sampleWork(checkpointerOf(postmaster))
 		} else if current.advancedSince(previous) {

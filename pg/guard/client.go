@@ -61,7 +61,9 @@ func Connect(ctx context.Context, socket string) (*Client, error) {
 	return c, nil
 }
 
+// readHello reads the first message of a connection, with which a guard sends its status.
 func readHello(ctx context.Context, conn net.Conn, lines *bufio.Scanner) (message, error) {
+	// A deadline in the past interrupts the read.
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
 	if !lines.Scan() {
@@ -101,6 +103,7 @@ func (c *Client) read(lines *bufio.Scanner) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.end = end
+	// Otherwise record has closed the channel.
 	if c.last.Exit == nil {
 		close(c.postmasterGone)
 	}
@@ -206,7 +209,7 @@ func (c *Client) Close() error {
 	return err
 }
 
-// call sends a request and waits for the response.
+// call sends a request and waits for the response. With an error, it returns the last known status.
 func (c *Client) call(ctx context.Context, r request) (Status, error) {
 	reply := make(chan message, 1)
 	if err := c.send(ctx, &r, reply); err != nil {
@@ -256,7 +259,8 @@ func (c *Client) send(ctx context.Context, r *request, reply chan message) error
 }
 
 // whenDone returns the result of a request that could not be sent or got no response. A status request returns the last
-// known status.
+// known status. If the guard has exited normally, a request to stop or kill the server succeeds too, and any other
+// fails with CodeEnded.
 func (c *Client) whenDone(r request, err error) (Status, error) {
 	select {
 	case <-c.done:

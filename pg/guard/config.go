@@ -68,6 +68,7 @@ func readConfig(r io.Reader) (Config, error) {
 	var text json.RawMessage
 	err := json.NewDecoder(r).Decode(&text)
 	if err == nil {
+		// An unknown field, as from a newer ramd, is no error. The guard reports it in its status.
 		cfg.ignored, err = strictjson.DecodeMessage(text, &cfg)
 	}
 	if err != nil {

@@ -80,6 +80,7 @@ func (s *controlServer) serve() {
 // handle sends the hello event on a connection and then serves its requests.
 func (s *controlServer) handle(client *clientConn) {
 	defer client.conn.Close()
+	// respond sends this status as the hello event, and adds the connection to conns.
 	if _, ok := s.submit(call{request: request{Op: opStatus}, newClient: client}); !ok {
 		return
 	}
@@ -95,6 +96,7 @@ func (s *controlServer) handle(client *clientConn) {
 		if err != nil {
 			return
 		}
+		// An unknown field, as from a newer ramd, does not fail the request. The guard reports it in its status.
 		r.ignored = ignored
 		response, ok := s.submit(call{request: r})
 		if !ok {

@@ -17,6 +17,10 @@ import (
 	"github.com/ramhq/ram/pg/base/clock"
 )
 
+// A lease is the time for which a primary may accept writes without a renewal from ramd; a standby has none. A hold
+// makes new clients wait during a restart, instead of refusing them. The watchdog is the kernel's, and resets the
+// machine unless it is fed.
+
 // killAfterImmediate is how long an immediate shutdown may take before all processes are killed. The postmaster itself
 // kills its children after 5 s.
 const killAfterImmediate = 6 * time.Second
@@ -79,8 +83,11 @@ func (g *guard) start() error {
 		g.watchdog.open()
 	}
 	if cfg.Hold != nil {
+		// The hold is shortened by the time since Spawn. It lasts only for this startup, so it does not keep the port
+		// open if the postmaster exits.
 		g.hold = newHold(cfg.Hold.since(time.Duration(cfg.SpawnedNS)), false)
 	}
+	// The guard of the previous server may still keep the port open for waiting clients.
 	if err := ReleasePort(context.Background(), cfg.Socket); err != nil {
 		g.logger.Warn().Err(err).Msg("PostgreSQL's port may still be in use")
 	}
@@ -226,6 +233,7 @@ func (g *guard) stop(mode Mode, timeout time.Duration) *Error {
 	if err := g.server.signal(sig); err != nil {
 		return signalError(err)
 	}
+	// A kill in progress is not turned back into a shutdown.
 	if g.state == Running || g.state == Stopping {
 		g.state, g.requested = Stopping, string(mode)
 	}
@@ -237,6 +245,7 @@ func (g *guard) stop(mode Mode, timeout time.Duration) *Error {
 		g.escalate = time.After(timeout)
 		g.stallTimeout = timeout
 	}
+	// The watch reports the checkpointer's progress, and the start of the shutdown checkpoint, to loop.
 	if mode == Fast && g.shutdown == (shutdownWatch{}) {
 		g.shutdown = watchShutdown(g.cfg, g.pid)
 	}
@@ -244,6 +253,7 @@ func (g *guard) stop(mode Mode, timeout time.Duration) *Error {
 	return nil
 }
 
+// escalateStop handles the timeout of a shutdown: a smart or fast one becomes immediate, and an immediate one a kill.
 func (g *guard) escalateStop() {
 	g.escalate = nil
 	if g.requested == string(Immediate) {
@@ -258,7 +268,7 @@ func (g *guard) escalateStop() {
 }
 
 // kill kills all server processes. From then on renewals are rejected, and the kill is retried until the postmaster has
-// exited: an attempt may fail, or the kernel may not terminate a process immediately.
+// exited: an attempt may fail, or the kernel may not terminate a process immediately. reason becomes Exit.Requested.
 func (g *guard) kill(reason string) error {
 	if g.server.exit() != nil {
 		return os.ErrProcessDone
@@ -299,6 +309,8 @@ func signalError(err error) *Error {
 	return &Error{CodeSignal, "signal the postmaster: " + err.Error()}
 }
 
+// snapshot returns the current status. Once the postmaster has exited, the state is KillingOrphans until finish reports
+// Ended.
 func (g *guard) snapshot() *Status {
 	s := &Status{
 		Protocol: Protocol, Version: g.cfg.Version, GuardPID: os.Getpid(),
@@ -339,6 +351,7 @@ func (g *guard) finish(signals <-chan os.Signal) {
 	g.lock.Close()
 	g.control.broadcast(message{Version: Protocol, Event: eventEnded, Status: status})
 	g.control.close()
+	// The process remains only to keep the port open, until the next guard requests it or the hold expires.
 	if keeper != nil {
 		keeper.run(signals)
 	}

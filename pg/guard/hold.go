@@ -70,6 +70,7 @@ func (h *hold) take(sockets []int) (err error) {
 		closeAll(sockets)
 		return nil
 	}
+	// An earlier call may have covered the same sockets. Their filters stay when these duplicates are closed.
 	closeAll(h.sockets)
 	h.sockets = sockets
 	for _, s := range sockets {
@@ -139,6 +140,7 @@ func (h *hold) coverUntilReady(pid int, dataDir string) error {
 		if complete {
 			continue
 		}
+		// The postmaster opens its sockets one by one, so this is repeated until it has opened all.
 		if _, err := h.cover(pid); err != nil {
 			return err
 		}
@@ -155,6 +157,7 @@ func (g *guard) decideHold() {
 		return
 	}
 	g.holdDecided = true
+	// g.spare has duplicates of the listening sockets, which holdAfterCrash made while the postmaster was running.
 	crashed := g.state == Running // no stop was requested
 	if crashed && g.crashHold != nil {
 		g.hold.end()
@@ -177,7 +180,8 @@ func (g *guard) decideHold() {
 	}
 }
 
-// holdAfterCrash sets or clears the hold that decideHold starts after a crash.
+// holdAfterCrash sets or clears the hold that decideHold starts after a crash. It duplicates the listening sockets now,
+// because that is impossible after the crash.
 func (g *guard) holdAfterCrash(h *Hold) *Error {
 	closeAll(g.spare)
 	g.crashHold, g.spare = nil, nil
@@ -291,6 +295,7 @@ func ReleasePort(ctx context.Context, controlSocket string) error {
 	defer conn.Close()
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetDeadline(deadline)
+	// Any byte requests the release. The guard closes the connection once the port is closed.
 	if _, err := conn.Write([]byte{1}); err != nil {
 		return nil //nolint:nilerr // the guard has just exited
 	}

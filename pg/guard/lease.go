@@ -63,12 +63,14 @@ func (l *lease) left(now time.Duration) *Lease {
 }
 
 // renew sets the expiry to ttl after sentAt, the time at which ramd sent the request (on CLOCK_BOOTTIME). If sentAt is
-// zero or in the future, the current time is used. The latest request wins, even if it shortens the lease.
+// zero or in the future, the current time is used. The latest request wins, even if it shortens the lease. term is the
+// number of the primary's tenure, which increases with each change of primary.
 func (l *lease) renew(now time.Duration, term uint64, ttl, sentAt time.Duration) *Error {
 	if term < l.term {
 		return &Error{CodeStaleTerm, fmt.Sprintf("the lease belongs to term %d and cannot be renewed for the earlier "+
 			"term %d", l.term, term)}
 	}
+	// A request can wait in the socket. Counting from its receipt would exceed the time that the cluster has granted.
 	if sentAt == 0 || sentAt > now {
 		sentAt = now
 	}

@@ -261,6 +261,7 @@ func Signal(dataDir string, pid int, sig syscall.Signal) (sent bool) {
 	if openErr == nil {
 		defer unix.Close(fd)
 	}
+	// The check follows the opening of the pidfd, so that it cannot pass for an earlier process with this ID.
 	if !runsOn(dataDir, pid) {
 		return false
 	}

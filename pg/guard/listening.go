@@ -69,6 +69,8 @@ func newClientsFilter(ipv6 bool, except []netip.Addr) []unix.SockFilter {
 	if ipv6 {
 		at = networkHeader + atSender6
 	}
+	// For each address, compare the source word by word, and keep the packet if all words are equal. Jt and Jf are the
+	// numbers of instructions to skip if a comparison is true or false.
 	for _, address := range except {
 		address = address.Unmap()
 		if address.Is6() != ipv6 {

@@ -40,6 +40,7 @@ func run(in io.Reader, out, logs io.Writer, sendSignal func(int, syscall.Signal)
 	syscall.Umask(0o077)
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
+	// The guard must survive the exit of the ramd that has started it, and that reads its output.
 	signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
 
 	lock, err := lockDataDir(cfg.User, cfg.DataDir)
@@ -63,6 +64,7 @@ func run(in io.Reader, out, logs io.Writer, sendSignal func(int, syscall.Signal)
 		cfg: cfg, logger: logger, server: newServer(sendSignal), control: control, lock: lock, lease: lease, state: Running,
 		watchdog: &watchdog{path: cfg.Watchdog, logger: logger},
 	}
+	// start forks the postmaster, and loop returns when all its processes have exited.
 	if err := g.start(); err != nil {
 		control.close()
 		return failStartup(out, logger, err)

@@ -118,6 +118,7 @@ func (s *server) reap() {
 			close(s.postmasterGone)
 			time.AfterFunc(logGrace, s.killRest)
 		case s.pid == 0:
+			// An orphan of the postmaster; see Exit.Cleared.
 			s.cleared++
 		}
 	}

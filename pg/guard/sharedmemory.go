@@ -42,10 +42,12 @@ func clearSharedMemory(dataDir string) error {
 	var info unix.SysvShmDesc
 	if _, err := unix.SysvShmCtl(id, unix.IPC_STAT, &info); err != nil {
 		if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EIDRM) {
+			// The block has been removed already.
 			return nil
 		}
 		return fmt.Errorf("read the status of the shared memory of %s: %w", dataDir, err)
 	}
+	// IDs are reused. A block that is attached, or is too small for PostgreSQL's header, is not the dead server's.
 	if info.Nattch != 0 || info.Segsz < blockSize {
 		return nil
 	}
@@ -112,6 +114,7 @@ func removeDynamic(as sysuser.User, control uint32) {
 	for n := range count {
 		size := (len(list) - atFirst) / capacity // items are larger since version 14
 		item := list[atFirst+n*size:]
+		// An item whose reference count is zero is unused.
 		if size >= 8 && order.Uint32(item[4:]) != 0 {
 			_ = as.Remove(path(order.Uint32(item)))
 		}

@@ -42,6 +42,8 @@ func StopUnguarded(ctx context.Context, dataDir string, mode Mode, timeout time.
 // awaitPostmaster waits until a postmaster has exited or has made no progress for timeout. It returns an error only if
 // ctx is done. It checks the process, because the lock file disappears before the postmaster exits.
 func awaitPostmaster(ctx context.Context, dataDir string, pid int, timeout time.Duration) error {
+	// progressing ends when the checkpointer has been inactive for timeout. It does not inherit the cancellation of
+	// ctx, which must be reported as an error.
 	progressing, stop := UntilStalled(context.WithoutCancel(ctx), pid, timeout)
 	defer stop()
 	tick := time.NewTicker(5 * time.Millisecond)

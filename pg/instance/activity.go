@@ -114,6 +114,7 @@ func readActivity(ctx context.Context, conn *pgx.Conn, waiters int, withStatemen
 	if err := conn.SendBatch(ctx, batch).Close(); err != nil {
 		return pg.Activity{}, fmt.Errorf("read the sessions: %w", err)
 	}
+	// pg_blocking_pids returns 0 for a prepared transaction. One additional entry with that PID represents them all.
 	waitsForPrepared := func(b pg.Backend) bool { return slices.Contains(b.BlockedBy, 0) }
 	if slices.ContainsFunc(a.Backends, waitsForPrepared) {
 		a.Backends = append(a.Backends, pg.Backend{Type: pg.BackendPrepared})
@@ -142,6 +143,7 @@ func (mon *Monitor) Signal(ctx context.Context, s pg.BackendSignal) (rejection s
 	if errors.Is(err, pgx.ErrNoRows) {
 		return signalRejections["ended"], nil
 	}
+	// An empty result means that the signal was sent, and has no entry.
 	return signalRejections[result], err
 }
 
@@ -154,7 +156,8 @@ const (
 )
 
 // withAnySession runs fn in a new session or, if the login fails, in the cached one. Calls run one at a time, so that
-// requests can neither use up the reserved connections nor starve the probes.
+// requests can neither use up the reserved connections nor starve the probes. The cached session is the one that probes
+// keep open.
 func (ss *Sessions) withAnySession(ctx context.Context, fn func(context.Context, *pgx.Conn) error) error {
 	ss.requestMu.Lock()
 	defer ss.requestMu.Unlock()
@@ -176,6 +179,7 @@ func (ss *Sessions) withAnySession(ctx context.Context, fn func(context.Context,
 }
 
 // borrow runs fn in the session, if that is available. A probe waits meanwhile, because it could not open another one.
+// ran is false if ctx is done before the lock is acquired, or if the session is closed or taken by another caller.
 func (m *cachedSession) borrow(ctx context.Context, fn func(context.Context, *pgx.Conn) error) (ran bool, err error) {
 	if m.lock(ctx) != nil {
 		return false, nil

@@ -50,6 +50,7 @@ func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.
 			c.sharedMemory = ""
 		}
 	case err == nil || rejected:
+		// Any other response of the server, such as a wrong password, shows that it is not recovering.
 		c.recovering = false
 		if lock.PID == pid && lock.SharedMemoryKey != "" {
 			// New shared memory reveals a recovery that began and ended between two probes.
@@ -79,6 +80,7 @@ func (c *crashDetector) describe(s *pg.Server, now time.Time) {
 	}
 	s.Crashes = c.recent(now)
 	if c.recovering && s.State != pg.ServerRunning {
+		// Zero would mean that the server is not recovering.
 		s.CrashRecoveryFor = max(now.Sub(c.lastCrash), 1)
 	}
 }
@@ -90,6 +92,7 @@ func (c *crashDetector) isAbandoned(s pg.Server, hasStartup bool, now time.Time)
 		c.lackingSince = time.Time{}
 		return false
 	}
+	// The measurement has not begun yet, or belongs to an earlier crash.
 	if c.lackingSince.Before(c.lastCrash) {
 		c.lackingSince = now
 	}

@@ -102,6 +102,7 @@ func (mon *Monitor) CheckDatabases(ctx context.Context, sequences bool) pg.Datab
 	met := map[string]bool{} // the digests of the requirements that this call has found the host to meet
 	for _, database := range databases {
 		previous := earlier[database]
+		// A stamp (session.CatalogStamp) shows whether the catalogs of a database may have changed since it was taken.
 		stillMet := met[previous.digest] && c.stamps[database].Unchanged(previous.stamp)
 		if stillMet && !sequences {
 			known[database] = previous
@@ -144,6 +145,7 @@ type databaseChecker struct {
 	stamps       map[string]session.CatalogStamp
 }
 
+// begin sets role, libDir and stamps, and returns the databases that accept connections.
 func (c *databaseChecker) begin(ctx context.Context) (databases []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseCheckTimeout)
 	defer cancel()
@@ -201,6 +203,7 @@ func lacksDatabaseLocale(err error) bool {
 	return lacksLibcLocale || server.Routine == "report_newlocale_failure"
 }
 
+// add counts a finding, and adds it to the result within the limits of maxFindings and maxIndexNames.
 func (c *databaseChecker) add(x pg.Incompatibility) {
 	if c.findings++; c.findings <= maxFindings {
 		x.Indexes = x.Indexes[:min(len(x.Indexes), maxIndexNames-c.indexNames)]
@@ -215,6 +218,8 @@ type usedCollation struct {
 	Name, Recorded string
 }
 
+// checkCollations adds a finding for the default collation, and for each collation in use, whose version on this host
+// differs from the recorded one. It also adds one for a collation whose locale the host lacks.
 func (c *databaseChecker) checkCollations(ctx context.Context, conn *pgx.Conn, database string) error {
 	query, byDefault := defaultCollationQuery, pg.Incompatibility{Kind: pg.CollationChanged, Database: database}
 	if c.cfg.Major < 15 {
@@ -334,6 +339,8 @@ func (c *databaseChecker) checkSequences(ctx context.Context, conn *pgx.Conn, da
 		switch {
 		case err != nil && !fromServer:
 			return err
+		// read_seq_tuple is the routine that rejects an invalid page of a sequence. Other errors of the server are
+		// ignored.
 		case fromServer && (server.Routine == "read_seq_tuple" || server.Code == sqlStateDataCorrupted):
 			c.found.BrokenSequences = append(c.found.BrokenSequences, pg.BrokenSequence{Database: database, Name: name})
 		}

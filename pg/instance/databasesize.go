@@ -49,6 +49,7 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 	case s.failures > 0:
 		pause = backoff.Delay(firstSizeRetry, lastSizeRetry, s.failures-1)
 		if outdated {
+			// The size cannot be read at present, so report it as unknown rather than keep an inaccurate value.
 			s.bytes = 0
 			s.byDatabase = nil
 		}
@@ -77,6 +78,7 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 	_, fromServer := errors.AsType[*pgconn.PgError](err)
 	switch {
 	case fromServer:
+		// Only an error of the server, normally the timeout, extends the pause. A lost connection does not.
 		s.failures++
 	case err == nil:
 		s.bytes = total
@@ -84,6 +86,7 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 		s.readAt = end
 		s.failures = 0
 	}
+	// The probes continue to use this session.
 	if !conn.IsClosed() {
 		_, _ = conn.Exec(ctx, "SET statement_timeout = 0")
 	}

@@ -55,6 +55,7 @@ func (repl *Replication) Detach(ctx context.Context) (end DetachedEnd, err error
 		if err := f.detach(ctx); err != nil {
 			return err
 		}
+		// The disconnection may have interrupted the transfer of the first segment of a new timeline.
 		if err := repl.completeFirstSegment(ctx); err != nil {
 			repl.logger.Warn().Err(err).Msg("could not complete the first WAL segment of a new timeline, so a promotion may fail")
 		}
@@ -109,6 +110,7 @@ func readConninfoCleared(ctx context.Context, conn *pgx.Conn) (recovery, cleared
 	return recovery, cleared, err
 }
 
+// detach makes the server load the empty primary_conninfo, and waits until it has no walreceiver and cannot start one.
 func (f *detacher) detach(ctx context.Context) error {
 	if err := f.process.Reload(); err != nil {
 		return err
@@ -204,6 +206,7 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 			}
 		}
 		waitsAndReloads := r.event == retryWaitEvent || r.event == delayWaitEvent
+		// Three distinct positions are two advances.
 		advancedTwice := len(positions) > 2
 		if r.status == "streaming" || waitsAndReloads || advancedTwice {
 			proven = true
@@ -218,6 +221,7 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 		} else if r.status == "" && proven {
 			return nil
 		}
+		// A startup process that hangs would never provide a proof.
 		if err := f.checkNotStuck(ctx, r.startupSample); err != nil {
 			return err
 		}
@@ -257,6 +261,8 @@ func (f *detacher) forceReload(ctx context.Context, r walReaders) error {
 	return err
 }
 
+// hasPaused reports whether replay has actually paused. Version 13 shows only the request, so the result is false
+// there.
 func (f *detacher) hasPaused(ctx context.Context) (paused bool, err error) {
 	if f.cfg.Major < 14 {
 		return false, nil
@@ -309,6 +315,9 @@ const standbyTimelineExpression = `greatest((SELECT received_tli FROM pg_stat_wa
   (SELECT timeline_id FROM pg_control_checkpoint()), (SELECT min_recovery_end_timeline FROM pg_control_recovery()),
   (SELECT ('x' || max(substr(name, 1, 8)))::bit(32)::int FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'))`
 
+// readEnd returns the end of a standby's WAL. If the standby has replayed WAL that is outside the history of the
+// timeline that it receives, the received WAL does not continue its data. The result is then the replay position, on
+// the timeline that divergedOn returns.
 func (in *installation) readEnd(ctx context.Context, conn *pgx.Conn) (end DetachedEnd, err error) {
 	var received, replayed pg.LSN
 	var startup int

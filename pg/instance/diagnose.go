@@ -64,7 +64,8 @@ ORDER BY (setrole = 0 AND setdatabase = 0 OR rolname = ANY($3::name[])) IS TRUE 
   array_position($1::text[], lower(name)), scope, name
 LIMIT 50`
 
-	// A move has its own protection against failovers, and its own conditions.
+	// A move, which is the logical migration of a database into the cluster, has its own protection against failovers,
+	// and its own conditions.
 	notOfMove = `NOT starts_with(subname, '` + pg.MovePrefix + `')`
 
 	// The workers of a subscription ignore the server's synchronous_commit, and use off by default.
@@ -126,6 +127,7 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	batch.Queue(processesQuery).Query(func(rows pgx.Rows) error {
 		all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[pg.ServerProcess])
 		for _, p := range all {
+			// In /proc/PID/stat, T is the state of a process that a signal has stopped.
 			if stat, err := processStat(p.PID); err == nil && stat.State == "T" {
 				d.Stopped = append(d.Stopped, p)
 			}
@@ -165,7 +167,8 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	return d, nil
 }
 
-// horizon returns the holder of the oldest transaction ID, or nil if that ID is younger than minAge.
+// horizon returns the holder of the oldest transaction ID, or nil if that ID is younger than minAge. HeldFor is
+// measured from the first of the calls that returned the same ID.
 func (mon *Monitor) horizon(ctx context.Context, conn *pgx.Conn, minAge int64) (*pg.Horizon, error) {
 	var h pg.Horizon
 	var xid string
@@ -230,6 +233,7 @@ func (w *waitingCommits) update(xids []string, now time.Time) (longest time.Dura
 		if !known {
 			since = now
 		}
+		// The minimum of 1 ns distinguishes a wait that has just been found from none.
 		next[xid], longest = since, max(longest, now.Sub(since), 1)
 	}
 	*w = next
@@ -298,6 +302,7 @@ func (mon *Monitor) CollectorLogs() []string {
 	entries, _ := mon.dir.User.ReadDir(dir) // the caller gets the error when it opens the current file
 	for _, entry := range entries {
 		path := filepath.Join(dir, entry.Name())
+		// Another extension indicates another log format, or a file that is not a log.
 		if path == current || filepath.Ext(path) != filepath.Ext(current) {
 			continue
 		}
@@ -310,7 +315,8 @@ func (mon *Monitor) CollectorLogs() []string {
 	return paths[max(0, len(paths)-maxCollectorLogs):]
 }
 
-// currentLog returns the file to which the server logs, and the user as which it is read.
+// currentLog returns the file to which the server logs, and the user as which it is read. The zero User is ramd's own,
+// which owns the file that receives the postmaster's output.
 func (mon *Monitor) currentLog() (sysuser.User, string) {
 	if path := mon.collectorLog(); path != "" {
 		return mon.dir.User, path

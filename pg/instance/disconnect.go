@@ -35,6 +35,8 @@ WHERE usesysid IS NOT NULL OR NOT is_client`
 // It does not wait for the processes to exit. Their current transactions are read-only, and they begin no others.
 func (c *Clients) Disconnect(ctx context.Context, except []string) error {
 	postmaster, _ := c.process.postmaster()
+	// undecided begins with all children of the postmaster that may serve a client. Those that pg_stat_activity
+	// identifies, or that exit, are removed. Any that remain after loginGrace are logins in progress.
 	undecided := guard.PossibleSessions(postmaster)
 	var unwanted []int
 	err := c.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
@@ -50,6 +52,7 @@ func (c *Clients) Disconnect(ctx context.Context, except []string) error {
 				}
 				return nil
 			})
+			// Signal 0 only checks that the process exists.
 			hasExited := func(pid int) bool { return !guard.Signal(c.cfg.DataDir, pid, 0) }
 			undecided = slices.DeleteFunc(undecided, hasExited)
 			if err != nil || len(undecided) == 0 || time.Now().After(deadline) {

@@ -57,6 +57,7 @@ func (in *installation) divergedOn(ctx context.Context, conn *pgx.Conn, s standb
 		w.verdict = divergenceUnknown
 		w.warned = false
 	}
+	// Without a startup process, the server is no longer in recovery.
 	if w.verdict == divergenceUnknown && s.startup != 0 {
 		diverged, err := in.hasDiverged(ctx, conn, s)
 		switch {
@@ -75,19 +76,23 @@ func (in *installation) divergedOn(ctx context.Context, conn *pgx.Conn, s standb
 			w.verdict = divergenceExcluded
 		}
 	}
+	// A divergence is reported only while replay is on an earlier timeline than the newest WAL.
 	if w.verdict != divergenceFound || w.replaying >= s.timeline {
 		return 0, nil
 	}
 	return w.replaying, nil
 }
 
-// hasDiverged consults the control file first, which lags behind replay, and needs no further connection.
+// hasDiverged reports whether the replay position is outside the history of s.timeline, and advances
+// divergenceWatch.replaying. The caller must hold the lock of the watch. It consults the control file first, which lags
+// behind replay, but needs no further connection. Only replayTimeline can therefore prove a divergence.
 func (in *installation) hasDiverged(ctx context.Context, conn *pgx.Conn, s standbyPosition) (bool, error) {
 	w := &in.divergence
 	if w.replaying >= s.timeline {
 		return false, nil
 	}
 	h, _, err := history.Read(in.dir.User, in.cfg.DataDir, s.timeline)
+	// Without a history, there is no switchpoint with which to compare the position.
 	if err != nil || len(h.Ancestors) == 0 {
 		return false, err
 	}
@@ -97,6 +102,7 @@ func (in *installation) hasDiverged(ctx context.Context, conn *pgx.Conn, s stand
 		if err != nil {
 			return false, err
 		}
+		// A later timeline means that replay has advanced since s was read.
 		if w.replaying > s.timeline || h.Contains(w.replaying, s.replayed) {
 			return false, nil
 		}
@@ -120,6 +126,7 @@ func replayTimeline(ctx context.Context, session *pgx.Conn) (pg.Timeline, error)
 		return 0, err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
+	// The first two columns are the system identifier and the timeline.
 	row, err := replication.QueryRow(ctx, conn, "IDENTIFY_SYSTEM", 2)
 	if err != nil {
 		return 0, err

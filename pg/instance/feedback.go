@@ -51,7 +51,7 @@ func (sl *Slots) ReleaseRows(ctx context.Context, name string) error {
 }
 
 // sendFeedback streams from a slot just long enough to send hot standby feedback without an xmin. It confirms no WAL, so
-// the slot keeps its position, and no commit is released (S2). It modifies config.
+// the slot keeps its position, and no commit that waits for a standby is acknowledged. It modifies config.
 //
 // See https://www.postgresql.org/docs/current/protocol-replication.html.
 func sendFeedback(ctx context.Context, config *pgconn.Config, slot string, from pg.LSN, catalogXmin int64) error {
@@ -63,6 +63,8 @@ func sendFeedback(ctx context.Context, config *pgconn.Config, slot string, from 
 	}
 	defer conn.Close(ctx)
 
+	// The message has the client's clock, xmin and its epoch, which are all zero here, and then catalog_xmin and its
+	// epoch.
 	const timeAndXminBytes = 16
 	feedback := append([]byte{'h'}, make([]byte, timeAndXminBytes)...)
 	feedback = binary.BigEndian.AppendUint32(feedback, uint32(catalogXmin))

@@ -28,6 +28,8 @@ func (i *installation) completeFirstSegment(ctx context.Context) error {
 		return err
 	}
 	defer wal.Close()
+	// wal.Timeline is the newest timeline that has a segment, and h.Begin is its switchpoint. Recovery does not read
+	// the WAL before the redo position, so an earlier switchpoint needs no repair.
 	h, _, err := history.Read(i.dir.User, i.cfg.DataDir, wal.Timeline())
 	if err != nil || h.Begin() <= control.CheckpointRedo {
 		return err

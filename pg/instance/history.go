@@ -12,6 +12,11 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
+// marker is the directory's version number, which the cluster raises to have the directory replaced. The leader permits
+// each start or promotion of a primary only once, and identifies the permit by a serial. launchFile records which
+// permit the node has used.
+
 // History records starts and promotions in ramd's directory, and inspects the timelines and WAL of the data directory.
 // Its methods return an error if a file cannot be read or written.
 type History struct {
@@ -25,7 +30,7 @@ const launchFile = "launched.json"
 // that the leader issues to a node, and Serial is its version.
 type launch struct {
 	Serial uint64 `json:"serial"`
-	// Promoted is the process ID of the postmaster that was promoted, or zero after a start.
+	// Promoted is the process ID of the postmaster that was running at the time, as in a promotion; zero for none.
 	Promoted int `json:"promoted,omitempty"`
 	// Timeline is the timeline that the last promotion was expected to create, and Generation is the generation of the
 	// data directory at that time.
@@ -50,8 +55,9 @@ func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
 	return nil
 }
 
-// readLaunch reads launchFile, and leaves l unchanged if that is missing. It replaces a damaged file with an empty record,
-// which is as safe as its loss: after a cold start, no earlier permit is valid.
+// readLaunch reads launchFile, and leaves l unchanged if that is missing. It replaces a damaged file with an empty
+// record, which is as safe as its loss: after a cold start (a new ramd process, whose disks may come from a snapshot),
+// no earlier permit is valid.
 func (in *installation) readLaunch(l *launch) error {
 	_, err := in.dir.State.Read(launchFile, l)
 	if !errors.Is(err, strictjson.ErrDamaged) {
@@ -122,7 +128,7 @@ func (hist *History) ReserveTimelines(next pg.Timeline) error {
 }
 
 // undoPromotion turns a stopped server whose promotion was interrupted back into a standby, so that it can be promoted
-// again.
+// again. On every server, it also removes the history files of unreached timelines; see history.RemoveUnfollowed.
 //
 // PostgreSQL removes standby.signal before it switches to the new timeline (StartupXLOG, versions 13 to 18). A server
 // that exited between these two steps would start as a primary on the old timeline, and its WAL would diverge from that
@@ -141,6 +147,7 @@ func (p *Process) undoPromotion(ctx context.Context) error {
 	if err := p.readLaunch(&last); err != nil {
 		return err
 	}
+	// The record of a promotion does not apply to a data directory that has been replaced since.
 	promoted := last.Timeline != 0 && last.Generation == mark.Generation
 	// Once the new timeline has begun, it appears in the control file, and crash recovery continues on it.
 	begun := promoted && max(control.Timeline, control.MinRecoveryEndTimeline) >= last.Timeline

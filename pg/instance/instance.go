@@ -109,6 +109,7 @@ func Open(cfg Config) (*Instance, error) {
 		return nil, err
 	}
 	named := cfg.DataDir
+	// Resolve follows symbolic links, so named keeps the original path for the check below.
 	cfg.DataDir, err = datadir.Resolve(named)
 	if err != nil {
 		return nil, err

@@ -73,6 +73,7 @@ func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done [
 		return nil, fmt.Errorf("list the databases: %w", err)
 	}
 	for _, name := range found {
+		// CONNECT may have been revoked in a database that already has the function.
 		if !slices.Contains(done, name) || slices.Contains(withoutConnect, name) {
 			if failed := r.ensurePoolerFunction(ctx, login, name); failed != nil {
 				err = errors.Join(err, fmt.Errorf("let poolers look up roles in database %s: %w", name, failed))
@@ -84,6 +85,8 @@ func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done [
 	return now, err
 }
 
+// ensurePoolerFunction grants the role CONNECT on a database, and creates the function there, as far as they are
+// missing.
 func (r *Roles) ensurePoolerFunction(ctx context.Context, login PoolerLogin, database string) error {
 	conn, err := r.sessions.ConnectTo(ctx, database)
 	if err != nil {
@@ -132,6 +135,7 @@ func (r *Roles) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done [
 	var others []string
 	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		all, err := session.Databases(ctx, conn)
+		// The function in ramd's own database is dropped last, together with the role; see removePoolerLogin.
 		others = slices.DeleteFunc(all, func(name string) bool { return name == conn.Config().Database })
 		return err
 	})
@@ -155,6 +159,7 @@ func (r *Roles) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done [
 	}
 	return now, r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, fmt.Sprintf(removePoolerLogin, login.Function, login.Role.Name))
+		// The detail lists the objects that still depend on the role.
 		if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Detail != "" {
 			return fmt.Errorf("drop role %s: %w: %s", login.Role.Name, err, strings.ReplaceAll(pgErr.Detail, "\n", "; "))
 		}

@@ -102,6 +102,7 @@ func listeningAt(host string, number int) []string {
 	return append(listening(ipv4Table, host, number), listening(ipv6Table, host, number)...)
 }
 
+// holderOf is PortHolder for the sockets that listening has returned.
 func holderOf(sockets []string) (pid int, description string) {
 	if len(sockets) == 0 {
 		return 0, ""
@@ -163,6 +164,7 @@ func listening(table, host string, number int) (sockets []string) {
 func covers(address, host string) bool {
 	ip := net.ParseIP(host)
 	listens, err := hex.DecodeString(address)
+	// An address of zeros is the wildcard.
 	if ip == nil || err != nil || !slices.ContainsFunc(listens, func(b byte) bool { return b != 0 }) {
 		return true
 	}

@@ -19,6 +19,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// The guard is the postmaster's parent process. It outlives ramd, and kills a primary whose lease has expired.
+// guardState is guard.Running also for a server without a guard; any other state means that the server is stopping.
+
 // Monitor observes the server: its state, statistics and conditions.
 type Monitor struct {
 	*installation
@@ -106,11 +109,14 @@ func (mon *Monitor) Probe(ctx context.Context, names []string) (pg.Server, error
 	}
 }
 
+// lockAndProbe runs probeOnce under the lock of the cached session. If a connection is refused, it probes once more if
+// the postmaster is still the same, and otherwise starts over.
 func (mon *Monitor) lockAndProbe(ctx context.Context, names []string) (pg.Server, error) {
 	if err := mon.sessions.cached.lock(ctx); err != nil {
 		return pg.Server{}, fmt.Errorf("another probe is still running: %w", err)
 	}
 	defer mon.sessions.cached.unlock()
+	// A previous ramd process may have started the guard.
 	if err := mon.process.Attach(ctx); err != nil {
 		return pg.Server{}, err
 	}
@@ -158,6 +164,8 @@ var errRefused = errors.New("PostgreSQL reports that it is ready but refuses con
 // takes to exit.
 const refusedRetryDelay = 50 * time.Millisecond
 
+// probeOnce is one attempt of Probe. The caller must hold the lock of the cached session. If the query fails, the
+// result has the state that classifyFailure derives, even together with an error.
 func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, error) {
 	var server pg.Server
 	server.PID, server.Guarded = mon.process.postmaster()
@@ -179,11 +187,14 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 	if err != nil {
 		server.State, err = mon.classifyFailure(ctx, err)
 		if server.State == pg.ServerStarting {
+			// A starting server accepts no queries, so its progress is read from its files and process titles.
 			mon.describeStarting(ctx, &server)
 		}
 		cached := &mon.sessions.cached
 		now := time.Now()
+		// Add the recent crashes of child processes, from which the postmaster recovers without exiting.
 		cached.crashes.describe(&server, now)
+		// describeStarting has searched for the startup process.
 		hasStartupProcess := cached.walWait.reads.pid != 0
 		server.RecoveryAbandoned = cached.crashes.isAbandoned(server, hasStartupProcess, now)
 		return server, err
@@ -191,6 +202,7 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 	result.State = pg.ServerRunning
 	result.PID = server.PID
 	result.Guarded = server.Guarded
+	// A shutdown may have begun during the query.
 	if mon.process.guardState() != guard.Running {
 		result.State = pg.ServerStopping
 	}
@@ -225,6 +237,7 @@ func (mon *Monitor) probeStopped(ctx context.Context) (pg.Server, error) {
 // superuser can call pg_terminate_backend.
 func (mon *Monitor) queryServer(ctx context.Context, postmaster int, names []string) (pg.Server, error) {
 	m := &mon.sessions.cached
+	// A session with a fallback role is replaced periodically, so that the preferred role is tried again.
 	if m.conn != nil && !mon.sessions.loginCache.IsReusable(m.conn) {
 		m.drop()
 	}
@@ -244,6 +257,7 @@ func (mon *Monitor) queryServer(ctx context.Context, postmaster int, names []str
 func (mon *Monitor) connectAndQuery(ctx context.Context, postmaster int, names []string) (pg.Server, error) {
 	m := &mon.sessions.cached
 	if m.conn == nil {
+		// The crash detector needs the state of the file from before the connection attempt.
 		lock := mon.readPostmasterPID()
 		conn, err := mon.sessions.login().Connect(ctx)
 		m.crashes.add(postmaster, lock, err, time.Now())
@@ -288,6 +302,7 @@ func (mon *Monitor) classifyFailure(ctx context.Context, failure error) (pg.Serv
 	if ctx.Err() != nil || errors.Is(failure, os.ErrDeadlineExceeded) || networkTimeout {
 		return pg.ServerUnresponsive, nil
 	}
+	// The connection has failed without a response or a timeout. That is normal only until the server is ready.
 	if file.Ready() {
 		return pg.ServerUnresponsive, fmt.Errorf("%w: %w", errRefused, failure)
 	}

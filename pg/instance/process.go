@@ -14,6 +14,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
+// The guard is the postmaster's parent process. It outlives ramd, and kills a primary whose lease has expired.
+// Client.Last is the guard's latest status. guard.ErrEnded means that its server has exited or is being killed, and
+// guard.ErrLost that the guard itself was killed.
+
 // Process starts, stops and signals the postmaster, through its guard.
 type Process struct {
 	*installation
@@ -145,6 +149,7 @@ func (p *Process) Stop(ctx context.Context, mode guard.Mode, timeout time.Durati
 		}
 		return guard.StopUnguarded(ctx, p.cfg.DataDir, mode, timeout)
 	}
+	// In both of these cases the server is already exiting, and awaitExit does the rest.
 	if err := client.Stop(ctx, mode, timeout); err != nil && !errors.Is(err, guard.ErrEnded) &&
 		!errors.Is(err, guard.ErrLost) {
 		return fmt.Errorf("stop PostgreSQL: %w", err)
@@ -198,6 +203,7 @@ func (p *Process) IsManaged() bool {
 	if found, err := datadir.StateOf(p.dir.User, p.cfg.DataDir); err != nil || found != pg.DirCluster {
 		return true
 	}
+	// ram writes this file into every data directory that it creates or adopts.
 	_, err := p.dir.User.Lstat(filepath.Join(p.cfg.DataDir, datadir.MarkerFile))
 	return !errors.Is(err, fs.ErrNotExist)
 }
@@ -238,7 +244,8 @@ func (p *Process) Reload() error {
 }
 
 // Renew extends the server's lease, allowing it to run as the primary of term for ttl from the time of the call. It
-// returns guard.ErrNotRunning if the server has no guard; see guard.Client.Renew for other errors.
+// returns guard.ErrNotRunning if the server has no guard; see guard.Client.Renew for other errors. A term is a number
+// that increases with each change of primary.
 func (p *Process) Renew(ctx context.Context, term uint64, ttl time.Duration) error {
 	client := p.runningGuard()
 	if client == nil {

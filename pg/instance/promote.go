@@ -62,6 +62,7 @@ func (repl *Replication) PromoteBySignal(ctx context.Context) error {
 	if err := repl.dir.User.WriteFile(filepath.Join(repl.cfg.DataDir, "promote"), nil); err != nil {
 		return fmt.Errorf("promote: %w", err)
 	}
+	// The signal is sent once. After that, signal 0 only checks that the postmaster still exists.
 	for signal := syscall.SIGUSR1; guard.Signal(repl.cfg.DataDir, pid, signal); signal = 0 {
 		if repl.process.readPostmasterPID().Ready() {
 			return repl.Promote(ctx) // it may have become a hot standby just before the request
@@ -81,6 +82,7 @@ type promotion struct {
 	progressedAt   time.Time
 }
 
+// run requests the promotion and polls until recovery has ended. It does nothing on a primary.
 func (p *promotion) run(ctx context.Context) error {
 	r, err := readWALReaders(ctx, p.conn)
 	if err != nil || !r.recovery {
@@ -88,6 +90,8 @@ func (p *promotion) run(ctx context.Context) error {
 	}
 	p.writeSequences(ctx)
 	begin := time.Now()
+	// With summarize_wal and archiving, the promotion would wait until the last segment of the old timeline is
+	// summarized, unless that is marked as archived.
 	marked, err := p.bypassSummarizer(ctx, p.conn)
 	if err != nil {
 		p.logger.Warn().Err(err).Msg("the promotion may wait for the WAL summarizer")
@@ -102,6 +106,7 @@ func (p *promotion) run(ctx context.Context) error {
 		}
 		if done {
 			p.logger.Info().Dur("took", time.Since(begin)).Msg("promoted")
+			// Remove the mark again if the segment has turned out to be complete, and so must be archived.
 			return marked.keepIfIncomplete(p.replayed)
 		}
 		if err := sleep(ctx, promotePoll); err != nil {
@@ -147,6 +152,7 @@ func (p *promotion) trigger(ctx context.Context, r walReaders) error {
 	if err := p.execInRecovery(ctx, "SELECT pg_promote(false)"); err != nil {
 		return err
 	}
+	// Terminate the walreceiver at once, rather than wait for the startup process to stop it.
 	if r.receiver != 0 {
 		guard.Signal(p.cfg.DataDir, r.receiver, syscall.SIGTERM)
 	}
@@ -202,8 +208,11 @@ func readPromotionState(ctx context.Context, conn *pgx.Conn) (p promotionState, 
 	return p, err
 }
 
-// unblock is called when a promotion has made no progress for promoteGrace.
+// unblock is called when a promotion has made no progress for promoteGrace. It terminates the client sessions if they
+// may be the cause, resumes a paused replay, and repeats the request. eventType is the type of the wait event of the
+// startup process.
 func (p *promotion) unblock(ctx context.Context, eventType string) error {
+	// Clients are not the cause of a wait for the disk or for restore_command.
 	if eventType != "IO" && p.event != "RestoreCommand" {
 		if err := p.terminateClients(ctx, p.conn, "they blocked the promotion"); err != nil {
 			return err
@@ -218,5 +227,6 @@ func (p *promotion) unblock(ctx context.Context, eventType string) error {
 	if err := p.execInRecovery(ctx, "SELECT pg_promote(false)"); err != nil {
 		return err
 	}
+	// The signal of a reload also wakes a startup process that is waiting for WAL.
 	return p.process.Reload()
 }

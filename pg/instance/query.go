@@ -104,7 +104,8 @@ LEFT JOIN (SELECT pid, usename, xact_start FROM pg_stat_activity
            ORDER BY xact_start LIMIT 1) a ON true`
 )
 
-// query reads the state of the server through the cached session.
+// query reads the state of the server through the cached session, which stays open between probes.
+// names lists the settings to read. The caller must hold the lock of that session.
 func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error) {
 	m := &mon.sessions.cached
 	var server pg.Server
@@ -135,6 +136,8 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	}
 	if server.Recovery {
 		position := standbyPosition{startup.pid, server.Timeline, server.ReplayLSN, server.Receiver.Streaming()}
+		// The result is zero unless the standby has replayed WAL beyond the point at which the received timeline
+		// branches off.
 		divergedTimeline, err := mon.divergedOn(ctx, m.conn, position)
 		if err != nil {
 			return pg.Server{}, err
@@ -156,6 +159,7 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 		urgent = false
 	}
 	if urgent {
+		// A failover needs to determine whether the remaining WAL can be replayed, or is damaged.
 		if err := mon.inspectReplay(ctx, &server, received); err != nil {
 			return pg.Server{}, err
 		}
@@ -168,6 +172,7 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	if !urgent {
 		m.size.refresh(ctx, m.conn, server.LSN)
 	}
+	// programs compares the running binaries with the installed ones, to detect a package upgrade.
 	if !urgent || m.programs.IsOverdue(mon.Runner(), pid) {
 		m.programs.Refresh(ctx, mon.Runner(), pid, m.conn.PgConn().ParameterStatus("server_version"))
 	}
@@ -269,6 +274,8 @@ func (m *cachedSession) readSettings(ctx context.Context, names []string) error 
 	return err
 }
 
+// readPending reads the slowest of the cached facts: the settings that await a restart, the built-in defaults, the
+// oldest transactions and the oldest WAL. It keeps the previous oldestWAL if oldest returns zero.
 func (m *cachedSession) readPending(ctx context.Context, oldest oldestWALFunc) error {
 	var pending []string
 	var segments []string
@@ -301,6 +308,8 @@ func (m *cachedSession) readPending(ctx context.Context, oldest oldestWALFunc) e
 // oldestWALFunc returns pg.Server.OldestWAL, given the names of the segments in pg_wal and their size.
 type oldestWALFunc func(segments []string, size int64) pg.LSN
 
+// oldestWALOf returns the oldestWALFunc for the server's timeline. That function returns zero if the history is
+// unreadable.
 func (mon *Monitor) oldestWALOf(server pg.Server) oldestWALFunc {
 	return func(segments []string, size int64) pg.LSN {
 		h, _, err := history.Read(mon.dir.User, mon.cfg.DataDir, server.Timeline)
@@ -331,7 +340,7 @@ func segmentStart(name string, size int64) (pg.LSN, error) {
 }
 
 // timelineSwitchPoint returns the position at which the timeline of a primary branched off. It reads the history file
-// once for each timeline.
+// once for each timeline. The result is zero for timeline 1, and if the file is missing.
 func (m *cachedSession) timelineSwitchPoint(as sysuser.User, dataDir string, timeline pg.Timeline) (pg.LSN, error) {
 	if timeline == m.slow.switchPointOf {
 		return m.slow.switchPoint, nil

@@ -25,7 +25,9 @@ const minSegmentSize = 1 << 20
 
 // inspectReplay sets ReplayPending and DamagedUpTo for a standby that is not streaming. received is
 // pg_last_wal_receive_lsn(). It reads no files if the standby has replayed exactly the WAL that it received, which is
-// the usual case in a failover. The caller must hold the lock of the cached session.
+// the usual case in a failover. The caller must hold the lock of the cached session. ReplayPending means that complete
+// records remain to be replayed. DamagedUpTo is a position up to which the WAL continues although replay cannot pass an
+// invalid record, or zero.
 func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg.LSN) error {
 	behind := received > s.ReplayLSN
 	// After a start, a standby has not received any WAL yet, and PostgreSQL reports the start of the requested segment
@@ -41,6 +43,7 @@ func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg
 		return nil
 	}
 	defer wal.Close()
+	// Replay has stopped, either at the end of the WAL or at damage. Only valid pages further on reveal damage.
 	if !behind {
 		s.DamagedUpTo = pg.WALBeyondDamage(wal, s.ReplayLSN)
 		return nil
@@ -48,6 +51,7 @@ func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg
 	switch pg.CheckRecord(wal, s.ReplayLSN, received) {
 	case pg.RecordValid:
 	case pg.RecordIncomplete:
+		// The received WAL ends within a record, which cannot be replayed unless the rest arrives.
 		s.ReplayPending = false
 		if endUnknown { // received may only be the start of a damaged or missing segment that the standby is requesting
 			s.DamagedUpTo = pg.WALBeyondDamage(wal, s.ReplayLSN)

@@ -36,7 +36,8 @@ func (s startupSample) blocked() bool {
 }
 
 // wait classifies a startup process whose replay position has not changed. state is the state in /proc/PID/stat. A
-// process that gets no CPU time on an overloaded host is runnable, and so counts as busy.
+// process that gets no CPU time on an overloaded host is runnable, and so counts as busy. The states T and S mean
+// stopped by a signal, and sleeping. The result is empty for a process that only waits for more WAL.
 //
 // See https://www.postgresql.org/docs/current/monitoring-stats.html#WAIT-EVENT-TABLE.
 func (s startupSample) wait(state string, major int) pg.ReplayWait {
@@ -84,7 +85,8 @@ type replayProgress struct {
 	childFaults uint
 }
 
-// replayWait records a sample, and returns pg.Server.ReplayWait and ReplayWaitFor.
+// replayWait records a sample, and returns pg.Server.ReplayWait and ReplayWaitFor. These are the reason why replay does
+// not advance, and how long that has lasted. Both are zero while replay advances or waits for more WAL.
 func (in *installation) replayWait(ctx context.Context, s startupSample) (pg.ReplayWait, time.Duration) {
 	stat, err := processStat(s.pid)
 	if err != nil {
@@ -145,6 +147,7 @@ func (repl *Replication) KillStandby(ctx context.Context, last pg.Server) (pg.Ti
 	if err := repl.process.KillTree(ctx); err != nil {
 		return 0, 0, err
 	}
+	// DamagedUpTo, unless it is zero, is a position beyond a damaged record up to which the WAL is known to continue.
 	known := max(last.LSN, last.DamagedUpTo)
 	wal, err := repl.dir.WAL.Open(ctx, last.ReplayLSN)
 	if err != nil {

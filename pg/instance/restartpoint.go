@@ -33,6 +33,7 @@ const (
 // CREATE TABLESPACE for a tablespace that it already contains, which links it to the original directory.
 func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo, earliest pg.LSN) error {
 	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
+		// replayed is zero unless the server has a tablespace.
 		var replayed int64
 		err := conn.QueryRow(ctx, `SELECT coalesce((SELECT pg_last_wal_replay_lsn() - '0/0' FROM pg_ls_dir('pg_tblspc')
 			LIMIT 1), 0)::bigint`).Scan(&replayed)

@@ -34,6 +34,7 @@ func (r *Roles) EnsureRole(ctx context.Context, role session.Role) error {
 	return r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		changed, err := role.Ensure(ctx, conn)
 		if changed && role.Name == pg.OwnSuperuser {
+			// ramd may have been logging in with a fallback role. The preferred one works again now.
 			r.sessions.loginCache.Reset()
 		}
 		if changed {
@@ -120,6 +121,7 @@ func (r *Roles) EnsureDatabase(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("make database %s usable again: %w", pg.Database, err)
 		}
+		// ramd may have been logging in to template1 instead.
 		r.sessions.loginCache.Reset()
 		r.logger.Warn().Str("database", pg.Database).Str("was", string(state)).
 			Msg("made the database usable again, because ramd and other clients connect to it")

@@ -40,7 +40,9 @@ func (ss *Sessions) ExternalServer() (outside.Server, bool) {
 	return s, found && s.SocketDir != ss.SocketDir()
 }
 
-// login returns the connection parameters for the server.
+// login returns the connection parameters for the server. While a server is being adopted, an external role is set.
+// ramd logs in with it until it has restarted the server itself, and afterwards keeps it as a fallback, because its own
+// roles may not exist yet.
 func (ss *Sessions) login() session.Config {
 	originalRole := ""
 	if role := ss.externalRole.Load(); role != nil && *role != "" {
@@ -59,6 +61,7 @@ func (ss *Sessions) login() session.Config {
 
 // RunningSettings returns the current settings of the server started by ramd.
 func (ss *Sessions) RunningSettings(ctx context.Context) ([]pg.RunningSetting, error) {
+	// Role selects peer authentication, and Plain omits the session settings that would hide those of the server.
 	login := session.Config{
 		SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Major: ss.cfg.Major, Role: pg.OwnSuperuser,
 		As: ss.dir.User, Plain: true,
@@ -100,6 +103,7 @@ func (ss *Sessions) acquireSession(ctx context.Context) (*pgx.Conn, error) {
 	conn := m.conn
 	if conn != nil {
 		m.conn = nil
+		// A probe that finds no free connection meanwhile then waits for this session; see Monitor.Probe.
 		m.takenAt.Store(new(time.Now()))
 	}
 	m.unlock()
@@ -112,6 +116,8 @@ func (ss *Sessions) acquireSession(ctx context.Context) (*pgx.Conn, error) {
 	return ss.login().Connect(ctx)
 }
 
+// releaseSession makes conn the cached session, or closes it. IsReusable rejects a session in template1, and after a
+// minute one with a fallback role.
 func (ss *Sessions) releaseSession(conn *pgx.Conn) {
 	m := &ss.cached
 	m.busy <- struct{}{}

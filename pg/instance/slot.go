@@ -157,7 +157,8 @@ func (sl *Slots) AdvanceLogicalSlot(ctx context.Context, slot pg.Slot, to pg.LSN
 const prepareTimeout = 10 * time.Second
 
 // SkipWAL makes a primary begin new WAL segments until its WAL ends at or after the given position. It returns an error
-// if one segment takes more than ten seconds.
+// if one segment takes more than ten seconds. After a failover, logical consumers may have confirmed positions beyond
+// the end of this WAL, and would miss the commits at lower positions.
 func (sl *Slots) SkipWAL(ctx context.Context, to pg.LSN) error {
 	for end := pg.LSN(0); end < to; {
 		var err error

@@ -21,6 +21,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/standby"
 )
 
+// The guard is the postmaster's parent process. It outlives ramd, and kills a primary whose lease has expired. The
+// lease is the time for which the primary may accept writes. A term is a number that increases with each change of
+// primary.
+
 // StartOptions are the options of Process.Start.
 type StartOptions struct {
 	// Args are settings for the command line, which take precedence over the configuration files and ALTER SYSTEM.
@@ -75,9 +79,12 @@ func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	if err := standby.UnsyncSlots(p.dir); err != nil {
 		return fmt.Errorf("take over the logical slots that PostgreSQL has synchronized: %w", err)
 	}
+	// An interrupted rewind or clone may have left the server's log directory next to the data directory.
 	p.dir.Log.Restore()
+	// The zero User is ramd's own. startError reads only the part of the log after this offset.
 	logged := serverlog.Size(sysuser.User{}, p.LogFile())
 	if o.Lease > 0 {
+		// The preparation counts against the lease. Zero would start the server without one.
 		o.Lease = max(1, o.Lease-time.Since(begin))
 	}
 	client, err := guard.Spawn(ctx, p.cfg.GuardCommand, p.guardConfig(o))
@@ -109,6 +116,7 @@ func (p *Process) checkStartable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// An interrupted pg_rewind leaves a mixture of two histories.
 	if _, is, err := p.dir.State.Rewinding(mark); is || err != nil {
 		return errors.Join(fmt.Errorf("PostgreSQL must not be started on %s: %w; the node must be re-cloned",
 			p.cfg.DataDir, datadir.ErrRewinding), err)
@@ -116,12 +124,15 @@ func (p *Process) checkStartable(ctx context.Context) error {
 	if err := p.dir.State.Prepare(); err != nil {
 		return err
 	}
+	// A guard may itself be keeping the port open, so that clients wait for this start.
 	if err := CheckPort(p.cfg.address(), p.cfg.Port); err != nil && !KeepsPort(p.cfg.StateDir) {
 		return err
 	}
 	return nil
 }
 
+// guardConfig returns the guard's configuration, including the postmaster's command line. For a server without a
+// lease, RecoverySettings chooses the fastest way to flush the data directory after a crash.
 func (p *Process) guardConfig(o StartOptions) guard.Config {
 	settings := map[string]string{}
 	if o.Lease == 0 { // the choice lists all files, which must not delay a primary
@@ -155,7 +166,9 @@ func (p *Process) guardConfig(o StartOptions) guard.Config {
 // replaying or waiting for WAL.
 var ErrStillStarting = errors.New("PostgreSQL does not accept connections yet")
 
-// awaitReady waits until postmaster.pid shows that the server accepts connections.
+// awaitReady waits until postmaster.pid shows that the server accepts connections. It returns ErrStillStarting if ctx
+// is done, or if returnOnWALWait is set and the server waits for WAL or for a snapshot. If the server exits, it
+// returns a *StartError from the log after the offset logged.
 func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged int64, returnOnWALWait bool) error {
 	wait := walWait{scannedAt: time.Now()}
 	tick := time.NewTicker(startPollInterval)
@@ -168,6 +181,9 @@ func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged i
 		if returnOnWALWait && wait.isWaiting(p.cfg.DataDir) {
 			return fmt.Errorf("%w: it is waiting for WAL; see %s", ErrStillStarting, p.LogFile())
 		}
+		// A standby that is consistent and streams, but accepts no connections, waits for a transaction with many
+		// subtransactions to end on the primary. Only isWaiting looks for the walreceiver, so this requires
+		// returnOnWALWait too.
 		if wait.isReceiving() {
 			if p.hasBeenConsistent(ctx) {
 				return fmt.Errorf("%w: it is waiting for a snapshot; see %s", ErrStillStarting, p.LogFile())

@@ -99,6 +99,7 @@ func (mon *Monitor) Statistics(ctx context.Context) ([]Statistic, error) {
 			rows, err = s.read(ctx, query)
 		}
 	}
+	// The rows of a session that must not stay open, such as one in template1, are returned but not cached.
 	if err != nil || !mon.sessions.loginCache.IsReusable(s.conn) {
 		s.drop()
 		return rows, err

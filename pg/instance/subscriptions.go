@@ -43,6 +43,8 @@ func (mon *Monitor) stalledSubscriptions(ctx context.Context, conn *pgx.Conn) (s
 	if err != nil {
 		return nil, err
 	}
+	// PostgreSQL's counter of failed table copies is cumulative. resolved holds its value at the time when a
+	// subscription last had all its tables, and only the failures since then count.
 	resolved := make(map[uint32]int64, len(subscriptions))
 	for _, s := range subscriptions {
 		resolved[s.OID] = min(mon.resolvedCopyErrors[s.OID], s.CopyErrors) // the counter may have been reset

@@ -64,6 +64,8 @@ func (repl *Replication) WakeSummarizer(ctx context.Context) error {
 	})
 }
 
+// wakeSummarizer implements WakeSummarizer, and returns the state from before the signal. A failed repair is only
+// logged.
 func (repl *Replication) wakeSummarizer(ctx context.Context, conn *pgx.Conn) (s summarizer, err error) {
 	err = conn.QueryRow(ctx, summarizerQuery).
 		Scan(&s.pid, &s.timeline, &s.summarized, &s.pending, &s.failed, &s.end, &s.segmentSize)
@@ -134,6 +136,7 @@ func (repl *Replication) removeObstacles(ctx context.Context, conn *pgx.Conn, s 
 		pg.SegmentName(h.SegmentTimeline(first-1, s.segmentSize), first-1, s.segmentSize)) {
 		first--
 	}
+	// A decreasing switchpoint counts only once neither recovery nor a slot needs the WAL before it.
 	for i := 1; i < len(file); i++ {
 		if file[i].LSN < file[i-1].LSN && file[i].LSN <= required {
 			misread = file[i].Timeline
@@ -182,6 +185,8 @@ func (repl *Replication) bypassSummarizer(ctx context.Context, conn *pgx.Conn) (
 		return m, err
 	}
 	segments, err := repl.segments(size)
+	// Find the last segment that the promotion will replay. A recycled segment has a future name but old content, which
+	// BeginsAt detects.
 	var last string
 	for start := replayed - replayed%pg.LSN(size); ; start += pg.LSN(size) {
 		names := segments[uint64(start)/uint64(size)]
@@ -193,6 +198,7 @@ func (repl *Replication) bypassSummarizer(ctx context.Context, conn *pgx.Conn) (
 	status := repl.walPath("archive_status", last)
 	_, notReady := repl.dir.User.Lstat(status + ".ready")
 	_, notDone := repl.dir.User.Lstat(status + ".done")
+	// There is nothing to mark if the segment already has a status file.
 	if last == "" || notReady == nil || notDone == nil {
 		return markedSegment{}, err
 	}
@@ -321,7 +327,8 @@ func (repl *Replication) BackupSource(ctx context.Context) (pg.BackupSource, err
 }
 
 // Truncations returns the truncations that the given summaries record. It returns an error if a summary is missing or
-// damaged.
+// damaged. For each relation, the result has the lowest number of blocks, other than zero, to which its main fork was
+// truncated.
 func (repl *Replication) Truncations(ctx context.Context, summaries []pg.WALSummary) (pg.Truncations, error) {
 	found := pg.Truncations{}
 	err := repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {

@@ -15,6 +15,8 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
+// The guard is the postmaster's parent process. It outlives ramd, and kills a primary whose lease has expired.
+
 // ShutDownForSwitchover shuts down a primary cleanly and returns as soon as the shutdown checkpoint is on disk. No
 // clients are connected by then, but WAL senders may keep running until all standbys have received all WAL. A shutdown
 // that stalls for timeout is escalated as in Stop, even after the call has returned. It does nothing if the server is
@@ -26,6 +28,7 @@ func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time
 	senders := repl.sendersOf(ctx, disconnect)
 	repl.sessions.closeCachedSession(ctx)
 	client := repl.process.runningGuard()
+	// client.Stop only requests the shutdown. Without a guard that accepts the request, wait for the whole shutdown.
 	if client == nil || client.Stop(ctx, guard.Fast, timeout) != nil {
 		return repl.process.Stop(ctx, guard.Fast, timeout)
 	}
@@ -129,6 +132,7 @@ func (repl *Replication) CatchUpTo(ctx context.Context, last pg.LSN) error {
 			if done || err != nil {
 				return err
 			}
+			// The timeout applies only while nothing is received.
 			if received != before {
 				deadline = time.Now().Add(catchUpTimeout)
 			}
@@ -164,7 +168,9 @@ func (repl *Replication) DrainConsumers(ctx context.Context, timeout time.Durati
 	return drained, nil
 }
 
-// awaitConsumers implements DrainConsumers for a server that accepts no new sessions.
+// awaitConsumers implements DrainConsumers for a server that accepts no new sessions. It terminates the clients until
+// none is left, then commits a message whose position follows all their commits, and polls until every logical slot has
+// confirmed that position. At the deadline, it returns the slots that have.
 func awaitConsumers(ctx context.Context, conn *pgx.Conn, deadline time.Time) (drained []string, err error) {
 	var end pg.LSN // follows the last commit of a client; zero while there are clients
 	for done := false; !done && time.Now().Before(deadline); {

@@ -36,7 +36,7 @@ SELECT pid, usename, datname, size FROM chosen WHERE pg_terminate_backend(pid)`
 // needed, and returns them. It terminates none if all sessions together have less. It does not wait for them to exit.
 //
 // Canceling their statements would not free cursors and temporary tables. It could also hit a commit that waits for a
-// standby, which PostgreSQL would then acknowledge (S2).
+// standby, which PostgreSQL would then acknowledge although a failover could lose it.
 func (mon *Monitor) FreeTemporarySpace(
 	ctx context.Context, files datadir.Unreplicated, needed pg.Bytes,
 ) (terminated []pg.TemporaryUser, err error) {

@@ -52,9 +52,11 @@ func (p *Process) TryStart(ctx context.Context, files pg.ConfigFiles) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
+	// Without a message of the server, the failure reveals nothing about the configuration.
 	case err != nil && messages == "":
 		return fmt.Errorf("test the new configuration: %w", err)
 	case err != nil:
+		// reason is set if the messages have a known cause, such as an invalid setting or a missing library.
 		if _, reason := serverlog.Diagnose(messages); reason != nil {
 			return fmt.Errorf("%w: %w: %s", ErrWouldNotStart, reason, messages)
 		}
@@ -73,6 +75,8 @@ const (
 	dryRunEnd = `could not open directory "pg_notify"`
 )
 
+// dryRunArgs returns the arguments of the dry run. With -C, the postmaster prints the number of huge pages and exits.
+// Earlier versions create their shared memory and sockets before they reach dryRunEnd, so those are minimized.
 func (p *Process) dryRunArgs(dir string) []string {
 	args := []string{
 		"-D", dir, "-c", "log_destination=stderr", "-c", "logging_collector=off", "-c", "lc_messages=C",
@@ -156,6 +160,7 @@ func (p *Process) checkHugePages(files pg.ConfigFiles, needed string) error {
 	}
 	settings := pg.EffectiveConf(entries)
 	hugePages, _ := pg.LookupSetting("huge_pages", p.cfg.Major)
+	// The kernel settings below describe only pages of the default size.
 	if hugePages.Normalize(settings["huge_pages"]) != "on" || settings["huge_page_size"] != "" {
 		return nil
 	}

@@ -59,6 +59,7 @@ func (w *walWait) isWaiting(dataDir string) bool {
 		if receiver != w.receiver {
 			w.receiver, w.receiverSince = receiver, now
 		}
+		// The validation of WAL starts over with each startup process.
 		if reads.pid != w.reads.pid {
 			w.valid, w.validatedAt = pg.Server{}, time.Time{}
 		}
@@ -129,6 +130,8 @@ func (mon *Monitor) describeStarting(ctx context.Context, s *pg.Server) {
 	if w.isWaiting(mon.cfg.DataDir) {
 		w.waited = w.reads.pid
 	}
+	// The local WAL has been replayed once the process has waited for more, or a walreceiver is running. A successful
+	// validation shows that an earlier call has found one of these.
 	waited := w.reads.pid == w.waited
 	stillReplaying := !waited && !w.isReceiving() && !w.valid.Recovery
 	if w.reads.pid == 0 || stillReplaying {
@@ -175,6 +178,8 @@ func (w *walWait) validate(ctx context.Context, dir *datadir.Dir, control pg.Con
 		Timeline: max(wal.Timeline(), control.Timeline, control.MinRecoveryEndTimeline), LSN: end,
 		AllWALRead: state != pg.RecordValid,
 	}
+	// While valid WAL remains, it is assumed to suffice. Otherwise it must include the checkpoint record and reach the
+	// minimum recovery point.
 	w.valid.Recovery = !w.valid.AllWALRead || end > control.Checkpoint && end >= control.MinRecoveryEnd
 	if w.valid.AllWALRead && w.receiver == 0 { // WAL that is being written looks like damage
 		w.valid.DamagedUpTo = pg.WALBeyondDamage(wal, end)

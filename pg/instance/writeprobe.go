@@ -69,6 +69,8 @@ func (mon *Monitor) writeIn(ctx context.Context, s *probeSession) error {
 		session.Close(s.conn)
 		return fmt.Errorf("write probe: %w", err)
 	}
+	// The session is kept only to spare the log, and only if its role and database permit that. A concurrent probe may
+	// have stored its own.
 	keep := logsLogins && mon.sessions.loginCache.IsReusable(s.conn)
 	if !keep || !mon.probeSession.CompareAndSwap(nil, s) {
 		session.Close(s.conn)

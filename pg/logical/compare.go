@@ -15,6 +15,12 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// The source is the side of a move that serves the applications, and the destination is the side that subscribes to it.
+// Link.drain waits until the destination has applied all earlier commits of the source. The barrier is a replicated
+// table with one row: while it is locked on the destination, the apply worker stops at the next update of that row. The
+// baseline is the stored digest of the schema, against which later changes are detected. database.yielding ends a read
+// with errYielded if a statement of the application waits for its locks.
+
 // Comparison is the result of Move.Compare.
 type Comparison struct {
 	Tables int
@@ -189,6 +195,7 @@ func (c *comparer) compareDefinitions(ctx context.Context, acceptSchema bool, re
 	var findings Findings
 	var err error
 	if acceptSchema {
+		// The new schema must meet the requirements that were checked before the copy.
 		err = source.inspectObjects(ctx, &findings)
 	} else {
 		err = source.requireSameSchema(ctx)
@@ -239,6 +246,7 @@ func (c *comparer) compareDefinitions(ctx context.Context, acceptSchema bool, re
 // Equal digests are proof however the snapshots were taken. Unequal ones may only reflect the commits between the two
 // snapshots, so they are read again under a lock that excludes such commits. Most tables are thus never locked.
 func (c *comparer) compareRows(ctx context.Context, tables []table, result *Comparison) error {
+	// small is compared without a lock first, and exact only with one.
 	var small, exact []table
 	var done, total pg.Bytes
 	for _, t := range tables {
@@ -286,7 +294,9 @@ func (c *comparer) compareRows(ctx context.Context, tables []table, result *Comp
 	return nil
 }
 
-// compareWithRetries repeats compareAtBarrier while it gives way to the application.
+// compareWithRetries repeats compareAtBarrier while it gives way to the application. That includes a lock that is not
+// granted in time, and a transaction that the server has ended to release one. If locks is set, tables must have one
+// element.
 func (c *comparer) compareWithRetries(ctx context.Context, tables []table, locks bool) (rows int64, unequal []difference, err error) {
 	clock.PollFor(ctx, lockRetryTime, lockRetryInterval, func() bool {
 		rows, unequal, err = c.compareAtBarrier(ctx, tables, locks)
@@ -325,6 +335,8 @@ func (c *comparer) compareAtBarrier(ctx context.Context, tables []table, locks b
 	return rows, unequal, errors.Join(c.sourceReader.run(ctx, "ROLLBACK"), c.destinationReader.run(ctx, "ROLLBACK"))
 }
 
+// takeSnapshots leaves each reader in a transaction with a snapshot, as compareAtBarrier describes. After an error, the
+// caller must close the sessions to release their locks.
 func (c *comparer) takeSnapshots(ctx context.Context, tables []table, locks bool) error {
 	source, destination := c.sides()
 	barrier := c.move.name() + ".barrier"
@@ -361,6 +373,7 @@ func (c *comparer) takeSnapshots(ctx context.Context, tables []table, locks bool
 		if err != nil || waits {
 			return waits, err
 		}
+		// observe ends the wait with an error if the worker keeps failing.
 		return false, c.workers[destination.side].observe(destination.side, pid)
 	})
 	if err == nil {

@@ -8,11 +8,16 @@ import (
 	"time"
 )
 
+// The source is the side of a move that serves the applications (Move.Serving), and the destination is the other.
+// database.closeDatabase fences a side: it revokes CONNECT and ends the sessions of applications. Link.drain waits
+// until one side has applied all earlier commits of the other. The way back is the subscription in the opposite
+// direction.
+
 // Drain fences Move.Serving, and returns nil when the other side has all its changes and sequence values, safe from a
 // failover. Both sides are fenced then, and may be after an error too; only Open ends that.
 //
 // Its checks take at most timeout, and applications continue meanwhile. It then calls hold, and takes at most timeout
-// again.
+// again. hold makes the poolers hold their clients.
 func (m *Move) Drain(ctx context.Context, timeout time.Duration, hold func(context.Context)) error {
 	l := m.Link()
 	defer l.Close()
@@ -47,6 +52,7 @@ func (l *Link) prepareCutover(ctx context.Context) ([]table, error) {
 	}
 	source, destination := l.sides()
 	for _, d := range []*database{source, destination} {
+		// This fails if a slot is lost, or retains too much WAL.
 		if _, err := d.checkSlots(ctx); err != nil {
 			return nil, err
 		}
@@ -106,7 +112,8 @@ func (l *Link) cutOver(ctx context.Context, extensionTables []table) error {
 	if err := l.drain(ctx, source, destination); err != nil {
 		return err
 	}
-	// The fence has spared the WAL senders of other consumers, whose connections can execute SQL too.
+	// The fence has spared the WAL senders of other consumers, whose connections can execute SQL too. The SQL condition
+	// "true" selects all sessions of applications.
 	hadSenders, err := source.endSessions(ctx, "true")
 	if err == nil && hadSenders {
 		err = l.drain(ctx, source, destination)
@@ -114,6 +121,7 @@ func (l *Link) cutOver(ctx context.Context, extensionTables []table) error {
 	if err != nil {
 		return err
 	}
+	// The tables of extensions were copied but are not replicated, so they must not have changed.
 	_, unequal, err := compareDigests(ctx, source, destination, extensionTables)
 	if len(unequal) > 0 {
 		return fmt.Errorf("%s, and is not replicated", unequal[0].text)
@@ -122,6 +130,7 @@ func (l *Link) cutOver(ctx context.Context, extensionTables []table) error {
 		err = copySequences(ctx, source, destination)
 	}
 	if err == nil {
+		// No failover of the destination may lose the changes that it has applied.
 		err = destination.awaitDurable(ctx)
 	}
 	if err == nil && source.side == OnCluster {

@@ -17,6 +17,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// A side is the foreign server from which a database is moved (the origin), or the cluster. The fencing token is
+// Move.Serial, which increases with each stage of the move, and Move.Term, which increases with each change of the
+// cluster's primary.
+
 // database is a session on one side. Both sides have the same objects and run the same statements. It is not safe for
 // concurrent use.
 type database struct {
@@ -164,6 +168,7 @@ func (d *database) awaitDurable(ctx context.Context) error {
 	if err := d.claim(ctx, nil); err != nil || d.side == OnOrigin {
 		return err
 	}
+	// The claim also suffices in a cluster with synchronous standbys. On the origin, nothing more is possible.
 	var position string
 	var isSynchronous bool
 	err := d.get(ctx, "SELECT pg_current_wal_flush_lsn()::text, current_setting('synchronous_standby_names') <> ''",
@@ -171,7 +176,8 @@ func (d *database) awaitDurable(ctx context.Context) error {
 	if err != nil || isSynchronous {
 		return err
 	}
-	// An asynchronous cluster promotes the standby with the most WAL.
+	// An asynchronous cluster promotes the standby with the most WAL. The prefix selects the nodes of the cluster. If
+	// none of them streams, there is nothing to wait for.
 	return d.awaitTrue(ctx, "a standby to receive the changes", fmt.Sprintf(`SELECT coalesce(max(flush_lsn) >= %s, true)
 		FROM pg_stat_replication WHERE state = 'streaming' AND starts_with(application_name, %s)`,
 		literal(position), literal(pg.SlotPrefix)))

@@ -11,6 +11,11 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// A move copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
+// Move.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
+// database.closeDatabase sets up that fence, and database.open removes it. database.claim runs a transaction that fails
+// with ErrSuperseded if a later stage of the move, or a later primary, has worked on that side.
+
 // releaseTimeout limits the work on one side, so that a side that hangs does not keep the other from being released.
 const releaseTimeout = 30 * time.Second
 
@@ -45,9 +50,11 @@ func (d *database) release(ctx context.Context) error {
 	hasSchema := err == nil
 	switch {
 	case session.HasCode(err, undefinedTable):
+		// The move's schema was never created here, or is dropped already. Slots may exist nevertheless.
 	case err != nil:
 		return err
 	case token.serial > m.Serial || token.term > m.Term:
+		// This is like the check of claim, but needs no write.
 		return ErrSuperseded
 	}
 	// The slots come first, because dropping them needs no WAL. The disk may be full of it.
@@ -69,6 +76,8 @@ func (d *database) release(ctx context.Context) error {
 	return errors.Join(slotsErr, err)
 }
 
+// dropStatements returns the statements that drop the move's publications and schema. On the origin they also reset the
+// settings of the move's role, which stays.
 func (m *Move) dropStatements(side Side) []string {
 	statements := []string{"DROP PUBLICATION IF EXISTS " + m.publications(), "DROP SCHEMA IF EXISTS " + m.name() + " CASCADE"}
 	if side == OnOrigin {
@@ -87,10 +96,12 @@ func (m *Move) CleanUpStatements() []string {
 		fmt.Sprintf("DO $$ BEGIN %s; EXCEPTION WHEN undefined_object THEN END $$", strings.Join(m.dropSubscriptionStatements(), "; ")),
 	}
 	if m.Serving == OnOrigin { // a cutover may have been interrupted
+		// The comment on the schema of a fence has the statements that remove it.
 		statements = append(statements, fmt.Sprintf(`DO $$ BEGIN EXECUTE coalesce((SELECT obj_description(oid)::jsonb->>'open' `+
 			`FROM pg_namespace WHERE nspname = '%s' AND pg_get_userbyid(nspowner) = current_user `+
 			`AND obj_description(oid) LIKE '%%%s%%'), 'SELECT'); END $$`, pg.FenceSchema, m.ID))
 	}
+	// The variant for the cluster omits the many RESET statements, which the next statement replaces.
 	statements = append(statements, m.dropStatements(OnCluster)...)
 	statements = append(statements, fmt.Sprintf("ALTER ROLE %s IN DATABASE %s RESET ALL", ident(m.Origin.User), ident(m.Origin.Database)))
 	for i := range statements {
@@ -99,7 +110,9 @@ func (m *Move) CleanUpStatements() []string {
 	return statements
 }
 
+// detachCluster removes the move's files, an incomplete copy, the move's objects in the database, and its two roles.
 func (m *Move) detachCluster(ctx context.Context) error {
+	// The empty name selects a database other than the moved one, which may not exist.
 	admin, err := m.connectCluster(ctx, "")
 	if err != nil {
 		return err

@@ -11,6 +11,11 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
+// A move copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
+// Move.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
+// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the move, or a later primary, has
+// worked on that side. It returns errNoSchema if the side lacks the move's tables.
+
 // A fence revokes CONNECT from every role, the owner included, and grants it to the roles of the move. Unlike a read-only
 // default it binds applications, and unlike ALLOW_CONNECTIONS it lets replication continue. It does not stop superusers.
 
@@ -60,6 +65,7 @@ func (d *database) readFence(ctx context.Context) (*fence, error) {
 		return nil, err
 	}
 	var f fence
+	// A schema with another owner or comment counts as the fence of an unknown move.
 	if json.Unmarshal([]byte(comments[0]), &f) != nil {
 		return &fence{}, nil
 	}
@@ -68,6 +74,8 @@ func (d *database) readFence(ctx context.Context) (*fence, error) {
 
 // exemptRoles returns the existing roles that keep CONNECT under a fence.
 func (d *database) exemptRoles(ctx context.Context) ([]string, error) {
+	// Poolers look up passwords with the first role. The second is the one with which the other side subscribes to this
+	// one.
 	names := []string{d.move.Cluster.PoolerRole, d.move.Origin.User}
 	if d.side == OnCluster {
 		names[1] = d.move.Cluster.Reader.Name
@@ -214,6 +222,7 @@ func (m *Move) Open(ctx context.Context, declared map[string]bool) error {
 func (d *database) open(ctx context.Context, declared map[string]bool) error {
 	// The claim is needed without a fence too, because it rejects one that a suspended process may yet set up.
 	err := d.claim(ctx, func() error {
+		// Only the side that serves publishes its rows. That begins in the transaction that admits the applications.
 		if err := d.setPublishedActions(ctx); err != nil {
 			return err
 		}
@@ -230,6 +239,8 @@ func (d *database) open(ctx context.Context, declared map[string]bool) error {
 	return readErr
 }
 
+// restoreConnect removes the move's fence in the current transaction, and restores the grants that it has stored. On
+// the cluster, declared overrides them, as for Move.Open. It does nothing if there is no fence of this move.
 func (d *database) restoreConnect(ctx context.Context, declared map[string]bool) error {
 	state, err := d.readFence(ctx)
 	if err != nil || state == nil || state.Move != d.move.ID {
@@ -242,6 +253,7 @@ func (d *database) restoreConnect(ctx context.Context, declared map[string]bool)
 	grants := state.Grants
 	var temporary []string
 	if d.side == OnOrigin {
+		// The fence has granted CONNECT to this role, which keeps it only if it had it before.
 		temporary = []string{d.move.Origin.User}
 	} else {
 		grants = slices.DeleteFunc(grants, func(g grant) bool {

@@ -11,6 +11,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// A move copies a database from a foreign server, the origin, into the cluster by logical replication. At the cutover,
+// a fence revokes CONNECT on the origin. The way back is a subscription of the origin to the cluster, which a move has
+// if Move.reverses is true.
+
 // Target describes the database that the cluster is to have.
 type Target struct {
 	Major int
@@ -282,6 +286,8 @@ const propertiesQuery = `SELECT pg_get_userbyid(datdba), pg_encoding_to_char(enc
 // slotsNeeded is the number of slots that the move has on the origin at any time.
 const slotsNeeded = 2
 
+// inspectServer stores the properties of the origin's database in f, and checks the settings and the capacity of its
+// server.
 func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) error {
 	p := &f.Properties
 	err := d.get(ctx, propertiesQuery, &p.Owner, &p.Encoding, &p.LCCollate, &p.LCCtype, &p.ICULocale, &p.BuiltinLocale,
@@ -334,6 +340,8 @@ func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) err
 // reverseVersion is the first major version in which an ordinary role can create a subscription.
 const reverseVersion = 16
 
+// inspectRights checks that the move's role on the origin may replicate, publish and fence the database, and subscribe
+// for the way back.
 func (d *database) inspectRights(ctx context.Context, _ Target, f *Findings) error {
 	// The right to replicate has another name on some services, so it is tried.
 	if conn, err := d.move.Origin.connectReplication(ctx); err != nil {
@@ -370,6 +378,9 @@ const referencedRoles = `SELECT * FROM pg_roles WHERE rolname !~ '^pg_' AND (oid
 	FROM pg_shdepend, pg_database d WHERE refclassid = 'pg_authid'::regclass AND datname = current_database()
 	AND (dbid = d.oid OR classid = 'pg_database'::regclass AND objid = d.oid)))`
 
+// inspectRoles finds the roles that the database or its clients use, and that the cluster lacks. A missing
+// administrative role does not block the move: its objects go to the cluster's superuser. OID 10 is the bootstrap
+// superuser.
 func (d *database) inspectRoles(ctx context.Context, target Target, f *Findings) error {
 	unknown := "rolname <> ALL (" + textArray(target.Roles) + ")"
 	isAdministrative := "(rolsuper OR rolname = session_user OR rolname ~ " + providerRoles + ")"
@@ -416,6 +427,8 @@ func (d *database) inspectRoleRights(ctx context.Context, target Target, f *Find
 	return err
 }
 
+// inspectSettings warns of the settings of the database, and of the ordinary roles that the cluster has too, that the
+// spec does not declare. The copy does not include them.
 func (d *database) inspectSettings(ctx context.Context, target Target, f *Findings) error {
 	type setting struct {
 		Role       string

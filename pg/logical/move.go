@@ -193,6 +193,7 @@ func (o Origin) config() (*pgx.ConnConfig, error) {
 		return nil, err
 	}
 	config.Password = o.Password
+	// These replace the placeholders above. Without fallbacks, no connection is attempted without TLS.
 	config.TLSConfig = &tls.Config{RootCAs: roots, ServerName: o.Host, MinVersion: tls.VersionTLS12}
 	config.Fallbacks = nil
 	config.ConnectTimeout = connectTimeout
@@ -288,6 +289,7 @@ func (m *Move) connectCluster(ctx context.Context, name string) (*database, erro
 	return m.prepare(ctx, conn, OnCluster, name)
 }
 
+// prepare applies the move's settings to a new session, and reads the server's version. It closes conn after an error.
 func (m *Move) prepare(ctx context.Context, conn *pgx.Conn, side Side, name string) (*database, error) {
 	d := &database{Conn: conn, move: m, side: side, name: name}
 	err := d.run(ctx, applySettings())

@@ -75,6 +75,8 @@ func (m *Move) Reach(ctx context.Context, hasCopy bool) error {
 // scratchPort only names the socket in Scratch.Dir.
 const scratchPort = 5432
 
+// rehearse dumps the origin's schema and restores it into a temporary server. Whatever that server rejects becomes a
+// blocker in f; an error means that the rehearsal itself has failed.
 func (m *Move) rehearse(ctx context.Context, origin *database, target Target, scratch Scratch, f *Findings) error {
 	programs := m.Cluster.Programs
 	if err := programs.User.RemoveAll(scratch.Dir); err != nil {
@@ -85,6 +87,7 @@ func (m *Move) rehearse(ctx context.Context, origin *database, target Target, sc
 		return err
 	}
 	dump := filepath.Join(scratch.Dir, "schema")
+	// yielding ends the dump if a statement of the application waits for its locks.
 	err := origin.yielding(ctx, nil, func(ctx context.Context) error {
 		return programs.Run(ctx, m.dumpCommand(scratch.Dir, "--format=custom", "--schema-only", "--no-sync", "--file="+dump))
 	})
@@ -108,6 +111,7 @@ func (m *Move) rehearse(ctx context.Context, origin *database, target Target, sc
 
 	missing, err := m.checkExtensions(ctx, origin, admin, f)
 	if err == nil {
+		// pg_restore needs every role to which the dump refers.
 		err = m.createPlaceholders(ctx, origin, admin)
 	}
 	if err != nil {
@@ -131,6 +135,7 @@ func (m *Move) rehearse(ctx context.Context, origin *database, target Target, sc
 	var failures restoreFailures
 	command.Line = failures.add
 	err = programs.Run(ctx, command)
+	// Otherwise the rejected statements explain the error of pg_restore, and are findings.
 	if ctx.Err() != nil || len(failures) == 0 {
 		return err
 	}
@@ -148,6 +153,7 @@ func startScratch(ctx context.Context, programs program.Runner, scratch Scratch)
 	if err != nil {
 		return nil, err
 	}
+	// Like the servers of pg_upgrade, this one needs the cluster's libraries and capacities to restore a schema.
 	settings := private.ForUpgrade(scratch.Settings)
 	settings["fsync"] = "off"
 	overrides, err := private.WriteConfig(programs.User, filepath.Join(scratch.Dir, "postgresql.conf"), settings)
@@ -164,7 +170,8 @@ func startScratch(ctx context.Context, programs program.Runner, scratch Scratch)
 	return server, nil
 }
 
-// checkExtensions compares the origin's extensions with those that are installed. It returns the missing ones.
+// checkExtensions compares the origin's extensions with those that are installed. It returns the missing ones. An
+// extension in Move.LeaveBehind counts as missing; any other missing one blocks the move.
 func (m *Move) checkExtensions(ctx context.Context, origin, scratch *database, f *Findings) (missing []string, err error) {
 	type extension struct{ Name, Version string }
 	used, err := rowsOf[extension](ctx, origin, "SELECT extname::text, extversion FROM pg_extension ORDER BY 1")
@@ -189,7 +196,7 @@ func (m *Move) checkExtensions(ctx context.Context, origin, scratch *database, f
 // restoreFailures collects the errors of pg_restore, each with the first line of its statement.
 type restoreFailures []string
 
-// add implements program.Command.Line.
+// add implements program.Command.Line. It returns true, so that the line also stays in the program's error.
 func (r *restoreFailures) add(line string) bool {
 	if _, message, isError := strings.Cut(line, "could not execute query: ERROR:"); isError {
 		*r = append(*r, strings.TrimSpace(message))

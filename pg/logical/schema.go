@@ -12,6 +12,11 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// A move copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
+// Move.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
+// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the move, or a later primary, has
+// worked on that side. The baseline is a table of the move that stores an earlier result of fingerprint.
+
 // Fragments of queries about the application's objects.
 const (
 	// userSchemas are all schemas but those of PostgreSQL, including the temporary ones, and those of moves.
@@ -179,7 +184,8 @@ func (d *database) setPublishedActions(ctx context.Context) error {
 	return d.run(ctx, fmt.Sprintf("ALTER PUBLICATION %s SET (publish = %s)", name, d.publishedActions()))
 }
 
-// publish creates the publications unless they exist, and adds all tables. Its locks block no reads or writes.
+// publish creates the publications unless they exist, and adds all tables. Its locks block no reads or writes. The
+// first publication is for the application's tables. The second is for the move's own, which both sides always send.
 func (d *database) publish(ctx context.Context) error {
 	name := d.move.name()
 	var exists bool
@@ -212,6 +218,8 @@ func (d *database) publish(ctx context.Context) error {
 	return nil
 }
 
+// addEachTable publishes each table in its own transaction, which holds no lock on another of them and so may wait
+// longer.
 func (d *database) addEachTable(ctx context.Context, tables []string) (err error) {
 	for _, table := range tables {
 		clock.PollFor(ctx, publishTimeout, time.Second, func() bool {

@@ -62,6 +62,7 @@ func Directory(ctx context.Context, postgres program.Runner) (string, error) {
 			if path, ok := strings.CutPrefix(line, "share_path="); ok {
 				share = path
 			}
+			// Omit the line from the error that Run may return.
 			return false
 		},
 	})

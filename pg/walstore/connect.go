@@ -79,6 +79,8 @@ func (src Source) awaitTimeline(ctx context.Context, conn *pgconn.PgConn) (pg.LS
 	}
 }
 
+// identify returns the position, the segment size and the history of the primary, once it is on the expected timeline.
+// Timeline 1 has no history file.
 func (src Source) identify(ctx context.Context, conn *pgconn.PgConn) (p pg.WALSource, err error) {
 	p = pg.WALSource{SystemID: src.SystemID, Generation: src.Generation, History: pg.TimelineHistory{Timeline: 1}}
 	p.End, err = src.awaitTimeline(ctx, conn)
@@ -108,10 +110,12 @@ func (src Source) identify(ctx context.Context, conn *pgconn.PgConn) (p pg.WALSo
 func fetchHistories(ctx context.Context, conn *pgconn.PgConn, wal pg.StoredWAL) (map[pg.Timeline][]byte, error) {
 	const undefinedFile = "58P01"
 	files := map[pg.Timeline][]byte{}
+	// Timeline is that of End, so this yields the timeline at the start. The first history file is that of timeline 2.
 	wal.End = wal.Start
 	for t := max(wal.Timeline(), 2); t <= wal.History.Timeline; t++ {
 		history, err := replication.History(ctx, conn, t)
 		if failure, ok := errors.AsType[*pgconn.PgError](err); ok && failure.Code == undefinedFile {
+			// The primary need not have the file of a timeline that is not among its ancestors.
 			continue
 		}
 		if err != nil {
@@ -137,6 +141,7 @@ func (s *Store) begin(ctx context.Context, src Source) (*pgconn.HijackedConn, er
 		return nil, err
 	}
 	next := control{SegmentSize: primary.SegmentSize, Version: conn.ParameterStatus("server_version")}
+	// Resume determines which stored WAL is kept, and s.resume removes the rest.
 	next.WAL, err = s.current().WAL.Resume(primary, src.Retention())
 	if err != nil {
 		return nil, err
@@ -148,6 +153,7 @@ func (s *Store) begin(ctx context.Context, src Source) (*pgconn.HijackedConn, er
 	if err := s.resume(next); err != nil {
 		return nil, err
 	}
+	// Do not start a stream if there is still no room for the segment at which the previous one ended.
 	if err := s.retryFull(src); err != nil {
 		return nil, err
 	}

@@ -23,7 +23,8 @@ var ErrSuperseded = errors.New("the WAL store has promised a later term")
 // Receive or with itself.
 //
 // group identifies the Raft group that has issued the term. The terms of two groups are not comparable, so a promise to
-// another group is replaced, as is a damaged one.
+// another group is replaced, as is a damaged one. A term is the number of a primary's tenure, and increases with each
+// change of primary.
 func (s *Store) Promise(group string, term uint64) error {
 	next := encodePromise(group, term)
 	if bytes.Equal(next, s.promised) {
@@ -39,9 +40,11 @@ func (s *Store) Promise(group string, term uint64) error {
 	if _, err := f.ReadAt(stored, 0); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
+	// The checksum matches only if the stored promise is intact and was made to this group.
 	if latest := binary.BigEndian.Uint64(stored); latest > term && bytes.Equal(stored, encodePromise(group, latest)) {
 		return fmt.Errorf("%w (%d) than that of its assignment (%d)", ErrSuperseded, latest, term)
 	}
+	// If the write fails, the file's content is unknown, and the next call must not skip it.
 	s.promised = nil
 	if _, err := f.WriteAt(next, 0); err != nil {
 		return err

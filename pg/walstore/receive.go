@@ -15,6 +15,10 @@ import (
 	"github.com/ramhq/ram/pg/internal/replication"
 )
 
+// A store is incomplete while it may lack WAL that the node has confirmed earlier. Store.written is the end of the
+// written WAL, and WAL.End that of the flushed and validated records. Store.useDisk makes State report how long an
+// operation has been waiting for the disk.
+
 const (
 	// keepaliveSize is the size of a keepalive message.
 	keepaliveSize = 18
@@ -39,6 +43,7 @@ func (s *Store) Receive(ctx context.Context, src Source) error {
 		before := s.written
 		switch err := s.stream(ctx, src, conn); {
 		case errors.Is(err, errEndOfTimeline) && s.written != before:
+			// Continue with the next timeline. Without progress, the same stream would be requested forever.
 			switched = true
 		case switched && replication.SlotInUse(err): // the WAL sender of the earlier timeline is about to exit
 			time.Sleep(promotionPoll)
@@ -48,6 +53,8 @@ func (s *Store) Receive(ctx context.Context, src Source) error {
 	}
 }
 
+// stream stores the WAL that arrives on conn until an error occurs, and closes conn. A second goroutine reads ahead
+// during each flush.
 func (s *Store) stream(ctx context.Context, src Source, conn *pgconn.HijackedConn) error {
 	defer context.AfterFunc(ctx, func() { conn.Conn.Close() })()
 	messages := make(chan []byte, maxQueued)
@@ -60,6 +67,7 @@ func (s *Store) stream(ctx context.Context, src Source, conn *pgconn.HijackedCon
 	defer r.close()
 	err := r.run(messages)
 	conn.Conn.Close()
+	// Let the reader exit, after which readErr is set.
 	for range messages {
 	}
 	if err != nil {
@@ -113,6 +121,7 @@ func (s *Store) newReceiver(src Source, primary io.Writer) *receiver {
 	c := s.current()
 	r := &receiver{Store: s, src: src, primary: primary, out: s.segmentsOf(c), in: s.segmentsOf(c), synced: s.written}
 	r.received = r.in.checkFrom(c.WAL.End)
+	// This is the timeline that begin has requested.
 	timeline := c.WAL.History.SegmentTimeline(uint64(s.written)/uint64(c.SegmentSize), int64(c.SegmentSize))
 	r.switchpoint = pg.UnknownLSN
 	if end, earlier := c.WAL.History.Switchpoint(timeline); earlier {
@@ -166,6 +175,8 @@ func (r *receiver) handleBatch(first []byte, queued <-chan []byte) error {
 		return err
 	}
 	r.locked(func() { r.streaming = true })
+	// OnChange reports a stream that has begun to work, or a store that has become complete. It follows the
+	// confirmation, for which commits wait.
 	if !before.Streaming || before.WAL.Complete() != r.current().WAL.Complete() {
 		defer r.src.OnChange()
 	}
@@ -227,10 +238,12 @@ func (r *receiver) flush() error {
 	}
 	r.synced, r.in.start = r.written, c.WAL.Start
 	end, state := r.received.check(r.written, r.written)
+	// trim removes everything after the previous end, so that it is received again.
 	if state == pg.RecordDamaged {
 		return errors.Join(fmt.Errorf("the WAL received after %s is invalid", end), r.trim(c))
 	}
 	r.locked(func() {
+		// Otherwise Tail has found damage meanwhile, and has ended the store there.
 		if r.control.WAL.End == c.WAL.End {
 			r.control.WAL.End = end
 		}
@@ -252,6 +265,8 @@ func (r *receiver) confirm(requestReply bool) error {
 	return err
 }
 
+// maintain removes the WAL that all promotable standbys have flushed, validates a part of the rest, and requests a
+// keepalive, without which an idle stream would time out.
 func (r *receiver) maintain() error {
 	defer r.useDisk()()
 	if err := r.prune(r.src.Retention().Everywhere); err != nil {

@@ -19,11 +19,14 @@ const diskReserve = 64 * pg.MB
 // makeRoom ensures that the store can grow to the end of the segment that begins at start. It returns ErrFull otherwise.
 func (s *Store) makeRoom(src Source, start pg.LSN) error {
 	if s.checkRoom(src.Limit, start) != nil {
+		// Normally WAL is kept until all promotable standbys have it. A full store also removes the WAL that enough
+		// other data nodes, or the archive, have.
 		if err := s.prune(src.Retention().Elsewhere); err != nil {
 			return err
 		}
 	}
 	err := s.checkRoom(src.Limit, start)
+	// retryFull checks the refused segment before the next stream begins.
 	s.refused = 0
 	if err != nil {
 		s.refused = start
@@ -33,6 +36,7 @@ func (s *Store) makeRoom(src Source, start pg.LSN) error {
 
 // retryFull returns ErrFull if a new stream would end where the previous one did.
 func (s *Store) retryFull(src Source) error {
+	// No segment was refused, or the store has passed that segment or has been emptied since.
 	if wal := s.current().WAL; s.refused < wal.End || wal.End == wal.Start {
 		return nil
 	}

@@ -95,9 +95,12 @@ type checker struct {
 // checkFrom returns a checker that begins at the end of a record or at the start of the store.
 func (s *segments) checkFrom(at pg.LSN) *checker { return &checker{files: s, valid: at, searched: at} }
 
-// check is like pg.RecordChecker.Check.
+// check validates records until it has reached the position stop. The WAL ends at end. It returns the end of the last
+// valid record, and pg.RecordValid or the state of the next record.
 func (c *checker) check(stop, end pg.LSN) (_ pg.LSN, state pg.RecordState) {
 	if c.records == nil && c.valid == c.files.start {
+		// The store begins at a segment boundary, which may be within a record. That record cannot be validated, and is
+		// skipped.
 		if c.valid >= end {
 			return c.valid, pg.RecordValid
 		}

@@ -46,6 +46,7 @@ func (x *sender) serve(ctx context.Context, conn io.ReadWriteCloser) error {
 	x.control, x.client = x.store.current(), pgproto3.NewBackend(conn, conn)
 	x.client.SetMaxBodyLen(maxMessage)
 	err := x.run()
+	// pgproto3 returns io.ErrUnexpectedEOF when the client disconnects, which is the normal end.
 	if err == nil || errors.Is(err, io.ErrUnexpectedEOF) || ctx.Err() != nil {
 		return nil
 	}
@@ -62,6 +63,8 @@ type sender struct {
 	tails  bool
 }
 
+// run responds to the startup message, and executes commands. Any message other than a query, such as Terminate, ends
+// the session.
 func (x *sender) run() error {
 	if _, err := x.client.ReceiveStartupMessage(); err != nil {
 		return err
@@ -87,6 +90,7 @@ func (x *sender) run() error {
 	}
 }
 
+// execute implements the three replication commands that a WAL receiver without a slot sends.
 func (x *sender) execute(command string) error {
 	var (
 		timeline  pg.Timeline
@@ -158,8 +162,10 @@ func (x *sender) replicate(timeline pg.Timeline, from pg.LSN) error {
 		return err
 	}
 	if !earlier {
+		// No timeline follows, so the session ends as if the client had disconnected.
 		return io.ErrUnexpectedEOF
 	}
+	// After an earlier timeline, the protocol requires a row with the next timeline and its switchpoint.
 	x.sendRow(uint32(pg.StoredWAL{History: x.WAL.History, End: end + 1}.Timeline()), end)
 	x.client.Send(&pgproto3.CommandComplete{CommandTag: []byte("START_REPLICATION")})
 	return nil
@@ -189,6 +195,8 @@ func (x *sender) tail(c *cursor, timeline pg.Timeline, done chan error) error {
 			}
 		}
 		if !now.Streaming || now.WAL.Timeline() != timeline {
+			// No more WAL will arrive. Only a spool is tailed: the store in which ramd keeps WAL for a standby that has
+			// a replay backlog.
 			const adminShutdown = "57P01"
 			x.client.Send(&pgproto3.ErrorResponse{
 				Severity: "FATAL", Code: adminShutdown, Message: "ramd has sent all spooled WAL",
@@ -220,6 +228,7 @@ func (x *sender) sendWAL(c *cursor, end pg.LSN) error {
 		if err := x.store.readValid(c, message[replication.XLogDataHeader:]); err != nil {
 			return err
 		}
+		// The header of XLogData has the position of the WAL, the end of the server's WAL, and the time.
 		message[0] = 'w'
 		for i, field := range []uint64{uint64(c.at), uint64(end), replication.Now()} {
 			binary.BigEndian.PutUint64(message[1+8*i:], field)
@@ -243,8 +252,10 @@ func (s *Store) readValid(c *cursor, p []byte) error {
 		return fmt.Errorf("the WAL store no longer has the WAL at %s", c.at)
 	}
 	c.files.start = max(c.files.start, wal.Start)
+	// Validate all records that overlap p. The result is the end of the last valid one.
 	c.valid, _ = c.files.checkFrom(max(c.valid, c.files.start)).check(to, wal.End)
 	if c.valid < to {
+		// An I/O error may be transient, and is no proof of damage.
 		if c.files.readErr != nil {
 			return c.files.readErr // the standby reconnects
 		}

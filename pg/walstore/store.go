@@ -19,6 +19,10 @@ import (
 	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
+// A store is incomplete while it may lack WAL that the node has confirmed to a primary; it then confirms nothing.
+// StoredWAL.CatchUpTo is the position at which it becomes complete. pg.UnknownLSN, the highest LSN, keeps it incomplete
+// until the next connection to a primary sets a real position.
+
 const (
 	controlFile = "control.json"
 	// flushedFile holds a lower bound of the confirmed position. It is not flushed with each commit. It distinguishes
@@ -156,6 +160,8 @@ func (s *Store) load() error {
 	}
 	files := s.segmentsOf(c)
 	defer files.close()
+	// Validate all records, without a limit. WAL is lost if they end before a position that was reached earlier, or if
+	// valid pages follow them.
 	reached := max(c.WAL.End, s.readFlushed())
 	c.WAL.End, _ = files.checkFrom(c.WAL.Start).check(pg.UnknownLSN, pg.UnknownLSN)
 	if c.WAL.End < reached || pg.WALBeyondDamage(files, c.WAL.End) != 0 {
@@ -219,6 +225,7 @@ func (s *Store) resume(next control) error {
 		if err := s.save(c); err != nil {
 			return err
 		}
+		// load would take the earlier position for evidence of lost WAL.
 		if err := errors.Join(s.writeFlushed(0), s.flushed.Sync()); err != nil {
 			return err
 		}
@@ -244,6 +251,7 @@ func (s *Store) trim(c control) error {
 	}
 	files, end := s.segmentsOf(c), c.WAL.End
 	defer files.close()
+	// Zero the rest of the last segment, so that no old record can follow the end of WAL.
 	if end%files.size != 0 && s.written > end {
 		if err := files.zero(end, min(s.written, files.floor(end)+files.size)); err != nil {
 			return err
@@ -263,6 +271,7 @@ func (s *Store) prune(upTo pg.LSN) error {
 	defer files.close()
 	upTo = min(upTo, c.WAL.End)
 	for start := files.floor(upTo); start > max(files.start, s.unbroken); start -= files.size {
+		// A segment that lies entirely within one record cannot become the first.
 		if _, state := pg.FirstRecord(files, start, min(upTo, start+files.size)); state != pg.RecordValid {
 			continue
 		}
@@ -273,6 +282,7 @@ func (s *Store) prune(upTo pg.LSN) error {
 		}
 		return err
 	}
+	// No segment qualifies. The next call need not read these again.
 	if upTo > files.start {
 		s.unbroken = max(s.unbroken, files.floor(upTo)-files.size)
 	}

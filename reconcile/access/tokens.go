@@ -215,9 +215,11 @@ func (ts Tokens) rotated(c Rotate, at time.Time) (Tokens, error) {
 	t := &next[i]
 	t.Previous, t.PreviousUntil = t.Secret, at.Add(c.KeepOld)
 	if !t.Expires.IsZero() {
+		// A rotation must not extend the life of the old secret.
 		if t.Expires.Before(t.PreviousUntil) {
 			t.PreviousUntil = t.Expires
 		}
+		// The new secret gets the lifetime that the old one had.
 		t.Expires = at.Add(t.Expires.Sub(t.IssuedAt))
 	}
 	t.Secret, t.IssuedAt = c.Secret, at

@@ -258,10 +258,13 @@ func signal(c chan struct{}) {
 	}
 }
 
-// follow passes the leader's instructions to the sync loop.
+// follow passes the leader's instructions to the sync loop. pushed is false for the response to a report. An outdated
+// assignment is ignored, and an invalid one pauses the agent. A new one may cancel the running action, and discards the
+// last failure.
 func (a *Agent) follow(in Instructions, pushed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	// These three apply even if the assignment is ignored.
 	a.retryForNewRun(in.LatestRun)
 	a.enterEpoch(in.Epoch)
 	a.latestTimeouts.add(in.Timeouts)
@@ -281,6 +284,8 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 	}
 	a.rejected = state.Assignment{}
 	a.rejection = nil
+	// The serial is the version of an assignment, but the leader adds a new cluster's system identifier without raising
+	// it.
 	sameAssignment := next.Serial == a.assignment.Serial && next.SystemID == a.assignment.SystemID
 	if sameAssignment && a.paused == in.Paused {
 		return

@@ -36,6 +36,7 @@ func (a *Agent) updateJobs(ctx context.Context, assigned []state.Operation) {
 	defer a.mu.Unlock()
 	a.jobs = slices.DeleteFunc(a.jobs, func(r *runningJob) bool {
 		i := slices.IndexFunc(assigned, func(op state.Operation) bool { return op.ID == r.job.ID })
+		// Reverts is set once the job is being canceled. It is still reported until the leader withdraws it.
 		if i < 0 || assigned[i].Phase.Reverts {
 			r.cancel()
 		}

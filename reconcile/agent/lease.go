@@ -106,6 +106,7 @@ func (a *Agent) renewLease(ctx context.Context) {
 	if !granted {
 		return // the assignment has just changed
 	}
+	// The request is also the heartbeat, so it is sent even if the lease is not passed on.
 	until, err := a.requestLease(ctx, term)
 	if err != nil || !needed || unresponsive > a.timeouts().Lease {
 		return
@@ -166,6 +167,7 @@ func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error
 			break
 		}
 	}
+	// If the leader alone has granted the lease, age is the time since its last contact with a majority.
 	until := requested.Add(timeouts.Lease - age)
 	if !granted || !time.Now().Before(until) {
 		return time.Time{}, errNoLease

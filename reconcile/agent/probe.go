@@ -27,8 +27,10 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 				a.cfg.Logger.Warn().Err(err).Msg("the local PostgreSQL does not respond to a new session, or cannot " +
 					"write; if this persists, a failover begins")
 			}
+			// A failed connection is no evidence of a hang, so it also ends the time without a response.
 			a.recordProbe(!hangs)
 		} else {
+			// There is no primary that could be unresponsive.
 			a.recordProbe(true)
 		}
 		if !a.pauseProbes(ctx) {
@@ -129,7 +131,8 @@ func (a *Agent) watchServer(ctx context.Context, action *runningAction) {
 	}
 }
 
-// serverDuringAction returns state.Activity.Server. The caller holds mu.
+// serverDuringAction returns state.Activity.Server: the result of the latest ping, or pg.ServerUnknown if a server that
+// was running has had none for too long. The caller holds mu.
 func (a *Agent) serverDuringAction() pg.ServerState {
 	age := min(time.Since(a.action.started), time.Since(a.action.pingedAt))
 	if !a.action.ended && a.hostState.Server.State == pg.ServerRunning && age > a.maxObservationAge() {

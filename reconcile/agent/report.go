@@ -40,6 +40,7 @@ func (a *Agent) reportLoop(ctx context.Context) error {
 			case <-time.After(reportRetryDelay):
 			}
 		default:
+			// false marks a response, which, unlike a push, proves that its sender is still the leader.
 			a.follow(reply, false)
 			a.updateJobs(ctx, reply.Jobs)
 		}
@@ -75,6 +76,7 @@ func (a *Agent) CurrentReport() state.Report {
 		host = nodeplan.HostState{UsedStartPermit: host.UsedStartPermit, ColdStartID: host.ColdStartID}.Partial(errOverdue)
 		host.ReleasedTo = a.hostState.ReleasedTo
 	}
+	// The stamp identifies the assignment and the leader's epoch at the beginning of the observation.
 	stamp := a.stamp
 	if a.cfg.Host == nil {
 		stamp = a.nextStamp() // the report itself is the observation

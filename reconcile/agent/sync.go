@@ -65,6 +65,7 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 	a.clearObserveFailure()
 	a.recordHostState(host, stamp)
 	if !mayAct {
+		// The server rejects ramd's queries. No action will address that now, so it is reported as a problem.
 		if host.Refusal != "" {
 			a.recordFailure(nodeplan.Action{Kind: nodeplan.ActFail}, state.CodeActionFailed, host.Refusal)
 		}
@@ -82,6 +83,7 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 		return false
 	}
 	more := a.execute(ctx, assignment, action)
+	// The remaining actions must not compete with the first clients. A closed primary has no clients yet.
 	if more && action.Kind == nodeplan.ActPromote && action.Admission == state.AdmissionOpen {
 		time.AfterFunc(promoteGrace, a.SyncNow)
 		return false
@@ -169,6 +171,8 @@ func isTransient(a state.Assignment, host nodeplan.HostState) bool {
 	case server.State != pg.ServerRunning:
 		return false
 	case a.Data.Spooled(), a.FetchesWAL():
+		// The leader waits for the end of a transfer of WAL, and for the replay of a sealed spool (WAL that ramd has
+		// received in place of the server). A spool that still receives may last long.
 		return !a.Spools()
 	case server.Recovery && a.Upstream() != nil:
 		return !server.Receiver.Streaming()
@@ -186,6 +190,7 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	a.mu.Lock()
 	before := a.hostState
 	switch {
+	// While the server rejects ramd's queries (Refusal), its last known state is reported for a limited time.
 	case host.Refusal == "":
 		a.lastQuery = time.Now()
 	case time.Since(a.lastQuery) > a.maxObservationAge(): // the last successful query is too old to be reported
@@ -200,6 +205,7 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	if advanced || stamp.Serial != a.stamp.Serial {
 		a.lastAdvance = time.Now()
 	}
+	// The leader raises its epoch when a request waits for a new observation.
 	barrierWaits := stamp.Epoch != a.stamp.Epoch
 	periodicReportDue := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
 	commitsWait := a.assignment.StreamsFromRamd() && advanced // for the new position
@@ -267,6 +273,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	}
 	a.mu.Unlock()
 	log := a.cfg.Logger.With().Str("act", string(action.Kind)).Uint64("serial", assignment.Serial).Logger()
+	// These three are routine, so they are not logged, and cause no early report if they last long.
 	if action.Kind != nodeplan.ActFinish && action.Kind != nodeplan.ActWrite && action.Kind != nodeplan.ActReplay {
 		log.Info().Str("reason", action.Reason).Msg("changing the local PostgreSQL")
 		defer time.AfterFunc(longAction, func() { signal(a.reportSignal) }).Stop()
@@ -287,6 +294,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	a.restarting = inRestart && !aborted && !failed
 	a.promoted = err == nil && action.Kind == nodeplan.ActPromote
 	started := err == nil && action.Kind == nodeplan.ActStart
+	// A server with standby.signal starts in recovery, and is a primary only after its promotion.
 	a.startedPrimary = started && assignment.Role() == state.RolePrimary && !a.hostState.Data.Standby
 	if a.startedPrimary {
 		a.unansweredSince = a.activeTime() // probes that failed during a slow shutdown do not count against this server

@@ -49,18 +49,23 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 		}
 	}
 	for _, o := range plan.Blocked {
+		// The path of the node's data directory is occupied. Merely removing those files must not start a new server.
 		if o.AwaitsApply {
 			effects = append(effects, fmt.Sprintf("creates a server on %s where other files are: %s", o.Node, o.Reason))
 		}
 	}
 	if rec.Spec == nil {
+		// There is no earlier spec to compare with, or to set a level.
 		return effects
 	}
+	// A spec that reverts an earlier change may fail to restore the earlier state, as after the drop of a database.
 	effects = append(effects, planner.UnrestoredEffects(rec, next)...)
+	// The levels are destructive, disruptive and all. Each includes the effects of those before it.
 	level := levelOf(rec.Spec)
 	for _, e := range plan.Effects {
 		// Clients recover from an interruption by themselves. Every other effect lasts.
 		isTolerated := e.Impact == spec.ImpactInterrupt && level == spec.ApproveDestructive
+		// A possible lockout is cleared if it affects no client that was seen recently.
 		if !e.Cleared && !isTolerated {
 			effects = append(effects, e.Text)
 		}
@@ -82,6 +87,7 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 // failover or for a stopped server.
 func disrupts(rec *state.Record, next *spec.Cluster, plan planner.Plan) bool {
 	disruptive := func(s planner.Step) bool { return s.Disruption != state.DisruptsNothing }
+	// preview.Plan plans the change for a model of a healthy cluster. If that fails, a disruption cannot be ruled out.
 	if healthy, err := preview.Plan(rec.Spec, next); err != nil || slices.ContainsFunc(healthy.Steps, disruptive) {
 		return true
 	}

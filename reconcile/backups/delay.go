@@ -45,6 +45,7 @@ func Delays(rec *state.Record, obs state.Observed) (delays []Delay) {
 
 func describeWait(blocker state.Operation) string {
 	if blocker.Phase.Reverts {
+		// The job has been canceled, and its node has yet to stop it.
 		return fmt.Sprintf("it waits for node %s to stop %s; check the disks of that host, or restart its ramd",
 			blocker.Job.Node, blocker.Title())
 	}
@@ -64,6 +65,8 @@ func JobToStop(rec *state.Record, obs state.Observed) *state.OperationUpdate {
 		if !found || !blocker.Phase.Cancel {
 			continue
 		}
+		// The wait counts from the job's start at the earliest, so a backup that was missed in an outage stops no new
+		// job.
 		waited, stalled := min(obs.Now.Sub(b.since), obs.Now.Sub(blocker.Started)), time.Duration(0)
 		if r := obs.ReportOf(blocker.Job); r != nil && r.Stall != nil {
 			stalled = r.Stall.For

@@ -86,6 +86,7 @@ func ChooseMethod(parent Parent, source pg.BackupSource, start pg.LSN) Method {
 	err := CheckSummarizable(parent, source)
 	precedesParent := start < parent.StopLSN || start <= parent.StartLSN
 	if err == nil && source.Standby && precedesParent {
+		// A backup from a standby starts at its last restartpoint, which can be older than the parent.
 		err = fmt.Errorf("the standby has not replayed a checkpoint that follows backup %s", parent.ID)
 	}
 	var summaries []pg.WALSummary

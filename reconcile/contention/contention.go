@@ -121,6 +121,8 @@ func worstOf(queues []queue) queue {
 	return slices.MaxFunc(queues, func(a, b queue) int { return a.unintended - b.unintended })
 }
 
+// queuesOf groups the blocked client sessions by the process at the head of their chain of locks. A session that is not
+// blocked is its own head, and is omitted.
 func queuesOf(a pg.Activity) []queue {
 	var queues []queue
 	blockers := a.Blockers()
@@ -143,6 +145,7 @@ func queuesOf(a pg.Activity) []queue {
 	return queues
 }
 
+// lockCondition describes a queue. The number of waiters is a lower bound if the blockers of some sessions are unknown.
 func (s Sample) lockCondition(q queue) state.Condition {
 	waiters := state.Count(q.waiters, "session")
 	hasUnknownBlocker := func(b pg.Backend) bool { return b.WaitsForLock() && len(b.BlockedBy) == 0 }
@@ -182,6 +185,8 @@ func (s Sample) connectionsCondition(clients []pg.Backend) state.Condition {
 	}
 }
 
+// replayCondition describes a standby whose replay waits for a query. It names the session that holds the lock for
+// which the startup process waits or, failing that, the client with the oldest snapshot.
 func (s Sample) replayCondition() state.Condition {
 	c := state.Condition{
 		Code:     ReplayBlocked,

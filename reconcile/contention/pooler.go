@@ -12,6 +12,7 @@ import (
 // server, ordered by node. The subject is the attribute of the pooler's port.
 func WaitingClients(rec *state.Record, obs state.Observed) []state.Condition {
 	if rec.Failover != nil {
+		// There is no primary, so clients are expected to wait.
 		return nil
 	}
 	var conditions []state.Condition
@@ -44,9 +45,11 @@ func WaitingClients(rec *state.Record, obs state.Observed) []state.Condition {
 
 // waitsForPool reports whether clients wait for another reason than planned work or an unavailable server.
 func waitsForPool(p *state.PoolerReport, obs state.Observed) bool {
+	// Held is set while the pooler holds its clients for a planned change of the primary.
 	if p == nil || p.Held || p.Problem != "" || p.LongestWait < minDuration {
 		return false
 	}
 	server := obs.Nodes[p.Server]
+	// If the server has only just begun to accept writes, or is still closed to applications, the wait is due to that.
 	return server.Running() && !server.NewlyWritable && server.Report.Admission != state.AdmissionClosed
 }

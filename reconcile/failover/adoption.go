@@ -20,11 +20,12 @@ func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 	return assigned.StepsDown() && stopped && confirmed
 }
 
-// replaceAdoptedPrimary begins the second half of a switchover, once the primary of a newly adopted cluster has stepped down.
-// It does nothing if the standby named in the spec is not running, or if the primary was not shut down cleanly. The
-// primary is then restarted.
+// replaceAdoptedPrimary begins the second half of a switchover, once the primary of a newly adopted cluster has stepped
+// down. It does nothing if the standby named in the spec is not running, or if the primary was not shut down cleanly.
+// The primary is then restarted. The zero NextAction leaves the decision to the caller.
 func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	primary := rec.Primary
+	// Without a current report, the stopped primary could be taken for a failed one.
 	if assigned := rec.Assignments[primary]; assigned.StepsDown() && rec.SystemID != 0 {
 		stale := obs.Nodes[primary].Freshness(assigned) == state.Stale
 		if AwaitingFirstReport(rec, obs, primary) || stale {

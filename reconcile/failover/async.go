@@ -9,16 +9,23 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. c.rule is
+// the safety rule of package promotion, whose checks return an objection, or nil if they pass. c.wait chooses no node
+// yet, and c.restartOld continues with the old primary.
+
 // chooseByLease ranks the nodes when synchronous replication was not active: in async mode, or while a sync set required
 // no standby. The old primary may be the only node with an acknowledged write, and may still accept more.
 func (c *chooser) chooseByLease() {
 	old := c.in.OldPrimary
 	best := c.best()
+	// unfenced is nil once the old primary can acknowledge no more writes.
 	unfenced := c.rule.Fence()
+	// NoGrounds for ExpiredLease means that the spec permits no loss.
 	leaseObjection := c.verify(best.Node, promotion.ExpiredLease)
 	lossForbidden := leaseObjection.Is(promotion.NoGrounds) && !c.in.AcceptLoss
 	grounds, objection := c.lossless(best)
 	lossless := objection == nil && best.CanBeChosen()
+	// The old primary has a promise only if it runs as a standby, as when it was chosen but never promoted.
 	unpromoted, _ := c.promiseOf(old.Node)
 
 	// If nothing may be lost, only the shutdown checkpoint or the old primary's own promise can change the outcome.
@@ -54,6 +61,7 @@ func (c *chooser) chooseByLease() {
 	case lossForbidden && old.Restartable():
 		c.restartOld("synchronous replication was not active, so only this node is sure to have every acknowledged write")
 	case lossForbidden && unpromoted.ColdStart:
+		// Its data may come from a snapshot, and so only appear never to have been promoted.
 		c.wait("synchronous replication was not active, and the ramd of node %s has restarted since it was chosen, so its "+
 			"disks may have returned to an earlier state; to continue, run ramctrl failover --accept-data-loss", old.Node)
 	case lossForbidden:
@@ -67,6 +75,7 @@ func (c *chooser) chooseByLease() {
 		c.restartOld(fmt.Sprintf("a switchover must lose nothing, and node %s, the standby with the most WAL, may lack the "+
 			"last writes", best.Node))
 	case !c.in.AcceptLoss && leaseObjection != nil:
+		// The standby is not known to be within max_lag, which is all the loss that the spec permits.
 		c.restartOldOrRequireLoss(wording.Objection(c.in, best, leaseObjection))
 	case mayRetryOld && c.rule.Old.Lag(best.End()) > 0:
 		c.restartOld("it has every acknowledged write and can be restarted")
@@ -85,7 +94,8 @@ func (c *chooser) awaitsSuccessor() bool {
 	return !slices.ContainsFunc(c.promised, c.in.HasShutdownCheckpoint) || slices.ContainsFunc(c.in.Nodes, isAwaited)
 }
 
-// chooseDespiteLoss chooses the best standby, or the operator's target if data loss was accepted.
+// chooseDespiteLoss chooses the best standby, or the operator's target if data loss was accepted. circumstance explains
+// in the decision why a loss is possible.
 func (c *chooser) chooseDespiteLoss(circumstance string) {
 	if !c.best().CanBeChosen() {
 		if c.intactPreviousPrimary() != "" {
@@ -102,6 +112,7 @@ func (c *chooser) chooseDespiteLoss(circumstance string) {
 		chosen = target
 		reason = "requested by an operator"
 	}
+	// The grounds are the strongest that apply: the node has all WAL, an operator consents, or the spec does.
 	if c.verify(chosen.Node, promotion.ShutdownCheckpoint) == nil {
 		grounds = promotion.ShutdownCheckpoint
 	} else if c.in.AcceptLoss {

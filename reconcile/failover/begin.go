@@ -69,6 +69,7 @@ func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, c
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: detachAssignments(rec, rec.Term, f)}
 }
 
+// begin returns the command for a new failover, which begins the next term and detaches the nodes in it.
 func begin(rec *state.Record, f state.Failover) *state.BeginFailover {
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: detachAssignments(rec, rec.Term+1, f)}
 }
@@ -96,6 +97,8 @@ func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
 		a := rec.Assignments[name]
 		drains := f.Phase == state.PhaseDrain
+		// A witness that stores WAL is sealed, which is its form of detaching. Like a standby, it first receives the
+		// WAL of a clean shutdown (the drain).
 		if a.HasWALStore() && !drains && a.Term != term {
 			list = append(list, a.Sealed(term))
 		}
@@ -104,6 +107,7 @@ func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state
 		if !a.HoldsData() || unchanged || keepsUpstream {
 			continue
 		}
+		// A node that may be promoted must replay its local WAL without a pause or delay (Finish).
 		var replay state.Replay
 		if rec.Spec != nil {
 			n, inSpec := rec.Spec.Node(name)
@@ -139,6 +143,7 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	// A stopped old primary keeps its assignment: a new one would make the report of its shutdown stale.
 	list = slices.DeleteFunc(list, func(a state.Assignment) bool { return a.Node == f.OldPrimary && stopped })
 	for i := range list {
+		// The standbys receive the shutdown checkpoint before they disconnect.
 		if old.ShutDownCleanly && list[i].HoldsData() {
 			list[i].Duty.Replay.CatchUpTo = old.LSN
 		}
@@ -155,6 +160,7 @@ func beginBranch(rec *state.Record, reason string) *state.BeginFailover {
 	return cmd
 }
 
+// keepOwnHistory assigns a previous primary to start as a standby at the end of its own WAL, without a rewind.
 func keepOwnHistory(a *state.Assignment) {
 	a.Duty = state.Branch(a.Duty.Replay)
 	a.AbandonSpool()

@@ -11,6 +11,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. The old
+// primary is branching (state.WALBranching) while it runs as a standby on its own WAL, in order to be promoted to a new
+// timeline. Grounds are the argument by which promotion.Verify admits a node, and an objection is its refusal.
+
 // ChoosePrimary chooses the new primary of a failover or switchover, among the nodes that promotion.Verify admits.
 //
 // Only standbys that have promised are considered, in this order of preference:
@@ -38,6 +42,7 @@ func ChoosePrimary(in state.FailoverInput) state.Decision {
 	c := rank(in)
 	c.awaitTransfer()
 	c.awaitReplay()
+	// Each node gets an explanation; false states that the positions are actual, not predicted.
 	c.decision.Nodes = wording.Nodes(in, &c.decision, false)
 	return c.decision
 }
@@ -52,16 +57,20 @@ func rank(in state.FailoverInput) *chooser {
 		// Without the end of its WAL, it cannot be compared with the standbys.
 		c.wait("%s", old.WAL.Reason)
 	case in.Site != "":
+		// A site takes over without a majority of the voters.
 		c.chooseInTakeover()
 	case c.targetIsManuallyPromoted():
 		c.chooseManuallyPromoted()
 	case awaited != "":
+		// A switchover waits briefly for a standby in a better condition than the best one so far.
 		c.wait("%s", awaited)
 	case c.rule.Synchronous():
+		// Every acknowledged write is on a standby, so enough promises prove that none is lost.
 		c.chooseByPromises()
 	default:
 		c.chooseByLease()
 	}
+	// An old primary that has lost WAL (WALBehind) is considered only when no more promises are expected.
 	undecided := c.decision.Chosen == "" && c.decision.PromoteDiverged == ""
 	if undecided && old.WAL.State == state.WALBehind && !c.expectsPromises() {
 		c.chooseLastResort()
@@ -136,6 +145,7 @@ func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss s
 	}
 	c.decide(state.Decision{Chosen: n.Node, Grounds: g, Reason: reason, PossibleLoss: loss})
 
+	// A choice that the rule admits may still depend on an assumption, which the decision then reports.
 	proofWaived := c.in.AcceptLoss && old.WAL.State == state.WALBranching
 	oldWALUnavailable := !old.DataIntact && !old.ShutDownCleanly && c.rule.Old.WAL < promotion.Acknowledged
 	switch {
@@ -151,11 +161,14 @@ func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss s
 // otherwise on a new one.
 func (c *chooser) restartOld(reason string) {
 	old := c.in.OldPrimary
+	// The check of its WAL is pending while that WAL is being read, or another node is starting. With accepted data
+	// loss, a starting node is awaited only as long as its promise is.
 	pending := old.WAL.State == state.WALPending
 	endKnown := old.WAL.End != state.Position{}
 	abandonsStandbys := c.in.AcceptLoss && endKnown && !c.expectsPromises()
 	switch {
 	case c.verify(old.Node, promotion.OwnWAL) == nil:
+		// No node has WAL that it lacks.
 		c.decide(state.Decision{Chosen: old.Node, Grounds: promotion.OwnWAL, Reason: reason})
 	case pending && !abandonsStandbys:
 		c.wait("%s", old.WAL.Reason)

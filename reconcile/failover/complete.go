@@ -19,6 +19,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	cmd := &state.CompleteFailover{Term: rec.Term, Node: node, Decision: state.DecisionRecord{Input: in, Decision: decision}}
 	primary := rec.Assignments[node]
 	primary.Serial++
+	// The permit allows the agent one start or promotion of its server as the primary.
 	primary.PermitStart(obs.Nodes[node].Report)
 	// If a re-clone was assigned but has not happened, keep the existing data directory.
 	present := obs.Nodes[node].Report.Data.Generation
@@ -32,6 +33,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	// Likewise, a restart that was assigned to the standby must not interrupt the new primary.
 	primary.Restart = obs.Nodes[node].Report.WithdrawnRestart(primary)
 	primary.Term = rec.Term
+	// These settings concern only a standby.
 	primary.StopReceiver = false
 	primary.Delay = 0
 	primary.Data.CascadeTimeline = 0
@@ -40,8 +42,11 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	primary.Settings = maps.Clone(primary.Settings)
 	replaces := node != in.OldPrimary.Node
 	chosen, isCandidate := in.Candidate(node)
+	// A node in DutyBranch is a previous primary that was started as a standby on its own WAL, without a rewind.
 	branched := primary.Duty.Kind == state.DutyBranch && isCandidate
 	primary.Duty = state.Primary{Branched: branched}.Duty()
+	// Only an old primary that lacks no WAL keeps its timeline and its sync set. It is either restarted, or was never
+	// promoted and is chosen again.
 	if branched || !promotion.MayContinueTimeline(in.Case(), node) {
 		cmd.Timeline = NextTimeline(rec, obs)
 		if mayHideTimeline(rec, obs, in) {
@@ -62,10 +67,12 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		pgconf.SetSyncSet(primary.Settings, set)
 	}
 	if cmd.Timeline != 0 {
+		// On a new timeline, the consumers of logical slots may be ahead of the primary.
 		cmd.Slots = handOverSlots(rec, obs, in, decision, &primary)
 	}
 	cmd.Assignments = append([]state.Assignment{primary}, witnessAssignments(rec, primary, cmd.Timeline)...)
 	for _, n := range in.Nodes {
+		// A node with a Store is a witness, and has its assignment already.
 		if n.Node == node || n.Store != nil || !canFollow(n, in, node) {
 			continue
 		}
@@ -82,6 +89,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		}.Duty()
 		cmd.Assignments = append(cmd.Assignments, a)
 	}
+	// If commits would wait for a standby's replay, its ramd receives and confirms the WAL meanwhile.
 	beginSpools(rec, obs, cmd)
 	cmd.Assignments = WithdrawStaged(rec, cmd.Assignments) // a takeover may have interrupted a restore
 	return cmd
@@ -187,6 +195,7 @@ func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
 	if node == old.Node && !mayLackSentWAL {
 		return n.Promised
 	}
+	// A node that has promised is disconnected from the old primary, so its position is final.
 	cannotOvertake := n.Promised || n.Reachable && old.EndsWithin(chosen)
 	notAhead := n.Timeline == chosen.Timeline && n.LSN <= chosen.LSN
 	return cannotOvertake && notAhead

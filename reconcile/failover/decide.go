@@ -14,6 +14,12 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. A spool
+// holds the WAL that ramd confirms for a standby which is still replaying after a failover. A permit allows one start
+// of a primary. A cold start is the time after a start of ramd, in which the host's disks may come from a snapshot.
+//
+// Expect(rec, obs, kind, "", false) predicts the input of a failover that has no target and no accepted data loss.
+
 // NextAction is the leader's next action to keep or restore a working primary. At most one of Begin, Complete, Evict,
 // Restart and Spools is set. The zero NextAction does nothing.
 type NextAction struct {
@@ -43,6 +49,7 @@ type NextAction struct {
 // Decide returns the next action. The leader calls it whenever it has observed something new.
 func Decide(rec *state.Record, obs state.Observed) NextAction {
 	initialized := rec.Spec != nil && rec.SystemID != 0
+	// A paused cluster admits no change.
 	if !initialized || !rec.Admits(state.ToChange) {
 		return NextAction{}
 	}
@@ -54,6 +61,7 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 		// The rollback of a major upgrade holds this failover, but needs its fence.
 		return NextAction{RevokeLeases: !obs.Nodes[rec.Failover.OldPrimary].Reachable}
 	case !rec.Admits(state.ToFailOver) && !rec.Releasing(): // a release still restarts its primary
+		// An operation such as a restore controls the primary, and forbids failovers.
 		return renewPermit(rec, obs)
 	case rec.Failover == nil:
 		return checkPrimary(rec, obs)
@@ -67,19 +75,23 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	previous := decision.PromoteDiverged
 	switch {
 	case previous != "" && !rec.Assignments[previous].KeepsOwnHistory():
+		// A previous primary is to take part with its own data, and is not yet assigned to do so.
 		return NextAction{Begin: promoteDiverged(rec, decision)}
 	case decision.Transfer.To != "" && !obs.Nodes[decision.Transfer.To].RunsAsStandby():
 		// It has promised, but fetches nothing until its server runs again.
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead}
 	case decision.Transfer.To != "":
+		// The next primary must first fetch WAL from another node or the archive.
 		return NextAction{Begin: beginTransfer(rec, decision.Transfer)}
 	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishesReplay():
+		// The next primary has WAL left to replay, and is not yet assigned to suspend a pause or delay.
 		return NextAction{Begin: requestReplay(rec, decision.AwaitReplay)}
 	case decision.Chosen == "":
 		oldMayCommit := !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly
 		replayWorks := decision.AwaitReplay != "" && candidateNamed(in, decision.AwaitReplay).Replay == ""
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: oldMayCommit, Recovering: replayWorks}
 	}
+	// A brief wait lets that node follow the new primary, and confirm its commits, from the start.
 	if late := latePromise(rec, obs, in, decision.Chosen); late != "" {
 		return NextAction{WaitingFor: "node " + late + " is about to disconnect from the old primary"}
 	}
@@ -90,6 +102,7 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 // promoted, a failover begins. Otherwise a stopped primary is restarted.
 func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	assigned := rec.Assignments[rec.Primary]
+	// A released server has been handed over to another manager.
 	released := assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != ""
 	if assigned.Role() != state.RolePrimary || released {
 		return NextAction{}
@@ -98,6 +111,7 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	if rec.Releasing() {
 		return whileReleasing(rec, obs, failure, dead && hasIntactData(rec, obs))
 	}
+	// An adopted primary that has stopped in favor of a standby has not failed.
 	if next := replaceAdoptedPrimary(rec, obs); next != (NextAction{}) {
 		return next
 	}
@@ -117,6 +131,7 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 
 // restartOrReplace decides the next action for a stopped primary that has a data directory.
 func restartOrReplace(rec *state.Record, obs state.Observed, failure string) NextAction {
+	// checkWAL determines whether it still has all WAL that it wrote, which it may not if its host has restarted.
 	wal := checkWAL(rec, obs)
 	automatic := rec.Spec.Failover.Automatic
 	hasSuccessor := automatic && successorBlocker(rec, obs) == ""
@@ -125,6 +140,7 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 	case wal.State == state.WALBehind && hasSuccessor:
 		return beginFailover(rec, wal.Reason)
 	case wal.State == state.WALBehind && automatic && state.Synchronous(rec.Sync.All()):
+		// Only the missing standbys can prove that no acknowledged write is lost, so the cluster waits for them.
 		return NextAction{WaitingFor: fmt.Sprintf("%s; %s; %s", wal.Reason, successorBlocker(rec, obs), startMissingNodes)}
 	case wal.State == state.WALBehind:
 		return replacePrimary(rec, obs, wal.Reason, true)
@@ -141,6 +157,7 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 	case wal.State == state.WALPending:
 		return NextAction{WaitingFor: failure + "; " + wal.Reason}
 	case wal.State == state.WALAcknowledged:
+		// It has every acknowledged write, but an unseen node may have more WAL, so it needs a new timeline.
 		return NextAction{Begin: beginBranch(rec, wal.Reason)}
 	case hasSuccessor, automatic && Expect(rec, obs, state.KindFailover, "", false).Case().PermitsUnproven():
 		// Its WAL is unproven. A failover either replaces it, or gives it a new timeline.
@@ -190,6 +207,7 @@ func RestoreAdvice(rec *state.Record, obs state.Observed) string {
 		case view.Reachable && rec.PredatesRestore(view.Report.Data):
 			outdated = true
 		case !view.Reachable || view.Report.Data.State != pg.DirAbsent:
+			// This standby has the restored data, or may have it.
 			return ""
 		}
 	}
@@ -218,6 +236,7 @@ func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 	if !awaitsStart || !idle || !invalidated {
 		return NextAction{}
 	}
+	// A zero WALEnd means that the agent is still reading the WAL. WALBehind means that the primary has lost some.
 	readsWAL := r.WALEnd != nil && r.WALEnd.LSN == 0
 	if readsWAL || checkWAL(rec, obs).State == state.WALBehind {
 		return NextAction{}
@@ -287,6 +306,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 	case !slices.ContainsFunc(c.promised, isSuccessor):
 		return "no standby can be promoted"
 	case best.Node == rec.Primary:
+		// It is a candidate itself, because it was chosen but has not been promoted yet.
 		return "the other standbys lack WAL that it has"
 	case objection.Is(promotion.TooFewPromises):
 		return "to lose no acknowledged write, " + wording.Objection(c.in, best, objection)

@@ -23,7 +23,8 @@
 //     term.
 //   - A standby has promised, as in phase 1 of Paxos, when it has durably disconnected from the primaries of all
 //     earlier terms and reported the end of its WAL. Messages describe this as "has disconnected from the old primary".
-//   - The old primary is fenced when its server is confirmed dead or its lease has expired.
+//   - The old primary is fenced when it can acknowledge no more writes: its server is confirmed dead, too few standbys
+//     remain to confirm its commits, or its lease has expired and it cannot run without one.
 //   - A previous primary is a node that was the primary in any earlier term and has not been rewound since. It may have
 //     WAL that no other node has.
 package failover

@@ -23,9 +23,12 @@ func leaveLostEndpoint(rec *state.Record, obs state.Observed) *state.BeginFailov
 	if !addressFollowsPrimary || !rec.Spec.Failover.Automatic {
 		return nil
 	}
+	// next is the node that a switchover without a target and without accepted data loss would choose.
 	next := Predict(Expect(rec, obs, state.KindSwitchover, "", false)).Chosen
 	standby := obs.Nodes[next].Report
 	switch {
+	// The next primary must be able to serve the endpoint and the databases, and take over at once with all logical
+	// slots.
 	case standby.Endpoint == nil, !readiness.Of(rec, obs).Can(next, readiness.Serve), rec.Unfit.Has(next):
 		return nil
 	case obs.Lags(rec, next), standby.Server.ReplayStuck(), len(rec.Slots.MissingOn(standby.Server)) > 0:

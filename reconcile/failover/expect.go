@@ -10,6 +10,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. The
+// watermark is the primary's WAL position as last recorded in the cluster state.
+
 // MaxSwitchoverLag is the maximum lag of a switchover target. Clients wait until the target has caught up.
 const MaxSwitchoverLag = 16 * pg.MB
 
@@ -43,6 +46,7 @@ func Predict(in state.FailoverInput) Prediction {
 
 // Expect returns the input that ChoosePrimary will have for a request once every reachable node has promised.
 func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, target string, acceptLoss bool) state.FailoverInput {
+	// The input is gathered from a copy of the cluster state in which the failover has begun.
 	next := *rec
 	consent := Consent{Loss: acceptLoss, OldPrimaryStopped: true} // see Prediction.OldPrimaryMayCommit
 	next.Failover = &BeginRequested(rec, kind, target, consent).Failover
@@ -66,6 +70,7 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 	if primary.Running() {
 		in.Confirmed = 0 // the standbys' reports may be older than the watermark
 	}
+	// By the time of the choice, the lease will have expired, and a switchover will have shut the primary down.
 	old.LeaseExpired = true
 	old.ShutDownCleanly = old.ShutDownCleanly || kind == state.KindSwitchover
 	// A reachable agent stops its server. If a failover waits despite accepted data loss, the agent has failed to do so.
@@ -83,6 +88,7 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 	end := old.LSN + 1 // beyond the start of the last record, as OldPrimary.EndsWithin requires
 	for i, n := range in.Nodes {
 		view := obs.Nodes[n.Node]
+		// Each node that could promise now is assumed to do so, and no other is awaited.
 		n.NotPromisedReason = PromiseBlocker(rec, obs, kind, n.Node)
 		if n.Promised && n.Replay != "" { // its server need not be running
 			n.NotPromisedReason = ""
@@ -94,8 +100,10 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 		if server.ReplayLSN != 0 && !n.Damaged() && backlog > MaxSwitchoverLag {
 			n.Unreplayed = backlog // a smaller one may be gone in a moment
 		}
+		// WAL that ramd has received in place of the server (a spool) is assumed to be replayed.
 		expectSpoolReplay(rec, view.Report, &n)
 		if WillNeedRewind(rec, view) && kind == state.KindFailover {
+			// A previous primary confirms no commits, which counts as a promise, but its WAL cannot be used.
 			n.Promised = true
 			n.NeedsRewind = true
 			n.IntactOldPrimary = !view.Report.Data.Rewinding
@@ -120,6 +128,8 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 			}
 		}
 	}
+	// The next primary is assumed to have fetched the WAL that other nodes have, unless an operator names it and
+	// accepts data loss.
 	assumeTransfer(&in)
 	return in
 }
@@ -131,6 +141,7 @@ func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKi
 	r := view.Report
 	switch {
 	case assigned.HasWALStore():
+		// It is a witness, which stores WAL without PostgreSQL.
 		return witnessBlocker(view, assigned)
 	case assigned.Role() == "":
 		return "it has no data yet"
@@ -147,6 +158,7 @@ func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKi
 	case r.Problem != nil:
 		return r.Problem.Text
 	case r.Server.AwaitsSnapshot() && kind == state.KindSwitchover:
+		// Such a standby is consistent and streams, which suffices for a failover.
 		return "it accepts no connections until a long transaction on the primary has ended"
 	case r.Server.State != pg.ServerRunning && !r.Server.AwaitsSnapshot():
 		return fmt.Sprintf("its PostgreSQL is %s", r.Server.State)

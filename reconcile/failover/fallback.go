@@ -7,6 +7,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// This file has the choices that remain when no standby can be promoted without a loss. It also has an operator's
+// choice of a manually promoted node, which takes precedence even over a lossless one. c.promised are the nodes that
+// have disconnected from the old primary, in the order of preference, and c.wait chooses none yet. To branch is to
+// start a former primary as a standby on its own WAL, so that it can be promoted to a new timeline.
+
 // restartOldOrRequireLoss restarts the old primary if possible. Otherwise it reports that promoting a standby requires
 // accepting data loss.
 func (c *chooser) restartOldOrRequireLoss(problem string) {
@@ -29,6 +34,7 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 	case c.in.OldPrimary.Restartable():
 		c.restartOld(problem)
 	case stuck >= 0 && (previous == "" || !c.in.AcceptLoss):
+		// Repairing that standby is the better remedy, unless an operator already accepts the loss.
 		c.wait("%s; on node %s, %s; remove the cause, or start node %s", problem, c.promised[stuck].Node,
 			c.promised[stuck].WhyNeverChosen(), old)
 	case previous == "":
@@ -38,6 +44,8 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 	case c.in.AcceptLoss && c.in.Target == previous:
 		c.branch(previous, fmt.Sprintf("%s: node %s, a previous primary, continues with its own data", problem, previous))
 	default:
+		// The message lists the remedies that lose less first. A standby that is neither a witness, removed nor in a
+		// passive site is assumed to be excluded by its priority, although its replay may be stuck instead.
 		better := "start node " + old
 		lacksPriority := func(n state.Candidate) bool {
 			isStandby := n.Store == nil && !n.NeedsRewind

@@ -20,6 +20,7 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	if disk.Reserve > 0 {
 		return nil // its ramd has yet to delete the reserve, and PostgreSQL needs that space to shut down
 	}
+	// next is the node that a switchover without a target and without accepted data loss would choose.
 	next := Predict(Expect(rec, obs, state.KindSwitchover, "", false)).Chosen
 	primary := obs.Nodes[rec.Primary]
 	standby := obs.Nodes[next].Report.Server
@@ -66,6 +67,7 @@ func hasRoom(view state.NodeView) bool {
 // writes would block there too.
 func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool {
 	replication := rec.Spec.Replication
+	// In these modes, commits do not block for lack of standbys.
 	if replication.Mode != spec.ModeQuorum || replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		return true
 	}
@@ -73,6 +75,7 @@ func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool
 	for _, n := range rec.Spec.Nodes {
 		view := obs.Nodes[n.Name]
 		streams := view.StreamingFrom(rec.Assignments[n.Name].Upstream())
+		// A witness is not checked for free space. It counts as long as it streams.
 		storesMoreWAL := hasRoom(view) || n.IsWALWitness()
 		if rec.Topology().MayConfirm(n, primary) && storesMoreWAL && streams {
 			standbys++

@@ -13,6 +13,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. The old
+// primary is branching while it runs as a standby on its own WAL, in order to be promoted to a new timeline. A spool
+// holds WAL that ramd has confirmed for a standby, and that PostgreSQL has yet to replay. An agent applies an
+// assignment in three stages: it has written the files, the server has loaded them, and it has finished.
+
 // promiseTimeout is how long a failover waits for the promises of reachable standbys.
 const promiseTimeout = 5 * time.Second
 
@@ -31,12 +36,14 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	branching := in.OldPrimary.WAL.State == state.WALBranching
 	remainedStandby := neverPromoted(rec, obs) && !branching && in.OldPrimary.Dead
 	in.OldPrimary.PromotionNotStarted = remainedStandby && liveness.PromotionNotStarted(rec, obs, failover.OldPrimary)
+	// WithTerms adds the fields that come from the cluster state: the request, the spec and the sync sets.
 	in = in.WithTerms(rec)
 	in.Transfers = endedTransfers(rec, obs)
 	for _, n := range rec.DataNodes() {
 		if n.Name == failover.OldPrimary && branching {
 			n.Priority = max(n.Priority, 1) // it would have been restarted whatever its priority
 		}
+		// The old primary is a candidate only if it has the data directory of a standby. Its server may be stopped.
 		if n.Name != failover.OldPrimary || neverPromoted(rec, obs) {
 			in.Nodes = append(in.Nodes, candidateOf(rec, obs, n))
 		}
@@ -55,10 +62,12 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 		}
 	}
 	if failover.Site != "" {
+		// In a takeover, only the site's data nodes take part. The witnesses of all sites are added below.
 		restrictToSite(rec, &in)
 	}
 	in.Nodes = append(in.Nodes, witnessCandidates(rec, obs)...)
 	if branching {
+		// These are the unseen nodes that could have an acknowledged write which the old primary lacks.
 		in.OldPrimary.WAL.Missing = missingForProof(rec, obs, in)
 	}
 	return in
@@ -67,6 +76,7 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 // newCandidate returns a node's position and the properties that rank it, without its promise.
 func newCandidate(rec *state.Record, n spec.Node, r state.Report) state.Candidate {
 	assigned := rec.Assignments[n.Name]
+	// Record.DataNodes gives a node that is no longer in the spec the ID zero.
 	c := state.Candidate{
 		Node: n.Name, Zone: n.Zone, Priority: priorityOf(rec, n), Passive: rec.Passive(n.Name),
 		Removed: n.ID == 0, Spooled: assigned.Data.Spooled(), Unfit: rec.Unfit[n.Name],
@@ -100,6 +110,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	// After an observation under an earlier assignment, the node may have received more WAL.
 	detached := assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
 	if detached && needsRewind(rec, view) && report.Activity == nil {
+		// A stopped previous primary confirms no commits, which counts as a promise. Its WAL cannot be used.
 		candidate.Promised = true
 		candidate.NeedsRewind = true
 		candidate.IntactOldPrimary = !report.Data.Rewinding
@@ -127,6 +138,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	case report.Server.State == pg.ServerRunning && !report.Server.Recovery:
 		candidate.NotPromisedReason = "its PostgreSQL is not running as a standby"
 	case assigned.HasUnverifiedTimeline(report.Server):
+		// In this case and the next, no promise will come soon, so the failover must not wait for one.
 		candidate.Reachable = false
 		candidate.NotPromisedReason = UnverifiedTimeline
 	case assigned.AwaitsDelay(report.Server) && !report.Server.AllWALRead && !assigned.FinishesReplay():
@@ -137,6 +149,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	case assigned.FetchesWAL():
 		candidate.NotPromisedReason = "it fetches the WAL that it lacks"
 	case detached && report.HasWritten(assigned) && hasRestartedWithoutSession(assigned, report):
+		// It accepts no connections, so it was disconnected by a restart with files that name no upstream.
 		candidate.Promised = true
 	case detached && report.HasWritten(assigned) && isRestartingStuck(assigned, report):
 		// No process that had an upstream is left, and the configuration files name none.

@@ -15,6 +15,7 @@ func MayHaveLost(rec *state.Record, node string) bool {
 		decision := d.Decision
 		switch {
 		case in.AcceptLoss, decision.PossibleLoss != "", !state.Synchronous(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
+			// The choice permitted a loss, or some commits had waited for no standby.
 			return true
 		case anyColdStart(in):
 			return true // a standby may have lost writes that it acknowledged

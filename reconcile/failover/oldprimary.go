@@ -19,6 +19,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 		LSN: max(obs.Primary.LSN, obs.Nodes[name].Report.Server.LSN),
 	}
 	old.Dead = confirmedDead(rec, obs)
+	// The wait counts from when a majority of the voters stopped renewing the lease.
 	old.LeaseExpired = obs.Primary.LeasesRevokedFor > liveness.LeaseExpiryWait(rec.LongestLease())
 	old.RestartedBefore = liveness.RestartedInTerm(rec, rec.Term-1)
 	switch {
@@ -31,11 +32,13 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 		return old // the state of the old primary's data is unknown
 	}
 	hasClusterData := data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding
+	// A node that has left the cluster cannot be assigned to start again.
 	isMember := rec.Members[name].Name != ""
 	old.DataIntact = old.Dead && hasClusterData && isMember
 	if old.DataIntact {
 		old.WAL = checkWAL(rec, obs)
 	}
+	// Its ramd has restarted, and has read the end of the WAL on its disk.
 	if obs.Nodes[name].Report.ColdStart() && old.WAL.State != state.WALBehind {
 		old.LSN = max(old.LSN, old.WAL.End.LSN) // its last heartbeat may be much older
 	}
@@ -49,7 +52,8 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 }
 
 // isLatestShutdown reports whether the shutdown checkpoint of the old primary is the last record that it ever wrote. It
-// is not if its disks have returned to the state after an earlier shutdown.
+// is not if its disks have returned to the state after an earlier shutdown. That is possible after a start of its ramd
+// (ColdStart), so the comparison with the other nodes must then have succeeded.
 func isLatestShutdown(rec *state.Record, obs state.Observed, wal state.WALCheck) bool {
 	r := obs.Nodes[rec.Failover.OldPrimary].Report
 	if r.ColdStart() {
@@ -95,6 +99,7 @@ func neverPromoted(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Failover.OldPrimary]
 	assigned := rec.Assignments[rec.Failover.OldPrimary]
 	r := view.Report
+	// A watermark is recorded only for a primary that has been seen to accept writes.
 	if rec.PrimaryWatermark().Term != 0 && !assigned.KeepsOwnHistory() {
 		return false // it was promoted, whatever its data directory shows
 	}

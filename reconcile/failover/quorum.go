@@ -10,6 +10,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. c.promised
+// has those nodes in the order of preference. c.lossless returns the grounds on which a node has every acknowledged
+// write, or an objection. c.wait chooses no node yet. The last argument of c.promote describes the possible data loss,
+// and is empty for none.
+
 // chooseByPromises ranks the nodes when synchronous replication was active. The best standby comes first if it has every
 // acknowledged write, then the old primary, then a removed node, and last the choices that need an operator's consent.
 func (c *chooser) chooseByPromises() {
@@ -24,6 +29,7 @@ func (c *chooser) chooseByPromises() {
 	target, targetReady := c.promisedTarget()
 	removed, removedGrounds, hasRemoved := c.removedSuccessor()
 	switch restartable := c.in.OldPrimary.Restartable(); {
+	// A reachable node may still promise, which could avoid each of the worse outcomes below.
 	case tooFew && c.expectsPromises():
 		c.wait("%s", problem)
 	case !best.CanBeChosen() && c.expectsPromises():
@@ -67,6 +73,8 @@ func (c *chooser) chooseBest(best state.Candidate, grounds promotion.Grounds) {
 	targetMayCatchUp := c.in.Target != "" && c.in.WaitedFor < c.in.WaitLimit && c.isReachable(c.in.Target)
 	switch {
 	case c.oldPrimaryMayHaveMore(best):
+		// The disks of a node that has promised, not necessarily best, may come from a snapshot. Its promise may then
+		// hide lost writes.
 		c.restartOld("it has more WAL than the standbys, and the host of a standby has restarted")
 	case targetMayCatchUp && best.Node != c.in.Target:
 		c.wait("node %s, which an operator requested, must first receive all WAL that node %s has", c.in.Target, best.Node)
@@ -118,6 +126,7 @@ func (c *chooser) promiseAdvice() string {
 	in := c.in
 	pending := []string{}
 	in.Nodes = slices.Clone(in.Nodes)
+	// Repeat the choice as if every reachable node had promised, and had replayed the WAL that its ramd holds for it.
 	for i, n := range in.Nodes {
 		if n.Reachable && !n.Promised {
 			in.Nodes[i].Promised = true

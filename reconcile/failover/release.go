@@ -11,7 +11,7 @@ import (
 
 // whileReleasing decides the next action during a release, when automatic failover is disabled and an operator may
 // promote a server manually. No lease fences released servers, so the primary is restarted only if no other server can
-// have been promoted.
+// have been promoted. failure is empty while the primary works. canRestart is set if it has stopped and has its data.
 func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRestart bool) NextAction {
 	switch {
 	case failure == "":
@@ -19,6 +19,7 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 	case !canRestart:
 		return NextAction{WaitingFor: failure + "; " + ManualPromotionHint(rec, obs)}
 	}
+	// checkWAL has a Reason unless the primary is known to have all WAL that it wrote.
 	if other := cmp.Or(otherPrimary(rec, obs), checkWAL(rec, obs).Reason); other != "" {
 		return NextAction{
 			WaitingFor: fmt.Sprintf("%s; %s: to make it the primary again, run ramctrl restart %s", failure, other,
@@ -80,6 +81,7 @@ func PromotedDuringRelease(rec *state.Record, obs state.Observed) string {
 
 // ManualPromotionHint returns instructions for obtaining a primary during a release.
 func ManualPromotionHint(rec *state.Record, obs state.Observed) string {
+	// No node has been assigned to release its server yet, so the release can still be undone.
 	if len(rec.ToRelease()) == 0 {
 		return "ram is releasing the servers, so there is no failover: to enable failover again, return to the " +
 			"previous revision with ramctrl rollback"

@@ -17,6 +17,7 @@ func (c *chooser) awaitReplay() {
 	restartLosesNothing := old.Restartable() && c.rule.Old.WAL >= promotion.Acknowledged
 	switch {
 	case !promised, replayed:
+		// No standby was chosen, or it has nothing left to replay.
 		return
 	case !wasStuck:
 		c.wait("node %s must replay %s of WAL before it can be promoted", n.Node, n.Unreplayed.Human())
@@ -33,6 +34,7 @@ func (c *chooser) awaitReplay() {
 // setReplay adds the replay state of its server to a candidate.
 func setReplay(c *state.Candidate, rec *state.Record, r state.Report) {
 	server := r.Server
+	// The agent kills and restarts a stuck standby once, which Detaches reports for this failover.
 	restarted := r.StuckRestart.Detaches(rec.Assignments[c.Node])
 	switch {
 	case server.ReplayStuck() && restarted:

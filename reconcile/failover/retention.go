@@ -17,8 +17,9 @@ func RetentionFor(rec *state.Record, node string, observe func() state.Observed)
 	return retention(rec, observe())
 }
 
-// retention accepts only a standby's own report as evidence of a copy, because a replication slot can be dropped and
-// created again at a later position.
+// retention computes the positions of pg.WALRetention from the primary and the standbys that may confirm commits. It
+// accepts only a standby's own report as evidence of a copy, because a replication slot can be dropped and created
+// again at a later position.
 func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 	view := obs.Nodes[rec.Primary]
 	current := view.Freshness(rec.Assignments[rec.Primary]) == state.Current && !rec.PredatesRestore(view.Report.Data)
@@ -28,6 +29,8 @@ func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 	topology := rec.Topology()
 	primary := view.Report
 	candidates := topology.SyncCandidates(rec.Primary)
+	// flushed has the position of each such standby, or zero if that is unknown; confirmed has those of the usual
+	// members of the sync set; needed has those from which the primary can still send WAL.
 	var needed, flushed, confirmed []pg.LSN
 	for _, n := range rec.Spec.Nodes {
 		// Commits wait for the previous sync set until that of a new spec has taken effect.
@@ -48,6 +51,7 @@ func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 			needed = append(needed, at)
 		}
 	}
+	// An empty store begins at From. A store removes the WAL before Everywhere, and a full one that before Elsewhere.
 	keep := pg.WALRetention{
 		Oldest: primary.Server.OldestWAL, From: reachedBy(needed, len(needed)), Everywhere: reachedBy(flushed, len(flushed)),
 		Confirmed: rec.PrimaryWatermark().Confirmed,

@@ -13,6 +13,10 @@ import (
 
 // This file has the rules for a host whose disks have returned to an earlier state, as after the restore of a snapshot.
 // Nothing on that host shows it, so all evidence comes from other nodes and from the cluster state.
+//
+// That is possible during a cold start, which lasts from a start of ramd until its server has worked. The watermark is
+// the primary's WAL position as last recorded in the cluster state, and has a term only if that primary has accepted
+// writes. A holder is a node that stores WAL.
 
 // checkWAL determines whether the stopped primary, or the old primary of a failover, still has all WAL that it wrote. It
 // applies promotion.CheckWAL, but first waits for the positions that will be reported shortly.
@@ -31,12 +35,15 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	unpromoted := report.Data.ControlState != "" && !report.Data.HasControlFileOfPrimary()
 	switch {
 	case report.Server.State == pg.ServerRunning && !report.Server.Recovery:
+		// It is running, so there is no start to permit.
 		return result(state.WALComplete, "")
 	case unpromoted && mark.Term != 0:
 		return result(state.WALBehind, "node %s has the data directory of a standby, although it was promoted"+rolledBack, node)
 	case unpromoted:
 		check.End.Timeline = assigned.Grant.Timeline // no standby may have WAL of a timeline that it has yet to begin
 	case report.WALEnd == nil && !report.ColdStart():
+		// There is no end of WAL to compare, and only a cold start requires one. A snapshot that includes the host's
+		// memory causes no cold start, so a reported end is always compared.
 		return result(state.WALComplete, "")
 	case report.WALEnd == nil, *report.WALEnd == state.Position{}:
 		return result(state.WALPending, "node %s is reading its WAL", node)
@@ -60,6 +67,7 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	case completeness == promotion.Complete:
 		return result(state.WALComplete, "")
 	case completeness == promotion.Lost && list == "":
+		// The evidence is the watermark, and not another node.
 		return result(state.WALBehind, "the WAL of node %s ends at %s, but had reached %s"+rolledBack, node, check.End, mark.Flushed)
 	case completeness == promotion.Lost:
 		return result(state.WALBehind, "node %s has WAL up to %s, which node %s lacks"+rolledBack, list, holders[0].End, node)
@@ -81,10 +89,12 @@ func startsShortly(rec *state.Record, obs state.Observed, node string) bool {
 	case AwaitingFirstReport(rec, obs, node):
 		return true
 	case view.Report.Activity != nil:
+		// Its agent is running an action, which counts as short until it has taken as long as a promise may.
 		return view.Report.Activity.For <= promiseTimeout
 	case view.Running():
 		return !view.Report.Server.Receiver.Streaming() // see standbyPosition for the limit
 	default:
+		// The agent starts a stopped standby, unless it has another task, such as an upgrade.
 		return view.Report.Server.State == pg.ServerStopped && rec.Assignments[node].Task.Kind == state.TaskManage
 	}
 }
@@ -154,6 +164,7 @@ func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.
 	awaitsRepair := state.NeedsRewind(assigned, report.Data) || report.Data.Generation < assigned.Data.Generation
 	switch {
 	case assigned.HasWALStore():
+		// It is a witness, which stores WAL without PostgreSQL.
 		return witnessPosition(rec, obs, node)
 	case assigned.Role() != state.RoleStandby, rec.OnOldVersion(node):
 		return state.Position{}, positionFinal
@@ -162,6 +173,7 @@ func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.
 	case !view.Reachable, report.Data.State == pg.DirUnknown:
 		return state.Position{}, positionUnavailable
 	case assigned.Data.Spooled():
+		// Its ramd has received WAL that PostgreSQL has yet to replay.
 		return spoolPosition(view, assigned)
 	case !hasOurData, report.Data.Rewinding, report.Data.WasPrimary(), isPreseeded(report):
 		return state.Position{}, positionFinal
@@ -171,6 +183,7 @@ func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.
 		return state.Position{Timeline: report.Data.Timeline, LSN: server.AwaitedWAL}, positionUninvolved
 	}
 	position := state.Position{Timeline: server.Timeline, LSN: max(server.LSN, server.DamagedUpTo)}
+	// A standby that has not read all its WAL by then no longer counts as starting.
 	overdue := report.NotStreamingFor > promiseTimeout
 	switch {
 	case server.IsStandby() && server.AllWALRead && !server.Receiver.Streaming():

@@ -34,6 +34,7 @@ func SlotsAfter(rec *state.Record, obs state.Observed, in state.FailoverInput, d
 	if fork.LSN == 0 { // a stopped server reports no position
 		fork.Position = state.Position{Timeline: old.Timeline, LSN: max(candidateNamed(in, node).LSN, old.LSN, old.WAL.End.LSN)}
 	}
+	// ResumeLSN estimates the furthest position that a consumer can have: the highest known one, plus a margin.
 	for _, n := range in.Nodes {
 		fork.ResumeLSN = max(fork.ResumeLSN, n.LSN)
 	}
@@ -42,12 +43,15 @@ func SlotsAfter(rec *state.Record, obs state.Observed, in state.FailoverInput, d
 	unseen = max(unseen, segment) // a single segment switch advances the position that far
 	fork.ResumeLSN = max(fork.ResumeLSN, fork.LSN, old.LSN, old.WAL.End.LSN) + pg.LSN(unseen)
 	hasAllWAL := old.EndsWithin(candidateNamed(in, node))
+	// With synchronized_standby_slots, the consumer of a slot with the option failover receives only WAL that every
+	// member of the sync set has, and a quorum includes a member.
 	consumersWait := decision.Grounds == promotion.Quorum && pgconf.ConsumersWait(rec.Assignments[old.Node].Settings)
 	slots := slices.Clone(rec.Slots)
 	for i, s := range slots {
 		_, copied := server.ValidSlot(s.SlotDefinition)
 		switch {
 		case s.State != state.SlotProtected:
+			// It is already lost, or being reset.
 		case !copied && server.State == pg.ServerRunning: // otherwise its slots are unknown until it is promoted
 			slots[i] = s.Lose(state.SlotDiscarded, "node %s became the primary without a copy of it", node)
 		case decision.PossibleLoss != "":

@@ -12,6 +12,12 @@ import (
 )
 
 // This file begins, seals and ends the spools of lagging standbys. See "Spools" in reconcile/DESIGN.md.
+//
+// A standby connects to a new primary only after it has replayed its own WAL. If commits would wait for that, its ramd
+// receives and confirms the WAL meanwhile, into a spool, from which PostgreSQL streams. A sealed spool receives no more
+// WAL, and ends once PostgreSQL has replayed it. Assignment.Data.Spooled is true in both states, and Assignment.Spools
+// only before the seal. A spool's Confirmed is an upper bound: zero only if it is known to have confirmed nothing, and
+// pg.UnknownLSN if it may have lost WAL.
 
 const (
 	// spoolBacklog is the replay backlog, in WAL segments, above which a spool is used. Creating one takes about as long
@@ -27,6 +33,7 @@ func exceedsSpoolBacklog(backlog pg.Bytes, r state.Report) bool {
 
 // beginSpools gives the lagging followers of a new primary a spool, if too few others can confirm its commits.
 func beginSpools(rec *state.Record, obs state.Observed, cmd *state.CompleteFailover) {
+	// Sync is nil if the old primary continues its timeline.
 	if cmd.Sync == nil || rec.Upgrade != nil {
 		return
 	}
@@ -121,6 +128,7 @@ func cannotReplaySpool(a state.Assignment, r state.Report) bool {
 	case r.Data.State != pg.DirCluster, r.Data.Generation < a.Data.Generation, r.Data.WasPrimary(), isPreseeded(r):
 		return true
 	}
+	// The agent restarts a stuck standby only once, which StuckRestart records.
 	stuckAgain := r.Server.ReplayStuck() && r.StuckRestart != nil
 	return r.Server.StuckAtDamage() || stuckAgain
 }

@@ -8,6 +8,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A sync set is a value of synchronous_standby_names: K of its members must confirm each commit. The sync candidates
+// are its usual members. A stand-in is another node that may confirm commits, such as one in the primary's zone. A node
+// has promised once it has durably disconnected from the old primary and reported the end of its WAL.
+
 // AllSyncCandidates returns the sync set of all nodes that may replace the given primary. Standbys are always
 // configured with the set that they would need as the primary, so that it applies to the first commit after a
 // promotion.
@@ -40,6 +44,7 @@ func UsesStandIns(t spec.Topology, primary string, set state.SyncSet) bool {
 
 // usableSyncSet returns SyncSetAmong the nodes that will follow the chosen node without a rewind.
 func usableSyncSet(rec *state.Record, in state.FailoverInput, chosen string) (set state.SyncSet, enough bool) {
+	// The old primary counts only if the chosen node has its last WAL record, because it then has not diverged.
 	follows := map[string]bool{in.OldPrimary.Node: in.HasShutdownCheckpoint(candidateNamed(in, chosen))}
 	for _, n := range in.Nodes {
 		follows[n.Node] = !n.NeedsRewind && !rec.ReplicationSuspended(n.Node) && canFollow(n, in, chosen)

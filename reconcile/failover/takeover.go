@@ -16,6 +16,8 @@ import (
 func restrictToSite(rec *state.Record, in *state.FailoverInput) {
 	in.Nodes = slices.DeleteFunc(in.Nodes, func(n state.Candidate) bool { return n.Passive || n.Removed })
 	if old := in.OldPrimary; old.Node != in.Target {
+		// The old primary does not take part, so it must not appear restartable. Only its fencing and its last recorded
+		// position remain.
 		in.OldPrimary = state.OldPrimary{
 			Node: old.Node, Dead: old.Dead, LeaseExpired: old.LeaseExpired, LSN: rec.Watermark.Flushed.LSN,
 		}
@@ -26,9 +28,12 @@ func restrictToSite(rec *state.Record, in *state.FailoverInput) {
 // a primary whose site lost the others during a swap, it first prepares to begin a new timeline.
 func (c *chooser) chooseInTakeover() {
 	old := c.in.OldPrimary
+	// ready is set if the target has disconnected from the old primary (promised) and can be chosen. To branch is to
+	// start a former primary as a standby on its own WAL, after which it is ready.
 	target, ready := c.promisedTarget()
 	switch {
 	case !ready && old.Dead && old.DataIntact:
+		// restrictToSite leaves DataIntact only if the old primary is the target.
 		c.branch(old.Node, fmt.Sprintf("node %s continues on a new timeline", old.Node))
 	case target.IntactOldPrimary && target.Promotable(): // it was promoted after the site's last log entry
 		c.branch(target.Node, fmt.Sprintf("node %s continues on a new timeline", target.Node))

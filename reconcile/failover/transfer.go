@@ -11,6 +11,9 @@ import (
 
 // This file lets the next primary fetch the WAL that other nodes or the archive have. See "Transfers" in
 // reconcile/DESIGN.md.
+//
+// c.promised are the nodes that have disconnected from the old primary, in the order of preference. A candidate with a
+// Store is a witness. c.decision is the choice that would be made without a transfer.
 
 // stallTimeout returns the idle time after which a transfer has stalled. An automatic failover gives up on the archive
 // sooner than an operator who is about to lose data would.
@@ -32,6 +35,7 @@ func (c *chooser) recipient() (state.Candidate, bool) {
 	if target, ready := c.promisedTarget(); ready && c.in.AcceptLoss {
 		return target, true
 	}
+	// A member of a sync set that has left the spec is promoted if no other standby can be.
 	if i := slices.IndexFunc(c.promised, c.isRemovedMember); i >= 0 && !c.best().CanBeChosen() && c.rule.Synchronous() {
 		return c.promised[i], true
 	}
@@ -115,6 +119,7 @@ func (c *chooser) awaitTransfer() {
 	} else {
 		c.wait("node %s must replay the WAL that the archive has after %s", to.Node, to.LSN)
 	}
+	// nextTransfer returns an ended transfer only to repeat one that has stalled.
 	if e, stalled := c.in.Ended(transfer); stalled {
 		c.decision.Reason += fmt.Sprintf(", but %s; remove the cause, start node %s, or lose that WAL (ramctrl failover "+
 			"--accept-data-loss)", e.Failure, c.in.OldPrimary.Node)
@@ -178,6 +183,7 @@ func endedTransfers(rec *state.Record, obs state.Observed) []state.EndedTransfer
 	view := obs.Nodes[ended.To]
 	switch r := view.Report; {
 	case r.Transfer == nil, view.Freshness(rec.Assignments[ended.To]) != state.Current, r.Server.ReplayPending:
+		// There is no current report of a transfer, or the standby still has WAL to replay.
 		return rec.Failover.Transfers
 	case r.Transfer.Exhausted:
 		// The end of the archive is not a failure.
@@ -192,7 +198,8 @@ func endedTransfers(rec *state.Record, obs state.Observed) []state.EndedTransfer
 	return append(slices.DeleteFunc(slices.Clone(rec.Failover.Transfers), isSame), ended)
 }
 
-// beginTransfer enters state.PhaseTransfer.
+// beginTransfer enters state.PhaseTransfer. The recipient streams directly from a source that is a standby. Its ramd
+// provides the WAL of a witness or the archive.
 func beginTransfer(rec *state.Record, t state.Transfer) *state.BeginFailover {
 	f := *rec.Failover
 	a := rec.Assignments[t.To]

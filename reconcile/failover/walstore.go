@@ -9,6 +9,9 @@ import (
 )
 
 // This file has the promises of WAL witnesses. See "WAL witnesses" in reconcile/DESIGN.md.
+//
+// A WAL witness has no PostgreSQL, but stores WAL and confirms commits. It promises to accept no more WAL from the old
+// primary by applying DutySeal in the new term.
 
 // walWitnesses returns the sorted names of the WAL witnesses, including those that commits may have waited for under an
 // earlier spec.
@@ -30,6 +33,7 @@ func witnessCandidates(rec *state.Record, obs state.Observed) (list []state.Cand
 		assigned := rec.Assignments[name]
 		wal := rec.StoredWAL(view)
 		open := view.WALStoreState() != ""
+		// A store that is not Complete may lack WAL that it has confirmed, so it is CatchingUp.
 		c := state.Candidate{
 			Node: name, Store: &wal, Timeline: wal.Timeline(), LSN: wal.End,
 			Passive:    rec.Passive(name) && !mayHaveConfirmed(rec, name),
@@ -79,7 +83,8 @@ func witnessPosition(rec *state.Record, obs state.Observed, node string) (state.
 }
 
 // witnessAssignments returns the assignments with which the WAL witnesses follow a new primary. None has to be rewound,
-// because each discards diverged WAL before it confirms a commit. timeline is zero for a primary that continues its own.
+// because each discards diverged WAL before it confirms a commit. timeline is zero for a primary that continues its
+// own. The result is then empty, and the planner reconnects the witnesses.
 func witnessAssignments(rec *state.Record, primary state.Assignment, timeline pg.Timeline) (list []state.Assignment) {
 	for _, name := range rec.Spec.WALWitnesses() {
 		if n, _ := rec.Spec.Node(name); rec.Assignments[name].HasWALStore() && timeline != 0 {

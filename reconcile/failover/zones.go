@@ -31,6 +31,7 @@ func StandbyGone(rec *state.Record, obs state.Observed, node string) bool {
 		return false // the standby may not have had time to connect
 	}
 	detect := rec.Spec.Failover.Detect.Std()
+	// The node has not reported to this leader, so SinceReport counts from the election.
 	if !view.Reported {
 		return view.SinceReport >= max(state.FirstReportLimit, detect)
 	}
@@ -58,6 +59,7 @@ func MayNeedStandIns(rec *state.Record, obs state.Observed) bool {
 func isDisabled(r state.Report) bool {
 	switch {
 	case r.WALStore != nil:
+		// It is a witness, which has only a WAL store.
 		return r.WALStore.State == state.StoreFailed
 	case r.Data.State != pg.DirCluster, r.Data.Rewinding:
 		return true
@@ -68,6 +70,7 @@ func isDisabled(r state.Report) bool {
 	case r.Server.State == pg.ServerUnresponsive, r.Server.State == pg.ServerUnknown:
 		return true
 	}
+	// The server is stopped, starting or stopping. A previous primary must be rewound first.
 	return r.Problem != nil || r.Data.WasPrimary()
 }
 
@@ -154,6 +157,7 @@ func rankAsLeader(rec *state.Record, node string) leaderRank {
 		return onPrimaryHost
 	case zone[rec.Primary]:
 		return inPrimaryZone
+	// The set is empty unless the voters are spread over zones.
 	case len(zone) == 0, slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool { return zone[n.Name] && n.Promotable() }):
 		return apartFromPrimary
 	}

@@ -35,10 +35,12 @@ type Baseline struct {
 func Decide(rec *state.Record, base Baseline, now string) (Decision, Baseline) {
 	switch {
 	case rec.Spec == nil:
+		// Any file may provide the first spec.
 		return Edited, base
 	case now == rec.Spec.Digest():
 		return Current, Baseline{now, rec.Revision}
 	case base.Digest == "":
+		// Without a baseline, an edit cannot be distinguished from an outdated copy.
 		return Stale, Baseline{now, rec.Revision}
 	}
 	replaced := slices.ContainsFunc(rec.History, func(r state.Revision) bool {
@@ -60,6 +62,7 @@ func Majority(rec *state.Record, obs state.Observed, proposer, edit string) (agr
 		view := obs.Nodes[name]
 		switch {
 		case name == proposer:
+			// It is counted already.
 		case view.Reachable && view.Report.WatchesSpec && view.Report.SpecFileEdit == edit:
 			agreeing++
 		case !view.Reachable && rec.Passive(name): // the active site does not depend on the others

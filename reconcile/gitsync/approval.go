@@ -9,6 +9,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// rewriteEffects returns the effect for which a force-pushed commit needs approval, or nil. Once that commit is
+// applied, it needs no further one.
 func (u *update) rewriteEffects(c Candidate) []string {
 	if !c.Rewritten || c.Commit.ID == u.rec.Source.Applied.ID {
 		return nil
@@ -20,6 +22,7 @@ func (u *update) rewriteEffects(c Candidate) []string {
 // approval.
 func (u *update) approved(c Candidate, effects []string) bool {
 	s := &u.Source
+	// An approval is bound to one commit, and to the effects that the operator has reviewed.
 	isCovered := s.Approval != nil && s.Approval.Commit == c.Commit.ID && isSubset(effects, s.Approval.Effects)
 	if len(effects) == 0 || isCovered {
 		return true

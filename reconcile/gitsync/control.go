@@ -59,11 +59,13 @@ func Track(rec *state.Record, obs state.Observed, now time.Time) *state.UpdateSo
 		s.Suspension = nil
 		u.event(state.Info, "the suspension of the Git source has expired", "")
 	}
+	// There is no rollout to track, or an operator has replaced the commit's spec.
 	if !s.RollingOut || rec.Spec.Digest() != s.Digest {
 		return u.command()
 	}
 	plan := planner.Diff(rec.Spec, rec, obs)
 	failure := slices.IndexFunc(plan.Blocked, func(o planner.Blocker) bool {
+		// Neither ends without an operator: the change is impossible, or concerns a database that was in use.
 		if o.Code == state.CodeUnsupportedChange || o.Code == state.CodeChangeHeld {
 			return true
 		}

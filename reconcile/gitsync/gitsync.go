@@ -36,6 +36,7 @@ func Rules(rec *state.Record, bootstrap *spec.Source) *spec.Source {
 	case rec.Spec == nil:
 		return bootstrap
 	case rec.Releasing():
+		// The servers are leaving ram's management.
 		return nil
 	}
 	return rec.Spec.Source
@@ -98,6 +99,7 @@ func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.
 	u.setHead(c)
 	switch {
 	case Suspended(rec, now), !rec.Admits(state.ToChange):
+		// The source is suspended, or the cluster is paused. Only the head is recorded.
 	case c.Applied(rec):
 		u.Source.Rejection = "" // the commit is already applied, even if this leader finds it invalid
 	case c.Invalid != "":
@@ -106,6 +108,8 @@ func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.
 		u.consider(c, plan)
 	}
 	if u.Accept != nil {
+		// Test whether the cluster state accepts the spec. If not, decide again with the commit marked as invalid,
+		// which rejects it without a plan. A stale update is no fault of the commit.
 		_, err := state.Transition(rec, state.Command{At: now, UpdateSource: &u.UpdateSource})
 		if err != nil && !errors.Is(err, state.ErrStale) {
 			c.Invalid = err.Error()
@@ -170,6 +174,8 @@ func (u *update) setHead(c Candidate) {
 		s.Approval = nil
 	}
 	s.Head = c.Commit
+	// Keep the record of the applied commit as it was accepted. An invalid commit has no spec, so HeadDigest remains
+	// that of the last valid one.
 	if c.Commit.ID == s.Applied.ID {
 		s.Head, s.HeadDigest = s.Applied, s.Digest
 	} else if c.Spec != nil {
@@ -200,10 +206,12 @@ func (u *update) consider(c Candidate, plan Planner) {
 	case overridden && digest != s.Digest:
 		s.Rejection = "" // the commit was known when the operator overrode it
 	case unchanged, overridden:
+		// No new revision is needed, so only a force-push needs approval.
 		if u.approved(c, u.rewriteEffects(c)) {
 			u.advance(c, unchanged)
 		}
 	case s.Failed != nil && s.Failed.Digest == digest:
+		// A spec that has failed is not tried again. The commit that failed has been reported already.
 		if s.Failed.Commit != c.Commit.ID {
 			u.reject(fmt.Sprintf("it has the same spec as commit %s, which failed: %s", state.ShortID(s.Failed.Commit), s.Failed.Reason))
 		}
@@ -213,7 +221,8 @@ func (u *update) consider(c Candidate, plan Planner) {
 	}
 }
 
-// advance accepts a commit that needs no new revision. If current is false, an existing override stays in effect.
+// advance accepts a commit that needs no new revision. current is set if the commit's spec is the one that the cluster
+// has, which ends an override. Otherwise the override stays in effect.
 func (u *update) advance(c Candidate, current bool) {
 	s := &u.Source
 	isNew := c.Commit.ID != s.Applied.ID
@@ -223,6 +232,7 @@ func (u *update) advance(c Candidate, current bool) {
 		return
 	}
 	changesCluster := endsOverride || s.Digest != c.Spec.Digest()
+	// The cluster got this spec from an operator, and may not have converged to it yet.
 	if current && changesCluster {
 		s.RollingOut = true
 	}
@@ -230,6 +240,7 @@ func (u *update) advance(c Candidate, current bool) {
 	if current {
 		s.Override = nil
 	}
+	// The commit shares the outcome of its spec. setApplied has cleared the failure of any other spec.
 	outcome := state.CommitSuccess
 	switch {
 	case s.Failed != nil:
@@ -264,6 +275,7 @@ func (u *update) apply(c Candidate, plan planner.Plan) {
 	// An occupied data directory needs an approval, so that merely emptying it does not create a server.
 	if i := slices.IndexFunc(rejections, func(o planner.Blocker) bool { return !o.AwaitsApply }); i >= 0 {
 		u.reject(rejections[i].Reason)
+		// PostgreSQL rejects the settings, so this spec is not planned again.
 		if rejections[i].StartFails {
 			s.Failed = &state.FailedCommit{Commit: c.Commit.ID, Digest: c.Spec.Digest(), Reason: rejections[i].Reason}
 		}
@@ -273,6 +285,7 @@ func (u *update) apply(c Candidate, plan planner.Plan) {
 		return
 	}
 	if len(rejections) > 0 {
+		// Only occupied data directories are left. Even with an approval, the files must be removed first.
 		u.reject(rejections[0].Reason)
 		return
 	}

@@ -11,6 +11,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// The head is the last commit that was fetched, and the applied commit is the last one that was accepted.
+// Source.HeadDigest and Source.Digest identify their specs. A rollout lasts from the acceptance until the cluster has
+// converged. An override is a spec that an operator has applied in place of the source's.
+
 // State is the relation between a cluster and its Git source.
 type State string
 
@@ -68,6 +72,7 @@ func StatusOf(rec *state.Record, rules *spec.Source, plan planner.Plan, now time
 		Commit: src.Applied.ID, CommitInfo: src.Applied, Head: src.Head.ID, HeadInfo: src.Head,
 	}
 	if o := src.Override; o != nil {
+		// The copy omits the digest, which is internal.
 		s.Override = &state.Override{By: o.By, At: o.At, Revision: o.Revision}
 	}
 	if Suspended(rec, now) {
@@ -115,6 +120,7 @@ func rolloutState(rec *state.Record, plan planner.Plan) (State, string) {
 		return OutOfSync, fmt.Sprintf("overridden by %s at %s with revision %d; commit that change (ramctrl spec pull SPEC), "+
 			"or undo it with ramctrl source resume", s.Override.By, stamp(s.Override.At), s.Override.Revision)
 	case s.Failed != nil && s.Failed.Digest == s.HeadDigest:
+		// A failure is current only while the head has the spec that failed.
 		return Failed, fmt.Sprintf("commit %s has failed: %s", state.ShortID(s.Failed.Commit), s.Failed.Reason)
 	case s.Head.ID == "":
 		return OutOfSync, "no commit has been fetched yet"
@@ -160,6 +166,7 @@ func CommitStatusOf(rec *state.Record, commit string, in Ancestry, plan planner.
 
 	specIsFromSource := rec.Spec != nil && rec.Spec.Digest() == source.Digest
 	applied := in.OfApplied && specIsFromSource
+	// A commit that has succeeded stays successful during the rollout of a later one.
 	rolledOut := !source.RollingOut || last.CommitState == state.CommitSuccess
 	rolloutFailed := source.Failed != nil && source.Failed.Digest == source.Digest
 	unapplied := in.OfHead && !in.OfApplied
@@ -179,6 +186,7 @@ func CommitStatusOf(rec *state.Record, commit string, in Ancestry, plan planner.
 		status.State = state.CommitFailure
 		status.Reason = fmt.Sprintf("commit %s is rejected: %s", source.Head.Short(), source.Rejection)
 	case head != "" && (in.OfHead || source.FetchError != nil):
+		// The commit waits with the head, or may be among those that cannot be fetched.
 		status.Reason = headReason
 	case in.OfHead || in.OfApplied:
 		status.Reason = rolloutReason

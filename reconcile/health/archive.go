@@ -29,6 +29,8 @@ var archiveRules = []rule{
 
 func checkArchive(c *cluster) List {
 	archive := c.obs.Nodes[c.rec.Primary].Report.Archive
+	// ArchiveProblem reports only a backlog that is old or large. For its own repositories, ram also reports any
+	// current failure.
 	problem := state.ArchiveProblem(archive)
 	severity := state.Warning // without a repository, the archive belongs to another tool
 	if archive != nil && len(c.rec.Spec.Repositories) > 0 {

@@ -84,6 +84,8 @@ func checkNewestBackups(c *cluster) (found List) {
 	return found
 }
 
+// checkRebuild reports the primary's finding that a new cluster could not be restored from the repository. Before the
+// first backup, that is expected.
 func checkRebuild(c *cluster) List {
 	problem := RebuildProblem(c.rec, c.obs.Nodes[c.rec.Primary].Report)
 	switch {
@@ -114,6 +116,8 @@ func lastScheduled(rec *state.Record, kind state.JobKind, block string) state.Op
 	return last
 }
 
+// checkFailedJobs reports each schedule whose latest backup or verification has failed. If there is none, it also
+// reports a failure of the backup that follows an upgrade or a restore.
 func checkFailedJobs(c *cluster) (found List) {
 	check := func(subject string, o state.Operation) {
 		if o.Outcome == state.OutcomeFailed {
@@ -177,9 +181,11 @@ func checkDatabaseDamage(_ string, list []state.CatalogBackup) List {
 	for _, b := range slices.Backward(list) {
 		switch {
 		case b.Unauthenticated, !b.Useful():
+			// The cluster cannot be restored from this backup, so it shows nothing about the present database.
 		case b.DatabaseDamage != "":
 			return warning("backup "+b.ID+" can be restored, but "+b.DatabaseDamage, state.RepairDatabase)
 		case !b.VerifiedAt.IsZero():
+			// A later verification without damage supersedes the findings of older backups.
 			return nil
 		}
 	}
@@ -206,10 +212,12 @@ func checkRetention(c *cluster) (found List) {
 	withoutJobs := *c.rec
 	withoutJobs.Operations = slices.DeleteFunc(c.rec.ActiveOperations(), func(o state.Operation) bool { return o.Job != nil })
 	for _, b := range c.rec.Spec.Backups {
+		// Admit returns the lock that would keep a deletion from starting, or nil.
 		conflict := withoutJobs.Admit(state.Job{Kind: state.JobPrune, Repository: b.Repository}.Claim())
 		if conflict == nil {
 			continue
 		}
+		// Retention would delete these backups, or the archived WAL that follows them (Standalone).
 		if due := backups.Prune(b, c.rec.Catalogs[b.Repository].Backups, c.obs.Now); len(due.Delete)+len(due.Standalone) > 0 {
 			message := fmt.Sprintf("the retention of backup %s is postponed, so repository %s keeps growing; %s",
 				b.Name, b.Repository, conflict)
@@ -219,6 +227,8 @@ func checkRetention(c *cluster) (found List) {
 	return found
 }
 
+// checkStalls reports the work of a node that makes no progress: a restore of its own data directory, the copy that it
+// stages for a restore operation, and its backup jobs. The first has no operation that could be canceled.
 func checkStalls(n node) (found List) {
 	check := func(work string, s *state.Stall, operation uint64) {
 		if s == nil {

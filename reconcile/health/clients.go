@@ -50,13 +50,15 @@ func checkEndpoint(c *cluster) List {
 }
 
 // EndpointProblem returns why applications may not reach the holder through the endpoint, or an empty string. rec must
-// have a spec.
+// have a spec. The endpoint is the cluster's one address for applications, and the holder is the node that serves it,
+// with a virtual IP address or a command.
 func EndpointProblem(rec *state.Record, obs state.Observed) string {
 	e := rec.Spec.Endpoint
 	if e == nil || !e.HasHolder() {
 		return ""
 	}
 	holder := rec.Endpoint.Node
+	// These nodes have the address of the active site. Another site may have its own.
 	var hosts []string
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		if endpointReport(obs, n.Name).HasAddress && e.AddressIn(n.Site) == e.AddressIn(rec.ActiveSite) {
@@ -75,6 +77,7 @@ func EndpointProblem(rec *state.Record, obs state.Observed) string {
 	case !obs.Nodes[holder].Reachable:
 		return "its holder, node " + holder + ", does not report"
 	case r.Term != rec.Endpoint.Term || lacksAddress:
+		// The endpoint's term increases with each change of the holder. The node reports the one in which it serves.
 		return "node " + holder + " does not hold it: " + cmp.Or(r.Problem, r.Waiting, "the move is in progress")
 	case r.Duplicate != "":
 		return fmt.Sprintf("besides node %s, the host with the hardware address %s has its address: remove it there",
@@ -86,6 +89,7 @@ func EndpointProblem(rec *state.Record, obs state.Observed) string {
 	case r.SessionError != "":
 		return fmt.Sprintf("a new connection from node %s gets no writable session: %s", holder, r.SessionError)
 	case r.WritableTerm != rec.Term:
+		// The last successful test connection predates the latest change of primary.
 		return "no connection through it has reached the new primary yet"
 	}
 	return ""

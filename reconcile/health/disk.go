@@ -41,6 +41,7 @@ func checkSpace(n node) (found List) {
 			continue
 		}
 		severity := state.Warning
+		// Only a file system with PostgreSQL's files stops the server when it is full.
 		if f.ForPostgres() && f.IsFull() {
 			severity = state.Failure
 		}
@@ -108,6 +109,7 @@ func (n node) walConsumer(wal pg.Bytes) consumer {
 		}
 	}
 	text := "WAL takes " + wal.Human()
+	// The archive or a slot is the cause only if it keeps more than half of the WAL. Otherwise the settings are.
 	switch {
 	case r.Archive != nil && r.Archive.Bytes > wal/2 && r.Archive.Bytes >= kept:
 		text += fmt.Sprintf(", of which %s wait to be archived", r.Archive.Bytes.Human())

@@ -46,20 +46,25 @@ func Of(rec *state.Record, obs state.Observed, plan planner.Plan, hasQuorum bool
 		c.nodes = append(c.nodes, n)
 		if n.view.Reachable && n.isMember() {
 			c.reachable = append(c.reachable, n)
+			// These are the conditions that the node has detected itself.
 			c.found = append(c.found, List(slices.Clone(n.view.Report.Conditions)).on(n.name)...)
 		}
 	}
 	for _, r := range rules {
 		c.apply(r)
 	}
+	// An alert is a condition whose start has been logged. The cluster state keeps that time.
 	for i, found := range c.found {
 		if alert, ok := rec.Alerts.Of(found.ID()); ok {
 			c.found[i].Since = alert.Since
 		}
 	}
+	// With sorts the list.
 	return c.found.With(nil)
 }
 
+// apply adds the conditions that one rule finds. A check of the cluster needs a spec, unless it is marked beforeSpec. A
+// check of a server needs a running server that has reported its diagnostics.
 func (c *cluster) apply(r rule) {
 	if r.onCluster != nil && (c.rec.Spec != nil || r.beforeSpec) {
 		c.found.add(r.code, r.onCluster(c))

@@ -29,6 +29,8 @@ var hostRules = []rule{
 	},
 }
 
+// checkHostNames returns one warning for the names that have no address from an earlier lookup, and one for those that
+// have.
 func checkHostNames(c *cluster) List {
 	check := func(hasAddress bool, effect string) List {
 		var names, nodes []string
@@ -92,6 +94,7 @@ func Defects(obs state.Observed) List {
 		return nil
 	}
 	remedy := fmt.Sprintf("install %s or later", slices.Max(fixes))
+	// Zero means that no release of this major version corrects the defect.
 	if slices.Contains(fixes, 0) {
 		remedy = "upgrade to a later major version"
 	}

@@ -53,6 +53,8 @@ func (l List) Warnings() List {
 // for the run, but is no problem that an operator must act on.
 func (l List) WithoutAdvancingRun() List {
 	return l.filter(func(c state.Condition) bool {
+		// A run is one execution of a plan. Its condition gets a Since only when a step has lasted long enough for an
+		// alert.
 		isAlert := !c.Since.IsZero()
 		return c.Code != runInProgress || isAlert
 	})
@@ -85,6 +87,8 @@ func (l List) OfNode(name string) (healthy bool, reason string) {
 			continue
 		}
 		r := ruleOf(c.Code)
+		// Other errors of a node make only the cluster unhealthy. onServer marks the periodic checks of the node's
+		// server.
 		concernsHealth := r.failsNode || r.onServer != nil
 		// A standby that waits for a new primary has only a notice, but is not healthy either.
 		fails := c.Code == NodeUnhealthy || (c.Severity == state.Failure && concernsHealth)

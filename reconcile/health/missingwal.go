@@ -9,6 +9,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A spool is the WAL that ramd receives in place of a standby that is replaying a backlog; such a standby does not
+// stream from the primary. Neither does one whose replication an operator has stopped (StopReceiver). Server.AwaitedWAL
+// is set while a starting server waits for the WAL that it needs to become consistent.
+
 // fetchPause is how long a standby may get no new WAL from the archive and still be shown as getting it.
 const fetchPause = 15 * time.Second
 
@@ -17,8 +21,9 @@ func fetchesFromArchive(r state.Report) bool {
 	return r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < min(r.NotStreamingFor, fetchPause)
 }
 
-// missingWALReason describes the WAL that a standby lacks, and how it will be obtained. It returns an empty string if the
-// primary can send it.
+// missingWALReason describes why a standby that should stream does not: its replay has not finished, or it lacks WAL,
+// in which case the text includes how that will be obtained. It also describes a standby that streams but accepts no
+// connections yet. It returns an empty string if none of these applies.
 func missingWALReason(node string, rec *state.Record, view, primary state.NodeView) string {
 	r := view.Report
 	assigned := rec.Assignments[node]
@@ -30,6 +35,7 @@ func missingWALReason(node string, rec *state.Record, view, primary state.NodeVi
 	if !view.Reachable || !shouldStream || r.NotStreamingFor == 0 {
 		return ""
 	}
+	// PostgreSQL connects to its upstream only after it has replayed its local WAL.
 	switch {
 	case r.Server.DamagedUpTo != 0:
 		return fmt.Sprintf("its WAL is damaged after %s, and has to be received again: check its disk", r.Server.ReplayLSN)
@@ -46,6 +52,8 @@ func missingWALReason(node string, rec *state.Record, view, primary state.NodeVi
 	if r.Server.AwaitedWAL != 0 && r.Server.AwaitedWAL >= primary.Report.Server.OldestWAL {
 		needs = fmt.Sprintf("it needs WAL that primary %s does not send", rec.Primary)
 	}
+	// missing is set if the standby cannot resume streaming: the WAL that it needs is gone, or it is on a later
+	// timeline.
 	missing := planner.MissingWAL(node, view, primary)
 	readsLocalWAL := view.Running() && r.Server.Recovery && !r.Server.AllWALRead
 	switch {
@@ -58,6 +66,7 @@ func missingWALReason(node string, rec *state.Record, view, primary state.NodeVi
 	case !missing && readsLocalWAL:
 		return "it is replaying its local WAL, and will stream afterwards"
 	case !missing || r.Server.Timeline > primary.Report.Server.Timeline:
+		// A standby on a later timeline has diverged, which the archive cannot repair.
 		return ""
 	case rec.Spec == nil || rec.Spec.Archive == nil:
 		return needs + ", and there is no archive: ramd will re-clone it"

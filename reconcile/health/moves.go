@@ -77,6 +77,8 @@ func checkMoveProblem(m state.Move, report state.MoveReport) List {
 }
 
 func checkMoveStopped(m state.Move, _ state.MoveReport) List {
+	// Reason is set only if the move has given up. That no longer matters once its block has been removed from the
+	// spec.
 	if m.Reason == "" || m.Stage == state.MoveRemove {
 		return nil
 	}
@@ -112,6 +114,9 @@ func checkMoveSchema(m state.Move, report state.MoveReport) List {
 		strings.Join(report.SchemaChanges, ", ")), remedy)
 }
 
+// checkComparison reports the latest comparison of the two sides, unless there is none, it has passed, or the move no
+// longer replicates. One that could not finish (Problem) is a warning. A difference is an error, and a new copy is
+// possible only while the origin serves.
 func checkComparison(m state.Move, _ state.MoveReport) List {
 	text := fmt.Sprintf("database %s: %s", m.Database, move.Describe(m.Comparison))
 	switch {
@@ -125,6 +130,8 @@ func checkComparison(m state.Move, _ state.MoveReport) List {
 	return failure(text, "correct the rows on the origin, and run ramctrl move compare "+m.Database)
 }
 
+// checkCutovers reports each move whose spec requests the side that does not serve, although no cutover is requested or
+// in progress, which means that it has failed. A move that is being copied, or no longer replicates, is omitted.
 func checkCutovers(c *cluster) (found List) {
 	for _, m := range c.rec.Moves {
 		isPending := m.Requested != "" || move.CutoverOf(c.rec, m) != nil

@@ -10,6 +10,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// node.unmet lists the failed and the missing checks of each node (package readiness): its own faults, then failed
+// connections, then checks without a result (Unknown). Only an entry for a connection has a Peer.
+
 const (
 	// NodeUnreachable is a member whose ramd does not report.
 	NodeUnreachable state.ConditionCode = "node_unreachable"
@@ -78,6 +81,7 @@ func checkReports(c *cluster) (found List) {
 			continue
 		}
 		message := "its ramd does not respond"
+		// A node that has never reported to this leader is not known to be down.
 		switch {
 		case n.view.Reported:
 		case c.hasQuorum:
@@ -111,6 +115,8 @@ func checkManualPromotion(n node) List {
 		"choose the writes to keep, as ramctrl plan describes")
 }
 
+// checkAgent reports the failure of the latest action of a node's ramd. A first failure is only a notice, unless a
+// retry cannot succeed.
 func checkAgent(n node) List {
 	p := n.view.Report.Problem
 	switch {
@@ -152,6 +158,7 @@ func (n node) firstUnmet(matches func(readiness.Unmet) bool) (list []readiness.U
 	return list
 }
 
+// checkNeeds reports the node's own faults, except those that another rule reports.
 func checkNeeds(n node) (found List) {
 	for _, u := range n.firstUnmet(func(u readiness.Unmet) bool { return u.Peer == "" }) {
 		_, isFull := n.view.Report.FullDisk()

@@ -31,6 +31,8 @@ func checkPause(c *cluster) List {
 	return notice(text+": nothing is changed and no failover happens until ramctrl resume", "")
 }
 
+// checkRestore describes a restore that is held, has stopped writes, or prepares its copy while the cluster still
+// serves. A held restore has reached its target, and waits for an operator to commit it.
 func checkRestore(c *cluster) List {
 	const discarded = "writes are accepted, but are discarded when it is committed"
 	offline, stopsWrites := restore.StopsWrites(c.rec)
@@ -55,6 +57,7 @@ func checkRestore(c *cluster) List {
 
 func checkUpgrade(c *cluster) List {
 	deadline := majorupgrade.Deadline(c.rec)
+	// There is a deadline only while a standby, the fallback, is kept on the old version for a rollback.
 	if deadline.IsZero() {
 		return nil
 	}

@@ -72,6 +72,7 @@ func (c CutOff) String() string {
 // CutOffOf returns nil unless the node that has made the observations is in a passive site, and no node of the active
 // site responds to it.
 func CutOffOf(rec *state.Record, obs state.Observed) *CutOff {
+	// Without a quorum, obs.Leader is not a Raft leader, but the node that responds.
 	if rec.Spec == nil || !rec.Passive(obs.Leader) {
 		return nil
 	}
@@ -84,9 +85,11 @@ func CutOffOf(rec *state.Record, obs state.Observed) *CutOff {
 }
 
 func checkPrimary(c *cluster) List {
+	// checkQuorum and checkFailover report these. The cluster state has no primary during a failover.
 	if !c.hasQuorum || c.rec.Primary == "" {
 		return nil
 	}
+	// WaitingFor is set if the primary has failed and something prevents a failover, such as too few standbys.
 	if waiting := failover.Decide(c.rec, c.obs).WaitingFor; waiting != "" {
 		return failure("THE PRIMARY HAS FAILED, and no standby is being promoted", waiting)
 	}
@@ -100,6 +103,8 @@ func checkPrimary(c *cluster) List {
 // whose ramd does not respond may still accept writes, so that alone is no reason.
 func NoPrimaryReason(rec *state.Record, obs state.Observed) string {
 	initialized := rec.Spec != nil && rec.SystemID != 0
+	// No primary is expected before the first one was created, during a failover, or once the servers leave ram's
+	// management.
 	if !initialized || rec.Primary == "" || rec.Releasing() {
 		return ""
 	}
@@ -144,6 +149,8 @@ func checkCommits(c *cluster) List {
 		remedy += ". An operator " + stopped
 	}
 	t := rec.Topology()
+	// The primary's zone has enough standbys, but commits wait for another zone, because they must survive the loss of
+	// this one.
 	zoneSuffices := len(t.InZoneOf(rec.Primary)) > rec.Spec.Replication.SyncStandbys
 	if t.SurvivesZone() && zoneSuffices && rec.SingleZone() == "" {
 		remedy += `. If the link between the zones is down, survive = "node" lets commits continue in one zone`
@@ -154,8 +161,9 @@ func checkCommits(c *cluster) List {
 // commitWaitLimit is how long one commit may wait for standbys that appear to replicate.
 const commitWaitLimit = 10 * time.Second
 
-// BlockedWritesReason describes the standbys for which commits wait, if too few of them replicate or a commit has exceeded
-// commitWaitLimit. Otherwise it is empty.
+// BlockedWritesReason describes the standbys for which commits wait, if too few of them replicate or a commit has
+// exceeded commitWaitLimit. Otherwise it is empty. The sync set is the list of standbys of which K must confirm each
+// commit.
 func BlockedWritesReason(rec *state.Record, obs state.Observed) string {
 	set, replicating := AwaitedStandbys(rec, rec.Sync.Target()), SyncStandbysOf(rec, obs).Replicating
 	primary, members := obs.Nodes[rec.Primary], strings.Join(set.Members, ", ")

@@ -71,6 +71,8 @@ var planRules = []rule{
 	},
 }
 
+// checkRejectedSettings reports settings with which PostgreSQL does not start, or which it rejects at a reload. That is
+// an error if it blocks the plan.
 func checkRejectedSettings(n node) List {
 	rejected := cmp.Or(n.view.Report.Rejected, n.view.Report.RejectedReload)
 	if rejected == nil {
@@ -113,6 +115,7 @@ func checkOverrides(c *cluster) List {
 	for _, o := range pgconf.Overrides(c.rec.Spec, primary.Report.Diagnostics.RoleSettings) {
 		isDrift := o.Revert || o.Kept
 		rejectsWrites := o.ReadOnly && o.Global()
+		// checkWrites and checkSettings report those that make all sessions read-only or are unsafe.
 		if !isDrift && !rejectsWrites && o.Unsafe == "" {
 			list = append(list, o.Describe())
 		}
@@ -130,6 +133,8 @@ func checkHeldChanges(c *cluster) List {
 	return failure(strings.Join(reasons, "; "), "")
 }
 
+// checkBlockers reports the reasons why the plan cannot continue, except those that are conditions already, such as an
+// unreachable node.
 func checkBlockers(c *cluster) (found List) {
 	for _, b := range c.plan.Blocked {
 		if b.Code == state.CodeChangeHeld { // it has its own rule
@@ -152,6 +157,8 @@ func (c *cluster) isIdle() bool {
 	return len(c.plan.Blocked) == 0 && nothingToDo
 }
 
+// checkRun reports a run, which is one execution of a plan, unless it only waits. The severity is an error, so that
+// scripts which poll the health check wait for the run.
 func checkRun(c *cluster) List {
 	run := c.rec.Run
 	if run == nil || c.isIdle() {

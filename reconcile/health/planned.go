@@ -34,6 +34,8 @@ func (c *cluster) hasPlannedWork(node string) bool {
 	if _, stopped := rec.StoppedReplication[node]; stopped || rec.Releasing() {
 		return true
 	}
+	// An operation counts, unless it is a background job such as a backup, or only waits: for an operator or a deadline
+	// (Settled), for its scheduled time, or for a maintenance window (Run.Window).
 	scheduled := switchover.Scheduled(rec)
 	for _, op := range rec.ActiveOperations() {
 		waits := op.Phase.Settled || scheduled != nil && scheduled.ID == op.ID
@@ -47,10 +49,13 @@ func (c *cluster) hasPlannedWork(node string) bool {
 	if rec.Run == nil || rec.Run.Window != nil {
 		return false
 	}
+	// A run is one execution of a plan. One that the leader has started by itself (TriggerReconcile) is a repair,
+	// unless it restarts a server or copies logical slots.
 	isElective := func(s state.RunStep) bool { return s.Kind == state.StepRestart || s.Kind == state.StepSlots }
 	return rec.Run.Trigger != state.TriggerReconcile || slices.ContainsFunc(rec.Run.Steps, isElective)
 }
 
+// hasLostNode reports whether a member is unreachable. A new leader first gives the members time to report.
 func (c *cluster) hasLostNode() bool {
 	for name := range c.rec.Members {
 		view := c.obs.Nodes[name]
@@ -61,7 +66,9 @@ func (c *cluster) hasLostNode() bool {
 	return false
 }
 
-// hasLongWork reports whether work whose duration grows with the data justifies a condition.
+// hasLongWork reports whether work whose duration grows with the data justifies a condition. A restore that has stopped
+// writes and work on the primary justify any condition. Work on other nodes does not justify an outage. node is empty
+// for a condition of the whole cluster.
 func (c *cluster) hasLongWork(effect plannedEffect, node string) bool {
 	if _, stopped := restore.StopsWrites(c.rec); stopped || isBusy(c.obs.Nodes[c.rec.Primary]) {
 		return true
@@ -85,6 +92,7 @@ func (c *cluster) hasLongWork(effect plannedEffect, node string) bool {
 func isBusy(view state.NodeView) bool {
 	r := view.Report
 	activity := r.Activity
+	// A restore prepares its copy of the data in the background, which has its own activity.
 	if activity == nil && r.Staging != nil {
 		activity = r.Staging.Activity
 	}

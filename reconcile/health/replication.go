@@ -44,6 +44,8 @@ func checkZones(c *cluster) List {
 	return failure(state.DescribeSingleZone(zone), "start a standby in another zone, or repair the link to it")
 }
 
+// checkSyncSet reports that commits wait for fewer standbys than the spec demands. K is the number for which they wait
+// now. The condition is meaningless while no primary accepts writes.
 func checkSyncSet(c *cluster) List {
 	wanted := c.rec.Spec.Replication
 	k := c.rec.Sync.Current.K
@@ -71,6 +73,8 @@ func (c *cluster) primaryIsRestoring() bool {
 	return inProgress || activity != nil && activity.Step == state.StepRestore
 }
 
+// checkCopies reports a primary whose WAL reaches only a WAL witness, which confirms commits but has no data files. If
+// no witness streams either, other rules apply.
 func checkCopies(c *cluster) List {
 	primary := c.obs.Nodes[c.rec.Primary]
 	streams := func(name string) bool { return c.obs.Nodes[name].StreamingFrom(c.rec.Assignments[name].Upstream()) }
@@ -99,6 +103,7 @@ func checkLag(n node) List {
 	checkLink := "check its disk, and the network from node " + upstream
 	set := n.rec.Sync.Target()
 	isSynchronous := slices.Contains(set.Members, n.name)
+	// Lags compares it with the position that the other standbys have confirmed, and not with the primary.
 	if isSynchronous && n.obs.Lags(n.rec, n.name) {
 		return warning(fmt.Sprintf("it is %s behind the acknowledged commits, so it cannot take over from another standby "+
 			"at once", n.view.CommitLag), checkLink)
@@ -108,6 +113,7 @@ func checkLag(n node) List {
 	i := slices.IndexFunc(senders, func(s pg.WALSender) bool { return s.Application == pg.ApplicationName(n.name) })
 	streams := i >= 0 && source.Running() && n.view.Running()
 	isDelayed := n.rec.Assignments[n.name].Delay != 0
+	// A standby that does not stream has another condition, and a delayed one lags on purpose.
 	if !streams || isDelayed {
 		return nil
 	}
@@ -115,6 +121,7 @@ func checkLag(n node) List {
 	unreceived := sender.FlushLSN.Behind(source.Report.Server.LSN)
 	unreplayed := sender.ReplayLSN.Behind(sender.FlushLSN)
 	late := spec.Duration(sender.ReplayLag.Round(time.Second))
+	// ReplayLag includes the time for receiving the WAL, so the larger backlog shows the cause.
 	receivesSlowly := unreceived > unreplayed
 	switch {
 	case receivesSlowly && isSynchronous && sender.ReplayLag > syncLagLimit:

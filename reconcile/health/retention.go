@@ -18,6 +18,7 @@ import (
 // standby names the session or slot behind it.
 func checkHorizon(c *spec.Cluster, r state.Report) List {
 	h := r.Diagnostics.Horizon
+	// The horizon is the object that holds the oldest transaction ID. A young one is normal.
 	if h == nil || !h.Old() {
 		return nil
 	}
@@ -43,11 +44,13 @@ func describeHolder(c *spec.Cluster, r state.Report, h pg.Horizon) string {
 	case pg.HorizonFeedback:
 		return fmt.Sprintf("replication connection %q (end its oldest query, or disconnect it)", h.Name)
 	}
+	// The remaining kinds are slots.
 	slot, slots := pg.Slot{Name: h.Name}, slices.Concat(r.Server.Slots, r.Server.LogicalSlots)
 	if i := slices.IndexFunc(slots, func(s pg.Slot) bool { return s.Name == h.Name }); i >= 0 {
 		slot = slots[i]
 	}
 	holder, remedy := describeSlot(c, r, slot)
+	// An active slot with hot_standby_feedback only passes on the horizon of a standby, so the remedy lies there.
 	switch node := nodeOfSlot(c, slot.Name); {
 	case h.Kind != pg.HorizonSlotFeedback || !slot.Active:
 	case node != "":
@@ -61,7 +64,9 @@ func describeHolder(c *spec.Cluster, r state.Report, h pg.Horizon) string {
 	return fmt.Sprintf("%s (%s)", holder, remedy)
 }
 
-// describeSlot describes a slot and its user, and returns the action that makes the slot advance.
+// describeSlot describes a slot and its user, and returns the action that makes the slot advance. pg.ConflictSlot is
+// PostgreSQL's own, and SQL cannot drop it. An inactive logical slot on a standby may be the copy that ram keeps for a
+// failover.
 func describeSlot(c *spec.Cluster, r state.Report, s pg.Slot) (holder, remedy string) {
 	holder = "replication slot " + s.Name
 	switch node := nodeOfSlot(c, s.Name); {

@@ -13,11 +13,18 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A node's assignment is its desired state. A standby is detached while it is assigned no upstream, as in a failover,
+// and cascaded if its upstream is another standby. StopReceiver is set if an operator has stopped its replication. A
+// WAL witness stores and confirms WAL without running PostgreSQL. A spool is the WAL that ramd receives in place of a
+// standby that is still replaying a backlog. Report.Problem is a failed action of the node's ramd.
+
 // checkRole reports a node that does not work in its assigned role, with the most specific reason that is known.
 func checkRole(n node) List {
 	if n.view.Report.ManualPromotion != nil {
 		return nil // see checkManualPromotion
 	}
+	// The report may predate a long action such as a clone. Displayed discards the state of a server that has stopped
+	// since.
 	displayed := *n.view
 	displayed.Report = displayed.Report.Displayed()
 	n.view = &displayed
@@ -40,6 +47,7 @@ func checkRole(n node) List {
 		return failure("it receives no WAL, and needs a restart because its binaries were replaced",
 			"run ramctrl restart "+n.name)
 	case reason == state.ReplicationStopped:
+		// An operator has stopped it, so the logs have no cause.
 		return failure(reason, "")
 	}
 	return failure(reason, seeLogs(n.name))
@@ -65,6 +73,7 @@ func (n node) roleProblem() string {
 	return n.serverProblem()
 }
 
+// walStoreProblem returns why a WAL witness confirms no commits, or an empty string.
 func (n node) walStoreProblem() string {
 	store := n.view.Report.WALStore
 	switch {
@@ -88,6 +97,8 @@ func (n node) serves() bool {
 	case !r.Server.Recovery:
 		return assigned.Role() == state.RolePrimary && r.OpenToApplications()
 	case assigned.Delay != 0 && !assigned.StopReceiver:
+		// A delayed standby need not stream while it waits to replay the WAL that it has. Follows would also accept a
+		// standby whose replication is stopped, which must be reported.
 		return n.view.Follows(assigned)
 	}
 	return assigned.Role() == state.RoleStandby && n.view.StreamingFrom(assigned.Upstream())
@@ -108,6 +119,7 @@ func (n node) serverProblem() string {
 	case isPrimary:
 		return unhealthyReason(state.RolePrimary, assigned, n.view.SinceReport)
 	}
+	// This comes first, because a standby that lacks WAL may be unable to finish its startup.
 	if reason := missingWALReason(n.name, n.rec, *n.view, n.obs.Nodes[n.rec.Primary]); reason != "" {
 		return reason
 	}
@@ -115,6 +127,7 @@ func (n node) serverProblem() string {
 		return notRunningReason(r, assigned)
 	}
 	if assigned.Detached() {
+		// A failover waits for each standby to confirm that it accepts no more WAL from the old primary: its promise.
 		if reason := failover.NotPromisedReason(n.rec, n.obs, n.name); reason != "" {
 			return reason
 		}
@@ -142,7 +155,8 @@ func notRunningReason(r state.Report, assigned state.Assignment) string {
 	return "PostgreSQL is stopped"
 }
 
-// unhealthyReason returns the reason why a node is unhealthy although its server was running at its last report.
+// unhealthyReason returns the reason why a node is unhealthy although its server was running at its last report. role
+// is the one that it had in that report.
 func unhealthyReason(role state.Role, assigned state.Assignment, sinceReport time.Duration) string {
 	switch {
 	case assigned.Role() == "":
@@ -154,6 +168,7 @@ func unhealthyReason(role state.Role, assigned state.Assignment, sinceReport tim
 		return fmt.Sprintf("it was the primary when it last reported, %s ago, and is now assigned to be a standby",
 			spec.Duration(sinceReport.Round(100*time.Millisecond)))
 	case assigned.Upgrade() != nil && assigned.Detached() && assigned.Duty.Replay.CatchUpTo != 0:
+		// It is to receive the last WAL of the primary, which has stopped for the upgrade.
 		return "it takes part in a major upgrade"
 	case assigned.StopReceiver:
 		return state.ReplicationStopped
@@ -192,12 +207,15 @@ func (n node) outdatedReason(isStandby bool) string {
 	case age > reportLimit:
 		return fmt.Sprintf("its last report is %s old", spec.Duration(age.Round(100*time.Millisecond)))
 	case n.name == rec.Primary && rec.Spec != nil && silence > rec.Spec.Failover.Detect.Std()/2:
+		// Half of the time after which a failover begins has passed.
 		return fmt.Sprintf("it has sent no heartbeat for %s", spec.Duration(silence.Round(10*time.Millisecond)))
 	case n.view.Report.ReleasedTo != "": // a released standby replicates under another application name
 	case obs.ReceiverHangs(rec, n.name):
 		return fmt.Sprintf("its WAL receiver hangs, and %s sends it no WAL: run ramctrl restart %s", senderTitle, n.name)
 	case !isStandby, assigned.Delay != 0:
+		// The remaining cases concern standbys that must stream at all times.
 	case sender.Running() && sender.SinceReport < age && !sender.Report.Server.SendsTo(n.name):
+		// The upstream's report is newer than the standby's own.
 		return senderTitle + " sends it no WAL"
 	case assigned.Cascaded() && obs.StreamLost(assigned.Upstream().Node, rec.Primary):
 		return fmt.Sprintf("its upstream, %s, receives no WAL", senderTitle)

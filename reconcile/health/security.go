@@ -72,6 +72,7 @@ func checkExpiry(n node) (found List) {
 func checkTLS(c *cluster) List {
 	for _, n := range c.nodes {
 		problem := n.view.Report.TLSProblem
+		// The spec requires ramd to set up TLS, but it has not been turned on for this node, because of its problem.
 		if problem != "" && c.rec.Assignments[n.name].TLS == state.TLSOff && c.rec.Spec.ManagesTLS() {
 			return warning("CONNECTIONS BETWEEN THE NODES ARE NOT ENCRYPTED because of node "+n.name+": "+problem, "")
 		}
@@ -115,6 +116,7 @@ func checkKeys(c *cluster) List {
 	file := "/etc/ram/" + rec.Cluster + ".key"
 	switch {
 	case len(ids) == 0:
+		// No reachable node has a key, so there is nothing to compare.
 		return nil
 	case len(without) > 0:
 		return warning(have(without)+" no cluster key",
@@ -124,6 +126,7 @@ func checkKeys(c *cluster) List {
 	case len(ids) > 1:
 		return warning("the nodes have different cluster keys", "copy the latest file, usually "+file+", to every host")
 	case len(keeping) > 0 && !unreachable:
+		// An unreachable node might have only the old key, so the advice to drop it waits until all nodes report.
 		return warning("all nodes have the new cluster key, and "+have(keeping)+" the old one too; a host that joins with a "+
 			"copy of their key file would still trust the old key", "run ramctrl keygen --drop-old "+file+" on "+theirHosts(keeping))
 	case !ids[rec.Secrets.CA.KeyID] && !rec.Rotation.InProgress():

@@ -145,12 +145,14 @@ func checkWrites(c *spec.Cluster, r state.Report) List {
 	// The source with the highest precedence applies: ALTER ROLE ALL, ALTER SYSTEM, postgresql.conf, then the spec.
 	for _, o := range pgconf.Overrides(c, r.Diagnostics.RoleSettings) {
 		if o.Global() && o.Name == pgconf.ReadOnlySetting {
+			// An explicit off hides the sources below it.
 			if !o.ReadOnly {
 				return nil
 			}
 			return failure(o.Describe(), "")
 		}
 	}
+	// KeptDrift has the manual changes of the configuration files that ramd does not revert.
 	for _, x := range r.KeptDrift {
 		if strings.EqualFold(x.Name, pgconf.ReadOnlySetting) {
 			if !pgconf.IsReadOnly(pgconf.ReadOnlySetting, x.Have, c.Postgres.Version) {
@@ -169,6 +171,7 @@ func checkWrites(c *spec.Cluster, r state.Report) List {
 }
 
 func checkStorage(_ *spec.Cluster, r state.Report) List {
+	// A fault is uncertain if the server log is the only evidence, because any user can raise an error with any text.
 	fault, certain := r.StorageFault()
 	switch {
 	case fault == "":
@@ -196,6 +199,7 @@ func checkReplay(_ *spec.Cluster, r state.Report) List {
 	switch {
 	case s.ReplayWait == pg.ReplayWaitRestore && s.ReplayWaitFor <= stuckLimit: // a distant archive can be this slow
 	case s.ReplayStuck() && r.StuckRestart != nil:
+		// ramd has restarted the standby for this reason already, and does not do so again.
 		return failure(fmt.Sprintf("WAL replay is stuck again after a restart, at %s: %s", s.ReplayLSN, s.ReplayWait.Cause()),
 			seeLogs(r.Node)+", and remove the cause or run ramctrl reinit "+r.Node)
 	case s.ReplayStuck() && s.ReplayWaitFor > stuckLimit:
@@ -218,6 +222,7 @@ func checkProcesses(_ *spec.Cluster, r state.Report) List {
 func checkSettings(c *spec.Cluster, r state.Report) List {
 	var unsafe []string
 	for _, o := range pgconf.Overrides(c, r.Diagnostics.RoleSettings) {
+		// A setting that ramd is about to reset is reported as drift.
 		if o.Unsafe != "" && !o.Revert {
 			unsafe = append(unsafe, o.Describe())
 		}
@@ -234,6 +239,8 @@ func firstOverrides(list []string) []string {
 	return append(list[:limit], "ramctrl plan lists more such settings")
 }
 
+// checkChecks reports that ramd's periodic checks fail: those of the server as an error, and those of the databases as
+// a warning. An empty message yields no condition.
 func checkChecks(_ *spec.Cluster, r state.Report) List {
 	if r.Databases != nil && r.Diagnostics.Error == "" {
 		return warning(r.Databases.Error, seeLogs(r.Node))

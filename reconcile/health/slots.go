@@ -30,6 +30,8 @@ func checkLostSlots(c *cluster) (found List) {
 	return found
 }
 
+// checkSlotCopies reports the standbys that lack a usable copy of a logical slot, or cannot advance their copies.
+// Without a copy, a consumer loses its position in a failover. An empty message yields no condition.
 func checkSlotCopies(c *cluster) (found List) {
 	for _, name := range CopyHolders(c.rec, c.obs) {
 		r := c.obs.Nodes[name].Report
@@ -52,6 +54,8 @@ func CopyHolders(rec *state.Record, obs state.Observed) (nodes []string) {
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		view := obs.Nodes[n.Name]
 		runsAsStandby := n.Name != rec.Primary && view.Running() && view.Report.Server.Recovery
+		// Only a node that can become the primary needs them. One that a major upgrade has left on the old version
+		// cannot.
 		if runsAsStandby && n.Promotable() && !rec.OnOldVersion(n.Name) {
 			nodes = append(nodes, n.Name)
 		}

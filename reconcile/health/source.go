@@ -18,6 +18,8 @@ var sourceRules = []rule{
 	},
 }
 
+// checkHead reports why the latest commit of the Git source, its head, cannot be applied. An unreachable source is left
+// to checkFetch.
 func checkHead(c *cluster) List {
 	const remedy = "push a commit that corrects or reverts it, or repair the host; see ramctrl source status"
 	s := c.rec.Source
@@ -28,6 +30,7 @@ func checkHead(c *cluster) List {
 	case s.Rejection != "":
 		return failure("commit "+s.Head.Short()+" is rejected: "+s.Rejection, remedy)
 	case s.Failed != nil && s.Failed.Digest == s.HeadDigest && s.Override == nil:
+		// The failure matters only while the head has that spec, and no operator has applied another one in its place.
 		return failure("commit "+state.ShortID(s.Failed.Commit)+" has failed: "+s.Failed.Reason, remedy)
 	}
 	return nil

@@ -9,6 +9,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// An alert is a condition whose start has been logged as an event; the cluster state keeps it until the condition ends.
+// A notice is a condition with the severity Info. The rule of a condition (ruleOf) determines its delays and
+// exemptions.
+
 // Tracker turns the changes of the list of conditions into changes of the alerts. It remembers only how long each
 // condition has lasted, so a new leader restarts the delays, but repeats no event. The zero Tracker is ready for use. It
 // is not safe for concurrent use.
@@ -35,6 +39,7 @@ func (t *Tracker) Update(rec *state.Record, obs state.Observed, list List, now t
 	t.current = map[state.ConditionID]episode{}
 	for _, found := range list {
 		_, isDuplicate := t.current[found.ID()]
+		// An open alert ends when its condition becomes a notice, unless the rule has lastsAsNotice.
 		isUntrackedNotice := found.Severity == state.Info && !ruleOf(found.Code).lastsAsNotice
 		if isDuplicate || isUntrackedNotice {
 			continue
@@ -87,6 +92,8 @@ func (e *episode) advance(c *cluster, found state.Condition, now time.Time) bool
 		// A lost host is a more likely cause than the planned work.
 		e.planned = (e.planned || c.hasPlannedWork(found.Node)) && !c.hasLostNode()
 	}
+	// The delay restarts while a long action such as a clone justifies the condition, or while another error explains
+	// it.
 	isExpected := e.planned && c.hasLongWork(r.planned, found.Node)
 	isExplained := r.symptom && c.found.explains(found, e.since)
 	if isExpected || isExplained || found.Severity == state.Info {
@@ -102,6 +109,7 @@ func (e *episode) advance(c *cluster, found state.Condition, now time.Time) bool
 // explains reports whether the list has another error that is the likely cause of a symptom: one of the same node, or
 // any for a symptom of the whole cluster. Of two symptoms, the earlier one explains the later.
 func (l List) explains(symptom state.Condition, since time.Time) bool {
+	// Earlier refers to the order of the list, which is that of the rules. The symptom itself is in the list too.
 	isEarlier := true
 	for _, other := range l.Errors() {
 		if other.ID() == symptom.ID() {
@@ -126,6 +134,7 @@ func hasChanged(rec *state.Record, alert state.Alert, found state.Condition) boo
 	if alert.Event.Severity == state.Warning && found.Severity == state.Failure {
 		return true
 	}
+	// For a rule with repeats, each new message has another cause.
 	if !ruleOf(found.Code).repeats {
 		return false
 	}
@@ -139,11 +148,15 @@ func (c *cluster) mayLast(id state.ConditionID) bool {
 	n := c.node(cmp.Or(id.Node, c.rec.Primary))
 	switch {
 	case id.Node == "":
+		// For a condition of the whole cluster, only the rule can decide, by the state of the primary.
 	case !n.isMember():
+		// The node was removed, and its conditions end with it.
 		return false
 	case !n.view.Reachable:
 		return true
 	case r.onServer != nil && !isDiagnosed(c.rec.Spec, n.view.Report):
+		// The server has not been checked. That leaves the condition open unless the node is no longer meant to have a
+		// server.
 		return c.rec.Assignments[n.name].HoldsData()
 	}
 	return r.uncertain != nil && r.uncertain(n)
@@ -153,6 +166,8 @@ func (c *cluster) mayLast(id state.ConditionID) bool {
 func startEvent(rec *state.Record, c state.Condition) state.Event {
 	r := ruleOf(c.Code)
 	if r.logged {
+		// The change that caused the condition has logged an event itself. The alert refers to that one instead of a
+		// second.
 		isCause := func(e state.Event) bool { return e.Kind == r.kind && e.Severity == state.Failure }
 		if cause, found := rec.LastEventOf(isCause); found {
 			return cause

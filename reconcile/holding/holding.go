@@ -11,6 +11,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// The endpoint is the cluster's one address for applications, and its holder is the node that serves it. A pooled
+// endpoint leads to a PgBouncer, so any data node can hold it. The terms in this file, other than that of PrimaryLease,
+// are those of state.EndpointHolder, which increase with each change of the holder.
+
 // Grant is the leader's response to a heartbeat. The zero Grant is no response.
 type Grant struct {
 	// Holder and Revision are from the leader's cluster state.
@@ -61,6 +65,7 @@ func Decide(rec *state.Record, h Host, now time.Time) (action Action, until time
 	case successorServes && notTheHolder:
 		return Release, time.Time{}
 	case hasServed && rec.Endpoint.Node != "" && addressOf(rec, rec.Endpoint.Node) != addressOf(rec, h.Node):
+		// The endpoint has moved to a site with another address.
 		return Release, time.Time{} // no successor would reset the connections that it accepts meanwhile
 	case notTheHolder:
 		// Until the next holder serves, this host refuses connections. If no host had the address, they would be

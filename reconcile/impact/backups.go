@@ -40,6 +40,7 @@ func repositories(before, after *spec.Cluster) []pair[spec.Repository] {
 	for _, r := range after.Repositories {
 		isNew := isWritten(after, r) && !isWritten(before, r)
 		if i >= 0 && isNew && r.Encryption == nil {
+			// Treat the repository as if it had been encrypted, so that the rule for removed encryption applies.
 			encrypted := r
 			encrypted.Encryption = before.Repositories[i].Encryption
 			pairs = append(pairs, pair[spec.Repository]{object: "repository " + r.Name, was: encrypted, is: r})

@@ -85,10 +85,12 @@ func undeclaredPrivileges(t target, next []string) []string {
 
 // grants pairs the privileges on each target that after manages, in the databases that are in both specs.
 func grants(before, after *spec.Cluster) (pairs []pair[grant]) {
+	// Both sides use the new names of roles, so that a rename does not appear to revoke anything.
 	renamed := func(role string) string { return newRoleName(after, role) }
 	for _, db := range databases(before, after) {
 		was, earlierTargets := grantsIn(db.was, before.Postgres.Version, renamed)
 		is, targets := grantsIn(db.is, after.Postgres.Version, func(role string) string { return role })
+		// A target that has lost its own block may now get the privileges declared for its whole schema.
 		for _, t := range append(targets, missing(earlierTargets, targets)...) {
 			next, managed := privilegesOn(is, t)
 			if !managed {

@@ -118,6 +118,8 @@ func (t table[T]) effects(before, after *spec.Cluster) (effects []Effect) {
 	for _, p := range t.pairs(before, after) {
 		for _, r := range t.rules {
 			isForRemoval := r.when == blockRemoved || r.when == setAbsent
+			// A rule that has no effect function is left to the planner. A removed block has no new values, so only
+			// the rules for a removal apply to it.
 			if r.effect == nil || p.removed != isForRemoval {
 				continue
 			}

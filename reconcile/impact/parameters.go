@@ -111,6 +111,7 @@ var serverParameterRules = table[parameters]{
 			paths: serverPaths, impact: spec.ImpactWeaken, when: "archive_command is disabled",
 			effect: func(c change[parameters]) string {
 				archives := func(of *spec.Cluster, p parameters) bool {
+					// With an archive block, ramd turns archiving on and runs the command itself.
 					runs := of.Archive != nil || cmp.Or(p.get("archive_mode"), "off") != "off"
 					return runs && p.get("archive_command")+p.get("archive_library") != ""
 				}
@@ -153,6 +154,7 @@ func sessionParameters(before, after *spec.Cluster) []pair[parameters] {
 	server := after.Postgres.Parameters
 	for _, r := range roles(before, after) {
 		add(r.object, r.removed, r.was.Parameters, r.is.Parameters, server)
+		// A role's setting also overrides that of each database.
 		for _, db := range after.Databases {
 			add(r.object, r.removed, r.was.Parameters, r.is.Parameters, server, db.Parameters)
 		}
@@ -239,6 +241,7 @@ var sessionParameterRules = table[parameters]{
 			effect: func(c change[parameters]) string {
 				durability := func(p parameters) int {
 					weaker := []string{"remote_write", "local", "off"}
+					// The safe values, and an unset parameter, are not in the list, and so rank highest.
 					return -slices.Index(weaker, p.get("synchronous_commit"))
 				}
 				return textIf(durability(c.is) < durability(c.was),

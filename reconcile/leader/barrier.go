@@ -34,6 +34,8 @@ func (l *Leader) Barrier(ctx context.Context) state.Observed {
 	if o == nil {
 		return state.Observed{}
 	}
+	// Agents stamp each observation with the latest epoch that they have received, so one with the new epoch began
+	// after this call.
 	epoch := state.Epoch{Leadership: o.id, Number: o.epoch.Add(1)}
 	if l.cfg.PushEpoch != nil {
 		for name := range l.cfg.Store.Record().Members {

@@ -34,7 +34,8 @@ func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 			Str("reason", next.Complete.Decision.Decision.Reason).Msg("a new primary was chosen")
 		return l.commitDecision(ctx, state.Command{CompleteFailover: next.Complete}, next.Complete.Assignments)
 	case next.Evict != nil:
-		// An automatic switchover may fail, and is retried with backoff.
+		// The primary works, but must be replaced, for example because its disk is full. Such an automatic switchover
+		// may fail, and is retried with backoff.
 		key := "evict/" + next.Evict.Failover.OldPrimary
 		now := time.Now()
 		mayTry := l.limiter.allows(key, now) && (next.Urgent || !l.postponedFor(rec).Waits(now))
@@ -49,6 +50,7 @@ func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 	case next.Restart != nil:
 		l.restartPrimary(ctx, next.Restart)
 	case next.Spools != nil:
+		// A spool holds the WAL that ramd confirms for a standby which is still replaying after a failover.
 		return l.advanceSpools(ctx, next.Spools)
 	}
 	return false
@@ -93,6 +95,7 @@ func (l *leadership) restartPrimary(ctx context.Context, change *state.StateChan
 func (l *leadership) advanceSpools(ctx context.Context, change *state.StateChange) (committed bool) {
 	for _, a := range change.Assignments {
 		if a.Data.CatchingUp() {
+			// The spool, in which ramd has received WAL for the standby, was abandoned.
 			l.cfg.Logger.Warn().Str("node", a.Node).
 				Msg("the standby cannot replay its WAL spool, and must receive that WAL again")
 		}
@@ -151,6 +154,7 @@ func (l *leadership) untilFailureCheck() time.Duration {
 	case silent <= liveness.ProbeAfter(detect):
 		return maxFailureCheck // Peers calls Wake when the heartbeat is overdue
 	case silent <= detect:
+		// Check again just after the silence has exceeded failover.detect.
 		return max(minFailureCheck, detect-silent+time.Millisecond)
 	}
 	return max(minFailureCheck, detect/10)
@@ -170,6 +174,7 @@ func (l *leadership) leavePrimary(ctx context.Context) {
 		return // no voter is better
 	}
 	obs := l.Observed()
+	// A run that only waits for a maintenance window counts as idle.
 	idle := (rec.Run == nil || rec.Run.Window != nil) && l.ReadyToDecide()
 	to := failover.BetterLeader(rec, obs)
 	if to == "" {

@@ -43,7 +43,7 @@ type Group interface {
 // soon.
 var ErrLeadershipTransferred = errors.New("the Raft leadership was transferred to another node")
 
-// Config configures a Leader. All fields except Push, Peers, PrepareShutdown and Poolers are required.
+// Config configures a Leader. All fields except Push, PushEpoch, Peers, PrepareShutdown and Poolers are required.
 type Config struct {
 	Name   string // of this node; it is recorded as the author of its commands
 	Store  Store

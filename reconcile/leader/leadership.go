@@ -83,6 +83,7 @@ func (l *Leader) Run(ctx context.Context) error {
 		// The channel is taken before the cluster state is read, so that no change is missed.
 		changed := l.cfg.Store.Changed()
 		lead.changeWanted = false
+		// A failover takes precedence over planning, and continues at once after each committed decision.
 		if lead.handleFailover(ctx) {
 			planToo = true
 			continue
@@ -118,8 +119,10 @@ func (l *leadership) raiseFormat(ctx context.Context) {
 	}
 }
 
-// reconcile computes a plan and begins the steps that are ready. An error ends the round; the next round plans again
-// from the latest cluster state and reports.
+// reconcile is one round of planning. It computes a plan, records the progress and the observations in the cluster
+// state, starts or ends a backup job, begins the steps that are ready, and records the primary's lease and WAL
+// position. An error up to the steps ends the round; the next one plans again from the latest cluster state and
+// reports.
 func (l *leadership) reconcile(ctx context.Context) {
 	l.raiseFormat(ctx)
 	rec := l.cfg.Store.Record()
@@ -127,6 +130,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 		return
 	}
 	obs := l.Observed()
+	// Commits depend on standbys whose reports are late, and no event marks the moment at which they count as lost.
 	if failover.MayNeedStandIns(rec, obs) {
 		l.replan = time.After(replanDelay)
 	}
@@ -139,6 +143,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 	progress.RamdVersions = state.NewRamdVersions(rec, obs)
 	progress.DrainedArchives = state.DrainedArchives(rec, obs)
 	progress.Events = append(progress.Events, status.EventsOf(rec, obs)...)
+	// true states that there is a quorum, which a leader has.
 	progress.Alerts = l.conditions.Update(rec, obs, health.Of(rec, obs, plan, true), time.Now())
 	if led := time.Since(l.began); led < leaderlessPeriod {
 		progress.Events = append(progress.Events, status.Leaderless(rec, obs, led)...)
@@ -153,6 +158,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 		l.logError(ctx, "starting or ending a backup job", err)
 		return
 	}
+	// A paused cluster is observed, but no step begins.
 	if rec.Admits(state.ToChange) {
 		for _, step := range planner.ReadySteps(plan) {
 			if err := l.beginStep(ctx, step); err != nil {
@@ -189,7 +195,9 @@ func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state
 	return nil
 }
 
-// beginStep commits a step's change to the cluster state and pushes the assignments that it contains.
+// beginStep commits a step's change to the cluster state and pushes the assignments that it contains. It returns nil
+// without doing so while the step is in backoff, or while a stop of the primary is being prepared; a later round then
+// repeats the call.
 func (l *leadership) beginStep(ctx context.Context, step planner.Step) error {
 	change := step.Change()
 	// A step that only records an observation needs no backoff. It is logged at debug level, since the step that led to

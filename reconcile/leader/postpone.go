@@ -43,6 +43,7 @@ func (l *Leader) postponedFor(rec *state.Record) *state.Postponed {
 	if superseded || expired {
 		return nil
 	}
+	// Open transactions postpone a change only while the spec forbids terminating them.
 	protectsTransactions := l.hasPoolers(rec) && rec.Spec.Pooler.HoldTimeoutAction == spec.HoldFail
 	if p.cause == openTransactions && !protectsTransactions {
 		return nil
@@ -59,6 +60,7 @@ func (l *leadership) postpone(ctx context.Context, rec *state.Record, cause obst
 	now := time.Now()
 	pause := firstPostponement
 	before := l.postponedFor(rec)
+	// An earlier postponement has recorded the event, unless it had no duration.
 	reported := before != nil && before.Until.After(before.At)
 	retried := !switchover.Preparing(rec)
 	switch {
@@ -66,6 +68,7 @@ func (l *leadership) postpone(ctx context.Context, rec *state.Record, cause obst
 		// An immediate switchover ends with the reason as its outcome, and delays no other change.
 		pause = 0
 	case reported:
+		// The pause doubles.
 		pause = backoff.Delay(before.Until.Sub(before.At), maxPostponement, 1)
 	}
 	next := &postponement{state.Postponed{At: now, Until: now.Add(pause), Reason: reason}, rec.Revision, rec.Term, cause}

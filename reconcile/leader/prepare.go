@@ -45,10 +45,12 @@ func (l *leadership) readyToStop(ctx context.Context, rec *state.Record, need ne
 	p := l.preparing
 	if !finished(p.checkpointed) {
 		if !l.Observed().Nodes[rec.Primary].Reachable {
+			// The checkpoints of an unreachable primary are not awaited.
 			p.cancelCheckpoint()
 		}
 		return false
 	}
+	// A hold of the clients may have begun under a stronger need. Dropping the preparation then would leave them held.
 	if p.checkpointErr != nil && need == optional && p.held == nil {
 		l.preparing = nil
 		l.postpone(ctx, rec, failedCheckpoint, p.checkpointErr.Error())
@@ -74,7 +76,9 @@ func (l *leadership) beginPreparation(ctx context.Context, primary string) *prep
 	return p
 }
 
-// clientsHeld is the part of readyToStop that concerns poolers.
+// clientsHeld is the part of readyToStop that concerns poolers. It starts the hold, and reports whether it has
+// completed and the stop may begin. If open transactions forbid the stop, it resumes the clients and postpones the
+// change.
 func (l *leadership) clientsHeld(ctx context.Context, rec *state.Record, need necessity) bool {
 	p := l.preparing
 	if p.held == nil {

@@ -69,6 +69,7 @@ func Check(before, after *spec.Cluster, primary string, obs state.Observed) Resu
 		result.Period = min(result.Period, recent.Period)
 		for _, seen := range recent.Clients {
 			if relayed[withoutEncryption(seen.Kind)] && seen.Kind.Client.Encryption == node.before.poolerEncryption() {
+				// This is a pooler's connection to the server, which is checked with the pooled client.
 				continue
 			}
 			found.add(seen, worst(node.login(seen.Kind), loginElsewhere(altered, seen.Kind)))
@@ -113,7 +114,8 @@ func loginElsewhere(nodes []change, kind state.ClientKind) outcome {
 	return outcome{}
 }
 
-// closesExternalPooler reports whether a port that the spec declares for an external pooler is changed or removed.
+// closesExternalPooler reports whether a port that the spec declares for an external pooler is changed or removed. A
+// pooler block with a hook stands for external poolers.
 func closesExternalPooler(before, after *spec.Cluster) bool {
 	was, is := before.Pooler, after.Pooler
 	if was == nil || was.Hook == nil {

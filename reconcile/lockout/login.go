@@ -53,7 +53,9 @@ func (c change) altersNode() bool {
 	return moves || movesEndpoint || !maps.Equal(was.Parameters, is.Parameters)
 }
 
-// login returns the outcome of the change for a kind of client.
+// login returns the outcome of the change for a kind of client. A client that the current spec already rejects is
+// unaffected. For a pooled client, both its connection to the pooler and the pooler's connection to the server are
+// checked. denial checks the roles and databases, and match returns the lines of pg_hba.conf that may apply.
 func (c change) login(kind state.ClientKind) outcome {
 	client := kind.Client
 	isPooled := kind.Route != ""
@@ -93,6 +95,7 @@ func (c change) reachServer(client pg.Client) outcome {
 	case c.before.node.Ports.Postgres != c.after.node.Ports.Postgres:
 		return outcome{lockedOut, "node " + c.after.node.Name, "the port of the server changes"}
 	case client.Address == "":
+		// It uses a Unix socket.
 		if len(c.removedItems(pgconf.SocketDirsSetting)) > 0 {
 			return outcome{unknown, "postgres", "a socket directory that it may use is removed"}
 		}
@@ -146,6 +149,7 @@ func (c change) reachPooler(kind state.ClientKind) outcome {
 	case !c.after.spec.EndpointIsPooled():
 		return outcome{unknown, "pooler", "an external pooler must take over its port"}
 	}
+	// With an endpoint address, a pooler listens on all addresses of its host.
 	return c.reachHost(true)
 }
 
@@ -185,12 +189,14 @@ func (c change) authenticate(client pg.Client) outcome {
 	before := c.before.match(client)
 	found := c.compare(before, c.after.match(client))
 	if client.Address == "" || client.Encryption == pg.EncryptionGSS {
+		// Neither the Unix socket nor GSS encryption uses TLS.
 		return found
 	}
 	encrypted, plain := client, client
 	encrypted.Encryption = pg.EncryptionTLS
 	plain.Encryption = ""
 	if client == plain {
+		// It is connected without TLS, and may have to use TLS from now on.
 		if found.verdict != lockedOut || !c.after.offersTLS() || !admits(c.after.match(encrypted)) {
 			return found
 		}
@@ -265,6 +271,7 @@ func hasCondition(lines []pg.HBAMatch, condition string) bool {
 func (c change) compareLines(was, next pg.HBAMatch) outcome {
 	// The method md5 uses SCRAM for a role that has a SCRAM verifier.
 	keepsMethod := next.Method == was.Method || was.Method == pg.SCRAM && next.Method == "md5"
+	// pg.IdentMap is ram's own map, which the spec does not change.
 	usesIdent := next.Options["map"] != "" && next.Options["map"] != pg.IdentMap
 	switch {
 	case next.Method == pg.MethodReject:

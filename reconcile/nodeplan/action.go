@@ -9,6 +9,16 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// An assignment is the desired state of a node, and its serial is its version. The host records the serial that its
+// files have (WrittenSerial), that the server has loaded (LoadedSerial) and was started with (StartedSerial), and that
+// is fully applied (AppliedSerial). The generation is the version of a data directory; a lower one than assigned is
+// replaced.
+//
+// In a failover, a standby is detached: it has no upstream. It is isolated if it has no other source of WAL either, and
+// then promises to accept no more from the old primary. A draining primary shuts down cleanly for a switchover. A
+// closed primary admits no applications until it has prepared its logical slots. The guard is the postmaster's parent
+// process, which kills the server when its lease expires.
+
 // HostState is an agent's observation of its own host.
 type HostState struct {
 	Data   pg.DataDirectory
@@ -156,6 +166,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 	if action, decided := restoreCluster(a, host); decided {
 		return action
 	}
+	// A late adoption is that of an externally created standby into a cluster that ram already manages.
 	late := isLateAdoption(a, host)
 	if late && a.Detached() {
 		return Action{} // it does not take part in a failover
@@ -168,6 +179,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 			return action
 		}
 	}
+	// A pre-seeded directory is a copy of the cluster's data that an operator has put there.
 	if isPreseeded(a, host) {
 		return usePreseeded(a)
 	}
@@ -212,6 +224,7 @@ func adjustUnavailable(a state.Assignment, host HostState) Action {
 		}
 	case host.Server.AwaitsSnapshot():
 		return adjustWithoutSession(a, host)
+	// With StopReceiver, an operator has stopped its replication, so new files would provide no upstream.
 	case a.Duty.Kind == state.DutyFollow && !a.StopReceiver && host.mustWrite(a):
 		// It may need WAL from its new upstream to become consistent.
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
@@ -315,9 +328,11 @@ func startServer(a state.Assignment, host HostState) Action {
 	case host.Data.State != pg.DirCluster:
 		return Action{}
 	case stepsDown && host.AppliedSerial < a.Serial:
+		// An adopted primary stays stopped in favor of a standby, and records that once.
 		return Action{Kind: ActStepDown, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
 	case stepsDown:
 		return Action{}
+	// A new cluster, which has no system identifier yet, needs no permit, because it cannot fail over.
 	case a.Role() == state.RolePrimary && !host.mayStart(a) && a.SystemID != 0:
 		// The server may already have been started as a primary with this permit. Only the leader decides whether it may
 		// start again (S4).
@@ -337,7 +352,8 @@ func startServer(a state.Assignment, host HostState) Action {
 	case needsRewind && a.Detached():
 		return Action{} // there is no new primary yet from which it could replicate
 	case needsRewind && host.ManuallyPromoted != nil:
-		// A rewind would discard writes that only this node has (S7).
+		// A rewind would discard writes that only this node has (S7). false selects the advice for a cluster that is
+		// not paused.
 		return Action{
 			Kind: ActFail, Step: state.StepRewind,
 			Reason: state.DescribeManualPromotion(a.Node, a.Primary().Node, *host.ManuallyPromoted, false),
@@ -371,6 +387,7 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	case mustPromote && host.Server.ReplayLSN < a.Grant.PromoteLSN:
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the server was restarted after it was chosen"}
 	case notOpenYet && len(a.UnwantedLogicalSlots(host.Server)) > 0:
+		// Discarded slots are dropped before the first commit, because their consumers would silently miss changes.
 		return Action{
 			Kind: ActSlots, Step: state.StepFailover, Reason: "their consumers must not continue",
 			Drop: a.UnwantedLogicalSlots(host.Server),
@@ -448,6 +465,7 @@ func hasFailoverWork(a state.Assignment, host HostState) bool {
 func maintainServer(a state.Assignment, host HostState) Action {
 	restartsForDamage := a.Data.CatchingUp() && a.Upstream() != nil && host.Server.StuckAtDamage()
 	switch {
+	// A promotion or the primary's commits wait for its replay, so pauses and conflicting sessions must end.
 	case a.FinishesReplay() && host.Server.Replaying():
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the cluster needs this standby"}
 	case restartsForDamage && host.StartedSerial < a.Serial:
@@ -463,6 +481,7 @@ func maintainServer(a state.Assignment, host HostState) Action {
 	if action := dropUndeclared(a, host); action.Kind != ActNone {
 		return action
 	}
+	// As in stopConflicting, this waits while the standby uses its original upstream, and during a failover.
 	if host.ManagerReturns && !a.KeepsOriginalUpstream() && !a.Detached() {
 		return Action{
 			Kind: ActStopManager, Step: state.StepAdopt,
@@ -489,6 +508,7 @@ func adjustUnqueryable(a state.Assignment, host HostState) Action {
 			Reason: "the server rejects ramd's queries, and its configuration files are not as assigned",
 		}
 	case host.StartedSerial != 0 && host.StartedSerial < a.Restart:
+		// A StartedSerial of zero is unknown, and so does not show that a restart is due.
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
 	}
 	return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the server rejects ramd's queries: " + host.Refusal}

@@ -41,6 +41,7 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	}
 	switch {
 	case host.Data.Generation >= a.Data.Generation:
+		// ActAdopt has recorded the assigned generation in the data directory.
 		return Action{}, true
 	case stopped:
 		return fail("PostgreSQL is not running: start it as you did before, because ramd must log in to adopt it")

@@ -89,6 +89,7 @@ func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
 		StuckRestart: h.StuckRestart, RejectedReload: h.RejectedReload, Admission: h.Admission(),
 		Retired: a.Role() == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
 	}
+	// The serial is zero until this process has received an assignment.
 	if a.Serial != 0 {
 		r.ColdStartID = h.ColdStartID
 	}

@@ -34,6 +34,8 @@ func actOnPartial(a state.Assignment, host HostState) Action {
 		return action
 	}
 	if a.Role() != state.RoleStandby || a.Release() != nil {
+		// The primary's data is never replaced, and neither is that of a server which ram hands over to another
+		// manager.
 		return Action{Kind: ActFail, Reason: host.Failure}
 	}
 	runsAsPrimary := server.State == pg.ServerRunning && host.Refusal == "" && !server.Recovery
@@ -43,6 +45,7 @@ func actOnPartial(a state.Assignment, host HostState) Action {
 	if !identified {
 		return Action{Kind: ActFail, Reason: host.Failure}
 	}
+	// A detached standby, as in a failover, has no upstream to clone.
 	if host.Data.Generation < a.Data.Generation && !a.Detached() {
 		return provideData(a, host)
 	}

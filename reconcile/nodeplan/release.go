@@ -11,6 +11,7 @@ import (
 func release(a state.Assignment, host HostState) Action {
 	switch {
 	case host.ReleasedTo != "", host.Server.State == pg.ServerStarting, host.Server.State == pg.ServerStopping:
+		// The release is complete, or the server is between two states.
 		return Action{}
 	case host.Data.State != pg.DirCluster:
 		return Action{Kind: ActFail, Step: state.StepRelease, Reason: "the data directory is missing: restore it"}

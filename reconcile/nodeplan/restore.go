@@ -9,6 +9,8 @@ import (
 // replaces. decided is false if the node acts as usual.
 func restoreCluster(a state.Assignment, host HostState) (action Action, decided bool) {
 	const replaced = "the restore of the cluster is committed"
+	// A node swaps if the committed restore has a staged copy for it, which is not its data directory yet. A fenced
+	// primary only has to stay stopped.
 	swaps := a.Data.Source.Kind == state.FromStaged && host.Data.Generation < a.Data.Generation
 	stopped := host.Server.State == pg.ServerStopped
 	switch {
@@ -17,8 +19,10 @@ func restoreCluster(a state.Assignment, host HostState) (action Action, decided 
 	case swaps && stopped:
 		return Action{Kind: ActActivate, Step: state.StepRestore, Reason: replaced}, true
 	case stopped, host.Server.State == pg.ServerUnknown:
+		// The zero Action with decided set keeps the ordinary rules from starting the server.
 		return Action{}, true
 	case swaps:
+		// Its data is discarded, so it needs no clean shutdown.
 		return Action{Kind: ActAbandon, Step: state.StepRestore, Reason: replaced}, true
 	}
 	return Action{Kind: ActFence, Step: state.StepRestore, Reason: "the cluster is being restored"}, true

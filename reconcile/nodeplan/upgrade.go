@@ -5,6 +5,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// The old and the new system are the cluster before and after pg_upgrade, each with its own system identifier.
+// HostState.Upgrade.Progress is how far this host has got; it is empty before the upgrade has changed anything, and
+// after its files have been removed.
+
 // The actions of a major upgrade. Each records its result in HostState.Upgrade.
 const (
 	// ActStopForUpgrade shuts the server of the old system down cleanly, if it runs, and records its latest checkpoint.
@@ -53,7 +57,8 @@ func upgrade(a state.Assignment, host HostState) (next Action, decided bool) {
 	return next, next.Kind != ActNone
 }
 
-// convert returns the next action in the stages in which the server does not run.
+// convert returns the next action in the stages in which the server does not run. If decided is false, the ordinary
+// actions apply, so that a standby can first replay the old primary's last checkpoint.
 func convert(a state.Assignment, host HostState) (next Action, decided bool) {
 	task := a.Upgrade()
 	local := host.Upgrade

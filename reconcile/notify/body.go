@@ -33,6 +33,9 @@ type alert struct {
 	EndsAt      time.Time         `json:"endsAt,omitzero"`
 }
 
+// alerts returns the message as a list of alerts. Firing repeats the events of open problems, Events has the new ones,
+// and Resolved those whose problems have ended. An event in several lists yields one alert. ID and Resolves are set
+// only in a message that a node sends itself, about the loss or the return of a Raft leader.
 func (m Message) alerts() []alert {
 	label := func(name, severity string) map[string]string {
 		return map[string]string{"alertname": name, "cluster": m.Cluster, "severity": severity}
@@ -65,6 +68,7 @@ func (m Message) alerts() []alert {
 		a := alert{Labels: label("RamdEvent", severity), Annotations: map[string]string{"summary": e.Message}, StartsAt: from, EndsAt: to}
 		// Alertmanager deduplicates alerts with identical labels.
 		a.Labels["event"], a.Labels["kind"] = cmp.Or(m.Resolves, m.ID, strconv.FormatUint(e.Seq, 10)), string(e.Kind)
+		// Several nodes send a message with the same ID. Without this label, they form one alert.
 		if e.Node != "" && m.ID == "" {
 			a.Labels["node"] = e.Node
 		}

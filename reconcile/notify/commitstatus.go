@@ -37,6 +37,7 @@ func commitStatuses(events []state.Event, first uint64) (changed []CommitStatus)
 		case e.CommitState == state.CommitPending:
 		case i < 0 && e.CommitState == state.CommitFailure: // a rejected commit does not stop the rollout of an earlier one
 		default:
+			// This outcome also applies to the pending commits before this one, or to all if it was never pending.
 			if i < 0 {
 				i = len(pending)
 			}

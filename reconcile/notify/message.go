@@ -61,6 +61,7 @@ func Next(rec *state.Record, n spec.Notify, position state.DeliveryPosition) (m 
 			events = append(events, e)
 		}
 	}
+	// Dropped counts the events for this receiver that left the log before their delivery. That alone needs a message.
 	if len(events) == 0 && position.Dropped == 0 {
 		return m, position, false
 	}
@@ -73,6 +74,7 @@ func Next(rec *state.Record, n spec.Notify, position state.DeliveryPosition) (m 
 	if n.SetsCommitStatus() && len(m.Events) > 0 {
 		m.Statuses = commitStatuses(rec.Events, m.Events[0].Seq)
 	}
+	// In the returned position, Dropped is the number that this message has reported, and that is to be subtracted.
 	return m, state.DeliveryPosition{Event: rec.LastEvent, Dropped: position.Dropped}, true
 }
 

@@ -10,6 +10,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// Drift is a manual change of a declared object. Each found function returns the block that would declare the object as
+// it is observed, so that Accept can write it into the spec. The last argument of find is a previous name, or empty.
+
 // maxFound limits state.Drift.Found, in bytes, because reverted drift is part of the cluster state.
 const maxFound = 4 << 10
 
@@ -43,10 +46,12 @@ func (d *differ) addFound(lists ...[]Statement) {
 	}
 	im := importer{c: d.Spec, catalog: d.Catalog}
 	for _, r := range d.Spec.Roles {
+		// A found block has no password, so the comparison omits it. Accept keeps the declared one.
 		r.Password, r.PasswordFile = "", ""
 		record(spec.RolePath(r.Name), r, func() any { return im.foundRole(r) })
 	}
 	for _, db := range d.Spec.Databases {
+		// The inner blocks are separate objects, and are recorded below.
 		own := db.WithContentsOf(spec.Database{})
 		record(spec.DatabasePath(db.Name), own, func() any { return im.foundDatabase(own) })
 		have := cmp.Or(d.Catalog.Contents[db.Name], &contents{})

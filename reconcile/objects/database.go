@@ -12,6 +12,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// An object is pending if its declaration has changed and has yet to be applied. A difference in any other object is
+// drift, a manual change, which the drift policy may keep; emit then adds no statement and returns false. s.role
+// returns the name that a declared role has now, before any rename.
+
 type databases struct{}
 
 type database struct {
@@ -131,6 +135,7 @@ func (databases) diff(s *scope) {
 			s.checkImmutable(want, have)
 			s.diffDatabase(want, have, s.Catalog.Contents[have.Name])
 		case want.Origin != nil:
+			// The database is moved in from another server.
 			s.awaitCopy(want)
 		case !s.pending[path] && !s.Spec.Drift.Keeps(path, s.major()):
 			// An empty database would hide the loss, and accept writes that a restore would discard.
@@ -244,7 +249,9 @@ func (d *differ) awaitCopy(db spec.Database) {
 	}
 }
 
-// unreadable reports a database that could not be observed, and marks all its pending objects as unfinished.
+// unreadable reports a database that could not be observed, and marks all its pending objects as unfinished. The roles
+// of its grants count as gaining privileges, so that the revocation of a membership which those grants may replace
+// waits for them.
 func (d *differ) unreadable(db spec.Database, reason string) {
 	path := spec.DatabasePath(db.Name)
 	d.problem(path, "%s", reason)
@@ -283,8 +290,11 @@ func (d *differ) diffDatabase(want spec.Database, have database, inside *content
 	for _, r := range databaseResources {
 		r.diff(s)
 	}
+	// Drops and renames of the contents come last in the database's transaction.
 	d.plan.Statements = append(d.plan.Statements, s.last...)
 	if have.Name != want.Name {
+		// The scope has no database, because a session cannot rename its own. addExclusive holds the statement while
+		// the database is in use.
 		rename := (&scope{differ: d}).statement(PhaseRenames, path, "ALTER DATABASE %s RENAME TO %s", name, ident(want.Name))
 		rename.renames = true
 		d.addExclusive(rename, exclusiveUse{database: have.Name, action: "rename", users: have.preventsRename()})

@@ -31,7 +31,7 @@ type availableExtension struct {
 func (e availableExtension) objectName() string { return e.Name }
 
 // observeAvailable returns the query for the control files. Reading them is slow, so the query reads them only if one
-// of the wanted extensions is not installed.
+// of the wanted extensions is not installed. installed is an SQL expression for the array of the installed extensions.
 func observeAvailable(into *[]availableExtension, wanted []spec.Extension, installed string) Query {
 	names := []string{}
 	for _, e := range wanted {
@@ -72,6 +72,7 @@ func (extensions) observe(s *scope) []Query {
 }
 
 func (extensions) diff(s *scope) {
+	// known has the extensions that are not listed as undeclared. ram provides pgraft itself.
 	known, waiting := map[string]bool{"plpgsql": true, "pgraft": true}, map[string]bool{}
 	for _, want := range s.db.Extensions {
 		path := s.db.Path("extension", want.Name)
@@ -80,6 +81,8 @@ func (extensions) diff(s *scope) {
 		switch {
 		case want.Ensure == spec.Absent:
 			if exists && s.mayDrop(path) {
+				// mayDrop permits only the drop that was approved with the revision which declared the extension
+				// absent.
 				drop := s.statement(PhaseContents, path, "DROP EXTENSION %s", ident(want.Name))
 				drop.LocksTables = true
 				s.addLast(destructive(drop, s.describeDependents("extension", want.Name)))

@@ -11,7 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// grants manages privileges. It compares sets of privileges, and grants or revokes only the difference.
+// grants manages privileges. It compares sets of privileges, and grants or revokes only the difference. An observed
+// name is the one that an object has before the plan renames it.
 //
 // See https://www.postgresql.org/docs/current/ddl-priv.html.
 type grants struct{}
@@ -231,11 +232,13 @@ func (s *scope) targets() (targets []*target) {
 		}
 		t.add(g, s.major())
 		if g.On == spec.OnDatabase && len(s.have.Fence) > 0 {
+			// A move of the database has revoked CONNECT to keep the applications out.
 			delete(t.want, "connect")
 		}
 		switch {
 		case g.NoDefaults || !g.OnContents() || len(g.Objects) > 0: // the block has no default privileges
 		case len(g.Creators) == 0:
+			// By default, the owners of the schema and of the database are expected to create objects.
 			t.creators = append(t.creators, schema.Owner, s.owner)
 		default:
 			for _, name := range g.Creators {
@@ -433,6 +436,7 @@ func (grants) diff(s *scope) {
 	slices.SortStableFunc(list, func(a, b aclStatement) int { return cmp.Compare(b.depth(), a.depth()) })
 	for _, a := range list {
 		if a.verb == "GRANT" {
+			// The revocation of a membership that this grant may replace then waits for it.
 			s.recordPrivilegeGain(a.path, a.role)
 		}
 		if a.grantor == "" {
@@ -517,6 +521,7 @@ func (c *contents) defaults(on, schema, creator string) (g aclGroup, exists bool
 func (s *scope) diffDefaults(t *target, lostExecute map[string]bool) {
 	for _, creator := range slices.Compact(slices.Sorted(slices.Values(t.creators))) {
 		if creator == t.role || creator == databaseOwnerRole {
+			// An owner needs no grant, and pg_database_owner only stands for the owner of the database.
 			continue
 		}
 		alter := "ALTER DEFAULT PRIVILEGES FOR ROLE " + ident(creator)
@@ -531,6 +536,7 @@ func (s *scope) diffDefaults(t *target, lostExecute map[string]bool) {
 		}
 		// Default privileges of a schema only add to the global ones, in which PUBLIC has EXECUTE.
 		if global, exists := s.have.defaults(t.on, "", creator); !exists || len(global.changes(spec.Public, nil)) > 0 {
+			// emit returns false if the drift policy withholds the statement.
 			lostExecute[creator] = s.emit(PhaseContents, t.path, "%s REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC", alter)
 		}
 	}

@@ -37,9 +37,10 @@ func Import(major int, read Reader) (c *spec.Cluster, notes []string, err error)
 	return im.c, im.notes, nil
 }
 
-// ImportOrigin is like Import for the origin of a move. It reads only catalogs that every role may read, and only in the
-// named database. The spec has the roles, and a block for that database without the objects that a dump contains. Of
-// those it has only the extensions that need a preloaded library. The errors are those of read.
+// ImportOrigin is like Import for the origin of a move. It reads only catalogs that every role may read, and only in
+// the named database. The spec has the roles, and a block for that database without the objects that a dump contains.
+// Of those it has only the extensions that need a preloaded library. The errors are those of read. A move is the
+// logical migration of a database into the cluster, and its origin is the server from which it comes.
 func ImportOrigin(major int, name string, read Reader) (c *spec.Cluster, notes []string, err error) {
 	im := importer{c: spec.NewCluster(""), catalog: &Catalog{}}
 	im.c.Postgres.Version = major
@@ -48,6 +49,7 @@ func ImportOrigin(major int, name string, read Reader) (c *spec.Cluster, notes [
 	if err := read(name, append(queries, observeRoles(&im.catalog.Roles, "pg_roles"))); err != nil {
 		return nil, nil, err
 	}
+	// The empty name excludes no role as the bootstrap superuser.
 	im.roles("")
 	observed, _ := find(im.catalog.Databases, name, "")
 	db := im.database(observed, database{}) // the locales are explicit, because the cluster has another template0
@@ -194,7 +196,8 @@ func (im *importer) database(d, template database) spec.Database {
 	}
 }
 
-// memberships adds the observed memberships in the included roles to a block.
+// memberships adds the observed memberships in the included roles to a block. It omits those that PostgreSQL has
+// granted to a CREATEROLE role automatically. A membership with default options is listed in member_of.
 func (im *importer) memberships(r *spec.Role, include func(role string) bool) {
 	rows := slices.DeleteFunc(slices.Clone(im.catalog.Memberships), func(m membership) bool {
 		return m.Member != r.Name || m.automatic(*r) || !include(m.Role)
@@ -224,6 +227,7 @@ func (im *importer) contents() {
 		db.Grants = []spec.Grant{{On: spec.OnDatabase}} // a placeholder, so that the ACLs are observed; importer.grants replaces it
 		declared := map[string]bool{}
 		for _, s := range have.Schemas {
+			// ofMove matches the temporary objects that ram creates to move a database in from another server.
 			if !s.OfExtension && !ofMove(s.Name) {
 				db.Schemas = append(db.Schemas, spec.Schema{Name: s.Name, Owner: im.owner(db.Path("schema", s.Name), s.Owner)})
 				db.Grants = append(db.Grants, spec.Grant{Schema: s.Name})
@@ -232,6 +236,7 @@ func (im *importer) contents() {
 		}
 		for _, e := range have.Extensions {
 			if !declared[e.Schema] {
+				// Without a block for that schema, the attribute is left unmanaged.
 				e.Schema = ""
 			}
 			if e.Name != "plpgsql" {
@@ -268,6 +273,7 @@ func (im *importer) roleSettings(db *spec.Database, observed []roleSetting) {
 	}
 }
 
+// grants replaces the placeholders in each database block with grant blocks for the observed privileges.
 func (im *importer) grants() {
 	for i := range im.c.Databases {
 		db := &im.c.Databases[i]
@@ -387,6 +393,7 @@ func (im *importer) grantBlocks(role string, groups []aclGroup) (blocks []spec.G
 			}
 		}
 		if len(plain.Privileges) > 0 || len(withOption.Privileges) == 0 {
+			// A block without privileges declares that the role has none, as when PUBLIC has lost its defaults.
 			add(plain, g.Names)
 		}
 		if len(withOption.Privileges) > 0 {

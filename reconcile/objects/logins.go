@@ -19,6 +19,8 @@ func (p Plan) Logins(applied *spec.Cluster) state.LoginChange {
 	}
 	// An object without statements stays as it is, even if it differs from its block: the drift policy keeps that.
 	changed := map[string]bool{}
+	// redeclared has the objects whose blocks differ from applied. An object that is not pending has statements that
+	// revert drift.
 	redeclared := spec.PendingObjects(applied, d.Spec, nil)
 	for _, s := range p.Statements {
 		changed[s.Path] = !d.pending[s.Path] || slices.Contains(redeclared, s.Path)
@@ -81,7 +83,8 @@ func (d *differ) observedRights() state.LoginRights {
 	return rights
 }
 
-// declaredRights returns the rights of a role that matches its block, with observed role names.
+// declaredRights returns the rights of a role that matches its block, with observed role names. Those are the names
+// before any rename. The memberships that PostgreSQL has granted automatically stay.
 func (d *differ) declaredRights(want spec.Role) state.RoleRights {
 	role := state.RoleRights{
 		Login: want.Login, Superuser: want.Superuser, Replication: want.Replication,

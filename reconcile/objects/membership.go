@@ -19,6 +19,7 @@ type membership struct {
 	Primary bool
 }
 
+// observe reads all memberships. From PostgreSQL 16 on, a superuser grants as the bootstrap superuser, whose OID is 10.
 func (memberships) observe(s *scope) []Query {
 	options := `true AS inherit, true AS set, true AS "primary"`
 	if s.major() >= membershipOptionsVersion {
@@ -35,6 +36,8 @@ func (m membership) automatic(member spec.Role) bool {
 	return member.CreateRole && m.Primary && adminOnly
 }
 
+// diff revokes the memberships of declared roles that no block declares or that another grantor has granted, and then
+// grants the declared ones. Revocations normally run in a late phase, after the grants that may replace them.
 func (memberships) diff(s *scope) {
 	rows := map[string][]membership{} // by member
 	graph := s.memberOf               // receives the observed and the declared memberships
@@ -60,6 +63,7 @@ func (memberships) diff(s *scope) {
 			}
 			revoke := s.statement(phase, spec.RolePath(member.Name), "REVOKE %s", s.revokeTarget(row))
 			if phase == PhaseRevokeMemberships {
+				// The statement then depends on those grants; see addNeeds.
 				revoke.disinherits = []string{row.Member}
 			}
 			s.add(revoke)
@@ -114,6 +118,7 @@ func (s *scope) grantMembership(member spec.Role, want spec.Membership, rows []m
 	optionsDiffer := have.Inherit != inherit || have.Set != set
 	switch {
 	case hasOptions && (missing || optionsDiffer):
+		// An unwanted ADMIN option is revoked by the statement above, in its later phase.
 		s.emit(PhaseRoles, path, "%s WITH ADMIN %t, INHERIT %t, SET %t", grant, want.Admin || have.Admin, inherit, set)
 	case missing && want.Admin:
 		s.emit(PhaseRoles, path, "%s WITH ADMIN OPTION", grant)

@@ -121,6 +121,8 @@ func Observe(c *spec.Cluster, read Reader) (*Catalog, error) {
 		}
 	}
 	if len(uncreated) > 0 {
+		// Their databases do not exist yet, so no extension counts as installed. The catalog is incomplete after an
+		// error.
 		return catalog, read("", []Query{observeAvailable(&catalog.Available, uncreated, "'{}'")})
 	}
 	return catalog, nil

@@ -53,6 +53,8 @@ func (publications) observe(s *scope) []Query {
 	}, {Into: &s.have.Tables, Args: []any{names}, SQL: tables + `relname = ANY($1::text[]::name[]) AND relkind IN ('r', 'p')`}}
 }
 
+// diff creates, changes and drops the declared publications. mayDrop permits only the drop that was approved with the
+// revision which declared the publication absent.
 func (publications) diff(s *scope) {
 	known := map[string]bool{}
 	for _, want := range s.db.Publications {

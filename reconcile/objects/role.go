@@ -10,6 +10,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// An object is pending if its declaration has changed and has yet to be applied. A difference in any other object is
+// drift, a manual change, which the drift policy may keep; emit then adds no statement and returns false. s.role
+// returns the name that a declared role has now, before any rename.
+
 // VerifierPlaceholder stands for the SCRAM verifier in a statement that sets a password.
 const VerifierPlaceholder = "'(sensitive)'"
 
@@ -60,6 +64,8 @@ func observeRoles(into *[]role, from string) Query {
 		FROM ` + from + ` r LEFT JOIN pg_db_role_setting ON setrole = r.oid AND setdatabase = 0 ORDER BY 1`}
 }
 
+// observeGrantees returns the query for Grantees. For shared objects it reads the ACLs of the databases, and otherwise
+// those of the schemas, relations and functions in the current database.
 func (d *dependency) observeGrantees() []Query {
 	return []Query{{Into: &d.Grantees, Args: []any{d.Role, d.Database == ""}, SQL: `SELECT DISTINCT ` + granteeName + ` AS name
 		FROM (SELECT datdba, datacl FROM pg_database WHERE $2
@@ -75,6 +81,7 @@ func (c *Catalog) Verifier(r spec.Role) string {
 	return have.Verifier
 }
 
+// renamedRoles returns the previous names of the roles that have yet to be renamed, by their declared name.
 func renamedRoles(in Input) map[string]string {
 	old := map[string]string{}
 	for _, r := range in.Spec.Roles {
@@ -193,6 +200,7 @@ func (s *scope) dropRole(want spec.Role, have role) {
 			return db.Name == dep.Database && db.Ensure == spec.Absent && s.pending[spec.DatabasePath(db.Name)]
 		}
 		if dep.Role != want.Name || slices.ContainsFunc(s.Spec.Databases, dropped) {
+			// A database that this plan drops is gone before the role is.
 			continue
 		}
 		in := &scope{differ: s.differ, name: dep.Database}
@@ -229,11 +237,13 @@ func (s *scope) dropRole(want spec.Role, have role) {
 		s.add(destructive(s.statement(PhaseLockOut, path, "ALTER ROLE %s NOLOGIN", name)))
 	}
 	for _, statement := range disown {
+		// The members lose the role's privileges, so the statement waits for the grants that may replace them.
 		statement.disinherits = members
 		statement.LocksTables = true
 		s.add(destructive(statement))
 	}
 	drop := destructive(s.statement(PhaseDropRoles, path, "DROP ROLE %s", name), details...)
+	// It is attempted only if the statements above have succeeded.
 	drop.Needs = []string{path}
 	drop.disinherits = members
 	s.add(drop)

@@ -47,6 +47,8 @@ const dependentsQuery = `WITH RECURSIVE found(kind, name, classid, objid, objsub
 		(array_agg(what ORDER BY inside, what) FILTER (WHERE listed))[:10] AS examples
 	FROM described GROUP BY 1, 2`
 
+// observe reads the schemas other than those of PostgreSQL and those that ram creates to move a database. It reads the
+// dependent objects only for schemas and extensions that are declared absent.
 func (schemas) observe(s *scope) []Query {
 	queries := []Query{{Into: &s.have.Schemas, SQL: `SELECT nspname AS name, pg_get_userbyid(nspowner) AS owner,
 			EXISTS (SELECT FROM pg_depend WHERE classid = n.tableoid AND objid = n.oid AND deptype = 'e') AS ofextension
@@ -87,6 +89,9 @@ func (s *scope) describeDependents(kind, name string) string {
 	return "no dependent objects"
 }
 
+// diff creates, changes, renames and drops the declared schemas, and fills s.schemas for the other resources. Renames
+// and drops come last (addLast), so that the other statements can use the observed names. emit returns false if the
+// drift policy keeps the manual change that the statement would revert.
 func (schemas) diff(s *scope) {
 	s.schemas = map[string]schema{}
 	known := map[string]bool{"public": true}

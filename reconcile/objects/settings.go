@@ -24,7 +24,9 @@ func parseSettings(config []string, key func(name string) string) map[string]str
 	return settings
 }
 
-// diffSettings adds the ALTER statements that give a target, such as `ROLE "app"`, its declared parameters.
+// diffSettings adds the ALTER statements that give a target, such as `ROLE "app"`, its declared parameters. config is
+// the observed setconfig. The Trial of a SET lets a host check have PostgreSQL validate the value in a
+// transaction that is rolled back.
 func (s *scope) diffSettings(phase Phase, path, target string, want map[string]string, config []string) {
 	for _, clause := range settingChanges(want, config) {
 		alter := s.statement(phase, path, "ALTER %s %s", target, clause)

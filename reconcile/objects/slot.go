@@ -27,6 +27,7 @@ func (slots) diff(s *scope) {
 		create := s.statement(PhaseSlots, spec.SlotsPath+want.Name, "SELECT pg_create_logical_replication_slot(%s, %s%s)",
 			literal(want.Name), literal(want.Plugin), options)
 		create.Database = want.Database
+		// No drift policy may withhold the statement.
 		create.Drift = false
 		create.AfterRestart = s.server().WALLevel != "logical"
 		s.add(create)

@@ -77,8 +77,8 @@ type Input struct {
 // Topology returns the topology of Spec.
 func (in Input) Topology() spec.Topology { return in.Record.TopologyOf(in.Spec) }
 
-// Planner exposes decisions of ordinary planning to Kind.Next. Each field is the method of that name in package
-// reconcile, and depends only on the Input.
+// Planner exposes decisions of ordinary planning to Kind.Next. Each field is implemented by a method in package
+// planner, and depends only on the Input.
 type Planner struct {
 	// TargetAssignment returns the assignment that a node has once the cluster matches the spec.
 	TargetAssignment func(spec.Node) state.Assignment
@@ -243,7 +243,8 @@ func Params[P any](op state.Operation) (params P) {
 }
 
 // LastApplied returns the ID of the last run that was triggered by applying a spec. Other runs, such as that of ramctrl
-// reload, must not retry a failed adoption or release.
+// reload, must not retry a failed adoption or release. A run is one execution of a plan. The result is zero if there
+// was no such run.
 func LastApplied(rec *state.Record) (last uint64) {
 	for _, a := range rec.Assignments {
 		if a.Adoption() != nil {

@@ -37,7 +37,8 @@ func listenAddresses(host, named string) string {
 }
 
 // ReachableAt returns the address at which other nodes reach a server whose listen_addresses is listens. That is
-// normally wanted. After a node has moved, however, its server keeps the old address until it is restarted.
+// normally wanted. After a node has moved, however, its server keeps the old address until it is restarted. That
+// address is the last item; see listenAddresses.
 func ReachableAt(listens, wanted string) string {
 	items := pg.SplitList(listens)
 	if slices.ContainsFunc(items, func(item string) bool { return item == wanted || slices.Contains(anyAddress, item) }) {
@@ -51,7 +52,7 @@ func ReachableAt(listens, wanted string) string {
 
 // SocketDirs returns the Unix socket directories for clients, in addition to ramd's own. The configuration files must
 // have the same list: PostgreSQL compares it with its command line on each reload, and reports a pending restart if
-// they differ.
+// they differ. If the server does not start with the assigned settings, the list is the one with which it last started.
 func SocketDirs(a state.Assignment, host HostValues) []string {
 	named := a.Settings[SocketDirsSetting]
 	if host.Rejected.AppliesTo(a) && host.Rejected.Kept != nil {

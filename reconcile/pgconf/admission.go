@@ -21,9 +21,9 @@ func LoadedAdmission(s pg.Server) state.Admission {
 	return state.Admission(s.Settings[state.AdmissionSetting])
 }
 
-// closedHBA returns the lines of pg_hba.conf for a closed server, given the assigned ones. It keeps those for
-// OwnRoles. The others are omitted and not merely overridden, because PostgreSQL would keep its previous rules if
-// one of them were invalid.
+// closedHBA returns the lines of pg_hba.conf for a closed server, given the assigned ones. It keeps those for OwnRoles.
+// The others are omitted and not merely overridden, because PostgreSQL would keep its previous rules if one of them
+// were invalid. A closed server admits only ram's own roles.
 func closedHBA(assigned []string) []string {
 	const roleField = 2
 	lines := []string{"local all " + pg.OwnSuperuser + " scram-sha-256"}

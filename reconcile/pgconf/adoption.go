@@ -24,6 +24,7 @@ var notShown = []string{
 // in the same order as in running.
 func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 	const ownCertificate = "a certificate of the cluster"
+	// The host values are descriptions for the operator, in place of paths that are not known here.
 	entries, err := pg.ParseConf(FilesFor(a, HostValues{
 		Certificate: ownCertificate, ArchiveCommand: "ramd",
 		RestoreCommand: "ramd", RestrictsPlugins: true,
@@ -60,8 +61,9 @@ func KeepSynchronous(settings map[string]string, standbys int) {
 	settings[SyncNamesSetting] = pg.SyncNames{K: standbys, Members: []string{anyName}}.String()
 }
 
-// AdoptionEffects describes the effects of an adoption other than on settings, such as on authentication rules and the log
-// location. forwards is the result of spec.Cluster.ForwardsToCommand.
+// AdoptionEffects describes the effects of an adoption other than on settings, such as on authentication rules and the
+// log location. forwards is the result of spec.Cluster.ForwardsToCommand. It is set if ramd runs the spec's
+// archive_command.
 func AdoptionEffects(a state.Assignment, found pg.ExistingServer, forwards bool) (lines []string) {
 	if lost := LostRules(a, found.HBA); len(lost) > 0 {
 		lines = append(lines, "pg_hba.conf loses rules that the spec does not have in hba: "+strings.Join(lost, "; "))

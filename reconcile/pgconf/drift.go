@@ -39,8 +39,10 @@ func FindDrift(a state.Assignment, host HostValues, have pg.ConfigFiles) (revert
 			keptLineDrift(inHBA, spec.HBAPath, want.HBA), keptLineDrift(inIdent, spec.IdentPath, want.Ident))
 	}
 	if have == want || Outdated(a, host, have) {
+		// Outdated files are as ramd wrote them under earlier conditions.
 		return nil, keep
 	}
+	// Parameters are listed only if they were appended to ramd's text. Any other edit is reported for the whole file.
 	var appended []state.Drift
 	if strings.HasPrefix(have.Main, mainConf) {
 		appended = confDrift(a, inMain, want.Main, have.Main)
@@ -159,6 +161,7 @@ func confDrift(a state.Assignment, where, want, have string) []state.Drift {
 		lower := strings.ToLower(name)
 		x := state.Drift{Path: spec.ParametersPath + lower, Where: where, Name: name, Have: from[name], Want: to[name]}
 		if _, inFile := to[name]; !inFile {
+			// Another file, ram.conf, may have the assigned value.
 			x.Want = a.Settings[lower]
 		}
 		drift = append(drift, masked(x))

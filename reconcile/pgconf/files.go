@@ -94,6 +94,7 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 		return false
 	}
 	host.Addresses, host.SlowRetry = writtenAddresses(have), writtenSlowRetry(have)
+	// The assignment of a new cluster has no system identifier; see peerAuthLines.
 	asNew := a
 	asNew.SystemID = 0
 	for _, host.RequireSCRAM = range []bool{false, true} {
@@ -115,9 +116,11 @@ func writtenSlowRetry(f pg.ConfigFiles) bool {
 
 // FilesFor returns the configuration files for an assignment on a host.
 func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
+	// Values that the server has rejected at a reload are replaced by the last working ones.
 	a = host.RejectedReload.Effective(a)
 	hba, ident := peerAuthLines(a, host)
 	if host.Admission == state.AdmissionClosed {
+		// A closed primary admits only ram's own roles, until the consumers of its logical slots can miss no commit.
 		a.HBA = closedHBA(a.HBA)
 	}
 	return keepDrift(a, pg.ConfigFiles{
@@ -135,6 +138,7 @@ func managedSettings(a state.Assignment, host HostValues) map[string]string {
 	settings := make(map[string]string, len(a.Settings)+5)
 	maps.Copy(settings, a.Settings)
 	if host.Rejected.AppliesTo(a) {
+		// The server does not start with the assigned settings, so it keeps the values with which it last started.
 		host.Rejected.replaceIn(settings)
 	}
 	if named, set := settings[SocketDirsSetting]; set {
@@ -177,6 +181,7 @@ func setWALSettings(settings map[string]string, a state.Assignment, host HostVal
 	if a.Delay != 0 {
 		settings[spec.DelayParameter] = fmt.Sprintf("%dms", a.Delay.Std().Milliseconds())
 	}
+	// A failover or waiting commits need the replay, or the server has been chosen for promotion, so no delay applies.
 	if a.FinishesReplay() || a.Role() == state.RolePrimary && a.Grant.PromoteLSN != 0 {
 		delete(settings, spec.DelayParameter)
 	}
@@ -186,11 +191,15 @@ func setWALSettings(settings map[string]string, a state.Assignment, host HostVal
 	}
 	switch {
 	case a.StreamsFromRamd():
+		// The local ramd sends WAL that it has received for this standby, or that a witness has.
 		settings["primary_conninfo"] = pg.NodeConninfo(host.SocketDir, RelayPort, state.ReplicationRole).String()
 	case a.Duty.Replay.Standby != nil:
+		// In a failover, it fetches the WAL that it lacks from another standby, without a slot.
 		settings["primary_conninfo"] = replicationConninfo(a.Duty.Replay.Standby, a, host)
 	case a.Upstream() == nil, a.StopReceiver:
+		// It is a primary, is detached in a failover, or an operator has stopped its replication.
 	case a.KeepsOriginalUpstream():
+		// It was adopted, and ram's role and slot may not exist on its primary yet.
 		settings["primary_conninfo"], settings["primary_slot_name"] = host.OriginalConninfo, host.OriginalSlot
 	default:
 		settings["primary_conninfo"] = replicationConninfo(a.Upstream(), a, host)
@@ -198,7 +207,8 @@ func setWALSettings(settings map[string]string, a state.Assignment, host HostVal
 	}
 }
 
-// peerAuthLines returns the lines of pg_hba.conf and pg_ident.conf with which ramd logs in locally.
+// peerAuthLines returns the lines of pg_hba.conf and pg_ident.conf with which ramd logs in locally. A line of
+// pg_hba.conf that the assignment has itself, at a later position, is omitted unless it must come first.
 func peerAuthLines(a state.Assignment, host HostValues) (hba, ident string) {
 	peerRoles := []string{pg.Superuser, pg.OwnSuperuser}
 	previous := ""                 // the superuser from before the adoption

@@ -77,10 +77,12 @@ func overrideOf(c *spec.Cluster, s pg.RoleSetting) (o Override, matters bool) {
 		return o, false // they determine the text in which a move transfers values
 	}
 	if s.Subscription {
+		// This is an option of a subscription, which matters only if it is unsafe.
 		o = Override{RoleSetting: s, Unsafe: c.UnsafeReason(name, s.Value)}
 		return o, o.Unsafe != ""
 	}
 	if c.DeclaresSetting(s) {
+		// A role or database block declares it, so package objects manages it.
 		return o, false
 	}
 	o = Override{RoleSetting: s, ReadOnly: IsReadOnly(name, s.Value, major)}
@@ -106,6 +108,8 @@ func overrideOf(c *spec.Cluster, s pg.RoleSetting) (o Override, matters bool) {
 	}
 	makesDatabaseReadOnly := o.ReadOnly && s.Role == ""
 	affectsAllRoles := s.Global() || makesDatabaseReadOnly
+	// A setting without a conflict matters only if it applies to all roles and the spec lacks it. Global means ALTER
+	// ROLE ALL.
 	return o, conflicts || (!inSpec && affectsAllRoles)
 }
 

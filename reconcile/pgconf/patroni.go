@@ -51,6 +51,7 @@ func (f *ReleasedFiles) addPatroni(a state.Assignment, c *spec.Cluster, host Rel
 	f.Main = "include '" + patroniBase + "'\n" + pg.RenderConf("", map[string]string{SyncNamesSetting: settings[SyncNamesSetting]})
 	for _, s := range host.Running {
 		if slices.Contains(sharedByPatroni, s.Name) {
+			// Patroni would otherwise replace the running value with its own default.
 			settings[s.Name] = s.Value
 		}
 	}
@@ -64,6 +65,7 @@ func patroniConfig(a state.Assignment, c *spec.Cluster, host ReleasedHost, setti
 	for _, s := range host.Running {
 		running[strings.ToLower(s.Name)] = s.Value
 	}
+	// Patroni stores the shared parameters in etcd for all nodes, and reads the node's own from this file.
 	shared, own := map[string]any{}, map[string]any{}
 	derivedForNode := c.DerivedParameters(node)
 	derivedForAll := c.DerivedParameters(spec.Node{})

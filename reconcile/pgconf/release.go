@@ -9,6 +9,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A release ends ram's management of a server. An adopted server is one that existed before ram managed it.
+
 // ReleasedHost has the host-specific inputs for releasing a server.
 type ReleasedHost struct {
 	// Running are the settings of the server while ram manages it.
@@ -133,7 +135,8 @@ var notReleased = append([]string{
 	SocketDirsSetting, SyncNamesSetting, standbySlotsSetting,
 }, notShown...)
 
-// releasedSettings returns the settings that a server keeps after its release, without those that depend on ram.
+// releasedSettings returns the settings that a server keeps after its release, without those that depend on ram. It
+// omits defaults, unless the original files set that parameter and would otherwise override them.
 func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 	settings := map[string]string{}
 	for _, s := range withAssigned(host.Running, a) {
@@ -154,6 +157,7 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 	if names := a.Settings[SyncNamesSetting]; names != "" {
 		settings[SyncNamesSetting] = names
 	} else if _, set := host.originalValue(SyncNamesSetting); set {
+		// The original value must not apply again.
 		settings[SyncNamesSetting] = ""
 	}
 	if dirs := a.Settings[SocketDirsSetting]; dirs != "" {
@@ -197,7 +201,8 @@ func (h ReleasedHost) originalValue(name string) (value string, set bool) {
 }
 
 // releasedAccess returns the texts of pg_hba.conf and pg_ident.conf. Clients authenticate as before, and standbys
-// authenticate as state.StandbyRole.
+// authenticate as state.StandbyRole. The original file of an adopted server is restored if it has exactly the spec's
+// lines. Otherwise the assigned lines stay, without those for ram's own roles.
 func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba, ident string) {
 	lines := slices.DeleteFunc(HBAWithStandbyRole(a.HBA), func(line string) bool { return !hbaNames(line, state.StandbyRole) })
 	if c.ReleaseTo == spec.ReleaseToPatroni {

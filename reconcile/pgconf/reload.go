@@ -45,8 +45,9 @@ type RejectedReload struct {
 	Reason string `json:"reason"`
 }
 
-// With returns the rejection of the parts of a that have errors, and of those that r has already rejected. r may be nil.
-// lastLoaded has the parts that the server last accepted, or is nil.
+// With returns the rejection of the parts of a that have errors, and of those that r has already rejected. r may be
+// nil. lastLoaded has the parts that the server last accepted, or is nil. It returns r itself if r applies to a and the
+// errors concern no further part.
 func (r *RejectedReload) With(a state.Assignment, lastLoaded Reloadable, errs []pg.ConfigError, reason string) *RejectedReload {
 	next := &RejectedReload{Serial: a.Serial, Assigned: ReloadableOf(a), Kept: lastLoaded, Reason: reason}
 	for _, e := range errs {
@@ -66,7 +67,8 @@ func (r *RejectedReload) With(a state.Assignment, lastLoaded Reloadable, errs []
 	return next
 }
 
-// AppliesTo reports whether an assignment has the rejected values. r may be nil.
+// AppliesTo reports whether an assignment has the rejected values. r may be nil. A rejection without Names applies only
+// to the assignment for which it was made.
 func (r *RejectedReload) AppliesTo(a state.Assignment) bool {
 	if r == nil || a.Serial == r.Serial {
 		return r != nil

@@ -87,6 +87,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 		s[SummarizeSetting] = "on" // on every node, because any node may be the source of the next incremental backup
 	}
 	if c.HasLogicalSlots() || c.ReversesMoves() {
+		// The external origin of a moved database subscribes to the cluster for the way back.
 		s[walLevelSetting] = logicalLevel
 	}
 	libraries = addedLibraries(c, n, libraries)
@@ -179,10 +180,12 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 	}
 	lines = append(linesForMoves(c, host), lines...)
 	if c.Postgres.HBAFirst || c.Drift.Keeps(spec.HBAPath, c.Postgres.Version) || len(c.Postgres.HBA) > 0 {
+		// Lines of the spec or manually added lines follow, and must not apply to ramd's own roles.
 		lines = append(lines, linesForOwnRoles(tls)...)
 	}
 	lines = slices.Concat(lines, c.Postgres.HBA, last)
 	if c.Pooler == nil || c.Pooler.Hook != nil {
+		// With a hook, the poolers are external.
 		return lines
 	}
 	// Pooled connections come from the nodes. The spec's rules for these addresses take precedence.
@@ -195,7 +198,8 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 }
 
 // linesForMoves returns the lines that match every login as one of the roles of a move. host is the connection type.
-// The reader may come from any address, because a managed service does not tell from which it connects.
+// The reader may come from any address, because a managed service does not tell from which it connects. A move is the
+// logical migration of a database from an external server, which logs in as the reader only to replicate in reverse.
 func linesForMoves(c *spec.Cluster, host string) (lines []string) {
 	for _, db := range c.MovedDatabases() {
 		reader, applier := spec.MoveRoles(db.Name)

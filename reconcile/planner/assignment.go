@@ -14,6 +14,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// An assignment is the desired state of one node; its serial increases with each change. Role returns an empty string
+// for a node that has not been assigned a server yet. d.rec is the replicated cluster state, d.obs has the nodes'
+// latest reports, and d.desired is the spec. A spool is the WAL that ramd receives and confirms for a standby that is
+// still replaying after a failover.
+
 // assigner computes target assignments. It neither reads nor changes the plan.
 type assigner struct {
 	*cluster
@@ -47,6 +52,7 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		},
 	}
 	if current.Adoption() != nil {
+		// The server existed before ram managed it. It keeps only the transitional arrangements that it still needs.
 		target.Data.Origin = adopt.Remaining(d.operationInput(), n, current, d.readyToClone(n.Name))
 	}
 	d.setTLS(&target, d.tls.Next)
@@ -63,15 +69,18 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	if n.Name == d.primary.Name {
 		target.Duty = state.Primary{Branched: current.KeepsOwnHistory()}.Duty()
 		finished := d.obs.Nodes[n.Name].Report.HasFinished(current)
+		// After a major upgrade, the primary creates the logical slots that pg_upgrade has discarded.
 		was := current.Upgrade()
 		task := target.Upgrade()
 		if was != nil && task != nil && !finished {
 			task.Slots = was.Slots // it may not have created them yet
 		}
+		// Only a decision about the primary, such as a failover, changes its permit to start.
 		target.Grant = current.Grant
 		target.Data.Source = state.RestoreFrom(current.Restore())
 		pgconf.SetSyncSet(target.Settings, d.rec.Sync.Target())
 		if target.Adoption() != nil && target.Adoption().SyncStandbys > 0 {
+			// Until the first sync set, commits on an adopted primary wait for standbys of any name.
 			pgconf.KeepSynchronous(target.Settings, target.Adoption().SyncStandbys)
 		}
 		return target
@@ -100,6 +109,7 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 			target.Duty.Follow.Spool = current.Duty.Follow.Spool
 		}
 	case current.Data.CatchingUp() && !d.caughtUp(n.Name), hasDamagedWAL(d.obs.Nodes[n.Name], current):
+		// It may lack commits that it has acknowledged, so a failover must not rely on it (S2).
 		target.Data.State = state.DataCatchingUp
 	}
 	return target
@@ -108,7 +118,7 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 // memberSlot is the replication slot of a node or, if node is empty, of an external consumer.
 type memberSlot struct{ node, slot string }
 
-// collectSlots sets slots and absentSlots.
+// collectSlots sets slots and absentSlots. A removed node keeps its slot until it has stopped or is given up.
 func (d *assigner) collectSlots() {
 	for _, n := range d.nodes {
 		if n.StoresWAL() && d.isMember(n.Name) && !d.slotFillsDisk(n.Name) {
@@ -123,7 +133,9 @@ func (d *assigner) collectSlots() {
 	for _, s := range d.desired.Slots {
 		switch {
 		case s.Logical():
+			// assignSlots handles these.
 		case d.staysAbsent(s.Name):
+			// It was dropped manually, and the drift policy keeps that change.
 			d.absentSlots = append(d.absentSlots, s.Name)
 		default:
 			d.slots = append(d.slots, memberSlot{"", s.Name})
@@ -193,6 +205,7 @@ func (d *assigner) assignSlots(a *state.Assignment, n spec.Node, current state.A
 	}
 	a.AbsentSlots = d.absentSlots
 	if n.Name == d.primary.Name || n.Promotable() {
+		// A protected slot is a logical slot that must survive a failover, so every possible primary has a copy.
 		a.ProtectedSlots = d.rec.Slots.Protected()
 	}
 	a.DropSlots = slices.Concat(d.noLongerDeclared(*a, current), d.logicalSlotsToDrop(*a, current))
@@ -200,7 +213,9 @@ func (d *assigner) assignSlots(a *state.Assignment, n spec.Node, current state.A
 	a.DropSlots = slices.Compact(a.DropSlots)
 }
 
-// logicalSlotsToDrop returns the logical slots that a node drops because of their state in the cluster.
+// logicalSlotsToDrop returns the logical slots that a node drops because of their state in the cluster. The primary
+// drops those that were discarded, and unusable ones that are being reset. A standby drops its copies of the slots that
+// its target assignment a no longer protects. Names with pg.SlotPrefix belong to ram's own slots.
 func (d *assigner) logicalSlotsToDrop(a, current state.Assignment) (names []string) {
 	server := d.obs.Nodes[a.Node].Report.Server
 	if a.Node == d.primary.Name {
@@ -219,7 +234,8 @@ func (d *assigner) logicalSlotsToDrop(a, current state.Assignment) (names []stri
 	})
 }
 
-// noLongerDeclared returns the slots that the spec no longer declares and that may still exist on the node.
+// noLongerDeclared returns the slots that the spec no longer declares and that may still exist on the node. It compares
+// the target assignment a with the current one, and includes the slots that standbys used before their adoption.
 func (d *assigner) noLongerDeclared(a, current state.Assignment) []string {
 	var logical, names []string
 	for _, s := range current.LogicalSlots {
@@ -262,7 +278,8 @@ func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 	a.HBA = d.hba[phase]
 }
 
-// differsInTLS reports whether next differs from target only in the TLS phase.
+// differsInTLS reports whether next differs from target only in what the TLS rollout withholds: its next phase, and the
+// certificates of a new CA.
 func (d *assigner) differsInTLS(next, target state.Assignment) bool {
 	d.setTLS(&target, d.tls.Now)
 	if d.tls.KeepsCA {
@@ -285,6 +302,7 @@ func (d *assigner) mustFinishReplay(name string) bool {
 	if stopped || !replays || !d.isPromotable(name) {
 		return false
 	}
+	// Once it is set, the flag stays until the replay has ended.
 	return current.FinishesReplay() || d.commitsAreStuck()
 }
 

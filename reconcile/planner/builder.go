@@ -36,6 +36,7 @@ func newBuilder(c *cluster) *builder {
 	// The leader's own plans pass the same pointer, which saves computing a second digest.
 	isApplied := applied != nil && (applied == c.desired || applied.Digest() == plan.Spec)
 	if !isApplied {
+		// The plan is a preview of the revision that the spec would become.
 		plan.Revision++
 		objects, warnings := objectChanges(c.rec, c.desired, plan.Revision)
 		plan.Changes = append(append(plan.Changes, specChanges(applied, c.desired)...), objects...)
@@ -68,11 +69,14 @@ func (d *builder) addEffect(e Effect) { d.plan.Effects = append(d.plan.Effects, 
 // ramdToRespond returns Step.WaitingFor for a step whose node is unreachable.
 func ramdToRespond(node string) string { return fmt.Sprintf("ramd on node %s to respond", node) }
 
+// addStep adds a step to the plan, with its effect on clients. A step that must wait for a maintenance window is
+// deferred.
 func (d *builder) addStep(s Step) {
 	s.Disruption = cmp.Or(s.effect.Disruption(), s.Disruption)
 	s.Interrupts = s.effect.Describe(d.rec.Spec)
 	d.gate(&s)
 	if s.change != nil {
+		// The change is rejected if another spec is accepted before it is committed.
 		s.change.Revision = d.rec.Revision
 	}
 	switch s.Kind {
@@ -95,6 +99,8 @@ func (d *builder) planned(ids ...string) []string {
 	return found
 }
 
+// summary returns the totals of the plan. A plan is destructive only if the spec protects the kind of data that it
+// destroys.
 func (d *builder) summary() Summary {
 	s := Summary{Steps: len(d.plan.Steps), OutsideWindow: d.interruptsOutsideWindows()}
 	for _, c := range d.plan.Changes {
@@ -140,6 +146,7 @@ func (d *builder) addSettingChanges(name string, changed []pgconf.ChangedSetting
 	}
 	for _, s := range changed {
 		a := Attribute{Action: ActionUpdate, Name: s.Name, Old: s.From, New: s.To}
+		// The old value comes from the server, so only the new one can be marked as sensitive by a spec.
 		a.mask(nil, marked)
 		c.Attributes = append(c.Attributes, a)
 	}

@@ -14,6 +14,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A mark designates a value of a spec as sensitive. A derived parameter is one that ram computes from a resources
+// block.
+
 // specChanges compares two specs object by object. before is nil for a cluster that has no spec
 // yet.
 func specChanges(before, after *spec.Cluster) []Change {
@@ -65,7 +68,7 @@ func specChanges(before, after *spec.Cluster) []Change {
 const idAttribute = "id"
 
 // renumberedNodes returns the objects of the nodes whose ID changed only because earlier nodes in the spec were added
-// or removed. The plan does not show that as a change.
+// or removed. The plan does not show that as a change. It returns nil if there is no earlier spec.
 func renumberedNodes(before, after *spec.Cluster) map[string]bool {
 	if before == nil {
 		return nil
@@ -127,7 +130,7 @@ func nonDefault(list []Attribute, defaults attributes) []Attribute {
 	})
 }
 
-// forces returns "restart" or "reload" when PostgreSQL needs that to apply a changed attribute.
+// forces returns "restart" or "reload" when PostgreSQL needs that to apply a changed attribute, and otherwise "".
 func forces(a Attribute, action Action, before, after *spec.Cluster) string {
 	if action != ActionUpdate {
 		return ""
@@ -141,8 +144,10 @@ func forces(a Attribute, action Action, before, after *spec.Cluster) string {
 	case strings.HasPrefix(a.Name, "hba"), strings.HasPrefix(a.Name, "ident["):
 		return "reload"
 	case !isParameter, wasManaged && isManaged:
+		// ramd sets a managed parameter itself, so the spec's value does not reach the server.
 		return ""
 	case pgconf.NeedsRestart(name, after.Postgres.Version) && !pgconf.ChangesOnlyPgraft(name, a.Old, a.New):
+		// The library pgraft is never loaded, so adding or removing only that library needs no restart.
 		return "restart"
 	}
 	return "reload"
@@ -339,6 +344,7 @@ func flatten(v any) attributes {
 	}
 	out := attributes{}
 	flattenInto(out, "", tree)
+	// The name of the object already shows it.
 	delete(out, "name")
 	return out
 }

@@ -15,6 +15,12 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A node's assignment (current) is its desired state, and its report (view) the observed one. An empty Role means that
+// it has not been assigned a server yet. The generation is the version number of a data directory: the leader requests
+// a clone by assigning a higher generation than the node reports. Data below Record.MinGeneration predates the last
+// restore of the cluster. A pre-seeded directory (Data.Copied) is a copy of the cluster's data that an operator has put
+// in place.
+
 // MaxClones is the maximum number of standbys that are cloned concurrently.
 const MaxClones = 4
 
@@ -26,8 +32,10 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 	case d.rec.OnOldVersion(n.Name), d.hasOtherSystem(n.Name):
 		return // the major upgrade converts or replaces its data
 	case current.Role() == "" && d.awaitsApply(n):
+		// Its path is or was occupied by other files, and awaitsApply has added a blocker.
 		return
 	case adopt.IsLate(d.desired, d.rec, d.obs, n.Name):
+		// It runs a standby that was created without ram, and is restarted on its own data.
 		d.planLateAdoption(n)
 		return
 	case current.Role() == "" && view.Report.Data.State == pg.DirCluster:
@@ -59,7 +67,8 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 }
 
 // manualPromotionWrites returns the writes of a manually promoted standby, or nil if there are none or an operator has
-// discarded them. No steps are planned for a node with such writes.
+// discarded them. No steps are planned for a node with such writes. The writes count as discarded after a request for a
+// re-clone (Reinit), during a clone, and after a restore of the cluster.
 func (d *dataPlanner) manualPromotionWrites(n spec.Node, view state.NodeView, current state.Assignment) *pg.DivergedWAL {
 	data := view.Report.Data
 	if d.rec.Requests[n.Name].Reinit || data.Generation < current.Data.Generation || d.rec.PredatesRestore(data) {
@@ -99,8 +108,9 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 	case damagedAgain(view, current):
 		return fmt.Sprintf("its WAL is damaged after %s, even after it was received again", view.Report.Server.ReplayLSN)
 	case current.Cascaded(), current.Data.Spooled():
-		return "" // if it cannot stream, it first falls back to the primary
+		return "" // it streams from another standby or from its ramd, and first falls back to the primary
 	case !current.StopReceiver && MissingWAL(n.Name, view, d.obs.Nodes[d.primary.Name]) && !d.canCatchUpFromArchive(view):
+		// A standby whose replication an operator has stopped (StopReceiver) is meant to keep its data as it is.
 		return fmt.Sprintf("it can no longer replicate from node %s: "+
 			"the WAL that it needs was removed, or its history has diverged", d.primary.Name)
 	}
@@ -134,6 +144,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	}
 	next, target := d.cloneAssignments(n, current, source)
 	d.setCloneSource(n, view, current, &next, &step)
+	// The clone stops the node's server, after which commits could have to wait for a standby that lags.
 	laggard := d.obs.LaggardWithout(d.rec, n.Name)
 	assigned := current.Data.Generation > data.Generation && current.Data.Generation >= d.rec.MinGeneration
 	switch {
@@ -169,6 +180,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		d.cloneSteps = append(d.cloneSteps, step.ID)
 	}
 	if view.StreamingFrom(current.Upstream()) {
+		// Clients notice the clone only if it stops a working standby.
 		step.effect = d.effectOfStopping(n)
 	}
 	d.out.addStep(step)
@@ -200,6 +212,7 @@ func (d *dataPlanner) cloneAssignments(
 	if current.Role() == state.RoleStandby { // a new node has no earlier settings to keep
 		next = d.restarts.assignableNow(n, next)
 	}
+	// The clone is made at the new path even if other changes are withheld, and is no longer an adopted directory.
 	next.Server.DataDir = target.Server.DataDir
 	next.Data.Origin = state.DataOrigin{}
 	if d.obs.Nodes[n.Name].Report.Data.Copied {
@@ -225,8 +238,10 @@ func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirec
 	return operation.Assign(a)
 }
 
-// setCloneSource sets the source of a clone: the primary or, if an operator requested it, a backup.
+// setCloneSource sets the source of a clone: the primary or, if an operator requested it, a backup. It modifies the
+// next assignment a, and the description of the step s.
 func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current state.Assignment, a *state.Assignment, s *Step) {
+	// A restore of the cluster may require that the directory from before it is kept, until that has been replaced.
 	a.Data.KeepOldCopy = current.Data.KeepOldCopy && view.Report.Data.Generation < d.rec.MinGeneration
 	switch request := d.rec.Requests[n.Name]; {
 	case current.Data.Generation > view.Report.Data.Generation && !cloneSourceChanged(request, current):
@@ -289,7 +304,8 @@ func NoRoomToClone(rec *state.Record, obs state.Observed, node string) string {
 
 // raiseForReplay raises the HotStandbyMinimums of a standby that is restored from a backup. Each gets the highest value
 // that the cluster has had since the backup. The standby replays the WAL of that period, and would not start with lower
-// values. The settings are lowered once the standby has caught up.
+// values. The settings are lowered once the standby has caught up. A rebuild in progress keeps the values that it was
+// assigned.
 func (d *dataPlanner) raiseForReplay(a *state.Assignment, view state.NodeView, current state.Assignment) {
 	inProgress := current.Data.Generation > view.Report.Data.Generation
 	since := d.backupStarted(*a.Restore())
@@ -327,6 +343,7 @@ func (d *dataPlanner) highestSince(name string, since time.Time) int64 {
 		}
 		for j, n := range r.Spec.Nodes {
 			if j == 0 || len(n.Parameters) > 0 {
+				// The first node stands for those that have no parameters of their own.
 				highest = max(highest, d.settingValue(pgconf.SettingsFor(r.Spec, n)[name], name))
 			}
 		}

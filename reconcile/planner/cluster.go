@@ -11,7 +11,7 @@ import (
 )
 
 // cluster is the input of one call of Diff. Its methods are the queries that several passes share; none of them reads
-// or changes the plan. Only planSteps changes the input.
+// or changes the plan. Only Diff, newBuilder and planSteps change the input.
 type cluster struct {
 	// written is the spec as passed to Diff. desired is the spec that is planned for now: it keeps the running major
 	// version, a removed primary, and addresses that have yet to change.
@@ -53,6 +53,7 @@ func (d *cluster) firstPrimary() spec.Node {
 			return n
 		}
 	}
+	// No node has reported a primary yet. The empty Record makes primaryNode choose as for a new cluster.
 	return primaryNode(&state.Record{}, d.desired)
 }
 
@@ -138,6 +139,7 @@ func (d *cluster) canBeDropped(name string) bool {
 	data := view.Report.Data
 	neverHadData := current.Role() == ""
 	retired := current.Role() == state.RoleRetired && view.Report.Retired
+	// During a major upgrade, the other system identifier belongs to this cluster too.
 	ofAnotherCluster := data.State == pg.DirCluster && data.SystemID != d.rec.SystemID && !d.hasOtherSystem(name)
 	unmanaged := data.State == pg.DirForeign || ofAnotherCluster || d.notAdopted(name)
 	return neverHadData || retired || unmanaged || removalTimedOut(view)
@@ -190,7 +192,9 @@ func nodesByName(c *spec.Cluster) map[string]spec.Node {
 	return nodes
 }
 
-// currentObjects returns the primary's latest report of its objects, unless it predates the revision or the run.
+// currentObjects returns the primary's latest report of its objects, unless it predates the revision or the run. The
+// objects are the roles, databases and their contents; a run is one execution of a plan. The result is nil if there is
+// no such report.
 func currentObjects(rec *state.Record, obs state.Observed) *state.ObjectReport {
 	r := obs.Nodes[rec.Primary].Report.Objects
 	if r == nil || r.Revision != rec.Revision {

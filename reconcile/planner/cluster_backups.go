@@ -21,7 +21,8 @@ func (d *cluster) isPruning(b spec.Backup) bool {
 	return slices.ContainsFunc(d.rec.ActiveJobs(), state.Scheduled(state.JobPrune, b.Name))
 }
 
-// pruneConflict returns an error if another operation prevents deletions in the repository of a backup block.
+// pruneConflict returns an error if another operation prevents deletions in the repository of a backup block. The
+// block's own pruning job is no conflict.
 func (d *cluster) pruneConflict(b spec.Backup) error {
 	if d.isPruning(b) {
 		return nil
@@ -65,7 +66,9 @@ func (d *cluster) catalog(repository string) (catalog state.Catalog, known bool)
 	return catalog, known
 }
 
-// keptByCurrentSpec returns the deletions in p that the current spec would not make.
+// keptByCurrentSpec returns the deletions in p that the current spec would not make. The result is empty if there is no
+// current spec, or if it is the desired one. Standalone lists the backups that are kept, but lose the archived WAL
+// after them.
 func (d *cluster) keptByCurrentSpec(b spec.Backup, p backups.Pruning) backups.Pruning {
 	if d.rec.Spec == nil || d.rec.Spec == d.desired {
 		return backups.Pruning{}

@@ -9,6 +9,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A pre-seeded data directory is a copy of the cluster's data that an operator has put in place. ram.json is the file
+// in which ramd records a directory's owner and generation; the generation is zero without it. A system is the database
+// cluster with one system identifier, and a major upgrade creates a new one. Record.SystemID is zero until the first
+// primary has been initialized or adopted.
+
 // hasNoData reports whether a node has none of the cluster's data yet, so that all its attributes can still change.
 func hasNoData(rec *state.Record, node string) bool {
 	return rec.Assignments[node].Role() == "" || rec.SystemID == 0
@@ -19,9 +24,11 @@ func hasNoData(rec *state.Record, node string) bool {
 func (d *cluster) dataDirBlocker(n spec.Node) string {
 	data := d.obs.Nodes[n.Name].Report.Data
 	if data.State == "" || data.State == pg.DirAbsent {
+		// An empty state means that the path has not been inspected yet, or is unreadable.
 		return ""
 	}
 	if existing := adopt.Existing(d.rec, d.desired); existing != nil {
+		// An adoption is pending, so the directory must belong to the cluster that bootstrap.existing describes.
 		return adopt.Mismatch(n, data, *existing)
 	}
 	if d.rec.SystemID == 0 || data.SystemID != d.rec.SystemID {
@@ -29,6 +36,7 @@ func (d *cluster) dataDirBlocker(n spec.Node) string {
 	}
 	switch reason := d.preseedBlocker(data); {
 	case reason == "", adopt.IsExternalStandby(d.desired, d.rec, d.obs, n.Name):
+		// It can be used as a pre-seeded directory, or belongs to a replicating standby that is adopted in place.
 	case reason == noMarker && state.ExistingData(d.desired) != nil:
 		return fmt.Sprintf("%s on node %s belongs to a standby that ramd did not create and that is not replicating "+
 			"from this cluster: to have it adopted without cloning, start it as before, with the spec's host and "+
@@ -62,6 +70,7 @@ func (d *cluster) preseedBlocker(data pg.DataDirectory) string {
 	case data.Generation == 0 && !data.BackupLabel:
 		return noMarker
 	case data.Rewinding:
+		// pg_rewind was interrupted.
 		return "it is not complete"
 	case data.NextWAL != 0 && data.NextWAL < primary.OldestWAL && d.desired.Archive == nil:
 		return fmt.Sprintf("primary %s has removed the WAL from %s to %s, which it needs", d.rec.Primary, data.NextWAL, primary.OldestWAL)
@@ -83,8 +92,8 @@ func foreignData(n spec.Node, r state.Report) string {
 		"choose another data_dir, and run ramctrl apply", state.DataDirName(n), n.Name, r.Data.SystemID)
 }
 
-// wrongData returns the reason why ramd must not touch a node's data directory (S6), or an
-// empty string when the data belongs to this cluster.
+// wrongData returns the reason why ramd must not touch a node's data directory (S6), or an empty string when the data
+// belongs to this cluster. id is the cluster's system identifier.
 func wrongData(n spec.Node, view state.NodeView, id pg.SystemID) string {
 	data := view.Report.Data
 	switch {

@@ -17,7 +17,7 @@ func DriftToRevert(current state.Assignment, view state.NodeView) []state.Drift 
 }
 
 // slotDrift returns the replication slots that have to be created again, because they were dropped or PostgreSQL has
-// marked them as lost.
+// marked them as lost. It omits a slot that was dropped on the primary if the drift policy keeps that manual change.
 func slotDrift(current state.Assignment, r state.Report) []state.Drift {
 	return slices.DeleteFunc(unusableSlots(current, r), func(x state.Drift) bool {
 		droppedOnPrimary := current.Role() == state.RolePrimary && x.Have == state.SlotDropped
@@ -25,7 +25,8 @@ func slotDrift(current state.Assignment, r state.Report) []state.Drift {
 	})
 }
 
-// unusableSlots returns the assigned physical slots that were dropped or are lost.
+// unusableSlots returns the assigned physical slots that were dropped or are lost. It returns nil until the agent has
+// applied the assignment on a running server, because the slots may be yet to be created.
 func unusableSlots(current state.Assignment, r state.Report) []state.Drift {
 	if r.Server.State != pg.ServerRunning || !r.HasFinished(current) || hasAllSlots(current.Slots, r.Server.Slots) {
 		return nil

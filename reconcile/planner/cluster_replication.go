@@ -11,6 +11,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A sync set is a value of synchronous_standby_names: commits wait for K of its members. A spooled standby is still
+// replaying after a failover, while its ramd receives and confirms the new WAL for it. A WAL witness (HasWALStore)
+// stores WAL and confirms commits, but has no PostgreSQL. To promise is to stop receiving WAL from the old primary in a
+// failover.
+
 // primaryTakesWrites reports whether the primary was running and not in recovery at its last report.
 func (d *cluster) primaryTakesWrites() bool {
 	view := d.obs.Nodes[d.primary.Name]
@@ -24,6 +29,7 @@ func (d *cluster) caughtUp(node string) bool {
 	view := d.obs.Nodes[node]
 	target := d.obs.Nodes[d.primary.Name].Report.Server.LSN
 	if view.CatchUpLSN != 0 && view.Freshness(d.rec.Assignments[node]) == state.Current {
+		// CatchUpLSN is where the primary's WAL ended just after this stream began.
 		target = min(target, view.CatchUpLSN)
 	}
 	return d.primaryTakesWrites() && d.streamsOnTimeline(node) && view.Report.Server.LSN >= target
@@ -38,6 +44,7 @@ func (d *cluster) diverged(node string) bool {
 	primary := d.obs.Nodes[d.primary.Name].Report.Server
 	standby := view.Report.Server
 	if !d.primaryTakesWrites() || !view.RunsAsStandby() || current.StopReceiver {
+		// The comparison needs both servers. A standby whose replication an operator has stopped keeps its data.
 		return false
 	}
 	onOlderTimeline := standby.Timeline != 0 && standby.Timeline < primary.Timeline
@@ -58,7 +65,8 @@ func (d *cluster) diverged(node string) bool {
 }
 
 // fullSyncSet returns the sync set that applies once all standbys stream. It excludes standbys whose replication was
-// stopped, and standbys that a major upgrade keeps on the old version.
+// stopped, and standbys that a major upgrade keeps on the old version. If too few remain and the spec has
+// on_standby_loss = "degrade", K is lowered to their number.
 func (d *cluster) fullSyncSet() state.SyncSet {
 	set, enough := failover.SyncSetAmong(d.topology(), d.primary.Name, func(name string) bool { return !d.rec.ReplicationSuspended(name) })
 	if !enough && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
@@ -114,11 +122,12 @@ func (d *cluster) standbyLost(name string) bool {
 	return d.streamLost(name) || d.receiverHangs(name)
 }
 
-// receiverHangs returns state.Observed.ReceiverHangs for a standby.
+// receiverHangs reports whether a standby still shows a connection that its upstream has long since closed.
 func (d *cluster) receiverHangs(name string) bool { return d.obs.ReceiverHangs(d.rec, name) }
 
-// streamLost returns state.Observed.StreamLost for a standby. While the primary itself may be lost, the sync set must
-// stay unchanged, so that the standbys' promises (see package failover) prove that they have every commit.
+// streamLost reports whether a standby has stopped receiving WAL although the primary is known to work. While the
+// primary itself may be lost, the sync set must stay unchanged, so that the standbys' promises (see package failover)
+// prove that they have every commit.
 func (d *cluster) streamLost(name string) bool { return d.obs.StreamLost(name, d.primary.Name) }
 
 // inSyncSet reports whether commits may wait for the node, that is, whether it is in any sync set that is still
@@ -154,6 +163,7 @@ func MissingWAL(node string, v, upstream state.NodeView) bool {
 	case server.AwaitsSnapshot() && sender.SendsTo(node):
 		return false
 	case server.State == pg.ServerStarting && !server.AwaitsSnapshot():
+		// It is not consistent yet. With AwaitsSnapshot it would be consistent, but accept no connections.
 		if server.AwaitedWAL == 0 || sender.SendsTo(node) {
 			return false
 		}
@@ -168,8 +178,8 @@ func MissingWAL(node string, v, upstream state.NodeView) bool {
 	return behind || onLaterTimeline
 }
 
-// canCatchUpFromArchive reports whether a standby that cannot stream may still get the missing
-// WAL from the backup repository.
+// canCatchUpFromArchive reports whether a standby that cannot stream may still get the missing WAL from the backup
+// repository. It gets archiveFetchTimeout from the loss of its stream, and again from each file that it fetches.
 func (d *cluster) canCatchUpFromArchive(v state.NodeView) bool {
 	report := v.Report
 	hasArchive := d.rec.Spec != nil && d.rec.Spec.Archive != nil
@@ -211,7 +221,7 @@ func slotOf(server pg.Server, node string) (slot pg.Slot, found bool) {
 const commitWaitLimit = 5 * time.Second
 
 // commitsAreStuck reports whether the primary has had fewer standbys than a commit needs for commitWaitLimit.
-// Stand-ins in the primary's zone do not count.
+// Standbys in the primary's zone count only as far as each commit would still reach another zone (SpanningMembers).
 func (d *cluster) commitsAreStuck() bool {
 	var available []string
 	for _, n := range d.rec.Spec.Nodes {

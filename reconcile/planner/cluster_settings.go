@@ -17,15 +17,18 @@ import (
 // settingsFor returns the settings of a node, apart from those that depend on its role.
 func (d *cluster) settingsFor(n spec.Node) map[string]string { return d.settingsOf(d.desired, n) }
 
+// settingsOf is like settingsFor, for any spec.
 func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
 	settings := pgconf.SettingsFor(c, n, d.libraries...)
 	if d.rec.Isolated() {
+		// A cluster that was created from a backup must not write to the external archive of the original.
 		pgconf.SuspendArchiver(settings)
 	}
 	pgconf.KeepCronDatabase(settings, d.rec.Assignments[d.rec.Primary].Settings, d.libraries)
 	pgconf.SetLoginTimeout(settings)
 	pgconf.SetForPgraft(settings, c, n)
 	if c.HasLogicalSlots() || c.ReversesMoves() || len(d.rec.Slots) > 0 {
+		// The spec declares logical slots, a moved database replicates back to its origin, or a client has created one.
 		pgconf.SetForConsumers(settings, c.Postgres.Version, n)
 	}
 	return settings
@@ -118,6 +121,8 @@ func (d *cluster) settingsNeedingRestart(from, to map[string]string) []string {
 // complete. It is complete when the server has applied the assignment and, on a standby,
 // streams again.
 func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current state.Assignment) bool {
+	// Restart is the serial of the assignment that last requested a restart. The run is the record of the plan's
+	// execution.
 	requested := current.Restart != 0 && current.Restart == current.Serial
 	if !requested || !view.Reachable {
 		return false
@@ -143,7 +148,8 @@ func (d *cluster) lacksOwnAddress(n spec.Node) bool {
 	return slices.ContainsFunc(d.obs.Nodes[n.Name].Report.Unbound, func(u state.UnboundAddress) bool { return u.Address == n.Host })
 }
 
-// effectOfStopping returns the effect of stopping the server of n.
+// effectOfStopping returns the effect of stopping the server of n. Stopping a standby interrupts writes if the sync set
+// then has fewer members than each commit needs.
 func (d *cluster) effectOfStopping(n spec.Node) operation.Effect {
 	if n.Name == d.primary.Name {
 		return operation.Effect{Kind: operation.RestartsPrimary}
@@ -185,10 +191,12 @@ func (d *cluster) libraryWarnings() (warnings []string) {
 	for _, library := range d.rec.Libraries {
 		switch {
 		case slices.Contains(d.desired.PreloadedLibraries(), library), pgconf.HasLibrary(listed, library):
+			// The desired spec still needs or lists it.
 		case !slices.Contains(d.libraries, library):
 			warnings = append(warnings, fmt.Sprintf("library %s is no longer preloaded; if a database still uses it, "+
 				"list it in shared_preload_libraries", library))
 		case slices.Contains(d.rec.Spec.PreloadedLibraries(), library):
+			// This change removes the extension's block, which does not drop the extension.
 			warnings = append(warnings, fmt.Sprintf("library %s stays preloaded until its extension is declared absent", library))
 		}
 	}

@@ -14,7 +14,9 @@ func (d *cluster) witnessConfirms(name string) bool {
 		d.rec.StoredWAL(view).History.Timeline == d.obs.Nodes[d.primary.Name].Report.Server.Timeline
 }
 
-// witnessLost is like standbyLost, for a WAL witness.
+// witnessLost reports whether a WAL witness in the sync set will not confirm commits soon. That includes one that is
+// unreachable, has failed, or has yet to catch up. A disconnected witness is lost only if the primary has accepted
+// writes for long enough, and has sent it no WAL for state.StreamLossLimit.
 func (d *cluster) witnessLost(name string) bool {
 	view := d.obs.Nodes[name]
 	switch view.WALStoreState() {

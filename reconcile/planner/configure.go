@@ -13,10 +13,17 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// An assignment is the desired state of one node, and its serial increases with each change. The current assignment is
+// the one that the node has, and the target the one that it has when the plan is complete. The next assignment is the
+// part of the target that is safe to apply now. Drift is a manual change. A step without a change only shows work or a
+// wait.
+
 // planConfigure plans to write and reload the configuration files when the assignment changes, a file was edited
 // manually, or an operator requested a reload.
 func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current, target state.Assignment) {
 	id := state.StepConfigure.ID(n.Name)
+	// inWindow is the next assignment while a maintenance window is open. Otherwise next normally has no change that
+	// needs a restart.
 	inWindow := d.restarts.nextAssignment(n, target)
 	next := d.restarts.assignableNow(n, inWindow)
 	step := Step{
@@ -90,7 +97,8 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 }
 
 // holdForTarget records that a node cannot be assigned its target settings yet. It returns what the node waits for,
-// which is empty if that is another step.
+// which is empty if that is another step. A standby waits to replay the WAL in which the primary lowered a setting, and
+// a lower wal_level waits for the logical slots to be dropped.
 func (d *serverPlanner) holdForTarget(n spec.Node, current, target state.Assignment) (waitingFor string) {
 	replay := d.awaitsReplay(n, target)
 	d.restarts.holdConfigure(n.Name, replay && current.Delay == 0) // other restarts do not wait for a delay

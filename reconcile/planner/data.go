@@ -45,7 +45,8 @@ func (d *dataPlanner) planData() {
 	}
 }
 
-// planInit plans the first data directory of the cluster, which is created by initdb or restored from a backup.
+// planInit plans the first data directory of the cluster, which is created by initdb or restored from a backup. If the
+// spec adopts existing servers, it plans that operation instead.
 func (d *dataPlanner) planInit() {
 	if adopt.Pending(d.rec, d.desired) { // planned here, because the clones of other nodes depend on its steps
 		d.operations.planOperations(func(op activeOperation) bool { return op.Kind == adopt.Name })
@@ -56,6 +57,7 @@ func (d *dataPlanner) planInit() {
 	current := d.rec.Assignments[name]
 	readyForGrant := d.isMember(name) && view.Reachable && current.Role() != state.RolePrimary
 	if readyForGrant && d.awaitsApply(d.primary) {
+		// The path is or was occupied by other files, and awaitsApply has added a blocker.
 		return
 	}
 	step := Step{
@@ -83,11 +85,13 @@ func (d *dataPlanner) planInit() {
 	case !view.Reachable:
 		step.WaitingFor = ramdToRespond(name)
 	case current.Role() == state.RolePrimary:
+		// The node has been assigned the work.
 		step.change = d.continueInit(view, current, source)
 	case view.Report.Data.State == "":
 		step.WaitingFor = fmt.Sprintf("ramd on node %s to inspect its data directory", name)
 	default:
 		a := d.targets.targetAssignment(d.primary)
+		// Grant the primary role in a new term. Generation 1 makes the agent create the data directory.
 		a.Term = d.rec.Term + 1
 		a.Data.Generation = 1
 		a.Serial = d.nextSerial(name)
@@ -103,7 +107,8 @@ func (d *dataPlanner) planInit() {
 }
 
 // continueInit returns the next change while the first data directory is being created: a new assignment if the spec
-// has been corrected, or the system identifier once the server runs. It returns nil while the agent is working.
+// has been corrected, or the system identifier once the server runs. It returns nil while the agent is working. source
+// is nil for initdb. The agent creates a new directory if the assignment has a higher generation than the existing one.
 func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment, source *state.RestoreSource) *state.StateChange {
 	a := d.targets.targetAssignment(d.primary)
 	a.Data.Source = state.RestoreFrom(source)

@@ -9,6 +9,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A destination is a second repository, or the spec's archive_command, to which the primary sends the WAL from ram's
+// archive. Its backlog is the WAL that it has not received yet. A release (release_to) ends ram's management of the
+// servers. A preview is the plan for a spec that has not been accepted yet.
+
 // warnOfDestinations describes what the tool of a new archive_command requires, and the changes after which a
 // destination has a gap.
 func (d *reviewer) warnOfDestinations() {
@@ -22,6 +26,7 @@ func (d *reviewer) warnOfDestinations() {
 			"PostgreSQL's archive_command, as that check requires")
 	}
 	if d.rec.SystemID == 0 {
+		// A cluster without data has archived nothing.
 		return
 	}
 	for _, old := range before.Destinations() {
@@ -47,6 +52,7 @@ func (d *reviewer) warnOfDestinations() {
 			d.out.warn("%s never gets the WAL that it has not received before the change of the major version: check "+
 				"its backlog with ramctrl status, and take a new backup for it afterwards", subject)
 		case slices.Contains(before.DestinationsToDrain(next), old):
+			// The destination stays, but the archive is removed or moves to another URL.
 			d.out.warn("%s gets its backlog from the previous archive: keep that repository available until it "+
 				"has caught up", subject)
 		}
@@ -58,6 +64,7 @@ func (d *reviewer) warnOfDestinations() {
 }
 
 // warnOfIsolation announces that a cluster from a backup will not use the parts of the spec that act on the outside.
+// Those are archive_command, the endpoint and notifications, which may still be the original cluster's.
 func (d *reviewer) warnOfIsolation() {
 	if !state.ActsOnOutside(d.written) {
 		return
@@ -94,6 +101,7 @@ func (d *reviewer) backlogRejections() (rejected []Blocker) {
 	}
 	if releases {
 		for _, ended := range d.rec.EndedArchives {
+			// These are earlier archives from which a destination may still lack WAL.
 			_, destinations := d.rec.BacklogOf(ended)
 			for _, destination := range destinations {
 				behind = append(behind, destination.Name)

@@ -30,12 +30,14 @@ func (d *reviewer) markDestructiveChanges() {
 		case kind == "replication" && d.hasServers() && enablesSlotDrops:
 			c.Destroys = "the inactive replication slots on standbys that no slot block declares"
 		case kind == "node" && removed && stepsDeferred:
+			// Otherwise the step that retires the node shows it.
 			if hasData := d.rec.Assignments[name].Data.Generation > 0; hasData {
 				c.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
 			}
 		case kind == "backup" && !removed:
 			b := d.desired.Backups[slices.IndexFunc(d.desired.Backups, func(b spec.Backup) bool { return b.Name == name })]
 			if stepsDeferred || d.pruneConflict(b) != nil {
+				// The plan has no step for the pruning now.
 				c.Destroys = d.destroyedBackups(b, d.pruning(b))
 			}
 		}
@@ -58,8 +60,10 @@ func (d *reviewer) markMovedRetention() {
 			continue
 		}
 		if previous == b.Repository {
+			// The backup block is unchanged in this respect, and the repository has a new URL.
 			object = "repository " + b.Repository
 		}
+		// The location differs, so the plan has a change of that object.
 		j := slices.IndexFunc(d.out.plan.Changes, func(c Change) bool { return c.Object == object })
 		c := &d.out.plan.Changes[j]
 		if c.Destroys != "" {

@@ -14,6 +14,7 @@ import (
 // preview. With the current spec, it determines the leader's next actions. The plan does not depend on the order of the
 // nodes in desired or obs.
 func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
+	// Host checks, if there are any, show the data directories at the paths of the desired spec.
 	obs = withCheckedData(rec, obs)
 	c := &cluster{
 		desired: desired, written: desired, rec: rec, obs: obs, nodes: spec.NodesByID(desired.Nodes), libraries: rec.Libraries,
@@ -24,6 +25,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	rejected = slices.Concat(rejected, formatRejections(rec, desired, obs), review.releaseRejections(), out.refusedObjects())
 	rejected = append(rejected, review.backlogRejections()...)
 	rejected = append(rejected, out.refusedMoves()...)
+	// Steps are planned for the major version that runs. Only the upgrade itself uses the version in the spec.
 	c.setDesired(rec.RunningSpec(desired))
 	if out.isPreview() {
 		rejected = append(rejected, startRejections(rec.Spec, c.desired, obs)...)
@@ -75,6 +77,7 @@ func planSteps(c *cluster, out *builder) {
 			"primary: it is removed after a switchover (ramctrl switchover)", c.rec.Primary)
 	}
 	members := &memberPlanner{cluster: c, out: out, targets: targets}
+	// reached has the nodes' current addresses, and admitted also their new ones, for pg_hba.conf.
 	reached, admitted := members.planMoves()
 	c.setDesired(reached)
 	c.primary = c.firstPrimary()
@@ -82,6 +85,7 @@ func planSteps(c *cluster, out *builder) {
 	targets.tls = tlsrollout.Choose(c.desired, c.rec, c.obs)
 
 	if slices.ContainsFunc(operations.pending, func(op activeOperation) bool { return op.exclusive }) {
+		// An operation is in a phase that suspends ordinary planning.
 		operations.planOperations(func(op activeOperation) bool { return op.exclusive || op.kind.NeverSuspended })
 		return
 	}
@@ -108,8 +112,9 @@ func planSteps(c *cluster, out *builder) {
 	out.planPrune()
 }
 
-// releaseRejections returns the result of release.Rejection for a spec that has not been accepted yet. It plans the
-// current spec, because a cluster must have converged before it is released.
+// releaseRejections rejects a new spec that releases the servers from ram's management when that is not possible, and
+// any new spec once a server has been assigned its release. It plans the current spec, because a cluster must have
+// converged before it is released.
 func (d *reviewer) releaseRejections() []Blocker {
 	if !d.out.isPreview() {
 		return nil

@@ -56,7 +56,8 @@ func fingerprint(p Plan, rec *state.Record, obs state.Observed) string {
 	return "sha256:" + hex.EncodeToString(hash.Sum(nil))
 }
 
-// lockoutDigests returns Base.Lockouts.
+// lockoutDigests returns Base.Lockouts: a digest of each effect that may keep clients from logging in. Those effects
+// depend on the recent clients, so they are kept out of the fingerprint.
 func lockoutDigests(p Plan) string {
 	var digests []string
 	for _, e := range p.Effects {

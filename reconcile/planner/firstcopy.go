@@ -11,6 +11,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A pre-seeded data directory (Data.Copied) is a copy of the cluster's data that this node's ramd did not create. An
+// assignment with an empty Role belongs to a node that has no server yet. The agent replaces a pre-seeded directory
+// only if the assignment has Data.Replaces or a backup to restore, whatever the generation.
+
 // awaitsApply reports whether a node's data directory must not be created yet, and if so adds a blocker. That is the
 // case if the path is occupied, or was occupied when the spec was applied. An operator who moves those files away does
 // not necessarily want a new server on the same port, and so must apply the spec again.
@@ -32,8 +36,9 @@ func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 	return true
 }
 
-// isPreseeded reports whether a standby's data directory was replaced by a pre-seeded one. If a server is running on it,
-// the agent stops that server.
+// isPreseeded reports whether a standby's data directory was replaced by a pre-seeded one. If a server is running on
+// it, the agent stops that server. The result is false for a directory that ramd already runs a server on (Guarded),
+// and for one that a clone is going to replace.
 func (d *dataPlanner) isPreseeded(n spec.Node, view state.NodeView, current state.Assignment) bool {
 	data := view.Report.Data
 	isCopyOfCluster := data.Copied && !data.Rewinding && data.SystemID == d.rec.SystemID
@@ -44,7 +49,8 @@ func (d *dataPlanner) isPreseeded(n spec.Node, view state.NodeView, current stat
 	return preseeded && managedStandby && !moves && !replaced
 }
 
-// planLateAdoption plans to restart an external standby in place; see adopt.IsLate.
+// planLateAdoption plans to restart a standby in place that was created without ram, and that already replicates from
+// the managed cluster.
 func (d *dataPlanner) planLateAdoption(n spec.Node) {
 	s, a := adopt.Late(d.targets.operationInput(), d.restarts.nextAssignment(n, d.targets.targetAssignment(n)))
 	s.After = []string{state.StepStart.ID(d.primary.Name)}
@@ -65,6 +71,7 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 		After:   d.out.planned(state.StepStart.ID(d.primary.Name)),
 	}
 	a := d.restarts.nextAssignment(n, d.targets.targetAssignment(n))
+	// The directory is used as it is, without a clone or a rewind. No failover relies on it until it has caught up.
 	a.AbandonSpool()
 	a.Data.Generation = max(1, data.Generation, current.Data.Generation)
 	a.Data.State = state.DataCatchingUp
@@ -72,6 +79,7 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 	a.Data.Origin = state.DataOrigin{}
 	d.addFirstAssignment(s, a)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
+		// A retry cannot succeed, and the directory may have writes that its owner needs.
 		d.out.block(p.Code, n.Name, "node %s: %s: move it away so that ram clones the node, or run ramctrl reinit "+
 			"%s to replace it", n.Name, p.Text, n.Name)
 	} else {
@@ -107,6 +115,7 @@ func (d *dataPlanner) describePreseeded(data pg.DataDirectory) (details []string
 			"primary %s", data.Checkpoint.Behind(primary.LSN).Human(), d.primary.Name))
 	}
 	if data.NextWAL != 0 && data.NextWAL < primary.OldestWAL {
+		// Without an archive block, preseedBlocker has rejected such a directory.
 		details = append(details, fmt.Sprintf("primary %s has removed the WAL from %s to %s, which the standby "+
 			"fetches from repository %s", d.primary.Name, data.NextWAL, primary.OldestWAL,
 			d.desired.Archive.Repository))

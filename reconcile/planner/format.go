@@ -9,9 +9,11 @@ import (
 )
 
 // formatRejections rejects the attributes of a spec that the cluster's format lacks, and names the nodes that keep the
-// format from rising.
+// format from rising. The format, or cluster version, is the version of the data that the nodes exchange. It rises once
+// the ramd of every member supports a higher one.
 func formatRejections(rec *state.Record, desired *spec.Cluster, obs state.Observed) (rejected []Blocker) {
 	if !rec.Formed() {
+		// A cluster that has not been bootstrapped has no format yet.
 		return nil
 	}
 	_, newer := state.InFormat(desired, rec.Format)

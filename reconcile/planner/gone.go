@@ -22,7 +22,8 @@ func (d *restartPlanner) isGone(name string) bool {
 	return name != d.primary.Name && silent && disconnected
 }
 
-// restartsWithout reports whether node may restart although the standby absent is unavailable.
+// restartsWithout reports whether node may restart although the standby absent is unavailable. absent must be lost, and
+// either be in a passive site, on which no commit depends, or leave enough other standbys.
 func (d *restartPlanner) restartsWithout(node, absent string) bool {
 	return d.isGone(absent) && (d.rec.Passive(absent) || d.enoughStandbysWithout(node))
 }

@@ -14,8 +14,10 @@ import (
 const minSampledPeriod = 10 * time.Minute
 
 // checkClients adds an effect for each kind of recent client that the desired spec locks out. If the check is complete
-// and there is none, it clears the declared effects that have AtLogin.
+// and there is none, it clears the declared effects that have AtLogin. Those are the possible lockouts that follow from
+// the two specs alone. A cleared effect is shown, but needs no approval.
 func (d *reviewer) checkClients() {
+	// The nodes return their samples of sessions with the host checks, which the leader's periodic plans lack.
 	isLive := d.obs.HostChecks != nil && d.rec.SystemID != 0
 	if !isLive || d.rec.Spec == nil || !d.out.isPreview() {
 		return

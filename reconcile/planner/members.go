@@ -39,6 +39,7 @@ func (d *memberPlanner) planMembers() {
 		for _, n := range d.nodes {
 			m, known := raft[n.Name]
 			if !known || !d.isMember(n.Name) {
+				// It has not completed its join.
 				continue
 			}
 			shouldVote := slices.Contains(voters, n.Name)
@@ -80,7 +81,8 @@ func (d *memberPlanner) planVote(node string, vote bool) {
 
 // awaitQuorumWithout makes step s, which removes the vote of node, wait until the Raft group has a quorum without that
 // node. Voters change one at a time, and new voters are added first. A majority of the remaining voters must be
-// reachable: otherwise the group could never change its membership again.
+// reachable: otherwise the group could never change its membership again. It does nothing if node has no vote. A step
+// whose change is nil cannot begin.
 func (d *memberPlanner) awaitQuorumWithout(node string, s *Step) {
 	remaining := 0
 	reachable := 0

@@ -18,7 +18,8 @@ import (
 // minimumFor returns the lowest value of a setting that a standby may have. That is the highest of three values of the
 // primary: its running value, the value that a restart would apply, and the value in the WAL that the standby replayed
 // last. Until the primary has reported the first two, the standby's current value is not lowered either. Nor is it
-// while the standby catches up, for example from a backup, because it may have yet to replay a higher value.
+// while the standby catches up, for example from a backup, because it may have yet to replay a higher value. It returns
+// zero while no primary is assigned.
 func (d *restartPlanner) minimumFor(name, node string, current state.Assignment) int64 {
 	primary := d.rec.Assignments[d.primary.Name]
 	if primary.Role() != state.RolePrimary {
@@ -93,7 +94,7 @@ func (d *restartPlanner) raisedMinimums(target state.Assignment) map[string]int6
 }
 
 // hasAtLeast reports whether a standby runs with at least the needed value of a setting or, if it is stopped, will
-// start with it.
+// start with it. The result is false if that is unknown.
 func (d *restartPlanner) hasAtLeast(view state.NodeView, current state.Assignment, name string, need int64) bool {
 	r := view.Report
 	switch r.Server.State {

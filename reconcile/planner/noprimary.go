@@ -24,6 +24,8 @@ func (d *builder) planFailover() {
 		s.WaitingFor = "ramctrl resume"
 	}
 	d.addStep(s)
+	// A standby that was promoted manually has writes of its own. An operator must decide on them, unless the failover
+	// is to that node.
 	for _, n := range d.nodes {
 		if written := d.obs.Nodes[n.Name].Report.ManualPromotion; written != nil && n.Name != f.Target {
 			d.block(state.CodeManuallyPromoted, n.Name, "node %s: %s", n.Name,

@@ -11,7 +11,8 @@ import (
 )
 
 // objectChanges compares the role and database blocks of the current spec, which may be nil, with those of after.
-// revision is the number that after will have.
+// revision is the number that after will have. The warnings name the renames that after withdraws, and the parts that
+// it stops managing. An object is absent if its block has ensure = "absent", and only that drops it.
 func objectChanges(rec *state.Record, after *spec.Cluster, revision uint64) (changes []Change, warnings []string) {
 	before := rec.Spec
 	old := map[string]spec.Object{}
@@ -19,6 +20,7 @@ func objectChanges(rec *state.Record, after *spec.Cluster, revision uint64) (cha
 	for _, o := range before.Objects() {
 		old[o.Path] = o
 	}
+	// Withdrawing a rename that has not happened yet is compared as a rename in the other direction.
 	renaming, warnings := withOppositeRenames(rec, after)
 	previousPaths := previousPathsIn(renaming)
 	for _, o := range after.Objects() {
@@ -30,8 +32,10 @@ func objectChanges(rec *state.Record, after *spec.Cluster, revision uint64) (cha
 		c := Change{Action: ActionCreate, Object: o.Title, Attributes: []Attribute{}}
 		switch {
 		case o.Absent && before == nil:
+			// The first revision drops nothing.
 			continue
 		case o.NewlyAbsent(was):
+			// This revision requests the drop.
 			c.Action = ActionDestroy
 			c.Destroys = o.Title + ", if it exists"
 			if o.DatabaseRenamedFrom != "" {
@@ -47,8 +51,10 @@ func objectChanges(rec *state.Record, after *spec.Cluster, revision uint64) (cha
 		case existed && was.Absent == o.Absent:
 			c.Action = ActionUpdate
 		default:
+			// The object is new, or was absent, so all its attributes are listed.
 			was = spec.Object{}
 		}
+		// These objects have no values that are marked as sensitive, but mask also hides those that look like secrets.
 		for _, a := range attributeChanges(flatten(was.Declaration), flatten(o.Declaration), nil, nil) {
 			a.mask(nil, nil)
 			c.Attributes = append(c.Attributes, a)

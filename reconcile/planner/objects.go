@@ -11,7 +11,8 @@ import (
 )
 
 // The primary's agent compares and changes the declared SQL objects (package objects). The planner only shows that work
-// as steps, and tracks it until the primary reports completion.
+// as steps, and tracks it until the primary reports completion. An object is pending until the primary has applied its
+// declaration. A preview is the plan for a spec that has not been accepted yet.
 
 // pendingObjects returns the value of Record.PendingObjects after the desired spec is accepted.
 func (d *builder) pendingObjects() []string {
@@ -47,6 +48,7 @@ func (d *builder) failedComparison() string {
 // refusedObjects rejects a spec with a new declaration that the primary cannot apply, or has failed to check. Other
 // changes are accepted after such a failure, because they may be its remedy.
 func (d *builder) refusedObjects() (rejected []Blocker) {
+	// Without the earlier pending objects, PendingObjects returns only those that this spec changes.
 	if reason := d.failedComparison(); reason != "" && len(spec.PendingObjects(d.rec.Spec, d.written, nil)) > 0 {
 		return []Blocker{{Code: state.CodeHostCheckFailed, Node: d.rec.Primary, Rejected: true, Reason: reason}}
 	}
@@ -69,6 +71,7 @@ func (d *builder) refusedObjects() (rejected []Blocker) {
 // planObjects adds the steps for SQL objects, and then the one for logical slots.
 func (d *builder) planObjects() {
 	if d.desired.ReleaseTo != "" {
+		// ram stops managing the servers.
 		return
 	}
 	node := d.primary.Name
@@ -87,6 +90,7 @@ func (d *builder) planObjects() {
 		d.block(state.CodeHostCheckFailed, node, "%s", reason)
 	}
 	if r == nil {
+		// The primary has not compared its catalog with this spec, so no SQL is known.
 		d.planUncompared(step, later)
 		d.planLogicalSlots(nil)
 		return
@@ -160,6 +164,8 @@ func (d *builder) addRevocations(r *state.ObjectReport) {
 	}
 }
 
+// addObjectFindings adds the primary's findings other than statements to the plan: drift as changes; conflicts,
+// failures and held renames or drops of databases as blockers; and the warnings and undeclared objects.
 func (d *builder) addObjectFindings(r *state.ObjectReport) {
 	drifted := map[string]bool{}
 	for _, c := range r.Changes {
@@ -198,6 +204,7 @@ func (d *builder) addObjectFindings(r *state.ObjectReport) {
 func (d *builder) planLogicalSlots(sql []state.ObjectChange) {
 	node := d.primary.Name
 	view := d.obs.Nodes[node]
+	// SlotsToCreate needs only the role and the declared slots. It omits a slot that the cluster has had and lost.
 	target := state.Assignment{Duty: state.Primary{}.Duty()}
 	target.LogicalSlots = slices.DeleteFunc(slices.Clone(d.desired.Slots), func(s spec.Slot) bool { return !s.Logical() })
 	missing := target.SlotsToCreate(view.Report.Server, d.rec.Slots)

@@ -18,6 +18,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// An operation is a workflow with phases, such as a restore. An implied one is started by the spec instead of a
+// request, and has the ID zero until it is recorded. A job, such as a backup, is an operation that one node runs in the
+// background. A phase holds locks; those that exclude state.ToPlan suspend ordinary planning.
+
 // OperationKinds lists every kind of operation except jobs, in planning order. It must not be modified.
 var OperationKinds = []*operation.Kind{
 	&restore.Kind, &release.Kind, &adopt.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind, &majorupgrade.Kind,
@@ -61,7 +65,8 @@ type operationPlanner struct {
 	pending []activeOperation // not planned yet
 }
 
-// activeOperations returns the operations in progress, and those that the desired spec implies.
+// activeOperations returns the operations in progress, and those that the desired spec implies. Jobs are omitted. An
+// operation that this version of ramd cannot carry out is included, but only adds a blocker.
 func (d *cluster) activeOperations() (active []activeOperation) {
 	for _, op := range d.rec.Operations {
 		known := slices.ContainsFunc(OperationKinds, func(k *operation.Kind) bool { return k.Name == op.Kind })
@@ -87,6 +92,7 @@ func (d *cluster) activeOperations() (active []activeOperation) {
 			op = &state.Operation{Kind: kind.Name, Summary: summary, Phase: kind.Phases[0]}
 		}
 		if op != nil {
+			// An implied operation that the spec no longer requires is about to end, and so suspends nothing.
 			withdrawn := kind.Implied != nil && summary == ""
 			exclusive := op.Phase.Locks.Excludes(state.ToPlan) && !withdrawn
 			active = append(active, activeOperation{kind, *op, exclusive})
@@ -106,6 +112,7 @@ func unsupported(op state.Operation, err error) activeOperation {
 
 // planOperations plans the operations that match and have not been planned yet.
 func (d *operationPlanner) planOperations(match func(activeOperation) bool) {
+	// busy is set if a step that is already in the plan can make progress now.
 	busy := slices.ContainsFunc(d.out.plan.Steps, func(s Step) bool {
 		return len(s.After) == 0 && s.WaitingFor == "" && !failing(s, d.obs.Nodes[s.Node].Report)
 	})
@@ -128,6 +135,8 @@ func failing(s Step, r state.Report) bool {
 	return r.Problem != nil || runsSQL && sqlFails
 }
 
+// addResult adds the steps, blockers and warnings of an operation to the plan, and the change that it makes outside of
+// any step if the locks for that change are available.
 func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 	for _, s := range r.Steps {
 		if len(s.Settings) > 0 {
@@ -135,6 +144,7 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		}
 		step := d.out.stepOf(d.awaitLocks(s))
 		unblocked := s.WaitingFor == "" && len(s.After) == 0
+		// A step that needs nothing from the leader is in progress, and no longer waits for a maintenance window.
 		begun := unblocked && s.Change == nil
 		step.elective = op.Elective() && !begun
 		d.out.addStep(step)
@@ -159,6 +169,7 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 			return o.Kind == op.Kind && o.Revision == d.rec.Revision && o.Outcome == state.OutcomeDone
 		})
 		if u.Outcome != "" || completed {
+			// It would end without having begun, or has already been completed for this revision.
 			return
 		}
 		u.Kind = op.Kind

@@ -12,7 +12,9 @@ import (
 )
 
 // The primary does the work of a move, and move.Advance records its stages. The planner shows the long stages as steps,
-// and starts the cutover that the spec requests.
+// and starts the cutover that the spec requests. A move is the logical migration of one database from an external
+// server, its origin. One of the two sides serves the applications and the other is fenced; a cutover exchanges them.
+// A preview is the plan for a spec that has not been accepted yet.
 
 // plannedMoves returns Record.Moves as they are once the desired spec is accepted.
 func (d *builder) plannedMoves() []state.Move {
@@ -57,6 +59,7 @@ func (d *builder) refusedMoves() (rejected []Blocker) {
 		before, _ := d.rec.MoveOf(m.Database)
 		newlyRequested := m.Requested != before.Requested && m.Requested == m.Serving.Other()
 		if newlyRequested && m.Stage.Stopped() {
+			// The two sides no longer replicate.
 			reject(state.CodeUnsupportedChange, object, "serve_from cannot change: "+move.NotFollowing(m))
 		} else if newlyRequested && m.Requested == spec.SideOrigin && !m.Origin.Reverses() {
 			// The move would drop the reverse slot, and the cutover would never start.
@@ -110,6 +113,8 @@ func (d *builder) planCopy(m state.Move, check state.MoveCheck) {
 	}
 }
 
+// planRequestedCutover adds the step that starts the cutover which serve_from requests. There is none if the move no
+// longer replicates, or if the cutover has started: its operation then has the step.
 func (d *builder) planRequestedCutover(m state.Move) {
 	if m.Requested != m.Serving.Other() || m.Stage.Stopped() || move.CutoverOf(d.rec, m) != nil {
 		return
@@ -138,6 +143,8 @@ func (d *builder) planRequestedCutover(m state.Move) {
 	d.addStep(step)
 }
 
+// planRemovalOfMove adds the step that ends a move whose origin block was removed. Leftovers in the primary's report
+// mean that the origin could not be cleaned up.
 func (d *builder) planRemovalOfMove(m state.Move) {
 	if report, _ := d.obs.MoveReportOf(d.rec, m); len(report.Leftovers) > 0 && report.Result == state.MoveDone {
 		return // the step has failed, which UpdateRun records in the entry that ends the move

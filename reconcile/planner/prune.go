@@ -23,6 +23,7 @@ func (d *builder) planPrune() {
 		}
 		if conflict := d.pruneConflict(b); conflict != nil {
 			if d.destroyedBackups(b, p) != "" {
+				// Only deletions that a change of the spec causes are worth a warning.
 				d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf("the backups of %s are pruned later: %s", b.Name, conflict))
 			}
 			continue

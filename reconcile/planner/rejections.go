@@ -16,6 +16,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A host check tests a proposed spec on a node; the leader's periodic plans have no host checks. Record.SystemID
+// is zero until the cluster has data. An assignment with an empty Role belongs to a node that has no server yet. A site
+// is passive if it does not have the primary.
+
 // reviewer checks a spec change. It finds the reasons to reject it, adds warnings, and marks changes that destroy data.
 // It adds no steps.
 type reviewer struct {
@@ -70,6 +74,7 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 		if !had || rec.Assignments[n.Name].Role() == "" {
 			continue
 		}
+		// A data directory moves by a clone, so the primary must first become a standby.
 		replaceable := n.Name != rec.Primary || hasSuccessor(desired, n.Name)
 		if was.DataDir != n.DataDir && !hasNoData(rec, n.Name) && !replaceable {
 			reject(state.CodeUnsupportedChange, n.Name, "data_dir of node %s cannot change, because no other node can "+
@@ -112,7 +117,8 @@ func checkSlotChanges(before, after []spec.Slot) string {
 }
 
 // keepRemovedPrimary returns desired, with the primary added if both desired and the current spec lack it. This can
-// happen because a failover chooses a removed node that has more WAL than the others.
+// happen because a failover chooses a removed node that has more WAL than the others. The node is taken from the last
+// revision that had it. Otherwise desired itself is returned.
 func keepRemovedPrimary(rec *state.Record, desired *spec.Cluster) *spec.Cluster {
 	if rec.Spec == nil || rec.Primary == "" || adopt.Pending(rec, desired) {
 		return desired
@@ -186,6 +192,8 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 	nodesOf := map[string][]string{} // by text
 	var texts []string
 	serious := map[string]bool{}
+	// add records a finding of a node. A text that is serious on any node rejects the spec, and the others are
+	// warnings.
 	add := func(node, text string, isSerious bool) {
 		if nodesOf[text] == nil {
 			texts = append(texts, text)
@@ -223,6 +231,7 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 			add(n.Name, found.Problem, false) // PgBouncer is started as soon as it is installed
 		}
 		if text := adopt.EndsArchiving(d.desired, d.rec, d.obs, n); text != "" {
+			// The adoption would leave a gap in the server's existing WAL archive.
 			add(n.Name, text, true)
 		}
 		for _, r := range d.desired.Repositories {
@@ -257,7 +266,8 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 }
 
 // unreadableBackups returns an error text if a node cannot decrypt another node's backups in a repository, as happens
-// when key files are generated on each host instead of copied.
+// when key files are generated on each host instead of copied. HostCheck.Keys has the fingerprints of a host's keys, of
+// which the first encrypts.
 func (d *reviewer) unreadableBackups(node string, r spec.Repository) string {
 	own := d.obs.HostChecks[node].Keys[r.Name]
 	for _, other := range d.nodes {
@@ -288,6 +298,7 @@ func (d *reviewer) dataDirRejection(n spec.Node, check state.HostCheck) Blocker 
 	moves := current.Role() != "" && current.Server.DataDir != n.DataDir
 	staysInPlace := current.Role() != "" && !moves
 	if check.Data.State == "" || staysInPlace {
+		// An empty state means that the path was not inspected, or is unreadable.
 		return Blocker{}
 	}
 	if moves && check.Data.State != pg.DirAbsent {
@@ -302,6 +313,7 @@ func (d *reviewer) dataDirRejection(n spec.Node, check state.HostCheck) Blocker 
 	}
 	size := d.obs.Nodes[d.rec.Primary].Report.Server.Size
 	if check.Data.State != pg.DirAbsent || check.FreeSpace == 0 || check.FreeSpace >= size {
+		// Existing data needs no clone, and zero means that the free space is unknown.
 		return Blocker{}
 	}
 	return Blocker{
@@ -365,7 +377,8 @@ func (d *reviewer) addWarnings() {
 	}
 }
 
-// compareSurvival sets Plan.Survival, and adds effects for the rows that become worse. before is nil for the first spec.
+// compareSurvival sets Plan.Survival, and adds effects for the rows that become worse. before is nil for the first
+// spec. The table shows what the cluster survives, such as the loss of a node or a zone. It is set only if it changes.
 func (d *reviewer) compareSurvival(before *spec.Cluster) {
 	var was survival.Table
 	if before != nil {
@@ -406,6 +419,7 @@ func (d *reviewer) warnOfOverrides() {
 }
 
 // warnOfIncompatibleHosts adds a warning for each node whose host does not meet the requirements of the databases.
+// Collation versions are an example. The node's latest report takes precedence over the reason in the cluster state.
 func (d *reviewer) warnOfIncompatibleHosts() {
 	for _, n := range d.nodes {
 		node := "node " + n.Name

@@ -28,6 +28,7 @@ func (d *memberPlanner) addressConflict(n spec.Node) string {
 func (d *memberPlanner) planRemovals() {
 	for _, name := range d.removedNodes() {
 		if !d.canBeDropped(name) {
+			// It may still run a server of this cluster.
 			d.planRetire(name)
 		}
 		d.planLeave(name)
@@ -48,6 +49,7 @@ func (d *memberPlanner) planRetire(name string) {
 		After:   d.syncStepOf(name),
 	}
 	if !view.Reported || view.Report.Data.State == pg.DirCluster {
+		// Without a report, the node must be assumed to have data.
 		s.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
 	}
 	s.After = append(s.After, d.clonesBeforeRetiring(name)...)
@@ -58,6 +60,7 @@ func (d *memberPlanner) planRetire(name string) {
 			s.WaitingFor = outOfSyncNames(name)
 		}
 	case current.Role() != state.RoleRetired:
+		// Assign the retirement. Any WAL that its ramd has received for it, the spool, is no longer needed.
 		current.Duty = state.Retire()
 		current.AbandonSpool()
 		s.change = operation.Reissue(current)
@@ -104,7 +107,8 @@ func (d *memberPlanner) conflictsWith(n spec.Node, removed string) bool {
 	return m.Host == n.Host && (sharesPort || sharesDataDir)
 }
 
-// planLeave plans to end the membership of a removed node.
+// planLeave plans to end the membership of a removed node. The step has no change, and so cannot begin, until the node
+// needs no retirement (canBeDropped) and has left the sync set, and the Raft group has a quorum without it.
 func (d *memberPlanner) planLeave(name string) {
 	s := Step{
 		ID: state.StepLeave.ID(name), Kind: state.StepLeave, Node: name,

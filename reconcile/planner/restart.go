@@ -14,6 +14,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// The current assignment is the desired state that a node has now, and the target the one that it has when the plan is
+// complete. A restart takes two changes: the configure step assigns the settings, and requestRestart then raises
+// Assignment.Restart. A step without a change is in progress or waits. An elective step waits for a maintenance window.
+
 // deferRestartSettings returns a copy of to in which each setting that needs a restart keeps its value in from.
 func (d *restartPlanner) deferRestartSettings(from, to map[string]string) map[string]string {
 	settings := maps.Clone(to)
@@ -27,8 +31,9 @@ func (d *restartPlanner) deferRestartSettings(from, to map[string]string) map[st
 	return settings
 }
 
-// planRestart plans a restart of a node's server, when a setting or the port needs one or when an
-// operator requested it. scheduleRestart decides when it may begin.
+// planRestart plans a restart of a node's server, when a setting or the port needs one or when an operator requested
+// it. scheduleRestart decides when it may begin. A restart is also planned to repair streaming, to bind an address, and
+// to load the copies of logical slots.
 func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, target state.Assignment) {
 	inRestart := d.restartInProgress(n, view, current)
 	if view.Reachable && view.Report.Server.State != pg.ServerRunning && !inRestart {
@@ -42,10 +47,12 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	step.elective = !urgent
 	rejected := rejectedSettings(report, current)
 	if rejected != nil && len(unassigned) == 0 && !d.rec.Requests[n.Name].Restart {
+		// PostgreSQL has failed to start with these settings, and there is neither a correction nor a request to retry.
 		d.planRejected(n, step, *rejected)
 		return
 	}
 	configure := state.StepConfigure.ID(n.Name)
+	// A held configure step itself waits for the restart of another node.
 	held := slices.Contains(d.heldConfigs, configure)
 	// A repair or an operator's request does not wait for the correction of a rejected reload.
 	cannotWait := urgent || d.rec.Requests[n.Name].Restart
@@ -77,6 +84,7 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 		d.out.addStep(step)
 		return
 	case len(unassigned) > 0:
+		// The settings must be assigned first.
 		step.Reason = strings.Join(unassigned, ", ")
 		step.After = d.out.planned(configure)
 		if len(step.After) == 0 {
@@ -144,6 +152,7 @@ func (d *restartPlanner) addRestart(n spec.Node, s Step) {
 	d.awaitEarlierConfigs(n, &s)
 	d.out.addStep(s)
 	if n.Name != d.primary.Name && !d.isGone(n.Name) {
+		// Later restarts wait for this one, unless the host is lost.
 		d.standbyRestarts = append(d.standbyRestarts, s.ID)
 	}
 }

@@ -11,6 +11,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A step without a change cannot be begun by the leader: it is in progress or waits. An elective step waits for a
+// maintenance window. A sync set has the standbys for which commits wait, and K is the number of them that each commit
+// needs.
+
 // restartPlanner plans restarts and their order, and withholds the settings that depend on that order (see
 // nextAssignment). Nodes must be planned in the order in which they restart, and then orderSteps must be called.
 type restartPlanner struct {
@@ -84,6 +88,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	}
 	switch {
 	case d.rec.OnOldVersion(other):
+		// A major upgrade keeps that standby on the old version, where it cannot stream.
 		s.WaitingFor = "the major upgrade to be finalized (ramctrl upgrade finalize)"
 		s.awaitsFinalize = true
 		s.change = nil
@@ -98,6 +103,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		s.WaitingFor = state.StandbyToCatchUp(joining)
 		s.change = nil
 	case n.Name == d.primary.Name && !d.out.isPreview() && d.obs.Postponed.Waits(d.obs.Now): // a new spec is attempted immediately
+		// The last attempt to stop the primary was aborted, for example because transactions were still open.
 		s.WaitingFor = fmt.Sprintf("the retry at %s, because %s",
 			d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason)
 		s.change = nil
@@ -127,6 +133,7 @@ func (d *restartPlanner) awaitedSyncStandby(n spec.Node) (awaited string) {
 		case d.rec.Assignments[name].HasWALStore() && !d.obs.Nodes[name].Reachable:
 			awaited = cmp.Or(awaited, name)
 		case name == n.Name || !d.canJoinSyncSet(name):
+			// It neither confirms commits while n is down, nor is about to.
 		case !slices.Contains(set.Members, name), !slices.ContainsFunc(senders, caughtUp), d.obs.Lags(d.rec, name):
 			awaited = cmp.Or(awaited, name)
 		default:
@@ -167,12 +174,13 @@ func (d *restartPlanner) healthy(n spec.Node) bool {
 	if n.Name == d.primary.Name {
 		return true
 	}
+	// A clone is requested by assigning a higher generation than that of the data directory.
 	awaitsClone := view.Report.Data.Generation < current.Data.Generation
 	return view.Follows(current) && !awaitsClone
 }
 
-// anotherUnhealthy returns the name of an unhealthy node other than the given one, or an empty
-// string.
+// anotherUnhealthy returns the name of an unhealthy node other than the given one, or an empty string. It omits the
+// nodes for which a restart of the given node need not wait.
 func (d *restartPlanner) anotherUnhealthy(node string) string {
 	if d.unhealthyNodes == nil {
 		d.unhealthyNodes = []string{}
@@ -211,8 +219,8 @@ func (d *restartPlanner) anotherRestarting(node string) string {
 	return d.firstToAwait(d.restartingNodes, node)
 }
 
-// firstToAwait returns the first of names for which a restart of the given node has to wait, or an
-// empty string.
+// firstToAwait returns the first of names for which a restart of the given node has to wait, or an empty string. It
+// skips lost standbys that the cluster can do without.
 func (d *restartPlanner) firstToAwait(names []string, node string) string {
 	for _, name := range names {
 		if name != node && !d.restartsWithout(node, name) {

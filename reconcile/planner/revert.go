@@ -63,7 +63,8 @@ func newNamesIn(c *spec.Cluster) newNames {
 	return names
 }
 
-// managedParts returns the parts that a spec manages, under the names that they have after some renames.
+// managedParts returns the parts that a spec manages, under the names that they have after some renames. names is nil
+// for none.
 func managedParts(c *spec.Cluster, names newNames) (parts []managedPart) {
 	const drop = `to drop it, keep the block with ensure = "absent"`
 	add := func(title, remedy string, dependsOn ...string) {
@@ -120,6 +121,7 @@ func managedParts(c *spec.Cluster, names newNames) (parts []managedPart) {
 	return parts
 }
 
+// grantParts returns the parts of a grant block: one for each object that it names, or else one for its whole target.
 func grantParts(database string, g spec.Grant) (parts []managedPart) {
 	on := "grant " + database + "." + g.Role + " on "
 	whole := managedPart{
@@ -279,6 +281,8 @@ func revertedRenames(rec *state.Record, desired *spec.Cluster) (rejected []Block
 	}
 	desired, _ = withOppositeRenames(rec, desired)
 	for _, kind := range renameKinds(desired) {
+		// current has the names in the current spec, mentioned the new and previous names in desired, and added the
+		// names that desired would create.
 		current := map[string]bool{}
 		mentioned := map[string]bool{}
 		added := map[string]bool{}

@@ -42,6 +42,7 @@ func allChanges(before, after *spec.Cluster) []Change {
 		release := Attribute{Action: ActionUpdate, Name: "release_to", Old: before.ReleaseTo, New: after.ReleaseTo}
 		changes = append(changes, Change{Action: ActionUpdate, Object: "cluster", Attributes: []Attribute{release}})
 	}
+	// The revision appears only in Change.Destroys, which is cleared.
 	objects, _ := objectChanges(&state.Record{Spec: before}, after, 0)
 	for _, c := range objects {
 		if c.Destroys != "" {

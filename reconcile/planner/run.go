@@ -14,8 +14,13 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A run is the record of one execution of a plan, for operators to follow. A step with a change begins when the leader
+// commits that change; without one, an agent is executing it or it waits. A deferred step waits for a maintenance
+// window.
+
 // ReadySteps returns the steps of a plan that the leader can begin now, because they wait for no other step or
-// condition.
+// condition. If one of them begins a switchover, only one step is returned: a change of the sync set if there is one,
+// and otherwise the switchover.
 func ReadySteps(p Plan) []Step {
 	var steps []Step
 	for _, s := range p.Steps {
@@ -64,7 +69,7 @@ func StepsOfRun(p Plan) []state.RunStep {
 // plan may reappear, and is therefore dropped only when the plan is empty. A restart, for instance, is not in the plan
 // until the server has reported which settings need it.
 func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
-	if !rec.Admits(state.ToChange) { // operations do not advance, but may end: a scheduled switchover is dropped
+	if !rec.Admits(state.ToChange) { // in a pause, operations only end: a scheduled switchover is dropped
 		advances := func(c state.StateChange) bool { return c.Operation.Outcome == "" }
 		return state.Progress{Operations: slices.DeleteFunc(slices.Clone(p.operationChanges), advances)}
 	}
@@ -73,6 +78,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		progress.Operations = slices.Concat(progress.Operations, move.Advance(rec, obs))
 	}
 	progress.Objects = rec.NewObjectProgress(obs.Nodes[rec.Primary].Report.Objects)
+	// While a restore suspends planning, the absence of another step from the plan means nothing.
 	suspended := restore.SuspendsPlanning(rec)
 	finished := len(p.Steps) == 0 && !suspended
 	trackWindow(&progress, rec, p, finished)
@@ -97,6 +103,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			continue
 		}
 		if i < 0 || known[i].Predates(rec.Term) {
+			// The step is new, or its description dates from an earlier primary and is replaced.
 			progress.AddSteps = append(progress.AddSteps, StepsOfRun(Plan{Steps: []Step{s}})...)
 		}
 		unblocked := len(s.After) == 0 && s.WaitingFor == ""
@@ -192,7 +199,8 @@ func hasAssignment(s Step, rec *state.Record, obs state.Observed) bool {
 // are never ignored.
 const reportsAfterApply = 3 * time.Second
 
-// newlyAwaitingApply returns the nodes that must be added to Record.AwaitingApply.
+// newlyAwaitingApply returns the nodes that must be added to Record.AwaitingApply. Their data directory is occupied by
+// other files, and is not created until an operator applies a spec again.
 func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []string) {
 	if len(rec.History) == 0 {
 		return nil
@@ -221,6 +229,7 @@ var needsNoCommand = map[state.StepKind]bool{
 func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[s.Node], rec.Assignments[s.Node]
 	data := view.Report.Data
+	// The node has the data directory that it was assigned; the generation increases with each new one.
 	hasCopy := view.Reachable && data.State == pg.DirCluster && data.Generation >= assigned.Data.Generation
 	_, member := rec.Members[s.Node]
 	switch s.Kind {
@@ -238,6 +247,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		return hasCopy && assigned.Role() == state.RoleStandby
 	case state.StepRestore:
 		if succeeded, known := restore.StepSucceeded(s, rec, obs); known {
+			// The step belongs to a restore of the cluster. Any other creates a new cluster from a backup.
 			return succeeded
 		}
 		return hasCopy && view.Running() && assigned.Restore() != nil
@@ -254,6 +264,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	case state.StepFollow: // the step of an earlier term names another primary
 		return view.Follows(assigned) && (!s.Predates(rec.Term) || s.State != state.StepRunning)
 	case state.StepSlots:
+		// The primary has created the declared logical slots, or a standby has its copies of them.
 		server := view.Report.Server
 		isWritablePrimary := s.Node == rec.Primary && !server.Recovery
 		needsSlots := isWritablePrimary || len(rec.Slots) > 0

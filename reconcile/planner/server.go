@@ -20,6 +20,7 @@ type serverPlanner struct {
 func (d *serverPlanner) planExisting(n spec.Node) {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	if d.hasOtherSystem(n.Name) {
+		// A major upgrade converts or replaces its data.
 		return
 	}
 	if reason := wrongData(n, view, d.rec.SystemID); reason != "" {
@@ -70,6 +71,7 @@ func (d *serverPlanner) blockUnreachable(n spec.Node, view state.NodeView) {
 func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current state.Assignment) {
 	r := view.Report
 	serverState := r.Server.State
+	// An agent whose process has just started holds no assignment, and so has not started this server.
 	justStarted := !r.Unassigned() && r.StartedFor(current) && !view.HasApplied(current)
 	manualPromotion := current.Role() == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
 	runsAsAssigned := serverState == pg.ServerRunning && !justStarted && !manualPromotion
@@ -111,7 +113,7 @@ func (d *serverPlanner) handedOverAllWAL(node string, data pg.DataDirectory) boo
 }
 
 // planFollow adds a step for a standby that is running but not streaming. It reconnects without a command from the
-// leader.
+// leader. A spooled standby first replays the WAL that its ramd has received for it since a failover.
 func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current state.Assignment) {
 	if n.Name == d.primary.Name || !view.Running() || view.Follows(current) {
 		return
@@ -152,6 +154,7 @@ func (d *serverPlanner) planCascade(n spec.Node, view state.NodeView, current st
 	}
 	intended := d.intendedUpstream(n)
 	if intended == d.upstreamNow(n) {
+		// Nothing delays the move, so the configure step makes it.
 		return
 	}
 	s := Step{

@@ -8,8 +8,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// planSlotCopies shows the logical slots of which a streaming standby has no usable copy yet. Its agent makes the copies,
-// and planRestart has the server load them.
+// planSlotCopies shows the logical slots of which a streaming standby has no usable copy yet. Its agent makes the
+// copies, and planRestart has the server load them. Only standbys that can be promoted need copies, and none does once
+// the servers are being released from ram's management.
 func (d *builder) planSlotCopies() {
 	slots := d.rec.Slots
 	if change := state.ObservedSlotChange(d.rec, d.obs); change != nil {
@@ -40,7 +41,8 @@ func (d *builder) planCopiesOn(n spec.Node, missing []string) {
 	}
 }
 
-// loadableSlots returns the logical slots for which a standby needs a restart: PostgreSQL reads slots only when it starts.
+// loadableSlots returns the logical slots for which a standby needs a restart: PostgreSQL reads slots only when it
+// starts. Their files have been copied from the primary. A slot that the assignment no longer lists is omitted.
 func loadableSlots(current state.Assignment, r state.Report) []string {
 	if current.Duty.Kind != state.DutyFollow || !r.HasFinished(current) {
 		return nil

@@ -14,6 +14,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// In a sync set, commits wait for K of the members. Sync.Current is the set that is known to be in effect, and
+// Sync.Target the newest assigned one; the state is settled when no other set applies. The candidates are the usual
+// members. A stand-in is a member only while too few of them work, for example a standby in the primary's zone.
+
 // syncPlanner plans the changes of the sync set.
 type syncPlanner struct {
 	*cluster
@@ -53,6 +57,7 @@ func (d *syncPlanner) planSync() {
 	activation := d.activationOf(current, newest)
 	switch {
 	case !sets.Settled() && activation.Proves(promotion.SyncSet(newest)):
+		// The earlier sets no longer constrain a failover.
 		s.change = &state.StateChange{ActivateSync: &state.ActivateSync{Set: newest, Evidence: activation}}
 	case ready && laggard != "":
 		s.WaitingFor = state.StandbyToCatchUp(laggard)
@@ -159,6 +164,7 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 		}
 	}
 	if standIns, needed := d.syncSetWithStandIns(); needed {
+		// K is not raised by means of stand-ins while a usual member is about to stream.
 		waits := standIns.K > d.rec.Sync.Target().K && (starting || connecting)
 		return standIns, !waits && !unreported
 	}
@@ -166,6 +172,7 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 		next, ready = d.syncSetOnStandbyLoss(next, remaining, connecting)
 		return next, ready && !unreported
 	}
+	// The removal of a member from the full set does not wait for a starting standby either.
 	memberRemoved := len(remaining) < len(members)
 	commitsWait := confirming < d.rec.Sync.Current.K
 	awaitsStart := starting && !memberRemoved && !commitsWait
@@ -208,7 +215,8 @@ func (d *syncPlanner) confirmsNow(name string) bool {
 }
 
 // syncSetOnStandbyLoss returns the results of nextSyncSet while there are fewer standbys than commits must wait for.
-// connecting is set if another standby is running and may stream soon.
+// connecting is set if another standby is running and may stream soon. next has the usable standbys, and remaining the
+// current members that are still in the full set.
 func (d *syncPlanner) syncSetOnStandbyLoss(next state.SyncSet, remaining []string, connecting bool) (state.SyncSet, bool) {
 	if d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		next.K = len(next.Members)
@@ -283,6 +291,7 @@ func describeSyncSet(s state.SyncSet) string {
 // spec lets them wait for fewer standbys.
 func StopReplicationBlocker(rec *state.Record, obs state.Observed, node string) string {
 	if err := rec.Admit(state.ToPlan); err != nil {
+		// The sync set cannot change while planning is suspended, as in a failover.
 		return err.Error()
 	}
 	if rec.Primary == "" {

@@ -9,7 +9,8 @@ import (
 
 // A major upgrade is an operation (package majorupgrade). It affects ordinary planning in three ways: plans are made
 // for the running version (state.Record.RunningSpec), assignments include the upgrade stage, and nodes with data of the
-// other version are skipped.
+// other version are skipped. The cluster is Upgraded from its switch to the new version until the upgrade has ended.
+// The fallback is the standby that stays on the old version until the upgrade is finalized.
 
 // versionRejection returns why the cluster cannot move to the major version of a spec, or an empty string.
 func versionRejection(rec *state.Record, desired *spec.Cluster) string {
@@ -23,6 +24,8 @@ func versionRejection(rec *state.Record, desired *spec.Cluster) string {
 	case desired.ReleaseTo != "" && rec.UpgradeFor(desired) != nil:
 		return "the servers cannot be released during a major upgrade: finalize it, or set postgres.version back first"
 	case rec.RemovedDuringUpgrade(desired) != "":
+		// Commits may depend on the node, and the sync set cannot change during the write pause. The error of Admit
+		// describes the operation in progress.
 		return fmt.Sprintf("node %s cannot be removed while %s", rec.RemovedDuringUpgrade(desired),
 			rec.Admit(state.ToPlan))
 	case returnsToPrevious && upgrade.Fallback != "":

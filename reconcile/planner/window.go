@@ -22,7 +22,8 @@ func (d *builder) closedWindow() *state.WindowWait {
 	return d.window
 }
 
-// gate defers a disruptive step while no maintenance window is open. Every step passes through it.
+// gate defers a disruptive step while no maintenance window is open. Every step passes through it. Only an elective
+// step is deferred: repairs, an operator's requests and steps in progress are not.
 func (d *builder) gate(s *Step) {
 	if s.Disruption == state.DisruptsNothing || !s.elective || d.closedWindow() == nil {
 		return
@@ -32,6 +33,7 @@ func (d *builder) gate(s *Step) {
 	s.awaitsFinalize = false
 	s.change = nil
 	if d.plan.Window == nil && d.window.Window == "" {
+		// No window is long enough. Only the first deferred step adds the blocker.
 		d.block(state.CodeWindowTooShort, "", "no maintenance window is longer than a restart is expected to take (%s): "+
 			"lengthen a window and run ramctrl apply --now", d.window.Expected)
 	}
@@ -55,8 +57,9 @@ func (d *builder) isDeferred(id string) bool {
 	return d.plan.Window != nil && slices.ContainsFunc(d.plan.Steps, func(s Step) bool { return s.ID == id && s.Deferred })
 }
 
-// interruptsOutsideWindows returns Summary.OutsideWindow. Unlike a step, an effect cannot be deferred: poolers, the
-// endpoint and sessions follow a spec as soon as it is accepted.
+// interruptsOutsideWindows reports whether an effect of the spec interrupts clients while no maintenance window is
+// open. Unlike a step, an effect cannot be deferred: poolers, the endpoint and sessions follow a spec as soon as it is
+// accepted.
 func (d *builder) interruptsOutsideWindows() bool {
 	return d.plan.Has(spec.ImpactInterrupt) && d.closedWindow() != nil
 }

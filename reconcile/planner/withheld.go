@@ -19,6 +19,7 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 		target.Settings = maps.Clone(target.Settings)
 		pgconf.KeepWALLevel(target.Settings)
 	}
+	// TLS advances by one phase at a time on all nodes, and the CA changes only while no node verifies certificates.
 	d.targets.setTLS(&target, d.targets.tls.Now)
 	if d.targets.tls.KeepsCA && current.Role() != "" {
 		tlsrollout.KeepCA(&target, current)
@@ -26,6 +27,7 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 	next := target
 	if n.Name == d.primary.Name {
 		if !d.primaryFirst && d.standbysNotReady(target) {
+			// The standbys restart first, so the primary keeps its address and the settings that need a restart.
 			next.Settings = d.deferRestartSettings(current.Settings, target.Settings)
 			next.Server = current.Server
 		}
@@ -33,10 +35,12 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 	}
 	next.Settings = maps.Clone(target.Settings)
 	if d.primaryFirst && current.Role() == state.RoleStandby {
+		// The spec lowers settings that a standby must match, so the primary restarts first.
 		next.Settings = d.deferRestartSettings(current.Settings, target.Settings)
 		next.Server = current.Server
 	}
 	d.raiseToMinimums(n, next.Settings)
+	// Use the address on which the primary listens now, which changes only with its restart.
 	if primary := d.addressNow(n.Name, d.primary, current.Primary()); next.Cascaded() {
 		next.Duty.Follow.Primary = primary
 	} else {

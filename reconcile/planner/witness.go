@@ -9,6 +9,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A witness is a node without PostgreSQL. With wal = true, it stores the primary's WAL and confirms commits.
+
 // witnessPlanner plans the WAL stores of witnesses.
 type witnessPlanner struct {
 	*cluster
@@ -45,6 +47,7 @@ func (d *witnessPlanner) planReceive(n spec.Node) {
 		target.Serial = d.nextSerial(n.Name)
 		s.change = &state.StateChange{Assignments: []state.Assignment{target}}
 	case d.witnessConfirms(n.Name) && view.Report.HasFinished(current):
+		// It streams under its assignment, so nothing is left to do.
 		return
 	case !known:
 		s.WaitingFor = fmt.Sprintf("node %s to accept writes and to have a slot for node %s", primary, n.Name)
@@ -55,7 +58,8 @@ func (d *witnessPlanner) planReceive(n spec.Node) {
 	d.out.blockOnProblem(n.Name)
 }
 
-// witnessAssignment returns the assignment of a WAL witness. It is known once the primary can serve the witness.
+// witnessAssignment returns the assignment of a WAL witness. It is known once the primary can serve the witness. That
+// requires a current report of the primary's port and timeline, and the role and slot that a clone would need too.
 func (d *witnessPlanner) witnessAssignment(n spec.Node) (_ state.Assignment, known bool) {
 	view := d.obs.Nodes[d.primary.Name]
 	primary := d.rec.Assignments[d.primary.Name]

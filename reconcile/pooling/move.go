@@ -13,6 +13,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A move is the logical migration of a database from an external server, its origin. While the origin serves the
+// database, the poolers route its clients there. They hold those clients during the cutover, in which both sides may be
+// fenced, that is, admit no applications. The serial of a move increases with each of its stages.
+
 // Move is the state of a database that is moved in, as far as poolers need it. See state.Move.
 type Move struct {
 	Database string `json:"database"`

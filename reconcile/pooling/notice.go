@@ -32,7 +32,8 @@ func ClientsNotice(c *spec.Cluster) string {
 }
 
 // Warnings returns the restrictions that a change of the spec causes for pooled clients. before is nil for a new
-// cluster. tooOld lists the nodes whose PgBouncer does not support prepared statements.
+// cluster. tooOld lists the nodes whose PgBouncer does not support prepared statements. A warning that applied to
+// before is not repeated.
 func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) {
 	old, next := ownPooler(before), ownPooler(after)
 	if tooMany := connectionLimitWarning(after); tooMany != "" && tooMany != connectionLimitWarning(before) {

@@ -85,6 +85,8 @@ func (m *Model) Converge(c *spec.Cluster) error {
 		return err
 	}
 	var plan planner.Plan
+	// Each round plays the leader, which begins the steps, and then the agents, which report success. The limit only
+	// ends a plan that never becomes empty.
 	for range 50 + 5*len(c.Nodes) {
 		if plan = planner.Diff(c, m.Record, m.Observed); plan.Empty() {
 			break
@@ -98,9 +100,11 @@ func (m *Model) Converge(c *spec.Cluster) error {
 			m.applyAssignment(a)
 		}
 		for name, view := range m.Observed.Nodes {
+			// All connections between the nodes work.
 			view.Report.Links = readiness.Passed(m.Record, name)
 			m.Observed.Nodes[name] = view
 		}
+		// The primary has created all SQL objects of the spec, so none is pending.
 		if err := m.apply(state.Command{Progress: &state.Progress{Objects: &state.ObjectProgress{Revision: m.Record.Revision}}}); err != nil {
 			return err
 		}
@@ -115,17 +119,21 @@ func (m *Model) Converge(c *spec.Cluster) error {
 	return nil
 }
 
-// applyAssignment updates a node's report to show that its assignment is applied.
+// applyAssignment updates a node's report to show that its assignment is applied. An assignment is the desired state of
+// a node, and its serial is its version. The report has the serials that the node has received, applied, written to its
+// configuration, loaded, and started its server with.
 func (m *Model) applyAssignment(a state.Assignment) {
 	view := m.Observed.Nodes[a.Node]
 	r := &view.Report
 	if a.Duty.Kind == state.DutyReceive {
+		// A witness stores WAL, and has no server.
 		wal := pg.StoredWAL{SystemID: systemID, History: pg.TimelineHistory{Timeline: 1}, End: lsn}
 		r.Serial, r.AppliedSerial = a.Serial, a.Serial
 		r.WALStore = &state.WALStoreReport{WAL: wal, State: state.StoreStreaming, Upstream: *a.Upstream()}
 		m.Observed.Nodes[a.Node] = view
 		return
 	}
+	// The server starts for the first time, or a restart was requested after its last start.
 	if r.StartedSerial == 0 || r.StartedSerial < a.Restart {
 		r.StartedSerial = a.Serial
 	}
@@ -152,6 +160,7 @@ func (m *Model) applyAssignment(a state.Assignment) {
 	}
 	r.Server.AllWALRead = true
 	if a.Role() == state.RolePrimary {
+		// The server was started as the primary, and its synchronous_standby_names is in effect.
 		r.UsedStartPermit, r.SyncEffectiveLSN = a.Serial, lsn
 	}
 	r.Server.Senders = m.senders(a.Node)

@@ -27,6 +27,7 @@ func Plan(before, after *spec.Cluster) (planner.Plan, error) {
 		if err := model.Converge(running(before, after)); err != nil {
 			return planner.Plan{}, err
 		}
+		// The model has converged to a modified spec, but the plan must be relative to the original.
 		record := *model.Record
 		record.Spec = before
 		model.Record = &record
@@ -41,6 +42,7 @@ func Plan(before, after *spec.Cluster) (planner.Plan, error) {
 		return plan, nil
 	}
 	for _, n := range before.Nodes {
+		// The primary cannot be removed. The model avoids that case, but the real primary may be any promotable node.
 		if _, stays := after.Node(n.Name); !stays && n.Promotable() && !plan.Rejected() {
 			plan.Warnings = append(plan.Warnings, fmt.Sprintf(
 				"the cluster rejects this spec while node %s is the primary; if it is, run ramctrl switchover first", n.Name))

@@ -55,6 +55,7 @@ func (c *Case) NeededForProof() []Evidence {
 	if !synchronous(c.Sets) {
 		return c.below(Uninvolved)
 	}
+	// The holders below Uninvolved are unseen, and may have confirmed commits. K of them suffice for a commit.
 	for _, s := range c.Sets {
 		unseen := slices.DeleteFunc(c.below(Uninvolved), func(e Evidence) bool { return !slices.Contains(s.Members, e.Node) })
 		if len(unseen) >= s.K {

@@ -7,6 +7,10 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
+// A holder is a place that stores WAL, such as a standby. It has promised once it durably accepts no more WAL from the
+// old primary. A sync set is a value of synchronous_standby_names, and Case.EarlierSets are those of the primaries
+// before the old one. One holder covers another if it has all of its WAL.
+
 // Grounds name the argument by which a node may become the primary.
 type Grounds string
 
@@ -81,6 +85,8 @@ func Verify(c *Case, node string, g Grounds) *Objection {
 		return require(c.Old.Dead && c.Old.WAL == Complete, NoGrounds)
 	case g == OwnWAL:
 		old := c.holder(c.Old.Node)
+		// Unproven means that no loss is known, but that unreachable nodes could have writes which the old primary
+		// lacks.
 		unprovenSuffices := c.Old.WAL == Unproven && c.PermitsUnproven()
 		oldHasItsWrites := c.Old.WAL >= Acknowledged || unprovenSuffices
 		hasWALOfOld := old.Standing == Promised && candidate.covers(old)
@@ -230,6 +236,8 @@ func (c *Case) Fence() *Objection {
 	case len(c.EarlierSets) > 0 && !synchronous(c.EarlierSets):
 		return nil // it has never been permitted to run without a lease
 	}
+	// It may have been left running under the sets that precede the first one without standbys. Each of these must have
+	// too few members left to confirm a commit.
 	sets := c.Sets
 	if i := slices.IndexFunc(sets, func(s SyncSet) bool { return s.K == 0 }); i >= 0 {
 		sets = sets[:i]

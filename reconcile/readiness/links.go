@@ -33,6 +33,7 @@ func newMesh(rec *state.Record) mesh {
 		}
 	}
 	t := rec.Topology()
+	// A hub is a node that votes, or would vote if its site were active.
 	m.hubs = t.Voters()
 	for _, site := range rec.Spec.Sites() {
 		m.hubs = append(m.hubs, t.InSite(site).Voters()...)
@@ -40,6 +41,8 @@ func newMesh(rec *state.Record) mesh {
 	return m
 }
 
+// linksOf implements Links. A node checks a login to its own server, and the Raft and API ports of its peers. It also
+// checks replication from them if it receives WAL, as a server or as a witness.
 func (m mesh) linksOf(node string) (links []state.Link) {
 	if !slices.ContainsFunc(m.nodes, func(n spec.Node) bool { return n.Name == node }) {
 		return nil
@@ -83,6 +86,8 @@ func Checkable(rec *state.Record, obs state.Observed) map[string][]state.Link {
 		if !toServer {
 			return false
 		}
+		// A node does not observe its server during a long action. Displayed has the state that the action has reported
+		// since.
 		stoppedSinceObservation := to.Report.Displayed().Server.State != to.Report.Server.State
 		return !to.Running() || stoppedSinceObservation
 	}

@@ -135,6 +135,7 @@ func ownFaults(c *spec.Cluster, a state.Assignment, view state.NodeView) (unmet 
 	if f := r.LoginFailure; f != nil {
 		add(NeedLogin, describeLogin(r.Node, f.Error), Serve)
 	}
+	// TLS is turned on in phases. Certificates are verified only from this one on.
 	if a.TLS >= state.TLSVerified && r.TLSProblem != "" {
 		add(NeedCertificate, "other nodes do not accept its certificate: "+r.TLSProblem, Serve)
 	}
@@ -145,6 +146,7 @@ func ownFaults(c *spec.Cluster, a state.Assignment, view state.NodeView) (unmet 
 	}
 	if e := r.Endpoint; c != nil && e != nil && e.Problem != "" {
 		lacks := []Ability{Hold}
+		// Without poolers, only the primary can hold the endpoint.
 		if !c.EndpointIsPooled() {
 			lacks = append(lacks, Serve)
 		}
@@ -211,6 +213,8 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 		need := Need(c.Service)
 		switch {
 		case c.Service == state.ServiceLogin:
+			// This link is a node's login to its own server. If the server rejects all logins, ownFaults has reported
+			// that.
 			if obs.Nodes[c.from].Report.LoginFailure == nil {
 				r.add(c.from, Unmet{Need: need, Lacks: port.incoming, Message: "its ramd cannot open a new session: " + c.Error})
 			}

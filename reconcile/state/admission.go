@@ -54,6 +54,8 @@ func openWithoutSlots(rec *Record, obs Observed) *SlotChange {
 	if !view.Report.FailsToOpen() || view.Freshness(a) != Current || !a.MustPrepareSlots(server, server.LSN) {
 		return nil
 	}
+	// A slot is unprepared if its consumer may be ahead of the primary's WAL (Fork.ResumeLSN), or if pg_upgrade has
+	// discarded it and it was not created again.
 	missing := a.Upgrade().MissingSlots(server)
 	slots := slices.Clone(rec.Slots)
 	drop := slices.Clone(a.DropSlots)
@@ -67,6 +69,7 @@ func openWithoutSlots(rec *Record, obs Observed) *SlotChange {
 	}
 	slices.Sort(drop)
 
+	// The next version of the assignment has nothing left to prepare, so its agent opens the server.
 	a.Serial++
 	a.DropSlots = slices.Compact(drop)
 	a.Grant.ResumeLSN = 0

@@ -92,6 +92,7 @@ func (r *Record) Admit(c Claim) error {
 		message := fmt.Sprintf("a %s is in progress, and the cluster has no primary at present: "+
 			"retry when ramctrl status shows one", r.Failover.Kind)
 		return &Conflict{Reason{CodeFailoverInProgress, message}, "a new primary"}
+	// Unlike the states above, a rebuild locks only some repositories, so each standby is checked.
 	case c.conflictsWith(Rebuilding):
 		return r.admitBesideRebuilds(c)
 	}
@@ -104,6 +105,7 @@ func (r *Record) Admits(c Claim) bool { return r.Admit(c) == nil }
 // AdmitUpdate is Admit for the locks that an update of an operation acquires. An operation can always end.
 func (r *Record) AdmitUpdate(u OperationUpdate) error {
 	if u.ID == 0 {
+		// An update without an ID starts an operation.
 		return r.Admit(Claim{Locks: ToOperate.Locks.With(u.Phase.Locks), Scope: u.Scope, Owner: u.Kind})
 	}
 	o, found := r.Operation(u.ID)

@@ -212,7 +212,7 @@ func (a Assignment) DamagedUpTo(s pg.Server) pg.LSN {
 // primary did. A previous primary that continues with its own history is not rewound.
 //
 // A rewind is always tried before a clone, because it copies only the changed blocks. The planner clones the node only
-// after the rewind was interrupted or has failed with Problem.Impossible; see cloneReason in package reconcile.
+// after the rewind was interrupted or has failed with Problem.Impossible; see cloneReason in package planner.
 //
 // See https://www.postgresql.org/docs/current/app-pgrewind.html.
 func NeedsRewind(a Assignment, d pg.DataDirectory) bool {

@@ -54,6 +54,7 @@ func (rs *Reports) SlotPositions(rec *Record, now time.Time) map[string]pg.LSN {
 	primary := rs.Latest(rec.Primary, now).Report
 	positions := map[string]pg.LSN{}
 	for _, s := range primary.Server.Slots {
+		// The status is empty for a slot that has never reserved WAL.
 		if s.WALStatus != "" {
 			positions[s.Name] = s.RestartLSN
 		}
@@ -61,6 +62,7 @@ func (rs *Reports) SlotPositions(rec *Record, now time.Time) map[string]pg.LSN {
 	for _, s := range primary.Server.LogicalSlots {
 		positions[s.Name] = s.ConfirmedLSN
 	}
+	// Only the nodes' own slots, which have this prefix, follow the standbys' reports. The others belong to clients.
 	advance := func(slot string, to pg.LSN) {
 		if from, found := positions[slot]; found && strings.HasPrefix(slot, pg.SlotPrefix) {
 			positions[slot] = max(from, to)
@@ -74,6 +76,7 @@ func (rs *Reports) SlotPositions(rec *Record, now time.Time) map[string]pg.LSN {
 			continue
 		}
 		advance(s.Receiver.Slot, s.LSN)
+		// A standby with WAL senders is an upstream itself, and its active slots show the positions of its standbys.
 		if len(s.Senders) == 0 {
 			continue
 		}

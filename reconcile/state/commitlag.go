@@ -89,12 +89,14 @@ func StandbyToCatchUp(node string) string {
 func (rs *Reports) addCommitLags(rec *Record, primary *nodeReports, views map[string]NodeView) {
 	confirmed := confirmedPositions(rec, primary.latest.Server)
 	acknowledged := acknowledgedPosition(rec.Sync.Target(), confirmed, primary.latest.Server.LSN)
+	// rs.written records when the primary reached each position, and so gives the age of the WAL after one.
 	commitsWaitFor := rs.written.ageAfter(acknowledged, primary.at)
 	for name, v := range views {
 		// A cascaded standby has only its own report, which is from another moment. Its gap in bytes would grow with the
 		// rate of WAL.
 		direct := confirmed[pg.ApplicationName(name)]
 		position := cmp.Or(direct, v.Report.Server.LSN)
+		// A node has no lag if its position is unknown, or if it has all acknowledged WAL.
 		if position == 0 || position >= acknowledged {
 			continue
 		}

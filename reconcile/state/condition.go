@@ -80,7 +80,9 @@ func (list Alerts) Events() (events []Event) {
 	return events
 }
 
-// updateAlert applies one item of Progress.Alerts.
+// updateAlert applies one item of Progress.Alerts. It logs the alert's event unless that already has a number, and
+// replaces the stored alert with the same ID. An event with the severity Info ends the condition, so the alert is only
+// removed.
 func (r *Record) updateAlert(at time.Time, a Alert) {
 	if a.Event.Seq == 0 {
 		r.addEvent(at, a.Event)

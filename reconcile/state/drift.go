@@ -54,6 +54,7 @@ func (r *Record) ReportedDrift(report Report) []Drift {
 	}
 	kept := slices.Clone(report.KeptDrift)
 	if report.Node == r.Primary {
+		// Slots that were dropped manually and stay dropped are listed in the assignment, not in the report.
 		for _, name := range r.Assignments[r.Primary].AbsentSlots {
 			kept = append(kept, SlotDrift(name, SlotDropped))
 		}
@@ -88,6 +89,8 @@ func (s *SensitiveValues) RedactDrift(d Drift) Drift {
 	d.Have = s.redactor.Redact(d.Have)
 	d.Want = s.redactor.Redact(d.Want)
 	d.Found = s.redactor.Redact(d.Found)
+	// marked is set if a spec has marked the value as sensitive, and unset if the value only looks like a secret. The
+	// name of a line is that of its attribute, such as "hba".
 	for value, marked := range s.values {
 		sameParameter := strings.EqualFold(value.name, d.Name)
 		sameFile := marked && d.Path == "postgres."+value.name

@@ -102,6 +102,8 @@ func Branch(r Replay) Duty { return Duty{Kind: DutyBranch, Replay: r} }
 // Retire returns DutyRetire.
 func Retire() Duty { return Duty{Kind: DutyRetire} }
 
+// validate returns an error for an unknown kind, for a missing required parameter, and for parameters of another kind.
+// DutyNone is not valid in an assignment that is issued.
 func (d Duty) validate() error {
 	own := Duty{Kind: d.Kind}
 	switch d.Kind {

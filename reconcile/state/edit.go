@@ -130,6 +130,8 @@ func mapDifference(before, after reflect.Value) (edit, error) {
 	return e, nil
 }
 
+// listDifference returns a listEdit. It assumes that after lacks either some leading elements of before or a single
+// inner one, and compares the remaining elements by position. Any other change is still correct, only larger.
 func listDifference(before, after reflect.Value) (edit, error) {
 	list := listEdit{From: firstKept(before, after), Items: map[int]edit{}}
 	if list.From == 0 {

@@ -47,6 +47,8 @@ func (r *Record) DestinationsServedBy(url string) (all []spec.Destination) {
 // updateEndedArchives follows a new revision. It adds the archive of the previous one if that has ended, and removes
 // those that are in use again or have no destination left.
 func (r *Record) updateEndedArchives(at time.Time) {
+	// A cluster without a system identifier has no data yet. An isolated one was created from a backup, and does not
+	// yet act on the outside.
 	if r.SystemID == 0 || r.Isolated() {
 		return // no destination has received WAL
 	}

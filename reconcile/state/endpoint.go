@@ -81,6 +81,8 @@ func (r *Record) placeEndpoint(at time.Time) {
 	}
 }
 
+// moveEndpoint implements MoveEndpoint. Only a pooled endpoint, which leads to a node's pooler, can be served by
+// another node than the primary. The error wraps ErrStale if the holder or the spec has changed since the decision.
 func (r *Record) moveEndpoint(at time.Time, cmd MoveEndpoint) error {
 	fromHolder := cmd.From == r.Endpoint && cmd.From.Node != ""
 	if !fromHolder || !r.Spec.EndpointIsPooled() || !r.MayHoldEndpoint(cmd.To) {

@@ -61,6 +61,8 @@ func ApplyEntry(rec *Record, text []byte) (*Record, error) {
 	return &next, nil
 }
 
+// decodeEntry decodes a log entry. The error wraps ErrUnknownFormat if the entry is valid JSON, but has a format or a
+// field that this version does not support. With an error, e must not be used.
 func decodeEntry(text []byte) (e entry, err error) {
 	if err = strictjson.Decode(text, &e); err == nil {
 		return e, CheckFormat(e.Format)

@@ -103,6 +103,7 @@ func (r *Record) LastEventOf(match func(Event) bool) (Event, bool) { return find
 // Concerns reports whether a notify block subscribes to the event.
 func (e Event) Concerns(n spec.Notify) bool {
 	if n.SetsCommitStatus() {
+		// A Git forge receives only the states of commits.
 		return e.CommitState != ""
 	}
 	if e.Topic.IsCondition() && slices.Contains(n.Events, spec.NotifyHealth) {
@@ -134,10 +135,12 @@ func (e Event) notifyName() string {
 	case EventSource:
 		return spec.NotifySource
 	case EventSync:
+		// An ordinary change of the sync set is not a problem; only the start or end of a condition is.
 		if e.Topic.IsCondition() {
 			return spec.NotifySync
 		}
 	case EventEndpoint:
+		// A move of the endpoint has a higher severity only if its previous node has failed.
 		if e.Severity != Info {
 			return spec.NotifyNode
 		}
@@ -163,6 +166,8 @@ type SetNotified struct {
 	Receivers map[string]DeliveryPosition `json:"receivers"`
 }
 
+// setNotified advances the delivery positions. It ignores removed notify blocks, and positions that do not advance. The
+// command's Dropped counts the dropped events that the receiver has been notified of, and is therefore subtracted.
 func (r *Record) setNotified(cmd SetNotified) {
 	r.Notified = maps.Clone(r.Notified)
 	for name, position := range cmd.Receivers {
@@ -181,6 +186,7 @@ func (r *Record) skipUnsubscribed() {
 	for _, n := range r.Spec.Notify {
 		position, known := r.Notified[n.Name]
 		if !known || position.Dropped > 0 {
+			// A block with dropped events keeps its position, because a new position would reset their count.
 			continue
 		}
 		last := r.LastEvent

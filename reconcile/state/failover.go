@@ -91,6 +91,8 @@ type DecisionRecord struct {
 
 // checkRelease rejects a spec that starts a release that is not admitted, or that changes a release that has begun.
 func (r *Record) checkRelease(next *spec.Cluster) error {
+	// A release hands the servers over to another manager. It can be changed until a node is assigned to release its
+	// server.
 	released := r.ToRelease()
 	starts := next.ReleaseTo != "" && !r.Releasing()
 	switch {
@@ -102,6 +104,9 @@ func (r *Record) checkRelease(next *spec.Cluster) error {
 	return nil
 }
 
+// beginFailover implements BeginFailover. A new failover begins the next term, which has no primary until
+// completeFailover. A failover in progress is amended in its own term. In both cases the command's assignments, the
+// nodes' new desired states, take effect with it.
 func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error {
 	if cmd.Term != r.Term {
 		return fmt.Errorf("%w: the failover was decided in term %d, and the cluster is in term %d", ErrStale, cmd.Term, r.Term)
@@ -171,6 +176,8 @@ func (r *Record) assignAll(list []Assignment) error {
 	return nil
 }
 
+// completeFailover implements CompleteFailover: it makes the chosen node the primary, and stores the decision. The
+// error wraps ErrStale if the decision no longer applies, or if the safety rule (admitPrimary) rejects the node.
 func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	switch {
 	case r.Failover == nil || cmd.Term != r.Term:
@@ -178,6 +185,7 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	case cmd.Timeline != 0 && cmd.Timeline <= r.Timeline:
 		return fmt.Errorf("%w: timeline %d has been used", ErrStale, cmd.Timeline)
 	}
+	// A paused cluster admits no change.
 	if err := r.Admit(ToChange); err != nil {
 		return err
 	}
@@ -189,6 +197,7 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	oldPrimary := r.Failover.OldPrimary
 	decision := cmd.Decision.Decision
 	planned := r.Failover.Kind == KindSwitchover
+	// The watermark is the recorded WAL position of one term's primary. It stays valid only on the same timeline.
 	if cmd.Timeline == 0 && r.PrimaryWatermark().Term != 0 {
 		r.Watermark.Term = r.Term // the old primary continues its timeline
 	}
@@ -230,6 +239,8 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 func (r *Record) cancelStandbyWork(at time.Time, asStandby Assignment, requested Request, mayRestart bool) {
 	node := r.Primary
 	asPrimary := r.Assignments[r.Primary]
+	// A restart or clone may have been assigned already. The assignment as the primary withdraws it by lowering
+	// Restart, or the version number (generation) of the data directory.
 	restartWithdrawn := asPrimary.Restart < asStandby.Restart
 	restart := requested.Restart || restartWithdrawn
 	r.setRequest(node, Request{Restart: restart && mayRestart})
@@ -264,6 +275,7 @@ func (r *Record) replaceSyncSets(cmd CompleteFailover) {
 	previous := slices.Concat(cmd.Decision.Input.PreviousSyncSets, cmd.Decision.Input.SyncSets)
 	r.Sync = SyncState{Current: *cmd.Sync}
 	for _, s := range previous {
+		// With K = 0, commits wait for no standby, so the earlier sets are dropped.
 		if cmd.Sync.K > 0 && !containsSyncSet(r.Sync.Previous, s) {
 			r.Sync.Previous = append(r.Sync.Previous, s)
 		}

@@ -141,6 +141,7 @@ func (d *downgrade) applyToStruct(v reflect.Value, path string) (changed reflect
 		if path != "" {
 			name = path + "." + name
 		}
+		// A field that the format lacks becomes zero. Any other is replaced only if something within it has changed.
 		value := reflect.Zero(f.Type)
 		if since := FieldSince(f); since > d.format {
 			d.removed = append(d.removed, NewerField{name, since})

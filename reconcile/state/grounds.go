@@ -134,12 +134,16 @@ func (r *Record) resetRequirements(change StateChange) []requirement {
 	return nil
 }
 
+// restoreRequirements is resetRequirements for StagedCopy and RestoredData. Record.MinGeneration is the lowest version
+// number of a data directory that is still usable, so raising it discards the present data.
 func (r *Record) restoreRequirements(change StateChange) []requirement {
 	reset := change.Reset
 	restore := r.ActiveOperation(RestoreOperation)
+	// The phases that stop writes are those that exclude failovers.
 	if restore == nil || !restore.Phase.Locks.Excludes(ToFailOver) {
 		return []requirement{{false, "no restore has stopped writes"}}
 	}
+	// A restore can be canceled until its commit.
 	committed := !restore.Phase.Cancel
 	if reset.Grounds == StagedCopy {
 		return []requirement{
@@ -157,9 +161,12 @@ func (r *Record) restoreRequirements(change StateChange) []requirement {
 	}
 }
 
+// upgradeRequirements is resetRequirements for ConvertedData, UnusedSystem and FallbackData. The old and the new system
+// are the cluster before and after pg_upgrade, and Record.Upgraded reports that it has switched to the new one.
 func (r *Record) upgradeRequirements(change StateChange) []requirement {
 	reset := change.Reset
 	upgrade := r.Upgrade
+	// An upgrade holds LockServers while writes are stopped.
 	if upgrade == nil || change.Upgrade == nil || r.LockedBy(LockServers) == nil {
 		return []requirement{{false, "no major upgrade has stopped writes"}}
 	}

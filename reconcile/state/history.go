@@ -52,6 +52,7 @@ func (r *Record) FindRevision(number uint64) (Revision, bool) {
 
 // appendRevision returns a history with a new current revision. It does not modify the old history.
 func appendRevision(history []Revision, current Revision) []Revision {
+	// Only the current revision keeps its roles and databases. Those of the previous one become an ObjectsDelta.
 	history = pruneSources(appendBounded(history, maxHistory, current))
 	if len(history) == 1 {
 		return history
@@ -94,6 +95,7 @@ func findRuns[T any](blocks, next []T, name func(T) string) (own []T, runs []int
 	return own, runs
 }
 
+// applyRuns returns the blocks that runs select from next followed by own; see ObjectsDelta.
 func applyRuns[T any](next, own []T, runs []int) (blocks []T) {
 	if len(own) > 0 {
 		next = slices.Concat(next, own)

@@ -161,6 +161,8 @@ func (r *Record) ScratchIsFree(node string) bool {
 	return r.Admits(Claim{Locks: Locks{Exclusive: LockScratch}, Scope: Scope{Node: node}})
 }
 
+// beginJob implements BeginJob. A job from a schedule also records the time up to which that schedule is handled, so
+// that a new leader does not repeat it.
 func (r *Record) beginJob(at time.Time, cmd BeginJob) error {
 	job := cmd.Job
 	if err := r.AdmitJob(job); err != nil {
@@ -187,6 +189,7 @@ func (r *Record) beginJob(at time.Time, cmd BeginJob) error {
 	return nil
 }
 
+// endJob implements EndJob. It also records the repository's contents and a new restore point, if the result has them.
 func (r *Record) endJob(at time.Time, cmd EndJob) error {
 	r.Operations = slices.Clone(r.Operations)
 	o := r.findActive(func(o *Operation) bool { return o.ID == cmd.ID && o.Job != nil })
@@ -195,6 +198,7 @@ func (r *Record) endJob(at time.Time, cmd EndJob) error {
 	}
 	job := *o.Job
 	job.Result = cmd.Result
+	// The catalog is stored once for its repository, not with each finished job.
 	job.Result.Catalog = nil
 	if c := cmd.Result.Catalog; c != nil {
 		r.setCatalog(job.Repository, *c)
@@ -210,6 +214,7 @@ func (r *Record) endJob(at time.Time, cmd EndJob) error {
 	case OutcomeDone:
 		end.Message = cmp.Or(job.Result.Text, job.Title())
 	case OutcomeCanceled:
+		// CancelJob has set the message if the job was stopped on request.
 		end.Message = cmp.Or(o.Message, "ramd has stopped it")
 	}
 	o.Job = &job

@@ -140,6 +140,7 @@ type SlotChange struct {
 
 // ObservedSlotChange returns the change that brings Record.Slots up to date with the reports, or nil if there is none.
 func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
+	// A new primary admits no applications until it has prepared its slots. If that keeps failing, they are given up.
 	if change := openWithoutSlots(rec, obs); change != nil {
 		return change
 	}
@@ -159,6 +160,8 @@ func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
 		return nil // it has yet to create the slots that pg_upgrade has discarded
 	}
 	slots := slices.Clone(rec.Slots)
+	// A new slot becomes protected, unless it is being dropped, or a subscription uses it only for the initial copy of
+	// a table (SyncsTable).
 	for _, slot := range server.LogicalSlots {
 		dropping := slices.Contains(assigned.DropSlots, slot.Name) && !view.HasApplied(assigned)
 		if _, known := slots.Named(slot.Name); !known && !slot.SyncsTable() && !dropping {
@@ -204,6 +207,7 @@ func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays
 	switch {
 	case s.State != SlotProtected:
 		return s, true
+	// Only an earlier primary was observed to have the slot.
 	case !found && s.Term != rec.Term:
 		return s.Lose(SlotLost, "node %s became the primary without it", rec.Primary), true
 	case !found:

@@ -188,6 +188,7 @@ func (r *Record) MoveRejection(next *spec.Cluster) string {
 		renames := func(d spec.Database) bool { return d.RenamedFrom == m.Database }
 		switch {
 		case isDeclared && !wasDeclared:
+			// The move outlasts its origin block until both sides have been cleaned up.
 			return fmt.Sprintf("the previous move of database %s is still being removed: see ramctrl move status", m.Database)
 		case slices.ContainsFunc(next.Databases, drops), slices.ContainsFunc(next.Databases, renames):
 			return fmt.Sprintf("database %s cannot be dropped or renamed during its move: first remove only its origin "+
@@ -196,6 +197,7 @@ func (r *Record) MoveRejection(next *spec.Cluster) string {
 			return fmt.Sprintf("the cluster cannot be upgraded or released during the move of database %s: first remove "+
 				"its origin block, and apply", m.Database)
 		case !isDeclared:
+			// The block is removed, so the remaining cases, which compare its attributes, do not apply.
 		case cmp.Or(db.Origin.Database, db.Name) != m.Origin.Database, db.Origin.User != m.Origin.User:
 			return fmt.Sprintf("the origin of database %s cannot change its database or user, which have the objects of "+
 				"the move: remove the origin block, apply, then add it again", m.Database)
@@ -296,6 +298,7 @@ func (r *Record) checkMoveChange(m Move, c MoveChange) error {
 	case !c.Commit:
 		return nil
 	}
+	// A commit exchanges the sides, so the side that has served must be closed, and the other must have all its writes.
 	drained := c.Drained
 	// The report of an earlier attempt proves nothing, because the side was opened again after it.
 	ofThisAttempt := drained != nil && drained.ID == m.ID && drained.Serial == m.Serial

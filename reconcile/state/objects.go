@@ -121,6 +121,7 @@ type ObjectProgress struct {
 // NewObjectProgress returns the update that follows from the primary's report, or nil if there is none. The report may
 // be nil.
 func (r *Record) NewObjectProgress(report *ObjectReport) *ObjectProgress {
+	// A new restore point is recorded by itself, whatever the revision, because the primary's drops wait for it.
 	if report != nil && report.RestorePoint != nil && !r.HasRestorePoint(*report.RestorePoint) {
 		return &ObjectProgress{RestorePoint: report.RestorePoint}
 	}
@@ -141,6 +142,7 @@ func (r *Record) NewObjectProgress(report *ObjectReport) *ObjectProgress {
 	progress.Reverted = slices.DeleteFunc(slices.Clone(report.Reverted), wasRecorded)
 
 	pendingChanges := len(progress.Pending) != len(r.PendingObjects)
+	// An apply of the unchanged spec empties WaitingObjects, which a report from before that apply must not undo.
 	waitingChanges := progress.Run >= r.LastApply && !slices.Equal(progress.Waiting, r.WaitingObjects)
 	if !pendingChanges && !waitingChanges && len(progress.Reverted) == 0 {
 		return nil
@@ -162,6 +164,8 @@ func (r *Record) stillWaiting(next *spec.Cluster) (paths []string) {
 	return paths
 }
 
+// recordObjects applies an ObjectProgress, which may be nil. Its lists of paths are ignored if they are outdated,
+// whereas a restore point and the reverted changes are facts that are always recorded.
 func (r *Record) recordObjects(at time.Time, p *ObjectProgress) {
 	if p == nil {
 		return

@@ -494,6 +494,7 @@ func (o Observed) NeedsRestartToStream(rec *Record, node string) bool {
 	assigned := rec.Assignments[node]
 	server := view.Report.Server
 	switch {
+	// A restart helps only if the program was replaced and another one is installed.
 	case !view.Running(), !server.Binaries.ServerReplaced(), server.Binaries.Installed == "":
 		return false
 	case assigned.Upstream() == nil, assigned.StopReceiver, !view.Report.HasLoaded(assigned), server.Replaying():
@@ -518,6 +519,7 @@ func (o Observed) ReceiverHangs(rec *Record, standby string) bool {
 	if view.Report.Spool != nil {
 		return false // its connection is to the local ramd
 	}
+	// An upstream that is down or not yet promoted is not expected to have a WAL sender for the standby.
 	promoting := sender == rec.Primary && upstream.Report.Server.Recovery
 	if !upstream.Running() || promoting || view.StreamingFor <= receiverHangLimit {
 		return false

@@ -211,6 +211,8 @@ func (r *Record) updateOperation(at time.Time, by string, u OperationUpdate) err
 	return nil
 }
 
+// startOperation adds an operation. One of the same kind that is in progress ends as superseded, or with the outcome of
+// its phase if it has already taken effect.
 func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) {
 	o := r.newOperation(at, by, u)
 	r.Operations = slices.Clone(r.Operations)
@@ -268,6 +270,7 @@ func (r *Record) withdrawRestarts(id uint64) {
 	}
 }
 
+// apply changes the operation as an update specifies, without any check.
 func (o *Operation) apply(at time.Time, u OperationUpdate) {
 	entersPhase := u.Phase.Name != "" && u.Phase.Name != o.Phase.Name
 	leavesPhase := len(o.History) > 0 && (entersPhase || u.Outcome != "")

@@ -30,6 +30,7 @@ func (r *Record) beginRun(at time.Time, by string, trigger Trigger, steps []RunS
 	})
 }
 
+// moveMember changes the address of a member's ramd. It does nothing for an unknown member or the same address.
 func (r *Record) moveMember(at time.Time, move MoveMember) {
 	m, known := r.Members[move.Node]
 	if !known || m.Address() == move.To {
@@ -53,6 +54,8 @@ func (r *Record) asPending(steps []RunStep) []RunStep {
 	return steps
 }
 
+// recordProgress implements Progress: it stores the state of the run's steps, and everything else that the leader has
+// derived from the reports in one round. A run is one execution of a plan, and is kept for display.
 func (r *Record) recordProgress(at time.Time, p Progress) error {
 	if p.BeginRun != "" && r.Run == nil {
 		r.beginRun(at, "ramd", p.BeginRun, nil)
@@ -87,6 +90,7 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 	if len(p.AwaitApply) > 0 {
 		r.AwaitingApply = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.AwaitingApply, p.AwaitApply))))
 	}
+	// Rollout overrides the spec's maintenance windows only until the current revision is fully applied.
 	if p.RolledOut == r.Revision {
 		r.Rollout = nil
 	}
@@ -96,6 +100,8 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 	return nil
 }
 
+// updateRun applies the step changes of p to a copy of r.Run, which must not be nil. An added step that the run already
+// has keeps its state, and only gets the new description. A dropped step gets a warning if it was still needed.
 func (r *Record) updateRun(at time.Time, p Progress) {
 	run := *r.Run
 	run.Steps = slices.Clone(run.Steps)

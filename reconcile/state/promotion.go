@@ -9,6 +9,11 @@ import (
 )
 
 // This file connects the cluster state and the input of a failover with the rule in package promotion.
+//
+// A node has promised once it durably accepts no more WAL from the old primary. A sync set is a value of
+// synchronous_standby_names. The old primary is branching (WALBranching) while it runs as a standby on its own WAL, in
+// order to begin a new timeline. A cold start is the time after a start of ramd, in which the host's disks may come
+// from a snapshot.
 
 // WithTerms returns in with the fields that the cluster state determines: the request, the spec, the sync sets and the
 // watermark. A failover must be in progress. Only the remaining fields, which are observations, depend on the leader.
@@ -66,6 +71,7 @@ func (in FailoverInput) Case() *promotion.Case {
 		c.Holders[i] = n.evidence()
 		// The archive cannot have more than the old primary wrote before a clean shutdown.
 		hasAll := in.OldPrimary.ShutDownCleanly && c.Old.Lag(n.End()) == 0
+		// Until the node has tried to replay the archive, that counts as another holder of WAL.
 		if in.ArchivePending(n.Node) && !hasAll {
 			c.Holders = append(c.Holders, promotion.Evidence{Node: n.Node, Holder: promotion.Archive})
 		}
@@ -81,6 +87,8 @@ func RuleSets(sets []SyncSet) (list []promotion.SyncSet) {
 	return list
 }
 
+// evidence converts a candidate for promotion.Case. Its holder is a standby, unless it is a witness that stores WAL, a
+// former primary, or a standby whose ramd has confirmed WAL that PostgreSQL has yet to replay (Spooled).
 func (n Candidate) evidence() promotion.Evidence {
 	e := promotion.Evidence{
 		Node: n.Node, End: n.End(), DamagedUpTo: n.DamagedUpTo, ColdStart: n.ColdStart,
@@ -120,6 +128,7 @@ func (in FailoverInput) oldPrimaryWAL() promotion.Completeness {
 	wal := in.OldPrimary.WAL
 	standby, isStandby := in.Candidate(in.OldPrimary.Node)
 	switch {
+	// Missing names the unseen nodes that could have an acknowledged write which it lacks.
 	case wal.State == WALBranching && len(wal.Missing) == 0:
 		return promotion.Acknowledged
 	case wal.State == WALBranching, isStandby && (standby.ColdStart || in.Site != ""):

@@ -42,6 +42,8 @@ func (r *Record) claimsOfStandby(node string) []Claim {
 	case request.Restore != nil:
 		return r.rebuildClaims(request.Restore)
 	case !request.Reinit && a.Role() == RoleStandby && a.Data.CatchingUp():
+		// A standby that is catching up may need its backup, if any, and the archived WAL. A requested clone needs
+		// neither.
 		return r.rebuildClaims(a.Restore())
 	}
 	return nil

@@ -63,12 +63,14 @@ func (rs *Reports) Add(r Report, at time.Time) {
 		rs.written.add(r.Server.LSN, at)
 	}
 	for _, s := range r.Server.Senders {
+		// A standby confirms WAL if its position moves, or if nothing is left to confirm.
 		hasFlushedAll := s.FlushLSN >= s.SentLSN
 		progressed := s.FlushLSN != rs.confirmed[s.Application].lsn
 		if hasFlushedAll || progressed {
 			rs.confirmed[s.Application] = confirmation{s.FlushLSN, at}
 		}
 	}
+	// Each standby that streams gets this primary's position as the one to which it must catch up.
 	for _, n := range rs.nodes {
 		if n.latest.Server.Receiver.Streaming() && n.catchUpWith != r.Node {
 			// The position is set only once. Under load, a standby would never reach one that moves.
@@ -78,6 +80,9 @@ func (rs *Reports) Add(r Report, at time.Time) {
 	}
 }
 
+// add stores a report. Each of the times begins again if the previous report did not meet its condition, or, except for
+// runningSince, was of another postmaster. The position to catch up to is forgotten with a restart, a new assignment
+// (Serial) or the end of streaming.
 func (n *nodeReports) add(r Report, at time.Time) {
 	before := n.latest.Server
 	restarted := r.Server.PID != before.PID
@@ -137,6 +142,7 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 				view.CatchUpLSN = n.catchUpLSN
 			}
 		}
+		// BehindFor is defined only for a cluster with sites.
 		if primary != nil && rec.ActiveSite != "" {
 			view.BehindFor = rs.written.ageAfter(ReceivedLSN(name, view, primary.latest.Server), primary.at)
 		}

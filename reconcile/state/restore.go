@@ -96,6 +96,7 @@ type ResetCluster struct {
 	DiscardSlots string `json:"discard_slots,omitempty"`
 }
 
+// reset implements ResetCluster, which may be nil. The caller has checked its grounds.
 func (r *Record) reset(at time.Time, cmd *ResetCluster) error {
 	if cmd == nil {
 		return nil
@@ -108,6 +109,7 @@ func (r *Record) reset(at time.Time, cmd *ResetCluster) error {
 	r.Failover = nil
 	r.MinGeneration = cmd.MinGeneration
 	r.Timeline = max(r.Timeline, cmd.Timeline)
+	// Witnesses that store WAL must confirm no more commits of the old data.
 	r.sealWitnesses()
 	r.Sync = cmd.Sync
 	if cmd.DiscardSlots != "" {
@@ -143,6 +145,7 @@ func (r *Record) WithoutRestore(at time.Time) (_ *Record, effect string) {
 	}
 	op.apply(at, OperationUpdate{Outcome: outcome, Message: effect})
 	if a := r.Assignments[r.Primary]; a.Fenced() {
+		// The fence, which keeps the primary stopped, gives way to the ordinary task, or that of a major upgrade.
 		a.Task = r.UpgradeTask()
 		next.Assignments = withEntry(r.Assignments, a.Node, a)
 	}
@@ -213,6 +216,7 @@ func BootstrapSource(c *spec.Cluster) *RestoreSource {
 	}
 	b := c.Bootstrap.Restore
 	source := &RestoreSource{Repository: b.Repository, Backup: b.Backup, IfExists: b.IfExists, AcceptGap: b.AcceptGap}
+	// Without a target time, parsing fails and the target stays zero. nil requires an explicit time zone.
 	if at, err := pg.ParseTimestamp(b.TargetTime, nil); err == nil {
 		source.Target.Time = at
 	}

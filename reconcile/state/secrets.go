@@ -109,6 +109,7 @@ func (r *Record) AcceptedSecrets() []Secrets {
 	return accepted
 }
 
+// beginRotation makes the members accept next in addition to the current secrets. It does nothing for nil.
 func (r *Record) beginRotation(next *Secrets) error {
 	switch {
 	case next == nil:

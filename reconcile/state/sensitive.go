@@ -32,6 +32,8 @@ func (r *Record) SensitiveValues() *SensitiveValues {
 			marked[key] = marked[key] || v.Marked
 		}
 	}
+	// The current spec overrides the history. Two passes are needed, because a value that it has several times is
+	// marked if any occurrence is.
 	current := r.Spec.Values()
 	for _, v := range current {
 		marked[namedValue{v.Name, v.Text}] = false
@@ -43,6 +45,7 @@ func (r *Record) SensitiveValues() *SensitiveValues {
 	}
 	var values []spec.Value
 	for key, isMarked := range marked {
+		// An unmarked value is sensitive too if it looks like a secret.
 		if v := (spec.Value{Name: key.name, Text: key.text, Marked: isMarked}); v.Sensitive() {
 			s.values[key], values = isMarked, append(values, v)
 		}
@@ -61,6 +64,7 @@ func (s *SensitiveValues) Mark(c *spec.Cluster) *spec.Cluster {
 		v.Marked = v.Marked || s.values[namedValue{v.Name, v.Text}]
 		return v
 	})
+	// MapValues returns c itself if it changes nothing.
 	if marked != c && s.current != nil && c.Digest() == s.current.Digest() {
 		return c
 	}

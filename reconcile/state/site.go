@@ -15,6 +15,7 @@ func (r *Record) activeSiteIn(c *spec.Cluster) string {
 	primary := r.Primary
 	switch f := r.Failover; {
 	case f != nil && f.Site != "":
+		// In a takeover, the site of the target is active before that node is the primary.
 		primary = f.Target
 	case f != nil:
 		primary = f.OldPrimary
@@ -22,6 +23,8 @@ func (r *Record) activeSiteIn(c *spec.Cluster) string {
 	if n, inSpec := c.Node(primary); inSpec {
 		return n.Site
 	}
+	// There is no primary yet, or it was removed from the spec. The active site stays if the spec still has it, and is
+	// otherwise the spec's initial one.
 	if slices.Contains(c.Sites(), r.ActiveSite) {
 		return r.ActiveSite
 	}

@@ -96,6 +96,8 @@ func (a Assignment) SlotsToCreate(s pg.Server, had LogicalSlots) []spec.Slot {
 	})
 }
 
+// setReplication records that an operator has stopped or started the replication to a standby. Repeating a request has
+// no effect. The planner then changes the node's assignment.
 func (r *Record) setReplication(at time.Time, by string, cmd SetReplication) error {
 	if _, known := r.Members[cmd.Node]; !known || cmd.Node == r.Primary {
 		return fmt.Errorf("%w: node %s is not a standby", ErrStale, cmd.Node)

@@ -150,6 +150,8 @@ type UpdateSource struct {
 	Events []Event     `json:"events,omitempty"`
 }
 
+// updateSource implements UpdateSource. A pause rejects the command only if it accepts a spec, so that the results of
+// fetches are still recorded.
 func (r *Record) updateSource(at time.Time, by string, cmd UpdateSource) error {
 	if cmd.Source.Version != r.Source.Version {
 		return fmt.Errorf("%w: the state of the source has version %d, not %d", ErrStale, r.Source.Version, cmd.Source.Version)
@@ -175,6 +177,7 @@ func (r *Record) updateSource(at time.Time, by string, cmd UpdateSource) error {
 func (r *Record) overrideSource(at time.Time, by string, before *spec.Cluster) {
 	hadSource := before != nil && before.Source != nil
 	hasSource := r.Spec.Source != nil
+	// There is nothing to override. Adding or removing the source block resets the state of the source.
 	if !hadSource || !hasSource {
 		if hadSource || hasSource {
 			r.Source = Source{Version: r.Source.Version + 1}
@@ -189,9 +192,11 @@ func (r *Record) overrideSource(at time.Time, by string, before *spec.Cluster) {
 	}
 	s := &r.Source
 	s.Version++
+	// The effects of the head commit were computed, and approved, relative to the replaced spec.
 	s.Unapproved = nil
 	s.Approval = nil
 	s.Override = nil
+	// The stored content belongs to the previous allowed_signers setting.
 	if before.Source.AllowedSigners != r.Spec.Source.AllowedSigners {
 		s.Signers = ""
 	}

@@ -36,6 +36,7 @@ func (r *Record) ForNewGroup(clusterID string, self Member) *Record {
 		a.Serial += SerialGap
 		next.Assignments[node] = a
 	}
+	// A cluster without data has used no timeline.
 	if r.SystemID != 0 {
 		next.Timeline = max(r.Timeline, 1) + TimelineGap
 	}
@@ -107,6 +108,7 @@ func (r *Record) OwnMarkIn(published []string) string {
 		}
 	}
 	for _, mark := range published {
+		// A removed node may have taken over with secrets that have been rotated since.
 		if slices.ContainsFunc(r.Absent, func(m AbsentMember) bool { return slices.Contains(m.Digests, digestOf(mark)) }) {
 			return mark
 		}

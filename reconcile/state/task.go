@@ -78,6 +78,8 @@ func (t Task) validate(a Assignment) error {
 	return fmt.Errorf("unknown task %q", t.Kind)
 }
 
+// validate returns an error unless the stage fits the assignment's duty and has only its own parameters, and the
+// assigned system identifier is that of the cluster before or after pg_upgrade.
 func (t *UpgradeTask) validate(a Assignment) error {
 	var excluded DutyKind
 	switch t.Stage {

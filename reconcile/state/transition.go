@@ -100,7 +100,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	return &next, nil
 }
 
-// derive updates the fields that follow from the others, after a command has changed the state before.
+// derive updates the fields that follow from the others. before is the state that preceded the command. It returns an
+// error if the result has a field that the cluster's format lacks, which a member with an older ramd could not read.
 func (r *Record) derive(before *Record, at time.Time) error {
 	r.StoppedReplication = withoutEntry(r.StoppedReplication, r.Primary) // a primary has no upstream
 	r.ActiveSite = r.activeSiteIn(r.Spec)
@@ -140,6 +141,8 @@ func (r *Record) bootstrap(at time.Time, cmd Bootstrap) error {
 	return nil
 }
 
+// acceptSpec implements AcceptSpec. A spec that differs from the current one becomes the next revision. Any accepted
+// spec, even an unchanged one, ends the waits for an operator's apply, and begins a run if its plan has steps.
 func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	if cmd.Spec == nil {
 		return errors.New("the command contains no spec")
@@ -159,11 +162,14 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	if reason := r.MoveRejection(cmd.Spec); reason != "" {
 		return fmt.Errorf("%w: %s", ErrStale, reason)
 	}
+	// Rollout has the maintenance windows that apply until this spec is fully applied.
 	r.Rollout = r.RolloutOf(cmd.Spec, cmd.Immediate)
 	digest := cmd.Spec.Digest()
 	isNewRevision := r.Spec == nil || r.Spec.Digest() != digest
 	if isNewRevision {
 		r.Revision++
+		// r.Spec is still the previous spec here. Its subscriptions advance each notify block, which therefore receives
+		// no old events of the kinds that the new spec adds.
 		r.skipUnsubscribed()
 		r.forgetRepositories(cmd.Spec)
 		r.acceptLease(cmd.Spec.Failover.Lease.Std())
@@ -185,6 +191,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.beginNotified()
 		r.updateEndedArchives(at)
 		if cmd.Origin == nil {
+			// The spec did not come from a commit, so it takes precedence over a Git source, if there is one.
 			r.overrideSource(at, by, before)
 		}
 	}
@@ -203,6 +210,8 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	return nil
 }
 
+// addMember implements AddMember. An incarnation identifies a ramd's data directory, so a known name with another
+// incarnation is a node that has lost that directory.
 func (r *Record) addMember(at time.Time, cmd AddMember) error {
 	m := cmd.Member
 	if m.Name == "" || m.Incarnation == "" {
@@ -217,6 +226,7 @@ func (r *Record) addMember(at time.Time, cmd AddMember) error {
 		return nil
 	}
 	r.Members = withEntry(r.Members, m.Name, m)
+	// Absent lists the nodes that were removed while they were unreachable.
 	r.Absent = slices.DeleteFunc(slices.Clone(r.Absent), func(a AbsentMember) bool { return a.Name == m.Name })
 	message := fmt.Sprintf("node %s joined the cluster", m.Name)
 	if known && before.Incarnation != m.Incarnation {
@@ -226,6 +236,7 @@ func (r *Record) addMember(at time.Time, cmd AddMember) error {
 	return nil
 }
 
+// raiseFormat implements RaiseFormat. The members must be those whose support of the format was checked.
 func (r *Record) raiseFormat(at time.Time, cmd RaiseFormat) error {
 	if cmd.Format <= r.Format || !maps.Equal(cmd.Members, r.Members) {
 		return fmt.Errorf("%w: the cluster has version %d, or other members", ErrStale, r.Format)
@@ -242,6 +253,8 @@ func (r *Record) raiseFormat(at time.Time, cmd RaiseFormat) error {
 	return CheckFormat(r.Format)
 }
 
+// beginStep marks a step as started in the run, if there is one, and applies its change. It rejects a step of an
+// outdated plan, and any step while the cluster is paused.
 func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 	change := cmd.Change
 	if change.Revision != r.Revision {
@@ -290,6 +303,7 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	if change.BeginRun != "" && r.Run == nil {
 		r.beginRun(at, by, change.BeginRun, nil)
 	}
+	// RestartFor ties a restart to the operation, whose end withdraws it. An earlier request keeps its owner.
 	for _, node := range change.RequestRestart {
 		if request := r.Requests[node]; !request.Restart {
 			request.Restart = true
@@ -317,6 +331,8 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	return errors.Join(r.reset(at, change.Reset), r.beginRotation(change.NextSecrets), r.advanceRotation(change.SecretsVersion))
 }
 
+// applyChange applies each part of a change that is set. The assignments follow the parts that choose a primary,
+// because assign accepts DutyPrimary only for Record.Primary.
 func (r *Record) applyChange(at time.Time, by string, change StateChange) error {
 	if err := r.applyOperationChange(at, by, change); err != nil {
 		return err
@@ -329,6 +345,8 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 	}
 	if change.SystemID != 0 {
 		if r.SystemID == 0 {
+			// A cluster that was created from a backup stays isolated from the original's archive_command, endpoint and
+			// notifications until an operator confirms it.
 			r.UnconfirmedCopy = r.Isolated() && change.SourceRepository != ""
 		}
 		r.setSystemID(change.SystemID)
@@ -345,6 +363,7 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 	}
 	if change.RemoveMember != "" {
 		if change.Unreachable {
+			// The node has not learned of its removal, so its site could still take over.
 			r.addAbsent(change.RemoveMember)
 		}
 		r.removeMember(at, change.RemoveMember, change.Leftovers)
@@ -361,6 +380,8 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 	return nil
 }
 
+// grantPrimary implements StateChange.GrantPrimary, which may be nil: it names the primary of a cluster that has no
+// data yet. All later primaries come from completeFailover or reset.
 func (r *Record) grantPrimary(at time.Time, change StateChange) error {
 	g := change.GrantPrimary
 	if g == nil {
@@ -397,6 +418,8 @@ func (r *Record) setSystemID(id pg.SystemID) {
 	}
 }
 
+// assign replaces the assignment (the desired state) of a node. Its serial must be the next one, except that a node's
+// first assignment may have any. Only Record.Primary may be assigned to accept writes (S1).
 func (r *Record) assign(a Assignment) error {
 	before := r.Assignments[a.Node]
 	first := before.Serial == 0 && a.Serial > 0
@@ -416,10 +439,12 @@ func (r *Record) assign(a Assignment) error {
 	if r.closesCycle(a) {
 		return fmt.Errorf("%w: node %s receives its WAL through node %s", ErrStale, a.Upstream().Node, a.Node)
 	}
+	// Equal lists share their memory.
 	a.HBA = Intern(a.HBA, r.Assignments[r.Primary].HBA)
 	r.Assignments = withEntry(r.Assignments, a.Node, a)
 
-	// Drop the requests that the new assignment fulfills.
+	// Drop the requests that the new assignment fulfills: a new Restart fulfills a restart, a new generation of the data
+	// directory a reinit, and any assignment a reload.
 	request := r.Requests[a.Node]
 	unfulfilled := Request{
 		Restart: request.Restart && a.Restart == before.Restart,
@@ -447,6 +472,8 @@ func (r *Record) setRequest(node string, request Request) {
 	r.Requests = withEntry(r.Requests, node, request)
 }
 
+// changeSync activates the newest sync set, or adds a next one. A sync set is a value of synchronous_standby_names. The
+// earlier ones continue to constrain a failover until the activation.
 func (r *Record) changeSync(at time.Time, change StateChange) error {
 	if change.ActivateSync != nil {
 		return r.activateSync(at, *change.ActivateSync)
@@ -461,6 +488,8 @@ func (r *Record) changeSync(at time.Time, change StateChange) error {
 	return nil
 }
 
+// activateSync makes the newest sync set the only one, if the evidence shows that enough of its members have every
+// acknowledged write (S2).
 func (r *Record) activateSync(at time.Time, cmd ActivateSync) error {
 	if r.Sync.Settled() || !EqualSyncSets(cmd.Set, r.Sync.Target()) {
 		return fmt.Errorf("%w: this is not the next sync set", ErrStale)
@@ -485,6 +514,7 @@ func (r *Record) syncEvent() Event {
 	if current.K > 0 {
 		e.Message = fmt.Sprintf("commits wait for %d of %s", current.K, strings.Join(current.Members, ", "))
 	}
+	// Commits wait for as many standbys as the spec requires, but these may all be in the primary's zone.
 	if r.Spec == nil || r.Spec.Replication.Mode != spec.ModeQuorum || current.K >= r.Spec.Replication.SyncStandbys {
 		if zone := r.SingleZone(); zone != "" {
 			e.Reason = e.Message
@@ -531,7 +561,10 @@ func (r *Record) setPause(at time.Time, by string, cmd SetPause) error {
 	return nil
 }
 
+// requestAction stores an operator's request for each node, and begins a run. The planner turns the requests into
+// steps, and assign removes those that are fulfilled.
 func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error {
+	// A reinit from a backup conflicts with a job that deletes backups.
 	if err := r.AdmitRebuild(cmd.Restore); err != nil {
 		return err
 	}
@@ -552,6 +585,7 @@ func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error
 		switch cmd.Trigger {
 		case TriggerRestart:
 			request.Restart = true
+			// The restart is now the operator's, even if an operation has requested one too.
 			request.RestartFor = 0
 		case TriggerReload:
 			request.Reload = true

@@ -39,7 +39,8 @@ func UnfitChange(rec *Record, obs Observed) *UnfitNodes {
 
 // unfitReason returns the first incompatibility of a node that the primary does not share, or an empty string. The
 // primary's check may be older or incomplete. The node is then unfit until a later check shows that the primary is no
-// better, because the opposite error can corrupt indexes.
+// better, because the opposite error can corrupt indexes. known is false if the reports show neither fitness nor
+// unfitness.
 func unfitReason(node, primary NodeView) (reason string, known bool) {
 	own := node.Report.Databases
 	reference := primary.Report.Databases

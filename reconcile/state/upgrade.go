@@ -296,6 +296,8 @@ func (r *Record) acceptVersion(next *spec.Cluster) error {
 	return nil
 }
 
+// setUpgrade implements SetUpgrade, which may be nil. An upgrade can end only if the cluster runs the version in the
+// spec, and can switch to its new system only while the spec still has that version.
 func (r *Record) setUpgrade(cmd *SetUpgrade) error {
 	if cmd == nil {
 		return nil

@@ -34,7 +34,9 @@ func (r *Record) RolloutOf(next *spec.Cluster, immediate bool) *Rollout {
 	var windows []spec.MaintenanceWindow
 	switch {
 	case immediate, r.Spec == nil, r.SystemID == 0:
+		// No windows apply.
 	case r.Spec == next || r.Spec.Digest() == next.Digest():
+		// The spec is unchanged, and so are the windows that apply.
 		return r.Rollout
 	case r.Rollout != nil && len(r.Rollout.Windows) > 0:
 		windows = r.Rollout.Windows // steps of an earlier revision may still wait for them

@@ -60,6 +60,8 @@ func backupStatus(rec *state.Record, obs state.Observed, conditions health.List)
 			if b.Useful() && (s.Last == nil || b.Finished.After(s.Last.Finished)) {
 				s.Last = &b
 			}
+			// A backup that may be forged, or has another system identifier as before a major upgrade, proves nothing
+			// about this cluster.
 			if b.VerifiedAt.After(s.LastVerified) && !b.Unauthenticated && !b.OtherSystem {
 				s.LastVerified = b.VerifiedAt
 			}
@@ -70,6 +72,7 @@ func backupStatus(rec *state.Record, obs state.Observed, conditions health.List)
 	}
 	s.Rebuild = health.RebuildProblem(rec, obs.Nodes[rec.Primary].Report)
 	if rec.Spec.ForwardsToCommand() {
+		// Another tool also receives the WAL. ram's backups cannot replace that tool while they have a problem.
 		s.Coverage = new(backups.CoverageOf(rec.Spec, rec.Catalogs[rec.Spec.Archive.Repository].Backups, obs.Now))
 		unusable := conditions.Select(health.BackupUnusable).Errors()
 		hasProblem := s.Rebuild != nil || len(unusable) > 0 || state.ArchiveProblem(s.Archive) != ""
@@ -81,6 +84,7 @@ func backupStatus(rec *state.Record, obs state.Observed, conditions health.List)
 	s.Next = upcoming(rec, obs.Now)
 	scheduled := func(o state.Operation) bool {
 		job := o.Job
+		// The backup after an upgrade or a restore starts automatically too, but need not belong to a schedule.
 		isReplacement := job.By == backups.ByUpgrade || job.By == backups.ByRestore
 		return isReplacement || (job.Schedule != "" && job.Kind != state.JobPrune)
 	}

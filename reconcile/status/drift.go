@@ -14,6 +14,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// Drift is a manual change to a server. In a state.Drift, Have is the value or line that was found, and Want is the one
+// from the spec; either is empty if it is absent. Where is the place of the change, such as a file. For an SQL object,
+// Want has the statements that revert the change.
+
 // DriftState is the state of a manual change.
 type DriftState string
 
@@ -41,6 +45,7 @@ func DriftOf(rec *state.Record, obs state.Observed) []NodeDrift {
 	current := reportedDrift(rec, obs)
 	for name, v := range obs.Nodes {
 		pending := planner.DriftToRevert(rec.Assignments[name], v)
+		// The primary also compares the SQL objects. A comparison with an earlier revision of the spec is outdated.
 		if r := v.Report.Objects; r != nil && v.Reachable && r.Revision == rec.Revision {
 			pending = slices.Concat(pending, r.Drift)
 		}
@@ -51,6 +56,7 @@ func DriftOf(rec *state.Record, obs state.Observed) []NodeDrift {
 	slices.SortStableFunc(current, func(a, b NodeDrift) int { return strings.Compare(a.Node, b.Node) })
 	list := []NodeDrift{}
 	for _, r := range rec.Reverted {
+		// A change that was reverted and has been made again is listed only as current.
 		if !slices.ContainsFunc(current, func(d NodeDrift) bool { return d.Node == r.Node && d.Change == r.Drift }) {
 			list = append(list, NodeDrift{Node: r.Node, State: DriftReverted, RevertedAt: r.At, Change: r.Drift})
 		}
@@ -76,6 +82,7 @@ func UncomparedNodes(rec *state.Record, obs state.Observed) (list []string) {
 		case !v.Running():
 			list = append(list, "the configuration of node "+n.Name+": PostgreSQL does not accept connections")
 		case !v.PassedBarrier():
+			// Its latest observation began before the request for a new one.
 			list = append(list, "the configuration of node "+n.Name+": its ramd has not observed the host in time")
 		}
 	}
@@ -106,6 +113,7 @@ func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, no
 	for _, d := range drift {
 		change := d.Change
 		name, isParameter := strings.CutPrefix(change.Path, spec.ParametersPath)
+		// The spec must not set a parameter that ramd manages itself.
 		_, managed := c.ManagedParameter(name)
 		settable := isParameter && !managed
 		reason := ""
@@ -148,6 +156,7 @@ func acceptOther(c *spec.Cluster, x state.Drift) bool {
 	case x.Path == spec.IdentPath:
 		return acceptLine(&c.Postgres.Ident, x)
 	case strings.HasPrefix(x.Path, spec.SlotsPath) && x.Have == state.SlotDropped && !strings.HasPrefix(x.Name, pg.SlotPrefix):
+		// The slots with the prefix are those that ram keeps for its nodes. They have no block that could be removed.
 		c.Slots = slices.DeleteFunc(c.Slots, func(s spec.Slot) bool { return s.Name == x.Name })
 		return true
 	}

@@ -29,6 +29,7 @@ func endpointStatus(rec *state.Record, obs state.Observed) *EndpointStatus {
 		s.Address = address.String()
 	}
 	view := obs.Nodes[holder]
+	// The endpoint's term increases with each change of its holder. The command of an earlier term is irrelevant.
 	if r := view.Report.Endpoint; view.Reachable && r != nil && r.Term == rec.Endpoint.Term {
 		s.Command = r.Command
 	}

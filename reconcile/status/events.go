@@ -103,6 +103,7 @@ func filesKept(rec *state.Record, obs state.Observed) []state.Event {
 				return old.Node == name && old.Subject == k.Path
 			})
 			sinceOldestEvent := len(rec.Events) > 0 && k.At.After(rec.Events[0].At)
+			// ram deletes temporary files by itself. For older files, the event may have been logged and dropped since.
 			if !k.Temporary && !reported && sinceOldestEvent {
 				events = append(events, e)
 			}
@@ -115,9 +116,11 @@ func filesKept(rec *state.Record, obs state.Observed) []state.Event {
 // chosen.
 func acceptsWrites(rec *state.Record, obs state.Observed) []state.Event {
 	v := obs.Nodes[rec.Primary]
+	// A report that predates the current assignment may describe an earlier time as the primary.
 	if !v.Running() || v.Report.Server.Recovery || v.Freshness(rec.Assignments[rec.Primary]) != state.Current {
 		return nil
 	}
+	// The event is due if none has been logged since the latest choice of a primary (EventPrimary).
 	for _, e := range slices.Backward(rec.Events) {
 		switch {
 		case e.Topic == state.TopicWritable && e.Node == rec.Primary:

@@ -18,7 +18,8 @@ type FailoverStatus struct {
 	// ElapsedMS is the time in milliseconds since the leader first observed it.
 	ElapsedMS  int64 `json:"elapsed_ms"`
 	AcceptLoss bool  `json:"accept_data_loss,omitempty"`
-	// Phase is "drain" while the old primary shuts down cleanly, and then "choose".
+	// Phase is "drain" while the old primary shuts down cleanly, and then "choose". It is "transfer" while the next
+	// primary fetches missing WAL.
 	Phase state.FailoverPhase `json:"phase"`
 	// Disconnected lists the standbys that have disconnected from the old primary. Standbys is the total number of
 	// standbys.
@@ -41,6 +42,7 @@ func failoverStatus(rec *state.Record, obs state.Observed, raft RaftStatus) *Fai
 	}
 	for _, c := range failover.GatherInput(rec, obs).Nodes {
 		s.Standbys++
+		// A promise is the confirmation that the standby accepts no more WAL from the old primary.
 		if c.Promised {
 			s.Disconnected = append(s.Disconnected, c.Node)
 		}
@@ -49,6 +51,7 @@ func failoverStatus(rec *state.Record, obs state.Observed, raft RaftStatus) *Fai
 	case rec.Pause != nil:
 		s.WaitingFor = "the cluster is paused: run ramctrl resume"
 	case raft.HasQuorum:
+		// Without a quorum, this node lacks the reports on which the decision depends.
 		s.WaitingFor = failover.Decide(rec, obs).WaitingFor
 	}
 	return s

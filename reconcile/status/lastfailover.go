@@ -22,12 +22,14 @@ func LastFailover(rec *state.Record) (last CompletedFailover, ok bool) {
 	if len(rec.Decisions) == 0 {
 		return last, false
 	}
+	// A decision is the choice of a primary. It refers to the event that reports that choice.
 	d := rec.Decisions[len(rec.Decisions)-1]
 	at := slices.IndexFunc(rec.Events, func(e state.Event) bool { return e.Seq == d.Event })
 	if at < 0 {
 		return last, false
 	}
 	last.Kind = d.Input.Kind
+	// A failover can log several events. It began with the first one after the previous choice of a primary.
 	for _, e := range slices.Backward(rec.Events[:at]) {
 		if e.Kind == state.EventPrimary {
 			break

@@ -7,13 +7,16 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// PoolersMissing returns a message for each PgBouncer of a spec that applications cannot use. Starting is set if one of
+// PoolersMissing returns a message for each PgBouncer of a spec that applications cannot use. starting is set if one of
 // them is expected to listen shortly. Unreachable nodes are omitted.
 func (s Status) PoolersMissing(c *spec.Cluster) (reasons []string, starting bool) {
+	// With a hook, the operator runs the poolers, and not ramd.
 	if c.Pooler == nil || c.Pooler.Hook != nil {
 		return nil, false
 	}
 	check := func(node string, port int, p *state.PoolerReport) {
+		// A pooler that has not reported, or still has the port of an earlier spec, counts as starting. Port zero is an
+		// omitted read_port.
 		problem := state.PoolerStarting
 		if p != nil && p.Port == port {
 			problem = p.Problem

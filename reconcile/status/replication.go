@@ -65,6 +65,7 @@ func ReplicationOf(rec *state.Record, obs state.Observed, s Status) Replication 
 	for _, slot := range primary.Slots {
 		r.Slots = append(r.Slots, SlotStatus{Slot: slot, RetainedBytes: int64(primary.HeldBy(slot))})
 	}
+	// The primary's report has the physical slots, and the status has the logical ones.
 	r.Slots = append(r.Slots, s.Slots...)
 	return r
 }
@@ -87,11 +88,13 @@ func standbyStatus(n NodeStatus, rec *state.Record, obs state.Observed) StandbyS
 		s.Receiver = server.Receiver.Status
 	}
 	if n.WALStore != nil {
+		// A witness has a WAL store in place of a WAL receiver.
 		s.Receiver = string(n.WALStore.State)
 	}
 	if server.ReplayLSN != 0 {
 		s.ReplayLSN = server.ReplayLSN.String()
 	}
+	// Without a position, the lags in n are zero, although they are unknown.
 	if n.LSN != "" {
 		s.LagBytes, s.ReplayLagBytes = n.LagBytes, n.ReplayLagBytes
 	}

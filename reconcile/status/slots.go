@@ -35,11 +35,13 @@ func logicalSlots(rec *state.Record, obs state.Observed) (list []SlotStatus) {
 	}
 	for _, known := range slots {
 		slot, found := primary.LogicalSlot(known.Name)
+		// A lost slot may no longer exist on the primary.
 		slot.Name = known.Name
 		s := SlotStatus{Slot: slot, Logical: true, RetainedBytes: int64(primary.HeldBy(slot)), Problem: known.Problem()}
 		if found {
 			s.LagBytes = int64(slot.ConfirmedLSN.Behind(primary.LSN))
 		}
+		// Standbys keep copies only of protected slots, which are those whose consumer has missed no change.
 		for _, node := range holders {
 			if slices.Contains(rec.Slots.MissingOn(obs.Nodes[node].Report.Server), known.Name) {
 				s.MissingOn = append(s.MissingOn, node)

@@ -214,6 +214,7 @@ func Of(rec *state.Record, obs state.Observed, plan planner.Plan, raft RaftStatu
 	s.Backups = backupStatus(rec, obs, s.Conditions)
 	s.SyncStandbys = health.SyncStandbysOf(rec, obs)
 	s.SingleZone = rec.SingleZone()
+	// The remaining fields need current reports, which only a Raft leader has.
 	if !raft.HasQuorum {
 		s.CutOff = health.CutOffOf(rec, obs)
 		return s
@@ -248,8 +249,12 @@ func (s *NodeStatus) addFindings(rec *state.Record, obs state.Observed) {
 	}
 }
 
+// nodeStatus returns the part of the status that follows from the spec and the last report of a node. A node that has
+// not joined the cluster is absent, and one without data is a witness.
 func nodeStatus(n spec.Node, rec *state.Record, obs state.Observed) NodeStatus {
 	view := obs.Nodes[n.Name]
+	// The report may predate a long action such as a clone. Displayed discards the state of a server that has stopped
+	// since.
 	view.Report = view.Report.Displayed()
 	r := view.Report
 	s := NodeStatus{
@@ -301,6 +306,7 @@ func (s *NodeStatus) addServer(rec *state.Record, view, primary state.NodeView) 
 		}
 		s.UndeclaredSlots = rec.Assignments[s.Name].UndeclaredSlots(r.Server)
 	}
+	// Unlike view.Running, this includes an unreachable node, whose last position is shown with an unknown lag.
 	if r.Server.LSN != 0 && r.Server.State == pg.ServerRunning {
 		s.LSN, s.LagBytes = position(s.Name, view, primary)
 		s.ReplayLagBytes = s.LagBytes
@@ -310,6 +316,7 @@ func (s *NodeStatus) addServer(rec *state.Record, view, primary state.NodeView) 
 	}
 	if s.Role == state.RoleStandby {
 		s.Sync = "async"
+		// Commits wait for K of the members of this set.
 		if set := rec.Sync.Current; set.K > 0 && slices.Contains(set.Members, s.Name) {
 			s.Sync = "quorum"
 		}
@@ -356,6 +363,7 @@ func nodeState(view state.NodeView, assigned state.Assignment) NodeState {
 	case pg.ServerUnknown:
 		return NodeUnknown
 	case pg.ServerStopped, pg.ServerStopping:
+		// A directory that could not be inspected must not be shown as absent.
 		if view.Report.Data.State == pg.DirUnknown {
 			return NodeStopped
 		}
@@ -363,6 +371,7 @@ func nodeState(view state.NodeView, assigned state.Assignment) NodeState {
 	if view.Report.Data.State != pg.DirCluster {
 		return NodeAbsent
 	}
+	// A detached node is assigned to be a standby without an upstream, as during a failover.
 	if assigned.Detached() && view.Report.Data.WasPrimary() {
 		return NodeDemoted
 	}

@@ -44,6 +44,7 @@ func siteStatus(name string, rec *state.Record, obs state.Observed) SiteStatus {
 		if s.Active || !assigned.HoldsData() {
 			continue
 		}
+		// A cascaded standby streams from another standby. Any other receives WAL directly from the primary.
 		if assigned.Upstream() != nil && !assigned.Cascaded() && view.Running() {
 			s.Relays = append(s.Relays, n.Name)
 		}
@@ -62,6 +63,7 @@ func siteStatus(name string, rec *state.Record, obs state.Observed) SiteStatus {
 // hasOtherHistory reports whether the position in a node's report is not one in the primary's WAL.
 func hasOtherHistory(rec *state.Record, view state.NodeView, primary pg.Server) bool {
 	r := view.Report
+	// On another timeline, only the WAL up to the primary's switchpoint is shared.
 	diverged := r.Server.Timeline != primary.Timeline && r.Server.LSN > primary.SwitchPoint
 	hasOtherData := r.Data.SystemID != rec.SystemID || rec.PredatesRestore(r.Data)
 	return view.Reported && (diverged || hasOtherData)

@@ -47,6 +47,8 @@ func (t *Trend) Add(rec *state.Record, obs state.Observed) {
 	})
 }
 
+// commitRate returns the commits per second between the primary's last two measurements, rounded to one decimal. It
+// returns -1 without two measurements of the same primary, or if the counter was reset in between.
 func (t *Trend) commitRate(rec *state.Record, obs state.Observed) float64 {
 	primary := obs.Nodes[rec.Primary]
 	d := primary.Report.Diagnostics
@@ -69,6 +71,8 @@ func (t *Trend) commitRate(rec *state.Record, obs state.Observed) float64 {
 	return math.Round(10*float64(commits)/elapsed.Seconds()) / 10
 }
 
+// largestLag returns Sample.LagBytes. It omits a standby that a major upgrade has left on the old version, which does
+// not replicate.
 func largestLag(rec *state.Record, obs state.Observed) int64 {
 	largest := int64(-1)
 	for _, declared := range health.Nodes(rec) {

@@ -37,6 +37,7 @@ func (r *Repo) Resolve(ctx context.Context, revision string) (Commit, error) {
 
 func (r *Repo) commitID(ctx context.Context, revision string) (string, error) {
 	out, err := r.git(ctx, "rev-parse", "--verify", "--quiet", "--end-of-options", revision+"^{commit}")
+	// rev-parse also accepts an exclusion such as ^main, and prints it with the caret.
 	if exitedWith(err, 1) || strings.HasPrefix(out, "^") {
 		return "", fmt.Errorf("commit %q: %w", revision, ErrNotFound)
 	}
@@ -48,6 +49,7 @@ func (r *Repo) commitID(ctx context.Context, revision string) (string, error) {
 // ErrNotFound implies that the commit is not an ancestor of head.
 func (r *Repo) IsAncestor(ctx context.Context, ancestor, head string) (bool, error) {
 	_, err := r.git(ctx, "merge-base", "--is-ancestor", "--end-of-options", ancestor, head)
+	// Exit code 1 means that it is not an ancestor; errors have other codes.
 	if err == nil || exitedWith(err, 1) {
 		return err == nil, nil
 	}
@@ -65,6 +67,7 @@ func (r *Repo) FirstParents(ctx context.Context, base, head string) ([]Commit, e
 	return commits, err
 }
 
+// log returns the commits that git log selects with args, in its order.
 func (r *Repo) log(ctx context.Context, args ...string) ([]Commit, error) {
 	const format = "--format=%H%x00%P%x00%ct%x00%an <%ae>%x00%s"
 	out, err := r.git(ctx, slices.Concat([]string{"log", "--no-show-signature", format}, args, []string{"--"})...)

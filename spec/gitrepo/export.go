@@ -78,6 +78,8 @@ func (r *Repo) Export(ctx context.Context, commit, dir string) error {
 		return err
 	}
 	for _, e := range entries {
+		// Links are checked only now that all their targets exist. root.Stat fails for one that dangles or leads
+		// outside.
 		if !e.link {
 			continue
 		}
@@ -101,6 +103,7 @@ func tooLarge(entries []treeEntry) bool {
 				return true
 			}
 		}
+		// The cap prevents an overflow of the sum.
 		total += min(e.size, maxTreeBytes+1)
 	}
 	return len(entries) > maxTreeFiles || total > maxTreeBytes
@@ -153,6 +156,8 @@ func readBlob(in *bufio.Reader, e treeEntry, visit func(treeEntry, io.Reader) er
 	return err
 }
 
+// write creates the file or symbolic link of an entry. The content of a link is its target. The final Chmod overrides
+// the umask.
 func write(root *os.Root, e treeEntry, content io.Reader) error {
 	if err := root.MkdirAll(path.Dir(e.path), 0o755); err != nil {
 		return err

@@ -57,6 +57,8 @@ func (m *Mirror) Fetch(ctx context.Context, remote Remote) (head Commit, tag str
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout,
 		fmt.Errorf("the fetch did not finish within %s", spec.Duration(timeout)))
 	defer cancel()
+	// Begin with an empty mirror if there is none, or if a killed git has left lock files or temporary files. The
+	// remote's object format is still unknown; if it is not SHA-1, the first fetch fails and is repeated below.
 	_, err = os.Stat(filepath.Join(m.dir, "objects", "pack"))
 	if _, interrupted := m.scan(); err != nil || interrupted {
 		if err := m.create(ctx, "sha1"); err != nil {
@@ -108,6 +110,8 @@ func (m *Mirror) formatAfter(ctx context.Context, err error) string {
 	return ""
 }
 
+// fetch runs git fetch once, with the credentials in a temporary home directory. It then repacks the mirror if that has
+// changed in size and has too many packs.
 func (m *Mirror) fetch(ctx context.Context, remote Remote) error {
 	args, err := remote.fetchArgs()
 	if err != nil {
@@ -161,6 +165,7 @@ func (m *Mirror) limitSize(ctx context.Context, limit int64, fetch func(context.
 			cancel()
 		}
 		switch {
+		// The mirror is deleted only after git has exited.
 		case finished && exceeded:
 			err = fmt.Errorf("%w: its history has more than %d MB; keep the specs in a repository of their own",
 				ErrTooLarge, limit>>20)

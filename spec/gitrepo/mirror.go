@@ -67,7 +67,9 @@ func ReadMirror(dir string) (*Repo, error) {
 	return r, err
 }
 
-// unprivileged returns the identity of git for a mirror in the directory parent.
+// unprivileged returns the identity of git for a mirror in the directory parent, and makes parent traversable for it.
+// Unless all users can traverse parent, git does so through its group. Git must not join root's group, so such a
+// directory is given to the group nobody instead, with no other permission than traversal.
 func unprivileged(parent string) (*syscall.Credential, error) {
 	user := &syscall.Credential{Uid: nobody, Gid: nobody}
 	info, err := os.Stat(parent)

@@ -52,6 +52,7 @@ func (m *Mirror) Verify(ctx context.Context, commit string, signers []byte) (sig
 	if _, err := output(ctx, repo.command(ctx, program, args...)); err != nil && !isExit(err) {
 		return "", err
 	}
+	// The program false makes every X.509 signature fail, because signers has no such keys.
 	cmd := repo.command(ctx, "git", "-c", "gpg.ssh.allowedSignersFile="+filepath.Join(home, "allowed_signers"),
 		"-c", "gpg.x509.program=false", "verify-commit", "--raw", "--end-of-options", commit)
 	if _, err = output(ctx, cmd); err != nil && !isExit(err) {

@@ -11,6 +11,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// In r.sourceMap, failed marks the paths that have an error, and misnamed those whose names were misspelled or
+// invalid. Both suppress further errors about the same path.
+
 // block reads one block of a spec. The calls that read its attributes and inner blocks define its schema: close reports
 // everything that was not read.
 type block struct {
@@ -119,12 +122,14 @@ func (b *block) named(kind string, read func(name string, inner *block)) {
 		if !ok {
 			b.r.sourceMap.misnamed[b.at(kind)] = true
 		}
+		// r.each is the value of "each" in expressions. It is restored for the enclosing block afterwards.
 		outer := b.r.each
 		for _, instance := range instances {
 			name := instance.name
 			seen[name]++
 			b.r.each = instance.each
 			child := b.r.open(inner, b.at(spec.BlockPath(kind, name, seen[name])), fmt.Sprintf("%s %q", kind, name))
+			// An instance without a label comes from for_each, which close must not report as unknown.
 			if len(inner.Labels) == 0 {
 				child.take(forEach)
 			}
@@ -163,6 +168,8 @@ func (b *block) close() {
 	}
 }
 
+// unknownAttribute reports an attribute that the block does not have. It returns the name that was probably intended,
+// or "". If the name suggests a secret, the diagnostic omits the source line.
 func (b *block) unknownAttribute(attr *hclsyntax.Attribute) (intended string) {
 	if spec.IsSecretName(attr.Name) || nearest(attr.Name, []string{"password", "secret", "token"}) != "" {
 		b.r.secretAt(attr.NameRange, "remove it, since a spec must not contain secrets; "+
@@ -176,20 +183,25 @@ func (b *block) unknownAttribute(attr *hclsyntax.Attribute) (intended string) {
 		return attr.Name
 	}
 	intended = nearest(attr.Name, slices.Concat(b.knownAttrs, b.knownBlocks))
+	// misplacedHint names another block that has this name, whether as an attribute or as a block.
 	b.r.errorAt(attr.NameRange, b.advice(intended, misplacedHint(attr.Name, false), b.knownAttrs),
 		"%s has no attribute %q", b.title, attr.Name)
 	return intended
 }
 
+// unknownBlock reports an inner block that the block does not have. It returns the name of the block or attribute that
+// was probably intended, or "".
 func (b *block) unknownBlock(inner *hclsyntax.Block) (intended string) {
 	if slices.Contains(b.knownAttrs, inner.Type) {
 		b.r.errorAt(inner.TypeRange, fmt.Sprintf("write %s = ...", inner.Type), "%q is an attribute, not a block", inner.Type)
 		return inner.Type
 	}
+	// Try the terms of other tools first, such as "replicas" for node, and then misspellings.
 	intended = blockSynonyms[strings.TrimSuffix(inner.Type, "s")]
 	if !slices.Contains(b.knownBlocks, intended) {
 		intended = nearest(inner.Type, b.knownBlocks)
 	}
+	// A block with a label cannot be a mistaken attribute, so only blocks are suggested for it.
 	advice := b.advice(intended, misplacedHint(inner.Type, len(inner.Labels) > 0), b.knownBlocks)
 	if attr := nearest(inner.Type, b.knownAttrs); intended == "" && attr != "" && len(inner.Labels) == 0 {
 		intended, advice = attr, fmt.Sprintf("write %s = ...", attr)

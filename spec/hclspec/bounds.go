@@ -40,6 +40,7 @@ func bounded(f function.Function, estimate func(args []cty.Value) float64) funct
 		VarParam:    f.VarParam(),
 		Type:        f.ReturnTypeForValues,
 		Impl: func(args []cty.Value, _ cty.Type) (cty.Value, error) {
+			// cty panics if a marked value, such as a sensitive one, is read, so the estimate gets unmarked copies.
 			bare := make([]cty.Value, len(args))
 			for i, arg := range args {
 				bare[i], _ = arg.UnmarkDeep()
@@ -52,6 +53,8 @@ func bounded(f function.Function, estimate func(args []cty.Value) float64) funct
 	})
 }
 
+// formattedBytes estimates the result of format or formatlist. formatlist repeats the format for each element of its
+// longest list.
 func formattedBytes(args []cty.Value) float64 {
 	format := textOf(args[0])
 	total := float64(len(format))

@@ -8,6 +8,9 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
+// The cty marks of a value show whether it may be a secret. They must be removed to read the value, and the marks of a
+// collection are passed on to its elements. A path in sourceMap.failed gets no further errors.
+
 // list reads a list of strings. An empty list leaves a nil field nil.
 func (b *block) list(a attribute, into *[]string) {
 	name, hint := a.name, a.example
@@ -31,6 +34,7 @@ func (b *block) list(a attribute, into *[]string) {
 		if text.Type() != cty.String || text.IsNull() {
 			b.r.sourceMap.failed[path] = true
 			b.r.errorAt(at, "write "+hint, "%s must be a list of strings, but this is %s", name, describeValue(text.Type()))
+			// Keep the position, so that the paths of later elements match the source.
 			list = append(list, "")
 			continue
 		}
@@ -39,6 +43,7 @@ func (b *block) list(a attribute, into *[]string) {
 			a.checkElement(b, path, at, text.AsString(), element)
 		}
 	}
+	// An empty list must still replace a default that is not empty.
 	if len(list) > 0 || *into != nil {
 		*into = list
 	}
@@ -81,6 +86,7 @@ func (b *block) table(a attribute, into *map[string]string) {
 		element = element.WithMarks(marks)
 		b.r.noteSensitive(path, element)
 		text, _ := element.UnmarkDeep()
+		// Null omits an entry, which allows merge() to remove one.
 		if text.IsNull() {
 			continue
 		}
@@ -111,6 +117,7 @@ func (b *block) keyRanges(name string, expr hclsyntax.Expression) map[string]hcl
 	for _, item := range object.Items {
 		key, diags := item.KeyExpr.Value(b.r.context(expr))
 		key, _ = key.Unmark()
+		// Errors are reported when the whole map is evaluated.
 		if diags.HasErrors() {
 			continue
 		}

@@ -19,6 +19,7 @@ type Comments struct {
 // the text omits is attached to the innermost enclosing part.
 func Annotate(text []byte, comments Comments) []byte {
 	source := Source{Name: "spec", Text: text}
+	// Read the spec only to fill r.sourceMap, which maps paths to positions.
 	r := newReader([]Source{source}, Options{})
 	r.parseSyntax([]Source{source})
 	r.mergeAndRead(r.blocksOf([]Source{source}, "cluster"), []Source{source})

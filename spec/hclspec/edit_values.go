@@ -55,7 +55,9 @@ type piece struct {
 }
 
 // expression returns the new text of a value. The argument written is nil if the source lacks the attribute, and have
-// is nil if the old encoding lacks it.
+// is nil if the old encoding lacks it. A literal list or map is edited element by element, and a computed map is
+// wrapped in merge(). Any other value is replaced as a whole. It returns errSensitive if a sensitive value would have
+// to be written; the encoding has a variable in its place.
 func (e *editor) expression(written, have, want *hclsyntax.Attribute) (string, error) {
 	wanted, isMap, isCollection := elementsOf(want.Expr)
 	if isCollection && written != nil && have != nil {
@@ -67,6 +69,7 @@ func (e *editor) expression(written, have, want *hclsyntax.Attribute) (string, e
 		case isMap:
 			return e.merged(written.Expr, old, wanted)
 		case isLiteral && len(literal) == len(old):
+			// The written elements correspond to the old values by position.
 			return e.rewrite(written.Expr, literal, e.listPieces(literal, old, wanted), isMap)
 		}
 	}
@@ -93,6 +96,7 @@ func (e *editor) mapPieces(written, have, want []element) (pieces []piece) {
 		unchanged := old != nil && next != nil && e.equal(old.value, next.value)
 		switch {
 		case inNeither, unchanged:
+			// An item is in neither encoding if its value is null.
 			pieces = append(pieces, piece{written: &written[i]})
 		case next != nil:
 			pieces = append(pieces, piece{written: &written[i], wanted: next})

@@ -24,6 +24,7 @@ func Encode(c *spec.Cluster) []byte {
 	c = declareSensitive(f.Body(), c)
 	w := writer{f.Body().AppendNewBlock("cluster", []string{c.Name}).Body()}
 	defaults := spec.NewCluster(c.Name)
+	// The default of sync_standbys depends on the mode and the nodes, so it is computed on a copy.
 	withDefaultSync := *c
 	withDefaultSync.SetDefaultSyncStandbys()
 	defaults.Replication.SyncStandbys = withDefaultSync.Replication.SyncStandbys

@@ -27,6 +27,7 @@ func (r *reader) instancesOf(b *hclsyntax.Block) (instances []instance, ok bool)
 	attr := b.Body.Attributes[forEach]
 	switch {
 	case attr == nil && len(b.Labels) == 1:
+		// An ordinary block inherits "each" from an enclosing block with for_each, if there is one.
 		return []instance{{name: b.Labels[0], each: r.each}}, true
 	case attr == nil:
 		r.errorAt(headerOf(b), fmt.Sprintf("write %s \"name\" { }", b.Type), "a %s block must have a name", b.Type)
@@ -46,6 +47,7 @@ func (r *reader) instancesOf(b *hclsyntax.Block) (instances []instance, ok bool)
 		return nil, false
 	}
 	for key, value := range collection.Elements() {
+		// The marks show that the collection may contain secrets, and apply to its elements too.
 		each := cty.ObjectVal(map[string]cty.Value{"key": key, "value": value}).WithMarks(marks)
 		instances = append(instances, instance{name: key.AsString(), each: each})
 	}

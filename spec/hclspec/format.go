@@ -43,6 +43,8 @@ func tidyLines(text []byte) []byte {
 				continue
 			}
 		}
+		// Remove an empty line before a closing bracket, unless it belongs to a heredoc or a comment. verbatim[i] is
+		// the previous line.
 		if closes(line) && followsEmptyLine && !verbatim[i] {
 			out = out[:len(out)-1]
 		}

@@ -105,6 +105,8 @@ const sensitive mark = "sensitive"
 
 type mark string
 
+// envFunction returns the function env. A nil lookup is an empty environment. A value from the environment is marked,
+// but a default is not, because the spec itself contains it.
 func envFunction(lookup func(string) (string, bool)) function.Function {
 	return function.New(&function.Spec{
 		Description: "the value of an environment variable, or of the second argument when it is not set",

@@ -13,6 +13,7 @@ func (r *reader) readCluster(name string, b *block) *spec.Cluster {
 	c := spec.NewCluster(name)
 	b.readMembers(clusterMembers(c))
 	b.close()
+	// This default depends on the mode and the nodes, so it is known only now.
 	if !b.isSet("replication.sync_standbys") {
 		c.SetDefaultSyncStandbys()
 	}
@@ -50,6 +51,7 @@ func sourceBlock(field **spec.Source) member {
 		source := readValue(b, spec.NewSource(), sourceMembers)
 		switch {
 		case b.grammarOnly:
+			// The block has no source text; it is read only to list its attributes.
 		case kind != spec.SourceGit:
 			b.r.errorAt(b.header, `write source "git"`, "there is no source of the kind %q", kind)
 		case *field != nil:
@@ -109,6 +111,8 @@ func resourcesBlock(r *spec.Resources) member {
 }
 
 func nodeMembers(n *spec.Node) []member {
+	// A delayed standby is never promoted. These two checks run when their attribute is read, which must be after
+	// priority.
 	implyPriority := func(b *block, _ string) {
 		if n.Delay > 0 && !b.isSet("priority") {
 			n.Priority = 0
@@ -170,6 +174,7 @@ func failoverMembers(f *spec.Failover) []member {
 }
 
 func apiMembers(a *spec.API) []member {
+	// spec.Cluster.Validate cannot distinguish an empty list from an omitted attribute.
 	rejectEmpty := func(b *block, name string) {
 		if len(a.Allow) == 0 {
 			b.invalid(name, "remove it to allow all addresses", "allow is empty, which could mean all addresses or none")
@@ -186,6 +191,7 @@ func apiMembers(a *spec.API) []member {
 }
 
 func poolerMembers(p *spec.Pooler) []member {
+	// In spec.Pooler, zero means the default, so only the parser can detect an explicit zero.
 	rejectZero := func(b *block, name string) {
 		if p.MaxLag == 0 {
 			b.invalid(name, `write a size such as "16MB", which is the default`,

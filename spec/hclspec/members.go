@@ -76,6 +76,8 @@ func (a attribute) read(b *block) {
 	case *bool:
 		b.boolean(a.name, field)
 	case **bool:
+		// A pointer field stays nil unless the attribute is set, so that an explicit false or 0 differs from the
+		// default.
 		if value := false; b.boolean(a.name, &value) {
 			*field = &value
 		}
@@ -94,6 +96,7 @@ func (a attribute) read(b *block) {
 	case *map[string]string:
 		b.table(a, field)
 	default:
+		// Reflection converts a pointer to a named string type, such as *spec.Mode, to *string.
 		b.text(a.name, reflect.ValueOf(field).Convert(reflect.TypeFor[*string]()).Interface().(*string))
 	}
 	if a.missingHint != "" {

@@ -32,6 +32,7 @@ func (r *reader) callModule(call *hclsyntax.Block) cty.Value {
 		r.incomplete = true
 		return cty.DynamicVal
 	}
+	// The arguments are evaluated in the caller's scope, and everything else in the module's own.
 	arguments := r.moduleArguments(call)
 	caller := r.scope
 	r.scope = newScope(append(slices.Clip(caller.callers), dir))
@@ -53,7 +54,8 @@ func (r *reader) callModule(call *hclsyntax.Block) cty.Value {
 	return r.readOutputs(r.blocksOf(sources, "output"))
 }
 
-// loadModule reads and parses the files of the module that call names. Each call gets separate syntax trees.
+// loadModule reads and parses the files of the module that call names. Each call gets separate syntax trees. ok is
+// false after an error has been reported.
 func (r *reader) loadModule(call *hclsyntax.Block) (dir string, sources []Source, ok bool) {
 	path, at, ok := r.moduleSource(call)
 	if !ok {
@@ -125,7 +127,8 @@ func (r *reader) moduleArguments(call *hclsyntax.Block) []argument {
 	return arguments
 }
 
-// bindArguments assigns the arguments of a call to the variables of the module, which is the current scope.
+// bindArguments assigns the arguments of a call to the variables of the module, which is the current scope. It reports
+// unknown arguments, literal secrets, and variables that have neither an argument nor a default.
 func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, declared map[string]*variable) map[string]*given {
 	values := map[string]*given{}
 	misspelled := map[string]bool{}
@@ -138,6 +141,7 @@ func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, decl
 				detail = "write " + near
 				misspelled[near] = true
 			}
+			// The argument may be meant for a sensitive variable, so secretAt omits its source line.
 			r.secretAt(a.attr.NameRange, detail, "module %q has no variable %q", call.Labels[0], name)
 			continue
 		}
@@ -151,6 +155,8 @@ func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, decl
 	}
 	for _, name := range r.scope.declaredVariables {
 		if v := declared[name]; values[name] == nil && v.defaultValue == cty.NilVal && !v.broken {
+			// This suppresses the general error for a variable without a value. A misspelled argument has its own
+			// error.
 			v.broken = true
 			if !misspelled[name] {
 				r.errorAt(headerOf(call), fmt.Sprintf("write %s = ...; it is declared at %s", name, formatPosition(v.declared)),
@@ -163,6 +169,7 @@ func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, decl
 
 // containsLiteralString reports whether v, or one of its elements, is a string written literally in the spec.
 func containsLiteralString(v cty.Value) bool {
+	// These marks identify values from env(), file() and sensitive variables.
 	if v.HasMark(external) || v.HasMark(sensitive) {
 		return false
 	}
@@ -198,6 +205,7 @@ func (r *reader) readOutputs(blocks []*hclsyntax.Block) cty.Value {
 		}
 		outputs[name] = cty.DynamicVal
 		body := r.open(b, "output."+name, fmt.Sprintf("output %q", name))
+		// The description is not used, but close reports every attribute that was not read.
 		body.text("description", new(string))
 		body.require("value", "value = ...")
 		if attr := body.take("value"); attr != nil {

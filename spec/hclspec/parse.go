@@ -43,6 +43,7 @@ func Evaluate(sources []Source, opts Options) Result {
 	r.checkTopLevel(sources, "a spec", topLevelBlocks)
 	r.readVariables(r.blocksOf(sources, "variable"), r.givenValues)
 	r.readLocalsAndModules(sources)
+	// A module could not be read, so validation would report the parts that it declares as missing.
 	if r.incomplete {
 		return Result{Diagnostics: r.diagnostics()}
 	}
@@ -94,7 +95,8 @@ func (r *reader) checkTopLevel(sources []Source, title string, allowed []string)
 	}
 }
 
-// mergeAndRead reads the cluster blocks of all files and modules as one block. The blocks of modules come first.
+// mergeAndRead reads the cluster blocks of all files and modules as one block. The blocks of modules come first. It
+// returns nil if there is no cluster block with a name. Otherwise it returns a cluster, even after errors.
 func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec.Cluster {
 	blocks = slices.DeleteFunc(blocks, func(b *hclsyntax.Block) bool {
 		if len(b.Labels) == 1 {
@@ -116,6 +118,7 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 	}
 	r.sourceMap.ranges[""] = whole.header
 	r.sourceMap.ranges["name"] = first.LabelRanges[0]
+	// r.parts are the cluster blocks of modules.
 	for _, part := range r.parts {
 		whole.merge(part)
 	}
@@ -133,6 +136,8 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 		whole.merge(b.Body)
 	}
 	c := r.readCluster(first.Labels[0], whole)
+	// A missing version is otherwise reported only within a postgres block, and a misspelled block has its own error.
+	// The entry in failed suppresses the error that validation would add for version 0.
 	if _, written := r.sourceMap.ranges["postgres"]; !written && !r.sourceMap.misnamed["postgres"] {
 		r.sourceMap.failed["postgres.version"] = true
 		r.errorAt(whole.header, "write postgres { version = 15 }", "the cluster does not specify a PostgreSQL version")
@@ -152,6 +157,7 @@ func (b *block) merge(body *hclsyntax.Body) {
 	b.blocks = append(b.blocks, body.Blocks...)
 }
 
+// missingCluster reports that there is no cluster block, unless a misspelled or unnamed one was already reported.
 func (r *reader) missingCluster(sources []Source) {
 	if r.sourceMap.misnamed["cluster"] {
 		return

@@ -93,6 +93,7 @@ func (r *reader) addHCL(diags hcl.Diagnostics) {
 
 // translateDiagnostic converts a diagnostic of the HCL library into a summary and a suggested fix.
 func translateDiagnostic(diag *hcl.Diagnostic) (summary, detail string) {
+	// After a prefix from the library, the error of a function may have the form "problem; remedy".
 	if diag.Summary == "Invalid function argument" {
 		if _, message, ok := strings.Cut(diag.Detail, " parameter: "); ok {
 			summary, detail, _ = strings.Cut(strings.TrimSuffix(message, "."), "; ")
@@ -146,6 +147,7 @@ func (r *reader) diagnostics() Diagnostics {
 	for i := range r.diags {
 		d := &r.diags[i]
 		d.Summary, d.Detail = r.secret.Redact(d.Summary), r.secret.Redact(d.Detail)
+		// The line is dropped instead of masked, because masking would shift its columns.
 		if r.secret.Redact(d.Snippet) != d.Snippet {
 			d.Snippet = ""
 		}

@@ -50,11 +50,13 @@ func WithoutSensitiveDefaults(text []byte) []byte {
 		if b.Type != "variable" || flag == nil || defaultAttr == nil {
 			continue
 		}
+		// Nothing is evaluated here, so any expression other than a literal false counts as true.
 		if literal, ok := flag.Expr.(*hclsyntax.LiteralValueExpr); ok && literal.Val.RawEquals(cty.False) {
 			continue
 		}
 		call, isCall := defaultAttr.Expr.(*hclsyntax.FunctionCallExpr)
 		readsElsewhere := isCall && (call.Name == "env" || call.Name == "file")
+		// A second argument of env is a default, which may be the secret itself.
 		if readsElsewhere && len(call.Args) == 1 {
 			continue
 		}

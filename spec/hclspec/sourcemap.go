@@ -65,6 +65,7 @@ func (p sourceMap) reported(path string) bool {
 	if within(p.failed, path) || p.misnamed[path] {
 		return true
 	}
+	// A misspelled node or repository block is missing from the spec, so the attributes that depend on it fail too.
 	if p.misnamed["node"] && (path == "replication.sync_standbys" || strings.HasSuffix(path, ".from")) {
 		return true
 	}

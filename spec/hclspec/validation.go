@@ -43,6 +43,7 @@ func (r *reader) validate(v *variable) bool {
 		}
 		if result.False() {
 			report := r.errorAt
+			// secretAt omits the source line, which may show the value.
 			if r.scope.variables[v.name].HasMarkDeep(sensitive) {
 				report = r.secretAt
 			}
@@ -54,6 +55,8 @@ func (r *reader) validate(v *variable) bool {
 	return valid
 }
 
+// ruleMessage returns the error_message of a rule on one line, or a substitute if it is unusable or may contain a
+// secret.
 func (r *reader) ruleMessage(rule rule) string {
 	message, ok := r.eval(rule.message)
 	if message.HasMarkDeep(sensitive) || message.HasMarkDeep(private) {

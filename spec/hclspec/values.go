@@ -54,9 +54,11 @@ func (b *block) primitive(name string, kind cty.Type, hint string) (cty.Value, b
 	return v, true
 }
 
-// typeErrorHint returns the suggested fix for a value of the wrong type.
+// typeErrorHint returns the suggested fix for a value of the wrong type. hint is an example of a valid value, or
+// anyText if there is none.
 func typeErrorHint(expr hclsyntax.Expression, v cty.Value, want cty.Type, hint string) string {
 	got := v.Type()
+	// A quoted string can be corrected in place; the value of any other expression needs a conversion function.
 	_, literal := expr.(*hclsyntax.TemplateExpr)
 	if literal && got == cty.String {
 		if _, err := convert.Convert(v, want); err == nil {

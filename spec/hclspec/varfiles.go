@@ -12,6 +12,7 @@ import (
 func SourceVarFiles(sources []Source) (files []string, literal bool) {
 	for _, source := range sources {
 		f := newFile(source)
+		// The search avoids parsing most files. Syntax errors are reported by the evaluation.
 		if !bytes.Contains(source.Text, []byte("source")) || f.parse().HasErrors() {
 			continue
 		}

@@ -86,10 +86,12 @@ func (r *reader) publicVariables() map[string]string {
 	texts := make(map[string]string, len(r.scope.variables))
 	for name, value := range r.scope.variables {
 		texts[name] = spec.Mask
+		// A marked value is sensitive, has the name of a secret, or comes from env() or file().
 		if value.ContainsMarked() || !value.IsWhollyKnown() {
 			continue
 		}
 		text := string(hclwrite.TokensForValue(value).Bytes())
+		// An unmarked value can still contain the text of a sensitive one.
 		if r.secret.Redact(text) == text && !secretKey.MatchString(text) {
 			texts[name] = text
 		}
@@ -100,6 +102,7 @@ func (r *reader) publicVariables() map[string]string {
 // secretKey matches the text of a value that contains a credential under a key or an option, as in ldapbindpasswd=x.
 var secretKey = regexp.MustCompile(`(?i)(passw|passphrase|secret|token)\w*"?\s*=`)
 
+// readVariable reads a variable block. It returns nil if the block has no valid name.
 func (r *reader) readVariable(b *hclsyntax.Block) *variable {
 	if len(b.Labels) != 1 || !hclsyntax.ValidIdentifier(b.Labels[0]) {
 		r.errorAt(headerOf(b), `write variable "name" { }`, "a variable block must have a name, which is an identifier")
@@ -107,6 +110,7 @@ func (r *reader) readVariable(b *hclsyntax.Block) *variable {
 	}
 	v := &variable{name: b.Labels[0], declared: headerOf(b), givenAt: headerOf(b), kind: cty.DynamicPseudoType, defaultValue: cty.NilVal}
 	body := r.open(b, "variable."+v.name, fmt.Sprintf("variable %q", v.name))
+	// The description is not used, but close reports every attribute that was not read.
 	body.text("description", new(string))
 	body.boolean("sensitive", &v.sensitive)
 	if attr := body.take("type"); attr != nil {
@@ -128,6 +132,8 @@ func (r *reader) readVariable(b *hclsyntax.Block) *variable {
 	return v
 }
 
+// readDefault evaluates the default of a variable and converts it to the variable's type. After an error, the variable
+// is broken and has no default.
 func (r *reader) readDefault(v *variable, attr *hclsyntax.Attribute) {
 	value, ok := r.eval(attr.Expr)
 	if !ok {
@@ -202,6 +208,7 @@ func undeclared(name string, known []string) string {
 
 // readVarFile reads a variable file. Diagnostics never show its lines, because they may contain secrets.
 func (r *reader) readVarFile(source Source, variables map[string]*variable) map[string]*given {
+	// The file is not added to r.files, from which diagnostics take their source lines.
 	f := newFile(source)
 	if diags := f.parse(); diags.HasErrors() {
 		r.addHCL(diags)
@@ -233,7 +240,8 @@ func (r *reader) readVarFile(source Source, variables map[string]*variable) map[
 	return values
 }
 
-// variableValue returns the value that was given, or the default.
+// variableValue returns the value that was given, or the default. If there is no valid value, the result is unknown, so
+// that expressions which use it cause no further errors.
 func (r *reader) variableValue(v *variable, given *given) cty.Value {
 	value := v.defaultValue
 	if given != nil {

@@ -11,6 +11,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// Host.Unrestricted is set if ramd does not run as root. requireListed returns an error unless the host's policy file
+// lists the value.
+
 // CheckUser returns an error if PostgreSQL may not run as the named system user. A user that is already inUse is
 // allowed.
 func (h Host) CheckUser(name string, inUse bool) error {
@@ -52,6 +55,8 @@ func ReplaceableReason(program string, user uint32) string {
 	return ""
 }
 
+// writableBy describes how users other than root and user could modify name or a directory above it. It returns "" if
+// they cannot, or if a path cannot be examined.
 func writableBy(name string, user uint32) string {
 	innermost := true // a sticky bit makes a writable parent safe, but not the initial path
 	for {
@@ -64,6 +69,7 @@ func writableBy(name string, user uint32) string {
 		}
 		// In a directory such as /tmp only the owner of a file can replace it.
 		protectedBySticky := info.Mode()&os.ModeSticky != 0 && !innermost
+		// The permission bits of a symbolic link have no effect.
 		isLink := info.Mode()&os.ModeSymlink != 0
 		othersMayWrite := info.Mode()&0o022 != 0
 		if othersMayWrite && !isLink && !protectedBySticky {
@@ -96,6 +102,7 @@ func (h Host) CheckRepository(r spec.Repository) error {
 		}
 	}
 	location, err := url.Parse(r.URL)
+	// The policy restricts only local directories, and validation rejects a malformed URL.
 	if err != nil || location.Scheme != "file" {
 		return nil
 	}

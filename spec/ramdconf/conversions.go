@@ -138,6 +138,7 @@ var (
 	numberedKey   = regexp.MustCompile(`^node_(\d{1,2})_(hostname|port|role)$`)
 )
 
+// conversionOf returns the conversion of a key, and whether the key is known. section is empty before the first one.
 func conversionOf(section, name string) (conversion, bool) {
 	if found := numberedKey.FindStringSubmatch(name); found != nil && section == "" {
 		n, _ := strconv.Atoi(found[1])
@@ -163,6 +164,8 @@ func numberedNode(n int, attribute string) conversion {
 	return conversion{nil, "not needed: the cluster chooses its primary"}
 }
 
+// replicas stores a comma-separated list of HOST or HOST:PORT. If an item is invalid, it discards all replicas and
+// returns the problem; otherwise it returns "".
 func replicas(o *legacyConfig, list string) string {
 	for text := range strings.SplitSeq(list, ",") {
 		if strings.TrimSpace(text) == "" {
@@ -178,6 +181,7 @@ func replicas(o *legacyConfig, list string) string {
 	return ""
 }
 
+// replicaPorts is like replicas for a list of ports, whose servers are on the primary's host.
 func replicaPorts(o *legacyConfig, list string) string {
 	for text := range strings.SplitSeq(list, ",") {
 		n, problem := readPort(strings.TrimSpace(text))
@@ -190,6 +194,8 @@ func replicaPorts(o *legacyConfig, list string) string {
 	return ""
 }
 
+// blocked stores a comma-separated list of networks in api.block. If an item is invalid, it discards the list and
+// returns the problem; otherwise it returns "".
 func blocked(o *legacyConfig, list string) string {
 	for text := range strings.SplitSeq(list, ",") {
 		if text = strings.TrimSpace(text); text == "" {

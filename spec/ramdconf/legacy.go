@@ -42,7 +42,8 @@ const (
 	defaultHost = "127.0.0.1"
 )
 
-// servers returns the servers of all nodes, ordered by node ID.
+// servers returns the servers of all nodes, ordered by node ID. A file lists them as a primary with replicas or as
+// numbered nodes; otherwise it describes only its own server. It returns an error if the numbers have a gap.
 func (o *legacyConfig) servers() ([]server, error) {
 	var all []server
 	switch {
@@ -99,6 +100,7 @@ func (o *legacyConfig) spec() (*spec.Cluster, error) {
 		c.Replication.Mode = spec.ModeAsync
 	}
 	c.SetDefaultSyncStandbys()
+	// A number that the standbys cannot satisfy is ignored in favor of the default.
 	if !o.async && o.syncStandbys > 0 && o.syncStandbys < len(servers) {
 		c.Replication.SyncStandbys = o.syncStandbys
 	}

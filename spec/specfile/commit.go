@@ -44,6 +44,7 @@ func LoadCommit(ctx context.Context, root string, s spec.Source, opts Options) (
 		}
 		return lookup(name)
 	}
+	// tree resolves paths relative to root.
 	tree := newDisk(opts)
 	for range maxEvaluations {
 		if _, err := os.Stat(tree.locate(s.Path)); err != nil {

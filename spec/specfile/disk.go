@@ -19,6 +19,11 @@ import (
 	"github.com/ramhq/ram/spec/ramdconf"
 )
 
+// Two options restrict access. A guarded load must not disclose files that only root can read, because the spec's
+// authors are less privileged than this process. A confined load reads an untrusted tree, such as a commit: all paths
+// are relative to root and cannot leave it. readFiles and listed record the files and directories whose change may
+// change the spec, including those that could not be read.
+
 const (
 	// maxFileBytes limits how much of a file is read. It exceeds the limit of package hclspec, which reports the error.
 	maxFileBytes = 4<<20 + 1
@@ -110,6 +115,7 @@ func (d *disk) loaded(cluster *spec.Cluster, sources []hclspec.Source) Loaded {
 // read reads a file that is named on the command line.
 func (d *disk) read(path string) ([]byte, error) {
 	d.readFiles[d.locate(path)] = true
+	// The user's own file may be a pipe, which the stricter checks below reject.
 	if !d.guarded && !d.confined {
 		f, err := os.Open(path)
 		if err != nil {
@@ -127,6 +133,7 @@ func (d *disk) read(path string) ([]byte, error) {
 	if err != nil || d.confined {
 		return text, err
 	}
+	// The caller may name a file that only root can read, but an author must not redirect that name with a link.
 	if onlyRootMayRead(info) && !isInside(path, info) {
 		return nil, fmt.Errorf("%s is a link to a file elsewhere that only root may read", path)
 	}
@@ -294,6 +301,8 @@ func isInside(path string, info fs.FileInfo) bool {
 	return err == nil && os.SameFile(info, same)
 }
 
+// sources reads the files of the spec, and allows file() to read below their directories. With an error, it returns the
+// sources that were read before it.
 func (d *disk) sources(paths []string) ([]hclspec.Source, error) {
 	files, err := d.expand(paths)
 	if err != nil {
@@ -314,6 +323,8 @@ func (d *disk) sources(paths []string) ([]hclspec.Source, error) {
 	return sources, nil
 }
 
+// source reads one file of the spec, or standard input. An INI file of the legacy ramd is converted to HCL, and
+// recorded in d.legacy.
 func (d *disk) source(path string) (hclspec.Source, error) {
 	if path == Stdin && !d.confined {
 		if d.stdin == nil {
@@ -330,6 +341,7 @@ func (d *disk) source(path string) (hclspec.Source, error) {
 		return hclspec.Source{}, fmt.Errorf("read spec: %w", err)
 	}
 	if ramdconf.Is(path, text) {
+		// With version 0, the PostgreSQL version comes from the file, or else from this host.
 		d.legacy, err = ramdconf.Read(text, 0, ramdconf.Installed)
 		if err != nil {
 			return hclspec.Source{}, fmt.Errorf("%s: %w", path, err)

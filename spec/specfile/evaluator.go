@@ -116,6 +116,7 @@ func (e *evaluation) validFor(request [sha256.Size]byte, opts hclspec.Options) b
 	return true
 }
 
+// readInput returns the reply to a request for a module, a file or an environment variable.
 func readInput(key inputKey, opts hclspec.Options) message {
 	if key.module != "" {
 		sources, err := opts.ReadModule(key.module)
@@ -166,6 +167,7 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 	cancel() // no further output is expected
 	_ = cmd.Wait()
 	switch {
+	// Errors cross the pipe as text. The subprocess reports only two: errTooBig and errTooSlow.
 	case err == nil && e.response.Error == errTooBig.Error():
 		return errTooBig
 	case err == nil && e.response.Error != "":
@@ -177,6 +179,7 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 	case ctxErr != nil:
 		return ctxErr
 	}
+	// The subprocess has exited without a response, as it does when it reaches a resource limit.
 	firstLine, _, _ := strings.Cut(stderr.String(), "\n")
 	return fmt.Errorf("%w: the evaluator subprocess exited (%s)", ErrTooExpensive,
 		cmp.Or(firstLine, fmt.Sprintf("%v, %s", err, cmd.ProcessState)))

@@ -146,6 +146,7 @@ func Load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	}
 }
 
+// load implements Load. It calls itself once more if only the evaluation reveals the var_files of the source block.
 func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Diagnostics, error) {
 	disk := newDisk(opts)
 	sources, err := disk.sources(paths)
@@ -179,6 +180,7 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 		parse.VarFiles = append(parse.VarFiles, hclspec.Source{Name: path, Text: text})
 	}
 	for _, path := range opts.hostVarFiles {
+		// A separate disk is not confined, and does not record these files as part of the spec.
 		text, err := newDisk(Options{}).read(path)
 		if err != nil {
 			return disk.loaded(nil, sources), nil, fmt.Errorf("variable file: %w", err)
@@ -197,6 +199,8 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 		opts.SourceVarFiles = result.SourceVarFiles
 		return load(ctx, paths, opts)
 	case unread && len(opts.VarFiles) == 0:
+		// Without a root the files cannot be found, and standard input cannot be read twice. There is no warning with
+		// --var-file, which is the remedy.
 		result.Diagnostics = append(result.Diagnostics, varFilesNotRead)
 	}
 	loaded := disk.loaded(result.Cluster, sources)

@@ -81,6 +81,8 @@ func (c *Cache) reader(ctx context.Context, connect Connect) objects.Reader {
 	return func(database string, queries []objects.Query) (err error) {
 		if database == "" {
 			return c.inAnyDatabase(ctx, connect, func(conn *pgx.Conn) (err error) {
+				// A stamp summarizes the activity that can change a database's catalogs. The stamps are read once for
+				// each plan, before the queries whose results they validate.
 				if stamps == nil {
 					if stamps, err = session.ReadCatalogStamps(ctx, conn); err != nil {
 						return err
@@ -107,6 +109,7 @@ func (c *Cache) reader(ctx context.Context, connect Connect) objects.Reader {
 				return err
 			})
 		}
+		// A volatile result depends on more than the catalogs, such as on files, so no stamp can validate it.
 		volatile := func(q objects.Query) bool { return q.Volatile != nil && q.Volatile() }
 		if err == nil && !slices.ContainsFunc(queries, volatile) {
 			c.results[key] = found

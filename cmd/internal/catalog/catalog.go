@@ -53,6 +53,7 @@ type Server struct {
 const prepareSession = `SELECT set_config('lock_timeout', '2s', false),
 	(SELECT set_config('role', rolname, false) FROM pg_authid WHERE oid = 10 AND rolsuper)`
 
+// with calls use with a new, prepared session in a database, and closes the session afterwards.
 func (c Connect) with(ctx context.Context, database string, use func(*pgx.Conn) error) error {
 	conn, err := c(ctx, database)
 	if err != nil {
@@ -121,6 +122,7 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 	if err != nil {
 		return objects.Plan{}, err
 	}
+	// A password is stale if the role's stored verifier does not match it. A hashed one is compared as it is.
 	stale, problems := map[string]bool{}, []string(nil)
 	for _, r := range c.Roles {
 		if !r.HasPassword() {
@@ -147,6 +149,8 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 // unknown time zone. It tests them in a transaction that it rolls back.
 func (s Server) Check(ctx context.Context, c *spec.Cluster, pending []string) (objects.Plan, error) {
 	plan, err := s.Plan(ctx, c, pending)
+	// A trial is a standalone statement that fails for the same invalid values. A statement that reverts drift sets no
+	// new value.
 	trials := slices.DeleteFunc(slices.Clone(plan.Statements), func(s objects.Statement) bool { return s.Trial == "" || s.Drift })
 	if err != nil || len(trials) == 0 {
 		return plan, err
@@ -227,13 +231,17 @@ func (s Server) Converge(ctx context.Context, c *spec.Cluster, pending []string)
 		if rest, err = s.Plan(ctx, c, pending); err != nil {
 			return rest, run.done, err
 		}
+		// Hold removes the renames and drops of databases that must not be attempted now, and Runnable the statements
+		// that wait for a restart.
 		rest = rest.Hold(s.Waiting, s.Requested)
 		run.isRetry = pass > 0 || !s.Requested
 		statements := rest.Runnable()
 		conflicts := run.conflictsIn(statements)
 		switch {
 		case len(statements) == 0:
+			// The server has converged as far as it can.
 		case len(run.problems)+len(conflicts) > 0 && (!run.transient || pass == maxPasses):
+			// The previous pass has failed, and another would not help or is not allowed.
 			rest.Problems, rest.Conflicts = append(rest.Problems, run.problems...), append(rest.Conflicts, conflicts...)
 		case pass == maxPasses:
 			rest.Problems = append(rest.Problems, statements[0].Path+": the statements succeed, but the object still differs from the spec")
@@ -278,7 +286,8 @@ func (e *execution) conflictsIn(statements []objects.Statement) (conflicts []sta
 }
 
 // execute runs one pass. A failure postpones only the statements that are in the same database or depend on the failed
-// object.
+// object. unreadable has the paths of the objects that could not be observed, which count as failed. The statements of
+// a standalone phase, such as CREATE DATABASE, are executed one by one.
 func (e *execution) execute(ctx context.Context, statements []objects.Statement, unreadable []string) {
 	e.problems = nil
 	e.refused = map[string]error{}
@@ -308,6 +317,8 @@ func (e *execution) execute(ctx context.Context, statements []objects.Statement,
 // postpones reports whether a statement must wait because of an earlier failure. If so, postpones marks the statement's
 // object as failed too.
 func (e *execution) postpones(s objects.Statement) bool {
+	// Needs has the objects whose earlier statements must have succeeded. A failure of the statement's own object has
+	// already been reported.
 	i := slices.IndexFunc(s.Needs, func(path string) bool { return e.failedPaths[path] })
 	if i >= 0 && s.Needs[i] != s.Path {
 		e.problems = append(e.problems, fmt.Sprintf("%s: %.200s waits for %s, which may replace its privileges", s.Path, s.SQL, s.Needs[i]))
@@ -339,6 +350,7 @@ func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest
 	if fromServer && slices.Contains(transient, server.Code) {
 		e.transient = true
 	}
+	// The detail is omitted for a statement that sets a password, because it could quote the verifier.
 	if fromServer && server.Detail != "" && at.PasswordOf == "" {
 		err = fmt.Errorf("%w: %.300s", err, server.Detail)
 	}
@@ -347,12 +359,15 @@ func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest
 	} else {
 		e.problems = append(e.problems, fmt.Sprintf("%s: %.200s: %v", at.Path, at.SQL, err))
 	}
+	// Later statements in a database are postponed if its creation, or a change of its contents, has failed.
 	if at.Phase == objects.PhaseCreateDatabases {
 		e.failedDatabases[at.Path] = true
 	} else if at.Phase == objects.PhaseContents {
 		e.failedDatabases[spec.DatabasePath(at.Database)] = true
 	}
 	return slices.DeleteFunc(batch, func(s objects.Statement) bool {
+		// An error that is not the server's, such as a lost connection, concerns the whole batch. The exception is a
+		// password that cannot be obtained, which concerns only its role.
 		affectsAll := !fromServer && at.PasswordOf == ""
 		failed := s.Path == at.Path || s.Database != "" || affectsAll
 		e.failedPaths[s.Path] = e.failedPaths[s.Path] || failed
@@ -446,6 +461,8 @@ func requireNoObjects(ctx context.Context, conn *pgx.Conn, role string) error {
 	return err
 }
 
+// withVerifier returns the SQL to execute. In a statement that sets a password, it replaces the placeholder with the
+// role's verifier, which plans never contain.
 func (e *execution) withVerifier(s objects.Statement) (string, error) {
 	if s.PasswordOf == "" {
 		return s.SQL, nil

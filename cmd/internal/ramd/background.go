@@ -19,6 +19,7 @@ import (
 
 // daemonize starts the same command in the background and waits until it is running or has failed.
 func daemonize(cmd *cobra.Command, program string, f startFlags) error {
+	// Begin reads the spec and finds this node in it. The directory of the log depends on both.
 	s, err := f.Begin(cmd.Context())
 	if err != nil {
 		return err
@@ -55,6 +56,7 @@ func daemonize(cmd *cobra.Command, program string, f startFlags) error {
 			return fmt.Errorf("ramd did not start: %s", lastLine(logPath, logStart))
 		case <-time.After(20 * time.Millisecond):
 		}
+		// The child records its PID once it has locked the directory. Another PID is that of an earlier ramd.
 		if r, err := daemon.FindRunning(dir); err == nil && r.PID == child.Process.Pid {
 			l := localRamd{output: f.output}
 			return l.print(cmd.OutOrStdout(), processOutput{Node: r.Node, Cluster: r.Cluster, PID: r.PID, Log: logPath},

@@ -42,6 +42,7 @@ func (e errUsage) Unwrap() error { return e.error }
 
 // Main runs ramd and returns the exit code. The arguments exclude the program name.
 func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
+	// The internal commands bypass cobra: only ramd and PostgreSQL run them.
 	if len(args) == 1 && args[0] == guardCommand {
 		return guard.Main(stdin, stdout, stderr)
 	}
@@ -70,6 +71,7 @@ func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 		return exitDone
 	}
 	if errors.Is(err, errUnhealthy) {
+		// ramd health has already printed the problems.
 		return exitError
 	}
 	fmt.Fprintf(stderr, "ramd: %s\n", err)

@@ -161,6 +161,7 @@ func (r *recovery) close() {
 func checkRecoverable(dir string) error {
 	info, err := os.Stat(filepath.Join(dir, "raft"))
 	if errors.Is(err, fs.ErrNotExist) {
+		// An interrupted recovery may have left the directory under its temporary name.
 		info, err = os.Stat(filepath.Join(dir, "raft.recovering"))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -199,6 +200,7 @@ func (r *recovery) identify(o daemon.Options) error {
 			return fmt.Errorf("%s is the spec of cluster %q, but %s belongs to cluster %q: check --spec and --data-dir",
 				o.SpecPath, s.Spec.Name, r.dataDir, cluster)
 		}
+		// The incarnation, the ID of the new Raft directory, is not known yet.
 		r.self = daemon.MemberOf(s.Node, "", r.started)
 	}
 	if r.self.Name == "" {
@@ -285,6 +287,7 @@ func (r *recovery) prepare() (*raftstore.NewGroup, peer.Identity, error) {
 		return nil, id, err
 	}
 	id = peer.Identity{
+		// The new ID and token lock out the members of the old group. PostgreSQL's system identifier stays.
 		ClusterID: peer.NewSecret()[:16], PeerToken: peer.NewSecret(), SystemID: cmp.Or(r.record.SystemID, id.SystemID),
 	}
 	next, err := r.oldGroup.CreateGroup(transport.Address(r.self.Host, r.self.RaftPort), func(self raftstore.Member) ([]byte, error) {

@@ -11,7 +11,8 @@ import (
 )
 
 // recoveredRecord returns the cluster state of the new group: the old state with a new identity and a new incarnation
-// of this node. The other nodes remain members until they rejoin as new incarnations or are removed from the spec.
+// of this node. The other nodes remain members until they rejoin as new incarnations or are removed from the spec. If
+// beginsFailover, the state also has a failover in progress.
 func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at time.Time, acceptLoss bool) (*state.Record, error) {
 	next := switchover.WithoutScheduled(rec).ForNewGroup(id.ClusterID, self)
 	next.Secrets.PeerToken = id.PeerToken
@@ -29,9 +30,11 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 	if err != nil || !beginsFailover(rec, self.Name, acceptLoss) {
 		return withEvent, err
 	}
+	// Skip the terms that the lost majority may have used.
 	from := *withEvent
 	from.Term += state.TermGap
 	target := ""
+	// A passive site is one other than the primary's.
 	if rec.Passive(self.Name) {
 		target = self.Name // it is eligible only on request
 	}

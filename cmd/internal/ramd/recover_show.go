@@ -180,12 +180,14 @@ func (r *recovery) effectOnPrimary() string {
 	rec := r.record
 	switch {
 	case rec.SystemID == 0:
+		// PostgreSQL has not been initialized.
 		return "There is no primary, and none is chosen."
 	case rec.Pause != nil:
 		return "The cluster stays paused. After ramctrl resume it chooses a primary."
 	case rec.Primary != r.oldGroup.Self.Name && rec.Releasing():
 		return "No failover begins, because ram is releasing the servers. ramctrl status shows how to obtain a primary."
 	case rec.Primary != r.oldGroup.Self.Name && rec.LockedBy(state.LockPrimary) != nil:
+		// An operation such as a restore forbids a failover in its current phase.
 		return fmt.Sprintf("No failover begins, because %s is in progress. It continues when node %s returns.\n"+
 			"A restore can be canceled or, once committed, be replaced by one on another node, with ramctrl backup restore --node.",
 			rec.LockedBy(state.LockPrimary).Title(), rec.Primary)

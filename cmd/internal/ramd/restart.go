@@ -91,6 +91,7 @@ func restart(ctx context.Context, dir string, old statedir.Running) (statedir.Ru
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	for clock.Sleep(ctx, 20*time.Millisecond) {
+		// The process executes the new ramd and keeps its PID, so only the start time identifies the new instance.
 		if now, err := daemon.FindRunning(dir); err == nil && !now.Started.Equal(old.Started) && daemon.HoldsLock(now.PID, dir) {
 			return now, nil
 		}

@@ -97,6 +97,7 @@ func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 		if err != nil {
 			return "", r, err
 		}
+		// With several, findDataDir returns the error that requests the flags.
 		switch running := runningIn(parent); len(running) {
 		case 0:
 			return "", r, fmt.Errorf("%w in %s: if it uses another directory, give its --data-dir", daemon.ErrNotRunning, parent)

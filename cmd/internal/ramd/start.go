@@ -130,6 +130,7 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 		logger := log.Component(logs.Daemon)
 		logger.Warn().Str("reason", rejected).Msg("log_file in the legacy ramd.conf is not used; name the file with --log-file")
 	}
+	// Saved for reexec, because FromEnvironment unsets systemd's variables.
 	environ := os.Environ()
 	f.Service, err = systemd.FromEnvironment()
 	if err != nil {
@@ -165,6 +166,7 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 	defer stopRestart()
 	reapInherited()
 	err = daemon.Run(running, f.Options, log)
+	// Only restartSignal cancels running without ctx.
 	if restart := running.Err() != nil && ctx.Err() == nil; restart && err == nil {
 		return reexec(program, environ, f.Service != nil)
 	}
@@ -189,6 +191,7 @@ func (f *startFlags) useLegacyFile(cmd *cobra.Command) (rejected string) {
 	if err != nil || !ramdconf.Is(f.SpecPath, text) {
 		return ""
 	}
+	// With version 0, Read derives PostgreSQL's version from the file or the installation.
 	older, err := ramdconf.Read(text, 0, ramdconf.Installed)
 	if err != nil {
 		return ""

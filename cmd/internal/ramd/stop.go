@@ -97,6 +97,8 @@ func (l *localRamd) postgresAfterStop(ctx context.Context, f stopFlags) string {
 	return describeAfterStop(info, err == nil, f)
 }
 
+// describeAfterStop describes the state of PostgreSQL once ramd has stopped. known is false if ramd did not respond, in
+// which case info is zero.
 func describeAfterStop(info api.Info, known bool, f stopFlags) string {
 	hasServer := known && info.Report != nil && info.Report.Server.PID != 0
 	switch {
@@ -107,6 +109,7 @@ func describeAfterStop(info api.Info, known bool, f stopFlags) string {
 	case known && !hasServer:
 		return "there was no PostgreSQL running on this node"
 	case info.Lease > 0:
+		// Lease is set only on a primary that may not keep running without ramd.
 		return fmt.Sprintf("THE PRIMARY ON THIS NODE STOPS WITHIN %s (failover.lease) "+
 			"unless ramd is started again before that", spec.Duration(info.Lease))
 	}

@@ -41,6 +41,7 @@ ramctrl validate lists each error in a spec, with file and line.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			useDefaultFile(&l.Options)
 			found, err := validate(cmd.Context(), l.Options)
+			// JSON output is printed for an invalid configuration too. It contains the error.
 			if err != nil && l.output == outputText {
 				return err
 			}

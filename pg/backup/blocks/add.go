@@ -11,6 +11,11 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
+// The parent is the earlier backup whose blocks the new one may reuse. A candidate is the location and digest of a
+// stored block; its pack is nil for a block of zeros, which is never stored. Leftovers are blocks that interrupted
+// backups have stored. Compaction stores some unchanged blocks again, to defragment the backup. The map is the backup's
+// list of files and block locations.
+
 // firstLSN is a lower bound for the position of a WAL record, because the first segment is never used. Lower values mark
 // pages that were not logged.
 const firstLSN = pg.LSN(pg.MB)
@@ -26,7 +31,8 @@ type fileWriter struct {
 	resumable map[slot]location
 }
 
-// beginFile returns the writer for a file. found reports whether the parent has it.
+// beginFile returns the writer for a file. found reports whether the parent has it. Each block starts as the parent's
+// block at that position, or else as zeros.
 func (w *Writer) beginFile(path string, size int64) (f *fileWriter, found bool, err error) {
 	if err := checkFile(path, size); err != nil {
 		return nil, false, err
@@ -73,8 +79,10 @@ func (w *Writer) AddFile(path string, size int64, content io.Reader) (crc32c uin
 		for data := range slices.Chunk(read, Size) {
 			digest := Sum(data)
 			if len(data) == Size {
+				// concat computes the CRC of two consecutive pieces from their CRCs.
 				crc32c = concat(crc32c, digest.CRC, Size)
 			} else {
+				// A short block is digested and stored with a padding of zeros, which the file's CRC must not cover.
 				tail = crc32.Checksum(data, castagnoli)
 				crc32c = concat(crc32c, tail, int64(len(data)))
 				data = append(slices.Clip(data), zeroBlock[len(data):]...)
@@ -114,10 +122,12 @@ func (w *Writer) AddChanges(path string, blocks, keep uint32, changed []uint32, 
 			}
 			*c = candidate{digest: zeroDigest}
 		case block >= keep:
+			// The relation was truncated, so the parent's block is obsolete.
 			*c = candidate{digest: zeroDigest}
 		case c.pack != nil && w.compaction.rewrites(*c):
 			pending, moved = append(pending, block), append(moved, block)
 		}
+		// Limit the blocks that are fetched into memory at a time.
 		if len(moved) == regionBlocks || block == blocks-1 {
 			if err := f.storePending(pending, moved, content); err != nil {
 				return err
@@ -186,7 +196,9 @@ func (b *Buffer) WriteAt(p []byte, offset int64) (int, error) {
 	return copy(b.Data[i*Size:], p), nil
 }
 
-// put stores a block unless the parent's block at the same position can be reused.
+// put stores a block unless the parent's block at the same position can be reused. With byLSN, a page with the same LSN
+// can be reused even if its bytes differ. f.changed counts the replaced blocks, which determine how much later backups
+// compact.
 func (f *fileWriter) put(block uint32, digest Digest, data []byte, byLSN bool) error {
 	if old := f.blocks[block]; old.pack != nil {
 		same := old.digest == digest || (byLSN && f.samePage(old.digest, digest))
@@ -205,6 +217,7 @@ func (f *fileWriter) samePage(old, current Digest) bool {
 	if old.LSN != current.LSN || old.AllVisible != current.AllVisible {
 		return false
 	}
+	// A page that was modified after the parent's start may be torn in the parent.
 	return old.LSN >= firstLSN && old.LSN <= f.parent.entry.StartLSN
 }
 
@@ -222,6 +235,7 @@ func (f *fileWriter) store(block uint32, digest Digest, data []byte) (err error)
 
 // finish adds the file to the map. tail is the CRC of a short last block.
 func (f *fileWriter) finish(tail uint32) error {
+	// The CRC is that of the stored blocks, which can differ from the source's if pages were reused by their LSN.
 	for i, c := range f.blocks {
 		if rest := f.file.Size - int64(i)*Size; rest < Size {
 			f.file.CRC32C = concat(f.file.CRC32C, tail, rest)

@@ -16,6 +16,10 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
+// A backup consists of a map, which lists its files and their extents (runs of blocks), and of packs, the shared
+// objects that hold the blocks. A pack is compressed in frames of several blocks. Its index has the size of each frame,
+// and a slot with the digest of each block. Slots are cached in a temporary scratch file to save memory.
+
 // PackError is an error in reading a pack.
 type PackError struct {
 	Pack backup.Pack
@@ -108,6 +112,8 @@ func (b *Backup) Files(ctx context.Context) iter.Seq2[File, error] {
 	}
 }
 
+// readMap calls yield for each line of the map until it returns false. A missing map is damage, because a published
+// backup must have one.
 func (b *Backup) readMap(ctx context.Context, yield func(File) bool) error {
 	name := backup.MapName(b.id)
 	object, err := b.repository.Read(ctx, name)
@@ -192,6 +198,7 @@ func (b *Backup) eachDigest(ctx context.Context, extents []Extent, each func(e E
 	group.SetLimit(concurrentIndexes)
 	for pack := range byPack {
 		group.Go(func() error {
+			// Load the slots of all packs into the scratch file first.
 			_, err := b.index(ctx, pack, true)
 			return err
 		})
@@ -201,6 +208,7 @@ func (b *Backup) eachDigest(ctx context.Context, extents []Extent, each func(e E
 	}
 	for pack, extents := range byPack {
 		loaded := &b.indexes[pack]
+		// One read covers the slots of all extents in the pack.
 		first, end := extents[0].Slot, uint32(0)
 		for _, e := range extents {
 			first, end = min(first, e.Slot), max(end, e.Slot+e.Count)

@@ -5,6 +5,10 @@ import (
 	"slices"
 )
 
+// The parent is the previous backup, whose packs (shared objects with blocks) the new one reuses. A block of a pack is
+// live if the parent refers to it. An extent is a run of blocks that are consecutive in both a file and a pack, and a
+// slot is a block's position in its pack. parent.refs has nil for a pack that is lost, that is, damaged or missing.
+
 // Each incremental backup scatters the changed blocks over another pack, and leaves dead blocks in the older ones.
 // Compaction stores some unchanged blocks again, so that neither the time of a restore nor the size of the repository
 // grows with the number of backups. DESIGN.md derives the constants.
@@ -79,6 +83,8 @@ func (s *survey) allowance(total int64) int64 {
 	return max(int64(float64(total)*max(allowanceShare, rewritesPerChange*changed)), minAllowance)
 }
 
+// add adds the next file of the parent's map. It charges the file's blocks to their packs and regions, and collects the
+// fragmented regions. A break is an extent that directly follows another one.
 func (s *survey) add(f File) {
 	cursor := s.parent.list.Compaction.Cursor - s.position
 	regions := make([]struct{ breaks, cost int64 }, (f.Blocks()+regionBlocks-1)/regionBlocks)
@@ -89,6 +95,7 @@ func (s *survey) add(f File) {
 		}
 		for n := uint32(0); n < e.Count; {
 			cost, alike := s.parent.cost(e.Pack, e.Slot+n)
+			// Take the blocks of equal cost together, up to the end of the extent or the region.
 			alike = min(alike, e.Count-n, regionBlocks-(e.Block+n)%regionBlocks)
 			cost *= int64(alike)
 			regions[(e.Block+n)/regionBlocks].cost += cost
@@ -169,6 +176,7 @@ func (p *parent) cost(pack, slot uint32) (cost int64, alike uint32) {
 	case p.refs[pack] == nil:
 		return 0, whole.Blocks - slot
 	case !p.preloaded:
+		// The index may not be in memory, so use the pack's average instead of the size of the block's frame.
 		return (whole.Data.Size + whole.Index.Size) / int64(whole.Blocks), whole.Blocks - slot
 	}
 	frame := slot / index.frameBlocks
@@ -199,6 +207,7 @@ func (c *compaction) rewrites(block candidate) bool {
 		return block.rewrite
 	}
 	allowed := c.forPacks > 0
+	// inherited is the pack's position in the parent's list, counting from 1.
 	cost, _ := c.parent.cost(block.pack.inherited-1, block.slot)
 	c.forPacks -= cost
 	return allowed

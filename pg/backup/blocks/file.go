@@ -69,6 +69,8 @@ type mapLine struct {
 	Runs []int32 `json:"runs,omitempty"`
 }
 
+// encodeFile returns the line of the map for a file; see mapLine.Runs. Blocks of zeros after the last extent need no
+// run.
 func encodeFile(f File) mapLine {
 	line := mapLine{Path: f.Path, Dir: f.Dir, Size: f.Size, CRC32C: f.CRC32C}
 	if !utf8.ValidString(f.Path) {

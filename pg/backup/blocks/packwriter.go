@@ -73,7 +73,8 @@ func newPackWriter(ctx context.Context, r *backup.Repository, o Options) *packWr
 // with DefaultPackSize, because the list of packs is held in memory and has a limit.
 func packBlocks(initial, n int) int { return initial << min(n/16384, 3) }
 
-// add stores a block of a file. The content must have Size bytes.
+// add stores a block of a file. The content must have Size bytes. s is the block's entry in the pack's index: its
+// digest and its number in the file. add commits the pack in the background once it is full.
 func (p *packWriter) add(path string, s slot, content []byte) (location, error) {
 	if p.current == nil {
 		if err := p.begin(); err != nil {

@@ -11,6 +11,9 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
+// Packs are the shared objects that hold blocks, and an extent is a run of blocks in one pack. A pack's index has the
+// digests of its blocks. Compaction stores some unchanged blocks again, to defragment the new backup.
+
 // parent is the backup whose blocks a new backup reuses. It keeps about 100 bytes per file in memory; extents and
 // digests are in temporary files.
 type parent struct {
@@ -55,6 +58,7 @@ func unusable(err error) bool {
 // error for which unusable is true.
 func openParent(ctx context.Context, r *backup.Repository, e backup.Entry, scratchDir string) (*parent, error) {
 	if e.Unauthenticated {
+		// The backup may be forged, and the new backup's MAC would authenticate its blocks.
 		return nil, backup.ErrUnauthenticated
 	}
 	b, err := Open(ctx, r, e)
@@ -62,6 +66,7 @@ func openParent(ctx context.Context, r *backup.Repository, e backup.Entry, scrat
 		return nil, err
 	}
 	if b.list.Encoding != r.Encoding() {
+		// A backup shares only packs of its own encoding. An old key can thus be retired with its last backup.
 		return nil, fmt.Errorf("%w: it has another key or compression method", backup.ErrKey)
 	}
 	b.ScratchDir = scratchDir
@@ -78,6 +83,8 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrentIndexes)
 	for i, pack := range p.packs {
+		// The inventory is a listing of the repository. A pack that is missing, has another size or is marked as
+		// damaged keeps a nil ref.
 		if !inventory.Intact(pack) {
 			continue
 		}
@@ -85,6 +92,7 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 			continue
 		}
 		group.Go(func() error {
+			// The argument true also caches the digests. An unusable index loses only its own pack.
 			_, err := p.index(groupCtx, uint32(i), true)
 			if unusable(err) {
 				p.refs[i], err = nil, nil
@@ -141,6 +149,8 @@ func (p *parent) fill(ctx context.Context, f File, candidates []candidate) error
 	}
 }
 
+// fillFromIntact is one attempt of fill. It marks the blocks of lost packs as lost. Blocks beyond the candidates are
+// ignored, because the file may have shrunk since the parent.
 func (p *parent) fillFromIntact(ctx context.Context, f File, candidates []candidate) error {
 	var intact []Extent
 	for _, e := range f.Extents {

@@ -14,6 +14,12 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
+// A pack is an object with blocks, which is compressed in frames of index.frameBlocks blocks. A slot is a block's
+// position in its pack, and an extent is a run of blocks that are consecutive in both a file and a pack. Blocks of
+// zeros have no extent. A pack's index has the size of each frame and the digest of each block. Backup.index loads it,
+// with the digests only if its last argument is true, and useIndexes keeps it cached until the returned function is
+// called.
+
 // Request selects blocks of one of a backup's files.
 type Request struct {
 	File File
@@ -111,6 +117,7 @@ func (b *Backup) DownloadSize(ctx context.Context, requests []Request) (size int
 	jobs, err := b.plan(ctx, requests)
 	for i, j := range jobs {
 		size += b.packs[j.pack].Data.DownloadSize(j.frames)
+		// The jobs of a pack are adjacent, and its index is downloaded once.
 		if i == 0 || jobs[i-1].pack != j.pack {
 			size += b.packs[j.pack].Index.Size
 		}
@@ -132,6 +139,7 @@ func (b *Backup) plan(ctx context.Context, requests []Request) ([]job, error) {
 		for _, e := range extents {
 			byPack[e.Pack] = append(byPack[e.Pack], piece{e, i})
 		}
+		// Only single blocks are verified against their digests.
 		withSlots = withSlots || r.Blocks != nil
 	}
 	// Pack names begin with the time of the backup, so this sorts the newest packs first. The gaps between the runs of
@@ -231,6 +239,8 @@ type reading struct {
 	changes []uint32 // for each request, the sum of crcChange over the pieces written so far
 }
 
+// run downloads the frames of a job and writes their pieces. It returns a *PackError unless the failure is local, in
+// the scratch file or the destination, because callers may mark the pack of such an error as damaged.
 func (r *reading) run(ctx context.Context, j job) error {
 	pack := r.backup.packs[j.pack]
 	var localErr error
@@ -242,6 +252,7 @@ func (r *reading) run(ctx context.Context, j job) error {
 		for _, p := range j.pieces[i] {
 			blocks := content[(p.Slot-first)*Size:][:p.Count*Size]
 			if r.requests[p.request].Blocks != nil {
+				// Single blocks cannot be checked against the file's CRC.
 				var rows slotRows
 				if rows, localErr = r.backup.scratch.readSlots(j.index.offset, p.Slot, p.Count); localErr != nil {
 					return localErr
@@ -265,6 +276,8 @@ func (r *reading) run(ctx context.Context, j job) error {
 	return err
 }
 
+// write writes a piece without the padding of a short last block. For a whole file, it also records how the piece
+// changes the CRC of a file of zeros. finish can thus verify pieces that arrive in any order.
 func (r *reading) write(p piece, blocks []byte) error {
 	request, offset := &r.requests[p.request], int64(p.Block)*Size
 	blocks = blocks[:min(int64(len(blocks)), request.File.Size-offset)]

@@ -9,6 +9,10 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
+// Blocks are stored in objects called packs. A pack's index has a slot for each block, with its digest and its number
+// in the file. unusable reports whether an error is permanent, such as damage or a wrong key; the blocks of such a pack
+// are simply stored again.
+
 // leftovers are the blocks that interrupted backups have stored. A new backup reuses such a block only if the source's
 // block has the same digest, so it does not matter which server those backups came from.
 type leftovers struct {
@@ -44,17 +48,21 @@ func (l *leftovers) load(ctx context.Context, r *backup.Repository, inventory ba
 	return group.Wait()
 }
 
+// loadPack adds the pack whose index is the given object. It may be called concurrently.
 func (l *leftovers) loadPack(ctx context.Context, r *backup.Repository, inventory backup.Inventory, object string) error {
 	x, plain, err := readIndex(ctx, r, backup.PackName(object))
 	if err != nil {
 		return err
 	}
 	ref := &packRef{Pack: backup.Pack{Data: x.Data, Blocks: uint32(len(x.slots))}}
+	// An interrupted backup has no list of packs, so the index's size and checksum must be computed.
 	ref.Index, err = r.Describe(ctx, object, nil)
 	if err != nil {
 		return err
 	}
 	ref.Index.Plain = plain
+	// Skip a pack with another key or compression method, an index that describes another pack, and a pack that is
+	// missing or marked as damaged.
 	if x.Encoding != r.Encoding() || ref.Name() != backup.PackName(object) || !inventory.Intact(ref.Pack) {
 		return nil
 	}
@@ -79,6 +87,7 @@ func (l *leftovers) of(ctx context.Context, path string) (map[slot]location, err
 	defer l.packs.useIndexes()()
 	found := map[slot]location{}
 	for _, run := range l.runs[path] {
+		// The argument true also stores the slots in the scratch file.
 		index, err := l.packs.index(ctx, run.number, true)
 		if unusable(err) {
 			continue

@@ -15,6 +15,10 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
+// A backup consists of a map, which lists its files and the locations of their blocks, and of packs, the shared objects
+// that hold the blocks. The pin is the record that protects those packs from deletion until the backup is published.
+// unusable reports whether an error is permanent, such as damage or a wrong key.
+
 // DefaultPackSize is the default for Options.PackSize.
 const DefaultPackSize = 128 * pg.MB
 
@@ -88,6 +92,7 @@ func Begin(ctx context.Context, r *backup.Repository, o Options) (*Writer, error
 	return w, nil
 }
 
+// begin implements Begin. If the parent turns out to be unusable, dropParent sets w.parent to nil.
 func (w *Writer) begin() (err error) {
 	ctx := w.ctx
 	r := w.repository
@@ -108,9 +113,11 @@ func (w *Writer) begin() (err error) {
 	if err != nil {
 		return err
 	}
+	// The parent is gone, and its deletion may have missed the pin, so its packs may be deleted at any time.
 	if w.parent != nil && !pinned.Parent {
 		_ = w.dropParent(fmt.Errorf("%w: it was deleted", backup.ErrDamaged))
 	}
+	// The listing of all packs is needed only if some may be reused.
 	var inventory backup.Inventory
 	if w.parent != nil || len(pinned.Interrupted) > 0 {
 		if inventory, err = r.Inventory(ctx); err != nil {
@@ -218,6 +225,7 @@ func (w *Writer) Finish() (err error) {
 	if err != nil {
 		return fmt.Errorf("write the map: %w", err)
 	}
+	// The next backup plans from these figures which unchanged blocks it stores again.
 	list := backup.PackList{Compaction: backup.Compaction{Blocks: w.stored}}
 	if w.parent != nil {
 		list.Compaction.Cursor = w.compaction.cursor
@@ -264,6 +272,8 @@ func (w *Writer) Publish(e backup.Entry) (backup.Entry, error) {
 	return e, nil
 }
 
+// complete fills in the fields that Publish documents. Stored counts all packs that the backup uses, and Added only
+// those that it has not inherited from the parent.
 func (w *Writer) complete(e backup.Entry) backup.Entry {
 	e.ID = w.options.ID
 	e.Size = w.size

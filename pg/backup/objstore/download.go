@@ -66,7 +66,7 @@ type download struct {
 	since   int64 // the value of at when resumes was last reset
 }
 
-// Read implements io.Reader.
+// Read implements io.Reader. It never returns more than the wanted range, even if the server sends more.
 func (d *download) Read(p []byte) (int, error) {
 	if d.wanted.Length > 0 {
 		if d.at == d.wanted.Length {
@@ -95,6 +95,7 @@ func (d *download) resume(broken error) error {
 	if d.at-d.since >= resumeAdvance {
 		d.resumes, d.since = 0, d.at
 	}
+	// Without an ETag, a replacement of the object could not be detected.
 	if d.ctx.Err() != nil || d.etag == "" || d.resumes == maxResumes {
 		return failure
 	}

@@ -63,6 +63,8 @@ func (b *asOf) List(ctx context.Context, prefix, page string) ([]Object, string,
 	}
 	current, last := map[string]Version{}, decided
 	for _, v := range versions {
+		// Skip older versions of the key that the previous page has decided, and versions after b.at. A key with a
+		// newline could not be part of a page token.
 		if v.Key == decided || v.At.After(b.at) || strings.Contains(v.Key, "\n") {
 			continue
 		}
@@ -88,7 +90,8 @@ func (b *asOf) List(ctx context.Context, prefix, page string) ([]Object, string,
 	return objects, next, nil
 }
 
-// Get implements Bucket.
+// Get implements Bucket. Unless an earlier listing has found the key's version, Get lists the key, which records it in
+// b.ids.
 func (b *asOf) Get(ctx context.Context, key string, r Range) (io.ReadCloser, error) {
 	id, found := b.ids.Load(key)
 	for page, more := "", true; !found && more; more = page != "" {

@@ -14,6 +14,9 @@ import (
 	"github.com/ramhq/ram/pg/backup/blocks"
 )
 
+// The basis is an older data directory on this host. Blocks that it has in common with the backup are copied from it
+// instead of being downloaded.
+
 // compareBlocks is the number of blocks that are read from the basis at a time.
 const compareBlocks = 128
 
@@ -41,6 +44,7 @@ func (f *fileFetcher) reuseBasis(ctx context.Context) ([]blocks.Request, error) 
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
+	// A nil Blocks requests the whole file, whereas an empty one means that the basis had every block.
 	complete := func(r blocks.Request) bool { return r.Blocks != nil && len(r.Blocks) == 0 }
 	return slices.DeleteFunc(requests, complete), nil
 }
@@ -54,6 +58,7 @@ func (f *fileFetcher) reuseFile(
 	var old *os.File
 	path := filepath.Join(f.options.Basis, file.Path)
 	err := f.options.User.Do(func() (err error) {
+		// The basis is untrusted: it is opened as PostgreSQL's user, and the file may be a link or a named pipe.
 		old, err = os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 		return err
 	})
@@ -115,6 +120,8 @@ func (c *countedFile) copyFrom(old basisFile, content []byte, offset int64) erro
 		return nil
 	}
 	disk, onDisk := c.targetFile.(*diskFile)
+	// A server may have changed the blocks since they were compared, so check them again after sharing them. A plain
+	// write is the fallback, also for files that are held in memory.
 	if onDisk && old.shareWith(disk.File, offset, len(content)) == nil && stillHas(old, content, offset) {
 		c.count(len(content))
 		return nil

@@ -33,6 +33,7 @@ func checkMap(ctx context.Context, r *backup.Repository, e backup.Entry) error {
 		return err
 	}
 	defer from.Close()
+	// neededSpace reads and validates the whole map, the backup's list of files.
 	_, err = neededSpace(ctx, Options{Entry: e}, from)
 	return err
 }

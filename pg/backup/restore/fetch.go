@@ -42,8 +42,7 @@ type Options struct {
 	// concurrently. Directories are always created.
 	Select func(path string, size int64) Choice
 	// Basis is the path of an older data directory, or empty. Blocks that have the same content and position there are
-	// copied instead of downloaded. The directory is only read, and may be damaged or absent, but no server may be
-	// running on it.
+	// copied instead of downloaded. The directory is only read, and may be damaged, absent or in use by a server.
 	Basis string
 	// Workers is the number of concurrent downloads. Zero means twice the number of processors, from 4 to 32.
 	Workers int
@@ -61,7 +60,7 @@ func defaultWorkers() int { return min(max(2*runtime.GOMAXPROCS(0), 4), 32) }
 var ErrNoSpace = errors.New("not enough free space")
 
 // Fetch creates a data directory from a backup. Every file must match the size and CRC-32C that the backup lists, or
-// the digests of its blocks; missing and extra files are errors. When Fetch returns nil, all files are durable.
+// the digests of its blocks. When Fetch returns nil, all files are durable.
 //
 // PG_VERSION and the control file are written last, so PostgreSQL rejects a directory left by a failed or canceled
 // call. The caller must remove such a directory.

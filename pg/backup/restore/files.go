@@ -17,6 +17,10 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
+// The map of a backup lists its files and the locations of their blocks in packs, the objects of the repository. A
+// target is a directory that is being restored: a tablespace, or the data directory, which has OID zero. The files in
+// writtenLast, pg_control and PG_VERSION, are written after all others, so that an incomplete directory is never used.
+
 // Choice is the result of Options.Select for one file.
 type Choice int
 
@@ -60,9 +64,9 @@ func (b *batch) add(r blocks.Request, workers int) (full bool) {
 		b.bytes >= max(batchBytes, int64(workers)*workerBytes)
 }
 
-// DownloadSize returns the number of stored bytes that Fetch reads with the given options. Only Repository, Entry and
-// Select are used. DownloadSize downloads the map and the indexes of the packs, and returns an error if they cannot be
-// read or the backup is unusable.
+// DownloadSize returns the number of stored bytes that Fetch reads with the given options. Only Repository, Entry,
+// Select and Workers are used. DownloadSize downloads the map and the indexes of the packs, and returns an error if
+// they cannot be read or the backup is unusable.
 func DownloadSize(ctx context.Context, o Options) (pg.Bytes, error) {
 	from, err := blocks.Open(ctx, o.Repository, o.Entry)
 	if err != nil {
@@ -128,7 +132,8 @@ func fetchFiles(ctx context.Context, o Options) error {
 }
 
 // neededSpace returns the bytes that are written to each tablespace. It reads the map, so a wrong key or a damaged map
-// is reported before anything is created.
+// is reported before anything is created. The map must also list the files of writtenLast, and all WAL segments from
+// the start to the end of the backup.
 func neededSpace(ctx context.Context, o Options, from *blocks.Backup) (map[uint32]int64, error) {
 	needed := map[uint32]int64{}
 	var segments manifest.Received
@@ -161,7 +166,8 @@ func neededSpace(ctx context.Context, o Options, from *blocks.Backup) (map[uint3
 	return needed, nil
 }
 
-// locate returns the tablespace of a path in a backup, and the path relative to the directory of that tablespace.
+// locate returns the tablespace of a path in a backup, and the path relative to the directory of that tablespace. It
+// returns an error for a path in a tablespace that PostgreSQL would not create there.
 func locate(e backup.Entry, file string) (oid uint32, name string, err error) {
 	rest, found := strings.CutPrefix(file, "pg_tblspc/")
 	link, name, _ := strings.Cut(rest, "/")
@@ -230,6 +236,7 @@ func (f *fileFetcher) add(ctx context.Context, file blocks.File) error {
 
 // flush downloads the batch and closes its files.
 func (f *fileFetcher) flush(ctx context.Context) error {
+	// Only the blocks that an older data directory (Options.Basis) does not have remain to be downloaded.
 	requests, err := f.reuseBasis(ctx)
 	if err == nil {
 		err = f.from.Read(ctx, requests, f.options.Workers)

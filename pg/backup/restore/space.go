@@ -17,6 +17,7 @@ func (t *targets) checkSpace() error {
 		needed int64
 	}
 	fileSystems := make(map[uint64]*fileSystem) // by device
+	// The data directory and the tablespaces may share file systems, and may not exist yet.
 	for _, d := range t.byOID {
 		path, device, err := nearestExisting(d.path)
 		if err != nil {
@@ -70,6 +71,7 @@ func (t *targets) explainNoSpace(err error) error {
 		return err
 	}
 	for _, d := range t.byOID {
+		// A file system with less than 1 MB left is taken to be the full one.
 		if free, statErr := freeSpace(d.path); statErr == nil && free < 1<<20 {
 			return fmt.Errorf("%w: %w", noSpaceError(d.path, d.needed, free), err)
 		}

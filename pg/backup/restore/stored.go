@@ -54,6 +54,7 @@ func (e *DamageError) Record(ctx context.Context, r *backup.Repository, v backup
 	e.Affected = nil
 	for _, entry := range affected {
 		e.Affected = append(e.Affected, entry.ID)
+		// The backup may have been deleted meanwhile.
 		if err := r.SaveVerification(ctx, entry.ID, v); err != nil && !errors.Is(err, backup.ErrNotFound) {
 			return err
 		}
@@ -100,6 +101,7 @@ func checkStored(
 	for i, object := range objects {
 		group.Go(func() error {
 			err := checkObject(ctx, r, object, &done)
+			// Damage does not stop the check, so that all damaged objects are reported.
 			if errors.Is(err, backup.ErrDamaged) {
 				faults[i], err = err, nil
 			}

@@ -58,6 +58,7 @@ func openTargets(o Options, needed map[uint32]int64) (*targets, error) {
 		if o.Tablespace != nil {
 			location = o.Tablespace(tablespace)
 		}
+		// The location may come from the untrusted catalog, so its files are not written with root's privileges.
 		t.byOID[tablespace.OID] = &target{path: location, user: o.User.WithoutRoot()}
 	}
 	for oid, size := range needed {
@@ -199,7 +200,8 @@ type targetFile interface {
 	io.Closer
 }
 
-// create creates a file that has the size of content, and consists of zeros.
+// create creates a file that has the size of content, and consists of zeros. The files of writtenLast are held in
+// memory until finish writes them. So is an omitted file, which is only verified.
 func (d *target) create(name string, content blocks.File) (targetFile, error) {
 	size := content.Size
 	if err := d.makeDir(filepath.Dir(name)); err != nil {
@@ -340,6 +342,7 @@ func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 	n, err := f.File.WriteAt(p, offset)
 	for _, start := range f.pending.written(offset, int64(n)) {
 		_ = unix.SyncFileRange(int(f.Fd()), start, writeBackInterval, unix.SYNC_FILE_RANGE_WRITE)
+		// Wait for all but the last maxWriteBack bytes before the end of this range.
 		if err := f.awaitWriteBack(start + writeBackInterval - maxWriteBack); err != nil {
 			return n, err
 		}

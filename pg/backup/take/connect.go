@@ -62,6 +62,7 @@ func connect(ctx context.Context, c pg.Conninfo, password string) (*source, erro
 func connConfig(c pg.Conninfo, password string) (*pgconn.Config, error) {
 	all := pg.Conninfo{"application_name": "ramd backup", "connect_timeout": "10"}
 	maps.Copy(all, c)
+	// A physical replication connection has no database.
 	delete(all, "dbname")
 	config, err := replication.Config(all, password)
 	if err != nil {
@@ -145,6 +146,7 @@ func (s *source) startBackup(ctx context.Context, command string, logger zerolog
 	if err != nil {
 		return nil, err
 	}
+	// A deadline in the past interrupts any read or write.
 	context.AfterFunc(ctx, func() { _ = s.hijacked.Conn.SetDeadline(time.Unix(1, 0)) })
 	frontend := s.hijacked.Frontend
 	frontend.Send(&pgproto3.Query{String: command})
@@ -175,6 +177,8 @@ func baseBackupCommand(major int, label string, maxRate pg.Bytes, options ...str
 	if maxRate > 0 {
 		options = append(options, fmt.Sprintf("MAX_RATE %d", int64(min(max(maxRate, minMaxRate), maxMaxRate)/pg.KB)))
 	}
+	// Both forms request an immediate checkpoint, and do not wait for WAL archiving, for which a standby could wait
+	// forever.
 	if major < singleCopyMajor {
 		return "BASE_BACKUP " + strings.Join(options, " ") + " FAST NOWAIT"
 	}

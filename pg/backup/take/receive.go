@@ -19,6 +19,10 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
+// The parent is an earlier backup whose unchanged blocks the new one reuses. Normally the server sends all files, and
+// the blocks.Writer compares them with the parent. With Options.Summaries, the server sends only the blocks that its
+// WAL summaries list as changed. A summariesError means that a backup without summaries may still succeed.
+
 // result describes a backup that has been received, verified against its manifest and stored.
 type result struct {
 	start, stop position
@@ -45,6 +49,7 @@ const announcesInPlace = 17
 // receiveInto reads the server's entire response. Reading is interrupted when the writer's context is done.
 func (o Options) receiveInto(w *blocks.Writer, src *source) (result, error) {
 	options := slices.Clone(repositoryOptions)
+	// An in-place tablespace is a directory in pg_tblspc instead of a link.
 	if o.InPlaceTablespaces && src.major < announcesInPlace {
 		// With this option, the server silently skips the directories in pg_tblspc. Without it, the backup fails if the
 		// path of another tablespace is too long for a tar header.
@@ -95,12 +100,15 @@ func (r *receiver) begin() (err error) {
 	}
 	r.result.start = start
 	if parent := o.Parent; parent != nil {
+		// o.Descendant is a timeline whose history includes all of the parent's WAL. If the backup also starts after
+		// the parent's end, pages may be compared by their LSNs, even if they come from different nodes.
 		continuesParent := start.timeline == o.Descendant && start.lsn >= parent.StopLSN
 		// Without checksums, hint bits can change a page without a new LSN.
 		if continuesParent && parent.Checksums && r.source.checksums {
 			r.writer.TrustPageLSNs()
 		}
 	}
+	// Check rejects summaries that cannot be trusted, and returns the relations that were truncated since the parent.
 	if o.Summaries != nil {
 		r.truncations, err = o.Summaries.Check(r.writer.Context(), start.timeline, start.lsn)
 		if err != nil {
@@ -200,10 +208,13 @@ func (r *receiver) receiveFile(tablespace uint32, prefix string, h *tar.Header, 
 	}
 	switch {
 	case name == "backup_label" && h.Size < 64<<10:
+		// The label is read into memory, hence the limit.
 		return r.receiveLabel(content)
 	case r.options.Summaries != nil && strings.HasPrefix(path.Base(name), incrementalPrefix):
 		return r.receiveChanges(tablespace, prefix+h.Name, h, content)
 	}
+	// checkControlFile rejects a torn pg_control, and withoutStaleWAL zeroes the old pages of a recycled WAL segment.
+	// Both pass other files through.
 	content, err := checkControlFile(name, content)
 	if err != nil {
 		return err
@@ -267,6 +278,7 @@ func (r *receiver) verify() error {
 			"but the server reported %s on %d; take another backup",
 			r.label.start.lsn, r.label.start.timeline, start.lsn, start.timeline)
 	}
+	// Manifests before PostgreSQL 17 have no system identifier.
 	if id := r.manifest.SystemID; id != 0 && id != r.source.systemID {
 		return fmt.Errorf("the manifest has system identifier %s, but the server has %s; take another backup", id, r.source.systemID)
 	}

@@ -58,6 +58,7 @@ func hasSQLState(err error, code string) bool {
 	return ok && serverError.Code == code
 }
 
+// relay sends the files and the WAL concurrently. The WAL stream ends once the end of the backup is known and reached.
 func (o RelayOptions) relay(ctx context.Context, to *delta.Sender) error {
 	src, err := connect(ctx, o.Source, o.Password)
 	if err != nil {
@@ -68,6 +69,7 @@ func (o RelayOptions) relay(ctx context.Context, to *delta.Sender) error {
 		return fmt.Errorf("the source has the system identifier %s, not %s", src.systemID, o.SystemID)
 	}
 	if o.Slot == "" {
+		// The receiver has no slot on this server, so a temporary one retains the WAL during the backup.
 		if err := src.createSlot(ctx); err != nil {
 			return err
 		}
@@ -131,6 +133,7 @@ func relayArchives(backup *stream, w *delta.Writer) error {
 		if err := relayArchive(backup, t, w); err != nil {
 			return err
 		}
+		// Consume the padding after the end of the tar archive, so that the stream is at the next message.
 		if _, err := io.Copy(io.Discard, backup); err != nil {
 			return err
 		}
@@ -146,6 +149,7 @@ func relayArchive(from io.Reader, t tablespace, w *delta.Writer) error {
 		root = delta.TablespacePath(t.oid)
 	}
 	if t.oid != 0 && !t.isLinked() {
+		// The receiver creates only the directories of linked tablespaces, and the archive has no entry for its root.
 		if err := w.Dir(root, 0o700); err != nil {
 			return err
 		}

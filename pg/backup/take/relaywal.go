@@ -83,6 +83,7 @@ func (r *walRelay) run(o RelayOptions, w *delta.Writer) error {
 			return err
 		}
 		if r.next < previous+pg.LSN(r.segmentSize) {
+			// The backup ended within this segment, and Read has padded it with zeros. It must not count as archived.
 			return nil
 		}
 		if err := markArchived(w, name); err != nil {
@@ -128,6 +129,7 @@ func (r *walRelay) beginCopy(slot string) error {
 	if err := replication.Start(r.conn, slot, r.next, r.timeline); err != nil {
 		return err
 	}
+	// The server skips the COPY without an error if the timeline ends at the requested position.
 	for failure := errTimelineChanged; ; {
 		m, err := r.conn.ReceiveMessage(r.ctx)
 		if err != nil {

@@ -96,7 +96,8 @@ func (s *stream) receive() (pgproto3.BackendMessage, error) {
 	}
 }
 
-// parseTablespace reads a row of the list that precedes the archives.
+// parseTablespace reads a row of the list that precedes the archives. Its columns are the OID and the location, both
+// null for the data directory, and the estimated size in kilobytes.
 func parseTablespace(row [][]byte) (tablespace, error) {
 	if len(row) < 3 {
 		return tablespace{}, errors.New("the server announced a tablespace without its size")

@@ -55,6 +55,7 @@ func (s Sample) Compare(ctx context.Context, b *blocks.Backup) (pages int, err e
 		if err != nil {
 			return pages, err
 		}
+		// Only the pages of a main fork reliably get a new LSN with each change.
 		if f.Size == 0 || !pg.IsMainFork(f.Path) {
 			continue
 		}
@@ -81,6 +82,8 @@ func (s Sample) Compare(ctx context.Context, b *blocks.Backup) (pages int, err e
 	return pages, nil
 }
 
+// compareFile compares the chosen blocks of one file, in ascending order, and returns the number of pages read from the
+// server.
 func (s Sample) compareFile(ctx context.Context, b *blocks.Backup, f blocks.File, chosen []uint32) (pages int, err error) {
 	live, err := s.Open(f.Path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -102,6 +105,7 @@ func (s Sample) compareFile(ctx context.Context, b *blocks.Backup, f blocks.File
 		pages++
 		changed := lsn >= s.Since && lsn < s.Start
 		mayHaveChanged := isEmpty && s.Recent
+		// An older page needed no update, and a newer one no longer shows its state at the time of the backup.
 		if !changed && !mayHaveChanged {
 			continue
 		}
@@ -110,6 +114,7 @@ func (s Sample) compareFile(ctx context.Context, b *blocks.Backup, f blocks.File
 				return pages, err
 			}
 		}
+		// A copy from before the parent's start lacks the change, unless it is an empty page like the server's.
 		if stored := digests[block].LSN; stored < s.Since && stored != lsn {
 			return pages, fmt.Errorf("%w: block %d of %s has LSN %s in the backup, but %s on the server",
 				ErrStale, block, f.Path, stored, lsn)

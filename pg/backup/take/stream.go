@@ -101,6 +101,7 @@ func (s *stream) next() (contentKind, tablespace, error) {
 		return contentEnd, tablespace{}, nil
 	case *pgproto3.CopyData:
 		s.inContent = true
+		// The message begins the manifest ('m') or a new archive ('n').
 		if m.Data[0] == 'm' {
 			return contentManifest, tablespace{}, nil
 		}
@@ -158,7 +159,7 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// fill reads messages up to the next one with data.
+// fill reads one message, and sets s.data if it has any content. It returns io.EOF at the end of the current content.
 func (s *stream) fill() error {
 	if s.pending != nil {
 		return io.EOF
@@ -192,6 +193,7 @@ func (s *stream) readTagged(m *pgproto3.CopyData) error {
 		s.data = m.Data[1:]
 	case 'p': // server progress; progressReader is more accurate
 	case 'n', 'm':
+		// A new archive or the manifest begins. The message is copied, because next handles it later.
 		s.pending = &pgproto3.CopyData{Data: bytes.Clone(m.Data)}
 		return io.EOF
 	default:

@@ -22,6 +22,8 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
+// The parent is the earlier backup from which the new one takes all blocks that the server does not send.
+
 // ErrSummaries is returned if a backup failed because WAL summaries are missing or cannot be trusted. A backup without
 // Options.Summaries may still succeed.
 var ErrSummaries = errors.New("WAL summaries cannot be used")
@@ -76,6 +78,7 @@ func priorManifest(parent backup.Entry, files iter.Seq2[string, int64]) io.Reade
 
 // uploadManifest prepares the server for an incremental backup.
 func (o Options) uploadManifest(w *blocks.Writer, src *source) error {
+	// The server omits unchanged blocks, so the parent must be able to supply all of them.
 	if !w.CanInherit() {
 		return summariesError{fmt.Errorf("backup %s is damaged, or has another key or compression method", o.Parent.ID)}
 	}
@@ -132,6 +135,7 @@ func (r *receiver) receiveChanges(tablespace uint32, sent string, h *tar.Header,
 	size := int64(length) * blocks.Size
 	r.files.Add(manifest.File{Path: sent, Size: h.Size, CRC32C: sum.Sum32()})
 	r.result.sizes[tablespace] += size
+	// The total is an estimate of whole files, so the omitted blocks count as done.
 	r.progress.done += pg.Bytes(max(0, size-h.Size))
 	return nil
 }

@@ -131,6 +131,7 @@ func (o Options) take(ctx context.Context) (entry backup.Entry, err error) {
 			"it belongs to another cluster; check the node's address and data directory",
 			o.Conninfo.Redacted(), src.systemID, o.SystemID)
 	}
+	// The server sends the backup's WAL last, so a temporary slot must retain it.
 	if err := src.createSlot(ctx); err != nil {
 		return entry, err
 	}
@@ -144,6 +145,7 @@ func (o Options) take(ctx context.Context) (entry backup.Entry, err error) {
 		return entry, err
 	}
 	entry = o.entry(src, received)
+	// w.Parent is nil if the parent turned out to be unusable.
 	if w.Parent() != nil && entry.Timeline == o.Descendant {
 		// A verification then samples the pages that have changed since the parent.
 		entry.ParentStartLSN = o.Parent.StartLSN
@@ -186,6 +188,7 @@ func (o Options) begin(ctx context.Context) (*blocks.Writer, error) {
 	if errors.Is(err, backup.ErrExists) {
 		return nil, fmt.Errorf("%w; use another name, or try again a second later", err)
 	}
+	// advise appends the operator's next action. No database role is involved in an error of the repository.
 	return w, advise(err, "")
 }
 

@@ -154,9 +154,11 @@ func (a *Archiver) Push(ctx context.Context, file string) error {
 	if err != nil {
 		return err
 	}
+	// Recovery reads no backup history files. A history file without entries only reserves a skipped timeline number.
 	if f.Kind == pg.BackupHistoryFile || a.onlyReserves(f) {
 		return nil
 	}
+	// Make queueMissing look for files that PostgreSQL does not request, as a crash or a promotion can leave them.
 	if !a.requested.Swap(true) || f.Kind == pg.TimelineHistoryFile {
 		select {
 		case a.newTimeline <- struct{}{}:
@@ -169,6 +171,8 @@ func (a *Archiver) Push(ctx context.Context, file string) error {
 	return err
 }
 
+// push uploads a file on a primary, and on a standby waits for a limited time until the file may be released. It starts
+// over whenever the role changes. waited carries the time spent as a standby across such changes.
 func (a *Archiver) push(ctx context.Context, file string) error {
 	var waited time.Duration
 	for {
@@ -192,8 +196,10 @@ func (a *Archiver) push(ctx context.Context, file string) error {
 }
 
 // beginForwarding makes new destinations begin with the oldest file that PostgreSQL has yet to archive. If it has run
-// the command of a destination until now, that command has received exactly the earlier ones.
+// the command of a destination until now, that command has received exactly the earlier ones. A destination is a
+// further repository or an archive_command to which the Forwarder sends archived files.
 func (a *Archiver) beginForwarding(ctx context.Context, requested string) error {
+	// begun is also true if there is no Forwarder.
 	if a.cfg.Forwarder.begun() {
 		return nil
 	}

@@ -44,6 +44,7 @@ func AuthenticateHistories(ctx context.Context, r *backup.Repository, as sysuser
 	return nil
 }
 
+// authenticateHistory writes a history file again, which adds the MAC, if it agrees with the server's own histories.
 func authenticateHistory(ctx context.Context, r *backup.Repository, name string, t pg.Timeline, local []pg.TimelineHistory) error {
 	in, err := r.ReadUnauthenticated(ctx, name)
 	text := ""

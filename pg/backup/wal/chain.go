@@ -82,6 +82,7 @@ func (c Chain) Repeat(ctx context.Context, r *backup.Repository, e backup.Entry,
 	batchSize := uint64(firstBatch)
 	size := uint64(e.SegmentSize)
 	for next, end := uint64(window.From)/size, uint64(window.To)/size; next < end; {
+		// The first condition exempts the first batch from the limit.
 		if chain.To > window.From && limit > 0 && time.Since(started) > limit {
 			chain.Unread = int(end - next)
 			break
@@ -100,6 +101,7 @@ func (c Chain) Repeat(ctx context.Context, r *backup.Repository, e backup.Entry,
 			reads.Go(func() { errs[i] = scanner.read(ctx, r, segment.file, e.SystemID) })
 		}
 		reads.Wait()
+		// Evaluate in order, because only the first unusable segment, or the first that reaches the target, matters.
 		for i, s := range batch {
 			if errors.Is(errs[i], backup.ErrKey) {
 				chain.KeyError, chain.Unread = errs[i], int(end-next)

@@ -54,6 +54,7 @@ func CheckClaim(ctx context.Context, r *backup.Repository, c Claimant) error {
 		return err
 	}
 	for t, stored := range known.known {
+		// Contains(t, 0) is true if t is the claimant's timeline or one of its ancestors.
 		if own.Contains(t, 0) && !isConsistent(stored, []pg.TimelineHistory{own}) {
 			return fmt.Errorf("%w: both clusters have created a timeline %d", ErrDiverged, t)
 		}
@@ -109,6 +110,7 @@ func (c Claimant) compareSegments(
 	var archived []backup.Object // the objects in directory
 	for _, file := range slices.Backward(segments) {
 		f, _ := pg.ParseWALFile(file)
+		// Skip segments that recovery along the claimant's history would read from another timeline.
 		if compared[f.Timeline] || own.SegmentTimeline(f.Number(size), size) != f.Timeline {
 			continue
 		}

@@ -67,6 +67,7 @@ func FetchVia(socket, file, to string, strict bool, stderr io.Writer) int {
 		case err != nil:
 			reason = err.Error()
 		case resp.Code == codeOK:
+			// The requested file has been delivered, so a failure here is only reported.
 			if err := completeEarlierTimelines(file, to); err != nil {
 				printError(stderr, "fetch", file, "could not store the segment for the timelines that end in it: "+err.Error())
 			}
@@ -121,6 +122,7 @@ func (c client) exchange(r request, content func(io.Reader) error) (response, er
 			return response{}, fmt.Errorf("no response from ramd, which was stopped or is unresponsive: %w", err)
 		}
 		if resp.Code == codeWait {
+			// This is a keepalive: ramd is still working on the request.
 			continue
 		}
 		if resp.Code == codeOK && content != nil {

@@ -53,6 +53,7 @@ func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline
 		return ClusterHistory{}, fmt.Errorf("timelines of the repository: %w", err)
 	}
 	latest := cmp.Or(t, known.latest())
+	// If t is zero, an unreadable file of a later timeline is an error too, because that may be the real latest one.
 	if err := known.check(latest, t == 0); err != nil {
 		return ClusterHistory{}, fmt.Errorf("timelines of the repository: %w", err)
 	}

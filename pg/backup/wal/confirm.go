@@ -14,6 +14,11 @@ import (
 	"github.com/ramhq/ram/pg/base/clock"
 )
 
+// A standby does not normally upload WAL. It releases a file, that is, reports it to PostgreSQL as archived, once the
+// repository has the primary's copy, or no recovery needs the file. A released file thus need not be in the repository.
+// Of the released files, uploader.confirmed has those that PostgreSQL has requested, and uploader.marked those that it
+// has yet to request. The backlog consists of the files with a .ready status.
+
 // A standby that is waiting for the primary to archive a file polls the repository with exponential backoff.
 const (
 	minConfirmInterval = 100 * time.Millisecond
@@ -65,6 +70,7 @@ func (u *uploader) startConfirmation(ctx context.Context) {
 		}
 	}
 	var newest string // the last segment that was released earlier
+	// A file that was released earlier is looked up again only if a request is waiting for it.
 	files = slices.DeleteFunc(files, func(file string) bool {
 		known := u.marked[file] || u.confirmed[file]
 		if known && isSegment(file) {
@@ -84,6 +90,8 @@ func (u *uploader) startConfirmation(ctx context.Context) {
 	}()
 }
 
+// handleConfirmation replies to the waiting requests. It marks the other released files, so that PostgreSQL's later
+// requests for them succeed immediately.
 func (u *uploader) handleConfirmation(c confirmation) {
 	u.confirming = false
 	u.recordConfirmation(c.released, c.err)
@@ -109,6 +117,7 @@ func (u *uploader) handleConfirmation(c confirmation) {
 func (a *Archiver) release(ctx context.Context, files []string, overdue bool, newest string) (released []string, err error) {
 	if local, err := readLocalWAL(a.cfg.User, a.cfg.Dir()); err == nil {
 		released, files = partition(files, local.isSuperseded)
+		// A segment outside the history was released without being in the repository, so it proves nothing.
 		if local.isSuperseded(newest) {
 			newest = ""
 		}
@@ -130,6 +139,7 @@ func (a *Archiver) release(ctx context.Context, files []string, overdue bool, ne
 			}
 		}
 		skipped, _ = partition(missing, func(file string) bool { return isSegment(file) && file < newest })
+		// WAL of a diverged standby must not enter the archive.
 		if len(skipped) > 0 && !a.sharesTimeline(ctx, r, newest) {
 			skipped = nil
 		}
@@ -150,6 +160,7 @@ func (a *Archiver) release(ctx context.Context, files []string, overdue bool, ne
 func (a *Archiver) sharesTimeline(ctx context.Context, r *cachedRepository, segment string) bool {
 	name, _ := pg.ParseWALFile(segment)
 	if name.Timeline == 1 {
+		// The first timeline has no history file.
 		return true
 	}
 	f, err := a.cfg.User.OpenRegular(filepath.Join(a.cfg.Dir(), name.Timeline.HistoryFileName()))

@@ -12,6 +12,9 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
+// A destination is a further repository or an archive_command to which the archive's files are forwarded. Its position
+// is an object in the repository that records which files it has received.
+
 // Expired counts the objects that Expire has deleted.
 type Expired struct {
 	Objects int
@@ -59,6 +62,7 @@ func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry, dest
 		return true
 	})
 	expired.Awaited = awaited
+	// These arguments check the history files of all timelines.
 	if problem := required.histories.check(0, true); problem != nil {
 		expired.Unreadable = problem.Error()
 	}

@@ -89,6 +89,8 @@ func (f *Fetcher) Open(ctx context.Context, name string) (*os.File, error) {
 	}
 	if parsed.Kind == pg.WALSegment {
 		f.mu.Lock()
+		// Record the segments that PostgreSQL has moved out of a shared cache, and then this request. Sequential
+		// requests start the prefetching.
 		f.observeTaken()
 		f.observe(parsed)
 		f.mu.Unlock()
@@ -122,6 +124,7 @@ func (f *Fetcher) openPrefetched(ctx context.Context, name string) (*os.File, er
 	path := filepath.Join(f.cfg.CacheDir, name)
 	file, err := f.cfg.User.OpenRegular(path)
 	if err != nil {
+		// The caller fetches the segment again. PostgreSQL may have taken it from a shared cache.
 		return nil, nil
 	}
 	_ = f.cfg.User.Remove(path)
@@ -161,6 +164,7 @@ func copyFromArchive(ctx context.Context, r *cachedRepository, name string, pars
 	}
 	in, err := r.Read(ctx, object)
 	if errors.Is(err, backup.ErrNotFound) {
+		// A missing file ends a recovery, so first rule out an unmounted or foreign repository.
 		if err := r.checkOwner(ctx); err != nil {
 			return err
 		}
@@ -170,6 +174,7 @@ func copyFromArchive(ctx context.Context, r *cachedRepository, name string, pars
 		return err
 	}
 	defer in.Close()
+	// The limit keeps a forged object from filling the disk. The extra byte makes checkFile reject it.
 	if _, err := io.Copy(to, io.LimitReader(in, maxSize(parsed)+1)); err != nil {
 		return fmt.Errorf("fetch %s: %w", name, err)
 	}

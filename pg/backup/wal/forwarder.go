@@ -138,7 +138,7 @@ func (f *Forwarder) begun() bool {
 }
 
 // begin gives each new destination a position, which begins with the file from. It accesses only the archive's
-// repository r.
+// repository r. A position is the stored record of the files that a destination has received; an existing one is kept.
 func (f *Forwarder) begin(ctx context.Context, r *backup.Repository, from string) error {
 	for _, s := range f.all() {
 		err := writePosition(ctx, r, s.destination, position{From: from}, backup.CreateOptions{IfAbsent: true})

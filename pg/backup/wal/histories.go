@@ -61,6 +61,8 @@ func (h histories) add(t pg.Timeline, text string) {
 	}
 	// A file begins with that of its listed parent, which the repository may lack.
 	for child := t; len(file) > 0; file = file[:len(file)-1] {
+		// A timeline's own file takes precedence over those of its descendants. Effective corrects the parent of a
+		// recovery that ended before it reached the timeline which it was to follow.
 		if _, has := h.origins[child]; child == t || !has {
 			effective := file.Effective()
 			h.origins[child] = effective[len(effective)-1]

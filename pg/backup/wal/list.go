@@ -46,11 +46,14 @@ func (l listing) perDirectory() uint64 { return 1 << 32 / uint64(l.size) }
 func (l listing) runs() iter.Seq2[uint64, uint64] {
 	return func(yield func(first, end uint64) bool) {
 		for _, d := range l.directories {
+			// A directory holds the segments of one timeline whose names share the middle 8 digits (High). Low is the
+			// last 8.
 			base := uint64(d.High) * l.perDirectory()
 			reads := func(s backup.Segment) bool {
 				return uint64(s.Low) < l.perDirectory() && l.history.SegmentTimeline(base+uint64(s.Low), l.size) == d.Timeline
 			}
 			first, last := d.Segments[0], d.Segments[len(d.Segments)-1]
+			// A directory without gaps that the history reads at both ends is a single run.
 			if int(last.Low-first.Low) == len(d.Segments)-1 && reads(first) && reads(last) {
 				if !yield(base+uint64(first.Low), base+uint64(last.Low)+1) {
 					return

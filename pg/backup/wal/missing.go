@@ -23,6 +23,7 @@ import (
 // about to remove it, which a replication slot can prevent indefinitely. A segment has no status after a crash, or if
 // the promotion came between its switch record and the end of its padding.
 func (a *Archiver) queueMissing(ctx context.Context) {
+	// checked is the timeline for which the files with a .done status have been looked up, or zero.
 	var checked pg.Timeline
 	for {
 		select {
@@ -33,6 +34,8 @@ func (a *Archiver) queueMissing(ctx context.Context) {
 		}
 		switch role := a.cfg.Role(); {
 		case role == Primary && a.requested.Load() && a.cfg.Forwarder.begun(), role == ExternalPrimary:
+			// A first request shows that archiving is enabled. Until all further destinations have a position (begun),
+			// only requested files may be stored. An ExternalPrimary has its files archived by another tool.
 			limited, cancel := context.WithTimeout(ctx, uploadTimeout)
 			if timeline, err := a.queueMissingOnce(limited, role, checked); err == nil {
 				checked = timeline
@@ -41,6 +44,7 @@ func (a *Archiver) queueMissing(ctx context.Context) {
 			}
 			cancel()
 		case role == Standby:
+			// The node may be rewound or cloned before it is the primary again.
 			checked = 0
 		}
 	}
@@ -64,6 +68,7 @@ func (a *Archiver) queueMissingOnce(ctx context.Context, role Role, checked pg.T
 		return 0, err
 	}
 	var done []string
+	// A file without a status becomes ready immediately, and one with .done only if the repository lacks it.
 	for _, file := range local.completeFiles(status) {
 		switch {
 		case status[file] == "":
@@ -73,6 +78,7 @@ func (a *Archiver) queueMissingOnce(ctx context.Context, role Role, checked pg.T
 		}
 	}
 	if role == ExternalPrimary {
+		// The other tool's archive also needs a history file for each timeline number that ram has skipped.
 		err = errors.Join(err, a.offerPlaceholder(local, status))
 	}
 	if err != nil || len(done) == 0 {
@@ -96,6 +102,7 @@ func (l localWAL) completeFiles(status map[string]string) (files []string) {
 	var laterHasStatus bool
 	for _, file := range slices.Backward(slices.Concat(l.histories, l.segments)) {
 		f, _ := pg.ParseWALFile(file)
+		// A superseded file is one that recovery along the server's history never reads.
 		if l.isSuperseded(file) || f.Timeline > l.history.Timeline {
 			continue
 		}
@@ -124,6 +131,7 @@ func (a *Archiver) markReady(dir, file string) error {
 		return err
 	}
 	defer f.Close()
+	// Zero accepts any system identifier. A history file that only reserves a skipped timeline is never stored.
 	if checkFile(f, name, 0) != nil || a.onlyReserves(name) {
 		return nil
 	}

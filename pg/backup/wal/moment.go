@@ -16,6 +16,9 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
+// A restore or a promotion starts a new timeline, so the timelines form a tree. histories.origins has each timeline's
+// parent, switchpoint and reason. A takeover is a failover to another site, while the old site may still be running.
+
 // beganSuffix ends the name of the object that has the time at which a timeline became the cluster's current one. The
 // WAL does not have that time: a restore promotes its copy while the cluster still writes on its previous timeline.
 const beganSuffix = ".began"
@@ -85,6 +88,7 @@ func TimelineAt(
 	if t = at.Timeline; t == 0 {
 		t, err = s.currentAt(at.Time, func(t pg.Timeline) (time.Time, error) { return readBegan(ctx, r, t) })
 	}
+	// The history files of t and of all later timelines, which may continue it, must be readable.
 	if err = cmp.Or(err, known.check(t, true)); err != nil {
 		return fail(err)
 	}
@@ -118,6 +122,7 @@ func newSearch(known histories, backups []backup.Entry) search {
 	return s
 }
 
+// addSegments extends s.ends to the last segment of each directory whose name is valid for the backups' segment size.
 func (s search) addSegments(directories []backup.SegmentDirectory) {
 	if len(s.backups) == 0 {
 		return // nothing can be recovered
@@ -186,10 +191,12 @@ func (s search) follow(t pg.Timeline, least pg.LSN) pg.Timeline {
 func (s search) continuation(t pg.Timeline, least pg.LSN) (last pg.Timeline, hasWAL bool) {
 	var successors []pg.Timeline
 	for child, o := range s.origins {
+		// A restore does not continue t, nor does a promotion that has abandoned archived WAL of t.
 		if o.Timeline == t && o.Reason == pg.ReasonPromotion && o.LSN >= max(least, s.ends[t]) {
 			successors = append(successors, child)
 		}
 	}
+	// Try the latest switchpoint first, because it continues the most WAL of t, and then the higher timeline.
 	slices.SortFunc(successors, func(a, b pg.Timeline) int {
 		return cmp.Or(cmp.Compare(s.origins[b].LSN, s.origins[a].LSN), cmp.Compare(b, a))
 	})

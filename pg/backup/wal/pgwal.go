@@ -41,6 +41,7 @@ func readLocalWAL(as sysuser.User, dir string) (localWAL, error) {
 			break
 		}
 	}
+	// Take the size from the first valid segment. A file may have been removed since the listing.
 	for _, file := range l.segments {
 		if info, err := as.Lstat(filepath.Join(dir, file)); err == nil && pg.ValidSegmentSize(info.Size()) {
 			l.segmentSize = info.Size()

@@ -10,6 +10,9 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
+// A sender forwards archived files to one destination: a repository (sender.target) or an archive_command. The position
+// records the files that the destination has received, beginning with position.From.
+
 // PostgreSQL's search for the latest timeline ends at the first number without a history file, and ram skips numbers.
 // A command therefore gets a placeholder for each. ram's own restores list the history files instead.
 
@@ -26,6 +29,7 @@ func (s *sender) skippedBefore(ctx context.Context, file string) (skipped []pg.T
 	err = s.source.use(ctx, func(r *cachedRepository) error {
 		all, err := readHistories(ctx, r.Repository)
 		for t := f.Timeline - 1; t > 1; t-- {
+			// A number is in use if a history file mentions it, or if its own file exists but is unreadable.
 			if _, used := all.origins[t]; used || all.unreadable[t] != nil {
 				break
 			}
@@ -47,6 +51,8 @@ func (s *sender) withSkipped(p position, file string, skipped []pg.Timeline) pos
 			// site of a takeover cannot do that from this archive, which it no longer owns.
 			p.Jump = incident{file, time.Now()}
 		case p.lacks(s.destination, name):
+			// The name counts as received from now on, so that a real file of that name is never sent too. The size
+			// matters only for segments.
 			p = p.with(name, 0)
 			p.Placeholders = append(slices.Clip(p.Placeholders), name)
 		}

@@ -97,7 +97,8 @@ func (p position) search(file string) int {
 	return i
 }
 
-// with returns the position after the receipt of a file that it lacks. size is the size of that file in bytes.
+// with returns the position after the receipt of a file that it lacks. size is the size of that file in bytes. The file
+// is merged with the adjacent ranges.
 func (p position) with(file string, size int64) position {
 	adjacent := func(before, after string) bool {
 		f, _ := pg.ParseWALFile(before)
@@ -214,5 +215,6 @@ func Pending(ctx context.Context, r *backup.Repository, d Destination) (func(fil
 	if err != nil && !errors.Is(err, backup.ErrNotFound) {
 		return nil, err
 	}
+	// The file of the latest gap was skipped, and is not awaited. It is still sent if the archive receives it later.
 	return func(file string) bool { return p.last() == "" || p.lacks(d, file) && file != p.Gap.File }, nil
 }

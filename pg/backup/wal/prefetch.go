@@ -11,6 +11,9 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
+// With FetcherConfig.Shared, PostgreSQL's restore_command moves prefetched segments out of the cache directory itself,
+// without a request to ramd.
+
 const (
 	// prefetchWindow is the number of segments to prefetch, and prefetchWorkers the number fetched concurrently.
 	prefetchWindow, prefetchWorkers = 8, 4
@@ -192,6 +195,7 @@ func (p *prefetcher) run(ctx context.Context, name string, started *prefetch) er
 	if started.err != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
+		// A failure is not cached, because the segment may be archived later.
 		if p.prefetches[name] == started {
 			delete(p.prefetches, name)
 		}
@@ -212,6 +216,8 @@ func (f *Fetcher) writeCache(ctx context.Context, name string) error {
 	defer f.cfg.User.Remove(temp) // has no effect after the rename
 	err = f.copyStored(ctx, name, parsed, file)
 	if err == nil && f.cfg.Shared {
+		// A first page from an earlier timeline shows a switchpoint. Such a segment must pass through ramd's client,
+		// which also stores it under that timeline's name. Zero skips the check of the system identifier.
 		if header, _ := readHeader(file, parsed, 0); header.timeline != parsed.Timeline {
 			err = errors.New("a segment with a switchpoint must be requested") // see RecoveryCommand
 		}

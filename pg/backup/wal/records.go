@@ -146,7 +146,8 @@ type recordScanner struct {
 	prefix []byte
 }
 
-// scanPage scans the page at a position.
+// scanPage scans the page at a position. The page header has the flags at offset 2, the page's own address at 8, and
+// the remaining length of a continued record at 16.
 func (s *recordScanner) scanPage(page []byte, at pg.LSN) {
 	order := binary.NativeEndian
 	if pg.LSN(order.Uint64(page[8:])) != at {
@@ -165,6 +166,7 @@ func (s *recordScanner) scanPage(page []byte, at pg.LSN) {
 	for offset < len(page) {
 		length := order.Uint32(page[offset:])
 		if length < recordHeaderSize {
+			// No record is this short, so the rest of the page is unused.
 			return
 		}
 		s.start, s.prefix = at+pg.LSN(offset), s.prefix[:0]
@@ -177,6 +179,7 @@ func (s *recordScanner) scanPage(page []byte, at pg.LSN) {
 func (s *recordScanner) consume(rest []byte, remaining uint32) int {
 	n := int(min(int64(remaining), int64(len(rest))))
 	s.prefix = append(s.prefix, rest[:min(n, recordPrefixSize-len(s.prefix))]...)
+	// start is zero for the rest of a record whose beginning was not scanned.
 	if s.start != 0 && uint32(n) == remaining {
 		s.visit(parseRecord(s.start, s.prefix))
 		s.start = 0
@@ -206,7 +209,8 @@ const (
 
 func (e effect) isPermanent() bool { return e == permanent || e == createsTablespace }
 
-// parseRecord describes the record at start, given its first bytes.
+// parseRecord describes the record at start, given its first bytes. The record header has the transaction ID at offset
+// 4, the operation at 16 and the resource manager at 17.
 func parseRecord(start pg.LSN, prefix []byte) record {
 	rec := record{start: start}
 	if len(prefix) < recordHeaderSize {

@@ -173,6 +173,8 @@ func readRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entr
 		return RecoveryWindow{}, err
 	}
 	history := known.of(cmp.Or(t, newestDescendant(e, known)))
+	// If t is zero, an unreadable history file of a later timeline is an error too, because that may be the newest
+	// descendant.
 	if err := known.check(history.Timeline, t == 0); err != nil {
 		return RecoveryWindow{}, err
 	}
@@ -237,6 +239,8 @@ func recoveryWindow(e backup.Entry, l listing) RecoveryWindow {
 	next := uint64(e.StopLSN) / uint64(e.SegmentSize)
 	window := RecoveryWindow{Timeline: l.history.Timeline, From: e.StopLSN, To: e.StopLSN, listing: l, first: next, end: next}
 	addGap := func(end uint64) { window.Gaps = append(window.Gaps, Gap{l.file(next), l.file(end - 1)}) }
+	// Each run has the consecutive archived segments first to end-1. next is the first segment that none has covered.
+	// The window grows only until the first gap; later runs just reveal further gaps.
 	for first, end := range l.runs() {
 		switch {
 		case end <= next:
@@ -255,6 +259,7 @@ func recoveryWindow(e backup.Entry, l listing) RecoveryWindow {
 	if len(window.Gaps) > 0 {
 		window.afterGaps = l.file(next - 1)
 	}
+	// The history proves that WAL exists up to the last switchpoint, even if no later segment is archived.
 	if begin := uint64(l.history.Begin()) / uint64(e.SegmentSize); begin > next {
 		addGap(begin)
 	}

@@ -38,9 +38,11 @@ func requiredBy(kept []backup.Entry, known histories) (RequiredWAL, error) {
 	required := RequiredWAL{histories: known}
 	for _, e := range kept {
 		if e.Retention.Standalone {
+			// Such a backup is restored only to its own end, and contains the WAL for that.
 			continue
 		}
 		if e.Unauthenticated {
+			// Evaluate the backup by itself. An invalid entry is ignored, so that a forged one cannot block expiry.
 			e.Unauthenticated = false
 			if own, err := requiredBy([]backup.Entry{e}, known); err == nil {
 				required.unauthenticated = append(required.unauthenticated, own)

@@ -51,6 +51,8 @@ func (a *Archiver) offerPlaceholder(local localWAL, status map[string]string) er
 	path := filepath.Join(statusDir(a.cfg.Dir()), file)
 	isOffered := status[file] == readySuffix
 	newest := newestArchivedSegment(status)
+	// A placeholder is offered by giving it a .ready status. After offerTimeout the offer is withdrawn, and it is
+	// repeated once a later segment has been archived. If that attempt also times out, the file is marked as done.
 	switch {
 	case isOffered && offer.since.IsZero():
 		offer.since = time.Now() // by an earlier ramd

@@ -22,6 +22,11 @@ import (
 	"github.com/ramhq/ram/pg/base/flock"
 )
 
+// A destination is a further repository or an archive_command that receives the files of the archive. Its position
+// records which files it has received, and is stored in the archive's repository, so that the next primary can
+// continue. The term changes with each change of primary. A placeholder is a history file without entries, which a
+// command gets for each skipped timeline number.
+
 // sender sends files to one destination, one at a time and in the order of their names.
 type sender struct {
 	cfg         ForwarderConfig
@@ -81,6 +86,8 @@ func (s *sender) relativeDir() string {
 
 func (s *sender) dir() string { return filepath.Join(s.cfg.DataDir(), s.relativeDir()) }
 
+// run repeats step until ctx is done: immediately after a file was sent, with a backoff after an error, and otherwise
+// when it is woken or idleInterval has passed.
 func (s *sender) run(ctx context.Context) {
 	defer s.close()
 	for failures := 0; ; {
@@ -138,9 +145,11 @@ func (s *sender) wake() {
 	}
 }
 
-// step sends the first file of the backlog, and reports whether there was one.
+// step sends the first pending placeholder or else the first file of the backlog, and reports whether there was one. A
+// file that the archive lacks is skipped and recorded as a gap, because waiting would block all later ones.
 func (s *sender) step(ctx context.Context) (sent bool, err error) {
 	if s.mayHaveSuccessor() {
+		// Discard the cached state. With the term updated, the second check is true if this node may not send.
 		s.mu.Lock()
 		s.position = nil
 		s.backlog = nil
@@ -184,6 +193,7 @@ func (s *sender) step(ctx context.Context) (sent bool, err error) {
 	} else if err != nil {
 		return false, fmt.Errorf("read %s from the archive: %w", next.name, err)
 	}
+	// These are the unused timeline numbers before a history file. withSkipped queues their placeholders.
 	skipped, err := s.skippedBefore(ctx, next.name)
 	if err != nil {
 		return false, fmt.Errorf("read the archive: %w", err)
@@ -243,7 +253,8 @@ func (s *sender) save(ctx context.Context) error {
 
 // refresh reads the position if it is unknown, and adds the files of the archive to the backlog if a listing is due.
 func (s *sender) refresh(ctx context.Context) error {
-	// Only a step assigns s.position, so it can read it without the mutex.
+	// Only a step assigns s.position, so it can read it without the mutex. A position that exists (begun) but is not in
+	// memory is read without waiting for listAt.
 	if (s.position != nil || !s.begun.Load()) && time.Now().Before(s.listAt) {
 		return nil
 	}
@@ -269,11 +280,13 @@ func (s *sender) refresh(ctx context.Context) error {
 	}
 	s.listAt = time.Now().Add(s.cfg.ListInterval)
 	if s.position == nil {
+		// The destination has no position yet, so look for it again soon.
 		s.listAt = time.Now().Add(min(s.cfg.ListInterval, scanInterval))
 	}
 	return nil
 }
 
+// list adds the archived files that the destination lacks to the backlog.
 func (s *sender) list(ctx context.Context, r *backup.Repository) error {
 	histories, err := r.List(ctx, historyPrefix)
 	if err != nil {
@@ -377,6 +390,7 @@ func (s *sender) fetch(ctx context.Context, w waitingFile) (size int64, err erro
 		if err := copyFromArchive(ctx, r, w.name, parsed, file); err != nil || parsed.Kind != pg.TimelineHistoryFile {
 			return err
 		}
+		// The modification time of a history file passes the time at which its timeline began on to a repository.
 		began, err := readBegan(ctx, r.Repository, parsed.Timeline)
 		if began.IsZero() {
 			began = w.archived
@@ -419,6 +433,7 @@ func (s *sender) record(err error) {
 	case err != nil:
 		s.failure = err.Error()
 	case s.failure != "":
+		// Without a position, the node has stopped sending, which is not a recovery.
 		if s.position != nil {
 			s.cfg.Logger.Info().Dur("failed_for", time.Since(s.failedFrom)).Msg("sending WAL to a further destination works again")
 		}

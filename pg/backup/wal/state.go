@@ -103,6 +103,7 @@ func ArchivedUpTo(as sysuser.User, dir string, written pg.LSN, size int64) (pg.L
 	if err != nil {
 		return 0, err
 	}
+	// The segment that is being written cannot have been archived.
 	upTo := written - written%pg.LSN(size)
 	for _, file := range ready {
 		f, _ := pg.ParseWALFile(file)
@@ -160,6 +161,7 @@ func readyFiles(as sysuser.User, dir string) ([]string, error) {
 		f, err := pg.ParseWALFile(file)
 		switch {
 		case err != nil || f.Kind == pg.BackupHistoryFile:
+			// Backup history files are never stored, so they are not part of the backlog.
 		case f.Kind == pg.TimelineHistoryFile:
 			histories = append(histories, file)
 		default:
@@ -194,7 +196,9 @@ func (a *Archiver) recordUpload(file string, err error) {
 	}
 }
 
-// recordConfirmation records the result of a standby's comparison with the repository.
+// recordConfirmation records the result of a standby's comparison with the repository. released are the files that the
+// standby need not keep. A comparison without an error shows that the repository works, even if it has released
+// nothing.
 func (a *Archiver) recordConfirmation(released []string, err error) {
 	for _, file := range released {
 		a.recordSuccess(file, false)

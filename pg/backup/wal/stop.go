@@ -30,10 +30,13 @@ func FindStop(ctx context.Context, r *backup.Repository, e backup.Entry, window 
 	if err != nil {
 		return 0, err
 	}
+	// candidate is the first record with a lasting effect since the last included transaction. It becomes the result
+	// only if the target is found. A transaction that is prepared after the target counts as such an effect.
 	var candidate, stop pg.LSN
 	err = readRecords(ctx, r, e, window, func(rec record) bool {
 		switch {
 		case rec.start < target.LSN:
+			// The target includes the record, whatever its effect.
 		case rec.effect.isPermanent(), rec.effect == prepares && !target.includes(rec):
 			if candidate == 0 {
 				candidate = rec.start
@@ -95,6 +98,7 @@ func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, wi
 	for i < window.end-1 && !window.listing.segment(i).reaches(target) {
 		i++
 	}
+	// Go back until the first commit or abort of a segment is at or before the target time.
 	for ; i > window.first && target.LSN == 0; i-- {
 		found, one := false, window
 		one.first, one.end = i, i+1

@@ -17,6 +17,9 @@ import (
 )
 
 // store verifies that the content of a file in pg_wal matches its name, and stores it durably in the repository.
+// workers is the number of concurrent compressors. An existing object is accepted if it has the same content, and
+// replaced if it is unauthenticated, or damaged before any difference. Different content is never overwritten
+// otherwise: it is accepted for a partial segment or one with abandoned WAL, and is an error for other files.
 func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 	name, err := pg.ParseWALFile(file)
 	if err != nil || a.onlyReserves(name) {
@@ -37,6 +40,8 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 				"find out which program wrote it", file, err)}
 		}
 		if name.Kind == pg.TimelineHistoryFile {
+			// Store the time at which the timeline began, which a recovery to a target time needs to choose its
+			// timeline.
 			if err := storeBegan(ctx, r, name.Timeline, f); err != nil {
 				return err
 			}
@@ -109,6 +114,7 @@ func acceptAbandoned(ctx context.Context, r *cachedRepository, file string, f *o
 	if err != nil {
 		return err
 	}
+	// Zero selects the latest timeline.
 	history, err := ReadClusterHistory(ctx, r.Repository, 0)
 	if err != nil {
 		return err
@@ -167,6 +173,8 @@ func (a *Archiver) replace(ctx context.Context, r *cachedRepository, object stri
 func (a *Archiver) create(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt, o backup.CreateOptions) error {
 	var memory reservation
 	var owner errgroup.Group
+	// Once the file is compressed, most of its memory is free for other uploads. The object must not become visible
+	// before the owner is confirmed.
 	o.BeforeCommit = func(size int64) error {
 		memory.shrink(size)
 		return owner.Wait()
@@ -182,6 +190,7 @@ func (a *Archiver) create(ctx context.Context, r *cachedRepository, object strin
 	defer memory.release()
 	owner.Go(func() error { return r.checkOwner(ctx) })
 	defer owner.Wait()
+	// The length exceeds that of any file, so this copies all of it.
 	if _, err := io.Copy(w, io.NewSectionReader(f, 0, 1<<40)); err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ func completeEarlierTimelines(file, path string) error {
 		return err
 	}
 	defer f.Close()
+	// Zero accepts any system identifier. If the first page has the file's own timeline, no other one ends in it.
 	header, err := readHeader(f, name, 0)
 	if err != nil || header.timeline == name.Timeline { // PostgreSQL reports an invalid header itself
 		return nil
@@ -33,6 +34,8 @@ func completeEarlierTimelines(file, path string) error {
 	history, err := historyThrough(dir, name.Timeline)
 	for _, end := range history.Ancestors {
 		if end.Timeline < name.Timeline && end.LSN > header.start && end.LSN < header.start+pg.LSN(header.segmentSize) {
+			// PostgreSQL opens the earlier timeline's file to reread prepared transactions, but never fetches it. The
+			// zero User is that of this process.
 			_, failed := lastsegment.Complete(sysuser.User{}, dir, path, end, header.segmentSize)
 			err = errors.Join(err, failed)
 		}

@@ -13,6 +13,11 @@ import (
 	"github.com/ramhq/ram/pg/base/backoff"
 )
 
+// A marker is a file by which archive_command succeeds without starting ramd. A standby's requests go to a
+// confirmation, which looks the files up in the repository. The Forwarder sends stored files to further destinations.
+// Until each of those has a starting position (Forwarder.begun), only files that PostgreSQL has requested may be
+// stored.
+
 const (
 	// scanInterval is the interval between scans for files to archive when there are no requests. Requests can cease
 	// despite a backlog, because PostgreSQL's archiver sleeps for a minute after three failures.
@@ -96,6 +101,8 @@ func (u *uploader) awaitUploads() {
 	}
 }
 
+// handleRequest replies immediately if the file is already durable. Otherwise the request waits for a confirmation on a
+// standby, and for an upload on a primary.
 func (u *uploader) handleRequest(r pushRequest) {
 	u.scanSoon = true
 	if u.marked[r.file] {
@@ -115,9 +122,12 @@ func (u *uploader) handleRequest(r pushRequest) {
 	u.queue = append(u.queue, r)
 }
 
+// handleResult replies to the requests for a finished upload. A file that PostgreSQL has not requested yet gets a
+// marker.
 func (u *uploader) handleResult(r uploadResult) {
 	finished := u.running[r.file]
 	delete(u.running, r.file)
+	// A history file that only reserves a timeline number is not in the archive, and so cannot be forwarded.
 	if r.err == nil && !u.reserves(r.file) {
 		u.cfg.Forwarder.stored(r.file)
 	}
@@ -227,6 +237,7 @@ func (u *uploader) mark(file string) {
 		// Without the marker, PostgreSQL simply sends a request.
 		_ = u.cfg.User.CreateFlag(filepath.Join(u.cfg.MarkerDir, file))
 	}
+	// PostgreSQL's archiver needs no signal if its last request succeeded, or if it has been woken since.
 	if u.cfg.Wake != nil && !u.awake.Swap(true) {
 		u.cfg.Wake()
 	}

@@ -46,6 +46,7 @@ func Held(path string) bool {
 	return errors.Is(try(f, unix.LOCK_SH), ErrLocked)
 }
 
+// try makes one attempt to take the lock without waiting. It repeats the system call only if a signal interrupts it.
 func try(f *os.File, mode int) error {
 	for {
 		switch err := unix.Flock(int(f.Fd()), mode|unix.LOCK_NB); err {

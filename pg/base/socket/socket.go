@@ -30,12 +30,16 @@ func Listen(path string, as sysuser.User) (*net.UnixListener, error) {
 	return listen(path, as)
 }
 
+// listen creates the socket with mode 0600. User.At keeps the privileges of root only in a directory that the user
+// cannot modify, so that a symbolic link cannot redirect the calls.
 func listen(path string, as sysuser.User) (listener *net.UnixListener, err error) {
 	err = as.At(path, func(path string) (err error) {
 		listener, err = net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
 		if err == nil {
 			err = os.Chmod(path, 0o600)
 		}
+		// Other is set if this process is root and the user is another one. At may then have created the socket as
+		// root.
 		if err == nil && as.Other {
 			err = os.Lchown(path, int(as.UID), -1)
 		}
@@ -53,6 +57,7 @@ func listen(path string, as sysuser.User) (listener *net.UnixListener, err error
 // dialTimeout is how long a process may take to accept a connection before it counts as dead.
 const dialTimeout = time.Second
 
+// removeStale removes the socket at path, unless a process accepts connections there.
 func removeStale(path string, as sysuser.User) error {
 	info, err := as.Lstat(path)
 	if err != nil {

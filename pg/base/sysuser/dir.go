@@ -13,6 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// The user can plant symbolic links in its directories, and ramd often runs as root (User.Other). User.At and valueAt
+// therefore run a function as root only if the path is in a directory that the user cannot modify, and otherwise with
+// the privileges of the user. User.Do always uses the latter, as does At after WithoutRoot.
+
 // MakeDir creates a directory that belongs to the user and has mode 0700. If the directory exists, MakeDir changes its
 // owner and mode. It returns an error if path is a symbolic link.
 func (u User) MakeDir(path string) error {
@@ -50,6 +54,7 @@ func (u User) MakeParents(path string) error {
 
 // CheckWritable returns an error if files cannot be created in a directory.
 func (u User) CheckWritable(dir string) error {
+	// At chooses the privileges by the parent of its path, so it gets the name of a file in dir.
 	return u.At(filepath.Join(dir, "new"), func(path string) error {
 		return unix.Faccessat(unix.AT_FDCWD, filepath.Dir(path), unix.W_OK|unix.X_OK, unix.AT_EACCESS)
 	})
@@ -105,6 +110,7 @@ func (u User) IsEmptyOrAbsent(path string) (bool, error) {
 			return false, err
 		}
 		defer dir.Close()
+		// EOF means an empty directory. Any other kind of file counts as content.
 		if _, err = dir.Readdirnames(1); errors.Is(err, io.EOF) || errors.Is(err, syscall.ENOTDIR) {
 			return errors.Is(err, io.EOF), nil
 		}
@@ -156,7 +162,8 @@ func (u User) checkOwns(dir *os.File, rootOnly bool) error {
 	return err
 }
 
-// openParent opens the parent directory of path, and reports whether only root can modify it.
+// openParent opens the parent directory of path, and reports whether only root can modify it. rootOnly is also true if
+// ramd runs as the user, because there are no privileges to drop then.
 func (u User) openParent(path string) (dir *os.File, rootOnly bool, err error) {
 	parent := filepath.Dir(path)
 	if !u.Other {

@@ -10,6 +10,10 @@ import (
 	"syscall"
 )
 
+// The user can plant symbolic links in its directories, and ramd often runs as root (User.Other). User.At and valueAt
+// therefore run a function as root only if the path is in a directory that the user cannot modify, and otherwise with
+// the privileges of the user. User.Do always uses the latter, as does At after WithoutRoot.
+
 // TempSuffix marks a file that is being written. Each file has one temporary name, so the next write replaces the
 // leftover of a killed process.
 const TempSuffix = ".ram-tmp"
@@ -126,6 +130,7 @@ func (u User) OpenRegular(path string) (*os.File, error) {
 	f, err := valueAt(u, path, func(path string) (*os.File, error) {
 		return os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	})
+	// O_NOFOLLOW causes this error for a symbolic link.
 	if errors.Is(err, syscall.ELOOP) {
 		return nil, fmt.Errorf("%s %w", path, errNotRegular)
 	}

@@ -10,9 +10,12 @@ import (
 // AsPeer runs fn, which connects to a Unix socket, so that the server sees the user's credentials (SO_PEERCRED). It
 // changes the effective user of one thread, and the restrictions of Do apply to fn.
 func (u User) AsPeer(fn func() error) error {
+	// Unless Other is set, this process already runs as the user. Otherwise it is root.
 	if !u.Other {
 		return fn()
 	}
+	// Do locks the goroutine to its thread, and gives it the user's groups and file permissions. fn must therefore not
+	// start processes, or goroutines that open files.
 	return u.Do(func() error {
 		root := os.Geteuid()
 		if err := becomeEffective(int(u.UID)); err != nil {

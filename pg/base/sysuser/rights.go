@@ -16,6 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// User.Other is set if ramd runs as root and PostgreSQL as another user. Otherwise both are the same user, and no
+// identity is changed.
+
 // Do runs fn with the user's file permissions instead of root's. It changes the file system identity of one thread, so
 // fn must not start processes, or goroutines that open files. It returns the error of fn, or an error if the identity
 // cannot be changed.
@@ -138,6 +141,8 @@ func (u User) follow(path string, whole bool) (real string, ok bool) {
 		if err != nil || links > maxLinks {
 			return "", false
 		}
+		// Continue with the elements of the link's target, which is relative to the link's directory unless it is
+		// absolute.
 		if filepath.IsAbs(target) {
 			at = root
 		}

@@ -10,6 +10,9 @@ import (
 	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. A directory with a
+// marker is managed by ram.
+
 // Adoption takes over the data directory of an existing server, and keeps its original configuration files.
 type Adoption struct {
 	dir   *Location
@@ -81,6 +84,7 @@ func (a *Adoption) RollBack(names []string) error {
 			if slices.Contains(names, file.name) {
 				err = a.dir.User.Copy(filepath.Join(a.OriginalConfigDir(), file.name), path)
 			} else {
+				// ramd has created this file.
 				err = RemoveIfExists(a.dir.User, path)
 			}
 			if err != nil {

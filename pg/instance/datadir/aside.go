@@ -12,6 +12,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs.
+
 // asideInfix separates the path of the data directory from the sequence number in the name of a replaced data
 // directory.
 const asideInfix = ".ram-aside-"
@@ -27,7 +29,8 @@ func (s *KeptStore) asides() (paths []string, highest uint64, err error) {
 	return paths, highest, err
 }
 
-// asideName returns the path to which the data directory is moved when b replaces it.
+// asideName returns the path to which the data directory is moved when b replaces it. If b.Retain is set, the directory
+// is kept permanently, and asideName also records the reason in its marker.
 func (s *KeptStore) asideName(b Build) (string, error) {
 	if b.Retain != "" {
 		return s.markRemoved(time.Now(), b.Retain, b.Diverged)
@@ -43,6 +46,7 @@ func (s *KeptStore) removeAsides(ctx context.Context, keep KeepWAL) error {
 		return err
 	}
 	for _, path := range paths {
+		// If keep requires it, first save any WAL with transactions that the cluster lacks.
 		if err := s.keepWALOf(ctx, path, keep); err != nil {
 			return err
 		}
@@ -76,6 +80,7 @@ func (s *KeptStore) RemovePrevious(path string) error {
 	if err := errors.Join(previous.CheckStopped(), s.tablespaces.removeAllOf(path)); err != nil {
 		return err
 	}
+	// A reserve is a file next to the directory that holds disk space for emergencies.
 	if err := errors.Join(freeReserves(s.dir.User, path), s.dir.User.RemoveAll(path)); err != nil {
 		return fmt.Errorf("remove the previous data directory: %w", err)
 	}
@@ -112,6 +117,7 @@ func (s *KeptStore) Retire(ctx context.Context, at time.Time, reason string) (st
 		return "", fmt.Errorf("rename the data directory: %w", err)
 	}
 	s.dir.Logger.Info().Str("path", path).Str("reason", reason).Msg("moved the data directory aside and kept it")
+	// The record of an interrupted rewind described the retired directory. The path is valid even with an error.
 	return path, errors.Join(s.dir.User.SyncDir(filepath.Dir(path)), s.state.remove(rewindFile))
 }
 

@@ -19,6 +19,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
+// marker is the directory's version number, which the cluster raises to have the directory replaced. Change is the
+// method of Dir that serializes modifications, with the lock changing.
+
 // Build describes a new data directory.
 type Build struct {
 	// Marker identifies the owner of the directory. Fill may modify it.
@@ -74,7 +78,7 @@ func (s *Staging) Replace(b Build) error {
 	if err := s.prepareBuild(b.Marker); err != nil {
 		return err
 	}
-	s.dir.Step("building")
+	s.dir.Step("building") // Step is a hook at which tests kill the process
 	if err := b.Fill(s.buildData()); err != nil {
 		return err
 	}
@@ -93,6 +97,7 @@ func (s *Staging) DiscardFailed() error {
 // prepareBuild checks that the data directory can be replaced. It then creates an empty buildData, unless it resumes an
 // interrupted clone. The caller must hold changing.
 func (s *Staging) prepareBuild(m *Marker) (err error) {
+	// An earlier call may have been killed between its two renames.
 	if err := s.finishSwap(); err != nil {
 		return err
 	}
@@ -174,6 +179,7 @@ func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func(
 	if err := s.certificate.restoreTo(dir, files); err != nil {
 		return err
 	}
+	// If the old pg_wal is a link to another disk, the new WAL moves there too. A staged restore has done that already.
 	if s.suffix != restoreSuffix { // see RestoreDir.LinkWAL
 		if err := s.walLink.create(dir, m.Generation); err != nil {
 			return err
@@ -185,6 +191,7 @@ func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func(
 	if err := s.log.Preserve(files, swap); err != nil {
 		return err
 	}
+	// The new directory is in place, so the state that was saved for it is no longer needed.
 	return errors.Join(s.walLink.finish(), s.certificate.removeSaved(), s.state.remove(walLocationFile))
 }
 
@@ -252,6 +259,8 @@ func (s *Staging) LinkTablespaces(m *Marker, locations map[uint32]string) error 
 	if err != nil {
 		return err
 	}
+	// A resumed clone keeps each link of its earlier attempt that the source still needs. The other directories of that
+	// attempt are abandoned.
 	links, abandoned := map[string]string{}, slices.Clone(m.Tablespaces)
 	for oid := range locations {
 		if i := slices.Index(abandoned, earlier[fmt.Sprint(oid)]); i >= 0 {
@@ -262,6 +271,7 @@ func (s *Staging) LinkTablespaces(m *Marker, locations map[uint32]string) error 
 	if err := s.tablespaces.clearUnused(abandoned); err != nil {
 		return err
 	}
+	// locate returns the source's location, or a new sibling of it if that location is in use on this host.
 	locate := s.tablespaces.Locator(m.Generation)
 	for _, oid := range slices.Sorted(maps.Keys(locations)) {
 		if name := fmt.Sprint(oid); links[name] == "" {
@@ -269,6 +279,7 @@ func (s *Staging) LinkTablespaces(m *Marker, locations map[uint32]string) error 
 		}
 	}
 	m.Tablespaces = slices.Sorted(maps.Values(links))
+	// The marker lists the directories before they are filled, so that they can be cleared after an interruption.
 	if err := errors.Join(s.dir.WriteMarker(s.buildDir(), *m), s.dir.User.MakeDir(linkDir)); err != nil {
 		return err
 	}
@@ -298,6 +309,8 @@ func (s *Staging) clearTablespaces() error {
 	}
 	tsDirs := m.Tablespaces
 	if m.Restored != nil {
+		// The marker of a restore does not list the tablespaces, so the links are read. A recovery may have made
+		// pg_tblspc read-only.
 		_ = AllowTablespaces(s.dir.User, s.buildData(), true) // otherwise its content cannot be removed
 		links, err := TablespaceLinks(s.dir.User, s.buildData())
 		if err != nil {

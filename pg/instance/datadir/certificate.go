@@ -23,8 +23,8 @@ type Certificate struct {
 
 func (c *Certificate) savedDir() string { return filepath.Join(c.dir.StateDir, "own-certificate") }
 
-// paths returns the certificate and key files that are inside the data directory, as a map from setting name
-// to relative path.
+// paths returns the certificate and key files that are inside the data directory, as a map from setting name to
+// relative path. It returns nil unless ssl is on.
 func (c *Certificate) paths(files pg.ConfigFiles) map[string]string {
 	entries, err := pg.ParseConf(files.Managed)
 	settings, inside := pg.EffectiveConf(entries), map[string]string{}
@@ -54,6 +54,7 @@ func (c *Certificate) Save(files pg.ConfigFiles) error {
 	saved := c.savedDir()
 	_, rewinding, _ := c.state.Rewinding(mark)
 	originalsMayBeLost := rewinding || c.dir.isAbsent()
+	// Owns is true if the directory of saved copies exists and belongs to PostgreSQL's user.
 	if originalsMayBeLost && c.dir.User.Owns(saved) {
 		return nil
 	}
@@ -156,6 +157,7 @@ func (c *Certificate) removeSaved() error {
 //
 // See https://www.postgresql.org/docs/current/ssl-tcp.html.
 func (c *Certificate) copyPrivately(from, to string) error {
+	// ReadFile does not follow a symlink, and returns false for it.
 	content, regular, err := c.dir.User.ReadFile(from)
 	switch {
 	case err != nil:

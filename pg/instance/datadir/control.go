@@ -39,6 +39,7 @@ func (c *ControlFile) ReadIn(ctx context.Context, dir string) (pg.ControlData, e
 		if exists {
 			control, err = pg.ParseControlData(file)
 		}
+		// ramd cannot parse this format, but the server's own pg_controldata can.
 		if errors.Is(err, pg.ErrControlFormat) {
 			dump, dumpErr := c.dump(ctx, dir)
 			if dumpErr != nil && !errors.Is(dumpErr, pg.ErrControlDamaged) {

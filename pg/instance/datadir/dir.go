@@ -16,6 +16,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
+// marker is the directory's version number, which the cluster raises to have the directory replaced.
+
 // Config describes a data directory and the programs that work on it.
 type Config struct {
 	// Cluster and Node are written into the marker of the data directory.
@@ -151,6 +154,7 @@ func Lock(as sysuser.User, path string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w; move it away", err)
 	}
+	// A timeout of zero makes one attempt.
 	if err := flock.Lock(dir, 0); err != nil {
 		dir.Close()
 		if errors.Is(err, flock.ErrLocked) {
@@ -195,6 +199,8 @@ func (d *Dir) CheckReplaceable(ctx context.Context, generation uint64, system pg
 	if current.SystemID != 0 && current.SystemID != system {
 		return false, fmt.Errorf("%w; move %s away or change data_dir", WrongSystem("the data directory", current.SystemID, system), d.Path)
 	}
+	// The system identifier is zero for a directory of another major version. A directory whose rewind was interrupted
+	// must be replaced even if it has the generation.
 	return current.SystemID != 0 && current.Generation == generation && !current.Rewinding, nil
 }
 

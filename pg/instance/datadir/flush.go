@@ -32,6 +32,7 @@ func OpenFileSystems(as sysuser.User, dir string) (*FileSystems, error) {
 	}
 	s := &FileSystems{as: as}
 	for _, path := range append(external, dir) {
+		// The target of a tablespace link may be relative to pg_tblspc.
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(dir, "pg_tblspc", path)
 		}

@@ -11,6 +11,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
+// marker is the directory's version number, which the cluster raises to have the directory replaced.
+
 // InitOptions describes the first data directory of a cluster.
 type InitOptions struct {
 	// Generation is written into the marker.
@@ -54,6 +57,7 @@ func (d *Dir) checkFree(m Marker) (done bool, err error) {
 	}
 	// Later changes to other fields of the marker are irrelevant here.
 	sameNode := current.Cluster == m.Cluster && current.Node == m.Node
+	// Removed is set in a directory that is being retired.
 	if sameNode && current.Generation == m.Generation && current.Removed == "" {
 		return true, nil
 	}

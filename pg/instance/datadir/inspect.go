@@ -17,6 +17,11 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
+// marker is the directory's version number, which the cluster raises to have the directory replaced. It also records
+// the term (a number that increases with each change of primary) for which the directory was last rewound. A swap
+// replaces the data directory with two renames.
+
 // Inspect describes the data directory. It modifies nothing, except that it first finishes a swap if ramd was killed
 // between the two renames. It does not wait for a concurrent replacement, but describes the state at that moment. It
 // returns the errors of Describe.
@@ -24,6 +29,7 @@ func (d *Dir) Inspect(ctx context.Context) (pg.DataDirectory, error) {
 	if d.changing.TryLock() {
 		err := d.Staging.finishSwap()
 		d.changing.Unlock()
+		// ErrBuilding means that another process is building a directory, and will finish its own swap.
 		if err != nil && !errors.Is(err, ErrBuilding) {
 			return pg.DataDirectory{}, err
 		}
@@ -106,6 +112,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	if mark.Restored != nil {
 		found.RestoreWarnings = mark.Restored.Warnings
 	}
+	// Only the node's data directory is ever rewound, not a staged one.
 	if dir == d.Path {
 		rewind, interrupted, err := d.State.Rewinding(mark)
 		if err != nil {
@@ -149,6 +156,8 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	if found.WasPrimary() && changedSinceRewind {
 		found.RewoundForTerm = 0 // the server has run as a primary since the rewind
 	}
+	// A directory that an operator has copied here can follow the primary only if the WAL from NextWAL on is still
+	// available. That position is not determined while a primary is running on the directory.
 	isCopiedDataDir := found.Copied && dir == d.Path
 	if isCopiedDataDir && (found.Standby || guard.Postmaster(dir) == 0) {
 		found.NextWAL, err = d.WAL.streamingStart(control, found.BackupLabel)

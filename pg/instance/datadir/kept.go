@@ -45,6 +45,7 @@ func (s *KeptStore) List() ([]pg.KeptFiles, error) {
 			return nil, err
 		}
 		for _, path := range paths {
+			// This is the staging directory of AddWAL, whose name has the same prefix.
 			if path == s.unfinishedWAL() {
 				continue
 			}
@@ -91,6 +92,7 @@ func (s *KeptStore) Remove(paths []string) error {
 		return err
 	}
 	for _, k := range kept {
+		// Temporary entries are left to RemoveReplaced.
 		if k.Temporary || !slices.Contains(paths, k.Path) {
 			continue
 		}
@@ -102,6 +104,8 @@ func (s *KeptStore) Remove(paths []string) error {
 	return nil
 }
 
+// removeEntry removes one entry of List with its tablespace and WAL directories. It skips those that a running server
+// or another of this node's data directories uses, and returns an error if the entry itself is such a directory.
 func (s *KeptStore) removeEntry(path string) error {
 	tsDirs, err := s.externalDirsOf(path)
 	if err != nil {
@@ -124,6 +128,8 @@ func (s *KeptStore) removeEntry(path string) error {
 			return err
 		}
 	}
+	// Delete the directories from the list of leftovers. An entry that is a tablespace has been removed by the loop
+	// above.
 	if err := s.tablespaces.updateLeftovers(nil, tsDirs); err != nil || !s.isSibling(path) {
 		return err
 	}

@@ -16,6 +16,9 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. It also lists the
+// tablespace directories that were empty before a clone filled them.
+
 // leftoverFile is the state file that lists the tablespace directories that remain from replaced data directories, each
 // with a timestamp.
 const leftoverFile = "tablespaces-left.json"
@@ -26,6 +29,8 @@ func (t *Tablespaces) leftovers() (map[string]time.Time, error) {
 	if _, err := t.state.Read(leftoverFile, &left); err != nil || len(left) == 0 {
 		return nil, err
 	}
+	// InUse returns the directories that this node's data directories link to. The empty argument excludes none of
+	// those.
 	used, err := t.InUse("")
 	if err != nil {
 		return nil, err
@@ -99,6 +104,7 @@ func (t *Tablespaces) Remove(tsDir string, major int) error {
 	version := TablespacePrefix(major)
 	wal := t.isWALDir(tsDir)
 	if wal {
+		// A WAL directory may have a file next to it that reserves disk space.
 		if r, taken := ReserveOf(t.dir.User, tsDir); taken > 0 {
 			_ = r.Free() // a failure only wastes space
 		}

@@ -100,6 +100,7 @@ func (l *Location) checkRenamable() error {
 func (l *Location) CheckCreatable() error {
 	parent := filepath.Dir(l.Path)
 	for {
+		// Stop at the nearest ancestor that exists.
 		if _, err := os.Lstat(parent); !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
@@ -113,6 +114,7 @@ func (l *Location) CheckCreatable() error {
 	if err != nil {
 		return fmt.Errorf("data directory %s cannot be created: %w; correct that, or change data_dir", l.Path, err)
 	}
+	// Only an existing parent can be checked for a rename. ramd creates a missing one itself.
 	if parent == filepath.Dir(l.Path) {
 		return l.checkRenamable()
 	}

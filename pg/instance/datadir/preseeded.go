@@ -12,6 +12,10 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
+// marker is the directory's version number, which the cluster raises to have the directory replaced. A term is a number
+// that increases with each change of primary.
+
 // errIncomplete is returned for a data directory that lacks files, or shares them with another server.
 var errIncomplete = errors.New("the data directory is incomplete")
 
@@ -55,6 +59,7 @@ func (p *Preseeded) Check() error {
 	return nil
 }
 
+// checkWAL returns errIncomplete if a running server on this host has its WAL in wal, the target of the link pg_wal.
 func (p *Preseeded) checkWAL(wal string) error {
 	servers, err := guard.DataDirs()
 	if err != nil {
@@ -105,6 +110,8 @@ func (p *Preseeded) Use(generation, term uint64, control pg.ControlData) error {
 	}
 	m := Marker{Cluster: p.dir.Cluster, Node: p.dir.Node, Generation: generation}
 	if term != 0 {
+		// Record the directory as already rewound, because its control file is still that of a primary. The state and
+		// the checkpoint reveal later whether it has run as a primary again.
 		m.RewoundForTerm = term
 		m.RewoundState = control.State
 		m.RewoundCheckpoint = control.Checkpoint

@@ -5,6 +5,9 @@ import (
 	"path/filepath"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. Here it also has the
+// ID of the restore operation.
+
 // RestoreDir is the directory in which a restore of the cluster is staged. Unlike Staging.Replace, it is filled while a
 // server runs on the data directory, and outlasts clones of that directory. Its methods must not be called concurrently.
 type RestoreDir struct{ staging Staging }
@@ -32,6 +35,7 @@ func (r *RestoreDir) Create(operation uint64) error {
 	if err := l.User.MakeDir(r.Path()); err != nil {
 		return err
 	}
+	// With Restored set, Discard also clears the tablespaces that the staged directory links to.
 	m := Marker{Cluster: l.Cluster, Node: l.Node, StagedFor: operation, Restored: &Recovered{}}
 	if err := l.WriteMarker(r.Path(), m); err != nil {
 		return err
@@ -68,6 +72,8 @@ func (r *RestoreDir) Discard() error {
 		return err
 	}
 	for _, dir := range r.Locations() {
+		// Directories that this node has named itself are removed entirely. DiscardFailed only empties the other
+		// tablespaces.
 		if !used[dir] && s.tablespaces.isOwnSibling(dir) {
 			err = errors.Join(err, s.tablespaces.Remove(dir, s.dir.Major))
 		}

@@ -8,6 +8,10 @@ import (
 	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
+// marker is the directory's version number, which the cluster raises to have the directory replaced. A term is a number
+// that increases with each change of primary.
+
 const rewindFile = "rewinding.json"
 
 // RewindState is the content of a state file that exists while pg_rewind may have modified the directory. Before and
@@ -85,7 +89,7 @@ func (r *Rewind) End(ctx context.Context, generation, term uint64, files pg.Conf
 	if err := r.dir.WriteMarker(r.dir.Path, m); err != nil {
 		return err
 	}
-	r.dir.Step("rewound")
+	r.dir.Step("rewound") // Step is a hook at which tests kill the process
 	if err := r.state.remove(rewindFile); err != nil {
 		return err
 	}

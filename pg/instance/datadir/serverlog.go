@@ -51,6 +51,7 @@ func isLogName(name string) bool { return name == "pg_log" || name == "pg_logs" 
 // within Change.
 func (l *ServerLog) Preserve(files pg.ConfigFiles, replace func() error) error {
 	path, inside := l.logDir(files)
+	// A saved directory that exists is from an interrupted call, and has this server's own log.
 	if _, err := l.dir.User.Lstat(l.savedDir()); inside && errors.Is(err, fs.ErrNotExist) {
 		if err := l.dir.User.Rename(path, l.savedDir()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			l.dir.Logger.Warn().Err(err).Msg("could not preserve the server's log directory; it will be overwritten")

@@ -9,12 +9,15 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
+// The new data directory is built in buildData, a subdirectory of buildDir. The marker is a file in buildDir that names
+// the node to which the build belongs, and records whether it is complete.
+
 // swapIn renames the old data directory and moves the new one into place. ramd may be killed after any step;
 // pg/DESIGN.md explains why the order is safe.
 func (s *Staging) swapIn(b Build) error {
 	m := *b.Marker
 	m.Complete = true
-	s.dir.Step("new directory built")
+	s.dir.Step("new directory built") // Step is a hook at which tests kill the process
 	if err := s.dir.WriteMarker(s.buildDir(), m); err != nil {
 		return err
 	}
@@ -98,6 +101,8 @@ func (s *Staging) finishSwap() error {
 	if built != pg.DirCluster { // it was swapped in already
 		return s.discardBuild()
 	}
+	// If the old directory is still in place, the swap has not begun. The build may be outdated by now, and is not
+	// used.
 	free, err := s.dir.User.IsEmptyOrAbsent(s.dir.Path)
 	if err != nil || !free {
 		return err

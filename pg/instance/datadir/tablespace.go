@@ -23,9 +23,9 @@ type Tablespaces struct {
 	updating sync.Mutex
 }
 
-// Locator returns a function that chooses the directory for each tablespace of a new data directory. The
-// function returns the tablespace's location on the source, or a new sibling of that location if the location is in use
-// on this host.
+// Locator returns a function that chooses the directory for each tablespace of a new data directory. The function
+// returns the tablespace's location on the source, or a new sibling of that location if the location is in use on this
+// host. The name of a sibling has the node and the generation, which is the version number of the data directory.
 func (t *Tablespaces) Locator(generation uint64) func(location string) string {
 	taken := map[string]bool{} // the results of earlier calls
 	inUse := func(tsDir string) bool {
@@ -143,6 +143,8 @@ func AllowTablespaces(as sysuser.User, dir string, open bool) error {
 // InUse returns the tablespace directories of the current and all replaced data directories, ignoring the
 // data directory at the path except. The target of a symlinked pg_wal counts as a tablespace.
 func (t *Tablespaces) InUse(except string) (map[string]bool, error) {
+	// Replaced directories are next to the current one. The staging directory of a build and the file that reserves
+	// disk space have the same prefix, but do not count.
 	dirs, err := t.dir.User.PathsWithPrefix(t.dir.Path + ".ram-")
 	if err != nil {
 		return nil, err

@@ -49,6 +49,7 @@ func (w *WAL) Diverged(ctx context.Context, dir string, other pg.TimelineHistory
 	if err != nil {
 		return pg.DivergedWAL{}, err
 	}
+	// diverged is false if the histories are identical or have nothing in common.
 	fork, diverged := own.Fork(other)
 	if !diverged {
 		return pg.DivergedWAL{}, nil

@@ -55,8 +55,9 @@ type walLink struct {
 	tablespaces *Tablespaces
 }
 
-// create moves the WAL of the new data directory dir to the disk that has the WAL of the current data directory. If
-// the copy fails, the WAL stays in dir, so that the node can still start.
+// create moves the WAL of the new data directory dir to the disk that has the WAL of the current data directory. If the
+// copy fails, the WAL stays in dir, so that the node can still start. create does nothing unless the current pg_wal is
+// a link, or was one at SaveLayout if the directory is gone. generation is part of the name of the new WAL directory.
 func (l *walLink) create(dir string, generation uint64) error {
 	previous := LinkedWAL(l.dir.User, l.dir.Path)
 	if l.dir.isAbsent() {
@@ -120,6 +121,7 @@ func (l *walLink) clearUnfinished(beside string) error {
 	tsDirs, _ := l.dir.User.PathsWithPrefix(l.tablespaces.siblingPrefix(beside) + l.dir.Node + "-")
 	for _, tsDir := range tsDirs {
 		mark, _, _ := l.dir.User.WithoutRoot().ReadFile(filepath.Join(tsDir, unfinishedMark))
+		// A directory that is in use may still have the mark, if ramd was killed before finish.
 		if string(mark) != l.dir.Path || used[tsDir] {
 			continue
 		}

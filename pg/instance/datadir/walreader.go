@@ -33,6 +33,7 @@ func (w *WAL) Open(ctx context.Context, from pg.LSN) (*WALReader, error) {
 		return nil, err
 	}
 	r := &WALReader{dir: w.dir, segmentSize: int64(control.SegmentSize), timelines: map[uint64]pg.Timeline{}}
+	// oldest is the highest timeline that has a segment at or before from. Segments of lower timelines are superseded.
 	var oldest pg.Timeline
 	for _, entry := range entries {
 		file, err := pg.ParseWALFile(entry.Name())

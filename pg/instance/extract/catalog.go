@@ -60,6 +60,7 @@ func (e *extraction) readTables(ctx context.Context) (err error) {
 	case e.Object.Table != "":
 		return e.notATable(ctx)
 	}
+	// A schema without tables is valid, provided that it exists.
 	_, err = e.schemaOwner(ctx)
 	return err
 }
@@ -134,8 +135,10 @@ func (e *extraction) checkTables() error {
 			unlogged = append(unlogged, t.String())
 		case t.Kind == "f":
 			foreign = append(foreign, t.String())
+		// pg_dump --schema does not follow inheritance into other schemas.
 		case isDump && isSchema && t.Schema != e.Object.Schema:
 			elsewhere = append(elsewhere, t.String())
+		// A table or schema is loaded by copying the rows of all descendants into the copy of their Root.
 		case !isDump && !e.Object.IsDatabase() && isInheritanceChild:
 			children = append(children, t.String())
 		}

@@ -57,7 +57,8 @@ func (d Destination) connect(ctx context.Context, database string) (*pgx.Conn, e
 	return conn, nil
 }
 
-// connectParent opens a session in which the object can be created.
+// connectParent opens a session in which the object can be created. For a new database, that is the database postgres
+// or, if it has been dropped, template1. invalidCatalogName is the SQLSTATE for a database that does not exist.
 func (d Destination) connectParent(ctx context.Context) (*pgx.Conn, error) {
 	if d.Name.IsDatabase() {
 		conn, err := d.connect(ctx, pg.Database)
@@ -137,6 +138,7 @@ func (d Destination) transaction(ctx context.Context, create func(*pgx.Conn) err
 // archived. A recovery to a target time stops only at a later commit, so afterwards any earlier time can be reached.
 // SwitchWAL returns the end of that WAL, or an error if the connection or a statement fails. It ignores Name.
 func (d Destination) SwitchWAL(ctx context.Context) (pg.LSN, error) {
+	// The empty name makes connectParent use a default database.
 	d.Name = pg.ObjectName{}
 	conn, err := d.connectParent(ctx)
 	if err != nil {

@@ -20,6 +20,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// e.source is a session on the temporary server that has recovered the backup, and e.Destination is the new object on
+// the primary.
+
 // maxStatement is how long pg_dump and pg_restore may be idle, for example while the server builds an index.
 const maxStatement = 24 * time.Hour
 
@@ -41,6 +44,7 @@ func locksSetting(ctx context.Context, conn *pgx.Conn, locks int64) (int64, erro
 // prepareDump restarts the temporary server if pg_dump will need other settings. pg_dump locks all tables in one
 // transaction, which the backed-up server may never have done.
 func (e *extraction) prepareDump(ctx context.Context) error {
+	// Tables and schemas are loaded with COPY, without pg_dump.
 	if e.DumpFile == "" && !e.Object.IsDatabase() {
 		return nil
 	}
@@ -54,6 +58,7 @@ func (e *extraction) prepareDump(ctx context.Context) error {
 		settings["max_locks_per_transaction"] = strconv.FormatInt(locks, 10)
 	}
 	if err == nil && e.Object.IsDatabase() {
+		// Extensions may reject the queries of pg_dump unless their libraries are preloaded.
 		err = e.addLibraries(ctx, settings)
 	}
 	if err != nil || len(settings) == 0 {
@@ -137,6 +142,8 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 	if err := e.source.QueryRow(ctx, databaseQuery, d.Staging).Scan(&options, &owner.oid, &owner.name, &grants); err != nil {
 		return fmt.Errorf("read the recovered catalog: %w", err)
 	}
+	// Disable the parts of the recovered database that cannot work, or would change data, in a copy beside the
+	// original.
 	if err := e.prepareCopy(ctx); err != nil {
 		return err
 	}
@@ -153,9 +160,11 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 	if err := d.execute(ctx, "CREATE DATABASE "+staging+" TEMPLATE template0 CONNECTION LIMIT 0 "+options); err != nil {
 		return err
 	}
+	// TimescaleDB needs a setting during pg_restore. Without that extension, setRestoring returns an empty statement.
 	if err := d.execute(ctx, e.setRestoring("on")); err != nil {
 		return err
 	}
+	// progress is a writer that only counts bytes.
 	progress := e.report(PhaseLoad)
 	dump := func(ctx context.Context, w io.Writer) error {
 		return e.dump(ctx, io.MultiWriter(w, progress), "--compress=0", "--no-subscriptions")

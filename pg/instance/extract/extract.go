@@ -111,6 +111,8 @@ type extraction struct {
 	result     Result
 }
 
+// run restores the selected files of the backup and replays the WAL. If the recovered catalog needs more files, it
+// starts over with them. It then dumps or loads the object. selection.selected is the number of selected relations.
 func (e *extraction) run(ctx context.Context) error {
 	defer e.disconnect()
 	// The loop ends, because each repetition selects more of the backup's files.
@@ -141,7 +143,7 @@ func (e *extraction) run(ctx context.Context) error {
 	if err := e.prepareDump(ctx); err != nil {
 		return err
 	}
-	e.Dir.Step("extracting")
+	e.Dir.Step("extracting") // Step is a hook at which tests kill the process
 	switch {
 	case e.DumpFile != "":
 		return e.writeDump(ctx)
@@ -186,6 +188,7 @@ func (e *extraction) inspect(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
+	// If the whole backup was restored, no file can be missing.
 	if err := e.readTables(ctx); err != nil || e.selection.IsWhole() {
 		return err
 	}

@@ -70,6 +70,7 @@ func (l *loader) checkLocks(ctx context.Context) error {
 	if err := l.source.QueryRow(ctx, query, slices.Compact(roots)).Scan(&locks); err != nil {
 		return err
 	}
+	// needed is zero if the present max_locks_per_transaction suffices.
 	needed, err := locksSetting(ctx, l.primary, locks)
 	if needed != 0 {
 		err = fmt.Errorf("the primary cannot hold the %d locks of the new tables; extract the whole database, or the "+
@@ -94,6 +95,8 @@ func (l *loader) load(ctx context.Context) error {
 	} else if err := l.lockSchema(ctx); err != nil {
 		return err
 	}
+	// Each table is listed before its partitions and children, which have it as their Root. Their rows go into its
+	// copy.
 	var name, columns string // of the copy that is being filled
 	for _, t := range l.tables {
 		var err error
@@ -163,6 +166,7 @@ func (l *loader) createTable(ctx context.Context, t table, name string) (list st
 		return "", err
 	}
 	for i, c := range columns {
+		// An enum on the primary may no longer have all the labels of the recovered one.
 		if !current[i].Usable || !c.fitsEnum(current[i].Labels) {
 			c.Type, l.asText = "text", append(l.asText, t.Name+"."+c.Name)
 		}
@@ -175,6 +179,7 @@ func (l *loader) createTable(ctx context.Context, t table, name string) (list st
 	if _, err := l.primary.Exec(ctx, create); err != nil {
 		return "", err
 	}
+	// The types were checked by name, so check them again now that the table depends on them.
 	var unsafe int
 	if err := l.primary.QueryRow(ctx, unsafeColumnsQuery, name).Scan(&unsafe); err != nil || unsafe > 0 {
 		return "", cmp.Or(err, fmt.Errorf("a type of its columns was replaced concurrently; run the command again"))
@@ -183,6 +188,7 @@ func (l *loader) createTable(ctx context.Context, t table, name string) (list st
 	if len(names) > 0 {
 		list = " (" + strings.Join(names, ", ") + ")"
 	}
+	// finish sets the owner and the comment.
 	return list, l.Destination.finish(ctx, l.primary, "TABLE "+name, role{t.OwnerOID, t.Owner})
 }
 
@@ -219,6 +225,7 @@ func pipe(ctx context.Context, produce func(context.Context, io.Writer) error, c
 		if err := consume(ctx, r); err != nil {
 			return err
 		}
+		// A consumer may finish before the end of its input, and the producer must not block.
 		_, err := io.Copy(io.Discard, r)
 		return err
 	})

@@ -99,6 +99,8 @@ func Select(ctx context.Context, b Backup, object pg.ObjectName, dump bool) (*Se
 	return s, nil
 }
 
+// predict implements Select. The catalogs are read without a server and include dead rows, so several databases may
+// match.
 func (s *Selection) predict(ctx context.Context, object pg.ObjectName, dump bool) error {
 	databases, err := databasesNamed(ctx, s.backup, object.Database)
 	if err != nil {
@@ -106,6 +108,8 @@ func (s *Selection) predict(ctx context.Context, object pg.ObjectName, dump bool
 	}
 	maps.DeleteFunc(databases, func(oid uint32, _ bool) bool { return s.dirs[oid] == "" })
 	if len(databases) == 0 {
+		// The database may have been created or renamed after the backup. No database has OID 0, so this selects the
+		// catalogs of all.
 		return s.addOriginalCatalogs(ctx, 0)
 	}
 	for database := range databases {

@@ -63,6 +63,7 @@ func (e *extraction) checkStorage(ctx context.Context) error {
 	if e.Object.IsDatabase() {
 		return nil
 	}
+	// pg_dump --table omits the rows of some relations without an error. A load copies them.
 	if e.DumpFile != "" && e.Object.Table != "" {
 		for _, t := range e.tables {
 			if t.Kind == "m" {

@@ -57,8 +57,10 @@ func MarkCurrent(user sysuser.User, dataDir string, timeline pg.Timeline) error 
 	for {
 		f, text, err := readFile(user, dataDir, timeline)
 		if err == nil {
+			// Writing the same text again updates the modification time.
 			err = user.WriteFile(Path(dataDir, timeline), text)
 		}
+		// The first timeline of the restore has another reason than a promotion; see RecordRestore.
 		if err != nil || f[len(f)-1].Reason != pg.ReasonPromotion {
 			return err
 		}

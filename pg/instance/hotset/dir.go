@@ -61,6 +61,7 @@ func (d Dir) resident(path string, blockSize pg.Bytes) (cached Bitmap, length in
 			return fmt.Errorf("find the cached pages of %s: %w", path, err)
 		}
 		for block := range length {
+			// A block may span several pages, and counts as cached if its first and last pages are.
 			first, last := block*size/pageSize, ((block+1)*size-1)/pageSize
 			if pages[first]&pages[last]&1 != 0 {
 				cached.add(block)

@@ -26,14 +26,17 @@ func Blockers(ctx context.Context, as sysuser.User, s Server, dataDir string, se
 			found = append(found, text)
 		}
 	}
+	// A manager is a running Patroni or repmgrd. unknown is one whose data directory cannot be determined.
 	manager, unknown := findManager(as, dataDir)
 	switch {
 	case manager.PID != 0:
 		add(manager.blocker())
 	case unknown.PID != 0 && (unknown.Name != repmgrd || preloadsRepmgr(settings)):
+		// repmgrd cannot manage a server that does not preload its library.
 		add(fmt.Sprintf("%s may manage this server, and ramd cannot read its configuration: pause it, "+
 			"stop it on every host, disable it at boot, and plan again", unknown))
 	default:
+		// No manager is running for this server, but one may be enabled at boot.
 		add(stoppedPatroniBlocker(ctx, as, dataDir))
 		add(stoppedRepmgrdBlocker(ctx, as, dataDir, settings))
 	}

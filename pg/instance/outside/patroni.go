@@ -60,6 +60,7 @@ func managedBy(as sysuser.User, pid int) string {
 	workingDir, _ := proc.Cwd()
 	args, _ := proc.CmdLine()
 	dir := ""
+	// Any argument that is not an option may be the configuration. A later file overrides an earlier one.
 	for i, arg := range args {
 		if i == 0 || arg == "" || strings.HasPrefix(arg, "-") {
 			continue

@@ -101,6 +101,7 @@ func (s Server) Variables() (names []string) {
 }
 
 // makeAbsolute replaces relative paths in the command, because the original working directory is no longer known.
+// program is the absolute path of the executable.
 func (s *Server) makeAbsolute(program, dataDir, configFile string) {
 	if !filepath.IsAbs(s.Args[0]) {
 		s.Args[0] = program
@@ -206,6 +207,7 @@ func (s Server) openLog(as sysuser.User) (log *os.File) {
 
 // reason returns the errors that the server has logged since Start, with the path of the log.
 func (s *Server) reason(as sysuser.User, dataDir string) (text string) {
+	// logs maps each file to the offset from which it is read.
 	logs := map[string]int64{}
 	if s.Log != "" && !s.started.IsZero() {
 		logs[s.Log] = s.logged

@@ -138,6 +138,8 @@ func (r Recovery) Relieve(settings map[string]string, log string) bool {
 	case lock != nil:
 		name = lock[1]
 	case noResourceManager.MatchString(log):
+		// The WAL has records of an extension. Preload the node's libraries, unless an earlier call has already added
+		// them.
 		before := len(settings)
 		maps.Copy(settings, subset(r.Own, isOfLibrary))
 		return len(settings) > before

@@ -74,8 +74,10 @@ func (c *Comparison) Refresh(ctx context.Context, r Runner, pid int, running str
 	path := r.Binaries.Path("postgres")
 	onDisk, err := os.Stat(path)
 	if err == nil && isScript(r.User, path) {
+		// A wrapper script cannot be compared with the running executable; see differsFrom.
 		onDisk = nil
 	}
+	// A binary that is missing counts as replaced.
 	if err != nil || loaded.differsFrom(onDisk) {
 		found.Replaced = append(found.Replaced, "postgres")
 		found.Installed, err = c.versionOf(ctx, r, onDisk)

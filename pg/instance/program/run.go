@@ -109,6 +109,7 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 		writer.Close()
 		if err == nil {
 			go r.watchProgress(running, c, cmd.Process.Pid, kill)
+			// The process is reaped only after killGroup, which needs its ID to stay reserved.
 			awaitExit(cmd.Process.Pid)
 			_ = stderrPipe.SetReadDeadline(time.Now().Add(outputDelay))
 			if !c.LeavesProcesses {
@@ -130,7 +131,8 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 
 // SupportsRequireAuth reports whether the installation's libpq supports pg.RequireAuth. The server version does not
 // determine that, because distributions ship the newest libpq for all servers. SupportsRequireAuth therefore runs
-// pg_basebackup against a nonexistent socket and examines the error.
+// pg_basebackup against a nonexistent socket and examines the error. Only a libpq that accepts the parameter gets as
+// far as the socket.
 func (r Runner) SupportsRequireAuth() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()

@@ -103,7 +103,9 @@ type round struct {
 	result     Result
 }
 
-// processDatabase runs a command once for each pending table.
+// processDatabase runs a command once for each pending table. A lock conflict ends the session, so it continues with
+// the remaining tables in a new one. It gives up if the conflict arose before another table was attempted, as when a
+// session waits for the whole database.
 func (r *round) processDatabase(ctx context.Context, database string, c command) error {
 	attempted := map[uint32]bool{}
 	for {
@@ -148,6 +150,8 @@ func (r *round) processTables(ctx context.Context, conn *pgx.Conn, c command, at
 		case errors.Is(err, pgx.ErrNoRows):
 			// The table is empty or gone, or autovacuum has processed it meanwhile.
 		case session.HasCode(err, sqlStateLockTimeout, sqlStateCanceled, sqlStateNoTable):
+			// The table is locked, the command was canceled, or the table was renamed or dropped after its name was
+			// read.
 			r.result.Postponed++
 		case rejected && !conn.IsClosed():
 			r.Log.Warn().Err(err).Str("database", conn.Config().Database).Str("table", name).
@@ -185,6 +189,7 @@ func (r *round) withYieldingSession(ctx context.Context, database string, fn fun
 	}()
 	err = fn(work, conn)
 	stop()
+	// If the watcher has canceled fn, its error is the cause. It is irrelevant if fn has succeeded.
 	if cause := <-watched; err != nil && cause != nil {
 		return cause
 	}

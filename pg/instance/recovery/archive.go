@@ -14,7 +14,7 @@ import (
 //
 // The files are the complete WAL segments and the history files. Without the history files, other servers would not
 // find the timelines. The last segment of each timeline is omitted, because it is incomplete or the next timeline
-// contains its WAL.
+// contains its WAL. first is the oldest of the new timelines, and control has the newest.
 func (r *Recoverer) markForArchive(dir string, control pg.ControlData, first pg.Timeline) error {
 	end := control.Checkpoint
 	for timeline := control.Timeline; timeline >= first && timeline > 1; timeline-- {

@@ -12,6 +12,11 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
+// A restore of the cluster prepares a copy of a backup next to the data directory of each node (Staged). One node
+// promotes its copy. The Branch is the WAL that this promotion has written, and ends with a shutdown checkpoint. The
+// other nodes replay it. resume returns the recorded stage of the copy, after fetching the backup again if its function
+// argument rejects that stage. change runs a modification and then records the new stage.
+
 const (
 	// maxCheckpointRecord exceeds the size of a checkpoint record with a page header.
 	maxCheckpointRecord = 256
@@ -38,6 +43,7 @@ func (s Staged) SendWAL(ctx context.Context, w io.Writer, b Branch) error {
 	out := tar.NewWriter(w)
 	for _, entry := range entries {
 		file, err := pg.ParseWALFile(entry.Name())
+		// Segments after the shutdown checkpoint are only preallocated.
 		isNew := file.Kind == pg.WALSegment && file.Timeline >= f.Reached.Timeline &&
 			file.StartLSN(int64(control.SegmentSize)) <= b.Checkpoint+maxCheckpointRecord
 		if err == nil && (isNew || file.Kind == pg.TimelineHistoryFile) {
@@ -73,6 +79,7 @@ func (s Staged) Follow(ctx context.Context, o StageOptions, b Branch, open func(
 		// PostgreSQL rejects a timeline that branches off before the WAL that it has replayed.
 		return f.Stage == stageReplayed || f.Stage == stageFollowing && f.Branch.ID == b.ID
 	})
+	// An earlier call may have done the work.
 	if err != nil || f.Branch == b {
 		return err
 	}
@@ -98,6 +105,8 @@ func (s Staged) Replay(ctx context.Context, o StageOptions) error {
 		return err
 	}
 	return s.change(ctx, o, &stageFile{Stage: stageReplayed, Target: o.Target}, func() error {
+		// PostgreSQL reports a target at the very end of the WAL as missed. mayBeAtEnd is not nil for that error, which
+		// is ignored.
 		if err := s.replayStandby(ctx, o); o.Target.mayBeAtEnd(err) == nil {
 			return err
 		}
@@ -105,7 +114,8 @@ func (s Staged) Replay(ctx context.Context, o StageOptions) error {
 	})
 }
 
-// replayStandby fails at a CREATE TABLESPACE, whose location is not known to be free on this host.
+// replayStandby replays the copy up to o.Target, and leaves it shut down in recovery. pg_tblspc is read-only meanwhile,
+// so that replay fails at a CREATE TABLESPACE, whose location is not known to be free on this host.
 func (s Staged) replayStandby(ctx context.Context, o StageOptions) error {
 	as, data := s.r.dir.User, s.dir.DataDir()
 	if err := datadir.AllowTablespaces(as, data, false); err != nil {

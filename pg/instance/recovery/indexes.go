@@ -31,6 +31,7 @@ type btreeIndex struct {
 // session opens a superuser session on the temporary server, in a default database if database is empty. It leaves
 // search_path unchanged, because index expressions may depend on it. Event triggers do not fire.
 func (s *tempServer) session(ctx context.Context, database string) (*pgx.Conn, error) {
+	// Connect tries ramd's superuser roles and default databases in turn. fallback is the database of each attempt.
 	conn, err := s.loginCache.Connect(ctx, func(ctx context.Context, role, fallback string) (*pgx.Conn, error) {
 		config, err := s.r.login().ConnConfig(role, cmp.Or(database, fallback))
 		if err != nil {
@@ -87,7 +88,8 @@ func (s *tempServer) databases(ctx context.Context) (names []string, err error) 
 	return session.Databases(ctx, conn)
 }
 
-// checkDatabase returns a description of each damaged index in a database.
+// checkDatabase returns a description of each damaged index in a database. It adds its counts to checked. Without
+// amcheck, it checks only that the files exist, and lists the database as skipped.
 func (s *tempServer) checkDatabase(
 	ctx context.Context, database string, progress func(RecoveryProgress), checked *Checked,
 ) (damaged []string, err error) {

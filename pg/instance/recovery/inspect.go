@@ -15,6 +15,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// The copy is the backup that a restore of the cluster prepares next to the data directory (Staged). Its stageFile
+// records the target of the last replay, and the position that was reached. resume returns that record, after fetching
+// the backup again if its function argument rejects the record. change runs a modification and then saves the record.
+
 // Endpoint is the Unix socket of a temporary server, with a role and a database that it accepts.
 type Endpoint struct {
 	SocketDir      string
@@ -45,6 +49,8 @@ func (s Staged) Inspect(ctx context.Context, o StageOptions, serving func(contex
 	f = stageFile{Stage: stageReplayed, Target: o.Target}
 	if err := s.change(ctx, o, &f, func() error {
 		err := s.r.protectTablespaces(server.dir, func() error { return server.replayTo(ctx, o.Target, o.RestoreCommand) })
+		// PostgreSQL reports a target at the very end of the WAL as missed. awaitPause determines whether it was
+		// reached.
 		if atEnd = o.Target.mayBeAtEnd(err); atEnd != nil {
 			return nil
 		}
@@ -80,10 +86,13 @@ func (s Staged) precedes(ctx context.Context, f stageFile, t Target) bool {
 	case f.Stage != stageReplayed, err != nil, !control.InRecovery(): // a session may have ended the recovery
 		return false
 	case from.Kind == TargetImmediate:
+		// The end of the backup precedes every valid target.
 		return true
 	case from.Timeline != t.Timeline, f.Reached.LSN == 0:
+		// Positions on different timelines cannot be compared, and zero means that the position was not recorded.
 		return false
 	case t.Before != 0:
+		// Before is an LSN at which recovery stops in place of the target.
 		return t.Before >= f.Reached.LSN
 	case t.Kind == TargetLSN:
 		sameTarget := t.LSN == from.LSN && t.Inclusive == from.Inclusive
@@ -106,11 +115,14 @@ func (s *tempServer) replayTo(ctx context.Context, t Target, restoreCommand stri
 	err := s.start(ctx)
 	switch {
 	case err == nil:
+		// start succeeds only if the server accepts connections. At the target it would have exited instead.
 		s.process.Kill()
 		return fmt.Errorf("recover to %s: the server has ended its recovery; see %s", t, s.logFile())
 	case s.log == nil:
+		// The server was not started at all.
 		return err
 	case s.log.contains(targetShutdown) && s.process.Wait() == nil:
+		// This is the expected outcome: a clean shutdown at the target.
 		return datadir.RemoveIfExists(s.r.dir.User, filepath.Join(s.dir, recoverySignal))
 	}
 	return fmt.Errorf("recover to %s: %w", t, cmp.Or(s.log.targetError(t), err))
@@ -126,6 +138,7 @@ func (s *tempServer) startPaused(ctx context.Context, o StageOptions) error {
 		"hot_standby": "on", "recovery_target_action": "pause", "fsync": "on", "max_parallel_workers": "0",
 		"default_transaction_read_only": "on", // see awaitPause
 	}
+	// A hot standby needs settings such as max_connections at least as high as in the WAL that it replays.
 	for name, limit := range o.Limits {
 		before, _ := strconv.ParseInt(s.settings[name], 10, 64)
 		s.overrides[name] = strconv.FormatInt(max(limit, before, control.StandbyMinimum().Of(name)), 10)
@@ -162,6 +175,8 @@ func (s *tempServer) awaitPause(ctx context.Context, atEnd *TargetError) (e Endp
 		if commit != nil {
 			at.Time = commit.UTC()
 		}
+		// atEnd.Reached.LSN is the start of the last record of the WAL. If that record ends before the target, the
+		// target was really missed.
 		replayedLastRecord := atEnd != nil && position > atEnd.Reached.LSN
 		switch {
 		case replayedLastRecord && position < atEnd.Target.LSN:

@@ -41,7 +41,8 @@ const (
 	targetEarly    = "requested recovery stop point is before consistent recovery point"
 )
 
-// line processes one line of the log.
+// line writes one line to the log file, extracts the progress and the outcome of the recovery from it, and reports any
+// change of progress. It always returns true, which keeps the line for the error of program.Runner.Run.
 func (l *recoveryLog) line(text string) bool {
 	_, _ = l.file.WriteString(text + "\n")
 	l.lines = append(l.lines, text)

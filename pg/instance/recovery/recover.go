@@ -104,11 +104,14 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 	if err != nil {
 		return datadir.Recovered{}, err
 	}
+	// RecordRestore corrects the history file of the new timeline. That timeline begins exactly where recovery has
+	// ended.
 	h, err := history.RecordRestore(r.dir.User, s.dir, control.Timeline)
 	if err != nil {
 		return datadir.Recovered{}, err
 	}
 	end := h.Begin()
+	// The WAL has really ended before the target.
 	if missedTarget != nil && end < o.Target.LSN {
 		return datadir.Recovered{}, missedTarget
 	}
@@ -176,17 +179,20 @@ func (s *tempServer) signalRecovery() error {
 	return s.r.dir.User.WriteFile(filepath.Join(s.dir, recoverySignal), nil)
 }
 
-// promoteAtTarget starts the server with a recovery.signal. PostgreSQL promotes itself at the
-// target, and then the server is stopped. settings are those of the recovery, and apply only to this run.
+// promoteAtTarget starts the server with a recovery.signal. PostgreSQL promotes itself at the target, and then the
+// server is stopped. settings are those of the recovery, and apply only to this run. t is used only in errors. commit
+// is the time of the last replayed commit, or zero.
 func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings map[string]string, t Target) (commit time.Time, err error) {
 	if err := s.signalRecovery(); err != nil {
 		return time.Time{}, err
 	}
+	// The copy keeps the recovery settings from applying to later starts.
 	run := *s
 	run.recovery = settings
 	err = run.start(ctx)
 	if err == nil {
-		r.dir.Step("promoted")
+		r.dir.Step("promoted") // Step is a hook at which tests kill the process
+		// This function needs the running server, and is not repeated after it has succeeded once.
 		if s.afterRecovery != nil {
 			if err = s.afterRecovery(ctx, &run); err == nil {
 				s.afterRecovery = nil
@@ -206,6 +212,7 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 			control.State, run.logFile())
 	}
 	if err == nil {
+		// Some releases leave the files of unlogged sequences filled with zeros at the end of recovery.
 		err = r.dir.Sequences.ResetUnwritten(s.dir)
 	}
 	return run.log.reached.Time, err
@@ -241,6 +248,7 @@ func (s *tempServer) setSuperuserPassword(ctx context.Context) error {
 // numbers cannot be reserved before the first recovery, because a recovery to the latest timeline would follow the
 // reserved timelines.
 func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, minTimeline pg.Timeline) (pg.ControlData, error) {
+	// Reserve writes placeholder history files, so that PostgreSQL skips the lower numbers.
 	if err := history.Reserve(r.dir.User, s.dir, minTimeline); err != nil {
 		return pg.ControlData{}, err
 	}

@@ -15,6 +15,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
+// marker is the directory's version number, which the cluster raises to have the directory replaced.
+
 // Recoverer restores and verifies base backups for one PostgreSQL server of this host.
 type Recoverer struct {
 	dir *datadir.Dir
@@ -83,6 +86,8 @@ func (r *Recoverer) Restore(ctx context.Context, o RestoreOptions) (datadir.Reco
 	return recovered, err
 }
 
+// replace implements Restore. Once the backup has been recovered, it returns the point that was reached even if the
+// swap of the directories fails.
 func (r *Recoverer) replace(ctx context.Context, o RestoreOptions) (datadir.Recovered, error) {
 	current, done, err := r.checkRestorable(ctx, o)
 	if done || err != nil {
@@ -124,6 +129,7 @@ func (r *Recoverer) checkRestorable(ctx context.Context, o RestoreOptions) (foun
 		found.system = current.SystemID
 		found.recovered = datadir.Recovered{LSN: current.Checkpoint, Timeline: current.Timeline}
 	}
+	// done is true if the directory already has the generation.
 	done, err = r.dir.CheckReplaceable(ctx, o.Generation, cmp.Or(o.SystemID, found.system))
 	if !done || err != nil {
 		return found, done, err
@@ -135,8 +141,8 @@ func (r *Recoverer) checkRestorable(ctx context.Context, o RestoreOptions) (foun
 	return found, true, err
 }
 
-// restore fetches the backup into the directory data, checks which cluster it belongs to, and
-// recovers it. system is the system identifier of the directory to be replaced, or zero.
+// restore fetches the backup into the directory data, checks which cluster it belongs to, and recovers it. system is
+// the system identifier of the directory to be replaced, or zero. It stores the point at which recovery ended in done.
 func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, system pg.SystemID, done *datadir.Recovered) error {
 	report(o.Progress, RecoveryProgress{Phase: PhaseFetch})
 	if err := r.fetch(ctx, data, o.Fetch, o.SystemID, system); err != nil {
@@ -165,6 +171,7 @@ func (r *Recoverer) recoverPrimary(
 	var warnings []string
 	server.afterRecovery = func(ctx context.Context, s *tempServer) (err error) {
 		if err = s.setSuperuserPassword(ctx); err == nil {
+			// review finds objects that need attention. In a copy, it also disables subscriptions and scheduled jobs.
 			warnings, err = s.review(ctx, isCopy)
 		}
 		return err
@@ -176,7 +183,7 @@ func (r *Recoverer) recoverPrimary(
 		return done, err
 	}
 	done.Warnings = strings.Join(warnings, "\n")
-	r.dir.Step("recovered")
+	r.dir.Step("recovered") // Step is a hook at which tests kill the process
 	r.dir.Logger.Info().Stringer("target", o.Target).Stringer("lsn", done.LSN).Uint32("timeline", uint32(done.Timeline)).
 		Time("last_commit", done.Time).Msg("recovered a backup")
 	return done, nil
@@ -185,6 +192,8 @@ func (r *Recoverer) recoverPrimary(
 // protectTablespaces calls replay, during which the directory data cannot create a tablespace if another data directory
 // of this node has any.
 func (r *Recoverer) protectTablespaces(data string, replay func() error) error {
+	// Replay of CREATE TABLESPACE uses the original location, which may hold the files of such a directory.
+	// AllowTablespaces makes pg_tblspc read-only if its last argument is false.
 	used, err := r.dir.Tablespaces.InUse("")
 	if err == nil {
 		err = datadir.AllowTablespaces(r.dir.User, data, len(used) == 0)

@@ -103,7 +103,8 @@ func (s *tempServer) review(ctx context.Context, isCopy bool) (warnings []string
 	return warnings, ctx.Err()
 }
 
-// runReview runs steps in a database, and returns the warnings of those that have completed.
+// runReview runs steps in a database, and returns the warnings of those that have completed. An empty name selects a
+// default database, which suffices for the shared catalogs.
 func (s *tempServer) runReview(ctx context.Context, database string, steps ...reviewStep) (warnings []string, err error) {
 	conn, err := s.session(ctx, database)
 	if err != nil {

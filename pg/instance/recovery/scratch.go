@@ -50,6 +50,7 @@ func (r *Recoverer) scratchPath(path string) (string, error) {
 
 // useScratch calls use with an empty scratch directory, and removes the directory afterwards.
 func (r *Recoverer) useScratch(ctx context.Context, path string, use func(*scratchDir) error) error {
+	// Wait for a running RemoveAbandonedScratch, which would otherwise make the directory appear busy.
 	r.sweeping.Lock()
 	free := r.usingScratch.TryLock() // all scratch servers use the same socket
 	r.sweeping.Unlock()
@@ -111,7 +112,7 @@ func (r *Recoverer) openScratch(ctx context.Context, path string) (*scratchDir, 
 		s.lock.Close()
 		return nil, err
 	}
-	r.dir.Step("scratch directory locked")
+	r.dir.Step("scratch directory locked") // Step is a hook at which tests kill the process
 	if err := s.prepare(); err != nil {
 		return nil, errors.Join(err, s.remove(ctx))
 	}
@@ -140,6 +141,7 @@ func (s *scratchDir) acquire() error {
 		case errors.Is(err, os.ErrNotExist):
 			continue
 		case errors.Is(err, datadir.ErrBuilding):
+			// Another process holds the lock.
 			return fmt.Errorf("%w (%s); wait for it or cancel it", ErrScratchBusy, s.path)
 		case err != nil:
 			return err
@@ -164,10 +166,12 @@ func (s *scratchDir) clear(ctx context.Context) error {
 	if err := guard.KillLeftovers(ctx, s.data()); err != nil {
 		return err
 	}
+	// A killed server leaves its socket behind.
 	socket := s.r.dir.State.SocketPath(s.r.tempPort(verifyPort))
 	_, _ = s.r.dir.User.Remove(socket), s.r.dir.User.Remove(socket+".lock")
 	_ = datadir.AllowTablespaces(s.r.dir.User, s.data(), true) // otherwise its content cannot be removed
 	var err error
+	// Retry for a second, because a killed process may still be writing.
 	removed := clock.PollFor(context.WithoutCancel(ctx), time.Second, 50*time.Millisecond, func() bool {
 		err = s.removeAll()
 		return err == nil

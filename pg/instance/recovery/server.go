@@ -92,6 +92,7 @@ func (s *tempServer) start(ctx context.Context) error {
 			s.buffers = nil // the kernel's limits are lower than its spare memory
 			continue
 		}
+		// log is nil if the attempt failed before the server was started.
 		if err == nil || ctx.Err() != nil || s.log == nil {
 			return err
 		}
@@ -128,7 +129,7 @@ func (s *tempServer) startOnce(ctx context.Context) error {
 		return err
 	}
 	s.loginCache = new(session.LoginCache)
-	s.loginCache.ExpectNew() // a backup may be older than pg.OwnSuperuser
+	s.loginCache.ExpectNew() // try pg.Superuser first, because a backup may be older than pg.OwnSuperuser
 	s.log = &recoveryLog{file: file, progress: s.progress, segmentSize: s.segmentSize}
 	s.process = private.Start(private.Options{
 		Programs: s.r.dir.Runner, DataDir: s.dir, SocketDir: s.r.dir.State.SocketDir(), Port: s.port,

@@ -111,6 +111,7 @@ func (s Staged) save(f stageFile) error {
 
 // change calls modify, which runs servers without fsync, and records f once the files are durable again.
 func (s Staged) change(ctx context.Context, o StageOptions, f *stageFile, modify func() error) error {
+	// Record stageNone first, so that an interrupted change is never resumed.
 	if err := s.save(stageFile{Version: o.Version}); err != nil {
 		return err
 	}
@@ -197,6 +198,8 @@ func (s Staged) resume(ctx context.Context, o StageOptions, usable func(stageFil
 	if o.Fetch == nil {
 		return f, fmt.Errorf("the staged data is no longer in %s", s.dir.Path())
 	}
+	// Fail early if the node's data directory must not be replaced. Activation gives it a new generation (version
+	// number), for which the highest value stands here.
 	if _, err := s.r.dir.CheckReplaceable(ctx, math.MaxUint64, o.SystemID); err != nil {
 		return f, err
 	}
@@ -210,6 +213,7 @@ func (s Staged) resume(ctx context.Context, o StageOptions, usable func(stageFil
 	if err := s.r.fetch(ctx, s.dir.DataDir(), o.Fetch, o.SystemID); err != nil {
 		return f, err
 	}
+	// If the node's pg_wal is a link to another disk, the staged WAL moves there too.
 	if err := s.dir.LinkWAL(); err != nil {
 		return f, err
 	}
@@ -231,6 +235,7 @@ func (s Staged) Promote(ctx context.Context, o StageOptions) (datadir.Recovered,
 	if err := o.check(); err != nil {
 		return datadir.Recovered{}, Branch{}, err
 	}
+	// A replayed copy is usable only if it has not passed the target.
 	f, err := s.resume(ctx, o, func(f stageFile) bool { return f.Stage == stagePromoted || s.precedes(ctx, f, o.Target) })
 	if err == nil && f.Branch.Timeline != o.MinTimeline {
 		err = s.change(ctx, o, &f, func() error { return s.promote(ctx, o, &f) })
@@ -238,6 +243,7 @@ func (s Staged) Promote(ctx context.Context, o StageOptions) (datadir.Recovered,
 	return f.Reached, f.Branch, err
 }
 
+// promote does the work of Promote, and updates f.
 func (s Staged) promote(ctx context.Context, o StageOptions, f *stageFile) error {
 	server := s.server(o)
 	// PostgreSQL must not choose a lower number even temporarily, because the running cluster may use it.
@@ -246,6 +252,7 @@ func (s Staged) promote(ctx context.Context, o StageOptions, f *stageFile) error
 	case err != nil:
 	case f.Stage == stagePromoted:
 		server.afterRecovery = func(ctx context.Context, s *tempServer) error { return s.setSuperuserPassword(ctx) }
+		// Promote again at the end of the WAL. Zero follows the current timeline.
 		_, err = s.r.promoteAtEnd(ctx, server, 0)
 	default:
 		f.Stage, f.Branch.ID = stagePromoted, rand.Text()
@@ -265,6 +272,7 @@ func (s Staged) promote(ctx context.Context, o StageOptions, f *stageFile) error
 		return fmt.Errorf("the new timeline is %d, but must be %d", control.Timeline, o.MinTimeline)
 	}
 	f.Branch.Timeline, f.Branch.Checkpoint = control.Timeline, control.Checkpoint
+	// The temporary server does not archive, so the node's own server must archive the files of the new timelines.
 	return s.r.markForArchive(server.dir, control, f.Reached.Timeline)
 }
 
@@ -291,6 +299,7 @@ func (s *tempServer) lowerLimits(ctx context.Context, limits map[string]int64) e
 func (s Staged) Activate(ctx context.Context, operation uint64, b Branch, o RestoreOptions) error {
 	d := s.r.dir
 	return d.Change(func() error {
+		// done is true if an earlier call has already put the copy in place.
 		if done, err := d.CheckReplaceable(ctx, o.Generation, o.SystemID); done || err != nil {
 			return err
 		}
@@ -298,7 +307,8 @@ func (s Staged) Activate(ctx context.Context, operation uint64, b Branch, o Rest
 		if f.Branch.ID == "" || f.Branch != b {
 			return fmt.Errorf("the staged data of operation %d is no longer in %s", operation, s.dir.Path())
 		}
-		// The cluster has written on its previous timeline since the copy was promoted.
+		// The cluster has written on its previous timeline since the copy was promoted. The archive takes the
+		// modification time of a history file for the beginning of its timeline, so that time is renewed.
 		if err := history.MarkCurrent(d.User, s.dir.DataDir(), f.Branch.Timeline); err != nil {
 			return err
 		}

@@ -70,10 +70,11 @@ func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checke
 		return Checked{}, err
 	}
 	err = r.useScratch(ctx, o.Dir, func(s *scratchDir) error {
-		r.dir.Step("verifying")
+		r.dir.Step("verifying") // Step is a hook at which tests kill the process
 		server := s.server("verify", o.Progress)
 		checked.Recovered, err = s.restore(ctx, server, o.SystemID, o.Fetch, o.RecoveryOptions)
 		if err != nil {
+			// Add advice if the cause is a CREATE TABLESPACE, which checkTablespaces has made fail.
 			return r.explainTablespaces(err, s.data())
 		}
 		if o.ReplayOnly {
@@ -129,7 +130,8 @@ func (s *scratchDir) abortPrepared() error {
 	return nil
 }
 
-// checkTablespaces returns an error if the server would write outside of the scratch directory.
+// checkTablespaces returns an error if the server would write outside of the scratch directory. It also makes pg_tblspc
+// read-only, so that replay cannot create a tablespace elsewhere.
 func (s *scratchDir) checkTablespaces() error {
 	links, err := datadir.TablespaceLinks(s.r.dir.User, s.data())
 	if err != nil {

@@ -43,6 +43,7 @@ const (
 // If the directory occupies more than limit bytes, or its file system is nearly full, the context of use is canceled
 // and WithWorkspace returns ErrDiskLimit. The space is measured periodically, so the limit can be exceeded briefly.
 func (r *Recoverer) WithWorkspace(ctx context.Context, limit pg.Bytes, use func(context.Context, *Workspace) error) error {
+	// The empty path selects the default scratch directory, next to the data directory.
 	return r.useScratch(ctx, "", func(s *scratchDir) error {
 		w := &Workspace{dir: s, limit: limit}
 		defer w.kill()
@@ -127,6 +128,7 @@ func (w *Workspace) Restore(
 	}
 	w.server = w.dir.server("extract", o.Progress)
 	recovered, err := w.dir.restore(ctx, w.server, id, fetch, o)
+	// Replay of CREATE TABLESPACE is made to fail in a scratch directory.
 	if err != nil && tablespaceDenied.MatchString(err.Error()) {
 		err = fmt.Errorf("%w; a tablespace was created after the backup began, and the node's own server uses its location; "+
 			"choose a later backup or an earlier target, or restore the backup as a new cluster", err)

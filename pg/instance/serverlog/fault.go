@@ -28,6 +28,7 @@ func (t *Tail) Scan(files []*os.File) (fault string) {
 			continue
 		}
 		seen = append(seen, info)
+		// A new or truncated file is read from its beginning.
 		from := int64(0)
 		i := slices.IndexFunc(t.seen, func(old os.FileInfo) bool { return os.SameFile(old, info) })
 		if i >= 0 && t.seen[i].Size() <= info.Size() {

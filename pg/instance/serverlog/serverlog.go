@@ -65,6 +65,7 @@ var explainedBefore = regexp.MustCompile(`^configuration file "[^"]*" contains e
 // messages about configuration files, which PostgreSQL logs with a lower severity.
 func ErrorLines(lines []string) []string {
 	var picked, skipped []string // skipped is the preceding message, unless it was picked
+	// follows is set if the current message is picked, so that its HINT and DETAIL lines are picked too.
 	follows := false
 	for _, line := range lines {
 		match := severity.FindStringSubmatch(line)
@@ -88,6 +89,7 @@ func ErrorLines(lines []string) []string {
 			_, reason := Diagnose(text)
 			follows = reason != nil
 		default:
+			// A message of lower severity is picked if it names a known cause, or later if it explains an error.
 			_, reason := Diagnose(text)
 			follows, skipped = reason != nil, nil
 		}

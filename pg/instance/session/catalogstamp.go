@@ -76,6 +76,7 @@ func ReadCatalogStamps(ctx context.Context, conn *pgx.Conn) (map[string]CatalogS
 	var run, snapshot, roles, name string
 	var text *string
 	var logins int64
+	// ramd's own sessions are subtracted from the count, so that they do not change a stamp.
 	own := ownLogins(conn)
 	at := time.Now()
 	sessions := map[string]*string{} // by database; nil if one of its sessions may be writing

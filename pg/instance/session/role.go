@@ -128,6 +128,7 @@ func (r Role) verifier() (string, error) {
 	return makeVerifier(r.Password, replicationIterations)
 }
 
+// describeOwnSuperuser sets the default role (see OwnSuperuser) and the comment of pg.OwnSuperuser.
 func describeOwnSuperuser(ctx context.Context, conn *pgx.Conn) error {
 	var initial string
 	err := conn.QueryRow(ctx, "SELECT quote_literal("+bootstrapSuperuser+")").Scan(&initial)

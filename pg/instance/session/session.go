@@ -79,6 +79,8 @@ func (c Config) Connect(ctx context.Context) (*pgx.Conn, error) {
 	if c.Role != "" {
 		return c.connectExternal(ctx)
 	}
+	// The cache tries ramd's superuser roles and default databases in turn. roleRejected and databaseRejected are the
+	// SQLSTATEs with which a server rejects either.
 	conn, err := c.LoginCache.Connect(ctx, c.open)
 	if c.OriginalRole == "" || !HasCode(err, roleRejected...) {
 		return conn, err
@@ -87,6 +89,7 @@ func (c Config) Connect(ctx context.Context) (*pgx.Conn, error) {
 	if originalErr != nil {
 		return nil, errors.Join(err, originalErr)
 	}
+	// This permits sessions of that role to stay open.
 	c.LoginCache.rememberExternal(c.OriginalRole)
 	return conn, nil
 }
@@ -104,6 +107,7 @@ func (c Config) connectExternal(ctx context.Context) (conn *pgx.Conn, err error)
 	return conn, err
 }
 
+// openAsPeer opens a session without a password, with the socket credentials of PostgreSQL's system user.
 func (c Config) openAsPeer(ctx context.Context, role, database string) (*pgx.Conn, error) {
 	c.Password = "" // the cluster's password must not be sent to this server
 	config, err := c.ConnConfig(role, database)
@@ -124,6 +128,8 @@ func (c Config) openAsPeer(ctx context.Context, role, database string) (*pgx.Con
 	return pgx.ConnectConfig(ctx, config)
 }
 
+// open opens a session over the Unix socket. It falls back to peer authentication if a role other than pg.OwnSuperuser
+// is rejected, and to TCP if the socket file does not exist.
 func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, error) {
 	config, err := c.ConnConfig(role, database)
 	if err != nil {

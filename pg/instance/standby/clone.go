@@ -12,6 +12,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
+// marker is the directory's version number, which the cluster raises to have the directory replaced.
+
 // dir is a data directory that is being prepared for a standby.
 type dir struct{ *datadir.Dir }
 
@@ -58,6 +61,7 @@ func Clone(ctx context.Context, d *datadir.Dir, o CloneOptions) error {
 }
 
 func (d dir) clone(ctx context.Context, o CloneOptions) error {
+	// done is true if the directory already has the generation.
 	if done, err := d.CheckReplaceable(ctx, o.Generation, o.SystemID); done || err != nil {
 		return err
 	}
@@ -107,6 +111,7 @@ func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, o Clon
 			}
 			return err
 		},
+		// If Flush returns false, Receive flushes each file instead of the whole file systems.
 		Flush: func() (bool, error) {
 			if !systems.PreferSyncfs(o.Files) {
 				return false, nil

@@ -46,6 +46,8 @@ func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 		if err != nil {
 			return err
 		}
+		// The copy of a primary is recorded as rewound for the current term, a number that increases with each change
+		// of primary. Other copies need no such record.
 		term := uint64(0)
 		if found.WasPrimary() {
 			term = o.Term
@@ -91,6 +93,7 @@ func (d dir) endOfWAL(ctx context.Context, control pg.ControlData) (pg.LSN, erro
 	if err := d.WAL.Dump(ctx, d.Path, pg.Switchpoint{Timeline: control.Timeline, LSN: control.Checkpoint}, &dump); err != nil {
 		return 0, err
 	}
+	// To is the start of the last valid record, or zero if there is none.
 	if dump.To < control.Checkpoint {
 		return 0, fmt.Errorf("%w: it lacks the WAL of its latest checkpoint at %s, from which it would have to recover",
 			ErrPreseededUnusable, control.Checkpoint)

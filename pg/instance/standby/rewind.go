@@ -11,6 +11,11 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
+// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
+// marker is the directory's version number, which the cluster raises to have the directory replaced. A term is a number
+// that increases with each change of primary. Rewind.Begin durably records that the directory may be inconsistent
+// (Rewinding), until Rewind.End or cancelRewind.
+
 // RewindOptions are the options of Rewind and UsePreseeded.
 type RewindOptions struct {
 	// Source has the host and port of the primary, and any other libpq option except the password. The role and
@@ -71,6 +76,8 @@ func (d dir) rewind(ctx context.Context, o RewindOptions) error {
 	if err != nil {
 		return err
 	}
+	// pg_rewind replaces this node's certificate, log directory, configuration and marker with those of the primary.
+	// Preserve and End put them back.
 	if err := d.Certificate.Save(files); err != nil {
 		return err
 	}
@@ -123,13 +130,15 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err != nil {
 		return err
 	}
-	// This precedes the recovery, after which a failure would cost a standby its data directory.
+	// Request a checkpoint if the primary has had none since its promotion. This precedes the recovery, after which a
+	// failure would cost a standby its data directory.
 	if err := d.prepareRewindSource(ctx, o); err != nil {
 		return err
 	}
 	if err := d.makeRewindable(ctx, o, source, control, timeline); err != nil {
 		return err
 	}
+	// Keep the segments before the fork open, so that they can be written back if pg_rewind removes them.
 	wal, err := d.openRewindWAL(source.history, fork, control.SegmentSize)
 	if err != nil {
 		return err
@@ -138,7 +147,8 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err := d.Rewind.Begin(o.Generation, o.Term, control.SystemID); err != nil {
 		return fmt.Errorf("record the start of the rewind: %w", err)
 	}
-	d.Step("rewind recorded")
+	d.Step("rewind recorded") // Step is a hook at which tests kill the process
+	// pg_rewind fails on read-only files and on symbolic links.
 	if err := d.Certificate.Remove(files); err != nil {
 		return errors.Join(err, d.cancelRewind(files))
 	}
@@ -245,6 +255,8 @@ func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.
 	if control.InRecovery() {
 		return nil
 	}
+	// checkFollows compares the directory's WAL with the primary's. It returns ErrPreseededUnusable if they differ, or
+	// if the WAL to compare is missing.
 	if err := d.checkFollows(ctx, o, control); !errors.Is(err, ErrPreseededUnusable) {
 		return err // nil for a clone of the primary that was killed during its first start
 	}

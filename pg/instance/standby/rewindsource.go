@@ -80,6 +80,7 @@ func (o RewindOptions) connect(ctx context.Context, major int) (*pgx.Conn, error
 		return strings.HasPrefix(keyword, "keepalives") || keyword == "tcp_user_timeout" || keyword == "gssencmode"
 	})
 	c["password"], c[pg.RequireAuth] = o.Password, pg.SCRAM
+	// Connect tries ramd's superuser roles and default databases in turn.
 	conn, err := new(session.LoginCache).Connect(ctx, func(ctx context.Context, role, database string) (*pgx.Conn, error) {
 		c["user"], c["dbname"] = role, database
 		config, err := session.ParseConninfo(c)

@@ -80,6 +80,7 @@ func (s *SlotSource) Copy(ctx context.Context, name string) (*SlotCopy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the primary's files for logical decoding: %w", err)
 	}
+	// Unsynced clears the mark of sync_replication_slots, with which a standby could neither advance nor drop the slot.
 	c := &SlotCopy{name, state.Unsynced(s.dir.Major), map[string][]byte{}}
 	for _, path := range paths {
 		if c.files[path], err = s.read(ctx, path); err != nil {
@@ -183,7 +184,8 @@ func (s *SlotSource) FetchWAL(ctx context.Context, number uint64, size int64) er
 	return s.dir.User.WriteFile(filepath.Join(wal, name), content)
 }
 
-// UnsyncSlots applies pg.SlotFile.Unsynced to the slots of a stopped server. An adopted server may have such slots.
+// UnsyncSlots clears the mark of sync_replication_slots in the slots of a stopped server, because a standby can neither
+// advance nor drop a slot with that mark. An adopted server may have such slots.
 func UnsyncSlots(d *datadir.Dir) error {
 	if d.Major < pg.FailoverSlotVersion {
 		return nil
@@ -205,7 +207,8 @@ func UnsyncSlots(d *datadir.Dir) error {
 	return err
 }
 
-// RemoveTableSyncSlots removes the slots for which pg.Slot.SyncsTable is true from the directory of a stopped server.
+// RemoveTableSyncSlots removes the slots that subscriptions have created for the initial copy of a table from the
+// directory of a stopped server.
 func RemoveTableSyncSlots(d *datadir.Dir) error {
 	entries, err := d.User.ReadDir(filepath.Join(d.Path, slotsDir))
 	if errors.Is(err, fs.ErrNotExist) {

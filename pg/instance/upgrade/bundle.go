@@ -162,13 +162,16 @@ type packer struct {
 	written []string
 }
 
-// pack creates the bundle from newDir, and flushes that directory. The standbys fetch the bundle meanwhile.
+// pack creates the bundle from newDir, and flushes that directory. The standbys fetch the bundle meanwhile. newDir is
+// the data directory that pg_upgrade has written, and h.dir.Path is still the old one. r.From and r.To are their major
+// versions.
 func (h *Host) pack(ctx context.Context, r record, head header) error {
 	return h.dir.User.Do(func() error {
 		old, err := indexRelations(h.dir.Path, r.From)
 		if err != nil {
 			return err
 		}
+		// The logs of pg_upgrade do not belong in the bundle.
 		if err := os.RemoveAll(filepath.Join(h.newDir(), outputDir)); err != nil {
 			return err
 		}
@@ -177,7 +180,7 @@ func (h *Host) pack(ctx context.Context, r record, head header) error {
 			return err
 		}
 		defer file.Close()
-		h.dir.Step("bundle begun")
+		h.dir.Step("bundle begun") // Step is a hook at which tests kill the process
 		compressed := s2.NewWriter(file)
 		p := packer{
 			root: h.newDir(), old: old, out: tar.NewWriter(compressed), buf: make([]byte, 256<<10), flush: newFlusher(),
@@ -238,6 +241,7 @@ func (p *packer) addDir(dir string, entries []fs.DirEntry) error {
 		var err error
 		switch {
 		case linked[relation], path == controlFile:
+			// The link of the first file stands for this one. The control file is added last, by write.
 		case from != "":
 			linked[relation] = true
 			err = p.out.WriteHeader(&tar.Header{Typeflag: tar.TypeLink, Name: path, Linkname: from})
@@ -314,6 +318,7 @@ func (h *Host) bundleState(attempt uint64) (complete bool, err error) {
 	switch {
 	case err != nil:
 		return false, err
+	// A node whose old directory was set aside is cloned instead of converted.
 	case r.Attempt != attempt || r.Progress == pg.UpgradeSetAside:
 		return false, errors.New("this node has no bundle of the upgrade")
 	case r.Failure != "":

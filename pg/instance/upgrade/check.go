@@ -19,6 +19,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/serverlog"
 )
 
+// A private server is a temporary one that only ramd can reach. A rehearsal (Rehearse) upgrades a schema-only copy of
+// the primary. The drift policy determines whether ramd keeps or reverts manual changes such as ALTER SYSTEM.
+
 // Findings are the results of Check. Each message ends with the action to take.
 type Findings struct {
 	// Problems would make the upgrade fail or lose data. Warnings would not.
@@ -60,9 +63,11 @@ func (h *Host) Check(ctx context.Context, to Target, connect Connector) Findings
 	c := checker{Host: h, to: to}
 	c.add(checkPrograms(h.dir.Binaries, oldPrograms))
 	c.add(checkPrograms(to.Binaries, newPrograms))
+	// The paths that the upgrade creates must not exist yet.
 	c.add(h.checkUnused(to.Binaries.Major))
 	c.checkPaths()
 	c.checkAutoConf()
+	// checkSettings runs the new programs, and would repeat the problems of checkAutoConf.
 	if len(c.Problems) == 0 {
 		c.add(c.checkSettings(ctx))
 	}
@@ -165,6 +170,7 @@ func (c *checker) checkSettings(ctx context.Context) error {
 	if err = errors.Join(err, c.dir.State.Prepare()); err != nil {
 		return err
 	}
+	// These are the target's settings, except one that its minor release may lack.
 	settings := c.supported(c.to)
 	altered, _ := private.Configured(pg.ConfigFiles{Auto: files.Auto}) // the drift check reports a syntax error
 	maps.Copy(settings, altered)
@@ -183,8 +189,10 @@ func (c *checker) checkSettings(ctx context.Context) error {
 			c.problem("PostgreSQL %d rejects the value of %s (%s): %s", c.to.Binaries.Major, name, reason, remedy)
 		}
 	}
+	// After a timeout, each call of rejection has added the same warning.
 	c.Warnings = slices.Compact(c.Warnings)
 	if len(c.Problems) == 0 {
+		// No setting is rejected by itself, so the cause is their combination.
 		c.problem("PostgreSQL %d rejects the parameters (%s): change them in the spec", c.to.Binaries.Major, all)
 	}
 	return nil
@@ -224,6 +232,7 @@ func (c *checker) checkParameter(name, value, command string) {
 	case !exists:
 		c.problem("PostgreSQL %d has no parameter %s: run %s RESET %s", major, name, command, name)
 	case setting.Check(value) != nil && was.Check(value) == nil:
+		// A value that fails the check for the old version too is not a consequence of the upgrade.
 		c.problem("PostgreSQL %d rejects the value of %s (%v): run %s RESET %s",
 			major, name, setting.Check(value), command, name)
 	}
@@ -272,6 +281,8 @@ func columnVersionProblem(to Target) string {
 		"column option %s that it stores: install %s", to.Binaries.Version, pg.ColumnVersionOption, remedy)
 }
 
+// checkDatabase checks that the new installation has the extensions and libraries of one database, and checks its
+// publications. It also updates columnVersions and catalogs. OIDs from 16384 on are those of user-defined objects.
 func (c *checker) checkDatabase(ctx context.Context, database string, conn *pgx.Conn) error {
 	extensions, extensionsErr := column(ctx, conn, "SELECT extname FROM pg_extension ORDER BY 1")
 	for _, name := range extensions {
@@ -408,6 +419,7 @@ func (c *checker) checkCluster(ctx context.Context, conn *pgx.Conn) error {
 				"or add the plugin to the parameter %s", c.to.Binaries.Version, plugins[slot], slot, pg.OutputPluginsSetting)
 		}
 	}
+	// The settings of roles and databases are replicated, so only the primary checks them.
 	if err != nil || isStandby {
 		return err
 	}

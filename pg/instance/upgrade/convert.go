@@ -20,6 +20,11 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
+// The record is the durable state of the upgrade. newDir is where the data directory of the new version is built, and
+// oldDir is where the old one is kept afterwards. The bundle is an archive of the files that pg_upgrade has written,
+// from which the standbys build their directories. The marker is the file in a data directory that names the node to
+// which the directory belongs.
+
 // Convert upgrades the data directory of a primary after RecordStop, and creates the bundle. When it returns nil, the
 // directory of the new version is in place and durable, with the configuration files of the old one. After an error or
 // an interruption, the caller must call Revert.
@@ -37,7 +42,8 @@ func (h *Host) Convert(ctx context.Context, to Target) error {
 }
 
 // convert calls build, which must create newDir and flush it, and then puts that directory in place. build may modify
-// the marker of the new directory.
+// the marker of the new directory. to is the new major version. A failure is recorded with Fail, without a reason if
+// ctx is done.
 func (h *Host) convert(ctx context.Context, to int, build func(record, pg.ControlData, *datadir.Marker) error) error {
 	return h.dir.Change(func() error {
 		r, err := h.read()
@@ -72,6 +78,8 @@ func (h *Host) Fail(reason error) error {
 	return h.write(r)
 }
 
+// buildAndSwap checks that the server is still in the state of RecordStop, calls build, and swaps the directories. It
+// updates r.
 func (h *Host) buildAndSwap(
 	ctx context.Context, r *record, to int, build func(record, pg.ControlData, *datadir.Marker) error,
 ) error {
@@ -90,6 +98,7 @@ func (h *Host) buildAndSwap(
 	if err = errors.Join(err, h.dir.CheckStopped(), h.checkUnused(to)); err != nil {
 		return err
 	}
+	// Record this before the first change, so that an interrupted conversion is reverted.
 	r.Progress, r.To = pg.UpgradeIncomplete, to
 	if err := h.write(*r); err != nil {
 		return err
@@ -98,11 +107,12 @@ func (h *Host) buildAndSwap(
 	if err := build(*r, old, &marker); err != nil {
 		return err
 	}
+	// The digest reveals later whether a server has run on the new directory, after which Revert is impossible.
 	r.Control, err = h.controlDigest(h.newDir())
 	if err != nil {
 		return err
 	}
-	h.dir.Step("upgraded directory built")
+	h.dir.Step("upgraded directory built") // Step is a hook at which tests kill the process
 	return h.dir.Staging.Install(h.newDir(), marker, files, h.swap)
 }
 
@@ -161,12 +171,14 @@ func (h *Host) runUpgrade(ctx context.Context, to Target) error {
 		if err := h.recheck(ctx, to, connect); err != nil {
 			return err
 		}
+		// Run initdb for newDir, unless that was done while the server was running.
 		return h.ensurePrepared(ctx, to, connect)
 	})
 	if err != nil {
 		return err
 	}
 	p, _ := h.readPrepared(ctx, to)
+	// pg_upgrade and its servers inherit the lock, by which a later call detects any that survive.
 	lock, err := h.lock(ctx)
 	if err != nil {
 		return err
@@ -174,6 +186,7 @@ func (h *Host) runUpgrade(ctx context.Context, to Target) error {
 	defer lock.Close()
 	oldOptions, oldErr := h.serverOptions(h.dir.Major, settings)
 	newOptions, newErr := h.serverOptions(to.Binaries.Major, private.ForUpgrade(h.supported(to)))
+	// forgetPrepared keeps newDir from being used by a second pg_upgrade.
 	if err := errors.Join(oldErr, newErr, h.forgetPrepared()); err != nil {
 		return err
 	}

@@ -108,6 +108,7 @@ func (c *copier) copyFiles(ctx context.Context, major int) error {
 			return err
 		}
 	}
+	// walk descends only into the entries that the function returns.
 	err := walk(c.from, ".", major, func(dir string, entries []fs.DirEntry) ([]fs.DirEntry, error) {
 		entries = only(entries, func(name string) bool {
 			if temporaryFile.MatchString(name) {
@@ -141,6 +142,7 @@ func (c *copier) copyFiles(ctx context.Context, major int) error {
 // holes becomes a sparse file of the same size.
 func (c *copier) copyEntry(dir string, entry fs.DirEntry) error {
 	path := filepath.Join(dir, entry.Name())
+	// relation is the file number without fork and segment. It is empty for an initialization fork and for other files.
 	switch relation := linkedFork(entry.Name()); {
 	case entry.IsDir():
 		return os.Mkdir(filepath.Join(c.to, path), 0o700)

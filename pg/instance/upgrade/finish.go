@@ -36,6 +36,7 @@ func Finish(
 	if err != nil {
 		return failed, err
 	}
+	// Low statistics targets give the planner rough statistics quickly.
 	for _, target := range []string{"1", "10"} {
 		err := inDatabases(ctx, connect, func(database string, conn *pgx.Conn) error {
 			if hasStatistics[database] {

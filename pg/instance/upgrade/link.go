@@ -19,6 +19,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
+// The bundle is a tar archive of the primary's new data directory. In place of the data of each relation that
+// pg_upgrade has linked, it has a hard link to the relation's path in the old directory. newDir is where the new
+// directory is built.
+
 // LinkOptions are the arguments of Link.
 type LinkOptions struct {
 	// To is the new version. Its settings are not used.
@@ -53,12 +57,15 @@ func (h *Host) Link(ctx context.Context, o LinkOptions) error {
 		if err := h.dir.User.Do(func() error { return h.unpack(bundle, want) }); err != nil {
 			return err
 		}
+		// The new control file may need the pg_controldata of the new version.
 		config := h.dir.Config
 		config.Runner = h.programs(o.To)
 		control, err := datadir.New(config).Control.ReadIn(ctx, h.newDir())
 		if err == nil && o.SystemID != 0 && control.SystemID != o.SystemID {
 			return datadir.WrongSystem("the bundle", control.SystemID, o.SystemID)
 		}
+		// Until its first start the directory has the primary's control file. LinkedAt identifies it as that of a
+		// standby.
 		marker.LinkedAt = control.Checkpoint
 		return err
 	})
@@ -169,6 +176,7 @@ func (u *unpacker) linkTablespace(path string) error {
 	if err != nil {
 		return err
 	}
+	// An absolute target is kept as it is. A relative one would not be valid from the new directory.
 	if target, _ := os.Readlink(filepath.Join(u.old, path)); filepath.IsAbs(target) {
 		location = target
 	}

@@ -16,6 +16,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
+// newDir is where the data directory of the new version is built, inside workDir. The record, which read returns, is
+// the durable state of the upgrade. Its Progress is empty until the server has stopped for the upgrade.
+
 // preparedFile exists only while newDir has been initialized and not yet used by pg_upgrade.
 const preparedFile = "prepared.json"
 
@@ -101,9 +104,11 @@ func (h *Host) ensurePrepared(ctx context.Context, to Target, connect Connector)
 	switch {
 	case p.Basis.Checksums:
 		args = append(args, "--data-checksums")
+	// From version 18 on, initdb enables checksums by default.
 	case to.Binaries.Major >= 18:
 		args = append(args, "--no-data-checksums")
 	}
+	// A rehearsal upgrades a disposable copy.
 	if h.isRehearsal() {
 		args = append(args, "--no-sync")
 	}
@@ -147,7 +152,7 @@ func (h *Host) removeWorkDir() error {
 	if err != nil {
 		return err
 	}
-	h.dir.Step("upgrade files removed")
+	h.dir.Step("upgrade files removed") // Step is a hook at which tests kill the process
 	if err := as.RemoveAll(h.workDir()); err != nil {
 		return err
 	}

@@ -28,11 +28,13 @@ GROUP BY 1`
 
 // checkPublications finds the published tables in which the new version would reject every UPDATE and DELETE.
 func (c *checker) checkPublications(ctx context.Context, database string, conn *pgx.Conn) error {
+	// Only an upgrade across the version that introduced this restriction is affected.
 	if c.dir.Major >= spec.GeneratedColumnsVersion || c.to.Binaries.Major < spec.GeneratedColumnsVersion {
 		return nil
 	}
 	tables, err := pairs(ctx, conn, generatedIdentitiesQuery)
 	for _, name := range slices.Sorted(maps.Keys(tables)) {
+		// The spec for the new version avoids the error, but changes what the subscribers receive.
 		if c.to.publishesGeneratedColumns(database, name) {
 			c.Warnings = append(c.Warnings, fmt.Sprintf("publication %s in database %s begins to publish generated columns, "+
 				"such as those of %s: make them ordinary columns on its subscribers after the upgrade", name, database, tables[name]))

@@ -74,6 +74,7 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 		return Rehearsal{}, fmt.Errorf("start the copy of the schema: %w", err)
 	}
 	progress("running pg_upgrade on the copy of the schema")
+	// The number of the attempt is arbitrary, because no standby uses the result.
 	if err := clone.RecordStop(ctx, 1); err != nil {
 		return Rehearsal{}, err
 	}
@@ -81,6 +82,7 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 		return Rehearsal{}, err
 	}
 	configure := func() (map[string]string, error) { return h.configureAsReal(clone, to) }
+	// Without further arguments, the server starts normally instead of in binary upgrade mode.
 	err = clone.runServer(ctx, clone.programs(to), nil, configure, func(connect Connector) (err error) {
 		r.Pause = time.Since(stopping) + time.Since(clone.upgraded)
 		after, err = readEnvironment(ctx, connect, to.Binaries.Major)
@@ -119,6 +121,7 @@ func (h *Host) configureAsReal(clone *Host, to Target) (map[string]string, error
 	if err != nil {
 		return nil, err
 	}
+	// The options of a temporary server turn ssl off, but the rehearsal must load the certificate.
 	delete(options, "ssl")
 	options["external_pid_file"], options["log_destination"] = "", "stderr"
 	// The copy lacks the files that a line includes with @.
@@ -137,6 +140,7 @@ func (h *Host) createCopy(ctx context.Context, connect Connector, clone *Host) (
 	if err := h.copySchema(ctx, connect, clone.dir.Path); err != nil {
 		return nil, err
 	}
+	// The file is written first, so that it lacks the two settings below, which only the recovery needs.
 	err = clone.dir.Conf.Write(pg.ConfigFiles{Managed: pg.RenderConf("written by ramd for a rehearsal", settings)})
 	// Without wal_log_hints, some WAL records modify a page without including its image, and the copy lacks that page.
 	settings["ignore_invalid_pages"], settings["fsync"] = "on", "off"

@@ -12,6 +12,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
+// The record is the durable state of the upgrade. Its Progress is empty if there is none. From and To are the major
+// versions, and To is zero until the conversion begins. A conversion builds newDir, disables the old control file by
+// renaming it, moves the old directory to oldDir, and moves newDir into its place.
+
 // ErrStarted is returned by Revert if a server has run on the new data directory.
 var ErrStarted = errors.New("the old data directory is unusable, because a server of the new version has modified its files")
 
@@ -49,6 +53,8 @@ func (h *Host) Revert(ctx context.Context) error {
 func (h *Host) revert(ctx context.Context, r record) error {
 	as, path := h.dir.User, h.dir.Path
 	r.Progress = pg.UpgradeIncomplete
+	// Either both renames of the conversion have happened, or only the first, which leaves no directory at path, or
+	// neither. In the first case, the record must show an incomplete upgrade before the directories are swapped back.
 	if datadir.VersionOf(as, path) == r.To {
 		files, err := h.dir.Conf.Read()
 		if err = errors.Join(err, h.write(r)); err != nil {
@@ -67,7 +73,7 @@ func (h *Host) revert(ctx context.Context, r record) error {
 			return err
 		}
 	}
-	h.dir.Step("old version in place")
+	h.dir.Step("old version in place") // Step is a hook at which tests kill the process
 	// A killed server does not remove its shared memory.
 	if err := guard.KillLeftovers(ctx, h.newDir()); err != nil {
 		return err
@@ -97,12 +103,14 @@ func (h *Host) removeTablespaces(dir string, major int) error {
 	return err
 }
 
-// removeWAL removes the WAL of a data directory if it is on another disk.
+// removeWAL removes the WAL of a data directory if it is on another disk. It keeps a WAL directory that the node's
+// current data directory uses too.
 func (h *Host) removeWAL(dir string) error {
 	wal := datadir.LinkedWAL(h.dir.User, dir)
 	if wal == "" || wal == datadir.LinkedWAL(h.dir.User, h.dir.Path) {
 		return nil
 	}
+	// Version 0 matches the files of no tablespace, so only WAL is removed.
 	return h.dir.Tablespaces.Remove(wal, 0)
 }
 
@@ -110,6 +118,7 @@ func (h *Host) removeWAL(dir string) error {
 // CleanUp removes that directory. SetAside returns datadir.ErrRunning if a server is running.
 func (h *Host) SetAside(attempt uint64) error {
 	return h.dir.Change(func() error {
+		// SaveLayout saves the certificate and the location of the WAL for the clone.
 		if err := errors.Join(h.dir.CheckStopped(), h.dir.Staging.SaveLayout()); err != nil {
 			return err
 		}

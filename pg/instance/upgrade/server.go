@@ -59,8 +59,9 @@ func (h *Host) oldSettings() (map[string]string, error) {
 	return kept, err
 }
 
-// serverOptions writes the configuration of a private server, and returns the settings for its command line, which
-// take precedence over postgresql.auto.conf.
+// serverOptions writes the configuration of a private server, and returns the settings for its command line, which take
+// precedence over postgresql.auto.conf. The empty archive_command makes a server with archive_mode keep its segments
+// without archiving them.
 func (h *Host) serverOptions(major int, settings map[string]string) (map[string]string, error) {
 	options, err := private.WriteConfig(h.dir.User, h.work(fmt.Sprintf("private-%d.conf", major)), settings)
 	if err != nil {
@@ -106,6 +107,7 @@ func (h *Host) lock(ctx context.Context) (*os.File, error) {
 		return nil, err
 	}
 	for deadline := time.Now().Add(shutdownTimeout); ; {
+		// A timeout of zero makes one attempt.
 		if err = flock.Lock(file, 0); !errors.Is(err, flock.ErrLocked) {
 			break
 		}

@@ -28,6 +28,7 @@ func Config(c pg.Conninfo, password string) (*pgconn.Config, error) {
 	maps.DeleteFunc(all, func(keyword, _ string) bool {
 		return strings.HasPrefix(keyword, "keepalives") || keyword == "gssencmode"
 	})
+	// The placeholder keeps pgconn from using PGPASSWORD or a password file. The real password is set below.
 	all["password"], all["replication"] = "unset", "yes"
 	config, err := pgconn.ParseConfig(all.String())
 	if err != nil {

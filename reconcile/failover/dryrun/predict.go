@@ -15,7 +15,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// predict runs the logic of ChoosePrimary on the nodes that could promise now.
+// predict fills in the preview with the choice that failover.ChoosePrimary would make if every node that can disconnect
+// from the primary (promise) did so now. It rejects the request if no other node would be chosen, or if the chosen one
+// fails a check.
 func (p *previewer) predict() {
 	in := failover.Expect(p.rec, p.obs, p.Kind, p.target, p.acceptLoss)
 	expected := failover.Predict(in)
@@ -26,6 +28,7 @@ func (p *previewer) predict() {
 	p.describeNodes(in, decision)
 	switch previous := decision.PromoteDiverged; {
 	case previous != "":
+		// A former primary would continue with its own data, on a new timeline.
 		p.To = previous
 		p.Loss = &Loss{
 			Unknown: true,
@@ -47,6 +50,7 @@ func (p *previewer) predict() {
 		p.Rejections.Add(state.CodeNoCandidate, "the %s could not complete now: %s%s", p.Kind, reason, p.ifLossAccepted())
 		return
 	case chosen == p.Primary && expected.Avoided != "" && p.Kind == state.KindSwitchover:
+		// The primary would stay only because the best standby is unfit, so the rejection names that standby.
 		p.checkFitness(expected.Avoided)
 		return
 	case chosen == p.Primary:
@@ -55,6 +59,7 @@ func (p *previewer) predict() {
 			chosen, cmp.Or(expected.MissingPromises, decision.Reason)) // the latter may assume that it has stopped
 		return
 	case p.Site != "" && chosen != p.target:
+		// Another node may be outside the requested site, so a warning does not suffice.
 		p.Rejections.Add(state.CodeTargetIneligible, "node %s would be chosen instead of node %s: %s; see ramctrl status",
 			chosen, p.target, noteOf(decision, p.target))
 		return
@@ -108,6 +113,7 @@ func (p *previewer) ifLossAccepted() string {
 	if p.acceptLoss || p.Kind == state.KindSwitchover {
 		return ""
 	}
+	// OldPrimaryStopped is assumed too, so that the preview shows the loss instead of rejecting the request.
 	other := PreviewOf(p.rec, p.obs, p.Kind, p.target, failover.Consent{Loss: true, OldPrimaryStopped: true})
 	if other.Rejected() || other.Loss == nil {
 		return ""
@@ -122,7 +128,7 @@ func (p *previewer) deductArchive() {
 	}
 }
 
-// possibleLoss quantifies the possible data loss of a decision in bytes.
+// possibleLoss quantifies the possible data loss of a decision in bytes. It returns nil if nothing can be lost.
 func (p *previewer) possibleLoss(in state.FailoverInput, decision failover.Prediction) *Loss {
 	if decision.PossibleLoss == "" {
 		return nil

@@ -128,7 +128,8 @@ func (p *previewer) checkCluster() {
 	}
 }
 
-// checkKind checks whether the state of the cluster permits the requested kind of change.
+// checkKind checks whether the state of the cluster permits the requested kind of change. It also warns of storage
+// faults on the standbys, of role settings under which a failover can lose commits, and of a run in progress.
 func (p *previewer) checkKind() {
 	current := p.rec.Failover
 	primary := p.obs.Nodes[p.Primary]

@@ -28,6 +28,8 @@ func AwaitsReconnect(rec *state.Record, obs state.Observed) bool {
 			continue
 		}
 		view := obs.Nodes[n.Name]
+		// A standby whose replication an operator has stopped (StopReceiver) will not reconnect. Nor is one awaited
+		// that has already been disconnected for ReconnectTimeout.
 		mayConnect := view.Running() && view.Report.Problem == nil && !rec.Assignments[n.Name].StopReceiver
 		reconnecting := mayConnect && view.NotSentWALFor < ReconnectTimeout && !failover.Replicates(rec, obs, n.Name)
 		if restartPending(rec, obs, n.Name) || reconnecting {

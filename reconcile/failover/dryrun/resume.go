@@ -30,8 +30,10 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 	needsChoice := len(promoted) > 0 && rec.Pause != nil
 	switch {
 	case lacksConfirmation && oldPrimaryStopped:
+		// The failover to this node has begun, and now gets the confirmation that the old primary has stopped.
 		return &state.SetPause{Failover: failover.BeginRequested(rec, state.KindFailover, keep, consent)}, nil
 	case keep == "" && !needsChoice, keepsPrimary, keepsTarget:
+		// The zero SetPause only ends the pause.
 		return &state.SetPause{}, nil
 	case keep == "":
 		return nil, errors.New(describeChoices(obs, primary, promoted))
@@ -40,6 +42,7 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 	case obs.Nodes[keep].Report.ManualPromotion == nil:
 		return nil, fmt.Errorf("node %s is not the primary, and has no commits from a manual promotion: see ramctrl status", keep)
 	}
+	// A paused cluster admits no failover, so it is previewed as if the pause had ended.
 	resumed := *rec
 	resumed.Pause = nil
 	p := PreviewOf(&resumed, obs, state.KindFailover, keep, consent)
@@ -54,6 +57,7 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 func manuallyPromoted(rec *state.Record, obs state.Observed) (names []string) {
 	for _, n := range rec.DataNodes() {
 		r := obs.Nodes[n.Name].Report
+		// A reinit discards the commits. Once it is assigned, the data directory has a lower generation than required.
 		replaced := rec.Requests[n.Name].Reinit || r.Data.Generation < rec.Assignments[n.Name].Data.Generation
 		if r.ManualPromotion != nil && !replaced {
 			names = append(names, n.Name)

@@ -23,6 +23,7 @@ func PreviewTakeover(rec *state.Record, obs state.Observed, site, founder string
 		Format: PreviewFormat, Kind: state.KindFailover, Term: rec.Term, Primary: liveness.MonitoredNode(rec), Site: site,
 		Nodes: []PreviewNode{}, Rejections: state.Reasons{}, Warnings: []string{},
 	}}
+	// A takeover ends a pause and an unfinished restore, so the checks use the state without them.
 	if rec.Pause != nil {
 		resumed := *rec
 		resumed.Pause = nil
@@ -138,6 +139,7 @@ func (p *previewer) takeoverBlocker(n spec.Node) string {
 	case p.rec.Assignments[n.Name].HasUnverifiedTimeline(view.Report.Server):
 		return failover.UnverifiedTimeline
 	case !p.isLatestPrimary(n.Name) && failover.WillNeedRewind(p.rec, view):
+		// The latest primary is exempt, because it continues with its own WAL on a new timeline.
 		return "it is a previous primary and must be rewound first"
 	}
 	return ""
@@ -161,6 +163,8 @@ func (p *previewer) awaitsSwap(node string) bool {
 	return assigned.Source.Kind == state.FromStaged && p.obs.Nodes[node].Report.Data.Generation < assigned.Generation
 }
 
+// predictTakeover chooses the site's next primary: the latest primary if it is there, and otherwise the node with the
+// most WAL, then the highest priority. Lags refer to the primary's last position in the cluster state.
 func (p *previewer) predictTakeover() {
 	nodes := slices.DeleteFunc(p.rec.Spec.SiteNodes(p.Site), func(n spec.Node) bool { return !n.HasData() })
 	eligible := slices.DeleteFunc(slices.Clone(nodes), func(n spec.Node) bool { return p.takeoverBlocker(n) != "" })

@@ -46,6 +46,8 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 	view := obs.Nodes[name]
 	assigned := rec.Assignments[name]
 	report := view.Report
+	// received: the agent holds its latest assignment. current: its observation began under that assignment. idle: it
+	// has also begun no action since.
 	received := view.HasReceived(assigned)
 	current := view.Freshness(assigned) == state.Current
 	idle := view.Idle(assigned)
@@ -56,6 +58,7 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 	starting := received && !restarting && runsStartAction
 	unreadable := current && report.Data.State == pg.DirUnknown
 	unreadableStandby := unreadable && report.Server.Recovery
+	// While KillingOrphans is set, the postmaster has exited and only its children remain.
 	exited := stopped || report.Server.KillingOrphans
 	slowStart := starting && report.Activity.For >= limits.Lease.Std()
 	crash := crashFailure(rec, obs)
@@ -68,6 +71,7 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 	case idle && stopped && unreadable:
 		return fmt.Sprintf("PostgreSQL on node %s has stopped, and its data directory cannot be read", name), true
 	case idle && stopped && rec.PredatesRestore(report.Data):
+		// It is not reported as dead, because a dead primary with a data directory may be restarted.
 		return fmt.Sprintf("node %s cannot start: %s", name, state.DataPredateRestore), false
 	case received && report.UnknownFor >= limits.Lease.Std():
 		return fmt.Sprintf("the state of PostgreSQL on node %s has been unknown for %s", name, limits.Lease), false

@@ -86,6 +86,7 @@ func CampaignDelayOf(voters []string, own, leader string, detect time.Duration) 
 	if own == leader || !slices.Contains(voters, own) {
 		return CampaignDelay{}, false
 	}
+	// The voters other than the leader take turns in the order of their names, one slot apart.
 	slot := detect / 6
 	delay := CampaignDelay{First: detect / 2, Retry: time.Duration(len(voters)-1) * slot}
 	for _, v := range voters {

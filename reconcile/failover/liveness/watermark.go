@@ -8,6 +8,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// The watermark records in the cluster state how far the primary has flushed its WAL, and how far enough standbys have
+// confirmed it. It reveals a host whose disks have returned to an earlier state.
+
 // WatermarkInterval is the time between two watermarks of a primary that writes WAL.
 const WatermarkInterval = 5 * time.Second
 
@@ -62,6 +65,8 @@ func confirmedLSN(rec *state.Record, primary pg.Server) pg.LSN {
 			replayed = append(replayed, primary.Senders[i].ReplayLSN)
 		}
 	}
+	// While the sync set changes (it is not Settled), the current set does not determine which commits are
+	// acknowledged.
 	k := sync.Current.K
 	if !sync.Settled() || k == 0 || len(replayed) < k {
 		return 0

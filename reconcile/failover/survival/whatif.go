@@ -104,6 +104,7 @@ func healthyCluster(t spec.Topology, primary string) scenario {
 	return s
 }
 
+// observedCluster returns the cluster as the leader sees it. Each standby's position is derived from the primary's.
 func observedCluster(rec *state.Record, obs state.Observed) scenario {
 	s := scenario{rec: rec, in: inputIfLost(rec, obs), ready: readiness.Of(rec, obs)}
 	for _, m := range obs.Raft {
@@ -125,6 +126,7 @@ func observedCluster(rec *state.Record, obs state.Observed) scenario {
 			s.lagging = append(s.lagging, n.Node)
 			s.in.Nodes[i].LSN = primary.LSN - pg.LSN(state.Lag(n.Node, view.Report.Server, primary))
 		case state.Synchronous(rec.Sync.All()):
+			// With synchronous replication, a standby that keeps up is assumed to have every commit.
 			s.in.Nodes[i].LSN = primary.LSN
 		default:
 			s.in.Nodes[i].LSN = primary.LSN - pg.LSN(state.Lag(n.Node, view.Report.Server, primary))
@@ -135,6 +137,8 @@ func observedCluster(rec *state.Record, obs state.Observed) scenario {
 
 // inputIfLost returns the input that ChoosePrimary will have if the primary's host is lost now.
 func inputIfLost(rec *state.Record, obs state.Observed) state.FailoverInput {
+	// The failover has no target and no accepted data loss. Expect assumes that a reachable agent stops the old
+	// primary, which a lost host cannot confirm.
 	in := failover.Expect(rec, obs, state.KindFailover, "", false)
 	in.OldPrimary.Reachable = false
 	in.OldPrimary.Dead = false
@@ -215,6 +219,8 @@ func (s scenario) commitsOn(primary string) Commits {
 		works[n.Node] = n.Promised && !s.rec.ReplicationSuspended(n.Node) && s.ready.Can(n.Node, readiness.Confirm)
 	}
 	streams := func(name string) bool { return works[name] && !slices.Contains(s.disconnected, name) }
+	// set is the sync set that the streaming nodes permit. If its usual members are too few, it has stand-ins, such as
+	// standbys in the primary's zone.
 	set, enough := failover.SyncSetAmong(topology, primary, streams)
 	ifConnected, _ := failover.SyncSetAmong(topology, primary, func(name string) bool { return works[name] })
 	switch {

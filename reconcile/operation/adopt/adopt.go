@@ -50,6 +50,8 @@ func newPlanner(in operation.Input) *planner {
 
 const adopted = "ram manages the servers"
 
+// next plans the adoption. Its phase follows from the cluster state: the standbys are adopted until the primary role
+// has been granted, and the system identifier is recorded last.
 func next(in operation.Input) operation.Result {
 	p := newPlanner(in)
 	switch existing := Existing(in.Record, in.Spec); {
@@ -83,7 +85,8 @@ func Pending(rec *state.Record, desired *spec.Cluster) bool {
 	return rec.SystemID == 0 && state.ExistingData(desired) != nil
 }
 
-// Existing returns the spec's description of the existing servers, or nil unless the adoption is Pending.
+// Existing returns the spec's description of the existing servers, or nil unless the adoption is Pending. Its Run
+// identifies the latest apply, so that applying a spec again retries an adoption that has failed.
 func Existing(rec *state.Record, desired *spec.Cluster) *state.Adoption {
 	if !Pending(rec, desired) {
 		return nil
@@ -129,6 +132,7 @@ func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other str
 		case isPrimaryOf(existing, view.Report.Data):
 			return n.Name, true
 		case !view.Reachable && !obs.Nodes[node].Running():
+			// The unreachable node may have been promoted. That matters only if the server on node has yet to start.
 			other = n.Name
 		}
 	}

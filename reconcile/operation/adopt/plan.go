@@ -15,9 +15,16 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// p.Primary is the node with the existing primary, and Record.Primary is set once ram has granted it that role. A node
+// whose assignment has an empty Role has not begun its adoption. Raising Data.Generation above the reported one makes
+// the agent take over the data directory. A server that ram has started runs under a guard process (Guarded).
+
+// planAdoption adds the steps that remain, or the blocker that prevents them. Once the primary has its assignment, no
+// further standby is adopted before it.
 func (p *planner) planAdoption(existing state.Adoption) {
 	if reason := p.blocker(existing); reason != "" {
-		// Only an operator's plan has host checks. It is rejected only if no missing report could remove the reason.
+		// Only the plan of a spec that awaits acceptance has host checks. It is rejected only if no missing report
+		// could remove the reason.
 		rejected := p.Observed.HostChecks != nil && p.unreported() == ""
 		p.Blocked = append(p.Blocked, operation.Blocker{Node: p.Primary.Name, Reason: reason, Rejected: rejected})
 		return
@@ -41,6 +48,7 @@ func (p *planner) planAdoption(existing state.Adoption) {
 func (p *planner) blocker(existing state.Adoption) string {
 	primary := p.Primary
 	if _, stays := p.Spec.Node(p.Record.Primary); !stays && !p.isExistingPrimary(primary) {
+		// No primary has been chosen, or it was removed from the spec, and no node has reported one.
 		if missing := p.unreported(); missing != "" {
 			return fmt.Sprintf("ramd on node %s has not yet reported whether it has the primary of the existing "+
 				"cluster: check that it runs", missing)
@@ -69,6 +77,7 @@ func (p *planner) blocker(existing state.Adoption) string {
 			primary.Name)
 	}
 	if p.Record.Assignments[primary.Name].Role() == "" {
+		// These checks apply only until the adoption of the primary has begun.
 		return cmp.Or(p.NoRoomForSlots(), p.delayedStandby())
 	}
 	return ""
@@ -120,6 +129,7 @@ func (p *planner) planStandby(n spec.Node, existing state.Adoption, before []str
 	target.Settings = p.withPrimarysMinimums(n, target.Settings)
 	existing.KeepUpstreamTerm = target.Term // ram's role and slots exist only on an adopted primary
 	if current.Adoption() != nil {
+		// The server may no longer show the slot that it used before its adoption.
 		existing.PreviousSlot = current.Adoption().PreviousSlot
 	} else {
 		existing.PreviousSlot = slotOf(view.Report.Server)
@@ -130,6 +140,7 @@ func (p *planner) planStandby(n spec.Node, existing state.Adoption, before []str
 	target.Settings["wal_retrieve_retry_interval"] = "100ms"
 	switch {
 	case !p.isMember(n.Name):
+		// The step comes after the join.
 	case !view.Reachable:
 		step.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
 	case current.Role() == "":
@@ -199,9 +210,11 @@ func (p *planner) planPrimary(existing state.Adoption, before []string) {
 	step.Details = append(p.explainMethod(existing.SwitchoverTo), step.Details...)
 	switch {
 	case !p.isMember(name):
+		// The step comes after the join.
 	case !view.Reachable:
 		step.WaitingFor = fmt.Sprintf("ramd on node %s to respond", name)
 	case current.Role() == state.RolePrimary:
+		// Its adoption has begun, and no longer waits for other steps.
 		step.After = nil
 		step.Change = p.continueAdoption(view, current, target)
 	case p.unreported() != "":
@@ -363,7 +376,8 @@ func describe(c *spec.Cluster, obs state.Observed, a state.Assignment) ([]string
 }
 
 // warnOfOtherStandbys warns, before an adoption, of standbys that are not in the spec. Other WAL receivers, such as
-// pg_receivewal, cannot be distinguished from them.
+// pg_receivewal, cannot be distinguished from them. Each standby of the spec whose application name is unknown is
+// assumed to account for one unmatched receiver.
 func (p *planner) warnOfOtherStandbys() {
 	var standbys []string // by their names in pg_stat_replication
 	unnamed := 0
@@ -461,6 +475,7 @@ func EndsArchiving(desired *spec.Cluster, rec *state.Record, obs state.Observed,
 		return "this spec would stop the current archive_command and leave a gap in the archive that it writes: add it " +
 			"to parameters, and it receives the WAL after ram's repository; or set archive_command = \"\" to stop it"
 	}
+	// Without an archive block, the spec must either turn archiving off explicitly or have its own archiver.
 	known, _ := pg.LookupSetting("archive_mode", desired.Postgres.Version)
 	if known.Normalize(desired.Parameter(n, "archive_mode")) == "off" || hasExternalArchiver(desired, n) {
 		return ""

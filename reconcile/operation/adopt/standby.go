@@ -16,7 +16,8 @@ import (
 // Remaining returns the origin for the next assignment of a node. The current assignment must have an Adoption. A
 // standby switches to ram's role and slot once hasSlot is set and it can replicate from that slot. On the primary, the
 // first sync set replaces Adoption.SyncStandbys. Adoption.PreviousSlot is cleared once that slot is gone, so that its
-// name can be used again.
+// name can be used again. hasSlot means that the primary has ram's slot for the node. A KeepUpstreamTerm of zero ends
+// the use of the original primary_conninfo.
 func Remaining(in operation.Input, n spec.Node, current state.Assignment, hasSlot bool) state.DataOrigin {
 	p := newPlanner(in)
 	next := *current.Adoption()
@@ -68,7 +69,7 @@ func (p *planner) catchesUpInCascade(name string) bool {
 }
 
 // PreviousSlots returns the slots on a node that standbys used before their adoption and no longer need. Such slots
-// exist on the node that was the primary before the adoption.
+// exist on the node that was the primary before the adoption. On a standby, a slot that is still active is omitted.
 func PreviousSlots(desired *spec.Cluster, rec *state.Record, obs state.Observed, primary, node string) (names []string) {
 	for _, n := range desired.Nodes {
 		adoption := rec.Assignments[n.Name].Adoption()
@@ -97,6 +98,7 @@ func IsExternalStandby(desired *spec.Cluster, rec *state.Record, obs state.Obser
 	streams := server.State == pg.ServerRunning && server.Recovery && server.Receiver.Streaming()
 	replicates := streams && server.Receiver.Timeline == primary.Timeline
 	if !isCopy || !replicates || server.Guarded || state.ExistingData(desired) == nil {
+		// ram has started a guarded server itself, and adopts others only with bootstrap.existing.
 		return false
 	}
 	for _, a := range rec.Assignments {
@@ -133,6 +135,8 @@ func Late(in operation.Input, a state.Assignment) (operation.Step, state.Assignm
 	a.Data.State = state.DataCatchingUp // until it runs as assigned
 	a.Data.Origin = in.Record.Assignments[a.Node].Data.Origin
 	if a.Adoption() == nil {
+		// This is its first assignment. A higher generation makes the agent take over the directory, and one below
+		// MinGeneration would count as data from before a restore.
 		existing := state.ExistingData(in.Spec)
 		existing.PreviousSlot = r.Server.Receiver.Slot
 		a.Data.Origin = existing.Origin()

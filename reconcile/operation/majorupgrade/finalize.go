@@ -12,6 +12,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// The fallback is the standby that stays on the old version during the phase trial, so that the upgrade can be rolled
+// back. Finalizing upgrades it too. A system is the cluster on one major version. A standby is upgraded by linking its
+// own data files to the primary's new catalogs.
+
 // standbyWaitLimit is how long commits may wait for a lost standby before the fallback replaces it.
 const standbyWaitLimit = 30 * time.Second
 
@@ -34,6 +38,7 @@ func (p *planner) planTrial() {
 			pending = true
 		}
 	}
+	// The primary reports the attempt for which it has updated the extensions and the planner statistics.
 	analyzed := p.Observed.Nodes[p.Record.Primary].Report.UpgradeAnalyzed == p.upgrade.Attempt
 	if !analyzed {
 		p.Add(p.statisticsStep())
@@ -44,6 +49,7 @@ func (p *planner) planTrial() {
 	}
 	switch {
 	case unfinished != "" && unfinished != p.Operation.Warning:
+		// Record the warning without leaving the phase.
 		p.Change = p.enter(p.Operation.Phase)
 		p.Change.Operation.Warning = unfinished
 	case p.In(trial) && p.finalizeReason() != "":
@@ -90,6 +96,7 @@ func (p *planner) planLateStandby(n spec.Node) {
 		step.Reason = "it is cloned instead: " + p.conversionFailure(n.Name)
 		next = p.standbyOf(p.Record.Assignments[p.Record.Primary], n)
 	}
+	// A zero serial means that no case has chosen a new assignment.
 	if next.Serial != 0 {
 		step.Change = &state.StateChange{Operation: p.Enter(p.Operation.Phase)}
 		assign(step.Change, next)
@@ -114,6 +121,7 @@ func (p *planner) finalizeReason() string {
 	if d := p.Record.Decisions; len(d) > 0 && p.Observed.Now.Sub(d[len(d)-1].At) < standbyWaitLimit {
 		return ""
 	}
+	// Availability takes priority over the rollback: if commits lack standbys, the fallback must become one.
 	replicating := 0
 	witnesses := slices.DeleteFunc(slices.Clone(p.Spec.Nodes), func(n spec.Node) bool { return !n.IsWALWitness() })
 	for _, n := range slices.Concat(p.standbys(), witnesses) {
@@ -149,7 +157,7 @@ func Finalize(rec *state.Record, by string) (state.StateChange, error) {
 }
 
 // inTrial returns a planner for an operator's request to finalize or roll back. It returns an error if no upgrade is in
-// the trial phase, or if operation.CheckStart fails.
+// the trial phase, or if operation.CheckStart fails. The planner must not be used if there is an error.
 func inTrial(rec *state.Record, obs state.Observed) (*planner, error) {
 	switch op := rec.ActiveOperation(Name); {
 	case op == nil:
@@ -170,6 +178,7 @@ func inTrial(rec *state.Record, obs state.Observed) (*planner, error) {
 // planCleanUp ends the upgrade when no node has files of the old system.
 func (p *planner) planCleanUp() {
 	if p.allServe() && !p.hasLeftovers() {
+		// The empty SetUpgrade removes the upgrade from the cluster state.
 		p.Change = &state.StateChange{Operation: p.Finish(state.OutcomeDone, ""), Upgrade: &state.SetUpgrade{}}
 	}
 }

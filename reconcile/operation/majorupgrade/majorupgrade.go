@@ -118,6 +118,7 @@ func newPlanner(in operation.Input) *planner {
 	return &planner{Input: in, upgrade: *in.Record.UpgradeFor(in.Written), params: operation.Params[Params](in.Operation)}
 }
 
+// next plans the current phase. It returns no steps while a failover or another operation suspends planning.
 func next(in operation.Input) operation.Result {
 	claim := state.ToPlan
 	claim.Owner = Name                                  // the locks of its own phase do not suspend it

@@ -11,6 +11,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A system is the cluster on one major version, with its own system identifier. The fallback is the standby that stays
+// on the old system until the upgrade is finalized. A node is converted when it has a data directory of the new system.
+
 // dataNodes returns the nodes in the spec that are assigned the primary or standby role, sorted by ID.
 func (p *planner) dataNodes() []spec.Node {
 	return slices.DeleteFunc(spec.NodesByID(p.Spec.Nodes), func(n spec.Node) bool {
@@ -45,6 +48,7 @@ func (p *planner) chooseFallback() string {
 	if len(candidates) <= p.neededStandbys() {
 		return ""
 	}
+	// In a cluster that survives the loss of a zone, each commit must reach a zone other than the primary's.
 	if t := p.Topology(); t.SurvivesZone() {
 		local := t.InZoneOf(p.Record.Primary)
 		inZone := slices.DeleteFunc(slices.Clone(candidates), func(n spec.Node) bool { return !local[n.Name] })
@@ -93,6 +97,7 @@ func (p *planner) conversionFailure(node string) string {
 	case !idle:
 		// An action in progress may still change the result.
 	case local.Progress == pg.UpgradeConverted && report.Data.State != pg.DirAbsent:
+		// It has succeeded.
 	case local.Progress == pg.UpgradeIncomplete && local.Failure != "":
 		return local.Failure
 	case local.Progress == pg.UpgradeIncomplete:
@@ -146,6 +151,7 @@ func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) st
 	a := p.withTask(n.Name, p.upgrade.Stage)
 	a.Settings = maps.Clone(a.Settings)
 	if a.SystemID != system.ID {
+		// WAL positions, timelines and the history of the data directory do not carry over to another system.
 		a.SystemID = system.ID
 		a.Server.Version = system.Version
 		a.Server.BinDir = system.BinDir
@@ -172,7 +178,8 @@ func (p *planner) primaryOn(system state.System, node string, term uint64, set s
 	return a
 }
 
-// standbyOf returns the assignment of a standby of a primary.
+// standbyOf returns the assignment of a standby of a primary. Its HotStandbyMinimums are raised to the primary's. If it
+// can be promoted, it gets the sync set that it would need as the primary in advance.
 func (p *planner) standbyOf(primary state.Assignment, n spec.Node) state.Assignment {
 	system := state.System{Version: primary.Server.Version, BinDir: primary.Server.BinDir, ID: primary.SystemID}
 	a := p.assignmentOn(system, n, primary.Term)

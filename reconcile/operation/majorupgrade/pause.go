@@ -12,6 +12,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// This file plans the write pause, from the shutdown of the old primary to the start of the new one. A system is the
+// cluster on one major version. The fallback is the standby that stays on the old system, so that the upgrade can be
+// rolled back. p.local returns a node's own progress, and p.enter the change that records p.upgrade and enters a phase.
+
 // A phase of the write pause is abandoned after pauseFactor times the rehearsed pause, but not before minPauseLimit.
 const (
 	pauseFactor   = 10
@@ -111,7 +115,8 @@ func (p *planner) hasAllOldWAL(node string) bool {
 	return oldStandby && r.Server.ReplayLSN > p.upgrade.Checkpoint // Checkpoint is where that record begins
 }
 
-// fallbackFailure returns why the fallback will never have all WAL of the old system, or an empty string.
+// fallbackFailure returns why the fallback will never have all WAL of the old system, or an empty string. A report
+// counts only if the agent is idle under its current assignment, because an action may still change the result.
 func (p *planner) fallbackFailure() string {
 	node := p.upgrade.Fallback
 	report, idle := p.idle(node)
@@ -119,6 +124,7 @@ func (p *planner) fallbackFailure() string {
 	keepsFailing := report.Problem != nil && (report.Problem.Impossible || report.Problem.Attempts >= maxStartAttempts)
 	switch {
 	case p.hasAllOldWAL(node):
+		// It has succeeded.
 	case idle && report.Data.State == pg.DirAbsent:
 		return fmt.Sprintf("node %s: its data directory is missing", node)
 	case idle && keepsFailing:
@@ -213,10 +219,12 @@ func (p *planner) planStart() {
 	step := p.primaryStep()
 	assigned := p.Record.Assignments[primary]
 	report, idle := p.idle(primary)
+	// Each permit is valid for one start, so a stopped server without a permit was started and has exited.
 	exited := idle && report.Server.State == pg.ServerStopped && !assigned.MayStart(report.UsedStartPermit)
 	keepsFailing := idle && report.Problem != nil && report.Problem.Attempts >= maxStartAttempts
 	dataMissing := idle && report.Data.State == pg.DirAbsent
 	timedOut := p.inPhaseFor() > PauseLimit(&p.upgrade)
+	// The primary has created the logical slots that pg_upgrade discarded, if there are any.
 	slotsCarried := assigned.Upgrade() == nil || len(assigned.Upgrade().Slots) == 0 || report.HasFinished(assigned)
 	switch {
 	case p.Serves(primary) && report.Data.SystemID == p.upgrade.To.ID && slotsCarried:
@@ -257,6 +265,7 @@ func (p *planner) planFailedStart() {
 		p.abort(state.OutcomeFailed, p.Operation.Message)
 		return
 	case stopped, p.lost(primary):
+		// Permit another start on the new version. If that fails too, a failover replaces the primary.
 		a := p.primaryOn(p.upgrade.To, primary, p.Record.Term, p.Record.Sync.Current)
 		p.carrySlots(a.Upgrade())
 		step.Change = p.resume(a)
@@ -266,7 +275,8 @@ func (p *planner) planFailedStart() {
 	p.addPausedSteps(step.ID)
 }
 
-// resume returns the change that starts the converted standbys, and permits failover and planning again.
+// resume returns the change that starts the converted standbys, and permits failover and planning again. Without a
+// fallback there is no trial, so the phase finalize follows.
 func (p *planner) resume(primary state.Assignment) *state.StateChange {
 	u := p.upgrade
 	p.params.Resumed = p.Observed.Now

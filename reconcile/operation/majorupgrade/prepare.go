@@ -11,6 +11,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A check runs on every data node, and on the primary includes a rehearsal on a copy of the schema. The fallback is the
+// standby that stays on the old version until the upgrade is finalized. A preview is the plan for a spec that has not
+// been accepted yet. p.Written is the spec with the target version.
+
 // checkLifetime is how long the result of a check is valid. After that, a failed check is repeated. An expired
 // successful check is repeated before the primary is stopped, because the schema may have changed during the wait for a
 // maintenance window.
@@ -19,7 +23,8 @@ const checkLifetime = 10 * time.Minute
 var checkStep = state.StepUpgrade.ID("check")
 
 // StepSucceeded reports whether a step of the upgrade that has left the plan has reached its goal. A step also leaves
-// the plan if the check fails, or if the upgrade or its rollback is abandoned.
+// the plan if the check fails, or if the upgrade or its rollback is abandoned. A step with a node upgrades that node.
+// The only one without a case here updates the statistics.
 func StepSucceeded(s state.RunStep, rec *state.Record) bool {
 	op := rec.ActiveOperation(Name)
 	switch {
@@ -91,7 +96,7 @@ func (p *planner) findings() (f Findings) {
 }
 
 // ExpectedPause returns the rehearsed write pause of the upgrade that a spec implies. It is zero if there is no such
-// upgrade, or no rehearsal.
+// upgrade, or no rehearsal. It is also zero once the pause has begun, and after a rollback.
 func ExpectedPause(c *spec.Cluster, rec *state.Record, obs state.Observed) time.Duration {
 	if u := rec.UpgradeFor(c); u == nil || u.Attempt != 0 || u.Halted != "" {
 		return 0
@@ -122,6 +127,7 @@ func (p *planner) planPreparation() {
 	checkFailed := checkEnded && len(findings.Problems) > 0
 	switch {
 	case p.Preview:
+		// A preview only shows the steps.
 	case outdated, checkFailed && expired:
 		p.Change = p.requestCheck()
 	case checkEnded && !checkFailed:
@@ -158,10 +164,13 @@ func (p *planner) withdraw(wanted state.System) {
 		Upgrade:   &state.SetUpgrade{},
 	}
 	if wanted.Version > p.upgrade.From.Version {
+		// The spec still requires an upgrade, to another version. Otherwise the empty SetUpgrade removes it.
 		p.Change.Upgrade.Upgrade = &state.Upgrade{From: p.upgrade.From, To: wanted}
 	}
 }
 
+// planCheck adds the step for the check or, once that has ended with problems, a blocker for each. In a preview, those
+// reject the spec.
 func (p *planner) planCheck(f Findings) {
 	p.Warnings = f.Warnings
 	if f.Running != "" || len(f.Problems) == 0 {
@@ -180,6 +189,7 @@ func (p *planner) planCheck(f Findings) {
 	}
 }
 
+// requestCheck returns the change that makes all nodes run a new check, by giving it a new ID.
 func (p *planner) requestCheck() *state.StateChange {
 	p.params.Checked = p.Record.Revision
 	p.upgrade.CheckedAt = p.Observed.Now
@@ -309,7 +319,7 @@ func (p *planner) stopForUpgrade() *state.StateChange {
 
 // Retry returns the change that restarts the upgrade after a rollback or a failed check. It returns an error if no
 // upgrade is pending, if one is in progress in a phase other than rehearse, or if operation.CheckStart rejects a new
-// operation.
+// operation. The change must not be used if there is an error.
 func Retry(rec *state.Record) (state.StateChange, error) {
 	op := rec.ActiveOperation(Name)
 	u := rec.Upgrade
@@ -318,6 +328,7 @@ func Retry(rec *state.Record) (state.StateChange, error) {
 		return state.StateChange{}, errors.New("no major upgrade is pending: raise postgres.version in the spec")
 	case op != nil && op.Phase.Name == rehearse.Name:
 		again := *u
+		// Without the ID of a check, planPreparation requests a new one.
 		again.Check = ""
 		update := &state.OperationUpdate{ID: op.ID, From: rehearse.Name}
 		return state.StateChange{Operation: update, Upgrade: &state.SetUpgrade{Upgrade: &again}}, nil

@@ -14,6 +14,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A system is the cluster on one major version. The fallback is the standby that stays on the old system during the
+// phase trial. A standby promises when it has durably disconnected from the primary in a failover. The primary is
+// fenced once it can no longer acknowledge writes. A term is the period of one primary, and a Reset begins a new one.
+
 var rollbackStepID = state.StepUpgrade.ID("roll-back")
 
 func (p *planner) rollbackStep(reason string) operation.Step {
@@ -100,6 +104,7 @@ func Rollback(
 	p.params.PrimaryStopped = primaryStopped
 	change := p.enter(stopWrites)
 	if rec.Failover == nil {
+		// Begin a failover without a target or accepted risks, in which the primary shuts down cleanly (Drain).
 		begin := failover.BeginRequested(rec, state.KindFailover, "", failover.Consent{})
 		begin.Failover.Reason = "the upgrade is rolled back"
 		for i, a := range begin.Assignments {
@@ -180,6 +185,7 @@ func (p *planner) promoteFallback() *state.StateChange {
 	upgrade.Fallback = ""
 	p.params.Outcome = state.OutcomeCanceled
 	change := p.enter(rollBack)
+	// No standby has the data of the old system, so none is available for the sync set.
 	set, _ := failover.SyncSetAmong(p.Topology().Under(node), node, func(string) bool { return false })
 	set = failover.BlockingIfEmpty(set, node)
 	change.Upgrade.Switch = upgrade.From.ID
@@ -214,6 +220,7 @@ func (p *planner) planRollback() {
 		p.Block("", "%s", halted.DescribeHalt())
 	}
 	if p.Busy || !p.allServe() || p.hasLeftovers() {
+		// Once the primary serves, ordinary planning has the steps for the remaining work.
 		if !p.Serves(p.Record.Primary) {
 			p.Add(p.rollbackStep(p.Operation.Message))
 		}
@@ -226,6 +233,7 @@ func (p *planner) planRollback() {
 		halted.Halted = "" // an upgrade to another version is not a repetition
 	}
 	if wanted.Version > upgrade.From.Version {
+		// Otherwise the spec has the old version again, and the empty SetUpgrade removes the upgrade.
 		p.Change.Upgrade.Upgrade = &halted
 	}
 }

@@ -100,6 +100,7 @@ func next(in operation.Input) (r operation.Result) {
 	case !in.In(replacePrimary):
 		r.Update(in.Enter(replacePrimary))
 	case plan.InPlace:
+		// No standby can replace the primary, so it is restarted.
 		params.Primaries = append(params.Primaries, plan.Primary)
 		r.Change = &state.StateChange{Operation: enter(in, replacePrimary, params), RequestRestart: []string{plan.Primary}}
 	}
@@ -109,7 +110,7 @@ func next(in operation.Input) (r operation.Result) {
 	return r
 }
 
-// planSwitchover adds the step that replaces the primary.
+// planSwitchover adds the step that replaces the primary. It can begin only if ready is set.
 func planSwitchover(in operation.Input, p Params, ready bool, r *operation.Result) {
 	rec := in.Record
 	s := operation.Step{
@@ -122,6 +123,7 @@ func planSwitchover(in operation.Input, p Params, ready bool, r *operation.Resul
 		s.WaitingFor = "the standbys to run the installed release"
 		return
 	}
+	// The empty target selects the best standby, and the empty Consent accepts no risk.
 	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, "", failover.Consent{})
 	switch postponed := in.Observed.Postponed; {
 	case preview.Rejected():

@@ -40,6 +40,7 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		view, assigned := obs.Nodes[n.Name], rec.Assignments[n.Name]
 		if !n.HasData() || assigned.Role() == "" || rec.OnOldVersion(n.Name) {
+			// It has no server yet, or a major upgrade keeps it on the old version.
 			continue
 		}
 		p.InPlace = p.InPlace && (n.Name == rec.Primary || rec.Passive(n.Name))
@@ -55,7 +56,7 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 		installed[release] = append(installed[release], n.Name)
 		switch {
 		case !binaries.Outdated():
-		case assigned.StopReceiver: // its restart would never count as complete
+		case assigned.StopReceiver: // with its replication stopped, its restart would never count as complete
 			p.Rejections.Add(state.CodeReplicationStopped, "node %s has to be restarted, and %s",
 				n.Name, state.ReplicationStopped)
 		case n.Name == rec.Primary:

@@ -11,6 +11,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A move replicates a database between an external server, its origin, and the cluster. One side serves the
+// applications, and the other is fenced: it admits none. A cutover fences the serving side too, waits until the other
+// has all changes, and opens that one. The primary does the work of each stage of the move, and reports its result; an
+// empty result means that the work continues.
+
 // Name is the kind of a cutover. The way back is a cutover too.
 const Name state.OperationKind = "cutover"
 
@@ -141,6 +146,7 @@ type cutover struct {
 	removed bool
 }
 
+// next plans the current phase of a cutover.
 func next(in operation.Input) operation.Result {
 	c := cutover{Input: in, params: paramsOf(in.Operation)}
 	c.move, _ = in.Record.MoveOf(c.params.Database) // Advance does not end a move during its cutover
@@ -166,6 +172,7 @@ func next(in operation.Input) operation.Result {
 	case in.In(fence):
 		r.Change = c.afterFence()
 	default:
+		// The phase is open or reopen.
 		r.Change = c.afterOpen()
 		if c.report.Problem != "" {
 			r.Block(in.Record.Primary, "database %s is closed on both sides: %s", c.move.Database, c.report.Problem)
@@ -198,6 +205,7 @@ func (c cutover) failBeforeFence() *state.StateChange {
 	return nil
 }
 
+// afterComparison returns the change that ends the phase compare, or nil while the comparison runs.
 func (c cutover) afterComparison() *state.StateChange {
 	if failure := c.failBeforeFence(); failure != nil || c.report.Result == "" {
 		return failure
@@ -252,6 +260,8 @@ func (c cutover) fenceFailure() string {
 	return ""
 }
 
+// afterFence returns the change that ends the phase fence, or nil while the primary works. The stage MoveOpen follows
+// in either case: it opens the other side after a commit, and otherwise the side that served before.
 func (c cutover) afterFence() *state.StateChange {
 	change := c.move.Enter(state.MoveOpen)
 	if reason := c.fenceFailure(); reason != "" {
@@ -269,6 +279,8 @@ func (c cutover) afterFence() *state.StateChange {
 	return &state.StateChange{Operation: c.Enter(open), Move: change, Events: []state.Event{committed}}
 }
 
+// afterOpen returns the change that ends the cutover once the serving side is open, or nil until then. A cutover that
+// has reopened the previous side has failed.
 func (c cutover) afterOpen() *state.StateChange {
 	switch {
 	case c.removed && c.report.Problem != "":

@@ -12,6 +12,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// One side of a move serves the applications, and the other follows it by logical replication. m.Enter returns the
+// change that begins a stage, and an empty stage ends the move. A move is stopped if its block is still declared, but
+// it no longer replicates.
+
 // Advance returns the changes that follow from the primary's reports, for the moves without a cutover in progress.
 func Advance(rec *state.Record, obs state.Observed) (changes []state.StateChange) {
 	for _, m := range rec.Moves {
@@ -52,10 +56,12 @@ func advance(rec *state.Record, m state.Move, report state.MoveReport) state.Sta
 			Move: change, Events: []state.Event{event("database %s: %s", m.Database, Describe(*change.Comparison))},
 		}
 	case m.Stage != state.MoveFollow:
+		// The primary is still working on the stage.
 	case m.Serving == spec.SideCluster && !m.Origin.Reverses():
 		// Nothing is left to replicate, and the slots would only retain WAL.
 		return state.StateChange{Move: detach(m, "")}
 	case m.Requested == m.Serving:
+		// The side that serve_from requests already serves, so no cutover is needed.
 		change := m.Enter(state.MoveFollow)
 		change.EndsRequest = true
 		return state.StateChange{Move: change}
@@ -69,6 +75,7 @@ func breakage(rec *state.Record, m state.Move, report state.MoveReport) string {
 	case report.Result == state.MoveBroken:
 		return report.Reason
 	case m.Generation != rec.MinGeneration:
+		// Each restore of the cluster raises MinGeneration.
 		return "the cluster was restored from a backup"
 	}
 	return ""
@@ -118,7 +125,7 @@ func removalEvent(m state.Move, report state.MoveReport) state.Event {
 }
 
 // find returns the move that an operator's request names. It returns an error if there is none, if it is being removed,
-// or if a cutover is in progress for it.
+// or if a cutover is in progress for it. It also returns an error while the cluster is paused.
 func find(rec *state.Record, database string) (state.Move, error) {
 	m, found := rec.MoveOf(database)
 	if _, declared := rec.Spec.MovedDatabase(database); !found || !declared {

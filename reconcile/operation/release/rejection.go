@@ -14,7 +14,8 @@ import (
 
 // Rejection returns why in.Spec cannot be accepted: the servers cannot be released now, or a release cannot be rolled
 // back. It is empty otherwise. The function remaining returns the reason of the first blocker and the summary of the
-// first step in the plan for a spec, if that spec were the current one. Each is empty if there is none.
+// first step in the plan for a spec, if that spec were the current one. Each is empty if there is none. A release ends
+// ram's management of the servers. Once any node has been assigned its release, every new spec is rejected.
 func Rejection(in operation.Input, remaining func(*spec.Cluster) (blocker, step string)) string {
 	if releasing := in.Record.ToRelease(); len(releasing) > 0 {
 		released := slices.DeleteFunc(slices.Clone(releasing), func(name string) bool {
@@ -69,6 +70,7 @@ func Rejection(in operation.Input, remaining func(*spec.Cluster) (blocker, step 
 			"first apply a spec in which each node has its own ports.postgres, or its own unix_socket_directories in parameters", a, b)
 	}
 	if in.Record.Spec.ReleaseTo == "" {
+		// Once the release has been accepted, the primary may already have the additional slots.
 		return in.NoRoomForSlots()
 	}
 	return ""

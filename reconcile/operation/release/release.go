@@ -55,6 +55,7 @@ type planner struct {
 	operation.Result
 }
 
+// next plans the release. Its phase follows from the nodes that have been assigned their release (ToRelease).
 func next(in operation.Input) operation.Result {
 	p := planner{Input: in}
 	if implied(in) == "" {
@@ -96,6 +97,7 @@ func (p *planner) planRelease() {
 		}
 	}
 	promoted := failover.PromotedDuringRelease(p.Record, p.Observed)
+	// Each step waits for the previous one, unless that is for a lost standby.
 	var before []string
 	if len(standbys) > 0 && promoted == "" {
 		before = p.planPermanentReplication(standbys)
@@ -104,7 +106,7 @@ func (p *planner) planRelease() {
 		if n.Name == promoted || p.streamsReleased(n.Name) {
 			continue
 		}
-		if id := p.planReleaseOf(n, before, standbys); !p.lostDuringRelease(n.Name) {
+		if id := p.planReleaseOf(n, before); !p.lostDuringRelease(n.Name) {
 			before = []string{id}
 		}
 	}
@@ -114,7 +116,7 @@ func (p *planner) planRelease() {
 		p.Block(p.Primary.Name, "PostgreSQL on node %s is a primary now, so node %s is left unchanged: "+
 			"make one of them a standby of the other", promoted, p.Primary.Name)
 	default:
-		p.planReleaseOf(p.Primary, before, standbys)
+		p.planReleaseOf(p.Primary, before)
 	}
 }
 
@@ -144,7 +146,7 @@ func (p *planner) planPermanentReplication(standbys []spec.Node) []string {
 	a := current
 	a.HBA = pgconf.HBAWithStandbyRole(current.HBA)
 	a.Settings = maps.Clone(current.Settings)
-	a.Settings[pgconf.SyncNamesSetting] = p.syncNames(name, standbys, true)
+	a.Settings[pgconf.SyncNamesSetting] = p.syncNames(name, true)
 	a.Slots = slices.Clone(current.Slots)
 	for _, n := range standbys {
 		_, slot := pgconf.ReleasedNames(p.Spec, n.Name)
@@ -156,6 +158,7 @@ func (p *planner) planPermanentReplication(standbys []spec.Node) []string {
 		return slices.ContainsFunc(standbys, func(n spec.Node) bool { return slot == pg.SlotName(n.Name) && p.streamsReleased(n.Name) })
 	})
 	if current.Release() != nil || current.Equal(a) && view.HasApplied(current) {
+		// The primary's own release has begun, or it runs with this configuration.
 		return nil
 	}
 	_, first := pgconf.ReleasedNames(p.Spec, standbys[0].Name)
@@ -175,7 +178,7 @@ func (p *planner) planPermanentReplication(standbys []spec.Node) []string {
 // syncNames returns synchronous_standby_names for the released server of a node. If both is set, the value lists the
 // old and the new application name of each standby, for the period in which the standbys change their names. Each
 // standby matches only one name, so commits wait for as many standbys as before.
-func (p *planner) syncNames(node string, standbys []spec.Node, both bool) string {
+func (p *planner) syncNames(node string, both bool) string {
 	set := p.Record.Sync.Target()
 	names := pg.SyncNames{K: set.K}
 	members := slices.Clone(set.Members)
@@ -203,7 +206,7 @@ func (p *planner) cannotConfirm(name string) bool {
 }
 
 // planReleaseOf plans to restart a server in place, outside ram's management. It returns the ID of the step.
-func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.Node) string {
+func (p *planner) planReleaseOf(n spec.Node, before []string) string {
 	view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
 	s := operation.Step{
 		ID: state.StepRelease.ID(n.Name), Kind: state.StepRelease, Node: n.Name,
@@ -230,7 +233,8 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	next.AbandonSpool()
 	next.Task = state.Release{Superuser: superuserOf(p.Spec), Run: operation.LastApplied(p.Record)}.Task()
 	next.Settings = maps.Clone(current.Settings)
-	next.Settings[pgconf.SyncNamesSetting] = p.syncNames(n.Name, standbys, false)
+	next.Settings[pgconf.SyncNamesSetting] = p.syncNames(n.Name, false)
+	// Each ramctrl release begins a new run, and so retries a release that has failed.
 	assignedByEarlierRun := current.Release() != nil && current.Release().Run < next.Release().Run
 	retries := assignedByEarlierRun && view.Report.ReleasedTo == ""
 	// The agent of a lost standby releases the server when it reconnects.
@@ -238,8 +242,10 @@ func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	laggard := p.Observed.LaggardWithout(p.Record, n.Name)
 	switch {
 	case current.Release() == nil && laggard != "":
+		// Commits would wait for that standby during the restart.
 		s.WaitingFor = state.StandbyToCatchUp(laggard)
 	case current.Data.Spooled() && view.Reachable:
+		// Since a failover, its ramd holds WAL that PostgreSQL has yet to replay.
 		s.WaitingFor = fmt.Sprintf("node %s to replay its spool", n.Name)
 	case current.Release() == nil && (view.Reachable || lost), retries:
 		s.Change = operation.Reissue(next)
@@ -271,7 +277,8 @@ func superuserOf(c *spec.Cluster) string {
 	return pg.Superuser
 }
 
-// Event returns the event for a released server. Its reason names the remaining work on the host.
+// Event returns the event for a released server. Its reason names the remaining work on the host. to is the systemd
+// service, the configuration file of Patroni, or the command to which the server was handed.
 func Event(node, to string) state.Event {
 	e := state.Event{
 		Kind: state.EventMember, Severity: state.Info, Node: node, Planned: true,

@@ -16,6 +16,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// Each node has staged a copy of the restored data beside its data directory. After the commit it swaps the two. The
+// generation numbers a node's data directories; one below Record.MinGeneration predates the restore, and is never used
+// again. A fenced primary is assigned to keep its server stopped. liveness.MonitoredNode returns the primary or, during
+// a failover, the old primary.
+
 func (p *planner) activationStep() operation.Step {
 	node := p.params.Node
 	s := p.step(stepActivate, node, fmt.Sprintf("replace the cluster's data, and make node %s the primary", node))
@@ -37,6 +42,7 @@ func (p *planner) planCommit() {
 		Grounds: state.StagedCopy, Evidence: state.DataEvidenceOf(rec, p.Observed, params.Node),
 	}
 	reset.DiscardSlots = fmt.Sprintf("the cluster was restored to %s", p.report(params.Node).History.Begin())
+	// The new minimum must exceed the generation of every assigned or existing directory.
 	for name, a := range rec.Assignments {
 		present := p.Observed.Nodes[name].Report.Data.Generation
 		reset.MinGeneration = max(reset.MinGeneration, a.Data.Generation+1, present+1)
@@ -74,6 +80,7 @@ func (p *planner) commitNode(a *state.Assignment, generation uint64) {
 	a.Data.KeepOldCopy = isPrimary || mayHaveLastWrites || stillToKeep
 	a.Data.Source = state.DataSource{}
 	if a.Fenced() {
+		// The previous primary returns to the ordinary task, which is empty unless a major upgrade is in progress.
 		a.Task = p.Record.UpgradeTask()
 	}
 	// A pre-seeded data directory is the operator's choice for this node, and is not replaced.
@@ -92,10 +99,13 @@ func (p *planner) commitNode(a *state.Assignment, generation uint64) {
 	}
 }
 
+// commitWarning returns the operation's warning as of the commit: the writes that may be missing or unrecoverable, the
+// warnings about the restored data, and the nodes that must be cloned.
 func (p *planner) commitWarning() string {
 	source, end := p.params.Source, p.params.Branch.SwitchPoint
 	warnings := append([]string{p.Operation.Warning}, strings.Split(p.report(p.params.Node).Warnings, "\n")...)
 	if source.IncludesLatestWrites() && end < source.ArchivedUpTo {
+		// The restore was to the end of the archive. This text replaces the earlier warning that it may lack writes.
 		warnings[0] = fmt.Sprintf("the archive ended at LSN %s, so the restored data lacks the later writes of node %s, "+
 			"which had reached LSN %s; its previous data directory is kept",
 			end, liveness.MonitoredNode(p.Record), source.ArchivedUpTo)
@@ -127,6 +137,7 @@ func (p *planner) hasSwapped(node string) bool {
 	return view.Reachable && view.Report.Data.State == pg.DirCluster && !p.Record.PredatesRestore(view.Report.Data)
 }
 
+// isAboutToSwap reports whether a node has yet to swap its directories, and is worth waiting for.
 func (p *planner) isAboutToSwap(node string) bool {
 	view, a := p.Observed.Nodes[node], p.Record.Assignments[node]
 	fails := view.Idle(a) && view.Report.Problem != nil
@@ -162,7 +173,8 @@ func (p *planner) previousMayWrite() bool {
 		p.inPhaseFor() < liveness.LeaseExpiryWait(p.Record.LongestLease())
 }
 
-// start returns the change that begins the term of the restored primary.
+// start returns the change that begins the term of the restored primary. A standby that has not swapped stays without
+// an upstream, and is cloned later.
 func (p *planner) start() *state.StateChange {
 	rec := p.Record
 	node := p.params.Node
@@ -172,6 +184,7 @@ func (p *planner) start() *state.StateChange {
 	for i := range assignments {
 		a := &assignments[i]
 		a.Data.Source = state.DataSource{}
+		// After the swap, the flag would apply to the restored directory.
 		a.Data.KeepOldCopy = a.Data.KeepOldCopy && !p.hasSwapped(a.Node)
 		switch {
 		case a.Node == node:

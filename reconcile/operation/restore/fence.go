@@ -11,6 +11,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// To fence the primary is to assign it to stop its server and keep it stopped. liveness.MonitoredNode returns the
+// primary or, during a failover, the old primary.
+
 // shutdownTimeout is how long a restore waits for a shutdown of the primary that makes no progress. The guard escalates
 // the shutdown earlier, unless the host hangs.
 const shutdownTimeout = 2 * time.Minute
@@ -46,6 +49,7 @@ func (p *planner) planFence() {
 func hasStoppedWriting(rec *state.Record, obs state.Observed, node string) bool {
 	view, a := obs.Nodes[node], rec.Assignments[node]
 	if view.Freshness(a) != state.Current {
+		// An observation from before the current assignment proves nothing.
 		return false
 	}
 	stopped := view.Report.Server.State == pg.ServerStopped
@@ -61,7 +65,8 @@ func (p *planner) stoppedCleanly() bool {
 	return hasStoppedWriting(p.Record, p.Observed, node) && p.Observed.Nodes[node].Report.Data.ControlState == "shut down"
 }
 
-// awaitFence continues when the primary has stopped, is unreachable, or makes no progress.
+// awaitFence continues when the primary has stopped, is unreachable, or makes no progress. It commits the restore if
+// the copies are staged, and otherwise continues to stage them with writes stopped.
 func (p *planner) awaitFence() {
 	s := p.fenceStep()
 	view, stopped := p.Observed.Nodes[s.Node], hasStoppedWriting(p.Record, p.Observed, s.Node)
@@ -80,6 +85,7 @@ func (p *planner) awaitFence() {
 	warning := ""
 	switch {
 	case !params.Source.IncludesLatestWrites():
+		// The target is fixed, and does not depend on the primary's last WAL.
 	case p.stoppedCleanly():
 		// PostgreSQL switches to a new segment before its shutdown checkpoint, so the earlier segments have all commits,
 		// and the last is never archived.

@@ -11,6 +11,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// Each node stages a copy of the restored data beside its data directory. The primary is then fenced, that is, kept
+// stopped, and the commit makes the copies the cluster's data.
+
 // planner computes the contribution of a restore to one plan.
 type planner struct {
 	operation.Input
@@ -18,6 +21,7 @@ type planner struct {
 	params Params
 }
 
+// next plans the current phase. The first three cases follow the commit, after which the restore can no longer fail.
 func next(in operation.Input) operation.Result {
 	p := &planner{Input: in, params: operation.Params[Params](in.Operation)}
 	switch {
@@ -30,10 +34,12 @@ func next(in operation.Input) operation.Result {
 	case p.failure() != "":
 		p.planFailure()
 	case p.isOffline() && p.needsFence():
+		// Writes must be stopped in this phase, but a primary may still accept them.
 		p.planFence()
 	case p.In(stopWrites):
 		p.awaitFence()
 	case p.In(hold), p.In(holdOffline):
+		// An operator inspects the copy, and then commits the restore or changes its target.
 		p.blockIfUnreachable()
 	default:
 		p.planStaging()
@@ -41,6 +47,7 @@ func next(in operation.Input) operation.Result {
 	return p.Result
 }
 
+// isOffline reports whether the restore is in a phase in which writes and ordinary planning are stopped.
 func (p *planner) isOffline() bool { return p.Operation.Phase.Locks.Excludes(state.ToPlan) }
 
 // stagePhase returns the phase in which staging continues.
@@ -87,6 +94,8 @@ func (p *planner) step(name, node, summary string) operation.Step {
 // not belong to a restore of the cluster.
 func StepSucceeded(s state.RunStep, rec *state.Record, obs state.Observed) (succeeded, known bool) {
 	report := obs.Nodes[s.Node].Report
+	// last is the latest restore. Its Staged is empty until the commit, and Unfenced names a primary that was not seen
+	// to stop. The generation of restored data is at least MinGeneration.
 	var last Params
 	for _, op := range rec.Operations {
 		if op.Kind == Name {

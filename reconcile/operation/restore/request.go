@@ -12,6 +12,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A restore first stages a copy of the restored data on each node. Until its commit it can be canceled, and it may be
+// held at its target for inspection. It fences the primary by assigning it to keep its server stopped.
+
 // Request is an operator's request for a restore.
 type Request struct {
 	Source state.RestoreSource
@@ -38,6 +41,7 @@ func Start(rec *state.Record, obs state.Observed, r Request) (state.StateChange,
 	}
 	first := stage
 	if _, stopped := StopsWrites(rec); stopped || r.StopWrites {
+		// Writes that a superseded restore has stopped do not resume.
 		first = stopWrites
 	}
 	start := operation.Start(Name, first, "restore "+p.describe(), p)
@@ -45,6 +49,7 @@ func Start(rec *state.Record, obs state.Observed, r Request) (state.StateChange,
 		Kind: state.EventRestore, Severity: state.Warning, Node: p.Node, Message: "restoring " + p.describe(),
 		Reason: "requested by " + r.By,
 	}
+	// No node may still swap in the copy of a superseded restore. The change must not be used if there is an error.
 	return state.StateChange{Operation: start, Assignments: failover.WithdrawStaged(rec, nil)}, rec.AdmitUpdate(*start)
 }
 
@@ -92,7 +97,8 @@ func checkHold(p Params) error {
 	return nil
 }
 
-// Held returns the restore that waits for Commit or Move, or an error if there is none.
+// Held returns the restore that waits for Commit or Move, or an error if there is none. The results are set together
+// with an error if this version of ramd does not support the parameters.
 func Held(rec *state.Record) (state.Operation, Params, error) {
 	op := rec.ActiveOperation(Name)
 	switch {
@@ -118,6 +124,8 @@ func Move(rec *state.Record, source state.RestoreSource, by string) (state.State
 	return leaveHold(rec, "restoring ", by, func(p *Params) { p.Source = source })
 }
 
+// leaveHold returns the change that modifies the parameters of the held restore, and resumes its staging. verb begins
+// the message of the event. The change must not be used if there is an error.
 func leaveHold(rec *state.Record, verb, by string, modify func(*Params)) (state.StateChange, error) {
 	op, p, err := Held(rec)
 	if err != nil {
@@ -146,6 +154,7 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 func discard(in operation.Input, outcome state.Outcome, reason string) state.StateChange {
 	change := state.StateChange{Operation: in.Finish(outcome, reason+"; the cluster keeps its present data")}
 	if a := in.Record.Assignments[in.Record.Primary]; a.Fenced() {
+		// Replace the fence with the ordinary task, and request a restart, which permits one start.
 		a.Serial++
 		a.Task, a.Restart = in.Record.UpgradeTask(), a.Serial
 		change.Assignments = []state.Assignment{a}

@@ -126,7 +126,9 @@ func find(rec *state.Record, match func(state.Phase) bool) (Params, bool) {
 	return operation.Params[Params](*op), true
 }
 
-// TaskOf returns the desired state of a node's staged copy. It reports false if the node has nothing to stage.
+// TaskOf returns the desired state of a node's staged copy. It reports false if the node has nothing to stage. The goal
+// in the parameters describes the restore as a whole. The future primary (Params.Node) alone is inspected and promoted.
+// The others meanwhile fetch the backup and replay to the target, and then follow its new timeline.
 func TaskOf(rec *state.Record, node string) (state.StagingTask, bool) {
 	p, found := Uncommitted(rec)
 	if !found || !hasData(rec, node) {
@@ -163,6 +165,7 @@ func hasData(rec *state.Record, node string) bool {
 // even if rec is outdated, as it is while a restarted node replays the Raft log.
 func MayDiscard(rec *state.Record, node string, id uint64) bool {
 	if id > rec.LastOperation {
+		// rec predates that operation.
 		return false
 	}
 	task, found := TaskOf(rec, node)

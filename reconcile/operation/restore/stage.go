@@ -9,6 +9,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A staged copy is the restored data that a node prepares beside its data directory. The goals are, in order: to fetch
+// the backup; to let an operator inspect the target, if the restore is held; to promote the copy of the future primary
+// (params.Node); and to have the other copies follow the WAL of that promotion, its branch. The restore is offline once
+// it has stopped writes, for which it fences the primary.
+
 // reportOn returns a node's report on a task, or the zero report if it is unreachable or has reported on another.
 func reportOn(id state.StagingID, view state.NodeView) state.StagingReport {
 	if r := view.Report.Staging; view.Reachable && r != nil && r.ID == id {
@@ -32,6 +37,8 @@ func (p *planner) failure() string {
 	return ""
 }
 
+// planFailure ends a restore that cannot succeed. That takes a step if the primary must be assigned to start again,
+// because only a step can carry assignments.
 func (p *planner) planFailure() {
 	change := discard(p.Input, state.OutcomeFailed, p.failure())
 	if len(change.Assignments) == 0 {
@@ -72,6 +79,7 @@ func (p *planner) planStaging() {
 	case p.promotionOutdated():
 		p.promote()
 	case goal == state.StagePromote, own.Branch != p.params.Branch:
+		// The copy has been promoted, for the first time or again, so the others must follow that branch.
 		params := p.params.withGoal(state.StageFollow)
 		params.Branch = own.Branch
 		p.Update(p.update(p.stagePhase(), params))
@@ -96,6 +104,8 @@ func (p *planner) addStagingSteps() {
 	}
 }
 
+// afterFetch sets the goal that follows the fetch. A restore to the end of the archive first stops the primary, once no
+// standby is worth waiting for.
 func (p *planner) afterFetch() {
 	switch {
 	case p.params.Hold:

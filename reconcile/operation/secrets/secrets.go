@@ -54,6 +54,8 @@ func Lags(rec *state.Record, r state.Report) bool {
 	return rec.Rotation.InProgress() && r.SecretsVersion != rec.Rotation.Version
 }
 
+// next plans the remaining changes of the secrets: the members use the new ones at the end of the phase distribute, and
+// reject the old ones at the end of the phase activate.
 func next(in operation.Input) (r operation.Result) {
 	if !in.Record.Rotation.InProgress() {
 		r.Update(in.Finish(state.OutcomeFailed, "ramd recover ended the rotation: run ramctrl secrets rotate again"))

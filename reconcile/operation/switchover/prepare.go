@@ -37,6 +37,7 @@ func isPreparing(op state.Operation) bool {
 func planPreparation(in operation.Input, p Params) (r operation.Result) {
 	rec := in.Record
 	if rec.Term >= p.Term {
+		// p.Term is the term that this switchover would begin, so another change of the primary has preceded it.
 		r.Update(in.Finish(state.OutcomeSuperseded,
 			fmt.Sprintf("the cluster is in term %d now: see ramctrl events", rec.Term)))
 		return r
@@ -54,6 +55,7 @@ func planPreparation(in operation.Input, p Params) (r operation.Result) {
 	}
 
 	consent := failover.Consent{Unfit: p.Force, Site: p.Site}
+	// The preview predicts whether the switchover would succeed now.
 	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, consent)
 	switch {
 	case preview.Rejected() && mayAwaitSuccessor(in, p, preview):
@@ -63,6 +65,7 @@ func planPreparation(in operation.Input, p Params) (r operation.Result) {
 	case preview.Rejected():
 		return abort(in, preview.Rejections.String())
 	case in.In(awaitSuccessor):
+		// The successor is ready again.
 		r.Update(in.Enter(prepare))
 	default:
 		r.Add(beginStep(in, p, consent, preview))

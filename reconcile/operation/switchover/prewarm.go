@@ -50,10 +50,13 @@ func planPrewarming(in operation.Input) (r operation.Result) {
 	for _, n := range rec.Spec.Nodes {
 		view := in.Observed.Nodes[n.Name]
 		cache := view.Report.Cache
+		// The last argument states that a switchover waits for the node, so that it loads the blocks even in a passive
+		// site.
 		loads := view.Reachable && nodeplan.Prewarms(rec, n.Name, view.Report.Server, true)
 		switch {
 		case AwaitingCache(rec, n.Name) != id, !loads:
 		case cache.Finished() == id:
+			// The node has ended its loading for this switchover.
 			if cache.Problem != "" {
 				warning = fmt.Sprintf("queries on node %s may be slow at first: %s", n.Name, cache)
 			}
@@ -70,6 +73,7 @@ func planPrewarming(in operation.Input) (r operation.Result) {
 	if len(r.Steps) == 0 {
 		u := in.Enter(prepare)
 		u.Warning = warning
+		// The phase is then shown as not completed.
 		u.Interrupts = warning != ""
 		r.Update(u)
 	}

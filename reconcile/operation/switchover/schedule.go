@@ -25,6 +25,7 @@ const (
 func Scheduled(rec *state.Record) *state.ScheduledSwitchover {
 	op := rec.ActiveOperation(ScheduledName)
 	if op == nil || !op.Phase.Cancel {
+		// It can be canceled exactly until it has begun.
 		return nil
 	}
 	p := operation.Params[Params](*op)
@@ -54,6 +55,8 @@ func planScheduled(in operation.Input, p Params) (r operation.Result) {
 	rec := in.Record
 	late := in.Observed.Now.Sub(p.At)
 	postponed := in.Observed.Postponed
+	// The leader postpones a switchover whose preparation it had to abort. An earlier postponement concerns another
+	// one.
 	attempted := postponed != nil && !postponed.At.Before(p.At)
 	awaitsRetry := attempted && late <= Grace && postponed.Waits(in.Observed.Now)
 	switch {
@@ -64,6 +67,7 @@ func planScheduled(in operation.Input, p Params) (r operation.Result) {
 	case late > Grace:
 		return drop(in, fmt.Sprintf("the cluster had no leader at that time, nor in the %s after it", spec.Duration(Grace)))
 	case p.To == "" && rec.Failover == nil && rec.Primary != p.From:
+		// Without a target, its purpose was to replace that primary.
 		return drop(in, fmt.Sprintf("the primary has since changed from node %s to node %s", p.From, rec.Primary))
 	case late < dryrun.ReconnectTimeout && (dryrun.AwaitsReconnect(rec, in.Observed) || len(readiness.Unproven(rec, in.Observed)) > 0):
 		return r // the preview would drop it for a condition that is about to end

@@ -30,6 +30,7 @@ type Takeover struct {
 func (t Takeover) Record(old *state.Record) (*state.Record, error) {
 	old, _ = old.WithoutRestore(t.At)
 	next := WithoutScheduled(old).ForNewGroup(t.ClusterID, t.Founder)
+	// The lost sites may have used timelines and terms that this one never saw, so a range of each is skipped.
 	next.Timeline = max(next.Timeline, t.Timeline+state.TimelineGap)
 	// Each site has its own range, in case two of them take over from the same state.
 	next.Timeline += state.TimelineGap * pg.Timeline(slices.Index(old.Spec.Sites(), t.Site))
@@ -38,6 +39,7 @@ func (t Takeover) Record(old *state.Record) (*state.Record, error) {
 	next.Pause = nil
 	next.Sync = state.SyncState{} // the writes that only the old sync sets have are abandoned
 	consent := failover.Consent{Loss: true, OldPrimaryStopped: true, Site: t.Site}
+	// Only a switchover needs observations to start.
 	change := Start(next, state.Observed{}, state.KindFailover, t.Target, consent)
 	f := &change.BeginFailover.Failover
 	f.Site = t.Site
@@ -71,7 +73,8 @@ func siteIsIndependent(in operation.Input) bool {
 	return len(missing) == 0
 }
 
-// awaitVotes returns the update that ends the phase moveVotes, or nil. The old site of a failover may never return.
+// awaitVotes returns the update that ends the phase moveVotes, or nil. The old site of a failover may never return. A
+// failover therefore ends here, and only a switchover waits for the old primary to rejoin.
 func awaitVotes(in operation.Input, p Params) *state.OperationUpdate {
 	switch {
 	case in.Record.ActiveSite != p.Site:

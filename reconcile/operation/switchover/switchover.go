@@ -107,6 +107,8 @@ func (p Params) summary() string {
 // stalledAfter is how long the choice of a primary may wait before that is reported as a problem.
 const stalledAfter = 3 * time.Second
 
+// next plans the current phase. Once the change of the primary has begun, a term other than p.Term means that another
+// change has followed it.
 func next(in operation.Input) (r operation.Result) {
 	rec := in.Record
 	p := operation.Params[Params](in.Operation)
@@ -125,6 +127,7 @@ func next(in operation.Input) (r operation.Result) {
 			r.Update(u)
 		}
 	case rec.Term != p.Term:
+		// This case and the following ones are for the phase replace.
 		r.Update(in.Finish(state.OutcomeSuperseded, fmt.Sprintf("the cluster is in term %d now: see ramctrl events",
 			rec.Term)))
 	case rec.Failover != nil:
@@ -149,7 +152,8 @@ func hasRejoined(in operation.Input, p Params) bool {
 	return !inSpec || in.Serves(p.From)
 }
 
-// conclude returns the update for a primary that accepts writes.
+// conclude returns the update for a primary that accepts writes. The operation fails if that is not the requested node,
+// or is unexpectedly the old primary.
 func conclude(in operation.Input, p Params) *state.OperationUpdate {
 	var decision state.DecisionRecord
 	for _, d := range in.Record.Decisions {

@@ -55,7 +55,8 @@ func wantedPhase(c *spec.Cluster) state.TLSPhase {
 }
 
 // choose returns the rollout of a cluster. All nodes are always in the same phase or in two adjacent phases. While the
-// servers change to certificates from a different CA, standbys do not verify certificates.
+// servers change to certificates from a different CA, standbys do not verify certificates. The phases are, in order:
+// off, offered by the servers, verified by the standbys, and required by the servers.
 func choose(wanted state.TLSPhase, nodes []node) Rollout {
 	assigned := slices.DeleteFunc(slices.Clone(nodes), func(n node) bool { return !n.HasAssignment })
 	low := state.TLSRequired

@@ -56,6 +56,8 @@ func nodesOf(desired *spec.Cluster, rec *state.Record, obs state.Observed) (node
 	return nodes
 }
 
+// implied returns the summary of the operation while the assignment of any node has another TLS phase or CA than the
+// spec requires, and otherwise an empty string.
 func implied(in operation.Input) string {
 	phase := wantedPhase(in.Spec)
 	caFile := CAFile(in.Spec)

@@ -128,6 +128,7 @@ func verify(cert, ca *x509.Certificate, now time.Time) (Member, error) {
 	if err != nil {
 		return Member{}, errors.New("its certificate does not belong to this cluster")
 	}
+	// The CA also signs the certificates of PostgreSQL servers. Those have no organization, and are not members'.
 	if len(cert.Subject.Organization) != 1 || cert.IsCA {
 		return Member{}, errors.New("its certificate names no node")
 	}

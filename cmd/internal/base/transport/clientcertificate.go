@@ -56,6 +56,7 @@ func (c *Credentials) Expiry() (Expiry, error) {
 	if presented.Leaf != nil {
 		e.Clients = presented.Leaf.NotAfter
 	}
+	// A certificate that this ramd has not issued itself is the operator's.
 	if c.files != nil && presented != issuers[0].forClients && presented != issuers[0].own {
 		e.File = c.files().Certificate
 	}

@@ -188,6 +188,7 @@ func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Co
 			}
 			return err
 		},
+		// During a rotation, present the certificate of a CA that the server accepts.
 		GetClientCertificate: func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			for _, i := range issuers {
 				if slices.ContainsFunc(r.AcceptableCAs, func(name []byte) bool { return bytes.Equal(name, i.cert.RawSubject) }) {
@@ -261,6 +262,8 @@ func (c *Credentials) serverConfig(verified func(m Member, ca string)) (*tls.Con
 		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true,
 		ClientAuth: tls.RequestClientCert, ClientCAs: accepted,
 		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			// The SNI name selects the certificate. Members and holders of a token send the ID of the CA that they
+			// trust. Other clients send a host name, or none.
 			for _, i := range issuers {
 				if i.id+c.suffix == hello.ServerName {
 					return i.own, nil
@@ -272,6 +275,7 @@ func (c *Credentials) serverConfig(verified func(m Member, ca string)) (*tls.Con
 			if !isCAID(hello.ServerName) {
 				return c.forClients(issuers[0]), nil
 			}
+			// For an unknown CA, the client receives this member's certificate and reports the mismatch.
 			return issuers[0].own, nil
 		},
 		VerifyConnection: func(s tls.ConnectionState) error {

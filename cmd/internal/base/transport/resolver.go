@@ -79,6 +79,7 @@ func (r *Resolver) lookupWithin(ctx context.Context, host string, wait time.Dura
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	// A lookup that has finished is no longer pending.
 	return r.known[host], !r.failed[host] && r.pending[host] != lookup
 }
 

@@ -76,6 +76,8 @@ func (a *CA) IssueServer(names []string, now time.Time, before Replaced) (Server
 	}
 	text := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})
 	text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+	// Keep the unexpired cross-certificates for this CA's key. If there is none during a rotation, the previous CA
+	// signs one.
 	crossCerts := slices.DeleteFunc(slices.Clone(before.Certificate.crossCerts), func(v *x509.Certificate) bool {
 		return now.After(v.NotAfter) || !a.key.PublicKey.Equal(v.PublicKey)
 	})
@@ -124,8 +126,9 @@ func ParseServerCertificate(text []byte) (ServerCertificate, error) {
 	return c, nil
 }
 
-// ParseOperatorCertificate parses an operator-supplied server certificate. It returns an error if clients that trust the given CAs
-// (PEM) and connect to host would reject it.
+// ParseOperatorCertificate parses an operator-supplied server certificate. It returns an error if clients that trust
+// the given CAs (PEM) and connect to host would reject it. If only the verification fails, the certificate is returned
+// together with the error.
 func ParseOperatorCertificate(text, cas []byte, host string) (ServerCertificate, error) {
 	var chain []*x509.Certificate
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -151,6 +154,7 @@ func ParseOperatorCertificate(text, cas []byte, host string) (ServerCertificate,
 		intermediates.AddCert(cert)
 	}
 	verified, err := own.leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, DNSName: host})
+	// Clients need only one valid chain, so the one that lasts longest determines the expiry.
 	for _, path := range verified {
 		if expiry := chainExpiry(path); expiry.After(own.expiry) {
 			own.expiry = expiry

@@ -133,6 +133,8 @@ func (h *Heartbeats) SinceLast(node string) (time.Duration, pg.LSN) {
 	now := time.Now()
 	h.recordActivity(now)
 	last := h.last[node]
+	// The silence begins at the latest of: the end of this process's last pause, the last heartbeat, and the time at
+	// which the node became the primary.
 	from := h.activeSince
 	if last.at.After(from) {
 		from = last.at

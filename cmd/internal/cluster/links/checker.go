@@ -148,8 +148,11 @@ func (c *Checker) update() {
 		}
 		switch {
 		case e == nil || e.ends.address != now.address || e.ends.incarnation != now.incarnation:
+			// The link is new, or leads to another ramd than before. Earlier results do not apply, and a check is due
+			// now.
 			e = &entry{LinkResult: state.LinkResult{Link: l}}
 		case e.known && e.failures == 0 && e.ends != now:
+			// An assignment, the term or the secrets have changed. A failing link is retried soon in any case.
 			e.due = time.Now().Add(settleDelay)
 		}
 		e.ends, c.links = now, append(c.links, e)
@@ -174,6 +177,7 @@ func (c *Checker) attempt(ctx context.Context, e *entry) (conclusive bool) {
 	defer cancel()
 	err := c.cfg.Connect(limited, e.Link)
 	if ctx.Err() != nil {
+		// The attempt was canceled. It is neither recorded nor repeated.
 		return true
 	}
 	c.mu.Lock()
@@ -190,6 +194,7 @@ func (c *Checker) attempt(ctx context.Context, e *entry) (conclusive bool) {
 	return conclusive
 }
 
+// record stores the result of an attempt, and schedules the next one.
 func (e *entry) record(began time.Time, err error) {
 	delay := retryDelay
 	switch {
@@ -198,6 +203,7 @@ func (e *entry) record(began time.Time, err error) {
 		e.failures = 0
 		delay = Interval
 	case e.known && e.failures == 0:
+		// The first failure of a working link is not reported; see Checker.
 		e.failures++
 	default:
 		e.Error = err.Error()

@@ -77,6 +77,8 @@ func startTLS(conn net.Conn, config *tls.Config, required bool) (net.Conn, error
 	return conn, nil
 }
 
+// awaitAuthentication sends the startup message of a replication connection. It returns nil if the server responds with
+// any authentication message.
 func awaitAuthentication(conn net.Conn, user string) error {
 	frontend := pgproto3.NewFrontend(conn, conn)
 	frontend.SetMaxBodyLen(maxResponse)

@@ -198,6 +198,8 @@ func handleCall(r *http.Request, s *Server, path string, body []byte) (any, erro
 	}
 	call, ok := s.calls[path]
 	if !ok || call.atLeader && !s.leader.Leads() {
+		// Only HTTP requests can be forwarded to the leader. For this status, Client.CallMember repeats the call over
+		// HTTP.
 		return nil, api.Errorf(http.StatusMisdirectedRequest, "this ramd does not serve %s over a persistent connection: use HTTP", path)
 	}
 	return call.handler(r.Context(), body)

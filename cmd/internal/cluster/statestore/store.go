@@ -71,11 +71,13 @@ func (s Store) encode(ctx context.Context, cmd state.Command) ([]byte, error) {
 		return nil, proposalError(err)
 	}
 	if s.Record() == rec {
+		// The state was current, so the rejection stands.
 		return nil, err
 	}
 	return state.EncodeEntry(s.Record(), cmd)
 }
 
+// proposalError marks err with state.ErrLeadershipLost if the command was certainly not committed for that reason.
 func proposalError(err error) error {
 	notLeader := errors.Is(err, raftstore.ErrNotLeader) || errors.Is(err, raftstore.ErrClosed)
 	if notLeader && !errors.Is(err, raftstore.ErrOutcomeUnknown) {

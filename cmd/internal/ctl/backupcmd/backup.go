@@ -57,6 +57,7 @@ func (a app) startJob(ctx context.Context, f follow.Flags, begin func(*api.Clien
 	o := follow.Operation{Flags: f, ID: started.Operation.ID, Job: started.Operation.Job}
 	last, end := o.Watch(ctx, a.App, client)
 	err = o.Report(a.App, last, end)
+	// A restore point has a warning if the cluster may be unable to reach it, for example because WAL is missing.
 	if end.Outcome == follow.Done && o.Job.Kind == state.JobRestorePoint && last.Operation.Warning == "" {
 		a.Info("Restore the cluster to it with: ramctrl backup restore --to-point %s", o.Job.Name)
 	}

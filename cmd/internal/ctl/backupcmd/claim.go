@@ -41,6 +41,7 @@ you emptied it intentionally, run this command to use it again.`,
 		if endIsolation {
 			return a.endIsolation(ctx, client)
 		}
+		// The dry run returns the present owner, for the prompt.
 		r := api.ClaimRepositoryRequest{Repository: repository, By: a.Sys.User, DryRun: true}
 		found, err := client.ClaimRepository(ctx, r)
 		if err != nil {

@@ -34,6 +34,7 @@ In a non-interactive session, --auto-approve is required.`,
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		r := api.DeleteBackupsRequest{Repository: repository, By: a.Sys.User}
 		for _, id := range args {
+			// Only explicit IDs are accepted, and not "latest".
 			if err := names.CheckBackupID(id, false); err != nil {
 				return err
 			}

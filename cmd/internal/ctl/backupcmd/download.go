@@ -100,6 +100,7 @@ func (a app) copyDump(ctx context.Context, client *api.Client, job state.Job, w 
 		if err != nil {
 			return err
 		}
+		// The dump is shorter than reported; the checksum fails below.
 		if len(chunk.Content) == 0 {
 			break
 		}
@@ -136,6 +137,7 @@ func saveNew(path string, write func(io.Writer) error) error {
 	if err := file.Sync(); err != nil {
 		return err
 	}
+	// Unlike a rename, a link fails if path exists.
 	if os.Link(file.Name(), path) == nil {
 		return nil
 	}

@@ -80,6 +80,7 @@ func (a app) extractCommand() *cobra.Command {
 func (a app) completeRequest(f *extractFlags) (err error) {
 	r := &f.request
 	r.Dump, r.By = f.file != "", a.Sys.User
+	// Only the error matters here, so any default database will do. The cluster chooses the real one.
 	if _, _, err := r.Names(pg.Database); err != nil {
 		return cli.Usagef("%s", err)
 	}

@@ -38,9 +38,11 @@ session, --auto-approve is required.`,
 		if err := a.confirmRestore(ctx, client, plan, replacesData); err != nil {
 			return err
 		}
+		// With Target, the request fails if the restore has been moved since the confirmation.
 		if plan, err = client.CommitRestore(ctx, api.CommitRestoreRequest{Target: plan.Target, By: a.Sys.User}); err != nil {
 			return err
 		}
+		// The empty verdict reports success with the default word, "done".
 		return restoreOperation(f, plan, "").Run(ctx, a.App, client)
 	})
 	return cmd
@@ -77,6 +79,7 @@ cluster's data is not changed.`,
 		if err != nil {
 			return err
 		}
+		// Success is reported as "staged", because the restore then waits again.
 		return restoreOperation(f, plan, "staged").Run(ctx, a.App, client)
 	})
 	return cmd

@@ -119,7 +119,8 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	return restoreOperation(f.Flags, plan, verdict).Run(ctx, a.App, client)
 }
 
-// restoreOperation returns how to follow a restore. verdict is as in follow.Operation.
+// restoreOperation returns how to follow a restore. verdict is the word with which success is reported; empty means
+// "done".
 func restoreOperation(f follow.Flags, plan api.RestoreResponse, verdict string) follow.Operation {
 	summary := fmt.Sprintf("restore the cluster to %s", plan.Target)
 	return follow.Operation{Flags: f, ID: plan.Operation, Summary: summary, Plan: plan, Verdict: verdict}

@@ -124,6 +124,7 @@ func (a app) retention(ctx context.Context, client *api.Client, r api.RetentionR
 		return a.Show(out, noBackups+firstBackupHint(ctx, client))
 	}
 	text := render.Retention(list, a.Style())
+	// Reasons are the rules that keep a backup. r.Keep has the attributes that the flags override.
 	expired := slices.DeleteFunc(slices.Clone(list), func(b api.RetainedBackup) bool { return len(b.Reasons) > 0 })
 	if len(r.Keep) > 0 {
 		text += fmt.Sprintf("\nThis policy would delete %d of %d backups. Nothing was changed.\n", len(expired), len(list))

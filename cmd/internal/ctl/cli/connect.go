@@ -16,6 +16,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
+// A token has the form SECRET.CA, where CA identifies the cluster's certificate authority. With that part, the client
+// uses TLS and verifies ramd; without it, the client uses plain HTTP.
+
 const defaultAddr = "127.0.0.1:" + api.DefaultPort
 
 // Client returns a client for the cluster selected by the flags or the environment. It returns an error if there is no
@@ -92,6 +95,8 @@ func (a *App) client(config api.ClientConfig) (*api.Client, error) {
 	return client, nil
 }
 
+// addrs returns the addresses of the cluster: those of --addr or RAM_ADDR, else that of the ramd whose directory
+// contains the token file, else that of the only ramd of this user or of the system, and else defaultAddr.
 func (a *App) addrs() []string {
 	var addrs []string
 	for addr := range strings.SplitSeq(cmp.Or(a.addr, a.Sys.Env("RAM_ADDR")), ",") {

@@ -81,6 +81,7 @@ func (a app) audit(ctx context.Context, request api.AuditRequest, stream bool) e
 
 // followAudit streams new entries, retrying while the cluster is unavailable.
 func (a app) followAudit(ctx context.Context, client *api.Client, request api.AuditRequest, shown api.AuditResponse) error {
+	// Each node has its own log, so Latest and After hold the time of the last entry by node.
 	request.Limit, request.After = maxAuditEntries, shown.Latest
 	for {
 		clock.Sleep(ctx, a.Timing.Redraw)

@@ -47,6 +47,7 @@ func (a app) clean(ctx context.Context, client *api.Client, name string) error {
 	request := api.CleanRequest{Node: name, By: a.Sys.User}
 	var lines []string
 	var size pg.Bytes
+	// Kept are the files that ram has set aside. It deletes the temporary ones itself, once a new clone replicates.
 	for _, k := range node.Kept {
 		if !k.Temporary {
 			result.Deleted, request.Paths = append(result.Deleted, k), append(request.Paths, k.Path)

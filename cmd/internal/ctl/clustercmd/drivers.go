@@ -159,6 +159,7 @@ func forJDBC(e destination) (connectionString, error) {
 	case e.sharesSessions():
 		query.Set("prepareThreshold", "0")
 	case e.pool != "":
+		// The pooler chooses the server.
 	case e.readOnly:
 		query.Set("targetServerType", "preferSecondary")
 	default:

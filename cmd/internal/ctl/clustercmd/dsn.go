@@ -109,6 +109,8 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 		e.hosts = spreadHosts(e.hosts, f.user+"@"+f.dbname)
 	}
 	if c := resp.Spec; c.Endpoint != nil && !f.nodes {
+		// The endpoint leads either to a pooler or to the primary, and is used if that is what was requested. A pooler
+		// also serves reads, on its read port, but the primary's endpoint never leads to a standby.
 		if f.pooled == c.EndpointIsPooled() && (f.pooled || !f.readOnly) {
 			e.useEndpoint(c)
 		} else if !f.pooled && c.EndpointIsPooled() {
@@ -184,6 +186,8 @@ func (e *destination) useEndpoint(c *spec.Cluster) {
 		e.hosts = e.hosts[:1]
 	}
 	e.ports = slices.Repeat(e.ports[:1], len(e.hosts))
+	// A single virtual address moves to another host, which resets the old connections. A site's address does not move
+	// to another site.
 	e.resets = c.Endpoint.HasAddress() && len(c.Endpoint.SiteAddresses) == 0
 }
 

@@ -69,6 +69,7 @@ func (a app) logs(ctx context.Context, request api.LogsRequest, stream bool) err
 	if stream {
 		return a.followLogs(ctx, client, request, resp)
 	}
+	// The cursor has an entry for each node that has responded.
 	if len(resp.Cursor) == 0 {
 		return errors.New("no node has returned its logs: read them on the host, beginning with journalctl -u 'ramd@*'")
 	}

@@ -95,6 +95,7 @@ func psqlConninfo(c *spec.Cluster, f psqlFlags, caFile string) (pg.Conninfo, err
 	e.dbname, e.caFile = f.dbname, caFile
 	info := e.conninfo()
 	if f.node != "" {
+		// The named node is accepted whether it is the primary or a standby.
 		info["target_session_attrs"] = "any"
 	}
 	return info, nil

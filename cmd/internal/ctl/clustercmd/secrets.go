@@ -70,6 +70,7 @@ Clients that use the admin token need the new admin.token from any host. `+
 	if err != nil {
 		return err
 	}
+	// The rotation invalidates the old admin token, so the operation is followed with the new one.
 	if client, err = a.ClientWith(started.AdminToken); err != nil {
 		return err
 	}

@@ -180,6 +180,8 @@ func (a app) sendSignal(
 	if err := a.Confirm(ctx, render.Session(activity, session, a.Style())+"\n"+question); err != nil {
 		return err
 	}
+	// Started identifies the session that was shown, in case the PID is reused. StateChanged, unless it is zero,
+	// restricts the signal to the statement that was shown.
 	request := api.SignalRequest{Started: session.Started, StateChanged: signal.statement, By: a.Sys.User}
 	if err := send(ctx, node, uint64(session.PID), request); err != nil {
 		return err

@@ -81,6 +81,8 @@ func observedStatus(ctx context.Context, client *api.Client) (status.Status, err
 	}
 	barrier, cancel := context.WithTimeout(ctx, api.ObservationTimeout)
 	defer cancel()
+	// Barrier waits for the new observations. After its timeout, a second status still includes those that have
+	// arrived.
 	if _, err := client.Barrier(barrier); err != nil && barrier.Err() == nil {
 		return first, nil // an older status is more useful than an error
 	}

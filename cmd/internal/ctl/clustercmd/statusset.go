@@ -40,6 +40,7 @@ func (a app) statusRecursive(ctx context.Context, f fleet.Flags, opts specfile.O
 		} else {
 			c.Status, c.Problem = &current, problemOf(c.Cluster, current)
 		}
+		// For an invalid spec, err is the text of all diagnostics. First summarizes them in one line.
 		if s.Diagnostics.HasErrors() {
 			c.Problem = s.Diagnostics.First()
 		}

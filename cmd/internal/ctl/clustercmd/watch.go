@@ -97,6 +97,7 @@ func (w *statusWatch) asLog(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
+		// The watch outlasts an unreachable cluster or an election. With JSON, standard output has only documents.
 		case follow.IsTransient(err) && w.JSON():
 			w.Warn("%v", err)
 		case follow.IsTransient(err):

@@ -28,7 +28,8 @@ const pollInterval = 50 * time.Millisecond
 const quietTime = 4 * time.Second
 
 // await waits until the cluster has a leader and every started ramd has reported to the leader. It does not wait for
-// nodes that join only on the next apply; it returns their names in waiting.
+// nodes that join only on the next apply; it returns their names in waiting. run holds the ramds that were just
+// started, and fresh is set if the cluster had not formed before.
 func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*started, fresh bool) (waiting []string, err error) {
 	lastReason, quiet := "", time.Now().Add(quietTime)
 	for {
@@ -65,7 +66,8 @@ func (p *clusterDir) waitError(ctx context.Context, run []*started, reason strin
 	return fmt.Errorf("the cluster did not form before --timeout: %s%s", reason, tails.String())
 }
 
-// notReady returns the reason why the cluster is not ready, or an empty reason if it is.
+// notReady returns the reason why the cluster is not ready, or an empty reason if it is. waiting then has the started
+// nodes that join only on the next apply. A failed request is a reason; only a local failure is an error.
 func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*started, fresh bool) (waiting []string, reason string, err error) {
 	if err := p.copyToken(); err != nil {
 		return nil, "", err
@@ -110,6 +112,7 @@ func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*start
 func expectedMembers(ctx context.Context, client *api.Client, c *spec.Cluster, status status.Status, fresh bool) ([]string, error) {
 	names := slices.Clone(status.Raft.Voters)
 	if !fresh {
+		// No spec has been applied yet.
 		if status.Revision == 0 {
 			return names, nil
 		}

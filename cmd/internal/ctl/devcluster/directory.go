@@ -163,6 +163,7 @@ func (p *clusterDir) lock() (release func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+	// With a zero timeout, Lock does not wait.
 	if err := flock.Lock(dir, 0); err != nil {
 		dir.Close()
 		return nil, fmt.Errorf("another ramctrl dev is running in %s: retry when it has finished", p.dir)
@@ -187,6 +188,7 @@ func (p *clusterDir) nodeDirs() ([]string, error) {
 
 // checkAccess verifies that the PostgreSQL system user can traverse dir and all its parents.
 func checkAccess(dir, systemUser string) error {
+	// Only a ramd that runs as root starts PostgreSQL as another user.
 	if os.Geteuid() != 0 {
 		return nil
 	}

@@ -25,7 +25,7 @@ const (
 	killTimeout     = 20 * time.Second
 )
 
-// down stops a dev cluster and removes its directory.
+// down stops a dev cluster and, unless keep is set, removes its directory.
 func (d *dev) down(ctx context.Context, args []string, keep bool) error {
 	p, err := d.find(args)
 	if err != nil {
@@ -127,7 +127,8 @@ func waitFor(ctx context.Context, timeout time.Duration, done func() bool) bool 
 }
 
 // stopServers stops all servers concurrently through their guards. Unless keep is set, it uses an immediate shutdown,
-// because data that will be deleted needs no checkpoint.
+// because data that will be deleted needs no checkpoint. It returns the number of stopped servers, and those of their
+// data directories that are outside the dev directory.
 func (p *clusterDir) stopServers(ctx context.Context, keep bool) (servers int, outside []string, err error) {
 	nodes, err := p.nodeDirs()
 	if err != nil {
@@ -173,6 +174,7 @@ func (p *clusterDir) stopServer(ctx context.Context, node string, mode guard.Mod
 	dataDir = client.Last().DataDir
 	err = client.Stop(ctx, mode, postgresTimeout)
 	guardErr, rejected := errors.AsType[*guard.Error](err)
+	// A server that has already exited is no error. Nor is a killed guard, whose server killOrphans stops.
 	hasEnded := errors.Is(err, guard.ErrLost) || (rejected && guardErr.Code == guard.CodeEnded)
 	if err != nil && !hasEnded {
 		return dataDir, fmt.Errorf("stop PostgreSQL of node %s: %w", node, err)
@@ -189,6 +191,7 @@ func (p *clusterDir) stopServer(ctx context.Context, node string, mode guard.Mod
 // whose guard was killed.
 func (p *clusterDir) killOrphans(ctx context.Context) error {
 	for _, q := range p.processes() {
+		// A remaining ramd is stopped in the next round of stop.
 		if q.kind == ramd {
 			continue
 		}

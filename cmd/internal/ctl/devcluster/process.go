@@ -65,6 +65,7 @@ func (p *clusterDir) identify(pid int) (process, bool) {
 	case len(args) > 1 && args[1] == "start":
 		q.kind, q.node = ramd, p.nodeOf(flagValue(args, "--data-dir"))
 		return q, q.node != "" && p.data(q.node) == flagValue(args, "--data-dir")
+	// A guard and a pooler are subcommands of ramd. Their standard error is their log file.
 	case len(args) == 2 && args[1] == "guard":
 		log, err := os.Readlink(procPath(pid, "fd/2"))
 		q.kind, q.node = guardProcess, p.nodeOf(log)
@@ -75,6 +76,7 @@ func (p *clusterDir) identify(pid int) (process, bool) {
 		return q, err == nil && q.node != "" && strings.HasPrefix(filepath.Base(log), "pgbouncer")
 	case slices.Contains(dataDirPrograms, filepath.Base(args[0])):
 		for _, arg := range args {
+			// The path may follow the name of an option, as in --pgdata=/path.
 			if i := strings.IndexByte(arg, '/'); i >= 0 {
 				q.kind = program
 				q.node = p.nodeOf(arg[i:])

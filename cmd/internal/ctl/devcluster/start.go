@@ -59,6 +59,7 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 	if err != nil {
 		return nil, err
 	}
+	// By default, a ramd that runs as root accepts only certain directories and commands from a spec.
 	if err := os.WriteFile(p.hostFile(), []byte(hostfile.AllowAll), 0o644); err != nil {
 		return nil, fmt.Errorf("could not write the host file: %w", err)
 	}

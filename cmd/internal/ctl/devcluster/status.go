@@ -62,6 +62,7 @@ func (d *dev) status(ctx context.Context, args []string) error {
 // selected returns the dev clusters to show: the one that is named, or all.
 func (d *dev) selected(args []string) ([]*clusterDir, error) {
 	if d.dir == "" && len(args) == 0 {
+		// If there are none, find returns the error that explains how to start one.
 		if clusters, err := d.all(nil); err != nil || len(clusters) > 0 {
 			return clusters, err
 		}

@@ -30,6 +30,7 @@ type upFlags struct {
 // started.
 func (d *dev) withSavedFlags(path string, f upFlags) upFlags {
 	var args []string
+	// --dir selects the cluster by itself; otherwise find searches by the path of the spec.
 	if d.dir == "" {
 		args = []string{path}
 	}
@@ -131,6 +132,7 @@ func (d *dev) prepareDir(c *spec.Cluster, path string, f upFlags) (*clusterDir, 
 			"remove it with ramctrl dev down --dir %s, or choose another directory with --dir",
 			dir, p.Cluster, p.Spec, shellWord(dir))
 	}
+	// The saved nodes are kept. startMissing saves the new values.
 	p.Spec = now.Spec
 	p.Vars = now.Vars
 	p.VarFiles = now.VarFiles

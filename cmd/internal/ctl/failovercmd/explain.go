@@ -39,6 +39,7 @@ for standard input. The exit code is 1 if the result differs from the saved one.
 	}
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		if len(args) == 0 {
+			// Event 0 selects the latest decision, or the one in progress.
 			return a.explainEvent(ctx, 0)
 		}
 		if event, err := strconv.ParseUint(args[0], 10, 64); err == nil {

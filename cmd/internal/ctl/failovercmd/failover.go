@@ -163,7 +163,8 @@ func (a app) switchOver(ctx context.Context, f failoverFlags) error {
 	return a.changePrimary(ctx, state.KindSwitchover, f)
 }
 
-// changePrimary previews a failover or switchover, prompts for confirmation, and starts and follows it.
+// changePrimary previews a failover or switchover, prompts for confirmation, and starts and follows it. If f.when is
+// set, it only schedules the switchover.
 func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f failoverFlags) error {
 	client, err := a.Client()
 	if err != nil {

@@ -81,6 +81,7 @@ func (a app) takeOver(ctx context.Context, request api.TakeoverRequest, flags fo
 	if err := a.ConfirmWord(ctx, question, p.Site); err != nil {
 		return err
 	}
+	// Promote the node whose data loss the operator has accepted.
 	request.DryRun, request.To = false, p.To
 	if resp, err = client.TakeOver(ctx, request); err != nil {
 		return err

@@ -60,7 +60,8 @@ required.`,
 	return cmd
 }
 
-// upgradeMinor shows the plan of a minor upgrade, prompts for confirmation, and starts and follows the upgrade.
+// upgradeMinor shows the plan of a minor upgrade, prompts for confirmation, and starts and follows the upgrade. If an
+// upgrade is already in progress, it follows that one instead. now exempts either from maintenance windows.
 func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 	client, err := a.Client()
 	if err != nil {
@@ -101,6 +102,7 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 	if err := a.Confirm(ctx, question); err != nil {
 		return err
 	}
+	// With Confirmed, the request fails if the plan has changed since the preview.
 	started, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{Confirmed: &preview.Plan, Now: now, By: a.Sys.User})
 	if err != nil {
 		return err

@@ -31,6 +31,7 @@ func (w *jobTasks) readPhase(resp api.OperationResponse) {
 	if resp.Operation.Outcome == state.OutcomeDone {
 		w.endPhase(resp.Elapsed)
 	}
+	// The node has not begun the job, or has already finished it.
 	if report == nil || report.Outcome != "" || report.Phase == "" {
 		return
 	}
@@ -44,6 +45,7 @@ func (w *jobTasks) readPhase(resp api.OperationResponse) {
 	w.rate.read(*report)
 	p := &w.phases[len(w.phases)-1]
 	p.task.Elapsed, p.task.Text = resp.Elapsed-p.start, render.JobPhase(report, w.rate.recent())
+	// Reverts is set while the operation is being stopped.
 	if resp.Operation.Phase.Reverts {
 		p.task.Text += ", canceling"
 	}

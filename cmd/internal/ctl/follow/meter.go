@@ -23,6 +23,8 @@ type sample struct {
 	done pg.Bytes
 }
 
+// read adds a report, unless it is no newer than the last one. It keeps one sample that is at least rateSpan old, so
+// that the samples cover the whole span.
 func (m *rateMeter) read(r state.JobReport) {
 	now := sample{r.For, r.Done}
 	if len(m.samples) == 0 {
@@ -49,6 +51,7 @@ func (m *rateMeter) recent() float64 {
 // mean returns the rate since the start of the phase in bytes per second.
 func (m *rateMeter) mean() float64 { return m.since(m.first) }
 
+// since returns the bytes per second from start to the last sample, or zero if less than a second lies between them.
 func (m *rateMeter) since(start sample) float64 {
 	if len(m.samples) == 0 {
 		return 0

@@ -75,6 +75,7 @@ func (o Operation) Watch(ctx context.Context, a *cli.App, client *api.Client) (a
 		Read:          w.read,
 		OnUnavailable: func() { w.stuck = blockerTimer{} },
 	}
+	// A job may finish within a second, so it is polled faster at first.
 	if o.Job != nil {
 		poller.Initially = firstJobPoll
 	}
@@ -107,6 +108,8 @@ func (o Operation) Report(a *cli.App, last api.OperationResponse, end Result) er
 	if op.Warning != "" {
 		a.Warn("Warning: %s.", strings.TrimSuffix(op.Warning, "."))
 	}
+	// Phase.Outcome is set in a final phase, which only waits for standbys. The operation has taken effect, so a node
+	// that stays away does not change its outcome.
 	if final := op.Phase.Outcome; final != "" && (end.Outcome == Blocked || end.Outcome == TimedOut) {
 		a.Warn("Not all nodes are back yet: %s. The cluster keeps retrying.", end.Reason)
 		end = Result{Outcome: string(final), Reason: op.Message}
@@ -142,6 +145,7 @@ func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) e
 	if op, err = client.CancelOperation(ctx, request); err != nil {
 		return err
 	}
+	// If there was nothing to roll back, the operation has already ended, and its outcome is reported despite --detach.
 	o.Want, o.Detach = state.OutcomeCanceled, o.Detach && op.InProgress()
 	return o.Run(ctx, a, client)
 }
@@ -178,6 +182,9 @@ type operationWatcher struct {
 	job   jobTasks
 }
 
+// read displays a response, and returns the zero Result to continue polling. Polling ends when the operation ends.
+// Unless it is a job, polling also ends when it is stuck, waits for a maintenance window, or is in a settled phase, in
+// which it waits for an operator or a deadline, as a held restore does.
 func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 	w.last = r
 	if r.Operation.Job != nil {

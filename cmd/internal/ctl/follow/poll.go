@@ -78,6 +78,8 @@ func (p *Poller[T]) Run(ctx context.Context) Result {
 	}
 }
 
+// once fetches and reads one response. It returns the zero Result if polling should continue, or if ctx is done, which
+// Run reports.
 func (p *Poller[T]) once(ctx context.Context) Result {
 	resp, err := p.Fetch(ctx)
 	now := time.Now()

@@ -54,6 +54,8 @@ func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, 
 	}
 	end := poller.Run(ctx)
 	w.view.End()
+	// The watcher follows a superseded run to its successor, which may belong to another revision. Its success is then
+	// not that of the revision that the command has applied.
 	result.Revision = cmp.Or(result.Revision, w.last.Run.Revision)
 	if now := w.last.Run.Revision; (end.Outcome == Done || end.Outcome == Waiting) && now != result.Revision {
 		end = Result{Outcome: Superseded, Reason: fmt.Sprintf("revision %d was replaced by revision %d before "+
@@ -116,6 +118,8 @@ type runWatcher struct {
 	stuck blockerTimer
 }
 
+// read displays a response, and returns the zero Result to continue polling. A finished run is Done only if it has left
+// no blocker and no incomplete step.
 func (w *runWatcher) read(now time.Time, resp api.RunResponse) Result {
 	w.last = resp
 	w.view.Update(now, render.Run(resp))
@@ -126,6 +130,7 @@ func (w *runWatcher) read(now time.Time, resp api.RunResponse) Result {
 		w.stuck = blockerTimer{}
 		return Result{}
 	case state.RunDone:
+		// A change is held if a database was in use. It is renamed or dropped only by another apply.
 		isHeld := func(b planner.Blocker) bool { return b.Code == state.CodeChangeHeld }
 		switch {
 		case slices.ContainsFunc(resp.Blocked, isHeld): // the cluster does not retry
@@ -159,6 +164,7 @@ func isStuck(resp api.RunResponse) bool {
 		}
 	}
 	for _, s := range resp.Run.Steps {
+		// Waits has the condition that a running step is waiting for, if any.
 		if s.State == state.StepRunning && resp.Waits[s.ID] == "" && !statementFails(s, resp.Blocked) {
 			return false
 		}

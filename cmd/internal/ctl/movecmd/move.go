@@ -98,6 +98,8 @@ not finish.`,
 			return err
 		}
 		return a.followStage(ctx, client, started, flags, func(m api.MoveStatus) (string, bool) {
+			// The stage has ended without a new result. Stopped is the reason why the move no longer replicates, if
+			// any.
 			if m.Comparison.At.Equal(started.Comparison.At) {
 				return cmp.Or(m.Stopped, "the comparison was replaced by other work: see ramctrl move status"), false
 			}
@@ -161,6 +163,7 @@ func (a app) followStage(
 	switch {
 	case end.Outcome == follow.Done:
 		a.Info("%s.", render.Capital(end.Reason))
+	// Detaching is a success only on request. Otherwise the outcome Detached means Ctrl-C.
 	case flags.Detach:
 		a.Info("The cluster continues. See: ramctrl move status")
 	case end.Outcome == follow.Detached, end.Outcome == follow.TimedOut:

@@ -121,6 +121,7 @@ func DataNodes(c *spec.Cluster) []string {
 
 // BackupIDs is a [Source] of the IDs of all backups, newest first.
 func BackupIDs(ctx context.Context, client *api.Client) ([]string, error) {
+	// The empty name selects all repositories.
 	list, err := client.Backups(ctx, "")
 	if err != nil {
 		return nil, err

@@ -72,6 +72,7 @@ type nodeAction struct {
 	question func(status.Status) string
 }
 
+// onNodes checks, confirms and starts an action, and follows its run. No nodes means all nodes.
 func (a app) onNodes(ctx context.Context, nodes []string, f follow.Flags, act nodeAction) error {
 	client, err := a.Client()
 	if err != nil {

@@ -86,13 +86,15 @@ func parseSource(from, repository string) (*state.RestoreSource, error) {
 	case !named:
 		id = state.BackupLatest
 	}
+	// "latest" is accepted too.
 	if err := names.CheckBackupID(id, true); err != nil {
 		return nil, err
 	}
 	return &state.RestoreSource{Repository: repository, Backup: id}, nil
 }
 
-// findRepository validates source.Repository, which defaults to the spec's only repository.
+// findRepository validates source.Repository or, if that is empty, sets it to the spec's only repository. A nil source
+// is the primary, which needs none.
 func findRepository(ctx context.Context, client *api.Client, source *state.RestoreSource) error {
 	if source == nil {
 		return nil
@@ -113,6 +115,7 @@ func findRepository(ctx context.Context, client *api.Client, source *state.Resto
 	return nil
 }
 
+// reinitSources returns the completions of --from. If the backups cannot be listed, it still returns the fixed values.
 func reinitSources(ctx context.Context, client *api.Client) ([]string, error) {
 	sources := []string{sourcePrimary, sourceBackup + "\tthe latest"}
 	ids, err := names.BackupIDs(ctx, client)
@@ -139,6 +142,7 @@ func reinitQuestion(s status.Status, node string, source *state.RestoreSource) s
 		from = fmt.Sprintf("backup %s in repository %s", source.Backup, source.Repository)
 	}
 	old := "The old data is deleted once the new standby streams."
+	// The standby was promoted manually, and ManualPromotion is the WAL that it has written since.
 	if n.ManualPromotion != nil {
 		old = fmt.Sprintf("The cluster discards %s, which only this node has. "+
 			"Its data directory is kept beside the new one.", n.ManualPromotion)

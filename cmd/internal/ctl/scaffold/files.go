@@ -113,6 +113,7 @@ func (o options) commonFiles(version string) ([]file, error) {
 		}
 		files = append(files, file{t.path, t.mode, content})
 	}
+	// The embedded examples are copied without their top directories.
 	err := fs.WalkDir(examples.Files, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err

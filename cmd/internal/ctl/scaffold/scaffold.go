@@ -81,6 +81,7 @@ func (a app) initialize(ctx context.Context, dir string, given map[string]string
 	if err != nil {
 		return err
 	}
+	// The names of these files do not depend on the answers, so placeholders suffice to detect a conflict.
 	files, err := placeholders().commonFiles(buildinfo.Version)
 	if err != nil {
 		return err

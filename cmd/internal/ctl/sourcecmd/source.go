@@ -210,6 +210,7 @@ commit or an additional effect requires a new approval.`,
 		}
 		s := response.Source
 		switch {
+		// Effects are those for which the head of the branch awaits approval.
 		case len(s.Effects) == 0:
 			return fmt.Errorf("no commit awaits approval: the state of the source is %s; see ramctrl source status",
 				render.SourceState(s.State))

@@ -57,6 +57,8 @@ type waitOutput struct {
 	gitsync.CommitStatus
 }
 
+// wait polls until a commit is applied or has failed. It may start before the local ramd has joined a cluster and
+// written its token, so it connects as soon as the token exists.
 func (a app) wait(ctx context.Context, commit string, timeout time.Duration) error {
 	var client *api.Client // nil until there is a token
 	connect := func() (err error) {
@@ -83,6 +85,7 @@ func (a app) wait(ctx context.Context, commit string, timeout time.Duration) err
 				a.Info("Waiting: %s", s.Reason)
 			}
 			last = s
+			// Any other state yields the empty outcome, which continues the polling.
 			return follow.Result{Outcome: map[state.CommitState]string{
 				state.CommitSuccess: follow.Done,
 				state.CommitFailure: follow.Failed,
@@ -93,6 +96,7 @@ func (a app) wait(ctx context.Context, commit string, timeout time.Duration) err
 	if err := a.PrintResult(waitOutput{cli.OutputFormat, end.Outcome, last}); err != nil {
 		return err
 	}
+	// Some reasons already name the commit, which the error should not repeat.
 	named := strings.HasPrefix(last.Reason, "commit "+state.ShortID(commit))
 	switch end.Outcome {
 	case follow.Done:

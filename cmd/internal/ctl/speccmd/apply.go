@@ -84,6 +84,7 @@ ramctrl then shows the reason, and the cluster keeps retrying.`,
 		default:
 			return a.followRun(ctx, run, f.Timeout)
 		}
+		// Unlike plan, apply also accepts a saved plan.
 		p, err := a.propose(ctx, s, args, true)
 		if err != nil {
 			return err
@@ -106,12 +107,14 @@ func (a app) followRun(ctx context.Context, run uint64, timeout time.Duration) e
 // maxReplans limits how often apply plans again after the cluster has changed.
 const maxReplans = 10
 
-// apply shows the plan, prompts for confirmation, applies the spec and follows the run.
+// apply shows the plan, prompts for confirmation, applies the spec and follows the run. If the cluster changes between
+// the plan and the request, it starts again with a new plan, unless p is a saved plan.
 func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 	client, err := a.Client()
 	if err != nil {
 		return err
 	}
+	// Without a spec, --allow-destroy approves a pending change of the file that ramd watches.
 	if p.spec == nil && f.allowDestroy {
 		if p, err = a.waitingSpec(ctx, client, p); err != nil {
 			return err
@@ -122,6 +125,7 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		if err != nil {
 			return err
 		}
+		// The cluster follows a Git source, which this spec would override.
 		if planned.Override != "" {
 			a.Warn("Warning: %s.\n", planned.Override)
 		}
@@ -129,6 +133,8 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		if err != nil || plan == nil {
 			return err
 		}
+		// awaitHosts only prints progress while the request runs. Base identifies the state for which the plan was
+		// made.
 		resp, err := awaitHosts(a, func() (api.ApplyResponse, error) {
 			return client.Apply(ctx, api.ApplyRequest{
 				Spec: p.spec, Source: p.source, Inputs: p.inputs, Message: p.message, By: a.Sys.User,
@@ -165,13 +171,15 @@ func (a app) waitingSpec(ctx context.Context, client *api.Client, p proposal) (p
 	return p, nil
 }
 
-// confirmPlan shows the plan and prompts for confirmation. It returns no plan when there is nothing to do.
+// confirmPlan shows the plan and prompts for confirmation. The caller may apply the result if both the plan is not nil
+// and the error is nil. Both are nil if there is nothing to do. A saved plan in p must match plan.
 func (a app) confirmPlan(ctx context.Context, plan *planner.Plan, p proposal, f applyFlags) (*planner.Plan, error) {
 	if p.plan != nil {
 		if err := p.checkAgainst(*plan); err != nil {
 			return nil, err
 		}
 	}
+	// Prefix each rejection with the file and line of its block.
 	plan.Locate(p.positions)
 	if err := a.Print(render.Plan(*plan, a.Style())); err != nil {
 		return nil, err
@@ -211,6 +219,8 @@ func (a app) isStale(ctx context.Context, client *api.Client, applyErr error, p 
 	if !errors.Is(applyErr, api.ErrConflict) {
 		return false
 	}
+	// Another conflict can also result from a change of the cluster. Covers reports whether the old plan is still
+	// valid.
 	now, err := client.Plan(ctx, api.PlanRequest{Spec: p.spec})
 	return err == nil && !base.Covers(now.Plan.Base)
 }
@@ -219,6 +229,7 @@ func (a app) isStale(ctx context.Context, client *api.Client, applyErr error, p 
 func (a app) followApplied(ctx context.Context, client *api.Client, resp api.ApplyResponse, f follow.Flags) error {
 	result := follow.RunResult{Revision: resp.Revision, Run: resp.Run, Plan: &resp.Plan}
 	switch {
+	// Run is zero if the revision has no steps to execute.
 	case resp.Run == 0 && len(resp.Plan.Blocked) > 0:
 		result.Outcome, result.Reason = follow.Blocked, resp.Plan.Blocked[0].Reason
 		if err := result.Print(a.App); err != nil {

@@ -64,6 +64,7 @@ pending, 2 if one is, and 1 on error or if an incomplete comparison found none.`
 }
 
 func (a app) drift(ctx context.Context, client *api.Client, f driftFlags) error {
+	// awaitHosts only prints progress while the request runs.
 	found, err := awaitHosts(a, func() (api.DriftResponse, error) { return client.Drift(ctx) })
 	if err != nil {
 		return err
@@ -96,6 +97,7 @@ func (a app) drift(ctx context.Context, client *api.Client, f driftFlags) error 
 	inEffect := slices.ContainsFunc(out.Drift, func(d status.NodeDrift) bool { return d.State != status.DriftReverted })
 	switch {
 	case err != nil, !f.detailed:
+	// Drift that was found is a definite result, even if the comparison was incomplete.
 	case inEffect:
 		return cli.ExitChanges
 	case len(out.NotCompared) > 0:

@@ -37,6 +37,8 @@ func (a app) showPatroniHandover(ctx context.Context, client *api.Client, c *spe
 // isStillManaged reports whether ram still manages the node's server.
 func isStillManaged(c *spec.Cluster, n api.NodeInfo) bool {
 	node, _ := c.Node(n.Name)
+	// For a server that was released to Patroni, ReleasedTo is the path of the configuration file that ramd has
+	// written.
 	return node.HasData() && !strings.HasSuffix(n.Report.ReleasedTo, ".yml")
 }
 
@@ -72,6 +74,7 @@ func patroniHandover(c *spec.Cluster, nodes []api.NodeInfo, primary string) stri
 		start := on(n.Name, stop+" && systemctl unmask patroni && systemctl enable --now patroni")
 		node, _ := c.Node(n.Name)
 		switch {
+		// A witness has no server for Patroni to run, so its ramd is only stopped.
 		case !node.HasData():
 			starts = append(starts, on(n.Name, stop))
 			continue

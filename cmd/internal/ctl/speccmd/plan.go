@@ -97,6 +97,7 @@ are changes, and 1 on error or if all changes are blocked.`,
 }
 
 func (a app) plan(ctx context.Context, f planFlags, args []string) error {
+	// The argument must be a spec, and not a saved plan.
 	p, err := a.propose(ctx, f.specFlags, args, false)
 	if err != nil {
 		return err
@@ -105,6 +106,7 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 	if err != nil {
 		return err
 	}
+	// Prefix each rejection with the file and line of its block.
 	resp.Plan.Locate(p.positions)
 	if f.undeclared {
 		for _, path := range resp.Plan.Undeclared {
@@ -203,6 +205,7 @@ func planOffline(path string, p proposal) (api.PlanResponse, error) {
 		return api.PlanResponse{}, fmt.Errorf("%s was not written by ramctrl plan --save-observed: "+
 			"specify a file written by that command", path)
 	}
+	// The file and the cluster state in it, Record, have separate format versions.
 	if file.Format > api.ObservedFormat || file.Record.Format > state.RecordFormat {
 		return api.PlanResponse{}, fmt.Errorf("%s was saved by a newer ramctrl: use that version", path)
 	}

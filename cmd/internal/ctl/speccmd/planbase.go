@@ -41,6 +41,7 @@ func (a app) planFromBase(ctx context.Context, f planFlags, args []string) error
 	defer os.RemoveAll(base.dir)
 
 	opts := a.specOptions(target, f.specFlags)
+	// With --recursive, each --var goes to all specs, and not all of them need declare it.
 	opts.IgnoreUndeclared = f.fleet.Dir != ""
 	after, err := loadExisting(ctx, target, find, opts)
 	if err != nil {
@@ -134,6 +135,7 @@ func (b baseTree) locate(path string) string {
 // which may be a file of secrets that Git ignores.
 func (b baseTree) load(ctx context.Context, target string, find finder, opts specfile.Options) ([]fleet.Spec, error) {
 	opts.Root = b.dir
+	// A --var may set a variable that only the work tree declares.
 	opts.IgnoreUndeclared = true
 	opts.VarFiles = slices.Clone(opts.VarFiles)
 	for i, path := range opts.VarFiles {
@@ -145,6 +147,7 @@ func (b baseTree) load(ctx context.Context, target string, find finder, opts spe
 	specs, err := loadExisting(ctx, exported, find, opts)
 	for i, s := range specs {
 		specs[i].Path = filepath.Join(target, strings.TrimPrefix(s.Path, exported))
+		// Remove the temporary directory from the file names in the message.
 		if problem := s.Problem(); problem != nil {
 			specs[i].Err = errors.New(strings.ReplaceAll(problem.Error(), b.dir+"/", ""))
 		}
@@ -220,6 +223,8 @@ func (b baseTree) isSourceOf(s *fleet.Spec) bool {
 	return err == nil && len(found) > 0
 }
 
+// plan returns the result for a spec that was deleted, is invalid or unchanged, or else its plan against a model of a
+// healthy cluster. A spec that the base lacks is planned as a new cluster.
 func (p specPair) plan() render.ClusterPlan {
 	switch {
 	case p.after == nil:

@@ -41,7 +41,8 @@ func withoutPlan(s fleet.Spec, outcome render.Outcome, reason error) render.Clus
 	return p
 }
 
-// showPlanSet prints the plans, and returns the exit code for the most severe outcome.
+// showPlanSet prints the plans, and returns the exit code for the most severe outcome. Blocked plans and changes affect
+// it only if detailed is set, by --detailed-exitcode.
 func (a app) showPlanSet(set render.PlanSet, detailed bool) (err error) {
 	switch {
 	case a.JSON():

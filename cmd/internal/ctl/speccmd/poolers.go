@@ -31,6 +31,7 @@ func (a app) awaitPoolers(ctx context.Context, client *api.Client, c *spec.Clust
 	deadline := time.Now().Add(min(a.Timing.Stuck, cmp.Or(timeout, a.Timing.Stuck)))
 	for {
 		now, err := client.Status(ctx)
+		// reasons describes the unusable poolers. starting is set if one of them is expected to listen shortly.
 		reasons, starting := now.PoolersMissing(c)
 		switch {
 		case ctx.Err() != nil:

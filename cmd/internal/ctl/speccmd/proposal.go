@@ -96,6 +96,7 @@ func (s savedPlan) verifiedSource(ctx context.Context) string {
 // checkAgainst compares a saved plan with a fresh plan for the same spec. The file may have been tampered with, so it
 // is trusted only if the saved spec produces exactly the changes that the saved plan shows.
 func (p proposal) checkAgainst(now planner.Plan) error {
+	// Base identifies the state of the cluster, and Spec is a digest. Different digests are reported below.
 	if !p.plan.Base.Covers(now.Base) && p.plan.Spec == now.Spec {
 		return errors.New("the saved plan is stale, because the cluster has changed since: plan again")
 	}

@@ -89,6 +89,7 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 	if loaded.Legacy.Spec != nil {
 		return fmt.Errorf("%s is a legacy ramd.conf, so nothing was changed: convert it with ramctrl import", path)
 	}
+	// PublicDigest ignores sensitive values, which the cluster returns only in encrypted form.
 	digest := loaded.Spec.PublicDigest()
 	if digest == current.Spec.PublicDigest() {
 		a.Info("%s already matches the current revision %d.", path, current.Revision)
@@ -98,6 +99,7 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 	if err != nil {
 		return err
 	}
+	// Files that match an earlier revision can be overwritten without loss.
 	if !force && !slices.ContainsFunc(history, func(r state.Revision) bool { return r.Digest == digest }) {
 		return fmt.Errorf("%s has changes that were never applied, so nothing was changed: ramctrl plan shows them; "+
 			"--force replaces them", path)
@@ -124,6 +126,7 @@ func (a app) write(ctx context.Context, path string, f specFlags, loaded specfil
 	if err != nil && !errors.Is(err, hclspec.ErrGenerated) && isSingleFile {
 		// The file cannot be edited in place, so it is replaced as a whole.
 		only := loaded.Sources[0]
+		// The stored source omits the defaults of sensitive variables, so they are taken from the local file.
 		sources = []hclspec.Source{{Name: only.Name, Text: hclspec.WithSensitiveDefaults([]byte(current.Source), only.Text)}}
 		if c, _ := evaluate(sources); c != nil && c.PublicDigest() == current.Spec.PublicDigest() {
 			// If another user has placed a symbolic link at this path, renameio replaces the link instead of following

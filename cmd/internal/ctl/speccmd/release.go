@@ -61,6 +61,7 @@ func (a app) release(ctx context.Context, to string, f applyFlags) error {
 	if current.Spec == nil || current.Revision == 0 {
 		return errors.New("there is nothing to release: no spec has been applied yet")
 	}
+	// A repeated release to Patroni only prints the instructions again, provided that all reachable nodes are done.
 	if to != spec.ReleaseToService && current.Spec.ReleaseTo == spec.ReleaseToPatroni {
 		if shown, err := a.showPatroniHandover(ctx, client, current.Spec, true); shown || err != nil {
 			return err // applying again would wait for a lost node
@@ -82,6 +83,7 @@ func (a app) release(ctx context.Context, to string, f applyFlags) error {
 		a.Info("\nOnce all servers are released, run ramctrl release --to patroni again to print the commands that " +
 			"hand them over to Patroni.")
 	case to == spec.ReleaseToPatroni:
+		// Print the instructions even if some nodes are not released yet; they name those nodes.
 		if _, err := a.showPatroniHandover(ctx, client, &next, false); err != nil {
 			return err
 		}

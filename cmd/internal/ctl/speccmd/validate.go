@@ -167,6 +167,7 @@ func (a app) validatedPaths(f specFlags, dir string, args []string) ([]string, e
 	if dir != "" {
 		return fleet.Find(dir)
 	}
+	// With both arguments and --spec, a.path returns the usage error.
 	if len(args) > 0 && f.spec == "" {
 		return args, nil
 	}

@@ -118,6 +118,7 @@ func (d *draftBuilder) addNodes() {
 		n.Ports.Postgres, _ = strconv.Atoi(s.text("port"))
 		n.Ports.Health, n.Tags = s.healthPort, s.tags
 		at := "node." + n.Name
+		// The known address is a Unix socket or a loopback address, which other hosts cannot use.
 		if s.localOnly() {
 			n.Host = externalAddress(s)
 			if n.Host == "" {
@@ -125,6 +126,7 @@ func (d *draftBuilder) addNodes() {
 				d.after(at+".host", "set this to the address that other hosts and clients use")
 			}
 		}
+		// Nodes on one host need different ports for ramd.
 		n.SpreadPorts(onHost[n.Host])
 		if n.Ports.Health == n.Ports.API { // Patroni and ramd run side by side for a while
 			n.Ports.API++
@@ -136,6 +138,7 @@ func (d *draftBuilder) addNodes() {
 				"were copied from the server at "+s.copiedFrom+": check it.")
 		case s.standby:
 			d.before(at, "A standby of "+cmp.Or(s.upstream["host"], "an unknown server")+".")
+		// started is zero for a server that is known only from Patroni's files, whose role is unknown.
 		case !s.started.IsZero():
 			d.before(at, "The primary.")
 		}
@@ -195,6 +198,9 @@ func nodeNames(servers []*server) []string {
 // See https://www.postgresql.org/docs/current/runtime-config-replication.html.
 var quorumForm = regexp.MustCompile(`(?i)^\s*(?:any|first)?\s*(\d+)\s*\(`)
 
+// addReplication sets the replication block. A single server gets the defaults, unless it has an asynchronous standby
+// that has no node in the spec. Otherwise Patroni's settings, in d.replication, take precedence over the primary's
+// synchronous_standby_names.
 func (d *draftBuilder) addReplication() {
 	const at = "replication"
 	names := d.primary.settings["synchronous_standby_names"]
@@ -237,6 +243,7 @@ func (d *draftBuilder) addSlots() {
 		standbySlots = append(standbySlots, s.ownSlot)
 	}
 	for _, r := range d.primary.receivers {
+		// A receiver that replays WAL is a standby, as opposed to pg_receivewal or a subscription.
 		if r.replays {
 			standbySlots = append(standbySlots, r.slot)
 		}

@@ -86,11 +86,13 @@ func find(ctx context.Context, conninfo string, guesses ...address) (found, erro
 	for len(f.next) > 0 {
 		at := f.next[0]
 		f.next = f.next[1:]
+		// A failure at a guessed address is expected, and is not reported.
 		if err := f.visit(ctx, at); err != nil && at.cluster == "" {
 			f.missing = append(f.missing, missing{at, at.reason + err.Error(), at.isReceiver, errors.As(err, new(authError))})
 		}
 	}
 	f.findRepmgrReceivers()
+	// Remove from missing the servers that were read through another address.
 	f.matchSocketServers()
 	f.missing = slices.DeleteFunc(f.missing, func(m missing) bool { return m.isReceiver && f.hasAllStandbys() })
 	return f.found, nil
@@ -146,6 +148,7 @@ func (f *finder) visit(ctx context.Context, at address) error {
 	}
 	for _, known := range f.servers {
 		if known.started.Equal(s.started) && known.dataDir == s.dataDir && known.text("port") == s.text("port") {
+			// An address has a reason if another server or repmgr has reported it.
 			if at.reason != "" && known.localOnly() { // other hosts cannot use the address that ramctrl used
 				known.host = at.host
 			}
@@ -168,7 +171,8 @@ func (f *finder) visit(ctx context.Context, at address) error {
 	return nil
 }
 
-// addNeighbors queues the upstream and the standbys of a server.
+// addNeighbors queues the upstream and the standbys of a server. It skips receivers that do not replay WAL, such as
+// pg_receivewal, and repmgr's nodes, whose exact addresses are already queued.
 func (f *finder) addNeighbors(s *server) {
 	if host := s.upstream["host"]; s.standby && host != "" {
 		port, _ := strconv.Atoi(cmp.Or(s.upstream["port"], "5432"))
@@ -229,6 +233,7 @@ func connect(ctx context.Context, conninfo string, at address) (*pgx.Conn, error
 		// Debian allows passwordless login only for the system user postgres. If ramctrl runs as root, connect as that
 		// user.
 		if as, lookUpErr := sysuser.LookUp(""); lookUpErr == nil && as.Other {
+			// Plain omits ram's session settings, which would hide those of the server.
 			conn, asErr := session.Config{SocketDir: at.host, Port: at.port, Role: config.User, As: as, Plain: true}.Connect(ctx)
 			if asErr == nil {
 				return conn, nil

@@ -21,7 +21,8 @@ type hbaLine struct {
 
 const readFileQuery = "SELECT coalesce(pg_read_file($1, 0, 10000000, true), '')"
 
-// readHBA reads the rules in the order in which the server matches them.
+// readHBA reads the rules of pg_hba.conf, in the order in which the server matches them, and the lines of
+// pg_ident.conf. The options of each rule are taken from the text of its file.
 func (s *server) readHBA(ctx context.Context, conn *pgx.Conn) error {
 	rules, err := running.HBARules(ctx, conn, s.major)
 	if err != nil {
@@ -86,6 +87,7 @@ func hbaOptions(lines []string, number int, method string) (options []string) {
 	found := false
 	joined := false
 	for _, word := range hbaWords.FindAllStringSubmatch(ruleAt(lines, number), -1) {
+		// The rest of the line is a comment.
 		if word[1] == "" {
 			break
 		}

@@ -163,6 +163,7 @@ func (d *moveBuilder) addOrigin() {
 	d.before(spec.DatabasePath(d.db.Name), "Schemas, grants and the other extensions arrive with the copy.")
 
 	at := spec.DatabasePath(d.db.Name) + ".origin"
+	// The nodes cannot use a local address of this host, and a move needs the origin's primary.
 	if isLocal(o.at.host) || o.standby {
 		block.Host = "origin.example.com"
 		d.after(at+".host", "PLACEHOLDER: the origin's primary, as the nodes reach it; this draft was read from "+o.at.host)

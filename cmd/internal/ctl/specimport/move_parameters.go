@@ -91,6 +91,8 @@ func (d *moveBuilder) addServerParameters() {
 		case "database":
 			// The database block has the value.
 		case "user", "database user", "client":
+			// The server's own value cannot be read. That is noted only for a parameter that would have been imported;
+			// application_name is set by ramctrl itself.
 			if reason == "" && p.name != "application_name" {
 				d.leaveOut(at, p.name, "", "the session of "+d.origin.user+" overrides the server's value")
 			}
@@ -120,6 +122,7 @@ func (d *moveBuilder) serverOmitReason(p originParameter) string {
 		return managed.Reason
 	case spec.LooksSecret(p.name, p.value):
 		return noSecrets
+	// A custom parameter has the form library.name, and is kept only if the new cluster preloads that library.
 	case known.Custom && !slices.Contains(d.Spec.PreloadedLibraries(), library):
 		return "no extension block has the name " + library
 	case known.Custom:

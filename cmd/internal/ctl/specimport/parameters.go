@@ -79,7 +79,8 @@ func ramDefault(ramDefaults map[string]string, s *server, name string) string {
 	return s.settings[name].defaultValue
 }
 
-// addParameter adds a parameter to a block, unless specs do not allow it.
+// addParameter adds a parameter to a block, with a comment that has the value's source in the files of s, and ram's
+// default if that differs. If specs do not allow the parameter, it is recorded as left out instead.
 func (d *draftBuilder) addParameter(block string, parameters *map[string]string, known pg.Setting, value string, s *server, ramDefaults map[string]string) {
 	at := block + ".parameters." + known.Name
 	current := s.settings[known.Name]
@@ -133,6 +134,7 @@ func (d *draftBuilder) addAddresses() {
 		} {
 			switch {
 			case value == d.Spec.Postgres.Parameters[name]: // same as the shared value, or both are empty
+			// The first server is the primary, whose values apply to all nodes.
 			case i == 0:
 				d.setShared(name, value, s)
 			default:
@@ -156,7 +158,8 @@ func put(m *map[string]string, key, value string) {
 	(*m)[key] = value
 }
 
-// addTLS preserves the current TLS configuration.
+// addTLS preserves the current TLS configuration. ram manages TLS unless the spec has tls = "off" or sets ssl, so
+// addTLS writes one of the two.
 func (d *draftBuilder) addTLS() {
 	ssl := cmp.Or(d.primary.text("ssl"), "off")
 	hasCertificate := slices.ContainsFunc(d.servers, func(s *server) bool {
@@ -171,7 +174,8 @@ func (d *draftBuilder) addTLS() {
 	d.comments.After["postgres.parameters.ssl"] += "; without ssl and ssl_*_file, ram gives the servers certificates"
 }
 
-// addHBA adds the lines of the primary's pg_hba.conf.
+// addHBA adds the lines of the primary's pg_hba.conf and pg_ident.conf, except those that are invalid or contain a
+// secret. It adds a comment for each standby whose rules differ.
 func (d *draftBuilder) addHBA() {
 	d.Spec.Postgres.HBAFirst = true
 	d.after("postgres.hba_first", "unchanged: these rules precede ram's own client rules")

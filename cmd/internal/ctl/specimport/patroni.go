@@ -119,6 +119,7 @@ func FromPatroni(ctx context.Context, p Patroni, version int, name string) (Draf
 			f.servers = append(f.servers, s)
 		}
 	}
+	// Neither --dynamic nor the API has provided the dynamic configuration.
 	if file == members[0].file.Name {
 		f.remarks = append(f.remarks, "The dynamic configuration is taken from bootstrap.dcs. "+
 			"For the current values, pass the output of patronictl show-config with --dynamic.")
@@ -201,6 +202,7 @@ func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string,
 		}
 		s.settings[name] = setting{value: value, defaultValue: s.settings[name].defaultValue, set: true, source: source}
 	}
+	// Later calls take precedence. Patroni keeps this default, which PostgreSQL 19 has raised.
 	set("max_locks_per_transaction", "64", "Patroni's default")
 	eachPair(shared.PostgreSQL.Parameters, func(name, value string, line int) { set(name, value, fileLine(sharedName, line)) })
 	eachPair(local.Parameters, func(name, value string, line int) {

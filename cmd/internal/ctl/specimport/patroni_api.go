@@ -134,7 +134,9 @@ func (p Patroni) tlsConfig(c memberConfig) *tls.Config {
 	return config
 }
 
-// findServers connects to the members' servers as Patroni does. The result has no servers if none responds.
+// findServers connects to the members' servers as Patroni does. The result has no servers if none responds. It uses the
+// addresses from the REST API, or else those in the files. The Unix sockets of the first member are tried first,
+// because they may need no password.
 func (p Patroni) findServers(ctx context.Context, members []memberConfig, api apiResponses) (found, error) {
 	if p.Transport == nil {
 		return found{}, nil

@@ -17,6 +17,7 @@ import (
 
 // addPatroni adds Patroni-specific information to the servers, and records the settings that a spec cannot express.
 func (f *found) addPatroni(members []memberConfig, api apiResponses, shared dynamicConfig, sharedFile string) {
+	// The API lists only running members, so those of the files are added.
 	known := api.members
 	for _, c := range members {
 		at := c.address()
@@ -39,6 +40,8 @@ func (f *found) addPatroni(members []memberConfig, api apiResponses, shared dyna
 		}
 	}
 	for _, m := range known {
+		// The slots in memberSlots get no slot block, because ram creates its own for standbys. A permanent slot with a
+		// member's name is imported like any other.
 		name := patroniSlotName(m.Name)
 		if _, permanent := shared.Slots[name]; !permanent {
 			f.memberSlots = append(f.memberSlots, name)
@@ -68,6 +71,8 @@ func (f *found) addPatroni(members []memberConfig, api apiResponses, shared dyna
 func (f *found) addUnread(members []memberConfig, known []apiMember) {
 	for _, s := range f.servers {
 		for _, c := range members {
+			// A server that was read through its Unix socket gets the network address of the member with its data
+			// directory.
 			if strings.HasPrefix(s.host, "/") && path.Clean(c.PostgreSQL.DataDir) == path.Clean(s.dataDir) {
 				at := c.address()
 				s.host, s.port = at.host, at.port
@@ -82,6 +87,7 @@ func (f *found) addUnread(members []memberConfig, known []apiMember) {
 	}
 	for _, m := range known {
 		if port := cmp.Or(m.Port, defaultPort); m.Host != "" && !isAt(m.Host, port) {
+			// standIn copies the server with another address.
 			s := f.servers[0].standIn(m.Host, port)
 			s.standby = m.Role != "leader"
 			f.servers = append(f.servers, s)
@@ -123,6 +129,7 @@ func (c memberConfig) unsupported() []part {
 	}
 }
 
+// note records that a setting is left out, unless it is disabled or was already recorded for another member.
 func (f *found) note(what string, node yaml.Node, file, reason string) {
 	isDisabled := node.IsZero() || (node.Kind == yaml.ScalarNode && isOff(node))
 	if isDisabled || slices.ContainsFunc(f.leftOut, func(l LeftOut) bool { return l.What == what }) {
@@ -142,7 +149,8 @@ var knownTags = map[string]string{
 	"clonefrom":     "ramd chooses the source of a clone",
 }
 
-// addTags imports a member's tags.
+// addTags copies a member's user-defined tags to its server. It records as left out those that may be secrets, and the
+// enabled built-in tags that a spec cannot express.
 func (f *found) addTags(s *server, m apiMember) {
 	for _, name := range slices.Sorted(maps.Keys(m.Tags)) {
 		value := m.Tags[name]

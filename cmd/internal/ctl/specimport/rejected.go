@@ -13,7 +13,10 @@ import (
 // systemIDPath is the spec path of the system identifier, which Patroni's files do not contain.
 const systemIDPath = "bootstrap.existing.system_identifier"
 
-// removeRejected removes the settings that validation rejects, such as fsync = off, and records the reasons.
+// removeRejected removes the settings that validation rejects, such as fsync = off, and records the reasons. It
+// validates again after each removal, which can renumber the paths of other problems. It returns an error if only
+// required parts are rejected. Two problems remain for the operator to fix: an unknown system identifier, and those of
+// needsSecret.
 func (d *draftBuilder) removeRejected() error {
 	for {
 		problems := slices.DeleteFunc(d.Spec.Validate(), func(p spec.Problem) bool {

@@ -55,6 +55,8 @@ func (f *finder) isRepmgrNode(name string) bool {
 // readRepmgrNodes returns the nodes registered with repmgr. The metadata is usually in the database repmgr, but can be
 // in any database.
 func readRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) []repmgrNode {
+	// Other databases are searched only if the server preloads repmgr. A datconnlimit of -2 marks an invalid database,
+	// whose drop was interrupted.
 	rows, err := conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2 "+
 		"AND (datname = $1 OR $2) ORDER BY datname <> $1, datname", repmgr, s.preloadsRepmgr())
 	if err != nil {
@@ -109,6 +111,7 @@ func (s *server) setRepmgrNode(n *repmgrNode) {
 // addRepmgr adds comments about repmgr, and records the nodes that cannot be imported.
 func (f *found) addRepmgr() {
 	for i, n := range f.repmgr {
+		// The slots in memberSlots get no slot block, because ram creates its own for standbys.
 		f.memberSlots = append(f.memberSlots, n.slot)
 		for _, s := range f.servers {
 			if s.host == n.at.host && s.port == n.at.port {

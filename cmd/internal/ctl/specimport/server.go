@@ -138,6 +138,7 @@ func (s *server) readSettings(ctx context.Context, conn *pgx.Conn) error {
 			current.set = name != "max_stack_depth" // max_stack_depth derives from the kernel's limit
 			current.source = "environment of the server"
 		case "database", "user", "database user", "client", "session":
+			// This session overrides the server's value, which is therefore taken from the configuration files.
 			current.set = writtenIn != ""
 			current.source = fileLine(writtenIn, writtenAt)
 			current.value = written
@@ -215,7 +216,8 @@ SELECT coalesce((SELECT setting FROM pg_config() WHERE name = 'BINDIR'), ''),
   coalesce(substring(pg_read_file('/proc/self/status', 0, 10000, true) FROM 'Uid:\s+(\d+)'), ''),
   coalesce(pg_read_file('/etc/passwd', 0, 1000000, true), '')`
 
-// readHost reads information about the server's host. If the files are unreadable, the spec uses the defaults.
+// readHost reads the server's binary directory, host name, system user and data directory, and the upstream of a
+// standby. If the host's files are unreadable, the spec uses the defaults; only a lost connection is an error.
 func (s *server) readHost(ctx context.Context, conn *pgx.Conn) error {
 	var uid, users string
 	if err := conn.QueryRow(ctx, hostQuery).Scan(&s.binDir, &s.hostname, &uid, &users); err != nil && conn.IsClosed() {

@@ -48,10 +48,12 @@ func isThisHost(host string) bool {
 	})
 }
 
-// matchSocketServers removes from missing the upstreams that were read through their Unix socket, and records their
-// network addresses.
+// matchSocketServers removes from missing the upstreams and repmgr nodes that were read through their Unix socket, and
+// records their network addresses.
 func (f *found) matchSocketServers() {
 	f.missing = slices.DeleteFunc(f.missing, func(m missing) bool {
+		// An address has a reason if a server or repmgr has reported it. The port of a WAL receiver is only a guess,
+		// unless it is a repmgr node, and could match another server on this host.
 		mayMatch := m.at.reason != "" && (!m.isReceiver || m.at.node != nil)
 		if !mayMatch {
 			return false
@@ -64,8 +66,9 @@ func (f *found) matchSocketServers() {
 	})
 }
 
-// addStandbys adds the remote standbys that are replicating but reject the login, as is usual on Debian. Their settings
-// are copied from the primary. ram would not adopt such a standby if the spec had no node for it.
+// addStandbys adds the remote standbys that are replicating but could not be read, usually because they reject the
+// login, as on Debian. Their settings are copied from the primary. ram would not adopt such a standby if the spec had
+// no node for it.
 func (f *found) addStandbys() {
 	for i, m := range f.missing {
 		switch {

@@ -23,6 +23,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// In this file, the manager is the paused Patroni or repmgrd that ran the server before ram. Its process is suspended
+// while the primary is restarted, because Patroni would otherwise overwrite the new configuration. The guard is the
+// postmaster's parent process, which kills a primary whose lease has expired.
+
 // Host provides the regular operations on the local server that an adoption builds on.
 type Host interface {
 	// CheckRestart returns why the server would not start with an assignment, or an empty string.
@@ -56,10 +60,12 @@ func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan
 	case nodeplan.ActStopManager:
 		return s.stopManager(ctx)
 	case nodeplan.ActStepDown:
+		// The primary stays stopped so that a standby replaces it, and no start will resume the manager.
 		resumeManager(s.Instance)
 	case nodeplan.ActWrite:
 		return s.rollBackIfStopped(ctx, a, ordinary())
 	case nodeplan.ActStart:
+		// New clients of a primary wait until it is ready.
 		return s.start(ctx, a, true)
 	case nodeplan.ActStop:
 		return withoutManager(s.Instance, replacesPrimary(a), ordinary)
@@ -119,6 +125,7 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 	}
 	observed.AdoptionFailed, observed.RolledBack = original.failureFor(*a.Adoption())
 	observed.Manager, observed.ManagerReturns = observeManager(inst)
+	// A primary that is to be replaced by a standby starts again if it has WAL that no other server would archive.
 	if a.StepsDown() && observed.Server.State == pg.ServerStopped {
 		unarchived, err := inst.Data.WAL.Unarchived()
 		observed.Unarchived = unarchived > 0
@@ -185,6 +192,7 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 		return errors.Join(err, original.StartedBy.Enable(s.Instance.SystemUser()))
 	}
 	s.Log.Info().Int("pid", original.Server.PID).Msg("adopting PostgreSQL: stopping the server that ramd did not start")
+	// With a committed context, a pause of the cluster cannot leave the server stopped.
 	return s.restart(agent.Committed(ctx), a)
 }
 
@@ -198,6 +206,7 @@ func (s Server) restart(ctx context.Context, a state.Assignment) error {
 		return err
 	}
 	if a.StepsDown() {
+		// Such a primary stays stopped, so that a standby can replace it.
 		resumeManager(s.Instance)
 		return nil // the next step depends on the WAL that the server left unarchived
 	}
@@ -207,7 +216,8 @@ func (s Server) restart(ctx context.Context, a state.Assignment) error {
 	return s.start(ctx, a, false) // clients are not held: they have been refused since the stop, and retry immediately
 }
 
-// start starts the server. If that fails during the adoption, it rolls back to the previous configuration.
+// start starts the server. If that fails during the adoption, it rolls back to the previous configuration. Once an
+// adopted primary has started, its manager is terminated.
 func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool) error {
 	if !replacesPrimary(a) {
 		return s.rollBackIfStopped(ctx, a, s.Host.Start(ctx, a, holdsClients))
@@ -286,8 +296,9 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (origina
 	return original, found, err
 }
 
-// rollBackIfStopped handles the result of an attempt to start a server. After any failure during the adoption, it
-// restores the previous configuration and restarts the server with it. It returns the failure.
+// rollBackIfStopped handles the result of an attempt to configure or start a server. If a failure during the adoption
+// has left the server stopped, it restores the previous configuration and restarts the server with it. It returns the
+// failure, joined with any error of the rollback.
 func (s Server) rollBackIfStopped(ctx context.Context, a state.Assignment, failure error) error {
 	if failure == nil || ctx.Err() != nil || !a.BeingAdopted() {
 		return failure
@@ -349,6 +360,7 @@ func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 	if err != nil || !known || original.Adopted {
 		return err
 	}
+	// Until repmgrd has reconnected to the restarted standby, it ignores the pause and could promote that standby.
 	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs && a.Role() == state.RoleStandby {
 		if err := manager.AwaitPaused(ctx, inst.Sessions.ConnectTo); err != nil {
 			return err
@@ -364,6 +376,7 @@ func ReadSettings(
 	ctx context.Context, server outside.Server, as sysuser.User, role string, major int,
 ) (found pg.ExistingServer, err error) {
 	login := server.Login(as, role, major)
+	// The settings of ramd's usual sessions would hide the server's own values.
 	login.Plain = true
 	conn, err := login.Connect(ctx)
 	if err != nil {

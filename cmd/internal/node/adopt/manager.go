@@ -66,6 +66,7 @@ func (s Server) stopManager(ctx context.Context) error {
 			return err
 		}
 	} else if err := original.Manager.Disable(ctx); err != nil {
+		// The manager has exited by itself, but could still start at the next boot.
 		return err
 	}
 	original.ManagerStopped = true

@@ -53,6 +53,7 @@ func (ar *Archive) Serve(ctx context.Context) error {
 			return nil
 		}
 		if errors.Is(err, errRepositoryChanged) {
+			// This is no failure: the service is restarted at once.
 			continue
 		}
 		ar.warnUnserved(err)
@@ -130,14 +131,18 @@ func (ar *Archive) role() wal.Role {
 	servesAsPrimary := isPrimary && hasLease && !stopping
 	switch {
 	case ar.released.Load():
+		// The server runs without ram. With NoRole, files are neither uploaded nor reported as archived.
 		return wal.NoRole
 	case pgconf.HasExternalArchiver(a) && servesAsPrimary:
 		return wal.ExternalPrimary
 	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal
 		return wal.NoRole
 	case stopping, a.Role() == state.RoleRetired, a.Detached():
+		// Archiving must not delay a shutdown. A retired node is leaving the cluster, and a detached one has no
+		// upstream, like a primary that a switchover or failover is replacing.
 		return wal.Stopping
 	case isPrimary && !hasLease:
+		// Another node may have become the primary.
 		return wal.NoRole
 	case isPrimary:
 		return wal.Primary

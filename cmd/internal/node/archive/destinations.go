@@ -25,6 +25,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A destination is a second repository, or the spec's archive_command, to which the primary copies WAL from the
+// archive.
+
 // newForwarder returns the Forwarder for the destinations of a spec, or nil if there are none. c may be nil.
 func (s *walService) newForwarder(c *spec.Cluster) *wal.Forwarder {
 	if len(c.Destinations()) == 0 {
@@ -42,8 +45,9 @@ func (s *walService) newForwarder(c *spec.Cluster) *wal.Forwarder {
 	})
 }
 
-// openDestination implements wal.ForwarderConfig.OpenDestination. A new primary may never have written to the
-// repository, and would take an empty mount point for a new one.
+// openDestination opens a destination's repository for writing. used is set if that has received WAL before, and an
+// empty repository is then an error: a new primary may never have written to it, and would take an empty mount point
+// for a new repository.
 func (s *walService) openDestination(ctx context.Context, name string, used bool) (*backup.Repository, error) {
 	if used {
 		r, err := s.repositories.Open(ctx, name)
@@ -65,6 +69,7 @@ const errorLines = 4
 // runCommand runs the spec's archive_command for a file, with the user, directory and environment that PostgreSQL would
 // give it. The host policy does not apply, as it does not when PostgreSQL runs the command.
 func (s *walService) runCommand(ctx context.Context, path string) error {
+	// The original cluster may still be archiving to the same place.
 	if s.repositories.Record().Isolated() {
 		return errors.New("the command is suspended in a cluster that was created from a backup; see ramctrl backup claim --help")
 	}
@@ -125,6 +130,7 @@ func (sh commandShell) execute(ctx context.Context, umask, command, path string)
 		return err
 	}
 	defer dir.Close()
+	// The shell inherits this lock, so no command starts while one that outlived its caller still runs.
 	if err := flock.Lock(dir, time.Second); err != nil {
 		return err
 	}

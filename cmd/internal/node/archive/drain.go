@@ -93,6 +93,7 @@ func (s *walService) drainEndedOnce(ctx context.Context) error {
 	rec := s.repositories.Record()
 	var failures []error
 	for _, e := range rec.EndedArchives {
+		// An ended archive is one that the spec has removed or moved. then is the spec that had it.
 		then, destinations := rec.BacklogOf(e)
 		// This service may still add files to that archive. It is about to be restarted.
 		stillArchives := then.ArchiveURL() == s.spec.ArchiveURL()
@@ -128,6 +129,7 @@ func (s *walService) drainArchiveOf(ctx context.Context, c *spec.Cluster, destin
 func (s *walService) mayDrain() bool {
 	ar := s.archive
 	if !ar.env.CatchUp.Done() || !s.servesData() {
+		// The cluster state may be outdated, or the service may be for the other system of a major upgrade.
 		return false
 	}
 	if rec := s.repositories.Record(); rec.Releasing() {

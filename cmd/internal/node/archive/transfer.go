@@ -61,7 +61,8 @@ func newTransfer(ctx context.Context, serial uint64, open func(context.Context, 
 	return t
 }
 
-// fetch serves one request of PostgreSQL.
+// fetch serves one request of PostgreSQL. After requestLimit it returns errSlowArchive, and keeps the download for the
+// next request.
 func (t *transfer) fetch(name string) (*os.File, error) {
 	var d download
 	select {
@@ -79,6 +80,7 @@ func (t *transfer) fetch(name string) (*os.File, error) {
 	f, _ := pg.ParseWALFile(name)
 	switch {
 	case d.err != nil && !errors.Is(d.err, wal.ErrNotFound):
+		// A failure does not show that the archive has ended.
 		t.problem, t.exhausted = d.err, false
 		clear(t.requests)
 	case d.err == nil && !t.served[name]:
@@ -86,6 +88,7 @@ func (t *transfer) fetch(name string) (*os.File, error) {
 		t.problem, t.exhausted = nil, false
 		clear(t.requests)
 	case f.Kind == pg.WALSegment:
+		// The segment is missing, or was served before, so replay has not advanced.
 		t.requests[name]++
 		t.exhausted = t.exhausted || t.requests[name] >= exhaustedAfter
 	}
@@ -189,10 +192,12 @@ func (l *latestHistory) read(ctx context.Context) (none wal.ClusterHistory, _ er
 		return none, fmt.Errorf("owner of the repository: %w", err)
 	}
 	rec := l.service.repositories.Record()
+	// After a takeover, the repository may still belong to the Raft group of the old site.
 	owns := func(g state.SupersededGroup) bool { return g.ClusterID == owner.ClusterID }
 	if owner.ClusterID != rec.ClusterID && !slices.ContainsFunc(rec.Superseded, owns) {
 		return none, fmt.Errorf("the repository belongs to cluster %s (%s)", owner.Cluster, owner.ClusterID)
 	}
+	// Zero selects the latest timeline in the repository.
 	history, err := wal.ReadClusterHistory(ctx, repository, 0)
 	if err == nil {
 		l.history = &history

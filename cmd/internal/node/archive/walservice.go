@@ -27,6 +27,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A system is the database cluster that one system identifier denotes; a major upgrade begins a new one. A destination
+// is a second repository, or an archive_command, that receives WAL from the archive. A takeover is a failover to
+// another site that forms a new Raft group, while the old site may keep running.
+
 // walService moves WAL between the local PostgreSQL and the repository of the spec's archive block. PostgreSQL runs
 // "ramd wal" as its archive_command and restore_command, and "ramd wal" sends each request to the walService through a
 // socket.
@@ -103,6 +107,7 @@ func (s *walService) role() wal.Role {
 	// The spec of an earlier cluster state may name another repository.
 	outdated := s.skipsDestination(s.repositories.Record().Spec) || !s.archive.env.CatchUp.Done()
 	if role == wal.Stopping || role == wal.ExternalPrimary {
+		// Neither role uploads files, so the repository does not matter.
 		return role
 	}
 	if s.repository() == "" || !s.servesData() || outdated {
@@ -180,6 +185,7 @@ func targetsOf(c *spec.Cluster) (t targets) {
 	return t
 }
 
+// awaitRepositoryChange returns errRepositoryChanged once the service must be restarted, or nil when ctx is done.
 func (s *walService) awaitRepositoryChange(ctx context.Context) error {
 	initial := targetsOf(s.spec)
 	ticker := time.NewTicker(specCheckInterval)
@@ -203,6 +209,7 @@ func (s *walService) awaitRepositoryChange(ctx context.Context) error {
 	}
 }
 
+// fetch serves one restore_command. It returns wal.ErrNotFound for a file of an abandoned timeline.
 func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
 	if !s.servesData() {
 		return nil, wal.ErrNoRole

@@ -55,6 +55,7 @@ func New(env local.Environment, server *local.Server, latest *local.Latest) *Che
 // would otherwise go unnoticed until a restore. It reads a few kilobytes after each change and every hour. It also
 // runs checkRebuild and checkCopies. It always returns nil.
 func (b *Checker) Watch(ctx context.Context) error {
+	// The cluster state may be outdated just after ramd has started.
 	b.env.CatchUp.Wait(ctx)
 	tried := map[string]backupCheck{}
 	var rebuild rebuildCheck
@@ -62,6 +63,7 @@ func (b *Checker) Watch(ctx context.Context) error {
 	for clock.Sleep(ctx, pollInterval) {
 		rebuild = b.checkRebuild(ctx, rebuild)
 		problem := rebuild.problem
+		// Only one problem is reported. That of a copy takes precedence only over the wait for the first backup.
 		if problem == nil || problem.NoBackup {
 			problem = cmp.Or(b.checkCopies(ctx, copies), problem)
 		}
@@ -96,6 +98,8 @@ func (b *Checker) AddToReport(r *state.Report) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r.UnusableBackups, r.Rebuild = b.unusableBackups, b.rebuildProblem
+	// A cluster that was created from a backup suspends its archive_command, endpoint and notifications until an
+	// operator ends that isolation.
 	if rec := b.env.Record(); rec.UnconfirmedCopy && rec.Primary == b.env.Node && state.ActsOnOutside(rec.Spec) {
 		r.Conditions = append(r.Conditions, state.Condition{
 			Code: state.IsolatedCopy, Severity: state.Warning, Message: state.IsolationReason, Remedy: state.IsolationRemedy,
@@ -121,6 +125,7 @@ func (b *Checker) checkBackup(ctx context.Context, r spec.Repository, id string,
 		errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrNotFound):
 		now.problem = state.UnusableBackup{Reason: err.Error(), Unauthenticated: errors.Is(err, backup.ErrUnauthenticated)}
 	default:
+		// The error shows nothing about the backup, so an earlier finding for it remains.
 		b.env.Log.Debug().Err(err).Str("backup", id).
 			Msg("could not check whether this node can read the newest backup; retrying")
 		now.next = time.Now().Add(retryBackupAfter)

@@ -27,6 +27,7 @@ func (b *Checker) checkCopies(ctx context.Context, checks map[string]rebuildChec
 			continue // the files of a command cannot be listed
 		}
 		check := checks[d.Name]
+		// The subject changes whenever a job begins or ends, which makes the check due at once.
 		subject := fmt.Sprint(d.URL, rec.LastOperation, len(rec.ActiveJobs()), rec.SystemID)
 		due := subject != check.subject || time.Now().After(check.next)
 		pruning := rec.LockedBy(state.LockBackups) != nil
@@ -90,6 +91,7 @@ func (b *Checker) checkCopy(ctx context.Context, source string, d wal.Destinatio
 	case err != nil:
 		return err.Error(), nil
 	case !isPending(window.FirstMissing()):
+		// The WAL of the copy ends at a file that is not waiting to be sent, so the gap is permanent.
 		return "it lacks WAL file " + window.FirstMissing(), nil
 	}
 	return "", nil

@@ -68,9 +68,11 @@ func (b *Checker) checkRebuild(ctx context.Context, before rebuildCheck) rebuild
 	case b.env.Record().LastOperation != rec.LastOperation: // a job may have deleted objects during the check
 		return before
 	case now.unavailable && !before.unavailable:
+		// A single outage is not reported.
 		b.env.Log.Debug().Err(err).Msg("could not check whether the cluster can be rebuilt; retrying")
 		now.problem = before.problem
 	case errors.Is(err, errOtherSystem) && backups.AwaitsFirstBackup(rec, block.Name):
+		// The backup that follows a major upgrade or its rollback is already due or running.
 		now.problem = &state.RebuildProblem{Reason: errOtherSystem.Error() + "; ram takes a new one", NoBackup: true}
 	default:
 		now.problem = &state.RebuildProblem{Reason: err.Error(), NoBackup: errors.Is(err, errNoBackup)}
@@ -96,6 +98,7 @@ func (b *Checker) checkRepository(ctx context.Context, name string, timeline pg.
 	if err != nil {
 		return err
 	}
+	// A repository has a separate part for each system identifier. newest is the part with the latest backup.
 	newest, err := repositories.LocateForNewCluster(ctx, repository, state.RestoreSource{})
 	switch {
 	case err != nil && len(entries) > 0:
@@ -105,6 +108,7 @@ func (b *Checker) checkRepository(ctx context.Context, name string, timeline pg.
 	case len(entries) == 0:
 		return errNoBackup
 	}
+	// Zero selects the latest timeline in the repository.
 	history, err := wal.ReadClusterHistory(ctx, repository, 0)
 	if err != nil {
 		return err

@@ -77,10 +77,13 @@ func (r Request) Take(ctx context.Context) (Result, error) {
 // checkpointTimeout is how long a standby waits for a checkpoint that would only make the backup cheaper.
 const checkpointTimeout = time.Minute
 
-// prepare chooses the parent and the method, and brings the server into the state that they require.
+// prepare chooses the parent and the method, and brings the server into the state that they require. fallback is as in
+// Result.
 func (r *Request) prepare(ctx context.Context) (fallback string, err error) {
 	server := r.Server.Replication
 	if r.Primary != nil {
+		// A standby's backup begins at its last restartpoint, which must be on the current timeline. Zero requires no
+		// minimum position.
 		if err := server.AwaitRestartpoint(ctx, r.Primary, 0); err != nil {
 			return "", err
 		}
@@ -101,6 +104,7 @@ func (r *Request) prepare(ctx context.Context) (fallback string, err error) {
 			return "", err
 		}
 	}
+	// Pages may be compared by their LSNs only if the server's history includes all WAL of the parent.
 	if parent.IsAncestorOf(source) && source.BlockSize == blocks.Size {
 		r.Options.Descendant = source.History.Timeline
 	}
@@ -124,6 +128,7 @@ func (r *Request) chooseParent(source pg.BackupSource) (backups.Parent, bool) {
 	var candidates []backups.Parent
 	for _, e := range r.Existing {
 		if e.CheckUsable() == nil {
+			// A backup is suspect if it has failed verification and the damaged objects were not identified.
 			v := e.Verification
 			candidates = append(candidates, backups.Parent{
 				CatalogBackup: repositories.CatalogEntry(e, wal.ClusterHistory{}), Checksums: e.Checksums,
@@ -154,6 +159,7 @@ func (r *Request) catchUp(ctx context.Context, parent backups.Parent, source pg.
 			return source, err
 		}
 	}
+	// There is no need to wait for summaries that the backup cannot use.
 	if backups.CheckSummarizable(parent, source) != nil {
 		return source, nil
 	}

@@ -103,6 +103,7 @@ func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assi
 			c.expiryWarning = ""
 			k.warnOfRenewal(nil)
 		}
+		// A build without OpenSSL stays reported while a server that should use TLS is down.
 		if unable {
 			c.problem = withoutOpenSSL
 		} else if a.TLS == state.TLSOff || c.problem != withoutOpenSSL {
@@ -182,6 +183,7 @@ func (k *Keeper) checkCertificate(
 		err = transport.VerifyPostgres(ctx, addr, a.Server.Host, want, caCerts)
 	}
 	if errors.Is(err, transport.ErrOtherCertificate) {
+		// The server presents another certificate than that in the file. A reload lets the next check succeed.
 		err = errors.Join(err, inst.Process.Reload())
 	}
 	k.mu.Lock()
@@ -202,8 +204,10 @@ func (k *Keeper) checkCertificate(
 	}
 }
 
-// Ensure ensures that the server has a certificate for its addresses from the cluster's CA. It returns the
-// certificate and whether it was replaced. If reread is set, it reads the file even if the cache is fresh.
+// Ensure ensures that the server has a certificate for its addresses from the cluster's CA. It returns the certificate
+// and whether it was replaced. If reread is set, it reads the file even if the cache is fresh. An operator-provided
+// certificate is only read, and reread does not apply to it. With an error, current is the cached certificate, if there
+// is one.
 func (k *Keeper) Ensure(
 	inst *instance.Instance, a state.Assignment, reread bool,
 ) (current transport.ServerCertificate, replaced bool, err error) {
@@ -231,6 +235,7 @@ func (k *Keeper) Ensure(
 	if err != nil {
 		return f.current, false, err
 	}
+	// During a rotation of the secrets, the current certificate may be from the previous CA.
 	before := transport.Replaced{Certificate: f.current}
 	if previous := rec.Rotation.Previous; previous != nil && previous.CASecret() != rec.Secrets.CASecret() {
 		before.CA, err = transport.NewCA([]byte(previous.CASecret()))
@@ -283,6 +288,7 @@ func (k *Keeper) operatorCertificate(
 		k.env.Log.Warn().Err(err).
 			Msg("the PostgreSQL certificate is unusable, so other nodes cannot replicate from this node")
 	}
+	// Only new content under the same paths counts. New paths are loaded with the configuration.
 	replaced = f.purpose == purpose && !bytes.Equal(current.PEM, f.current.PEM)
 	f.current = current
 	f.purpose = purpose

@@ -79,6 +79,7 @@ func (s *AppliedSerials) RestoreAppliedSerial(observed nodeplan.HostState) {
 	s.appliedSerialRead = true
 	saved := statedir.ReadCache[savedAppliedSerial](s.env.Log, s.appliedSerialFile())
 	if saved.Needs < needsVersion && !observed.Server.Recovery {
+		// This version of ramd creates further objects on a primary, which must therefore apply its assignment again.
 		return
 	}
 	sameServer := saved.PID != 0 && saved.PID == observed.Server.PID

@@ -88,6 +88,7 @@ func (ch *ClientHolder) PrepareCrash(ctx context.Context, inst *instance.Instanc
 	if wanted.holds {
 		hold = &guard.Hold{Limit: holdLimit}
 	}
+	// The guard of an older ramd does not support the request, so a retry would not help.
 	if err := inst.Clients.HoldClientsAfterCrash(ctx, hold); err != nil && !errors.Is(err, guard.ErrUnknownOp) {
 		ch.env.Log.Debug().Err(err).Msg("new clients would be refused after a crash of PostgreSQL")
 		return

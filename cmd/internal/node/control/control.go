@@ -23,6 +23,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// An assignment is the leader's desired state for this node, and its serial increases with each change. The guard is
+// the postmaster's parent process, which kills a primary whose lease has expired.
+
 // Time limits for the local server.
 const (
 	ProbeTimeout  = 2 * time.Second
@@ -80,6 +83,7 @@ func (c *Controller) ConfigPaths(
 	paths.Listen, paths.SlowRetry = known.Listen, observed.SlowRetry
 	paths.RejectedReload = known.RejectedReload
 	if a.KeepsOriginalUpstream() {
+		// An adopted standby still replicates with the connection and the slot that it had before ram.
 		previous, _, err := adopt.ReadOriginal(inst)
 		if err != nil {
 			c.env.Log.Warn().Err(err).
@@ -87,6 +91,7 @@ func (c *Controller) ConfigPaths(
 		}
 		paths.OriginalConninfo, paths.OriginalSlot = previous.Conninfo, previous.Slot
 	}
+	// Such a server keeps standby.signal, so that it does not continue the old timeline after a crash.
 	paths.AwaitingPromotion = a.Role() == state.RolePrimary && observed.Data.Standby && !wasPromoted
 	paths.Admission = nodeplan.WantedAdmission(a, observed)
 	if _, assigned := a.Settings[pg.OutputPluginsSetting]; assigned {
@@ -120,6 +125,7 @@ func (c *Controller) WriteSecretFiles(inst *instance.Instance, a state.Assignmen
 	if err != nil || a.TLS == state.TLSOff {
 		return err
 	}
+	// The file is read again even if it is cached, because it may have been deleted.
 	current, _, err := c.certificates.Ensure(inst, a, true)
 	if err != nil && len(current.PEM) > 0 { // a failover must not fail because a certificate cannot be renewed
 		c.env.Log.Warn().Err(err).Msg("could not renew the certificate of PostgreSQL; keeping the current one")
@@ -145,9 +151,12 @@ func (c *Controller) WriteConfig(ctx context.Context, inst *instance.Instance, a
 	case observed.Server.State != pg.ServerRunning:
 		return nil
 	case observed.Refusal != "":
+		// The server rejects ramd's queries, which the next two cases need. It can still be reloaded.
 	case a.Isolated():
+		// The standby must receive no more WAL from any source, because a new primary is being chosen.
 		return c.Detach(ctx, inst, a)
 	case observed.Server.Recovery && !observed.Server.Receiver.Streaming():
+		// The reload would connect the standby too, but later.
 		if err := inst.Replication.ReconnectUpstream(ctx); err != nil {
 			c.env.Log.Debug().Err(err).
 				Msg("could not connect PostgreSQL to its new upstream immediately; it connects after it has reloaded its " +
@@ -162,11 +171,13 @@ func (c *Controller) WriteConfig(ctx context.Context, inst *instance.Instance, a
 func (c *Controller) Detach(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	paused := c.latest.Observation().Server.ReplayPaused
 	if paused && a.FinishesReplay() {
+		// Resume the replay, but terminate no sessions.
 		if err := inst.Replication.UnblockReplay(ctx, false); err != nil {
 			return err
 		}
 	}
 	if a.Duty.Replay.CatchUpTo != 0 {
+		// The primary has stopped cleanly. The standby receives its last record before it disconnects.
 		if err := inst.Replication.CatchUpTo(ctx, a.Duty.Replay.CatchUpTo); err != nil {
 			return err
 		}
@@ -189,7 +200,9 @@ func (c *Controller) Detach(ctx context.Context, inst *instance.Instance, a stat
 }
 
 // Start starts the server. If holdsClients is set, new clients of a primary wait until it accepts connections. A client
-// that connects too early is then delayed by a second, until TCP retransmits its SYN.
+// that connects too early is then delayed by a second, until TCP retransmits its SYN. A primary starts only with a
+// lease. If the server rejects its configuration, Start retries with the values that last worked, and without manual
+// changes. The error matches agent.ErrImpossible if a standby must be cloned.
 func (c *Controller) Start(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, holdsClients bool,
 ) (err error) {
@@ -232,6 +245,7 @@ func (c *Controller) Start(
 		if _, err = c.lease.RemainingFor(a.Term); err != nil {
 			return err
 		}
+		// The leader permits one start as a primary at a time, so its use is recorded before the start (S4).
 		if err = inst.History.RecordStart(a.Serial, a.Grant.Timeline); err != nil {
 			return err
 		}
@@ -239,6 +253,7 @@ func (c *Controller) Start(
 	err = c.startOrRevertReloadable(ctx, inst, a, func() error {
 		return c.startOrDiscardDrift(ctx, inst, a, func() error { return c.retryStart(ctx, inst, a, start(), start) })
 	})
+	// A standby that still replays or waits for WAL counts as started.
 	if a.Role() == state.RoleStandby && errors.Is(err, instance.ErrStillStarting) && ctx.Err() == nil {
 		err = nil
 	}
@@ -267,6 +282,7 @@ func (c *Controller) reload(ctx context.Context, inst *instance.Instance, a stat
 	}
 	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
+	// The admission is whether applications may log in. It can change without a new serial.
 	admission := nodeplan.WantedAdmission(a, c.latest.Observation())
 	var rejection error
 	loaded := clock.Poll(ctx, 10*time.Millisecond, func() bool {

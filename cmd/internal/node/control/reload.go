@@ -24,6 +24,7 @@ func (c *Controller) CheckConfig(ctx context.Context, inst *instance.Instance, a
 		return err
 	}
 	s := c.Settings.Saved()
+	// The accepted values are saved as those to which a later error reverts.
 	loaded := pgconf.ReloadableOf(s.RejectedReload.Effective(a))
 	obsolete := s.RejectedReload != nil && !s.RejectedReload.AppliesTo(a)
 	if obsolete {
@@ -40,6 +41,7 @@ func (c *Controller) CheckConfig(ctx context.Context, inst *instance.Instance, a
 // any parameter.
 func (c *Controller) ReloadConfig(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	err := c.reload(ctx, inst, a)
+	// The search for errors needs a server that accepts ramd's queries.
 	if err != nil && c.latest.Observation().Refusal == "" {
 		if _, revertErr := c.revertErrors(ctx, inst, a); revertErr != nil {
 			return errors.Join(err, revertErr)
@@ -52,7 +54,8 @@ func (c *Controller) ReloadConfig(ctx context.Context, inst *instance.Instance, 
 const maxReverts = 4
 
 // revertErrors rewrites the files until the server accepts them, or no working value is known. Invalid lines that were
-// added manually are removed first, like those that ramd can recognize itself.
+// added manually are removed first, like those that ramd can recognize itself. accepted is false without an error if
+// invalid lines remain that no rewrite can replace.
 func (c *Controller) revertErrors(ctx context.Context, inst *instance.Instance, a state.Assignment) (accepted bool, err error) {
 	for range maxReverts {
 		errs, err := configErrors(ctx, inst)
@@ -122,6 +125,7 @@ func (c *Controller) startOrRevertReloadable(
 	s := c.Settings.Saved()
 	before := s.RejectedReload
 	s.RejectedReload = before.With(a, s.LastLoaded, []pg.ConfigError{cause}, failure.Error())
+	// A retry is pointless if nothing new was rejected, or if no different value is known to work.
 	if s.RejectedReload == before || len(s.RejectedReload.Report(a).Names) == 0 {
 		return failure
 	}

@@ -35,6 +35,8 @@ func FinishReplay(ctx context.Context, inst *instance.Instance) error {
 		if server.ReplayLSN != position {
 			position, advanced = server.ReplayLSN, time.Now()
 		} else if err := inst.Replication.UnblockReplay(ctx, time.Since(advanced) >= replayGrace); err != nil {
+			// Replay has not advanced. UnblockReplay resumes it and, after replayGrace, terminates the sessions that
+			// block it.
 			return err
 		}
 		if !clock.Sleep(ctx, min(max(time.Since(begin)/10, minReplayPoll), maxReplayPoll)) {
@@ -53,6 +55,7 @@ func (c *Controller) KillStuck(ctx context.Context, inst *instance.Instance, a s
 		return err
 	}
 	if server.AwaitsSnapshot() {
+		// Such a standby is consistent, but accepts no connections until a transaction on the primary has ended.
 		c.env.Log.Info().Stringer("lsn", end).
 			Msg("killed PostgreSQL to restart it without an upstream, because it accepts no connections")
 	} else {

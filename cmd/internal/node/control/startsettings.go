@@ -106,6 +106,7 @@ func (st *StartSettingsStore) recordStarted(a state.Assignment) {
 	s := st.Saved()
 	started := pgconf.StartSettings(a)
 	if s.Rejected.AppliesTo(a) && s.Rejected.Kept != nil {
+		// The files have the last working values in place of rejected ones.
 		started = s.Rejected.Kept
 	} else {
 		s.Rejected = nil
@@ -196,7 +197,9 @@ func (c *Controller) TryStart(ctx context.Context, inst *instance.Instance, a st
 		a.TLS = state.TLSOff // the server gets its certificate when the settings are written
 	}
 	paths := c.ConfigPaths(inst, a, observed)
+	// Test the assigned settings even if they were rejected before.
 	paths.Rejected = nil
+	// The dry run uses the installed binaries, which may lack a parameter that the running server has.
 	paths.RestrictsPlugins = paths.RestrictsPlugins && inst.Runner().HasSetting(pg.OutputPluginsSetting)
 	err = inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths))
 	switch {
@@ -205,6 +208,8 @@ func (c *Controller) TryStart(ctx context.Context, inst *instance.Instance, a st
 	case !errors.Is(err, instance.ErrDryRunFailed):
 		return "", err
 	}
+	// The dry run has failed for an unknown reason. The new settings are the cause only if it succeeds with those of
+	// the last start, which a rejection puts into the files.
 	paths.Rejected = pgconf.RejectSettings(a, c.Settings.Saved().LastStarted, "")
 	switch before := inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths)); {
 	case before == nil:
@@ -287,6 +292,7 @@ func (c *Controller) retryStart(
 	before := c.Settings.Saved()
 	rejected := pgconf.RejectSettings(a, before.LastStarted, "")
 	startErr := failedStart(failure)
+	// There is nothing to revert if the start has already used the previous settings, or if none of them differs.
 	if startErr == nil || before.Rejected.AppliesTo(a) || len(rejected.Names(a.Server.Version)) == 0 {
 		return failure
 	}

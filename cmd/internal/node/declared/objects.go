@@ -74,6 +74,7 @@ func (o *Objects) AddToReport(r *state.Report) {
 	defer o.mu.Unlock()
 	r.Objects, r.KeptDrift = o.report, slices.Concat(r.KeptDrift, o.kept)
 	for _, database := range o.fenced {
+		// A move, the migration of a database into the cluster, can leave that database closed after it has ended.
 		if _, isMoved := o.env.Record().MoveOf(database); !isMoved {
 			r.Conditions = append(r.Conditions, state.Condition{
 				Code: state.DatabaseFenced, Subject: database, Severity: state.Info,
@@ -146,6 +147,7 @@ func (o *Objects) task() (objectTask, *state.Record) {
 	case rec.Spec == nil, !rec.Spec.HasObjects() && !rec.Spec.HasLogicalSlots():
 		return objectTask{}, rec // nothing is declared
 	case rec.SystemID == 0, rec.Revision != o.leaderRevision, !rec.Admits(state.ToPlan):
+		// The cluster has no data yet, the local spec may be outdated, or a failover or an operation forbids changes.
 		return objectTask{}, rec
 	case rec.Primary != o.env.Node, a.Role() != state.RolePrimary:
 		return objectTask{}, rec
@@ -156,6 +158,7 @@ func (o *Objects) task() (objectTask, *state.Record) {
 	for _, m := range rec.Moves {
 		task.moveSerials += m.Serial
 	}
+	// converge creates slots only after the agent has applied the assignment.
 	if observed.AppliedSerial >= a.Serial {
 		task.missingSlots = len(a.SlotsToCreate(server, rec.Slots))
 	}
@@ -181,6 +184,7 @@ func (o *Objects) Run(ctx context.Context) error {
 			o.setReport(nil, objects.Plan{})
 			continue
 		}
+		// A changed password file makes a comparison due at once.
 		if time.Now().After(filesDue) {
 			if now := passwordFileStamps(rec.Spec); now != files {
 				files, due = now, time.Time{}
@@ -189,6 +193,7 @@ func (o *Objects) Run(ctx context.Context) error {
 		}
 		if task != last || time.Now().After(due) {
 			latest := latestRequest(rec, task.pid)
+			// Only the first comparison after a new revision or an apply counts as requested by an operator.
 			requested := latest.pid == handled.pid && latest != handled
 			handled = latest
 			delay := o.converge(ctx, task, rec, requested)
@@ -220,8 +225,10 @@ func passwordFileStamps(c *spec.Cluster) string {
 	return stamps.String()
 }
 
-// converge performs one task, and returns the delay until it should be repeated. requested is as in
-// objects.Plan.Hold.
+// converge performs one task, and returns the delay until it should be repeated. It is canceled when the spec, the
+// pause or the server changes. While the cluster is paused, it only compares. requested is set for the first comparison
+// after this primary has received a new revision or an apply; objects.Plan.Hold uses it to decide whether databases may
+// be renamed or dropped.
 func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Record, requested bool) time.Duration {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -241,12 +248,14 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 		_, existed := rec.Slots.Named(s.Name)
 		return existed || applied < a.Serial || !slices.Contains(a.LogicalSlots, s)
 	})
+	// A new session for each comparison would fill the server's log.
 	o.catalogs.KeepSession = pgconf.LogsConnections(a)
 	inst := o.server.Opened()
 	server := o.catalogOf(inst)
 	server.Cache = &o.catalogs
 	server.Waiting = rec.WaitingObjects
 	server.Requested = requested
+	// With a WAL archive, the cluster can be restored to a restore point that precedes the drops.
 	if c.Archive != nil {
 		server.BeforeDrop = func(ctx context.Context) error {
 			point, err := o.writeRestorePoint(ctx, task, rec, inst.Replication.RestorePoint)

@@ -64,6 +64,8 @@ func (d *Monitor) Watch(ctx context.Context) error {
 			}
 			h := d.history[f.device]
 			d.measureUnreplicated(&f, h)
+			// relieve terminates the sessions whose temporary files fill the disk. h.add reports a full disk only if it
+			// stays full, and returns the time until the next measurement.
 			relieved := d.relieve(ctx, f.FileSystem, h.files)
 			interval = min(interval, h.add(f.FileSystem, relieved, time.Now()))
 			disks[i] = h.reported
@@ -94,7 +96,8 @@ func (d *Monitor) Full() string {
 	return ""
 }
 
-// keepReserve allocates or frees the reserve of a file system.
+// keepReserve allocates or frees the reserve of a file system. The reserve is a file that is created when space runs
+// low, and deleted when the disk is full. It updates f.Reserve.
 func (d *Monitor) keepReserve(f *fileSystem) {
 	want := f.WantedReserve()
 	log := d.env.Log.With().Str("disk", f.String()).Stringer("size", max(want, f.Reserve)).Logger()
@@ -168,6 +171,7 @@ func (d *Monitor) fileSystems() []fileSystem {
 			list = append(list, fileSystem{FileSystem: found.space, device: found.device})
 			if dir.use == state.UseData || dir.use == state.UseWAL {
 				list[i].reserve, list[i].Reserve = datadir.ReserveOf(as, dir.path)
+				// The reserve counts as free, because ramd can delete it at any time.
 				list[i].Free += list[i].Reserve
 			}
 		}
@@ -186,6 +190,7 @@ func (d *Monitor) fileSystems() []fileSystem {
 	for i := range list {
 		f := &list[i]
 		f.MinFree = minFree
+		// List the earlier data directories beside the current one, which an operator could delete.
 		if slices.Contains(f.Contents, state.UseData) && f.Free < f.WarnBelow() {
 			f.OldDirectories, _ = filepath.Glob(local.EscapeGlob(d.server.DataDir()) + ".ram-*-*")
 		}

@@ -60,6 +60,7 @@ func (h *history) add(f state.FileSystem, relieved bool, now time.Time) time.Dur
 		h.reportDelay = reliefTime
 	}
 	unconfirmed := f.IsFull() && now.Sub(h.fullSince) < h.reportDelay
+	// Until a full disk is confirmed, the previous measurement is reported, if there is one.
 	if isFirst || !unconfirmed {
 		h.reported = f
 	}
@@ -74,8 +75,9 @@ func (h *history) add(f state.FileSystem, relieved bool, now time.Time) time.Dur
 }
 
 // measureUnreplicated sets f.Unreplicated and h.files. A database may have a million files, so they are listed only
-// while space is low, and again only if the disk is full or its free space has changed by a tenth. A smaller
-// change waits for a minute; without that, a scan during the growth of a file could remain the last.
+// while space is low, and again only if the disk is full or its free space has changed by a tenth. A smaller change
+// waits for a minute; without that, a scan during the growth of a file could remain the last. Unreplicated files are
+// those that no standby has, such as temporary files.
 func (d *Monitor) measureUnreplicated(f *fileSystem, h *history) {
 	as, err := d.server.PostgresUser()
 	change := max(f.Free-h.freeAtScan, h.freeAtScan-f.Free)
@@ -92,6 +94,7 @@ func (d *Monitor) measureUnreplicated(f *fileSystem, h *history) {
 // relieve terminates the sessions whose temporary files have filled a file system, and reports whether there were any.
 func (d *Monitor) relieve(ctx context.Context, f state.FileSystem, files datadir.Unreplicated) bool {
 	excess, inst := f.TemporaryExcess(), d.server.Opened()
+	// Terminating sessions takes the place of a switchover, so it requires a primary that may fail over.
 	if excess == 0 || inst == nil || !failover.MayTerminateForSpace(d.env.Record(), d.env.Node) {
 		return false
 	}

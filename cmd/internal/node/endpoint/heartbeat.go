@@ -9,6 +9,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// The holder is the node that serves the endpoint, the cluster's one address for applications. Its term increases with
+// each change of the holder. The leader's reply to a heartbeat, the grant, renews the holder's lease on the address.
+
 // Heartbeat is sent to the other members by a node that is, or may be, the holder.
 type Heartbeat struct {
 	// Holder is the sender, with the term in its cluster state. Serving is set if clients can use it.
@@ -73,6 +76,7 @@ func (n *Node) sendHeartbeats(ctx context.Context, rec *state.Record, serving bo
 	n.sent.Primary = rec.Primary
 	n.sent.Leaving = n.leaving.Load()
 	if n.tenure != nil && n.held.IsValid() {
+		// This node is serving a virtual address. The version changes only with the list of its connections.
 		connections, err := connectionsTo(n.held)
 		n.cfg.Warnings.Update(n.cfg.Logger, err, "could not list the connections to the endpoint, which may hang if this host is lost",
 			"load the kernel module tcp_diag")
@@ -88,6 +92,7 @@ func (n *Node) sendHeartbeats(ctx context.Context, rec *state.Record, serving bo
 		peer := n.peer(member.Name)
 		heartbeat := n.sent
 		_, joined := rec.Members[member.Name]
+		// A member in a passive site needs heartbeats only if it could take this address.
 		uninvolved := rec.Passive(member.Name) && !mayHold
 		if peer.pending || !joined || uninvolved {
 			continue
@@ -124,6 +129,7 @@ func (n *Node) send(ctx context.Context, to string, h sentHeartbeat, timeouts st
 	}
 	grant.Until = h.at.Add(timeouts.Lease) // a lease counts from before its request (S5)
 	n.grant = grant
+	// A mere extension can wait for the next decision of Run. A new holder, or a lease after an expired one, cannot.
 	if grant.Holder != before.Holder || time.Now().After(before.Until) {
 		n.decideAgain()
 	}
@@ -141,6 +147,7 @@ func (n *Node) Receive(_ context.Context, h Heartbeat) (reply Reply, _ error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if h.Serving && h.Holder.Node != n.cfg.Node && h.Holder.Term > n.replaced {
+		// A successor serves the endpoint, so this node may have to release the address.
 		n.replaced = h.Holder.Term
 		n.decideAgain()
 	}

@@ -104,6 +104,7 @@ func KeeperMain(file string, responds func(ctx context.Context, addrs ...string)
 		if inUse {
 			_ = a.renew(keeperLifetime) // retried until the address has expired
 		}
+		// A cloud's network may respond to ARP or NDP on behalf of a host, so a probe would show nothing.
 		if !task.Probe {
 			continue
 		}

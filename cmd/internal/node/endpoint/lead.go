@@ -11,6 +11,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// The holder is the node that serves the endpoint. A pooled endpoint leads to the holder's pooler, so the holder need
+// not be the primary. An endpoint without poolers moves only with the primary.
+
 func (n *Node) setAlive(holder state.EndpointHolder) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -69,6 +72,7 @@ func (n *Node) Lead(ctx context.Context, l Leader) {
 func (n *Node) checkHolder(ctx context.Context, rec *state.Record, l Leader) time.Duration {
 	detect := rec.Timeouts().Detect
 	if n.evidence(rec.Endpoint).SinceService >= detect/2 {
+		// No recent heartbeat shows that the holder serves, but its pooler may work without ramd.
 		n.probeHolder(ctx, rec, l)
 	}
 	evidence := n.evidence(rec.Endpoint)

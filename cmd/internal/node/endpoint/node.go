@@ -124,6 +124,7 @@ func (n *Node) Run(ctx context.Context) error {
 // update reconciles the host with the cluster state, and returns the time until the next call; zero for no limit.
 func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
 	if rec.Spec == nil {
+		// The cluster has no spec yet, or this node has not received it.
 		return 0
 	}
 	own, inSpec := rec.Spec.Node(n.cfg.Node)
@@ -147,6 +148,7 @@ func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
 	servedThisTerm := n.served == rec.Endpoint.Term
 	switch {
 	case action == holding.Release:
+		// Another node is the holder.
 		if virtual.added {
 			// An earlier process may have added it, and Release removes only n.held.
 			n.held = virtual.ip
@@ -154,6 +156,8 @@ func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
 		}
 		n.Release()
 	case action == holding.Expire:
+		// No holder is confirmed, or the next one does not serve yet. The kernel removes the address when its lifetime
+		// ends.
 		n.endTenure()
 		report.Waiting = "the Raft leader has not confirmed it"
 	case err != nil:
@@ -192,6 +196,7 @@ func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
 	// A former holder that still has the address sends heartbeats too, because the leader's reply can release it.
 	serving := report.Term != 0 && serviceErr == nil
 	pause := n.sendHeartbeats(ctx, rec, serving)
+	// A new holder polls quickly, so that it serves as soon as its server has been promoted.
 	if report.Waiting != "" && time.Since(n.assignedAt) < promotionWait {
 		return min(pause, promotionPoll)
 	}
@@ -205,7 +210,9 @@ func (n *Node) host(rec *state.Record) holding.Host {
 	return holding.Host{Node: n.cfg.Node, Grant: n.grant, PrimaryLease: lease, Served: n.served, Replaced: n.replaced}
 }
 
-// hold serves the endpoint until the given time. a is the zero address if the endpoint has none.
+// hold serves the endpoint until the given time. a is the zero address if the endpoint has none. It adds or renews the
+// address, and begins a tenure if none fits: the announcements, the command and the session checks of one period as the
+// holder.
 func (n *Node) hold(ctx context.Context, rec *state.Record, a *address, until time.Time) error {
 	// Other programs are notified of each renewal, so the lifetime is replaced only after a noticeable change.
 	lifetimeChanged := until.Sub(n.expires).Abs() > min(time.Second, rec.Timeouts().Lease/5)
@@ -247,6 +254,7 @@ const leaveTimeout = 5 * time.Second
 // first call has an effect.
 func (n *Node) Leave(ctx context.Context) error {
 	rec := n.cfg.Record()
+	// An endpoint without poolers moves only with the primary.
 	if !holding.MayMove(rec) || n.leaving.Swap(true) {
 		return nil
 	}
@@ -257,6 +265,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, rec.Timeouts().Detect+leaveTimeout)
 	defer cancel()
+	// Replaced is the latest term in which another node has served the endpoint.
 	successorServes := func() bool { return n.host(rec).Replaced > rec.Endpoint.Term }
 	if !clock.Poll(ctx, promotionPoll, successorServes) {
 		return fmt.Errorf("wait for another node to serve the endpoint: %w", context.Cause(ctx))

@@ -56,6 +56,7 @@ func (n *Node) checkSessions(ctx context.Context, t *tenure, try func(context.Co
 				r.SessionError = strings.Join(strings.Fields(err.Error()), " ")
 			}
 		})
+		// Run puts the result into the node's report.
 		n.decideAgain()
 		n.awaitOtherPrimary(ctx, rec, pause)
 	}

@@ -67,9 +67,11 @@ func (n *Node) announce(ctx context.Context, t *tenure, a address, lease time.Du
 		round := holding.RoundAt(time.Since(began), lease)
 		err := a.announce()
 		if round.Tickle {
+			// tickle provokes a reset of the connections that clients still have to an earlier holder.
 			err = errors.Join(err, tickle(a.ip, n.connectionsOfOthers()))
 		}
 		if round.Probe && probes(t.command) {
+			// other is the hardware address of another host that responds for the address, or empty.
 			other, failed := a.probe()
 			t.change(func(r *state.EndpointReport) { r.Duplicate = other })
 			err = errors.Join(err, failed)

@@ -24,6 +24,8 @@ func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Clus
 	}
 	const object, attribute = "bootstrap", "existing.system_identifier"
 	server, runs := outside.Find(as, dir.Path)
+	// A server with ramd's socket directory was started by ramd. A data directory has a generation only if ram has
+	// created or adopted it.
 	switch {
 	case runs && server.SocketDir == dir.State.SocketDir(), !runs && h.Data.Generation > 0:
 		return // already adopted
@@ -57,6 +59,7 @@ func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Clus
 	if manager, manages := outside.FindManager(as, dir.Path); manages {
 		found.Manager = manager.String()
 	}
+	// Without the logging collector, the adoption moves the server's log to ramd's directory.
 	if server.ReadCommand(dir.Path, found.Setting("config_file")) == nil && found.Setting("logging_collector") != "on" {
 		found.Log, found.NextLog = server.Log, instance.LogFileIn(ck.env.StateDir)
 	}

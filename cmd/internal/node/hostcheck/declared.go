@@ -21,6 +21,7 @@ func (h *hostCheck) tryPasswords(ck *Checker, c *spec.Cluster) {
 	// A node that has just joined may not have the cluster state yet. The other nodes check with the same key.
 	decrypts := !restores && rec.Secrets.PasswordKey != ""
 	for _, r := range c.Roles {
+		// A password that is not in a file is encrypted in the spec, and can be checked only with the key.
 		if !r.HasPassword() || r.PasswordFile == "" && !decrypts {
 			continue
 		}

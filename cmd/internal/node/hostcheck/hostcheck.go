@@ -109,6 +109,8 @@ func (h *hostCheck) add(err error, object string, attributes ...string) {
 	}
 }
 
+// checkServer adds the findings about the server that a spec describes for this node, and the state of its data
+// directory. It stops at a finding on which the remaining checks depend.
 func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, n spec.Node) {
 	node := "node " + n.Name
 	var programs program.Runner
@@ -122,6 +124,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	h.add(rejected.User, "postgres", "user")
 	h.add(rejected.Programs, "postgres", "bin_dir")
 	h.add(rejected.DataDir, node, "data_dir")
+	// No program may be run with a user or a path that the host file forbids.
 	if rejected.Err() != nil {
 		return
 	}
@@ -170,6 +173,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	if h.Data.State == pg.DirAbsent {
 		h.add(dir.CheckCreatable(), node, "data_dir")
 	}
+	// During a restart, the server's guard keeps the port open, which would appear as a conflict.
 	if !instance.KeepsPort(ck.env.StateDir) {
 		address := ck.env.Resolver.Address(n.Host)
 		h.add(instance.CheckPort(address, n.Ports.Postgres, ck.server.DataDir(), path), node, "ports.postgres", "host")
@@ -184,6 +188,7 @@ func (h *hostCheck) checkEndpointPort(c *spec.Cluster, n spec.Node, address, dat
 		return
 	}
 	port, own := c.EndpointPort(n), guard.Postmaster(dataDir)
+	// own is the process that may use the port: the postmaster, or else the pooler at the node's address.
 	if c.EndpointIsPooled() {
 		own, _ = instance.PortHolder(address, port)
 	}
@@ -211,7 +216,8 @@ func (h *hostCheck) checkEndpointCertificate(c *spec.Cluster, n spec.Node, as sy
 	}
 }
 
-// checkOrigins checks that this node could log in to the origins, which it does if it becomes the primary.
+// checkOrigins checks that this node could log in to the origins, which it does if it becomes the primary. An origin is
+// an external server from which a database is moved into the cluster.
 func (h *hostCheck) checkOrigins(ctx context.Context, ck *Checker, c *spec.Cluster, programs program.Runner) {
 	// A node that has just joined may not have the key of encrypted passwords yet.
 	hasKey := ck.env.Record().Secrets.PasswordKey != ""
@@ -304,10 +310,12 @@ func (ck *Checker) checkRepository(
 	}
 	switch owner, err := repository.Owner(ctx); {
 	case errors.Is(err, backup.ErrNotFound) && ck.policy.Host.CheckRepository(r) != nil:
+		// The repository has no owner, and the host file does not allow initializing it.
 		h.add(fmt.Errorf("repository %s: %w", r.Name, ck.policy.Host.CheckRepository(r)), object, "url", "encryption.key_file")
 	case err != nil && !errors.Is(err, backup.ErrNotFound):
 		h.add(err, object, "url", "encryption.key_file")
 	case err != nil || owner.ClusterID == ck.env.Repositories.Owner().ClusterID:
+		// The repository has no owner, or belongs to this cluster.
 		h.add(repository.CheckWritable(ctx), object, "url", "storage_class", "object_lock")
 	}
 	return h.Findings, keys

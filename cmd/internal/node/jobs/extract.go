@@ -85,6 +85,8 @@ func (r Runner) prepareRecovery(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, from state.RestoreSource, o *extract.Options,
 ) (*pitr.Source, error) {
 	if from.ArchivedUpTo != 0 {
+		// The recovery may need WAL that is not archived yet. Make the primary complete its current segment, and wait
+		// for the WAL up to there. Without a target, the extraction must have all of it.
 		var err error
 		from.ArchivedUpTo, err = o.Destination.SwitchWAL(ctx)
 		if err != nil && from.Target == (state.RecoveryTarget{}) {
@@ -122,6 +124,7 @@ func describeExtraction(e state.Extraction, done extract.Result) string {
 	switch {
 	case e.IsDump():
 		text = fmt.Sprintf("dumped %s in %s", e.Object, done.DumpSize.Human())
+	// Zero attempts mean that an earlier run has loaded the object, so the counts are unknown.
 	case e.As.IsDatabase() || done.Attempts == 0:
 		text = fmt.Sprintf("loaded %s", e.As)
 	case e.As.Table == "":

@@ -35,8 +35,8 @@ type Runner struct {
 	passwords *roles.PasswordKeeper
 	archive   *archive.Archive
 	primary   primaryLogin
-	// watches has the *pitr.StallWatch of each running verification and extraction, by ID. stalls is that of the job
-	// which this copy of the Runner runs.
+	// watches has the *pitr.StallWatch of each running job, by ID. stalls is that of the job which this copy
+	// of the Runner runs.
 	watches *sync.Map
 	stalls  *pitr.StallWatch
 }
@@ -112,6 +112,7 @@ func (r Runner) RunJob(
 	r.env.CatchUp.Wait(ctx) // an earlier spec may have other repositories and destinations
 	// A job needs much more memory than ramd needs otherwise.
 	defer debug.FreeOSMemory()
+	// r is a copy, so these changes apply only to this job.
 	r.env.Repositories.Retry = backup.Retry{For: outageLimit, Notify: func(err error) {
 		r.env.Log.Warn().Err(err).Str("repository", job.Repository).Msg("the repository is unavailable; retrying")
 		progress(phaseWaiting, 0, 0)
@@ -143,6 +144,8 @@ func (r Runner) RunJob(
 	return state.JobResult{}, fmt.Errorf("this version of ramd does not support the job %q: upgrade ramd on this node", job.Kind)
 }
 
+// backUp takes the backup of a job, unless an earlier ramd has already published it, and then maintains the repository.
+// A failure of that maintenance does not fail the job.
 func (r Runner) backUp(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
 	var result state.JobResult
 	secrets, ok := r.passwords.Secrets()
@@ -162,6 +165,7 @@ func (r Runner) backUp(ctx context.Context, job state.Job, progress jobProgress)
 	if err != nil {
 		return result, err
 	}
+	// History files from before the repository had a key need a MAC, or the backup could not be restored.
 	if err := wal.AuthenticateHistories(ctx, repository, user, r.server.WALDir()); err != nil {
 		return result, fmt.Errorf("timeline history files in the repository: %w", err)
 	}
@@ -308,6 +312,7 @@ func (r Runner) prune(ctx context.Context, job state.Job, progress jobProgress) 
 		return result, err
 	}
 	defer repository.Close()
+	// This omits the backups that are still to be kept, which the leader's catalog may not show.
 	job.Delete, result.Warning, err = prepareDeletion(ctx, repository, job)
 	if err != nil {
 		return result, err
@@ -325,6 +330,7 @@ func (r Runner) prune(ctx context.Context, job state.Job, progress jobProgress) 
 		result.Deleted = append(result.Deleted, id)
 	}
 	progress("deleting WAL", 0, 0)
+	// A repository has a separate part for each system identifier, and a major upgrade adds one.
 	systems, err := repository.Systems(ctx)
 	if err != nil {
 		return result, err
@@ -370,6 +376,7 @@ func (r Runner) deleteUnneeded(ctx context.Context, repository string, system *b
 	if err != nil {
 		return wal.Expired{}, err
 	}
+	// A standalone backup is kept without the WAL that follows it.
 	needsWAL := func(e backup.Entry) bool { return !e.Retention.Standalone }
 	if !slices.ContainsFunc(remaining, needsWAL) && system.SystemID() != r.env.Record().SystemID {
 		return wal.ExpireAll(ctx, system)

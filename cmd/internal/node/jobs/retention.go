@@ -38,7 +38,8 @@ func updateRetention(ctx context.Context, repository *backup.Repository, id stri
 
 // prepareDeletion marks the backups that a prune job makes standalone, and returns the IDs of the backups that the job
 // may delete. It rereads the catalog from the repository: a job may have set a KeepUntil and been killed before it
-// reported its result, and the catalog in the cluster state then lacks that KeepUntil.
+// reported its result, and the catalog in the cluster state then lacks that KeepUntil. A standalone backup is kept
+// without the WAL that follows it. warning names a backup that was omitted from ids.
 func prepareDeletion(ctx context.Context, repository *backup.Repository, job state.Job) (ids []string, warning string, err error) {
 	for _, id := range job.Standalone {
 		err := updateRetention(ctx, repository, id, func(r *backup.Retention) { r.Standalone = true })

@@ -114,6 +114,7 @@ func (s *Scratch) removeFiles(ctx context.Context, inst *instance.Instance) erro
 // database that it drops.
 func (s *Scratch) dropStagingDatabases(ctx context.Context, inst *instance.Instance, dropped map[string]bool) error {
 	rec := s.env.Record()
+	// A paused cluster makes no automatic changes.
 	if rec.Primary != s.env.Node || rec.Pause != nil {
 		return nil
 	}

@@ -49,6 +49,7 @@ func (t *restoreTest) run(ctx context.Context) (recovery.Checked, error) {
 	var target recovery.Target
 	target, t.walErr = t.findTarget(ctx)
 	checked, err := t.attempt(ctx, inst, recovery.RecoveryOptions{})
+	// Without a target, there is no archived WAL to replay.
 	if err != nil || target.LSN == 0 {
 		return checked, err
 	}
@@ -60,6 +61,7 @@ func (t *restoreTest) run(ctx context.Context) (recovery.Checked, error) {
 	case errors.Is(err, recovery.ErrNewTablespace), errors.Is(err, disks.ErrNearlyFull):
 		t.env.Log.Info().Err(err).Msg("verified the backup without the archived WAL, which this host cannot replay")
 	case ctx.Err() != nil, t.phase == recovery.PhaseFetch:
+		// The attempt was canceled, or failed before it replayed any WAL.
 		return checked, err
 	default:
 		t.walErr = err
@@ -71,16 +73,19 @@ func (t *restoreTest) run(ctx context.Context) (recovery.Checked, error) {
 // WAL that is missing or unreadable; the target precedes that WAL.
 func (t *restoreTest) findTarget(ctx context.Context) (recovery.Target, error) {
 	e := t.entry
+	// A standalone backup is kept without later WAL, and the restore itself reports an unusable one.
 	if e.Retention.Standalone || e.CheckUsable() != nil {
 		return recovery.Target{}, nil
 	}
 	window, err := wal.FindRecoveryWindow(ctx, t.repository, e)
 	if err == nil {
+		// A gap may be an upload in progress. The empty name, here and below, accepts no gap.
 		window, err = wal.AwaitUploads(ctx, t.repository, e, window, "")
 	}
 	if err != nil {
 		return recovery.Target{}, err
 	}
+	// The zero sets no time limit.
 	chain, err := wal.VerifyChain(ctx, t.repository, e, window, wal.Target{LSN: e.StopLSN + pg.LSN(maxReplay)}, 0)
 	// The node's own server uses the location of a new tablespace.
 	target := recovery.Target{
@@ -110,6 +115,8 @@ func (t *restoreTest) attemptWithWAL(
 	return checked, source.Explain(err)
 }
 
+// attempt restores the backup and recovers it, and records the duration of the phases. Without a target, it then checks
+// pages and indexes.
 func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o recovery.RecoveryOptions) (recovery.Checked, error) {
 	began := map[string]time.Time{}
 	report := t.ofRecovery(t.progress)

@@ -16,11 +16,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// verify restores a backup into a temporary directory and checks the result. A quick job only
-// reads the stored files.
+// verify restores a backup into a temporary directory and checks the result. A quick job only reads the stored files.
 func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
 	result := state.JobResult{Backup: job.Backup}
 	open := r.env.Repositories.OpenForWriting
+	// A repository with as_of is a read-only view of an earlier time.
 	if block, _ := r.env.Repositories.Find(job.Repository); block.AsOf != "" {
 		open = r.env.Repositories.Open
 	}
@@ -48,6 +48,7 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress)
 		fault = backup.FaultDatabase
 	}
 	sampled := 0
+	// A backup with damaged indexes can still be restored, so it is compared too. A mismatch is the graver fault.
 	if err == nil || fault == backup.FaultDatabase {
 		var mismatch error
 		if sampled, mismatch = r.compareWithServer(ctx, repository, entry, progress); mismatch != nil {

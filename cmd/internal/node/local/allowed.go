@@ -86,6 +86,7 @@ func (p *Policy) Check(server state.Server) (r PolicyErrors) {
 	if err != nil {
 		return r
 	}
+	// The last argument of each check is whether the attribute is already in use.
 	before, owned := p.used(), isOwned(path, as.UID)
 	r.User = p.Host.CheckUser(server.User, server.User == before.User || owned && p.isOwn(as, path))
 	if r.User == nil {

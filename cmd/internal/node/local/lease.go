@@ -13,6 +13,8 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 )
 
+// The guard is the postmaster's parent process. It outlives ramd, and kills a primary whose lease has expired.
+
 // lease permits a server to accept writes as the primary of a term. It expires on the monotonic
 // clock.
 type lease struct {
@@ -144,6 +146,7 @@ func (l *Lease) restoreLease(ctx context.Context, inst *instance.Instance) error
 	l.confirmedLease.term = max(l.confirmedLease.term, current.Term)
 	l.mu.Unlock()
 	if current.Left < suspendedLease/2 {
+		// The lease was not suspended.
 		return nil
 	}
 	return inst.Process.Renew(ctx, current.Term, l.leaseDuration+restartGrace)

@@ -131,6 +131,7 @@ func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.
 	if want == (state.Server{}) {
 		want = s.configuredServer()
 	}
+	// During a major upgrade, the data directory determines the version.
 	want, upgrading := s.matchData(want)
 	secrets, _ := s.secrets()
 	if s.inst != nil {
@@ -159,6 +160,7 @@ func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.
 	if err := inst.Process.Attach(ctx); err != nil {
 		s.env.Log.Warn().Err(err).Msg("could not attach to the guard of the running PostgreSQL server")
 	}
+	// An earlier ramd may have let the primary run without an expiring lease.
 	if err := s.lease.restoreLease(ctx, inst); err != nil && !errors.Is(err, guard.ErrNotRunning) {
 		s.env.Log.Warn().Err(err).
 			Msg("could not give the running PostgreSQL server a lease; it gets one when a majority of the voters responds")
@@ -273,6 +275,7 @@ func (s *Server) BackupSource(latest *Latest) pg.Conninfo {
 	server := s.Address()
 	server.Host = s.env.Resolver.Address(server.Host)
 	inst, a := s.Opened(), latest.Assignment()
+	// The socket admits that role only once the server has loaded the assignment's configuration.
 	if inst != nil && a.TLS >= state.TLSRequired && latest.Observation().LoadedSerial == a.Serial {
 		server.Host = inst.SocketDir()
 	}

@@ -59,6 +59,7 @@ func (m *Manager) sampleClients(ctx context.Context) (_ lockout.Sample, problem 
 	}
 	ctx, cancel := context.WithTimeout(ctx, clientsTimeout)
 	defer cancel()
+	// The text of the statements is not needed.
 	activity, err := inst.Monitor.Activity(ctx, false)
 	if err != nil {
 		return nil, err.Error()

@@ -51,6 +51,7 @@ func (dc *DatabaseChecker) Watch(ctx context.Context) error {
 	sequences := false // they break only at the end of recovery, so one check without findings is sufficient
 	for clock.Sleep(ctx, shortInterval) {
 		inst, server := dc.server.Opened(), dc.latest.Observation().Server
+		// A server without a guard was not started by ramd.
 		if inst == nil || server.State != pg.ServerRunning || !server.Guarded {
 			continue
 		}

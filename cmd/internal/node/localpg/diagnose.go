@@ -80,6 +80,7 @@ func (dg *diagnoser) diagnose(
 	d := dg.diagnostics
 	dg.mu.Unlock()
 	if d.pid != server.PID {
+		// The server has been restarted, so the earlier results do not apply.
 		d.pid = server.PID
 		d.latest = nil
 		d.due = now
@@ -215,7 +216,9 @@ func (dg *diagnoser) overrides(c *spec.Cluster) []pgconf.Override {
 	return pgconf.Overrides(c, latest.RoleSettings)
 }
 
-// addOverrideDrift adds the role settings that are drift to the observation of a primary.
+// addOverrideDrift adds the role settings that are drift to the observation of a primary. An override is a value from
+// ALTER ROLE or ALTER DATABASE that replaces a parameter of the spec. The drift policy determines whether it is
+// reverted, or kept and reported.
 func (dg *diagnoser) addOverrideDrift(c *spec.Cluster, a state.Assignment, observed *nodeplan.HostState) {
 	if s := observed.Server; a.Role() != state.RolePrimary || s.State != pg.ServerRunning || s.Recovery {
 		return

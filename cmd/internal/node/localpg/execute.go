@@ -26,11 +26,13 @@ const switchoverStopTimeout = 10 * time.Second
 
 // Execute implements agent.Host.
 func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes)) error {
+	// Any action may change the WAL, so its cached end is discarded.
 	m.walEnd.reset()
 	inst, err := m.Server.InstanceFor(ctx, a.Server)
 	if err != nil {
 		return err
 	}
+	// The guard may still hold the port for a restart of the primary. Refused clients try the other nodes.
 	if a.Role() != state.RolePrimary {
 		if err := inst.Clients.AdmitClients(ctx); err != nil {
 			m.env.Log.Warn().Err(err).
@@ -39,14 +41,17 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	}
 	switch action.Kind {
 	case nodeplan.ActStop, nodeplan.ActShutDown, nodeplan.ActKill, nodeplan.ActKillStuck, nodeplan.ActAbandon:
+		// While this is set, WAL archiving does not delay the shutdown.
 		m.latest.SetStopping(true)
 		defer m.latest.SetStopping(false)
 	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced, nodeplan.ActSetAside,
 		nodeplan.ActActivate:
+		// These actions create or remove the old data directories and WAL that reports list.
 		defer m.keptFiles.invalidate()
 	}
 	ordinary := func() error { return m.execute(ctx, inst, a, action, progress) }
 	if a.Adoption() != nil {
+		// The data directory was not created by ram. Some actions then need further steps, or a rollback.
 		return adopt.Server{Instance: inst, Host: adoptionHost{m, inst}, Log: m.env.Log}.Execute(ctx, a, action, ordinary)
 	}
 	return ordinary()
@@ -59,6 +64,7 @@ func (m *Manager) execute(
 	case nodeplan.ActInit:
 		return inst.Init(ctx, datadir.InitOptions{Generation: a.Data.Generation, Files: m.env.InitialConfig(inst, a)})
 	case nodeplan.ActStepDown:
+		// An adopted primary only has to stay stopped, so that a standby can replace it.
 		return m.control.Applied.SetApplied(ctx, inst, a)
 	case nodeplan.ActRelease:
 		return m.releaser.Release(ctx, inst, a)
@@ -78,6 +84,7 @@ func (m *Manager) execute(
 	case nodeplan.ActWrite:
 		return m.control.WriteConfig(ctx, inst, a)
 	case nodeplan.ActStart:
+		// New clients of a primary wait until it is ready.
 		return m.start(ctx, inst, a, true)
 	case nodeplan.ActStop:
 		if action.Step == state.StepRestart {
@@ -92,6 +99,7 @@ func (m *Manager) execute(
 		return m.control.KillStuck(ctx, inst, a)
 	case nodeplan.ActShutDown:
 		defer reportCheckpoints(ctx, inst, progress)()
+		// The consumers of these slots are disconnected, because the shutdown would wait for them.
 		return inst.Replication.ShutDownForSwitchover(ctx, switchoverStopTimeout, logicalSlotNames(m.latest.Observation().Server)...)
 	case nodeplan.ActDetach:
 		return m.control.Detach(ctx, inst, a)
@@ -103,6 +111,7 @@ func (m *Manager) execute(
 		}
 		return promote(ctx, inst, a, action.Admission, m.latest.Observation().Server)
 	case nodeplan.ActCarrySlots:
+		// pg_upgrade has discarded these logical slots.
 		return inst.Slots.CreateLogicalSlots(ctx, a.Upgrade().MissingSlots(m.latest.Observation().Server))
 	case nodeplan.ActSkipWAL:
 		return inst.Slots.SkipWAL(ctx, a.Grant.ResumeLSN)
@@ -139,7 +148,9 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 			return fmt.Errorf("remove the slots of unfinished table copies: %w", err)
 		}
 	}
+	// A standby loads the copies of the primary's logical slots only when it starts.
 	m.SlotCopies.Install(inst, a)
+	// RecordStart returns the error, and stores it if it is that of a newly upgraded data directory.
 	return upgrade.New(inst.Data).RecordStart(m.control.Start(ctx, inst, a, holdsClients))
 }
 
@@ -216,6 +227,8 @@ func (m *Manager) commitBeforeRestore(ctx context.Context, inst *instance.Instan
 	}
 }
 
+// promote promotes the standby. If the new primary is to be closed to applications, their sessions are terminated
+// first. A standby that awaits its snapshot accepts no connections yet, and is promoted by a signal.
 func promote(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, admission state.Admission, server pg.Server,
 ) error {
@@ -225,9 +238,11 @@ func promote(
 			return err
 		}
 	}
+	// The leader permits one start or promotion at a time, so its use is recorded first (S4).
 	if err := inst.History.RecordStart(a.Serial, a.Grant.Timeline); err != nil {
 		return err
 	}
+	// PostgreSQL must not choose a timeline below the one that the leader has granted.
 	if err := inst.History.ReserveTimelines(a.Grant.Timeline); err != nil {
 		return err
 	}
@@ -244,9 +259,11 @@ func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.A
 		return roles.ErrNoSecrets
 	}
 	if a.Role() == state.RolePrimary {
+		// This creates or repairs the roles and the database that ram requires.
 		if err := roles.EnsureNeeds(ctx, inst, rec); err != nil {
 			return err
 		}
+		// Overrides are values from ALTER ROLE or ALTER DATABASE that replace parameters of the spec.
 		if err := m.diagnoser.resetOverrides(ctx, inst, rec.Spec); err != nil {
 			return err
 		}

@@ -52,6 +52,7 @@ func (k *keptFiles) list(ctx context.Context, inst *instance.Instance) []pg.Kept
 				found[i].Size = before.Size
 			}
 		}
+		// For a new path, at is zero, so its measurement is due at once.
 		at, seen := k.measured[file.Path]
 		switch {
 		case !seen && file.Temporary:
@@ -142,6 +143,7 @@ func (m *Manager) Abandon(ctx context.Context, id pg.SystemID) error {
 // unreachable. It does not touch the data of another cluster, or data that ram has not adopted. It retries until it
 // succeeds or ctx is done.
 func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
+	// No leader assigns anything to a removed node, so it runs the agent's loop on an assignment of its own.
 	a := state.Assignment{Serial: 1, SystemID: id, Duty: state.Retire()}
 	for ctx.Err() == nil {
 		observed, err := m.Observe(ctx, a)

@@ -35,6 +35,7 @@ type listenWatcher struct {
 func (w *listenWatcher) update(ctx context.Context, server pg.Server, host string) {
 	listens, known := server.Settings[pgconf.ListenSetting]
 	if !known || !server.Guarded {
+		// The server cannot be queried, or was not started by ramd.
 		return
 	}
 	retryDue := len(w.unbound) > 0 && time.Since(w.checkedAt) >= unboundInterval

@@ -23,6 +23,7 @@ func (m *Manager) CheckLogin(ctx context.Context) error {
 		return errors.New("PostgreSQL has not been observed yet")
 	}
 	pid := m.latest.Observation().Server.PID
+	// The empty name selects ramd's usual database.
 	conn, err := inst.Sessions.ConnectTo(ctx, "")
 	if err == nil {
 		session.Close(conn)
@@ -49,6 +50,7 @@ func permanentLoginError(err error) string {
 	case !fromServer, !errors.As(err, new(*pgconn.ConnectError)), len(rejected.Code) < 2:
 	case slices.Contains(passingClasses, rejected.Code[:2]):
 	case rejected.Code == insufficientPrivilege && !strings.HasPrefix(rejected.Message, "could not "):
+		// Only a message that begins with "could not" is about a file. Any other concerns one role.
 	default:
 		return rejected.Message
 	}

@@ -26,6 +26,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// An assignment is the leader's desired state for this node, and its serial increases with each change. The serial is
+// written into the configuration, so an observation shows which one the files have, which one the server has loaded,
+// and with which one it was started.
+
 // Observe implements agent.Host. It also does periodic work that needs no separate action: it advances the slots of a
 // standby, and passes the server's state to the archive.
 func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
@@ -33,7 +37,9 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if err != nil {
 		observed = observed.Partial(err)
 	}
+	// The ID is set until this ramd has seen its server work, because the disks may come from a snapshot.
 	observed.ColdStartID = m.coldStart.Observe(a, observed.Server)
+	// The leader needs the end of a stopped primary's WAL before it permits a restart. It is read in the background.
 	if observed.NeedsWALEnd(a) {
 		observed.WALEnd = m.walEnd.end(m.env.Lifetime, m.Server.Opened(), observed.Data)
 	} else {
@@ -100,6 +106,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	switch {
 	case err == nil:
 	case observed.Server.State == pg.ServerRunning:
+		// The server rejects ramd's login or queries. Its files are still observed, because a rewrite may repair that.
 		observed.Refusal = err.Error()
 	case observed.Server.State == pg.ServerUnresponsive && !observed.Server.Guarded:
 		// The server's guard and socket were deleted, for example by rm -r. No more can be observed, but the agent must
@@ -108,6 +115,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 		return nodeplan.HostState{}, err
 	}
 	if a.Release() != nil {
+		// The server is being handed over to the host or to Patroni, so most periodic work does not apply.
 		err := m.observeReleased(ctx, inst, a, &observed)
 		return observed, err
 	}
@@ -204,6 +212,7 @@ func (m *Manager) observeFiles(
 	}
 	observed.WrittenSerial = pgconf.WrittenSerial(observed.Files)
 	if observed.Refusal != "" {
+		// The server's settings cannot be queried.
 		observed.StartedSerial = startedSerialOnDisk(inst)
 	}
 	// If the server has loaded the assignment's configuration, ramd has written it. Files that then lack the
@@ -242,6 +251,7 @@ func (m *Manager) observeReleased(
 		}
 	}
 	observed.ReleasePrepared = known && r.Failed == ""
+	// A later run is an operator's retry, to which the earlier failure does not apply.
 	if r.Run >= a.Release().Run {
 		observed.ReleaseFailed = r.Failed
 	}
@@ -317,6 +327,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 	names := server.Settings[syncNamesSetting]
 	isPrimary := server.State == pg.ServerRunning && !server.Recovery
 	isStandby := server.State == pg.ServerRunning && server.Recovery
+	// A standby that has the setting keeps the flag, which prepareStandby clears.
 	if !isStandby || names == "" {
 		w.asyncStandby.Store(isStandby)
 	}
@@ -326,6 +337,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 	}
 	var effective pg.LSN
 	if isPrimary {
+		// A change from no standbys to some is certain to be in effect only after a checkpoint, which read performs.
 		firstNames := last.observed && last.value == "" && names != ""
 		shown, end, err := read(ctx, firstNames)
 		if err != nil {
@@ -339,14 +351,15 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 		names = "" // a restarted server begins to wait for standbys again
 	}
 	w.syncNames.observed = true
+	// A primary's new value is stored only once it is in effect, so that a failed check is repeated in full.
 	if effective != 0 || !isPrimary {
 		w.syncNames.value, w.syncNames.effectiveLSN = names, effective
 	}
 	return effective
 }
 
-// AddToReport adds to r the state of the archive, unusable backups, disk space, retained files, the superuser role for
-// operators, and the leftovers of a removed node.
+// AddToReport adds to r the state that the Manager's parts have collected, such as that of the archive, the backups,
+// the disks and the periodic checks. r must already describe the server, the current action and the jobs.
 func (m *Manager) AddToReport(r *state.Report) {
 	m.Objects.AddToReport(r)
 	m.Moves.AddToReport(r)
@@ -378,7 +391,8 @@ func (m *Manager) AddToReport(r *state.Report) {
 	}
 }
 
-// Probe implements agent.Host. A server that rejects the login or the write counts as responsive.
+// Probe implements agent.Host by attempting a write. A server that rejects the login or the write counts as responsive.
+// A failure of the connection matches agent.ErrNoConnection, unless ctx is done.
 func (m *Manager) Probe(ctx context.Context) error {
 	inst := m.Server.Opened()
 	if inst == nil {

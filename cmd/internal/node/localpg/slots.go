@@ -21,6 +21,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// changeSlots drops and creates the physical slots that an action names. While the cluster is being released from ram,
+// they include the slots that the standbys will use afterwards.
 func changeSlots(ctx context.Context, inst *instance.Instance, action nodeplan.Action, rec *state.Record) error {
 	for _, name := range action.Drop {
 		if err := dropSlot(ctx, inst, name); err != nil {
@@ -128,6 +130,7 @@ func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, 
 	p.releaseRows(ctx, inst.Slots.ReleaseRows, observed.Server, time.Now())
 	for _, slot := range nodeplan.SlotsToAdvance(a, observed.Server, primarySlots) {
 		err := inst.Slots.AdvanceSlot(ctx, slot.Name, slot.RestartLSN)
+		// The slot of a node that streams from another upstream would otherwise keep its xmin, and hold back VACUUM.
 		if err == nil && strings.HasPrefix(slot.Name, pg.SlotPrefix) {
 			err = inst.Slots.ClearFeedback(ctx, slot.Name)
 		}

@@ -53,6 +53,8 @@ func (w *streamWatcher) update(
 	log receiverLog, a state.Assignment, server pg.Server, upstream upstreamState, now time.Time,
 ) (slow bool) {
 	var current outage
+	// StopReceiver is set if an operator has stopped replication. A standby that receives its WAL through the local
+	// ramd does not connect to the upstream.
 	shouldStream := a.Duty.Kind == state.DutyFollow && !a.StopReceiver
 	if nodeplan.LacksStream(a, server) && shouldStream && !a.StreamsFromRamd() {
 		current = outage{a.Serial, server.PID, upstream}
@@ -97,6 +99,7 @@ func (w *streamWatcher) report() string {
 // upstreamState returns the state of this node's upstream, according to the cluster state and the leader.
 func (m *Manager) upstreamState() upstreamState {
 	rec := m.env.Record()
+	// The lag is known only if the leader has recently sent the primary's position.
 	_, primaryRuns := m.PrimaryWAL.ReplayLag(0)
 	return upstreamState{rec.Assignments[rec.SenderOf(m.env.Node)].Serial, primaryRuns}
 }

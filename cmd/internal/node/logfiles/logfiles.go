@@ -52,6 +52,7 @@ func Read(node string, files []File, request api.LogsRequest, redact func(string
 		}
 	}
 	r.response.KeepLatest(request.Limit)
+	// Keep the newest lines that fit into maxResponse.
 	size := 0
 	for i, line := range slices.Backward(r.response.Lines) {
 		size += len(line.Text)
@@ -70,6 +71,8 @@ type reader struct {
 	response api.LogsResponse
 }
 
+// read adds the lines of a file that follow the request's cursor, and advances the cursor of the response. It reads at
+// most the last maxRead bytes, and sets More if that may have omitted requested lines.
 func (r *reader) read(f File) error {
 	file, err := f.As.OpenRegular(f.Path)
 	if err != nil {
@@ -99,6 +102,7 @@ func (r *reader) read(f File) error {
 	r.response.Cursor[r.node][id] = start + int64(len(text))
 	skipsLines := start > offset
 	if skipsLines {
+		// The read may have begun within a line.
 		_, text, _ = bytes.Cut(text, []byte("\n"))
 	}
 	if reachedSince := r.addLines(f.Source, string(text), info.ModTime()); skipsLines && !reachedSince {
@@ -127,6 +131,7 @@ func (r *reader) addLines(source api.LogSource, text string, modified time.Time)
 			message = strings.ToValidUTF8(message[:maxLine], "") + "..."
 		}
 		lines = append(lines, api.LogLine{At: at, Node: r.node, Source: source, Text: message})
+		// A line without a time continues an earlier message, and gets the time of that message below.
 		if written.IsZero() {
 			continue
 		}

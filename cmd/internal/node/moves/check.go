@@ -20,6 +20,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A move is the logical migration of one database into the cluster. Its origin is the external server from which the
+// database comes.
+
 // maxCAFile is the size limit of a CA bundle. Those of providers and distributions have a few hundred kilobytes.
 const maxCAFile = 4 * pg.MB
 
@@ -63,6 +66,7 @@ func (mv *Mover) checksOrigins(rec *state.Record, c *spec.Cluster) bool {
 // changes nothing on an origin.
 func (mv *Mover) Check(ctx context.Context, c *spec.Cluster, programs program.Runner) (checks []state.MoveCheck) {
 	rec := mv.env.Record()
+	// A spec that conflicts with the current moves is rejected regardless of the origins.
 	if !mv.checksOrigins(rec, c) || rec.MoveRejection(c) != "" {
 		return nil
 	}
@@ -81,6 +85,7 @@ func (mv *Mover) Check(ctx context.Context, c *spec.Cluster, programs program.Ru
 		case !exists:
 			mv.checkNew(ctx, c, db, described, &check)
 		case !sameLogin(before.Origin, m.Origin):
+			// Once the copy exists, the new login must lead to an origin that has the move's tables.
 			hasCopy := m.Stage != state.MoveCopy && !m.Stage.Stopped()
 			if err := described.Reach(ctx, hasCopy); err != nil {
 				check.Blockers = []string{text(err)}
@@ -99,6 +104,7 @@ func sameLogin(a, b spec.Origin) bool {
 // checkRemoval returns a warning if the origin cannot be cleaned up. err is the error of reading its secrets.
 func checkRemoval(ctx context.Context, m *logical.Move, err error) []string {
 	if err == nil {
+		// The origin need not have the move's tables.
 		err = m.Reach(ctx, false)
 	}
 	if err == nil {
@@ -109,6 +115,7 @@ func checkRemoval(ctx context.Context, m *logical.Move, err error) []string {
 		text(err), m.Origin.Database, m.Origin.User, strings.Join(m.CleanUpStatements(), " "))}
 }
 
+// checkNew sets the blockers and warnings of a move that has not begun.
 func (mv *Mover) checkNew(ctx context.Context, c *spec.Cluster, db spec.Database, m *logical.Move, check *state.MoveCheck) {
 	block := func(format string, args ...any) {
 		check.Blockers = append(check.Blockers, fmt.Sprintf(format, args...))
@@ -145,6 +152,7 @@ func (mv *Mover) checkNew(ctx context.Context, c *spec.Cluster, db spec.Database
 		block("%s", text(err))
 	}
 	if found.Encoding == "" {
+		// The origin could not be inspected, or its version is not supported.
 		return
 	}
 

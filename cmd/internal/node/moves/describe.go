@@ -33,6 +33,7 @@ func (mv *Mover) describe(rec *state.Record, c *spec.Cluster, m state.Move) (*lo
 			Reader: session.Role{Name: reader, Password: readerPassword(rec.Secrets, m)},
 		},
 	}
+	// After the cutover, the origin subscribes to the cluster.
 	if m.Origin.Reverses() {
 		described.Cluster.Publisher = publisher(rec, c)
 	}

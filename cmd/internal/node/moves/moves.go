@@ -80,6 +80,7 @@ func (mv *Mover) tasks(rec *state.Record) map[task]state.Move {
 			t.pid = server.PID
 			tasks[t] = m
 		case m.Stage == state.MoveOpen && m.Serving == spec.SideOrigin:
+			// Any node can admit applications to the origin again, so they need not wait for a primary.
 			tasks[t] = m
 		}
 	}

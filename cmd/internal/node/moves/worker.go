@@ -23,6 +23,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A move migrates one database by logical replication from its origin, an external server, into the cluster. One side
+// serves applications, and the other is fenced so that they cannot connect. A cutover fences both, and then opens one.
+// To detach is to drop the move's slots, publications and subscriptions.
+
 const (
 	// maintainInterval is the time between two rounds of supervision.
 	maintainInterval = 2 * time.Second
@@ -49,6 +53,8 @@ type worker struct {
 	log  zerolog.Logger
 }
 
+// run does the work of the move's stage. A task without a pid is on a node that runs no primary, and only opens the
+// origin.
 func (w *worker) run(ctx context.Context) {
 	if w.task.pid == 0 {
 		// The primary may be lost, and the applications must not wait for its successor. The fencing token makes this safe.
@@ -57,6 +63,7 @@ func (w *worker) run(ctx context.Context) {
 		}
 		return
 	}
+	// Create the task's report.
 	w.update(func(*state.MoveReport) {})
 	switch w.move.Stage {
 	case state.MoveCopy:
@@ -188,6 +195,8 @@ func (w *worker) awaitedForCopy() string {
 	return ""
 }
 
+// copy copies the origin into a new database, and reports the result. It gives up after copyAttempts failures, or after
+// one that a retry cannot fix.
 func (w *worker) copy(ctx context.Context) {
 	showActivity := func(activity string) { w.update(func(r *state.MoveReport) { r.Activity = activity }) }
 	clock.Poll(ctx, observeInterval, func() bool {
@@ -213,6 +222,7 @@ func (w *worker) copy(ctx context.Context) {
 			return nil
 		}
 		if errors.Is(err, logical.ErrNotBegun) {
+			// Nothing has changed on either side, so there is nothing to clean up, and the attempt does not count.
 			return err
 		}
 		// The next attempt, or the stage detach, repeats this if it fails.
@@ -321,6 +331,7 @@ func (w *worker) fence(ctx context.Context) error {
 
 func (w *worker) open(ctx context.Context) error {
 	m, err := w.current()
+	// The cluster's side can be opened without the origin's secrets.
 	if err != nil && w.move.Serving == spec.SideOrigin {
 		return err
 	}
@@ -353,6 +364,8 @@ func (w *worker) detach(ctx context.Context) (originErr, clusterErr error) {
 	return originErr, clusterErr
 }
 
+// remove detaches a move whose block was removed from the spec. After removalPatience it gives up on the origin, and
+// reports the statements that an operator must run there.
 func (w *worker) remove(ctx context.Context) {
 	deadline := time.Now().Add(removalPatience)
 	var originErr, clusterErr error

@@ -25,6 +25,7 @@ type ClientCount struct {
 
 // sampleClients queries the console. A PgBouncer that does not run has no clients.
 func (p *process) sampleClients(ctx context.Context) (ClientSample, error) {
+	// With a hook, the poolers are external.
 	if p.hook != nil || !p.bouncer.running() {
 		return ClientSample{}, nil
 	}

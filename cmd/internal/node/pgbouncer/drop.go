@@ -34,6 +34,7 @@ func (p *process) dropReplaced(ctx context.Context) error {
 	if len(replaced) == 0 {
 		return err
 	}
+	// This duplicates PgBouncer's descriptors. A shutdown of a duplicate ends the connection for both processes.
 	sockets, err := socket.Copy(pid, func(s int) bool {
 		return replaced[ports{portFrom(unix.Getsockname(s)), portFrom(unix.Getpeername(s))}]
 	})

@@ -11,6 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// With a hook, the poolers are external, and the operator's commands hold and resume their clients.
+
 // hold is a period in which clients wait for a planned change of the primary.
 type hold struct {
 	// idle is closed when all transactions have finished. ended is closed when clients are resumed.
@@ -41,7 +43,7 @@ var errNotHeld = errors.New("clients could not be held")
 
 // holdClients lets running transactions finish and holds new ones until there is a new primary. It returns true when
 // all transactions have finished. It returns false if that takes longer than limit, or if another change has resumed
-// clients.
+// clients. It returns errNotHeld if the hold could not begin or has ended early.
 //
 // Clients are resumed after at most twice limit, even if ramd or the primary fails. A repeated call restarts that
 // timeout. Clients that read from a standby are not held.
@@ -100,6 +102,7 @@ func (p *process) extendHold(d time.Duration) {
 func (p *process) newHold(ctx context.Context, requestedAt time.Time, limit time.Duration) *hold {
 	h := &hold{idle: make(chan struct{}), ended: make(chan struct{}), cancel: make(chan struct{}), requestedAt: requestedAt}
 	p.hold = h
+	// During a hold, keepHold chooses the server, so the goroutine that usually reroutes clients is stopped.
 	if p.stopFollowing != nil {
 		p.stopFollowing()
 		p.stopFollowing = nil
@@ -134,6 +137,7 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 		p.mu.Lock()
 		h.begun = true
 		p.mu.Unlock()
+		// The state of the servers at this point distinguishes a new or restarted primary from the present one.
 		before := pooling.NewHold(w.observations())
 		p.log.Info().Msg("holding clients for a planned change of the primary")
 		pausing, stopPausing := context.WithCancel(ctx)

@@ -94,6 +94,7 @@ func (p *process) endHookHold(ctx context.Context, h *hold, to pooling.Server) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// While outdated is set, follow retries the resume command.
 	p.target, p.outdated = to, err != nil
 	p.hold = nil
 	close(h.ended)

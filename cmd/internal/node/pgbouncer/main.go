@@ -61,6 +61,7 @@ func run(in io.Reader, out, logs io.Writer, log zerolog.Logger) error {
 	defer listener.Close()
 	p := newProcess(s, logs, log)
 	var work sync.WaitGroup
+	// With a hook, the poolers are external, and no PgBouncer runs.
 	if p.hook == nil {
 		work.Go(func() { p.bouncer.run(ctx, p.commandLine) })
 	}

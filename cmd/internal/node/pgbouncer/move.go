@@ -15,6 +15,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A move migrates a database from its origin, an external server, into the cluster. PgBouncer routes that database to
+// the side that serves applications, and a cutover changes that side. A lookup is PgBouncer's auth_query. The zero
+// pooling.Route leads to the cluster, without lookups.
+
 // databaseHold is a period in which the clients of one database wait for a cutover. It is independent of process.hold.
 type databaseHold struct {
 	cutover pooling.Cutover
@@ -28,6 +32,7 @@ type databaseHold struct {
 // cutover has ended, or for r.Timeout. It returns an error if transactions are still open after r.Wait.
 func (p *process) holdDatabase(ctx context.Context, r DatabaseHold) error {
 	p.mu.Lock()
+	// External poolers do not route moved databases. An outdated request has arrived after its cutover.
 	if p.hook != nil || r.Cutover.Outdated(p.settings.Moves) {
 		p.mu.Unlock()
 		return nil
@@ -38,6 +43,7 @@ func (p *process) holdDatabase(ctx context.Context, r DatabaseHold) error {
 	}
 	sessions := p.settings.Config.Pooler.Mode == spec.PoolSessions
 	p.mu.Unlock()
+	// In session mode, clients keep their server connections, so the database may never become idle.
 	if sessions {
 		r.Wait = min(r.Wait, sessionWait)
 	}
@@ -152,6 +158,7 @@ func (p *process) reload(ctx context.Context) (err error) {
 	p.updatePasswords()
 	next := p.routes.Next(p.settings.Moves, p.isHeld)
 	for database, route := range next {
+		// Only a change from the cluster to an origin needs preparation.
 		if !route.ToOrigin() || p.routes[database].ToOrigin() {
 			continue
 		}

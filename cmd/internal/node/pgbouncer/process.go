@@ -229,6 +229,7 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 	}
 	settingsChanged := before.Config != s.Config || before.Password != s.Password
 	p.outdated = p.outdated || settingsChanged || p.certificate != identify(s.Config)
+	// The current server may have a new address.
 	if moved, ok := s.server(p.target.Node); ok && moved != p.target && p.hold == nil {
 		p.target, p.outdated = moved, true
 	}

@@ -14,6 +14,7 @@ func (p *process) followStandbys(ctx context.Context) {
 	settings.Moves = nil  // they do not affect the choice of a server
 	settings.Passwords = nil
 	if p.stopFollowing != nil {
+		// A goroutine is already polling. It is replaced only if its settings have changed.
 		if reflect.DeepEqual(settings, p.watched) {
 			return
 		}

@@ -115,6 +115,8 @@ func (w *watch) set(s pooling.Observation) {
 	}
 }
 
+// poll observes one server until ctx is done, and reconnects after errors. An observation with only the Server field
+// means that the server is unavailable.
 func (w *watch) poll(ctx context.Context, s Settings, server pooling.Server) {
 	respondedAt := time.Now()
 	rerouted := false // readers were just routed away from the server, because it closed the session
@@ -196,6 +198,7 @@ func observe(ctx context.Context, conn *pgconn.PgConn, server pooling.Server) (p
 		return pooling.Observation{}, fmt.Errorf("node %s returned an unexpected result", server.Node)
 	}
 	row := results[0].Rows[0]
+	// A new primary admits only ram's own roles while a logical consumer could miss its commits.
 	if state.Admission(row[4]) == state.AdmissionClosed {
 		return pooling.Observation{Server: server}, nil // it would reject writers and readers alike
 	}

@@ -118,6 +118,7 @@ func NeededSegments(ctx context.Context, r *backup.Repository, e backup.Entry, w
 ) func(pg.WALFile) bool {
 	neededUpTo := sync.OnceValue(func() pg.LSN {
 		if goal := (wal.Target{LSN: target.LSN, Time: target.Time}); goal != (wal.Target{}) {
+			// The zero sets no time limit.
 			if chain, err := wal.VerifyChain(ctx, r, e, window, goal, 0); err == nil && chain.Reached {
 				return chain.To
 			}

@@ -50,6 +50,7 @@ func (w *StallWatch) Stall() *state.Stall {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	p, limit := w.position, coarseStallAfter
+	// The short limit applies to work that advances steadily: a transfer, and replay before its final checkpoint.
 	transfers := p.Done < p.Total && p.Phase != recovery.PhaseIndexes
 	if transfers || p.Phase == recovery.PhaseRecover && !p.Replayed {
 		limit = stallAfter

@@ -57,6 +57,7 @@ func ResolveTarget(
 ) (recovery.Target, wal.RecoveryWindow, error) {
 	target := targetOf(source.Target)
 	if source.Target.Immediate {
+		// The backup contains all WAL up to its own end.
 		return target, wal.RecoveryWindow{}, nil
 	}
 	window, err := wal.FindRecoveryWindowOn(ctx, repository, entry, source.Timeline)
@@ -68,6 +69,8 @@ func ResolveTarget(
 		target = recovery.Target{Kind: recovery.TargetLSN, LSN: cmp.Or(source.PointLSN, point.LSN)}
 	}
 	goal := wal.Target{LSN: source.Target.LSN, Time: source.Target.Time}
+	// PostgreSQL would also replay the first records of a statement that commits after the target, and those of DROP
+	// DATABASE are not rolled back. Before is the first such record, or zero.
 	target.Before, err = wal.FindStop(ctx, repository, entry, window, goal)
 	if err != nil {
 		return target, window, err

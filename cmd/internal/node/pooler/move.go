@@ -18,6 +18,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A move migrates a database from its origin, an external server, into the cluster. The poolers route that database to
+// the side that serves applications, and a cutover changes that side.
+
 const (
 	// cutoverMargin is how long after the timeout of a cutover its clients stay held. It covers reopening a side.
 	cutoverMargin = 15 * time.Second
@@ -72,6 +75,7 @@ func (n *Node) addMoves(s *pgbouncer.Settings, rec *state.Record, loaded []strin
 				Host: m.Origin.Host, Port: m.Origin.PortOrDefault(), Database: m.Origin.Database, CAs: certificates,
 			}
 		}
+		// PgBouncer must not disconnect the clients that wait for a long cutover.
 		if longest := m.Origin.Timeout() + cutoverMargin; move.Pauses && longest > queryWaitTimeout {
 			s.Config.LongWait = max(s.Config.LongWait, longest)
 		}
@@ -80,6 +84,8 @@ func (n *Node) addMoves(s *pgbouncer.Settings, rec *state.Record, loaded []strin
 	if len(s.Moves) == 0 && len(loaded) == 0 {
 		return problems
 	}
+	// PgBouncer cannot look up roles on an origin, so it needs their passwords in its users file. It never looks up a
+	// role again once it has loaded it from there.
 	s.Passwords = pooling.Passwords{}
 	for _, r := range rec.Spec.Roles {
 		isLoaded := slices.Contains(loaded, r.Name)
@@ -94,6 +100,7 @@ func (n *Node) addMoves(s *pgbouncer.Settings, rec *state.Record, loaded []strin
 		switch {
 		case err != nil:
 			problems = errors.Join(problems, fmt.Errorf("password of role %s: %w", r.Name, err))
+			// For an empty password, the supervisor keeps the one that PgBouncer has loaded.
 			s.Passwords[r.Name] = ""
 		case isLoaded || !session.IsHashed(password):
 			// A verifier is of no use on an origin. It still admits a role to the cluster that is no longer looked up.

@@ -135,6 +135,7 @@ func (n *Node) update(ctx context.Context, s *service) (again bool) {
 			n.cfg.Logger.Warn().Err(err).Msg("could not stop PgBouncer, which the spec no longer has; retrying")
 			return true
 		}
+		// The two poolers share one login role, which the loop for writes maintains.
 		return !s.reads && n.removeLogin(ctx, rec)
 	}
 	if rec.SystemID == 0 {

@@ -94,6 +94,7 @@ func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, 
 	if err != nil && !notRunning {
 		return pgbouncer.Status{}, err
 	}
+	// The supervisor or its PgBouncer does not run. Another program on the port may be the cause.
 	port := settings.Config.Pooler.Port
 	pid, holder := instance.PortHolder(s.cfg.Resolver.Address(settings.Config.Host), port)
 	isOwn := pid != 0 && pid == resp.Status.PID // the process that this node has just started
@@ -103,6 +104,7 @@ func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, 
 			"systemctl disable --now pgbouncer)", port, holder)
 	}
 	if !notRunning {
+		// The supervisor runs, and restarts PgBouncer by itself.
 		return resp.Status, nil
 	}
 	if err := s.spawn(ctx, settings, as); err != nil {
@@ -189,6 +191,7 @@ func (s *service) hold(ctx context.Context, p *spec.Pooler) ([]pooling.OpenTrans
 		return nil, err
 	}
 	notRunning := resp.Status.Problem != "" && !resp.Status.Hook
+	// In session mode, clients keep their server connections, so the change does not wait for them.
 	if resp.Idle || notRunning || p.Mode != spec.PoolTransactions {
 		return nil, nil
 	}
@@ -196,6 +199,7 @@ func (s *service) hold(ctx context.Context, p *spec.Pooler) ([]pooling.OpenTrans
 		s.cfg.Logger.Warn().Dur("waited", limit).
 			Msg("starting a planned change of the primary although transactions are open; they will be aborted")
 	}
+	// An empty result would mean that all transactions have finished.
 	if len(resp.Open) == 0 {
 		resp.Open = make([]pooling.OpenTransaction, 1) // a placeholder without details
 	}

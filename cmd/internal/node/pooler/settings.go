@@ -52,6 +52,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 	if len(s.Servers) == 0 || s.Config.Host == "" {
 		return s, errors.New("this node has no PostgreSQL yet")
 	}
+	// TLS is enabled in stages. The server first has a certificate, which PgBouncer shares, and later verifies others.
 	if own.TLS >= state.TLSOffered {
 		s.Config.RequireTLS = pooling.RequiresTLS(rec.Spec.Postgres.HBA)
 		s.Config.Certificate, s.Config.Key = inst.CertificateFile(), inst.CertificateFile()
@@ -82,6 +83,7 @@ const upgradeGrace = time.Minute
 // the old version, whose data is outdated.
 func setForUpgrade(s *pgbouncer.Settings, rec *state.Record) {
 	op := rec.ActiveOperation(majorupgrade.Name)
+	// Attempt is zero until the primary is assigned to stop.
 	if op == nil || rec.Upgrade.Attempt == 0 {
 		return
 	}
@@ -99,6 +101,7 @@ func setForUpgrade(s *pgbouncer.Settings, rec *state.Record) {
 // forReaders returns the settings of the pooler that routes clients to standbys.
 func forReaders(s pgbouncer.Settings, rec *state.Record, node, dir string) pgbouncer.Settings {
 	c := rec.Spec
+	// The fallback is the standby that keeps running on the old version.
 	if majorupgrade.PausesWrites(rec) && rec.Upgrade.Fallback != "" { // the other standbys are about to stop
 		s.Servers = slices.DeleteFunc(slices.Clone(s.Servers), func(server pooling.Server) bool {
 			return server.Node != rec.Primary && server.Node != rec.Upgrade.Fallback
@@ -108,6 +111,7 @@ func forReaders(s pgbouncer.Settings, rec *state.Record, node, dir string) pgbou
 	s.Config.Dir = dir
 	s.Config.Pooler.Port = c.Pooler.ReadPort
 	s.Readers = pooling.NewReaders(c, node)
+	// The host of an unfit standby fails a requirement of the databases, such as a collation version.
 	s.Readers.Standbys = slices.DeleteFunc(s.Readers.Standbys, rec.Unfit.Has)
 	return s
 }

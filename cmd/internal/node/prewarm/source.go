@@ -109,7 +109,9 @@ func (s *Source) Respond(r Request) (Response, error) {
 	return s.last.Response, nil
 }
 
-// refresh takes a sample if one is due, and returns the error of the latest one.
+// refresh takes a sample if one is due, and returns the error of the latest one. A new switchover or maxSampleAge
+// forces a sample. Otherwise one is taken after the interval, if the last one has failed or the server has read enough
+// for the set to have changed.
 func (s *Source) refresh(ctx context.Context, inst *instance.Instance, switchover uint64) error {
 	last := s.last
 	age := time.Since(last.at)

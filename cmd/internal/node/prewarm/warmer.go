@@ -201,6 +201,7 @@ func (f *follower) load(ctx context.Context) error {
 		f.env.Log.Debug().Err(err).Stringer("size", loaded).Msg("loaded hot blocks of the primary")
 	}
 	if err == nil && found.Cached+found.Missing.Size() < found.Hot {
+		// Compare has omitted the blocks that exceed the capacity.
 		return errMemory
 	}
 	return err

@@ -40,8 +40,9 @@ func NewPromotionWatcher(log zerolog.Logger) *PromotionWatcher {
 	return &PromotionWatcher{log: log}
 }
 
-// Detect returns the WAL that the server has written since a manual promotion. It returns nil if there was no
-// such promotion or no commit after it.
+// Detect returns the WAL that the server has written since a manual promotion. It returns nil if there was no such
+// promotion or no commit after it. If the WAL cannot be read, it returns the part that is known, because the rest may
+// have commits.
 func (pw *PromotionWatcher) Detect(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState,
 ) *pg.DivergedWAL {
@@ -51,6 +52,7 @@ func (pw *PromotionWatcher) Detect(
 	case a.Role() != state.RoleStandby:
 		return nil
 	case isStandby && !observed.Promoting && server.Timeline != 0:
+		// From now on, a later timeline that ramd has not requested shows a manual promotion.
 		if err := inst.History.RecordStandby(server.Timeline); err != nil {
 			pw.log.Warn().Err(err).
 				Msg("could not record that PostgreSQL runs as a standby; if it is promoted manually, " +

@@ -68,6 +68,7 @@ func (pr *Provisioner) Clone(
 		return err
 	}
 	defer debug.FreeOSMemory() // a clone needs more memory than ramd needs otherwise
+	// With a reason, the replaced data directory is kept permanently. diverged is the WAL that only it has.
 	retain, diverged := pr.retainReason(a)
 	return inst.Clone(ctx, standby.CloneOptions{
 		Generation: a.Data.Generation, SystemID: a.SystemID,
@@ -103,6 +104,7 @@ func (pr *Provisioner) Rewind(
 	restoreWAL, disableRestore := pr.archive.EnableRestoreCommand()
 	defer disableRestore()
 	o := pr.rewindOptions(a, secrets)
+	// With a reason, the WAL that the rewind discards is saved, because it may have acknowledged commits.
 	o.KeepWAL = pr.keepWALReason(ctx, a)
 	o.RestoreWAL = restoreWAL
 	o.Progress = progress

@@ -22,6 +22,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// An assignment without a SystemID is that of the first node of a new cluster. A standalone backup is kept without the
+// WAL that follows it. A window is the range of archived WAL through which a backup can be recovered.
+
 // Restore creates the data directory of a standby or of a new cluster from a backup. For the latter, it recovers the
 // backup to the assignment's target. The primary of an existing cluster is restored by staging instead.
 func (pr *Provisioner) Restore(
@@ -82,6 +85,7 @@ func (pr *Provisioner) restoreBackup(
 		return err
 	}
 	defer source.Close()
+	// With a reason, the replaced data directory is kept permanently. diverged is the WAL that only it has.
 	retain, diverged := pr.retainReason(a)
 	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
 		Generation: a.Data.Generation, SystemID: a.SystemID, Standby: a.Role() == state.RoleStandby,
@@ -149,6 +153,7 @@ func checkGaps(ctx context.Context, repository *backup.Repository, entry backup.
 	}
 	switch err := window.CheckGaps(a.Restore().AcceptGap); {
 	case err == nil && len(window.Gaps) == 0 && !repositories.IsBackupID(a.Restore().Backup):
+		// The backup was chosen automatically, possibly in place of a later one that is unusable.
 		return checkSkippedBackup(ctx, repository, entry, window)
 	case err == nil:
 		return nil
@@ -286,12 +291,15 @@ func (pr *Provisioner) chooseBackup(
 	if a.SystemID == 0 {
 		target = a.Restore().Target
 	}
+	// The branch is the timeline history that leads to the target. A named backup without a time or a restore point can
+	// be restored even if that cannot be read.
 	branch, err := repositories.BranchOf(ctx, repository, entries, pr.env.Record(), target)
 	needsBranch := target.IsMoment() || !repositories.IsBackupID(a.Restore().Backup)
 	if err != nil && needsBranch {
 		return entry, source, err
 	}
 	if a.SystemID == 0 {
+		// The latest backup does not count as standalone if a later timeline continues it.
 		entries = repositories.ContinueLatest(entries, branch.ClusterHistory)
 	}
 	named, _ := repositories.FindBackup(entries, a.Restore().Backup, branch.ClusterHistory)
@@ -380,6 +388,8 @@ func (pr *Provisioner) checkRestore(ctx context.Context, a state.Assignment) err
 	if err := restore.Check(ctx, repository, entry); err != nil {
 		return err
 	}
+	// A restore that is still uncommitted has prepared a copy beside the data directory. This check is then for a new
+	// target of that restore.
 	_, staged := staging.Uncommitted(pr.env.Record())
 	movesTarget := staged && a.Role() == state.RolePrimary // the copy already occupies its space
 	if err := checkSpace(entry, pr.env.DataDirOf(a.Server)); err != nil && !movesTarget {

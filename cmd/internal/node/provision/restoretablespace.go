@@ -23,6 +23,7 @@ func (pr *Provisioner) checkTablespaces(
 	ctx context.Context, r *backup.Repository, e backup.Entry, source state.RestoreSource,
 ) error {
 	if source.Target.Immediate {
+		// The recovery stops at the end of the backup.
 		return nil
 	}
 	inst, err := pr.server.Instance(ctx)

@@ -20,6 +20,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A restore of the cluster first prepares a staged copy beside each node's data directory, usually while the server
+// runs. The leader sets a goal for each copy. That of the next primary is recovered to the target, where it can be
+// inspected, and is then promoted. The others replay ahead, and then follow the branch, which is the WAL that this
+// promotion has written.
+
 // stagingAttempt is one attempt at a staging task.
 type stagingAttempt struct {
 	stager *Stager
@@ -37,6 +42,7 @@ type stagingAttempt struct {
 // stage brings the copy to the goal of a task, and reports that.
 func (s *Stager) stage(ctx context.Context, inst *instance.Instance, task state.StagingTask) (err error) {
 	if task.Rejection != "" {
+		// This version of ramd cannot carry out the task.
 		return errors.New(task.Rejection)
 	}
 	a := s.pr.env.Record().Assignments[s.pr.env.Node]
@@ -70,6 +76,7 @@ func (s *Stager) stage(ctx context.Context, inst *instance.Instance, task state.
 		err = t.withTarget(ctx, t.replay)
 	case task.Goal == state.StageInspect:
 		err = t.withTarget(ctx, t.inspect)
+	// The remaining cases are for state.StagePromote.
 	case inst.Recovery.Staged().IsComplete(task.ID.Operation):
 		t.options.Fetch = nil // a promoted copy needs neither the backup nor the target
 		err = t.promote(ctx)
@@ -153,6 +160,8 @@ func (t *stagingAttempt) inspect(ctx context.Context) error {
 	})
 }
 
+// promote recovers the copy to its target and promotes it. If the repository already has the task's timeline, it only
+// reports the next free one.
 func (t *stagingAttempt) promote(ctx context.Context) (err error) {
 	t.result.NextTimeline, err = wal.NextTimeline(ctx, t.repository)
 	if err != nil {
@@ -180,6 +189,7 @@ func (t *stagingAttempt) promote(ctx context.Context) (err error) {
 // which StageFollow could resume.
 const minEarlyReplay = 256 * pg.MB
 
+// replay lets a future standby replay WAL up to the target while the primary's copy is promoted.
 func (t *stagingAttempt) replay(ctx context.Context) error {
 	o := t.options
 	if t.window.To <= t.entry.StopLSN+pg.LSN(max(minEarlyReplay, pg.Bytes(t.entry.SegmentSize))) {
@@ -191,6 +201,7 @@ func (t *stagingAttempt) replay(ctx context.Context) error {
 	return t.inst.Recovery.Staged().Replay(ctx, o)
 }
 
+// follow replays the archive up to the switch point, and then the branch, which it fetches from the next primary.
 func (t *stagingAttempt) follow(ctx context.Context) error {
 	b, size := t.task.Branch, t.entry.SegmentSize
 	t.result.Branch = b

@@ -18,6 +18,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A staged copy is the data directory that a restore prepares beside the one in use. The ID of a task has the restore's
+// operation, and a version that increases with each change of its tasks.
+
 // Stager keeps the node's staged copy in the state that a restore of the cluster requires. It works beside the agent,
 // which continues to manage the server. It is safe for concurrent use.
 type Stager struct {
@@ -98,6 +101,7 @@ func (s *Stager) discardUnused() bool {
 		s.inst = current
 	}
 	var err error
+	// A copy beside a previous location of the data directory can never be activated.
 	moved := s.inst.DataDir() != current.DataDir()
 	if id, exists := s.inst.Data.Restore.Operation(); exists && (moved || restore.MayDiscard(env.Record(), env.Node, id)) {
 		err = s.inst.Recovery.Staged().Discard()

@@ -64,7 +64,9 @@ func isObsolete(path, text string, major int, dataDir string) bool {
 	return filepath.IsAbs(named) && named != dataDir && resolved != dataDir
 }
 
-// addFiles adds the files that ramd writes.
+// addFiles adds the files that ramd writes. previous is the configuration from before the adoption, whose
+// postgresql.conf is used again, or nil. Each file keeps the mode of the original one, and records the content that it
+// replaces.
 func (r *State) addFiles(
 	inst *instance.Instance, files pgconf.ReleasedFiles, access accessFiles, previous *pgconf.OriginalFiles,
 ) error {
@@ -103,7 +105,8 @@ func (r *State) addFiles(
 // accessFiles are the paths of pg_hba.conf and pg_ident.conf.
 type accessFiles struct{ hba, ident string }
 
-// readOriginal reads the configuration that a server had before its adoption, and sets the paths in f from it.
+// readOriginal reads the configuration that a server had before its adoption, and sets the paths in f from it. Values
+// come from postgres -C, which evaluates include directives as the server would.
 func (f *accessFiles) readOriginal(
 	ctx context.Context, inst *instance.Instance, previous adopt.Original, running []pg.RunningSetting,
 ) (*pgconf.OriginalFiles, error) {

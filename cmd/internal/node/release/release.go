@@ -107,6 +107,7 @@ func (rl *Releaser) Release(ctx context.Context, inst *instance.Instance, a stat
 	if err != nil {
 		return err
 	}
+	// The first attempt and each retry after a rollback begin with a running server, and prepare the release anew.
 	if !known || r.Failed != "" {
 		if r, err = rl.prepareRelease(ctx, inst, a); err != nil {
 			return fmt.Errorf("PostgreSQL was not stopped: %w", err)
@@ -150,8 +151,10 @@ const releasedStartTimeout = time.Minute
 func (rl *Releaser) startReleased(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, r *State,
 ) (conn *pgx.Conn, err error) {
+	// An external server is one that runs without ram, so an earlier call has already restarted it.
 	if _, external := inst.Sessions.ExternalServer(); !external {
 		if a.Role() == state.RolePrimary {
+			// Like any start of a primary, this one needs a lease, and uses up the leader's permission to start (S4).
 			if _, err := rl.lease.RemainingFor(a.Term); err != nil {
 				return nil, err
 			}
@@ -159,6 +162,7 @@ func (rl *Releaser) startReleased(
 				return nil, err
 			}
 		}
+		// From here on, a pause of the cluster cannot leave the server stopped.
 		ctx = agent.Committed(ctx)
 		if err := inst.Process.Stop(ctx, guard.Fast, control.StopTimeout); err != nil && !errors.Is(err, guard.ErrNotRunning) {
 			return nil, err
@@ -227,10 +231,12 @@ func (rl *Releaser) rollBack(
 	if err := inst.Data.Conf.Write(pgconf.FilesFor(a, rl.env.FixedConfigPaths(inst))); err != nil {
 		return err
 	}
+	// The guard does not hold new clients during this start.
 	return rl.control.Start(ctx, inst, a, false)
 }
 
-// removeOthers removes unused configuration files from the data directory. The user's own files are kept.
+// removeOthers removes unused configuration files from the data directory. The user's own files are kept. Content that
+// the release has overwritten is saved with the suffix .before-ram, and ram's own files are removed.
 func (r State) removeOthers(inst *instance.Instance) error {
 	as := inst.SystemUser()
 	for _, file := range r.Files {
@@ -317,6 +323,7 @@ func (rl *Releaser) prepareRelease(
 		}
 	}
 	err = inst.Process.TryStart(ctx, pg.ConfigFiles{Managed: files.Effective})
+	// Any other error means that the dry run was inconclusive, which does not prevent the release.
 	if errors.Is(err, instance.ErrWouldNotStart) || errors.Is(err, instance.ErrDryRunFailed) {
 		return r, err
 	}
@@ -393,6 +400,7 @@ func removeOwn(ctx context.Context, conn *pgx.Conn, a state.Assignment, c *spec.
 		_, slot := pgconf.ReleasedNames(c, n.Name)
 		released = append(released, slot)
 		if a.Role() == state.RolePrimary {
+			// The slot that the standby will use must retain the same WAL as its present one.
 			if err := outside.TransferSlot(ctx, conn, pg.SlotName(n.Name), slot); err != nil {
 				return err
 			}

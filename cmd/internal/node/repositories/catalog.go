@@ -111,6 +111,7 @@ func perSecond(size pg.Bytes, took time.Duration) pg.Bytes {
 // HistoryOf returns the cluster's timeline history as stored in a repository. If the history cannot be read, it returns
 // an empty one, because the backups can be used without it.
 func HistoryOf(ctx context.Context, r *backup.Repository) wal.ClusterHistory {
+	// Zero selects the latest timeline in the repository.
 	history, err := wal.ReadClusterHistory(ctx, r, 0)
 	if err != nil {
 		return wal.ClusterHistory{}

@@ -110,6 +110,7 @@ func FetchOptions(r *backup.Repository, e backup.Entry, s *extract.Selection) re
 			if s.Contains(path) {
 				return restore.Whole
 			}
+			// The file gets its size, but no content.
 			return restore.Sparse
 		}
 	}

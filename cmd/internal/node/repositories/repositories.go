@@ -118,6 +118,8 @@ func (s Set) OpenForWriting(ctx context.Context, name string) (*backup.Repositor
 	return repository, nil
 }
 
+// claim ensures that this cluster owns a repository and has its key, and records on this host that it is in use. The
+// host's policy applies only to a repository without an owner.
 func (s Set) claim(ctx context.Context, name string, repository *backup.Repository, owner backup.Owner) error {
 	block, err := s.Find(name)
 	if err != nil {
@@ -132,7 +134,8 @@ func (s Set) claim(ctx context.Context, name string, repository *backup.Reposito
 	}
 	claim := repository.Claim
 	if owned {
-		// An empty mount point must not be claimed, neither below nor while a rebuilt cluster awaits ramctrl backup claim.
+		// ConfirmClaim never writes a first owner. It therefore does not claim the empty mount point of a file system
+		// that is unmounted meanwhile, or while a rebuilt cluster awaits ramctrl backup claim.
 		claim = repository.ConfirmClaim
 		_ = s.rememberUsed(block) // repeated below; a full disk must not prevent the fencing in inherit
 	} else if s.Allow != nil {
@@ -140,6 +143,7 @@ func (s Set) claim(ctx context.Context, name string, repository *backup.Reposito
 			return fmt.Errorf("repository %s: %w", name, err)
 		}
 	}
+	// After a failover to a site with a new Raft group, this takes the repository from the old site.
 	if err := s.inherit(ctx, repository, owner); err != nil {
 		return err
 	}

@@ -32,6 +32,7 @@ func (s Set) inherit(ctx context.Context, repository *backup.Repository, heir ba
 		}
 	}
 	if i < 0 {
+		// The repository has no owner, or one that was not superseded. The caller's claim handles those cases.
 		return nil
 	}
 	next, err := wal.NextTimeline(ctx, repository)

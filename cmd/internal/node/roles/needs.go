@@ -41,6 +41,7 @@ func EnsureNeeds(ctx context.Context, inst *instance.Instance, rec *state.Record
 		}
 	}
 	if rec.Spec != nil && rec.Spec.ReleaseTo != "" {
+		// The servers are being released from ram, after which the standbys replicate with this role.
 		if err := inst.Roles.EnsureRole(ctx, session.Role{Name: state.StandbyRole, Password: rec.Secrets.Replication}); err != nil {
 			return err
 		}
@@ -84,6 +85,7 @@ func (nc *NeedsChecker) Drift(
 	seen := nc.needs
 	nc.mu.Unlock()
 	if observed.AppliedSerial < a.Serial {
+		// The agent has yet to apply the assignment, which creates or repairs the objects.
 		return nil
 	}
 	if time.Since(seen.checkedAt) < needsInterval {
@@ -122,6 +124,7 @@ func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secr
 			Want: string(instance.DatabaseValid),
 		})
 	}
+	// An operator may change that role, so a difference is no drift. Operators' sessions then use ram's own superuser.
 	superuser, err := inst.Roles.RoleState(ctx, session.Role{Name: pg.Superuser, Password: secrets.Superuser, Superuser: true})
 	if err == nil && superuser != session.RoleValid {
 		seen.operatorRole = pg.OwnSuperuser

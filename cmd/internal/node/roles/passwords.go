@@ -100,6 +100,7 @@ func (k *PasswordKeeper) Update(
 	if secrets, ok := k.Secrets(); ok && running {
 		if err := k.writePasswordFile(inst, secrets); err != nil {
 			k.mu.Lock()
+			// The version no longer counts as applied, so the next call retries.
 			k.passwords.version = 0
 			k.mu.Unlock()
 		}
@@ -145,6 +146,7 @@ func (k *PasswordKeeper) replicatedPasswords(
 	case a.Upstream() == nil, first && streaming:
 		return next, nil // the change will probably be replicated soon
 	case streaming && !before.old:
+		// The upstream has already accepted the new password.
 		return before, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)

@@ -99,13 +99,16 @@ func (k *Keeper) Install(inst *instance.Instance, a state.Assignment) {
 	k.staged = staged{}
 	now := time.Now()
 	for slot := range s.copies {
+		// The restarts are recorded in order to limit further ones for the same purpose.
 		k.restarts = append(k.restarts, nodeplan.CopyRestart{History: s.history, Slot: slot, At: now})
 	}
 	k.mu.Unlock()
+	// A blocker is a reason why the server would not start with the copies.
 	if len(s.copies) == 0 || nodeplan.CopyBlocker(a, s.server) != "" {
 		return
 	}
 	for slot, c := range s.copies {
+		// The assignment or the data directory may have changed since the copy was staged.
 		if !nodeplan.InstallsCopy(a, k.latest.Observation().Data, slot, s.history) {
 			continue
 		}
@@ -259,6 +262,8 @@ func (r *round) stage(ctx context.Context) (err error) {
 	r.mu.Unlock()
 	next := staged{nodeplan.CopyHistoryOf(r.a, r.latest.Observation().Data), r.standby, map[pg.SlotDefinition]*standby.SlotCopy{}}
 	for _, slot := range nodeplan.SlotsToCopy(r.a, r.standby) {
+		// Each copy costs a restart. After restarts for slots that were soon dropped, a slot that the spec does not
+		// declare must first reach a minimum age.
 		mayBeShortLived := time.Since(assignedAt[slot.Name]) < earlier.MinSlotAge(next.history, time.Now())
 		if mayBeShortLived && !r.a.Declares(slot.Name) {
 			continue

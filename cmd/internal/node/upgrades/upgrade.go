@@ -64,6 +64,7 @@ func (u *Upgrader) Execute(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, kind nodeplan.ActionKind,
 ) error {
 	task, host := a.Upgrade(), upgrade.New(inst.Data)
+	// A check or a rehearsal must not use the server or its files during these actions.
 	if kind != nodeplan.ActCleanUpUpgrade {
 		if err := u.background.stop(ctx); err != nil {
 			return err
@@ -82,6 +83,8 @@ func (u *Upgrader) Execute(
 	case nodeplan.ActCleanUpUpgrade:
 		return host.CleanUp()
 	}
+	// The remaining action is ActSetAside, which moves the data directory away so that the node can be cloned. After a
+	// rollback, a directory of the new version is kept permanently, because it may have unique writes (S7).
 	if err := inst.History.ForgetTimelines(); err != nil {
 		return err
 	}
@@ -91,7 +94,9 @@ func (u *Upgrader) Execute(
 	return host.Abandon(ctx, task.From.Version, fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back", task.To.Version))
 }
 
-// convert upgrades the data directory of a stopped primary or standby.
+// convert upgrades the data directory of a stopped primary or standby. The primary runs pg_upgrade (ActUpgrade). A
+// standby combines hard links to its own relation files with the files that pg_upgrade has written on the primary
+// (ActLink).
 func (u *Upgrader) convert(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, kind nodeplan.ActionKind,
 ) error {
@@ -104,6 +109,7 @@ func (u *Upgrader) convert(
 	if c := u.env.Record().Spec; c != nil {
 		to.Databases = c.Databases
 	}
+	// Only the protected slots whose consumers have confirmed all changes are created again after the upgrade.
 	to.Slots, u.drained = slices.DeleteFunc(u.drained, func(slot string) bool { return !a.Protects(slot) }), nil
 	if kind == nodeplan.ActUpgrade {
 		err = host.Convert(ctx, to)
@@ -151,6 +157,8 @@ func (u *Upgrader) stopServer(ctx context.Context, inst *instance.Instance, chec
 	}
 	ctx = agent.Committed(ctx)
 	if len(server.LogicalSlots) > 0 && inst.Data.Major < pg.SlotUpgradeVersion {
+		// pg_upgrade discards the slots of this version. They can be created again only if their consumers lack
+		// nothing.
 		var err error
 		u.drained, err = inst.Replication.DrainConsumers(ctx, drainTimeout)
 		if err != nil {

@@ -100,6 +100,7 @@ func (u *Upgrader) Update(inst *instance.Instance, rec *state.Record, a state.As
 	}
 	switch up := rec.Upgrade; {
 	case up == nil || up.Halted != "":
+		// There is no upgrade, or it was rolled back. The files of earlier checks are removed once.
 		b.required = nil
 		tasksEnded := !b.check.isRunning() && b.finishing == b.finished
 		if !b.cleaned && a.Upgrade() == nil && tasksEnded {
@@ -107,6 +108,7 @@ func (u *Upgrader) Update(inst *instance.Instance, rec *state.Record, a state.As
 			u.startLocked(func(ctx context.Context) { u.cleanUp(ctx, inst) })
 		}
 	case rec.Upgraded():
+		// The cluster runs the new version. Its primary updates extensions and statistics once for each attempt.
 		isUpgradedPrimary := isPrimary && observed.Data.SystemID == up.To.ID
 		if !isUpgradedPrimary || b.finishing == up.Attempt {
 			return
@@ -117,6 +119,7 @@ func (u *Upgrader) Update(inst *instance.Instance, rec *state.Record, a state.As
 			u.startLocked(func(ctx context.Context) { u.finish(ctx, inst, rec.Spec, up.Attempt) })
 		}
 	case up.Check != "":
+		// The leader requires a check before the conversion. The node also prepares for the upgrade.
 		begun := b.required != nil && b.required.ID == up.Check
 		if !begun && readyForCheck(rec.Primary == u.env.Node, observed) {
 			b.required = u.startCheckLocked(up.Check, rec.Spec, true)
@@ -233,6 +236,8 @@ func (u *Upgrader) startCheckLocked(id string, c *spec.Cluster, prepare bool) *u
 	return check
 }
 
+// runCheck checks the host and, on the primary, rehearses the upgrade on a copy of the schema. prepare is as in
+// startCheckLocked. found is valid even together with an error.
 func (u *Upgrader) runCheck(
 	ctx context.Context, c *spec.Cluster, prepare bool, progress func(string),
 ) (found state.UpgradeCheck, err error) {

@@ -79,6 +79,7 @@ func (s *Spool) Follow(ctx context.Context, a state.Assignment) {
 			return
 		}
 	}
+	// A spool that receives no more WAL is sealed, but still serves the standby.
 	if a.Spools() {
 		s.receiver.startIfStopped(ctx, func(ctx context.Context) { s.receive(ctx, a) })
 	}
@@ -156,11 +157,14 @@ func (s *Spool) AddToReport(r *state.Report) {
 	if !s.assignment.Data.Spooled() {
 		return
 	}
+	// A store that could not be opened may have any amount of WAL.
 	now := walstore.State{WAL: pg.StoredWAL{End: pg.UnknownLSN}}
 	if s.store != nil {
 		now = s.store.State()
 	}
 	s.replayed = r.Server.ReplayLSN
 	r.NotStreamingFor = min(r.NotStreamingFor, time.Since(s.openedAt)) // validating a large spool takes long
+	// The last argument shows that the spool has never confirmed a commit. Its files cannot distinguish that from a
+	// loss.
 	r.Spool = state.NewSpoolReport(s.assignment.Serial, now.WAL, s.isNew && !now.HasConfirmed)
 }

@@ -24,6 +24,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A WAL witness runs no PostgreSQL, but stores the primary's WAL and confirms commits like a synchronous standby. In a
+// failover it is sealed: it promises durably to accept no more WAL from the primary of an earlier term, and serves its
+// WAL to the standbys.
+
 func storeDir(dataDir string) string { return filepath.Join(dataDir, "wal") }
 func spoolDir(dataDir string) string { return filepath.Join(dataDir, "standby-wal") }
 
@@ -155,6 +159,8 @@ const (
 // fastRetryPeriod is how long a store without a stream retries quickly. The primary logs each attempt that it rejects.
 const fastRetryPeriod = 20 * time.Second
 
+// receive streams the primary's WAL into the store until ctx is done, and reconnects after errors. Each attempt opens
+// the store again if it was closed.
 func (s *Service) receive(ctx context.Context, a state.Assignment) {
 	for lostAt := time.Now(); ; {
 		src, streamed := s.cfg.source(a), false
@@ -280,6 +286,7 @@ func (s *Service) AddToReport(r *state.Report) {
 	switch {
 	case s.store != nil:
 		r.WALStore = s.report()
+		// Until this process has had a stream, the store may be an outdated one from a disk snapshot.
 		if !s.streamed && r.Serial != 0 {
 			r.ColdStartID = s.coldStartID
 		}
@@ -299,12 +306,14 @@ func (s *Service) report() *state.WALStoreReport {
 	case now.BusyFor > state.StreamLossLimit:
 		r.State, r.Problem = state.StoreFailed, "its disk is too slow to flush WAL; check the disk"
 	case now.Streaming && now.WAL.Complete():
+		// The store has all WAL that this node may ever have confirmed.
 		r.State, r.Upstream = state.StoreStreaming, *s.assignment.Upstream()
 	case now.Streaming:
 		r.State, r.Upstream = state.StoreCatchingUp, *s.assignment.Upstream()
 	case advice != "":
 		r.State, r.Problem = state.StoreFailed, r.Problem+"; "+advice
 	case now.WAL.CatchUpTo == pg.UnknownLSN:
+		// The store has lost WAL, and has not reached a primary since.
 		r.State, r.Problem = state.StoreFailed, walstore.ErrDamaged.Error()+"; "+adviceFor(walstore.ErrDamaged)
 	case s.assignment.Duty.Kind != state.DutyReceive:
 		r.State = state.StoreIdle

@@ -90,7 +90,7 @@ func shorten(texts ...*string) {
 	}
 }
 
-// Audit implements httpapi.Auditor.
+// Audit implements httpapi.Auditor. It appends the entry, unless it is a rejection beyond the limit for its kind.
 func (a *auditLog) Audit(entry api.AuditEntry) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -24,6 +24,7 @@ const maxAuditRead = 32 << 20
 
 // readAudit handles operator.Calls.ReadAudit.
 func (m *membership) readAudit(_ context.Context, r api.AuditRequest) ([]api.AuditEntry, error) {
+	// The additional entry lets the caller detect that there are more.
 	return readAuditFiles(filepath.Join(m.dataDir, auditFile), r.Since, r.Limit+1)
 }
 
@@ -44,6 +45,7 @@ func readAuditFiles(path string, since time.Time, limit int) ([]api.AuditEntry, 
 			files = append(files, file{name, info.ModTime()})
 		}
 	}
+	// Newest first. For equal times, the names decide: audit.log precedes audit.log.2, which precedes audit.log.10.
 	slices.SortFunc(files, func(a, b file) int {
 		return cmp.Or(b.written.Compare(a.written), cmp.Compare(len(a.path), len(b.path)), strings.Compare(a.path, b.path))
 	})

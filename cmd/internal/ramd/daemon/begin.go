@@ -43,10 +43,12 @@ func (o Options) chooseSpec(ctx context.Context) (Start, error) {
 	}
 	s, err := o.Read(ctx)
 	reason := err
+	// A watched file is edited in place, so it can contain a valid spec that the cluster has rejected.
 	if err == nil && o.Watch {
 		reason = o.contradiction(s)
 	}
 	if reason == nil || ctx.Err() != nil || o.SpecPath == "" {
+		// The spec is usable, ramd is stopping, or there is no spec file that could be at fault.
 		return s, err
 	}
 	applied, revision, readErr := o.readRecord()
@@ -101,7 +103,8 @@ func firstLine(err error) string {
 
 var errNoAppliedSpec = errors.New("this node has no applied spec")
 
-// readRecord returns the applied spec according to this node's Raft log.
+// readRecord returns the applied spec according to this node's Raft log. It opens the Raft directory, which must not be
+// in use.
 func (o Options) readRecord() (s Start, revision uint64, err error) {
 	dir, err := o.existingDataDir()
 	if err != nil {
@@ -137,6 +140,7 @@ func (o Options) existingDataDir() (string, error) {
 	return o.existingDataDirIn(parent)
 }
 
+// existingDataDirIn searches the directories parent/CLUSTER/NODE for existingDataDir.
 func (o Options) existingDataDirIn(parent string) (string, error) {
 	found, _ := filepath.Glob(filepath.Join(parent, "*", cmp.Or(o.Node, "*"), "raft"))
 	found = slices.DeleteFunc(found, func(dir string) bool {

@@ -39,7 +39,8 @@ func newCheckpointer(m *membership) *checkpointer {
 	return c
 }
 
-// prepareShutdown implements leader.Config.PrepareShutdown.
+// prepareShutdown implements leader.Config.PrepareShutdown. It has the primary perform checkpoints, and waits for them.
+// It returns an error, which prevents the planned stop, only if a checkpoint has failed or stalled.
 func (c *checkpointer) prepareShutdown(ctx context.Context, primary string) error {
 	running := false
 	for {
@@ -85,6 +86,7 @@ func (c *checkpointer) await(ctx context.Context, _ struct{}) (checkpointRespons
 
 // checkpoint prepares this node's server for a shutdown.
 func (m *membership) checkpoint(ctx context.Context) error {
+	// A witness has no server.
 	if m.host == nil {
 		return nil
 	}

@@ -9,8 +9,10 @@ import (
 // background afterwards.
 const removeKeptTimeout = 15 * time.Second
 
-// removeKept handles operator.Calls.RemoveKept.
+// removeKept handles operator.Calls.RemoveKept. It deletes files that ram has set aside, such as an old data directory.
+// done is false if the deletion is still in progress.
 func (m *membership) removeKept(ctx context.Context, paths []string) (done bool, err error) {
+	// A witness has no such files.
 	if m.host == nil {
 		return true, nil
 	}

@@ -25,6 +25,7 @@ const consoleTimeout = 30 * time.Second
 func (d *Daemon) serveConsole(ctx context.Context) error {
 	log := d.logs.Component(logs.Console)
 	postgres, err := sysuser.LookUp(d.start.Spec.Postgres.User)
+	// On a witness, PostgreSQL's user need not exist.
 	if err != nil && d.start.Node.HasData() {
 		log.Warn().Err(err).Msg("only ramd's own user can use the SQL console")
 	}

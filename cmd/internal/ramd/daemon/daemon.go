@@ -81,6 +81,7 @@ func Run(ctx context.Context, opts Options, output *logs.Log) error {
 	if opts.Git.URL == "" || !errors.As(err, new(listenError)) {
 		return err
 	}
+	// The node cannot listen on its address. It may have moved, and the head of the Git source then has the new one.
 	moved, moveErr := opts.moveAsInGit(ctx, s)
 	if moveErr != nil {
 		return fmt.Errorf("%w; %w", err, moveErr)
@@ -109,6 +110,7 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 	defer release()
 	stopLogCopy := output.KeepRecent(filepath.Join(dataDir, recentLogFile))
 	defer stopLogCopy()
+	// running outlasts ctx, so that ramd can still switch over when its host shuts down; see the AfterFunc below.
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	d := &Daemon{
@@ -133,6 +135,7 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 		return err
 	}
 	if identity.PeerToken != "" {
+		// This node is already a member. Requests wait briefly for its membership to open, instead of failing.
 		d.interrupted.Store(&interruption{began: d.started})
 	} else if _, err := os.Stat(peer.IdentityPath(dataDir)); err == nil {
 		d.log.Warn().Str("file", peer.IdentityPath(dataDir)).Msg("ignored a damaged file, which ramd restores from the cluster state")
@@ -186,6 +189,7 @@ func (d *Daemon) logStart() {
 	log.Info().Str("version", buildinfo.Short()).Str("cluster", s.Spec.Name).Str("data_dir", d.dataDir).Msg("ramd starts")
 }
 
+// run opens the ports, and runs the servers and memberships until ctx is done or one of them fails.
 func (d *Daemon) run(ctx context.Context) error {
 	n := d.start.Node
 	// This port is tested first, because the others may be sockets that systemd has kept from an address that is gone.
@@ -219,6 +223,7 @@ func (d *Daemon) run(ctx context.Context) error {
 	context.AfterFunc(ctx, d.opts.Service.Stopping)
 	group.Go(func() error {
 		select {
+		// Both signals stop PostgreSQL too. With Leave, a primary switches over first.
 		case <-d.opts.StopAll:
 			d.stop(true)
 		case <-d.opts.Leave:
@@ -284,8 +289,10 @@ func (d *Daemon) runMemberships(ctx context.Context) error {
 				filepath.Join(d.dataDir, statedir.AdminToken))
 			clock.Sleep(ctx, time.Second)
 		case errors.As(err, new(*supersession)):
+			// Another site has taken over. The next membership joins its Raft group.
 			err = d.forgetCluster("this node has left its superseded Raft group")
 		case errors.As(err, &takeover):
+			// This node takes over for its site. The operator's request waits for the result.
 			takeover.result <- d.foundGroup(takeover)
 			err = nil
 		}
@@ -296,6 +303,8 @@ func (d *Daemon) runMemberships(ctx context.Context) error {
 	return nil
 }
 
+// runMembership runs one membership. Depending on why it has ended, it then stops PostgreSQL or leaves it running. The
+// error is that of membership.run, unless opening or cleaning up has failed.
 func (d *Daemon) runMembership(ctx context.Context) error {
 	memberCtx, remove := context.WithCancelCause(ctx)
 	defer remove(nil)
@@ -309,6 +318,8 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	if ctx.Err() == nil { // otherwise ramd is exiting, and m serves the pending requests
 		d.endMembership(m, err)
 	}
+	// The endpoint is the cluster's address for applications. This node releases it if it leaves or stops PostgreSQL.
+	// Otherwise, if it holds the virtual address, HandOver starts a process that keeps it until the next membership.
 	var superseded *supersession
 	if errors.As(err, &superseded) || errors.Is(err, errRemoved) || d.stopPostgres.Load() {
 		defer m.endpoint.Release() // after the server has closed its connections
@@ -317,8 +328,10 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	}
 	switch {
 	case superseded != nil:
+		// Another site has taken over, so a primary on this node must not keep running.
 		return cmp.Or(m.leaveGroup(ctx, superseded), err)
 	case errors.As(err, new(*founding)):
+		// This node takes over, and its next membership continues with the running server.
 	case errors.Is(err, errRemoved):
 		remains := state.Leftovers{RamdDir: d.dataDir}
 		if m.witness != nil {
@@ -328,6 +341,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 		}
 		if m.host != nil {
 			m.stopPooler(ctx)
+			// Retire stops PostgreSQL and renames its data directory.
 			m.host.Retire(ctx, m.identity.Get().SystemID)
 			remains = m.host.Leftovers()
 		}
@@ -336,6 +350,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 			d.log.Warn().Err(noteErr).Msg("could not record the removal of this node; ramd status will not list its remaining files")
 		}
 	case m.host == nil:
+		// A witness has no server.
 	case d.stopPostgres.Load():
 		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopServerTimeout)
 		defer cancel()
@@ -347,6 +362,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 			return errors.Join(err, fmt.Errorf("stop PostgreSQL: %w", stopErr))
 		}
 	case liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name):
+		// The primary keeps running without ramd. Its guard would otherwise kill it when the lease expires.
 		m.host.SuspendLease(context.WithoutCancel(ctx))
 	}
 	return err

@@ -10,7 +10,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// readDump handles operator.Calls.ReadDump.
+// readDump handles operator.Calls.ReadDump. It returns one chunk of the dump that an extraction has written. A witness,
+// which has no host, has no dumps.
 func (m *membership) readDump(ctx context.Context, r api.DumpRequest) (chunk api.DumpChunk, err error) {
 	if err = fs.ErrNotExist; m.host != nil {
 		chunk.Content, err = m.host.Scratch.ReadDump(ctx, r.Operation, r.Offset, api.MaxDumpChunk)

@@ -12,7 +12,11 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// openEndpoint creates this node's part of the endpoint. A witness only receives heartbeats, because it may lead.
+// The endpoint is the one address at which applications reach the cluster, and its holder is the node that serves it. A
+// pooled endpoint leads to the holder's pooler; any other endpoint leads to the primary.
+
+// openEndpoint creates this node's part of the endpoint. A witness only receives heartbeats, because it may lead. Only
+// data nodes run the endpoint's command, so CheckCommand applies their policy (witness is false).
 func (m *membership) openEndpoint(host hostfile.Host) {
 	receive := func(ctx context.Context, h endpoint.Heartbeat) (endpoint.Reply, error) {
 		return m.endpoint.Receive(ctx, h)
@@ -27,9 +31,11 @@ func (m *membership) openEndpoint(host hostfile.Host) {
 	})
 }
 
-// checkEndpointService implements endpoint.Config.CheckService.
+// checkEndpointService implements endpoint.Config.CheckService. It returns an error unless this node's primary or
+// pooler could serve the endpoint.
 func (m *membership) checkEndpointService(c *spec.Cluster) error {
 	if !c.EndpointIsPooled() {
+		// With a virtual IP address, the server must also listen on all addresses of the host.
 		return m.host.CheckPrimary(c.Endpoint.HasAddress())
 	}
 	var r state.Report

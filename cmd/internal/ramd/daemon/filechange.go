@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 )
 
-// proposeFileChange submits an edit of the watched spec file to the leader. A rejection is returned as an
-// *api.Error.
+// proposeFileChange submits an edit of the watched spec file to the leader. A rejection is returned as an *api.Error.
+// waitsFor is set if the edit is held until an operator approves it.
 func (m *membership) proposeFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout) // the leader checks the spec on the hosts
 	defer cancel()
@@ -46,6 +46,7 @@ func (m *membership) mayChangeSpec(ctx context.Context, node string) error {
 	view := m.leader.Observed().Nodes[node]
 	switch {
 	case !view.Reported:
+		// This leader has no report that shows whether the node watches a file. The node retries.
 		return peer.ErrStarting
 	case !view.Report.WatchesSpec:
 		return api.Errorf(http.StatusForbidden, "ramd on node %s was started without --watch: it cannot change the spec", node)

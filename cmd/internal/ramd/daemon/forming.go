@@ -25,6 +25,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A cluster's identity is its ID and its peer token, the secret with which members authenticate each other. It is sent
+// sealed, that is, encrypted with the receiver's JoinKey. The cluster key is a file that operators copy to each host,
+// and that authenticates hosts before they are members. An incarnation is the random ID of a node's Raft directory. A
+// takeover is a failover in which a site founds a new Raft group, which supersedes the old one.
+
 // joiner makes this node a member, either by joining the cluster that the other nodes of its spec have formed or by
 // forming a new one. It also handles the corresponding requests of other nodes.
 type joiner struct {
@@ -139,6 +144,7 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 	members := slices.DeleteFunc(slices.Clone(j.start.Spec.Nodes), func(n spec.Node) bool { return !responses[n.Name].HasState })
 	wasSuperseded := j.superseded.Mark != ""
 	if len(members) > 0 || wasSuperseded {
+		// A cluster exists. A node that has left a superseded group must not form another, even if no member responds.
 		members = j.inNewestGroup(members, responses)
 		if len(members) == 0 {
 			return "a site has taken over, and none of its nodes responds", nil
@@ -155,6 +161,7 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 	if reason := j.awaited(silent); reason != "" {
 		return reason, nil
 	}
+	// Voters that disagree on the list of voters could form two groups. They must also write the same format.
 	for name, info := range responses {
 		if slices.Contains(voters, name) && !slices.Equal(info.Voters, voters) {
 			return fmt.Sprintf("node %s was started with a spec whose voters are %s, here they are %s: "+
@@ -204,6 +211,7 @@ func (j *joiner) queryAll(ctx context.Context) (responses map[string]peer.NodeIn
 // rejects the identity if it already belongs to a cluster or was started with a different spec.
 func (j *joiner) bootstrap(ctx context.Context, responses map[string]peer.NodeInfo) (reason string, err error) {
 	id := j.identity.Get()
+	// An identity that an interrupted attempt has saved is reused.
 	if id.ClusterID == "" {
 		id = peer.Identity{ClusterID: peer.NewSecret()[:16], PeerToken: peer.NewSecret()}
 	}
@@ -268,7 +276,7 @@ func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (
 }
 
 // join sends a join request to a member. With a cluster key, the returned identity must match the member's
-// authenticated NodeInfo.
+// authenticated NodeInfo. The reason describes what the node now waits for, and is set on success too.
 func (j *joiner) join(ctx context.Context, member spec.Node, responses map[string]peer.NodeInfo) (reason string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -278,6 +286,7 @@ func (j *joiner) join(ctx context.Context, member spec.Node, responses map[strin
 	if api.HasStatus(err, http.StatusServiceUnavailable) || api.HasStatus(err, http.StatusMisdirectedRequest) {
 		return "the cluster has no leader yet"
 	}
+	// A removed node is rejected until the spec contains it again.
 	if removed := describeRemoval(j.dataDir, j.start.Node.Host); removed != "" && api.HasStatus(err, http.StatusForbidden) {
 		return fmt.Sprintf("waiting to be admitted again: %s", removed)
 	}
@@ -288,6 +297,7 @@ func (j *joiner) join(ctx context.Context, member spec.Node, responses map[strin
 	if err != nil {
 		return err.Error()
 	}
+	// The response itself is not authenticated. The members' CA is derived from the peer token, so its ID verifies it.
 	ca, err := transport.CAIDOf(id.PeerToken)
 	hasClusterKey := j.joining != nil
 	if err != nil || (hasClusterKey && ca != responses[member.Name].CAID) {
@@ -329,6 +339,7 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (resp peer.J
 	}
 	isRequester := info.Node == r.Node && info.Incarnation == r.Incarnation &&
 		info.JoinFingerprint == peer.Fingerprint(r.Nonce)
+	// A ramd with Raft state already belongs to a group, and has no reason to join.
 	if !isRequester || info.HasState {
 		return resp, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, "+
 			"does not confirm the join request: if this persists, check host and ports.api of the node", addr, r.Node)

@@ -96,6 +96,7 @@ const leaderlessFetchInterval = 15 * time.Second
 func (d *Daemon) findMovedMembers(ctx context.Context) error {
 	for hadLeader := false; d.opts.Git.URL != "" && clock.Sleep(ctx, leaderlessFetchInterval); {
 		hasLeader := d.hasLeader()
+		// Except for the first check, two in a row must find no leader, so that an ordinary election causes no fetch.
 		if !hasLeader && !hadLeader && d.record().Spec != nil {
 			if head, err := d.opts.gitReader(d.dataDir).First(ctx, *d.opts.bootstrapSource()); err == nil {
 				d.gitHead.Store(head.Spec)

@@ -18,7 +18,11 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// checkHost handles operator.Calls.CheckHost.
+// m.host manages the local PostgreSQL server, and is nil on a witness. A result named blocker is the reason why the
+// checked action is impossible, or "".
+
+// checkHost handles operator.Calls.CheckHost. It reports the parts of the proposed spec c that cannot work on this
+// host.
 func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check state.HostCheck, err error) {
 	if m.host != nil {
 		check = m.host.Checker.CheckHost(ctx, c)
@@ -50,7 +54,8 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 	return check, nil
 }
 
-// recentClients returns state.HostCheck.Clients for the proposed spec c.
+// recentClients returns state.HostCheck.Clients for the proposed spec c. The plan shows those that c would lock out.
+// The result is nil unless c changes an applied spec.
 func (m *membership) recentClients(ctx context.Context, c *spec.Cluster) *state.SeenClients {
 	if applied := m.store.Record().Spec; applied == nil || applied.Digest() == c.Digest() {
 		return nil
@@ -66,6 +71,7 @@ func (m *membership) checkHook(c *spec.Cluster) (findings []state.HostFinding) {
 		return nil
 	}
 	for _, command := range [][]string{c.Pooler.Hook.Hold, c.Pooler.Hook.Resume} {
+		// Only data nodes run hooks, so the stricter policy for a witness (true) does not apply.
 		err := m.sender.Host.CheckCommand(command[0], false)
 		if err == nil {
 			_, err = os.Stat(command[0])
@@ -88,6 +94,7 @@ func (m *membership) commandUser(host hostfile.Host) func() (sysuser.User, error
 	}
 	return func() (sysuser.User, error) {
 		name := m.joiner.currentSpec().Postgres.User
+		// No server runs as that user here, so it is not exempt from the host policy as a user that is in use (true).
 		if err := host.CheckUser(name, false); err != nil {
 			return sysuser.User{}, err
 		}
@@ -139,7 +146,8 @@ func (m *membership) tryStart(ctx context.Context, a state.Assignment) (blocker 
 	return m.host.TryStart(ctx, a)
 }
 
-// checkClaim handles operator.Calls.CheckClaim.
+// checkClaim handles operator.Calls.CheckClaim. It checks that this primary's WAL can continue the archive in a
+// repository.
 func (m *membership) checkClaim(ctx context.Context, repository string) (blocker string, err error) {
 	if m.host == nil {
 		return "", errors.New("a witness has no WAL")

@@ -36,6 +36,7 @@ func (o Options) findKey(s Start) (Start, error) {
 		}
 	}
 	key, err := clusterkey.Open(path)
+	// Open returns a usable File even with an error, and that File picks up the keys once the file is repaired.
 	if err != nil && !o.isMember(s) {
 		return s, cmp.Or(missing, err)
 	}
@@ -73,7 +74,8 @@ func (d *Daemon) keys() []string {
 	})
 }
 
-// deriveCA returns the CA that belongs to the newest key in a file, or the zero value if there is no key.
+// deriveCA returns the CA that belongs to the newest key in a file, or the zero value if there is no key. It is the CA
+// that clients trust.
 func deriveCA(file *clusterkey.File) state.DerivedCA {
 	keys := file.Keys()
 	if len(keys) == 0 {
@@ -110,6 +112,7 @@ func (j *joiner) checkKeyless(n spec.Node) error {
 	case j.joining != nil:
 		return nil
 	case j.otherHasKey():
+		// The cluster uses a key, so this leader must not admit a node without authenticating it.
 		return api.Errorf(http.StatusForbidden, "the host of the Raft leader, node %s, has no cluster key, and others "+
 			"have one: copy it there, and start its ramd again", j.start.Node.Name)
 	}
@@ -188,12 +191,14 @@ func (m *membership) watchFiles(ctx context.Context) error {
 	var keys []string
 	var ids [2]string
 	for {
+		// During a rotation the file has two keys, the newest first. Reports contain only their IDs.
 		if now := m.start.key.Keys(); !slices.Equal(now, keys) {
 			keys, ids = now, [2]string{}
 			for i, key := range keys[:min(len(keys), len(ids))] {
 				ids[i], _ = transport.CAIDOf(key)
 			}
 		}
+		// The file also has the key that decrypts the spec's passwords, which should match that in the cluster state.
 		inState := m.store.Record().Secrets.PasswordKey
 		files := fileState{
 			keyID: ids[0], previousKeyID: ids[1], certificates: certificatesInUse(m.credentials, time.Now()),

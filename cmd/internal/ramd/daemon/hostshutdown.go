@@ -65,6 +65,7 @@ func (d *Daemon) handOver(ctx context.Context) error {
 	timeout := time.AfterFunc(handoverTimeout, func() { cancel(context.DeadlineExceeded) })
 	defer timeout.Stop()
 	name, rec := d.start.Node.Name, d.record()
+	// Without a leader the lease may expire. Half of its margin over failover.detect is left for the shutdown.
 	ctx, stop := untilLeaderless(ctx, (rec.Spec.Failover.Lease.Std()-rec.Spec.Failover.Detect.Std())/2, d.hasLeader)
 	defer stop()
 	cluster, err := d.localClient("ramd")

@@ -30,6 +30,7 @@ func (d *Daemon) requestHandler() http.Handler {
 	none := noMembership{
 		cluster: d.start.Spec.Name, node: d.start.Node.Name, isMember: func() bool { return d.interrupted.Load() != nil },
 	}
+	// This handler serves the API while ramd has no membership.
 	starting := (&httpapi.Server{
 		Node:    d.start.Node.Name,
 		Backend: api.Backend{Health: none}, Access: none, Forward: none, Audit: d.audit,
@@ -45,6 +46,7 @@ func (d *Daemon) requestHandler() http.Handler {
 			d.serveMetrics(w, r)
 			return
 		}
+		// After a restart, hold the request briefly, so that a health check does not fail for a healthy server.
 		d.awaitMembership(r.Context(), interruptionTimeout, (*membership).hasObservedPostgres)
 		handler := starting
 		if m := d.membership.Load(); m != nil {
@@ -76,6 +78,7 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 		d.warnings.Update(d.log, err, "could not listen on ports.health", "free the port, or change it in the spec")
 	}
 	for clock.Sleep(ctx, healthPortInterval) {
+		// warn(nil) clears the warning. Without a configured port, polling can be slower.
 		port, mayListen := d.healthPort()
 		if port == 0 {
 			clock.Sleep(ctx, time.Second)
@@ -97,6 +100,7 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 				return configured != port
 			})
 		}()
+		// Nodes do not join through this port, so it has no joining credentials (nil).
 		err = d.serveClients(serving, d.credentials.WithTLS(listener, nil), d.requestHandler())
 		stop()
 		if err != nil {

@@ -17,6 +17,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// The identity is a file with the cluster's ID and its peer token, the secret with which members authenticate each
+// other. A rotation replaces the secrets, and each of its steps increments Rotation.Version.
+
 // saveSecrets writes the tokens and PostgreSQL's system identifier to the data directory as soon as they are
 // known, and whenever they change.
 func (m *membership) saveSecrets(ctx context.Context) error {
@@ -41,6 +44,7 @@ func (m *membership) saveSecrets(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-recheck.C:
+			// Save again, in case a file was deleted or the last attempt has failed.
 			saved = content{}
 		}
 	}
@@ -71,7 +75,8 @@ func (m *membership) saveIdentity(rec *state.Record) error {
 }
 
 // restoreIdentity restores a missing, damaged or superseded identity file from the cluster state. Without the identity,
-// this node cannot authenticate to other members.
+// this node cannot authenticate to other members. The file is superseded if it still has the ID of the Raft group that
+// a takeover has replaced.
 func (m *membership) restoreIdentity(rec *state.Record) error {
 	own := func(g state.SupersededGroup) bool { return g.ClusterID == m.identity.Get().ClusterID }
 	if slices.ContainsFunc(rec.Superseded, own) { // this node has just founded the group
@@ -110,6 +115,7 @@ func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
 		id.SecretsVersion = rec.Rotation.Version
 		id.PeerToken = rec.Secrets.PeerToken
 		id.OtherToken = ""
+		// During a rotation, the next or the previous token is valid too.
 		if accepted := rec.AcceptedSecrets(); len(accepted) > 1 {
 			id.OtherToken = accepted[1].PeerToken
 		}

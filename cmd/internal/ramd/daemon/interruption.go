@@ -63,6 +63,7 @@ func (d *Daemon) awaitMembership(ctx context.Context, timeout time.Duration, rea
 // hasObservedPostgres reports whether this ramd has observed its PostgreSQL server and, for a standby, its lag. Responding to
 // health checks earlier would make load balancers take a healthy server out of service.
 func (m *membership) hasObservedPostgres() bool {
+	// A witness has no server. The state of a server is empty until its first observation.
 	if m.host == nil {
 		return true
 	}

@@ -146,7 +146,8 @@ func (l *leaderLink) whileLeader(ctx context.Context, name string) (context.Cont
 	return ctx, cancel
 }
 
-// Forward implements api.Forwarder. A GET request is retried on the new leader if the leader changes meanwhile.
+// Forward implements api.Forwarder. A GET request is retried on the new leader if the leader changes meanwhile. It
+// returns false without writing a response if there is no leader, or if the request has already been forwarded once.
 func (l *leaderLink) Forward(w http.ResponseWriter, r *http.Request) bool {
 	leader, ok := l.await(r.Context())
 	alreadyForwarded := r.Header.Get(peer.ForwardedHeader) != ""
@@ -187,7 +188,8 @@ const (
 	informedPollInterval = 10 * time.Millisecond
 )
 
-// Leads implements api.Forwarder.
+// Leads implements api.Forwarder. On a new leader, it first waits until the active site's members have reported, for up
+// to informedTimeout.
 func (l informedLink) Leads() bool {
 	leads := false
 	clock.PollFor(context.Background(), informedTimeout, informedPollInterval, func() bool {

@@ -14,7 +14,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// connect implements links.Config.Connect, with the dialers and parameters of the connections that it stands for.
+// connect implements links.Config.Connect, with the dialers and parameters of the connections that it stands for. A
+// link is a connection that this node would need in a failover: to another node's Raft port, API or PostgreSQL server,
+// or a login to its own server.
 func (m *membership) connect(ctx context.Context, l state.Link) error {
 	rec := m.store.Record()
 	member := rec.Members[l.To]
@@ -26,11 +28,13 @@ func (m *membership) connect(ctx context.Context, l state.Link) error {
 	case state.ServiceAPI:
 		return m.client.Ping(ctx, ramdOf(member), member.Incarnation)
 	case state.ServiceReplication:
+		// The parameters need no known addresses (nil), because BeginReplication receives those separately.
 		to := rec.Assignments[l.To].Server
 		info := pgconf.ConninfoTo(&state.Upstream{Host: to.Host, Port: to.Port}, rec.Assignments[m.start.Node.Name],
 			state.ReplicationRole, filepath.Join(m.dataDir, transport.CABundleFile), nil)
 		return links.BeginReplication(ctx, info, m.resolver.Expand(ctx, transport.Address(to.Host, to.Port)))
 	}
+	// The remaining service is state.ServiceLogin.
 	if m.host == nil {
 		return nil // the planner reports a data node whose ramd was started as a witness
 	}

@@ -71,6 +71,7 @@ func (e membershipEvents) Events(
 	case err != nil || len(resp.Events) > 0 || e.daemon.membership.Load() == e.membership:
 		return resp, err
 	case e.daemon.interrupted.Load() != nil:
+		// The membership has ended, but this node still belongs to the cluster. The client retries.
 		return resp, peer.ErrStarting
 	}
 	return resp, api.Errorf(http.StatusServiceUnavailable, "this node has been removed from the cluster: use another node")
@@ -113,6 +114,7 @@ func (b localBackend) Info(ctx context.Context) (api.Info, error) {
 	}
 	isPrimary := report.Server.State == pg.ServerRunning && !report.Server.Recovery
 	if isPrimary && !liveness.MayRunWithoutLease(m.store.Record(), m.start.Node.Name) {
+		// ramd stop warns with this value that the primary will stop unless ramd returns in time.
 		info.Lease = m.timeouts().Lease
 	}
 	return info, nil
@@ -153,6 +155,8 @@ func (b localBackend) Stop(_ context.Context, r api.StopRequest) error {
 // Health implements api.HealthService.
 func (b localBackend) Health(context.Context) api.Health { return b.localState().Health }
 
+// localState returns this node's state for health checks. The tag noloadbalance makes the checks for standbys fail, so
+// that load balancers send it no reads.
 func (b localBackend) localState() httpapi.LocalState {
 	m, rec := b.membership, b.membership.store.Record()
 	promoted := m.agent.JustPromoted() // read first, or the report could predate an unnoticed promotion
@@ -168,6 +172,7 @@ func (b localBackend) localState() httpapi.LocalState {
 		h.Tags = map[string]string{"noloadbalance": "true"}
 	}
 	if rec.Assignments[h.Node].Delay != 0 {
+		// A delayed standby has old data by design.
 		h.Tags = map[string]string{"noloadbalance": "true"}
 	}
 	if rec.Unfit.Has(h.Node) { // its queries could fail or return wrong results
@@ -189,6 +194,7 @@ func (b localBackend) localState() httpapi.LocalState {
 	switch {
 	case h.Running && r.Server.Recovery:
 		h.Role = state.RoleStandby
+		// Commits wait for K of the members of the sync set.
 		h.Sync = rec.Sync.Current.K > 0 && slices.Contains(rec.Sync.Current.Members, h.Node)
 		lag, known := m.host.PrimaryWAL.ReplayLag(r.Server.ReplayLSN)
 		h.Lag, h.LagUnknown = lag, !known
@@ -196,6 +202,7 @@ func (b localBackend) localState() httpapi.LocalState {
 		h.Role = state.RolePrimary
 	}
 	if r.Admission == state.AdmissionClosed {
+		// A new primary admits only ram's own roles for as long as a logical consumer could miss its commits.
 		h.Running, h.Reason = false, "closed"
 	}
 	if r.LoginFailure != nil { // no new client can use it

@@ -46,6 +46,7 @@ func LockDataDir(dataDir string, s Start) (release func(), err error) {
 	if err == nil {
 		err = writeInPlace(statedir.RunningPath(dataDir), b)
 	}
+	// A full disk must not keep ramd from starting. FindRunning then detects it by its lock.
 	if err != nil && !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
 		lock.Close()
 		return nil, fmt.Errorf("write to ramd's data directory: %w", err)

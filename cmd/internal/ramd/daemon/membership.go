@@ -164,6 +164,7 @@ func (m *membership) run(ctx context.Context) error {
 		group.Go(func() error { return m.awaitFile(ctx) })
 	}
 	err := group.Wait()
+	// A removal cancels ctx, so the goroutines do not return it as their error.
 	if cause := context.Cause(ctx); errors.Is(cause, errRemoved) {
 		return cause
 	}
@@ -216,6 +217,7 @@ func (m *membership) lead(ctx context.Context) error {
 	if err := m.joiner.createRecord(ctx); err != nil {
 		m.log.Warn().Err(err).Msg("could not create the cluster state; retrying")
 		clock.Sleep(ctx, time.Second)
+		// For this error, Lead calls lead again if this node is still the leader.
 		return &raftstore.NotLeaderError{}
 	}
 	m.leader.active.Store(true)
@@ -284,6 +286,7 @@ func (m *membership) awaitNewTimeouts(ctx context.Context) error {
 				continue
 			}
 		}
+		// The nodes take their turns in the order of their names.
 		turn := slices.Index(slices.Sorted(maps.Keys(rec.Members)), m.start.Node.Name) + 1
 		if !clock.Sleep(ctx, time.Duration(turn)*reopenPause) {
 			return nil
@@ -323,6 +326,7 @@ func (m *membership) addToReport(r *state.Report) {
 		m.spool.AddToReport(r)
 		m.pooler.AddToReport(r)
 		m.endpoint.AddToReport(r)
+		// A rotation of the secrets advances only when the local server uses the new ones too.
 		r.SecretsVersion = min(r.SecretsVersion, m.host.SecretsVersion())
 	}
 }

@@ -42,10 +42,12 @@ func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 		n.Failovers = d.failovers.Count(n.Record.Decisions)
 		n.AddTo(own)
 		if m.host != nil {
+			// A data node also exports the metrics of Patroni and of postgres_exporter.
 			localBackend{membership: m, daemon: d}.localState().Facts.AddMetrics(page)
 			metrics.AddStatistics(page, own, n.Report.Server, m.host.Statistics(ctx))
 		}
 		if n.Leads {
+			// Only the leader has the reports of all nodes.
 			if s, err := m.operator.Status.Status(ctx); err == nil {
 				metrics.AddCluster(page.With("cluster", s.Cluster), n.Record, s)
 			}

@@ -29,6 +29,7 @@ func (d *Daemon) awaitNewAddress(ctx context.Context, listening net.Addr) error 
 	host := d.start.Node.Host
 	at, ok := listening.(*net.TCPAddr)
 	if _, err := netip.ParseAddr(host); err == nil || !ok || at.IP.IsUnspecified() {
+		// Only a host name can get a new address, and a listener on all addresses is not affected by that.
 		return nil
 	}
 	lookup := func() []net.IP {

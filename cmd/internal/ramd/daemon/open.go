@@ -114,14 +114,17 @@ func (m *membership) openLeader(ctx context.Context) {
 	})
 }
 
-// pusher returns a function that sends an assignment to a node in the background.
+// pusher returns a function that sends an assignment to a node in the background. It treats the agent as one that
+// already has an assignment (true), so the push is not marked as paused merely because this leader is new.
 func (m *membership) pusher(ctx context.Context) func(node string, a state.Assignment) {
 	return func(node string, a state.Assignment) {
 		m.assignments.Go(func() { m.sendAssignment(ctx, node, m.instructions(m.store.Record(), node, a, true)) })
 	}
 }
 
-// epochPusher returns a function that sends the epoch of a barrier to a node in the background.
+// epochPusher returns a function that sends the epoch of a barrier to a node in the background. A barrier waits for
+// observations that begin after a request. The epoch is the counter that identifies them, and an agent observes its
+// host immediately when it receives a new one.
 func (m *membership) epochPusher(ctx context.Context) func(node string, epoch state.Epoch) {
 	enterEpoch := remote(m, "enter-epoch", func(_ context.Context, epoch state.Epoch) (struct{}, error) {
 		m.agent.EnterEpoch(epoch)
@@ -181,6 +184,8 @@ func (m *membership) addresses() []string {
 	return addrs
 }
 
+// openRaft opens the Raft directory, and sets m.raft and m.store. It fails if this member has lost its identity file,
+// and that cannot be restored from the log. Raft calls ChooseTimeouts once it has loaded the cluster state into fsm.
 func (m *membership) openRaft(fsm *statestore.FSM, dialer memberDialer, onCommit func(time.Duration)) (err error) {
 	n := m.start.Node
 	var lost error
@@ -231,7 +236,9 @@ func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 	return raftstore.Timeouts{Heartbeat: heartbeat, Election: heartbeat, Lease: heartbeat}
 }
 
-// openAgent creates the agent and its PostgreSQL host or, on a witness, its WAL service.
+// openAgent creates the agent and its PostgreSQL host or, on a witness, its WAL service. A data node also gets a pooler
+// and a spool, which receives WAL for a standby that is still replaying after a failover. CheckCommand applies the host
+// policy for data nodes (witness is false).
 func (m *membership) openAgent(host hostfile.Host) {
 	cfg := agent.Config{
 		Name: m.start.Node.Name, Incarnation: m.raft.Incarnation(), Version: buildinfo.Short(),

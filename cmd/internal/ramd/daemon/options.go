@@ -135,6 +135,7 @@ func (o Options) find(s Start) (Start, error) {
 	nodeIsChosen := o.Node != "" || o.NodeID != 0
 	addressIsChosen := o.Address != "" || o.Port != 0
 	if !nodeIsChosen && !addressIsChosen {
+		// A legacy ramd.conf may name its own node. For any other spec this is zero.
 		o.NodeID = s.loaded.Legacy.NodeID
 	}
 	var err error
@@ -163,6 +164,7 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 		return spec.Node{}, fmt.Errorf("could not determine the local node: use --node with one of %s, or RAMD_NODE: %w",
 			NodeNames(c), err)
 	}
+	// Use the addresses that an earlier ramd has saved, if there was one. Without a file, the resolver starts empty.
 	resolver := transport.OpenResolver(zerolog.Nop(), "")
 	if dir, err := o.existingDataDir(); err == nil {
 		resolver = openResolver(zerolog.Nop(), dir) // the daemon logs a problem with the file
@@ -225,6 +227,7 @@ func (o Options) matchingNode(c *spec.Cluster) (spec.Node, error) {
 		if err == nil {
 			found = append(found, n)
 		}
+		// If no node matches, report the mismatch of the node with the requested number, or else that of the first.
 		if problem == nil || n.ID == o.NodeID {
 			problem = err
 		}

@@ -30,7 +30,8 @@ func newPoolers(m *membership) poolers {
 	}
 }
 
-// Hold implements leader.Poolers.
+// Hold implements leader.Poolers. It makes all poolers hold their clients, and returns the transactions that did not
+// finish in time.
 func (p poolers) Hold(ctx context.Context) []pooling.OpenTransaction {
 	if ctx.Err() != nil {
 		return nil
@@ -38,6 +39,7 @@ func (p poolers) Hold(ctx context.Context) []pooling.OpenTransaction {
 	rec := p.store.Record()
 	open := p.setHold(ctx, rec, true)
 	if len(open) > 0 && pooling.AbortReason(*rec.Spec.Pooler, rec.Primary, open) != "" {
+		// These transactions abort the change, and the message shows how long they have been open.
 		p.addStarts(ctx, rec, open)
 	}
 	return open
@@ -138,7 +140,8 @@ const holdResponseTimeout = 250 * time.Millisecond
 
 // HoldDatabase makes the poolers of the given nodes hold the clients of a move in state.MoveFence. It returns when
 // their transactions have finished, or after the wait of pooler.CutoverHold. Each pooler resumes its clients when the
-// cluster state shows the end of the cutover. Failures are only logged, because the fence stops the other clients.
+// cluster state shows the end of the cutover. Failures are only logged, because the fence stops the other clients. A
+// move migrates one database into the cluster, and its fence keeps applications out during the cutover.
 func (p poolers) HoldDatabase(ctx context.Context, m state.Move, nodes []string) {
 	c := p.store.Record().Spec
 	if c == nil || c.Pooler == nil {

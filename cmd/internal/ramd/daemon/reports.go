@@ -16,6 +16,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// An incarnation is the random ID of a node's Raft directory: a node that has lost it rejoins as a different member. A
+// serial is the version number of a node's assignment. m.host is nil on a witness, and m.witness on a data node.
+
 var errNoLeader = errors.New("no leader is known")
 
 // Report implements agent.LeaderClient. The report goes to the leader, which may be this ramd.
@@ -25,6 +28,8 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 	r.SpecFileEdit = m.specFileEdit.Load()
 	r.ListenAddress = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 	resp, err := m.sendReport(ctx, r)
+	// The response also has data for other components than the agent: which WAL a witness must keep, how recent the
+	// leader's cluster state and spec are, and the primary's WAL positions.
 	if err == nil && m.witness != nil {
 		m.witness.SetRetention(resp.Assignment.Term, resp.Retention)
 	}
@@ -36,6 +41,8 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 	return resp, err
 }
 
+// sendReport delivers a report to the leader or, if none is known, to another node that forwards it. It ends the
+// membership if the response shows that this node was removed.
 func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Instructions, error) {
 	r, _ = state.InFormat(r, m.store.Record().Format) // the leader may be older, and copies from reports to the cluster state
 	if m.leader.Leads() {
@@ -59,6 +66,7 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 		m.log.Warn().Str("reason", err.Error()).Msg("this node was removed from the cluster")
 		m.remove(errRemoved)
 	}
+	// A node that was removed while it was down can no longer authenticate after a rotation, and gets no status 410.
 	mayBeRemoved := err != nil && !leaderKnown && wasMember
 	if mayBeRemoved && m.missedRotation(ctx, to.Addr) {
 		m.log.Warn().Msg("this node was removed from the cluster, which has since rotated its tokens")
@@ -76,8 +84,8 @@ func checkSender(ctx context.Context, node string) error {
 }
 
 // missedRotation reports whether the node at addr lists this node's peer token as replaced. A token is listed only
-// after all members have its successor, so a node whose token is listed is no longer a member. The list of a
-// group that this node's has superseded proves nothing.
+// after all members have its successor, so a node whose token is listed is no longer a member. The list of a group that
+// this node's has superseded proves nothing. The marks identify the groups that takeovers have superseded.
 func (m *membership) missedRotation(ctx context.Context, addr string) bool {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
@@ -106,13 +114,16 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 		return agent.Instructions{}, api.Errorf(http.StatusGone,
 			"node %s (incarnation %s) is not a member of cluster %q", r.Node, r.Incarnation, rec.Cluster)
 	}
+	// A report of the leader's own agent has no address. Any other must come from an authenticated member.
 	if caller := peer.CallerOf(ctx); caller.Addr != "" && caller.Node == "" {
 		return agent.Instructions{}, api.Errorf(http.StatusUnauthorized, "the report of node %s is not authenticated", r.Node)
 	}
+	// Report stores it, and returns false if this node is no longer the leader.
 	if !m.leader.Report(r) {
 		return agent.Instructions{}, errNoLeader
 	}
 	rec = m.store.Record()
+	// received is zero if the agent has received no assignment since it started.
 	received := r.ReceivedSerial()
 	resp := m.instructionsFor(rec, r.Node, received > 0)
 	resp.Epoch = m.leader.Epoch()
@@ -152,6 +163,7 @@ func (m *membership) instructions(rec *state.Record, node string, a state.Assign
 	if !adoptsPrimary {
 		return in
 	}
+	// The primary is being adopted, so no lease fences it yet. certain is false if the other node is unreachable.
 	other, certain := adopt.OtherPrimary(rec, m.leader.Observed(), node)
 	in.OtherPrimary = certain
 	if other != "" {

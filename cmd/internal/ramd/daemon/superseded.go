@@ -21,6 +21,12 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// In a takeover, a site that has lost contact with the majority founds a new Raft group, which supersedes the old one.
+// The new group publishes a mark of the old one, in its nodes' NodeInfo and in the backup repositories. Only members of
+// the old group can compute that mark, so it proves the takeover without authentication. Record.FencingMarkIn selects a
+// mark that ends the group of that record. Two groups are rivals if both were founded by takeovers, and neither from
+// the other. Absent nodes were removed from the cluster, but could still take over.
+
 // supersession records that a takeover has superseded this node's Raft group. As an error, it ends the membership. It
 // stays on disk until the node has joined the new group, and meanwhile keeps it from joining the old group or forming a
 // cluster. The zero value means that there was no takeover.
@@ -115,11 +121,14 @@ func (m *membership) watchForTakeover(ctx context.Context) error {
 		rec := m.store.Record()
 		hasJoinedNewGroup := left != "" && slices.Contains(rec.SupersededMarks(), left)
 		if hasJoinedNewGroup && os.Remove(supersessionPath(m.dataDir)) == nil {
+			// The file has served its purpose. If it cannot be deleted, the next round retries.
 			left = ""
 		}
 		if rec.MayBeSuperseded() {
 			// ramd may have been killed while it was leaving the group.
 			mark := cmp.Or(rec.FencingMarkIn([]string{left}), m.findMark(ctx, rec, m.searcher(first).toSearch(rec)))
+			// The leader does not begin before the first search has ended, so that search waits briefly for the
+			// repositories.
 			if first && mark == "" {
 				select {
 				case <-firstRead:
@@ -166,6 +175,7 @@ func (m *membership) searchRepositories(ctx context.Context, found chan<- string
 	}
 }
 
+// markInRepositories returns the first mark in a repository that ends the group of rec, or "".
 func (m *membership) markInRepositories(ctx context.Context, rec *state.Record) string {
 	for _, block := range rec.Spec.Repositories {
 		ctx, cancel := context.WithTimeout(ctx, repositoryTakeoverInterval)
@@ -227,6 +237,7 @@ func (s searcher) toSearch(rec *state.Record) map[string]state.Member {
 		nodes[a.Name] = a.Member
 	}
 	maps.DeleteFunc(nodes, func(name string, _ state.Member) bool {
+		// The leader queries the nodes that do not report to it, which may have moved to another group.
 		missed := s.leads && !s.views[name].Reachable
 		queried := all || missed
 		return name == s.name || !queried

@@ -25,6 +25,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// In a takeover, a site that cannot reach a majority of the voters continues without the others. One of its nodes, the
+// founder, creates a new Raft group from the newest cluster state that the site has.
+
 const (
 	// surveyTimeout is how long a takeover waits for the other members, of which some are probably lost.
 	surveyTimeout = 4 * time.Second
@@ -74,7 +77,7 @@ func (m *membership) handleSurvey(_ context.Context, r surveyRequest) (surveyRes
 }
 
 // survey collects the input of dryrun.PreviewTakeover from all members that respond. It returns an error if it finds a
-// Raft leader or another takeover.
+// Raft leader or another takeover. The returned cluster state is the newest among the responses.
 func (m *membership) survey(ctx context.Context, r surveyRequest) (*state.Record, state.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -86,9 +89,11 @@ func (m *membership) survey(ctx context.Context, r surveyRequest) (*state.Record
 		case result.Err != nil:
 			continue
 		case member.Founder != "" && member.Founder != m.start.Node.Name, rec.FencingMarkIn(member.Record.SupersededMarks()) != "":
+			// The member supports another founder, or belongs to a group that has already superseded this one.
 			return nil, obs, api.Conflictf(state.CodeFailoverInProgress, "node %s takes part in another takeover: see ramctrl "+
 				"status, and try again in a minute if there is no primary", result.Node)
 		case member.Record.ClusterID != rec.ClusterID:
+			// The node belongs to another Raft group, so its state does not count.
 			continue
 		case member.Leads:
 			return nil, obs, api.Conflictf(state.CodeConflict, "node %s is the Raft leader, so no takeover is needed: use "+
@@ -101,7 +106,8 @@ func (m *membership) survey(ctx context.Context, r surveyRequest) (*state.Record
 	return rec, obs, nil
 }
 
-// TakeOver implements api.DaemonService.
+// TakeOver implements api.DaemonService. It surveys the members and previews the takeover. Except in a dry run, it then
+// ends the membership, and returns once this node has founded the new group.
 func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp api.TakeoverResponse, err error) {
 	m, request := b.membership, surveyRequest{}
 	self, _ := m.joiner.currentSpec().Node(m.start.Node.Name)
@@ -110,11 +116,13 @@ func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp
 	case r.To != "" && !knownTarget:
 		return resp, api.Errorf(http.StatusNotFound, "the spec has no node %q: see ramctrl status", r.To)
 	case self.Site != r.Site && slices.Contains(m.joiner.currentSpec().Sites(), r.Site):
+		// An unknown site is left to the preview.
 		return resp, api.Errorf(http.StatusBadRequest, "node %s has received the request, but is not in site %s: name a "+
 			"node of that site with --addr", m.start.Node.Name, r.Site)
 	case !r.DryRun && !r.OldSiteStopped:
 		return resp, api.Conflictf(state.CodePrimaryNotFenced, "stop the old site, and confirm that with old_site_stopped")
 	case !r.DryRun:
+		// Naming the founder reserves the members for this takeover.
 		request.Founder = self.Name
 	}
 	rec, obs, err := m.survey(ctx, request)
@@ -128,12 +136,14 @@ func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp
 	case p.Rejected():
 		return resp, api.Conflictf(p.Rejections[0].Code, "%s", p.Rejections.String())
 	case r.To != "" && !obs.Nodes[r.To].Reachable:
+		// r.To is the new primary that the operator has reviewed. Another node could lack more writes.
 		return resp, api.Conflictf(state.CodeStateChanged, "node %s no longer responds: repeat the command", r.To)
 	}
 	f := &founding{from: rec, result: make(chan error, 1), takeover: switchover.Takeover{
 		Site: r.Site, Target: resp.Preview.To, ClusterID: peer.NewSecret()[:16], Founder: rec.Members[self.Name],
 		Timeline: failover.NextTimeline(rec, obs) - 1, At: obs.Now, By: cmp.Or(r.By, "token "+api.HolderIn(ctx).Token),
 	}}
+	// The new group continues the numbering of operations with the takeover.
 	resp.Operation = rec.LastOperation + 1
 	return resp, m.endWith(ctx, f)
 }

@@ -93,6 +93,7 @@ func (m *membership) serverLogs() (files []logfiles.File, missing string) {
 	if strings.EqualFold(strings.TrimSpace(destination), "syslog") {
 		return files, "log_destination is syslog; read it on that host, or add stderr"
 	}
+	// The standard error of a server that another program has started does not go to ramd's log file.
 	if _, external := inst.Sessions.ExternalServer(); external && len(collected) == 0 {
 		return files, "ramd has not started this server; read its log on that host"
 	}

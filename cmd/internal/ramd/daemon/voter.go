@@ -65,6 +65,7 @@ func (v *voter) monitor(ctx context.Context) error {
 		interval := max(detect/ticksPerDetect, 20*time.Millisecond)
 		v.heartbeats.RecordRunning(time.Now(), 3*interval)
 		wait := v.untilSilent(detect, interval)
+		// The leader's loop reacts immediately when the primary falls silent or returns.
 		if silent := wait <= 0; silent != wasSilent {
 			wasSilent = silent
 			v.leader.Wake()
@@ -115,12 +116,14 @@ func (v *voter) campaign(primary string, detect time.Duration) (wait time.Durati
 	if v.lastLeader.Load() != primary { // the current leader is unknown once another voter campaigns
 		return 0
 	}
+	// ok is false unless this node is a voter other than the leader. received is false if it has never had a leader.
 	delay, ok := liveness.CampaignDelayOf(v.Names(), v.name, primary, detect)
 	contact, received := v.raft.LeaderContact()
 	if !ok || !received {
 		return 0
 	}
 	silent, _ := v.heartbeats.SinceLast(primary)
+	// Both the leader's messages and the primary's heartbeats must have been missing for delay.First.
 	if wait = max(delay.First-min(contact, silent), delay.Retry-time.Since(v.lastCampaign)); wait > 0 {
 		return wait
 	}
@@ -152,6 +155,7 @@ func (v *voter) grantLease(ctx context.Context, r liveness.LeaseRequest) (livene
 		return liveness.LeaseReply{}, err
 	}
 	rec := v.store.Record()
+	// The incarnation identifies the node's Raft directory. A machine that was replaced has an old one.
 	member, known := rec.Members[r.Node]
 	isMember := known && member.Incarnation == r.Incarnation
 	if rec.Formed() && !isMember {
@@ -159,6 +163,8 @@ func (v *voter) grantLease(ctx context.Context, r liveness.LeaseRequest) (livene
 	}
 	highestTerm := v.heartbeats.Record(r, rec.Term)
 	reply, asLeader := liveness.ReplyToLease(rec, r, highestTerm, v.heartbeats.Age(), v.timeouts().Lease)
+	// asLeader is set if the requester is the primary of this voter's current term. The Raft leader then adds to its
+	// reply that a majority follows it, and how long ago that was confirmed.
 	if asLeader && v.leader.Leads() {
 		reply.Leader, reply.Age = v.verifyLeadership(ctx)
 	}

@@ -22,6 +22,10 @@ import (
 	"github.com/ramhq/ram/spec/gitrepo"
 )
 
+// The rules are the source block of the current revision (gitsync.Rules), which determines what is fetched and how it
+// is verified. A candidate is a fetched commit with the result of its inspection. A rollout lasts from the acceptance
+// of a commit until the cluster has converged.
+
 // recheckInterval is how often the loop runs while it depends on reports, which do not change the cluster state.
 const recheckInterval = 500 * time.Millisecond
 
@@ -204,6 +208,7 @@ func (l *leadership) close() {
 func (l *leadership) round(ctx context.Context) time.Duration {
 	rec := l.cfg.Store.Record()
 	if rules := gitsync.Rules(rec, l.cfg.Bootstrap); !reflect.DeepEqual(rules, l.rules) {
+		// Results under the old rules are void, including that of a fetch in progress.
 		l.rules = rules
 		l.latest = nil
 		if l.cancel != nil {
@@ -215,12 +220,14 @@ func (l *leadership) round(ctx context.Context) time.Duration {
 		return 0
 	}
 	if !rec.Formed() || !l.cfg.Leader.ReadyToDecide() {
+		// A decision needs the nodes' reports, which a new leader still lacks. The fetch can already begin.
 		l.startFetch(ctx, rec)
 		return recheckInterval
 	}
 	rec, err := l.decide(ctx, rec)
 	switch {
 	case errors.Is(err, state.ErrStale), ctx.Err() != nil:
+		// The cluster state has changed meanwhile, or the leadership has ended. Neither needs a warning.
 		return recheckInterval
 	case err != nil:
 		l.cfg.Logger.Warn().Err(err).Msg("could not record the state of the Git source; retrying")
@@ -229,6 +236,8 @@ func (l *leadership) round(ctx context.Context) time.Duration {
 	l.startFetch(ctx, rec)
 	switch s := rec.Source; {
 	case s.RollingOut && s.Override == nil:
+		// The end of a rollout shows only in reports. It is not tracked while a spec from elsewhere overrides the
+		// commit.
 		return recheckInterval
 	case s.Suspension != nil && !s.Suspension.Until.IsZero():
 		return max(time.Millisecond, time.Until(s.Suspension.Until))
@@ -271,6 +280,7 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 		return rec, err
 	}
 	if l.decided != nil && *l.decided == basisOf(rec) {
+		// This fetch has been processed, and nothing that could alter the decision has changed.
 		return rec, nil
 	}
 	if !reflect.DeepEqual(r.rules, gitsync.Rules(rec, l.cfg.Bootstrap)) {
@@ -296,6 +306,7 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 	defer l.mu.Unlock()
 	l.served, l.servedVersion = r.serves, rec.Source.Version
 	if r.err == nil && l.decided == nil {
+		// Only the first decision about a fetch records its time.
 		l.head, l.fetchedAt = r.candidate.Spec, time.Now().UTC()
 	}
 	l.decided = new(basisOf(rec))
@@ -312,6 +323,7 @@ func (l *leadership) decideCommit(ctx context.Context, rec *state.Record, c gits
 	}
 	if err := l.cfg.Reader.tryNext(ctx, c); err != nil {
 		c.Invalid = gitrepo.Printable(err.Error())
+		// An invalid candidate is rejected without a plan.
 		return gitsync.Decide(rec, c, nil, time.Now().UTC())
 	}
 	return update

@@ -113,6 +113,7 @@ func (r Reader) tryNext(ctx context.Context, c gitsync.Candidate) error {
 	}
 	defer remove()
 	next := *c.Spec.Source
+	// Read the new source as if c were already applied, without an earlier result to reuse.
 	head, err := r.read(ctx, next, state.Source{Applied: c.Commit, Signers: c.Signers}, gitsync.Candidate{})
 	switch {
 	case err != nil:
@@ -182,6 +183,7 @@ func (r Reader) read(ctx context.Context, s spec.Source, from state.Source, prev
 	if err != nil {
 		return gitsync.Candidate{}, err
 	}
+	// A candidate's base is the applied commit against which its ancestry and signatures were checked.
 	baseIsCurrent := previous.Base == from.Applied.ID || head.ID == from.Applied.ID
 	// An invalid commit is inspected again: the evaluator may have hit its time limit on a busy host.
 	if previous.Invalid == "" && previous.Commit.ID == head.ID && baseIsCurrent {
@@ -204,6 +206,7 @@ func (r Reader) read(ctx context.Context, s spec.Source, from state.Source, prev
 // inspect fills in a candidate. If signatures are required, it evaluates the commit only after verifying them.
 func (r Reader) inspect(ctx context.Context, mirror *gitrepo.Mirror, s spec.Source, from state.Source, c *gitsync.Candidate) error {
 	if c.Base != "" {
+		// The base is the applied commit. If the mirror lacks it, as after a force-push, the history was rewritten.
 		descends, err := mirror.IsAncestor(ctx, c.Base, c.Commit.ID)
 		if err != nil && !errors.Is(err, gitrepo.ErrNotFound) {
 			return err
@@ -221,6 +224,7 @@ func (r Reader) inspect(ctx context.Context, mirror *gitrepo.Mirror, s spec.Sour
 	c.Text = loaded.Text()
 	c.Inputs = state.Inputs(loaded.Inputs)
 	c.Positions = loaded.Positions
+	// The commit's own signers file is stored with it, to verify the commits that follow.
 	next := loaded.Spec.Source
 	if next == nil || next.AllowedSigners == "" {
 		return nil
@@ -267,6 +271,7 @@ func verify(ctx context.Context, mirror *gitrepo.Mirror, file, signers string, c
 		if err != nil {
 			return err
 		}
+		// A merge can put commits on the chain that do not descend from the base. Their signers files are not adopted.
 		descends := commit.Parent == before || i == len(chain)-1
 		if !descends {
 			if descends, err = mirror.IsAncestor(ctx, c.Base, commit.ID); err != nil {
@@ -304,6 +309,7 @@ func (r Reader) evaluate(ctx context.Context, mirror *gitrepo.Mirror, commit str
 		return specfile.Loaded{}, err
 	}
 	opts := r.Options
+	// The source block names the variable files, which are in the commit.
 	opts.VarFiles, opts.LookupEnv = nil, nil
 	loaded, err := specfile.LoadCommit(ctx, dir, s, opts)
 	if err != nil {

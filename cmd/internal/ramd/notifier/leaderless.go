@@ -29,6 +29,7 @@ func (n *Notifier) WatchLeader(ctx context.Context, leaderSeen func() time.Time)
 	var delivered []spec.Notify // the receivers notified of the last outage
 	var before *state.Record
 	for {
+		// Each round has two halves. While there is a leader, report the recovery from the last outage, if any.
 		n.notifyWhile(ctx, hasLeader, delivered, func(ctx context.Context, block spec.Notify) bool {
 			return n.notifyRecovery(ctx, before, block)
 		})
@@ -39,6 +40,8 @@ func (n *Notifier) WatchLeader(ctx context.Context, leaderSeen func() time.Time)
 		if before.Spec == nil {
 			continue
 		}
+		// Then report the outage while it lasts. An isolated cluster, one that was just created from a backup, sends
+		// nothing.
 		since := seen()
 		delivered = n.notifyWhile(ctx, lacksLeader, before.Spec.Notify, func(ctx context.Context, block spec.Notify) bool {
 			return !before.Isolated() && n.notifyLeaderless(ctx, before, block, since)
@@ -79,6 +82,7 @@ func (n *Notifier) notifyLeaderless(ctx context.Context, before *state.Record, b
 			n.cfg.Logger.Info().Str("notify", block.Name).Msg("notified a receiver that there is no Raft leader")
 		}
 		delivered = true
+		// Alertmanager resolves an alert that is not repeated.
 		ok = block.Format == spec.NotifyAlertmanager && clock.Sleep(ctx, notify.AlertInterval)
 	}
 	return delivered

@@ -117,6 +117,7 @@ const idle = time.Hour
 // sendDue starts sending all messages that are due, and returns the time until the next message is due.
 func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *state.Record) time.Duration {
 	if rec.Spec == nil || rec.Isolated() {
+		// A cluster that was created from a backup is isolated, and sends nothing, until an operator ends that.
 		return idle
 	}
 	n.mu.Lock()
@@ -136,8 +137,10 @@ func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *st
 		if !reflect.DeepEqual(r.block, block) {
 			r.block, r.retryAt = block, time.Time{} // the change may have fixed the failure
 		}
+		// ok is false if no event awaits delivery. after is the position to record once m has been delivered.
 		m, after, ok := notify.Next(rec, block, notify.EffectivePosition(recorded, r.unsaved))
 		if block.Format == spec.NotifyAlertmanager {
+			// Alertmanager resolves an alert that is not repeated, so a message can be due without a new event.
 			m = m.WithAlerts(rec.Cluster, block, open, r.fired, now)
 			repeatIn := r.deliveredAt.Add(notify.AlertInterval).Sub(now)
 			repeatDue := len(m.Firing) > 0 && repeatIn <= 0
@@ -165,6 +168,7 @@ func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *st
 	return next
 }
 
+// send delivers one message. On success it advances the receiver to the position after; otherwise it schedules a retry.
 func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m notify.Message, after state.DeliveryPosition) {
 	_, err := n.cfg.Send(ctx, block, m)
 	if ctx.Err() != nil {
@@ -184,6 +188,8 @@ func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m n
 		if r.failures > 0 {
 			log.Info().Int("events", len(m.Events)).Int("left_out", m.Dropped).Msg("notification delivery has recovered")
 		}
+		// Dropped counts the events that left the event log undelivered. A save subtracts those that messages have
+		// reported from the recorded count, so the counts of unsaved messages add up.
 		if recorded := n.cfg.Store.Record().Notified[block.Name]; r.unsaved.Event > recorded.Event {
 			after.Dropped += r.unsaved.Dropped
 		}

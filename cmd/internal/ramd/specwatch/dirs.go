@@ -33,6 +33,7 @@ func linkDirs(path string) []string {
 			dirs = append(dirs, filepath.Dir(dir))
 		}
 	}
+	// If the file is itself a link, both its final target and its direct target, which may be a link too, can change.
 	if real, err := filepath.EvalSymlinks(abs); err == nil && real != abs {
 		dirs = append(dirs, filepath.Dir(real))
 	}

@@ -26,6 +26,9 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
+// The baseline is the last content of this host's file that was not a pending edit. Compared with it and with the
+// revisions, the file is current, stale (a later revision has replaced it) or edited.
+
 const (
 	// quietTime is how long a file must be unchanged before it is read, because editors write in several steps.
 	quietTime = 200 * time.Millisecond
@@ -172,6 +175,7 @@ func (w *watcher) check(ctx context.Context) time.Duration {
 	if !w.IsMember() || !w.Store.Record().Formed() {
 		return retryDelay
 	}
+	// A check that did not call await ends the series.
 	if !w.awaiting {
 		w.awaitingSince = time.Time{}
 	}
@@ -267,8 +271,10 @@ func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest st
 	})
 	switch {
 	case api.HasStatus(err, http.StatusServiceUnavailable), api.HasStatus(err, http.StatusMisdirectedRequest):
+		// There is no leader, or it is not ready.
 		return retryDelay
 	case api.HasStatus(err, http.StatusTooEarly):
+		// A majority of the watched copies does not have the edit yet.
 		return w.await("spec file %s on node %s is not applied yet: %s", w.Path, w.Node, err)
 	case api.HasStatus(err, http.StatusConflict):
 		w.problem("spec file %s on node %s was not applied: %s", w.Path, w.Node, err)
@@ -277,6 +283,7 @@ func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest st
 		w.problem("spec file %s on node %s could not be sent to the leader, retrying: %s", w.Path, w.Node, err)
 		return retryDelay
 	case waitsFor != "":
+		// The leader holds the edit until an operator approves it.
 		w.held = digest
 		w.ShowProblem(waitsFor)
 		return 0

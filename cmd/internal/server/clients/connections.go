@@ -42,6 +42,7 @@ func NewConnections(rules func() spec.API) *Connections { return &Connections{ru
 // Changed is an http.Server.ConnState hook. Connections from cluster members are exempt once they have authenticated.
 func (c *Connections) Changed(conn net.Conn, state http.ConnState) {
 	if state == http.StateIdle {
+		// An idle connection still counts, and has had its first request.
 		return
 	}
 	limit := 0

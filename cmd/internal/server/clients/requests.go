@@ -84,6 +84,7 @@ func (l *Limits) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from := addressOf(r.RemoteAddr)
 		if _, isMember := transport.CallerOf(r.Context()); isMember {
+			// A member may be forwarding the request. The header then has the address of the client, for Warning.
 			next.ServeHTTP(w, r.WithContext(withAddress(r.Context(), addressOf(r.Header.Get(api.ClientHeader)))))
 			return
 		}
@@ -103,6 +104,8 @@ func (l *Limits) Handler(next http.Handler) http.Handler {
 			return
 		}
 		if isHealthCheck(r) {
+			// Health checks are not rate-limited, because a load balancer would take a rejection for a failure of the
+			// node.
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -133,6 +136,8 @@ func (l *Limits) serveLimited(w http.ResponseWriter, r *http.Request, c *client,
 	}}, r)
 }
 
+// reject counts a rejection and responds with err. wait is the time until a retry can succeed; zero means never, and
+// closes the connection.
 func (l *Limits) reject(w http.ResponseWriter, reason Reason, wait time.Duration, err error) {
 	l.rejected[reason].Add(1)
 	if wait > 0 {
@@ -177,6 +182,7 @@ func (l *Limits) evictClients() {
 		}
 	}
 	if len(l.clients) > maxClients/2 {
+		// Too few were idle. Dropping all of them bounds the memory, and avoids a scan for each new client.
 		clear(l.clients)
 	}
 }

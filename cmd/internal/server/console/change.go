@@ -68,6 +68,7 @@ func (ch change) apply(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 	done, err := ch(ctx, c, "SQL on "+info.Node)
 	var rejected *api.Error
 	if errors.As(err, &rejected) {
+		// 55000 is object_not_in_prerequisite_state.
 		codes := map[int]string{
 			http.StatusBadRequest: invalidValue, http.StatusNotFound: invalidValue,
 			http.StatusConflict: "55000",
@@ -93,6 +94,7 @@ func (f forPostgres) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyRe
 	isNew := func(wanted spec.Node) bool {
 		return !slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Name == wanted.Name && n.Host == wanted.Host })
 	}
+	// Only a node that has joined has an incarnation. KeyID identifies the cluster key on its host.
 	isWithoutKey := func(n api.NodeInfo) bool { return n.Incarnation != "" && n.Report.KeyID == "" }
 	if without := slices.IndexFunc(nodes, isWithoutKey); without >= 0 && slices.ContainsFunc(r.Spec.Nodes, isNew) {
 		return api.ApplyResponse{}, &sqlError{

@@ -120,6 +120,7 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 			clock.Sleep(ctx, time.Second)
 			continue
 		}
+		// The channels are semaphores. A client that gets no slot in its channel is disconnected without a message.
 		slots, handle := admitted, func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, s.Cluster) }
 		user, err := userOf(conn)
 		switch {
@@ -129,6 +130,7 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 		case len(admitted) == maxSessions:
 			slots, handle = rejected, rejectWith("53300", "ramd's console has too many sessions", "Close some, or try again later.")
 		case !slices.Contains(s.Admins, user):
+			// This is PostgreSQL's user, whose right to add nodes is restricted.
 			handle = func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, forPostgres{s.Cluster}) }
 		}
 		select {

@@ -68,6 +68,7 @@ func (c *session) serveMessages(ctx context.Context) {
 		_ = c.conn.SetReadDeadline(time.Now().Add(idleTimeout))
 		message, err := c.client.Receive()
 		if err != nil {
+			// Only a malformed message gets a response. The other errors mean a timeout or a lost connection.
 			var network net.Error
 			if !errors.As(err, &network) && !errors.Is(err, io.ErrUnexpectedEOF) {
 				sendFatal(c.conn, protocolError, err.Error(), "")

@@ -67,6 +67,7 @@ func readFirst(conn io.Reader) (startup, uint32, error) {
 		return startup{}, 0, fmt.Errorf("invalid length of startup packet: %d", size)
 	}
 	message := make([]byte, size-4)
+	// Decode the message as version 3.0 whatever the client has requested; see readStartup.
 	binary.BigEndian.PutUint32(message, pgproto3.ProtocolVersion30)
 	if _, err := io.ReadFull(conn, message[4:]); err != nil {
 		return startup{}, 0, errNoSession
@@ -83,6 +84,8 @@ func readFirst(conn io.Reader) (startup, uint32, error) {
 	return begin, code, err
 }
 
+// decodeStartup decodes a startup message without its length. The prefix _pq_. marks a protocol option, of which the
+// console supports none.
 func decodeStartup(message []byte, newer bool) (startup, error) {
 	s := startup{newer: newer}
 	if len(message) == 5 && message[4] == 0 {

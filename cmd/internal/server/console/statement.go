@@ -95,7 +95,8 @@ func parseStatement(words []string) (statement, error) {
 	}
 }
 
-// parseShow parses the name of a table and its options.
+// parseShow parses the name of a table and its options. words begins with the name. Each option, AS JSON or LIMIT n,
+// has two words.
 func parseShow(name string, words []string) (statement, error) {
 	i := slices.IndexFunc(tables, func(t table) bool { return t.name == name })
 	if i < 0 && name != "HELP" {

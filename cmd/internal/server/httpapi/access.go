@@ -35,6 +35,8 @@ func (s *Server) authorized(route api.Route, next http.Handler) http.Handler {
 		var unknown *api.Error
 		switch {
 		case errors.As(err, &unknown):
+			// This ramd has not loaded the tokens yet. As in the next case, no token was checked, so nothing is
+			// audited.
 			api.WriteError(w, err)
 			return
 		case errors.Is(err, state.ErrNotFormed):
@@ -45,6 +47,7 @@ func (s *Server) authorized(route api.Route, next http.Handler) http.Handler {
 			err = api.Errorf(http.StatusUnauthorized,
 				"missing or invalid token: use admin.token in ramd's data directory (ramctrl --token-file)")
 		case err != nil:
+			// The token is known but no longer valid, and err gives the reason.
 			err = api.Errorf(http.StatusUnauthorized, "%s", err)
 		case s.InClearText != nil && s.InClearText(r):
 			err = errInClearText(holder)
@@ -82,7 +85,8 @@ func isAudited(r api.Route, request *http.Request, status int) bool {
 	return denied || (isPrivileged && !follows)
 }
 
-// audit logs the result of a request; err is nil on success.
+// audit logs the result of a request; err is nil on success. Following the logs is recorded once a minute for each
+// token.
 func (s *Server) audit(route api.Route, r *http.Request, who string, err error) {
 	entry := api.AuditEntry{
 		At: time.Now().UTC(), Who: who, By: api.ClaimIn(r.Context()), Remote: r.RemoteAddr, Client: r.Header.Get(api.ClientHeader),

@@ -128,6 +128,7 @@ func (s *Server) execute(route api.Route) http.Handler {
 		if route.Role != api.Public { // monitoring systems add their own parameters to health checks
 			err = route.CheckQuery(r)
 		}
+		// A result that depends on the leader's observations is not trusted if the leadership ends during the request.
 		var servedAsLeader bool
 		switch route.ServedBy {
 		case api.Leader:
@@ -143,6 +144,7 @@ func (s *Server) execute(route api.Route) http.Handler {
 				"%s: check its name, or upgrade the ramd of node %s, which does not support it", err, s.Node)
 		}
 		if servedAsLeader && !s.Forward.StillLeads() {
+			// A GET request changes nothing, so the next leader can serve it again.
 			if r.Method == http.MethodGet && s.Forward.Forward(w, r) {
 				return
 			}

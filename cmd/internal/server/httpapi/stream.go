@@ -74,6 +74,7 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 		if holder, rejected := s.Access.HolderOf(api.SecretIn(r)); rejected != nil || !holder.Role.Includes(api.Viewer) {
 			return
 		}
+		// A line that begins with a colon is a comment, which only keeps the connection alive.
 		text := ": nothing new\n\n"
 		if len(resp.Events) > 0 {
 			text = ""

@@ -27,6 +27,7 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 		peer.Flag("ramd_node_healthy", "1 if a node is healthy.", n.Healthy)
 		peer.Gauge("ramd_node_reported_drift", "Manual changes on a node that the drift policy keeps and reports.",
 			float64(reported[n.Name]))
+		// A negative lag or LastSeen means unknown.
 		if n.LagBytes >= 0 {
 			peer.Gauge("ramd_node_lag_bytes", "WAL that a node has not yet received. Absent if unknown.", float64(n.LagBytes))
 		}
@@ -84,7 +85,7 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 }
 
 // addConditions adds one series for each code, node and severity that occurs. The subject is no label, because its
-// values are unbounded.
+// values are unbounded. A condition is a current problem. It is an alert once its start has been logged as an event.
 func addConditions(set Set, conditions health.List, alerts state.Alerts) {
 	isAlert := map[state.Condition]bool{}
 	for _, c := range conditions {

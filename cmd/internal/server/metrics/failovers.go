@@ -32,6 +32,7 @@ func (f *Failovers) Count(decisions []state.DecisionRecord) map[state.FailoverKi
 			continue
 		}
 		f.last = d.Event
+		// A failover that chooses the old primary again is no change of the primary.
 		if d.At.After(f.started) && d.Decision.Chosen != d.Input.OldPrimary.Node {
 			f.counted[d.Input.Kind]++
 		}

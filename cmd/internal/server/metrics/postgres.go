@@ -52,6 +52,7 @@ func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Stati
 			help := fmt.Sprintf("%s of PostgreSQL's view %s.", column, row.View)
 			switch {
 			case column == "datid":
+				// The database's OID is not a measurement.
 			case row.View == "pg_database_wraparound": // the exporter's name ends in _seconds
 				set.Gauge(row.View+"_"+column+"_seconds", "Age of the oldest unfrozen ID, in IDs rather than seconds.",
 					row.Values[column])

@@ -33,6 +33,7 @@ func Add(ctx context.Context, c Cluster, r api.AddNodeRequest) (api.NodesChanged
 	if r.Node == "" || host == "" {
 		return api.NodesChanged{}, api.Errorf(http.StatusBadRequest, "a new node needs a node_id, and an address or a hostname")
 	}
+	// r.Node is a name or a number. AddNode chooses a default for an empty name or a zero ID.
 	name, id := string(r.Node), 0
 	if number, err := strconv.Atoi(name); err == nil {
 		if number < 1 {
@@ -112,6 +113,7 @@ func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 	case err != nil:
 		return none, api.Errorf(http.StatusConflict, "%s", err)
 	case next == current.Spec:
+		// AddNode returns the same spec if it already has the node.
 		return api.NodesChanged{Revision: current.Revision, Node: node, Note: "the node is already in the spec"}, nil
 	}
 	planned, err := c.Plan(ctx, api.PlanRequest{Spec: next})

@@ -57,15 +57,18 @@ func (s *SpecService) Spec(context.Context) (api.SpecResponse, error) {
 	}, nil
 }
 
-// Plan implements api.SpecService.
+// Plan implements api.SpecService. It decrypts and validates the request's spec, and plans the current one if there is
+// none. r.Now ignores maintenance windows.
 func (s *SpecService) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse, error) {
 	given, err := received(ctx, s.store.Record(), r.Spec)
 	if err != nil {
 		return api.PlanResponse{}, err
 	}
+	// The plan must reflect manual changes that were made just before the request.
 	awaitObservations(ctx, s.leader)
 	desired, _ := s.desired(given)
 	if r.Spec != nil && !api.HolderIn(ctx).Role.Includes(access.Admin) {
+		// Checking a spec on the hosts can run code that it names, so only an admin's spec is checked there.
 		if text, err := json.Marshal(desired); err != nil || len(text) > maxUncheckedBytes {
 			return api.PlanResponse{}, api.Errorf(http.StatusForbidden,
 				"planning a spec of this size needs a token with the role %s", access.Admin)
@@ -73,6 +76,7 @@ func (s *SpecService) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResp
 		return s.planResponse(s.planner.planUnchecked(desired, r.Now), desired), nil
 	}
 	resp := s.planResponse(s.planner.plan(ctx, desired, r.Now), desired)
+	// Rehearse is set if the spec begins a major upgrade, which this client may first check on the nodes.
 	resp.Rehearse = api.HolderIn(ctx).Role.Includes(access.Admin) && needsRehearsal(s.store.Record(), desired, resp.Plan)
 	return resp, nil
 }
@@ -159,7 +163,10 @@ func storedSource(r api.ApplyRequest) string {
 	return string(hclspec.WithoutSensitiveDefaults([]byte(r.Source)))
 }
 
+// checkApply returns an error unless the request may apply the plan now. r.Base identifies the inputs of the plan that
+// the operator has reviewed, if any.
 func checkApply(rec *state.Record, plan planner.Plan, r api.ApplyRequest) error {
+	// A pause, for example, forbids changes.
 	if err := rec.Admit(state.ToChange); err != nil {
 		return conflict(err)
 	}

@@ -67,7 +67,8 @@ func (s *BackupService) backupsIn(ctx context.Context, name string) ([]api.Backu
 	return list, nil
 }
 
-// Backup implements api.BackupService.
+// Backup implements api.BackupService. It describes one backup, its objects, and the range of targets to which it can
+// be restored.
 func (s *BackupService) Backup(ctx context.Context, name, id string) (api.BackupDetail, error) {
 	var detail api.BackupDetail
 	repository, err := s.catalog.openSystemOf(ctx, name, id)
@@ -95,12 +96,15 @@ func (s *BackupService) Backup(ctx context.Context, name, id string) (api.Backup
 		})
 	}
 	if entry.Retention.Standalone {
+		// Retention no longer keeps the WAL after this backup, so it can be restored only to its end.
 		detail.Range = recoveryRange(entry, wal.RecoveryWindow{})
 	} else if entry.Damaged == "" {
 		rec := s.store.Record()
 		archive, archives := s.catalog.archiveOf(rec, repository.name)
 		window, err := wal.FindRecoveryWindow(ctx, repository.Repository, entry)
 		detail.Range = recoveryRange(entry, window)
+		// The range extends to the present if its WAL has no gap, leads to the cluster's current timeline, and the
+		// primary can archive the rest.
 		isUnbroken := err == nil && detail.Range.Gap == ""
 		leadsToPrimary := entry.SystemID == rec.SystemID && history.ReachableFrom(entry.Timeline, entry.StopLSN)
 		if isUnbroken && leadsToPrimary {
@@ -134,7 +138,9 @@ func (s *BackupService) ClaimRepository(
 }
 
 // claim makes this cluster the owner of a repository. A repository with another owner must contain this cluster's
-// system; claim then transfers it and ends the isolation. The response describes the previous owner.
+// system; claim then transfers it and ends the isolation. The response describes the previous owner. A system is the
+// data of one system identifier. A cluster that was created from a backup is isolated at first: it runs no
+// archive_command, holds no endpoint and sends no notifications.
 func (s *BackupService) claim(ctx context.Context, r api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
 	var resp api.ClaimRepositoryResponse
 	if r.EndIsolation {
@@ -149,6 +155,7 @@ func (s *BackupService) claim(ctx context.Context, r api.ClaimRepositoryRequest)
 	owner, err := repository.Owner(ctx)
 	switch {
 	case errors.Is(err, backup.ErrNotFound) && r.DryRun:
+		// In this case and the next, the repository has no owner yet.
 		return api.ClaimRepositoryResponse{Repository: repository.name}, nil
 	case errors.Is(err, backup.ErrNotFound):
 		return api.ClaimRepositoryResponse{Repository: repository.name}, repository.Claim(ctx, self)

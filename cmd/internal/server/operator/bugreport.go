@@ -24,6 +24,7 @@ func (s *LogService) BugReport(ctx context.Context) (api.BugReport, error) {
 		return api.BugReport{}, err
 	}
 	rec := s.store.Record()
+	// An empty name selects all members.
 	nodes, err := selectMembers(rec, "")
 	if err != nil {
 		return api.BugReport{}, err
@@ -87,6 +88,7 @@ func publishableSpec(rec *state.Record) (json.RawMessage, *spec.Redactor, error)
 		}
 		return spec.Masked(text)
 	}
+	// The results are discarded: mask adds the values of earlier revisions to the redactor.
 	for revision := range rec.RevisionsBackward() {
 		if _, err := mapStrings(revision.Spec, mask); err != nil {
 			return nil, nil, err

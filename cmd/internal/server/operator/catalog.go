@@ -14,6 +14,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A system is the data of one system identifier; a major upgrade begins a new one in the same repository. A branch is
+// the sequence of timelines that leads to a target. It is abandoned if the cluster has since left it, as after a
+// restore. A window is the range of archived WAL that follows a backup. The zero target is the end of the archived WAL,
+// and Immediate is the end of the backup itself.
+
 // catalog opens repositories, and finds the backups in them and the targets that those can reach. It changes nothing.
 type catalog struct {
 	store        statestore.Store
@@ -62,6 +67,7 @@ func (c *catalog) findBackup(ctx context.Context, repository namedRepository, id
 		return backup.Entry{}, err
 	}
 	history := repositories.HistoryOf(ctx, repository.Repository)
+	// id is empty or "latest".
 	if !repositories.IsBackupID(id) {
 		e, err := repositories.LatestBackup(entries, history)
 		if err != nil {
@@ -119,6 +125,8 @@ func (c *catalog) chooseBackup(
 	branch, err := repositories.BranchOf(ctx, repository.Repository, entries, rec, r.Target)
 	needsBranch := r.Target.IsMoment() || !repositories.IsBackupID(r.Backup)
 	if err != nil && len(entries) > 0 && needsBranch {
+		// The timelines cannot be read. That matters for a time or a restore point, and for finding the latest backup.
+		// Without any backup, ChooseBackup returns the better error.
 		return chosenBackup{}, err
 	}
 	entry, err := repositories.ChooseBackup(entries, r.Backup, target, branch.ClusterHistory)
@@ -133,6 +141,7 @@ func (c *catalog) chooseBackup(
 		warnings = append(warnings, warning)
 	}
 	if entry.Retention.Standalone {
+		// Retention no longer keeps the WAL after this backup, so it can be restored only to its end.
 		return chosenBackup{entry: entry, window: recoveryRange(entry, wal.RecoveryWindow{}), warnings: warnings}, nil
 	}
 	if err := branch.CheckBackup(entry, r.Target); err != nil {
@@ -141,6 +150,7 @@ func (c *catalog) chooseBackup(
 	archive, archives := c.archiveOf(rec, repository.name) // before listing the WAL; see archiveProblem
 	toEndOfWAL := target == (state.RecoveryTarget{})
 	if toEndOfWAL {
+		// A repository that only receives copies of the archive may lack the latest WAL.
 		primary := c.leader.Observed().Nodes[rec.Primary].Report
 		if warning := copyWarning(rec.Spec, primary.Archive, repository.name); warning != "" {
 			warnings = append(warnings, warning)
@@ -148,12 +158,14 @@ func (c *catalog) chooseBackup(
 	}
 	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, branch.Abandoned)
 	if err == nil && archives && toEndOfWAL {
+		// The primary uploads segments concurrently, so a gap may be about to close.
 		found, err = wal.AwaitUploads(ctx, repository.Repository, entry, found, r.AcceptGap)
 	}
 	if err != nil && !target.Immediate {
 		return reject("%s", err)
 	}
 	window := recoveryRange(entry, found)
+	// An LSN beyond the archive is reachable only if the primary has already written it.
 	if written := c.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
 		return reject("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
 	}
@@ -212,6 +224,7 @@ func (c *catalog) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 // remaining WAL. Everything up to that moment can then be restored, unless archiveProblem reports a problem.
 func (c *catalog) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
 	primary := c.leader.Observed().Nodes[rec.Primary]
+	// ToPlan is not admitted during a failover or a release, or while an operation has stopped the servers.
 	if !archivesTo(rec, repository) || !rec.Admits(state.ToPlan) || !primary.Running() {
 		return nil, false
 	}

@@ -17,6 +17,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// An extraction is a job that restores a backup to a temporary server on one node, and copies an object from there to
+// the primary or into a dump.
+
 // ExtractService starts extractions, and transfers their dumps.
 type ExtractService struct {
 	store   statestore.Store
@@ -56,7 +59,8 @@ func (s *ExtractService) start(ctx context.Context, r api.ExtractRequest) (api.E
 	return plan, err
 }
 
-// extractionOf returns an extraction with the source and destination names of a request.
+// extractionOf returns an extraction with the source and destination names of a request. The default database is the
+// spec's only one, or pg.Database if it declares none.
 func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, err error) {
 	database, declared := pg.Database, rec.Spec.Databases
 	if len(declared) > 0 {
@@ -87,6 +91,7 @@ func (s *ExtractService) planExtraction(
 		Backup: s.catalog.backupInfo(repository.name, chosen.entry, wal.ClusterHistory{}), Warnings: chosen.warnings,
 		DownloadWAL: pg.Bytes(chosen.archived.StoredUpTo(chosen.goal)),
 	}
+	// Without a target the operator expects current data. UntilNow is set if the WAL can be archived up to the present.
 	if r.Target == (state.RecoveryTarget{}) && !chosen.window.UntilNow {
 		plan.Warnings = append(plan.Warnings, staleWarning(chosen.window))
 	}
@@ -104,6 +109,8 @@ func (s *ExtractService) planExtraction(
 		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, Timeline: chosen.timeline,
 	}
 	if chosen.window.UntilNow && !r.Target.Immediate {
+		// This makes the job have the primary archive its latest WAL first. Immediate, the end of the backup, needs
+		// none.
 		e.Source.ArchivedUpTo = primary.Server.LSN
 	}
 	plan.Job = state.Job{

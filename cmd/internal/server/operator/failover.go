@@ -41,7 +41,9 @@ func (s *FailoverService) Preflight(
 }
 
 // prepare delays an immediate switchover while replication resumes after a restart. If that takes too long, the preview
-// rejects the switchover. It then checks all links, because the periodic checks may predate a change of a firewall.
+// rejects the switchover. It then checks all links, because the periodic checks may predate a change of a firewall. A
+// link is a connection that a node would need after the switchover. The result is nil for a failover or a scheduled
+// switchover.
 func (s *FailoverService) prepare(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) linkResults {
 	if kind != state.KindSwitchover || !r.At.IsZero() {
 		return nil
@@ -52,6 +54,8 @@ func (s *FailoverService) prepare(ctx context.Context, kind state.FailoverKind, 
 	return checkLinks(ctx, s.callCheckLinks, readiness.Checkable(s.store.Record(), s.leader.Observed()), checkAllTimeout)
 }
 
+// preview returns the expected outcome of a request, including any reasons to reject it. r.At is the time of a
+// scheduled switchover. links replace the reported results of link checks.
 func (s *FailoverService) preview(
 	rec *state.Record, links linkResults, kind state.FailoverKind, r api.FailoverRequest,
 ) (dryrun.Preview, error) {

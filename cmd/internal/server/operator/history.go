@@ -44,6 +44,8 @@ func (s *HistoryService) RevisionDiff(_ context.Context, from, to uint64) (api.R
 		if stored[i], found = rec.FindRevision(number); !found {
 			return api.RevisionDiff{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl history", number)
 		}
+		// stored is compared and shown is returned. The comparison needs the real values, marked so that it masks the
+		// sensitive ones. The response has only the metadata of each revision.
 		shown[i] = sensitive.Revision(stored[i], (*spec.Cluster).Redacted)
 		stored[i].Spec, stored[i].Inputs.Variables = sensitive.Mark(stored[i].Spec), shown[i].Inputs.Variables
 		shown[i].Spec, shown[i].Source, shown[i].Inputs = nil, "", state.Inputs{}

@@ -43,6 +43,8 @@ func (h *hostChecker) checkHosts(ctx context.Context, c *spec.Cluster) map[strin
 		call := func(ctx context.Context) (state.HostCheck, error) { return h.callCheckHost(ctx, node, c) }
 		check, err := awaitCheck(ctx, h.leader, n, rec.Members[node], call)
 		if errors.Is(err, errUnreachable) {
+			// An unchecked host does not prevent the change, whereas an unfinished check rejects it. Only the primary
+			// compares the SQL objects with the spec.
 			check.Unchecked = err.Error()
 			if node == rec.Primary {
 				check.ObjectsError = check.Unchecked
@@ -84,6 +86,7 @@ func awaitCheck[T any](
 		case ctx.Err() != nil:
 		// The error is only a result of the cancellation, so it does not replace failure.
 		case n.Host != m.Host || n.Ports.API != m.APIPort:
+			// The spec moves the node, which may already have left the address that was called.
 			return none, fmt.Errorf("%w at its present address: %w", errUnreachable, err)
 		case failure == nil:
 			failure = err

@@ -41,6 +41,7 @@ func afterPruning[Request, Response any](
 	for {
 		clock.Poll(ctx, 50*time.Millisecond, func() bool { return !waits() })
 		response, err := handle(ctx, r)
+		// A deletion may have begun between the wait and the request. In that case, wait again.
 		isBlocked := err != nil && api.CodeOf(err) == state.CodeOperationInProgress
 		if !isBlocked || ctx.Err() != nil || !waits() {
 			return response, err
@@ -71,6 +72,7 @@ func (s *JobService) newBackup(ctx context.Context, r api.CreateBackupRequest) (
 	if err != nil {
 		return state.Job{}, err
 	}
+	// From is a role or the name of a node. BackupName and Node are alternatives to Name and From.
 	if r.From != spec.FromStandby && r.From != spec.FromPrimary {
 		if err := checkNodeExists(rec, r.From); err != nil {
 			return state.Job{}, err
@@ -262,10 +264,13 @@ func checkJobCanStart(rec *state.Record) error {
 // writingJobs are the kinds of jobs that change a repository.
 var writingJobs = []state.JobKind{state.JobBackup, state.JobPrune, state.JobKeep}
 
+// beginJob commits the start of a job, and returns its operation. job.Node is empty if the job was meant for the
+// primary and there is none.
 func (s *JobService) beginJob(ctx context.Context, job state.Job) (api.OperationResponse, error) {
 	if err := checkJobCanStart(s.store.Record()); err != nil {
 		return api.OperationResponse{}, err
 	}
+	// A job that only reads can use a read-only repository.
 	if block, err := s.repositories.Find(job.Repository); err == nil && slices.Contains(writingJobs, job.Kind) {
 		if err := repositories.CheckWritable(block); err != nil {
 			return api.OperationResponse{}, badRequest(err)

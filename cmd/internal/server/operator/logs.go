@@ -43,6 +43,7 @@ func (s *LogService) AuditLog(ctx context.Context, r api.AuditRequest) (api.Audi
 	logs := peer.FanOut(nodes, func(node string) ([]api.AuditEntry, error) {
 		request := api.AuditRequest{Since: r.Since, Limit: r.Limit}
 		if after, known := r.After[node]; known {
+			// A client that follows the log passes the last response's Latest as After, and gets only later entries.
 			request.Since = after.Add(1)
 		}
 		return s.callReadAudit(ctx, node, request)

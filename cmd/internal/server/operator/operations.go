@@ -60,6 +60,7 @@ func (s *OperationService) Operation(_ context.Context, id uint64) (api.Operatio
 		return api.OperationResponse{}, err
 	}
 	end := cmp.Or(op.Finished, now)
+	// A job runs on one node, which reports its progress. Other operations consist of the steps of plans.
 	if op.Job != nil {
 		response := api.OperationResponse{Operation: op, Elapsed: end.Sub(op.Started), Progress: noSteps()}
 		if op.InProgress() {
@@ -69,6 +70,7 @@ func (s *OperationService) Operation(_ context.Context, id uint64) (api.Operatio
 	}
 	run := state.Run{Steps: stepsDuring(rec, op)}
 	progress := api.RunResponse{Run: run, StepElapsed: stepTimes(run, end)}
+	// An elective operation waits for a maintenance window, which its progress then shows.
 	if op.Elective() && rec.Run != nil {
 		run.Window = rec.Run.Window
 	}

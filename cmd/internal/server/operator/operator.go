@@ -61,7 +61,6 @@ func await(ctx context.Context, leader Observer, timeout time.Duration, done fun
 	clock.PollFor(ctx, timeout, 20*time.Millisecond, func() bool { return done(leader.Observed()) })
 }
 
-// conflict, badRequest and unavailable return err as an API error with status 409, 400 and 503.
 // conflict returns err with HTTP status 409, and with the code of the *state.Conflict that it wraps, if any.
 func conflict(err error) error {
 	if c, ok := errors.AsType[*state.Conflict](err); ok {
@@ -70,5 +69,6 @@ func conflict(err error) error {
 	return api.Errorf(http.StatusConflict, "%s", err)
 }
 
+// badRequest and unavailable return err as an API error with status 400 and 503.
 func badRequest(err error) error  { return api.Errorf(http.StatusBadRequest, "%s", err) }
 func unavailable(err error) error { return api.Errorf(http.StatusServiceUnavailable, "%s", err) }

@@ -40,6 +40,7 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 	current, plan := s.status.statusAndPlan(rec, obs, raft)
 	isPlanned := s.leader.Leads() && raft.HasQuorum
 	if isPlanned && rec.Spec == nil {
+		// No spec has been applied yet. Show what the first apply would do.
 		plan = planner.Diff(s.startSpec, rec, obs)
 	}
 	style := render.Style{Color: true, Zone: zone, Now: time.Now()}
@@ -108,9 +109,12 @@ func (s *PageService) previewSwitchover(ctx context.Context, to string) (api.Pre
 
 // previewResume shows the plan that takes effect when the pause ends.
 func (s *PageService) previewResume() (api.PreviewResponse, error) {
+	// The page cannot name a primary ("") or confirm that the old one is stopped (false). If a manual promotion
+	// requires that, it shows the reason, and no prompt.
 	if _, err := dryrun.Resume(s.store.Record(), s.leader.Observed(), "", false); err != nil {
 		return api.PreviewResponse{Text: render.Capital(err.Error())}, nil
 	}
+	// nil selects the current spec.
 	desired, _ := s.specs.desired(nil)
 	plan := planner.Diff(desired, s.store.Record(), s.leader.Observed())
 	return api.PreviewResponse{Text: render.Plan(plan, previewStyle), Prompt: "Resume the cluster?"}, nil

@@ -45,6 +45,8 @@ func (s *PauseService) Resume(ctx context.Context, r api.ResumeRequest) error {
 	if len(obs.Nodes) == 0 || !s.leader.ReadyToDecide() {
 		return errNewLeader
 	}
+	// If a standby was promoted manually and has its own commits, r.Primary must name the node to continue with. Naming
+	// the promoted one makes the command begin a failover.
 	cmd, err := dryrun.Resume(s.store.Record(), obs, r.Primary, r.OldPrimaryStopped)
 	if err != nil {
 		return api.Conflictf(state.CodeManuallyPromoted, "%s", err)

@@ -51,6 +51,7 @@ func (p *Planner) planUnchecked(desired *spec.Cluster, now bool) planner.Plan {
 const tryTimeout = 20 * time.Second
 
 // plan returns the plan for a spec, including the host checks and the state that a restart of the primary would lose.
+// If now is set, maintenance windows are ignored.
 func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) planner.Plan {
 	checks, cancel := context.WithTimeout(ctx, hostChecksTimeout+tryTimeout)
 	defer cancel()
@@ -71,6 +72,7 @@ func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bo
 	obs.HostChecks, obs.IgnoreWindows = checks, now
 	plan := planner.Diff(desired, rec, obs)
 	if plan.Rejected() || plan.Revision == rec.Revision {
+		// There are no new settings to test: the spec is rejected, or is the current one.
 		return plan
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, tryTimeout, fmt.Errorf("no result within %s", spec.Duration(tryTimeout)))
@@ -101,6 +103,7 @@ func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bo
 
 // checkSource rejects a plan if its spec changes the source to one that cannot be fetched before ctx is done.
 func (p *Planner) checkSource(ctx context.Context, plan *planner.Plan, desired *spec.Cluster) {
+	// current is the source block of the applied spec. The --git flags of ramd start do not count (nil).
 	current, next := gitsync.Rules(p.store.Record(), nil), desired.Source
 	if p.gitSource == nil || plan.Rejected() || next == nil {
 		return

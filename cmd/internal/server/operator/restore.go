@@ -24,6 +24,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// A restore first stages a copy of the backup beside each node's data directory. It may then be held at its target,
+// where an operator can inspect the data, move it to another target, or commit it. The commit replaces the data
+// directories. The zero target is the end of the archived WAL, and Immediate is the end of the backup itself. An empty
+// wal.ClusterHistory means that a backup is described without regard to the timelines.
+
 // RestoreService starts, moves and commits a point-in-time restore of the cluster.
 type RestoreService struct {
 	store        statestore.Store
@@ -49,7 +54,8 @@ type plannedWAL struct {
 // plannedWALLifetime is how long a plannedWAL is trusted.
 const plannedWALLifetime = 5 * time.Minute
 
-// verifyWAL calls chosen.verifyWAL with the result of a preceding dry run.
+// verifyWAL calls chosen.verifyWAL with the result of a preceding dry run. A dry run stores its own result for the next
+// request. Each result is used only once.
 func (s *RestoreService) verifyWAL(ctx context.Context, chosen *chosenBackup, from namedRepository, r api.RestoreRequest) error {
 	planned := s.planned.Swap(nil)
 	isRecent := planned != nil && time.Since(planned.at) < plannedWALLifetime
@@ -129,6 +135,7 @@ func (s *RestoreService) CommitRestore(ctx context.Context, r api.CommitRestoreR
 		return api.RestoreResponse{}, conflict(err)
 	}
 	source := held.Source
+	// r.Target is the target that the operator has inspected. Another operator may have moved the restore since.
 	if r.Target != (state.RecoveryTarget{}) && r.Target.String() != source.Target.String() {
 		return api.RestoreResponse{}, api.Errorf(http.StatusConflict,
 			"the target of %s is now %s, so nothing was changed: inspect it again", op.Title(), source.Target)
@@ -137,6 +144,7 @@ func (s *RestoreService) CommitRestore(ctx context.Context, r api.CommitRestoreR
 	if err != nil {
 		return resp, err
 	}
+	// The undo backup is chosen again, because backups may have been taken or deleted during the hold.
 	source.UndoBackup, resp.Warnings = s.undoOrWarn(ctx, rec)
 	change, err := restore.Commit(rec, source.UndoBackup, by)
 	if err != nil {
@@ -178,6 +186,7 @@ func (s *RestoreService) submit(
 		resp.DataLoss += ", including the writes that the cluster accepts while the restore is staged; " +
 			"--stop-writes stops them first"
 	}
+	// This assignment is never committed. It only describes the restore to the node that checks it.
 	a := s.store.Record().Assignments[r.Node]
 	a.Duty, a.Data.Source = state.Primary{}.Duty(), state.RestoreFrom(&r.Source)
 	if err := s.checkRestore(ctx, a); err != nil || dryRun {
@@ -185,6 +194,7 @@ func (s *RestoreService) submit(
 	}
 	rec, err := s.operations.operate(ctx, r.By, change)
 	if err == nil {
+		// A change that starts an operation has no ID yet.
 		resp.Operation = cmp.Or(change.Operation.ID, rec.LastOperation)
 	}
 	return resp, err
@@ -217,6 +227,8 @@ func (s *RestoreService) prepareSource(
 		Timeline: chosen.timeline, AcceptGap: r.AcceptGap, UndoBackup: undo, FullCopy: r.FullCopy,
 	}
 	rec = s.store.Record()
+	// The restore waits until the archive reaches ArchivedUpTo. Without a target, any nonzero value also means that the
+	// primary's latest writes are included, so the second case uses a position that is already archived.
 	if _, archives := s.catalog.archiveOf(rec, repository.name); archives && chosen.needsLatestWAL(r.Target) {
 		source.ArchivedUpTo = s.endOfWAL(ctx, rec.Primary, r.DryRun)
 	} else if r.Target == (state.RecoveryTarget{}) && chosen.needsLatestWAL(r.Target) && archivesTo(rec, repository.name) {
@@ -368,6 +380,7 @@ const walReadLimit = 15 * time.Second
 // if some of the WAL was not read.
 func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Repository, target state.RecoveryTarget) error {
 	if c.archived.Timeline == 0 {
+		// The target needs no archived WAL.
 		return nil
 	}
 	chain, err := c.chain.Repeat(ctx, repository, c.entry, c.archived, c.goal, walReadLimit)
@@ -419,6 +432,7 @@ func archiveProblem(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSi
 		return ""
 	}
 	continuesWindow := last.Timeline == window.Timeline && len(window.Gaps) == 0
+	// The primary has archived a segment beyond the end of the window, so that segment has been lost since.
 	if continuesWindow && last.StartLSN(segmentSize)+pg.LSN(segmentSize) > window.To {
 		return fmt.Sprintf("WAL segment %s was archived, but the repository no longer has a usable copy", a.Last)
 	}
@@ -500,7 +514,9 @@ func commitSteps(r restore.Request) []string {
 	steps := []string{fmt.Sprintf("recover the staged data to %s, on a new timeline", r.Source.Target)}
 	switch {
 	case r.StopWrites:
+		// The primary was stopped before the staging.
 	case r.Source.IncludesLatestWrites():
+		// The primary must stop first, so that recovery includes its last WAL.
 		steps = []string{stopStep, steps[0]}
 	default:
 		steps = append(steps, stopStep)

@@ -13,9 +13,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Retention implements api.BackupService.
+// Retention implements api.BackupService. It shows which backups the retention policies would keep, with the changes in
+// r.Keep, and deletes nothing. r.Schedule selects the backups of one backup block.
 func (s *BackupService) Retention(ctx context.Context, r api.RetentionRequest) ([]api.RetainedBackup, error) {
 	rec := s.store.Record()
+	// Reject an unknown block, and a cluster without a spec.
 	if _, err := backupBlock(rec, r.Schedule); err != nil {
 		return nil, err
 	}

@@ -20,6 +20,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// A run is one execution of a plan, kept for display. During a release, ram hands the servers over to another tool.
+
 // RunService starts runs and reports their progress.
 type RunService struct {
 	store        statestore.Store
@@ -72,7 +74,8 @@ func leftoversOf(rec *state.Record, run uint64) (leftovers []string) {
 	return leftovers
 }
 
-// failoversDuring describes the failovers that were completed during a run.
+// failoversDuring describes the failovers that were completed during a run. A failover begins with one or more
+// EventFailover, of which the first has the cause, and ends with an EventPrimary.
 func failoversDuring(rec *state.Record, run state.Run) (list []string) {
 	cause := ""
 	for _, e := range rec.Events {
@@ -101,6 +104,8 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 		Activities: map[string]state.Activity{}, Problems: map[string]state.Problem{}, Waits: waitsOf(rec, run, plan, obs),
 		Blocked: plan.Blocked,
 	}
+	// Each node shows one activity, and a later one replaces an earlier one: loading the cache for a switchover,
+	// copying a database that is moved in, staging a restore, and the agent's own action.
 	for name, v := range obs.Nodes {
 		if c := v.Report.Cache; c != nil && switchover.AwaitingCache(rec, name) != 0 {
 			resp.Activities[name] = state.Activity{Step: state.StepPrewarm, Done: c.Cached, Total: c.Hot}
@@ -156,6 +161,7 @@ func waitsOf(rec *state.Record, run state.Run, plan planner.Plan, obs state.Obse
 			waits[s.ID] = fmt.Sprintf("ramd on node %s to respond", s.Node)
 		}
 		if s.Finished.IsZero() && s.Kind != state.StepRestore && restore.SuspendsPlanning(rec) {
+			// Plans now have only the restore's own steps.
 			waits[s.ID] = "the restore of the cluster"
 		}
 	}
@@ -224,6 +230,7 @@ func (s *RunService) startNodeAction(
 		return s.restartDuringRelease(ctx, rec, action, r.By, nodes)
 	}
 	if r.Restore != nil {
+		// The standbys are rebuilt from a backup, which conflicts with a deletion of backups.
 		repository, err := s.repositories.Find(r.Restore.Repository)
 		if err != nil {
 			return api.RunStarted{}, badRequest(err)
@@ -302,6 +309,7 @@ func (s *RunService) authorizeReclone(ctx context.Context, nodes []string) error
 func (s *RunService) checkReclone(
 	ctx context.Context, rec *state.Record, node string, source *state.RestoreSource,
 ) error {
+	// A problem without any description of the data directory means that the agent could not examine it.
 	if r := s.leader.Observed().Nodes[node].Report; r.Problem != nil && r.Data == (pg.DataDirectory{}) {
 		return api.Conflictf(state.CodeDataDirUnusable,
 			"ramd on node %s cannot identify its data directory, so it does not replace it: %s", node, r.Problem.Text)
@@ -345,6 +353,7 @@ func nodesFor(rec *state.Record, action state.Trigger, names []string) ([]string
 			return nil, api.Conflictf(state.CodeSwitchoverRequired,
 				"node %s is the primary and cannot be reinitialized: switch over to another node first", name)
 		case action == state.TriggerReinit && rec.Upgraded() && name == rec.Upgrade.Fallback:
+			// The fallback keeps the old version, so that the major upgrade can be rolled back.
 			return nil, api.Errorf(http.StatusConflict, "node %s is kept on PostgreSQL %d and cannot be reinitialized: "+
 				"run ramctrl upgrade finalize first", name, rec.Upgrade.From.Version)
 		}

@@ -81,6 +81,7 @@ func (s sealer) open(c *spec.Cluster) (opened *spec.Cluster, err error) {
 // received decrypts and validates the spec of a request; nil is valid. Only an admin may send sealed values, because
 // the plan of a crafted spec could reveal something about them.
 func received(ctx context.Context, rec *state.Record, c *spec.Cluster) (*spec.Cluster, error) {
+	// open returns c itself if it has no sealed values.
 	opened, err := newSealer(rec).open(c)
 	switch {
 	case err != nil:

@@ -40,7 +40,9 @@ func (s *SecretService) RotateSecrets(ctx context.Context, r api.RotateSecretsRe
 		AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(),
 		Replication: peer.NewSecret(), CA: s.deriveCA(),
 	}
+	// This key is not rotated, because the passwords in the spec are encrypted for it.
 	next.PasswordKey = s.store.Record().Secrets.PasswordKey
+	// The admin token includes the ID of the members' CA, which is derived from the peer token.
 	ca, err := transport.CAIDOf(next.PeerToken)
 	if err != nil {
 		return api.RotationStarted{}, err

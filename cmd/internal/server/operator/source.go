@@ -108,6 +108,7 @@ func (s *SourceService) updateSource(
 ) error {
 	for {
 		rec := s.store.Record()
+		// Only the existence of a source matters here, so no plan is needed.
 		if sourceStatus(s.gitSource, rec, planner.Plan{}) == nil {
 			return errNoSource
 		}

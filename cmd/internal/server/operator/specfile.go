@@ -61,9 +61,12 @@ func (s *SpecFileService) withdraw(ctx context.Context, by string) error {
 	return s.store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, HoldSpec: &state.HoldSpec{}})
 }
 
+// applyOrHold applies a spec, or holds it if its plan has effects that need an operator's approval. positions has the
+// file and line of each block, for messages.
 func (s *SpecFileService) applyOrHold(
 	ctx context.Context, r api.ApplyRequest, positions map[string]string,
 ) (waitsFor string, err error) {
+	// A watched file is never exempt from maintenance windows (false).
 	plan := s.planner.plan(ctx, r.Spec, false)
 	plan.Locate(positions)
 	rec := s.store.Record()

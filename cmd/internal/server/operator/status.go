@@ -88,6 +88,7 @@ func (s *StatusService) collectReports(ctx context.Context) state.Observed {
 	own, members := s.lastReport(), s.store.Record().Members
 	obs := state.Observed{Nodes: map[string]state.NodeView{}}
 	for _, r := range s.callCurrentReport.OnEach(ctx, slices.Collect(maps.Keys(members)), struct{}{}) {
+		// Another incarnation is a ramd with another Raft directory, such as a machine that was replaced.
 		if r.Err == nil && r.Value.Incarnation == members[r.Node].Incarnation {
 			obs.Nodes[r.Node] = state.NodeView{Report: r.Value, Reported: true, Reachable: true}
 		}
@@ -96,7 +97,8 @@ func (s *StatusService) collectReports(ctx context.Context) state.Observed {
 	return obs
 }
 
-// Barrier implements api.StatusService.
+// Barrier implements api.StatusService. It has the nodes check their connections and observe their hosts again, and
+// reports for each node whether its observation is current.
 func (s *StatusService) Barrier(ctx context.Context) (api.BarrierResponse, error) {
 	checkLinks(ctx, s.callCheckLinks, readiness.Checkable(s.store.Record(), s.leader.Observed()), recheckTimeout)
 	obs := s.leader.Barrier(ctx)
@@ -150,6 +152,7 @@ func (s *StatusService) Drift(ctx context.Context) (api.DriftResponse, error) {
 	notCompared := status.UncomparedNodes(rec, obs)
 	switch primary := obs.Nodes[rec.Primary]; {
 	case !rec.Spec.HasObjects():
+		// The spec declares no SQL objects, so there is nothing to compare.
 	case !primary.Running():
 		notCompared = append(notCompared, "roles and databases: no primary is running")
 	default:

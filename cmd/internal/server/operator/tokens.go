@@ -69,6 +69,8 @@ func (s *TokenService) issueToken(
 ) (api.TokenResponse, error) {
 	secret := peer.NewSecret()
 	hash := access.HashOf(secret)
+	// Each token has its own CA, derived from the stored hash. The token includes its ID, with which the client
+	// authenticates ramd before it sends the secret.
 	ca, err := transport.CAIDOf(hash)
 	if err != nil {
 		return api.TokenResponse{}, err

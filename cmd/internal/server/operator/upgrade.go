@@ -38,7 +38,8 @@ func needsRehearsal(rec *state.Record, desired *spec.Cluster, plan planner.Plan)
 }
 
 // RehearseUpgrade implements api.UpgradeService. It reads the results from the nodes' reports, so a subsequent plan
-// uses the same results.
+// uses the same results. A rehearsal checks a major upgrade on each data node in the background. The first request
+// starts it, and the client polls with the returned ID.
 func (s *UpgradeService) RehearseUpgrade(
 	ctx context.Context, r api.RehearseRequest,
 ) (out api.RehearseResponse, err error) {
@@ -136,6 +137,7 @@ func (s *UpgradeService) changeUpgrade(
 	if err != nil {
 		return api.UpgradeResponse{}, conflict(err)
 	}
+	// The ID is zero if the change starts a new operation. r.Operation is the one that the operator has reviewed.
 	out := api.UpgradeResponse{Operation: change.Operation.ID}
 	if r.Operation != 0 && r.Operation != out.Operation {
 		return out, api.Errorf(http.StatusConflict, "operation %d is no longer the upgrade in progress", r.Operation)
@@ -150,7 +152,8 @@ func (s *UpgradeService) changeUpgrade(
 	return out, err
 }
 
-// UpgradeMinor implements api.UpgradeService.
+// UpgradeMinor implements api.UpgradeService. It starts the operation that restarts the servers whose binaries have
+// been replaced on disk. r.Now exempts it from maintenance windows.
 func (s *UpgradeService) UpgradeMinor(
 	ctx context.Context, r api.MinorUpgradeRequest,
 ) (out api.MinorUpgradeResponse, err error) {
@@ -164,6 +167,8 @@ func (s *UpgradeService) UpgradeMinor(
 	out.Plan = minorupgrade.PlanOf(rec, obs)
 	out.Window = state.AwaitWindow(rec.Windows(rec.Spec, r.Now), obs.Now, rec.ExpectedRestart())
 	if active := rec.ActiveOperation(minorupgrade.Name); active != nil && (r.DryRun || r.Now) {
+		// An upgrade is in progress. A dry run shows it, and r.Now ends its wait for a window. Start rejects other
+		// requests.
 		out.Operation = active.ID
 		if !r.DryRun {
 			_, err = s.operations.operate(ctx, r.By, state.StateChange{Operation: active.Expedite()})
@@ -171,6 +176,7 @@ func (s *UpgradeService) UpgradeMinor(
 		return out, err
 	}
 	if out.Plan.Primary != "" && !out.Plan.InPlace && len(out.Plan.Rejections) == 0 {
+		// The primary is outdated too, and will be replaced by a switchover. Reject the upgrade if that is impossible.
 		preview, err := s.failover.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{})
 		if err != nil {
 			return out, err

@@ -87,6 +87,7 @@ func (f Facts) DescribeNode() Node {
 		n.Tags = tagsOf(own)
 	}
 	if r.Server.State != pg.ServerRunning {
+		// A server that is not running shows no role, so the cluster state determines it.
 		if rec.Primary == f.Node && f.Node != "" {
 			n.Role = rolePrimary
 		}

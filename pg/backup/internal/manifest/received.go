@@ -22,7 +22,7 @@ type Received struct {
 	errors   []string
 }
 
-// Add records a received file.
+// Add records a received file. WAL segments are kept apart for CheckWAL, because the manifest does not list them.
 func (r *Received) Add(f File) {
 	if name, ok := segmentName(f.Path); ok {
 		if r.segments == nil {

@@ -46,6 +46,7 @@ func findAccount(p *objstore.Parameters) (account, error) {
 		protocol: cmp.Or(p.Choice("protocol", "http", "https"), environment.protocol),
 		cdn:      environment.cdn, emulator: environment.emulator,
 	}
+	// A parameter that is present overrides the environment even if it is false.
 	if p.Has("cdn") {
 		chosen.cdn = p.Flag("cdn")
 	}
@@ -88,6 +89,8 @@ func isSet(variable string) bool {
 	return err == nil && set
 }
 
+// address returns the URL of the service. The account is normally a subdomain. An emulator expects it in the path, and
+// the domain of a CDN already identifies it.
 func (p endpoint) address() (*url.URL, error) {
 	if p.account == "" {
 		return nil, errors.New("no storage account: set AZURE_STORAGE_ACCOUNT, or add it to the URL (?storage_account=name)")
@@ -137,6 +140,7 @@ func (a account) client(name string, o azcore.ClientOptions) (*container.Client,
 		}
 		return container.NewClientWithSharedKeyCredential(address, key, options)
 	case a.service.RawQuery != "":
+		// The address contains a shared access signature.
 		return container.NewClientWithNoCredential(address, options)
 	}
 	// The identity services have their own retry policies.

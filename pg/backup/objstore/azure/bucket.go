@@ -113,6 +113,7 @@ func (b *bucket) List(ctx context.Context, prefix, page string) ([]objstore.Obje
 		return nil, "", err
 	}
 	if out.Segment == nil {
+		// An empty response must not pass for an empty listing, which would end a recovery prematurely.
 		return nil, "", errors.New("the server returned an incomplete listing")
 	}
 	var objects []objstore.Object

@@ -57,6 +57,7 @@ func open(name string, query url.Values) (objstore.Bucket, error) {
 		backoff: gax.Backoff{Initial: time.Second, Max: 10 * time.Second},
 		http:    objstore.NewHTTPClient(objstore.NewTransport()),
 	}
+	// access_id=- is another way to request anonymous access. An emulator needs no credentials.
 	b.anonymous = p.Text("access_id") == "-" || b.anonymous || b.emulator != ""
 	p.Text("private_key_path") // accepted but ignored; it is only for signed URLs, which ram does not use
 	for _, key := range []string{"grpc", "zonal"} {
@@ -103,6 +104,7 @@ func (b *bucket) connect(ctx context.Context) (*storage.Service, error) {
 	if err != nil {
 		return nil, objstore.CredentialsError(err, 0)
 	}
+	// Like b.http, follow no redirects, because the token is meant for one host.
 	client.CheckRedirect = b.http.CheckRedirect
 	return storage.NewService(ctx, option.WithHTTPClient(client), option.WithEndpoint(b.endpoint(universe)))
 }
@@ -144,6 +146,7 @@ func (b *bucket) insert(s *storage.ObjectsService, key, checksum string, o objst
 	object := &storage.Object{Name: key, ContentType: "application/octet-stream", StorageClass: o.StorageClass, Crc32c: checksum}
 	call := s.Insert(b.name, object).Name(key).Fields("name")
 	if o.IfAbsent {
+		// Generation 0 matches only if the object does not exist.
 		call.IfGenerationMatch(0)
 	}
 	return call

@@ -44,6 +44,7 @@ type upload struct {
 // Begin implements objstore.Bucket.
 func (b *bucket) Begin(ctx context.Context, key string, o objstore.WriteOptions) (objstore.Upload, error) {
 	var call *storage.ObjectsInsertCall
+	// This only obtains the client and prepares the call; run sends it.
 	err := b.session.Do(ctx, func(s *storage.Service) error {
 		call = b.insert(s.Objects, key, "", o)
 		return nil
@@ -55,11 +56,13 @@ func (b *bucket) Begin(ctx context.Context, key string, o objstore.WriteOptions)
 		buffers: make(chan []byte), filled: make(chan int), eof: make(chan struct{}),
 		failures: make(chan error), done: make(chan struct{}),
 	}
+	// ctx applies only to Begin. The upload lasts until Finish or Cancel.
 	u.ctx, u.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	go u.run(b, call)
 	return u, nil
 }
 
+// run performs the whole upload, and stores its result in u.err.
 func (u *upload) run(b *bucket, call *storage.ObjectsInsertCall) {
 	defer close(u.done)
 	defer u.cancel()
@@ -86,6 +89,7 @@ func (u *upload) run(b *bucket, call *storage.ObjectsInsertCall) {
 	failure := b.session.Classify(err)
 	failure.Temporary = false // the upload cannot continue
 	if errors.Is(failure, objstore.ErrNotFound) {
+		// The object is being created, so the status cannot refer to it.
 		failure.Kind = objstore.ErrNoUpload
 	}
 	u.err = failure
@@ -103,7 +107,8 @@ func (u *upload) Read(p []byte) (int, error) {
 	}
 }
 
-// Send implements objstore.Upload. It returns when the client has copied the part.
+// Send implements objstore.Upload. It returns when the client has copied the part. After an error, u.copied lets a
+// retry with the same part continue where this call stopped.
 func (u *upload) Send(ctx context.Context, _ int, part []byte) error {
 	for u.copied < len(part) {
 		select {
@@ -128,6 +133,7 @@ func (u *upload) Send(ctx context.Context, _ int, part []byte) error {
 
 // Finish implements objstore.Upload.
 func (u *upload) Finish(ctx context.Context, number int, last []byte) error {
+	// A retry must not send the last part again.
 	if !u.complete {
 		if err := u.Send(ctx, number, last); err != nil {
 			return err

@@ -28,8 +28,10 @@ var (
 	expiredCodes   = []string{"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired", "InvalidAccessKeyId"}
 )
 
+// classify converts an SDK error to an objstore.Error.
 func classify(err error) *objstore.Error {
 	response, ok := errors.AsType[*smithyhttp.ResponseError](err)
+	// Without an error status, the failure was in the connection or in reading the response.
 	if !ok || response.HTTPStatusCode() < http.StatusMultipleChoices {
 		return objstore.RequestError(err)
 	}
@@ -38,6 +40,7 @@ func classify(err error) *objstore.Error {
 		code, message = failure.ErrorCode(), failure.ErrorMessage()
 	}
 	status := response.HTTPStatusCode()
+	// A request to the wrong region gets a redirect or status 400, with the right region in this header.
 	if region := response.Response.Header.Get("X-Amz-Bucket-Region"); region != "" && status < http.StatusUnauthorized {
 		message += "; the bucket is in region " + region
 	}

@@ -47,6 +47,7 @@ type options struct {
 
 func parseOptions(bucket string, query url.Values) (options, error) {
 	p := objstore.NewParameters(query)
+	// A bucket name with a dot needs path-style URLs, because it would not match the server's wildcard certificate.
 	o := options{
 		bucket: bucket, region: p.Text("region"), endpoint: p.Text("endpoint"), profile: p.Text("profile"), role: p.Text("role"),
 		pathStyle:  p.Flag("use_path_style", "s3ForcePathStyle", "hostname_immutable") || strings.Contains(bucket, "."),

@@ -72,6 +72,7 @@ func (u *upload) Send(ctx context.Context, number int, content []byte) error {
 
 // Finish implements objstore.Upload.
 func (u *upload) Finish(ctx context.Context, number int, last []byte) error {
+	// A retry must not send the part again, because the upload may have been completed meanwhile.
 	if _, sent := u.parts[number]; !sent {
 		if err := u.Send(ctx, number, last); err != nil {
 			return err

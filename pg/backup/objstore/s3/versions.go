@@ -20,7 +20,8 @@ import (
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
-// Versions implements objstore.Versioned.
+// Versions implements objstore.Versioned. A page token is a URL query with S3's two markers, the key and the version
+// ID.
 func (b *bucket) Versions(ctx context.Context, prefix, page string) ([]objstore.Version, string, error) {
 	marker, err := url.ParseQuery(page)
 	if err != nil {
