@@ -158,7 +158,7 @@ func (e *editor) body(written []*hclsyntax.Block, path string, have, want *hclsy
 const grantBlock = "grant"
 
 // grants edits the grant blocks within the source blocks parents. They have no labels, so they are matched by their
-// role and target, in order. A comment therefore stays with the grant that it describes.
+// role and target. A grant keeps its comments and expressions, also if it moves.
 func (e *editor) grants(parents []*hclsyntax.Block, path string, have, want []*hclsyntax.Block) error {
 	path += grantBlock + "."
 	same := func(a, b *hclsyntax.Block) bool { return e.text(a) == e.text(b) }
@@ -173,30 +173,70 @@ func (e *editor) grants(parents []*hclsyntax.Block, path string, have, want []*h
 	if len(parents) == 0 || len(written) != len(have) {
 		return cannotEdit(path, ErrGenerated)
 	}
-	for len(have) > 0 && len(want) > 0 {
-		correspondsToFirst := func(b *hclsyntax.Block) bool { return e.haveSameTarget(b, have[0]) }
+	matched := make([]bool, len(have))
+	inPlace := make([]bool, len(have))
+	last := -1           // the index of the last block that stays in place
+	var pending []string // the new and moved blocks that precede the next such block
+	for _, wanted := range want {
+		i := e.matchGrant(have, matched, wanted)
 		switch {
-		case correspondsToFirst(want[0]):
-			if err := e.body(written[:1], path, have[0].Body, want[0].Body); err != nil {
+		case i < 0:
+			pending = append(pending, e.text(wanted)+"\n")
+		case i < last:
+			text, err := e.editedCopy(written[i], path, have[i], wanted)
+			if err != nil {
 				return err
 			}
-			written, have, want = written[1:], have[1:], want[1:]
-		case slices.ContainsFunc(want, correspondsToFirst):
-			// The first block is needed later. If the wanted one has moved up, it is removed from its old place below.
-			e.insertBlock(written[0], want[0])
-			want = want[1:]
+			pending = append(pending, text)
 		default:
-			e.remove(written[0], true)
-			written, have = written[1:], have[1:]
+			if err := e.body(written[i:i+1], path, have[i].Body, wanted.Body); err != nil {
+				return err
+			}
+			for _, text := range pending {
+				e.insertBlock(written[i], text)
+			}
+			pending = nil
+			inPlace[i] = true
+			last = i
 		}
 	}
-	for _, b := range written {
-		e.remove(b, true)
+	for i, b := range written {
+		if !inPlace[i] {
+			e.remove(b, true)
+		}
 	}
-	for _, b := range want {
-		e.appendBlock(parents, b)
+	for _, text := range pending {
+		e.appendBlock(parents, grantBlock, text)
 	}
 	return nil
+}
+
+// matchGrant returns the index of the first grant in have that has the target of wanted and is not marked in matched,
+// and marks it. It returns -1 if there is none.
+func (e *editor) matchGrant(have []*hclsyntax.Block, matched []bool, wanted *hclsyntax.Block) int {
+	for i, b := range have {
+		if !matched[i] && e.haveSameTarget(b, wanted) {
+			matched[i] = true
+			return i
+		}
+	}
+	return -1
+}
+
+// editedCopy returns the lines of a source block and of the comment above it, with the changes from have to want.
+func (e *editor) editedCopy(written *hclsyntax.Block, path string, have, want *hclsyntax.Block) (string, error) {
+	separate := editor{files: e.files, edits: map[string][]edit{}, expanded: map[*hclsyntax.Block]bool{}}
+	if err := separate.body([]*hclsyntax.Block{written}, path, have.Body, want.Body); err != nil {
+		return "", err
+	}
+	at := written.Range()
+	text := e.files[at.Filename].Text
+	from := commentStart(text, lineStart(text, at.Start.Byte))
+	var edits []edit
+	for _, change := range separate.edits[at.Filename] {
+		edits = append(edits, edit{change.from - from, change.to - from, change.text})
+	}
+	return string(applyEdits(text[from:lineEnd(text, at.End.Byte)], edits)), nil
 }
 
 // haveSameTarget reports whether two encoded grants concern the same role and the same objects.
@@ -230,7 +270,7 @@ func (e *editor) block(parents []*hclsyntax.Block, path string, like, have, want
 		if hasReferences(want.Body) {
 			return cannotEdit(path, errSensitive)
 		}
-		e.appendBlock(parents, want)
+		e.appendBlock(parents, want.Type, e.text(want)+"\n")
 		return nil
 	case want == nil && len(written) == 0:
 		return cannotEdit(path, ErrGenerated)
@@ -329,11 +369,11 @@ func (e *editor) appendAttribute(b *hclsyntax.Block, line string) {
 	e.add(name, edit{at, at, line + "\n"})
 }
 
-// appendBlock adds a block after the last one of its type, or else at the end of the first parent.
-func (e *editor) appendBlock(parents []*hclsyntax.Block, b *hclsyntax.Block) {
-	text := "\n" + e.text(b) + "\n"
+// appendBlock adds the lines of a block after the last one of its kind, or else at the end of the first parent.
+func (e *editor) appendBlock(parents []*hclsyntax.Block, kind, lines string) {
+	text := "\n" + lines
 	for _, parent := range slices.Backward(parents) {
-		if siblings := blocksOfType(parent.Body.Blocks, b.Type); len(siblings) > 0 {
+		if siblings := blocksOfType(parent.Body.Blocks, kind); len(siblings) > 0 {
 			last := siblings[len(siblings)-1].Range()
 			at := lineEnd(e.files[last.Filename].Text, last.End.Byte)
 			e.add(last.Filename, edit{at, at, text})
@@ -344,12 +384,12 @@ func (e *editor) appendBlock(parents []*hclsyntax.Block, b *hclsyntax.Block) {
 	e.add(parents[0].Range().Filename, edit{at, at, text})
 }
 
-// insertBlock adds a block before the source block next, and before the comment above that.
-func (e *editor) insertBlock(next, b *hclsyntax.Block) {
+// insertBlock adds the lines of a block before the source block next, and before the comment above that.
+func (e *editor) insertBlock(next *hclsyntax.Block, lines string) {
 	at := next.Range()
 	text := e.files[at.Filename].Text
 	from := commentStart(text, lineStart(text, at.Start.Byte))
-	e.add(at.Filename, edit{from, from, e.text(b) + "\n\n"})
+	e.add(at.Filename, edit{from, from, lines + "\n"})
 }
 
 // remove deletes the lines of an attribute or block, the comment above them, and optionally one empty line before.

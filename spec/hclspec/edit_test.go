@@ -211,7 +211,7 @@ func TestEditMatchesGrantsWithoutLabels(t *testing.T) {
 		text.WriteString("  }\n}\n")
 		return hclspec.Source{Name: "x.hcl", Text: []byte(text.String())}
 	}
-	lists := []string{"", "a", "b", "ab", "ba", "aB", "ac", "bc", "abc", "aBc", "Abc", "cab", "cba", "ABC", "Bc"}
+	lists := []string{"", "a", "b", "ab", "ba", "aB", "ac", "bc", "abc", "aBc", "Abc", "cab", "cba", "bca", "CbA", "ABC", "Bc"}
 	for _, from := range lists {
 		for _, to := range lists {
 			want := parseSources(t, source(to))
@@ -223,9 +223,11 @@ func TestEditMatchesGrantsWithoutLabels(t *testing.T) {
 			if parseSources(t, edited...).Digest() != want.Digest() || from == to && text != string(source(from).Text) {
 				t.Errorf("%q to %q gives\n%s", from, to, text)
 			}
-			for _, match := range regexp.MustCompile(`# For (.)\.\s+grant {\s+role += "(.)"`).FindAllStringSubmatch(text, -1) {
-				if match[1] != match[2] {
-					t.Errorf("%q to %q moves a comment to another role:\n%s", from, to, text)
+			for _, role := range []string{"a", "b", "c"} {
+				stays := strings.Contains(strings.ToLower(from), role) && strings.Contains(strings.ToLower(to), role)
+				commented := regexp.MustCompile(`\n    # For ` + role + `\.\n    grant {\n      role += "` + role + `"`)
+				if commented.MatchString(text) != stays || strings.Contains(text, "# For "+role) != stays {
+					t.Errorf("%q to %q misplaces the comment of %s:\n%s", from, to, role, text)
 				}
 			}
 		}
