@@ -12,7 +12,6 @@ import (
 )
 
 // startRejections returns the reasons why PostgreSQL would not start with a new spec, as far as the nodes' reports show.
-// Slots that the spec no longer declares are dropped before a server is restarted.
 func startRejections(before, desired *spec.Cluster, obs state.Observed) []Blocker {
 	var rejected []Blocker
 	for _, n := range spec.NodesByID(desired.Nodes) {
@@ -22,11 +21,7 @@ func startRejections(before, desired *spec.Cluster, obs state.Observed) []Blocke
 		}
 		server := view.Report.Server
 		if before != nil {
-			willBeDropped := func(have pg.Slot) bool {
-				declares := func(s spec.Slot) bool { return s.Name == have.Name && s.Logical() }
-				return slices.ContainsFunc(before.Slots, declares) && !slices.ContainsFunc(desired.Slots, declares)
-			}
-			server.LogicalSlots = slices.DeleteFunc(slices.Clone(server.LogicalSlots), willBeDropped)
+			server = withDeclaredSlots(server, before, desired)
 		}
 		for _, reason := range pgconf.StartBlockers(pgconf.SettingsFor(desired, n), server, desired.Postgres.Version) {
 			rejected = append(rejected, Blocker{
@@ -36,6 +31,29 @@ func startRejections(before, desired *spec.Cluster, obs state.Observed) []Blocke
 		}
 	}
 	return rejected
+}
+
+// withDeclaredSlots returns a server with the slots that it has when it is restarted for the desired spec. By then, the
+// slots that the spec no longer declares have been dropped, and the primary has created the new ones.
+func withDeclaredSlots(server pg.Server, before, desired *spec.Cluster) pg.Server {
+	adjust := func(slots []pg.Slot, logical bool) []pg.Slot {
+		declares := func(c *spec.Cluster, name string) bool {
+			return slices.ContainsFunc(c.Slots, func(s spec.Slot) bool { return s.Name == name && s.Logical() == logical })
+		}
+		slots = slices.DeleteFunc(slices.Clone(slots), func(have pg.Slot) bool {
+			return declares(before, have.Name) && !declares(desired, have.Name)
+		})
+		for _, s := range desired.Slots {
+			exists := slices.ContainsFunc(slots, func(have pg.Slot) bool { return have.Name == s.Name })
+			if s.Logical() == logical && !exists && !server.Recovery {
+				slots = append(slots, pg.Slot{Name: s.Name})
+			}
+		}
+		return slots
+	}
+	server.Slots = adjust(server.Slots, false)
+	server.LogicalSlots = adjust(server.LogicalSlots, true)
+	return server
 }
 
 // StartDryRuns returns, by node, the assignments whose settings should be tested in a dry run before a new spec is

@@ -24,9 +24,19 @@ func TestRejectionsPrecedeOtherBlockers(t *testing.T) {
 	}
 }
 
-func TestDeclaredLogicalSlotsCountTowardTheLimit(t *testing.T) {
+func TestDeclaredSlotsCountTowardTheLimit(t *testing.T) {
 	declared := spec.Slot{Name: "feed", Plugin: "pgoutput", Database: "postgres"}
-	for keepsDeclared, want := range map[bool]bool{true: true, false: false} {
+	for _, rule := range []struct {
+		name  string
+		slots []spec.Slot
+		spare int // the limit, less the slots that exist
+		want  bool
+	}{
+		{"the slot stays", []spec.Slot{declared}, -1, true},
+		{"the slot is dropped", nil, -1, false},
+		{"a new slot does not fit", []spec.Slot{declared, {Name: "more"}}, 0, true},
+		{"a new slot fits", []spec.Slot{declared, {Name: "more"}}, 1, false},
+	} {
 		w := withSlots(t, 15, declared)
 		obs := observedWithSlots(t, w)
 		primary := obs.Nodes["a"]
@@ -38,13 +48,11 @@ func TestDeclaredLogicalSlotsCountTowardTheLimit(t *testing.T) {
 		obs.Nodes["a"] = primary
 
 		desired := *w.Record.Spec
-		oneTooFew := len(server.Slots) + len(server.LogicalSlots) - 1
-		desired.Postgres.Parameters = map[string]string{"max_replication_slots": strconv.Itoa(oneTooFew), "wal_level": "logical"}
-		if !keepsDeclared {
-			desired.Slots = nil
-		}
-		if plan := planner.Diff(&desired, w.Record, obs); plan.Rejected() != want {
-			t.Errorf("the slot stays declared: %t; got %+v, want a rejection: %t", keepsDeclared, plan.Blocked, want)
+		limit := len(server.Slots) + len(server.LogicalSlots) + rule.spare
+		desired.Postgres.Parameters = map[string]string{"max_replication_slots": strconv.Itoa(limit), "wal_level": "logical"}
+		desired.Slots = rule.slots
+		if plan := planner.Diff(&desired, w.Record, obs); plan.Rejected() != rule.want {
+			t.Errorf("%s: got %+v, want a rejection: %t", rule.name, plan.Blocked, rule.want)
 		}
 	}
 }
