@@ -18,7 +18,8 @@ func Plan(p planner.Plan, style Style) string {
 	r := planText{out: &out, style: style, plan: p}
 	if p.Empty() && len(p.Blocked) == 0 && len(p.Warnings) == 0 {
 		r.defects()
-		r.printf("No changes: cluster %s matches the spec (revision %d).\n", p.Cluster, p.Revision)
+		// p.Revision is higher if the spec differs only in order, but such a spec is not applied.
+		r.printf("No changes: cluster %s matches the spec (revision %d).\n", p.Cluster, p.Base.Revision)
 		return out.String()
 	}
 	if !p.Empty() {

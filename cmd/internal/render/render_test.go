@@ -336,3 +336,11 @@ func TestPlanShowsDurationsAsInASpec(t *testing.T) {
 		}
 	}
 }
+
+// A spec that only reorders its grants has another digest, but no changes.
+func TestAPlanWithoutChangesNamesTheCurrentRevision(t *testing.T) {
+	got := Plan(planner.Plan{Cluster: "demo", Base: planner.Base{Revision: 12}, Revision: 13}, Style{})
+	if want := "No changes: cluster demo matches the spec (revision 12).\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
