@@ -28,7 +28,7 @@ func (i *installation) completeFirstSegment(ctx context.Context) error {
 		return err
 	}
 	defer wal.Close()
-	// wal.Timeline is the newest timeline that has a segment, and h.Begin is its switchpoint. Recovery does not read
+	// The history is that of the newest timeline with a segment, and h.Begin is its switchpoint. Recovery does not read
 	// the WAL before the redo position, so an earlier switchpoint needs no repair.
 	h, _, err := history.Read(i.dir.User, i.cfg.DataDir, wal.Timeline())
 	if err != nil || h.Begin() <= control.CheckpointRedo {
