@@ -92,7 +92,7 @@ func (s *Store) AddVoter(ctx context.Context, member Member) error {
 	return s.addMember(ctx, member)
 }
 
-// AddNonvoter is like AddVoter, but adds a nonvoter. An existing voter is demoted.
+// AddNonvoter is like AddVoter, but adds a nonvoter. A member that already votes keeps its vote; only Demote removes it.
 func (s *Store) AddNonvoter(ctx context.Context, member Member) error {
 	member.Voter = false
 	return s.addMember(ctx, member)
@@ -114,6 +114,10 @@ func (s *Store) addMember(ctx context.Context, member Member) error {
 		if other.Address == member.Address && other.ID() != member.ID() {
 			return fmt.Errorf("node %s cannot be a raft member at %s, since node %s has this address; give it its own host or ports.raft",
 				member.Name, member.Address, other.Name)
+		}
+		// An initial voter cannot tell that it is a member until it has received the log, so it may request to be added.
+		if other.ID() == member.ID() && other.Voter {
+			member.Voter = true
 		}
 	}
 	return s.ensureMember(ctx, member)

@@ -55,7 +55,7 @@ func TestMembershipCallsCanBeRepeated(t *testing.T) {
 			{"promote it", func(l *node) error { return l.Promote(ctx, "b") }, []string{"a", "b"}},
 			{"demote it", func(l *node) error { return l.Demote(ctx, "b") }, []string{"a", "b-"}},
 			{"add it as a voter", func(l *node) error { return l.AddVoter(ctx, b.Self()) }, []string{"a", "b"}},
-			{"add it as a nonvoter", func(l *node) error { return l.AddNonvoter(ctx, b.Self()) }, []string{"a", "b-"}},
+			{"add the voter as a nonvoter", func(l *node) error { return l.AddNonvoter(ctx, b.Self()) }, []string{"a", "b"}},
 			{"remove it", func(l *node) error { return l.RemoveMember(ctx, "b") }, []string{"a"}},
 		}
 		for _, step := range steps {

@@ -352,13 +352,24 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (resp peer.J
 	if err := j.raft.AddNonvoter(ctx, m); err != nil {
 		return resp, err
 	}
-	now := time.Now().UTC()
-	// The command checks the format again, because the cluster's may have risen since rec was read.
-	add := state.AddMember{Member: MemberOf(n, r.Incarnation, now), Format: info.RecordFormat}
-	if err := j.store.Propose(ctx, state.Command{At: now, By: j.start.Node.Name, AddMember: &add}); err != nil {
+	if err := j.recordMember(ctx, n, info); err != nil {
 		return resp, err
 	}
 	return peer.SealIdentity(j.identity.Get(), info.JoinKey)
+}
+
+// recordMember adds a node to the members of the cluster state, unless it is listed there. A node repeats its join
+// request until it has received the Raft log, and an initial voter may send one for the same reason.
+func (j *joiner) recordMember(ctx context.Context, n spec.Node, info peer.NodeInfo) error {
+	now := time.Now().UTC()
+	member := MemberOf(n, info.Incarnation, now)
+	listed := j.store.Record().Members[n.Name]
+	if listed.Incarnation == member.Incarnation && listed.Address() == member.Address() {
+		return nil
+	}
+	// The command checks the format again, because the cluster's may have risen since the caller checked it.
+	add := state.AddMember{Member: member, Format: info.RecordFormat}
+	return j.store.Propose(ctx, state.Command{At: now, By: j.start.Node.Name, AddMember: &add})
 }
 
 // MemberOf returns a node of the spec as a member of the cluster.

@@ -3,11 +3,13 @@ package daemon
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -142,6 +144,40 @@ func TestOnlyTheJoiningNodeReceivesThePeerToken(t *testing.T) {
 	}
 	if _, ok := a.store.Record().Members["b"]; !ok {
 		t.Error("b is not a member")
+	}
+}
+
+// fixedResponse responds to every request with a value in the API's envelope.
+type fixedResponse struct{ value any }
+
+func (f fixedResponse) RoundTrip(*http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	err := json.NewEncoder(w).Encode(map[string]any{"success": true, "data": f.value})
+	return w.Result(), err
+}
+
+// An initial voter requests to join if it learns of the new cluster before it has received the Raft log.
+func TestVoterThatRequestsToJoinKeepsItsVote(t *testing.T) {
+	a, b := formWithTwo(t)
+	info := b.joiner.nodeInfo()
+	info.HasState = false
+	a.joiner.client.HTTP = &http.Client{Transport: fixedResponse{info}}
+	pgtest.WaitFor(t, "b to become a voter", func() bool { return a.raft.Promote(t.Context(), "b") == nil })
+	joinedAt := a.store.Record().Members["b"].JoinedAt
+
+	request := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: info.Incarnation, Nonce: b.joiner.nonce}
+	pgtest.WaitFor(t, "a to accept the request", func() bool {
+		if b.raft.IsLeader() { // as on a busy machine
+			_ = b.raft.TransferLeadership(t.Context(), "a")
+		}
+		_, err := a.joiner.addMember(t.Context(), request)
+		return err == nil
+	})
+	if voters := a.voter.Names(); !slices.Equal(voters, []string{"a", "b"}) {
+		t.Errorf("the voters are %q, want a and b", voters)
+	}
+	if now := a.store.Record().Members["b"].JoinedAt; !now.Equal(joinedAt) {
+		t.Errorf("b has joined again at %s", now)
 	}
 }
 
