@@ -513,7 +513,7 @@ func (o Observed) ReceiverHangs(rec *Record, standby string) bool {
 	sender := rec.SenderOf(standby)
 	view := o.Nodes[standby]
 	upstream := o.Nodes[sender]
-	if a := rec.Assignments[standby]; a.KeepsOriginalUpstream() || a.Release() != nil {
+	if rec.Assignments[standby].Release() != nil {
 		return false // it may replicate under another application name
 	}
 	if view.Report.Spool != nil {

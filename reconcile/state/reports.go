@@ -35,6 +35,8 @@ type nodeReports struct {
 	runningSince, writableSince time.Time
 	// streamingSince is likewise the first of the reports in which the same postmaster has a streaming WAL receiver.
 	streamingSince time.Time
+	// otherSlotAt is the last report in which the server streamed from another host without ram's slot; zero if none.
+	otherSlotAt time.Time
 	// catchUpLSN is NodeView.CatchUpLSN, from a report of the node catchUpWith.
 	catchUpLSN  pg.LSN
 	catchUpWith string
@@ -95,6 +97,9 @@ func (n *nodeReports) add(r Report, at time.Time) {
 	if restarted || !before.Receiver.Streaming() {
 		n.streamingSince = at
 	}
+	if r.Server.Receiver.Streaming() && r.Server.Receiver.Slot != pg.SlotName(r.Node) && r.Spool == nil {
+		n.otherSlotAt = at
+	}
 	if restarted || r.Serial != n.latest.Serial || !r.Server.Receiver.Streaming() {
 		n.catchUpWith = ""
 		n.catchUpLSN = 0
@@ -127,7 +132,7 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 		}
 		// The time before the primary ran, or accepted writes, does not count against a standby.
 		if primaryRuns {
-			view.NotSentWALFor = min(now.Sub(primary.runningSince), now.Sub(rs.lastSent[pg.ApplicationName(name)]))
+			view.NotSentWALFor = min(now.Sub(primary.runningSince), now.Sub(rs.lastSentTo(rec, m)))
 		}
 		if primaryWritable {
 			confirmedAt := rs.confirmed[pg.ApplicationName(name)].at
@@ -152,6 +157,18 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 		rs.addCommitLags(rec, primary, views)
 	}
 	return views
+}
+
+// lastSentTo returns when a report last showed that a server sends WAL to a member; zero if none has.
+func (rs *Reports) lastSentTo(rec *Record, m Member) time.Time {
+	sentAt := rs.lastSent[pg.ApplicationName(m.Name)]
+	// An adopted standby keeps its original application_name until it reconnects, which it does with ram's slot. The
+	// senders do not identify it before that, so its own reports count instead.
+	wasAdopted := rec.Assignments[m.Name].Adoption() != nil
+	if n := rs.of(m); wasAdopted && n != nil && n.otherSlotAt.After(sentAt) {
+		return n.otherSlotAt
+	}
+	return sentAt
 }
 
 // of returns the reports of a member, or nil if its current incarnation has sent none.

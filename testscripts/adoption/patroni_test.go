@@ -130,10 +130,7 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 			}
 		}
 		writer.Start(t, "SELECT")
-		c.Until("Patroni switches over", func() bool { // Patroni rejects this while it changes the synchronous standby
-			return strings.Contains(patroni.Ctl(primary, "switchover", "--force", "--leader", primary, cluster.Name),
-				"Successfully switched over")
-		})
+		patroni.SwitchOver(primary)
 		c.Until("the old primary replicates", func() bool { return patroni.Healthy(primary, "/replica") })
 		writer.End()
 		writer.CheckReleasedLedger(t, c, three.Nodes...)

@@ -252,9 +252,30 @@ func (p *Patroni) WatchHealth(paths map[string]string) (end func() map[string]*H
 // Ctl runs patronictl and returns its output.
 func (p *Patroni) Ctl(node string, args ...string) string {
 	p.c.t.Helper()
+	return p.c.output(p.command(node, args...))
+}
+
+// command returns a command that runs patronictl with a node's configuration.
+func (p *Patroni) command(node string, args ...string) *exec.Cmd {
 	cmd := exec.Command("patronictl", append([]string{"-c", p.File(node)}, args...)...)
 	cmd.Env = append(Environment(), "LC_ALL=C.UTF-8", "HOME="+p.dir)
-	return p.c.output(cmd)
+	return cmd
+}
+
+// SwitchOver requests a switchover until another member is the primary. Patroni rejects the request while it changes the
+// synchronous standby. Its response does not show the result, because it stops waiting for it after 20 s.
+func (p *Patroni) SwitchOver(from string) {
+	p.c.t.Helper()
+	p.c.Until("Patroni has switched over", func() bool {
+		out, err := p.command(from, "switchover", "--force", "--leader", from, Name).CombinedOutput()
+		p.c.t.Logf("patronictl switchover: %v\n%s", err, out)
+		for node := range p.processes {
+			if node != from && p.Healthy(node, "/primary") {
+				return true
+			}
+		}
+		return false
+	})
 }
 
 // Pause pauses Patroni and waits until every member is paused, because "patronictl pause --wait" gives up after 3 s.

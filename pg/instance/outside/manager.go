@@ -69,8 +69,8 @@ func isSameDir(as sysuser.User, a, b string) bool {
 func (m Manager) String() string { return fmt.Sprintf("%s (process %d)", m.Name, m.PID) }
 
 // blocker returns the reason why the manager blocks an adoption, or an empty string. A paused manager allows ramd to
-// restart the server. While paused, Patroni still serves load balancer health checks and leaves synchronous replication
-// unchanged.
+// restart the server. While paused, Patroni still serves load balancer health checks and chooses the synchronous
+// standby.
 func (m Manager) blocker() string {
 	if m.Paused {
 		return ""
