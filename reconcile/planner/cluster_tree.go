@@ -59,8 +59,9 @@ func (d *cluster) mustConfirm(n spec.Node) bool {
 	commitsWait := d.rec.Sync.Target().K > 0
 	hasData := d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
 	mayBeDegraded := replication.OnStandbyLoss == spec.OnStandbyLossDegrade && hasData
+	cutOffMeansLost := commitsWait || mayBeDegraded
 	lost := func(name string) bool {
-		return d.rec.ReplicationSuspended(name) || (commitsWait || mayBeDegraded) && d.isCutOff(name)
+		return d.rec.ReplicationSuspended(name) || (cutOffMeansLost && d.isCutOff(name))
 	}
 	return len(slices.DeleteFunc(preferred, lost)) < replication.SyncStandbys
 }

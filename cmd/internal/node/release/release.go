@@ -107,7 +107,7 @@ func (rl *Releaser) Release(ctx context.Context, inst *instance.Instance, a stat
 	if err != nil {
 		return err
 	}
-	// The first attempt and each retry after a rollback begin with a running server, and prepare the release anew.
+	// The first attempt and each retry after a rollback begin with a running server, and prepare the release again.
 	if !known || r.Failed != "" {
 		if r, err = rl.prepareRelease(ctx, inst, a); err != nil {
 			return fmt.Errorf("PostgreSQL was not stopped: %w", err)
