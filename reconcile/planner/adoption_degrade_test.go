@@ -3,6 +3,7 @@ package planner_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -20,6 +21,12 @@ func TestDegradingPrimaryStaysSynchronousWhileItHasStandbys(t *testing.T) {
 		c.obs.Nodes["a"] = a
 		var waits []string
 		for range 20 {
+			for _, name := range []string{"b", "c"} { // they have long been streaming under other application names
+				if v := c.obs.Nodes[name]; c.rec.Assignments[name].KeepsOriginalUpstream() {
+					v.NotSentWALFor, v.StreamingFor = time.Minute, time.Minute
+					c.obs.Nodes[name] = v
+				}
+			}
 			c.runLeader()
 			if now := c.rec.Assignments["a"]; now.Role() == state.RolePrimary {
 				waits = append(waits, now.Settings["synchronous_standby_names"])

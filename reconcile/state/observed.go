@@ -351,7 +351,7 @@ type NodeView struct {
 	SinceReport time.Duration `json:"since_report_ns"`
 	// NotSentWALFor is how long the primary has run while no server sent WAL to the node. It distinguishes a lost
 	// standby from one that has yet to reconnect, for example after a restart of the primary. It is zero while the
-	// primary does not run.
+	// primary does not run. While an adopted standby has its original application_name, its own reports are used.
 	NotSentWALFor time.Duration `json:"not_sent_wal_for_ns,omitempty"`
 	// UnconfirmedFor is how long, as of the primary's last report, the node has been disconnected from it or has flushed
 	// none of the WAL sent to it. It is zero while the primary accepts no writes.
@@ -513,7 +513,7 @@ func (o Observed) ReceiverHangs(rec *Record, standby string) bool {
 	sender := rec.SenderOf(standby)
 	view := o.Nodes[standby]
 	upstream := o.Nodes[sender]
-	if rec.Assignments[standby].Release() != nil {
+	if a := rec.Assignments[standby]; a.KeepsOriginalUpstream() || a.Release() != nil {
 		return false // it may replicate under another application name
 	}
 	if view.Report.Spool != nil {
