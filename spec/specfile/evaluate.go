@@ -35,8 +35,7 @@ func Evaluate(ctx context.Context, sources []hclspec.Source, opts hclspec.Option
 	computed := make(chan hclspec.Result, 1)
 	before := heapBytes()
 	go func() { computed <- hclspec.Evaluate(sources, opts) }()
-	deadline := time.NewTimer(maxDuration)
-	defer deadline.Stop()
+	watch := stopwatch{last: time.Now()}
 	sample := time.NewTicker(sampleInterval)
 	defer sample.Stop()
 	for {
@@ -45,14 +44,31 @@ func Evaluate(ctx context.Context, sources []hclspec.Source, opts hclspec.Option
 			return r, nil
 		case <-ctx.Done():
 			return hclspec.Result{}, ctx.Err()
-		case <-deadline.C:
-			return hclspec.Result{}, errTooSlow
 		case <-sample.C:
+			if watch.advance(time.Now()) > maxDuration {
+				return hclspec.Result{}, errTooSlow
+			}
 			if heapBytes() > before+maxMemory {
 				return hclspec.Result{}, errTooBig
 			}
 		}
 	}
+}
+
+// stopwatch measures the time in which this process runs, so that a stalled host does not make a spec too expensive.
+type stopwatch struct {
+	last    time.Time // of the previous reading
+	elapsed time.Duration
+}
+
+// longestStep is the most that one interval between two readings counts. In a longer one, the process did not run.
+const longestStep = 100 * time.Millisecond
+
+// advance takes a reading, and returns the running time so far. It must be called every sampleInterval.
+func (s *stopwatch) advance(now time.Time) time.Duration {
+	s.elapsed += min(now.Sub(s.last), longestStep)
+	s.last = now
+	return s.elapsed
 }
 
 // heapBytes returns the size of all heap objects, including garbage that is not yet collected.
