@@ -72,6 +72,8 @@ type roundState struct {
 	step   plannedStep
 	// disturbed is set once a fault was injected, or a command was interrupted. Later commands may then fail.
 	disturbed bool
+	// locksOut is set once a step has begun that makes PostgreSQL reject some clients.
+	locksOut bool
 	// alarming is set once a step has begun that may cause a warning.
 	alarming bool
 	// lackedCopies is set if a step began while a node was not known to have a copy of the consumer's slot.

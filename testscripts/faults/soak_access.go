@@ -116,14 +116,18 @@ func (s *soak) addAccessRules(spec *cluster.Spec) {
 // certain.
 func (s *soak) changeAccess(_ string, pick uint64) {
 	s.settle()
+	s.round.locksOut = true
 	visitors := s.visitors()
 	for _, v := range visitors {
 		s.query(fmt.Sprintf("DROP ROLE IF EXISTS %[1]s; CREATE ROLE %[1]s LOGIN PASSWORD 'secret'", v.role))
 	}
 	random := rand.New(rand.NewPCG(pick, 0x616363))
-	for range 2 {
+	admitAll := func() {
 		s.access = openAccess(visitors)
 		s.applyWithApproval()
+	}
+	admitAll()
+	for range 2 {
 		admitted := visitors
 		for range 3 {
 			if len(admitted) > 0 {
@@ -131,6 +135,9 @@ func (s *soak) changeAccess(_ string, pick uint64) {
 				admitted = s.checkLockouts(admitted)
 			}
 		}
+		// This also ends the logins that a pooler retries for visitors that have left; see "Poolers and the endpoint" in
+		// examples/guides/known-issues.md.
+		admitAll()
 	}
 	s.access = nil
 	s.applyWithApproval()

@@ -3,6 +3,7 @@ package faults
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -31,6 +32,7 @@ func (s *soak) endQuiet() error {
 		case e.Topic == "disk_space": // the repository shares the machine's disk
 		case e.Topic == "slot_lost" && s.mayLoseSlot():
 		case e.Topic == "destination_failing" && len(s.round.awaited) > 0:
+		case s.round.locksOut && strings.HasSuffix(e.Subject, "rejects their logins"):
 		case e.Kind == state.EventJob && s.round.disturbed: // a later step has overtaken an interrupted command
 		case isNotified(e), e.Kind == state.EventNode, e.Kind == state.EventEndpoint:
 			problems = append(problems, fmt.Sprintf("%s %s: %s", timeOfDay(e.At), e.Message, e.Reason))

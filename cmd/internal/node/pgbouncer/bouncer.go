@@ -27,6 +27,8 @@ type bouncer struct {
 	logs io.Writer // for PgBouncer's own messages
 	// started receives a value when PgBouncer has been started. It has a buffer of one.
 	started chan struct{}
+	// rejections are taken from PgBouncer's log.
+	rejections rejections
 
 	mu      sync.Mutex // guards the following fields
 	child   *exec.Cmd  // nil while PgBouncer does not run
@@ -163,7 +165,9 @@ func (b *bouncer) handleLogLine(line string) (lacksPort bool) {
 	if b.problem == state.PoolerStarting { // the line is from the process that restart has killed
 		return false
 	}
-	switch level, message := fields[4], fields[5]; {
+	level, message := fields[4], fields[5]
+	b.rejections.record(message)
+	switch {
 	case level == "FATAL", level == "ERROR":
 		b.problem = message
 	case strings.HasPrefix(message, "cannot listen on "):

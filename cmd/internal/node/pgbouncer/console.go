@@ -1,6 +1,7 @@
 package pgbouncer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,7 +94,7 @@ func ignoreServerError(err error) error {
 }
 
 // sum adds up the rows of SHOW POOLS, excluding the row for PgBouncer's console.
-func sum(pools []map[string]string) (all Load) {
+func sum(pools []map[string]string, rejected *rejections) (all Load) {
 	for _, pool := range pools {
 		if pool["database"] == pooling.ConsoleDatabase {
 			continue
@@ -105,7 +106,13 @@ func sum(pools []map[string]string) (all Load) {
 		all.Clients += number("cl_active") + number("cl_waiting")
 		all.Waiting += number("cl_waiting")
 		wait := time.Duration(number("maxwait"))*time.Second + time.Duration(number("maxwait_us"))*time.Microsecond
-		all.LongestWait = max(all.LongestWait, wait)
+		rejection := rejected.within(wait, login{database: pool["database"], user: pool["user"]})
+		// If a connection is in use, the clients get it in turn, so the pool is at least also too small.
+		if rejection != "" && number("sv_active") == 0 {
+			all.Rejection = cmp.Or(all.Rejection, rejection)
+		} else {
+			all.LongestWait = max(all.LongestWait, wait)
+		}
 		all.loggingIn += number("sv_login")
 		for column := range pool {
 			if strings.HasPrefix(column, "sv_") { // each connection is in one state; later versions add states

@@ -202,7 +202,7 @@ func (p *process) status(ctx context.Context) Status {
 	}
 	s.Problem = ""
 	s.Version = fmt.Sprintf("%d.%d", version.Major, version.Minor)
-	s.Load = sum(pools)
+	s.Load = sum(pools, &p.bouncer.rejections)
 	return s
 }
 

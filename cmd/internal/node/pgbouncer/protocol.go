@@ -89,10 +89,12 @@ type Status struct {
 // Load holds PgBouncer's client and connection counts.
 type Load struct {
 	// Clients is the number of connected clients. Waiting is the number of clients that wait for a server connection,
-	// and LongestWait is how long the first of them has waited.
+	// and LongestWait is how long the first of them has waited, not counting those whose logins PostgreSQL rejects.
 	Clients     int           `json:"clients,omitempty"`
 	Waiting     int           `json:"waiting,omitempty"`
 	LongestWait time.Duration `json:"longest_wait_ns,omitempty"`
+	// Rejection is PostgreSQL's message if clients wait because it rejects their database or user; otherwise empty.
+	Rejection string `json:"rejection,omitempty" since:"7"`
 	// Connections is the number of connections to PostgreSQL.
 	Connections int `json:"connections,omitempty"`
 	// loggingIn is the number of connections to PostgreSQL that are still logging in.

@@ -131,6 +131,7 @@ func (n *Node) update(ctx context.Context, s *service) (again bool) {
 	defer cancel()
 	if _, ok := rec.Spec.Node(n.cfg.Node); !ok || !s.wanted(rec.Spec.Pooler) {
 		s.report.Store(nil)
+		s.warnOfRejection("")
 		if err := s.stop(ctx); err != nil {
 			n.cfg.Logger.Warn().Err(err).Msg("could not stop PgBouncer, which the spec no longer has; retrying")
 			return true

@@ -69,7 +69,23 @@ func (s *service) recordStatus(p *spec.Pooler, status pgbouncer.Status, err erro
 		version = errors.New(status.Ignored)
 	}
 	s.warnOfVersion(version)
+	s.warnOfRejection(status.Rejection)
 	s.report.Store(&report)
+}
+
+// warnOfRejection opens the warning about clients whose logins PostgreSQL rejects with a message. An empty message
+// resolves it.
+func (s *service) warnOfRejection(message string) {
+	var err error
+	if message != "" {
+		err = errors.New(message)
+	}
+	port := "port"
+	if s.reads {
+		port = "read_port"
+	}
+	s.cfg.Warnings.Update(s.cfg.Logger, err, "clients of pooler."+port+" wait because PostgreSQL rejects their logins",
+		"restore their access, or stop these clients")
 }
 
 // warnOfVersion opens or resolves the warning about a supervisor of another version.
