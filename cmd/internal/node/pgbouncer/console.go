@@ -107,7 +107,7 @@ func sum(pools []map[string]string, rejected *rejections) (all Load) {
 		all.Waiting += number("cl_waiting")
 		wait := time.Duration(number("maxwait"))*time.Second + time.Duration(number("maxwait_us"))*time.Microsecond
 		rejection := rejected.within(wait, login{database: pool["database"], user: pool["user"]})
-		// If a connection is in use, the clients get it in turn, so the pool is at least also too small.
+		// Clients of a pool with a connection in use also wait for that connection, so their wait still counts.
 		if rejection != "" && number("sv_active") == 0 {
 			all.Rejection = cmp.Or(all.Rejection, rejection)
 		} else {
