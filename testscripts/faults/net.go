@@ -1,7 +1,6 @@
 package faults
 
 import (
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -34,7 +33,7 @@ type link struct{ from, to string }
 // hostFaults are the faults that affect all traffic of one host.
 type hostFaults struct {
 	cut     bool
-	loss    float64       // loss probability in each direction, 0 to 1
+	drops   []Drop
 	latency time.Duration // added to outgoing packets
 	// blocked is the TCP port on which new connections are dropped; zero for none.
 	blocked uint16
@@ -153,8 +152,7 @@ func (n *Net) route(p, to *port, packet []byte) (delay time.Duration, passes boo
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	from, at := n.faults[p.host], n.faults[to.host]
-	isFiltered := at.blocked != 0 && opensPort(packet, at.blocked)
-	if !n.open(p, to) || lost(from.loss) || lost(at.loss) || isFiltered {
+	if !n.open(p, to) || from.filters(Outbound, to.host, packet) || at.filters(Inbound, p.host, packet) {
 		return 0, false
 	}
 	if wan := n.wans[link{p.host, to.host}]; wan != nil {
@@ -169,12 +167,14 @@ func (n *Net) open(from, to *port) bool {
 	return !n.cut[link{from.host, to.host}] && !n.faults[from.host].cut && !n.faults[to.host].cut
 }
 
-// opensPort reports whether a packet is an IPv4 TCP SYN to a port.
-func opensPort(packet []byte, port uint16) bool {
-	const protocol, tcp, destinationPort, flags, syn, ack = 9, 6, 2, 13, 0x02, 0x10
-	segment := packet[min(int(packet[0]&0x0f)*4, len(packet)):]
-	isTCP := packet[0]>>4 == 4 && len(segment) > flags && packet[protocol] == tcp
-	return isTCP && segment[flags]&(syn|ack) == syn && binary.BigEndian.Uint16(segment[destinationPort:]) == port
+// filters decides whether the host drops a packet that it sends to peer or receives from it.
+func (f *hostFaults) filters(direction Direction, peer string, packet []byte) bool {
+	if f.blocked != 0 && direction == Inbound {
+		if header := parseTCP(packet); header.opens && header.destination == f.blocked {
+			return true
+		}
+	}
+	return slices.ContainsFunc(f.drops, func(d Drop) bool { return d.drops(direction, peer, packet) })
 }
 
 // lost randomly decides whether to drop a packet.
@@ -233,9 +233,9 @@ func (n *Net) DropBroadcasts(host string) {
 	n.change(func() { n.of(host).muted = true })
 }
 
-// Loss drops a percentage, 0 to 100, of a host's packets in each direction.
+// Loss drops a percentage, above 0 and up to 100, of a host's packets in each direction.
 func (n *Net) Loss(host string, percent float64) {
-	n.change(func() { n.of(host).loss = percent / 100 })
+	n.Drop(Drop{Host: host, Percent: percent})
 }
 
 // Latency delays a host's outgoing packets, and hence each of its round trips.

@@ -105,6 +105,17 @@ func TestNetFaults(t *testing.T) {
 			func() { n.Cut("a", "b"); n.Repair("a") },
 			map[link]bool{{"a", "b"}: true, {"c", "b"}: true, {"b", "a"}: true, {"b", "c"}: true},
 		},
+		{
+			"a host with a dropped port can still connect to that port of others",
+			func() { n.Drop(Drop{Host: "a", Ports: []uint16{7}}) },
+			map[link]bool{{"b", "a"}: true, {"c", "a"}: true},
+		},
+		{"a dropped port does not affect other ports", func() { n.Drop(Drop{Host: "a", Ports: []uint16{8}}) }, nil},
+		{
+			"a dropped port of one peer affects only connections to that peer",
+			func() { n.Drop(Drop{Host: "a", Peer: "b", PeerPorts: []uint16{7}}) },
+			map[link]bool{{"a", "b"}: true},
+		},
 		{"TCP recovers from partial packet loss", func() { n.Loss("a", 10) }, nil},
 		{
 			"total packet loss disconnects the host",
@@ -128,6 +139,18 @@ func TestNetFaults(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestDropSelectsADirection(t *testing.T) {
+	packet := make([]byte, 40)
+	for _, rule := range []Direction{BothWays, Inbound, Outbound} {
+		for _, direction := range []Direction{Inbound, Outbound} {
+			want := rule == BothWays || rule == direction
+			if got := (Drop{Direction: rule}).drops(direction, "b", packet); got != want {
+				t.Errorf("a rule for packets %s a host drops those %s it: %v, want %v", rule, direction, got, want)
+			}
+		}
 	}
 }
 
