@@ -43,6 +43,22 @@ func AdmitsClearText(line string, major int) bool {
 	return rule.otherHosts && !encrypted
 }
 
+// ExternalVerifier identifies the server or module to which a line that CheckHBA accepts passes the credentials of
+// clients, as with the method ldap. The result is only for comparisons. It is empty if there is none.
+func ExternalVerifier(line string, major int) string {
+	rule, err := parseHBA(line, major)
+	if err != nil || !slices.Contains([]string{"ldap", "radius", "oauth", "pam"}, rule.method) {
+		return ""
+	}
+	parts := []string{rule.method}
+	for _, name := range []string{
+		"ldapserver", "ldapport", "ldapurl", "radiusservers", "radiusports", "issuer", "validator", "pamservice",
+	} {
+		parts = append(parts, rule.options[name])
+	}
+	return strings.Join(parts, "\n")
+}
+
 // parseHBA parses and checks a line. It returns the zero rule for a blank line or a comment. The checks run in the
 // order of the fields; the last two read the options that follow the method.
 func parseHBA(line string, major int) (hbaRule, error) {

@@ -1,5 +1,9 @@
 // Package approval decides whether a spec that arrives without an operator, from Git or from a watched file, must wait
 // for an approval.
+//
+// Until then, the spec must not act on the outside. A reference is a value that names a file, an address or a program.
+// [Review] lets the hosts check the references that the current revision lacks only after an approval, or after a plan
+// without them has shown that none is needed.
 package approval
 
 import (
@@ -40,6 +44,47 @@ func levelOf(c *spec.Cluster) string {
 	return c.Source.RequireApprovalFor
 }
 
+// Stage determines how much of a spec the hosts may check.
+type Stage int
+
+const (
+	// Unapproved permits only the checks of [Withheld.Spec], and no trial start.
+	Unapproved Stage = iota
+	// Approved permits all checks.
+	Approved
+)
+
+// Planner returns the plan for a spec, including the checks on the hosts that the stage permits.
+type Planner func(*spec.Cluster, Stage) planner.Plan
+
+// Review returns the plan for next and its Effects. permits reports whether a spec with such effects may be applied.
+// If it does and the plan is not rejected, the plan includes all checks.
+func Review(rec *state.Record, next *spec.Cluster, plan Planner, permits func(effects []string) bool) (planner.Plan, []string) {
+	var effects []string
+	if len(Withhold(rec.Spec, next, "").references) > 0 {
+		preliminary := plan(next, Unapproved)
+		effects = Effects(rec, next, preliminary)
+		if _, isRejected := Rejection(preliminary); isRejected || !permits(effects) {
+			return preliminary, effects
+		}
+	}
+	complete := plan(next, Approved)
+	// An approval must cover the effects of both plans, because both are computed again after it.
+	for _, effect := range Effects(rec, next, complete) {
+		if !slices.Contains(effects, effect) {
+			effects = append(effects, effect)
+		}
+	}
+	return complete, effects
+}
+
+// Rejection returns the first reason to reject a plan without asking for an approval. An occupied data directory is
+// none: it needs an approval, so that merely emptying it does not create a server.
+func Rejection(plan planner.Plan) (reason planner.Blocker, found bool) {
+	reason = find(plan.Blocked, func(o planner.Blocker) bool { return o.Rejected && !o.AwaitsApply })
+	return reason, reason.Rejected
+}
+
 // Effects returns the effects of accepting next that need approval under the current revision, or nil if it may be
 // applied. plan is the plan for next. Each effect completes the sentence "The spec ...".
 func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects []string) {
@@ -58,6 +103,7 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 		// There is no earlier spec to compare with, or to set a level.
 		return effects
 	}
+	effects = append(effects, Withhold(rec.Spec, next, "").effects()...)
 	// A spec that reverts an earlier change may fail to restore the earlier state, as after the drop of a database.
 	effects = append(effects, planner.UnrestoredEffects(rec, next)...)
 	// The levels are destructive, disruptive and all. Each includes the effects of those before it.

@@ -40,6 +40,23 @@ func TestAnInterruptionNeedsApprovalOutsideTheWindows(t *testing.T) {
 	}
 }
 
+// Otherwise each approval would lack the effects of the other plan, and the spec would wait forever.
+func TestAnApprovalCoversThePlansBeforeAndAfterIt(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	next := reconciletest.MustSpec(t, "a b c")
+	next.Roles = []spec.Role{{Name: "app", PasswordFile: "/etc/ram/app.password"}}
+	plan := func(_ *spec.Cluster, stage approval.Stage) planner.Plan {
+		text := map[approval.Stage]string{approval.Unapproved: "before", approval.Approved: "after"}[stage]
+		return planner.Plan{Effects: []planner.Effect{{Impact: spec.ImpactLockout, Text: text}}}
+	}
+	for isApproved, want := range map[bool]string{false: "before", true: "before after"} {
+		_, effects := approval.Review(w.Record, next, plan, func([]string) bool { return isApproved })
+		if got := strings.Join(effects, " "); got != want {
+			t.Errorf("approved = %t: got %q, want %q", isApproved, got, want)
+		}
+	}
+}
+
 func TestAClearedLockoutNeedsNoApproval(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c; hba host all all 10.0.0.0/8 md5")
 	next := reconciletest.MustSpec(t, "a b c")

@@ -18,13 +18,18 @@ func (u *update) rewriteEffects(c Candidate) []string {
 	return []string{fmt.Sprintf("is not a descendant of the applied commit %s (force-push)", u.rec.Source.Applied.Short())}
 }
 
-// approved reports whether an operator has approved all effects of the commit. If not, it marks the commit as awaiting
-// approval.
+// permits reports whether an operator has approved all effects of the commit, if it has any.
+func (u *update) permits(c Candidate, effects []string) bool {
+	given := u.Source.Approval
+	// An approval is bound to one commit, and to the effects that the operator has reviewed.
+	isCovered := given != nil && given.Commit == c.Commit.ID && isSubset(effects, given.Effects)
+	return len(effects) == 0 || isCovered
+}
+
+// approved is like permits, and marks a commit that is not permitted as awaiting approval.
 func (u *update) approved(c Candidate, effects []string) bool {
 	s := &u.Source
-	// An approval is bound to one commit, and to the effects that the operator has reviewed.
-	isCovered := s.Approval != nil && s.Approval.Commit == c.Commit.ID && isSubset(effects, s.Approval.Effects)
-	if len(effects) == 0 || isCovered {
+	if u.permits(c, effects) {
 		return true
 	}
 	// The event is recorded once, unless the effects change. A new head clears Unapproved.

@@ -10,7 +10,7 @@
 //  4. A spec with which PostgreSQL did not start is not tried again.
 //  5. A commit whose spec cannot be accepted is rejected, and checked again after the next fetch.
 //  6. Rewritten history, the effects that require_approval_for selects, a revert that does not restore the earlier
-//     state, and weaker rules for approval need an approval of that commit.
+//     state, a new address or program, and weaker rules for approval need an approval of that commit.
 //
 // Only the head of the branch is considered, so a newer commit supersedes one that waits or has failed. All rules come
 // from the current revision, never from the commit.
@@ -82,12 +82,9 @@ func CheckSpec(cluster string, c *spec.Cluster) error {
 	return nil
 }
 
-// Planner returns the plan for a spec, including the checks on the hosts. Decide calls it at most once.
-type Planner func(*spec.Cluster) planner.Plan
-
 // Decide returns the update that follows from a successful fetch, or nil if nothing changes. The candidate must have
 // been inspected under the current Rules.
-func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.UpdateSource {
+func Decide(rec *state.Record, c Candidate, plan approval.Planner, now time.Time) *state.UpdateSource {
 	if !c.Current(rec) {
 		return nil
 	}
@@ -191,7 +188,7 @@ func (u *update) reject(reason string) {
 }
 
 // consider applies or rejects a commit that has a valid spec, or marks it as awaiting approval.
-func (u *update) consider(c Candidate, plan Planner) {
+func (u *update) consider(c Candidate, plan approval.Planner) {
 	s, digest := &u.Source, c.Spec.Digest()
 	unchanged := u.rec.Spec != nil && u.rec.Spec.Digest() == digest
 	// An operator's override lasts until a commit brings another spec than the source had at that time.
@@ -217,7 +214,7 @@ func (u *update) consider(c Candidate, plan Planner) {
 		}
 	case len(s.Unapproved) > 0 && s.Approval == nil: // planning again would repeat the dry runs after every fetch
 	default:
-		u.apply(c, plan(c.Spec))
+		u.apply(c, plan)
 	}
 }
 
@@ -268,25 +265,26 @@ func (u *update) setApplied(c Candidate) {
 }
 
 // apply accepts the spec of a commit as a new revision, if its plan permits that.
-func (u *update) apply(c Candidate, plan planner.Plan) {
+func (u *update) apply(c Candidate, planFor approval.Planner) {
 	s := &u.Source
+	rewrite := u.rewriteEffects(c)
+	permits := func(effects []string) bool { return u.permits(c, slices.Concat(rewrite, effects)) }
+	plan, effects := approval.Review(u.rec, c.Spec, planFor, permits)
 	plan.Locate(c.Positions)
-	rejections := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o planner.Blocker) bool { return !o.Rejected })
-	// An occupied data directory needs an approval, so that merely emptying it does not create a server.
-	if i := slices.IndexFunc(rejections, func(o planner.Blocker) bool { return !o.AwaitsApply }); i >= 0 {
-		u.reject(rejections[i].Reason)
+	if rejection, found := approval.Rejection(plan); found {
+		u.reject(rejection.Reason)
 		// PostgreSQL rejects the settings, so this spec is not planned again.
-		if rejections[i].StartFails {
-			s.Failed = &state.FailedCommit{Commit: c.Commit.ID, Digest: c.Spec.Digest(), Reason: rejections[i].Reason}
+		if rejection.StartFails {
+			s.Failed = &state.FailedCommit{Commit: c.Commit.ID, Digest: c.Spec.Digest(), Reason: rejection.Reason}
 		}
 		return
 	}
-	if !u.approved(c, slices.Concat(u.rewriteEffects(c), approval.Effects(u.rec, c.Spec, plan))) {
+	if !u.approved(c, slices.Concat(rewrite, effects)) {
 		return
 	}
-	if len(rejections) > 0 {
+	if i := slices.IndexFunc(plan.Blocked, func(o planner.Blocker) bool { return o.Rejected }); i >= 0 {
 		// Only occupied data directories are left. Even with an approval, the files must be removed first.
-		u.reject(rejections[0].Reason)
+		u.reject(plan.Blocked[i].Reason)
 		return
 	}
 	origin := &state.Origin{Commit: s.Head}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
@@ -85,7 +86,7 @@ func rewritten(c *gitsync.Candidate) { c.Rewritten = true }
 
 func (s *cluster) decide() *state.UpdateSource {
 	s.head.Base = s.w.Record.Source.Applied.ID
-	return gitsync.Decide(s.w.Record, s.head, func(c *spec.Cluster) planner.Plan {
+	return gitsync.Decide(s.w.Record, s.head, func(c *spec.Cluster, _ approval.Stage) planner.Plan {
 		s.plans++
 		plan := planner.Diff(c, s.w.Record, s.w.Observed())
 		if s.startFails {
@@ -244,7 +245,7 @@ func TestADisruptionNeedsApprovalEvenIfItsStepsAreNotPlannedYet(t *testing.T) {
 	for _, next := range []string{"a b c(dir=/srv/new)", "a b c(port=5433)", "a b c; max_connections=200"} {
 		s := newCluster(t, "a b c", spec.ApproveDisruptive)
 		head := gitsync.Candidate{Commit: state.Commit{ID: id(2)}, Base: id(1), Spec: s.spec(next)}
-		s.propose(gitsync.Decide(s.w.Record, head, func(c *spec.Cluster) planner.Plan {
+		s.propose(gitsync.Decide(s.w.Record, head, func(c *spec.Cluster, _ approval.Stage) planner.Plan {
 			plan := planner.Diff(c, s.w.Record, s.w.Observed())
 			plan.Steps = nil // as during a failover
 			return plan

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -136,7 +137,7 @@ func (w *World) followSource(h *host) {
 		}
 	}
 	if l.fetched != nil && w.soon(50) {
-		plan := func(c *spec.Cluster) planner.Plan { return planner.Diff(c, rec, h.observed()) }
+		plan := func(c *spec.Cluster, _ approval.Stage) planner.Plan { return planner.Diff(c, rec, h.observed()) }
 		w.updateSource(h, gitsync.Decide(rec, *l.fetched, plan, w.time()), "decides about commit "+l.fetched.Commit.ID)
 	}
 }

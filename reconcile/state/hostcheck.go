@@ -39,7 +39,7 @@ type HostCheck struct {
 	Logins *LoginChange `json:"logins,omitempty"`
 	// Moves has the origins that the spec adds or removes. Only one node checks them.
 	Moves []MoveCheck `json:"moves,omitempty" since:"7"`
-	// Clients are the node's recent clients; nil on a witness, and for the spec that is already applied.
+	// Clients are the node's recent clients; nil on a witness, and before the first spec.
 	Clients *SeenClients `json:"clients,omitempty"`
 	// Unchecked is the reason why the host was not checked; empty if it was.
 	Unchecked string `json:"unchecked,omitempty"`

@@ -8,6 +8,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/access"
@@ -107,6 +109,20 @@ func (r *Record) AcceptedSecrets() []Secrets {
 		}
 	}
 	return accepted
+}
+
+// HasSecretIn reports whether text contains one of the cluster's own secrets, or is the secret of an API token.
+func (r *Record) HasSecretIn(text string) bool {
+	isInText := func(secret string) bool { return secret != "" && strings.Contains(text, secret) }
+	for _, s := range r.AcceptedSecrets() {
+		own := []string{s.AdminToken, s.PeerToken, s.Superuser, s.Replication, s.PasswordKey, s.CA.Secret, s.Pooler()}
+		if slices.ContainsFunc(own, isInText) {
+			return true
+		}
+	}
+	// Only the hashes of the other tokens are stored. No token has expired at the zero time.
+	_, err := r.Tokens.Holder(strings.TrimSpace(text), time.Time{})
+	return err == nil
 }
 
 // beginRotation makes the members accept next in addition to the current secrets. It does nothing for nil.

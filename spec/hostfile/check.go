@@ -138,8 +138,8 @@ func (h Host) CheckKeyFile(name string) error {
 		func(a additions) []string { return a.KeyFiles })
 }
 
-// ReadKeyFile returns the content of a secret file that a spec refers to. It returns an error if CheckKeyFile does, or
-// if users other than the owner can read the file.
+// ReadKeyFile returns the content of a secret file that a spec refers to. It returns an error if CheckKeyFile or
+// CheckContent does, or if users other than the owner can read the file.
 func (h Host) ReadKeyFile(name string) ([]byte, error) { return h.readFile(name, secretfile.Read) }
 
 // ReadPublicFile is like ReadKeyFile for a file that others may read, such as a CA certificate.
@@ -155,11 +155,14 @@ func (h Host) readFile(name string, read func(string) ([]byte, error)) ([]byte, 
 	if err != nil {
 		return nil, fmt.Errorf("%s cannot be used: %w", name, err)
 	}
+	if err := h.CheckContent(name, content); err != nil {
+		return nil, err
+	}
 	return content, nil
 }
 
 // ReadToken returns the token in a file, which ramd sends to a server chosen by the spec. To prevent a spec from
-// exfiltrating ramd's own secrets, the file's name must contain "token" and must not be admin.token.
+// exfiltrating other secrets, the file's name must contain "token" and must not be admin.token.
 func (h Host) ReadToken(name string) (string, error) {
 	real, err := resolve(name)
 	if err != nil {

@@ -31,6 +31,9 @@ type Host struct {
 	// Unrestricted allows everything except commands on a witness. It is set if ramd does not run as root, and
 	// therefore has no privileges beyond those of its user.
 	Unrestricted bool
+	// HasClusterSecret reports whether a text contains one of this cluster's tokens, passwords or keys. It is nil until
+	// ramd has loaded the cluster state.
+	HasClusterSecret func(text string) bool
 }
 
 // New returns the policy of this host. An empty file means DefaultPath.

@@ -173,3 +173,33 @@ func TestNonRootRamdIsUnrestricted(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestOwnSecretsAreRejectedUnderAnyName(t *testing.T) {
+	dir, otherRamd := t.TempDir(), t.TempDir()
+	write(t, filepath.Join(otherRamd, "ramd.lock"), "")
+	write(t, filepath.Join(dir, "ramd.lock"), "")
+	h := hostfile.Host{
+		StateDir: dir, Unrestricted: true,
+		HasClusterSecret: func(text string) bool { return strings.Contains(text, "replication-password") },
+	}
+	hex := strings.Repeat("0a", 32)
+	for _, c := range []struct {
+		dir, content string
+		isAllowed    bool
+	}{
+		{dir, hex, true},
+		{dir, "*:*:*:replicator:replication-password", false},
+		{dir, hex + "." + hex[:32] + "\n", false},
+		{dir, "ram-cluster-key-1:" + hex, false},
+		{dir, "AGE-SECRET-KEY-1ABC", false},
+		{otherRamd, hex, false},
+	} {
+		name := filepath.Join(c.dir, "chat.token")
+		if err := os.WriteFile(name, []byte(c.content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := h.ReadToken(name); (err == nil) != c.isAllowed {
+			t.Errorf("%q in %s: got the error %v", c.content, c.dir, err)
+		}
+	}
+}

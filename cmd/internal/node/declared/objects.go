@@ -375,28 +375,47 @@ func (o *Objects) awaitRecorded(ctx context.Context, point state.RestorePoint) e
 	return nil
 }
 
-// RolePassword returns the declared password of a role.
+// RolePassword returns the declared password of a role. It returns an error for one of ram's own secrets.
 func (o *Objects) RolePassword(r spec.Role) (string, error) {
-	if r.PasswordFile == "" {
-		if known, ok := o.decrypted.Load(r.Password); ok {
-			return known.(string), nil
-		}
-		plain, err := password.Decrypt(o.env.Record().Secrets.PasswordKey, r.Password)
-		if err == nil {
-			o.decrypted.Store(r.Password, plain)
-		}
-		return plain, err
+	if r.PasswordFile != "" {
+		return o.readPassword(r.PasswordFile)
 	}
-	if err := o.policy.Host.CheckKeyFile(r.PasswordFile); err != nil {
+	plain, err := o.decrypt(r.Password)
+	if err != nil {
 		return "", err
 	}
-	text, err := secretfile.Read(r.PasswordFile)
-	plain := ""
-	if err == nil {
-		plain, err = password.Parse(text)
+	if o.policy.Host.IsOwnSecret(plain) {
+		return "", errors.New("the password is one of ram's own secrets, which a spec cannot use: encrypt another one")
 	}
+	return plain, nil
+}
+
+func (o *Objects) decrypt(ciphertext string) (string, error) {
+	if known, ok := o.decrypted.Load(ciphertext); ok {
+		return known.(string), nil
+	}
+	plain, err := password.Decrypt(o.env.Record().Secrets.PasswordKey, ciphertext)
 	if err != nil {
-		return "", fmt.Errorf("password_file %s: %w", r.PasswordFile, err)
+		return "", err
+	}
+	o.decrypted.Store(ciphertext, plain)
+	return plain, nil
+}
+
+func (o *Objects) readPassword(file string) (string, error) {
+	if err := o.policy.Host.CheckKeyFile(file); err != nil {
+		return "", err
+	}
+	text, err := secretfile.Read(file)
+	if err != nil {
+		return "", fmt.Errorf("password_file %s: %w", file, err)
+	}
+	if err := o.policy.Host.CheckContent(file, text); err != nil {
+		return "", fmt.Errorf("password_file %w", err)
+	}
+	plain, err := password.Parse(text)
+	if err != nil {
+		return "", fmt.Errorf("password_file %s: %w", file, err)
 	}
 	return plain, nil
 }

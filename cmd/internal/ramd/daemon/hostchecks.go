@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/cmd/internal/node/witness"
+	"github.com/ramhq/ram/cmd/internal/ramd/gitsource"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/sysuser"
@@ -29,14 +32,14 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 		check.Findings = append(check.Findings, m.checkHook(c)...)
 		check.Findings = append(check.Findings, m.endpoint.CheckSpec(c)...)
 		check.PgBouncer = pooler.CheckHost(ctx, c)
-		check.Clients = m.recentClients(ctx, c)
+		check.Clients = m.recentClients(ctx)
 	}
 	check.Findings = append(check.Findings, witness.CheckHost(c, m.start.Node.Name)...)
 	if !c.Topology().Votes(m.start.Node) {
 		return check, nil // a non-voter never leads, so it needs neither Git nor receivers
 	}
 	if c.Source != nil {
-		if err := m.opts.gitReader(m.dataDir).Check(*c.Source); err != nil {
+		if err := m.gitReader().Check(*c.Source); err != nil {
 			check.Findings = append(check.Findings, state.HostFinding{
 				Object: "source", Text: "source: " + err.Error(),
 				Attributes: []string{"ssh_key_file", "known_hosts_file", "token_file", "ca_file", "webhook_secret_file"},
@@ -54,10 +57,27 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 	return check, nil
 }
 
-// recentClients returns state.HostCheck.Clients for the proposed spec c. The plan shows those that c would lock out.
-// The result is nil unless c changes an applied spec.
-func (m *membership) recentClients(ctx context.Context, c *spec.Cluster) *state.SeenClients {
-	if applied := m.store.Record().Spec; applied == nil || applied.Digest() == c.Digest() {
+// hostPolicy returns the policy of this host, which also keeps a spec from using the cluster's secrets.
+func (m *membership) hostPolicy() hostfile.Host {
+	host := hostfile.New(m.opts.HostFile, m.dataDir)
+	host.HasClusterSecret = func(text string) bool {
+		isInText := func(key string) bool { return strings.Contains(text, key) }
+		return m.store.Record().HasSecretIn(text) || slices.ContainsFunc(m.start.key.Keys(), isInText)
+	}
+	return host
+}
+
+// gitReader returns the reader of the spec's Git source.
+func (m *membership) gitReader() gitsource.Reader {
+	reader := m.opts.gitReader(m.dataDir)
+	reader.Host = m.hostPolicy()
+	return reader
+}
+
+// recentClients returns state.HostCheck.Clients. The plan shows those that a spec would lock out. The result is nil
+// before the first spec.
+func (m *membership) recentClients(ctx context.Context) *state.SeenClients {
+	if m.store.Record().Spec == nil {
 		return nil
 	}
 	seen := m.host.Clients(ctx)

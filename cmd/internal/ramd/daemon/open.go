@@ -30,6 +30,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/leader"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -81,7 +82,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	if err := m.joiner.loadSupersession(); err != nil {
 		return nil, errors.Join(err, m.raft.Close())
 	}
-	host := hostfile.New(d.opts.HostFile, d.dataDir)
+	host := m.hostPolicy()
 	m.openLeader(ctx)
 	m.links = links.NewChecker(links.Config{
 		Node: d.start.Node.Name, Record: m.store.Record, Changed: m.store.Changed, Connect: m.connect,
@@ -147,8 +148,11 @@ func (m *membership) openOperator(ctx context.Context, host hostfile.Host) {
 	m.sender = notifier.Sender{Transport: transport.NewExternal(), Host: host, Witness: m.host == nil, User: m.commandUser(host)}
 	m.notifier = notifier.New(notifier.Config{Node: name, Store: m.store, Send: m.sender.Send, Logger: log})
 	m.gitSource = gitsource.New(gitsource.Config{
-		Node: name, Reader: m.opts.gitReader(m.dataDir), Bootstrap: m.opts.bootstrapSource(), Store: m.store, Leader: m.leader,
-		Plan: func(ctx context.Context, c *spec.Cluster) planner.Plan {
+		Node: name, Reader: m.gitReader(), Bootstrap: m.opts.bootstrapSource(), Store: m.store, Leader: m.leader,
+		Plan: func(ctx context.Context, c *spec.Cluster, stage approval.Stage) planner.Plan {
+			if stage == approval.Unapproved {
+				return m.operator.Planner.PlanUnapproved(ctx, c)
+			}
 			const ignoreWindows = false
 			return m.operator.Planner.PlanOnHosts(ctx, c, ignoreWindows)
 		},

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -51,8 +52,8 @@ type Config struct {
 	Bootstrap *spec.Source
 	Store     Store
 	Leader    Leader
-	// Plan returns the plan for a spec, including the checks on the hosts.
-	Plan   func(context.Context, *spec.Cluster) planner.Plan
+	// Plan returns the plan for a spec, including the checks on the hosts that the stage permits.
+	Plan   func(context.Context, *spec.Cluster, approval.Stage) planner.Plan
 	Audit  func(api.AuditEntry)
 	Logger zerolog.Logger
 }
@@ -316,7 +317,7 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 // decideCommit returns the update for a fetched commit, or nil. A commit that changes where the cluster fetches is
 // rejected unless that source works. It is tried last, so that no credential goes to a URL that awaits approval.
 func (l *leadership) decideCommit(ctx context.Context, rec *state.Record, c gitsync.Candidate) *state.UpdateSource {
-	plan := func(c *spec.Cluster) planner.Plan { return l.cfg.Plan(ctx, c) }
+	plan := func(c *spec.Cluster, stage approval.Stage) planner.Plan { return l.cfg.Plan(ctx, c, stage) }
 	update := gitsync.Decide(rec, c, plan, time.Now().UTC())
 	if update == nil || update.Accept == nil || c.Spec.Source.SameFetch(*l.rules) {
 		return update

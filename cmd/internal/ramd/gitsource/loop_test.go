@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -45,7 +46,7 @@ func newSteppedLoop(t *testing.T) *steppedLoop {
 	}})
 	l.lead = leadership{results: make(chan result, 1), Loop: New(Config{
 		Reader: Reader{Dir: filepath.Join(gittest.TempDir(t), "git")}, Bootstrap: &l.rules, Store: l, Leader: l,
-		Plan: func(_ context.Context, c *spec.Cluster) planner.Plan {
+		Plan: func(_ context.Context, c *spec.Cluster, _ approval.Stage) planner.Plan {
 			return planner.Plan{Base: planner.Diff(c, l.rec, l.Observed()).Base}
 		},
 		Audit: func(api.AuditEntry) {},

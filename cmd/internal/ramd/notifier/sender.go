@@ -164,6 +164,9 @@ func (s Sender) address(n spec.Notify) (*url.URL, error) {
 		if err != nil {
 			return nil, fmt.Errorf("url_file %s cannot be used: %w", n.URLFile, err)
 		}
+		if err := s.Host.CheckContent(n.URLFile, content); err != nil {
+			return nil, err
+		}
 		text = strings.TrimSpace(string(content))
 	}
 	to, err := spec.ParseHTTPURL(text)

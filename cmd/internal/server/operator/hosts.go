@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -21,6 +24,9 @@ type hostChecker struct {
 
 	callCheckHost   peer.Func[*spec.Cluster, state.HostCheck]
 	callPrimaryOnly peer.Func[struct{}, pg.PrimaryOnly]
+
+	// standIns has the results of standIn by public key. Nodes keep each password that they have decrypted.
+	standIns sync.Map
 }
 
 // hostChecksTimeout is how long a plan waits for a host that keeps reporting.
@@ -28,6 +34,34 @@ const hostChecksTimeout = state.ComparisonTimeout + 5*time.Second
 
 // checkHosts checks a spec on the hosts of all reachable members concurrently. The result is never nil.
 func (h *hostChecker) checkHosts(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck {
+	return h.checkMembers(ctx, c, c)
+}
+
+// checkUnapproved is like checkHosts for a spec that must not act on the outside yet. The hosts do not receive its new
+// files, addresses and programs, so that this holds for every version of ramd.
+func (h *hostChecker) checkUnapproved(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck {
+	rec := h.store.Record()
+	withheld := approval.Withhold(rec.Spec, c, h.standIn(rec))
+	checks := h.checkMembers(ctx, c, withheld.Spec)
+	for node, check := range checks {
+		checks[node] = withheld.Relevant(node, check)
+	}
+	return checks
+}
+
+// standIn returns a random encrypted password, or "" if the cluster has no key for one.
+func (h *hostChecker) standIn(rec *state.Record) string {
+	public := password.PublicKey(rec.Secrets.PasswordKey)
+	encrypted, err := password.Encrypt(public, peer.NewSecret())
+	if err != nil {
+		return ""
+	}
+	first, _ := h.standIns.LoadOrStore(public, encrypted)
+	return first.(string)
+}
+
+// checkMembers sends checked to the reachable members that are nodes of c.
+func (h *hostChecker) checkMembers(ctx context.Context, c, checked *spec.Cluster) map[string]state.HostCheck {
 	ctx, cancel := context.WithTimeoutCause(ctx, hostChecksTimeout,
 		fmt.Errorf("no response within %s", spec.Duration(hostChecksTimeout)))
 	defer cancel()
@@ -40,7 +74,7 @@ func (h *hostChecker) checkHosts(ctx context.Context, c *spec.Cluster) map[strin
 	}
 	results := peer.FanOut(nodes, func(node string) (state.HostCheck, error) {
 		n, _ := c.Node(node)
-		call := func(ctx context.Context) (state.HostCheck, error) { return h.callCheckHost(ctx, node, c) }
+		call := func(ctx context.Context) (state.HostCheck, error) { return h.callCheckHost(ctx, node, checked) }
 		check, err := awaitCheck(ctx, h.leader, n, rec.Members[node], call)
 		if errors.Is(err, errUnreachable) {
 			// An unchecked host does not prevent the change, whereas an unfinished check rejects it. Only the primary

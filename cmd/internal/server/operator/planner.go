@@ -63,6 +63,14 @@ func (p *Planner) plan(ctx context.Context, desired *spec.Cluster, now bool) pla
 	return plan
 }
 
+// PlanUnapproved returns the plan for a spec in the stage approval.Unapproved. Maintenance windows apply.
+func (p *Planner) PlanUnapproved(ctx context.Context, desired *spec.Cluster) planner.Plan {
+	checks := p.hosts.checkUnapproved(ctx, desired)
+	rec, obs := p.store.Record(), p.leader.Observed()
+	obs.HostChecks = checks
+	return planner.Diff(desired, rec, obs)
+}
+
 // PlanOnHosts returns the plan for a spec, including the host checks. Each server that would have to restart first
 // tests whether PostgreSQL starts with its new settings; if not, the plan is rejected. So it is if a check does
 // not finish on a node that keeps reporting.

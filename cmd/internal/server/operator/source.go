@@ -65,11 +65,10 @@ func (s *SourceService) Source(ctx context.Context) (api.SourceResponse, error) 
 		return api.SourceResponse{}, errNoSource
 	}
 	head := s.gitSource.Head()
-	// An approver must see the SQL and the objects that it affects, which only the hosts can determine. Checking is
-	// safe, because the leader has already checked this commit on the hosts.
+	// An approver must see the SQL and the objects that it affects, which only the hosts can determine.
 	awaitsApproval := head != nil && len(source.Effects) > 0 && head.Digest() == rec.Source.HeadDigest
 	if awaitsApproval && api.HolderIn(ctx).Role.Includes(access.Admin) {
-		obs.HostChecks = s.hosts.checkHosts(ctx, head)
+		obs.HostChecks = s.hosts.checkUnapproved(ctx, head)
 	}
 	return api.SourceResponse{Source: *source, Pending: pendingPlan(head, rec, obs)}, nil
 }

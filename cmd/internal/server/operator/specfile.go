@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/ramhq/ram/reconcile/filechange"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // SpecFileService applies the edits of watched spec files, or holds them for approval.
@@ -66,15 +66,22 @@ func (s *SpecFileService) withdraw(ctx context.Context, by string) error {
 func (s *SpecFileService) applyOrHold(
 	ctx context.Context, r api.ApplyRequest, positions map[string]string,
 ) (waitsFor string, err error) {
-	// A watched file is never exempt from maintenance windows (false).
-	plan := s.planner.plan(ctx, r.Spec, false)
-	plan.Locate(positions)
+	planFor := func(c *spec.Cluster, stage approval.Stage) planner.Plan {
+		if stage == approval.Unapproved {
+			return s.planner.PlanUnapproved(ctx, c)
+		}
+		const ignoreWindows = false
+		return s.planner.plan(ctx, c, ignoreWindows)
+	}
+	// An operator approves a watched file by applying it, so no effect is approved here.
+	hasNone := func(effects []string) bool { return len(effects) == 0 }
 	rec := s.store.Record()
-	// An occupied data directory needs an approval, so that merely emptying it does not create a server.
-	if slices.ContainsFunc(plan.Blocked, func(o planner.Blocker) bool { return o.Rejected && !o.AwaitsApply }) {
+	plan, effects := approval.Review(rec, r.Spec, planFor, hasNone)
+	plan.Locate(positions)
+	if _, isRejected := approval.Rejection(plan); isRejected {
 		return "", checkApply(rec, plan, r)
 	}
-	if effects := approval.Effects(rec, r.Spec, plan); len(effects) > 0 {
+	if len(effects) > 0 {
 		return s.hold(ctx, r, r.By+": it "+approval.Join(effects))
 	}
 	_, err = s.specs.Apply(ctx, r)
