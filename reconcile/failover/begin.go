@@ -138,13 +138,20 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	if !stopped && !unreachable && !stalled {
 		return NextAction{WaitingFor: fmt.Sprintf("node %s is shutting down", f.OldPrimary), ProbePrimary: liveness.ShouldProbe(rec, obs)}
 	}
+	// Over poor paths, a standby that waited for the shutdown checkpoint might not promise for a long time. The leader
+	// waits instead, so that it can give up; see abandonSwitchover.
+	leaderWaits := old.ShutDownCleanly && switchesOverPoorPaths(rec, obs)
+	hasCheckpoint := func(name string) bool { return obs.Nodes[name].Report.Server.LSN > old.LSN }
+	if leaderWaits && !slices.ContainsFunc(rec.Topology().Confirmers(f.OldPrimary), hasCheckpoint) {
+		return NextAction{WaitingFor: fmt.Sprintf("no standby has received the last WAL of node %s yet", f.OldPrimary)}
+	}
 	f.Phase = state.PhaseChoose
 	list := detachAssignments(rec, rec.Term, f)
 	// A stopped old primary keeps its assignment: a new one would make the report of its shutdown stale.
 	list = slices.DeleteFunc(list, func(a state.Assignment) bool { return a.Node == f.OldPrimary && stopped })
 	for i := range list {
 		// The standbys receive the shutdown checkpoint before they disconnect.
-		if old.ShutDownCleanly && list[i].HoldsData() {
+		if old.ShutDownCleanly && !leaderWaits && list[i].HoldsData() {
 			list[i].Duty.Replay.CatchUpTo = old.LSN
 		}
 	}

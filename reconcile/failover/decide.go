@@ -27,8 +27,8 @@ type NextAction struct {
 	Begin *state.BeginFailover
 	// Complete completes a failover with the chosen primary.
 	Complete *state.CompleteFailover
-	// Evict begins a switchover from a primary that is no longer in the spec, has a full disk, or has lost the
-	// endpoint. If it fails, the leader retries with backoff.
+	// Evict begins a switchover from a primary that is no longer in the spec, has a full disk or poor network paths, or
+	// has lost the endpoint. If it fails, the leader retries with backoff.
 	Evict *state.BeginFailover
 	// Urgent is set if Evict cannot wait for client transactions.
 	Urgent bool
@@ -53,6 +53,7 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	if !initialized || !rec.Admits(state.ToChange) {
 		return NextAction{}
 	}
+	abandoned := abandonSwitchover(rec, obs)
 	switch spools := advanceSpools(rec, obs); {
 	case spools != nil:
 		// This precedes a failover, because a node gives no promise until its spool has ended.
@@ -65,6 +66,8 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 		return renewPermit(rec, obs)
 	case rec.Failover == nil:
 		return checkPrimary(rec, obs)
+	case abandoned != nil:
+		return NextAction{Begin: abandoned}
 	case rec.Failover.Phase == state.PhaseDrain:
 		return awaitShutdown(rec, obs)
 	case rec.Failover.Phase == state.PhaseTransfer:
@@ -116,17 +119,25 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 		return next
 	}
 	if failure == "" {
-		next := NextAction{ProbePrimary: liveness.ShouldProbe(rec, obs), Evict: leaveFullDisk(rec, obs)}
-		next.Urgent = next.Evict != nil // PostgreSQL is about to stop for lack of space
-		if !next.Urgent {
-			next.Evict = cmp.Or(leaveLostEndpoint(rec, obs), evictRemovedPrimary(rec, obs))
-		}
+		next := replaceRunningPrimary(rec, obs)
+		next.ProbePrimary = liveness.ShouldProbe(rec, obs)
 		return next
 	}
 	if dead && hasIntactData(rec, obs) {
 		return restartOrReplace(rec, obs, failure)
 	}
 	return replacePrimary(rec, obs, failure, dead)
+}
+
+// replaceRunningPrimary decides whether a primary that has not failed must be replaced nevertheless.
+func replaceRunningPrimary(rec *state.Record, obs state.Observed) NextAction {
+	if next := restoreProgress(rec, obs); next != (NextAction{}) {
+		return next
+	}
+	if evict := leaveFullDisk(rec, obs); evict != nil {
+		return NextAction{Evict: evict, Urgent: true} // PostgreSQL is about to stop for lack of space
+	}
+	return NextAction{Evict: cmp.Or(leaveLostEndpoint(rec, obs), evictRemovedPrimary(rec, obs))}
 }
 
 // restartOrReplace decides the next action for a stopped primary that has a data directory.

@@ -113,7 +113,9 @@ func MustLeaveZone(rec *state.Record, obs state.Observed) bool {
 type leaderRank int
 
 const (
-	onPrimaryHost leaderRank = iota
+	// poorlyConnected is a voter whose own network would delay every decision.
+	poorlyConnected leaderRank = iota
+	onPrimaryHost
 	inPrimaryZone
 	apartFromPrimary
 	// apartFromData is a voter in a zone without promotable nodes. It sees both sides of a stalled link between the
@@ -127,12 +129,12 @@ func BetterLeader(rec *state.Record, obs state.Observed) string {
 	if rec.Spec == nil || rec.Primary == "" {
 		return ""
 	}
-	own := rankAsLeader(rec, obs.Leader)
+	own := rankAsLeader(rec, obs, obs.Leader)
 	var better []spec.Node
 	for _, m := range obs.Raft {
 		view := obs.Nodes[m.Name]
 		responds := view.Reachable && view.SinceReport < state.FirstReportLimit
-		if m.Voter && responds && rankAsLeader(rec, m.Name) > own {
+		if m.Voter && responds && rankAsLeader(rec, obs, m.Name) > own {
 			if n, inSpec := rec.Spec.Node(m.Name); inSpec {
 				better = append(better, n)
 			}
@@ -143,16 +145,18 @@ func BetterLeader(rec *state.Record, obs state.Observed) string {
 	}
 	return slices.MinFunc(better, func(a, b spec.Node) int {
 		return cmp.Or(
-			highestFirst(rankAsLeader(rec, a.Name), rankAsLeader(rec, b.Name)),
+			highestFirst(rankAsLeader(rec, obs, a.Name), rankAsLeader(rec, obs, b.Name)),
 			trueFirst(!a.HasData(), !b.HasData()), // no primary will ever run on its host
 			cmp.Compare(a.Name, b.Name),
 		)
 	}).Name
 }
 
-func rankAsLeader(rec *state.Record, node string) leaderRank {
+func rankAsLeader(rec *state.Record, obs state.Observed, node string) leaderRank {
 	zone := rec.Topology().InZoneOf(node)
 	switch {
+	case obs.PoorlyConnected(rec, node):
+		return poorlyConnected
 	case node == rec.Primary:
 		return onPrimaryHost
 	case zone[rec.Primary]:

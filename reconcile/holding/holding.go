@@ -167,9 +167,40 @@ func MayBeCutOff(rec *state.Record, obs state.Observed) bool {
 	return holder.Reachable && (linkFails || sessionFails)
 }
 
-// Successor returns the node that replaces a failed holder, or "" if no other node has a working pooler. It prefers the
-// primary: applications then depend on one host instead of two.
+// BetterConnected returns the node to which a pooled endpoint moves because of the holder's network, or "". Clients need
+// a good path to the holder's pooler, and the pooler one to the primary. A fault at the primary is left to the failover.
+func BetterConnected(rec *state.Record, obs state.Observed) string {
+	holder := rec.Endpoint.Node
+	if rec.Pause != nil || rec.Primary == "" || obs.Nodes[holder].Report.Saturated {
+		return ""
+	}
+	othersReachPrimary := slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool {
+		isThird := n.Name != holder && n.Name != rec.Primary && !rec.Passive(n.Name)
+		return isThird && obs.WellConnected(n.Name, rec.Primary)
+	})
+	farFromPrimary := othersReachPrimary && obs.Nodes[holder].Report.PathTo(rec.Primary, state.ServiceReplication).Poor()
+	farFromClients := len(obs.PoorlyReached(holder, state.ServicePooler)) > 0
+	if !farFromPrimary && !farFromClients {
+		return ""
+	}
+	successor := Successor(rec, obs)
+	if successor == "" {
+		return ""
+	}
+	// If the holder's pooler is cut off by a firewall that all hosts have, or by a stall, the successor's is too.
+	for name, view := range obs.Nodes {
+		doubtsSuccessor := view.Report.PathTo(successor, state.ServicePooler) != state.PathGood
+		if !farFromPrimary && name != holder && view.Reachable && doubtsSuccessor {
+			return ""
+		}
+	}
+	return successor
+}
+
+// Successor returns the node that replaces a failed holder, or "" if no other node has a working pooler. It avoids a
+// node with a poor network, and otherwise prefers the primary: applications then depend on one host instead of two.
 func Successor(rec *state.Record, obs state.Observed) (successor string) {
+	best := 0
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		view := obs.Nodes[n.Name]
 		pooler := view.Report.Pooler
@@ -180,9 +211,23 @@ func Successor(rec *state.Record, obs state.Observed) (successor string) {
 		if !usable || n.Name == rec.Endpoint.Node || !rec.MayHoldEndpoint(n.Name) {
 			continue
 		}
-		if successor == "" || n.Name == rec.Primary {
+		if rank := rankAsHolder(rec, obs, n.Name); rank > best {
 			successor = n.Name
+			best = rank
 		}
 	}
 	return successor
+}
+
+// rankAsHolder returns a positive number that is higher for a better holder.
+func rankAsHolder(rec *state.Record, obs state.Observed, node string) int {
+	switch {
+	case obs.PoorlyConnected(rec, node), len(obs.PoorlyReached(node, state.ServicePooler)) > 0:
+		return 1
+	case node == rec.Primary:
+		return 4
+	case obs.Nodes[node].Report.PathTo(rec.Primary, state.ServiceReplication).Poor():
+		return 2
+	}
+	return 3
 }

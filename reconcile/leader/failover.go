@@ -21,7 +21,7 @@ func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 	next := failover.Decide(rec, l.Observed())
 	l.logWaitingFor(rec, next.WaitingFor)
 	if next.ProbePrimary {
-		l.observer.probePrimary(ctx, rec)
+		l.observer.probePrimary(ctx, rec, l.voters())
 	}
 	if next.RevokeLeases {
 		l.observer.revokeLeases(ctx, rec, l.voters())
@@ -160,9 +160,8 @@ func (l *leadership) untilFailureCheck() time.Duration {
 	return max(minFailureCheck, detect/10)
 }
 
-// leavePrimary transfers the Raft leadership to failover.BetterLeader. It waits until the cluster is idle, unless commits
-// wait for the transfer.
-func (l *leadership) leavePrimary(ctx context.Context) {
+// improveLeader transfers the Raft leadership if another voter would be a better leader.
+func (l *leadership) improveLeader(ctx context.Context) {
 	rec := l.cfg.Store.Record()
 	if l.preparing != nil { // a planned change is about to begin
 		return
@@ -170,29 +169,35 @@ func (l *leadership) leavePrimary(ctx context.Context) {
 	if rec.Spec == nil || rec.Pause != nil {
 		return
 	}
-	if rec.Primary != l.cfg.Name && !rec.Topology().SpreadsVoters() {
-		return // no voter is better
+	to, reason := l.nextLeader(rec, l.Observed())
+	if to == "" || !l.limiter.try("transfer leadership", time.Now()) {
+		return
 	}
-	obs := l.Observed()
-	// A run that only waits for a maintenance window counts as idle.
-	idle := (rec.Run == nil || rec.Run.Window != nil) && l.ReadyToDecide()
-	to := failover.BetterLeader(rec, obs)
+	l.cfg.Logger.Info().Str("to", to).Str("reason", reason).Msg("transferring the Raft leadership")
+	if err := l.cfg.Group.TransferLeadership(ctx, to); err != nil && ctx.Err() == nil {
+		l.cfg.Logger.Warn().Err(err).Str("to", to).Msg("could not transfer the Raft leadership; retrying")
+	}
+}
+
+// nextLeader returns the voter to which the leadership should move now, or an empty string. A move that only prepares
+// for a failure waits until the cluster is idle.
+func (l *leadership) nextLeader(rec *state.Record, obs state.Observed) (to, reason string) {
+	to = failover.BetterLeader(rec, obs)
 	if to == "" {
-		return
-	}
-	if !idle && !failover.MustLeaveZone(rec, obs) {
-		return
+		return "", ""
 	}
 	if !obs.Nodes[to].HasReceived(rec.Assignments[to]) {
 		// A primary that has just failed still counts as reachable. Raft accepts no command until a transfer to it has
 		// timed out, which would delay the end of the failover.
-		return
+		return "", ""
 	}
-	if !l.limiter.try("transfer leadership", time.Now()) {
-		return
+	if obs.PoorlyConnected(rec, l.cfg.Name) {
+		return to, "the network of this node loses or delays packets"
 	}
-	l.cfg.Logger.Info().Str("to", to).Msg("transferring the Raft leadership to a node that is further from the primary")
-	if err := l.cfg.Group.TransferLeadership(ctx, to); err != nil && ctx.Err() == nil {
-		l.cfg.Logger.Warn().Err(err).Str("to", to).Msg("could not transfer the Raft leadership; retrying")
+	// A run that only waits for a maintenance window counts as idle.
+	idle := (rec.Run == nil || rec.Run.Window != nil) && l.ReadyToDecide()
+	if !idle && !failover.MustLeaveZone(rec, obs) {
+		return "", ""
 	}
+	return to, "that node is further from the primary"
 }

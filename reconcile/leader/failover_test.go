@@ -35,6 +35,7 @@ type peers struct {
 	mu            sync.Mutex
 	lastHeartbeat func() time.Time
 	reachPrimary  bool              // the result of the other nodes' probes
+	unreachable   string            // the node to which requests for probes fail
 	probers       []string          // the nodes that have probed the primary
 	revoked       map[string]uint64 // by voter, the term before which it rejects leases
 	wake          func()
@@ -49,6 +50,9 @@ func (p *peers) LastHeartbeat(string) (time.Duration, pg.LSN) {
 func (p *peers) ProbePrimary(_ context.Context, node string, _ state.Upstream) (bool, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if node == p.unreachable {
+		return false, context.DeadlineExceeded
+	}
 	if !slices.Contains(p.probers, node) {
 		p.probers = append(p.probers, node)
 	}
@@ -183,6 +187,23 @@ func TestAPrimaryThatOtherNodesReachIsKept(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		if rec := s.Record(); rec.Failover == nil {
 			t.Error("the primary was kept although no node can reach it")
+		}
+	})
+}
+
+// The leader's own network may be the one that loses packets.
+func TestTheLeadersProbeAloneCountsOnlyAfterALease(t *testing.T) {
+	p := &peers{unreachable: "c"}
+	leadConverged(t, p, []string{"a"}, func(s *store) {
+		time.Sleep(10 * time.Second)
+		p.stopHeartbeats()
+		time.Sleep(4 * time.Second)
+		if s.Record().Failover != nil {
+			t.Error("a failover began although no other node has probed the primary")
+		}
+		time.Sleep(2 * time.Second)
+		if s.Record().Failover == nil {
+			t.Error("no failover began after a lease")
 		}
 	})
 }

@@ -101,7 +101,7 @@ func (l *Leader) Run(ctx context.Context) error {
 		case <-time.After(lead.untilFailureCheck()):
 			planToo = false // without a new report, the plan is unchanged
 		case <-ticker.C:
-			lead.leavePrimary(ctx)
+			lead.improveLeader(ctx)
 		}
 	}
 }

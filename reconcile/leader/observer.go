@@ -2,6 +2,7 @@ package leader
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,7 +21,8 @@ type Peers interface {
 	// LastHeartbeat returns the time since this node, as a voter or as the leader, last received a heartbeat from a
 	// primary. It also returns the end of WAL that the heartbeat contained.
 	LastHeartbeat(node string) (age time.Duration, lsn pg.LSN)
-	// ProbePrimary requests that node probe a PostgreSQL server, and reports whether the server responded.
+	// ProbePrimary requests that node probe a PostgreSQL server for liveness.ProbeTimeout, and reports whether the
+	// server responded. It returns an error if the node did not.
 	ProbePrimary(ctx context.Context, node string, server state.Upstream) (bool, error)
 	// RevokeLeases makes a voter reject all lease requests for terms before the given one.
 	RevokeLeases(ctx context.Context, voter string, term uint64) error
@@ -81,9 +83,8 @@ func (o *observer) observed(rec *state.Record) (obs state.Observed) {
 
 // probePrimary requests a probe of the primary's PostgreSQL from the other nodes of its site. It returns immediately,
 // and wakes the leader when the results have arrived.
-func (o *observer) probePrimary(ctx context.Context, rec *state.Record) {
+func (o *observer) probePrimary(ctx context.Context, rec *state.Record, voters []string) {
 	primary := liveness.MonitoredNode(rec)
-	server := rec.Assignments[primary].Server
 	timeout := liveness.ProbeTimeout(rec.Spec.Failover.Detect.Std())
 	now := time.Now()
 	o.mu.Lock()
@@ -97,29 +98,48 @@ func (o *observer) probePrimary(ctx context.Context, rec *state.Record) {
 		return
 	}
 	o.calls.Go(func() {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		var probes sync.WaitGroup
-		var reached atomic.Bool
-		for node := range rec.Members {
-			if node == primary || rec.Passive(node) {
-				continue
-			}
-			probes.Go(func() {
-				responded, err := o.peers.ProbePrimary(ctx, node, state.Upstream{Node: primary, Host: server.Host, Port: server.Port})
-				if err == nil && responded {
-					reached.Store(true)
-					cancel() // one response is enough
-				}
-			})
-		}
-		probes.Wait()
+		failed := o.probesFail(ctx, rec, voters, timeout)
 		o.mu.Lock()
 		o.probing = false
-		o.monitor.RecordProbes(primary, reached.Load(), time.Now())
+		o.monitor.RecordProbes(primary, !failed, time.Now())
 		o.mu.Unlock()
 		o.wake()
 	})
+}
+
+// probesFail runs one round of probes, and reports whether it shows that the primary has failed.
+func (o *observer) probesFail(ctx context.Context, rec *state.Record, voters []string, timeout time.Duration) bool {
+	primary := liveness.MonitoredNode(rec)
+	server := rec.Assignments[primary].Server
+	upstream := state.Upstream{Node: primary, Host: server.Host, Port: server.Port}
+	voters = slices.DeleteFunc(slices.Clone(voters), func(name string) bool { return name == primary })
+
+	// A probe takes up to twice its timeout if the server accepts the connection late.
+	ctx, cancel := context.WithTimeout(ctx, 2*timeout+timeout/4)
+	defer cancel()
+	var probes sync.WaitGroup
+	var reached atomic.Bool
+	var failed atomic.Int32
+	for node := range rec.Members {
+		if node == primary || rec.Passive(node) {
+			continue
+		}
+		probes.Go(func() {
+			responded, err := o.peers.ProbePrimary(ctx, node, upstream)
+			switch {
+			case err != nil:
+			case responded:
+				reached.Store(true)
+				cancel() // one response is enough
+			case slices.Contains(voters, node) && 2*int(failed.Add(1)) > len(voters):
+				// The remaining nodes may be lost too. One that reaches the primary responds at once.
+				time.AfterFunc(timeout/16, cancel)
+			}
+		})
+	}
+	probes.Wait()
+	silence, _ := o.peers.LastHeartbeat(primary)
+	return !reached.Load() && liveness.ProbesConclusive(int(failed.Load()), len(voters), silence, rec.Timeouts().Lease)
 }
 
 const (

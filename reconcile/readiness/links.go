@@ -1,6 +1,7 @@
 package readiness
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ramhq/ram/reconcile/state"
@@ -116,11 +117,17 @@ func Unproven(rec *state.Record, obs state.Observed) map[string][]state.Link {
 	return all
 }
 
+// pathErrors describes the qualities at which a link counts as failed, even if a connection can be established.
+var pathErrors = map[state.PathQuality]string{
+	state.PathLossy:   "the network loses or delays many packets",
+	state.PathBlocked: "the network drops or delays all packets",
+}
+
 // resultsOf returns the error of each link that a node has checked.
 func resultsOf(r state.Report) map[state.Link]string {
 	results := make(map[state.Link]string, len(r.Links))
 	for _, l := range r.Links {
-		results[l.Link] = l.Error
+		results[l.Link] = cmp.Or(l.Error, pathErrors[r.PathTo(l.To, l.Service)])
 	}
 	return results
 }

@@ -203,7 +203,10 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 			case failure != "":
 				failed = append(failed, c)
 			default:
-				connects[end{from, l.Service}] = true
+				// A path that has begun to lose packets does not show that the connecting node is sound.
+				if obs.Nodes[from].Report.PathTo(l.To, l.Service) == state.PathGood {
+					connects[end{from, l.Service}] = true
+				}
 				isReached[end{l.To, l.Service}] = true
 			}
 		}
@@ -219,7 +222,12 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 				r.add(c.from, Unmet{Need: need, Lacks: port.incoming, Message: "its ramd cannot open a new session: " + c.Error})
 			}
 		case isReached[end{c.To, c.Service}] && !connects[end{c.from, c.Service}]:
-			r.add(c.from, Unmet{Need: need, Lacks: port.outgoing, Peer: c.To, Message: fmt.Sprintf(
+			lacks := port.outgoing
+			if obs.Nodes[c.from].Report.PathTo(c.To, c.Service) == state.PathLossy {
+				// Unlike a firewall's rule, a loss of packets affects the connections that the node accepts too.
+				lacks = slices.Concat(lacks, port.incoming)
+			}
+			r.add(c.from, Unmet{Need: need, Lacks: lacks, Peer: c.To, Message: fmt.Sprintf(
 				"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, LinkRemedy)})
 		default:
 			r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(

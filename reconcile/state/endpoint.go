@@ -30,6 +30,7 @@ const (
 	HolderStops    MoveCause = "is about to stop"
 	HolderOutdated MoveCause = "cannot follow the change of the primary, because its ramd does not respond"
 	HolderCutOff   MoveCause = "cannot connect to the primary"
+	HolderLossy    MoveCause = "has a network that loses or delays packets"
 )
 
 // EndpointReport is the state of the endpoint on a data node.

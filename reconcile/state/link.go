@@ -14,6 +14,8 @@ const (
 	ServiceReplication Service = "replication"
 	// ServiceLogin is a new session of a node's ramd with its own server.
 	ServiceLogin Service = "login"
+	// ServicePooler is the port of a node's pooler. Only the path to it is measured; see PathResult.
+	ServicePooler Service = "pooler"
 )
 
 // Link is a connection that a node needs now, or would need after a failover.

@@ -175,6 +175,10 @@ type Report struct {
 	UnresolvedHosts []UnresolvedHost `json:"unresolved_hosts,omitempty"`
 	// Links are the node's latest checks of the connections that it needs. A link without an entry has no result yet.
 	Links []LinkResult `json:"links,omitempty"`
+	// Paths are the network paths from this node that are not good.
+	Paths []PathResult `json:"paths,omitempty" since:"7"`
+	// Saturated is set while the host's network carries about as much traffic as it ever has.
+	Saturated bool `json:"saturated,omitempty" since:"7" compare:"-"`
 	// ListenProblem is why other hosts cannot reach the address on which ramd listens, with the remedy; empty if no
 	// reason is known.
 	ListenProblem string `json:"listen_problem,omitempty"`
@@ -354,8 +358,13 @@ type NodeView struct {
 	// primary does not run. While an adopted standby has its original application_name, its own reports are used.
 	NotSentWALFor time.Duration `json:"not_sent_wal_for_ns,omitempty"`
 	// UnconfirmedFor is how long, as of the primary's last report, the node has been disconnected from it or has flushed
-	// none of the WAL sent to it. It is zero while the primary accepts no writes.
+	// none of the WAL that it lacks. It is zero while the primary accepts no writes.
 	UnconfirmedFor time.Duration `json:"unconfirmed_for_ns,omitempty"`
+	// AwaitingWALFor is how long, as of its last report, nothing on the node's own side has kept it from receiving WAL.
+	AwaitingWALFor time.Duration `json:"awaiting_wal_for_ns,omitempty" since:"7"`
+	// QuietFor is how long, as of its last report, the primary has written no more WAL than an idle server does. It is
+	// zero for other nodes.
+	QuietFor time.Duration `json:"quiet_for_ns,omitempty" since:"7"`
 	// StreamingFor is the time from the first to the latest of the node's consecutive reports with a streaming WAL
 	// receiver. It is zero while the node does not stream.
 	StreamingFor time.Duration `json:"streaming_for_ns,omitempty"`

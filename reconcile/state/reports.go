@@ -35,6 +35,8 @@ type nodeReports struct {
 	runningSince, writableSince time.Time
 	// streamingSince is likewise the first of the reports in which the same postmaster has a streaming WAL receiver.
 	streamingSince time.Time
+	// awaitingSince is when the node last could not have received WAL, or had a reason to connect again.
+	awaitingSince time.Time
 	// otherSlotAt is the last report in which the server streamed from another host without ram's slot; zero if none.
 	otherSlotAt time.Time
 	// catchUpLSN is NodeView.CatchUpLSN, from a report of the node catchUpWith.
@@ -42,7 +44,20 @@ type nodeReports struct {
 	catchUpWith string
 }
 
+// idleWAL exceeds the number of bytes that the write probes and the snapshots of running transactions add to the WAL
+// within a lease.
+const idleWAL = 512
+
 func acceptsWrites(s pg.Server) bool { return s.State == pg.ServerRunning && !s.Recovery }
+
+// awaitsWAL reports whether a standby or a WAL witness is neither failing nor busy with the WAL that it has.
+func (r Report) awaitsWAL() bool {
+	if r.WALStore != nil {
+		return r.WALStore.State != StoreFailed
+	}
+	isBusy := r.Activity != nil || r.Server.Replaying()
+	return r.Server.IsStandby() && r.Problem == nil && !isBusy
+}
 
 // Add records a report that the leader received at the given time.
 func (rs *Reports) Add(r Report, at time.Time) {
@@ -54,7 +69,11 @@ func (rs *Reports) Add(r Report, at time.Time) {
 	if rs.nodes[r.Node] == nil {
 		rs.nodes[r.Node] = &nodeReports{}
 	}
-	rs.nodes[r.Node].add(r, at)
+	node := rs.nodes[r.Node]
+	if at.Sub(node.at) > rs.UnreachableAfter {
+		node.awaitingSince = at
+	}
+	node.add(r, at)
 	for _, s := range r.Server.Senders {
 		rs.lastSent[s.Application] = at
 	}
@@ -65,8 +84,9 @@ func (rs *Reports) Add(r Report, at time.Time) {
 		rs.written.add(r.Server.LSN, at)
 	}
 	for _, s := range r.Server.Senders {
-		// A standby confirms WAL if its position moves, or if nothing is left to confirm.
-		hasFlushedAll := s.FlushLSN >= s.SentLSN
+		// A standby confirms WAL if its position moves, or if nothing is left to confirm. The position that its sender
+		// has sent does not show that, because the sender may hang.
+		hasFlushedAll := s.FlushLSN >= r.Server.LSN
 		progressed := s.FlushLSN != rs.confirmed[s.Application].lsn
 		if hasFlushedAll || progressed {
 			rs.confirmed[s.Application] = confirmation{s.FlushLSN, at}
@@ -96,6 +116,10 @@ func (n *nodeReports) add(r Report, at time.Time) {
 	}
 	if restarted || !before.Receiver.Streaming() {
 		n.streamingSince = at
+	}
+	mustReconnect := restarted || r.Serial != n.latest.Serial || r.poorPaths() < n.latest.poorPaths()
+	if mustReconnect || !n.latest.awaitsWAL() || !r.awaitsWAL() {
+		n.awaitingSince = at
 	}
 	if r.Server.Receiver.Streaming() && r.Server.Receiver.Slot != pg.SlotName(r.Node) && r.Spool == nil {
 		n.otherSlotAt = at
@@ -138,7 +162,12 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 			confirmedAt := rs.confirmed[pg.ApplicationName(name)].at
 			view.UnconfirmedFor = max(0, min(primary.at.Sub(primary.writableSince), primary.at.Sub(confirmedAt)))
 		}
+		if primaryWritable && name == rec.Primary {
+			end := primary.latest.Server.LSN
+			view.QuietFor = rs.written.ageAfter(end-min(end, idleWAL), primary.at)
+		}
 		if n := rs.of(m); n != nil {
+			view.AwaitingWALFor = n.at.Sub(n.awaitingSince)
 			view.NewlyWritable = acceptsWrites(n.latest.Server) && n.at.Sub(n.writableSince) < StreamLossLimit
 			if view.Report.Server.Receiver.Streaming() {
 				view.StreamingFor = n.at.Sub(n.streamingSince)

@@ -42,6 +42,7 @@ func TestFaultsWithoutFailover(t *testing.T) {
 		part func(c *Cluster)
 	}{
 		{"standby cut off: writes continue", standbyCutOff},
+		{"short stalls of the primary's network: it stays", shortStalls},
 		{"a standby with a blocked Raft port is unhealthy, and not counted on", raftPortBlocked},
 		{"a commit without its standby is not acknowledged", commitWithoutStandby},
 		{"ramd of the primary replaced: its PostgreSQL keeps running", ramdReplaced},

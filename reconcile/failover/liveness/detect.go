@@ -138,6 +138,16 @@ func replaysPromptly(rec *state.Record, obs state.Observed, node string) bool {
 	return caughtUp || closeBehind
 }
 
+// Restarts reports whether the primary's agent is stopping, starting or promoting its server, or has yet to report on
+// its latest permit. Its standbys cannot confirm commits meanwhile, and PrimaryFailure limits the duration.
+func Restarts(rec *state.Record, obs state.Observed) bool {
+	view := obs.Nodes[rec.Primary]
+	if !view.Reachable {
+		return false
+	}
+	return !RunsAsAssignedPrimary(rec, obs) || inPlannedRestart(rec.Assignments[rec.Primary], view.Report)
+}
+
 // inPlannedRestart reports whether the primary's agent is stopping or starting its server for Assignment.Restart. Every
 // other start of a primary needs a later StartPermit.
 func inPlannedRestart(a state.Assignment, r state.Report) bool {
@@ -173,9 +183,16 @@ func ShouldProbe(rec *state.Record, obs state.Observed) bool {
 // PostgreSQL.
 func ProbeAfter(detect time.Duration) time.Duration { return detect / 3 }
 
-// ProbeTimeout returns the timeout of a probe. ProbeAfter plus ProbeTimeout is less than detect, so that a node may
-// start its probe slightly late.
-func ProbeTimeout(detect time.Duration) time.Duration { return detect / 2 }
+// ProbeTimeout returns the time for which a probe repeats its attempts before it fails. A probe begins only once a
+// heartbeat is missing, so no stall of less than this time causes a failover.
+func ProbeTimeout(detect time.Duration) time.Duration { return detect * 4 / 5 }
+
+// ProbesConclusive reports whether a round of probes without a response shows that the primary has failed. failed of
+// the voters other than the primary have reported a failure, and the others have not responded to the leader. The fault
+// may then be in the leader's own network, so a majority is needed until the primary has been silent for a lease.
+func ProbesConclusive(failed, voters int, silence, lease time.Duration) bool {
+	return 2*failed > voters || silence > lease
+}
 
 // PromotionNotStarted reports whether a node was chosen as the primary, but its agent has not started the promotion
 // yet. No write was acknowledged in that term.

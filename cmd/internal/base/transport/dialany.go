@@ -2,9 +2,11 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -56,4 +58,39 @@ func DialAny(ctx context.Context, addrs []string, dial func(ctx context.Context,
 		}
 	}
 	return nil, failed
+}
+
+// redialInterval is the time between two attempts of DialRepeatedly.
+const redialInterval = 50 * time.Millisecond
+
+// DialRepeatedly is like Dial, but starts further attempts until one succeeds, the host refuses the connection, or ctx
+// is done. It thus connects as soon as a stall of the network ends, whereas TCP repeats its request only after a second.
+func DialRepeatedly(ctx context.Context, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	established := make(chan net.Conn)
+	attempt := func() {
+		conn, err := Dial(ctx, addr)
+		if errors.Is(err, syscall.ECONNREFUSED) {
+			cancel(err)
+		}
+		if err != nil {
+			return
+		}
+		select {
+		case established <- conn:
+		case <-ctx.Done():
+			_ = conn.Close() // another attempt was faster
+		}
+	}
+	for {
+		go attempt()
+		select {
+		case conn := <-established:
+			return conn, nil
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-time.After(redialInterval):
+		}
+	}
 }

@@ -11,33 +11,36 @@ import (
 )
 
 // Prober checks whether the primary's PostgreSQL server responds to this host. A probe without a response takes the
-// full timeout, so a probe is started as soon as heartbeats are missing, and its result is cached. A newly elected
-// leader then gets the result immediately. Prober is safe for concurrent use.
+// full timeout, so it is started as soon as heartbeats are missing, and continues as long as its result is requested. A
+// newly elected leader then gets a current result immediately. Prober is safe for concurrent use.
 type Prober struct {
-	// responds reports whether the server at address responds before ctx is done.
-	responds func(ctx context.Context, address string) bool
-	running  sync.WaitGroup // goroutines of probes
+	await   AwaitFunc
+	running sync.WaitGroup // goroutines of probes
 
-	mu     sync.Mutex // guards the fields below
-	closed bool
-	// current is the running probe, and timedOut the last one that timed out. Either may be nil.
-	current, timedOut *probe
+	mu      sync.Mutex // guards the fields below, and those of the probe
+	closed  bool
+	current *probe // the running probe, or nil
 }
 
+// AwaitFunc is like AwaitPostgres, for one host:port.
+type AwaitFunc func(ctx context.Context, address string, connected func()) bool
+
+// probe is a series of attempts, which ends when the server responds or refuses the connection.
 type probe struct {
 	address string
 	cancel  context.CancelFunc
-	done    chan struct{}
-	// responded and ended are written before done is closed.
+	// unused cancels the probe when no caller has requested its result for a while.
+	unused *time.Timer
+	// failsAt is the time from which the lack of a response is a failure.
+	failsAt      time.Time
+	hasConnected bool
+	// responded is written before done is closed.
 	responded bool
-	ended     time.Time
+	done      chan struct{}
 }
 
-// NewProber returns a Prober. Its argument, like PostgresResponds, reports whether the server at address responds
-// before ctx is done.
-func NewProber(responds func(ctx context.Context, address string) bool) *Prober {
-	return &Prober{responds: responds}
-}
+// NewProber returns a Prober that makes its attempts with await.
+func NewProber(await AwaitFunc) *Prober { return &Prober{await: await} }
 
 // Close cancels the running probe and waits for it. Afterwards Probe always returns false.
 func (p *Prober) Close() {
@@ -50,72 +53,103 @@ func (p *Prober) Close() {
 	p.running.Wait()
 }
 
-// Probe reports whether the server at address responds within timeout. It returns false immediately if a probe of the
-// same server timed out less than timeout ago.
+// Probe reports whether the server at address responds. It returns false once the attempts, including those for earlier
+// calls, have had no response for timeout. That time begins again when the server's host first accepts a connection.
 func (p *Prober) Probe(ctx context.Context, address string, timeout time.Duration) bool {
-	p.mu.Lock()
-	if p.closed || p.timedOutWithin(address, timeout) {
-		p.mu.Unlock()
+	current := p.start(address, timeout)
+	if current == nil {
 		return false
 	}
-	current := p.start(address, timeout)
-	p.mu.Unlock()
-	select {
-	case <-current.done:
-		return current.responded
-	case <-ctx.Done():
-		return false
+	var notBefore time.Time
+	if time.Since(p.failureTime(current)) > timeout {
+		// The result is requested late, probably because the whole network has stalled and has just returned. The
+		// server needs a moment to respond.
+		notBefore = time.Now().Add(timeout / 4)
+	}
+	for {
+		wait := max(time.Until(p.failureTime(current)), time.Until(notBefore))
+		if wait <= 0 {
+			return false
+		}
+		select {
+		case <-current.done:
+			return current.responded
+		case <-ctx.Done():
+			return false
+		case <-time.After(wait):
+		}
 	}
 }
 
-// StartProbe starts a probe in the background unless one timed out recently, so that Probe finds the result ready.
-func (p *Prober) StartProbe(address string, timeout time.Duration) {
+func (p *Prober) failureTime(of *probe) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.closed && !p.timedOutWithin(address, timeout/2) {
-		p.start(address, timeout)
-	}
+	return of.failsAt
 }
 
-// timedOutWithin reports whether a probe of the server timed out less than d ago. The caller must hold mu.
-func (p *Prober) timedOutWithin(address string, d time.Duration) bool {
-	return p.timedOut != nil && p.timedOut.address == address && time.Since(p.timedOut.ended) < d
-}
+// StartProbe starts or continues a probe in the background, so that Probe finds the result ready.
+func (p *Prober) StartProbe(address string, timeout time.Duration) { p.start(address, timeout) }
 
-// start returns the running probe of the server, or starts one. The caller holds mu.
+// start returns the running probe of the server, after starting one if necessary. It returns nil after Close.
 func (p *Prober) start(address string, timeout time.Duration) *probe {
-	if p.current != nil && p.current.address == address {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return nil
+	}
+	// This covers the longest call of Probe.
+	lifetime := 2*timeout + timeout/4
+	if p.current != nil && p.current.address == address && p.current.unused.Stop() {
+		p.current.unused.Reset(lifetime)
 		return p.current
 	}
 	if p.current != nil {
 		p.current.cancel() // another node has become the primary
 	}
-	deadline := time.Now().Add(timeout)
-	ctx, cancel := context.WithDeadline(context.Background(), deadline)
-	started := &probe{address: address, cancel: cancel, done: make(chan struct{})}
+	ctx, cancel := context.WithCancel(context.Background())
+	started := &probe{
+		address: address, cancel: cancel, unused: time.AfterFunc(lifetime, cancel),
+		failsAt: time.Now().Add(timeout), done: make(chan struct{}),
+	}
 	p.current = started
-	p.running.Go(func() {
-		defer cancel()
-		responded := p.responds(ctx, address)
-		p.finish(started, responded, !responded && !time.Now().Before(deadline))
-	})
+	p.running.Go(func() { p.finish(started, p.attempt(ctx, started, timeout)) })
 	return started
 }
 
-// finish records the result of a probe. A refused connection is not cached, because retrying it is fast.
-func (p *Prober) finish(ended *probe, responded, timedOut bool) {
+// attempt reports whether the server responds before it refuses a connection, or ctx is done.
+func (p *Prober) attempt(ctx context.Context, current *probe, timeout time.Duration) bool {
+	connected := func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		// Only the first connection is progress: the kernel of a host that hangs accepts all of them.
+		if !current.hasConnected {
+			current.hasConnected = true
+			current.failsAt = time.Now().Add(timeout)
+		}
+	}
+	for ctx.Err() == nil {
+		// A connection is eventually replaced, because TCP retransmits a lost request at ever longer intervals.
+		limited, cancel := context.WithTimeout(ctx, 2*timeout)
+		responded := p.await(limited, current.address, connected)
+		timedOut := limited.Err() != nil
+		cancel()
+		if responded || !timedOut {
+			return responded
+		}
+	}
+	return false
+}
+
+// finish records the result of a probe.
+func (p *Prober) finish(ended *probe, responded bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	ended.responded, ended.ended = responded, time.Now()
+	ended.cancel()
+	ended.unused.Stop()
+	ended.responded = responded
 	close(ended.done)
 	if p.current == ended {
 		p.current = nil
-	}
-	switch {
-	case timedOut:
-		p.timedOut = ended
-	case responded && p.timedOut != nil && p.timedOut.address == ended.address:
-		p.timedOut = nil
 	}
 }
 
@@ -126,10 +160,24 @@ func (p *Prober) finish(ended *probe, responded, timedOut bool) {
 // See https://www.postgresql.org/docs/current/protocol-message-formats.html.
 var encryptionRequest = [...]byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30}
 
-// PostgresResponds reports whether a PostgreSQL server responds before ctx is done. addrs are its addresses, of which
-// there must be at least one. An address that does not respond does not use up the time of the others.
+// PostgresResponds is AwaitPostgres for a caller that needs only the result.
 func PostgresResponds(ctx context.Context, addrs ...string) bool {
-	conn, err := transport.DialAny(ctx, addrs, requestEncryption)
+	return AwaitPostgres(ctx, addrs, func() {})
+}
+
+// AwaitPostgres reports whether a PostgreSQL server responds before ctx is done. It returns earlier only if the server
+// refuses or closes the connection. addrs are its addresses, of which there must be at least one. An address that does
+// not respond does not use up the time of the others. connected is called, possibly concurrently, for each established
+// connection.
+func AwaitPostgres(ctx context.Context, addrs []string, connected func()) bool {
+	conn, err := transport.DialAny(ctx, addrs, func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := transport.DialRepeatedly(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		connected()
+		return requestEncryption(ctx, conn)
+	})
 	if err != nil {
 		return false
 	}
@@ -137,15 +185,12 @@ func PostgresResponds(ctx context.Context, addrs ...string) bool {
 	return true
 }
 
-// requestEncryption returns a connection on which the server has responded to encryptionRequest.
-func requestEncryption(ctx context.Context, addr string) (net.Conn, error) {
-	conn, err := transport.DialPostgres(ctx, addr)
-	if err != nil {
-		return nil, err
-	}
+// requestEncryption returns conn once the server has responded to encryptionRequest. Otherwise it closes conn.
+func requestEncryption(ctx context.Context, conn net.Conn) (net.Conn, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	if _, err = conn.Write(encryptionRequest[:]); err == nil {
+	_, err := conn.Write(encryptionRequest[:])
+	if err == nil {
 		_, err = io.ReadFull(conn, make([]byte, 1))
 	}
 	if err != nil {

@@ -8,20 +8,25 @@ import (
 	"time"
 )
 
-// server is a fake PostgreSQL server that either responds or is partitioned. It counts the probes.
+// server is a fake PostgreSQL server. Its zero value is partitioned.
 type server struct {
-	reachable atomic.Bool
-	probes    atomic.Int32
+	// accepts is set if its host accepts connections, and reachable if the server also responds.
+	accepts, reachable atomic.Bool
 }
 
-func (s *server) responds(ctx context.Context, _ string) bool {
-	s.probes.Add(1)
-	if s.reachable.Load() {
-		return true
+func (s *server) responds(ctx context.Context, _ string, connected func()) bool {
+	for ; ctx.Err() == nil; time.Sleep(retry) {
+		if s.accepts.Load() {
+			connected()
+		}
+		if s.reachable.Load() {
+			return true
+		}
 	}
-	<-ctx.Done()
 	return false
 }
+
+const retry = 10 * time.Millisecond
 
 const timeout = 500 * time.Millisecond
 
@@ -45,12 +50,9 @@ func TestResultOfAnEarlierProbeIsUsed(t *testing.T) {
 		if responded, took := timedProbe(p); responded || took != 0 {
 			t.Errorf("after a probe that timed out: %t after %s, want false immediately", responded, took)
 		}
-		if probes := s.probes.Load(); probes != 1 {
-			t.Errorf("got %d probes, want 1", probes)
-		}
-		time.Sleep(timeout)
+		time.Sleep(3 * timeout)
 		if responded, took := timedProbe(p); responded || took != timeout {
-			t.Errorf("%s after a probe that timed out: %t after %s, want a new probe", timeout, responded, took)
+			t.Errorf("long after a probe that timed out: %t after %s, want a new probe", responded, took)
 		}
 	})
 }
@@ -72,13 +74,56 @@ func TestRecoveredServerIsNoticed(t *testing.T) {
 	})
 }
 
+func TestStallShorterThanTheTimeoutIsNoFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &server{}
+		p := NewProber(s.responds)
+		defer p.Close()
+		// The host is back just in time, but its busy server takes a while to respond.
+		time.AfterFunc(timeout-2*retry, func() { s.accepts.Store(true) })
+		time.AfterFunc(timeout*3/2, func() { s.reachable.Store(true) })
+		if responded, took := timedProbe(p); !responded {
+			t.Errorf("no response after %s", took)
+		}
+	})
+}
+
+func TestFrozenHostFailsAfterOneTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &server{}
+		s.accepts.Store(true)
+		p := NewProber(s.responds)
+		defer p.Close()
+		if responded, took := timedProbe(p); responded || took != timeout {
+			t.Errorf("%t after %s, want false after %s", responded, took, timeout)
+		}
+	})
+}
+
+func TestServerMayRespondAfterAStallOfTheWholeNetwork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &server{}
+		p := NewProber(s.responds)
+		defer p.Close()
+		for range 14 {
+			p.StartProbe("a:5432", timeout)
+			time.Sleep(timeout)
+		}
+		// A leader is elected before the next attempt.
+		time.AfterFunc(5*retry, func() { s.reachable.Store(true) })
+		if responded, took := timedProbe(p); !responded {
+			t.Errorf("no response after %s", took)
+		}
+	})
+}
+
 func TestCloseCancelsProbes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := NewProber(new(server).responds)
 		p.StartProbe("a:5432", time.Hour)
 		start := time.Now()
 		p.Close()
-		if responded, took := timedProbe(p); responded || took != 0 || time.Since(start) != 0 {
+		if responded, took := timedProbe(p); responded || took != 0 || time.Since(start) > retry {
 			t.Errorf("%t after %s, and %s since Close was called; want false immediately", responded, took, time.Since(start))
 		}
 	})

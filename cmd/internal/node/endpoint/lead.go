@@ -81,6 +81,9 @@ func (n *Node) checkHolder(ctx context.Context, rec *state.Record, l Leader) tim
 	if cause == "" && ramdResponds && n.isCutOff(ctx, rec, l) {
 		cause = state.HolderCutOff
 	}
+	if cause == "" && holding.BetterConnected(rec, l.Observed()) != "" {
+		cause = state.HolderLossy
+	}
 	if cause == "" {
 		return max(detect/2-evidence.SinceService, detect/10)
 	}

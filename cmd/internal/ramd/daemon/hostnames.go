@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -101,6 +102,23 @@ func (m *membership) unresolvedHosts() (hosts []state.UnresolvedHost) {
 		}
 	}
 	return hosts
+}
+
+// awaitPostgres is detector.AwaitPostgres for any address of the server's host.
+func (m *membership) awaitPostgres(ctx context.Context, addr string, connected func()) bool {
+	return detector.AwaitPostgres(ctx, m.resolver.Expand(ctx, addr), connected)
+}
+
+// roundTrip is transport.RoundTrip for the last known addresses of a host. It is called too often for a lookup.
+func (m *membership) roundTrip(ctx context.Context, host string, port int) (time.Duration, error) {
+	var addrs []string
+	for _, ip := range m.resolver.Known()[host] {
+		addrs = append(addrs, transport.Address(ip.String(), port))
+	}
+	if len(addrs) == 0 {
+		addrs = []string{transport.Address(host, port)}
+	}
+	return transport.RoundTrip(ctx, addrs)
 }
 
 // postgresResponds is detector.PostgresResponds for any address of the server's host.

@@ -80,6 +80,7 @@ type membership struct {
 	sender       notifier.Sender
 	gitSource    *gitsource.Loop
 	links        *links.Checker
+	paths        *links.PathMonitor
 	retryLinksOn peer.Func[string, struct{}]
 	checkLinksOn peer.Func[[]state.Link, []state.LinkResult]
 
@@ -141,6 +142,7 @@ func (m *membership) run(ctx context.Context) error {
 	group.Go(func() error { return m.watchFiles(ctx) })
 	group.Go(func() error { return m.watchHostNames(ctx) })
 	group.Go(func() error { return m.links.Run(ctx) })
+	group.Go(func() error { return m.paths.Run(ctx) })
 	if m.host != nil {
 		group.Go(func() error { return m.host.Archive.Serve(ctx) })
 		group.Go(func() error { return m.host.Disks.Watch(ctx) })
@@ -317,6 +319,7 @@ func (m *membership) addToReport(r *state.Report) {
 	r.SincePreviousLeader = m.lastLeader.sincePrevious(time.Now())
 	r.SlowBalancers, r.UnresolvedHosts = m.balancers.Slow(time.Now()), m.unresolvedHosts()
 	r.Links, r.ListenProblem = m.links.Results(), m.listenProblem()
+	m.paths.AddToReport(r)
 	r.Conditions = m.warnings.Lasting()
 	if m.witness != nil {
 		m.witness.AddToReport(r)

@@ -88,6 +88,10 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		Node: d.start.Node.Name, Record: m.store.Record, Changed: m.store.Changed, Connect: m.connect,
 		OnChange: func() { m.agent.ReportNow() },
 	})
+	m.paths = links.NewPathMonitor(links.PathConfig{
+		Node: d.start.Node.Name, Record: m.store.Record, Changed: m.store.Changed, RoundTrip: m.roundTrip,
+		OnChange: func() { m.agent.ReportNow() },
+	})
 	m.openAgent(host)
 	m.openEndpoint(host)
 	m.openOperator(ctx, host)
@@ -104,7 +108,7 @@ func (m *membership) openLeader(ctx context.Context) {
 	m.peerServer.Format = func() int { return m.store.Record().Format }
 	m.voter = &voter{
 		name: name, timeouts: m.timeouts, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: m.log,
-		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(m.postgresResponds),
+		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(m.awaitPostgres),
 	}
 	m.poolers = newPoolers(m)
 	m.leader.Leader = leader.New(leader.Config{

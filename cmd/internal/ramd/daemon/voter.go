@@ -232,7 +232,8 @@ func (v *voter) LastHeartbeat(node string) (time.Duration, pg.LSN) {
 
 // ProbePrimary implements leader.Peers.
 func (v *voter) ProbePrimary(ctx context.Context, node string, server state.Upstream) (bool, error) {
-	probe := peer.ProbeRequest{Address: transport.Address(server.Host, server.Port), WithinMS: timeLeft(ctx).Milliseconds()}
+	timeout := liveness.ProbeTimeout(v.timeouts().Detect)
+	probe := peer.ProbeRequest{Address: transport.Address(server.Host, server.Port), WithinMS: timeout.Milliseconds()}
 	if node == v.name {
 		return v.probe(ctx, probe)
 	}
@@ -243,7 +244,11 @@ func (v *voter) ProbePrimary(ctx context.Context, node string, server state.Upst
 
 // probe reports whether a PostgreSQL server responds to this node.
 func (v *voter) probe(ctx context.Context, r peer.ProbeRequest) (bool, error) {
-	return v.prober.Probe(ctx, r.Address, time.Duration(r.WithinMS)*time.Millisecond), nil
+	responded := v.prober.Probe(ctx, r.Address, time.Duration(r.WithinMS)*time.Millisecond)
+	if responded {
+		return true, nil
+	}
+	return false, ctx.Err() // a probe that was interrupted has not failed
 }
 
 // RevokeLeases implements leader.Peers.
@@ -291,12 +296,4 @@ func (v *voter) noteImpostor(node string, err error) {
 		v.log.Warn().Err(err).Str("of", node).Msg("could not authenticate the server on a member's port: " +
 			"it may be another process, a ramd of another cluster or of an earlier version, or a clock may be wrong")
 	}
-}
-
-// timeLeft returns the time until the deadline of ctx, or a second if it has none.
-func timeLeft(ctx context.Context) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		return time.Until(deadline)
-	}
-	return time.Second
 }

@@ -1,0 +1,141 @@
+package links
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/ramhq/ram/reconcile/readiness"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// trafficInterval is the least time between two samples of the host's traffic.
+const trafficInterval = 2 * time.Second
+
+// PathConfig configures a PathMonitor. All fields are required.
+type PathConfig struct {
+	Node string
+	// Record returns the cluster state, and Changed a channel that is closed at its next change.
+	Record  func() *state.Record
+	Changed func() <-chan struct{}
+	// RoundTrip is like transport.RoundTrip. It is called concurrently.
+	RoundTrip func(ctx context.Context, host string, port int) (time.Duration, error)
+	// OnChange is called when the quality of a path changes. It must not block.
+	OnChange func()
+}
+
+// PathMonitor sends the probes that a readiness.Meter requests. It is safe for concurrent use.
+type PathMonitor struct {
+	cfg  PathConfig
+	wake chan struct{} // capacity 1
+
+	mu      sync.Mutex // guards the fields below
+	meter   readiness.Meter
+	traffic readiness.Traffic
+}
+
+// NewPathMonitor returns a PathMonitor for which all paths are good until Run has probed them.
+func NewPathMonitor(cfg PathConfig) *PathMonitor {
+	return &PathMonitor{cfg: cfg, wake: make(chan struct{}, 1)}
+}
+
+// AddToReport sets Report.Paths and Report.Saturated.
+func (m *PathMonitor) AddToReport(r *state.Report) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r.Paths = m.meter.Results()
+	r.Saturated = m.traffic.Saturated()
+}
+
+// Run probes each path when it is due. It returns nil when ctx is done.
+func (m *PathMonitor) Run(ctx context.Context) error {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	var sampledAt time.Time
+	for {
+		changed := m.cfg.Changed()
+		rec := m.cfg.Record()
+		m.mu.Lock()
+		m.meter.SetPaths(readiness.Paths(rec, m.cfg.Node), rec.Timeouts())
+		due, wait := m.meter.TakeDue(time.Now())
+		timeout := m.meter.Timeout()
+		m.mu.Unlock()
+		for _, path := range due {
+			probes.Go(func() { m.probe(ctx, path, timeout) })
+		}
+		if time.Since(sampledAt) >= trafficInterval {
+			sampledAt = time.Now()
+			m.sampleTraffic()
+		}
+		if wait == 0 {
+			wait = trafficInterval
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-m.wake:
+		case <-time.After(wait):
+		}
+	}
+}
+
+// probe sends one probe, and records its result.
+func (m *PathMonitor) probe(ctx context.Context, path readiness.Path, timeout time.Duration) {
+	sent := time.Now()
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	roundTrip, err := m.cfg.RoundTrip(limited, path.Host, path.Port)
+	if ctx.Err() != nil || wasNotSent(err) {
+		return
+	}
+	// A refusal has crossed the network in both directions.
+	lost := err != nil && !errors.Is(err, syscall.ECONNREFUSED)
+	m.mu.Lock()
+	changed := m.meter.Record(path, readiness.Probe{Sent: sent, Lost: lost, RoundTrip: roundTrip})
+	m.mu.Unlock()
+	if !changed {
+		return
+	}
+	m.cfg.OnChange()
+	select {
+	case m.wake <- struct{}{}: // the rate of the probes depends on the quality
+	default:
+	}
+}
+
+// wasNotSent reports whether a probe has failed for a reason that is unrelated to its path.
+func wasNotSent(err error) bool {
+	_, unresolved := errors.AsType[*net.DNSError](err)
+	return unresolved || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.EADDRNOTAVAIL)
+}
+
+// sampleTraffic records the traffic of all interfaces but the loopback. If it cannot be read, the host does not count as
+// saturated.
+func (m *PathMonitor) sampleTraffic() {
+	var total uint64
+	for name, counters := range interfaceCounters() {
+		if name != "lo" {
+			total += counters.RxBytes + counters.TxBytes
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.traffic.Add(total, time.Now())
+}
+
+// interfaceCounters returns the counters of the interfaces in this process's network namespace, or nil.
+func interfaceCounters() procfs.NetDev {
+	self, err := procfs.NewProc(os.Getpid())
+	if err != nil {
+		return nil
+	}
+	counters, _ := self.NetDev()
+	return counters
+}

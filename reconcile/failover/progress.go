@@ -1,0 +1,276 @@
+package failover
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/readiness"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// rejectedLeases is the number of leases for which commits must have stalled if the primary rejects its standbys. The
+// cause is then usually one that ramd repairs, such as a missing slot or a changed password.
+const rejectedLeases = 6
+
+// restoreProgress replaces a primary that shows no failure, but through which commits do not complete at their normal
+// rate. It does so only if a successor would do better. See "The progress rule" in ../DESIGN.md.
+func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
+	if !rec.Spec.Failover.Automatic {
+		return NextAction{}
+	}
+	stalledFor := commitsStalledFor(rec, obs)
+	if reason := poorPaths(rec, obs, rec.Primary); reason != "" {
+		r := replacement{rec: rec, obs: obs, reason: reason}
+		if r.lastWALCanArrive(stalledFor) {
+			return r.switchOver()
+		}
+		return r.failOver()
+	}
+	if stalledFor < rec.Spec.Failover.Lease.Std() {
+		return NextAction{}
+	}
+	limit, isLimited := stallLimit(rec, obs)
+	if !isLimited || stalledFor < limit {
+		return NextAction{}
+	}
+	reason := fmt.Sprintf("too few standbys have confirmed the commits of node %s for %s", rec.Primary, spec.Duration(limit))
+	return replacement{rec: rec, obs: obs, reason: reason, awaitedFor: limit}.failOver()
+}
+
+// replacement is the attempt to replace a primary that still runs.
+type replacement struct {
+	rec    *state.Record
+	obs    state.Observed
+	reason string
+	// awaitedFor is how long the successor and its standbys must have been able to receive WAL. Otherwise a stall may be
+	// theirs, and about to end.
+	awaitedFor time.Duration
+}
+
+// lastWALCanArrive reports whether a switchover is possible: the primary's ramd reports, and its standbys still confirm
+// WAL. Established connections may do so although new ones are blocked, but only if they show no stall at all.
+func (r replacement) lastWALCanArrive(stalledFor time.Duration) bool {
+	isBlocked := func(name string) bool {
+		return r.obs.Nodes[name].Report.PathTo(r.rec.Primary, state.ServiceReplication) == state.PathBlocked
+	}
+	if !r.obs.Nodes[r.rec.Primary].Running() {
+		return false
+	}
+	if slices.ContainsFunc(r.rec.Topology().Confirmers(r.rec.Primary), isBlocked) {
+		return stalledFor == 0
+	}
+	return stalledFor < r.rec.Spec.Failover.Detect.Std()
+}
+
+// switchOver begins a switchover, unless it would find no better primary.
+func (r replacement) switchOver() NextAction {
+	// Without a sync quorum it cannot become a failover, and each attempt that fails restarts the primary.
+	if !state.Synchronous(r.rec.Sync.All()) && liveness.RestartedInTerm(r.rec, r.rec.Term) {
+		return NextAction{}
+	}
+	target, chosen := r.successor(state.KindSwitchover)
+	if !r.isBetterPrimary(chosen) {
+		return NextAction{}
+	}
+	return NextAction{Urgent: true, Evict: begin(r.rec, state.Failover{
+		Kind: state.KindSwitchover, Phase: state.PhaseDrain, OldPrimary: r.rec.Primary, Target: target, Reason: r.reason,
+	})}
+}
+
+// failOver begins a failover, unless there is no better primary. It may first have to choose another node that has more
+// WAL, which is then replaced in turn.
+func (r replacement) failOver() NextAction {
+	// Without a sync quorum, clients that still reach the primary would lose their commits.
+	isQuiet := r.obs.Nodes[r.rec.Primary].QuietFor >= r.rec.Spec.Failover.Lease.Std()
+	if !state.Synchronous(r.rec.Sync.All()) && !isQuiet {
+		return NextAction{}
+	}
+	target, chosen := r.successor(state.KindFailover)
+	if chosen == "" || chosen == r.rec.Primary || successorBlocker(r.rec, r.obs) != "" {
+		return NextAction{}
+	}
+	return NextAction{Begin: begin(r.rec, state.Failover{
+		Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: r.rec.Primary, Target: target, Reason: r.reason,
+	})}
+}
+
+// successor returns the target that leads to a better primary, and the node that would then be chosen. The target is
+// empty if the usual choice is such a node. Both are empty if there is none.
+func (r replacement) successor(kind state.FailoverKind) (target, chosen string) {
+	in := Expect(r.rec, r.obs, kind, "", false)
+	// Without a sync quorum and a target, a failover restarts an old primary that has more WAL by then.
+	needsTarget := kind == state.KindFailover && !state.Synchronous(r.rec.Sync.All())
+	if chosen := Predict(in).Chosen; !needsTarget && r.isBetterPrimary(chosen) {
+		return "", chosen
+	}
+	for _, n := range newChooser(in).promised {
+		if n.CanBeChosen() && r.isBetterPrimary(n.Node) {
+			return n.Node, Predict(Expect(r.rec, r.obs, kind, n.Node, false)).Chosen
+		}
+	}
+	return "", ""
+}
+
+// commitsStalledFor returns how long too few standbys have confirmed the primary's WAL. If commits wait for none, it is
+// the time for which no standby has.
+func commitsStalledFor(rec *state.Record, obs state.Observed) time.Duration {
+	set := rec.Sync.Target()
+	if set.K == 0 {
+		set = state.SyncSet{K: 1, Members: rec.Topology().Confirmers(rec.Primary)}
+	}
+	if len(set.Members) < set.K {
+		return 0 // the set waits for standbys to join it
+	}
+	silences := make([]time.Duration, len(set.Members))
+	for i, name := range set.Members {
+		silences[i] = obs.Nodes[name].UnconfirmedFor
+		if primary := obs.Nodes[rec.Primary]; !primary.Reachable {
+			// Only the standbys can show it.
+			silences[i] = min(obs.Nodes[name].Report.NotStreamingFor, primary.SinceReport)
+		}
+	}
+	slices.Sort(silences)
+	return silences[set.K-1]
+}
+
+// poorPaths describes the paths to a primary if too few standbys have a usable one, and otherwise returns an empty
+// string.
+func poorPaths(rec *state.Record, obs state.Observed, primary string) string {
+	from := obs.PoorlyReached(primary, state.ServiceReplication)
+	if len(from) == 0 {
+		return ""
+	}
+	topology := rec.Topology()
+	usable := slices.DeleteFunc(topology.Confirmers(primary), func(name string) bool {
+		return !obs.Nodes[name].Reachable || slices.Contains(from, name)
+	})
+	if !MayStayInZone(rec) {
+		usable = topology.SpanningMembers(primary, usable) // the others may not confirm commits alone
+	}
+	if len(usable) >= max(standbysPerCommit(rec), 1) {
+		return ""
+	}
+	return fmt.Sprintf("the network loses or delays packets between nodes %s and PostgreSQL on node %s",
+		strings.Join(from, ", "), primary)
+}
+
+// standbysPerCommit returns the number of standbys without which commits wait.
+func standbysPerCommit(rec *state.Record) int {
+	replication := rec.Spec.Replication
+	if replication.Mode != spec.ModeQuorum || replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
+		return 0
+	}
+	return replication.SyncStandbys
+}
+
+// stallLimit returns how long commits may stall before the primary is replaced. isLimited is false if that would not end
+// the stall.
+func stallLimit(rec *state.Record, obs state.Observed) (limit time.Duration, isLimited bool) {
+	if rec.Sync.Target().K == 0 || liveness.Restarts(rec, obs) {
+		return 0, false
+	}
+	lease := rec.Spec.Failover.Lease.Std()
+	if failed, _ := readiness.Of(rec, obs).Obstacles(rec.Primary); failed != "" {
+		return lease, true // the cause is on its host
+	}
+	if len(rec.Sync.Previous) > 0 {
+		return 0, false // no commit has completed in this term, so the cause has followed the primary
+	}
+	isRejected := func(name string) bool { return obs.Nodes[name].Report.ReceiverError != "" }
+	if slices.ContainsFunc(rec.Sync.Target().Members, isRejected) {
+		return rejectedLeases * lease, true
+	}
+	return lease, true
+}
+
+// isBetterPrimary reports whether commits would complete at their normal rate if a standby replaced the primary: it is
+// well connected to a majority of the voters and to enough standbys that could confirm at once, not counting the
+// primary.
+func (r replacement) isBetterPrimary(node string) bool {
+	rec, obs := r.rec, r.obs
+	if node == "" || node == rec.Primary || rec.Unfit.Has(node) || !r.awaitsWAL(node) {
+		return false
+	}
+	isPeer := func(name string) bool { return name != rec.Primary && name != node && obs.WellConnected(node, name) }
+	// The failed connections of the other nodes are their own fault.
+	others := slices.DeleteFunc(slices.Sorted(maps.Keys(obs.Nodes)), func(name string) bool { return name == node || isPeer(name) })
+	ready := readiness.Of(rec, obs).Without(others...)
+	if failed, _ := ready.Obstacles(node); failed != "" {
+		return false
+	}
+	topology := rec.Topology()
+	standbys := slices.DeleteFunc(topology.Confirmers(node), func(name string) bool {
+		return !isPeer(name) || !r.awaitsWAL(name) || !ready.Can(name, readiness.Confirm)
+	})
+	if !r.keepsZones(node, standbys) {
+		return false
+	}
+	voters := topology.Voters()
+	votes := 0
+	for _, name := range voters {
+		if name == node || isPeer(name) {
+			votes++
+		}
+	}
+	return len(standbys) >= standbysPerCommit(rec) && 2*votes > len(voters)
+}
+
+// keepsZones reports whether commits may depend on a new primary and its standbys as far as zones are concerned. A
+// stalled link between two zones does not justify commits that only one of them stores, so the nodes of the other zones
+// must then be cut off from a third party too.
+func (r replacement) keepsZones(primary string, standbys []string) bool {
+	topology := r.rec.Topology()
+	local := topology.InZoneOf(primary)
+	isRemote := func(name string) bool { return !local[name] }
+	if !topology.SurvivesZone() || MayStayInZone(r.rec) || slices.ContainsFunc(standbys, isRemote) {
+		return true
+	}
+	remains := func(name string) bool {
+		return isRemote(name) && !slices.ContainsFunc(r.obs.PoorlyReached(name, state.ServiceReplication), isRemote)
+	}
+	return !slices.ContainsFunc(topology.Confirmers(primary), remains)
+}
+
+// awaitsWAL reports whether a standby or a WAL witness would confirm WAL as soon as it received some. A standby that is
+// busy with its own WAL, or has failed, would stall the commits of any primary.
+func (r replacement) awaitsWAL(node string) bool {
+	view := r.obs.Nodes[node]
+	if PromiseBlocker(r.rec, r.obs, state.KindFailover, node) != "" || r.rec.ReplicationSuspended(node) {
+		return false
+	}
+	return !view.Report.Server.Replaying() && view.AwaitingWALFor >= r.awaitedFor
+}
+
+// switchoverLimit is the time, in multiples of failover.detect, after which a switchover over poor paths becomes a
+// failover.
+const switchoverLimit = 2
+
+// switchesOverPoorPaths reports whether the switchover in progress may do without the old primary's last WAL, because the
+// network may not deliver it. With a sync quorum, that WAL has no acknowledged commit.
+func switchesOverPoorPaths(rec *state.Record, obs state.Observed) bool {
+	f := rec.Failover
+	withinSite := f != nil && f.Kind == state.KindSwitchover && !rec.Passive(f.Target)
+	if !withinSite || !rec.Spec.Failover.Automatic || !state.Synchronous(rec.Sync.All()) {
+		return false
+	}
+	return poorPaths(rec, obs, f.OldPrimary) != ""
+}
+
+// abandonSwitchover turns a switchover over poor paths into a failover if it takes too long, or would restart the old
+// primary. It returns nil in any other case.
+func abandonSwitchover(rec *state.Record, obs state.Observed) *state.BeginFailover {
+	if !switchesOverPoorPaths(rec, obs) {
+		return nil
+	}
+	overdue := obs.Primary.FailoverFor >= switchoverLimit*rec.Spec.Failover.Detect.Std()
+	failed := rec.Failover.Phase == state.PhaseChoose && ChoosePrimary(GatherInput(rec, obs)).Chosen == rec.Failover.OldPrimary
+	if !overdue && !failed {
+		return nil
+	}
+	return BeginRequested(rec, state.KindFailover, "", Consent{})
+}

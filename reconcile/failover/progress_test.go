@@ -1,0 +1,152 @@
+package failover_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// edit changes the leader's view of the nodes with the given names.
+func (s *cluster) edit(names string, change func(*state.NodeView)) {
+	for name := range strings.FieldsSeq(names) {
+		view := s.obs.Nodes[name]
+		change(&view)
+		s.obs.Nodes[name] = view
+	}
+}
+
+// withPaths sets the quality of the paths from some nodes to the PostgreSQL of another.
+func withPaths(from, to string, quality state.PathQuality) func(*cluster) {
+	return func(s *cluster) {
+		s.edit(from, func(v *state.NodeView) {
+			link := state.Link{To: to, Service: state.ServiceReplication}
+			v.Report.Paths = append(v.Report.Paths, state.PathResult{Link: link, Quality: quality})
+		})
+	}
+}
+
+// withStall makes standbys that could have received WAL confirm none for a time.
+func withStall(standbys string, duration time.Duration) func(*cluster) {
+	return func(s *cluster) {
+		s.edit(standbys, func(v *state.NodeView) { v.UnconfirmedFor, v.AwaitingWALFor = duration, time.Hour })
+	}
+}
+
+func withView(names string, change func(*state.NodeView)) func(*cluster) {
+	return func(s *cluster) { s.edit(names, change) }
+}
+
+func withoutAutomaticFailover(s *cluster) {
+	c := *s.rec.Spec
+	c.Failover.Automatic = false
+	s.rec.Spec = &c
+}
+
+func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
+	const stays = ""
+	const zones = "a(zone=x) b(zone=x) c(zone=y) d(zone=y) w(witness,zone=z)"
+	type changes = []func(*cluster)
+	lossy := withPaths("b c", "a", state.PathLossy)
+	blocked := withPaths("b c", "a", state.PathBlocked)
+	briefStall := withStall("b c", 2*time.Second)
+	stall := withStall("b c", 5*time.Second)
+	rejected := withView("b c", func(v *state.NodeView) { v.Report.ReceiverError = "password authentication failed" })
+	quiet := withView("a", func(v *state.NodeView) { v.QuietFor = 5 * time.Second })
+	for _, c := range []struct {
+		rule, spec string
+		changes    changes
+		want       state.FailoverKind
+	}{
+		{"lossy paths that carry WAL", "a b c", changes{lossy}, state.KindSwitchover},
+		{"lossy paths that do not", "a b c", changes{lossy, briefStall}, state.KindFailover},
+		{"blocked paths", "a b c", changes{blocked, briefStall}, state.KindFailover},
+		{"only new connections are blocked", "a b c", changes{blocked}, state.KindSwitchover},
+		{"paths that are only suspect", "a b c", changes{withPaths("b c", "a", state.PathSuspect)}, stays},
+		{"one standby has a poor path", "a b c", changes{withPaths("b", "a", state.PathLossy)}, stays},
+		{"enough standbys have a good path", "a b c d", changes{lossy}, stays},
+		{"too few have", "a b c d; k=2", changes{lossy}, state.KindSwitchover},
+		{"the successor would lack a standby", "a b c; k=2", changes{lossy}, stays},
+		{"the standbys reach each other no better", "a b c", changes{lossy, withPaths("b", "c", state.PathSuspect)}, stays},
+		{"the load saturates the network", "a b c", changes{
+			lossy, withView("a", func(v *state.NodeView) { v.Report.Saturated = true }),
+		}, stays},
+		{"automatic is false", "a b c", changes{blocked, stall, withoutAutomaticFailover}, stays},
+		{"the cluster is paused", "a b c", changes{blocked, stall, func(s *cluster) { reconciletest.PauseRecord(s.rec) }}, stays},
+
+		{"commits stall for an unknown cause", "a b c", changes{stall}, state.KindFailover},
+		{"for less than a lease", "a b c", changes{briefStall}, stays},
+		{"one standby still confirms", "a b c", changes{withStall("b", time.Hour)}, stays},
+		{"the standbys have just returned", "a b c", changes{
+			stall, withView("b c", func(v *state.NodeView) { v.AwaitingWALFor = time.Second }),
+		}, stays},
+		{"ramd may still repair a rejection", "a b c", changes{stall, rejected}, stays},
+		{"it has not", "a b c", changes{withStall("b c", 30*time.Second), rejected}, state.KindFailover},
+		{"the stall has followed the primary", "a b c", changes{
+			stall, func(s *cluster) { s.rec.Sync.Previous = []state.SyncSet{s.rec.Sync.Current} },
+		}, stays},
+
+		{"only the link between two zones stalls", zones, changes{
+			withPaths("c d", "a", state.PathBlocked), withPaths("c d", "b", state.PathBlocked), withStall("c d", time.Hour),
+			withPaths("a b", "c", state.PathBlocked), withPaths("a b", "d", state.PathBlocked),
+		}, stays},
+		{"the primary's zone has another node", zones, changes{
+			withPaths("b c d w", "a", state.PathBlocked), withStall("b c d", time.Hour),
+		}, state.KindFailover},
+		{"no other zone reaches the primary's", zones, changes{
+			withPaths("c d w", "a", state.PathBlocked), withPaths("c d w", "b", state.PathBlocked), withStall("c d", time.Hour),
+			withPaths("b", "c", state.PathBlocked), withPaths("b", "d", state.PathBlocked),
+		}, state.KindFailover},
+
+		{"async: clients may still commit", "a b c; async", changes{blocked, stall}, stays},
+		{"async: they do not", "a b c; async", changes{blocked, stall, quiet}, state.KindFailover},
+		{"async: commits need no standby", "a b c; async", changes{stall, quiet}, stays},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			s := newCluster(t, c.spec, "")
+			for _, change := range c.changes {
+				change(s)
+			}
+			var got state.FailoverKind
+			switch next := failover.Decide(s.rec, s.obs); {
+			case next.Begin != nil:
+				got = next.Begin.Failover.Kind
+			case next.Evict != nil:
+				got = next.Evict.Failover.Kind
+			}
+			if got != c.want {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestASwitchoverOverPoorPathsBecomesAFailover(t *testing.T) {
+	s := newCluster(t, "a b c", "")
+	withPaths("b c", "a", state.PathLossy)(s)
+	s.lines(1)
+	s.obs.Primary.FailoverFor = time.Second
+	if next := failover.Decide(s.rec, s.obs); next.Begin != nil && next.Begin.Failover.Kind != state.KindSwitchover {
+		t.Fatalf("after a second: got %+v, want the switchover to continue", next.Begin.Failover)
+	}
+	s.obs.Primary.FailoverFor = 2 * time.Second
+	if next := failover.Decide(s.rec, s.obs); next.Begin == nil || next.Begin.Failover.Kind != state.KindFailover {
+		t.Errorf("after two seconds: got %+v, want a failover", next)
+	}
+}
+
+func TestAPoorlyConnectedLeaderHandsOver(t *testing.T) {
+	s := newCluster(t, "a b c", "")
+	s.obs.Leader = "b"
+	withPaths("b", "a", state.PathLossy)(s)
+	if got := failover.BetterLeader(s.rec, s.obs); got != "" {
+		t.Errorf("with one lossy path: got node %q, want none", got)
+	}
+	withPaths("b", "c", state.PathLossy)(s)
+	if got := failover.BetterLeader(s.rec, s.obs); got != "c" {
+		t.Errorf("with only lossy paths: got node %q, want c", got)
+	}
+}

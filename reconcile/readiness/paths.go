@@ -1,0 +1,270 @@
+package readiness
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Path is a port of another node, to which a node measures the network.
+type Path struct {
+	state.Link
+	Host string
+	Port int
+	// CarriesCommits is set for the primary's PostgreSQL, and for the pooler that holds the endpoint.
+	CarriesCommits bool
+}
+
+// Paths returns the paths that a node measures, in the order of the spec: those to PostgreSQL on the other data nodes
+// and, with a pooled endpoint, to their poolers. Both ends are in the active site, because only those carry commits.
+func Paths(rec *state.Record, node string) (paths []Path) {
+	if rec.Spec == nil || rec.Passive(node) {
+		return nil
+	}
+	primary := rec.Primary
+	if rec.Failover != nil {
+		primary = rec.Failover.OldPrimary // a switchover still needs its WAL
+	}
+	servers := mesh{rec: rec}
+	for _, n := range rec.Spec.Nodes {
+		if n.Name == node || rec.Passive(n.Name) || !servers.hasManagedServer(n.Name) {
+			continue
+		}
+		server := rec.Assignments[n.Name].Server
+		paths = append(paths, Path{
+			Link: state.Link{To: n.Name, Service: state.ServiceReplication},
+			Host: server.Host, Port: server.Port, CarriesCommits: n.Name == primary,
+		})
+		if rec.Spec.EndpointIsPooled() {
+			paths = append(paths, Path{
+				Link: state.Link{To: n.Name, Service: state.ServicePooler},
+				Host: server.Host, Port: rec.Spec.Pooler.Port, CarriesCommits: n.Name == rec.Endpoint.Node,
+			})
+		}
+	}
+	return paths
+}
+
+const (
+	// fastProbesPerDetect is the rate of the probes of a path that loses some of them.
+	fastProbesPerDetect = 20
+	// lossWindow and cleanPeriod are multiples of failover.detect. Losses are counted within lossWindow, and are
+	// forgotten after cleanPeriod without one.
+	lossWindow  = 10
+	cleanPeriod = 3
+	// lossyAt is the number of separate losses at which a path is lossy. Consecutive losses count once, so that stalls
+	// do not add up. A path that drops 3% of its packets reaches this number, and one that drops 20% does so within a
+	// third of the window. It stays lossy down to lossyUntil.
+	lossyAt, lossyUntil = 10, 3
+	// minLateness is the least delay, beyond a path's fastest round trip, at which a probe counts as lost.
+	minLateness = 100 * time.Millisecond
+)
+
+// Probe is the result of one attempt to connect over a path.
+type Probe struct {
+	Sent time.Time
+	// Lost is set if there was no response, or only after a retransmission.
+	Lost bool
+	// RoundTrip is the time until the response; zero if it is unknown.
+	RoundTrip time.Duration
+}
+
+// Meter decides when the paths of one node are probed, and derives their quality from the results. While all is well,
+// it probes only the paths that carry commits, once per failover.detect. When one of those loses a probe, it probes all
+// paths at the same rate, so that the leader can compare them.
+//
+// All times are readings of one monotonic clock (S5). The zero Meter has no paths. It is not safe for concurrent use.
+type Meter struct {
+	timeouts state.Timeouts
+	paths    []*measuredPath
+}
+
+// measuredPath is a path with its recent probes.
+type measuredPath struct {
+	Path
+	probes   []Probe // in the order in which they were sent
+	lastSent time.Time
+	fastest  time.Duration // the shortest round trip so far; zero if none is known
+	quality  state.PathQuality
+}
+
+// SetPaths replaces the paths and the timeouts. A path keeps its history unless its address has changed.
+func (m *Meter) SetPaths(paths []Path, timeouts state.Timeouts) {
+	measured := make([]*measuredPath, len(paths))
+	for i, p := range paths {
+		measured[i] = m.find(p)
+		if measured[i] == nil {
+			measured[i] = &measuredPath{}
+		}
+		measured[i].Path = p
+	}
+	m.paths = measured
+	m.timeouts = timeouts
+}
+
+// find returns the path with the same link and address, or nil.
+func (m *Meter) find(p Path) *measuredPath {
+	for _, known := range m.paths {
+		if known.Link == p.Link && known.Host == p.Host && known.Port == p.Port {
+			return known
+		}
+	}
+	return nil
+}
+
+// Timeout returns the time after which a probe without a response is lost.
+func (m *Meter) Timeout() time.Duration { return max(m.timeouts.Detect/2, 3*minLateness) }
+
+// TakeDue returns the paths to probe now, and the time until the next one is due. That time is zero if none will be,
+// unless the paths or their quality change. A new path is due at once, which determines its usual round trip.
+func (m *Meter) TakeDue(now time.Time) (due []Path, wait time.Duration) {
+	var shared time.Duration // the interval of all paths while one that carries commits is not good
+	for _, p := range m.paths {
+		if p.CarriesCommits && p.quality != state.PathGood {
+			shared = shorter(shared, m.intervalOf(p))
+		}
+	}
+	for _, p := range m.paths {
+		interval := shorter(shared, m.intervalOf(p))
+		// A path that is nearly due is probed early, so that the process wakes once for all of them.
+		elapsed := interval > 0 && now.Sub(p.lastSent) >= interval/2
+		if elapsed || p.lastSent.IsZero() {
+			due = append(due, p.Path)
+			p.lastSent = now
+		}
+		if interval > 0 {
+			wait = shorter(wait, interval-now.Sub(p.lastSent))
+		}
+	}
+	return due, wait
+}
+
+// intervalOf returns the time between the probes that a path needs for itself, or zero if it needs none.
+func (m *Meter) intervalOf(p *measuredPath) time.Duration {
+	responds := slices.ContainsFunc(p.probes, func(probe Probe) bool { return !probe.Lost })
+	switch {
+	case p.quality != state.PathGood && responds:
+		return m.timeouts.Detect / fastProbesPerDetect
+	case p.quality != state.PathGood, p.CarriesCommits:
+		// A host that is down needs only enough probes to notice its return.
+		return m.timeouts.Detect
+	}
+	return 0
+}
+
+// shorter returns the shorter of two intervals, of which zero stands for none.
+func shorter(a, b time.Duration) time.Duration {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}
+
+// Record adds the result of a probe, and reports whether the quality of its path has changed. Results may arrive in any
+// order. It ignores a path that SetPaths has removed.
+func (m *Meter) Record(path Path, probe Probe) (changed bool) {
+	p := m.find(path)
+	if p == nil {
+		return false
+	}
+	if !probe.Lost && probe.RoundTrip > 0 {
+		p.fastest = shorter(p.fastest, probe.RoundTrip)
+		probe.Lost = probe.RoundTrip-p.fastest > max(m.timeouts.Detect/10, minLateness)
+	}
+	i, _ := slices.BinarySearchFunc(p.probes, probe.Sent, func(q Probe, sent time.Time) int { return q.Sent.Compare(sent) })
+	p.probes = slices.Insert(p.probes, i, probe)
+	p.probes = sentWithin(p.probes, max(lossWindow*m.timeouts.Detect, 2*m.blockedAfter()))
+
+	before := p.quality
+	p.quality = m.qualityOf(p.probes, before)
+	if p.quality == state.PathGood {
+		p.probes = sentWithin(p.probes, 0)
+	}
+	return p.quality != before
+}
+
+// blockedAfter returns how long a path must lose every probe to count as blocked. It leaves time for a failover within
+// two leases, and exceeds any stall that the heartbeats tolerate.
+func (m *Meter) blockedAfter() time.Duration { return max(m.timeouts.Lease*3/5, 2*m.timeouts.Detect) }
+
+// qualityOf judges the probes of a path, of which there is at least one.
+func (m *Meter) qualityOf(probes []Probe, before state.PathQuality) state.PathQuality {
+	if lost, _ := countLosses(sentWithin(probes, cleanPeriod*m.timeouts.Detect)); lost == 0 {
+		return state.PathGood
+	}
+	// The losses at the end. Two of them may span a long time only because this process was suspended.
+	run := probes[len(probes):]
+	for i := len(probes) - 1; i >= 0 && probes[i].Lost; i-- {
+		run = probes[i:]
+	}
+	if len(run) > 2 && run[len(run)-1].Sent.Sub(run[0].Sent) >= m.blockedAfter() {
+		return state.PathBlocked
+	}
+	window := sentWithin(probes, lossWindow*m.timeouts.Detect)
+	lost, separate := countLosses(window)
+	staysLossy := before == state.PathLossy && separate >= lossyUntil
+	// So few probes get through that the losses are hardly ever separate.
+	losesNearlyAll := separate >= lossyUntil && 10*lost >= 9*len(window)
+	if separate >= lossyAt || staysLossy || losesNearlyAll {
+		return state.PathLossy
+	}
+	return state.PathSuspect
+}
+
+// sentWithin returns the probes that were sent at most the given time before the last one.
+func sentWithin(probes []Probe, period time.Duration) []Probe {
+	last := probes[len(probes)-1].Sent
+	return probes[slices.IndexFunc(probes, func(p Probe) bool { return last.Sub(p.Sent) <= period }):]
+}
+
+// countLosses returns the number of lost probes, and of runs of consecutive ones.
+func countLosses(probes []Probe) (lost, separate int) {
+	for i, p := range probes {
+		if !p.Lost {
+			continue
+		}
+		lost++
+		if i == 0 || !probes[i-1].Lost {
+			separate++
+		}
+	}
+	return lost, separate
+}
+
+// Results returns state.Report.Paths.
+func (m *Meter) Results() (results []state.PathResult) {
+	for _, p := range m.paths {
+		if p.quality != state.PathGood {
+			results = append(results, state.PathResult{Link: p.Link, Quality: p.quality})
+		}
+	}
+	return results
+}
+
+// minSaturatedRate is the least traffic, in bytes per second, that can saturate a network.
+const minSaturatedRate = 1 << 20
+
+// Traffic determines whether the network of a host is saturated. A saturated link drops and delays packets like a faulty
+// one, but carries about as much as it ever has, whereas TCP over a faulty one collapses. The zero Traffic has no
+// samples. It is not safe for concurrent use.
+type Traffic struct {
+	total      uint64
+	at         time.Time
+	rate, peak float64 // bytes per second
+}
+
+// Add records the number of bytes that the host has sent and received up to a time of the monotonic clock.
+func (t *Traffic) Add(total uint64, at time.Time) {
+	t.rate = 0
+	// The total falls when an interface is removed.
+	if !t.at.IsZero() && at.After(t.at) && total >= t.total {
+		t.rate = float64(total-t.total) / at.Sub(t.at).Seconds()
+	}
+	t.peak = max(t.peak, t.rate)
+	t.total = total
+	t.at = at
+}
+
+// Saturated returns state.Report.Saturated.
+func (t *Traffic) Saturated() bool { return t.rate >= max(t.peak/2, minSaturatedRate) }

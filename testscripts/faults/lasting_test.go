@@ -1,0 +1,121 @@
+package faults
+
+import (
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// TestFaultsThatLast injects faults of the primary that leave its ramd and its server running, and demands commits
+// before it repairs them.
+func TestFaultsThatLast(t *testing.T) {
+	c := formed(t, threeNodes, Relaxed)
+	for _, p := range []struct {
+		rule    string
+		nightly bool
+		inject  func(primary string)
+	}{
+		{"a firewall drops PostgreSQL's port", false, func(primary string) {
+			c.Net.Drop(Drop{Host: primary, Ports: []uint16{PostgresPort}})
+		}},
+		{"the WAL senders hang", false, func(primary string) {
+			if c.HostOf(primary).Signal(syscall.SIGSTOP, "walsender") != 2 {
+				c.T().Fatalf("node %s does not have two WAL senders\n%s", primary, c.Dump())
+			}
+		}},
+		{"a firewall drops new connections to PostgreSQL", true, func(primary string) {
+			c.Net.BlockPort(primary, PostgresPort)
+		}},
+		{"PostgreSQL's port loses a tenth of its responses", true, func(primary string) {
+			c.Net.Drop(Drop{Host: primary, Direction: Outbound, Ports: []uint16{PostgresPort}, Percent: 10})
+		}},
+		{"the network delays all packets", true, func(primary string) { c.Net.Latency(primary, 300*time.Millisecond) }},
+	} {
+		c.Part(p.rule, func(t *testing.T) {
+			if p.nightly {
+				testenv.Nightly(t)
+			}
+			replacedWhileFaultLasts(c, p.inject)
+		})
+	}
+}
+
+// replacedWhileFaultLasts checks that a fault of the primary causes exactly one change of primary, and loses nothing.
+func replacedWhileFaultLasts(c *Cluster, inject func(primary string)) {
+	c.T().Helper()
+	old := c.awaitStablePrimary()
+	watch := c.Watch(Pace{})
+	c.AwaitAcknowledged(watch.Writer, 20)
+	before, injected := c.LastEvent(), time.Now()
+	inject(old)
+	c.AwaitNewPrimary(old)
+	c.T().Logf("node %s was replaced after %s", old, time.Since(injected).Round(time.Second/10))
+	c.AwaitAcknowledged(watch.Writer, 200)
+	c.Repair()
+	watch.Check()
+	c.checkNewPrimaries(before, 1)
+}
+
+// checkNewPrimaries checks how often a primary was chosen after the event seq.
+func (c *Cluster) checkNewPrimaries(seq uint64, want int) {
+	c.T().Helper()
+	got := 0
+	for _, e := range c.Since(seq) {
+		if e.Kind == state.EventPrimary {
+			got++
+		}
+	}
+	if got != want {
+		c.T().Errorf("a primary was chosen %d times, want %d\n%s", got, want, c.Dump())
+	}
+}
+
+func TestFaultsPacketLoss(t *testing.T) {
+	c := formedWithEndpoint(t, withPoolers(withEndpoint(VirtualAddress, "")))
+	c.Part("the primary holds the endpoint, and loses both", func(*testing.T) {
+		replacedWhileFaultLasts(c, func(primary string) {
+			if holder := c.awaitHolder(); holder != primary {
+				c.T().Fatalf("node %s holds the endpoint, want the first primary", holder)
+			}
+			c.Net.Loss(primary, 20)
+			c.awaitHolder(primary)
+		})
+	})
+	c.Part("a standby loses the endpoint, and health fails", func(*testing.T) {
+		holder := c.awaitHolder()
+		if holder == c.awaitStablePrimary() {
+			c.CtlOK("switchover", "--auto-approve")
+			c.awaitStablePrimary()
+		}
+		before := c.LastEvent()
+		c.Net.Loss(holder, 20)
+		c.awaitHolder(holder)
+		c.AwaitHealthFailure("loses or delays many packets")
+		closeNow(c.connectToEndpoint(VirtualAddress, "--pooled").PgConn())
+		c.Repair()
+		c.AwaitConverged()
+		c.checkNewPrimaries(before, 0)
+	})
+}
+
+// shortStalls interrupts the primary's network repeatedly, each time for less than failover.detect. The pauses are such
+// that the stalls begin at different offsets from a heartbeat.
+func shortStalls(c *Cluster) {
+	c.T().Helper()
+	primary := c.awaitStablePrimary()
+	w := c.StartWriter(longTimeout)
+	before := c.LastEvent()
+	for i := range 4 {
+		c.AwaitAcknowledged(w, 20)
+		time.Sleep(c.timing.Detect/2 + time.Duration(i)*c.timing.Detect/16) // the offset of the fault
+		c.Net.Cut(primary)
+		time.Sleep(c.timing.Detect * 7 / 10) // the duration of the fault
+		c.Net.Heal()
+	}
+	c.AwaitAcknowledged(w, 20)
+	c.CheckLedger(c.CheckRecovered().Primary, w.Stop())
+	c.checkNewPrimaries(before, 0)
+}
