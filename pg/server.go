@@ -258,6 +258,8 @@ type WALReceiver struct {
 	Port     int      `json:"port,omitempty"`
 	Slot     string   `json:"slot,omitempty"`
 	Timeline Timeline `json:"timeline,omitempty"`
+	// Blocked is set if the process is stopped or waits for its disk, and so cannot read from the network.
+	Blocked bool `json:"blocked,omitempty" since:"7" compare:"-"`
 }
 
 // Streaming reports whether the standby is receiving WAL. It returns false if r is nil.

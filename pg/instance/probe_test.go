@@ -61,7 +61,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 			Receiver: &pg.WALReceiver{Status: "streaming", Host: "127.0.0.1", Port: a.Config.Port, Slot: "ram_b", Timeline: 1},
 			Senders:  []pg.WALSender{}, Slots: []pg.Slot{},
 		}
-		if diff := cmp.Diff(want, standby, volatile); diff != "" {
+		if diff := cmp.Diff(want, standby, volatile, cmpopts.IgnoreFields(pg.WALReceiver{}, "Blocked")); diff != "" {
 			t.Error(diff)
 		}
 	})

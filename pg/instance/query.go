@@ -49,7 +49,8 @@ SELECT s.r, pg_postmaster_start_time(), pg_conf_load_time(),
   CASE WHEN s.r THEN coalesce(w.received_tli, ` + standbyTimelineExpression + `)
        ELSE ('x' || substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8))::bit(32)::int END,
   coalesce(w.status, ''), coalesce(w.sender_host, ''), coalesce(w.sender_port, 0), coalesce(w.slot_name, ''), coalesce(w.received_tli, 0),
-  s.complete, current_setting('server_version_num')::int, CASE WHEN s.r THEN pg_last_xact_replay_timestamp() END
+  s.complete, current_setting('server_version_num')::int, CASE WHEN s.r THEN pg_last_xact_replay_timestamp() END,
+  coalesce(w.pid, 0)
 FROM (SELECT pg_is_in_recovery() AS r, CASE WHEN pg_is_in_recovery() THEN ` + completeExpression + ` ELSE false END AS complete OFFSET 0) s
 LEFT JOIN pg_stat_wal_receiver w ON true`
 
@@ -194,19 +195,27 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 func scanServer(row pgx.Row) (server pg.Server, received pg.LSN, loadedAt time.Time, err error) {
 	var flushed pg.LSN
 	var receiver pg.WALReceiver
+	var receiverPID int
 	var replayedAt *time.Time
 	err = row.Scan(&server.Recovery, &server.StartedAt, &loadedAt, &flushed, &received, &server.ReplayLSN,
 		&server.ReplayPaused, &server.Timeline,
 		&receiver.Status, &receiver.Host, &receiver.Port, &receiver.Slot, &receiver.Timeline, &server.AllWALRead,
-		&server.Version, &replayedAt)
+		&server.Version, &replayedAt, &receiverPID)
 	server.LSN = max(flushed, received, server.ReplayLSN)
 	if replayedAt != nil {
 		server.ReplayedAt = *replayedAt
 	}
 	if receiver.Status != "" {
+		receiver.Blocked = isBlocked(receiverPID)
 		server.Receiver = &receiver
 	}
 	return server, received, loadedAt, err
+}
+
+// isBlocked reports whether a process is stopped, or waits for a disk. See "state" in proc_pid_stat(5).
+func isBlocked(pid int) bool {
+	stat, err := processStat(pid)
+	return err == nil && (stat.State == "T" || stat.State == "t" || stat.State == "D")
 }
 
 func scanSender(row pgx.CollectableRow) (s pg.WALSender, err error) {

@@ -23,10 +23,17 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	if !rec.Spec.Failover.Automatic {
 		return NextAction{}
 	}
-	stalledFor := commitsStalledFor(rec, obs)
-	if reason := poorPaths(rec, obs, rec.Primary); reason != "" {
+	primary := obs.Nodes[rec.Primary]
+	unconfirmedFor := commitsUnconfirmedFor(rec, obs)
+	stalledFor := unconfirmedFor
+	if primary.Reachable {
+		stalledFor -= primary.SinceWALAdvanced // an agent that is busy repeats its last observation
+	}
+	// A load slows the confirmations down, but does not stop them.
+	causedByLoad := primary.Saturated() && stalledFor < rec.Spec.Failover.Detect.Std()
+	if reason := poorPaths(rec, obs, rec.Primary); reason != "" && !causedByLoad {
 		r := replacement{rec: rec, obs: obs, reason: reason}
-		if r.lastWALCanArrive(stalledFor) {
+		if r.lastWALCanArrive(unconfirmedFor) {
 			return r.switchOver()
 		}
 		return r.failOver()
@@ -54,7 +61,7 @@ type replacement struct {
 
 // lastWALCanArrive reports whether a switchover is possible: the primary's ramd reports, and its standbys still confirm
 // WAL. Established connections may do so although new ones are blocked, but only if they show no stall at all.
-func (r replacement) lastWALCanArrive(stalledFor time.Duration) bool {
+func (r replacement) lastWALCanArrive(unconfirmedFor time.Duration) bool {
 	isBlocked := func(name string) bool {
 		return r.obs.Nodes[name].Report.PathTo(r.rec.Primary, state.ServiceReplication) == state.PathBlocked
 	}
@@ -62,9 +69,9 @@ func (r replacement) lastWALCanArrive(stalledFor time.Duration) bool {
 		return false
 	}
 	if slices.ContainsFunc(r.rec.Topology().Confirmers(r.rec.Primary), isBlocked) {
-		return stalledFor == 0
+		return unconfirmedFor == 0
 	}
-	return stalledFor < r.rec.Spec.Failover.Detect.Std()
+	return unconfirmedFor < r.rec.Spec.Failover.Detect.Std()
 }
 
 // switchOver begins a switchover, unless it would find no better primary.
@@ -116,9 +123,9 @@ func (r replacement) successor(kind state.FailoverKind) (target, chosen string) 
 	return "", ""
 }
 
-// commitsStalledFor returns how long too few standbys have confirmed the primary's WAL. If commits wait for none, it is
+// commitsUnconfirmedFor returns how long too few standbys have confirmed the primary's WAL. If commits wait for none, it is
 // the time for which no standby has.
-func commitsStalledFor(rec *state.Record, obs state.Observed) time.Duration {
+func commitsUnconfirmedFor(rec *state.Record, obs state.Observed) time.Duration {
 	set := rec.Sync.Target()
 	if set.K == 0 {
 		set = state.SyncSet{K: 1, Members: rec.Topology().Confirmers(rec.Primary)}
@@ -175,7 +182,7 @@ func stallLimit(rec *state.Record, obs state.Observed) (limit time.Duration, isL
 		return 0, false
 	}
 	lease := rec.Spec.Failover.Lease.Std()
-	if failed, _ := readiness.Of(rec, obs).Obstacles(rec.Primary); failed != "" {
+	if slices.ContainsFunc(readiness.Of(rec, obs)[rec.Primary], stopsCommits) {
 		return lease, true // the cause is on its host
 	}
 	if len(rec.Sync.Previous) > 0 {
@@ -200,7 +207,7 @@ func (r replacement) isBetterPrimary(node string) bool {
 	// The failed connections of the other nodes are their own fault.
 	others := slices.DeleteFunc(slices.Sorted(maps.Keys(obs.Nodes)), func(name string) bool { return name == node || isPeer(name) })
 	ready := readiness.Of(rec, obs).Without(others...)
-	if failed, _ := ready.Obstacles(node); failed != "" {
+	if slices.ContainsFunc(ready[node], stopsCommits) {
 		return false
 	}
 	topology := rec.Topology()
@@ -218,6 +225,14 @@ func (r replacement) isBetterPrimary(node string) bool {
 		}
 	}
 	return len(standbys) >= standbysPerCommit(rec) && 2*votes > len(voters)
+}
+
+// stopsCommits reports whether a primary with an unmet need could not commit. Other needs, such as a working WAL
+// summarizer, are not worth an outage.
+func stopsCommits(u readiness.Unmet) bool {
+	isConnection := u.Peer != ""
+	isEssential := isConnection || u.Need == readiness.NeedLogin || u.Need == readiness.NeedDisk || u.Need == readiness.NeedCertificate
+	return isEssential && !u.Unknown && slices.Contains(u.Lacks, readiness.Serve)
 }
 
 // keepsZones reports whether commits may depend on a new primary and its standbys as far as zones are concerned. A

@@ -78,6 +78,12 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 		{"the cluster is paused", "a b c", changes{blocked, stall, func(s *cluster) { reconciletest.PauseRecord(s.rec) }}, stays},
 
 		{"commits stall for an unknown cause", "a b c", changes{stall}, state.KindFailover},
+		{"the primary's agent only repeats an observation", "a b c", changes{
+			stall, withView("a", func(v *state.NodeView) { v.SinceWALAdvanced = 5 * time.Second }),
+		}, stays},
+		{"the standbys have a lesser problem", "a b c", changes{
+			stall, withView("b c", func(v *state.NodeView) { v.Report.SummarizerFailure = "it has failed" }),
+		}, state.KindFailover},
 		{"for less than a lease", "a b c", changes{briefStall}, stays},
 		{"one standby still confirms", "a b c", changes{withStall("b", time.Hour)}, stays},
 		{"the standbys have just returned", "a b c", changes{

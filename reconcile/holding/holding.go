@@ -171,7 +171,7 @@ func MayBeCutOff(rec *state.Record, obs state.Observed) bool {
 // a good path to the holder's pooler, and the pooler one to the primary. A fault at the primary is left to the failover.
 func BetterConnected(rec *state.Record, obs state.Observed) string {
 	holder := rec.Endpoint.Node
-	if rec.Pause != nil || rec.Primary == "" || obs.Nodes[holder].Report.Saturated {
+	if rec.Pause != nil || rec.Primary == "" || obs.Nodes[holder].Saturated() {
 		return ""
 	}
 	othersReachPrimary := slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool {

@@ -59,6 +59,10 @@ const (
 	lossyAt, lossyUntil = 10, 3
 	// minLateness is the least delay, beyond a path's fastest round trip, at which a probe counts as lost.
 	minLateness = 100 * time.Millisecond
+	// newRouteAfter is the time after which a path that always responds late is taken to have a new usual round trip.
+	newRouteAfter = time.Hour
+	// probation is how long a path is still probed after it was last poor, because a low rate of loss has gaps.
+	probation = 10 * time.Minute
 )
 
 // Probe is the result of one attempt to connect over a path.
@@ -66,6 +70,8 @@ type Probe struct {
 	Sent time.Time
 	// Lost is set if there was no response, or only after a retransmission.
 	Lost bool
+	// Refused is set if the response was a refusal.
+	Refused bool
 	// RoundTrip is the time until the response; zero if it is unknown.
 	RoundTrip time.Duration
 }
@@ -87,6 +93,8 @@ type measuredPath struct {
 	lastSent time.Time
 	fastest  time.Duration // the shortest round trip so far; zero if none is known
 	quality  state.PathQuality
+	// timelyAt is when the last probe that was not lost was sent, and poorAt the last one that left the path poor.
+	timelyAt, poorAt time.Time
 }
 
 // SetPaths replaces the paths and the timeouts. A path keeps its history unless its address has changed.
@@ -144,9 +152,9 @@ func (m *Meter) TakeDue(now time.Time) (due []Path, wait time.Duration) {
 func (m *Meter) intervalOf(p *measuredPath) time.Duration {
 	responds := slices.ContainsFunc(p.probes, func(probe Probe) bool { return !probe.Lost })
 	switch {
-	case p.quality != state.PathGood && responds:
+	case p.quality != state.PathGood && p.quality != state.PathRefused && responds:
 		return m.timeouts.Detect / fastProbesPerDetect
-	case p.quality != state.PathGood, p.CarriesCommits:
+	case p.quality != state.PathGood, p.CarriesCommits, p.lastSent.Sub(p.poorAt) < probation:
 		// A host that is down needs only enough probes to notice its return.
 		return m.timeouts.Detect
 	}
@@ -169,8 +177,14 @@ func (m *Meter) Record(path Path, probe Probe) (changed bool) {
 		return false
 	}
 	if !probe.Lost && probe.RoundTrip > 0 {
+		if p.quality == state.PathBlocked && probe.Sent.Sub(p.timelyAt) >= newRouteAfter {
+			p.fastest = 0
+		}
 		p.fastest = shorter(p.fastest, probe.RoundTrip)
 		probe.Lost = probe.RoundTrip-p.fastest > max(m.timeouts.Detect/10, minLateness)
+	}
+	if !probe.Lost {
+		p.timelyAt = probe.Sent
 	}
 	i, _ := slices.BinarySearchFunc(p.probes, probe.Sent, func(q Probe, sent time.Time) int { return q.Sent.Compare(sent) })
 	p.probes = slices.Insert(p.probes, i, probe)
@@ -178,7 +192,10 @@ func (m *Meter) Record(path Path, probe Probe) (changed bool) {
 
 	before := p.quality
 	p.quality = m.qualityOf(p.probes, before)
-	if p.quality == state.PathGood {
+	if p.quality.Poor() {
+		p.poorAt = probe.Sent
+	}
+	if p.quality == state.PathGood && !probe.Refused {
 		p.probes = sentWithin(p.probes, 0)
 	}
 	return p.quality != before
@@ -190,15 +207,13 @@ func (m *Meter) blockedAfter() time.Duration { return max(m.timeouts.Lease*3/5, 
 
 // qualityOf judges the probes of a path, of which there is at least one.
 func (m *Meter) qualityOf(probes []Probe, before state.PathQuality) state.PathQuality {
+	if m.endsWith(probes, func(p Probe) bool { return p.Refused }) {
+		return state.PathRefused
+	}
 	if lost, _ := countLosses(sentWithin(probes, cleanPeriod*m.timeouts.Detect)); lost == 0 {
 		return state.PathGood
 	}
-	// The losses at the end. Two of them may span a long time only because this process was suspended.
-	run := probes[len(probes):]
-	for i := len(probes) - 1; i >= 0 && probes[i].Lost; i-- {
-		run = probes[i:]
-	}
-	if len(run) > 2 && run[len(run)-1].Sent.Sub(run[0].Sent) >= m.blockedAfter() {
+	if m.endsWith(probes, func(p Probe) bool { return p.Lost }) {
 		return state.PathBlocked
 	}
 	window := sentWithin(probes, lossWindow*m.timeouts.Detect)
@@ -210,6 +225,16 @@ func (m *Meter) qualityOf(probes []Probe, before state.PathQuality) state.PathQu
 		return state.PathLossy
 	}
 	return state.PathSuspect
+}
+
+// endsWith reports whether the latest probes have all matched for blockedAfter.
+func (m *Meter) endsWith(probes []Probe, matches func(Probe) bool) bool {
+	var run []Probe
+	for i := len(probes) - 1; i >= 0 && matches(probes[i]); i-- {
+		run = probes[i:]
+	}
+	// Two probes may span a long time only because this process was suspended.
+	return len(run) > 2 && run[len(run)-1].Sent.Sub(run[0].Sent) >= m.blockedAfter()
 }
 
 // sentWithin returns the probes that were sent at most the given time before the last one.
@@ -245,26 +270,39 @@ func (m *Meter) Results() (results []state.PathResult) {
 // minSaturatedRate is the least traffic, in bytes per second, that can saturate a network.
 const minSaturatedRate = 1 << 20
 
-// Traffic determines whether the network of a host is saturated. A saturated link drops and delays packets like a faulty
-// one, but carries about as much as it ever has, whereas TCP over a faulty one collapses. The zero Traffic has no
-// samples. It is not safe for concurrent use.
+// TrafficSample holds counters of a host that only grow, unless an interface is removed.
+type TrafficSample struct {
+	At time.Time // on the monotonic clock
+	// Bytes were sent and received.
+	Bytes uint64
+	// Overflows is the number of connection requests that were dropped because a server's queue was full.
+	Overflows uint64
+}
+
+// Traffic determines whether a load saturates the network of a host, or its servers' queues of new connections. A
+// saturated link drops and delays packets like a faulty one, but carries about as much as it ever has, whereas TCP over a
+// faulty one collapses. The zero Traffic has no samples. It is not safe for concurrent use.
 type Traffic struct {
-	total      uint64
-	at         time.Time
-	rate, peak float64 // bytes per second
+	last        TrafficSample
+	peak        float64 // bytes per second
+	saturatedAt time.Time
 }
 
-// Add records the number of bytes that the host has sent and received up to a time of the monotonic clock.
-func (t *Traffic) Add(total uint64, at time.Time) {
-	t.rate = 0
-	// The total falls when an interface is removed.
-	if !t.at.IsZero() && at.After(t.at) && total >= t.total {
-		t.rate = float64(total-t.total) / at.Sub(t.at).Seconds()
+// Add records the next sample.
+func (t *Traffic) Add(s TrafficSample) {
+	last := t.last
+	t.last = s
+	if last.At.IsZero() || !s.At.After(last.At) || s.Bytes < last.Bytes {
+		return
 	}
-	t.peak = max(t.peak, t.rate)
-	t.total = total
-	t.at = at
+	rate := float64(s.Bytes-last.Bytes) / s.At.Sub(last.At).Seconds()
+	t.peak = max(t.peak, rate)
+	if rate >= max(t.peak/2, minSaturatedRate) || s.Overflows > last.Overflows {
+		t.saturatedAt = s.At
+	}
 }
 
-// Saturated returns state.Report.Saturated.
-func (t *Traffic) Saturated() bool { return t.rate >= max(t.peak/2, minSaturatedRate) }
+// Saturated returns state.Report.Saturated. It stays set until the paths have had time to become good again.
+func (t *Traffic) Saturated(now time.Time, detect time.Duration) bool {
+	return !t.saturatedAt.IsZero() && now.Sub(t.saturatedAt) < (cleanPeriod+2)*detect
+}

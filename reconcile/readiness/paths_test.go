@@ -125,20 +125,44 @@ func TestANewDelayMakesAPathPoor(t *testing.T) {
 	}
 }
 
-func TestANetworkIsSaturatedOnlyNearItsPeak(t *testing.T) {
+func TestADelayBecomesNormalAfterAnHour(t *testing.T) {
+	m := measure(faultAt+time.Hour+10*time.Second, func(at time.Duration) time.Duration {
+		if at >= faultAt {
+			return 200 * time.Millisecond
+		}
+		return time.Millisecond
+	})
+	if m.poorAt == 0 || m.qualities[len(m.qualities)-1] != state.PathGood {
+		t.Errorf("the path was %q", m.qualities)
+	}
+}
+
+func TestAHostIsSaturatedOnlyNearItsPeakOrWithFullQueues(t *testing.T) {
 	const mb = 1 << 20
 	var traffic readiness.Traffic
-	var total uint64
-	at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	for _, second := range []struct {
-		bytes uint64
-		want  bool
-	}{{900 * mb, false}, {mb / 2, false}, {100 * mb, true}, {80 * mb, true}, {5 * mb, false}} {
-		total += second.bytes
-		at = at.Add(time.Second)
-		traffic.Add(total, at)
-		if got := traffic.Saturated(); got != second.want {
-			t.Errorf("after a second with %d bytes: %t, want %t", second.bytes, got, second.want)
+	sample := readiness.TrafficSample{At: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), Bytes: 900 * mb}
+	traffic.Add(sample)
+	for i, second := range []struct {
+		bytes, overflows uint64
+		want             bool
+	}{
+		{mb / 2, 0, false},
+		{100 * mb, 0, true},
+		{80 * mb, 0, true},
+		// The paths need time to become good again.
+		{5 * mb, 0, true},
+		{5 * mb, 0, true},
+		{5 * mb, 0, true},
+		{5 * mb, 0, true},
+		{5 * mb, 0, false},
+		{5 * mb, 1, true},
+	} {
+		sample.At = sample.At.Add(time.Second)
+		sample.Bytes += second.bytes
+		sample.Overflows += second.overflows
+		traffic.Add(sample)
+		if got := traffic.Saturated(sample.At, time.Second); got != second.want {
+			t.Errorf("second %d: %t, want %t", i, got, second.want)
 		}
 	}
 }

@@ -177,7 +177,8 @@ type Report struct {
 	Links []LinkResult `json:"links,omitempty"`
 	// Paths are the network paths from this node that are not good.
 	Paths []PathResult `json:"paths,omitempty" since:"7"`
-	// Saturated is set while the host's network carries about as much traffic as it ever has.
+	// Saturated is set while the host's network carries about as much traffic as it ever has, or its servers cannot
+	// accept connections as fast as they arrive.
 	Saturated bool `json:"saturated,omitempty" since:"7" compare:"-"`
 	// ListenProblem is why other hosts cannot reach the address on which ramd listens, with the remedy; empty if no
 	// reason is known.
@@ -362,9 +363,11 @@ type NodeView struct {
 	UnconfirmedFor time.Duration `json:"unconfirmed_for_ns,omitempty"`
 	// AwaitingWALFor is how long, as of its last report, nothing on the node's own side has kept it from receiving WAL.
 	AwaitingWALFor time.Duration `json:"awaiting_wal_for_ns,omitempty" since:"7"`
-	// QuietFor is how long, as of its last report, the primary has written no more WAL than an idle server does. It is
-	// zero for other nodes.
-	QuietFor time.Duration `json:"quiet_for_ns,omitempty" since:"7"`
+	// SinceWALAdvanced is the time from the first to the last of the primary's reports with its present end of WAL. Its
+	// write probes move that, so the reports in between may only have repeated one observation. QuietFor is how long before
+	// that time it has written no more WAL than an idle server does. Both are zero for other nodes.
+	SinceWALAdvanced time.Duration `json:"since_wal_advanced_ns,omitempty" since:"7"`
+	QuietFor         time.Duration `json:"quiet_for_ns,omitempty" since:"7"`
 	// StreamingFor is the time from the first to the latest of the node's consecutive reports with a streaming WAL
 	// receiver. It is zero while the node does not stream.
 	StreamingFor time.Duration `json:"streaming_for_ns,omitempty"`

@@ -1,9 +1,12 @@
 package state
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // PathQuality is how well the network carries packets between a node and one port of another. It does not depend on the
-// process behind the port: a refused connection counts as a response.
+// load of the process behind the port.
 type PathQuality string
 
 const (
@@ -15,6 +18,9 @@ const (
 	PathLossy PathQuality = "lossy"
 	// PathBlocked has lost or delayed every probe for longer than a stall lasts.
 	PathBlocked PathQuality = "blocked"
+	// PathRefused has refused every probe for as long. That is a fault only if the service runs, so the leader's view has
+	// PathBlocked or PathGood instead.
+	PathRefused PathQuality = "refused"
 )
 
 // Poor reports whether the path has a lasting fault.
@@ -46,6 +52,36 @@ func (r Report) poorPaths() (count int) {
 	return count
 }
 
+// Saturated reports whether a load may be why the node's paths are poor. It would follow a service to another node.
+func (v NodeView) Saturated() bool { return v.Reachable && v.Report.Saturated }
+
+// resolveRefusals returns paths without PathRefused, which is PathBlocked if the service has run for longer than the
+// verdict can be outdated, and otherwise no fault of the path.
+func (rs *Reports) resolveRefusals(rec *Record, paths []PathResult, now time.Time) (resolved []PathResult) {
+	for _, p := range paths {
+		if p.Quality == PathRefused {
+			target := rs.of(rec.Members[p.To])
+			if target == nil || !target.hasServed(p.Service, 3*rec.Timeouts().Detect, now) {
+				continue
+			}
+			p.Quality = PathBlocked
+		}
+		resolved = append(resolved, p)
+	}
+	return resolved
+}
+
+// hasServed reports whether a recent report shows that a service of the node has run for the given time.
+func (n *nodeReports) hasServed(service Service, period time.Duration, now time.Time) bool {
+	if now.Sub(n.at) > StreamLossLimit {
+		return false
+	}
+	if service == ServicePooler {
+		return n.at.Sub(n.poolerIdleAt) >= period
+	}
+	return n.at.Sub(n.serverIdleAt) >= period
+}
+
 // WellConnected reports whether two nodes report to the leader, and each has a good path to the other's PostgreSQL.
 func (o Observed) WellConnected(a, b string) bool {
 	reaches := func(from, to string) bool {
@@ -56,15 +92,14 @@ func (o Observed) WellConnected(a, b string) bool {
 }
 
 // PoorlyReached returns the sorted names of the nodes that report a poor path to a service of a node. It returns nil
-// unless there are at least two, because one node cannot tell at which end the fault is. It also returns nil if that
-// node's network is saturated: the cause is then a load, which would follow the service to another node.
+// unless there are at least two, because one node cannot tell at which end the fault is.
 func (o Observed) PoorlyReached(node string, service Service) (from []string) {
 	for name, view := range o.Nodes {
 		if view.Reachable && view.Report.PathTo(node, service).Poor() {
 			from = append(from, name)
 		}
 	}
-	if len(from) < 2 || o.Nodes[node].Report.Saturated {
+	if len(from) < 2 {
 		return nil
 	}
 	slices.Sort(from)

@@ -37,6 +37,8 @@ type nodeReports struct {
 	streamingSince time.Time
 	// awaitingSince is when the node last could not have received WAL, or had a reason to connect again.
 	awaitingSince time.Time
+	// serverIdleAt and poolerIdleAt are the last reports after which PostgreSQL and the pooler may not have listened.
+	serverIdleAt, poolerIdleAt time.Time
 	// otherSlotAt is the last report in which the server streamed from another host without ram's slot; zero if none.
 	otherSlotAt time.Time
 	// catchUpLSN is NodeView.CatchUpLSN, from a report of the node catchUpWith.
@@ -55,7 +57,8 @@ func (r Report) awaitsWAL() bool {
 	if r.WALStore != nil {
 		return r.WALStore.State != StoreFailed
 	}
-	isBusy := r.Activity != nil || r.Server.Replaying()
+	receiverBlocked := r.Server.Receiver != nil && r.Server.Receiver.Blocked
+	isBusy := r.Activity != nil || r.Server.Replaying() || receiverBlocked
 	return r.Server.IsStandby() && r.Problem == nil && !isBusy
 }
 
@@ -71,7 +74,10 @@ func (rs *Reports) Add(r Report, at time.Time) {
 	}
 	node := rs.nodes[r.Node]
 	if at.Sub(node.at) > rs.UnreachableAfter {
+		// Anything may have happened since its previous report.
 		node.awaitingSince = at
+		node.serverIdleAt = at
+		node.poolerIdleAt = at
 	}
 	node.add(r, at)
 	for _, s := range r.Server.Senders {
@@ -117,6 +123,13 @@ func (n *nodeReports) add(r Report, at time.Time) {
 	if restarted || !before.Receiver.Streaming() {
 		n.streamingSince = at
 	}
+	// A server that could not bind an address is restarted by a plan.
+	if restarted || r.Server.State != pg.ServerRunning || r.Activity != nil || len(r.Unbound) > 0 {
+		n.serverIdleAt = at
+	}
+	if r.Pooler == nil || r.Pooler.Problem != "" || n.latest.Pooler == nil || r.Pooler.Port != n.latest.Pooler.Port {
+		n.poolerIdleAt = at
+	}
 	mustReconnect := restarted || r.Serial != n.latest.Serial || r.poorPaths() < n.latest.poorPaths()
 	if mustReconnect || !n.latest.awaitsWAL() || !r.awaitsWAL() {
 		n.awaitingSince = at
@@ -154,6 +167,7 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 		if rs.hasReported(m) {
 			view = rs.Latest(name, now)
 		}
+		view.Report.Paths = rs.resolveRefusals(rec, view.Report.Paths, now)
 		// The time before the primary ran, or accepted writes, does not count against a standby.
 		if primaryRuns {
 			view.NotSentWALFor = min(now.Sub(primary.runningSince), now.Sub(rs.lastSentTo(rec, m)))
@@ -164,7 +178,8 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 		}
 		if primaryWritable && name == rec.Primary {
 			end := primary.latest.Server.LSN
-			view.QuietFor = rs.written.ageAfter(end-min(end, idleWAL), primary.at)
+			view.SinceWALAdvanced = rs.written.ageAfter(end-min(end, 1), primary.at)
+			view.QuietFor = rs.written.ageAfter(end-min(end, idleWAL), primary.at) - view.SinceWALAdvanced
 		}
 		if n := rs.of(m); n != nil {
 			view.AwaitingWALFor = n.at.Sub(n.awaitingSince)

@@ -50,7 +50,7 @@ func (m *PathMonitor) AddToReport(r *state.Report) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r.Paths = m.meter.Results()
-	r.Saturated = m.traffic.Saturated()
+	r.Saturated = m.traffic.Saturated(time.Now(), m.cfg.Record().Timeouts().Detect)
 }
 
 // Run probes each path when it is due. It returns nil when ctx is done.
@@ -96,9 +96,10 @@ func (m *PathMonitor) probe(ctx context.Context, path readiness.Path, timeout ti
 		return
 	}
 	// A refusal has crossed the network in both directions.
-	lost := err != nil && !errors.Is(err, syscall.ECONNREFUSED)
+	refused := errors.Is(err, syscall.ECONNREFUSED)
+	result := readiness.Probe{Sent: sent, Lost: err != nil && !refused, Refused: refused, RoundTrip: roundTrip}
 	m.mu.Lock()
-	changed := m.meter.Record(path, readiness.Probe{Sent: sent, Lost: lost, RoundTrip: roundTrip})
+	changed := m.meter.Record(path, result)
 	m.mu.Unlock()
 	if !changed {
 		return
@@ -116,26 +117,24 @@ func wasNotSent(err error) bool {
 	return unresolved || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
-// sampleTraffic records the traffic of all interfaces but the loopback. If it cannot be read, the host does not count as
-// saturated.
+// sampleTraffic records the counters of this process's network namespace. If they cannot be read, the host does not count
+// as saturated.
 func (m *PathMonitor) sampleTraffic() {
-	var total uint64
-	for name, counters := range interfaceCounters() {
+	self, err := procfs.NewProc(os.Getpid())
+	if err != nil {
+		return
+	}
+	sample := readiness.TrafficSample{At: time.Now()}
+	interfaces, _ := self.NetDev()
+	for name, counters := range interfaces {
 		if name != "lo" {
-			total += counters.RxBytes + counters.TxBytes
+			sample.Bytes += counters.RxBytes + counters.TxBytes
 		}
+	}
+	if stats, _ := self.Netstat(); stats.ListenOverflows != nil {
+		sample.Overflows = uint64(*stats.ListenOverflows)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.traffic.Add(total, time.Now())
-}
-
-// interfaceCounters returns the counters of the interfaces in this process's network namespace, or nil.
-func interfaceCounters() procfs.NetDev {
-	self, err := procfs.NewProc(os.Getpid())
-	if err != nil {
-		return nil
-	}
-	counters, _ := self.NetDev()
-	return counters
+	m.traffic.Add(sample)
 }
