@@ -246,6 +246,16 @@ check_installation() {
   on c sh -c 'echo manual >/etc/postgresql/15/main/start.conf'
   say "the playbook rejected a stopped cluster of Debian that would take the port at the next boot"
 
+  echo 'ram: { hosts: { 10.0.0.14: null } }' >"$work/unreachable.yml"
+  play_fails 'Require that every host is reachable' -i "$work/unreachable.yml"
+  on b sh -c 'cp /etc/hosts /root/hosts && echo "127.0.1.1 db2" >>/etc/hosts'
+  sed 's/"10.0.0.12"/"db2"/' "$project/orders.hcl" >"$work/named.hcl"
+  play_fails 'Require that no name has only a loopback address' -e "ram_spec=$work/named.hcl"
+  on b cp /root/hosts /etc/hosts
+  play --check
+  ! on a dpkg-query --show ram >/dev/null 2>&1 || fail "ram was installed by a run that failed, or with --check"
+  say "the playbook installed nothing with an unreachable host, a loopback address or --check"
+
   play
   responds /primary || fail "machine a is not the primary"
   [[ $(each stat -c %a /etc/ram/{orders,backup}.key) == '600 600 600 600 600 600' ]] || fail "the keys are not private"
@@ -266,6 +276,11 @@ check_installation() {
   play
   [[ $(grep -c ' changed=0 ' "$work/play") == 3 ]] || { show_play; fail "the second run has changed something"; }
   say "a second run changed nothing"
+  echo other >"$secrets/other.password"
+  play --check
+  rm "$secrets/other.password"
+  # The installation and the comparison of the secrets each count as a change.
+  [[ $(grep -c ' changed=2 ' "$work/play") == 3 ]] || { show_play; fail "--check does not show only the new secret"; }
 
   # The control node has lost one key, of which only the last host has a copy, and has a wrong version of the other.
   mv "$secrets" "$work/keys"

@@ -127,9 +127,9 @@ func (c *Cluster) mostCPUs() int {
 	return most
 }
 
-// publicParameter returns the normalized value that the spec sets for a parameter on node n. It returns "" if the value
+// PublicParameter returns the normalized value that the spec sets for a parameter on node n. It returns "" if the value
 // is missing or invalid. It also does for a sensitive value, which a derived value or a warning would disclose.
-func (c *Cluster) publicParameter(n Node, name string) string {
+func (c *Cluster) PublicParameter(n Node, name string) string {
 	at, value := c.locateParameter(n, name)
 	if value == "" || slices.Contains(c.Sensitive, strings.ToLower(at)) {
 		return ""
@@ -141,18 +141,18 @@ func (c *Cluster) publicParameter(n Node, name string) string {
 	return setting.Normalize(value)
 }
 
-// sizeParameter returns publicParameter as a size, or zero.
+// sizeParameter returns PublicParameter as a size, or zero.
 func (c *Cluster) sizeParameter(n Node, name string) pg.Bytes {
-	size, err := pg.ParseBytes(c.publicParameter(n, name))
+	size, err := pg.ParseBytes(c.PublicParameter(n, name))
 	if err != nil {
 		return 0
 	}
 	return size
 }
 
-// countParameter returns publicParameter as a number, or byDefault.
+// countParameter returns PublicParameter as a number, or byDefault.
 func (c *Cluster) countParameter(n Node, name string, byDefault int) int {
-	count, err := strconv.Atoi(c.publicParameter(n, name))
+	count, err := strconv.Atoi(c.PublicParameter(n, name))
 	if err != nil {
 		return byDefault
 	}

@@ -2,6 +2,18 @@
 #
 #   ansible-playbook -i inventory.yml playbook.yml
 
+# A host that misses a run would keep its old ramd and its old secrets.
+- name: Check the hosts
+  hosts: ram
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Check the host
+      ansible.builtin.import_role:
+        name: ram
+        tasks_from: check
+
 # A majority of the voters must keep running, so this play takes one host at a time. It skips hosts without ram.
 - name: Upgrade ramd
   hosts: ram

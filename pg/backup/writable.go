@@ -48,17 +48,9 @@ func (d *directory) checkClaimed() error {
 
 // checkCreatable checks that the first write would be able to create the directory.
 func (d *directory) checkCreatable() error {
-	dir := d.path
-	info, err := os.Stat(dir)
-	for errors.Is(err, fs.ErrNotExist) && dir != filepath.Dir(dir) {
-		dir = filepath.Dir(dir)
-		info, err = os.Stat(dir)
-	}
-	if err == nil && !info.IsDir() {
-		err = fmt.Errorf("%s is not a directory", dir)
-	}
+	dir, err := nearestDirectory(d.path)
 	if err == nil {
-		if dir, err = os.MkdirTemp(dir, ".ram-check-"); err == nil {
+		if dir, err = os.MkdirTemp(dir, markerPrefix); err == nil {
 			err = os.Remove(dir)
 		}
 	}
@@ -66,4 +58,20 @@ func (d *directory) checkCreatable() error {
 		return fmt.Errorf("repository %s: %w: %w", d.path, ErrUnavailable, err)
 	}
 	return nil
+}
+
+// nearestDirectory returns dir, or the nearest of its parents that exists.
+func nearestDirectory(dir string) (string, error) {
+	info, err := os.Stat(dir)
+	for errors.Is(err, fs.ErrNotExist) && dir != filepath.Dir(dir) {
+		dir = filepath.Dir(dir)
+		info, err = os.Stat(dir)
+	}
+	if err != nil {
+		return "", err
+	}
+	if !info.IsDir() {
+		return "", fmt.Errorf("%s is not a directory", dir)
+	}
+	return dir, nil
 }

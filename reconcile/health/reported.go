@@ -11,6 +11,7 @@ var reportedRules = []rule{
 		code: state.IsolatedCopy, meaning: "A cluster from a backup [is isolated](backups.md#what-a-copy-disables).",
 		title: "is the primary of an isolated copy", kind: state.EventRestore,
 	},
+	{code: state.RepositoryNotShared, meaning: "A node and the primary have different directories at the path of a repository."},
 	{code: state.DatabaseFenced, meaning: "Notice: a [move](move.md) keeps applications out of a declared database."},
 	{
 		code: state.RamdWarning, meaning: "A task of ramd has failed for 10 s, such as opening a port or the kernel watchdog.",

@@ -219,6 +219,8 @@ type Progress struct {
 	DrainedArchives []uint64 `json:"drained_archives,omitempty"`
 	// Unfit replaces Record.Unfit; nil if unchanged.
 	Unfit *UnfitNodes `json:"unfit,omitempty"`
+	// PasswordFiles replaces Record.PasswordFiles; nil if unchanged.
+	PasswordFiles *PasswordFiles `json:"password_files,omitempty"`
 	// Slots changes Record.Slots; nil if unchanged.
 	Slots *SlotChange `json:"slots,omitempty"`
 	// Window sets Run.Window, and Resumed clears it.
@@ -262,7 +264,7 @@ func (p Progress) Empty() bool {
 	stepChanges := len(p.AddSteps) + len(p.Started) + len(p.Done) + len(p.Dropped)
 	otherItems := len(p.Events) + len(p.Alerts) + len(p.AwaitApply) + len(p.RamdVersions) + len(p.DrainedArchives) +
 		len(p.Operations)
-	recordsObservation := p.Objects != nil || p.Unfit != nil || p.Slots != nil
+	recordsObservation := p.Objects != nil || p.Unfit != nil || p.Slots != nil || p.PasswordFiles != nil
 	changesRollout := p.Window != nil || p.Resumed || p.RolledOut != 0
 	changesRun := beginsOrEndsRun || stepChanges > 0 || changesRollout
 	return !changesRun && !recordsObservation && otherItems == 0

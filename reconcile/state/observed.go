@@ -28,6 +28,8 @@ type Report struct {
 	PreviousKeyID string `json:"previous_key_id,omitempty"`
 	// LacksPasswordKey is set if the host has a cluster key file, but Secrets.PasswordKey is not in it.
 	LacksPasswordKey bool `json:"lacks_password_key,omitempty"`
+	// Files has the versions of the node's SpecFilesOf, by path. A file that the node has yet to read has no entry.
+	Files map[string]FileVersion `json:"files,omitempty" since:"7"`
 	// Ramd is the version of the reporting ramd, and RecordFormat the newest format of the cluster state that it
 	// supports.
 	Ramd         string `json:"ramd,omitempty"`

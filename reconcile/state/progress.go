@@ -81,6 +81,9 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 	if p.Unfit != nil {
 		r.Unfit = *p.Unfit
 	}
+	if p.PasswordFiles != nil {
+		r.PasswordFiles = *p.PasswordFiles
+	}
 	for _, e := range p.Events {
 		r.addEvent(at, e)
 	}

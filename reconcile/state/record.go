@@ -90,6 +90,8 @@ type Record struct {
 	StoppedReplication map[string]Pause `json:"stopped_replication,omitempty"`
 	// Unfit holds the standbys whose hosts are unfit for the databases, each with the reason.
 	Unfit UnfitNodes `json:"unfit,omitempty"`
+	// PasswordFiles has the versions of the files that hold the passwords of roles.
+	PasswordFiles PasswordFiles `json:"password_files,omitempty" since:"7"`
 	// Slots are the logical slots of the primary, and those that are lost.
 	Slots LogicalSlots `json:"slots,omitempty"`
 	// AwaitingApply lists, sorted, the nodes whose data directory location had unexpected contents. They have no data

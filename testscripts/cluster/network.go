@@ -135,3 +135,26 @@ func (o etcOverlay) Start(node string, cmd *exec.Cmd) error {
 	cmd.SysProcAttr.Unshareflags = syscall.CLONE_NEWNS // Go also makes all mounts private
 	return o.Network.Start(node, cmd)
 }
+
+// UnshareDir gives every ramd that is started from now on its own directory at a path, which it creates. The result maps
+// a node and a file name to the path under which the test finds that node's file. It requires root.
+func (c *Cluster) UnshareDir(path string) (fileOf func(node, name string) string) {
+	c.must(os.MkdirAll(path, 0o755))
+	c.network = ownDirs{c.network, path}
+	return func(node, name string) string {
+		c.must(os.MkdirAll(path+"-"+node, 0o755))
+		return path + "-" + node + "/" + name
+	}
+}
+
+type ownDirs struct {
+	Network
+	path string
+}
+
+func (o ownDirs) Start(node string, cmd *exec.Cmd) error {
+	const script = `mkdir -p "$0-$1" && mount --bind "$0-$1" "$0" && shift && exec "$@"`
+	cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", script, o.path, node}, cmd.Args...)
+	cmd.SysProcAttr.Unshareflags = syscall.CLONE_NEWNS
+	return o.Network.Start(node, cmd)
+}

@@ -30,6 +30,7 @@ func (s *soak) endQuiet() error {
 		switch {
 		case e.Severity == state.Info:
 		case e.Topic == "disk_space": // the repository shares the machine's disk
+		case e.Topic == "password_expired": // a change of access sets a valid_until in the past
 		case e.Topic == "slot_lost" && s.mayLoseSlot():
 		case e.Topic == "destination_failing" && len(s.round.awaited) > 0:
 		case s.round.locksOut && strings.HasSuffix(e.Subject, "rejects their logins"):

@@ -27,6 +27,9 @@ import (
 // Connect opens a superuser session with pg.SessionSettings in a database. An empty name stands for any database.
 type Connect func(ctx context.Context, database string) (*pgx.Conn, error)
 
+// ErrOutdatedPassword is returned by Server.Password for a password that may be older than the role's present one.
+var ErrOutdatedPassword = errors.New("it does not have the password in effect: give every node the same file")
+
 // Server manages the objects of a primary. Its methods are safe for concurrent use. They keep no session in a declared
 // database between calls, because that would prevent dropping or renaming it.
 type Server struct {
@@ -128,11 +131,14 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 		if !r.HasPassword() {
 			continue
 		}
-		if password, err := s.Password(r); err != nil {
+		switch password, err := s.Password(r); {
+		case errors.Is(err, ErrOutdatedPassword) && catalog.Verifier(r) != "":
+			// The role keeps its password. The file is a condition of the cluster, and must not hold up other changes.
+		case err != nil:
 			problems = append(problems, fmt.Sprintf("%s: %v", spec.RolePath(r.Name), err))
-		} else if session.IsHashed(password) {
+		case session.IsHashed(password):
 			stale[r.Name] = catalog.Verifier(r) != password
-		} else {
+		default:
 			stale[r.Name] = !s.Verifies(catalog.Verifier(r), password)
 		}
 	}

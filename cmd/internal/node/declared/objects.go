@@ -146,8 +146,10 @@ func (o *Objects) task() (objectTask, *state.Record) {
 	switch {
 	case rec.Spec == nil, !rec.Spec.HasObjects() && !rec.Spec.HasLogicalSlots():
 		return objectTask{}, rec // nothing is declared
-	case rec.SystemID == 0, rec.Revision != o.leaderRevision, !rec.Admits(state.ToPlan):
-		// The cluster has no data yet, the local spec may be outdated, or a failover or an operation forbids changes.
+	case rec.Revision != o.leaderRevision, !o.env.CatchUp.Done():
+		return objectTask{}, rec // the local spec or the versions of its password files may be outdated
+	case rec.SystemID == 0, !rec.Admits(state.ToPlan):
+		// The cluster has no data yet, or a failover or an operation forbids changes.
 		return objectTask{}, rec
 	case rec.Primary != o.env.Node, a.Role() != state.RolePrimary:
 		return objectTask{}, rec
@@ -171,6 +173,7 @@ func (o *Objects) Run(ctx context.Context) error {
 	var last objectTask
 	var due, filesDue time.Time
 	var files string
+	var filesVersion uint64 // of the cluster state from which files was computed
 	var handled request
 	for clock.Sleep(ctx, objectPoll) {
 		task, rec := o.task()
@@ -184,12 +187,13 @@ func (o *Objects) Run(ctx context.Context) error {
 			o.setReport(nil, objects.Plan{})
 			continue
 		}
-		// A changed password file makes a comparison due at once.
-		if time.Now().After(filesDue) {
-			if now := passwordFileStamps(rec.Spec); now != files {
+		// A changed password file, or another current version of it, makes a comparison due at once.
+		if time.Now().After(filesDue) || rec.Version != filesVersion {
+			if now := passwordFileStamps(rec); now != files {
 				files, due = now, time.Time{}
 			}
 			filesDue = time.Now().Add(objectRetry)
+			filesVersion = rec.Version
 		}
 		if task != last || time.Now().After(due) {
 			latest := latestRequest(rec, task.pid)
@@ -214,12 +218,12 @@ func (o *Objects) setReport(r *state.ObjectReport, plan objects.Plan) {
 	o.fenced = plan.Fenced
 }
 
-// passwordFileStamps returns a string that changes whenever a password file changes.
-func passwordFileStamps(c *spec.Cluster) string {
+// passwordFileStamps returns a string that changes whenever a password file or its current version changes.
+func passwordFileStamps(rec *state.Record) string {
 	var stamps strings.Builder
-	for _, r := range c.Roles {
+	for _, r := range rec.Spec.Roles {
 		if info, err := os.Stat(r.PasswordFile); err == nil {
-			fmt.Fprintln(&stamps, r.Name, info.ModTime(), info.Size(), info.Mode())
+			fmt.Fprintln(&stamps, r.Name, info.ModTime(), info.Size(), info.Mode(), rec.PasswordFiles[r.PasswordFile].Current)
 		}
 	}
 	return stamps.String()
@@ -375,7 +379,8 @@ func (o *Objects) awaitRecorded(ctx context.Context, point state.RestorePoint) e
 	return nil
 }
 
-// RolePassword returns the declared password of a role. It returns an error for one of ram's own secrets.
+// RolePassword returns the declared password of a role. It returns an error for one of ram's own secrets, and one that
+// wraps catalog.ErrOutdatedPassword for a version of a file that is not current.
 func (o *Objects) RolePassword(r spec.Role) (string, error) {
 	if r.PasswordFile != "" {
 		return o.readPassword(r.PasswordFile)
@@ -416,6 +421,9 @@ func (o *Objects) readPassword(file string) (string, error) {
 	plain, err := password.Parse(text)
 	if err != nil {
 		return "", fmt.Errorf("password_file %s: %w", file, err)
+	}
+	if rec := o.env.Record(); !rec.PasswordFiles.Permits(file, rec.Secrets.FileVersion(file, text)) {
+		return "", fmt.Errorf("password_file %s: %w", file, catalog.ErrOutdatedPassword)
 	}
 	return plain, nil
 }

@@ -55,6 +55,7 @@ func (m *membership) operatorCalls() operator.Calls {
 func (m *membership) handleCalls() {
 	s := m.peerServer
 	m.surveyOn = remote(m, "survey", m.handleSurvey)
+	m.findMarkerOn = remote(m, "find-marker", findMarker)
 	m.retryLinksOn = remote(m, "retry-links", m.retryLinks)
 	s.HandleNodeInfo(m.joiner.nodeInfo)
 	peer.Handle(s, peer.PathBootstrap, m.joiner.acceptBootstrap)

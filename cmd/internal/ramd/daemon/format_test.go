@@ -59,6 +59,7 @@ type formatTypes struct {
 	Requests   operator.Calls                                        `json:"requests"`
 
 	HoldDatabase peer.Func[pgbouncer.DatabaseHold, struct{}] `json:"hold-database" since:"7"`
+	FindMarker   peer.Func[markerRequest, bool]              `json:"find-marker" since:"7"`
 }
 
 // The list of a released format never changes. To add a field, see "Changing a format" in CONTRIBUTING.md.

@@ -31,6 +31,7 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 		check = m.host.Checker.CheckHost(ctx, c)
 		check.Findings = append(check.Findings, m.checkHook(c)...)
 		check.Findings = append(check.Findings, m.endpoint.CheckSpec(c)...)
+		check.Findings = append(check.Findings, m.checkSharing(ctx, c)...)
 		check.PgBouncer = pooler.CheckHost(ctx, c)
 		check.Clients = m.recentClients(ctx)
 	}

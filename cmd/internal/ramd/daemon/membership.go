@@ -57,6 +57,10 @@ type membership struct {
 	identity    *peer.IdentityFile
 	credentials *transport.Credentials    // for the calls between members
 	files       atomic.Pointer[fileState] // the latest result of watchFiles, or nil
+	// specFiles and unshared are the latest results of watchSpecFiles and watchSharing, or nil.
+	specFiles    atomic.Pointer[map[string]state.FileVersion]
+	unshared     atomic.Pointer[[]state.Condition]
+	findMarkerOn peer.Func[markerRequest, bool]
 
 	resolver *transport.Resolver
 	client   peer.Client
@@ -140,6 +144,7 @@ func (m *membership) run(ctx context.Context) error {
 	group.Go(func() error { return m.watchForTakeover(ctx) })
 	group.Go(func() error { return m.awaitFounding(ctx) })
 	group.Go(func() error { return m.watchFiles(ctx) })
+	group.Go(func() error { return m.watchSpecFiles(ctx) })
 	group.Go(func() error { return m.watchHostNames(ctx) })
 	group.Go(func() error { return m.links.Run(ctx) })
 	group.Go(func() error { return m.paths.Run(ctx) })
@@ -147,6 +152,7 @@ func (m *membership) run(ctx context.Context) error {
 		group.Go(func() error { return m.host.Archive.Serve(ctx) })
 		group.Go(func() error { return m.host.Disks.Watch(ctx) })
 		group.Go(func() error { return m.host.Backups.Watch(ctx) })
+		group.Go(func() error { return m.watchSharing(ctx) })
 		group.Go(func() error { return m.host.Summarizer.Watch(ctx) })
 		group.Go(func() error { return m.host.Databases.Watch(ctx) })
 		group.Go(func() error { return m.host.Stager.Run(ctx) })
@@ -321,6 +327,12 @@ func (m *membership) addToReport(r *state.Report) {
 	r.Links, r.ListenProblem = m.links.Results(), m.listenProblem()
 	m.paths.AddToReport(r)
 	r.Conditions = m.warnings.Lasting()
+	if unshared := m.unshared.Load(); unshared != nil {
+		r.Conditions = slices.Concat(r.Conditions, *unshared)
+	}
+	if versions := m.specFiles.Load(); versions != nil {
+		r.Files = *versions
+	}
 	if m.witness != nil {
 		m.witness.AddToReport(r)
 	}

@@ -1,6 +1,16 @@
+# With serial, Ansible continues after a host has become unreachable, even with any_errors_fatal.
+- name: Require that no host was lost
+  ansible.builtin.assert:
+    that: ram_lost | length == 0
+    quiet: true
+    fail_msg: "These hosts are unreachable or have failed: {{ ram_lost | join(', ') }}. Repair them, and run the playbook again."
+  vars:
+    ram_lost: "{{ ansible_play_hosts_all | difference(ansible_play_hosts) }}"
+
 - name: Query the installed package
   ansible.builtin.command: dpkg-query --show --showformat '${db:Status-Status} ${Version}' ram
   register: ram_query
+  check_mode: false
   changed_when: false
   failed_when: ram_query.rc not in [0, 1] # 1 if the package is unknown
 

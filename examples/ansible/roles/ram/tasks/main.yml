@@ -11,6 +11,7 @@
     - name: List Debian's clusters
       ansible.builtin.shell: if command -v pg_lsclusters >/dev/null; then pg_lsclusters --no-header --start-conf; fi
       register: ram_debian
+      check_mode: false
       changed_when: false
 
     - name: Require that none starts on the port of PostgreSQL
@@ -41,6 +42,12 @@
       ansible.builtin.apt:
         deb: /var/cache/ram.deb
         update_cache: true
+      when: not ansible_check_mode
+
+# The remaining tasks need the package's programs and its service.
+- name: End a run with --check on a host without ram
+  ansible.builtin.meta: end_host
+  when: ansible_check_mode and ram_installed_version | length == 0
 
 - name: Install the other packages
   ansible.builtin.apt:
@@ -55,7 +62,7 @@
   loop_control:
     loop_var: ram_key
     label: "{{ ram_key.file }}"
-  when: (ram_secrets_dir ~ '/' ~ ram_key.file) is not exists
+  when: not ansible_check_mode and (ram_secrets_dir ~ '/' ~ ram_key.file) is not exists
 
 - name: Install the secrets
   ansible.builtin.copy:
@@ -65,6 +72,7 @@
     force: "{{ ram_replace_secrets }}"
     backup: true # a replaced key may be the only one that decrypts a backup
   loop: "{{ ram_secrets }}"
+  register: ram_installed
   no_log: true
   diff: false
 
@@ -86,7 +94,9 @@
       These files differ in /etc/ram of the host: {{ ram_different | join(', ') }}. Copy the host's files to the control
       node. Only if you have changed them there on purpose, replace them with -e ram_replace_secrets=true.
   vars:
-    ram_different: "{{ ram_compared.results | select('changed') | map(attribute='item') | list }}"
+    # With --check, the files that would be installed still differ.
+    ram_pending: "{{ ram_installed.results | select('changed') | map(attribute='item') | list if ansible_check_mode else [] }}"
+    ram_different: "{{ ram_compared.results | select('changed') | map(attribute='item') | difference(ram_pending) }}"
 
 - name: Install the spec
   ansible.builtin.copy:
@@ -118,6 +128,7 @@
     - name: Query the revision
       ansible.builtin.command: ramctrl status -o json
       register: ram_earlier_status
+      check_mode: false
       changed_when: false
       failed_when: false
 
@@ -133,10 +144,30 @@
     enabled: true
     state: started
 
+- name: Check the address of ramd
+  when: not ansible_check_mode
+  block:
+    - name: Wait until ramd is a member, or has a reason not to be
+      ansible.builtin.command: ramd status -o json
+      register: ram_started
+      until: ram_started.rc == 0 and (ram_started.stdout is search('"phase":"member"|"reason":'))
+      retries: "{{ ram_timeout | int // 2 }}"
+      delay: 2
+      changed_when: false
+
+    - name: Require that other hosts can reach its address
+      ansible.builtin.assert:
+        that: "'on its own host' not in ram_reason"
+        quiet: true
+        fail_msg: "{{ ram_reason }}"
+      vars:
+        ram_reason: "{{ (ram_started.stdout | from_json).reason | default('') }}"
+
 - name: Initialize the cluster
+  when: not ansible_check_mode
   run_once: true
   block:
-    - name: Wait until the cluster has formed, which needs ports 7400 and 8080 between the hosts
+    - name: Wait until the cluster has formed; ramd status on each host shows what it waits for
       ansible.builtin.command: ramctrl status -o json
       register: ram_status
       until: ram_status.rc == 0

@@ -3,6 +3,7 @@
 - name: Query the architecture
   ansible.builtin.command: dpkg --print-architecture
   register: ram_architecture
+  check_mode: false
   changed_when: false
 
 - name: Select and copy the package

@@ -20,8 +20,9 @@
       register: ram_version
       changed_when: false
 
+# With --check, the package was not copied, and only that task shows that it differs.
 - name: Upgrade the host
-  when: ram_installed_version | length > 0 and ram_installed_version != ram_version.stdout
+  when: not ansible_check_mode and ram_installed_version | length > 0 and ram_installed_version != ram_version.stdout
   block:
     - name: Query the service
       ansible.builtin.command: systemctl show --property ActiveState,UnitFileState ramd@{{ ram_cluster }}

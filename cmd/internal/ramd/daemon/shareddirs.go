@@ -1,0 +1,155 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+const (
+	// sharingTimeout limits the comparison of one directory with another host.
+	sharingTimeout = 4 * time.Second
+	// sharingInterval is the time between the comparisons of watchSharing, until one has succeeded.
+	sharingInterval = 10 * time.Second
+)
+
+// markerRequest is the request of the call find-marker. Its fields are the arguments of backup.HasMarker.
+type markerRequest struct {
+	Directory string `json:"directory"`
+	Marker    string `json:"marker"`
+}
+
+func findMarker(ctx context.Context, r markerRequest) (bool, error) {
+	return backup.HasMarker(ctx, r.Directory, r.Marker)
+}
+
+// errNotShared is the result of a comparison that has shown two different directories.
+var errNotShared = errors.New("mount the same file system there on every data node, or use an object store")
+
+// sharedDirectories returns the paths of the directories in which all data nodes store WAL or backups, by repository.
+func sharedDirectories(c *spec.Cluster) map[string]string {
+	directories := map[string]string{}
+	for _, r := range c.Repositories {
+		location, err := url.Parse(r.URL)
+		isDirectory := err == nil && location.Scheme == "file"
+		if isDirectory && c.WritesTo(r.Name) {
+			directories[r.Name] = location.Path
+		}
+	}
+	return directories
+}
+
+// referenceNode returns the node with which this one compares its directories: the primary, or the first data node of a
+// new cluster. It returns "" if there is nothing to compare.
+func (m *membership) referenceNode(c *spec.Cluster) string {
+	rec := m.store.Record()
+	reference := rec.Primary
+	nodes := spec.NodesByID(c.Nodes)
+	if first := slices.IndexFunc(nodes, spec.Node.HasData); rec.SystemID == 0 && first >= 0 {
+		reference = nodes[first].Name
+	}
+	own, inSpec := c.Node(m.start.Node.Name)
+	_, isMember := rec.Members[reference]
+	if rec.Format < state.FilesFormat || !inSpec || !own.HasData() || !isMember || reference == own.Name {
+		return ""
+	}
+	return reference
+}
+
+// compareDirectory returns an error that wraps errNotShared if another node does not see what this one writes to the
+// directory of a repository. Any other error means that this is unknown.
+func (m *membership) compareDirectory(ctx context.Context, r spec.Repository, dir, other string) error {
+	ctx, cancel := context.WithTimeout(ctx, sharingTimeout)
+	defer cancel()
+	// Unlike the check of the policy, this call ends if the file system hangs.
+	if _, err := backup.HasMarker(ctx, dir, "."); err != nil {
+		return err
+	}
+	if err := m.hostPolicy().CheckRepository(r); err != nil {
+		return err
+	}
+	find := func(marker string) error {
+		found, err := m.findMarkerOn(ctx, other, markerRequest{Directory: dir, Marker: marker})
+		if err != nil || found {
+			return err
+		}
+		return fmt.Errorf("repository %s: the directory %s is not shared with node %s, which does not see the files that "+
+			"are written there: %w", r.Name, dir, other, errNotShared)
+	}
+	if err := backup.WithMarker(ctx, dir, find); !errors.Is(err, errNotShared) {
+		return err
+	}
+	// The first marker is in a parent directory if the repository was created at the same time.
+	return backup.WithMarker(ctx, dir, find)
+}
+
+// checkSharing returns the findings of a host check about directories that are not shared.
+func (m *membership) checkSharing(ctx context.Context, c *spec.Cluster) (findings []state.HostFinding) {
+	other, directories := m.referenceNode(c), sharedDirectories(c)
+	for _, r := range c.Repositories {
+		if other == "" || directories[r.Name] == "" {
+			continue
+		}
+		err := m.compareDirectory(ctx, r, directories[r.Name], other)
+		if !errors.Is(err, errNotShared) {
+			continue // other checks report a directory or a node that does not work
+		}
+		// A change of any of these objects can begin the writes to the directory, and is then rejected.
+		add := func(object string, attributes ...string) {
+			findings = append(findings, state.HostFinding{Object: object, Attributes: attributes, Text: err.Error()})
+		}
+		add("repository "+r.Name, "url")
+		if a := c.Archive; a != nil && (a.Repository == r.Name || slices.Contains(a.CopyTo, r.Name)) {
+			add("archive", "repository", "copy_to")
+		}
+		for _, b := range c.Backups {
+			if b.Repository == r.Name {
+				add("backup "+b.Name, "repository")
+			}
+		}
+	}
+	return findings
+}
+
+// watchSharing reports the directories that are not shared, until ctx is done. It covers the hosts that no plan could
+// check: those that were down, or have joined since. A successful comparison lasts until the primary changes.
+func (m *membership) watchSharing(ctx context.Context) error {
+	type comparison struct{ dir, other string }
+	var results map[comparison]error
+	for clock.Sleep(ctx, sharingInterval) {
+		c := m.store.Record().Spec
+		if c == nil || !m.host.CatchUp.Done() {
+			continue
+		}
+		other, directories := m.referenceNode(c), sharedDirectories(c)
+		next := map[comparison]error{}
+		var conditions []state.Condition
+		for _, r := range c.Repositories {
+			key := comparison{directories[r.Name], other}
+			if key.dir == "" || other == "" {
+				continue
+			}
+			err, isKnown := results[key]
+			if !isKnown || err != nil {
+				err = m.compareDirectory(ctx, r, key.dir, other)
+			}
+			next[key] = err
+			if errors.Is(err, errNotShared) {
+				conditions = append(conditions, state.Condition{
+					Code: state.RepositoryNotShared, Subject: r.Name, Severity: state.Failure, Message: err.Error(),
+				})
+			}
+		}
+		results = next
+		m.unshared.Store(&conditions)
+	}
+	return nil
+}

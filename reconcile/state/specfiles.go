@@ -1,0 +1,233 @@
+package state
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"maps"
+	"path"
+	"reflect"
+	"slices"
+
+	"github.com/ramhq/ram/spec"
+)
+
+// FilesFormat is the first format in which nodes compare their files and their directories.
+const FilesFormat = 7
+
+// FileKind determines how a file that the spec names is read and compared.
+type FileKind int
+
+// The kinds of files.
+const (
+	// PasswordOfRole is the password_file of a role. Record.PasswordFiles has its versions.
+	PasswordOfRole FileKind = iota
+	// SecretFile is any other file that only its owner may read.
+	SecretFile
+	// PublicFile is a file that all users may read, such as a CA certificate.
+	PublicFile
+	// OwnSecretFile and OwnPublicFile are like the previous two, but each host may have its own.
+	OwnSecretFile
+	OwnPublicFile
+	// ProgramFile is only checked for its presence, because it may depend on the host's architecture.
+	ProgramFile
+)
+
+// SpecFile is a file that the spec expects on several hosts.
+type SpecFile struct {
+	Path string
+	Kind FileKind
+	// Use is the first attribute that names it, such as "password_file of role app".
+	Use string
+}
+
+// SpecFilesOf returns the files that the spec expects on the host of a node, each path once. It omits the certificates
+// and keys of servers, which differ by design and have their own checks.
+func SpecFilesOf(c *spec.Cluster, n spec.Node) (files []SpecFile) {
+	seen := map[string]bool{}
+	add := func(name string, kind FileKind, use string) {
+		// A relative path is in the data directory, and arrives with a clone.
+		if path.IsAbs(name) && !seen[name] {
+			files = append(files, SpecFile{name, kind, use})
+			seen[name] = true
+		}
+	}
+	if n.HasData() {
+		addDataNodeFiles(c, n, add)
+	}
+	// Only a voter can lead, and so fetch and notify.
+	if !c.Topology().Votes(n) {
+		return files
+	}
+	if s := c.Source; s != nil {
+		add(s.TokenFile, SecretFile, "token_file of the source")
+		add(s.WebhookSecretFile, SecretFile, "webhook_secret_file of the source")
+		add(s.CAFile, PublicFile, "ca_file of the source")
+		add(s.SSHKeyFile, OwnSecretFile, "ssh_key_file of the source")
+		add(s.KnownHostsFile, OwnPublicFile, "known_hosts_file of the source")
+	}
+	for _, receiver := range c.Notify {
+		add(receiver.URLFile, SecretFile, "url_file of notify "+receiver.Name)
+		add(receiver.TokenFile, SecretFile, "token_file of notify "+receiver.Name)
+		add(programOf(receiver.Command), ProgramFile, "command of notify "+receiver.Name)
+	}
+	return files
+}
+
+func addDataNodeFiles(c *spec.Cluster, n spec.Node, add func(name string, kind FileKind, use string)) {
+	for _, r := range c.Roles {
+		if r.Ensure != spec.Absent {
+			add(r.PasswordFile, PasswordOfRole, "password_file of role "+r.Name)
+		}
+	}
+	for _, db := range c.MovedDatabases() {
+		add(db.Origin.PasswordFile, SecretFile, "password_file of the origin of database "+db.Name)
+		add(db.Origin.CAFile, PublicFile, "ca_file of the origin of database "+db.Name)
+	}
+	for _, r := range c.Repositories {
+		if r.Encryption != nil && c.WritesTo(r.Name) {
+			add(r.Encryption.KeyFile, SecretFile, "key_file of repository "+r.Name)
+		}
+	}
+	add(c.Postgres.TLSCAFile, PublicFile, "tls_ca_file")
+	for _, name := range []string{"ssl_ca_file", "ssl_crl_file"} {
+		if value := c.PublicParameter(n, name); value != "" {
+			add(value, PublicFile, name)
+		}
+	}
+	if c.Pooler != nil && c.Pooler.Hook != nil {
+		add(programOf(c.Pooler.Hook.Hold), ProgramFile, "hold command of the pooler")
+		add(programOf(c.Pooler.Hook.Resume), ProgramFile, "resume command of the pooler")
+	}
+	if c.Endpoint != nil {
+		add(programOf(c.Endpoint.Command), ProgramFile, "command of the endpoint")
+	}
+}
+
+func programOf(command []string) string {
+	if len(command) == 0 {
+		return ""
+	}
+	return command[0]
+}
+
+// FileVersion identifies the content of a file. It is empty for a file that is missing or unusable.
+type FileVersion string
+
+// FileVersion returns the version of a file with the given content, in which trailing line ends do not count. It is a
+// MAC, so that a guess of the content cannot be tested without the cluster's secrets. Its key survives their rotation.
+func (s Secrets) FileVersion(name string, content []byte) FileVersion {
+	mac := hmac.New(sha256.New, []byte(s.PasswordKey))
+	mac.Write([]byte("ram: version of the file " + name + "\x00"))
+	mac.Write(bytes.TrimRight(content, "\r\n"))
+	return FileVersion(hex.EncodeToString(mac.Sum(nil)[:8]))
+}
+
+// PasswordFiles has the versions of the password files of roles, by path. A primary sets a password only from the
+// current version, so that a failover to a host which has missed a change does not undo it.
+type PasswordFiles map[string]PasswordFile
+
+// PasswordFile orders the versions of one file without comparing the clocks of hosts.
+type PasswordFile struct {
+	Current FileVersion `json:"current"`
+	// Retired has the latest versions that were current before, oldest first.
+	Retired []FileVersion `json:"retired,omitempty"`
+	// Baselines has, by node, the first version that it has reported since Current became current, or Current once it
+	// has reported that. Any other version on that node was therefore written later.
+	Baselines map[string]FileVersion `json:"baselines,omitempty"`
+}
+
+// maxRetiredVersions limits PasswordFile.Retired.
+const maxRetiredVersions = 20
+
+// Permits reports whether a password may be set from a version of a file. Any version of a new file may.
+func (files PasswordFiles) Permits(name string, version FileVersion) bool {
+	file, isKnown := files[name]
+	return !isKnown || file.Current == version
+}
+
+// PasswordFileChange returns the value that Record.PasswordFiles should have, or nil if it has that value.
+func PasswordFileChange(rec *Record, obs Observed) *PasswordFiles {
+	next := NextPasswordFiles(rec, obs)
+	if len(next)+len(rec.PasswordFiles) == 0 || reflect.DeepEqual(next, rec.PasswordFiles) {
+		return nil
+	}
+	return &next
+}
+
+// NextPasswordFiles returns Record.PasswordFiles after the latest reports. The cluster must have a spec.
+func NextPasswordFiles(rec *Record, obs Observed) PasswordFiles {
+	if rec.Format < FilesFormat {
+		return nil
+	}
+	next := PasswordFiles{}
+	for _, r := range rec.Spec.Roles {
+		if r.PasswordFile == "" || r.Ensure == spec.Absent {
+			continue
+		}
+		// reported has every data node. Its version is empty if that is unknown.
+		reported := map[string]FileVersion{}
+		for _, n := range rec.Spec.Nodes {
+			switch view := obs.Nodes[n.Name]; {
+			case n.HasData() && view.Reachable:
+				reported[n.Name] = view.Report.Files[r.PasswordFile]
+			case n.HasData():
+				reported[n.Name] = ""
+			}
+		}
+		if file := rec.PasswordFiles[r.PasswordFile].after(reported, reported[rec.Primary]); file.Current != "" {
+			next[r.PasswordFile] = file
+		}
+	}
+	return next
+}
+
+// after returns the versions after the reports of the data nodes. onPrimary is the primary's version, if it is known.
+func (f PasswordFile) after(reported map[string]FileVersion, onPrimary FileVersion) PasswordFile {
+	if onPrimary != "" && onPrimary != f.Current && f.isSucceededBy(onPrimary, reported) {
+		retired := slices.DeleteFunc(slices.Clone(f.Retired), func(v FileVersion) bool { return v == onPrimary })
+		if f.Current != "" {
+			retired = appendBounded(retired, maxRetiredVersions, f.Current)
+		}
+		f = PasswordFile{Current: onPrimary, Retired: retired}
+	}
+	baselines := map[string]FileVersion{}
+	for node, version := range reported {
+		if f.Baselines[node] == "" || version == f.Current {
+			baselines[node] = version
+		} else {
+			baselines[node] = f.Baselines[node]
+		}
+	}
+	maps.DeleteFunc(baselines, func(_ string, version FileVersion) bool { return version == "" })
+	f.Baselines = baselines
+	if len(baselines) == 0 {
+		f.Baselines = nil // as after decoding
+	}
+	return f
+}
+
+// isSucceededBy reports whether a version is known to be later than the current one.
+func (f PasswordFile) isSucceededBy(candidate FileVersion, reported map[string]FileVersion) bool {
+	if f.Current == "" {
+		return true
+	}
+	wasWritten := false // since the current version became current
+	isDisputed := false
+	for node, version := range reported {
+		baseline := f.Baselines[node]
+		wasWritten = wasWritten || version == candidate && baseline != "" && baseline != candidate
+		hasAnother := version != "" && version != candidate
+		mayHaveCurrent := version == "" && baseline == f.Current
+		isDisputed = isDisputed || hasAnother || mayHaveCurrent
+	}
+	if slices.Contains(f.Retired, candidate) {
+		// A single host can return to an old file by accident, as from a snapshot. Only all of them mean it.
+		return wasWritten && !isDisputed
+	}
+	return wasWritten
+}
+
+// RepositoryNotShared is the code of a repository whose directory differs from that of the primary.
+const RepositoryNotShared ConditionCode = "repository_not_shared"
