@@ -34,13 +34,13 @@ func (s Slot) Definition() SlotDefinition {
 // Invalidated reports whether PostgreSQL has made the slot unusable, for whatever reason.
 func (s Slot) Invalidated() bool { return s.WALStatus == "lost" }
 
-var tableSyncSlot = regexp.MustCompile(`^pg_\d+_sync_\d+_\d+$`)
+var workingSlot = regexp.MustCompile(`^pg_(\d+_sync_\d+_\d+|(squeeze|rewrite)_slot(_\d+)*)$`)
 
-// SyncsTable reports whether a subscription has created the slot for the initial copy of one table. The subscription
-// drops it afterwards.
+// CopiesTable reports whether the slot serves one copy of a table: the initial copy of a subscription, or a rewrite by
+// pg_squeeze or pg_rewrite. Its owner drops it afterwards, and cannot continue with it on another server.
 //
 // See https://www.postgresql.org/docs/current/logical-replication-subscription.html#LOGICAL-REPLICATION-SUBSCRIPTION-SLOT.
-func (s Slot) SyncsTable() bool { return tableSyncSlot.MatchString(s.Name) }
+func (s Slot) CopiesTable() bool { return workingSlot.MatchString(s.Name) }
 
 // LogicalSlot returns the named logical slot, and whether the server has it.
 func (s Server) LogicalSlot(name string) (Slot, bool) {

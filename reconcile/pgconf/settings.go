@@ -90,8 +90,8 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 		// The external origin of a moved database subscribes to the cluster for the way back.
 		s[walLevelSetting] = logicalLevel
 	}
-	libraries = addedLibraries(c, n, libraries)
-	setDefaultsForLibraries(s, c, n, libraries)
+	added := addedLibraries(c, n, libraries)
+	setDefaultsForLibraries(s, c, n, added)
 	maps.Copy(s, c.DerivedParameters(n))
 	// PostgreSQL ignores the case of names. Parameters of the node override those of the cluster.
 	for _, parameters := range []map[string]string{c.Postgres.Parameters, n.Parameters} {
@@ -101,8 +101,8 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 			}
 		}
 	}
-	permitPlugins(s, c)
-	preload(s, libraries)
+	permitPlugins(s, c, libraries)
+	preload(s, added)
 	if _, archives := s[archiveModeSetting]; archives && c.Archive == nil && s[archiveCommandSetting] == "" {
 		s[archiveCommandSetting] = "" // PostgreSQL's default; see archivesWAL
 	}

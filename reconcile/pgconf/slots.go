@@ -1,6 +1,7 @@
 package pgconf
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
@@ -34,13 +35,22 @@ func SetForConsumers(settings map[string]string, major int, n spec.Node) {
 // ConsumersWait reports whether the consumers of slots with the option failover wait for standbys.
 func ConsumersWait(settings map[string]string) bool { return settings[standbySlotsSetting] != "" }
 
-// permitPlugins adds the plugins of the spec's logical slots to those that settings permit. FilesFor omits the
-// parameter for a server that lacks it.
-func permitPlugins(settings map[string]string, c *spec.Cluster) {
-	for _, slot := range c.Slots {
-		if slot.Logical() && !pg.PermitsOutputPlugin(settings, slot.Plugin) {
-			settings[pg.OutputPluginsSetting] = pg.JoinList(append(pg.OutputPlugins(settings), slot.Plugin))
+// outputPlugins has the plugin with which an extension creates its own slots, by the extension's library.
+var outputPlugins = map[string]string{"pg_rewrite": "pg_rewrite", "pg_squeeze": "pg_squeeze", "pglogical": "pglogical_output"}
+
+// permitPlugins adds the plugins of the spec's logical slots and extensions to those that settings permit. kept is the
+// result of spec.ExtensionLibraries. FilesFor omits the parameter for a server that lacks it.
+func permitPlugins(settings map[string]string, c *spec.Cluster, kept []string) {
+	permit := func(plugin string) {
+		if plugin != "" && !pg.PermitsOutputPlugin(settings, plugin) {
+			settings[pg.OutputPluginsSetting] = pg.JoinList(append(pg.OutputPlugins(settings), plugin))
 		}
+	}
+	for _, slot := range c.Slots {
+		permit(slot.Plugin)
+	}
+	for _, library := range slices.Concat(kept, c.PreloadedLibraries()) {
+		permit(outputPlugins[library])
 	}
 }
 

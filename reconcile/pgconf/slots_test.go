@@ -77,3 +77,20 @@ func TestPluginsOfSlotsArePermittedWhereTheServerRestrictsThem(t *testing.T) {
 		})
 	}
 }
+
+func TestPluginsOfExtensionsArePermitted(t *testing.T) {
+	for _, c := range []struct{ rule, extension, preloaded, want string }{
+		{"an extension without a plugin", "pgaudit", "", ""},
+		{"a plugin with the extension's name", "pg_squeeze", "", "pgoutput test_decoding pg_squeeze"},
+		{"a plugin with another name", "pglogical", "", "pgoutput test_decoding pglogical_output"},
+		{"the spec preloads the library itself", "pg_squeeze", "pg_squeeze", "pgoutput test_decoding pg_squeeze"},
+	} {
+		cluster := spec.NewCluster("demo")
+		cluster.Databases = []spec.Database{{Name: "app", Extensions: []spec.Extension{{Name: c.extension}}}}
+		cluster.Postgres.Parameters = map[string]string{spec.LibrariesParameter: c.preloaded}
+		permitted := pgconf.SettingsFor(cluster, spec.Node{})[pg.OutputPluginsSetting]
+		if got := strings.Join(pg.SplitList(permitted), " "); got != c.want {
+			t.Errorf("%s: got the plugins %q, want %q", c.rule, got, c.want)
+		}
+	}
+}

@@ -160,11 +160,10 @@ func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
 		return nil // it has yet to create the slots that pg_upgrade has discarded
 	}
 	slots := slices.Clone(rec.Slots)
-	// A new slot becomes protected, unless it is being dropped, or a subscription uses it only for the initial copy of
-	// a table (SyncsTable).
+	// A new slot becomes protected, unless it is being dropped, or serves only one copy of a table.
 	for _, slot := range server.LogicalSlots {
 		dropping := slices.Contains(assigned.DropSlots, slot.Name) && !view.HasApplied(assigned)
-		if _, known := slots.Named(slot.Name); !known && !slot.SyncsTable() && !dropping {
+		if _, known := slots.Named(slot.Name); !known && !slot.CopiesTable() && !dropping {
 			slots = append(slots, LogicalSlot{SlotDefinition: slot.Definition(), State: SlotProtected})
 		}
 	}

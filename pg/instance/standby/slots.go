@@ -207,15 +207,15 @@ func UnsyncSlots(d *datadir.Dir) error {
 	return err
 }
 
-// RemoveTableSyncSlots removes the slots that subscriptions have created for the initial copy of a table from the
-// directory of a stopped server.
-func RemoveTableSyncSlots(d *datadir.Dir) error {
+// RemoveTableCopySlots removes the slots that serve the copy of a table (pg.Slot.CopiesTable) from the directory of a
+// stopped server.
+func RemoveTableCopySlots(d *datadir.Dir) error {
 	entries, err := d.User.ReadDir(filepath.Join(d.Path, slotsDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // PostgreSQL reports that
 	}
 	for _, e := range entries {
-		if (pg.Slot{Name: e.Name()}).SyncsTable() {
+		if (pg.Slot{Name: e.Name()}).CopiesTable() {
 			err = errors.Join(err, RemoveSlot(d, e.Name()))
 		}
 	}

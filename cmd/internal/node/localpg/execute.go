@@ -143,8 +143,8 @@ func reportCheckpoints(ctx context.Context, inst *instance.Instance, progress fu
 // start starts the server for its assignment, whatever the origin of its data directory.
 func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.Assignment, holdsClients bool) error {
 	if a.Duty.Kind == state.DutyFollow && m.latest.Observation().Data.WasPrimary() {
-		// Their subscribers connect to the new primary, and would never drop them here.
-		if err := standby.RemoveTableSyncSlots(inst.Data); err != nil {
+		// Their owners start again on the new primary, and would never drop them here.
+		if err := standby.RemoveTableCopySlots(inst.Data); err != nil {
 			return fmt.Errorf("remove the slots of unfinished table copies: %w", err)
 		}
 	}
