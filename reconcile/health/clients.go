@@ -24,6 +24,11 @@ var clientRules = []rule{
 		onNode: checkPoolers, delay: shortDelay, planned: plannedTransition,
 	},
 	{
+		code: "pooler_stale", meaning: "New clients of a PgBouncer get [other settings](applications.md#changed-settings) " +
+			"than direct clients. It is a notice if ramd cannot refresh that PgBouncer.",
+		onNode: checkPools, delay: shortDelay, planned: plannedTransition,
+	},
+	{
 		code: "pooler_full", meaning: "A PgBouncer has `max_client_conn` clients.",
 		onNode: checkPoolerClients, delay: shortDelay, endDelay: retryDelay,
 	},
@@ -112,6 +117,19 @@ func checkPoolers(n node) (found List) {
 	check("port", "its pooler", n.view.Report.Pooler)
 	check("read_port", "the read_port of its pooler", n.view.Report.ReadPooler)
 	return found
+}
+
+func checkPools(n node) List {
+	pools := n.view.Report.Pools
+	switch {
+	case pools == nil:
+		return nil
+	case pools.State == state.PoolsStale:
+		return warning("its pooler has outdated settings: "+pools.Reason, seeLogs(n.name))
+	case pools.State == state.PoolsUnsupported:
+		return notice("its pooler may keep outdated settings: "+pools.Reason, "")
+	}
+	return nil
 }
 
 func checkPoolerClients(n node) List {

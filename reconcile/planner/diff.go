@@ -44,8 +44,10 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	default:
 		review.addDeclaredEffects()
 		review.addWarnings()
+		review.warnOfKeptValues()
 		planSteps(c, out)
 		out.blockHaltedUpgrade()
+		out.blockOnPools()
 		out.deferDependents()
 		review.markDestructiveChanges()
 		review.warnOfOverrides()

@@ -149,7 +149,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			}
 		}
 	}
-	progress.Finish = finished
+	progress.Finish = finished && !awaitsPools(rec, obs, progress)
 	if progress.Empty() {
 		return state.Progress{}
 	}

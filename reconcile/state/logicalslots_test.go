@@ -40,7 +40,9 @@ func TestTheClusterStateFollowsThePrimarysLogicalSlots(t *testing.T) {
 			primary := obs.Nodes["a"]
 			slot := pg.Slot{Name: "cdc", Plugin: "pgoutput", Database: "app", WALStatus: c.onPrimary, RestartLSN: primary.Report.Server.LSN}
 			if c.onPrimary != "" {
-				primary.Report.Server.LogicalSlots = []pg.Slot{slot, {Name: "pg_16390_sync_16385_7300000000000000000"}, {Name: "pg_squeeze_slot_5_0"}}
+				primary.Report.Server.LogicalSlots = []pg.Slot{
+					slot, {Name: "pg_16390_sync_16385_7300000000000000000"}, {Name: "pg_squeeze_slot_5_0"},
+				}
 			}
 			obs.Nodes["a"] = primary
 			if rec.Spec = &cluster; c.declared {

@@ -165,6 +165,8 @@ type Report struct {
 	Pooler *PoolerReport `json:"pooler,omitempty"`
 	// ReadPooler is the state of the PgBouncer on the pooler's read_port; nil if the spec has none, and on a witness.
 	ReadPooler *PoolerReport `json:"read_pooler,omitempty"`
+	// Pools is the latest check of what Pooler and ReadPooler have cached; nil if Pooler is.
+	Pools *PoolsReport `json:"pools,omitempty" since:"7"`
 	// PoolerHook is the state of the hook commands that pause the clients of external poolers; nil on a witness, or if
 	// the spec has no hook.
 	PoolerHook *HookReport `json:"pooler_hook,omitempty"`
@@ -255,6 +257,8 @@ type PoolerReport struct {
 	Problem string `json:"problem,omitempty"`
 	// Port is the port on which it listens, or should listen.
 	Port int `json:"port,omitempty"`
+	// Revision is the revision of the spec whose settings it has loaded, or failed to load; zero if unknown.
+	Revision uint64 `json:"revision,omitempty" since:"7"`
 	// Version is the PgBouncer version, and Server the node to which it connects its clients.
 	Version string `json:"version,omitempty"`
 	Server  string `json:"server,omitempty"`

@@ -171,6 +171,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	})
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
 	r.Transfer = edited(r.Transfer, func(t *TransferReport) { t.Problem = redact(t.Problem) })
+	r.Pools = edited(r.Pools, func(p *PoolsReport) { p.Reason = redact(p.Reason) })
 	r.SlotCopies.Problem = redact(r.SlotCopies.Problem)
 	r.Cache = edited(r.Cache, func(c *CacheReport) { c.Problem = redact(c.Problem) })
 	r.Upgrade.Failure = redact(r.Upgrade.Failure)

@@ -15,10 +15,10 @@ func (s Status) PoolersMissing(c *spec.Cluster) (reasons []string, starting bool
 		return nil, false
 	}
 	check := func(node string, port int, p *state.PoolerReport) {
-		// A pooler that has not reported, or still has the port of an earlier spec, counts as starting. Port zero is an
-		// omitted read_port.
+		// A pooler that has not reported, or still has the settings of an earlier spec, counts as starting. Port zero is
+		// an omitted read_port.
 		problem := state.PoolerStarting
-		if p != nil && p.Port == port {
+		if p != nil && p.Port == port && (p.Revision == 0 || p.Revision >= s.Revision) {
 			problem = p.Problem
 		}
 		if port != 0 && problem != "" {

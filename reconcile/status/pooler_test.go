@@ -39,13 +39,14 @@ func TestPoolersMissing(t *testing.T) {
 		{"its node has not received the spec yet", status.NodeRunning, nil, true, true},
 		{"it still listens on its previous port", status.NodeRunning, &state.PoolerReport{Port: 6000}, true, true},
 		{"it failed to listen on its previous port", status.NodeRunning, &state.PoolerReport{Port: 6000, Problem: "port in use"}, true, true},
+		{"it still has other settings of the previous spec", status.NodeRunning, &state.PoolerReport{Port: 6432, Revision: 1}, true, true},
 		{"it is starting", status.NodeRunning, &state.PoolerReport{Port: 6432, Problem: state.PoolerStarting}, true, true},
 		{"it cannot start", status.NodeRunning, &state.PoolerReport{Port: 6432, Problem: "port in use"}, true, false},
 		{"its node does not respond", status.NodeUnreachable, nil, false, false},
 	} {
 		pooler := spec.NewPooler()
 		c := &spec.Cluster{Pooler: &pooler, Nodes: []spec.Node{{Name: "a"}, {Name: "w", Witness: true}}}
-		s := status.Status{Nodes: []status.NodeStatus{{Name: "a", State: test.state, Pooler: test.report}, {Name: "w"}}}
+		s := status.Status{Revision: 2, Nodes: []status.NodeStatus{{Name: "a", State: test.state, Pooler: test.report}, {Name: "w"}}}
 		if reasons, starting := s.PoolersMissing(c); len(reasons) > 1 || len(reasons) == 1 != test.missing || starting != test.starting {
 			t.Errorf("%s: %q, starting: %v", test.rule, reasons, starting)
 		}
@@ -66,5 +67,19 @@ func TestAnUnreachableNodeHasNoPooler(t *testing.T) {
 		if (n.Pooler != nil) != want || (n.ReadPooler != nil) != want {
 			t.Errorf("node %s has the poolers %+v and %+v", n.Name, n.Pooler, n.ReadPooler)
 		}
+	}
+}
+
+func TestAPoolerWithOutdatedSettingsIsACondition(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	obs := reconciletest.Observe(t, w, "")
+	for node, result := range map[string]state.PoolsState{"a": state.PoolsCurrent, "b": state.PoolsStale, "c": state.PoolsUnknown} {
+		v := obs.Nodes[node]
+		v.Report.Pools = &state.PoolsReport{State: result, Reason: "the reason"}
+		obs.Nodes[node] = v
+	}
+	got := strings.Join(status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Warnings, "\n")
+	if strings.Count(got, "the reason") != 1 || !strings.Contains(got, "node b: its pooler has outdated settings") {
+		t.Errorf("the warnings are:\n%s", got)
 	}
 }

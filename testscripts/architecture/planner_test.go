@@ -17,7 +17,7 @@ var plannerParts = [][]string{
 	{"doc", "plan", "fingerprint"},
 	{"changes", "derived", "revert", "waitingrenames", "objectchanges", "revisions"},
 	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings", "cluster_tree", "cluster_witness"},
-	{"run"},
+	{"pools", "run"},
 	{"builder", "window"},
 	{"assignment"},
 	{"upgrade"},
@@ -30,7 +30,7 @@ var plannerParts = [][]string{
 	{"data", "clone", "firstcopy"},
 	{"witness"},
 	{"sync"},
-	{"objects", "origins"},
+	{"objects", "origins", "keptvalues"},
 	{"prune"},
 	{"diff"},
 }

@@ -48,6 +48,8 @@ type soak struct {
 	resources string
 	// access is nil except during the step access.
 	access *accessRules
+	// tuned has the blocks of the step settings, and is otherwise empty.
+	tuned string
 	// moved has the blocks of the step move, and is otherwise empty.
 	moved string
 

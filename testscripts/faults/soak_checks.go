@@ -34,6 +34,7 @@ var soakChecks = []soakCheck{
 	{"load", false, nil},     // see startLoad
 	{"lockouts", false, nil}, // see changeAccess
 	{"move", false, nil},     // see move
+	{"settings", false, nil}, // see changeSettings
 	{"planned", false, (*soak).endPlanned},
 	{"events", false, (*soak).checkEvents},
 	{"outage", false, (*soak).checkOutage},

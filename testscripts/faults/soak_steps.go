@@ -36,6 +36,7 @@ var operatorSteps = []soakStep{
 	{"reinit", 2, "", (*soak).reinit},
 	{"resize", 2, "", (*soak).resize},
 	{"parameters", 2, "", (*soak).changeParameters},
+	{"settings", 2, "pooler", (*soak).changeSettings},
 	{"resources", 1, "", (*soak).changeResources},
 	{"access", 2, "", (*soak).changeAccess},
 	{"backup", 5, "", (*soak).backUp},

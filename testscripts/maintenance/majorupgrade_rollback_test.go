@@ -59,6 +59,13 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 		writers.close(t, c)
 		readers.close(t)
 		checkServerVersion(t, c, "18", "a", "b")
+		for _, node := range cluster.ABC {
+			conn := workload.ConnectPooled(t, c, node)
+			if announced := conn.PgConn().ParameterStatus("server_version"); !strings.HasPrefix(announced, "18") {
+				t.Errorf("the pooler of node %s announces the version %s", node, announced)
+			}
+			conn.Close(t.Context())
+		}
 		checkServerVersion(t, c, "17", "c")
 		cluster.CheckContains(t, c.CtlOK("status"), "reduced redundancy: standby c stays on PostgreSQL 17")
 		cluster.CheckContains(t, c.CtlOK("operation", "follow"), "the cluster runs PostgreSQL 18")

@@ -145,6 +145,9 @@ func forLibPQ(e destination) (connectionString, error) {
 		info["load_balance_hosts"] = "random"
 	}
 	notes := e.timeoutNotes("Give its Connector a Dialer that sets KeepAliveConfig and TCP_USER_TIMEOUT.")
+	if !e.readOnly {
+		notes = append(notes, "In a failover, lib/pq may repeat a statement that was committed. Write in explicit transactions.")
+	}
 	return connectionString{text: info.String(), notes: notes}, nil
 }
 

@@ -49,10 +49,14 @@ func (a app) reloadCommand() *cobra.Command {
 	var f follow.Flags
 	cmd := &cobra.Command{
 		Use:   "reload [NODE...]",
-		Short: "Reload the PostgreSQL configuration",
+		Short: "Reload the PostgreSQL configuration, and refresh the pools",
 		Long: `Rewrite and reload the PostgreSQL configuration files on the given nodes, or on
 all nodes. Clients stay connected. This is not needed after a spec change,
-because "ramctrl apply" reloads automatically.`,
+because "ramctrl apply" reloads automatically.
+
+The poolers of all nodes also replace their server connections, each after its
+current transaction. Use that if a prepared statement keeps failing with
+"cached plan must not change result type" after a change of the schema.`,
 		Example: `  ramctrl reload
   ramctrl reload b c`,
 	}

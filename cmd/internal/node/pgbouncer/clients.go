@@ -55,7 +55,8 @@ func countClients(rows []map[string]string) (kinds []ClientCount) {
 	for _, row := range rows {
 		// While PgBouncer looks up a password, the client is listed with the role that runs the query, or with none.
 		isUnauthenticated := row["user"] == pooling.LoginRole || row["user"] == "(nouser)"
-		if isUnauthenticated || row["database"] == pooling.ConsoleDatabase {
+		isCheck := row["addr"] == "unix" && row["application_name"] == checkName
+		if isUnauthenticated || isCheck || row["database"] == pooling.ConsoleDatabase {
 			continue
 		}
 		client := pg.Client{Role: row["user"], Database: row["database"], Address: row["addr"]}

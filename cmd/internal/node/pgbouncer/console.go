@@ -19,12 +19,17 @@ const consoleTimeout = 5 * time.Second
 
 // openConsole connects to PgBouncer's admin console. See https://www.pgbouncer.org/usage.html.
 func openConsole(ctx context.Context, c pooling.Config) (*pgconn.PgConn, error) {
-	config, err := pgconn.ParseConfig(fmt.Sprintf("host='%s' port=%d user=%s dbname=%s password=unset sslmode=disable",
-		c.Dir, c.Pooler.Port, pooling.ConsoleUser, pooling.ConsoleDatabase))
+	config, err := socketConfig(c)
 	if err != nil {
 		return nil, err
 	}
 	return pgconn.ConnectConfig(ctx, config)
+}
+
+// socketConfig returns the configuration for the console on PgBouncer's Unix socket.
+func socketConfig(c pooling.Config) (*pgconn.Config, error) {
+	return pgconn.ParseConfig(fmt.Sprintf("host='%s' port=%d user=%s dbname=%s password=unset sslmode=disable",
+		c.Dir, c.Pooler.Port, pooling.ConsoleUser, pooling.ConsoleDatabase))
 }
 
 // command runs one command in PgBouncer's console, and returns the rows with their columns by name.
@@ -36,6 +41,11 @@ func command(ctx context.Context, c pooling.Config, text string) ([]map[string]s
 		return nil, err
 	}
 	defer conn.Close(ctx)
+	return queryRows(ctx, conn, text)
+}
+
+// queryRows runs a simple query, and returns the rows with their columns by name.
+func queryRows(ctx context.Context, conn *pgconn.PgConn, text string) ([]map[string]string, error) {
 	results, err := conn.Exec(ctx, text).ReadAll()
 	if err != nil {
 		return nil, err

@@ -3,57 +3,101 @@ package pgbouncer
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"strconv"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg/base/socket"
 )
 
-// ports identifies one of PgBouncer's connections to a server.
-type ports struct{ local, remote int }
+// connection identifies one of PgBouncer's TCP connections.
+type connection struct {
+	localPort uint16
+	peer      netip.AddrPort
+}
 
-// dropReplaced shuts down the connections that PgBouncer still has to its previous server, so that their transactions
-// fail at once. After a reload, PgBouncer itself closes such a connection only when its transaction has ended, which on
-// a lost host takes until a TCP timeout. Its command KILL would also disconnect idle clients. The caller holds mu.
+// connectionIn returns the connection in a row of SHOW CLIENTS or SHOW SERVERS.
+func connectionIn(row map[string]string) connection {
+	address, _ := netip.ParseAddr(row["addr"]) // no socket matches the zero value
+	port, _ := strconv.ParseUint(row["port"], 10, 16)
+	localPort, _ := strconv.ParseUint(row["local_port"], 10, 16)
+	return connection{uint16(localPort), netip.AddrPortFrom(address.Unmap(), uint16(port))}
+}
+
+// dropReplaced ends the transactions that PgBouncer still has on its previous server, so that they fail at once. After a
+// reload, PgBouncer itself closes such a connection only when its transaction has ended, which on a lost host takes until
+// a TCP timeout. Its command KILL would also disconnect idle clients. The caller holds mu.
 func (p *process) dropReplaced(ctx context.Context) error {
 	pid, _ := p.bouncer.state()
 	if pid == 0 {
 		return nil
 	}
 	servers, err := command(ctx, p.settings.Config, "SHOW SERVERS")
-	replaced := map[ports]bool{}
+	replaced := map[connection]bool{}
+	linked := map[string]bool{}
 	for _, server := range servers {
 		// With TLS, a reload can mark every connection, including those to an origin.
 		if server["close_needed"] == "1" && !p.routes[server["database"]].ToOrigin() {
-			local, _ := strconv.Atoi(server["local_port"])
-			remote, _ := strconv.Atoi(server["port"])
-			replaced[ports{local, remote}] = true
+			replaced[connectionIn(server)] = true
+			linked[server["link"]] = true
 		}
 	}
 	if len(replaced) == 0 {
 		return err
 	}
-	// This duplicates PgBouncer's descriptors. A shutdown of a duplicate ends the connection for both processes.
+
+	// PgBouncer would send the clients a fatal error and close their connections. lib/pq takes either as proof that
+	// its statement has not run, and repeats it on the new primary, which may have its commit. It reports a reset.
+	clients, listErr := command(ctx, p.settings.Config, "SHOW CLIENTS")
+	waiting := map[connection]bool{}
+	for _, client := range clients {
+		if linked[client["ptr"]] {
+			waiting[connectionIn(client)] = true
+		}
+	}
+	resetErr := onSockets(pid, waiting, reset)
+	shutdownErr := onSockets(pid, replaced, func(s int) error { return unix.Shutdown(s, unix.SHUT_RDWR) })
+	return errors.Join(listErr, resetErr, shutdownErr)
+}
+
+// onSockets calls end with a duplicate of each of a process's sockets that is among connections. Ending a duplicate ends
+// the connection for both processes. It is not an error if one has already ended.
+func onSockets(pid int, connections map[connection]bool, end func(socket int) error) error {
+	if len(connections) == 0 {
+		return nil
+	}
 	sockets, err := socket.Copy(pid, func(s int) bool {
-		return replaced[ports{portFrom(unix.Getsockname(s)), portFrom(unix.Getpeername(s))}]
+		peer := addressFrom(unix.Getpeername(s))
+		return peer.IsValid() && connections[connection{addressFrom(unix.Getsockname(s)).Port(), peer}]
 	})
 	defer socket.CloseAll(sockets)
 	for _, s := range sockets {
-		if failed := unix.Shutdown(s, unix.SHUT_RDWR); !errors.Is(failed, unix.ENOTCONN) {
+		if failed := end(s); !errors.Is(failed, unix.ENOTCONN) {
 			err = errors.Join(err, failed)
 		}
 	}
 	return err
 }
 
-// portFrom returns the port in the result of getsockname or getpeername, or -1 if it has none.
-func portFrom(address unix.Sockaddr, _ error) int {
+// reset aborts a TCP connection, and sends its peer an RST segment. See AF_UNSPEC in connect(2).
+func reset(socket int) error {
+	unspecified := unix.RawSockaddr{Family: unix.AF_UNSPEC} // unix.Connect has no type for this family
+	_, _, errno := unix.Syscall(unix.SYS_CONNECT, uintptr(socket), uintptr(unsafe.Pointer(&unspecified)), unsafe.Sizeof(unspecified))
+	if errno != 0 {
+		return errno
+	}
+	return nil
+}
+
+// addressFrom returns the result of getsockname or getpeername, or the zero value unless that is an IP address.
+func addressFrom(address unix.Sockaddr, _ error) netip.AddrPort {
 	switch a := address.(type) {
 	case *unix.SockaddrInet4:
-		return a.Port
+		return netip.AddrPortFrom(netip.AddrFrom4(a.Addr), uint16(a.Port))
 	case *unix.SockaddrInet6:
-		return a.Port
+		return netip.AddrPortFrom(netip.AddrFrom16(a.Addr).Unmap(), uint16(a.Port))
 	}
-	return -1
+	return netip.AddrPort{}
 }

@@ -238,9 +238,17 @@ func (p *process) endHold(ctx context.Context, h *hold, to pooling.Server) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	isRestarted := h.begun && !h.resumed && to == p.target
 	p.resumeOrRestart(ctx, func() error {
 		if err := p.retarget(ctx, to); err != nil || !p.bouncer.running() {
 			return err
+		}
+		// The clients that have connected during the hold must not get the parameters of the server's previous run, such
+		// as its version. PgBouncer discards them by itself only for another address.
+		if isRestarted {
+			if _, err := command(ctx, p.settings.Config, "RECONNECT"); err != nil {
+				return err
+			}
 		}
 		return resume(ctx, p.settings.Config)
 	})

@@ -64,6 +64,7 @@ func run(in io.Reader, out, logs io.Writer, log zerolog.Logger) error {
 	// With a hook, the poolers are external, and no PgBouncer runs.
 	if p.hook == nil {
 		work.Go(func() { p.bouncer.run(ctx, p.commandLine) })
+		work.Go(func() { p.keepRefreshed(ctx) })
 	}
 	go serve(ctx, listener, func(r request) Response {
 		if r.Op == opStop {

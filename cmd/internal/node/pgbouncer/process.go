@@ -27,7 +27,8 @@ type process struct {
 	hook    *hook    // nil if ramd runs the pooler
 	log     zerolog.Logger
 	// revoked is the random password of the roles in the users file that may no longer log in.
-	revoked string
+	revoked   string
+	refresher refresher
 
 	mu       sync.Mutex // guards the following fields
 	settings Settings
@@ -170,6 +171,10 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 		p.resumeClients()
 	case r.Op == opClients:
 		resp.Clients, err = p.sampleClients(ctx)
+	case r.Op == opRefresh && r.Refresh != nil:
+		if p.hook == nil {
+			resp.Pools, err = p.refresh(ctx, *r.Refresh)
+		}
 	default:
 		err = fmt.Errorf("the pooler process of an older ramd does not support operation %q", r.Op)
 	}

@@ -111,6 +111,8 @@ type request struct {
 	HoldNS time.Duration `json:"hold_ns,omitempty"`
 	// Database is the argument of opHoldDatabase.
 	Database *DatabaseHold `json:"database,omitempty" since:"7"`
+	// Refresh is the argument of opRefresh.
+	Refresh *Refresh `json:"refresh,omitempty" since:"7"`
 }
 
 const (
@@ -120,6 +122,7 @@ const (
 	opHoldDatabase = "hold-database"
 	opResume       = "resume"
 	opClients      = "clients"
+	opRefresh      = "refresh"
 	opStop         = "stop"
 )
 
@@ -132,7 +135,9 @@ type Response struct {
 	Open []pooling.OpenTransaction `json:"open,omitempty"`
 	// Clients is the result of opClients.
 	Clients ClientSample `json:"clients,omitzero"`
-	Error   string       `json:"error,omitempty"`
+	// Pools is the result of opRefresh.
+	Pools Pools  `json:"pools,omitzero" since:"7"`
+	Error string `json:"error,omitempty"`
 }
 
 // MaxResponse limits the size of a response in bytes. The peer is not trusted, because PostgreSQL's user could replace
@@ -198,6 +203,18 @@ func (c Client) Resume(ctx context.Context) (Response, error) {
 // Clients returns the state of PgBouncer, and Response.Clients.
 func (c Client) Clients(ctx context.Context) (Response, error) {
 	return call(ctx, c.Dir, request{Op: opClients})
+}
+
+// ErrNoRefresh is returned by Client.Refresh if the supervisor is from a version that lacks that operation.
+var ErrNoRefresh = errors.New("its supervisor is from an earlier version of ram")
+
+// Refresh refreshes the pools that are outdated, and describes the result.
+func (c Client) Refresh(ctx context.Context, r Refresh) (Pools, error) {
+	resp, err := call(ctx, c.Dir, request{Op: opRefresh, Refresh: &r})
+	if err != nil && resp.Status.Ignored != "" {
+		return Pools{}, ErrNoRefresh
+	}
+	return resp.Pools, err
 }
 
 // Stop stops PgBouncer and the supervisor.

@@ -171,12 +171,7 @@ func (w *watch) pause(ctx context.Context, conn *pgconn.PgConn, d time.Duration)
 func (s Settings) connect(ctx context.Context, server pooling.Server) (*pgconn.PgConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	info := pg.NodeConninfo(server.Reachable(), server.Port, pooling.LoginRole)
-	info["dbname"], info["sslmode"], info["application_name"] = pg.Database, "prefer", "ramd"
-	if s.Config.CAFile != "" {
-		info["sslmode"], info["sslrootcert"] = "verify-full", s.Config.CAFile
-	}
-	config, err := pgconn.ParseConfig(info.String())
+	config, err := s.configFor(server)
 	if err != nil {
 		return nil, err
 	}
@@ -185,6 +180,16 @@ func (s Settings) connect(ctx context.Context, server pooling.Server) (*pgconn.P
 	// privileges of the pooler's role, which can read the password verifiers of other roles.
 	config.RuntimeParams["search_path"] = "pg_catalog"
 	return pgconn.ConnectConfig(ctx, config)
+}
+
+// configFor returns the configuration for a login of pooling.LoginRole to a server, without a password.
+func (s Settings) configFor(server pooling.Server) (*pgconn.Config, error) {
+	info := pg.NodeConninfo(server.Reachable(), server.Port, pooling.LoginRole)
+	info["dbname"], info["sslmode"], info["application_name"] = pg.Database, "prefer", "ramd"
+	if s.Config.CAFile != "" {
+		info["sslmode"], info["sslrootcert"] = "verify-full", s.Config.CAFile
+	}
+	return pgconn.ParseConfig(info.String())
 }
 
 func observe(ctx context.Context, conn *pgconn.PgConn, server pooling.Server) (pooling.Observation, error) {

@@ -1,10 +1,12 @@
 package pooler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -36,8 +38,10 @@ type Config struct {
 	CheckCommand func(program string) error
 	// RolePassword returns the declared password of a role. It must be safe for concurrent use.
 	RolePassword func(spec.Role) (string, error)
-	Logger       zerolog.Logger
-	Warnings     *logs.Warnings
+	// ReportNow makes the agent send a report. It must not block, and may be nil.
+	ReportNow func()
+	Logger    zerolog.Logger
+	Warnings  *logs.Warnings
 }
 
 // Node keeps PgBouncer running on this node according to the cluster state. Failures are reported, and do not affect
@@ -47,6 +51,8 @@ type Node struct {
 	// writes routes to the primary. reads routes to the standbys if the spec has a read_port.
 	writes, reads *service
 	clients       clientMemory
+	// pools is the latest result of the poolChecker, or nil.
+	pools atomic.Pointer[state.PoolsReport]
 
 	// databases lists the databases in which poolers are known to be able to look up roles. loginEnsured is when the
 	// primary's databases were last checked. Only the goroutine that runs keep for writes uses these and the following
@@ -87,6 +93,7 @@ func (n *Node) Run(ctx context.Context) error {
 	for _, s := range []*service{n.writes, n.reads} {
 		loops.Go(func() { n.keep(ctx, s) }) // separate loops, so that a hung PgBouncer does not delay the other
 	}
+	loops.Go(func() { (&poolChecker{Node: n, verified: map[*service]verification{}}).run(ctx) })
 	loops.Wait()
 	return nil
 }
@@ -119,6 +126,9 @@ func (n *Node) AddToReport(r *state.Report) {
 		r.PoolerHook = &state.HookReport{Problem: r.Pooler.Problem, Held: r.Pooler.Held}
 		r.Pooler = nil
 	}
+	if r.Pooler != nil {
+		r.Pools = cmp.Or(n.pools.Load(), &state.PoolsReport{State: state.PoolsUnknown, Reason: "it has not been checked yet"})
+	}
 }
 
 // update reconciles one PgBouncer with the cluster state. It reports whether to call it again soon.
@@ -144,7 +154,7 @@ func (n *Node) update(ctx context.Context, s *service) (again bool) {
 	}
 	status, err := n.keepRunning(ctx, rec, s)
 	if !errors.Is(ctx.Err(), context.Canceled) {
-		s.recordStatus(rec.Spec.Pooler, status, err)
+		s.recordStatus(rec, status, err)
 		n.sampleIfDue(ctx, s, status)
 	}
 	return true
@@ -174,6 +184,7 @@ func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (
 		n.cfg.Warnings.Update(n.cfg.Logger, problems, "the pooler cannot read a file or password for a moved database",
 			"correct it on this node; the pooler uses the previous value, if it has one")
 	}
+	s.settings.Store(&settings)
 	return s.keepRunning(ctx, settings, inst.SystemUser())
 }
 

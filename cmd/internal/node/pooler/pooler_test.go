@@ -82,7 +82,7 @@ func newHost(t *testing.T) *host {
 	if _, err := findProgram(); err != nil {
 		t.Skip("needs pgbouncer: run .ci/prerequisites.sh --integration as root")
 	}
-	h := &host{T: t, server: pgtest.NewPrimary(t).MustStart(t), pooler: spec.NewPooler()}
+	h := &host{T: t, server: pgtest.StartPrimary(t), pooler: spec.NewPooler()}
 	h.server.SQL(t, "CREATE ROLE app LOGIN PASSWORD 'secret'")
 	h.server.SQL(t, "CREATE DATABASE broken")
 	h.server.SQL(t, "UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'broken'") // the state after an interrupted DROP DATABASE
@@ -136,6 +136,7 @@ func newHost(t *testing.T) *host {
 		h.node.AddToReport(&r)
 		return r.Pooler != nil && r.Pooler.Problem == "" && r.ReadPooler != nil && r.ReadPooler.Problem == ""
 	})
+	h.finishRun(state.TriggerApply) // the first check would refresh the pools that exist by then
 	return h
 }
 

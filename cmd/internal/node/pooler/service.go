@@ -35,6 +35,8 @@ type service struct {
 
 	// report is the state of PgBouncer, or nil if the spec does not enable it.
 	report atomic.Pointer[state.PoolerReport]
+	// settings are the latest that were sent to the supervisor, or nil.
+	settings atomic.Pointer[pgbouncer.Settings]
 }
 
 // wanted reports whether the spec enables this service.
@@ -49,10 +51,12 @@ func (s *service) wanted(p *spec.Pooler) bool {
 }
 
 // recordStatus stores the status for the next report, and logs a new problem.
-func (s *service) recordStatus(p *spec.Pooler, status pgbouncer.Status, err error) {
+func (s *service) recordStatus(rec *state.Record, status pgbouncer.Status, err error) {
+	p := rec.Spec.Pooler
 	report := state.PoolerReport{
 		Problem: status.Problem, Port: p.Port, Version: status.Version, Server: status.Server, Held: status.Held,
 		Clients: status.Clients, Waiting: status.Waiting, LongestWait: status.LongestWait, Connections: status.Connections,
+		Revision: rec.Revision,
 	}
 	if s.reads {
 		report.Port = p.ReadPort

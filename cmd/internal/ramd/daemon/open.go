@@ -284,8 +284,8 @@ func (m *membership) openAgent(host hostfile.Host) {
 			Node: m.start.Node.Name, DataDir: m.dataDir, Command: m.opts.PoolerCommand,
 			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Server.Instance, Resolver: m.resolver,
 			CheckCommand: func(program string) error { return host.CheckCommand(program, false) },
-			RolePassword: m.host.Objects.RolePassword,
-			Logger:       m.logs.Component(logs.Pooler), Warnings: m.warnings,
+			RolePassword: m.host.Objects.RolePassword, ReportNow: func() { m.agent.ReportNow() },
+			Logger: m.logs.Component(logs.Pooler), Warnings: m.warnings,
 		})
 	}
 	m.agent = agent.New(cfg)
