@@ -14,6 +14,10 @@ var reportedRules = []rule{
 	{code: state.RepositoryNotShared, meaning: "A node and the primary have different directories at the path of a repository."},
 	{code: state.DatabaseFenced, meaning: "Notice: a [move](move.md) keeps applications out of a declared database."},
 	{
+		code: state.PoolerIgnoresHBA, meaning: "After an upgrade of ram, the poolers [do not enforce `hba` yet]" +
+			"(applications.md#authentication). It is a notice unless that would lock out a recent client.",
+	},
+	{
 		code: state.RamdWarning, meaning: "A task of ramd has failed for 10 s, such as opening a port or the kernel watchdog.",
 		title: "has a warning", kind: state.EventNode,
 	},

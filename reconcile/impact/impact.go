@@ -1,7 +1,8 @@
 // Package impact declares what a change of each attribute of the spec can do, and finds the effects of a change.
 //
-// The result depends only on the two specs, so it is the same with and without a cluster. It covers the new state, and
-// not the way there: the planner determines restarts and deletions, for which this package has only the declarations.
+// The result of [Of] depends only on the two specs, and [OfCatalog] adds what only the primary's catalogs show. Both
+// cover the new state, and not the way there: the planner determines restarts and deletions, for which this package has
+// only the declarations.
 //
 // Rules have a direction. Adding a grant, a rule of pg_hba.conf or encryption has no effect, and removing it has one.
 package impact
@@ -29,16 +30,19 @@ type Effect struct {
 // must be valid.
 func Of(before, after *spec.Cluster) []Effect {
 	var effects []Effect
-	seen := map[Effect]bool{}
 	for _, t := range tables {
-		for _, e := range t.effects(before, after) {
-			if !seen[e] {
-				effects = append(effects, e)
-			}
-			seen[e] = true
-		}
+		effects = append(effects, t.effects(before, after)...)
 	}
-	return effects
+	return withoutDuplicates(effects)
+}
+
+func withoutDuplicates(effects []Effect) []Effect {
+	seen := map[Effect]bool{}
+	return slices.DeleteFunc(effects, func(e Effect) bool {
+		isDuplicate := seen[e]
+		seen[e] = true
+		return isDuplicate
+	})
 }
 
 // Declaration is one thing that a change of an attribute or block can do.
@@ -67,7 +71,7 @@ var tables = []interface {
 }{
 	clusterRules, postgresRules, serverParameterRules, sessionParameterRules, nodeRules, replicationRules,
 	endpointRules, poolerRules, apiRules, sourceRules, notifyRules, archiveRules, repositoryRules, backupRules,
-	roleRules, databaseRules, schemaRules, extensionRules, grantRules, publicationRules, originRules,
+	roleRules, rightsRules, databaseRules, schemaRules, extensionRules, grantRules, publicationRules, originRules,
 }
 
 // table has the rules for one kind of block, whose values have the type T.
@@ -114,8 +118,12 @@ const (
 	setAbsent    = `set to "absent"`
 )
 
-func (t table[T]) effects(before, after *spec.Cluster) (effects []Effect) {
-	for _, p := range t.pairs(before, after) {
+func (t table[T]) effects(before, after *spec.Cluster) []Effect {
+	return t.effectsOf(t.pairs(before, after), before, after)
+}
+
+func (t table[T]) effectsOf(pairs []pair[T], before, after *spec.Cluster) (effects []Effect) {
+	for _, p := range pairs {
 		for _, r := range t.rules {
 			isForRemoval := r.when == blockRemoved || r.when == setAbsent
 			// A rule that has no effect function is left to the planner. A removed block has no new values, so only

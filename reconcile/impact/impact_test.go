@@ -40,7 +40,7 @@ func TestEffectsOfEditsAndTheirReverts(t *testing.T) {
 		{"#parameters", `work_mem = "8MB"`, "", ""},
 		{"#parameters", `ssl_min_protocol_version = "TLSv1.3"`, "login: TLS settings", "login: TLS settings"},
 		{"#parameters", `listen_addresses = "localhost"`, "", "login: stops listening"},
-		{"#parameters", `Max_Connections = 200`, "", "lockout: fewer connections"},
+		{"#parameters", `Max_Connections = 200`, "", "login: fewer connections"},
 		{"#parameters", `max_connections = 100`, "", ""},
 		{"#parameters", `archive_command = "cp %p /wal"`, "", "weaken: archive_command"},
 		{"#parameters", `track_commit_timestamp = true`, "", "destroy: commit timestamps"},
@@ -70,7 +70,7 @@ func TestEffectsOfEditsAndTheirReverts(t *testing.T) {
 		{"#pooler", "read_port = 6433", "", "interrupt: port 6433|login: port 6433"},
 		{"#pooler", "hook {\nhold = [\"/h\"]\nresume = [\"/r\"]\n}", "interrupt: 6432|login: 6432|lockout: port of the endpoint", "lockout: port of the endpoint"},
 		{"#pooler", `mode = "session"`, "", "lockout: session state"},
-		{"#pooler", "max_client_conn = 2000", "", "lockout: pooled clients"},
+		{"#pooler", "max_client_conn = 2000", "", "login: pooled clients"},
 		{"#cluster", `api { allow = ["10.0.0.0/8"] }`, "lockout: fewer addresses", "weaken: opens the API"},
 		{"#cluster", `api { block = ["10.0.0.0/8"] }`, "lockout: fewer addresses", "weaken: opens the API"},
 		{"#cluster", "api { rate_limit = 500 }", "", "lockout: new limits"},
@@ -103,16 +103,29 @@ func TestEffectsOfEditsAndTheirReverts(t *testing.T) {
 		{"#cluster", `role "new" { renamed_from = "old" }`, "login: role old", ""},
 		{"login = true", "", "login: role app", ""},
 		{"#role", `password_file = "/p"`, "login: password of role app", ""},
-		{"#role", `valid_until = "2030-01-01T00:00:00Z"`, "lockout: at 2030", ""},
-		{"#role", "connection_limit = 5", "lockout: fewer connections", ""},
+		{"#role", `valid_until = "2030-01-01T00:00:00Z"`, "login: at 2030", ""},
+		{"#role", "connection_limit = 5", "login: fewer connections", ""},
 		{"#role", "createdb = true", "", "lockout: CREATEDB"},
-		{"#role", "inherit = false", "lockout: INHERIT", ""},
+		{"#role", "inherit = false", "lockout: role app in staff", ""},
+		{`["staff"]`, `["staff", "postgres"]`, "weaken: lets role app become a superuser", "lockout: role app in postgres"},
+		{`["staff"]`, `["staff", "pg_execute_server_program"]`, "weaken: app the powers of pg_execute", "lockout: in pg_execute"},
+		{`["staff"]`, `["staff", "pg_monitor"]`, "", "lockout: role app in pg_monitor"},
+		{"#role", "createrole = true", "weaken: role app the powers of CREATEROLE", "lockout: CREATEROLE"},
+		{"#role", "membership \"postgres\" {\ninherit = false\nset = false\n}", "", "lockout: in postgres"},
+		{
+			`role "staff" {}`, `role "staff" { member_of = ["pg_read_all_data"] }`,
+			"weaken: role app the powers of pg_read_all_data|weaken: role staff the powers", "lockout: role app in pg_read|lockout: role staff",
+		},
+		{
+			`role "staff" {}`, `role "staff" { superuser = true }`,
+			"weaken: lets role app become a superuser|weaken: makes role staff a superuser", "lockout: role staff: SUPERUSER",
+		},
 		{`member_of = ["staff"]`, "", "lockout: role app in staff", ""},
 		{`member_of = ["staff"]`, `membership "staff" { admin = true }`, "", "lockout: role app in staff"},
 		{`database "orders" {`, "database \"shop\" {\nrenamed_from = \"orders\"", "login: database orders", ""},
 		{"#cluster", `database "old" { ensure = "absent" }`, "login: database old", ""},
 		{"#database", `owner = "staff"`, "lockout: present owner", ""},
-		{"#database", "connection_limit = 0", "lockout: fewer connections", ""},
+		{"#database", "connection_limit = 0", "login: fewer connections", ""},
 		{`schema "sales" {}`, `schema "sales" { owner = "app" }`, "lockout: schema orders.sales", ""},
 		{"#database", `schema "new" { renamed_from = "old" }`, "lockout: name old", ""},
 		{"#database", `schema "old" { ensure = "absent" }`, "lockout: schema orders.old", ""},
@@ -158,6 +171,40 @@ func TestTheRemovalOfAnOverrideExposesTheValueBelowIt(t *testing.T) {
 		exempted := strings.Replace(readOnly, "#role", `parameters = { default_transaction_read_only = "off" }`, 1)
 		check(t, "the removal", impact.Of(parse(t, exempted), parse(t, readOnly)), "lockout: role app read-only")
 		check(t, "the override", impact.Of(parse(t, readOnly), parse(t, exempted)), "")
+	}
+}
+
+func TestEffectsFollowFromTheResultingRights(t *testing.T) {
+	const (
+		dba     = `role "dba" { superuser = true }`
+		staff   = `role "staff" {}`
+		grouped = `pooler {}` + "\n" + staff
+	)
+	login := func(more string) string { return "\nrole \"app\" {\nlogin = true\n" + more + "\n}" }
+	for name, c := range map[string]struct{ before, after, want string }{
+		"a membership becomes indirect": {
+			staff + login(`member_of = ["staff"]`),
+			staff + "\n" + `role "team" { member_of = ["staff"] }` + login(`member_of = ["team"]`), "",
+		},
+		"a group is renamed": {
+			dba + login(`member_of = ["dba"]`),
+			"role \"root\" {\nsuperuser = true\nrenamed_from = \"dba\"\n}" + login(`member_of = ["root"]`), "login: role dba",
+		},
+		"a role joins a superuser":      {dba + login(""), dba + login(`member_of = ["dba"]`), "weaken: app become a superuser"},
+		"a superuser gets LOGIN":        {`role "app" { superuser = true }`, login("superuser = true"), "weaken: role app log in"},
+		"a superuser gains nothing":     {login("superuser = true"), login("superuser = true\nbypassrls = true"), ""},
+		"poolers lose a group's member": {grouped + login(`member_of = ["staff"]`), grouped, "login: the poolers admit now"},
+		"poolers get a group's member":  {grouped, grouped + login(`member_of = ["staff"]`), ""},
+		"a superuser gets a password": {
+			dba + login(`member_of = ["dba"]`), dba + login("member_of = [\"dba\"]\npassword_file = \"/p\""),
+			"login: password|weaken: sets the password of role app",
+		},
+	} {
+		with := func(blocks string) *spec.Cluster {
+			return parse(t, "cluster \"c\" {\npostgres {\nversion = 16\nhba = [\"host all +staff all md5\"]\n}\n"+
+				"node \"a\" { host = \"10.0.0.1\" }\n"+blocks+"\n}")
+		}
+		check(t, name, impact.Of(with(c.before), with(c.after)), c.want)
 	}
 }
 

@@ -74,26 +74,11 @@ func lowersLimit(was, is *int) bool {
 	return limits(is) && (!limits(was) || *is < *was)
 }
 
-// isOn returns the value of an attribute whose default is true.
-func isOn(value *bool) bool { return value == nil || *value }
-
 // overwrites reports whether an attribute that is not managed while it is omitted gets another value.
 func overwrites(was, is string) bool { return is != "" && is != was }
 
 var roleRules = table[spec.Role]{
-	pairs: func(before, after *spec.Cluster) []pair[spec.Role] {
-		pairs := roles(before, after)
-		// A new role takes nothing away, but a new superuser matters as much as a promoted one.
-		for _, r := range after.Roles {
-			isPaired := func(p pair[spec.Role]) bool { return p.is.Name == r.Name }
-			if r.Superuser && r.Ensure != spec.Absent && !slices.ContainsFunc(pairs, isPaired) {
-				ordinary := r
-				ordinary.Superuser = false
-				pairs = append(pairs, pair[spec.Role]{object: "role " + r.Name, was: ordinary, is: r})
-			}
-		}
-		return pairs
-	},
+	pairs: roles,
 	rules: []rule[spec.Role]{
 		{paths: "role.ensure", impact: spec.ImpactDestroy, when: setAbsent},
 		{
@@ -115,62 +100,28 @@ var roleRules = table[spec.Role]{
 		{
 			paths: "role.password role.password_file", impact: spec.ImpactLockout, when: "changed", atLogin: true,
 			effect: func(c change[spec.Role]) string {
-				changes := overwrites(c.was.Password, c.is.Password) || overwrites(c.was.PasswordFile, c.is.PasswordFile)
-				return textIf(c.was.Login && changes, "can lock out clients that use the present password of %s", c.object)
+				return textIf(c.was.Login && changesPassword(c.was, c.is),
+					"can lock out clients that use the present password of %s", c.object)
 			},
 		},
 		{
-			paths: "role.valid_until", impact: spec.ImpactLockout, when: "set, or moved to an earlier time",
+			paths: "role.valid_until", impact: spec.ImpactLockout, when: "set, or moved to an earlier time", atLogin: true,
 			effect: func(c change[spec.Role]) string {
 				was, wasErr := time.Parse(time.RFC3339, c.was.ValidUntil)
 				is, isErr := time.Parse(time.RFC3339, c.is.ValidUntil)
 				isEarlier := isErr == nil && (wasErr != nil || is.Before(was))
-				return textIf(c.was.Login && isEarlier, "locks out the clients of %s at %s", c.object, c.is.ValidUntil)
+				return textIf(c.was.Login && isEarlier, "can lock out the clients of %s at %s", c.object, c.is.ValidUntil)
 			},
 		},
 		{
-			paths: "role.connection_limit", impact: spec.ImpactLockout, when: "set or lowered",
+			paths: "role.connection_limit", impact: spec.ImpactLockout, when: "set or lowered", atLogin: true,
 			effect: func(c change[spec.Role]) string {
 				return textIf(c.was.Login && lowersLimit(c.was.ConnectionLimit, c.is.ConnectionLimit),
 					"can lock out clients of %s, because it allows fewer connections", c.object)
 			},
 		},
-		{
-			paths:  "role.superuser role.createdb role.createrole role.replication role.bypassrls role.inherit",
-			impact: spec.ImpactLockout, when: "turned off",
-			effect: func(c change[spec.Role]) string {
-				return listIf(missing(roleOptions(c.was), roleOptions(c.is)), "takes away from %s: %s", c.object)
-			},
-		},
-		{
-			paths: "role.superuser", impact: spec.ImpactWeaken, when: "turned on",
-			effect: func(c change[spec.Role]) string {
-				return textIf(!c.was.Superuser && c.is.Superuser, "makes %s a superuser", c.object)
-			},
-		},
-		{
-			paths:  "role.member_of role.membership role.membership.admin role.membership.inherit role.membership.set",
-			impact: spec.ImpactLockout, when: "a membership or its option is removed",
-			effect: func(c change[spec.Role]) string {
-				return listIf(reducedMemberships(c), "revokes or restricts the membership of %s in %s", c.object)
-			},
-		},
 	},
 	harmless: "role.reassign_to",
-}
-
-// roleOptions returns the names of the options that give a role a right.
-func roleOptions(r spec.Role) (names []string) {
-	for name, isSet := range map[string]bool{
-		"SUPERUSER": r.Superuser, "CREATEDB": r.CreateDB, "CREATEROLE": r.CreateRole, "REPLICATION": r.Replication,
-		"BYPASSRLS": r.BypassRLS, "INHERIT": isOn(r.Inherit),
-	} {
-		if isSet {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
 }
 
 // newRoleName returns the name that a role of the previous spec has in after.
@@ -181,27 +132,6 @@ func newRoleName(after *spec.Cluster, name string) string {
 		}
 	}
 	return name
-}
-
-// reducedMemberships returns the roles in which a role loses its membership, or an option of it.
-func reducedMemberships(c change[spec.Role]) (groups []string) {
-	// The role's own attribute is the default, and has its own rule.
-	inherits := func(m spec.Membership) bool { return orZero(m.Inherit) || m.Inherit == nil && isOn(c.was.Inherit) }
-	remaining := c.is.AllMemberships()
-	for _, was := range c.was.AllMemberships() {
-		keeps := func(is spec.Membership) bool {
-			isSame := is.Name == was.Name || is.Name == newRoleName(c.after, was.Name)
-			losesAdmin := was.Admin && !is.Admin
-			losesSet := isOn(was.Set) && !isOn(is.Set)
-			losesInherit := inherits(was) && !inherits(is)
-			losesOption := losesAdmin || losesSet || losesInherit
-			return isSame && !losesOption
-		}
-		if !slices.ContainsFunc(remaining, keeps) {
-			groups = append(groups, was.Name)
-		}
-	}
-	return groups
 }
 
 var databaseRules = table[spec.Database]{
@@ -223,7 +153,7 @@ var databaseRules = table[spec.Database]{
 			effect: func(c change[spec.Database]) string { return changesOwner(c.after, c.object, c.was.Owner, c.is.Owner) },
 		},
 		{
-			paths: "database.connection_limit", impact: spec.ImpactLockout, when: "set or lowered",
+			paths: "database.connection_limit", impact: spec.ImpactLockout, when: "set or lowered", atLogin: true,
 			effect: func(c change[spec.Database]) string {
 				return textIf(lowersLimit(c.was.ConnectionLimit, c.is.ConnectionLimit),
 					"can lock out clients of %s, because it allows fewer connections", c.object)

@@ -98,7 +98,7 @@ var serverParameterRules = table[parameters]{
 			},
 		},
 		{
-			paths: serverPaths, impact: spec.ImpactLockout, when: "fewer connections are allowed",
+			paths: serverPaths, impact: spec.ImpactLockout, when: "fewer connections are allowed", atLogin: true,
 			effect: func(c change[parameters]) string {
 				available := func(p parameters) float64 { // the defaults are PostgreSQL's
 					reserved := p.number("superuser_reserved_connections", 3) + p.number("reserved_connections", 0)

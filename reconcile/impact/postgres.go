@@ -62,9 +62,7 @@ var postgresRules = table[spec.Postgres]{
 			paths: "postgres.hba postgres.hba_first", impact: spec.ImpactLockout,
 			when: "a rule is removed, narrowed or overridden", atLogin: true,
 			effect: func(c change[spec.Postgres]) string {
-				same := slices.Equal(c.was.HBA, c.is.HBA) && c.was.HBAFirst == c.is.HBAFirst
-				return textIf(!same && !clientRules(c.after).Preserves(clientRules(c.before)),
-					"can lock out clients that pg_hba.conf admits now")
+				return textIf(narrowsHBA(c.before, c.after), "can lock out clients that pg_hba.conf admits now")
 			},
 		},
 		{
@@ -107,6 +105,13 @@ func endsTLS(before, after *spec.Cluster) bool { return offersTLS(before) && !of
 // admitsNobody reports whether the spec has rules for the network, none of which can match.
 func admitsNobody(c *spec.Cluster) bool { return pooling.RequiresTLS(c.Postgres.HBA) && !offersTLS(c) }
 
+// narrowsHBA reports whether a change of hba may keep a direct client from logging in as before.
+func narrowsHBA(before, after *spec.Cluster) bool {
+	was, is := before.Postgres, after.Postgres
+	same := slices.Equal(was.HBA, is.HBA) && was.HBAFirst == is.HBAFirst
+	return !same && !clientRules(after).Preserves(clientRules(before))
+}
+
 // clientRules returns the lines of pg_hba.conf that can apply to clients. It follows pgconf.HBAFor, but omits the lines
 // for ram's own roles, and has one line for all nodes, so that their addresses do not matter.
 func clientRules(c *spec.Cluster) pg.HBA {
@@ -116,7 +121,9 @@ func clientRules(c *spec.Cluster) pg.HBA {
 		lines = slices.Concat(c.Postgres.HBA, general)
 	}
 	if c.EndpointIsPooled() {
-		lines = append(lines, "host all all samenet scram-sha-256")
+		for _, names := range pg.PooledNames(c.Postgres.HBA, c.Postgres.Version) {
+			lines = append(lines, "host "+names+" samenet scram-sha-256")
+		}
 	}
 	return pg.NewHBA(lines, c.Postgres.Version)
 }

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -112,6 +114,21 @@ var poolerRules = table[spec.Pooler]{
 			},
 		},
 		{
+			paths: "pooler", impact: spec.ImpactLockout, when: "hba admits fewer clients in the form that poolers support",
+			atLogin: true,
+			effect: func(c change[spec.Pooler]) string {
+				// Otherwise the rule for postgres.hba reports the change.
+				keepsDirect := !narrowsHBA(c.before, c.after)
+				if c.was.Port == 0 || c.is.Port == 0 || !keepsDirect {
+					return ""
+				}
+				was, is := pooling.NewHBA(c.before).Lines(), pooling.NewHBA(c.after).Lines()
+				major := c.after.Postgres.Version
+				keepsPooled := slices.Equal(was, is) || pg.NewHBA(is, major).Preserves(pg.NewHBA(was, major))
+				return textIf(!keepsPooled, "can lock out clients that the poolers admit now")
+			},
+		},
+		{
 			paths: "pooler.mode", impact: spec.ImpactLockout, when: `set to "transaction"`,
 			effect: func(c change[spec.Pooler]) string {
 				return textIf(c.was.Mode == spec.PoolSessions && c.is.Mode == spec.PoolTransactions,
@@ -119,7 +136,7 @@ var poolerRules = table[spec.Pooler]{
 			},
 		},
 		{
-			paths: "pooler.max_client_conn", impact: spec.ImpactLockout, when: "lowered",
+			paths: "pooler.max_client_conn", impact: spec.ImpactLockout, when: "lowered", atLogin: true,
 			effect: func(c change[spec.Pooler]) string {
 				return textIf(0 < c.is.MaxClientConn && c.is.MaxClientConn < c.was.MaxClientConn,
 					"can lock out pooled clients, because it allows fewer connections")

@@ -2,7 +2,8 @@
 //
 // Each node stores the kinds of session that it samples in a [Memory], and returns them with a host check. [Check] then
 // follows each kind through the steps of a login, once for each spec: the address and the port, the pooler, TLS,
-// pg_hba.conf, and the rights of the role. A kind that the current spec already rejects is not affected.
+// pg_hba.conf, the rights of the role, and the connection limits. A kind that the current spec already rejects is not
+// locked out, but may be admitted again.
 //
 // The server does not show how a client is configured, for example whether it requires TLS or which address it has
 // connected to. If the result depends on that, the client is reported as possibly locked out, never as unaffected.
@@ -26,6 +27,8 @@ import (
 type Result struct {
 	// Findings are sorted, with the certain ones first.
 	Findings []Finding
+	// Admitted has the clients whose lockout ends, in the same order. Reason is why they are locked out now.
+	Admitted []Finding
 	// Unchecked has the reasons why clients may be missing from Findings.
 	Unchecked []string
 	// Period is how far back the samples of all checked nodes reach.
@@ -47,10 +50,11 @@ type Finding struct {
 	Ago      time.Duration
 }
 
-// Check returns the clients in obs.HostChecks that are affected if the spec changes from before to after. It covers the
-// data nodes that are in both specs. primary is the node whose catalogs were compared with after.
-func Check(before, after *spec.Cluster, primary string, obs state.Observed) Result {
-	nodes := changesOf(before, after, primary, obs)
+// Check returns the clients in obs.HostChecks that are affected if the spec changes from rec.Spec to after. It covers
+// the data nodes that are in both specs.
+func Check(rec *state.Record, after *spec.Cluster, obs state.Observed) Result {
+	before, primary := rec.Spec, rec.Primary
+	nodes := changesOf(rec, after, obs)
 	result := Result{Period: Retention, Unchecked: describeGaps(nodes, obs.HostChecks)}
 	if obs.HostChecks[primary].Logins == nil && len(spec.PendingObjects(before, after, nil)) > 0 {
 		result.Unchecked = append(result.Unchecked, "the roles and databases of the primary were not read")
@@ -60,7 +64,7 @@ func Check(before, after *spec.Cluster, primary string, obs state.Observed) Resu
 	}
 	relayed := relayedKinds(obs.HostChecks)
 	altered := slices.DeleteFunc(slices.Clone(nodes), func(c change) bool { return !c.altersNode() })
-	found := findings{}
+	found, admitted := findings{}, findings{}
 	for _, node := range nodes {
 		recent := obs.HostChecks[node.after.node.Name].Clients
 		if recent == nil {
@@ -72,15 +76,22 @@ func Check(before, after *spec.Cluster, primary string, obs state.Observed) Resu
 				// This is a pooler's connection to the server, which is checked with the pooled client.
 				continue
 			}
-			found.add(seen, worst(node.login(seen.Kind), loginElsewhere(altered, seen.Kind)))
+			o := worst(node.login(seen.Kind), loginElsewhere(altered, seen.Kind))
+			found.add(seen, o)
+			if o.verdict != lockedOut {
+				admitted.add(seen, node.readmission(seen))
+			}
 		}
 	}
 	result.Findings = slices.SortedFunc(maps.Values(found), compareFindings)
+	result.Admitted = slices.SortedFunc(maps.Values(admitted), compareFindings)
 	return result
 }
 
 // changesOf returns the change of each data node that is in both specs.
-func changesOf(before, after *spec.Cluster, primary string, obs state.Observed) (nodes []change) {
+func changesOf(rec *state.Record, after *spec.Cluster, obs state.Observed) (nodes []change) {
+	before, primary := rec.Spec, rec.Primary
+	peaks := peaksOf(obs.HostChecks)
 	for _, next := range spec.NodesByID(after.Nodes) {
 		current, stays := before.Node(next.Name)
 		if !stays || !current.HasData() || !next.HasData() {
@@ -88,8 +99,9 @@ func changesOf(before, after *spec.Cluster, primary string, obs state.Observed) 
 		}
 		kept := obs.Nodes[next.Name].Report.KeptDrift
 		node := change{
-			before: newServer(before, current, kept), after: newServer(after, next, kept),
-			poolerAddress: next.Host, now: obs.Now,
+			before:        newServer(before, rec.PoolerAdmission, current, kept),
+			after:         newServer(after, rec.PoolerAdmissionWith(after), next, kept),
+			poolerAddress: next.Host, now: obs.Now, peaks: peaks,
 		}
 		if recent := obs.HostChecks[next.Name].Clients; recent != nil && recent.PoolerAddress != "" {
 			node.poolerAddress = recent.PoolerAddress

@@ -21,6 +21,9 @@ type world struct {
 	// rights is LoginChange.After.
 	rights state.LoginRights
 	obs    state.Observed
+	// poolers is the rule of the poolers before the change, and format that of the cluster.
+	poolers state.PoolerAdmission
+	format  int
 }
 
 func testRights() state.LoginRights {
@@ -46,7 +49,7 @@ func testSpec() *spec.Cluster {
 }
 
 func newWorld() *world {
-	w := &world{before: testSpec(), after: testSpec(), rights: testRights()}
+	w := &world{before: testSpec(), after: testSpec(), rights: testRights(), poolers: state.AdmitByHBA, format: 7}
 	w.client.Client = pg.Client{Role: "app", Database: "orders", Address: "10.0.3.7", Encryption: pg.EncryptionTLS}
 	w.obs = state.Observed{Now: start, Nodes: map[string]state.NodeView{}, HostChecks: map[string]state.HostCheck{
 		"a": {
@@ -65,7 +68,11 @@ func (w *world) see(node string, seen state.SeenClient) {
 
 func (w *world) check() Result {
 	w.see("a", state.SeenClient{Kind: w.client, Sessions: 1})
-	return Check(w.before, w.after, "a", w.obs)
+	return Check(w.record(), w.after, w.obs)
+}
+
+func (w *world) record() *state.Record {
+	return &state.Record{Format: w.format, Spec: w.before, Primary: "a", PoolerAdmission: w.poolers}
 }
 
 type edit func(*world)
@@ -97,6 +104,35 @@ func plain(w *world)     { w.client.Client.Encryption = "" }
 func pooled(w *world)    { w.client.Route = state.ViaPooler }
 func tlsOff(w *world)    { w.after.Postgres.TLS = spec.TLSOff }
 func tlsWasOff(w *world) { w.before.Postgres.TLS = spec.TLSOff }
+
+// upgraded is a cluster whose poolers do not enforce hba yet. In format6, they cannot begin to.
+func upgraded(w *world) { w.poolers = state.AdmitAny }
+func format6(w *world)  { w.format = 6 }
+
+// moving makes the database a fenced copy.
+func moving(w *world) {
+	w.before.Databases = []spec.Database{{Name: "orders", Origin: &spec.Origin{}}}
+	w.after.Databases = w.before.Databases
+	w.obs.HostChecks["a"].Logins.Before.Databases["orders"] = state.DatabaseRights{}
+	w.rights.Databases["orders"] = state.DatabaseRights{}
+}
+
+// peak sets the most sessions that node b has had.
+func peak(sessions int) edit {
+	return func(w *world) {
+		w.obs.HostChecks["b"].Clients.Peaks = state.SessionCounts{
+			Server: sessions, Pooler: sessions, Roles: map[string]int{"app": sessions}, Databases: map[string]int{"orders": sessions},
+		}
+	}
+}
+
+func roleLimit(limit int) edit {
+	return func(w *world) { w.after.Roles = []spec.Role{{Name: "app", ConnectionLimit: &limit}} }
+}
+
+func expiresIn(d time.Duration) edit {
+	return role("app", func(r *state.RoleRights) { r.ValidUntil = start.Add(d) })
+}
 
 func physical(w *world) {
 	w.client.Client.Replication = true
@@ -168,7 +204,8 @@ func TestVerdicts(t *testing.T) {
 		},
 		"a limit of 0":            {[]edit{role("app", func(r *state.RoleRights) { r.NoConnections = true })}, "locks: limit"},
 		"an expired password":     {[]edit{role("app", func(r *state.RoleRights) { r.ValidUntil = start.Add(-1) })}, "locks: valid_until"},
-		"a later expiry":          {[]edit{role("app", func(r *state.RoleRights) { r.ValidUntil = start.Add(1) })}, ""},
+		"an expiry next week":     {[]edit{expiresIn(7 * 24 * time.Hour)}, "may: expires at 2026-01-08"},
+		"an expiry in years":      {[]edit{expiresIn(9 * 365 * 24 * time.Hour)}, ""},
 		"a new password":          {[]edit{newPassword}, "may: password"},
 		"an unused password":      {[]edit{newPassword, hba(byCertificate, byCertificate)}, ""},
 		"REPLICATION is not used": {[]edit{noReplication}, ""},
@@ -184,15 +221,39 @@ func TestVerdicts(t *testing.T) {
 			[]edit{pooled, func(w *world) { w.before.Endpoint = &spec.Endpoint{Address: "10.0.0.9"} }}, "may: endpoint",
 		},
 
-		"a pooler ignores the client's address": {[]edit{pooled, hba(open, other)}, ""},
-		"the pooler's address is rejected":      {[]edit{pooled, hba(open, "host all app 10.0.0.1/32 reject")}, "locks: pooler's connection"},
-		"the pooler requires TLS":               {[]edit{pooled, plain, hba(open, onlyTLS)}, "locks: pooler requires TLS"},
-		"the pooler loses TLS":                  {[]edit{pooled, tlsOff}, "may: TLS is turned off"},
-		"the pooler connects without TLS":       {[]edit{pooled, plain, tlsOff}, ""},
-		"no pooler":                             {[]edit{pooled, func(w *world) { w.after.Pooler = nil }}, "locks: removed"},
-		"no pooler already":                     {[]edit{pooled, func(w *world) { w.before.Pooler = nil }, noLogin}, ""},
-		"another port of the pooler":            {[]edit{pooled, func(w *world) { w.after.Pooler.Port++ }}, "locks: port"},
-		"a pooled superuser":                    {[]edit{pooled, role("staff", func(r *state.RoleRights) { r.Superuser = true })}, "locks: superuser"},
+		"a limit with room":      {[]edit{roleLimit(80)}, ""},
+		"a limit without room":   {[]edit{roleLimit(1)}, "may: limit of the role"},
+		"a limit below a peak":   {[]edit{roleLimit(80), peak(90)}, "may: peak of 90 sessions"},
+		"a limit is raised":      {[]edit{parameter("max_connections", "50", "60"), peak(90)}, ""},
+		"fewer connections":      {[]edit{parameter("max_connections", "100", "95"), peak(3)}, ""},
+		"too few connections":    {[]edit{parameter("max_connections", "100", "95"), peak(80)}, "may: max_connections"},
+		"too many are reserved":  {[]edit{parameter("reserved_connections", "0", "80"), peak(10)}, "may: max_connections"},
+		"too few pooled clients": {[]edit{pooled, peak(90), func(w *world) { w.after.Pooler.MaxClientConn = 50 }}, "may: max_client_conn"},
+		"too few in a database": {
+			[]edit{peak(9), func(w *world) { w.after.Databases = []spec.Database{{Name: "orders", ConnectionLimit: new(5)}} }},
+			"may: limit of the database",
+		},
+
+		"a move alone":                     {[]edit{pooled, moving}, ""},
+		"a move and another port":          {[]edit{pooled, moving, func(w *world) { w.after.Pooler.Port++ }}, "locks: port"},
+		"a move and another hba":           {[]edit{pooled, moving, hba(open, other)}, "locks: at the pooler"},
+		"a move and no LOGIN":              {[]edit{pooled, moving, noLogin}, "locks: LOGIN"},
+		"a direct client of a fenced copy": {[]edit{moving, noLogin}, ""},
+
+		"a pooler checks the client's address": {[]edit{pooled, hba(open, other)}, "locks: at the pooler"},
+		"a pooler of format 6 does not":        {[]edit{pooled, upgraded, format6, hba(open, other)}, ""},
+		"a pooler begins to enforce hba":       {[]edit{pooled, upgraded, hba(other, other)}, "locks: at the pooler"},
+		"that admits the client":               {[]edit{pooled, upgraded}, ""},
+		"a pooler supports no host name":       {[]edit{pooled, hba(open, named)}, "locks: at the pooler"},
+		"a pooler of format 6 requires TLS":    {[]edit{pooled, plain, upgraded, format6, hba(open, onlyTLS)}, "locks: requires TLS"},
+		"the pooler's address is rejected":     {[]edit{pooled, hba(open, "host all app 10.0.0.1/32 reject;"+open)}, "locks: pooler's connection"},
+		"the pooler requires TLS":              {[]edit{pooled, plain, hba(open, onlyTLS)}, "locks: requires TLS, which it does not use, at the pooler"},
+		"the pooler loses TLS":                 {[]edit{pooled, tlsOff}, "may: TLS is turned off"},
+		"the pooler connects without TLS":      {[]edit{pooled, plain, tlsOff}, ""},
+		"no pooler":                            {[]edit{pooled, func(w *world) { w.after.Pooler = nil }}, "locks: removed"},
+		"no pooler already":                    {[]edit{pooled, func(w *world) { w.before.Pooler = nil }, noLogin}, ""},
+		"another port of the pooler":           {[]edit{pooled, func(w *world) { w.after.Pooler.Port++ }}, "locks: port"},
+		"a pooled superuser":                   {[]edit{pooled, role("staff", func(r *state.RoleRights) { r.Superuser = true })}, "locks: superuser"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld()
@@ -208,6 +269,32 @@ func TestVerdicts(t *testing.T) {
 				t.Errorf("got %+v, want %q", got, c.want)
 			}
 		})
+	}
+}
+
+func TestTheEndOfALockoutIsReported(t *testing.T) {
+	const open, other = "host all all 10.0.3.0/24 scram-sha-256", "host all all 10.0.30.0/24 scram-sha-256"
+	for name, c := range map[string]struct {
+		edits []edit
+		want  []bool // Finding.Certain
+	}{
+		"it was admitted":      {[]edit{parameter("listen_addresses", "10.1.0.1", "*")}, nil},
+		"a line admits it":     {[]edit{hba(other, open)}, []bool{true}},
+		"the pooler admits it": {[]edit{hba(other, open), pooled}, []bool{true}},
+		"a line may admit it":  {[]edit{hba(other, "host all all samenet md5")}, []bool{false}},
+		"it still lacks LOGIN": {[]edit{hba(other, open), role("app", func(r *state.RoleRights) { r.Login = false })}, nil},
+	} {
+		w := newWorld()
+		for _, edit := range c.edits {
+			edit(w)
+		}
+		var got []bool
+		for _, f := range w.check().Admitted {
+			got = append(got, f.Certain)
+		}
+		if diff := cmp.Diff(c.want, got); diff != "" {
+			t.Errorf("%s: %s", name, diff)
+		}
 	}
 }
 
@@ -255,7 +342,7 @@ func TestACheckThatDidNotFinishHasNotPassed(t *testing.T) {
 	} {
 		w := newWorld()
 		edit(w)
-		if diff := cmp.Diff([]string{want}, Check(w.before, w.after, "a", w.obs).Unchecked); diff != "" {
+		if diff := cmp.Diff([]string{want}, Check(w.record(), w.after, w.obs).Unchecked); diff != "" {
 			t.Error(diff)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // verdict is what a change means for a client's next login, from the best to the worst.
@@ -43,6 +44,8 @@ type change struct {
 	// poolerAddress is the source of the pooler's connections to PostgreSQL, as in pg.Client.Address.
 	poolerAddress string
 	now           time.Time
+	// peaks are the highest numbers of sessions that any node has sampled.
+	peaks state.SessionCounts
 }
 
 // altersNode reports whether the change has a part that is specific to this node, and that can affect a login.
@@ -50,36 +53,117 @@ func (c change) altersNode() bool {
 	was, is := c.before.node, c.after.node
 	moves := was.Host != is.Host || was.Ports.Postgres != is.Ports.Postgres
 	movesEndpoint := c.before.spec.Endpoint.AddressIn(was.Site) != c.after.spec.Endpoint.AddressIn(is.Site)
-	return moves || movesEndpoint || !maps.Equal(was.Parameters, is.Parameters)
+	lowersLimit := c.after.limits.server < c.before.limits.server
+	return moves || movesEndpoint || lowersLimit || !maps.Equal(was.Parameters, is.Parameters)
 }
 
 // login returns the outcome of the change for a kind of client. A client that the current spec already rejects is
 // unaffected. For a pooled client, both its connection to the pooler and the pooler's connection to the server are
 // checked. denial checks the roles and databases, and match returns the lines of pg_hba.conf that may apply.
 func (c change) login(kind state.ClientKind) outcome {
-	client := kind.Client
-	isPooled := kind.Route != ""
-	if isPooled {
-		client = c.relayed(c.before, kind.Client)
-	}
 	// A session outlasts the change that locks it out, and its kind is stored for longer still.
-	hadRoute := !isPooled || c.before.spec.EndpointIsPooled() && c.before.poolerPort(kind.Route) != 0
-	if !hadRoute || c.before.denial(kind).verdict == lockedOut || !admits(c.before.match(client)) {
+	if c.admission(kind) == lockedOut {
 		return outcome{}
 	}
-	denial := c.after.denial(kind)
-	if isPooled {
-		relay := c.compare(c.before.match(client), c.after.match(c.relayed(c.after, kind.Client)))
-		if relay.verdict != unaffected {
-			relay.reason += ", for the pooler's connection"
-		}
-		return worst(denial, c.reachPooler(kind), c.poolerTLS(kind.Client), relay, c.password(client.Role))
+	client := kind.Client
+	found := worst(c.after.denial(c.inCatalog(kind)), c.exceedsLimit(kind))
+	if kind.Route != "" {
+		return worst(found, c.reachPooler(kind), c.throughPooler(kind), c.password(client.Role))
 	}
-	found := worst(denial, c.reachServer(client), c.authenticate(client))
+	found = worst(found, c.reachServer(client), c.authenticate(client))
 	if slices.ContainsFunc(c.after.match(client), checksPassword) {
 		found = worst(found, c.password(client.Role))
 	}
 	return found
+}
+
+// admission returns whether the current spec admits a kind of client (unaffected), rejects it (lockedOut), or may do
+// either.
+func (c change) admission(kind state.ClientKind) verdict {
+	s, client := c.before, kind.Client
+	if s.denial(c.inCatalog(kind)).verdict == lockedOut {
+		return lockedOut
+	}
+	if kind.Route == "" {
+		return s.admission(client, c.now)
+	}
+	if !s.spec.EndpointIsPooled() || s.poolerPort(kind.Route) == 0 {
+		return lockedOut
+	}
+	atPooler := s.pooler().admission(client, c.now)
+	if c.mayReachOrigin(kind) {
+		return atPooler
+	}
+	return max(atPooler, s.admission(c.relayed(s, client), c.now))
+}
+
+// admission is change.admission for the lines of pg_hba.conf and the expiry of the password.
+func (s server) admission(client pg.Client, now time.Time) verdict {
+	lines := s.match(client)
+	hasExpired := s.rights != nil && expiresBy(s.rights.Roles[client.Role], now)
+	fails := func(line pg.HBAMatch) bool { return isRejection(line) || hasExpired && checksPassword(line) }
+	lacksTLS := client.Encryption == pg.EncryptionTLS && !s.offersTLS
+	switch {
+	case !slices.ContainsFunc(lines, func(line pg.HBAMatch) bool { return !fails(line) }):
+		return lockedOut
+	case lacksTLS, slices.ContainsFunc(lines, fails):
+		return unknown
+	}
+	return unaffected
+}
+
+// readmission returns how certain it is that the change ends the lockout of a client: the outcome that its revert has.
+func (c change) readmission(seen state.SeenClient) outcome {
+	current := c.admission(seen.Kind)
+	// A connected client is presumably admitted.
+	if current == unaffected || current == unknown && seen.Sessions > 0 {
+		return outcome{}
+	}
+	revert := c
+	revert.before, revert.after = c.after, c.before
+	found := revert.login(seen.Kind)
+	if revert.admission(seen.Kind) == unknown {
+		found.verdict = min(found.verdict, unknown)
+	}
+	return found
+}
+
+// mayReachOrigin reports whether the poolers may route a client to the origin of a moved database.
+func (c change) mayReachOrigin(kind state.ClientKind) bool {
+	_, isMoved := c.before.spec.MovedDatabase(kind.Client.Database)
+	return isMoved && kind.Route != ""
+}
+
+// inCatalog returns a kind of client as far as the cluster's catalogs decide its login. While the origin serves a
+// database, its copy is fenced or does not exist yet, and pooled clients need no access to that.
+func (c change) inCatalog(kind state.ClientKind) state.ClientKind {
+	if c.mayReachOrigin(kind) && c.before.denial(kind).verdict == lockedOut {
+		kind.Client.Database = ""
+	}
+	return kind
+}
+
+// throughPooler checks the authentication of a client at the pooler, and that of the pooler's connection.
+func (c change) throughPooler(kind state.ClientKind) outcome {
+	poolers := change{before: c.before.pooler(), after: c.after.pooler()}
+	first := poolers.authenticate(kind.Client)
+	if first.verdict != unaffected {
+		first.reason += ", at the pooler"
+	}
+	relay := c.compare(c.before.match(c.relayed(c.before, kind.Client)), c.after.match(c.relayed(c.after, kind.Client)))
+	if relay.verdict != unaffected {
+		relay.reason += ", for the pooler's connection"
+	}
+	var origin outcome
+	losesRoute := mayRoute(c.before.spec, kind.Client.Role) && !mayRoute(c.after.spec, kind.Client.Role)
+	if c.mayReachOrigin(kind) && losesRoute {
+		origin = outcome{unknown, "role " + kind.Client.Role, "the poolers can no longer log in to the origin with its role"}
+	}
+	return worst(first, relay, origin)
+}
+
+func mayRoute(c *spec.Cluster, role string) bool {
+	return slices.ContainsFunc(c.Roles, func(r spec.Role) bool { return r.Name == role && pooling.MayRoute(c, r) })
 }
 
 // relayed returns the connection that a pooler makes to a server for one of its clients.
@@ -158,30 +242,7 @@ const (
 	reasonTLSChanges = "the TLS settings change, and it may verify the server"
 )
 
-// poolerTLS checks the connection of a client to the pooler.
-func (c change) poolerTLS(client pg.Client) outcome {
-	offered, offers := c.before.spec.ManagesTLS(), c.after.spec.ManagesTLS()
-	required := offered && pooling.RequiresTLS(c.before.spec.Postgres.HBA)
-	requires := offers && pooling.RequiresTLS(c.after.spec.Postgres.HBA)
-	if client.Encryption == pg.EncryptionTLS {
-		switch {
-		case offered && !offers:
-			return outcome{unknown, "postgres", reasonTLSOff}
-		case offered && !c.before.hasSameTLS(c.after):
-			return outcome{unknown, "postgres", reasonTLSChanges}
-		}
-		return outcome{}
-	}
-	switch {
-	case required || !requires:
-		return outcome{}
-	case offered:
-		return outcome{lockedOut, "postgres", "the pooler requires TLS, which it does not use"}
-	}
-	return outcome{unknown, "postgres", "the pooler requires TLS, which it may not use"}
-}
-
-// authenticate checks TLS and pg_hba.conf for a direct client. With libpq's default, sslmode=prefer, a client tries TLS
+// authenticate checks TLS and pg_hba.conf for a client. With libpq's default, sslmode=prefer, a client tries TLS
 // first, and connects without it if the server does not offer it or rejects the login.
 //
 // See https://www.postgresql.org/docs/current/libpq-connect.html#LIBPQ-CONNECT-SSLMODE.
@@ -197,15 +258,15 @@ func (c change) authenticate(client pg.Client) outcome {
 	plain.Encryption = ""
 	if client == plain {
 		// It is connected without TLS, and may have to use TLS from now on.
-		if found.verdict != lockedOut || !c.after.offersTLS() || !admits(c.after.match(encrypted)) {
+		if found.verdict != lockedOut || !c.after.offersTLS || !admits(c.after.match(encrypted)) {
 			return found
 		}
-		if c.before.offersTLS() && admits(c.before.match(encrypted)) { // so it has chosen not to use TLS
+		if c.before.offersTLS && admits(c.before.match(encrypted)) { // so it has chosen not to use TLS
 			return outcome{lockedOut, "postgres", "pg_hba.conf requires TLS, which it does not use"}
 		}
 		return outcome{unknown, "postgres", "pg_hba.conf requires TLS, which it may not use"}
 	}
-	losesTLS := c.before.offersTLS() && !c.after.offersTLS()
+	losesTLS := c.before.offersTLS && !c.after.offersTLS
 	canFallBack := c.compare(before, c.after.match(plain)).verdict != lockedOut
 	switch {
 	case losesTLS && canFallBack:
@@ -220,16 +281,24 @@ func (c change) authenticate(client pg.Client) outcome {
 	return found
 }
 
+// expiryHorizon is how soon a password must expire for that to count as an effect of the change.
+const expiryHorizon = 30 * 24 * time.Hour
+
+func expiresBy(r state.RoleRights, t time.Time) bool {
+	return !r.ValidUntil.IsZero() && !r.ValidUntil.After(t)
+}
+
 // password checks the password of a role, for a client that needs one.
 func (c change) password(role string) outcome {
 	if c.before.rights == nil {
 		return outcome{}
 	}
 	before, after := c.before.rights.Roles[role], c.after.rights.Roles[role]
-	isExpired := func(r state.RoleRights) bool { return !r.ValidUntil.IsZero() && r.ValidUntil.Before(c.now) }
 	switch {
-	case isExpired(after) && !isExpired(before):
+	case expiresBy(after, c.now) && !expiresBy(before, c.now):
 		return outcome{lockedOut, "role " + role, "valid_until is in the past"}
+	case expiresBy(after, c.now.Add(expiryHorizon)) && !expiresBy(before, after.ValidUntil):
+		return outcome{unknown, "role " + role, "its password expires at " + after.ValidUntil.Format(time.RFC3339)}
 	case after.NewPassword:
 		return outcome{unknown, "role " + role, "the password changes, and it may not have the new one"}
 	}
@@ -295,6 +364,8 @@ func (c change) losesIdent() bool {
 func admits(lines []pg.HBAMatch) bool {
 	return slices.ContainsFunc(lines, func(m pg.HBAMatch) bool { return m.Method != pg.MethodReject })
 }
+
+func isRejection(line pg.HBAMatch) bool { return line.Method == pg.MethodReject }
 
 // checksPassword reports whether a line uses the password that PostgreSQL stores.
 func checksPassword(line pg.HBAMatch) bool {

@@ -44,14 +44,20 @@ type Memory struct {
 	lastSeen map[state.ClientKind]time.Time
 	// since is the time after which no kind has been discarded.
 	since time.Time
+	// peaks has the highest counts of each hour, by its beginning in seconds since 1970.
+	peaks map[int64]state.SessionCounts
 }
 
 // Add stores a sample that was taken at now.
 func (m *Memory) Add(sample Sample, now time.Time) {
 	if m.lastSeen == nil {
 		m.lastSeen = map[state.ClientKind]time.Time{}
+		m.peaks = map[int64]state.SessionCounts{}
 		m.since = now
 	}
+	hour := now.Truncate(time.Hour).Unix()
+	m.peaks[hour] = m.peaks[hour].Max(sample.counts())
+	maps.DeleteFunc(m.peaks, func(hour int64, _ state.SessionCounts) bool { return hasAgedOut(hour, now) })
 	for kind := range sample {
 		m.lastSeen[kind] = now
 	}
@@ -78,10 +84,20 @@ func (m *Memory) Recall(current Sample, now time.Time) state.SeenClients {
 			seen.Clients = append(seen.Clients, state.SeenClient{Kind: kind, Sessions: current[kind], Ago: ago})
 		}
 	}
+	for hour, peaks := range m.peaks {
+		if !hasAgedOut(hour, now) {
+			seen.Peaks = seen.Peaks.Max(peaks)
+		}
+	}
 	if len(current) > state.MaxClientKinds {
 		seen.Problem = fmt.Sprintf("more than %d kinds of session are connected", state.MaxClientKinds)
 	}
 	return seen
+}
+
+// hasAgedOut reports whether all samples of an hour in Memory.peaks are older than Retention.
+func hasAgedOut(hour int64, now time.Time) bool {
+	return now.Sub(time.Unix(hour, 0)) >= Retention+time.Hour
 }
 
 // newestFirst returns the stored kinds. Ties have a fixed order, so that equal samples keep the same kinds.

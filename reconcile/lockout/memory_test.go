@@ -44,11 +44,13 @@ func TestAKindIsStoredUntilItAgesOut(t *testing.T) {
 	m.Add(current, start.Add(time.Hour))
 	want := state.SeenClients{
 		Period: time.Hour, Clients: []state.SeenClient{{Kind: kindOf(2), Sessions: 3}, {Kind: kindOf(1), Ago: time.Hour}},
+		Peaks: state.SessionCounts{Server: 6, Roles: map[string]int{"app": 6}, Databases: map[string]int{"": 6}},
 	}
 	if diff := cmp.Diff(want, m.Recall(current, start.Add(time.Hour))); diff != "" {
 		t.Error(diff)
 	}
 	want = state.SeenClients{Period: Retention, Clients: []state.SeenClient{{Kind: kindOf(2), Ago: Retention}}}
+	want.Peaks = state.SessionCounts{Server: 3, Roles: map[string]int{"app": 3}, Databases: map[string]int{"": 3}}
 	if diff := cmp.Diff(want, m.Recall(nil, start.Add(time.Hour+Retention))); diff != "" {
 		t.Error(diff)
 	}

@@ -16,14 +16,17 @@ type server struct {
 	spec     *spec.Cluster
 	node     spec.Node
 	settings map[string]string
-	hba      pg.HBA
+	// hba has the rules of PostgreSQL, and poolerHBA those of the node's poolers.
+	hba, poolerHBA pg.HBA
+	offersTLS      bool
+	limits         limits
 	// rights is nil if the catalogs are unknown.
 	rights *state.LoginRights
 }
 
 // newServer returns the server of a node, without rights. kept is the drift that the node keeps now.
-func newServer(c *spec.Cluster, n spec.Node, kept []state.Drift) server {
-	lines := pgconf.EffectiveHBA(c)
+func newServer(c *spec.Cluster, poolers state.PoolerAdmission, n spec.Node, kept []state.Drift) server {
+	lines := pgconf.EffectiveHBA(c, poolers)
 	if c.Drift.Keeps(spec.HBAPath, c.Postgres.Version) {
 		for _, drift := range kept {
 			if drift.Where == pg.HBAFile {
@@ -31,17 +34,18 @@ func newServer(c *spec.Cluster, n spec.Node, kept []state.Drift) server {
 			}
 		}
 	}
-	return server{spec: c, node: n, settings: pgconf.SettingsFor(c, n), hba: pg.NewHBA(lines, c.Postgres.Version)}
-}
-
-func (s server) offersTLS() bool {
-	ssl, _ := pg.LookupSetting("ssl", s.spec.Postgres.Version)
-	return s.spec.ManagesTLS() || ssl.Equal(s.settings["ssl"], "on")
+	major := c.Postgres.Version
+	s := server{spec: c, node: n, settings: pgconf.SettingsFor(c, n), hba: pg.NewHBA(lines, major)}
+	ssl, _ := pg.LookupSetting("ssl", major)
+	s.offersTLS = c.ManagesTLS() || ssl.Equal(s.settings["ssl"], "on")
+	s.poolerHBA = pg.NewHBA(poolerRules(s, poolers), major)
+	s.limits = limitsOf(s)
+	return s
 }
 
 // poolerEncryption returns the encryption of a pooler's connections to the server.
 func (s server) poolerEncryption() pg.Encryption {
-	if s.offersTLS() {
+	if s.offersTLS {
 		return pg.EncryptionTLS
 	}
 	return ""

@@ -13,7 +13,7 @@ import (
 // of Diff.
 func (p Plan) Logins(applied *spec.Cluster) state.LoginChange {
 	d := p.differ
-	change := state.LoginChange{Before: d.observedRights()}
+	change := state.LoginChange{Before: d.observedRights(), Existing: p.existingObjects(applied)}
 	if len(p.Statements) == 0 {
 		return change
 	}
@@ -56,6 +56,7 @@ func (d *differ) observedRights() state.LoginRights {
 	for _, r := range d.Catalog.Roles {
 		role := state.RoleRights{
 			Login: r.Login, Superuser: r.Superuser, Replication: r.Replication, NoConnections: r.ConnectionLimit == 0,
+			CreateDB: r.CreateDB, CreateRole: r.CreateRole, BypassRLS: r.BypassRLS,
 		}
 		if r.ValidUntil != nil {
 			role.ValidUntil = time.Unix(*r.ValidUntil, 0).UTC()
@@ -63,8 +64,19 @@ func (d *differ) observedRights() state.LoginRights {
 		rights.Roles[r.Name] = role
 		inheritsAll[r.Name] = r.Inherit
 	}
+	// Several grantors can grant the same membership, which then has the options of all.
+	settable := map[[2]string]bool{}
+	for _, m := range d.Catalog.Memberships {
+		settable[[2]string{m.Member, m.Role}] = settable[[2]string{m.Member, m.Role}] || m.Set
+	}
 	for _, m := range d.Catalog.Memberships {
 		member := rights.Roles[m.Member]
+		if m.Admin {
+			member.Admin = append(member.Admin, m.Role)
+		}
+		if !settable[[2]string{m.Member, m.Role}] {
+			member.NoSet = append(member.NoSet, m.Role)
+		}
 		member.MemberOf = append(member.MemberOf, m.Role)
 		inherits := m.Inherit
 		if d.major() < membershipOptionsVersion {
@@ -86,22 +98,22 @@ func (d *differ) observedRights() state.LoginRights {
 // declaredRights returns the rights of a role that matches its block, with observed role names. Those are the names
 // before any rename. The memberships that PostgreSQL has granted automatically stay.
 func (d *differ) declaredRights(want spec.Role) state.RoleRights {
-	role := state.RoleRights{
-		Login: want.Login, Superuser: want.Superuser, Replication: want.Replication,
-		NoConnections: valueOr(want.ConnectionLimit, -1) == 0, NewPassword: d.StalePasswords[want.Name],
-	}
-	if until, err := time.Parse(time.RFC3339, want.ValidUntil); err == nil {
-		role.ValidUntil = until.UTC()
-	}
-	for _, m := range want.AllMemberships() {
-		role.MemberOf = append(role.MemberOf, d.role(m.Name))
-		if valueOr(m.Inherit, valueOr(want.Inherit, true)) {
-			role.Inherits = append(role.Inherits, d.role(m.Name))
-		}
-	}
+	role := state.DeclaredRights(want).MapGroups(d.role)
+	role.NewPassword = d.StalePasswords[want.Name]
 	for _, m := range d.Catalog.Memberships {
-		if m.Member == d.role(want.Name) && m.automatic(want) {
+		if m.Member != d.role(want.Name) {
+			continue
+		}
+		// See grantMembership for a row that the automatic membership shares with a declared one.
+		mayShareRow := d.major() >= membershipOptionsVersion && want.CreateRole && m.Primary && m.Admin
+		isListed := slices.ContainsFunc(want.MemberOf, func(name string) bool { return d.role(name) == m.Role })
+		switch {
+		case mayShareRow && isListed:
+			role.Admin = append(role.Admin, m.Role)
+		case m.automatic(want) && !slices.Contains(role.MemberOf, m.Role):
 			role.MemberOf = append(role.MemberOf, m.Role)
+			role.Admin = append(role.Admin, m.Role)
+			role.NoSet = append(role.NoSet, m.Role)
 		}
 	}
 	return role
@@ -155,11 +167,7 @@ func withOwner(db state.DatabaseRights, owner string) state.DatabaseRights {
 // dropRoleRights removes a role. heir receives its databases.
 func dropRoleRights(rights state.LoginRights, name, heir string) {
 	delete(rights.Roles, name)
-	for member, role := range rights.Roles {
-		role.MemberOf = without(role.MemberOf, name)
-		role.Inherits = without(role.Inherits, name)
-		rights.Roles[member] = role
-	}
+	replaceGroup(rights, name, "")
 	for database, db := range rights.Databases {
 		if db.Owner == name {
 			db = withOwner(db, heir)
@@ -172,16 +180,25 @@ func dropRoleRights(rights state.LoginRights, name, heir string) {
 func renameRoleRights(rights state.LoginRights, from, to string) {
 	rights.Roles[to] = rights.Roles[from]
 	delete(rights.Roles, from)
-	for _, role := range rights.Roles {
-		replaceAll(role.MemberOf, from, to)
-		replaceAll(role.Inherits, from, to)
-	}
+	replaceGroup(rights, from, to)
 	for database, db := range rights.Databases {
 		replaceAll(db.Connect, from, to)
 		if db.Owner == from {
 			db.Owner = to
 		}
 		rights.Databases[database] = db
+	}
+}
+
+// replaceGroup renames a role in all memberships, or ends them if to is empty.
+func replaceGroup(rights state.LoginRights, from, to string) {
+	for member, role := range rights.Roles {
+		rights.Roles[member] = role.MapGroups(func(group string) string {
+			if group == from {
+				return to
+			}
+			return group
+		})
 	}
 }
 

@@ -235,12 +235,12 @@ func peerAuthLines(a state.Assignment, host HostValues) (hba, ident string) {
 }
 
 // EffectiveHBA returns all lines of pg_hba.conf that ramd writes on an open server which has converged to a spec.
-func EffectiveHBA(c *spec.Cluster) []string {
+func EffectiveHBA(c *spec.Cluster, poolers state.PoolerAdmission) []string {
 	tls := state.TLSOff
 	if c.ManagesTLS() {
 		tls = state.TLSRequired
 	}
-	assigned := state.Assignment{Config: state.Config{HBA: HBAFor(c, tls)}}
+	assigned := state.Assignment{Config: state.Config{HBA: HBAFor(c, tls, poolers)}}
 	local, _ := peerAuthLines(assigned, HostValues{PeerAuthUsers: []string{c.Postgres.User}})
 	return append(strings.Split(local, "\n"), assigned.HBA...)
 }

@@ -37,10 +37,10 @@ func TestStandbysWithHostNamesMayConnectFromAnyAddressOfTheNetwork(t *testing.T)
 			for _, address := range c.want {
 				want = append(want, "host replication ram_replication "+address+" scram-sha-256")
 			}
-			if open := "host all postgres samenet scram-sha-256"; slices.Contains(pgconf.HBAFor(cluster, state.TLSOff), open) {
+			if open := "host all postgres samenet scram-sha-256"; slices.Contains(pgconf.HBAFor(cluster, state.TLSOff, state.AdmitByHBA), open) {
 				t.Errorf("ordinary roles may connect from the whole network: %s", open)
 			}
-			got := slices.DeleteFunc(pgconf.HBAFor(cluster, state.TLSOff), func(line string) bool { return len(line) < 16 || line[:16] != "host replication" })
+			got := slices.DeleteFunc(pgconf.HBAFor(cluster, state.TLSOff, state.AdmitByHBA), func(line string) bool { return len(line) < 16 || line[:16] != "host replication" })
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Error(diff)
 			}
@@ -59,7 +59,7 @@ func TestLinesOfTheSpecCanComeBeforeTheGeneralOnes(t *testing.T) {
 	pooler := spec.NewPooler()
 	cluster.Pooler = &pooler
 	written := func() []string {
-		a := state.Assignment{Config: state.Config{HBA: pgconf.HBAFor(cluster, state.TLSOff)}}
+		a := state.Assignment{Config: state.Config{HBA: pgconf.HBAFor(cluster, state.TLSOff, state.AdmitByHBA)}}
 		text := pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}}).HBA
 		return strings.Split(strings.TrimSpace(text), "\n")[1:]
 	}
@@ -109,7 +109,7 @@ func TestLinesOfTheSpecDoNotApplyToRamsOwnRoles(t *testing.T) {
 	for _, phase := range []state.TLSPhase{state.TLSOff, state.TLSOffered, state.TLSVerified, state.TLSRequired} {
 		for _, first := range []bool{false, true} {
 			cluster.Postgres.HBAFirst = first
-			lines := pgconf.HBAFor(cluster, phase)
+			lines := pgconf.HBAFor(cluster, phase, state.AdmitByHBA)
 			for _, role := range []string{"ram_superuser", "ram_replication", "ram_pooler"} {
 				for _, database := range []string{"all", "replication"} {
 					for _, connection := range []string{"local", "hostssl", "hostnossl"} {
@@ -143,7 +143,7 @@ func TestRamdCanConnectToAStandbyThatLacksItsRole(t *testing.T) {
 	a := state.Assignment{
 		Term: 1, Data: state.Data{Origin: state.Adoption{Superuser: "admin", KeepUpstreamTerm: 1}.Origin()},
 		Duty:   state.Follow{Upstream: &state.Upstream{Node: "a"}}.Duty(),
-		Config: state.Config{HBA: pgconf.HBAFor(cluster, state.TLSOff)},
+		Config: state.Config{HBA: pgconf.HBAFor(cluster, state.TLSOff, state.AdmitByHBA)},
 	}
 	const line = "\nlocal all admin peer map=ramd\n"
 	text := pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}})
@@ -163,7 +163,7 @@ func TestRamdCanConnectToANewServerWithAnySpec(t *testing.T) {
 	a := state.Assignment{
 		Term:   1,
 		Duty:   state.Primary{}.Duty(),
-		Config: state.Config{HBA: pgconf.HBAFor(cluster, state.TLSOff)},
+		Config: state.Config{HBA: pgconf.HBAFor(cluster, state.TLSOff, state.AdmitByHBA)},
 	}
 	host := pgconf.HostValues{PeerAuthUsers: []string{"root", "pgsql"}}
 	peerRuleFirst := func(files pg.ConfigFiles) bool {
@@ -180,5 +180,22 @@ func TestRamdCanConnectToANewServerWithAnySpec(t *testing.T) {
 	}
 	if drift, _ := pgconf.FindDrift(a, host, first); !pgconf.Outdated(a, host, first) || len(drift) > 0 {
 		t.Errorf("the first files are not replaced, or are reported as drift: %+v", drift)
+	}
+}
+
+func TestTheLinesForPoolersAdmitOnlyTheRolesOfTheSpec(t *testing.T) {
+	cluster := spec.NewCluster("demo")
+	cluster.Postgres.Version = 15
+	cluster.Postgres.HBA = []string{"host orders app 10.1.0.0/16 md5", "host all dba 10.1.0.0/16 pam"}
+	cluster.Nodes = []spec.Node{{Name: "a", ID: 1, Host: "10.0.0.11"}}
+	cluster.Pooler = new(spec.NewPooler())
+	for poolers, want := range map[state.PoolerAdmission]string{
+		state.AdmitByHBA: "host orders app 10.0.0.11/32 scram-sha-256",
+		state.AdmitAny:   "host all all 10.0.0.11/32 scram-sha-256",
+	} {
+		lines := pgconf.HBAFor(cluster, state.TLSOff, poolers)
+		if diff := cmp.Diff([]string{cluster.Postgres.HBA[1], want}, lines[len(lines)-2:]); diff != "" {
+			t.Error(diff)
+		}
 	}
 }

@@ -46,11 +46,12 @@ func (all Addresses) inHBA(lines []string) []string {
 	if len(all) == 0 {
 		return lines
 	}
-	const addressField = 3
+	const minFields = 5
 	var replaced []string
 	for _, line := range lines {
 		fields := strings.Fields(line)
-		if len(fields) != addressField+2 || fields[addressField+1] != pg.SCRAM || len(all[fields[addressField]]) == 0 {
+		addressField := len(fields) - 2 // a quoted name before it may contain spaces
+		if len(fields) < minFields || fields[addressField+1] != pg.SCRAM || len(all[fields[addressField]]) == 0 {
 			replaced = append(replaced, line)
 			continue
 		}

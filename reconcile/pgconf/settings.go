@@ -135,7 +135,7 @@ func connectionLimit(nodes, declaredSlots int) int {
 // the other nodes must use it. TLS stays optional for the role postgres, which is for administrators and their tools.
 //
 // With HBAFirst, only the lines for ramd's own roles precede the spec's lines, and ramd's general lines come last.
-func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
+func HBAFor(c *spec.Cluster, tls state.TLSPhase, poolers state.PoolerAdmission) []string {
 	var lines, last []string
 	general := &lines // receives the lines for roles other than ramd's own
 	if c.Postgres.HBAFirst {
@@ -188,10 +188,18 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 		// With a hook, the poolers are external.
 		return lines
 	}
+	pooled := []string{"all all"}
+	if poolers == state.AdmitByHBA {
+		// These lines also admit direct clients on the nodes, so they name only what the poolers need.
+		pooled = pg.PooledNames(c.Postgres.HBA, c.Postgres.Version)
+	}
 	// Pooled connections come from the nodes. The spec's rules for these addresses take precedence.
 	for _, address := range slices.Compact(addresses) {
-		if address != ownNetworks {
-			lines = append(lines, fmt.Sprintf("%s all all %s scram-sha-256", host, address))
+		if address == ownNetworks {
+			continue
+		}
+		for _, names := range pooled {
+			lines = append(lines, fmt.Sprintf("%s %s %s scram-sha-256", host, names, address))
 		}
 	}
 	return lines

@@ -26,7 +26,7 @@ func TestAdjacentTLSPhasesAreCompatible(t *testing.T) {
 		return pg.EffectiveConf(entries)
 	}
 	for server := state.TLSOff; server <= state.TLSRequired; server++ {
-		lines := pgconf.HBAFor(cluster, server)
+		lines := pgconf.HBAFor(cluster, server, state.AdmitByHBA)
 		offers := settings(state.Assignment{Duty: state.Primary{}.Duty(), Config: state.Config{TLS: server}})["ssl"] == "on"
 		admits := func(role string, encrypted bool) bool {
 			return slices.ContainsFunc(lines, func(line string) bool {

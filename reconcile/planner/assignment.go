@@ -272,7 +272,11 @@ func (d *assigner) slotsToDrop(current state.Assignment) []string {
 // setTLS sets the TLS phase of an assignment and the matching lines of pg_hba.conf.
 func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 	if d.hba[phase] == nil {
-		d.hba[phase] = state.Intern(pgconf.HBAFor(d.hbaFor, phase), d.rec.Assignments[d.rec.Primary].HBA)
+		poolers := d.rec.PoolerAdmission
+		if d.preview {
+			poolers = d.rec.PoolerAdmissionWith(d.hbaFor)
+		}
+		d.hba[phase] = state.Intern(pgconf.HBAFor(d.hbaFor, phase, poolers), d.rec.Assignments[d.rec.Primary].HBA)
 	}
 	a.TLS = phase
 	a.HBA = d.hba[phase]

@@ -22,7 +22,7 @@ func (d *reviewer) checkClients() {
 	if !isLive || d.rec.Spec == nil || !d.out.isPreview() {
 		return
 	}
-	result := lockout.Check(d.rec.Spec, d.written, d.rec.Primary, d.obs)
+	result := lockout.Check(d.rec, d.written, d.obs)
 	// A node's samples begin when its ramd starts. In a new cluster there were no clients before them.
 	isNewCluster := len(d.rec.History) == 0 || d.obs.Now.Sub(d.rec.History[0].At) < minSampledPeriod
 	if result.Period < minSampledPeriod && !isNewCluster {
@@ -42,6 +42,18 @@ func (d *reviewer) checkClients() {
 	for _, f := range result.Findings {
 		plan.Effects = append(plan.Effects, lockoutEffect(f))
 	}
+	for _, f := range result.Admitted {
+		plan.Effects = append(plan.Effects, admissionEffect(f))
+	}
+}
+
+// admissionEffect names a client that gets its access back. That does no harm, so the effect is cleared.
+func admissionEffect(f lockout.Finding) Effect {
+	verb := "admits "
+	if !f.Certain {
+		verb = "may admit "
+	}
+	return Effect{Impact: spec.ImpactNone, Object: f.Object, Text: verb + f.Client + " again", Cleared: true, AtLogin: true}
 }
 
 func lockoutEffect(f lockout.Finding) Effect {

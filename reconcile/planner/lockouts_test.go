@@ -3,6 +3,7 @@ package planner_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 func TestLockoutsOfRecentClients(t *testing.T) {
@@ -95,5 +97,52 @@ func TestLockoutsOfRecentClients(t *testing.T) {
 				t.Errorf("the reviewed plan is current: %t, its approval applies: %t; want %t", isCurrent, isApproved, c.isCovered)
 			}
 		})
+	}
+}
+
+func TestPoolersOfAnEarlierReleaseBeginToEnforceHBAWithAPlan(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec, applied := *w.Record, *w.Record.Spec
+	applied.Pooler = new(spec.NewPooler())
+	applied.Postgres.HBA = []string{"host all all 10.0.9.0/24 scram-sha-256", "host all all .example.org md5"}
+	rec.Spec = &applied
+	next := applied
+	next.Postgres.Parameters = map[string]string{"work_mem": "9MB"}
+	planWith := func(address string) planner.Plan {
+		kind := state.ClientKind{Client: pg.Client{Role: "app", Database: "orders", Address: address}, Route: state.ViaPooler}
+		obs := w.Observed()
+		obs.HostChecks = map[string]state.HostCheck{
+			"a": {Clients: &state.SeenClients{Clients: []state.SeenClient{{Kind: kind, Sessions: 1}}, Period: time.Hour}},
+			"b": {Clients: &state.SeenClients{Period: time.Hour}},
+		}
+		return planner.Diff(&next, &rec, obs)
+	}
+	plan := planWith("10.0.3.7")
+	want := []string{
+		"can lock out clients that hba does not admit, because the poolers begin to enforce it",
+		"locks out app from 10.0.3.7 on orders through the pooler",
+	}
+	if diff := cmp.Diff(want, approval.Effects(&rec, &next, plan)); diff != "" {
+		t.Error(diff)
+	}
+	if !strings.Contains(strings.Join(plan.Warnings, "\n"), "hba[1] has a host name") {
+		t.Errorf("the warnings are %q", plan.Warnings)
+	}
+	if effects := approval.Effects(&rec, &next, planWith("10.0.9.7")); len(effects) > 0 {
+		t.Errorf("an approval is needed for %q, although hba admits the only client", effects)
+	}
+
+	accept := func(format int, c *spec.Cluster) state.PoolerAdmission {
+		current := rec
+		current.Format = format
+		accepted, err := state.Transition(&current, state.Command{AcceptSpec: &state.AcceptSpec{Spec: c, Base: rec.Revision}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return accepted.PoolerAdmission
+	}
+	got := []state.PoolerAdmission{accept(6, &next), accept(7, &applied), accept(7, &next)}
+	if diff := cmp.Diff([]state.PoolerAdmission{state.AdmitAny, state.AdmitAny, state.AdmitByHBA}, got); diff != "" {
+		t.Error(diff)
 	}
 }

@@ -181,8 +181,8 @@ type Effect struct {
 	// Cleared is set if the effect is a possible lockout, and a live plan has found that it affects no recently seen
 	// client. Such an effect is shown, but needs no approval.
 	Cleared bool `json:"cleared,omitempty"`
-	// AtLogin is set for a possible lockout that concerns only whether a client can log in. No other effect can be
-	// cleared, because the sessions of a client do not show which privileges or how many connections it needs.
+	// AtLogin is set for an effect that concerns only whether a client can log in. No other effect can be cleared,
+	// because the sessions of a client do not show which privileges it needs.
 	AtLogin bool `json:"-"`
 }
 

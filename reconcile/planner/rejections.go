@@ -342,6 +342,7 @@ func (d *reviewer) addWarnings() {
 		return
 	}
 	d.out.plan.Warnings = append(d.out.plan.Warnings, pooling.Warnings(before, d.desired, d.withoutPreparedStatements())...)
+	d.warnOfPoolerHBA()
 	d.compareSurvival(before)
 	d.warnOfDestinations()
 	d.warnOfIsolation()

@@ -62,6 +62,8 @@ type Config struct {
 	RequireTLS bool `json:"require_tls,omitempty"`
 	// CAFile is the file with the CAs that verify the servers. If it is empty, servers are not verified.
 	CAFile string `json:"ca_file,omitempty"`
+	// HBA is the content of HBAFile. If it is empty, every client with the password of a role is admitted.
+	HBA string `json:"hba,omitempty" since:"7"`
 }
 
 // Version is a version of PgBouncer, such as 1.18.
@@ -96,6 +98,9 @@ func (c Config) UsersFile() string { return path.Join(c.Dir, "pgbouncer.users") 
 // CABundleFile returns the file with the content of CAFile and Routes.CAs. PgBouncer has one file for all servers.
 func (c Config) CABundleFile() string { return path.Join(c.Dir, "pgbouncer-ca.pem") }
 
+// HBAFile returns the file with the rules that admit clients.
+func (c Config) HBAFile() string { return path.Join(c.Dir, "pgbouncer.hba") }
+
 // File returns the configuration file.
 func (c Config) File() string { return path.Join(c.Dir, "pgbouncer.ini") }
 
@@ -118,7 +123,12 @@ func (c Config) Text(to Server, routes Routes, v Version) string {
 	set("listen_port", c.Pooler.Port)
 	set("unix_socket_dir", c.Dir)
 	set("unix_socket_mode", "0700")
-	set("auth_type", pg.SCRAM)
+	if c.HBA == "" {
+		set("auth_type", pg.SCRAM)
+	} else {
+		set("auth_type", "hba")
+		set("auth_hba_file", c.HBAFile())
+	}
 	set("auth_file", c.UsersFile())
 	set("auth_query", "SELECT * FROM "+LoginFunction+"($1)")
 	set("pool_mode", string(c.Pooler.Mode))

@@ -1,9 +1,12 @@
 package state
 
 import (
+	"cmp"
+	"maps"
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/spec"
 )
 
 // MaxClientKinds limits the kinds of session that a node stores for its server, and again for its poolers.
@@ -17,6 +20,31 @@ const (
 	ViaPooler     Route = "pooler"
 	ViaReadPooler Route = "read_pooler"
 )
+
+// PoolerAdmission is the rule by which ram's poolers admit a client that has the password of a role.
+type PoolerAdmission string
+
+const (
+	// AdmitAny admits it from any address and to any database, as all poolers did before format 7.
+	AdmitAny PoolerAdmission = ""
+	// AdmitByHBA admits it only if the spec's hba does.
+	AdmitByHBA PoolerAdmission = "hba"
+)
+
+// PoolerIgnoresHBA is the code of a node whose poolers keep AdmitAny until the next revision.
+const PoolerIgnoresHBA ConditionCode = "pooler_ignores_hba"
+
+// poolerHBAFormat is the first format with AdmitByHBA.
+const poolerHBAFormat = 7
+
+// PoolerAdmissionWith returns Record.PoolerAdmission after a spec is accepted as a new revision. A higher format alone
+// does not change it, because only a plan announces which clients are locked out.
+func (r *Record) PoolerAdmissionWith(c *spec.Cluster) PoolerAdmission {
+	if r.Format < poolerHBAFormat || !c.EndpointIsPooled() {
+		return AdmitAny
+	}
+	return AdmitByHBA
+}
 
 // ClientKind is what sessions have in common if the same rules admit them.
 type ClientKind struct {
@@ -44,6 +72,34 @@ type SeenClients struct {
 	PoolerAddress string `json:"pooler_address,omitempty"`
 	// Problem is why clients that are connected now may be missing; empty if none is.
 	Problem string `json:"problem,omitempty"`
+	// Peaks are the highest numbers in any sample of the period.
+	Peaks SessionCounts `json:"peaks,omitzero" since:"7"`
+}
+
+// SessionCounts are the numbers of sessions that count toward each connection limit.
+type SessionCounts struct {
+	// Server is the number of the applications' sessions on a server. Roles and Databases divide it by name.
+	Server    int            `json:"server,omitempty"`
+	Roles     map[string]int `json:"roles,omitempty"`
+	Databases map[string]int `json:"databases,omitempty"`
+	// Pooler is the number of clients of the pooler that has the most.
+	Pooler int `json:"pooler,omitempty"`
+}
+
+// Max returns the higher of each pair of numbers. It modifies neither argument.
+func (c SessionCounts) Max(other SessionCounts) SessionCounts {
+	maxByName := func(a, b map[string]int) map[string]int {
+		higher := map[string]int{}
+		maps.Copy(higher, a)
+		for name, count := range b {
+			higher[name] = max(higher[name], count)
+		}
+		return higher
+	}
+	return SessionCounts{
+		Server: max(c.Server, other.Server), Pooler: max(c.Pooler, other.Pooler),
+		Roles: maxByName(c.Roles, other.Roles), Databases: maxByName(c.Databases, other.Databases),
+	}
 }
 
 // LoginChange is the effect of a spec on the catalogs that decide a login.
@@ -51,6 +107,15 @@ type LoginChange struct {
 	Before LoginRights `json:"before"`
 	// After is nil if no statement has to be executed for the spec.
 	After *LoginRights `json:"after,omitempty"`
+	// Existing describes the objects that exist, and that the spec is the first to declare.
+	Existing ExistingObjects `json:"existing,omitzero" since:"7"`
+}
+
+// ExistingObjects has the blocks that would declare objects as they are in the catalogs, without passwords.
+type ExistingObjects struct {
+	Roles []spec.Role `json:"roles,omitempty"`
+	// Databases also has a database that is already declared, if it contains such objects.
+	Databases []spec.Database `json:"databases,omitempty"`
 }
 
 // LoginRights has all roles and databases of a server, by name.
@@ -59,11 +124,14 @@ type LoginRights struct {
 	Databases map[string]DatabaseRights `json:"databases"`
 }
 
-// RoleRights are the properties of a role that decide a login.
+// RoleRights are the properties of a role that decide a login, and its powers.
 type RoleRights struct {
 	Login       bool `json:"login,omitempty"`
 	Superuser   bool `json:"superuser,omitempty"`
 	Replication bool `json:"replication,omitempty"`
+	CreateDB    bool `json:"createdb,omitempty" since:"7"`
+	CreateRole  bool `json:"createrole,omitempty" since:"7"`
+	BypassRLS   bool `json:"bypassrls,omitempty" since:"7"`
 	// NoConnections is set if the connection limit is zero.
 	NoConnections bool `json:"no_connections,omitempty"`
 	// ValidUntil is when the password expires; zero for never.
@@ -73,6 +141,50 @@ type RoleRights struct {
 	// MemberOf are the roles of which it is a direct member, and Inherits those of them whose privileges it has.
 	MemberOf []string `json:"member_of,omitempty"`
 	Inherits []string `json:"inherits,omitempty"`
+	// Admin are those of MemberOf that it can grant, and NoSet those to which it cannot SET ROLE.
+	Admin []string `json:"admin,omitempty" since:"7"`
+	NoSet []string `json:"no_set,omitempty" since:"7"`
+}
+
+// DeclaredRights returns the rights of a role that matches its block.
+func DeclaredRights(block spec.Role) RoleRights {
+	r := RoleRights{
+		Login: block.Login, Superuser: block.Superuser, Replication: block.Replication,
+		CreateDB: block.CreateDB, CreateRole: block.CreateRole, BypassRLS: block.BypassRLS,
+		NoConnections: block.ConnectionLimit != nil && *block.ConnectionLimit == 0,
+	}
+	if until, err := time.Parse(time.RFC3339, block.ValidUntil); err == nil {
+		r.ValidUntil = until.UTC()
+	}
+	for _, m := range block.AllMemberships() {
+		r.MemberOf = append(r.MemberOf, m.Name)
+		// The role's own attribute is the default for its memberships.
+		if inherit := cmp.Or(m.Inherit, block.Inherit); inherit == nil || *inherit {
+			r.Inherits = append(r.Inherits, m.Name)
+		}
+		if m.Admin {
+			r.Admin = append(r.Admin, m.Name)
+		}
+		if m.Set != nil && !*m.Set {
+			r.NoSet = append(r.NoSet, m.Name)
+		}
+	}
+	return r
+}
+
+// MapGroups returns a copy in which each role of which it is a member has the name that rename returns. An empty name
+// ends the membership.
+func (r RoleRights) MapGroups(rename func(group string) string) RoleRights {
+	for _, list := range []*[]string{&r.MemberOf, &r.Inherits, &r.Admin, &r.NoSet} {
+		var names []string
+		for _, group := range *list {
+			if name := rename(group); name != "" {
+				names = append(names, name)
+			}
+		}
+		*list = names
+	}
+	return r
 }
 
 // DatabaseRights are the properties of a database that decide a login.

@@ -79,6 +79,8 @@ type Record struct {
 	Watermark Watermark `json:"watermark,omitzero"`
 	// Endpoint is the node that serves the spec's endpoint.
 	Endpoint EndpointHolder `json:"endpoint,omitzero"`
+	// PoolerAdmission is the rule by which the poolers of Spec admit clients.
+	PoolerAdmission PoolerAdmission `json:"pooler_admission,omitempty" since:"7"`
 	// Decisions are the latest choices of a primary, oldest first.
 	Decisions []DecisionRecord `json:"decisions,omitempty"`
 

@@ -177,6 +177,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
 		r.WaitingObjects = r.stillWaiting(cmd.Spec)
 		r.Moves = r.MovesWith(cmd.Spec, r.Revision)
+		r.PoolerAdmission = r.PoolerAdmissionWith(cmd.Spec)
 		r.Spec = cmd.Spec
 		r.PendingObjects = spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
 		r.History = appendRevision(r.History, Revision{

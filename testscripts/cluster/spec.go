@@ -99,6 +99,10 @@ func (s Spec) String() string {
 	version := cmp.Or(s.Version, installed.Major)
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster %q {\n  postgres {\n    version = %d\n%s", Name, version, s.Postgres)
+	if strings.Contains(s.Cluster, "pooler {") && !strings.Contains(s.Postgres, "hba =") {
+		// Poolers admit only the clients that hba admits.
+		b.WriteString("    hba = [\"host all all 127.0.0.0/8 scram-sha-256\"]\n")
+	}
 	if s.BinDir != "" || s.Initdb || s.UseDefaults {
 		b.WriteString(binDirLine(cmp.Or(s.BinDir, binDir())))
 	} else {

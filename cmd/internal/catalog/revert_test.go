@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
@@ -138,7 +139,8 @@ func revertIsApplied(t *testing.T, s *server, first, second *spec.Cluster) bool 
 	}
 	rec.PendingObjects, rec.Source.Override = nil, nil
 	plan := func(c *spec.Cluster) planner.Plan { return planner.Diff(c, rec, w.Observed()) }
-	update := gitsync.Decide(rec, gitsync.Candidate{Commit: state.Commit{ID: "1"}, Spec: commit(first)}, plan, time.Time{})
+	inAnyStage := func(c *spec.Cluster, _ approval.Stage) planner.Plan { return plan(c) }
+	update := gitsync.Decide(rec, gitsync.Candidate{Commit: state.Commit{ID: "1"}, Spec: commit(first)}, inAnyStage, time.Time{})
 	// A revert that revokes a privilege needs an approval like any other commit, but must then restore the objects too.
 	isDeclared := func(effect string) bool {
 		return slices.ContainsFunc(plan(commit(first)).Effects, func(e planner.Effect) bool { return e.Text == effect })

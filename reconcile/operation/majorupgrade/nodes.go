@@ -156,7 +156,7 @@ func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) st
 		a.Server.Version = system.Version
 		a.Server.BinDir = system.BinDir
 		a.Settings = p.settingsOn(system, n)
-		a.HBA = pgconf.HBAFor(system.Spec(p.Written), a.TLS)
+		a.HBA = pgconf.HBAFor(system.Spec(p.Written), a.TLS, p.Record.PoolerAdmission)
 		a.Duty = state.Duty{}
 		a.Grant.Timeline = 0
 		a.Grant.PromoteLSN = 0

@@ -125,6 +125,7 @@ func (p *process) writeFiles() error {
 	return errors.Join(
 		p.writeCABundle(),
 		replaceFile(c.UsersFile(), pooling.Users(p.settings.Password, p.passwords)),
+		replaceFile(c.HBAFile(), c.HBA),
 		replaceFile(c.File(), c.Text(p.target, p.routes, p.version)),
 	)
 }

@@ -73,6 +73,7 @@ func (n *Node) AddClients(ctx context.Context, seen *state.SeenClients) {
 	pooled := n.clients.memory.Recall(current, time.Now())
 	seen.Clients = append(seen.Clients, pooled.Clients...)
 	seen.Problem = cmp.Or(seen.Problem, pooled.Problem)
+	seen.Peaks = seen.Peaks.Max(pooled.Peaks)
 	seen.PoolerAddress = n.clients.sourceAddress
 	if len(pooled.Clients) == state.MaxClientKinds { // older kinds may have been discarded
 		seen.Period = min(seen.Period, pooled.Period)

@@ -121,6 +121,7 @@ func (n *Node) LogFiles() []string { return []string{n.writes.logFile, n.reads.l
 func (n *Node) AddToReport(r *state.Report) {
 	r.Pooler, r.ReadPooler = n.writes.report.Load(), n.reads.report.Load()
 	rec := n.cfg.Record()
+	r.Conditions = append(r.Conditions, n.unenforcedHBA(rec)...)
 	usesHook := rec.Spec != nil && rec.Spec.Pooler != nil && rec.Spec.Pooler.Hook != nil
 	if r.Pooler != nil && usesHook {
 		r.PoolerHook = &state.HookReport{Problem: r.Pooler.Problem, Held: r.Pooler.Held}

@@ -52,6 +52,13 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 	if len(s.Servers) == 0 || s.Config.Host == "" {
 		return s, errors.New("this node has no PostgreSQL yet")
 	}
+	if rec.PoolerAdmission == state.AdmitByHBA {
+		rules, err := hbaOf(rec.Spec)
+		if err != nil {
+			return s, err
+		}
+		s.Config.HBA = rules.Text()
+	}
 	// TLS is enabled in stages. The server first has a certificate, which PgBouncer shares, and later verifies others.
 	if own.TLS >= state.TLSOffered {
 		s.Config.RequireTLS = pooling.RequiresTLS(rec.Spec.Postgres.HBA)

@@ -23,7 +23,7 @@ func TestStandbyConnectsDespiteReverseDNSMismatch(t *testing.T) {
 	standby.Host = "b.example"
 	cluster.Nodes = []spec.Node{standby}
 	files := pgtest.Files()
-	files.HBA = strings.Join(pgconf.HBAFor(cluster, state.TLSOff), "\n") + "\n"
+	files.HBA = strings.Join(pgconf.HBAFor(cluster, state.TLSOff, state.AdmitByHBA), "\n") + "\n"
 	n := pgtest.NewPrimary(t)
 	n.Write(t, files)
 	n.MustStart(t)

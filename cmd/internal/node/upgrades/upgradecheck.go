@@ -289,7 +289,8 @@ func (u *Upgrader) target(ctx context.Context, c *spec.Cluster) (*instance.Insta
 	system := state.System{Version: c.Postgres.Version, BinDir: c.Postgres.BinDir}
 	rec := u.env.Record()
 	libraries := spec.ExtensionLibraries(rec.Spec, c, rec.Libraries, rec.PendingObjects)
-	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n, libraries...), HBA: pgconf.HBAFor(c, u.latest.Assignment().TLS)}
+	hba := pgconf.HBAFor(c, u.latest.Assignment().TLS, u.env.Record().PoolerAdmissionWith(c))
+	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n, libraries...), HBA: hba}
 	to.Databases = c.Databases
 	for _, slot := range rec.Slots.Protected() {
 		to.Slots = append(to.Slots, slot.Name)

@@ -1,0 +1,43 @@
+package catalog_test
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/reconcile/impact"
+)
+
+func effectsOfFirstBlocks(t *testing.T, s *server) {
+	s.node.SQL(t, `DO $$ BEGIN CREATE ROLE fb_staff; CREATE ROLE fb_team; CREATE ROLE fb_dba SUPERUSER;
+		CREATE ROLE fb_app LOGIN CREATEDB IN ROLE fb_staff; ALTER ROLE fb_app SET search_path = sales;
+		CREATE ROLE fb_guest LOGIN IN ROLE fb_team; CREATE ROLE fb_feed LOGIN REPLICATION IN ROLE pg_signal_backend; END $$`)
+	s.node.SQL(t, "CREATE DATABASE fb OWNER fb_app")
+	defer s.node.SQL(t, "DROP ROLE fb_staff, fb_team, fb_dba, fb_app, fb_guest, fb_feed")
+	defer s.node.SQL(t, "DROP DATABASE fb WITH (FORCE)")
+	applied := s.parse("")
+	for blocks, want := range map[string][]string{
+		`role "fb_app" { login = true }`: {
+			"takes a schema out of the search_path of the clients of role fb_app",
+			"takes away from role fb_app: CREATEDB",
+			"revokes or restricts the membership of role fb_app in fb_staff",
+		},
+		`role "fb_team" { member_of = ["postgres"] }`: {
+			"lets role fb_team become a superuser", "lets role fb_guest become a superuser",
+		},
+		`database "fb" { owner = "postgres" }`: {"takes database fb away from its present owner"},
+		// These describe the objects as they are.
+		`role "fb_dba" { superuser = true }`: nil,
+		"role \"fb_feed\" {\nlogin = true\nreplication = true\nmember_of = [\"pg_signal_backend\"]\n}": nil,
+		`database "fb" {}`: nil,
+	} {
+		next := s.parse(blocks)
+		var got []string
+		for _, e := range impact.OfCatalog(applied, next, new(s.plan(next).Logins(applied))) {
+			got = append(got, e.Text)
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("%s: %s", blocks, diff)
+		}
+	}
+}

@@ -1,0 +1,212 @@
+package impact
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// rights is what a role can do as a result of its attributes and of all its direct and indirect memberships.
+type rights struct {
+	state.RoleRights
+	// groups are the roles of which it is a member. It has the privileges of inherited, and can SET ROLE to settable.
+	groups, inherited, settable []string
+	// powers are the attributes and predefined roles that it has or can assume, and that override privileges. They are
+	// sorted.
+	powers []string
+}
+
+const superuser = "SUPERUSER"
+
+// harmlessRoles are the predefined roles that are not powers. Any other, including one of a future release, is.
+//
+// See https://www.postgresql.org/docs/current/predefined-roles.html.
+var harmlessRoles = append([]string{"pg_monitor", "pg_use_reserved_connections"}, partsOfMonitor...)
+
+// partsOfMonitor are the roles of which pg_monitor is a member.
+var partsOfMonitor = []string{"pg_read_all_settings", "pg_read_all_stats", "pg_stat_scan_tables"}
+
+// rightsOf returns the rights of one of the roles.
+func rightsOf(roles map[string]state.RoleRights, name string) rights {
+	// reach returns the roles to which a chain of memberships leads, if follows is true for each of them.
+	reach := func(follows func(member state.RoleRights, group string) bool) []string {
+		found := []string{name}
+		for i := 0; i < len(found); i++ {
+			member := roles[found[i]]
+			for _, group := range member.MemberOf {
+				if follows(member, group) && !slices.Contains(found, group) {
+					found = append(found, group)
+				}
+			}
+		}
+		return found
+	}
+	inherits := func(m state.RoleRights, group string) bool { return slices.Contains(m.Inherits, group) }
+	sets := func(m state.RoleRights, group string) bool { return !slices.Contains(m.NoSet, group) }
+	// With ADMIN, a member can grant itself the other options. With INHERIT, it owns the objects of the group, which for
+	// a superuser may be the catalogs.
+	uses := func(m state.RoleRights, group string) bool {
+		return sets(m, group) || inherits(m, group) || slices.Contains(m.Admin, group)
+	}
+	r := rights{RoleRights: roles[name]}
+	r.groups = reach(func(state.RoleRights, string) bool { return true })[1:]
+	r.inherited = reach(inherits)[1:]
+	r.settable = reach(sets)[1:]
+	for _, role := range reach(uses) {
+		// CREATEDB gives no access to existing data.
+		r.powers = append(r.powers, missing(attributesOf(roles[role]), []string{"CREATEDB"})...)
+		if strings.HasPrefix(role, "pg_") && !slices.Contains(harmlessRoles, role) {
+			r.powers = append(r.powers, role)
+		}
+	}
+	r.powers = slices.Compact(slices.Sorted(slices.Values(r.powers)))
+	return r
+}
+
+func (r rights) canBecomeSuperuser() bool { return slices.Contains(r.powers, superuser) }
+
+// attributesOf returns the sorted names of the attributes that give a role a right.
+func attributesOf(r state.RoleRights) (names []string) {
+	for name, isSet := range map[string]bool{
+		superuser: r.Superuser, "CREATEDB": r.CreateDB, "CREATEROLE": r.CreateRole, "REPLICATION": r.Replication,
+		"BYPASSRLS": r.BypassRLS,
+	} {
+		if isSet {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// pairRights pairs the rights of each role in is with those that it has in was, under either name. after has the renames.
+func pairRights(was, is map[string]state.RoleRights, after *spec.Cluster) (pairs []pair[rights]) {
+	was = withNewNames(was, after)
+	for _, name := range slices.Sorted(maps.Keys(is)) {
+		if !spec.ReservedRole(name) {
+			pairs = append(pairs, pair[rights]{object: "role " + name, was: rightsOf(was, name), is: rightsOf(is, name)})
+		}
+	}
+	return pairs
+}
+
+// withNewNames returns the roles after the renames in a spec, so that a rename appears to change no membership.
+func withNewNames(roles map[string]state.RoleRights, after *spec.Cluster) map[string]state.RoleRights {
+	newNames := map[string]string{}
+	for _, r := range after.Roles {
+		if _, exists := roles[r.Name]; r.RenamedFrom != "" && !exists {
+			newNames[r.RenamedFrom] = r.Name
+		}
+	}
+	rename := func(name string) string { return cmp.Or(newNames[name], name) }
+	renamed := make(map[string]state.RoleRights, len(roles))
+	for name, role := range roles {
+		renamed[rename(name)] = role.MapGroups(rename)
+	}
+	return renamed
+}
+
+// declaredRights pairs the rights that follow from the role blocks of two specs. A role whose block is removed stays as
+// it is.
+func declaredRights(before, after *spec.Cluster) []pair[rights] {
+	was := map[string]state.RoleRights{pg.Superuser: {Superuser: true}}
+	blocks := map[string]spec.Role{}
+	for _, r := range before.Roles {
+		if r.Ensure != spec.Absent {
+			was[r.Name] = state.DeclaredRights(r)
+			blocks[r.Name] = r
+		}
+	}
+	is := withNewNames(was, after)
+	for _, r := range after.Roles {
+		if r.Ensure == spec.Absent {
+			delete(is, r.Name)
+			continue
+		}
+		earlier, isDeclared := blocks[r.Name]
+		if !isDeclared {
+			earlier = blocks[r.RenamedFrom]
+		}
+		declared := state.DeclaredRights(r)
+		declared.NewPassword = changesPassword(earlier, r)
+		is[r.Name] = declared
+	}
+	return pairRights(was, is, after)
+}
+
+func changesPassword(was, is spec.Role) bool {
+	return overwrites(was.Password, is.Password) || overwrites(was.PasswordFile, is.PasswordFile)
+}
+
+const (
+	membershipPaths = "role.member_of role.membership role.membership.admin role.membership.inherit role.membership.set"
+	powerPaths      = "role.superuser role.createrole role.replication role.bypassrls " + membershipPaths
+	gainsPower      = "a role gains a power"
+)
+
+var rightsRules = table[rights]{
+	pairs: declaredRights,
+	rules: []rule[rights]{
+		{
+			paths:  "role.superuser role.createdb role.createrole role.replication role.bypassrls",
+			impact: spec.ImpactLockout, when: "turned off",
+			effect: func(c change[rights]) string {
+				if c.is.Superuser {
+					return ""
+				}
+				return listIf(missing(attributesOf(c.was.RoleRights), attributesOf(c.is.RoleRights)),
+					"takes away from %s: %s", c.object)
+			},
+		},
+		{
+			paths: membershipPaths + " role.inherit", impact: spec.ImpactLockout, when: "a membership or its option is removed",
+			effect: func(c change[rights]) string {
+				lost := slices.Concat(missing(c.was.groups, c.is.groups), missing(c.was.inherited, c.is.inherited),
+					missing(c.was.settable, c.is.settable), missing(c.was.Admin, c.is.Admin))
+				if slices.Contains(lost, "pg_monitor") {
+					// The catalogs also show its parts, which would make the same effect appear with two texts.
+					lost = missing(lost, partsOfMonitor)
+				}
+				slices.Sort(lost)
+				return listIf(slices.Compact(lost), "revokes or restricts the membership of %s in %s", c.object)
+			},
+		},
+		{
+			paths: powerPaths, impact: spec.ImpactWeaken, when: gainsPower,
+			effect: func(c change[rights]) string {
+				switch {
+				case c.is.Superuser && !c.was.Superuser:
+					return "makes " + c.object + " a superuser"
+				case c.was.canBecomeSuperuser(): // it has had every power
+					return ""
+				case c.is.canBecomeSuperuser():
+					return "lets " + c.object + " become a superuser"
+				}
+				return listIf(missing(c.is.powers, c.was.powers), "gives %s the powers of %s", c.object)
+			},
+		},
+		{
+			paths: "role.login", impact: spec.ImpactWeaken, when: "turned on for a role with a power",
+			effect: func(c change[rights]) string {
+				keepsPower := len(c.was.powers) > 0 && len(c.is.powers) > 0
+				if !keepsPower || c.was.Login || !c.is.Login {
+					return ""
+				}
+				return listIf(c.is.powers, "lets %s log in, with the powers of %s", c.object)
+			},
+		},
+		{
+			paths: "role.password role.password_file", impact: spec.ImpactWeaken, when: "changed for a superuser",
+			effect: func(c change[rights]) string {
+				staysSuperuser := c.was.canBecomeSuperuser() && c.is.canBecomeSuperuser()
+				return textIf(staysSuperuser && c.is.Login && c.is.NewPassword,
+					"sets the password of %s, which is or can become a superuser", c.object)
+			},
+		},
+	},
+}
