@@ -6,10 +6,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -66,4 +71,71 @@ func TestAHangingRepositoryCanBeReplaced(t *testing.T) {
 		found, _ := filepath.Glob(filepath.Join(next, "wal", "*", "*", blocked+".*"))
 		return len(found) == 1
 	})
+}
+
+// hangDirectory makes every access to a repository block until release, as on a hard NFS mount without its server. It
+// exchanges the directory for a named pipe, whose opening waits for a writer.
+func hangDirectory(t *testing.T, dir string) (release func()) {
+	other := dir + ".hidden"
+	exchange := func() error { return unix.Renameat2(unix.AT_FDCWD, dir, unix.AT_FDCWD, other, unix.RENAME_EXCHANGE) }
+	if err := errors.Join(syscall.Mkfifo(other, 0o600), exchange()); err != nil {
+		t.Fatal(err)
+	}
+	return sync.OnceFunc(func() {
+		if err := exchange(); err != nil {
+			t.Fatal(err)
+		}
+		writer, err := os.OpenFile(other, os.O_RDWR, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { writer.Close() })
+	})
+}
+
+func TestCommitsDoNotDependOnAHangingRepository(t *testing.T) {
+	t.Parallel()
+	dir, url := cluster.EmptyRepository(t)
+	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(url)))
+	c.ArchiveWAL()
+	release := hangDirectory(t, dir)
+	defer release()
+
+	primary := c.Primary()
+	standbys := cluster.Except(cluster.ABC, primary)
+	awaitRestoreCommand := func() {
+		fetches := func(p cluster.Process) bool { return strings.Contains(p.Command, "wal fetch") }
+		for _, node := range standbys {
+			c.Until("node "+node+" runs restore_command", func() bool { return slices.ContainsFunc(c.Processes(node), fetches) })
+		}
+	}
+	c.Part("standbys stream again after an interruption", func(*testing.T) {
+		c.CtlOK("pause") // ramd would repair the role
+		c.Barrier()
+		session := c.Session(primary)
+		defer session.Close()
+		session.Query("SET synchronous_commit = local")
+		session.Query("ALTER ROLE " + state.ReplicationRole + " NOLOGIN")
+		session.Query("SELECT pg_terminate_backend(pid)::text FROM pg_stat_replication")
+		awaitRestoreCommand()
+		session.Query("ALTER ROLE " + state.ReplicationRole + " LOGIN")
+		c.AwaitUpstream(primary, standbys...)
+		c.Write()
+		c.CtlOK("resume")
+	})
+	c.Part("a standby is promoted, and the others follow it", func(t *testing.T) {
+		old := primary
+		if r := c.StopPostgres(old); r.Code != 0 {
+			t.Fatal(r)
+		}
+		awaitRestoreCommand()
+		c.Until("a failover succeeds", func() bool { return c.Ctl("failover", "--auto-approve").Code == 0 })
+		primary := c.AwaitNewPrimary(old)
+		c.Write()
+		c.Start(old)
+		c.AwaitUpstream(primary, cluster.Except(cluster.ABC, primary)...)
+	})
+	release()
+	c.ArchiveWAL()
+	c.CheckHealthy()
 }

@@ -14,28 +14,17 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-const (
-	// requestLimit is how long one restore_command of a transfer waits. After a longer wait, replay would count as stuck
-	// (pg.ReplayWait.StuckAfter). The download continues, and PostgreSQL requests the file again.
-	requestLimit = 2 * time.Second
-	// exhaustedAfter is the number of requests for one segment which shows that replay cannot continue. PostgreSQL
-	// repeats a request once when it changes to a new timeline.
-	exhaustedAfter = 3
-)
-
-var errSlowArchive = errors.New("the repository responds too slowly")
+// exhaustedAfter is the number of requests for one segment which shows that replay cannot continue. PostgreSQL repeats
+// a request once when it changes to a new timeline.
+const exhaustedAfter = 3
 
 // transfer serves a standby that replays the archive in a failover, and determines when it has reached the end. It is
 // safe for concurrent use.
 type transfer struct {
-	serial uint64 // of the assignment
-	// open returns a file of the archive, or wal.ErrNotFound.
-	open   func(ctx context.Context, name string) (*os.File, error)
-	ctx    context.Context
-	cancel context.CancelFunc
+	serial    uint64 // of the assignment
+	downloads *downloads
 
-	mu        sync.Mutex // guards the fields below
-	downloads map[string]chan download
+	mu sync.Mutex // guards the fields below
 	// served has the files that PostgreSQL has received, the latest at servedAt. replaying is set until its next request.
 	served    map[string]bool
 	servedAt  time.Time
@@ -46,44 +35,30 @@ type transfer struct {
 	problem   error
 }
 
-type download struct {
-	file *os.File
-	err  error
-}
-
-// newTransfer returns a transfer, whose downloads run until ctx is done or cancel is called.
+// newTransfer returns a transfer, whose downloads run until ctx is done or they are closed.
 func newTransfer(ctx context.Context, serial uint64, open func(context.Context, string) (*os.File, error)) *transfer {
-	t := &transfer{
-		serial: serial, open: open, servedAt: time.Now(),
-		downloads: map[string]chan download{}, served: map[string]bool{}, requests: map[string]int{},
+	return &transfer{
+		serial: serial, downloads: newDownloads(ctx, open), servedAt: time.Now(),
+		served: map[string]bool{}, requests: map[string]int{},
 	}
-	t.ctx, t.cancel = context.WithCancel(ctx)
-	return t
 }
 
 // fetch serves one request of PostgreSQL. After requestLimit it returns errSlowArchive, and keeps the download for the
 // next request.
 func (t *transfer) fetch(name string) (*os.File, error) {
-	var d download
-	select {
-	case d = <-t.download(name):
-	case <-t.ctx.Done():
-		return nil, wal.ErrNotFound
-	case <-time.After(requestLimit):
-		d.err = errSlowArchive
-	}
+	t.endReplay()
+	file, err := t.downloads.fetch(name, requestLimit)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if d.err != errSlowArchive {
-		delete(t.downloads, name)
-	}
 	f, _ := pg.ParseWALFile(name)
 	switch {
-	case d.err != nil && !errors.Is(d.err, wal.ErrNotFound):
+	case t.downloads.ctx.Err() != nil:
+		// The transfer was canceled, so the result shows nothing about the archive.
+	case err != nil && !errors.Is(err, wal.ErrNotFound):
 		// A failure does not show that the archive has ended.
-		t.problem, t.exhausted = d.err, false
+		t.problem, t.exhausted = err, false
 		clear(t.requests)
-	case d.err == nil && !t.served[name]:
+	case err == nil && !t.served[name]:
 		t.served[name], t.servedAt, t.replaying = true, time.Now(), f.Kind == pg.WALSegment
 		t.problem, t.exhausted = nil, false
 		clear(t.requests)
@@ -92,29 +67,16 @@ func (t *transfer) fetch(name string) (*os.File, error) {
 		t.requests[name]++
 		t.exhausted = t.exhausted || t.requests[name] >= exhaustedAfter
 	}
-	return d.file, d.err
+	return file, err
 }
 
-// download returns the channel that delivers a file, and starts its download if none is pending.
-func (t *transfer) download(name string) <-chan download {
+// endReplay records that PostgreSQL has finished the segment that it received last.
+func (t *transfer) endReplay() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.replaying {
 		t.replaying, t.servedAt = false, time.Now()
 	}
-	if t.downloads[name] == nil {
-		done := make(chan download)
-		t.downloads[name] = done
-		go func() {
-			file, err := t.open(t.ctx, name)
-			select {
-			case done <- download{file, err}:
-			case <-t.ctx.Done():
-				_ = file.Close() // it may be nil
-			}
-		}()
-	}
-	return t.downloads[name]
 }
 
 // addTo completes the agent's report. The replay position stands still while a large record is fetched or applied.
@@ -137,7 +99,7 @@ func (t *transfer) addTo(r *state.Report) {
 func (s *walService) followTransfer(a state.Assignment) {
 	if t := s.transfer.Load(); t != nil && t.serial != a.Serial {
 		s.transfer.Store(nil)
-		t.cancel()
+		t.downloads.close()
 	}
 	if a.FetchesFromArchive() && s.transfer.Load() == nil {
 		s.transfer.Store(newTransfer(s.archive.env.Lifetime, a.Serial, (&latestHistory{service: s}).open))

@@ -54,6 +54,8 @@ type walService struct {
 	histories sync.Map
 	// transfer is nil unless the standby replays the archive in a failover.
 	transfer atomic.Pointer[transfer]
+	// downloads is nil while restore_command is disabled, so that a hanging repository delays no promotion.
+	downloads atomic.Pointer[downloads]
 }
 
 // newWALService returns a service that the caller runs, for a server that runs as the given user. The directory for its
@@ -140,6 +142,7 @@ func (s *walService) run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("listen for PostgreSQL's archive_command: %w", err)
 	}
+	defer s.allowDownloads(false)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return service.Serve(ctx) })
 	group.Go(func() error { return s.archiver.Run(ctx) })
@@ -209,7 +212,10 @@ func (s *walService) awaitRepositoryChange(ctx context.Context) error {
 	}
 }
 
-// fetch serves one restore_command. It returns wal.ErrNotFound for a file of an abandoned timeline.
+// rewindLimit is how long pg_rewind waits for one file. It does not repeat a request, and its failure leads to a clone.
+const rewindLimit = time.Minute
+
+// fetch serves one restore_command within a limited time, whatever the state of the repository.
 func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
 	if !s.servesData() {
 		return nil, wal.ErrNoRole
@@ -217,6 +223,33 @@ func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
 	if t := s.transfer.Load(); t != nil {
 		return t.fetch(name)
 	}
+	if s.rewinding.Load() {
+		ctx, cancel := context.WithTimeoutCause(ctx, rewindLimit, errSlowArchive)
+		defer cancel()
+		return s.open(ctx, name)
+	}
+	d := s.downloads.Load()
+	if d == nil {
+		return nil, wal.ErrNotFound // restore_command was disabled after this one had begun
+	}
+	return d.fetchPromptly(name)
+}
+
+// allowDownloads begins or ends the period in which a standby may receive WAL from the archive.
+func (s *walService) allowDownloads(allowed bool) {
+	if allowed && s.downloads.Load() == nil {
+		s.downloads.Store(newDownloads(s.archive.env.Lifetime, s.open))
+	}
+	if allowed {
+		return
+	}
+	if d := s.downloads.Swap(nil); d != nil {
+		d.close()
+	}
+}
+
+// open returns a file of the archive. It returns wal.ErrNotFound for a file of an abandoned timeline.
+func (s *walService) open(ctx context.Context, name string) (*os.File, error) {
 	file, err := s.fetcher.Open(ctx, name)
 	if err != nil {
 		return nil, err
@@ -328,6 +361,7 @@ func (s *walService) update(a state.Assignment, observed nodeplan.HostState, not
 	s.followTransfer(a)
 	s.warnOfDestinations()
 	enable := s.repository() != "" && nodeplan.MayFetchWAL(a, observed, notStreamingFor)
+	s.allowDownloads(enable)
 	if enable != s.restore.Disabled() {
 		return // already in the desired state
 	}
