@@ -27,14 +27,20 @@ type Delay struct {
 }
 
 // Delays returns the scheduled backups that have been unable to begin for some minutes, those with the longest delay
-// first. It returns nil while no job may be scheduled, as during a pause, and if obs.Now is zero.
+// first. It returns nil if obs.Now is zero, and while no job may be scheduled for another reason than a pause, which
+// does not end by itself.
 func Delays(rec *state.Record, obs state.Observed) (delays []Delay) {
+	if rec.Releasing() || rec.Pause == nil && !rec.Admits(state.ToScheduleJob) {
+		return nil
+	}
 	for _, b := range dueBackups(rec, obs) {
 		if obs.Now.Sub(b.since) < delayNotice {
 			continue
 		}
 		message := fmt.Sprintf("backup %s has been due since %s", b.Name, b.since.UTC().Format(time.RFC3339))
-		if begin, err := b.begin(rec, obs); err != nil {
+		if rec.Pause != nil {
+			delays = append(delays, Delay{rec.Primary, message, "the cluster is paused: run ramctrl resume"})
+		} else if begin, err := b.begin(rec, obs); err != nil {
 			delays = append(delays, Delay{rec.Primary, message, err.Error()})
 		} else if blocker, found := rec.JobExcluding(begin.Job); found {
 			delays = append(delays, Delay{blocker.Job.Node, message, describeWait(blocker)})
@@ -56,6 +62,9 @@ func describeWait(blocker state.Operation) string {
 
 // JobToStop returns the cancellation of a job that has delayed a scheduled backup for too long, or nil.
 func JobToStop(rec *state.Record, obs state.Observed) *state.OperationUpdate {
+	if !rec.Admits(state.ToScheduleJob) {
+		return nil
+	}
 	for _, b := range dueBackups(rec, obs) {
 		begin, err := b.begin(rec, obs)
 		if err != nil {
@@ -86,11 +95,11 @@ type dueBackup struct {
 	since   time.Time
 }
 
-// dueBackups returns the backups that are due and may be scheduled. The one that has waited longest is first, so that a
-// frequent backup cannot delay another indefinitely.
+// dueBackups returns the backups that are due. The one that has waited longest is first, so that a frequent backup
+// cannot delay another indefinitely.
 func dueBackups(rec *state.Record, obs state.Observed) (list []dueBackup) {
 	hasData := rec.Spec != nil && rec.SystemID != 0
-	if !hasData || obs.Now.IsZero() || !rec.Admits(state.ToScheduleJob) {
+	if !hasData || obs.Now.IsZero() {
 		return nil
 	}
 	for _, b := range rec.Spec.Backups {

@@ -14,7 +14,7 @@ var archiveRules = []rule{
 	{
 		code: archiveFailing, meaning: "The primary cannot archive WAL, has kept a file for 3 minutes, or has 2 GB waiting.",
 		onCluster: checkArchive, reason: state.CodeArchiveFailing, kind: state.EventArchive,
-		delay: retryDelay, planned: plannedTransition, uncertain: isNotRunning,
+		delay: retryDelay, planned: plannedOnPrimary, uncertain: isNotRunning,
 	},
 	{
 		code: "standby_backlog", meaning: "A standby keeps WAL that it does not find in the archive.",

@@ -13,10 +13,12 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+const endpointUnavailable state.ConditionCode = "endpoint_unavailable"
+
 // clientRules are about the paths by which applications reach the servers.
 var clientRules = []rule{
 	{
-		code: "endpoint_unavailable", meaning: "A new connection to the endpoint may not reach the primary.",
+		code: endpointUnavailable, meaning: "A new connection to the endpoint may not reach the primary.",
 		onCluster: checkEndpoint, reason: state.CodeEndpointUnavailable, delay: shortDelay, planned: plannedOutage,
 	},
 	{

@@ -61,7 +61,7 @@ var planRules = []rule{
 	},
 	{
 		code: runInProgress, meaning: "A plan is being carried out. Each completed step restarts the delay.",
-		onCluster: checkRun, reason: state.CodeRunInProgress, delay: 15 * time.Minute, planned: plannedTransition,
+		onCluster: checkRun, reason: state.CodeRunInProgress, delay: 15 * time.Minute, planned: plannedProgress,
 		symptom: true,
 	},
 	{

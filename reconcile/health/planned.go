@@ -1,6 +1,7 @@
 package health
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -14,24 +15,153 @@ type plannedEffect int
 
 const (
 	unplanned plannedEffect = iota
-	// plannedOutage is an effect on clients. Only work on the primary justifies it for long.
+	// plannedOutage is an effect on clients. Only work that stops writes causes it.
 	plannedOutage
-	// plannedTransition is a state through which a node or the cluster passes.
+	// plannedTransition is a state through which a node passes during work on it, or the cluster during work on any node.
 	plannedTransition
+	// plannedOnPrimary is a state of the cluster that only work on the primary prolongs.
+	plannedOnPrimary
+	// plannedProgress is the work itself, even if it runs in the background.
+	plannedProgress
 )
 
 // plannedDelay is the least delay of an alert that planned work may have caused. The alert is not suppressed
 // altogether, because planned work can fail.
 const plannedDelay = 2 * time.Minute
 
-// hasPlannedWork reports whether work is in progress that is no repair, and may affect a node. The empty name stands for
-// the whole cluster.
-func (c *cluster) hasPlannedWork(node string) bool {
+// workMemory is how long after its end planned work may still cause a condition to appear.
+const workMemory = 10 * time.Second
+
+// plannedWork holds until when planned work may cause a condition, by what it affects. The zero value has none.
+type plannedWork struct {
+	// anything is for work of any kind, and layout for work that may change the roles of the nodes.
+	anything, layout time.Time
+	// writes is for work that may stop writes, and endpoint for the rollout of an endpoint that is not served yet.
+	writes, endpoint time.Time
+	// nodes is for work on each node.
+	nodes map[string]time.Time
+}
+
+// observe records the work that is in progress at the time now. The steps that follow from a fault, such as the start
+// of a server or its reconnection, are part of the same run, but excuse nothing.
+func (w *plannedWork) observe(c *cluster, now time.Time) {
+	if w.nodes == nil {
+		w.nodes = map[string]time.Time{}
+	}
+	maps.DeleteFunc(w.nodes, func(_ string, until time.Time) bool { return !now.Before(until) })
+	until := now.Add(workMemory)
+	for node := range c.rec.StoppedReplication {
+		w.nodes[node] = until
+	}
+	if c.holdsClients() {
+		w.writes = until
+	}
+	if !c.hasPlannedWork() {
+		return
+	}
+	w.anything = until
+	var stopped []string
+	if run := c.rec.Run; run != nil {
+		for _, s := range run.Steps {
+			if c.stopsServer(s) {
+				stopped = append(stopped, s.Node)
+				w.nodes[s.Node] = until
+			}
+			if s.State == state.StepRunning && (s.Kind == state.StepConfigure || s.Kind == state.StepSlots) {
+				w.nodes[s.Node] = until
+			}
+		}
+	}
+	if c.operationDisrupts(state.DisruptsStandby) {
+		for node := range c.rec.Members {
+			if node != c.rec.Primary {
+				w.nodes[node] = until
+			}
+		}
+	}
+	if c.stopsWrites(stopped) {
+		w.writes = until
+	}
+	// Without an operation, the run carries out a new spec or an operator's request.
+	isOperation := func(op state.Operation) bool { return op.Job == nil && !op.Phase.Settled }
+	isRollout := !slices.ContainsFunc(c.rec.ActiveOperations(), isOperation)
+	if isRollout || len(w.nodes) > 0 {
+		w.layout = until
+	}
+	if holder := c.obs.Nodes[c.rec.Endpoint.Node].Report.Endpoint; isRollout && (holder == nil || holder.Waiting != "") {
+		w.endpoint = until
+	}
+}
+
+// mayCause reports whether recent work may have caused a condition.
+func (w *plannedWork) mayCause(rec *state.Record, found state.Condition, now time.Time) bool {
+	effect := ruleOf(found.Code).planned
+	node := found.Node
+	switch {
+	case now.Before(w.writes):
+		return true // every node depends on the primary
+	case effect == plannedOutage:
+		return found.Code == endpointUnavailable && now.Before(w.endpoint)
+	case effect == plannedProgress:
+		return now.Before(w.anything)
+	case node == "":
+		return now.Before(w.layout)
+	}
+	// A cascading standby receives no WAL while its upstream is down.
+	cascadeStops := rec.Assignments[node].Cascaded() && now.Before(w.nodes[rec.SenderOf(node)])
+	return now.Before(w.nodes[node]) || cascadeStops
+}
+
+// stopsServer reports whether a step keeps the server of its node from working. The steps of most operations do so only
+// in a phase with a disruption.
+func (c *cluster) stopsServer(s state.RunStep) bool {
+	switch s.Kind {
+	case state.StepJoin, state.StepInit, state.StepClone:
+		// A new node has no server while it waits for its turn.
+		return s.State == state.StepRunning || s.State == state.StepPending
+	case state.StepRestart, state.StepRetire, state.StepMove, state.StepAdopt:
+		return s.State == state.StepRunning
+	case state.StepRestore:
+		// A restore of the cluster stages its copy beside the running server. Its phases show when that is stopped.
+		return s.State == state.StepRunning && c.rec.ActiveOperation(restore.Name) == nil && !c.obs.Nodes[s.Node].Running()
+	}
+	return false
+}
+
+// stopsWrites reports whether planned work, which has stopped the servers of the given nodes, leaves no primary or too
+// few standbys.
+func (c *cluster) stopsWrites(stopped []string) bool {
+	rec := c.rec
+	hasNoPrimary := rec.SystemID == 0 || rec.Failover != nil || slices.Contains(stopped, rec.Primary)
+	if hasNoPrimary || rec.Releasing() || c.operationDisrupts(state.DisruptsWrites) {
+		return true
+	}
+	set := AwaitedStandbys(rec, rec.Sync.Target())
+	left := slices.DeleteFunc(slices.Clone(set.Members), func(node string) bool { return slices.Contains(stopped, node) })
+	return len(left) < len(set.Members) && len(left) < set.K
+}
+
+func (c *cluster) operationDisrupts(d state.Disruption) bool {
+	return slices.ContainsFunc(c.rec.ActiveOperations(), func(op state.Operation) bool { return op.Phase.Disruption == d })
+}
+
+// holdsClients reports whether a pooler makes its clients wait for a planned change of the primary.
+func (c *cluster) holdsClients() bool {
+	for _, view := range c.obs.Nodes {
+		if pooler := view.Report.Pooler; view.Reachable && pooler != nil && pooler.Held {
+			return true
+		}
+	}
+	return false
+}
+
+// hasPlannedWork reports whether work is in progress that is no repair.
+func (c *cluster) hasPlannedWork() bool {
 	rec := c.rec
 	if rec.Failover != nil {
 		return rec.Failover.Kind == state.KindSwitchover
 	}
-	if _, stopped := rec.StoppedReplication[node]; stopped || rec.Releasing() {
+	if rec.Releasing() {
 		return true
 	}
 	// An operation counts, unless it is a background job such as a backup, or only waits: for an operator or a deadline
@@ -67,13 +197,13 @@ func (c *cluster) hasLostNode() bool {
 }
 
 // hasLongWork reports whether work whose duration grows with the data justifies a condition. A restore that has stopped
-// writes and work on the primary justify any condition. Work on other nodes does not justify an outage. node is empty
-// for a condition of the whole cluster.
+// writes and work on the primary's server justify any condition. Work on other nodes does not justify an outage. node is
+// empty for a condition of the whole cluster.
 func (c *cluster) hasLongWork(effect plannedEffect, node string) bool {
 	if _, stopped := restore.StopsWrites(c.rec); stopped || isBusy(c.obs.Nodes[c.rec.Primary]) {
 		return true
 	}
-	if effect == plannedOutage {
+	if effect == plannedOutage || effect == plannedOnPrimary {
 		return false
 	}
 	if node != "" && c.rec.Assignments[node].HoldsData() {
@@ -81,7 +211,7 @@ func (c *cluster) hasLongWork(effect plannedEffect, node string) bool {
 	}
 	// The cluster waits for all nodes, and a new node for its turn.
 	for _, view := range c.obs.Nodes {
-		if isBusy(view) {
+		if isBusy(view) || effect == plannedProgress && isStaging(view) {
 			return true
 		}
 	}
@@ -91,15 +221,16 @@ func (c *cluster) hasLongWork(effect plannedEffect, node string) bool {
 // isBusy reports whether a node copies or converts data, or replays a backlog, and is not known to have stalled.
 func isBusy(view state.NodeView) bool {
 	r := view.Report
-	activity := r.Activity
-	// A restore prepares its copy of the data in the background, which has its own activity.
-	if activity == nil && r.Staging != nil {
-		activity = r.Staging.Activity
-	}
-	if activity != nil {
+	if r.Activity != nil {
 		long := []state.StepKind{state.StepClone, state.StepRewind, state.StepRestore, state.StepUpgrade}
-		return activity.Stall == nil && slices.Contains(long, activity.Step)
+		return r.Activity.Stall == nil && slices.Contains(long, r.Activity.Step)
 	}
 	replaysBacklog := r.NotStreamingFor > 0 && r.Server.ReplayPending && r.Server.ReplayWait == ""
 	return replaysBacklog || fetchesFromArchive(r)
+}
+
+// isStaging reports whether a node prepares the copy for a restore in the background, and has not stalled.
+func isStaging(view state.NodeView) bool {
+	staging := view.Report.Staging
+	return staging != nil && staging.Activity != nil && staging.Activity.Stall == nil
 }

@@ -20,6 +20,7 @@ type Tracker struct {
 	current map[state.ConditionID]episode
 	// absentSince has the open alerts whose condition is known to be absent.
 	absentSince map[state.ConditionID]time.Time
+	work        plannedWork
 }
 
 // episode is one uninterrupted occurrence of a condition.
@@ -35,6 +36,7 @@ type episode struct {
 // the caller's monotonic clock. If the result is not committed, the next call returns it again.
 func (t *Tracker) Update(rec *state.Record, obs state.Observed, list List, now time.Time) (changes state.Alerts) {
 	c := &cluster{rec: rec, obs: obs, found: list}
+	t.work.observe(c, now)
 	previous := t.current
 	t.current = map[state.ConditionID]episode{}
 	for _, found := range list {
@@ -48,7 +50,7 @@ func (t *Tracker) Update(rec *state.Record, obs state.Observed, list List, now t
 		if !known {
 			e = episode{since: now, delayedFrom: now}
 		}
-		isDue := e.advance(c, found, now)
+		isDue := e.advance(c, &t.work, found, now)
 		t.current[found.ID()] = e
 
 		alert, isOpen := rec.Alerts.Of(found.ID())
@@ -86,11 +88,11 @@ func (t *Tracker) ended(c *cluster, now time.Time) (changes state.Alerts) {
 }
 
 // advance records an observation of the condition, and reports whether its delay has passed.
-func (e *episode) advance(c *cluster, found state.Condition, now time.Time) bool {
+func (e *episode) advance(c *cluster, work *plannedWork, found state.Condition, now time.Time) bool {
 	r := ruleOf(found.Code)
 	if r.planned != unplanned {
 		// A lost host is a more likely cause than the planned work.
-		e.planned = (e.planned || c.hasPlannedWork(found.Node)) && !c.hasLostNode()
+		e.planned = (e.planned || work.mayCause(c.rec, found, now)) && !c.hasLostNode()
 	}
 	// The delay restarts while a long action such as a clone justifies the condition, or while another error explains
 	// it.

@@ -144,24 +144,102 @@ func TestPlannedWorkIsNotifiedOnlyIfItStalls(t *testing.T) {
 	for _, c := range []struct {
 		rule    string
 		trigger state.Trigger
+		step    string
 		obs     state.Observed
 		period  time.Duration
 		want    string
 	}{
-		{"a restart of a standby", state.TriggerRestart, seen("b stopped"), time.Minute, ""},
-		{"a restart of the primary", state.TriggerApply, seen("a starting; b idle; c idle"), time.Minute, ""},
-		{"a long clone", state.TriggerReinit, cloning, 5 * time.Hour, ""},
-		{"a restart that does not end", state.TriggerRestart, seen("b stopped"), 3 * time.Minute, "error node_unhealthy b"},
-		{"a quick repair", state.TriggerReconcile, seen("b stopped"), 3 * time.Second, ""},
-		{"a slow repair", state.TriggerReconcile, cloning, time.Minute, "error node_unhealthy b"},
-		{"a host is lost meanwhile", state.TriggerRestart, seen("b stopped; c silent 9s; a without-sender c"), 6 * time.Second, "error writes_blocked"},
+		{"a restart of a standby", state.TriggerRestart, "restart/b", seen("b stopped"), time.Minute, ""},
+		{"a restart of the primary", state.TriggerApply, "restart/a", seen("a starting; b idle; c idle"), time.Minute, ""},
+		{"a long clone", state.TriggerReinit, "clone/b", cloning, 5 * time.Hour, ""},
+		{"a restart that does not end", state.TriggerRestart, "restart/b", seen("b stopped"), 3 * time.Minute, "error node_unhealthy b"},
+		{"a quick repair", state.TriggerReconcile, "start/b", seen("b stopped"), 3 * time.Second, ""},
+		{"a slow repair", state.TriggerReconcile, "clone/b", cloning, time.Minute, "error node_unhealthy b"},
+		{
+			"a host is lost meanwhile", state.TriggerRestart, "restart/b", seen("b stopped; c silent 9s; a without-sender c"),
+			6 * time.Second, "error writes_blocked",
+		},
 	} {
 		rec := *w.Record
-		rec.Run = &state.Run{ID: 7, Trigger: c.trigger}
+		rec.Run = runWith(c.trigger, c.step)
 		l := leader{t: t, rec: &rec}
 		if got := summarize(l.observe(c.obs, c.period)); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.rule, got, c.want)
 		}
+	}
+}
+
+// runWith returns a run whose steps, given as KIND/NODE and separated by spaces, are running.
+func runWith(trigger state.Trigger, steps string) *state.Run {
+	run := &state.Run{ID: 7, Trigger: trigger}
+	for id := range strings.FieldsSeq(steps) {
+		kind, node, _ := strings.Cut(id, "/")
+		run.Steps = append(run.Steps, state.RunStep{ID: id, Kind: state.StepKind(kind), Node: node, State: state.StepRunning})
+	}
+	return run
+}
+
+func TestPlannedWorkExcusesOnlyWhatItCauses(t *testing.T) {
+	const blocked = "error writes_blocked; error node_unhealthy b; error node_unhealthy c"
+	for _, c := range []struct{ rule, nodes, steps, seen, want string }{
+		{"a restore is staged", "a b c", "restore/a restore/b restore/c", "", ""},
+		{"commits hang meanwhile", "a b c", "restore/a restore/b restore/c follow/b follow/c", "b idle; c idle", blocked},
+		{"a connection fails meanwhile", "a b c", "restore/a", "b cannot-reach a raft", "error connection_failing a"},
+		{"the primary stops meanwhile", "a b c", "restore/a", "a stopping", "error no_primary; error node_unhealthy a"},
+		{"commits hang while SQL objects are applied", "a b c", "objects/a", "b idle; c idle", blocked},
+		{"another standby fails during a restart", "a b c", "restart/b", "b stopped; c idle", "error writes_blocked; error node_unhealthy c"},
+		{"the only standby is restarted", "a b", "restart/b", "b stopped", ""},
+	} {
+		w := reconciletest.ConvergedWorld(t, c.nodes)
+		rec := *w.Record
+		rec.Run = runWith(state.TriggerApply, c.steps)
+		obs := reconciletest.Observe(t, w, c.seen)
+		period := time.Minute
+		if strings.HasPrefix(c.steps, "restore/a") {
+			period = time.Hour
+			obs = changed(obs, "a", func(r *state.Report) {
+				r.Staging = &state.StagingReport{Activity: &state.Activity{Step: state.StepRestore}}
+			})
+		}
+		l := leader{t: t, rec: &rec}
+		if got := summarize(l.observe(obs, period)); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.rule, got, c.want)
+		}
+	}
+}
+
+func TestTheEffectsOfPlannedWorkMayAppearJustAfterIt(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	for after, isNotified := range map[time.Duration]bool{time.Second: false, time.Minute: true} {
+		rec := *w.Record
+		rec.Run = runWith(state.TriggerApply, "restart/a")
+		l := leader{t: t, rec: &rec}
+		l.observe(w.Observed(), 0)
+		l.rec.Run = nil
+		l.observe(w.Observed(), after)
+		if events := l.observe(reconciletest.Observe(t, w, "b idle; c idle"), time.Minute); (len(events) > 0) != isNotified {
+			t.Errorf("%s after the restart: %q", after, summarize(events))
+		}
+	}
+}
+
+func TestAPauseThatDelaysABackupIsNotified(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	start := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+	nightly := spec.Backup{Name: "nightly", Schedule: "0 2 * * *", Timezone: "UTC"}
+	name, _ := state.ScheduleNames(nightly)
+	l := leader{t: t, rec: w.Record}
+	l.rec.Spec.Backups = []spec.Backup{nightly}
+	l.rec.LastScheduled = map[string]time.Time{name: start}
+	l.rec.Pause = &state.Pause{By: "alice", At: start}
+	obs := w.Observed()
+	obs.Now = start.Add(time.Hour)
+	if events := l.observe(obs, 0); len(events) > 0 {
+		t.Errorf("before the backup is due: %s", summarize(events))
+	}
+	obs.Now = start.Add(15 * time.Hour)
+	if events := l.observe(obs, 0); summarize(events) != "warning backup_delayed" || !strings.Contains(events[0].Reason, "ramctrl resume") {
+		t.Errorf("an hour after it was due: %+v", events)
 	}
 }
 
