@@ -13,6 +13,9 @@ route:
   routes:
     - matchers: [severity = "critical"]
       receiver: on-call
+      # Each alert pages by itself. In a group with a lost standby, an outage would wait for the next group_interval.
+      group_by: ["..."]
+      group_interval: 10s # for an alert that fires again soon after it was resolved
       repeat_interval: 1h
 
 receivers:
