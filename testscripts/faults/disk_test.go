@@ -89,8 +89,22 @@ func TestFaultsDiskUseFollowsThePrimary(t *testing.T) {
 			c.must(bystander.Ping(ctx))
 		})
 	}
+	c.Part("a larger temporary table that does not grow is spared", func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), cluster.Timeout)
+		defer cancel()
+		// pg_locks shows the owner of a temporary table only during a transaction.
+		_, err := bystander.Exec(ctx, "CLOSE kept; BEGIN; CREATE TEMPORARY TABLE constant AS "+rows(140))
+		c.must(err)
+		sort := "SELECT filler, pg_sleep(600) FROM (" + rows(130) + " ORDER BY 1 DESC OFFSET 0) sorted"
+		if _, err := c.Connect(primary).Exec(ctx, sort); err == nil || !strings.Contains(err.Error(), "57P01") {
+			t.Fatalf("the sort ended with %v, and the other session with %v", err, bystander.Ping(t.Context()))
+		}
+		checkPrimaryStays(t)
+		_, err = bystander.Exec(ctx, "ROLLBACK")
+		c.must(err)
+	})
 	c.Part("an unlogged table causes no switchover", func(t *testing.T) {
-		_, err := bystander.Exec(t.Context(), "CLOSE kept; CREATE UNLOGGED TABLE large AS "+rows(280))
+		_, err := bystander.Exec(t.Context(), "CREATE UNLOGGED TABLE large AS "+rows(280))
 		c.must(err)
 		c.awaitStatusText("(?s)THE DISK OF THE PRIMARY IS FULL.*unlogged tables take.* -> .*truncate the unlogged tables")
 		c.Barrier()

@@ -66,7 +66,7 @@ func (d *Monitor) Watch(ctx context.Context) error {
 			d.measureUnreplicated(&f, h)
 			// relieve terminates the sessions whose temporary files fill the disk. h.add reports a full disk only if it
 			// stays full, and returns the time until the next measurement.
-			relieved := d.relieve(ctx, f.FileSystem, h.files)
+			relieved := d.relieve(ctx, f.FileSystem, h)
 			interval = min(interval, h.add(f.FileSystem, relieved, time.Now()))
 			disks[i] = h.reported
 		}

@@ -17,6 +17,8 @@ const (
 	confirmTime = time.Second
 	// reliefTime replaces confirmTime if sessions were terminated.
 	reliefTime = 10 * time.Second
+	// growthWait is how long a disk must be full, without a termination, before files that do not grow are removed.
+	growthWait = 5 * time.Second
 	// terminateTimeout limits the query that terminates sessions.
 	terminateTimeout = 5 * time.Second
 	// At most maxTerminated sessions are reported, each for terminatedMemory.
@@ -38,6 +40,8 @@ type history struct {
 	files      datadir.Unreplicated
 	freeAtScan pg.Bytes
 	scannedAt  time.Time
+	// baseline is the result of the last scan before the file system became full or, without one, of the first since.
+	baseline *datadir.Unreplicated
 }
 
 // add records a measurement, and returns the time until the next one. relieved is set if sessions were terminated to
@@ -84,23 +88,45 @@ func (d *Monitor) measureUnreplicated(f *fileSystem, h *history) {
 	switch {
 	case err != nil, !f.ForPostgres(), f.Free >= f.WarnBelow():
 		h.files, h.freeAtScan = datadir.Unreplicated{}, 0
+		h.baseline = nil
 	case f.IsFull(), change > f.Free/10, change > f.Free/100 && time.Since(h.scannedAt) > time.Minute:
 		h.scannedAt = time.Now()
 		h.files, h.freeAtScan = datadir.MeasureUnreplicated(as, d.server.DataDir(), f.device), f.Free
+		if !f.IsFull() || h.baseline == nil {
+			h.baseline = new(h.files)
+		}
 	}
 	f.Unreplicated = h.files.UnreplicatedSpace
 }
 
-// relieve terminates the sessions whose temporary files have filled a file system, and reports whether there were any.
-func (d *Monitor) relieve(ctx context.Context, f state.FileSystem, files datadir.Unreplicated) bool {
+// culprits returns the files whose sessions may be terminated on a full file system. At first those are the files that
+// have grown since the baseline: the removal of a larger, constant one would only give them more space. If that has not
+// helped after growthWait, final is set and all files are returned. terminated is the latest termination, if any.
+func (h *history) culprits(needed pg.Bytes, terminated, now time.Time) (files datadir.Unreplicated, final bool) {
+	staysFull := !h.fullSince.IsZero() && now.Sub(h.fullSince) >= growthWait
+	if staysFull && now.Sub(terminated) >= growthWait {
+		return h.files, true
+	}
+	if h.baseline == nil {
+		return datadir.Unreplicated{}, false
+	}
+	return h.files.GrowingSince(*h.baseline, needed), false
+}
+
+// relieve terminates the sessions whose temporary files have filled a file system. It reports whether there were any,
+// or may yet be.
+func (d *Monitor) relieve(ctx context.Context, f state.FileSystem, h *history) bool {
 	excess, inst := f.TemporaryExcess(), d.server.Opened()
 	// Terminating sessions takes the place of a switchover, so it requires a primary that may fail over.
 	if excess == 0 || inst == nil || !failover.MayTerminateForSpace(d.env.Record(), d.env.Node) {
 		return false
 	}
-	if d.awaitsExit() {
+	terminated := d.lastTermination()
+	if time.Since(terminated) < confirmTime {
+		// The space of that session may not be free yet. Another one would meanwhile appear to be the cause.
 		return true
 	}
+	files, final := h.culprits(excess, terminated, time.Now())
 	ctx, cancel := context.WithTimeout(ctx, terminateTimeout)
 	defer cancel()
 	sessions, err := inst.Monitor.FreeTemporarySpace(ctx, files, excess)
@@ -111,13 +137,16 @@ func (d *Monitor) relieve(ctx context.Context, f state.FileSystem, files datadir
 	for _, s := range sessions {
 		d.addTerminated(s)
 	}
-	return len(sessions) > 0
+	return len(sessions) > 0 || !final
 }
 
-// awaitsExit reports whether a session was terminated so recently that its space may not be free yet. Another session
-// would meanwhile appear to be the largest.
-func (d *Monitor) awaitsExit() bool {
-	return slices.ContainsFunc(d.Terminated(), func(s state.TerminatedSession) bool { return time.Since(s.At) < confirmTime })
+// lastTermination returns when a session was last terminated, or the zero time.
+func (d *Monitor) lastTermination() time.Time {
+	recent := d.Terminated()
+	if len(recent) == 0 {
+		return time.Time{}
+	}
+	return recent[len(recent)-1].At
 }
 
 func (d *Monitor) addTerminated(s pg.TemporaryUser) {

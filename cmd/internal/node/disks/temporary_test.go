@@ -4,7 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -32,6 +35,36 @@ func TestADiskIsReportedAsFullOnlyIfItStaysFull(t *testing.T) {
 		next := h.add(state.FileSystem{Size: 100 * pg.GB, Free: step.free * pg.GB}, step.relieved, time.Unix(step.second, 0))
 		if full := h.reported.IsFull(); full != step.full || next != step.next {
 			t.Errorf("%+v: full is %t, and the next check is in %s", step, full, next)
+		}
+	}
+}
+
+func TestConstantFilesAreRemovedOnlyAsALastResort(t *testing.T) {
+	type sizes = map[int]pg.Bytes
+	full := time.Unix(1000, 0)
+	h := history{
+		fullSince: full,
+		baseline:  &datadir.Unreplicated{FilesByPID: sizes{1: 100, 2: 5000}, TablesByBackend: sizes{1: 9000, 2: 8000}},
+		// Table 2 has hardly grown, and table 3 was complete before the files began to grow.
+		files: datadir.Unreplicated{
+			FilesByPID: sizes{1: 900, 2: 5000, 3: 400}, TablesByBackend: sizes{1: 9000, 2: 8008, 3: 2000},
+			FilesWritten:  map[int]time.Time{1: full, 2: full, 3: full},
+			TablesWritten: map[int]time.Time{2: full, 3: full.Add(-time.Second)},
+		},
+	}
+	growing := datadir.Unreplicated{FilesByPID: sizes{1: 900, 3: 400}, TablesByBackend: sizes{}}
+	for _, c := range []struct {
+		rule            string
+		terminated, now time.Time
+		want            datadir.Unreplicated
+	}{
+		{"the disk has just become full", time.Time{}, full, growing},
+		{"a terminated session is slow to exit", full.Add(time.Second), full.Add(growthWait), growing},
+		{"the disk stays full", time.Time{}, full.Add(growthWait), h.files},
+	} {
+		got, _ := h.culprits(1000, c.terminated, c.now)
+		if diff := cmp.Diff(c.want, got); diff != "" {
+			t.Errorf("%s: %s", c.rule, diff)
 		}
 	}
 }
