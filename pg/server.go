@@ -132,8 +132,8 @@ const (
 )
 
 // Server is the observed state of a local server. The fields after PID are known only while State is
-// ServerRunning, except Guarded, KillingOrphans, AwaitedWAL, Crashes, CrashRecoveryFor and RecoveryAbandoned, and those
-// that AwaitsSnapshot lists.
+// ServerRunning, except Guarded, KillingOrphans, AwaitedWAL, Crashes, CrashRecoveryFor, CrashSignal and
+// RecoveryAbandoned, and those that AwaitsSnapshot lists.
 type Server struct {
 	State ServerState `json:"state"`
 	PID   int         `json:"pid,omitempty"`
@@ -183,6 +183,9 @@ type Server struct {
 	Crashes int `json:"crashes,omitempty"`
 	// CrashRecoveryFor is how long the server has been recovering from such a crash; zero if it is not.
 	CrashRecoveryFor time.Duration `json:"crash_recovery_for_ns,omitempty"`
+	// CrashSignal is the signal that caused the crash from which the server recovers; zero if there was none, or if the
+	// log does not show it.
+	CrashSignal int `json:"crash_signal,omitempty" since:"7"`
 	// RecoveryAbandoned is set if that recovery has no startup process, and so cannot end. It is not reported to other
 	// nodes.
 	RecoveryAbandoned bool `json:"-" compare:"-"`

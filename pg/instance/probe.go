@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
@@ -194,6 +195,10 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 		now := time.Now()
 		// Add the recent crashes of child processes, from which the postmaster recovers without exiting.
 		cached.crashes.describe(&server, now)
+		if server.CrashRecoveryFor > 0 {
+			as, log := mon.currentLog()
+			server.CrashSignal = serverlog.CrashSignal(serverlog.Read(as, log, 0))
+		}
 		// describeStarting has searched for the startup process.
 		hasStartupProcess := cached.walWait.reads.pid != 0
 		server.RecoveryAbandoned = cached.crashes.isAbandoned(server, hasStartupProcess, now)

@@ -151,11 +151,18 @@ func (l *Leader) ReadyToDecide() bool {
 	return o.reports.Complete(rec, time.Now())
 }
 
-// Samples returns the load during the parts of the last hour in which this node was the leader, oldest first.
+// Samples returns the load of the last hour, as measured by this node or passed to MergeSamples, oldest first.
 func (l *Leader) Samples() []status.Sample {
 	l.trendMu.Lock()
 	defer l.trendMu.Unlock()
 	return l.trend.Samples()
+}
+
+// MergeSamples stores the result of Samples on the current leader, or its latest part.
+func (l *Leader) MergeSamples(samples []status.Sample) {
+	l.trendMu.Lock()
+	defer l.trendMu.Unlock()
+	l.trend.Merge(samples)
 }
 
 func (l *Leader) addSample(rec *state.Record, obs state.Observed) {

@@ -46,3 +46,36 @@ func LastFailover(rec *state.Record) (last CompletedFailover, ok bool) {
 	}
 	return last, !last.Began.IsZero()
 }
+
+// failoverMemory is how long the status shows a failover.
+const failoverMemory = 24 * time.Hour
+
+// RecentFailover is a failover that has ended.
+type RecentFailover struct {
+	// At is when it began.
+	At         time.Time `json:"at"`
+	OldPrimary string    `json:"old_primary"`
+	Reason     string    `json:"reason"`
+}
+
+// recentFailover returns the latest failover of the last failoverMemory, or nil. A switchover since then, as back to the
+// original primary, does not hide it.
+func recentFailover(rec *state.Record, now time.Time) (latest *RecentFailover) {
+	// first is the first event of the failover or switchover in progress, which has its kind and its cause.
+	var first *state.Event
+	for _, e := range rec.Events {
+		switch {
+		case e.Kind == state.EventFailover && first == nil:
+			first = &e
+		case e.Kind == state.EventPrimary:
+			if first != nil && !first.Planned {
+				latest = &RecentFailover{At: first.At, OldPrimary: first.Node, Reason: first.Reason}
+			}
+			first = nil
+		}
+	}
+	if latest == nil || now.Sub(latest.At) > failoverMemory {
+		return nil
+	}
+	return latest
+}

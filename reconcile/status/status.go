@@ -41,6 +41,8 @@ type Status struct {
 	Scheduled *state.ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 	// Failover is the failover or switchover in progress; nil for none.
 	Failover *FailoverStatus `json:"failover,omitempty"`
+	// RecentFailover is the latest failover of the last 24 hours; nil for none.
+	RecentFailover *RecentFailover `json:"recent_failover,omitempty" since:"7"`
 	// Operations are the operations in progress.
 	Operations []state.Operation `json:"operations,omitempty"`
 	// Upgrade is set while a major upgrade keeps a standby on the old version.
@@ -206,6 +208,7 @@ func Of(rec *state.Record, obs state.Observed, plan planner.Plan, raft RaftStatu
 		s.Nodes = append(s.Nodes, node)
 	}
 	s.Failover = failoverStatus(rec, obs, raft)
+	s.RecentFailover = recentFailover(rec, obs.Now)
 	s.Operations = rec.ActiveOperations()
 	s.ReportedDrift = reportedDrift(rec, obs)
 	s.Sites = sitesOf(rec, obs)

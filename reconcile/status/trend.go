@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	sampleInterval = 10 * time.Second
+	// SampleInterval is the least time between two samples of one leader.
+	SampleInterval = 10 * time.Second
 	trendLength    = time.Hour
 )
 
@@ -37,7 +38,7 @@ func (t *Trend) Samples() []Sample { return slices.Clone(t.samples) }
 
 // Add records an observation, unless the latest sample is less than ten seconds old.
 func (t *Trend) Add(rec *state.Record, obs state.Observed) {
-	if n := len(t.samples); n > 0 && obs.Now.Sub(t.samples[n-1].At).Abs() < sampleInterval {
+	if n := len(t.samples); n > 0 && obs.Now.Sub(t.samples[n-1].At).Abs() < SampleInterval {
 		return
 	}
 	// Samples are in the future after the clock was set back.
@@ -45,6 +46,17 @@ func (t *Trend) Add(rec *state.Record, obs state.Observed) {
 	t.samples = append(t.samples, Sample{
 		At: obs.Now.Truncate(time.Second), Commits: t.commitRate(rec, obs), LagBytes: largestLag(rec, obs),
 	})
+}
+
+// Merge adds the samples of another node, which must be sorted by time. They replace those that are not earlier.
+func (t *Trend) Merge(samples []Sample) {
+	if len(samples) == 0 {
+		return
+	}
+	first := samples[0].At
+	last := samples[len(samples)-1].At
+	isObsolete := func(s Sample) bool { return !s.At.Before(first) || last.Sub(s.At) >= trendLength }
+	t.samples = append(slices.DeleteFunc(t.samples, isObsolete), samples...)
 }
 
 // commitRate returns the commits per second between the primary's last two measurements, rounded to one decimal. It

@@ -29,6 +29,7 @@ func TestPartialFailures(t *testing.T) {
 		c.AwaitEvent(seq, "a PostgreSQL process on node "+old+" has crashed")
 		c.AwaitNewPrimary(old)
 		c.CheckHealthy()
+		cluster.CheckContains(t, c.CtlOK("status"), "last failover", "from node "+old, "signal 9")
 		log, err := os.ReadFile(filepath.Join(c.DataDir(old), "log", "server.log"))
 		if want := "(PID " + strconv.Itoa(backend) + ") was terminated by signal 9"; !strings.Contains(string(log), want) {
 			t.Errorf("the log of %s lacks %q: %v\n%s", old, want, err, log)

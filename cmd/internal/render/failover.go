@@ -15,6 +15,9 @@ func statusFailover(out *strings.Builder, s status.Status, style Style) {
 		fmt.Fprintf(out, "  scheduled: %s\n\n", Planned(*p, style))
 	}
 	o := s.Failover
+	if last := s.RecentFailover; last != nil && o == nil {
+		fmt.Fprintf(out, "  last failover %s, from node %s: %s\n\n", style.ago(last.At), last.OldPrimary, oneLine(last.Reason))
+	}
 	if o == nil {
 		return
 	}

@@ -29,20 +29,24 @@ func crashFailure(rec *state.Record, obs state.Observed) string {
 	if server.CrashRecoveryFor == 0 {
 		return ""
 	}
+	signal := ""
+	if server.CrashSignal != 0 {
+		signal = fmt.Sprintf(" (terminated by signal %d)", server.CrashSignal)
+	}
 	if server.Crashes >= crashLoop {
-		return fmt.Sprintf("PostgreSQL on node %s has crashed %d times in a row", name, server.Crashes)
+		return fmt.Sprintf("PostgreSQL on node %s has crashed %d times in a row", name, server.Crashes) + signal
 	}
 	timeout := lossyRecoveryTimeout
 	if state.Synchronous(rec.Sync.All()) {
 		if !recoveryIsFaster(rec, obs) {
-			return fmt.Sprintf("a PostgreSQL process on node %s has crashed", name)
+			return fmt.Sprintf("a PostgreSQL process on node %s has crashed", name) + signal
 		}
 		timeout = rec.Spec.Failover.Lease.Std()
 	}
 	if server.CrashRecoveryFor < timeout {
 		return ""
 	}
-	return fmt.Sprintf("PostgreSQL on node %s has been in crash recovery for more than %s", name, spec.Duration(timeout))
+	return fmt.Sprintf("PostgreSQL on node %s has been in crash recovery for more than %s", name, spec.Duration(timeout)) + signal
 }
 
 // recoveryIsFaster reports whether the primary has less WAL to replay than every promotable standby. Crash recovery
