@@ -104,6 +104,7 @@ func planSteps(c *cluster, out *builder) {
 	data.planData()
 	restarts.orderSteps()
 	restarts.explainHeldRestarts()
+	restarts.explainNotServing()
 	(&witnessPlanner{cluster: c, out: out}).planWitnesses()
 	(&syncPlanner{cluster: c, out: out}).planSync()
 	out.planObjects()

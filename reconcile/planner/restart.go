@@ -102,7 +102,7 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 		step.Reason = d.streamRepair(n.Name)
 		step.effect = operation.Effect{Kind: operation.StopsStandby}
 		step.change = requestRestart(current)
-	case slices.ContainsFunc(report.Unbound, func(u state.UnboundAddress) bool { return u.Available }):
+	case canBindMore(report):
 		step.Reason = "an item of listen_addresses has become available since it started"
 		step.change = requestRestart(current)
 	case len(loadableSlots(current, report)) > 0:
@@ -116,6 +116,12 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 			return
 		}
 		step.change = requestRestart(current)
+	case d.awaitsService(n.Name):
+		step.Reason = inProgress
+		step.elective = false
+		if report.Unserved().Error != "" {
+			step.WaitingFor = nodeToServe(n.Name)
+		}
 	default:
 		return
 	}

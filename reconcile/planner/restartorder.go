@@ -34,6 +34,7 @@ type restartPlanner struct {
 	// These lists are nil until they are first needed.
 	unhealthyNodes  []string // nodes with data that are not healthy, by node ID
 	restartingNodes []string // nodes whose requested restart is not complete, by node ID
+	notServingNodes []string // see anotherNotServing
 }
 
 // holdConfigure records that the configure step of a node waits for the restart of another node or, with
@@ -49,8 +50,8 @@ func (d *restartPlanner) holdConfigure(node string, awaitsReplay bool) {
 func (d *restartPlanner) addAfterClones(s Step) { d.laterRestarts = append(d.laterRestarts, s) }
 
 // scheduleRestart makes a step that stops the server of n wait until the step may begin. ramd stops no server while
-// another server is being restarted or is not healthy. Nor does it stop a standby while commits would then need another
-// standby that is still catching up.
+// another server is being restarted, is not healthy or rejects new connections. Nor does it stop a standby while commits
+// would then need another standby that is still catching up.
 func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	if s.change == nil {
 		s.After = append(s.After, d.restartsBefore(n, *s)...)
@@ -62,6 +63,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		return
 	}
 	other := d.anotherRestarting(n.Name)
+	notServing := ""
 	// other becomes the node for which the step waits; empty for none.
 	switch {
 	case n.Name == d.primary.Name && d.lacksOwnAddress(n):
@@ -71,6 +73,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	case n.Name == d.primary.Name, d.healthy(n):
 		s.After = append(s.After, d.restartsBefore(n, *s)...)
 		other = cmp.Or(other, d.anotherUnhealthy(n.Name))
+		notServing = d.anotherNotServing(n.Name)
 	default:
 		// The server is unhealthy itself and may need this restart to recover. Waiting for other unhealthy servers
 		// could deadlock. So could waiting for another restart, which ends only when that server streams.
@@ -95,6 +98,9 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	case other != "":
 		d.held[other] = append(d.held[other], s.ID)
 		s.WaitingFor = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other)
+		s.change = nil
+	case notServing != "":
+		s.WaitingFor = nodeToServe(notServing)
 		s.change = nil
 	case d.rec.Assignments[joining].HasWALStore():
 		s.WaitingFor = fmt.Sprintf("witness %s to confirm commits", joining)

@@ -256,3 +256,49 @@ func TestARestartedStandbyNeedNotStreamFromAPrimaryThatLacksItsAddress(t *testin
 		}
 	}
 }
+
+func TestARolloutWaitsUntilTheRestartedServerServes(t *testing.T) {
+	fails := &state.Unproven{Error: "node a cannot connect to it"}
+	for _, c := range []struct {
+		rule       string
+		report     state.Report
+		superseded bool
+		// next is whether c restarts now, and blocked whether the plan has a blocker.
+		next, blocked bool
+	}{
+		{rule: "it serves", next: true},
+		{rule: "it is being checked", report: state.Report{Unproven: &state.Unproven{}}},
+		{rule: "it rejects connections", report: state.Report{Unproven: fails}, blocked: true},
+		{rule: "it lacks an address", report: state.Report{Unbound: []state.UnboundAddress{{Address: "10.1.1.1"}}}, blocked: true},
+		{rule: "another run has begun", report: state.Report{Unproven: fails}, superseded: true, blocked: true},
+	} {
+		w := reconciletest.ConvergedWorld(t, "a b c")
+		if err := w.Accept(reconciletest.MustSpec(t, "a b c; shared_buffers=1GB")); err != nil {
+			t.Fatal(err)
+		}
+		restartsNow := func(p planner.Plan, node string) bool {
+			return slices.ContainsFunc(planner.ReadySteps(p), func(s planner.Step) bool { return s.ID == "restart/"+node })
+		}
+		for w.Record.Assignments["b"].Restart == 0 {
+			w.Rounds(1)
+		}
+		rec := *w.Record // its run shows the restart of b as running
+		if c.superseded {
+			rec.Run = nil
+		}
+		obs := w.Observed()
+		w.Rounds(50)
+		b := w.Observed().Nodes["b"]
+		b.Report.Unproven = c.report.Unproven
+		b.Report.Unbound = c.report.Unbound
+		obs.Nodes["b"] = b
+
+		plan := planner.Diff(rec.Spec, &rec, obs)
+		if restartsNow(plan, "c") != c.next || restartsNow(plan, "a") || (len(plan.Blocked) > 0) != c.blocked {
+			t.Errorf("%s: the plan is %+v", c.rule, plan)
+		}
+		if done := slices.Contains(planner.UpdateRun(&rec, obs, plan).Done, "restart/b"); done != c.next {
+			t.Errorf("%s: the restart of b is done: %t", c.rule, done)
+		}
+	}
+}

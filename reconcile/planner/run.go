@@ -260,7 +260,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		runsAsStandby := view.Running() && view.Report.Server.Recovery
 		return (rewound || runsAsStandby) && !data.Rewinding
 	case state.StepRestart:
-		return view.HasApplied(assigned) && !view.Report.AwaitsRestart(assigned)
+		return view.HasApplied(assigned) && !view.Report.AwaitsRestart(assigned) && view.Report.Unserved() == nil
 	case state.StepFollow: // the step of an earlier term names another primary
 		return view.Follows(assigned) && (!s.Predates(rec.Term) || s.State != state.StepRunning)
 	case state.StepSlots:

@@ -46,3 +46,18 @@ type UnboundAddress struct {
 	// Available is set if a restart would bind it.
 	Available bool `json:"available,omitempty"`
 }
+
+// Unproven is the state of a server that has not been seen to accept new connections since it started.
+type Unproven struct {
+	// Error is why the checks fail; empty while their result is unknown.
+	Error string `json:"error,omitempty"`
+}
+
+// Unserved returns nil if a running server has been seen to serve clients and peers, on all of its addresses. A rolling
+// step requires that of the previous node. Below format 7, only the addresses are known.
+func (r Report) Unserved() *Unproven {
+	if len(r.Unbound) > 0 {
+		return &Unproven{Error: "it does not listen on " + r.Unbound[0].Address}
+	}
+	return r.Unproven
+}

@@ -193,6 +193,8 @@ type Report struct {
 	Cache *CacheReport `json:"cache,omitempty" compare:"-"`
 	// Unbound are the items of listen_addresses on which the running server does not listen.
 	Unbound []UnboundAddress `json:"unbound,omitempty"`
+	// Unproven is set until the running server has been seen to accept new connections of clients and of another node.
+	Unproven *Unproven `json:"unproven,omitempty" since:"7"`
 	// LoginFailure is set while the running server rejects every login.
 	LoginFailure *LoginFailure `json:"login_failure,omitempty"`
 

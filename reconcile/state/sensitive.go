@@ -209,6 +209,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		return k
 	})
 	r.ReceiverError, r.ListenProblem = redact(r.ReceiverError), redact(r.ListenProblem)
+	r.Unproven = edited(r.Unproven, func(u *Unproven) { u.Error = redact(u.Error) })
 	r.LoginFailure = edited(r.LoginFailure, func(f *LoginFailure) { f.Error = redact(f.Error) })
 	r.Links = mapped(r.Links, func(l LinkResult) LinkResult { return LinkResult{l.Link, redact(l.Error)} })
 	r.Unbound = mapped(r.Unbound, func(u UnboundAddress) UnboundAddress { return UnboundAddress{redact(u.Address), u.Available} })

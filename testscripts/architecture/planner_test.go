@@ -24,7 +24,7 @@ var plannerParts = [][]string{
 	{"rejections", "rejected", "effects", "destroy", "destinations", "lockouts", "format", "sizing"},
 	{"noprimary"},
 	{"members", "removal"},
-	{"restart", "restartorder", "slotcopies", "withheld", "minimums", "gone"},
+	{"restart", "restartorder", "slotcopies", "withheld", "minimums", "gone", "serving"},
 	{"server", "configure"},
 	{"operations"},
 	{"data", "clone", "firstcopy"},

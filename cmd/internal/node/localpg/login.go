@@ -3,6 +3,7 @@ package localpg
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -33,6 +34,28 @@ func (m *Manager) CheckLogin(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// CheckClients is like CheckLogin, but also returns an error if only a superuser, such as ramd's role, could log in. A
+// server whose connections are taken by applications does serve them.
+func (m *Manager) CheckClients(ctx context.Context) error {
+	if err := m.CheckLogin(ctx); err != nil {
+		return fmt.Errorf("a login fails: %w", err)
+	}
+	inst := m.Server.Opened()
+	if inst == nil {
+		return errors.New("PostgreSQL is no longer observed")
+	}
+	activity, err := inst.Monitor.Activity(ctx, false)
+	if err != nil {
+		return err
+	}
+	own := slices.DeleteFunc(activity.Clients(), func(b pg.Backend) bool { return !b.OfRamd() })
+	if len(own) >= activity.ConnectionLimit() {
+		return fmt.Errorf("no connection is left for applications, because max_connections is %d, %d are reserved and "+
+			"ramd needs the others", activity.MaxConnections, activity.ReservedConnections)
+	}
+	return nil
 }
 
 // passingClasses are the classes of SQLSTATEs that do not show a broken server: protocol errors, credentials, a missing

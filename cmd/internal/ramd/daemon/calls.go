@@ -56,6 +56,7 @@ func (m *membership) handleCalls() {
 	s := m.peerServer
 	m.surveyOn = remote(m, "survey", m.handleSurvey)
 	m.findMarkerOn = remote(m, "find-marker", findMarker)
+	m.samplesOn = remote(m, "samples", m.samplesAfter)
 	m.retryLinksOn = remote(m, "retry-links", m.retryLinks)
 	s.HandleNodeInfo(m.joiner.nodeInfo)
 	peer.Handle(s, peer.PathBootstrap, m.joiner.acceptBootstrap)

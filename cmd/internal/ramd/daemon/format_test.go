@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -26,6 +27,7 @@ import (
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 )
 
 var update = flag.Bool("update", false, "write the list of fields of a format that has none")
@@ -60,6 +62,7 @@ type formatTypes struct {
 
 	HoldDatabase peer.Func[pgbouncer.DatabaseHold, struct{}] `json:"hold-database" since:"7"`
 	FindMarker   peer.Func[markerRequest, bool]              `json:"find-marker" since:"7"`
+	Samples      peer.Func[time.Time, []status.Sample]       `json:"samples" since:"7"`
 }
 
 // The list of a released format never changes. To add a field, see "Changing a format" in CONTRIBUTING.md.

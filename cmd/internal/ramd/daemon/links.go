@@ -41,6 +41,18 @@ func (m *membership) connect(ctx context.Context, l state.Link) error {
 	return m.host.CheckLogin(ctx)
 }
 
+func (m *membership) newProver() *links.Prover {
+	return links.NewProver(links.ProverConfig{
+		Node: m.start.Node.Name, Record: m.store.Record,
+		// These fields of m are set later.
+		CheckClients: func(ctx context.Context) error { return m.host.CheckClients(ctx) },
+		CheckOn: func(ctx context.Context, node string, wanted []state.Link) ([]state.LinkResult, error) {
+			return m.checkLinksOn(ctx, node, wanted)
+		},
+		OnChange: func() { m.agent.ReportNow() },
+	})
+}
+
 // handlePing handles peer.PathPing.
 func (m *membership) handlePing(_ context.Context, receiver string) (struct{}, error) {
 	return struct{}{}, peer.CheckReceiver(receiver, m.raft.Incarnation())

@@ -34,6 +34,7 @@ import (
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 )
 
 // membership is one membership of this ramd in its cluster: from opening the Raft directory until
@@ -85,6 +86,8 @@ type membership struct {
 	gitSource    *gitsource.Loop
 	links        *links.Checker
 	paths        *links.PathMonitor
+	prover       *links.Prover
+	samplesOn    peer.Func[time.Time, []status.Sample]
 	retryLinksOn peer.Func[string, struct{}]
 	checkLinksOn peer.Func[[]state.Link, []state.LinkResult]
 
@@ -148,7 +151,9 @@ func (m *membership) run(ctx context.Context) error {
 	group.Go(func() error { return m.watchHostNames(ctx) })
 	group.Go(func() error { return m.links.Run(ctx) })
 	group.Go(func() error { return m.paths.Run(ctx) })
+	group.Go(func() error { return m.copySamples(ctx) })
 	if m.host != nil {
+		group.Go(func() error { return m.prover.Run(ctx) })
 		group.Go(func() error { return m.host.Archive.Serve(ctx) })
 		group.Go(func() error { return m.host.Disks.Watch(ctx) })
 		group.Go(func() error { return m.host.Backups.Watch(ctx) })
@@ -338,6 +343,7 @@ func (m *membership) addToReport(r *state.Report) {
 	}
 	if m.host != nil {
 		m.host.AddToReport(r)
+		m.prover.AddToReport(r)
 		m.spool.AddToReport(r)
 		m.pooler.AddToReport(r)
 		m.endpoint.AddToReport(r)

@@ -92,6 +92,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		Node: d.start.Node.Name, Record: m.store.Record, Changed: m.store.Changed, RoundTrip: m.roundTrip,
 		OnChange: func() { m.agent.ReportNow() },
 	})
+	m.prover = m.newProver()
 	m.openAgent(host)
 	m.openEndpoint(host)
 	m.openOperator(ctx, host)
