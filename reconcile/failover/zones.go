@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -134,7 +135,7 @@ func BetterLeader(rec *state.Record, obs state.Observed) string {
 	for _, m := range obs.Raft {
 		view := obs.Nodes[m.Name]
 		responds := view.Reachable && view.SinceReport < state.FirstReportLimit
-		if m.Voter && responds && rankAsLeader(rec, obs, m.Name) > own {
+		if m.Voter && responds && rankAsLeader(rec, obs, m.Name) > own && receivesReports(rec, obs, m.Name) {
 			if n, inSpec := rec.Spec.Node(m.Name); inSpec {
 				better = append(better, n)
 			}
@@ -150,6 +151,12 @@ func BetterLeader(rec *state.Record, obs state.Observed) string {
 			cmp.Compare(a.Name, b.Name),
 		)
 	}).Name
+}
+
+// receivesReports reports whether no connection from or to the API port of a node is known to fail by its fault.
+func receivesReports(rec *state.Record, obs state.Observed, node string) bool {
+	hasFailed := func(u readiness.Unmet) bool { return u.Need == readiness.Need(state.ServiceAPI) && !u.Unknown }
+	return !slices.ContainsFunc(readiness.Of(rec, obs)[node], hasFailed)
 }
 
 func rankAsLeader(rec *state.Record, obs state.Observed, node string) leaderRank {

@@ -70,6 +70,7 @@ func TestZoneOfTheStandbysIsLost(t *testing.T) {
 func TestZoneOfTheRaftLeader(t *testing.T) {
 	for _, rule := range []struct{ spec, seen, leader, want string }{
 		{"a b c", "", "a", "b"},
+		{"a b c", "a cannot-reach b api; c cannot-reach b api", "a", "c"},
 		{"a b w(witness)", "", "a", "w"},
 		{"a b w(witness)", "", "b", ""},
 		{twoZones, "", "b", "w"},

@@ -208,6 +208,18 @@ func TestTheLeadersProbeAloneCountsOnlyAfterALease(t *testing.T) {
 	})
 }
 
+func TestALeaderWithoutReportsResigns(t *testing.T) {
+	for silent, want := range map[string]bool{"c": false, "a c": true} {
+		p := &peers{}
+		leadConverged(t, p, strings.Fields(silent), func(*store) {
+			time.Sleep(15 * time.Second)
+			if got := p.transfers.Load() > 0; got != want {
+				t.Errorf("no reports from %s: transferred is %t, want %t", silent, got, want)
+			}
+		})
+	}
+}
+
 // A leader that was busy, or has just been elected, has not probed the primary yet.
 func TestALeaderProbesThePrimaryBeforeItBeginsAFailover(t *testing.T) {
 	p := &peers{reachPrimary: true}

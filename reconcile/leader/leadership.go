@@ -35,6 +35,8 @@ type leadership struct {
 	lastDecision time.Time
 	began        time.Time // of this leadership
 	conditions   health.Tracker
+	// unheardRounds counts the consecutive intervals in which no other node was reachable.
+	unheardRounds int
 	// replan delivers a value when the plan may have changed without an event. It is nil until that first happens.
 	replan <-chan time.Time
 	// changeWanted is set if a planned change of the primary is about to begin in this round, as soon as it is prepared.
@@ -101,6 +103,7 @@ func (l *Leader) Run(ctx context.Context) error {
 		case <-time.After(lead.untilFailureCheck()):
 			planToo = false // without a new report, the plan is unchanged
 		case <-ticker.C:
+			lead.resignWithoutReports(ctx)
 			lead.improveLeader(ctx)
 		}
 	}

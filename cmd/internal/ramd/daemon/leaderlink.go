@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/leader"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -39,7 +40,7 @@ type leaderLink struct {
 	client   peer.Client
 	identity *peer.IdentityFile
 
-	rotation atomic.Uint32 // counts the calls of otherNode
+	route agent.Route
 }
 
 // Leads implements api.Forwarder.
@@ -101,12 +102,26 @@ func (l *leaderLink) await(ctx context.Context) (peer.Node, bool) {
 	}
 }
 
-// otherNode returns the ramd of another node, in round-robin order. A node that was removed from the Raft group no
-// longer learns of a leader, so it reports to another node. That node forwards the report, and the leader's response
-// informs the sender of its removal.
-func (l *leaderLink) otherNode() (peer.Node, bool) {
+// reportReceiver returns the ramd to which the next report goes: the leader's, or that of another node, which forwards it.
+// The second result is false if there is none.
+//
+// A node that was removed from the Raft group no longer learns of a leader. The leader's response to its forwarded report
+// informs it of its removal.
+func (l *leaderLink) reportReceiver(leader peer.Node) (peer.Node, bool) {
+	receivers := slices.DeleteFunc(l.otherNodes(), func(n peer.Node) bool { return n == leader })
+	if leader.Name != "" {
+		receivers = slices.Insert(receivers, 0, leader)
+	}
+	if len(receivers) == 0 {
+		return peer.Node{}, false
+	}
+	return receivers[l.route.Next(leader.Name, len(receivers), time.Now())], true
+}
+
+// otherNodes returns the ramds of the other nodes.
+func (l *leaderLink) otherNodes() []peer.Node {
 	if l.identity.Token() == "" {
-		return peer.Node{}, false // this node has not joined the cluster yet
+		return nil // this node has not joined the cluster yet
 	}
 	var others []peer.Node
 	for _, n := range l.start.Spec.Nodes {
@@ -119,10 +134,7 @@ func (l *leaderLink) otherNode() (peer.Node, bool) {
 			others = append(others, ramd)
 		}
 	}
-	if len(others) == 0 {
-		return peer.Node{}, false
-	}
-	return others[int(l.rotation.Add(1))%len(others)], true
+	return others
 }
 
 // whileLeader returns a context that is canceled when a node other than name becomes the leader, so that calls to a

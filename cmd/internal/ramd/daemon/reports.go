@@ -41,7 +41,7 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 	return resp, err
 }
 
-// sendReport delivers a report to the leader or, if none is known, to another node that forwards it. It ends the
+// sendReport delivers a report to the leader, either directly or through another node. It ends the
 // membership if the response shows that this node was removed.
 func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Instructions, error) {
 	r, _ = state.InFormat(r, m.store.Record().Format) // the leader may be older, and copies from reports to the cluster state
@@ -49,11 +49,8 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 		return m.handleReport(ctx, r)
 	}
 	name, _, _ := m.raft.Leader()
-	to, leaderKnown := m.link.ramd()
-	ok := leaderKnown
-	if !leaderKnown {
-		to, ok = m.link.otherNode()
-	}
+	leader, leaderKnown := m.link.ramd()
+	to, ok := m.link.reportReceiver(leader)
 	if !ok {
 		return agent.Instructions{}, errNoLeader
 	}
@@ -62,6 +59,11 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 	var resp agent.Instructions
 	wasMember := m.joiner.wasMember.Load() // the response to an earlier request may arrive after this node has joined
 	err := m.client.CallMember(ctx, to, peer.PathReport, r, &resp)
+	_, responded := errors.AsType[*api.Error](err)
+	rejectedByLeader := responded && to == leader
+	if err != nil && !rejectedByLeader {
+		m.link.route.Failed(time.Now())
+	}
 	if api.HasStatus(err, http.StatusGone) && wasMember {
 		m.log.Warn().Str("reason", err.Error()).Msg("this node was removed from the cluster")
 		m.remove(errRemoved)
