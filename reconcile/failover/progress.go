@@ -212,7 +212,10 @@ func (r replacement) isBetterPrimary(node string) bool {
 	}
 	topology := rec.Topology()
 	standbys := slices.DeleteFunc(topology.Confirmers(node), func(name string) bool {
-		return !isPeer(name) || !r.awaitsWAL(name) || !ready.Can(name, readiness.Confirm)
+		// A previous primary cannot be rewound over a poor path, but can from the successor.
+		awaitsRewind := needsRewind(rec, obs.Nodes[name]) && obs.Nodes[name].Report.PathTo(rec.Primary, state.ServiceReplication).Poor()
+		canConfirm := r.awaitsWAL(name) || awaitsRewind
+		return !isPeer(name) || !canConfirm || !ready.Can(name, readiness.Confirm)
 	})
 	if !r.keepsZones(node, standbys) {
 		return false
