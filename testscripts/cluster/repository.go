@@ -1,10 +1,15 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Never is a schedule that does not fire during tests.
@@ -28,6 +33,27 @@ func EmptyRepository(t testing.TB) (dir, url string) {
 		t.Fatal(err)
 	}
 	return dir, "file://" + dir
+}
+
+// HangRepository makes every access to the directory of a repository block until release, as on a hard NFS mount without
+// its server. It exchanges the directory for a named pipe, whose opening waits for a writer. release is idempotent.
+func HangRepository(t testing.TB, dir string) (release func()) {
+	t.Helper()
+	pipe := fmt.Sprint(dir, ".hidden-", time.Now().UnixNano())
+	exchange := func() error { return unix.Renameat2(unix.AT_FDCWD, dir, unix.AT_FDCWD, pipe, unix.RENAME_EXCHANGE) }
+	if err := errors.Join(unix.Mkfifo(pipe, 0o600), exchange()); err != nil {
+		t.Fatal(err)
+	}
+	return sync.OnceFunc(func() {
+		if err := exchange(); err != nil {
+			t.Fatal(err)
+		}
+		writer, err := os.OpenFile(pipe, os.O_RDWR, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { writer.Close() })
+	})
 }
 
 // WithBackups returns a copy of s with a repository block, WAL archiving, and backups with the schedule Never. The

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/vishvananda/netlink"
 
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -147,6 +148,18 @@ func (c *Cluster) clientFile(name string) string {
 
 // HostOf returns the host of a node.
 func (c *Cluster) HostOf(node string) *Host { return c.network.host(node) }
+
+// HostsWith returns the nodes whose kernel has an address.
+func (c *Cluster) HostsWith(address string) []string {
+	return slices.DeleteFunc(c.Nodes(), func(node string) bool {
+		var own []netlink.Addr
+		_ = c.HostOf(node).space.do(func() (err error) {
+			own, err = netlink.AddrList(nil, netlink.FAMILY_ALL)
+			return err
+		})
+		return !slices.ContainsFunc(own, func(a netlink.Addr) bool { return a.IP.String() == address })
+	})
+}
 
 // Nodes returns the names of all nodes, in spec order.
 func (c *Cluster) Nodes() []string { return slices.Clone(c.names) }

@@ -70,7 +70,7 @@ func TestFaultsEndpointOnAStandby(t *testing.T) {
 	checkMoved := func(from string) {
 		holder := c.awaitHolder(from)
 		c.Until("only the new holder has the address", func() bool {
-			return slices.Equal(c.hostsWith(VirtualAddress), []string{holder})
+			return slices.Equal(c.HostsWith(VirtualAddress), []string{holder})
 		})
 		closeNow(c.connectToEndpoint(VirtualAddress, "--pooled").PgConn())
 	}
@@ -78,7 +78,7 @@ func TestFaultsEndpointOnAStandby(t *testing.T) {
 		holder := c.standbyHolder()
 		c.CtlOK("pause", "--reason", "maintenance")
 		c.stopRamd(holder, "--postgres")
-		if len(c.hostsWith(VirtualAddress)) == 0 {
+		if len(c.HostsWith(VirtualAddress)) == 0 {
 			t.Fatal("no host has the address")
 		}
 		checkMoved(holder)
@@ -133,7 +133,7 @@ func TestFaultsEndpointInterfaceIsDown(t *testing.T) {
 	c.Part("the primary moves to a node that can hold the address", func(*testing.T) {
 		ip(primary, "link set apps down")
 		c.AwaitPrimary(other)
-		c.Until("only it has the address", func() bool { return slices.Equal(c.hostsWith(address), []string{other}) })
+		c.Until("only it has the address", func() bool { return slices.Equal(c.HostsWith(address), []string{other}) })
 	})
 }
 

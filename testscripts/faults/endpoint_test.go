@@ -112,7 +112,7 @@ func TestFaultsEndpoint(t *testing.T) {
 			const address = "fd77::200"
 			c.UseSpec(withEndpoint(address, ""))
 			c.Apply("")
-			c.Until("no host has the previous address", func() bool { return len(c.hostsWith(VirtualAddress)) == 0 })
+			c.Until("no host has the previous address", func() bool { return len(c.HostsWith(VirtualAddress)) == 0 })
 			loseHolder(c, address, func(old string) { c.Net.Cut(old) })
 			c.UseSpec(withEndpoint(address, `names = ["db.example.org"]`))
 			c.Apply("")
@@ -166,7 +166,7 @@ func loseHolder(c *Cluster, address string, inject func(old string), dsnFlags ..
 	}
 	holder := c.awaitHolder(old)
 	closeNow(c.connectToEndpoint(address, dsnFlags...).PgConn())
-	c.Until("only the new holder has the address", func() bool { return slices.Equal(c.hostsWith(address), []string{holder}) })
+	c.Until("only the new holder has the address", func() bool { return slices.Equal(c.HostsWith(address), []string{holder}) })
 	c.Repair()
 	c.AwaitConverged()
 }
@@ -176,7 +176,7 @@ func addressOutlivesRamd(c *Cluster) {
 	conn := c.connectToEndpoint(VirtualAddress)
 	c.stopRamd(old)
 	time.Sleep(25 * time.Second) // longer than the lease, and than the lifetime that the address gets when ramd exits
-	if hosts := c.hostsWith(VirtualAddress); !slices.Equal(hosts, []string{old}) {
+	if hosts := c.HostsWith(VirtualAddress); !slices.Equal(hosts, []string{old}) {
 		c.T().Fatalf("the hosts %q have the address while the ramd of node %s is stopped", hosts, old)
 	}
 	c.Repair()
@@ -188,7 +188,7 @@ func addressOutlivesRamd(c *Cluster) {
 	c.Net.Cut(old)
 	holder := c.awaitHolder(old)
 	c.Net.Heal() // PostgreSQL still runs on the old primary
-	c.Until("only the new holder has the address", func() bool { return slices.Equal(c.hostsWith(VirtualAddress), []string{holder}) })
+	c.Until("only the new holder has the address", func() bool { return slices.Equal(c.HostsWith(VirtualAddress), []string{holder}) })
 	c.Repair()
 	c.AwaitConverged()
 }
@@ -253,18 +253,6 @@ func (c *Cluster) awaitHolder(except ...string) (holder string) {
 		return s.Endpoint.Problem == "" && !slices.Contains(except, holder)
 	})
 	return holder
-}
-
-// hostsWith returns the nodes whose kernel has an address.
-func (c *Cluster) hostsWith(address string) []string {
-	return slices.DeleteFunc(c.Nodes(), func(node string) bool {
-		var own []netlink.Addr
-		_ = c.HostOf(node).space.do(func() (err error) {
-			own, err = netlink.AddrList(nil, netlink.FAMILY_ALL)
-			return err
-		})
-		return !slices.ContainsFunc(own, func(a netlink.Addr) bool { return a.IP.String() == address })
-	})
 }
 
 // connectToEndpoint waits until clerk has written through the endpoint, with the string from ramctrl dsn and verified

@@ -70,6 +70,16 @@ func (l *Ledger) Tenures() []string {
 	return tenures
 }
 
+// PrimaryChanges returns how often another server began to acknowledge writes, or the same one after a restart.
+func (l *Ledger) PrimaryChanges() int {
+	servers := map[string]bool{}
+	for _, tenure := range l.Tenures() {
+		_, server, _ := strings.Cut(tenure, " ") // the address may be that of a pooler
+		servers[server] = true
+	}
+	return max(len(servers)-1, 0)
+}
+
 // Check compares the ledger with the numbers present on a server. The error lists lost acknowledged writes, rejected
 // writes that are present, duplicates, and numbers that were never written.
 func (l *Ledger) Check(present []int64) error {

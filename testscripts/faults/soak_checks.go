@@ -31,6 +31,8 @@ var soakChecks = []soakCheck{
 	{"commands", false, nil}, // see operate
 	{"survival", false, nil}, // see inflictLoss
 	{"safety", false, nil},   // see storm
+	{"lasting", false, nil},  // see lastingFault
+	{"lists", false, nil},    // see storm and lastingFault
 	{"load", false, nil},     // see startLoad
 	{"lockouts", false, nil}, // see changeAccess
 	{"move", false, nil},     // see move

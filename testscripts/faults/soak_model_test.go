@@ -9,7 +9,7 @@ import (
 
 func TestSoakIsReplayedFromItsText(t *testing.T) {
 	used := map[string]bool{}
-	for seed := range uint64(50) {
+	for seed := range uint64(100) {
 		l := newLayout(seed)
 		if parsed, err := parseLayout(l.String()); err != nil || parsed.String() != newLayout(seed).String() {
 			t.Errorf("layout %s is parsed as %s: %v", l, parsed, err)
@@ -24,7 +24,7 @@ func TestSoakIsReplayedFromItsText(t *testing.T) {
 		}
 	}
 	if all := slices.Concat(applicationSteps, operatorSteps, faultSteps); len(used) != len(all) {
-		t.Errorf("50 seeds use %d different names, but there are %d steps", len(used), len(all))
+		t.Errorf("100 seeds use %d different names, but there are %d steps", len(used), len(all))
 	}
 }
 

@@ -57,6 +57,7 @@ var operatorSteps = []soakStep{
 var faultSteps = append([]soakStep{
 	{"loss", 24, "", (*soak).inflictLoss},
 	{"storm", 24, "", (*soak).storm},
+	{"lasting", 24, "", (*soak).lastingFault},
 	{"power-cut", 24, "busy", (*soak).powerCut},
 	{"move", 8, "", (*soak).move},
 	{"long-outage", 8, "", (*soak).longOutage},
@@ -386,7 +387,7 @@ func (s *soak) longOutage(_ string, pick uint64) {
 // blockPort drops new connections to PostgreSQL, Raft or the API on one host.
 func (s *soak) blockPort(_ string, pick uint64) {
 	s.round.disturbed = true
-	s.Net.BlockPort(oneOf(pick>>16, s.names...), oneOf[uint16](pick>>24, 5432, 7400, 8080))
+	s.Net.BlockPort(oneOf(pick>>16, s.names...), oneOf[uint16](pick>>24, PostgresPort, RaftPort, APIPort))
 	time.Sleep(s.round.step.choices().delay)
 }
 

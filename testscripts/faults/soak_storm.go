@@ -10,8 +10,8 @@ import (
 // stormOperations are the names of the operator's steps that a storm mixes with its faults.
 var stormOperations = []string{"switchover", "restart", "parameters"}
 
-// storm injects two to four overlapping faults while a Watch runs, and then performs the check safety. In half of the
-// storms, an unauthenticated client also floods all ports of all nodes.
+// storm injects two to four overlapping faults while a Watch runs, and then performs the checks safety and lists.
+// In half of the storms, an unauthenticated client also floods all ports of all nodes.
 func (s *soak) storm(_ string, pick uint64) {
 	steps := stepsOfKinds()
 	for _, step := range operatorSteps {
@@ -21,6 +21,7 @@ func (s *soak) storm(_ string, pick uint64) {
 	}
 	s.settle() // no earlier restore may discard the rows of the watch
 	s.round.disturbed = true
+	lists := s.StartLists()
 	watch := s.Watch(Pace{})
 	s.AwaitAcknowledged(watch.Writer, 20)
 	if pick%2 == 0 {
@@ -43,6 +44,7 @@ func (s *soak) storm(_ string, pick uint64) {
 	s.settle()
 	s.AwaitAcknowledged(watch.Writer, 20)
 	s.report("safety", s.checkSafety(watch))
+	s.report("lists", s.checkLists(lists))
 }
 
 // checkSafety stops a watch, and drops its tables. It checks that no two servers have accepted writes at the same time

@@ -31,6 +31,14 @@ func (c *Cluster) StartWriter(p Pace) *Writer {
 	return c.startWriter(p, c.newTable("ledger"), c.Superuser(), false)
 }
 
+// StartWriterAs is like StartWriter, with the role and the addresses in config.
+func (c *Cluster) StartWriterAs(config *pgx.ConnConfig, p Pace) *Writer {
+	c.T().Helper()
+	table := c.newTable("ledger")
+	c.ExecPrimary("GRANT ALL ON " + table + " TO " + config.User)
+	return c.startWriter(p, table, config, false)
+}
+
 // StartProbes starts a writer on each node's host that writes only to that node, even if it is partitioned.
 func (c *Cluster) StartProbes() []*Writer {
 	c.T().Helper()
