@@ -41,6 +41,7 @@ BACKUP_SCALE = 70
 BUSY_SCALE   = 40
 EARLIER      =
 DURATION     = 10s
+LASTING      = 1m
 OUT          = examples/images
 
 # The binaries are static; only the race detector needs cgo. By default, a race-enabled process sleeps for a second at
@@ -248,7 +249,7 @@ compare: build ## measure ram, Patroni and pgBackRest, and write tables and char
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestCompare$$' ./testscripts/compare -args \
 	  -out '$(abspath $(OUT))' -rows '$(value ROWS)' -contenders '$(value CONTENDERS)' -runs $(RUNS) \
 	  -scale $(SCALE) -backup-scale $(BACKUP_SCALE) -busy-scale $(BUSY_SCALE) -duration $(DURATION) \
-	  -earlier '$(abspath $(EARLIER))'
+	  -lasting $(LASTING) -earlier '$(abspath $(EARLIER))'
 
 .PHONY: images
 images: ## generate the charts of idle cost and plans from examples/images/measured.txt

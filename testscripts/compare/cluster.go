@@ -27,6 +27,8 @@ type manager interface {
 	start(node string)
 	// switchOver runs the command that moves the primary role to a standby.
 	switchOver(primary string)
+	// voter returns a part of the command line of the process that takes part in the consensus.
+	voter() string
 	// clones returns how often a data directory has been copied from another node.
 	clones() int
 }

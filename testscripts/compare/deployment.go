@@ -108,6 +108,9 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 	if !c.archives {
 		d.setup.Data += fmt.Sprintf(", `DURATION=%s`", o.Duration)
 	}
+	if c.port != 0 {
+		d.setup.Data += fmt.Sprintf(", `LASTING=%s`", o.Lasting)
+	}
 	d.noteVersion("PostgreSQL", d.program("postgres"), "--version")
 	return d
 }

@@ -158,6 +158,8 @@ func (p patroni) awaitReady() {
 
 func (p patroni) cycle() time.Duration { return time.Duration(p.timing.loopWait) * time.Second }
 
+func (patroni) voter() string { return "etcd --name" }
+
 func (p patroni) clones() (count int) {
 	for _, node := range p.Nodes() {
 		log, err := os.ReadFile(filepath.Join(p.Dir(node), "patroni.log"))

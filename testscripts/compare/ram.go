@@ -82,6 +82,8 @@ func (r ramCluster) awaitReady() { r.AwaitConverged() }
 // cycle returns the default of failover.detect.
 func (ramCluster) cycle() time.Duration { return time.Second }
 
+func (ramCluster) voter() string { return "ramd start" }
+
 func (r ramCluster) start(node string) { r.Start(node) }
 
 func (r ramCluster) switchOver(string) { r.CtlOK("switchover", "--auto-approve") }

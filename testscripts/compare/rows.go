@@ -16,6 +16,8 @@ type contender struct {
 	overrides map[string]string
 	// bridged is set if the hosts use ARP; see faults.NewBridged.
 	bridged bool
+	// port is the port to which applications connect at the virtual address; zero if no row needs it.
+	port uint16
 	// busy is set if the hosts have throttled volumes and faults.BusyParameters, and the data size is Options.BusyScale.
 	busy bool
 	// earlier is set if ram's programs are those in Options.Earlier.
@@ -103,7 +105,8 @@ var (
 // contenders lists the contenders in the order of their turns.
 var contenders = []*contender{
 	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramSitesArchive, ramDistant,
-	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramBackup, pgBackRest,
+	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramPooled, earlierPooled, patroniAddress,
+	ramBackup, pgBackRest,
 	ramRecovery, pgBackRestRecovery, ramRemote, pgBackRestRemote,
 	ramBusy, earlierBusy, patroniBusy, ramMove,
 }
@@ -172,6 +175,10 @@ var sections = []section{
 		),
 	},
 	applicationSection,
+	idleSection,
+	lastingSection,
+	stallSection,
+	quorumSection,
 	warmingCostSection,
 	busyReadSection,
 	busyWriteSection,

@@ -28,6 +28,8 @@ type Options struct {
 	Earlier string
 	// Duration is the time for which pgbench runs before a fault. Throughput is measured for twice as long.
 	Duration time.Duration
+	// Lasting is the duration of a fault that is not repaired. Short stalls are injected for six times as long.
+	Lasting time.Duration
 }
 
 // throughputRuns is the least number of samples of commit throughput. Single runs vary by a third, which is far more
@@ -54,6 +56,9 @@ type turn struct {
 func schedule(o Options) ([]turn, error) {
 	if min(o.Runs, o.Scale, o.BackupScale, o.BusyScale) < 1 || o.Duration < time.Second {
 		return nil, errors.New("set RUNS, SCALE, BACKUP_SCALE and BUSY_SCALE to 1 or more, and DURATION to 1s or more")
+	}
+	if o.Lasting <= settlingTime {
+		return nil, fmt.Errorf("set LASTING to more than %s", settlingTime)
 	}
 	rowNames, rowsErr := regexp.Compile(o.Rows)
 	contenderNames, contendersErr := regexp.Compile(o.Contenders)
