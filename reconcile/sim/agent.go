@@ -90,6 +90,7 @@ func (h *host) report() state.Report {
 	h.reportUpgrade(&r)
 	h.reportCache(&r)
 	r.Staging, r.Links = h.ramd.staging, h.checkLinks()
+	r.Paths = h.ramd.paths.meter.Results()
 	h.reportWALStore(&r)
 	h.reportTransfer(&r)
 	h.keepSlotCopy(&r)

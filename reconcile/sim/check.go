@@ -71,6 +71,7 @@ func (w *World) acknowledge(h *host, at int) {
 	}
 	w.acks.all = append(w.acks.all, a)
 	w.move.noteAck(a.id)
+	w.core.noteAck(h, at)
 }
 
 // checkCommand checks the effect of a command on the cluster state.

@@ -13,6 +13,8 @@
 // Converge schedule them sequentially, without faults. The second, in loops_test.go, runs the real loops of packages
 // agent and leader in virtual time. It saves the schedule of a failed test, which can then be replayed step by step.
 //
+// Recover requires convergence once all faults are repaired. Outlast requires commits while most of them last.
+//
 // The safety rules in reconcile's DESIGN.md are checked after every event; see check.go and invariant.go. The writes
 // that must survive follow from the spec and from the operator's consent; see contract.go. A Mutation deliberately breaks
 // one rule, to show that Search and the checks detect it.

@@ -228,7 +228,7 @@ func (w *World) copySource(h *host, a state.Assignment, kind nodeplan.ActionKind
 	}
 	up = w.byAddress[source.Host]
 	switch {
-	case up == nil, up.server == nil, !w.connected(h.name, up.name), source == a.Primary() && !up.server.writable(),
+	case up == nil, up.server == nil, !h.connectsTo(up), source == a.Primary() && !up.server.writable(),
 		parseNumber(up.server.settings[pgconf.PortSetting]) != uint64(source.Port):
 		return nil, "the upstream does not respond"
 	case !up.disk.hasReplicationRole, !up.server.accepts(h.addr, a.TLS >= state.TLSVerified):

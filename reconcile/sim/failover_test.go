@@ -98,3 +98,16 @@ func TestNoSeedBreaksARule(t *testing.T) {
 		})
 	}
 }
+
+func TestNoLinkFaultBreaksARule(t *testing.T) {
+	for seed := range seeds(t, 8, 8) {
+		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t, seed, clusters[seed%uint64(len(clusters))], sim.Mutation{})
+			w.AllowLinkFaults()
+			if err := runFaults(t, w, seed); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}

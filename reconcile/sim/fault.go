@@ -42,6 +42,9 @@ const (
 	SnapshotTaken  Fault = "snapshot is taken"
 	RolledBack     Fault = "disks are rolled back"
 	PowerFails     Fault = "power fails everywhere"
+	PortBlocked    Fault = "PostgreSQL's port is blocked"
+	APIBlocked     Fault = "the API port is blocked"
+	PacketsLost    Fault = "packets are lost"
 )
 
 // A faultKind is a Fault with its effect on a host. Run injects each kind in proportion to its weight.
@@ -91,7 +94,7 @@ func guardFaults() []faultKind {
 // OnlyFaults restricts Run to the given faults.
 func (w *World) OnlyFaults(only ...Fault) {
 	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults(), rollbackFaults(), storeFaults(),
-		moveFaults())
+		moveFaults(), linkFaults())
 	w.enabledFaults = selectFaults(kinds, only...)
 }
 
@@ -118,7 +121,7 @@ func (w *World) randomFault(kinds []faultKind) faultKind {
 // if the fault is unknown.
 func (w *World) InjectFault(f Fault, name string) {
 	kinds := slices.Concat(faults(), partialFaults(), manualChanges(), replayFaults(), storageFaults(), rollbackFaults(), storeFaults(),
-		moveFaults())
+		moveFaults(), linkFaults())
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.fault == f })
 	if i < 0 {
 		panic(fmt.Sprintf("sim: there is no fault %q", f))
@@ -269,8 +272,7 @@ func (w *World) split(*host) {
 
 func (w *World) healNet(*host) {
 	w.logf("the network works again")
-	w.lossPercent = 0
-	clear(w.blocked)
+	w.repairNet()
 }
 
 func (w *World) loseMessages(*host) {
@@ -302,25 +304,36 @@ func (w *World) fillDisk(h *host) {
 // RepairFaults repairs all faults except those set by FailUpgrade.
 func (w *World) RepairFaults() {
 	w.logf("all faults are repaired")
-	clear(w.blocked)
-	w.lossPercent = 0
+	w.repairNet()
 	if w.move != nil {
 		w.move.unreachable = false
 	}
 	for _, h := range w.hosts {
-		h.up, h.stopped, h.slow, h.slowReplay, h.diskFull = true, false, false, false, false
-		w.repairProbes(h)
-		h.repairReplay()
-		w.repairStorage(h)
-		if h.guard != nil {
-			h.guard.stopped = false
-		}
-		h.runGuard()
-		h.startRamd()
-		h.ramd.stopped = false
-		if h.server != nil {
-			h.server.hung, h.server.paused = false, false
-		}
+		w.repairHost(h)
 	}
 	w.resumeCluster()
+}
+
+func (w *World) repairNet() {
+	w.lossPercent = 0
+	clear(w.blocked)
+	clear(w.firewalled)
+	clear(w.lossy)
+}
+
+// repairHost repairs the faults of a host, but not those of its links.
+func (w *World) repairHost(h *host) {
+	h.up, h.stopped, h.slow, h.slowReplay, h.diskFull = true, false, false, false, false
+	w.repairProbes(h)
+	h.repairReplay()
+	w.repairStorage(h)
+	if h.guard != nil {
+		h.guard.stopped = false
+	}
+	h.runGuard()
+	h.startRamd()
+	h.ramd.stopped = false
+	if h.server != nil {
+		h.server.hung, h.server.paused = false, false
+	}
 }

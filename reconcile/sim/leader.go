@@ -259,5 +259,5 @@ func (h *host) receiveProbe(m message) {
 // reachesServer reports whether the primary's server responds to this host.
 func (h *host) reachesServer(primary string) bool {
 	s := h.w.byName[primary].server
-	return h.w.connected(h.name, primary) && s != nil && s.listens()
+	return h.connectsTo(h.w.byName[primary]) && s != nil && s.listens()
 }

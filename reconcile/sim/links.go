@@ -15,19 +15,21 @@ type linkChecks struct {
 	passed []state.LinkResult
 }
 
-// checkLinks returns state.Report.Links. Only a partition makes a link fail, because the links to hosts and servers that
+// checkLinks returns state.Report.Links. Only the network makes a link fail, because the links to hosts and servers that
 // are down have no effect.
 func (h *host) checkLinks() []state.LinkResult {
 	c := &h.ramd.links
 	if rec := h.appliedRecord(); c.rec != rec {
 		*c = linkChecks{rec, readiness.Passed(rec, h.name)}
 	}
-	if len(h.w.blocked) == 0 {
+	if len(h.w.blocked) == 0 && len(h.w.firewalled) == 0 {
 		return c.passed
 	}
 	results := slices.Clone(c.passed)
 	for i, l := range results {
-		if l.To != h.name && (h.w.blocked[[2]string{h.name, l.To}] || h.w.blocked[[2]string{l.To, h.name}]) {
+		cut := h.w.blocked[[2]string{h.name, l.To}] || h.w.blocked[[2]string{l.To, h.name}]
+		filtered := h.w.firewalled[connection{h.name, l.To, l.Service}]
+		if l.To != h.name && (cut || filtered) {
 			results[i].Error = "timeout"
 		}
 	}

@@ -47,9 +47,11 @@ type process struct {
 	cancel context.CancelFunc
 	agent  *agent.Agent
 	leader *leader.Leader
+	route  agent.Route
 
 	server        *server       // as of the last tick
 	walSerial     uint64        // of the WAL store's assignment, as of the last tick
+	pathChanges   int           // as of the last tick
 	exited        chan struct{} // for agent.Host
 	applied       int           // the number of applied commands at the last tick
 	changed       chan struct{} // for leader.Store; closed when the cluster state changes
@@ -123,6 +125,10 @@ func (l *realLoops) start(h *host) *process {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			r.Diagnostics = h.diagnostics()
+			if l.w.measuresPaths && h.ramd == p.ramd {
+				r.Links = h.checkLinks()
+				r.Paths = p.ramd.paths.meter.Results()
+			}
 			p.addWALStore(r)
 		},
 	}
@@ -156,6 +162,10 @@ func (p *process) update() (newLeader bool) {
 	p.server = p.h.server
 	if serial := p.ramd.wal.assignment.Serial; serial != p.walSerial {
 		p.walSerial = serial
+		p.agent.ReportNow()
+	}
+	if changes := p.ramd.paths.changes; changes != p.pathChanges {
+		p.pathChanges = changes
 		p.agent.ReportNow()
 	}
 	p.recordChanged()
@@ -242,10 +252,18 @@ func (p *process) lock(ctx context.Context) error {
 
 // call sends a request to a ramd, possibly this one, and runs handle there. The caller must not hold mu.
 func (p *process) call(ctx context.Context, node string, handle func(o *process) error) error {
+	return p.callPort(ctx, node, state.ServiceAPI, handle)
+}
+
+// callPort is like call, for any port of a ramd.
+func (p *process) callPort(ctx context.Context, node string, port state.Service, handle func(o *process) error) error {
 	err := p.lock(ctx)
 	defer p.mu.Unlock()
 	if err != nil {
 		return err
+	}
+	if p.w.firewalled[connection{p.h.name, node, port}] {
+		return p.awaitTimeout(ctx)
 	}
 	if err := p.transmit(ctx, p.h.name, node); err != nil {
 		return err
@@ -272,16 +290,21 @@ func (p *process) transmit(ctx context.Context, from, to string) error {
 		return nil
 	}
 	if !w.reaches(from, to) || p.random.IntN(100) < w.lossPercent {
-		p.mu.Unlock()
-		<-ctx.Done()
-		p.mu.Lock()
-		return ctx.Err()
+		return p.awaitTimeout(ctx)
 	}
-	delay := time.Millisecond * time.Duration(1+p.random.IntN(10))
+	delay := time.Millisecond*time.Duration(1+p.random.IntN(10)) + w.lossDelay(from, to, p.random)
 	if w.lossPercent > 0 && p.random.IntN(10) == 0 {
 		delay += tick * time.Duration(p.random.IntN(100))
 	}
 	return p.pause(ctx, delay)
+}
+
+// awaitTimeout blocks until ctx is done. The caller must hold mu, which is released meanwhile.
+func (p *process) awaitTimeout(ctx context.Context) error {
+	p.mu.Unlock()
+	defer p.mu.Lock()
+	<-ctx.Done()
+	return ctx.Err()
 }
 
 func (p *process) record() *state.Record { return p.w.records[p.ramd.applied] }

@@ -25,8 +25,11 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 		return reply, errNoResponse
 	}
 	to := leaders[p.random.IntN(len(leaders))]
+	receiver := p.reportReceiver(to)
 	p.mu.Unlock()
-	err = p.call(ctx, to, func(o *process) error {
+	responded := false
+	err = p.callThrough(ctx, receiver, to, func(o *process) error {
+		responded = true
 		rec := o.record()
 		if rec.Formed() && rec.Members[r.Node].Incarnation != r.Incarnation {
 			o.do(effect{Kind: effectNonMember, Node: r.Node})
@@ -49,12 +52,38 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 		return nil
 	})
 	if err != nil {
+		if rejectedByLeader := responded && receiver == to && ctx.Err() == nil; !rejectedByLeader {
+			p.route.Failed(time.Now())
+		}
 		return agent.Instructions{}, err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.do(effect{Kind: effectResponse, Term: reply.Assignment.Term, Retention: reply.Retention})
 	return reply, nil
+}
+
+// reportReceiver returns the leader, or the node that forwards reports to it. The caller holds mu.
+func (p *process) reportReceiver(leader string) string {
+	receivers := []string{leader}
+	for _, h := range p.w.hosts {
+		if leader != p.h.name && h != p.h && h.name != leader && h.inGroup() {
+			receivers = append(receivers, h.name)
+		}
+	}
+	return receivers[p.route.Next(leader, len(receivers), time.Now())]
+}
+
+// callThrough is like call, but the request goes to receiver, which forwards it unless it is node.
+func (p *process) callThrough(ctx context.Context, receiver, node string, handle func(o *process) error) error {
+	if receiver == node {
+		return p.call(ctx, node, handle)
+	}
+	return p.call(ctx, receiver, func(forwarder *process) error {
+		p.mu.Unlock()
+		defer p.mu.Lock()
+		return forwarder.call(ctx, node, handle)
+	})
 }
 
 func (p *process) Names() []string {
@@ -146,7 +175,7 @@ func (p *process) SetAddress(context.Context, string, state.RamdAddress) error {
 func (p *process) TransferLeadership(ctx context.Context, node string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // as Raft does
 	defer cancel()
-	return p.call(ctx, node, func(o *process) error {
+	return p.callPort(ctx, node, state.ServiceRaft, func(o *process) error {
 		if !p.w.hasQuorum(p.h) || !p.w.electable(o.h) {
 			return errNoResponse
 		}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -62,8 +63,51 @@ func (w *World) connected(a, b string) bool {
 	return w.reaches(a, b) && (a == b || !w.blocked[[2]string{b, a}])
 }
 
+// connection identifies the connections from one host to a port of another.
+type connection struct {
+	client, server string
+	service        state.Service
+}
+
+// isRequest reports whether a message goes to the API port of its receiver. A reply uses the connection of its request.
+func (m message) isRequest() bool {
+	pushed := m.instructions != nil && m.requestedAt == 0
+	revokes := m.revocation != nil && !m.revocation.reply
+	probes := m.probe != nil && !m.probe.reply
+	return m.report != nil || m.leaseRequest != nil || pushed || revokes || probes
+}
+
+// connectsTo reports whether the host can connect to the PostgreSQL port of another.
+func (h *host) connectsTo(server *host) bool {
+	return h.w.connected(h.name, server.name) && !h.w.firewalled[connection{h.name, server.name, state.ServiceReplication}]
+}
+
+// retransmissionTimeout is the time after which Linux first retransmits a lost packet; see TCP_RTO_MIN.
+const retransmissionTimeout = 200 * time.Millisecond
+
+// lossDelay returns how long TCP takes to deliver a packet over a lossy link. Each loss doubles the timeout.
+func (w *World) lossDelay(from, to string, random *rand.Rand) (delay time.Duration) {
+	const longest = 30 * time.Second
+	percent := w.lossy[[2]string{from, to}]
+	for percent > 0 && delay < longest && random.IntN(100) < percent {
+		delay = 2*delay + retransmissionTimeout
+	}
+	return delay
+}
+
+// retransmits reports whether the connection of a walsender waits for a lost packet. It exchanges two in each tick.
+func (w *World) retransmits(h *host, x *sender) bool {
+	if w.now > x.stalledUntil {
+		x.stalledUntil = w.now + w.lossDelay(h.name, x.standby, w.random) + w.lossDelay(x.standby, h.name, w.random)
+	}
+	return w.now < x.stalledUntil
+}
+
 // send sends a message, which may be lost, delayed or duplicated. During Rounds it arrives immediately.
 func (w *World) send(m message) {
+	if m.isRequest() && w.firewalled[connection{m.from, m.to, state.ServiceAPI}] {
+		return
+	}
 	if m.from != m.to && (!w.reaches(m.from, m.to) || w.random.IntN(100) < w.lossPercent) {
 		return
 	}
@@ -73,7 +117,7 @@ func (w *World) send(m message) {
 		return
 	}
 	if m.from != m.to {
-		m.due += tick * time.Duration(w.random.IntN(2))
+		m.due += tick*time.Duration(w.random.IntN(2)) + w.lossDelay(m.from, m.to, w.random)
 		if w.lossPercent > 0 && w.chance(10) {
 			m.due += tick * time.Duration(w.random.IntN(100))
 		}

@@ -238,7 +238,7 @@ func (w *World) resumeCluster() {
 		panic("sim: " + err.Error())
 	}
 	for _, h := range w.hosts {
-		if h.inGroup() {
+		if h.inGroup() && h.ramd != nil {
 			h.acked = len(w.records) - 1
 			h.ramd.applied = h.acked
 		}

@@ -40,6 +40,7 @@ type ramd struct {
 	hasObserved                  bool
 	staging                      *state.StagingReport
 	links                        linkChecks
+	paths                        pathProbes
 	lastStep                     state.StepKind
 	lastStreaming, lastAdvance   time.Duration                 // as in agent.Agent
 	leaseRounds                  map[time.Duration]*leaseRound // by the time of the request

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // sender is a walsender. Each one reads synchronous_standby_names independently.
@@ -21,6 +22,8 @@ type sender struct {
 	replies       []reply
 	gone          bool
 	toStore       bool // its client is a WAL witness or a spool
+	// stalledUntil is when TCP has delivered the latest lost packet of its connection.
+	stalledUntil time.Duration
 }
 
 type reply struct {
@@ -66,7 +69,7 @@ func (w *World) runStandby(h *host) {
 		w.fetchFromStandby(h)
 	case r == nil:
 		w.connectReceiver(h)
-	case !w.connected(h.name, r.from.name):
+	case !h.connectsTo(r.from):
 		if w.chance(1) {
 			h.terminateReceiver()
 		}
@@ -88,7 +91,7 @@ func (w *World) connectReceiver(h *host) {
 	}
 	want := h.server.upstream
 	up := w.byAddress[want.host]
-	if up == nil || up == h || up.server == nil || !w.connected(h.name, up.name) {
+	if up == nil || up == h || up.server == nil || !h.connectsTo(up) {
 		return
 	}
 	s := up.server
@@ -154,7 +157,7 @@ func (w *World) runWALSender(h *host, x *sender) {
 		s.senders = slices.DeleteFunc(s.senders, func(o *sender) bool { return o == x })
 		return
 	}
-	if !w.soon(70) {
+	if w.retransmits(h, x) || !w.soon(70) {
 		return
 	}
 	if !x.checkedConfig {
@@ -167,7 +170,8 @@ func (w *World) runWALSender(h *host, x *sender) {
 		}
 	}
 	x.checkedConfig = false
-	for len(x.replies) > 0 && x.replies[0].due <= w.now && w.reaches(x.standby, h.name) {
+	repliesArrive := w.reaches(x.standby, h.name) && !w.firewalled[connection{x.standby, h.name, state.ServiceReplication}]
+	for len(x.replies) > 0 && x.replies[0].due <= w.now && repliesArrive {
 		x.flush = max(x.flush, x.replies[0].flush)
 		if x.replies[0].diverged {
 			w.checkConfirmation(h, x)

@@ -64,6 +64,9 @@ func (w *World) step() {
 		}
 		w.runServer(h)
 		w.runBackups(h)
+		if w.measuresPaths && h.responsive() {
+			h.probePaths()
+		}
 		if w.ramds == nil && h.ramd != nil && !h.ramd.stopped {
 			w.runRamd(h)
 		}

@@ -261,7 +261,7 @@ func (w *World) append(h *host) int {
 // runClient randomly commits a write. The commit waits for standbys if syncDefined is set.
 func (w *World) runClient(h *host) {
 	s := h.server
-	if !s.writable() || !s.hasApplications || !w.soon(40) {
+	if !s.writable() || !s.hasApplications || !w.core.reaches(h) || !w.soon(40) {
 		return
 	}
 	at := w.append(h)

@@ -45,7 +45,7 @@ func (w *World) fetchFromArchive(h *host) {
 func (w *World) fetchFromStandby(h *host) {
 	want := h.server.upstream
 	up := w.byAddress[want.host]
-	if up == nil || up.server == nil || !w.connected(h.name, up.name) || !up.server.accepts(h.addr, want.tls) {
+	if up == nil || up.server == nil || !h.connectsTo(up) || !up.server.accepts(h.addr, want.tls) {
 		return
 	}
 	from := &up.disk

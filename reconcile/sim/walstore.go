@@ -114,7 +114,7 @@ func (w *World) receiveIntoStore(h *host) {
 		w.connectStore(h)
 	case r.from.server != r.server, !slices.Contains(r.server.senders, r.sender):
 		s.stream = nil
-	case w.connected(h.name, r.from.name):
+	case h.connectsTo(r.from):
 		s.streamed, s.lastStreaming = true, w.now
 		w.storeWAL(h, r)
 		h.store.prune(s.retention.Everywhere)
@@ -165,7 +165,7 @@ func (w *World) connectStore(h *host) {
 	store := &h.store
 	retention := h.ramd.wal.retention
 	up := w.byAddress[a.Upstream().Host]
-	if !w.soon(30) || !w.connected(h.name, up.name) || !up.servesStore(h, a) {
+	if !w.soon(30) || !h.connectsTo(up) || !up.servesStore(h, a) {
 		return
 	}
 	primary := pg.WALSource{

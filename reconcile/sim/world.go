@@ -43,7 +43,12 @@ type World struct {
 	blocked          map[[2]string]bool
 	lossPercent      int // the percentage of messages that are lost
 	messages         []message
+	// firewalled has the connections whose port is blocked.
+	firewalled map[connection]bool
+	// lossy has the percentage of packets that are lost between two hosts, under both orders of their names.
+	lossy map[[2]string]int
 
+	core     *core       // nil unless RequireCommits runs
 	consumer *consumer   // nil unless StartConsumer was called
 	move     *moveModel  // nil unless AcceptOrigin was called
 	git      *gitRemote  // nil unless FollowGit was called
@@ -83,6 +88,8 @@ type World struct {
 	// tampered is set after a manual change to a server that the leader cannot foresee. It disables some invariant
 	// checks.
 	tampered bool
+	// measuresPaths is set by MeasurePaths.
+	measuresPaths bool
 	// skipChecks disables the expensive checks: encoding, log replay and node order.
 	skipChecks bool
 	// alwaysCatchesUp disables the random timeouts while the last WAL of a switchover is sent. It is for
@@ -113,6 +120,7 @@ func New(seed uint64, desired *spec.Cluster) *World {
 		Record: &state.Record{}, first: desired, random: rand.New(rand.NewPCG(seed, 3)),
 		unreachableAfter: 500 * time.Millisecond, byName: map[string]*host{}, byAddress: map[string]*host{},
 		blocked: map[[2]string]bool{}, enabledFaults: faults(), restarting: map[string]state.StepKind{},
+		firewalled: map[connection]bool{}, lossy: map[[2]string]int{},
 	}
 	w.records = []*state.Record{w.Record}
 	bootstrap := state.Bootstrap{Cluster: desired.Name, ClusterID: "sim"}

@@ -1,0 +1,281 @@
+package sim
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// linkFaults returns the faults that affect only some ports, peers or packets of a host.
+func linkFaults() []faultKind {
+	const postgres, api = state.ServiceReplication, state.ServiceAPI
+	return []faultKind{
+		{PortBlocked, 3, func(w *World, h *host) { w.blockPort(postgres, h, w.hosts...) }},
+		{"PostgreSQL's port is blocked for one peer", 1, func(w *World, h *host) { w.blockPort(postgres, h, w.randomHost()) }},
+		{"the PostgreSQL ports of its peers are blocked", 1, func(w *World, h *host) {
+			for _, o := range w.hosts {
+				w.blockPort(postgres, o, h)
+			}
+		}},
+		{PacketsLost, 3, func(w *World, h *host) { w.losePackets(h, w.hosts...) }},
+		{"packets of one link are lost", 1, func(w *World, h *host) { w.losePackets(h, w.randomHost()) }},
+		{APIBlocked, 2, func(w *World, h *host) { w.blockPort(api, h, w.hosts...) }},
+		{"one link is cut", 2, func(w *World, h *host) { w.cutLink(h, w.randomHost()) }},
+	}
+}
+
+// AllowLinkFaults makes Run also block single ports, and make the links of single hosts lossy. It calls MeasurePaths.
+func (w *World) AllowLinkFaults() {
+	w.MeasurePaths()
+	w.enabledFaults = append(w.enabledFaults, linkFaults()...)
+}
+
+// lastingFaults returns the faults that affect only one host and its links, and that ram cannot repair.
+func lastingFaults() []faultKind {
+	all := slices.Concat(faults(), partialFaults(), replayFaults(), storageFaults())
+	lasting := selectFaults(all, HostDies, "host stops", RamdDies, RamdShutsDown, "ramd stops", "server hangs", Isolated,
+		BlockedOneWay, ReceivesSlowly, "disk is full", ProbesFail, ReplayHangs, IOErrors)
+	for i := range lasting {
+		lasting[i].weight = 1
+	}
+	return append(lasting, linkFaults()...)
+}
+
+func (w *World) randomHost() *host { return w.hosts[w.random.IntN(len(w.hosts))] }
+
+func (w *World) blockPort(service state.Service, server *host, clients ...*host) {
+	for _, client := range clients {
+		if client != server {
+			w.logf("FAULT %s cannot connect to the %s port of %s", client.name, service, server.name)
+			w.firewalled[connection{client.name, server.name, service}] = true
+		}
+	}
+}
+
+func (w *World) losePackets(h *host, peers ...*host) {
+	percent := 20 + 10*w.random.IntN(3)
+	for _, peer := range peers {
+		if peer != h {
+			w.logf("FAULT %d %% of the packets between %s and %s are lost", percent, h.name, peer.name)
+			w.lossy[[2]string{h.name, peer.name}] = percent
+			w.lossy[[2]string{peer.name, h.name}] = percent
+		}
+	}
+}
+
+func (w *World) cutLink(a, b *host) {
+	w.logf("FAULT the network between %s and %s is blocked", a.name, b.name)
+	w.blocked[[2]string{a.name, b.name}] = true
+	w.blocked[[2]string{b.name, a.name}] = true
+}
+
+// Outlast is the liveness mode. It chooses a core of nodes with which commits must resume, and repairs only these and the
+// links between them. All other faults become permanent, and the other hosts get more. It then calls RequireCommits.
+// MeasurePaths must have been called.
+//
+// See https://tigerbeetle.com/blog/2023-07-06-simulation-testing-for-liveness.
+func (w *World) Outlast() error {
+	names := w.chooseCore()
+	w.logf("the core is %v; all other faults last", names)
+	isInside := func(link [2]string) bool { return slices.Contains(names, link[0]) && slices.Contains(names, link[1]) }
+	w.lossPercent = 0
+	maps.DeleteFunc(w.blocked, func(link [2]string, _ bool) bool { return isInside(link) })
+	maps.DeleteFunc(w.firewalled, func(c connection, _ bool) bool { return isInside([2]string{c.client, c.server}) })
+	maps.DeleteFunc(w.lossy, func(link [2]string, _ int) bool { return isInside(link) })
+	for _, h := range w.hosts {
+		if slices.Contains(names, h.name) {
+			w.repairHost(h)
+			continue
+		}
+		for range 1 + w.random.IntN(2) {
+			w.randomFault(lastingFaults()).inject(w, h)
+		}
+	}
+	w.resumeCluster()
+	return w.RequireCommits(names...)
+}
+
+// chooseCore returns a random set of nodes that suffices, and from which no node can be left out. If there is none, it
+// returns all nodes.
+func (w *World) chooseCore() []string {
+	var names []string
+	for _, i := range w.random.Perm(len(w.hosts)) {
+		names = append(names, w.hosts[i].name)
+	}
+	candidates := slices.Clone(names)
+	if w.chance(70) { // the faults of the primary matter most
+		candidates = slices.Insert(candidates, 0, liveness.MonitoredNode(w.Record))
+	}
+	for _, name := range candidates {
+		rest := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return n == name })
+		if w.suffices(rest) {
+			names = rest
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// suffices reports whether commits must resume if only the named nodes work: they have a majority of the voters, a node
+// that can be promoted and enough standbys, and no safety rule makes them wait for another node.
+func (w *World) suffices(names []string) bool {
+	desired := w.Record.Spec
+	var promotable, confirming int
+	for _, n := range desired.Nodes {
+		if !slices.Contains(names, n.Name) {
+			continue
+		}
+		if n.Promotable() {
+			promotable++
+		}
+		if n.Promotable() || n.IsWALWitness() {
+			confirming++
+		}
+	}
+	hasMajority := w.majority(func(v *host) bool { return slices.Contains(names, v.name) })
+	if !hasMajority || promotable == 0 || confirming <= requiredStandbys(desired) {
+		return false
+	}
+	return !w.safetyNeedsOthers(names)
+}
+
+// safetyNeedsOthers reports whether a safety rule forbids progress without some other node. These cases and
+// mustKeepPrimary are the only exceptions; see "The progress rule" in ARCHITECTURE.md.
+func (w *World) safetyNeedsOthers(names []string) bool {
+	rec := w.Record
+	primary := w.byName[liveness.MonitoredNode(rec)]
+	// hasItsWAL excludes a node that may have confirmed more WAL than it has now.
+	hasItsWAL := func(name string) bool {
+		h, assigned := w.byName[name], rec.Assignments[name]
+		if !slices.Contains(names, name) || assigned.Data.CatchingUp() {
+			return false
+		}
+		intact := h.disk.state == pg.DirCluster && !h.disk.rewinding && h.disk.damaged == 0 && h.disk.beyondDamage == 0
+		return !h.node.HasData() || intact && h.disk.generation == assigned.Data.Generation
+	}
+	// S4: unless its ramd has seen it work, the primary may come from a snapshot, and proves nothing.
+	if hasItsWAL(primary.name) && primary.ramd != nil && primary.ramd.hasObserved && primary.ramd.observed.ColdStartID == "" {
+		return false
+	}
+	lacksPosition := func(name string) bool {
+		h := w.byName[name]
+		return h.votes() && (h.ramd == nil || h.ramd.heartbeatLSN[primary.name] == 0)
+	}
+	for _, set := range rec.Sync.All() {
+		outside := slices.DeleteFunc(slices.Clone(set.Members), hasItsWAL)
+		switch {
+		case set.K == 0 && rec.Spec.Replication.Mode == spec.ModeQuorum:
+			// S2: the quorum was not in effect, so only the primary has every acknowledged write.
+			return true
+		case set.K == 0 && slices.ContainsFunc(names, lacksPosition):
+			// S3: a leader that has no position of the primary cannot show that max_lag bounds the loss.
+			return true
+		case set.K > 0 && len(outside) >= set.K:
+			// S1, S2: other nodes may have confirmed a write by themselves, and may continue to do so.
+			return true
+		}
+	}
+	// Without the data of some promotable node, there is nothing to promote.
+	return !slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool {
+		isStandby := w.byName[n.Name].disk.files.Standby || n.Name == primary.name
+		return n.Promotable() && hasItsWAL(n.Name) && isStandby
+	})
+}
+
+const (
+	// settleTime is the time within which commits must resume, and holdTime is how long they must then continue.
+	settleTime = 60 * time.Second
+	holdTime   = 20 * time.Second
+	// promptCommit is the longest duration of a commit that counts. A retransmission takes longer.
+	promptCommit = retransmissionTimeout
+	// normalRate is the number of commits per second without faults; see runClient.
+	normalRate = 40
+)
+
+// core is the nodes beside which the clients run, and the number of commits that these clients have seen.
+type core struct {
+	names   []string
+	commits int
+}
+
+// reaches reports whether clients can connect to the server of a host. If c is nil, every server has clients.
+func (c *core) reaches(h *host) bool {
+	return c == nil || slices.ContainsFunc(c.names, func(name string) bool { return h.w.byName[name].connectsTo(h) })
+}
+
+// noteAck counts a commit if it was prompt, and if a client beside the core has a good link to its server. c may be nil.
+func (c *core) noteAck(h *host, at int) {
+	if c == nil || h.w.now-h.disk.wal[at-1].at > promptCommit {
+		return
+	}
+	hasGoodLink := func(name string) bool {
+		return h.w.byName[name].connectsTo(h) && h.w.lossy[[2]string{name, h.name}] == 0
+	}
+	if slices.ContainsFunc(c.names, hasGoodLink) {
+		c.commits++
+	}
+}
+
+// RequireCommits runs without repairing any fault. Within settleTime, clients beside the named nodes must get 80% of
+// their normal commits, from a primary that then stays for holdTime. It returns an error otherwise, unless
+// mustKeepPrimary, and if a rule is violated.
+func (w *World) RequireCommits(names ...string) error {
+	w.core = &core{names: names}
+	defer func() { w.core = nil }()
+	const period = 10 * time.Second
+	const enough = int(period/time.Second) * normalRate * 8 / 10
+	deadline := w.now + settleTime
+	for steadySince := w.now; w.now-steadySince < holdTime; {
+		term := w.Record.Term
+		w.core.commits = 0
+		if err := w.Run(int(period/tick), 0); err != nil {
+			return err
+		}
+		if w.core.commits >= enough && w.Record.Term == term {
+			continue
+		}
+		steadySince = w.now
+		if w.now <= deadline {
+			continue
+		}
+		if w.Record.Term == term && w.mustKeepPrimary() {
+			return nil
+		}
+		return fmt.Errorf("no steady commits with the core %v: %d in the last %s, and the term went from %d to %d: %s\n%s",
+			names, w.core.commits, period, term, w.Record.Term, w.PendingWork(), w.Transcript(120))
+	}
+	return nil
+}
+
+// mustKeepPrimary reports whether a safety rule forbids the replacement of a primary outside the core that still runs.
+func (w *World) mustKeepPrimary() bool {
+	rec := w.Record
+	primary := w.byName[rec.Primary]
+	if primary == nil || slices.Contains(w.core.names, primary.name) || !primary.server.writable() {
+		return false
+	}
+	var mayHaveLostWAL, streams bool
+	for _, name := range w.core.names {
+		h := w.byName[name]
+		isMember := slices.ContainsFunc(rec.Sync.All(), func(s state.SyncSet) bool { return slices.Contains(s.Members, name) })
+		if isMember && h.report().ColdStart() && h.disk.flushed < primary.disk.flushed {
+			mayHaveLostWAL = true
+		}
+		if h.node.Promotable() && h.connectsTo(primary) {
+			streams = true
+		}
+	}
+	if rec.Spec.Replication.Mode == spec.ModeQuorum {
+		// S4: a standby may have returned from a snapshot, so the WAL that only the primary has may be acknowledged.
+		return mayHaveLostWAL && primary.responsive()
+	}
+	// S3: a failover would lose the writes that it still acknowledges, and no switchover can transfer them.
+	switchoverFailed := liveness.RestartedInTerm(rec, rec.Term)
+	return w.core.reaches(primary) && (switchoverFailed || !streams)
+}

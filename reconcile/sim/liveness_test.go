@@ -1,0 +1,95 @@
+package sim
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+)
+
+// livenessClusters lists the specs that the seeds cycle through.
+var livenessClusters = []string{
+	"a b c", "a b c; async", "a b c d; k=2", "a b w(wal)", "a b c d e; k=2", "a b c d e; k=1", "a b w(witness); async",
+}
+
+// newLivenessWorld returns a converged World that runs the real loops.
+func newLivenessWorld(t *testing.T, seed uint64, text string) *World {
+	t.Helper()
+	w := newRealWorld(t, seed, text, Mutation{})
+	w.SkipEncoding()
+	w.MeasurePaths()
+	noError(t, w.Recover(12000))
+	return w
+}
+
+func TestCommitsResumeWhileFaultsLast(t *testing.T) {
+	if _, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); !isSet {
+		t.Skip("optional: make sim runs it")
+	}
+	for seed := range Seeds(t, SeedCount(t, 0, 4)) {
+		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				text := livenessClusters[seed%uint64(len(livenessClusters))]
+				w := newLivenessWorld(t, seed, text)
+				if seed%2 == 0 {
+					w.AllowPartialFaults()
+					w.AllowReplayFaults()
+				}
+				if seed%3 == 0 {
+					w.AllowLinkFaults()
+				}
+				noError(t, w.Run(int(seed%5)*300, 5))
+				if err := w.Outlast(); err != nil {
+					t.Fatalf("%s: %v", text, err)
+				}
+			})
+		})
+	}
+}
+
+// Each lasting fault is injected into a healthy cluster, on the primary, on the Raft leader and on the third node.
+func TestOneLastingFaultChangesThePrimaryAtMostOnce(t *testing.T) {
+	faults := lastingFaults()
+	clusters := []string{"a b c", "a b c; async", "a b w(wal)"}
+	const hosts = 3
+	for seed := range Seeds(t, SeedCount(t, uint64(len(faults)*len(clusters)*hosts), 4)) {
+		n := int(seed)
+		fault, text := faults[n%len(faults)], clusters[n/len(faults)/hosts%len(clusters)]
+		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newLivenessWorld(t, seed, text)
+				noError(t, w.Run(500, 0)) // the leadership leaves the primary
+				victim := w.hosts[n/len(faults)%hosts]
+				var others []string
+				for _, h := range w.hosts {
+					if h != victim {
+						others = append(others, h.name)
+					}
+				}
+				fault.inject(w, victim)
+				if err := w.RequireCommits(others...); err != nil {
+					t.Fatalf("%s: %v", text, err)
+				}
+				if w.Failovers() > 1 {
+					t.Fatalf("%s: the primary has changed %d times\n%s", text, w.Failovers(), w.Transcript(120))
+				}
+			})
+		})
+	}
+}
+
+func TestAPreviousPrimaryIsRewoundFromABetterOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newLivenessWorld(t, 1, "a b c")
+		w.InjectFault(HostDies, "a")
+		noError(t, w.RequireCommits("b", "c"))
+		blocked := w.Record.Primary
+		w.InjectFault(PortBlocked, blocked)
+		w.InjectFault(HostStarts, "a")
+		noError(t, w.RequireCommits("a", map[string]string{"b": "c", "c": "b"}[blocked]))
+		if w.Record.Primary == blocked {
+			t.Errorf("node %s is still the primary\n%s", blocked, w.Transcript(60))
+		}
+	})
+}
