@@ -258,10 +258,20 @@ func (w *World) append(h *host) int {
 	return h.disk.flushed
 }
 
+// writeProbeInterval is the time between two records of a primary without clients.
+const writeProbeInterval = 2 * time.Second
+
 // runClient randomly commits a write. The commit waits for standbys if syncDefined is set.
 func (w *World) runClient(h *host) {
 	s := h.server
-	if !s.writable() || !s.hasApplications || !w.core.reaches(h) || !w.soon(40) {
+	if !w.core.reaches(h) {
+		// Only ramd's write probes add WAL.
+		if s.writable() && w.now%writeProbeInterval == 0 {
+			w.append(h)
+		}
+		return
+	}
+	if !s.writable() || !s.hasApplications || !w.soon(40) {
 		return
 	}
 	at := w.append(h)
