@@ -101,12 +101,16 @@ func checkpointerOf(postmaster int) int {
 	return 0
 }
 
-// reachedShutdownCheckpoint reports whether a stopping primary has begun or completed its shutdown checkpoint. It can
-// then never commit again: the postmaster requests that checkpoint only after all sessions have exited, and does not
-// restart after a crash in a shutdown. See PostmasterStateMachine in postmaster.c.
-func reachedShutdownCheckpoint(as sysuser.User, dataDir string) bool {
+// hasEndedSessions reports whether all sessions of a stopping primary have exited. It can then never commit again: the
+// postmaster admits no new session, and does not restart after a crash in a shutdown. The shutdown checkpoint proves
+// that too, while logical consumers are still connected. See PostmasterStateMachine in postmaster.c.
+func hasEndedSessions(as sysuser.User, dataDir string, postmaster int) bool {
 	if readLock(filepath.Join(dataDir, "postmaster.pid")).Status != "stopping" {
 		return false // the control file may still describe the previous shutdown
+	}
+	// The kernel's list of children can omit some while others exit.
+	if len(clientProcesses(childrenByParent(postmaster))) == 0 {
+		return true
 	}
 	content, _, err := as.ReadFile(filepath.Join(dataDir, "global", "pg_control"))
 	if err != nil {
@@ -124,7 +128,7 @@ func reachedShutdownCheckpoint(as sysuser.User, dataDir string) bool {
 type shutdownWatch struct {
 	// advanced receives a value whenever the checkpointer has made progress.
 	advanced chan struct{}
-	// commitsEnded receives one value when reachedShutdownCheckpoint is true.
+	// commitsEnded receives one value when hasEndedSessions is true.
 	commitsEnded chan struct{}
 }
 
@@ -133,7 +137,9 @@ func watchShutdown(cfg Config, postmaster int) shutdownWatch {
 	w := shutdownWatch{advanced: make(chan struct{}), commitsEnded: make(chan struct{})}
 	go WatchCheckpointer(context.Background(), postmaster, func() { w.advanced <- struct{}{} })
 	go func() {
-		clock.Poll(context.Background(), sampleInterval, func() bool { return reachedShutdownCheckpoint(cfg.User, cfg.DataDir) })
+		clock.Poll(context.Background(), sampleInterval, func() bool {
+			return hasEndedSessions(cfg.User, cfg.DataDir, postmaster)
+		})
 		w.commitsEnded <- struct{}{}
 	}()
 	return w

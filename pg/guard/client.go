@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -30,6 +31,8 @@ type Client struct {
 	// postmasterGone is closed when the postmaster has exited or the guard is lost. done is closed by read after the
 	// last message.
 	postmasterGone, done chan struct{}
+	// supportsDelegation is set once the guard has recognized opDelegate.
+	supportsDelegation atomic.Bool
 
 	mu      sync.Mutex
 	last    Status
@@ -159,11 +162,52 @@ func (c *Client) KillTree(ctx context.Context) error {
 }
 
 // Renew extends the lease: the server may run as the primary of term for ttl from the time of this call. A server
-// without a lease acquires one. The guard may reject the renewal with ErrStaleTerm, ErrLate or ErrEnded, or with
-// ErrUnknownOp if it predates leases. After any other error it is unknown whether the lease was renewed.
+// without a lease acquires one, a suspended server is resumed, and a delegation ends. The guard kills the server when
+// the lease expires. It may reject the renewal with ErrStaleTerm, ErrLate or ErrEnded, or with ErrUnknownOp if it
+// predates leases. After any other error it is unknown whether the lease was renewed.
 func (c *Client) Renew(ctx context.Context, term uint64, ttl time.Duration) error {
 	_, err := c.call(ctx, request{Op: opRenew, Term: term, TTLMS: ttl.Milliseconds(), SentNS: int64(clock.SinceBoot())})
 	return err
+}
+
+// RenewSuspendable is like Renew, but the guard suspends the server when the lease expires. A guard that is too old for
+// that gets an ordinary renewal.
+func (c *Client) RenewSuspendable(ctx context.Context, term uint64, ttl time.Duration) error {
+	r := request{Op: opRenewSuspendable, Term: term, TTLMS: ttl.Milliseconds(), SentNS: int64(clock.SinceBoot())}
+	_, err := c.call(ctx, r)
+	if errors.Is(err, ErrUnknownOp) {
+		r.Op = opRenew
+		_, err = c.call(ctx, r)
+	}
+	return err
+}
+
+// Delegation lets the guard renew a lease itself, whenever the synchronous standbys have confirmed one of its writes.
+type Delegation struct {
+	Term uint64
+	// TTL is the duration of each lease, counted from before the write.
+	TTL time.Duration
+	// For is how long the delegation lasts, unless a renewal by ramd ends it earlier. Zero means no limit.
+	For time.Duration
+}
+
+// Delegate begins or prolongs a delegation, and returns the time for which the lease is valid now. The guard may reject
+// it with ErrNotDelegable or ErrEnded, or with ErrUnknownOp if it is too old.
+func (c *Client) Delegate(ctx context.Context, d Delegation, login Login) (left time.Duration, err error) {
+	// An old guard would report the login as an unknown field until it exits, so the first request has none.
+	if !c.supportsDelegation.Load() {
+		if _, err := c.call(ctx, request{Op: opDelegate}); !errors.Is(err, ErrNotDelegable) {
+			return 0, err
+		}
+		c.supportsDelegation.Store(true)
+	}
+	status, err := c.call(ctx, request{
+		Op: opDelegate, Term: d.Term, TTLMS: d.TTL.Milliseconds(), TimeoutMS: d.For.Milliseconds(), Login: &login,
+	})
+	if err != nil {
+		return 0, err
+	}
+	return status.Lease.Left, nil
 }
 
 // Hold makes new clients wait during an imminent restart. The port stays open until the guard of the next server claims

@@ -39,6 +39,12 @@ type guard struct {
 	pid     int
 	started time.Time
 	lease   *lease
+	// confirmer renews the lease in place of ramd. It is nil from a renewal by ramd until the next opDelegate.
+	confirmer *confirmer
+	// suspendAgain fires when a suspension has to be applied again. idleListeners are duplicates of the postmaster's
+	// listening sockets, which refuse connections while state is Suspended.
+	suspendAgain  <-chan time.Time
+	idleListeners []int
 	// watchdog is fed while the lease is valid.
 	watchdog *watchdog
 	// hold keeps new clients waiting. It is nil unless the server restarts.
@@ -127,10 +133,16 @@ func (g *guard) loop(signals <-chan os.Signal) {
 		case <-orphaned:
 			// A failover can begin now, while the remaining processes are being killed.
 			orphaned = nil
+			g.closeIdleListeners()
 			g.decideHold()
 			g.control.broadcast(message{Version: Protocol, Event: eventClearing, Status: g.snapshot()})
 		case <-g.lease.expired:
 			g.fence()
+		case <-g.suspendAgain:
+			g.fence()
+		case began := <-g.confirmer.confirmations():
+			g.fence()
+			g.renewConfirmed(began)
 		case <-feedTicker.C:
 			g.fence()
 			g.feedWatchdog()
@@ -153,41 +165,57 @@ func (g *guard) loop(signals <-chan os.Signal) {
 			}
 		case <-g.shutdown.commitsEnded:
 			g.commitsEnded = true
-			g.logger.Info().Msg("the shutdown checkpoint has begun")
+			g.logger.Info().Msg("the shutdown has ended all sessions")
 		case <-g.killRetry:
 			_ = g.tryKill()
 		}
 	}
 }
 
-// fence kills the server if its lease has expired.
+// fence suspends or kills the server if its lease has expired.
 func (g *guard) fence() {
 	if g.commitsEnded {
 		// A kill would prevent no write (S3), and would turn a clean shutdown into a crash.
 		return
 	}
-	if g.state == Killing || !g.lease.expiredAt(clock.SinceBoot()) || g.server.exit() != nil {
+	if g.hasEnded() || !g.lease.expiredAt(clock.SinceBoot()) {
 		return
+	}
+	if g.lease.onExpiry == Suspend {
+		err := g.suspend()
+		if err == nil {
+			return
+		}
+		g.logger.Error().Err(err).Msg("could not suspend PostgreSQL")
 	}
 	g.logger.Warn().Uint64("term", g.lease.term).Msg("the lease has expired")
 	_ = g.kill(endedByLease)
 }
 
-// renew extends the lease, unless the server is being killed.
-func (g *guard) renew(r request) *Error {
-	if g.state == Killing || g.server.exit() != nil {
+// hasEnded reports whether the postmaster has exited or is being killed.
+func (g *guard) hasEnded() bool { return g.state == Killing || g.server.exit() != nil }
+
+// renew replaces the lease and resumes a suspended server, unless the server is being killed.
+func (g *guard) renew(r request, onExpiry Expiry) *Error {
+	if g.hasEnded() {
 		return &Error{CodeEnded, "the server has exited or is being killed"}
 	}
 	err := g.lease.renew(clock.SinceBoot(), r.Term, time.Duration(r.TTLMS)*time.Millisecond, time.Duration(r.SentNS))
-	if err == nil {
-		g.watchdog.open()
+	if err != nil {
+		return err
 	}
-	return err
+	g.lease.onExpiry = onExpiry
+	// ramd may next load a configuration under which the standbys prove nothing (S3).
+	g.confirmer.stop()
+	g.confirmer = nil
+	g.watchdog.open()
+	g.resume()
+	return nil
 }
 
 // feedWatchdog postpones the reset of the machine, unless the server is being killed or could commit without a lease.
 func (g *guard) feedWatchdog() {
-	mayRun := g.commitsEnded || g.lease.heldAt(clock.SinceBoot())
+	mayRun := g.commitsEnded || g.lease.heldAt(clock.SinceBoot()) || g.lease.onExpiry == Suspend
 	if g.state != Killing && mayRun {
 		g.watchdog.feed()
 	}
@@ -204,7 +232,11 @@ func (g *guard) execute(r request) message {
 	case opKill:
 		err = signalError(g.kill(opKill))
 	case opRenew:
-		err = g.renew(r)
+		err = g.renew(r, Kill)
+	case opRenewSuspendable:
+		err = g.renew(r, Suspend)
+	case opDelegate:
+		err = g.delegate(r)
 	case opHold:
 		err = g.holdClients(r)
 	case opCrash:
@@ -233,6 +265,7 @@ func (g *guard) stop(mode Mode, timeout time.Duration) *Error {
 	if err := g.server.signal(sig); err != nil {
 		return signalError(err)
 	}
+	g.resume() // the postmaster handles the signal before it accepts a connection
 	// A kill in progress is not turned back into a shutdown.
 	if g.state == Running || g.state == Stopping {
 		g.state, g.requested = Stopping, string(mode)
@@ -245,7 +278,7 @@ func (g *guard) stop(mode Mode, timeout time.Duration) *Error {
 		g.escalate = time.After(timeout)
 		g.stallTimeout = timeout
 	}
-	// The watch reports the checkpointer's progress, and the start of the shutdown checkpoint, to loop.
+	// The watch reports the checkpointer's progress, and the end of all sessions, to loop.
 	if mode == Fast && g.shutdown == (shutdownWatch{}) {
 		g.shutdown = watchShutdown(g.cfg, g.pid)
 	}
@@ -328,6 +361,8 @@ func (g *guard) snapshot() *Status {
 // eventEnded. finish therefore writes the exit record and releases the socket and the lock before it sends that event.
 // The port may stay open for the next server.
 func (g *guard) finish(signals <-chan os.Signal) {
+	g.confirmer.stop()
+	g.closeIdleListeners()
 	status := g.snapshot()
 	status.State = Ended
 	g.logger.Info().Stringer("exit", status.Exit).Str("requested", g.requested).

@@ -9,15 +9,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Expiry is what the guard does when a lease expires.
+type Expiry int
+
+const (
+	// Kill kills all processes of the server.
+	Kill Expiry = iota
+	// Suspend ends all sessions and admits no new ones, until the lease is renewed. A commit in progress may still be
+	// acknowledged, so Suspend is safe only while every commit waits for standbys.
+	Suspend
+)
+
 // lease is the permission for the server to run until a certain time. The time is measured on CLOCK_BOOTTIME, which,
 // unlike Go's CLOCK_MONOTONIC, advances while the machine is suspended.
 //
-// Invariant: the until field is changed only by renew, and renew is called only before the lease has expired. Only the
-// guard's loop uses the fields, except that watchTimer reads from alarm and sends on expired.
+// Invariant: the until field is changed only by renew. After the lease has expired, renew is called only if onExpiry is
+// Suspend. Only the guard's loop uses the fields, except that watchTimer reads from alarm and sends on expired.
 type lease struct {
 	term  uint64
 	until time.Duration // on CLOCK_BOOTTIME; zero if there is no lease
 	alarm *os.File      // a timerfd
+	// onExpiry is from ramd's latest renewal.
+	onExpiry Expiry
 	// expired receives a value from watchTimer when the lease may have expired.
 	expired chan struct{}
 }

@@ -25,11 +25,12 @@ const (
 type State string
 
 const (
-	Running        State = "running"  // the postmaster is running
-	Stopping       State = "stopping" // the postmaster is shutting down
-	Killing        State = "killing"  // all processes of the server are being killed
-	KillingOrphans State = "clearing" // the postmaster has exited; its orphans are being killed
-	Ended          State = "ended"    // all processes have exited
+	Running        State = "running"   // the postmaster is running
+	Suspended      State = "suspended" // the lease has expired, and the server has no clients; see Suspend
+	Stopping       State = "stopping"  // the postmaster is shutting down
+	Killing        State = "killing"   // all processes of the server are being killed
+	KillingOrphans State = "clearing"  // the postmaster has exited; its orphans are being killed
+	Ended          State = "ended"     // all processes have exited
 )
 
 // Status is a guard's report about its server.
@@ -97,6 +98,9 @@ const (
 	opRenew  = "renew"
 	opHold   = "hold"
 	opCrash  = "hold_after_crash"
+
+	opRenewSuspendable = "renew_suspendable"
+	opDelegate         = "delegate"
 )
 
 // endedByLease is the value of Exit.Requested if the lease expired.
@@ -108,16 +112,18 @@ type request struct {
 	ID      uint64 `json:"id"`
 	Op      string `json:"op"`
 	Mode    Mode   `json:"mode,omitempty"`
-	// TimeoutMS is the time in milliseconds after which a shutdown is escalated to an immediate one. Zero means no
-	// timeout.
+	// TimeoutMS is the time in milliseconds after which a shutdown is escalated to an immediate one, or a
+	// delegation ends. Zero means no timeout.
 	TimeoutMS int64 `json:"timeout_ms,omitempty"`
-	// Term and TTLMS are the arguments of opRenew. SentNS is the time at which the request was sent, on CLOCK_BOOTTIME.
-	// If it is zero, the lease starts on receipt.
+	// Term and TTLMS are the arguments of the renewals and of opDelegate. SentNS is the time at which the request was
+	// sent, on CLOCK_BOOTTIME. If it is zero, the lease starts on receipt.
 	Term   uint64 `json:"term,omitempty"`
 	TTLMS  int64  `json:"ttl_ms,omitempty"`
 	SentNS int64  `json:"sent_ns,omitempty"`
 	// Hold is the argument of opHold and opCrash.
 	Hold *Hold `json:"hold,omitempty"`
+	// Login is an argument of opDelegate.
+	Login *Login `json:"login,omitempty" since:"7"`
 
 	ignored string // the result of strictjson.DecodeMessage
 }
@@ -125,6 +131,7 @@ type request struct {
 // Events that a guard sends to every connection.
 const (
 	eventHello    = "hello"    // the first line of a connection
+	eventState    = "state"    // the server was suspended or resumed
 	eventClearing = "clearing" // the postmaster has exited; its orphans are being killed
 	eventEnded    = "ended"    // the exit event: all server processes have exited
 )
@@ -148,6 +155,8 @@ const (
 	CodeLate      = "late"
 	CodeTimer     = "timer"
 	CodeHold      = "hold"
+
+	CodeNotDelegable = "not_delegable"
 )
 
 // The errors that errors.Is recognizes in an Error.
@@ -161,6 +170,8 @@ var (
 	ErrStaleTerm = errors.New("the lease belongs to a later term")
 	// ErrLate is returned for a renewal that had expired when it arrived. The lease is unchanged.
 	ErrLate = errors.New("the renewal arrived too late")
+	// ErrNotDelegable is returned for a delegation unless the lease has its term and was last renewed with Suspend.
+	ErrNotDelegable = errors.New("the standbys may not renew the lease")
 )
 
 // Error is an error that a guard has sent.
@@ -172,10 +183,11 @@ type Error struct {
 // Error returns the message.
 func (e *Error) Error() string { return "guard: " + e.Message }
 
-// Is compares the code with ErrUnknownOp, ErrEnded, ErrStaleTerm and ErrLate.
+// Is compares the code with the errors above.
 func (e *Error) Is(target error) bool {
 	sentinels := map[string]error{
 		CodeUnknownOp: ErrUnknownOp, CodeEnded: ErrEnded, CodeStaleTerm: ErrStaleTerm, CodeLate: ErrLate,
+		CodeNotDelegable: ErrNotDelegable,
 	}
 	return sentinels[e.Code] == target
 }

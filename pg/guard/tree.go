@@ -107,10 +107,11 @@ var clientInTitle = regexp.MustCompile(`\(\d+\)|\[local\]`)
 // See https://www.postgresql.org/docs/current/monitoring-ps.html.
 func PossibleSessions(postmaster int) []int {
 	// The kernel's list of children can omit some while others exit.
-	return slices.DeleteFunc(childrenByParent(postmaster), func(pid int) bool {
-		title := titleOf(pid)
-		return strings.HasPrefix(title, "postgres: ") && !clientInTitle.MatchString(title)
-	})
+	return slices.DeleteFunc(childrenByParent(postmaster), func(pid int) bool { return !mayBeSession(titleOf(pid)) })
+}
+
+func mayBeSession(title string) bool {
+	return !strings.HasPrefix(title, "postgres: ") || clientInTitle.MatchString(title)
 }
 
 func killAll(pids []int) {

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// The guard is the postmaster's parent process. It outlives ramd, and kills a primary whose lease has expired. It can
+// The guard is the postmaster's parent process. It outlives ramd, and stops a primary whose lease has expired. It can
 // keep the server's port open during a restart, so that new connections wait instead of being refused.
 
 // Clients holds and drains client connections around planned interruptions.

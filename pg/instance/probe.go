@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// The guard is the postmaster's parent process. It outlives ramd, and kills a primary whose lease has expired.
+// The guard is the postmaster's parent process. It outlives ramd, and stops a primary whose lease has expired.
 // guardState is guard.Running also for a server without a guard; any other state means that the server is stopping.
 
 // Monitor observes the server: its state, statistics and conditions.
@@ -149,6 +149,9 @@ func (mon *Monitor) Ping(ctx context.Context) pg.ServerState {
 	if mon.process.guardState() != guard.Running {
 		return pg.ServerStopping // a new session would delay the shutdown
 	}
+	if mon.process.Suspended(ctx) {
+		return pg.ServerUnresponsive
+	}
 	conn, err := mon.sessions.login().Connect(ctx)
 	if err != nil {
 		state, _ := mon.classifyFailure(ctx, err) // the next Probe reports the cause
@@ -178,6 +181,11 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 		mon.sessions.cached.drop() // a session would delay the shutdown
 		server.State = pg.ServerStopping
 		server.KillingOrphans = state == guard.KillingOrphans
+		return server, nil
+	}
+	if mon.process.Suspended(ctx) {
+		mon.sessions.cached.drop() // the guard has terminated it
+		server.State = pg.ServerUnresponsive
 		return server, nil
 	}
 	result, err := mon.queryServer(ctx, server.PID, names)

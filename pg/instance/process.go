@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// The guard is the postmaster's parent process. It outlives ramd, and kills a primary whose lease has expired.
+// The guard is the postmaster's parent process. It outlives ramd, and stops a primary whose lease has expired.
 // Client.Last is the guard's latest status. guard.ErrEnded means that its server has exited or is being killed, and
 // guard.ErrLost that the guard itself was killed.
 
@@ -90,10 +90,15 @@ func isDone(client *guard.Client) bool {
 	}
 }
 
-// guardState returns the state that the guard reported last, or guard.Running if no guard is running.
+// guardState returns the state that the guard reported last, or guard.Running if no guard is running or the server is
+// only suspended.
 func (p *Process) guardState() guard.State {
-	if client := p.runningGuard(); client != nil {
-		return client.Last().State
+	client := p.runningGuard()
+	if client == nil {
+		return guard.Running
+	}
+	if state := client.Last().State; state != guard.Suspended {
+		return state
 	}
 	return guard.Running
 }
@@ -246,12 +251,27 @@ func (p *Process) Reload() error {
 // Renew extends the server's lease, allowing it to run as the primary of term for ttl from the time of the call. It
 // returns guard.ErrNotRunning if the server has no guard; see guard.Client.Renew for other errors. A term is a number
 // that increases with each change of primary.
-func (p *Process) Renew(ctx context.Context, term uint64, ttl time.Duration) error {
+func (p *Process) Renew(ctx context.Context, term uint64, ttl time.Duration, onExpiry guard.Expiry) error {
 	client := p.runningGuard()
 	if client == nil {
 		return fmt.Errorf("renew the lease: %w %s under a guard", guard.ErrNotRunning, p.cfg.DataDir)
 	}
+	if onExpiry == guard.Suspend {
+		return client.RenewSuspendable(ctx, term, ttl)
+	}
 	return client.Renew(ctx, term, ttl)
+}
+
+// Suspended reports whether the guard has suspended the server, whose lease has expired. Such a server responds to no
+// new session.
+func (p *Process) Suspended(ctx context.Context) bool {
+	client := p.runningGuard()
+	if client == nil || client.Last().State != guard.Suspended {
+		return false
+	}
+	// An earlier response may have arrived after the event that reports the end of the suspension.
+	status, _ := client.Status(ctx) // the last known status is returned with an error
+	return status.State == guard.Suspended
 }
 
 // WatchdogError returns why the guard could not open the kernel watchdog. It returns nil if the guard has not tried, or

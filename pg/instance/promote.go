@@ -218,6 +218,11 @@ func (p *promotion) unblock(ctx context.Context, eventType string) error {
 			return err
 		}
 	}
+	if p.event == barrierWaitEvent {
+		if err := p.unblockBarrier(ctx); err != nil {
+			return err
+		}
+	}
 	if p.event == "RecoveryPause" { // an operator has paused it again
 		if err := p.execInRecovery(ctx, "SELECT pg_wal_replay_resume()"); err != nil {
 			return err
@@ -229,4 +234,25 @@ func (p *promotion) unblock(ctx context.Context, eventType string) error {
 	}
 	// The signal of a reload also wakes a startup process that is waiting for WAL.
 	return p.process.Reload()
+}
+
+// barrierWaitEvent is the wait for a response from every process of the server. PostgreSQL 19 needs that at the end of
+// each promotion, and 15 and later for the replay of DROP DATABASE.
+const barrierWaitEvent = "ProcSignalBarrier"
+
+// unblockBarrier lets the processes respond that cannot do so by themselves. It resumes those that a signal has stopped,
+// and terminates those whose peer does not read or respond, such as the WAL sender of a throttled backup. The
+// alternative is ErrReplayStuck, and with it a restart that replays all WAL since the last restartpoint.
+func (p *promotion) unblockBarrier(ctx context.Context) error {
+	var pids []int
+	err := p.conn.QueryRow(ctx, `SELECT array_agg(pid), count(pg_terminate_backend(pid)) FILTER (
+		WHERE wait_event = 'ClientWrite' OR backend_type = 'slotsync worker')
+		FROM pg_stat_activity WHERE pid <> pg_backend_pid()`).Scan(&pids, nil)
+	if err != nil {
+		return fmt.Errorf("terminate the processes that block the promotion: %w", err)
+	}
+	for _, pid := range pids {
+		guard.Signal(p.cfg.DataDir, pid, syscall.SIGCONT)
+	}
+	return nil
 }

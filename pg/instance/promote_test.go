@@ -41,8 +41,9 @@ func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 			end := pgtest.Probe(t, a).LSN
 			pgtest.WaitFor(t, "all WAL at the standby", func() bool { return pgtest.Probe(t, b).LSN >= end })
 		}, true},
-		"blocked replay":               {[]string{"max_standby_streaming_delay = -1"}, blockReplay, true},
-		"blocked replay, not detached": {[]string{"max_standby_streaming_delay = -1"}, blockReplay, false},
+		"blocked replay":                     {[]string{"max_standby_streaming_delay = -1"}, blockReplay, true},
+		"blocked replay, not detached":       {[]string{"max_standby_streaming_delay = -1"}, blockReplay, false},
+		"replay waits for a stopped process": {nil, blockBarrier, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := pgtest.Pair(t, test.settings...)
@@ -72,6 +73,18 @@ func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 			})
 		})
 	}
+}
+
+// blockBarrier makes the startup process of b wait for a process that does not respond, as each promotion does on
+// PostgreSQL 19.
+func blockBarrier(t *testing.T, a, b *pgtest.Node) {
+	if a.Data.Major < 15 {
+		t.Skip("this version replays DROP DATABASE without a barrier")
+	}
+	a.SQL(t, "CREATE DATABASE dropped")
+	stopProcess(t, b, "background writer")
+	a.SQL(t, "DROP DATABASE dropped")
+	pgtest.WaitFor(t, "the barrier", func() bool { return readWALReaders(t, b).Event == "ProcSignalBarrier" })
 }
 
 func TestInterruptedPromotionIsRepeated(t *testing.T) {

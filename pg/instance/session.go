@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/outside"
 	"github.com/ramhq/ram/pg/instance/session"
 )
@@ -72,6 +73,23 @@ func (ss *Sessions) RunningSettings(ctx context.Context) ([]pg.RunningSetting, e
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
 	return outside.Settings(ctx, conn)
+}
+
+// DelegateLease lets the guard renew the lease with a session of its own, and returns the time for which the lease is
+// valid now. It returns guard.ErrNotRunning if the server has no guard; see guard.Client.Delegate for other errors.
+func (ss *Sessions) DelegateLease(
+	ctx context.Context, d guard.Delegation, successors guard.Successors,
+) (left time.Duration, err error) {
+	client := ss.process.runningGuard()
+	if client == nil {
+		return 0, fmt.Errorf("delegate the lease: %w %s under a guard", guard.ErrNotRunning, ss.cfg.DataDir)
+	}
+	settings := pg.SessionSettings(ss.cfg.Major)
+	settings["application_name"] = "ramd"
+	return client.Delegate(ctx, d, guard.Login{
+		SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Role: pg.OwnSuperuser, Password: ss.superuserPassword(),
+		Database: pg.Database, Settings: settings, Successors: successors,
+	})
 }
 
 // ConnectTo opens a superuser session in the given database. The caller must close it.

@@ -21,7 +21,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/standby"
 )
 
-// The guard is the postmaster's parent process. It outlives ramd, and kills a primary whose lease has expired. The
+// The guard is the postmaster's parent process. It outlives ramd, and stops a primary whose lease has expired. The
 // lease is the time for which the primary may accept writes. A term is a number that increases with each change of
 // primary.
 

@@ -69,7 +69,7 @@ func TestPrepareShutdownRepeatsSlowCheckpoint(t *testing.T) {
 		return strings.Count(string(text), "checkpoint complete")
 	}
 	before := checkpoints()
-	checkpointer := stopCheckpointer(t, a)
+	checkpointer := stopProcess(t, a, "checkpointer")
 	prepared := make(chan error, 1)
 	go func() { prepared <- a.Replication.PrepareShutdown(t.Context(), time.Minute) }()
 	pgtest.WaitFor(t, "the first checkpoint", func() bool {
@@ -83,10 +83,10 @@ func TestPrepareShutdownRepeatsSlowCheckpoint(t *testing.T) {
 	pgtest.WaitFor(t, "two checkpoints in the log", func() bool { return checkpoints() >= before+2 })
 }
 
-// stopCheckpointer suspends the checkpointer until the test ends, and returns its process ID.
-func stopCheckpointer(t *testing.T, n *pgtest.Node) int {
+// stopProcess suspends the process of a backend type until the test ends, and returns its process ID.
+func stopProcess(t *testing.T, n *pgtest.Node, backendType string) int {
 	t.Helper()
-	pid, err := strconv.Atoi(n.SQL(t, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))
+	pid, err := strconv.Atoi(n.SQL(t, "SELECT pid FROM pg_stat_activity WHERE backend_type = '"+backendType+"'"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +97,7 @@ func stopCheckpointer(t *testing.T, n *pgtest.Node) int {
 
 func TestPrepareShutdownReportsAStalledCheckpoint(t *testing.T) {
 	a := pgtest.StartPrimary(t)
-	stopCheckpointer(t, a)
+	stopProcess(t, a, "checkpointer")
 	pgtest.WaitFor(t, "a login that ends within the timeout", func() bool {
 		return errors.Is(a.Replication.PrepareShutdown(t.Context(), time.Second), instance.ErrCheckpoint)
 	})
@@ -112,8 +112,8 @@ func TestSlowShutdownCheckpointOutlastsItsTimeoutAndTheLease(t *testing.T) {
 	a := pgtest.StartPrimary(t, "shared_buffers = '512MB'", "bgwriter_lru_maxpages = 0")
 	a.SQL(t, "CREATE TABLE public.wide (filler char(900)) WITH (fillfactor = 10, autovacuum_enabled = off)")
 	a.SQL(t, "INSERT INTO public.wide SELECT '' FROM generate_series(1, 50000)")
-	checkpointer := stopCheckpointer(t, a)
-	if err := a.Process.Renew(t.Context(), 1, limit); err != nil {
+	checkpointer := stopProcess(t, a, "checkpointer")
+	if err := a.Process.Renew(t.Context(), 1, limit, guard.Kill); err != nil {
 		t.Fatal(err)
 	}
 	stopped := make(chan error, 1)

@@ -2,11 +2,13 @@ package instance
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
@@ -19,6 +21,12 @@ SELECT CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_logical_emit_message(true
 // log_connections for itself, because PostgreSQL applies its options after the authentication.
 const loggedLoginInterval = 30 * time.Second
 
+// suspensionPoll is how often a probe without a response checks whether the server is suspended.
+const suspensionPoll = 100 * time.Millisecond
+
+// ErrSuspended is returned by WriteProbe for a server that cannot respond, because the guard has suspended it.
+var ErrSuspended = errors.New("PostgreSQL is suspended, because its lease has expired")
+
 // probeSession is a session of WriteProbe.
 type probeSession struct {
 	conn   *pgx.Conn
@@ -30,7 +38,23 @@ type probeSession struct {
 // no session or lock with Probe, so neither delays the other.
 //
 // With log_connections, it reuses its session for 30 seconds, unless a probe fails or the postmaster may be hung.
+// It returns ErrSuspended if the guard suspends the server before the probe has succeeded.
 func (mon *Monitor) WriteProbe(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		if clock.Poll(ctx, suspensionPoll, func() bool { return mon.process.Suspended(ctx) }) {
+			cancel(ErrSuspended)
+		}
+	}()
+	err := mon.probeWrite(ctx)
+	if err != nil && errors.Is(context.Cause(ctx), ErrSuspended) {
+		return ErrSuspended
+	}
+	return err
+}
+
+func (mon *Monitor) probeWrite(ctx context.Context) error {
 	if kept := mon.takeProbeSession(); kept != nil {
 		err := mon.writeIn(ctx, kept)
 		if err == nil || ctx.Err() != nil {

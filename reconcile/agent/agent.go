@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -24,9 +25,11 @@ type Host interface {
 	Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes)) error
 	// Exited receives a value when the server has exited unexpectedly, or one of its processes may have crashed.
 	Exited() <-chan struct{}
-	// RenewLease allows the server to run as the primary of a term until the given time,
-	// which is compared on the monotonic clock. It may be called at any time.
-	RenewLease(ctx context.Context, term uint64, until time.Time) error
+	// RenewLease replaces the lease of the server, and ends a delegation. It may be called at any time.
+	RenewLease(ctx context.Context, lease liveness.Lease) error
+	// DelegateLease lets the synchronous standbys renew a suspendable lease of a term. Both the delegation and each
+	// renewal last for the given duration. It may be called at any time.
+	DelegateLease(ctx context.Context, term uint64, duration time.Duration) error
 	// Probe opens a new session and performs a write. An error means that the server did not respond; it is
 	// ErrNoConnection if the connection failed before ctx was done. Probe may be called at any time.
 	Probe(ctx context.Context) error
@@ -102,7 +105,9 @@ type Config struct {
 	ExpireChecks func()
 	// Timeouts returns the timeouts in this node's copy of the cluster state.
 	Timeouts func() state.Timeouts
-	Logger   zerolog.Logger
+	// Record returns this node's copy of the cluster state, which is never nil.
+	Record func() *state.Record
+	Logger zerolog.Logger
 	// Interval is the time between two observations, and between two reports, when
 	// nothing changes.
 	Interval time.Duration
@@ -170,6 +175,11 @@ type Agent struct {
 
 	// requeues is the number of consecutive early observations. Only the sync loop uses it.
 	requeues int
+
+	// leaseMu guards lease, the latest one from the voters. It is held while that is passed to the Host, so that a
+	// suspendable lease never overtakes a later one that is not. mu may be acquired after it.
+	leaseMu sync.Mutex
+	lease   liveness.Lease
 
 	latestTimeouts latestTimeouts
 	clock          activeClock

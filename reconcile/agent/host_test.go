@@ -128,11 +128,15 @@ func (h *host) leaseExpired() bool {
 	return h.expired
 }
 
-func (h *host) RenewLease(_ context.Context, _ uint64, until time.Time) error {
+func (h *host) RenewLease(_ context.Context, lease liveness.Lease) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.leaseEnd = until
+	h.leaseEnd = lease.Until
 	return nil
+}
+
+func (h *host) DelegateLease(context.Context, uint64, time.Duration) error {
+	return errors.New("the cluster state of these tests permits no delegation")
 }
 
 func (h *host) Probe(context.Context) error {
@@ -223,7 +227,8 @@ func run(t *testing.T, h *host, l *leader, test func(a *agent.Agent)) {
 	synctest.Test(t, func(t *testing.T) {
 		h.exited = make(chan struct{}, 1) // it must be created inside the synctest bubble
 		a := agent.New(agent.Config{
-			Name: "b", Incarnation: "1", Host: h, Voters: voters{h}, Timeouts: h.timeouts, Leader: l, Logger: zerolog.Nop(), Interval: time.Second,
+			Name: "b", Incarnation: "1", Host: h, Voters: voters{h}, Timeouts: h.timeouts, Leader: l,
+			Record: func() *state.Record { return &state.Record{} }, Logger: zerolog.Nop(), Interval: time.Second,
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)

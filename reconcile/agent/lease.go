@@ -106,14 +106,62 @@ func (a *Agent) renewLease(ctx context.Context) {
 	if !granted {
 		return // the assignment has just changed
 	}
+	hangs := unresponsive > a.timeouts().Lease
+	var guardErr error
+	if needed && !hangs {
+		guardErr = a.delegateLease(ctx, term)
+	}
 	// The request is also the heartbeat, so it is sent even if the lease is not passed on.
 	until, err := a.requestLease(ctx, term)
-	if err != nil || !needed || unresponsive > a.timeouts().Lease {
-		return
+	switch {
+	case err != nil || !needed:
+	case hangs:
+		guardErr = a.forbidSuspension(ctx)
+	default:
+		guardErr = a.passLease(ctx, term, until)
 	}
-	if err := a.cfg.Host.RenewLease(ctx, term, until); err != nil && ctx.Err() == nil {
-		a.cfg.Logger.Debug().Err(err).Uint64("term", term).Msg("could not pass the lease to the guard; retrying at the next heartbeat")
+	if guardErr != nil && ctx.Err() == nil {
+		a.cfg.Logger.Debug().Err(guardErr).Uint64("term", term).
+			Msg("could not pass the lease to the guard; retrying at the next heartbeat")
 	}
+}
+
+// passLease passes a lease that the voters have granted to the Host.
+func (a *Agent) passLease(ctx context.Context, term uint64, until time.Time) error {
+	rec := a.cfg.Record()
+	a.leaseMu.Lock()
+	defer a.leaseMu.Unlock()
+	a.mu.Lock()
+	assignment := a.assignment
+	a.mu.Unlock()
+	suspendable := liveness.Suspendable(rec, term, assignment, a.lease)
+	a.lease = liveness.Lease{Term: term, Until: until, Suspendable: suspendable}
+	return a.cfg.Host.RenewLease(ctx, a.lease)
+}
+
+// delegateLease lets the standbys renew the lease while the voters do not. The delegation must be repeated, so that a
+// primary whose ramd hangs or is killed is still suspended, and then replaced.
+func (a *Agent) delegateLease(ctx context.Context, term uint64) error {
+	duration := a.timeouts().Lease
+	a.leaseMu.Lock()
+	lease := a.lease
+	a.leaseMu.Unlock()
+	if lease.Term != term || !lease.ShouldDelegate(time.Now(), duration) {
+		return nil
+	}
+	return a.cfg.Host.DelegateLease(ctx, term, duration)
+}
+
+// forbidSuspension makes the guard kill the server when its current lease expires. If no standby replaces a server that
+// hangs, only a restart can repair it.
+func (a *Agent) forbidSuspension(ctx context.Context) error {
+	a.leaseMu.Lock()
+	defer a.leaseMu.Unlock()
+	if !a.lease.Suspendable || !time.Now().Before(a.lease.Until) {
+		return nil
+	}
+	a.lease.Suspendable = false
+	return a.cfg.Host.RenewLease(ctx, a.lease)
 }
 
 // needsLease reports whether the server runs as the primary, or is starting or being promoted. Startup and promotion

@@ -82,7 +82,7 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 	case a.inBackoff(action):
 		return false
 	}
-	more := a.execute(ctx, assignment, action)
+	more := a.execute(ctx, assignment, host, action)
 	// The remaining actions must not compete with the first clients. A closed primary has no clients yet.
 	if more && action.Kind == nodeplan.ActPromote && action.Admission == state.AdmissionOpen {
 		time.AfterFunc(promoteGrace, a.SyncNow)
@@ -251,8 +251,10 @@ func withLastObservation(host, last nodeplan.HostState) nodeplan.HostState {
 	return host
 }
 
-// execute executes an action. It reports whether to continue immediately with the next one.
-func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action nodeplan.Action) bool {
+// execute executes an action on the observed host. It reports whether to continue immediately with the next one.
+func (a *Agent) execute(
+	ctx context.Context, assignment state.Assignment, host nodeplan.HostState, action nodeplan.Action,
+) bool {
 	// cancel spares the part of the action that uses Committed; abort ends that part too.
 	committed, abort := context.WithCancel(ctx)
 	defer abort()
@@ -278,7 +280,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 		log.Info().Str("reason", action.Reason).Msg("changing the local PostgreSQL")
 		defer time.AfterFunc(longAction, func() { signal(a.reportSignal) }).Stop()
 	}
-	err := a.ensureLease(ctx, assignment, action)
+	err := a.ensureLease(ctx, assignment, host, action)
 	if err == nil {
 		err = a.cfg.Host.Execute(ctx, assignment, action, a.recordProgress)
 	}
@@ -338,15 +340,17 @@ func Committed(ctx context.Context) context.Context {
 }
 
 // ensureLease obtains a lease for an action that needs one.
-func (a *Agent) ensureLease(ctx context.Context, assignment state.Assignment, action nodeplan.Action) error {
-	if !nodeplan.NeedsLease(assignment, action) {
+func (a *Agent) ensureLease(
+	ctx context.Context, assignment state.Assignment, host nodeplan.HostState, action nodeplan.Action,
+) error {
+	if !nodeplan.NeedsLease(assignment, host, action) {
 		return nil
 	}
 	until, err := a.requestLease(ctx, assignment.Term)
 	if err != nil {
 		return err
 	}
-	return a.cfg.Host.RenewLease(ctx, assignment.Term, until)
+	return a.passLease(ctx, assignment.Term, until)
 }
 
 // recordProgress is the progress function that Host.Execute calls.

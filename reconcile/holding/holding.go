@@ -31,6 +31,8 @@ type Host struct {
 	Grant Grant
 	// PrimaryLease is when the node's lease as the primary of the current term expires; zero if it has none.
 	PrimaryLease time.Time
+	// Contested is set if another host responded for the address when this node last served it.
+	Contested bool
 	// Served is the latest term in which this process has served the endpoint.
 	Served uint64
 	// Replaced is the latest term in which another node is known to have served it.
@@ -78,7 +80,10 @@ func Decide(rec *state.Record, h Host, now time.Time) (action Action, until time
 	if granted == rec.Endpoint && (servesAlready || hasCurrentSpec) {
 		until = h.Grant.Until
 	}
-	if rec.Primary == h.Node && h.PrimaryLease.After(until) { // the voters renew it even while they have no leader
+	// The primary's lease is renewed even while it has no leader. A leader that it cannot reach may have moved a pooled
+	// endpoint, though.
+	mayHaveMoved := h.Contested && MayMove(rec)
+	if rec.Primary == h.Node && h.PrimaryLease.After(until) && !mayHaveMoved {
 		until = h.PrimaryLease
 	}
 	if !until.After(now) {

@@ -177,3 +177,16 @@ func TestEndpointFollowsThePrimaryUnlessItIsPooled(t *testing.T) {
 		t.Error("a move from an earlier term is accepted")
 	}
 }
+
+func TestAContestedPooledEndpointNeedsTheLeader(t *testing.T) {
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	host := Host{Node: "a", PrimaryLease: now.Add(time.Second), Served: 5, Contested: true}
+	rec := record()
+	if action, _ := Decide(rec, host, now); action != Hold {
+		t.Errorf("an endpoint that moves only with the primary: got %s, want %s", action, Hold)
+	}
+	rec.Spec.Pooler = &spec.Pooler{}
+	if action, _ := Decide(rec, host, now); action != Expire {
+		t.Errorf("a pooled endpoint: got %s, want %s", action, Expire)
+	}
+}

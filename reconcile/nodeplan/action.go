@@ -17,7 +17,7 @@ import (
 // In a failover, a standby is detached: it has no upstream. It is isolated if it has no other source of WAL either, and
 // then promises to accept no more from the old primary. A draining primary shuts down cleanly for a switchover. A
 // closed primary admits no applications until it has prepared its logical slots. The guard is the postmaster's parent
-// process, which kills the server when its lease expires.
+// process, which suspends or kills the server when its lease expires.
 
 // HostState is an agent's observation of its own host.
 type HostState struct {
@@ -46,6 +46,8 @@ type HostState struct {
 	ColdStartID      string
 	WALEnd           *state.Position
 	SyncEffectiveLSN pg.LSN
+	// Suspended is set while the guard keeps a primary without a lease from serving. The server is then unresponsive.
+	Suspended bool
 	// Promoting is set if promotion was requested and the server is still in recovery.
 	Promoting bool
 	// StuckRestart is as in state.Report.
@@ -212,6 +214,15 @@ func adjustUnavailable(a state.Assignment, host HostState) Action {
 		}
 	case host.Server.RecoveryAbandoned:
 		return Action{Kind: ActKill, Step: state.StepStart, Reason: "its crash recovery has no startup process, and cannot end"}
+	case host.Suspended && a.Role() == state.RoleStandby:
+		// It was chosen but never promoted. Only a restart ends its lease.
+		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server is suspended, and this node is a standby now"}
+	case host.Suspended:
+		return Action{
+			Kind: ActFail, Step: state.StepStart,
+			Reason: "PostgreSQL is suspended until a majority of the voters or its synchronous standbys confirm that it is " +
+				"the primary: check the other nodes and the network",
+		}
 	case unresponsive && !host.Server.Guarded:
 		return Action{
 			Kind: ActStop, Step: state.StepStart,

@@ -435,3 +435,20 @@ func after(a state.Assignment, l nodeplan.HostState, act nodeplan.Action) nodepl
 	}
 	return l
 }
+
+// The standbys may have renewed the lease after the voters have revoked it (S3).
+func TestAPrimaryNeedsTheVotersBeforeItCommitsAlone(t *testing.T) {
+	const quorum = "ANY 1 (ram_b)"
+	for _, test := range []struct {
+		loaded, assigned string
+		want             bool
+	}{{quorum, "", true}, {quorum, "ANY 1 (ram_c)", false}, {"", quorum, false}, {"", "", false}} {
+		a := assigned(state.RolePrimary)
+		a.Settings = map[string]string{"synchronous_standby_names": test.assigned}
+		server := pg.Server{State: pg.ServerRunning, Settings: map[string]string{"synchronous_standby_names": test.loaded}}
+		got := nodeplan.NeedsLease(a, nodeplan.HostState{Server: server}, nodeplan.Action{Kind: nodeplan.ActWrite})
+		if got != test.want {
+			t.Errorf("from %q to %q: got %t, want %t", test.loaded, test.assigned, got, test.want)
+		}
+	}
+}

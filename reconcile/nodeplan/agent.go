@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -61,12 +62,18 @@ func upstreamOf(a state.Assignment) string {
 	return a.Upstream().Node
 }
 
-// NeedsLease reports whether an action starts or promotes a primary, so that the agent must obtain a lease first. The
-// assignment alone does not suffice, because it may be out of date.
-func NeedsLease(a state.Assignment, action Action) bool {
+// NeedsLease reports whether the agent must obtain a lease from the voters before an action on a host. The assignment
+// alone does not suffice, because it may be out of date. Such an action starts or promotes a primary, or lets it commit
+// without standbys, which may have renewed its current lease after the voters had ceased to (S3).
+func NeedsLease(a state.Assignment, host HostState, action Action) bool {
 	switch action.Kind {
 	case ActStart, ActPromote, ActAdopt, ActRelease:
 		return a.Role() == state.RolePrimary
+	case ActWrite:
+		loaded, known := host.Server.Settings[pgconf.SyncNamesSetting]
+		runsAsPrimary := host.Server.State != pg.ServerStopped && !host.Server.Recovery
+		mayAwaitStandbys := runsAsPrimary && (loaded != "" || !known)
+		return a.Role() == state.RolePrimary && mayAwaitStandbys && a.Settings[pgconf.SyncNamesSetting] == ""
 	}
 	return false
 }

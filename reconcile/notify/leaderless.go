@@ -12,7 +12,7 @@ import (
 )
 
 // LeaderlessLimit is how long a voter waits without a Raft leader before it notifies the receivers itself. An election
-// takes a second or two, and a primary stops after failover.lease (5 s by default) without a majority.
+// takes a second or two, and a primary may stop after failover.lease (5 s by default) without a majority.
 const LeaderlessLimit = 10 * time.Second
 
 // AlertInterval is the time between messages to Alertmanager while a problem is open. Alertmanager resolves an alert
@@ -29,7 +29,7 @@ func Leaderless(rec *state.Record, n spec.Notify, node string, since time.Time) 
 	e := state.Event{
 		At: since.UTC(), Kind: state.EventLeader, Severity: state.Failure, Node: node,
 		Message: fmt.Sprintf("node %s has had no Raft leader for %s: there is no quorum, or this node is cut off", node, LeaderlessLimit),
-		Reason:  "without a quorum, writes stop and no failover is possible until a majority of the voters is running and connected",
+		Reason:  "without a quorum, writes may stop and no failover is possible until a majority of the voters is running and connected",
 	}
 	return nodeMessage(rec, n, e, leaderlessID(rec)), e.Concerns(n)
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -167,8 +168,14 @@ func (h *host) runAgent() (acted bool) {
 		r.failure.Add(action, state.CodeActionFailed, action.Reason)
 		return false
 	}
-	if nodeplan.NeedsLease(r.assignment, action) && !h.hasLease(r.assignment.Term) {
+	if nodeplan.NeedsLease(r.assignment, r.observed, action) && !h.hasLease(r.assignment.Term) {
 		return false // the next reply from a leader or the voters may grant one
+	}
+	if action.Kind == nodeplan.ActWrite && nodeplan.NeedsLease(r.assignment, r.observed, action) {
+		// In place of the request that agent.Agent sends, the latest lease from the voters is passed to the guard again.
+		latest := r.lease
+		latest.suspendable = liveness.Suspendable(h.appliedRecord(), latest.term, r.assignment, h.latestLease())
+		h.extendLeaseTo(latest)
 	}
 	if problem := h.begin(r.assignment, action); problem != "" {
 		r.failure.Add(action, state.CodeActionFailed, problem)

@@ -24,6 +24,7 @@ const (
 	effectTransfer     effectKind = "transfer"
 	effectGrantLease   effectKind = "grant-lease"
 	effectRenewLease   effectKind = "renew-lease"
+	effectDelegate     effectKind = "delegate-lease"
 	effectRevokeLeases effectKind = "revoke-leases"
 	effectObserve      effectKind = "observe"
 	effectFollowWAL    effectKind = "follow-wal"
@@ -39,17 +40,18 @@ type effect struct {
 	// Events is the number of earlier events. It reveals a replay that has diverged.
 	Events int
 
-	Node       string                 `json:",omitzero"`
-	Voter      bool                   `json:",omitzero"`
-	Term       uint64                 `json:",omitzero"`
-	Lease      time.Duration          `json:",omitzero"`
-	Timeouts   state.Timeouts         `json:",omitzero"`
-	Retention  pg.WALRetention        `json:",omitzero"`
-	Request    *liveness.LeaseRequest `json:",omitzero"`
-	Report     *state.Report          `json:",omitzero"`
-	Command    *state.Command         `json:",omitzero"`
-	Assignment *state.Assignment      `json:",omitzero"`
-	Action     *nodeplan.Action       `json:",omitzero"`
+	Node        string                 `json:",omitzero"`
+	Voter       bool                   `json:",omitzero"`
+	Term        uint64                 `json:",omitzero"`
+	Lease       time.Duration          `json:",omitzero"`
+	Suspendable bool                   `json:",omitzero"`
+	Timeouts    state.Timeouts         `json:",omitzero"`
+	Retention   pg.WALRetention        `json:",omitzero"`
+	Request     *liveness.LeaseRequest `json:",omitzero"`
+	Report      *state.Report          `json:",omitzero"`
+	Command     *state.Command         `json:",omitzero"`
+	Assignment  *state.Assignment      `json:",omitzero"`
+	Action      *nodeplan.Action       `json:",omitzero"`
 }
 
 // effectResult is the World's response to an effect.
@@ -96,7 +98,9 @@ func (w *World) apply(e effect) (r effectResult) {
 	case effectGrantLease:
 		r.reply = h.grantLease(*e.Request)
 	case effectRenewLease:
-		h.extendLeaseTo(e.Term, h.clock()+e.Lease)
+		h.extendLeaseTo(lease{e.Term, h.clock() + e.Lease, e.Suspendable})
+	case effectDelegate:
+		h.delegateLease(e.Term, e.Lease, h.clock()+e.Lease)
 	case effectRevokeLeases:
 		h.ramd.highestTerm = max(h.ramd.highestTerm, e.Term)
 	case effectObserve:

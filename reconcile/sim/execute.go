@@ -22,10 +22,11 @@ func copiesData(action nodeplan.Action) bool {
 // begin checks an action that an agent is about to execute. It returns an error message if the action cannot run now.
 func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string) {
 	h.w.checkAction(h, a, action)
+	needsLease := nodeplan.NeedsLease(a, nodeplan.HostState{Server: h.probeServer()}, action)
 	switch {
-	case nodeplan.NeedsLease(a, action) && !h.hasLease(a.Term):
+	case needsLease && !h.hasLease(a.Term):
 		return "there is no lease"
-	case nodeplan.NeedsLease(a, action) && h.diskFull:
+	case needsLease && action.Kind != nodeplan.ActWrite && h.diskFull:
 		return "no space left on device"
 	case action.Kind == nodeplan.ActWrite && h.ioErrors && h.w.chance(50):
 		return "input/output error"

@@ -169,8 +169,7 @@ func (w *World) shutDownRamd(h *host) {
 	}
 	w.logf("FAULT %s: ramd shuts down gracefully", h.name)
 	if h.guard != nil && h.ramd.lease.term != 0 && liveness.MayRunWithoutLease(h.appliedRecord(), h.name) {
-		w.logf("%s: PostgreSQL keeps running without a lease", h.name)
-		h.guard.lease = lease{h.ramd.lease.term, suspendedLease}
+		h.leaveUnattended()
 	}
 	h.ramd = nil
 }

@@ -75,12 +75,14 @@ type host struct {
 type guard struct {
 	stopped bool
 	lease   lease
+	// delegation is nil unless the standbys may renew the lease.
+	delegation *delegation
 }
 
-// suspendedLease is the expiry time of a lease that is suspended while ramd is stopped.
-const suspendedLease = time.Duration(math.MaxInt64)
+// endless is the expiry time of a lease or a delegation without a limit.
+const endless = time.Duration(math.MaxInt64)
 
-// restartGrace is added to the first lease after a suspension, as in local.Lease.
+// restartGrace is added to the first lease after an endless one, as in local.Lease.
 const restartGrace = 15 * time.Second
 
 // addHost returns the host of a node, creating it if necessary, and starts ramd on it.
@@ -117,12 +119,14 @@ func (h *host) startRamd() {
 		started:   h.clock(), applied: h.snapshot, lastHeartbeat: h.clock(),
 		leaseRounds: map[time.Duration]*leaseRound{}, heartbeatLSN: map[string]pg.LSN{},
 	}
-	if g := h.guard; g != nil && g.lease.until == suspendedLease {
+	if g := h.guard; g != nil && g.lease.until == endless {
 		g.lease.until = h.clock() + h.failoverSpec().Lease.Std() + restartGrace
+	} else if g != nil {
+		h.delegateLease(g.lease.term, h.failoverSpec().Lease.Std(), endless)
 	}
 	if h.w.mutation.TrustOldAssignment && h.lastAssignment.Serial > 0 {
 		h.ramd.assignment = h.lastAssignment
-		h.ramd.lease = lease{h.lastAssignment.Term, h.clock() + h.failoverSpec().Lease.Std()}
+		h.ramd.lease = lease{term: h.lastAssignment.Term, until: h.clock() + h.failoverSpec().Lease.Std()}
 	}
 }
 
@@ -137,13 +141,16 @@ func (h *host) failoverSpec() spec.Failover {
 	return h.w.first.Failover
 }
 
-// runGuard kills the server if its lease has expired, and kills the orphans of a dead postmaster.
+// runGuard suspends or kills the server if its lease has expired, and kills the orphans of a dead postmaster.
 func (h *host) runGuard() {
 	g := h.guard
 	if g == nil || g.stopped || !h.isRunning() || h.server == nil {
 		return
 	}
-	if g.lease.until != 0 && h.clock() >= g.lease.until {
+	h.confirmLease()
+	expired := g.lease.until != 0 && h.clock() >= g.lease.until
+	h.setSuspended(expired && g.lease.suspendable)
+	if expired && !g.lease.suspendable {
 		h.w.logf("%s: the lease of term %d has expired, and the guard kills the server", h.name, g.lease.term)
 		h.terminateServer()
 		return

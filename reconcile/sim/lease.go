@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // extendLease stores a lease, measured from the time of the request, and passes it to the guard if the terms match.
@@ -15,21 +16,157 @@ func (h *host) extendLease(term uint64, requestedAt time.Duration) {
 	if h.w.mutation.LeaseFromReply {
 		from = h.clock()
 	}
-	h.extendLeaseTo(term, from+h.ramd.timeouts.Add(h.appliedRecord().Timeouts(), h.now()).Lease)
+	r := h.ramd
+	suspendable := liveness.Suspendable(h.appliedRecord(), term, r.assignment, h.latestLease())
+	h.extendLeaseTo(lease{term, from + r.timeouts.Add(h.appliedRecord().Timeouts(), h.now()).Lease, suspendable})
 }
 
-// extendLeaseTo is like extendLease, but takes the expiry time.
-func (h *host) extendLeaseTo(term uint64, until time.Duration) {
-	h.w.checkLeaseEnd(h, until)
+// latestLease returns the agent's latest lease from the voters.
+func (h *host) latestLease() liveness.Lease {
+	l := h.ramd.lease
+	return liveness.Lease{Term: l.term, Until: time.Unix(0, int64(l.until)), Suspendable: l.suspendable}
+}
+
+// extendLeaseTo is like extendLease, but takes the complete lease.
+func (h *host) extendLeaseTo(next lease) {
+	h.w.checkLeaseEnd(h, next.until)
 	l := &h.ramd.lease
-	if term > l.term {
-		*l = lease{term, until}
-	} else if term == l.term {
-		l.until = max(l.until, until)
+	if next.term > l.term {
+		*l = next
+	} else if next.term == l.term {
+		l.until, l.suspendable = max(l.until, next.until), next.suspendable
 	}
-	if g := h.guard; g != nil && !g.stopped && g.lease.term == l.term {
-		g.lease.until = l.until
+	// The guard rejects a renewal that has expired on its way.
+	if g := h.guard; g != nil && !g.stopped && g.lease.term == l.term && h.clock() < l.until {
+		g.lease, g.delegation = *l, nil
 	}
+}
+
+// delegation lets the standbys renew the lease of a guard.
+type delegation struct {
+	// duration is that of each lease, and until the end of the delegation on the host's clock.
+	duration, until time.Duration
+	// written is the position of the guard's write that awaits the standbys, or zero. began is the time before it.
+	written int
+	began   time.Duration
+	// successor is the node that had been promoted in place of this one at that time, or empty.
+	successor string
+	// candidates are the nodes that could be promoted, according to ramd. checked is when the guard last
+	// requested their timelines.
+	candidates []spec.Node
+	checked    time.Duration
+}
+
+// delegateLease begins or prolongs a delegation, if the guard's lease is suspendable and of the given term.
+func (h *host) delegateLease(term uint64, duration, until time.Duration) {
+	g := h.guard
+	if g == nil || g.stopped || g.lease.term != term || !g.lease.suspendable {
+		return
+	}
+	if g.delegation == nil {
+		if h.server.suspended {
+			return // the guard cannot open its session
+		}
+		g.delegation = &delegation{duration: duration}
+	}
+	g.delegation.until = until
+	if rec := h.appliedRecord(); h.ramd.assignment.Serial != 0 && rec.Spec != nil {
+		g.delegation.candidates = liveness.PossibleSuccessors(rec, h.name)
+	}
+}
+
+// leaveUnattended lets a primary run without ramd, as localpg.Manager.LeaveUnattended does.
+func (h *host) leaveUnattended() {
+	h.w.logf("%s: PostgreSQL keeps running without ramd", h.name)
+	g, l := h.guard, h.ramd.lease
+	if h.clock() < l.until {
+		g.lease = lease{l.term, max(l.until, g.lease.until), true}
+	}
+	if len(h.appliedRecord().Members) == 1 || !g.lease.suspendable {
+		g.lease, g.delegation = lease{term: l.term, until: endless}, nil
+		return
+	}
+	h.delegateLease(l.term, h.failoverSpec().Lease.Std(), endless)
+}
+
+// confirmLease advances a delegation: the guard writes a record, and renews the lease once the standbys have flushed it.
+func (h *host) confirmLease() {
+	g, s, d := h.guard, h.server, h.guard.delegation
+	if d == nil || !s.writable() || s.hung {
+		return
+	}
+	if d.written == 0 {
+		if h.clock()-d.began >= d.duration/5 {
+			d.began, d.successor = h.clock(), h.w.successorOf(h)
+			d.written = h.w.append(h)
+		}
+		return
+	}
+	set := s.syncNames()
+	confirming := map[string]bool{}
+	for _, x := range s.senders {
+		if x.flush >= d.written && slices.Contains(set.Members, x.application) {
+			confirming[x.application] = true
+		}
+	}
+	if set.K == 0 {
+		return
+	}
+	if len(confirming) < set.K {
+		h.checkCandidates()
+		return
+	}
+	d.written = 0
+	if d.successor != "" {
+		h.w.violation("S1: the standbys of %s renew its lease after the promotion of %s", h.name, d.successor)
+	}
+	if d.began <= d.until {
+		g.lease.until = max(g.lease.until, d.began+d.duration)
+	}
+}
+
+// checkCandidates renews the lease of a primary whose standbys are overdue, if no possible successor has been promoted.
+func (h *host) checkCandidates() {
+	d, now := h.guard.delegation, h.clock()
+	if now-max(d.began, d.checked) < d.duration/5 || now > d.until || len(d.candidates) == 0 {
+		return
+	}
+	d.checked = now
+	for _, n := range d.candidates {
+		other := h.w.byName[n.Name]
+		responds := other != nil && other.server != nil && other.server.listens() && h.w.connected(h.name, n.Name)
+		if !responds || other.disk.systemID != h.disk.systemID || other.disk.timeline() > h.disk.timeline() {
+			return
+		}
+	}
+	h.guard.lease.until = max(h.guard.lease.until, now+d.duration)
+}
+
+// successorOf returns the primary if it accepts writes in a later term than h, and a quorum of promises has fenced h.
+func (w *World) successorOf(h *host) string {
+	rec := w.Record
+	primary := w.byName[rec.Primary]
+	replaced := primary != nil && primary != h && primary.server.writable() && h.guard.lease.term < rec.Term
+	// Neither a restore nor an operator's consent needs the promises.
+	if !replaced || w.acks.chosenByLease || h.disk.generation < rec.MinGeneration {
+		return ""
+	}
+	return primary.name
+}
+
+// setSuspended suspends or resumes the server.
+func (h *host) setSuspended(suspended bool) {
+	s := h.server
+	if s.suspended == suspended {
+		return
+	}
+	s.suspended = suspended
+	if !suspended {
+		h.w.logf("%s: the guard resumes the server", h.name)
+		return
+	}
+	h.w.logf("%s: the lease of term %d has expired, and the guard suspends the server", h.name, h.guard.lease.term)
+	s.waiting = nil // their sessions are terminated
 }
 
 // leaseRound is one heartbeat, which requests a lease from all voters.
@@ -47,6 +184,9 @@ func (h *host) requestLease() {
 		return
 	}
 	r.lastLeaseRequest = now
+	if l := h.latestLease(); l.Term == r.assignment.Term && l.ShouldDelegate(h.now(), limits.Lease.Std()) {
+		h.delegateLease(l.Term, limits.Lease.Std(), now+limits.Lease.Std())
+	}
 	maps.DeleteFunc(r.leaseRounds, func(at time.Duration, _ *leaseRound) bool { return now-at > limits.Lease.Std() })
 	r.leaseRounds[now] = &leaseRound{r.assignment.Term, h.w.voters(), map[string]liveness.LeaseReply{}}
 	request := liveness.LeaseRequest{Node: h.name, Term: r.assignment.Term, LSN: r.observed.Server.LSN}

@@ -119,6 +119,11 @@ func (l *realLoops) start(h *host) *process {
 	config := agent.Config{
 		Name: h.name, Incarnation: h.id, Leader: p, Voters: p, Timeouts: p.timeouts,
 		Logger: zerolog.Nop(), Interval: time.Second,
+		Record: func() *state.Record {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			return p.record()
+		},
 		// A server presents its certificate as soon as it has loaded the configuration.
 		AddToReport: func(r *state.Report) {
 			r.TLSVerified = r.Server.State == pg.ServerRunning && r.LoadedSerial == r.Serial

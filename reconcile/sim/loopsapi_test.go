@@ -264,11 +264,20 @@ func (l localHost) Observe(ctx context.Context, a state.Assignment) (nodeplan.Ho
 	return s, nil
 }
 
-func (l localHost) RenewLease(ctx context.Context, term uint64, until time.Time) error {
+func (l localHost) RenewLease(ctx context.Context, next liveness.Lease) error {
 	err := l.lock(ctx)
 	defer l.mu.Unlock()
 	if err == nil {
-		l.do(effect{Kind: effectRenewLease, Term: term, Lease: time.Until(until)})
+		l.do(effect{Kind: effectRenewLease, Term: next.Term, Lease: time.Until(next.Until), Suspendable: next.Suspendable})
+	}
+	return err
+}
+
+func (l localHost) DelegateLease(ctx context.Context, term uint64, duration time.Duration) error {
+	err := l.lock(ctx)
+	defer l.mu.Unlock()
+	if err == nil {
+		l.do(effect{Kind: effectDelegate, Term: term, Lease: duration})
 	}
 	return err
 }
@@ -277,6 +286,9 @@ func (l localHost) Probe(ctx context.Context) error {
 	err := l.lock(ctx)
 	defer l.mu.Unlock()
 	for err == nil && l.h.server != nil && l.h.server.hung {
+		if l.h.server.suspended {
+			return agent.ErrNoConnection
+		}
 		err = l.pause(ctx, tick)
 	}
 	return err

@@ -59,8 +59,9 @@ type ramd struct {
 
 // lease is the permission to run as the primary of a term until a time on the host's clock.
 type lease struct {
-	term  uint64
-	until time.Duration
+	term        uint64
+	until       time.Duration
+	suspendable bool // as in liveness.Lease
 }
 
 // observedSync is an agent's observation of the sync set that its primary runs with.
@@ -106,6 +107,7 @@ func (h *host) observe() nodeplan.HostState {
 		ReleasedTo: h.releasedTo(), ReleasePrepared: h.releasePrepared, Upgrade: h.upgrade.LocalUpgrade,
 		Promoting: h.server != nil && h.server.promotedAt != 0,
 	}
+	l.Suspended = h.server != nil && h.server.suspended && l.Server.State == pg.ServerUnresponsive
 	if h.disk.state == pg.DirCluster {
 		h.parseFiles()
 		l.WrittenSerial = h.parsed.written
@@ -147,7 +149,7 @@ func (h *host) parseFiles() {
 // checkpointer has reloaded its configuration.
 func (h *host) syncEffectiveLSN() pg.LSN {
 	s, seen := h.server, &h.ramd.sync
-	if !s.writable() || s.hung {
+	if !s.writable() || s.hung || s.suspended {
 		return 0
 	}
 	names := s.settings[pgconf.SyncNamesSetting]

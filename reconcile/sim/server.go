@@ -17,6 +17,7 @@ type server struct {
 	postmaster   bool   // the postmaster is alive
 	release      int    // the minor release that it runs
 	hung         bool   // it accepts connections but responds to no query; backends may continue
+	suspended    bool   // the guard has ended its sessions, and it accepts no connections; its standbys keep streaming
 	follows      uint64 // the term of the primary whose settings the standby was started with; zero for none
 	startedAt    time.Duration
 	mayLag       bool // it was out of contact when the primary's settings may have been raised; see noteLost
@@ -178,7 +179,9 @@ func (s *server) syncNames() pg.SyncNames {
 }
 
 // listens reports whether the server accepts connections.
-func (s *server) listens() bool { return s.running && s.postmaster && !s.hung && s.stoppedAt == 0 }
+func (s *server) listens() bool {
+	return s.running && s.postmaster && !s.hung && !s.suspended && s.stoppedAt == 0
+}
 
 // accepts reports whether the replication role can connect to the server from an address, with or without TLS.
 func (s *server) accepts(addr string, tls bool) bool {
@@ -266,12 +269,12 @@ func (w *World) runClient(h *host) {
 	s := h.server
 	if !w.core.reaches(h) {
 		// Only ramd's write probes add WAL.
-		if s.writable() && w.now%writeProbeInterval == 0 {
+		if s.writable() && !s.suspended && w.now%writeProbeInterval == 0 {
 			w.append(h)
 		}
 		return
 	}
-	if !s.writable() || !s.hasApplications || !w.soon(40) {
+	if !s.writable() || s.suspended || !s.hasApplications || !w.soon(40) {
 		return
 	}
 	at := w.append(h)
@@ -354,7 +357,7 @@ func (h *host) probeServer() pg.Server {
 		return pg.Server{State: pg.ServerStopped}
 	case !s.postmaster, s.stoppedAt != 0, s.shuttingDown:
 		return pg.Server{State: pg.ServerStopping, Guarded: h.guard != nil, KillingOrphans: !s.postmaster}
-	case s.hung:
+	case s.hung, s.suspended:
 		return pg.Server{State: pg.ServerUnresponsive, Guarded: h.guard != nil}
 	case !s.running:
 		return pg.Server{

@@ -22,7 +22,7 @@ const transportPackage = "cmd/internal/base/transport"
 var ownConnections = map[string]string{
 	"spec":                        "validates URLs, and opens no connection",
 	"pg/instance":                 "checks that PostgreSQL's own port is free",
-	"pg/guard":                    "controls the guard over a Unix socket",
+	"pg/guard":                    "controls the guard over a Unix socket; uses PostgreSQL's protocol",
 	"cmd/internal/server/console": "the Unix socket of the SQL console",
 	"cmd/internal/node/pgbouncer": "the Unix socket of the process that runs PgBouncer",
 	"cmd/internal/ramd/systemd":   "systemd's notification socket",

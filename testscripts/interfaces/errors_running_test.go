@@ -38,6 +38,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 		c.CheckHealthy()
 	})
 	c.Part("no majority", func(t *testing.T) {
+		postmaster := c.Postmaster("a")
 		c.Kill9("b", "c")
 		c.Await("the remaining node detects the loss", func(s status.Status) error {
 			if s.Raft.HasQuorum || s.Converged {
@@ -53,12 +54,10 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 			t.Errorf("apply: %s", r)
 		}
 		c.CtlOK("history")
-		c.Await("the primary is killed when its lease expires", cluster.NodeInState("a", status.NodeStopped))
 		c.Start("b", "c")
 		c.CheckHealthy()
-		if c.Primary() != "a" { // another node may have become the primary, depending on which reported first
-			c.CtlOK("switchover", "--to", "a", "--auto-approve")
-			c.CheckHealthy()
+		if c.Primary() != "a" || c.Postmaster("a") != postmaster {
+			t.Error("the primary was restarted or replaced, although its standbys were streaming")
 		}
 	})
 	c.Part("a data directory of another PostgreSQL cluster", func(t *testing.T) {

@@ -134,13 +134,6 @@ func (s session) checkOpen() {
 	}
 }
 
-func (s session) checkClosed() {
-	s.t.Helper()
-	if _, err := s.query("SELECT 'works'"); err == nil {
-		s.t.Errorf("the session with PostgreSQL on node %s is still open", s.node)
-	}
-}
-
 // checkServersOutlive stops or kills every ramd with the function end, and starts them again. No server may restart or
 // close a session.
 func checkServersOutlive(t *testing.T, c *cluster.Cluster, end func(nodes ...string)) {
@@ -173,14 +166,14 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 	c.Part("PostgreSQL and its sessions continue when ramd is stopped, and the new ramd reattaches", func(t *testing.T) {
 		checkServersOutlive(t, c, c.Stop)
 	})
-	c.Part("a ramd without a quorum reports it, changes nothing, and stops its primary when the lease expires",
+	c.Part("a ramd without a quorum reports it, changes nothing, and keeps a primary whose standbys confirm",
 		func(t *testing.T) {
 			s := openSession(t, c, "a")
 			seq := c.LastEvent()
-			c.Stop("a", "b", "c") // the primary keeps running without a lease
-			stopped := time.Now()
+			c.Stop("a", "b", "c") // the primary keeps running without ramd
 			s.checkOpen()
 			c.Start("a")
+			restarted := time.Now()
 			c.Await("node a reports that it has no quorum", func(s status.Status) error {
 				if s.Raft.HasQuorum || s.Converged {
 					return fmt.Errorf("has_quorum %t, converged %t", s.Raft.HasQuorum, s.Converged)
@@ -197,11 +190,9 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 			if r := c.Ctl("health"); r.Code != 1 {
 				t.Errorf("health without a quorum: %s", r)
 			}
-			c.Await("PostgreSQL on a is killed by its guard", cluster.NodeInState("a", status.NodeStopped))
-			s.checkClosed()
-			// An event is recorded only after 10 s without a leader. Most of that time has passed while waiting for the
-			// lease.
-			time.Sleep(11*time.Second - time.Since(stopped))
+			// An event is recorded only after 10 s without a leader, which is longer than the lease.
+			time.Sleep(11*time.Second - time.Since(restarted))
+			s.checkOpen()
 			c.Start("b", "c")
 			c.SetSpec(cluster.ThreeNodes.String())
 			c.CheckHealthy()

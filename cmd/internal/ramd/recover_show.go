@@ -196,8 +196,8 @@ func (r *recovery) effectOnPrimary() string {
 			"To start it without them, run ramctrl failover --accept-data-loss."
 	case r.acceptLoss:
 		return "A failover begins. This node may become the primary, even if it lacks writes (--accept-data-loss), after the\n" +
-			"lease of the old primary has expired. If only ramd was stopped there, " +
-			"PostgreSQL keeps running without a lease, and there would\n" +
+			"lease of the old primary has expired. While a standby confirms its commits, " +
+			"PostgreSQL keeps running there, and there would\n" +
 			"be two primaries: stop it, or power off that host, before you continue."
 	case rec.Spec != nil && rec.Spec.Replication.Mode == spec.ModeQuorum:
 		return "A failover begins. This node becomes the primary when enough other nodes have confirmed that they stopped replicating\n" +

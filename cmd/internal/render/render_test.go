@@ -148,7 +148,7 @@ func TestStatusVerdicts(t *testing.T) {
 		"not converged: see below, and ramctrl plan":     {Revision: 1, Raft: up},
 		"run 4 in progress":                              {Revision: 1, Run: 4, Raft: up},
 		"demo  WRITES WAIT: commits need 1":              {Cluster: "demo", Revision: 1, Run: 4, Paused: true, Raft: up, WritesWait: "commits need 1 of b, and 0 of them replicate"},
-		"NO QUORUM: writes stop until":                   {Revision: 1, Run: 4, Paused: true},
+		"NO QUORUM: writes may stop until":               {Revision: 1, Run: 4, Paused: true},
 		"THE DISK OF THE PRIMARY IS FULL":                {Revision: 1, Run: 4, Raft: up, Nodes: []status.NodeStatus{{Role: state.RolePrimary, DiskFull: true}}},
 		"a disk is full":                                 {Revision: 1, Raft: up, Nodes: []status.NodeStatus{{Role: state.RoleStandby, DiskFull: true}}},
 		"primary none   raft leader none":                {},

@@ -102,7 +102,7 @@ func statusVerdict(s status.Status, style Style) string {
 	case s.Failover != nil:
 		return style.Bad(fmt.Sprintf("NO PRIMARY: no writes until the %s is complete", s.Failover.Kind))
 	case s.Revision > 0 && !s.Raft.HasQuorum:
-		return style.Bad("NO QUORUM: writes stop until a majority of the voters is up")
+		return style.Bad("NO QUORUM: writes may stop until a majority of the voters is up")
 	case s.NoPrimary != "" && s.Paused:
 		return style.Bad("NO PRIMARY, and paused until ramctrl resume: " + s.NoPrimary)
 	case s.NoPrimary != "":

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -142,8 +143,8 @@ func ConfirmedLease(rec *state.Record, obs state.Observed) *state.ConfirmLease {
 	return &state.ConfirmLease{Term: rec.Term, Revision: rec.Revision}
 }
 
-// MayRunWithoutLease reports whether PostgreSQL on a node may keep running without a lease while its ramd is stopped,
-// according to that ramd's latest cluster state.
+// MayRunWithoutLease reports whether PostgreSQL on a node may keep running without a lease from the voters, according to
+// its ramd's latest cluster state.
 //
 // In quorum mode it may: no standby is promoted until enough standbys have stopped replicating from the primary. In
 // async mode only the lease prevents two primaries, so ramd must be running again before the lease expires. A
@@ -156,6 +157,46 @@ func MayRunWithoutLease(rec *state.Record, node string) bool {
 		return true
 	}
 	return rec.Spec.Replication.Mode == spec.ModeQuorum && state.Synchronous(rec.Sync.All())
+}
+
+// Lease is the permission to run as the primary of a term.
+type Lease struct {
+	Term uint64
+	// Until is compared on the monotonic clock.
+	Until time.Time
+	// Suspendable is set if no safety rule depends on the expiry. The guard then suspends the server instead of killing
+	// it, and the synchronous standbys may renew the lease in place of the voters.
+	Suspendable bool
+}
+
+// Suspendable returns Lease.Suspendable for the next lease of a term. rec is the node's own cluster state, a is its
+// latest assignment, and previous is its latest lease.
+func Suspendable(rec *state.Record, term uint64, a state.Assignment, previous Lease) bool {
+	wasSuspendable := previous.Term == term && previous.Suspendable
+	switch {
+	case a.Term != term:
+		// A switchover has begun since the request, and its shutdown may outlast the lease.
+		return wasSuspendable
+	case rec.Term == term && rec.Assignments[a.Node].Serial >= a.Serial:
+		return MayRunWithoutLease(rec, a.Node)
+	}
+	// The cluster state and the assignment are of different ages. The assignment can end the permission, but cannot give
+	// it, because it does not show the other sync sets that a failover takes into account.
+	return wasSuspendable && a.Settings[pgconf.SyncNamesSetting] != ""
+}
+
+// ShouldDelegate reports whether the standbys should renew a lease of the given duration, because the voters have not
+// done so for a third of it. That is longer than HeartbeatInterval, and leaves time for a confirmation.
+func (l Lease) ShouldDelegate(now time.Time, duration time.Duration) bool {
+	return l.Suspendable && l.Until.Sub(now) < duration*2/3
+}
+
+// PossibleSuccessors returns the nodes that a failover could promote in place of a primary. rec must have a spec.
+func PossibleSuccessors(rec *state.Record, primary string) []spec.Node {
+	return slices.DeleteFunc(slices.Clone(rec.DataNodes()), func(n spec.Node) bool {
+		_, inSpec := rec.Spec.Node(n.Name) // a removed node is promoted if it has the most WAL
+		return n.Name == primary || inSpec && !rec.Topology().MayPromote(n)
+	})
 }
 
 // HandsOverAtShutdown reports whether a node requests a switchover before its host shuts down. Without automatic

@@ -79,3 +79,34 @@ func TestAnAgentNeverReturnsToTheLeaseOfAnEarlierRevision(t *testing.T) {
 		}
 	}
 }
+
+func TestALeaseIsSuspendableOnlyWhileEveryCommitWaitsForStandbys(t *testing.T) {
+	waits, alone := state.SyncSet{K: 1, Members: []string{"b"}}, state.SyncSet{}
+	suspendable := liveness.Lease{Term: 2, Suspendable: true}
+	for _, test := range []struct {
+		rule         string
+		set          state.SyncSet // in the cluster state, which has term 2 and serial 5
+		term, serial uint64        // of the assignment
+		names        string
+		previous     liveness.Lease
+		want         bool
+	}{
+		{"commits wait", waits, 2, 5, "ANY 1 (b)", liveness.Lease{}, true},
+		{"commits do not wait", alone, 2, 5, "", suspendable, false},
+		{"a lagging state keeps the permission", waits, 2, 6, "ANY 1 (c)", suspendable, true},
+		{"a lagging state does not give it", waits, 2, 6, "ANY 1 (c)", liveness.Lease{Term: 2}, false},
+		{"nor does the lease of another term", waits, 2, 6, "ANY 1 (c)", liveness.Lease{Term: 1, Suspendable: true}, false},
+		{"a later assignment ends it", waits, 2, 6, "", suspendable, false},
+		{"a switchover keeps it", waits, 3, 6, "", suspendable, true},
+	} {
+		rec := &state.Record{
+			Spec: spec.NewCluster("demo"), Term: 2, Primary: "a", Sync: state.SyncState{Current: test.set},
+			Assignments: map[string]state.Assignment{"a": {Serial: 5}},
+		}
+		a := state.Assignment{Node: "a", Term: test.term, Serial: test.serial}
+		a.Settings = map[string]string{"synchronous_standby_names": test.names}
+		if got := liveness.Suspendable(rec, 2, a, test.previous); got != test.want {
+			t.Errorf("%s: got %t, want %t", test.rule, got, test.want)
+		}
+	}
+}

@@ -209,8 +209,8 @@ func (s scenario) commitsOn(primary string) Commits {
 	topology := s.rec.Topology()
 	replication := s.rec.Spec.Replication
 	switch {
-	case !s.hasMajority(): // its lease expires
-		return CommitsStop
+	case !s.hasMajority():
+		return s.commitsWithoutMajority()
 	case replication.Mode != spec.ModeQuorum, replication.SyncStandbys == 0:
 		return CommitsContinue
 	}
@@ -237,6 +237,28 @@ func (s scenario) commitsOn(primary string) Commits {
 		return CommitsInOneZone
 	}
 	return CommitsStop // a standby in another zone is only disconnected, so no stand-in replaces it
+}
+
+// commitsWithoutMajority returns whether the current primary can commit without a majority of the voters. Its sync set
+// cannot change then, and only the members of that set can renew its lease.
+func (s scenario) commitsWithoutMajority() Commits {
+	if s.rec.Spec.Replication.Mode != spec.ModeQuorum || !state.Synchronous(s.rec.Sync.All()) {
+		return CommitsStop
+	}
+	remaining := state.SyncSet{K: s.rec.Sync.Current.K}
+	for _, n := range s.in.Nodes {
+		streams := n.Promised && !slices.Contains(s.disconnected, n.Node)
+		if streams && slices.Contains(s.rec.Sync.Current.Members, n.Node) {
+			remaining.Members = append(remaining.Members, n.Node)
+		}
+	}
+	switch {
+	case len(remaining.Members) < remaining.K, s.dependsOnLagging(remaining):
+		return CommitsStop
+	case remaining.ConfinedToZone(s.rec.Topology(), s.rec.Primary):
+		return CommitsInOneZone
+	}
+	return CommitsContinue
 }
 
 // dependsOnLagging reports whether commits under a sync set need a lagging member. With too few members, they need all.

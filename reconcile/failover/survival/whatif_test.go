@@ -33,7 +33,7 @@ func TestSurvivalOfADamagedCluster(t *testing.T) {
 		{twoZones, "c lags 9s", "d", "{not_needed wait_for_a_lagging_standby none}"},
 		// Established connections hide all of these.
 		{"a b c", "a cannot-reach b raft; c cannot-reach b raft", "a", "{manual stop none}"},
-		{"a b c", "a cannot-reach b api; c cannot-reach b api", "c", "{not_needed stop none}"},
+		{"a b c", "a cannot-reach b api; c cannot-reach b api", "c", "{not_needed continue none}"}, // b still confirms
 		{"a b c", "a cannot-reach b replication; c cannot-reach b replication", "a", "{automatic stop none}"},
 		{"a b c", "b rejects-logins 2s", "a", "{automatic stop none}"},
 		{"a b c", "b unchecked", "a", "{manual stop none}"},

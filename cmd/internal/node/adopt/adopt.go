@@ -25,7 +25,7 @@ import (
 
 // In this file, the manager is the paused Patroni or repmgrd that ran the server before ram. Its process is suspended
 // while the primary is restarted, because Patroni would otherwise overwrite the new configuration. The guard is the
-// postmaster's parent process, which kills a primary whose lease has expired.
+// postmaster's parent process, which stops a primary whose lease has expired.
 
 // Host provides the regular operations on the local server that an adoption builds on.
 type Host interface {

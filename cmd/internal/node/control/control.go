@@ -24,7 +24,7 @@ import (
 )
 
 // An assignment is the leader's desired state for this node, and its serial increases with each change. The guard is
-// the postmaster's parent process, which kills a primary whose lease has expired.
+// the postmaster's parent process, which stops a primary whose lease has expired.
 
 // Time limits for the local server.
 const (

@@ -63,9 +63,10 @@ type Node struct {
 	leaving atomic.Bool
 
 	// Only the goroutine of Run uses the following fields.
-	calls  sync.WaitGroup
-	tenure *tenure // nil while this node does not serve the endpoint
-	served uint64  // see holding.Host
+	calls     sync.WaitGroup
+	tenure    *tenure // nil while this node does not serve the endpoint
+	served    uint64  // see holding.Host
+	contested bool    // see holding.Host
 	// denied is the error with which the kernel has forbidden deniedAddress, or nil.
 	denied        error
 	deniedAddress netip.Addr
@@ -144,7 +145,12 @@ func (n *Node) update(ctx context.Context, rec *state.Record) time.Duration {
 		n.Release()
 	}
 	serviceErr := n.cfg.CheckService(rec.Spec)
-	action, until := holding.Decide(rec, n.host(rec), time.Now())
+	if n.tenure != nil {
+		n.contested = n.tenure.report().Duplicate != ""
+	}
+	host := n.host(rec)
+	host.Contested = n.contested
+	action, until := holding.Decide(rec, host, time.Now())
 	servedThisTerm := n.served == rec.Endpoint.Term
 	switch {
 	case action == holding.Release:

@@ -11,22 +11,15 @@ import (
 
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 )
 
-// The guard is the postmaster's parent process. It outlives ramd, and kills a primary whose lease has expired.
-
-// lease permits a server to accept writes as the primary of a term. It expires on the monotonic
-// clock.
-type lease struct {
-	term    uint64
-	expires time.Time
-}
-
-// worthReplacingBy reports whether a newer lease must be sent to the guard: if it is for another term, expires earlier,
-// or adds at least a tenth to the remaining time.
-func (l lease) worthReplacingBy(newer lease) bool {
-	gain := newer.expires.Sub(l.expires)
-	return newer.term != l.term || gain < 0 || gain >= time.Until(l.expires)/10
+// worthReplacing reports whether a newer lease must be sent to a guard that has the known one: if it is of another term
+// or kind, expires earlier, or adds at least a tenth to the remaining time.
+func worthReplacing(known, newer liveness.Lease) bool {
+	gain := newer.Until.Sub(known.Until)
+	sameKind := newer.Term == known.Term && newer.Suspendable == known.Suspendable
+	return !sameKind || gain < 0 || gain >= time.Until(known.Until)/10
 }
 
 // Lease holds the primary's lease and passes it to the guard. It is safe for concurrent use.
@@ -35,11 +28,12 @@ type Lease struct {
 	leaseDuration time.Duration // from the spec that ramd was started with
 
 	mu sync.Mutex // guards the fields below
-	// confirmedLease is the newest lease that the voters granted. A server that starts as the primary begins with this
-	// lease.
-	confirmedLease lease
-	// guardLease is the lease held by the guard of the running server.
-	guardLease lease
+	// confirmedLease is the newest lease that the voters granted, or the standbys have renewed. A server that starts as
+	// the primary begins with this lease.
+	confirmedLease liveness.Lease
+	// guardLease is the lease that was last sent to a guard, and guardExit identifies that guard.
+	guardLease liveness.Lease
+	guardExit  <-chan struct{}
 }
 
 // NewLease returns a Lease that has not been granted yet. leaseDuration is from the spec that ramd was started with.
@@ -47,19 +41,24 @@ func NewLease(log zerolog.Logger, leaseDuration time.Duration) *Lease {
 	return &Lease{log: log, leaseDuration: leaseDuration}
 }
 
-// Renew stores a granted lease, and reports whether it was sent to the guard. inst may be nil.
-func (l *Lease) Renew(
-	ctx context.Context, inst *instance.Instance, term uint64, until time.Time,
-) (sent bool, err error) {
-	renewed := lease{term, until}
+// Renew stores a lease that the voters have granted, and reports whether it was sent to the guard. inst may be nil.
+func (l *Lease) Renew(ctx context.Context, inst *instance.Instance, renewed liveness.Lease) (sent bool, err error) {
 	l.mu.Lock()
 	l.confirmedLease = renewed
-	guardLease := l.guardLease
+	guardLease, guardExit := l.guardLease, l.guardExit
 	l.mu.Unlock()
-	if inst == nil || !guardLease.worthReplacingBy(renewed) {
+	if inst == nil {
 		return false, nil
 	}
-	err = inst.Process.Renew(ctx, renewed.term, time.Until(renewed.expires))
+	exit := inst.Process.Exited()
+	if exit == guardExit && !worthReplacing(guardLease, renewed) {
+		return false, nil
+	}
+	onExpiry := guard.Kill
+	if renewed.Suspendable {
+		onExpiry = guard.Suspend
+	}
+	err = inst.Process.Renew(ctx, renewed.Term, time.Until(renewed.Until), onExpiry)
 	if errors.Is(err, guard.ErrNotRunning) {
 		return false, nil // a server that starts later begins with confirmedLease
 	}
@@ -68,25 +67,47 @@ func (l *Lease) Renew(
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.guardLease = renewed
+	l.guardLease, l.guardExit = renewed, exit
 	return true, nil
+}
+
+// Delegate lets the synchronous standbys renew a suspendable lease for the given duration, and stores what they have
+// confirmed so far. inst may be nil. It returns the errors of instance.Sessions.DelegateLease.
+func (l *Lease) Delegate(
+	ctx context.Context, inst *instance.Instance, term uint64, duration time.Duration, successors guard.Successors,
+) error {
+	if inst == nil {
+		return nil
+	}
+	requested := time.Now()
+	left, err := inst.Sessions.DelegateLease(ctx, guard.Delegation{Term: term, TTL: duration, For: duration}, successors)
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.guardLease = liveness.Lease{} // so that the next renewal is sent, and ends the delegation
+	if until := requested.Add(left); l.confirmedLease.Term == term && until.After(l.confirmedLease.Until) {
+		l.confirmedLease.Until = until
+	}
+	return nil
 }
 
 // Holds reports whether the confirmed lease is for term and has not expired.
 func (l *Lease) Holds(term uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.confirmedLease.term == term && time.Now().Before(l.confirmedLease.expires)
+	return l.confirmedLease.Term == term && time.Now().Before(l.confirmedLease.Until)
 }
 
 // Expiry returns when the confirmed lease expires, or the zero time if it is not for term.
 func (l *Lease) Expiry(term uint64) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.confirmedLease.term != term {
+	if l.confirmedLease.Term != term {
 		return time.Time{}
 	}
-	return l.confirmedLease.expires
+	return l.confirmedLease.Until
 }
 
 // RemainingFor returns the remaining time of the confirmed lease, or an error if it has
@@ -94,8 +115,8 @@ func (l *Lease) Expiry(term uint64) time.Time {
 func (l *Lease) RemainingFor(term uint64) (time.Duration, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	remaining := time.Until(l.confirmedLease.expires)
-	if l.confirmedLease.term != term || remaining <= 0 {
+	remaining := time.Until(l.confirmedLease.Until)
+	if l.confirmedLease.Term != term || remaining <= 0 {
 		return 0, fmt.Errorf("this node has no lease to run the primary of term %d: a majority of the voters must grant one first", term)
 	}
 	return remaining, nil
@@ -105,49 +126,84 @@ func (l *Lease) RemainingFor(term uint64) (time.Duration, error) {
 func (l *Lease) Remaining() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return max(time.Until(l.confirmedLease.expires), 0)
+	return max(time.Until(l.confirmedLease.Until), 0)
 }
 
 const (
-	// suspendedLease is effectively infinite.
-	suspendedLease = 10 * 365 * 24 * time.Hour
-	// restartGrace is added to the first lease after a suspension. If all ramds were stopped,
-	// they need time to find each other.
+	// endlessLease is effectively infinite.
+	endlessLease = 10 * 365 * 24 * time.Hour
+	// restartGrace is added to the first lease after an endless one. If all ramds were stopped, they need time to find
+	// each other.
 	restartGrace = 15 * time.Second
+	// guardTimeout is how long a ramd that exits waits for the guard.
+	guardTimeout = time.Second
 )
 
-// Suspend lets a primary run without renewals, until the next ramd opens the server. inst may be nil. A failure is only
-// logged.
-func (l *Lease) Suspend(ctx context.Context, inst *instance.Instance) {
+// LeaveToStandbys lets the synchronous standbys renew the lease of a primary, each time for the given duration, until the
+// next ramd does so. Every commit must wait for them. inst may be nil. A failure is only logged.
+func (l *Lease) LeaveToStandbys(
+	ctx context.Context, inst *instance.Instance, duration time.Duration, successors guard.Successors,
+) {
 	l.mu.Lock()
-	term := l.confirmedLease.term
+	current := l.confirmedLease
+	l.mu.Unlock()
+	if inst == nil || current.Term == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, guardTimeout)
+	defer cancel()
+	// A server that has just started has no suspendable lease yet. The guard rejects an expired one.
+	_ = inst.Process.Renew(ctx, current.Term, time.Until(current.Until), guard.Suspend)
+	_, err := inst.Sessions.DelegateLease(ctx, guard.Delegation{Term: current.Term, TTL: duration}, successors)
+	if errors.Is(err, guard.ErrUnknownOp) || errors.Is(err, guard.ErrNotDelegable) {
+		// The guard is of an earlier version, or an earlier ramd has given it an endless lease.
+		l.Lift(ctx, inst)
+		return
+	}
+	l.logUnattended(err)
+}
+
+// Lift lets a primary run without renewals, until the next ramd opens the server. inst may be nil. A failure is only
+// logged.
+func (l *Lease) Lift(ctx context.Context, inst *instance.Instance) {
+	l.mu.Lock()
+	term := l.confirmedLease.Term
 	l.mu.Unlock()
 	if inst == nil || term == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, guardTimeout)
 	defer cancel()
-	err := inst.Process.Renew(ctx, term, suspendedLease)
+	l.logUnattended(inst.Process.Renew(ctx, term, endlessLease, guard.Kill))
+}
+
+func (l *Lease) logUnattended(err error) {
 	if err != nil && !errors.Is(err, guard.ErrNotRunning) {
 		l.log.Warn().Err(err).
-			Msg("could not suspend the lease of PostgreSQL: it stops when its lease expires; start ramd again before that")
+			Msg("could not let PostgreSQL run without ramd: it stops when its lease expires; start ramd again before that")
 	}
 }
 
-// restoreLease undoes a suspension by an earlier ramd. It gives the server an expiring lease without first contacting
-// the voters, because this ramd may never reach a majority of them. restoreLease must return before Renew is called for
-// inst, or it could replace a granted lease with a longer one.
+// restoreLease takes over the lease that an earlier ramd has left with the guard, without first contacting the voters,
+// because this ramd may never reach a majority of them. The standbys may renew a suspendable lease, and an endless one
+// is made to expire. restoreLease must return before Renew is called for inst, or it could replace a granted lease.
 func (l *Lease) restoreLease(ctx context.Context, inst *instance.Instance) error {
 	current, ok := inst.Process.Lease()
 	if !ok {
 		return nil
 	}
 	l.mu.Lock()
-	l.confirmedLease.term = max(l.confirmedLease.term, current.Term)
+	l.confirmedLease.Term = max(l.confirmedLease.Term, current.Term)
+	l.guardLease = liveness.Lease{}
 	l.mu.Unlock()
-	if current.Left < suspendedLease/2 {
-		// The lease was not suspended.
-		return nil
+	if current.Left >= endlessLease/2 {
+		return inst.Process.Renew(ctx, current.Term, l.leaseDuration+restartGrace, guard.Kill)
 	}
-	return inst.Process.Renew(ctx, current.Term, l.leaseDuration+restartGrace)
+	// The cluster state may be outdated, so it does not show the successors.
+	delegation := guard.Delegation{Term: current.Term, TTL: l.leaseDuration}
+	_, err := inst.Sessions.DelegateLease(ctx, delegation, guard.Successors{})
+	if errors.Is(err, guard.ErrUnknownOp) || errors.Is(err, guard.ErrNotDelegable) {
+		return nil // only the voters can renew it
+	}
+	return err
 }

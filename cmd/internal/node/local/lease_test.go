@@ -4,28 +4,32 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 )
 
 func TestOnlySignificantLeaseChangesAreSentToTheGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		known := lease{3, time.Now().Add(5 * time.Second)}
+		known := liveness.Lease{Term: 3, Until: time.Now().Add(5 * time.Second)}
 		time.Sleep(time.Second)
 		for _, test := range []struct {
 			name  string
-			newer lease
+			newer liveness.Lease
 			want  bool
 		}{
-			{"one heartbeat later", lease{3, known.expires.Add(250 * time.Millisecond)}, false},
-			{"a second later", lease{3, known.expires.Add(time.Second)}, true},
-			{"another term", lease{4, known.expires.Add(250 * time.Millisecond)}, true},
-			{"a shorter lease", lease{3, known.expires.Add(-time.Millisecond)}, true},
+			{"one heartbeat later", liveness.Lease{Term: 3, Until: known.Until.Add(250 * time.Millisecond)}, false},
+			{"a second later", liveness.Lease{Term: 3, Until: known.Until.Add(time.Second)}, true},
+			{"another term", liveness.Lease{Term: 4, Until: known.Until.Add(250 * time.Millisecond)}, true},
+			{"another kind", liveness.Lease{Term: 3, Until: known.Until, Suspendable: true}, true},
+			{"a shorter lease", liveness.Lease{Term: 3, Until: known.Until.Add(-time.Millisecond)}, true},
 		} {
-			if got := known.worthReplacingBy(test.newer); got != test.want {
+			if got := worthReplacing(known, test.newer); got != test.want {
 				t.Errorf("%s: sent to the guard: %t, want %t", test.name, got, test.want)
 			}
 		}
 		time.Sleep(5 * time.Second)
-		if !known.worthReplacingBy(lease{3, known.expires.Add(time.Millisecond)}) || !(lease{}).worthReplacingBy(lease{0, time.Now()}) {
+		if !worthReplacing(known, liveness.Lease{Term: 3, Until: known.Until.Add(time.Millisecond)}) ||
+			!worthReplacing(liveness.Lease{}, liveness.Lease{Term: 0, Until: time.Now()}) {
 			t.Error("a lease is not sent to a guard that has no valid one")
 		}
 	})

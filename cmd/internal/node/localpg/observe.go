@@ -101,6 +101,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	probe, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
 	defer cancel()
 	observed.Server, err = inst.Monitor.Probe(probe, pgconf.WatchedSettings())
+	observed.Suspended = observed.Server.State == pg.ServerUnresponsive && inst.Process.Suspended(probe)
 	m.listens.update(ctx, observed.Server, a.Server.Host)
 	observed.Server.Settings = m.control.Settings.RestoreListenName(observed.Server.Settings)
 	switch {
@@ -400,6 +401,10 @@ func (m *Manager) Probe(ctx context.Context) error {
 	}
 	pid := m.latest.Observation().Server.PID
 	err := inst.Monitor.WriteProbe(ctx)
+	if errors.Is(err, instance.ErrSuspended) {
+		// That is no hang, which would keep the agent from renewing the lease.
+		return fmt.Errorf("%w: %w", agent.ErrNoConnection, err)
+	}
 	m.diagnoser.recordWriteProbe(err)
 	if m.logins.record(pid, err, time.Now()) {
 		go m.loginRejected(m.env.Lifetime) // the next probe must not wait for other nodes

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 )
 
 func TestTimeSpentWaitingCountsAgainstTheLease(t *testing.T) {
@@ -13,7 +14,7 @@ func TestTimeSpentWaitingCountsAgainstTheLease(t *testing.T) {
 		m := &Manager{Server: &local.Server{}, Lease: &local.Lease{}}
 		expires := time.Now().Add(time.Second)
 		time.Sleep(900 * time.Millisecond) // a slow disk or another action delayed the renewal
-		if err := m.RenewLease(t.Context(), 3, expires); err != nil {
+		if err := m.RenewLease(t.Context(), liveness.Lease{Term: 3, Until: expires}); err != nil {
 			t.Fatal(err)
 		}
 		if remaining, err := m.Lease.RemainingFor(3); remaining != 100*time.Millisecond || err != nil {

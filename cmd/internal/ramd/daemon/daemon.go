@@ -355,15 +355,15 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopServerTimeout)
 		defer cancel()
 		if liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name) {
-			m.host.SuspendLease(stopCtx) // the lease is no longer renewed, and the shutdown checkpoint may outlast it
+			m.host.LeaveUnattended(stopCtx, m.timeouts().Lease) // the shutdown may outlast the lease
 		}
 		m.stopPooler(stopCtx)
 		if stopErr := m.host.StopServer(stopCtx); stopErr != nil {
 			return errors.Join(err, fmt.Errorf("stop PostgreSQL: %w", stopErr))
 		}
 	case liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name):
-		// The primary keeps running without ramd. Its guard would otherwise kill it when the lease expires.
-		m.host.SuspendLease(context.WithoutCancel(ctx))
+		// The primary keeps running without ramd. Its guard would otherwise suspend it when the lease expires.
+		m.host.LeaveUnattended(context.WithoutCancel(ctx), m.timeouts().Lease)
 	}
 	return err
 }

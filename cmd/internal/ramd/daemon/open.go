@@ -251,7 +251,7 @@ func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 func (m *membership) openAgent(host hostfile.Host) {
 	cfg := agent.Config{
 		Name: m.start.Node.Name, Incarnation: m.raft.Incarnation(), Version: buildinfo.Short(),
-		Leader: m, Voters: m.voter, Timeouts: m.timeouts, Interval: reportInterval,
+		Leader: m, Voters: m.voter, Timeouts: m.timeouts, Record: m.store.Record, Interval: reportInterval,
 		AddToReport: func(r *state.Report) {
 			m.addToReport(r)
 			m.sensitive.of(m.store.Record()).RedactReport(r)

@@ -1,0 +1,153 @@
+package faults
+
+import (
+	"context"
+	"errors"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// TestFaultsExpiredLease keeps the voters from renewing the lease of a primary in quorum mode.
+func TestFaultsExpiredLease(t *testing.T) {
+	c := formed(t, threeNodes, Relaxed)
+	c.Part("a primary serves without a quorum while its standbys confirm", func(*testing.T) { servesWithoutQuorum(c) })
+	c.Part("a stall of the network does not crash the primary", func(*testing.T) {
+		survivesStall(c, func() { c.Net.Cut(c.Nodes()...) })
+	})
+	c.Part("a stall of all hosts does not crash the primary", func(t *testing.T) {
+		testenv.Nightly(t)
+		survivesStall(c, func() {
+			for _, name := range c.Nodes() {
+				c.HostOf(name).StopAll()
+			}
+		})
+	})
+	c.Part("a replaced primary whose ramd was stopped ceases to serve reads", func(*testing.T) { endsStaleReads(c) })
+}
+
+// outlastLease waits until every lease that the voters have granted so far has expired.
+func (c *Cluster) outlastLease() { time.Sleep(c.timing.Lease + 2*time.Second) }
+
+// sessionOn opens a session from the client host to one node.
+func (c *Cluster) sessionOn(config *pgx.ConnConfig, node string) (*pgx.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), cluster.Timeout)
+	defer cancel()
+	config = at(config, c.HostOf(node), c.Client)
+	config.ConnectTimeout = cluster.Timeout
+	return pgx.ConnectConfig(ctx, config)
+}
+
+func runIn(conn *pgx.Conn, sql string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), cluster.Timeout)
+	defer cancel()
+	_, err := conn.Exec(ctx, sql)
+	return err
+}
+
+func servesWithoutQuorum(c *Cluster) {
+	c.T().Helper()
+	primary := c.awaitStablePrimary()
+	config := c.Superuser()
+	conn, err := c.sessionOn(config, primary)
+	c.must(err)
+	commit := "INSERT INTO " + c.newTable("unattended") + " (number) SELECT txid_current()"
+	c.CtlOK("pause", "--reason", "maintenance")
+	for _, standby := range c.Others(primary) {
+		c.stopRamd(standby)
+	}
+	c.outlastLease()
+	if err := runIn(conn, commit); err != nil {
+		c.T().Fatalf("a commit without a quorum: %v\n%s", err, c.Dump())
+	}
+
+	// The standbys lose their connections, and a suspended primary accepts no new ones.
+	postmaster := c.Postmaster(primary)
+	c.Net.Cut(c.Others(primary)...)
+	c.Until("the primary is suspended", func() bool { return runIn(conn, "SELECT 1") != nil })
+	for _, standby := range c.Others(primary) {
+		c.HostOf(standby).Signal(syscall.SIGTERM, "walreceiver")
+	}
+	c.Net.Heal()
+	c.Until("the primary accepts a session", func() bool {
+		conn, err = c.sessionOn(config, primary)
+		return err == nil
+	})
+	if err := runIn(conn, commit); err != nil || c.Postmaster(primary) != postmaster {
+		c.T().Fatalf("a commit of the same server after a stall without a quorum: %v\n%s", err, c.Dump())
+	}
+
+	// The next ramd has no assignment, because no leader responds.
+	c.Kill9(primary)
+	c.Start(primary)
+	c.outlastLease()
+	if err := runIn(conn, commit); err != nil {
+		c.T().Fatalf("a commit after ramd has restarted without a quorum: %v\n%s", err, c.Dump())
+	}
+	closeNow(conn.PgConn())
+	c.Repair()
+	c.awaitReports()
+	c.CtlOK("resume")
+	c.CheckRecovered()
+}
+
+// survivesStall pauses the cluster, so that neither a restart nor a failover could bring the commits back.
+func survivesStall(c *Cluster, stall func()) {
+	c.T().Helper()
+	primary := c.awaitStablePrimary()
+	postmaster := c.Postmaster(primary)
+	watch := c.Watch(Pace{})
+	c.AwaitAcknowledged(watch.Writer, 20)
+	c.CtlOK("pause", "--reason", "maintenance")
+	stall()
+	c.outlastLease()
+	c.Repair()
+	if now := c.Postmaster(primary); now != postmaster {
+		c.T().Fatalf("the postmaster of node %s was %d, and is %d\n%s", primary, postmaster, now, c.Dump())
+	}
+	c.AwaitAcknowledged(watch.Writer, 20)
+	c.awaitReports()
+	c.CtlOK("resume")
+	watch.Check()
+}
+
+func endsStaleReads(c *Cluster) {
+	c.T().Helper()
+	old := c.awaitStablePrimary()
+	config := c.Superuser()
+	conn, err := c.sessionOn(config, old)
+	c.must(err)
+	defer closeNow(conn.PgConn())
+	c.stopRamd(old)
+	c.outlastLease()
+	if err := runIn(conn, "SELECT 1"); err != nil {
+		c.T().Fatalf("a read while ramd is stopped: %v\n%s", err, c.Dump())
+	}
+
+	c.Net.Split([]string{old}, c.Others(old))
+	c.AwaitNewPrimary(old)
+	c.Until("the replaced primary ends its session", func() bool {
+		err = runIn(conn, "SELECT 1")
+		return err != nil
+	})
+	if pgconn.Timeout(err) {
+		c.T().Errorf("the session hangs: %v", err)
+	}
+	// Clients with several hosts try the next one at once only if the connection is refused.
+	c.Until("the replaced primary refuses connections", func() bool {
+		conn, err := c.sessionOn(config, old)
+		if err == nil {
+			closeNow(conn.PgConn())
+			c.T().Fatalf("the replaced primary accepts a new session\n%s", c.Dump())
+		}
+		return errors.Is(err, syscall.ECONNREFUSED)
+	})
+	c.Repair()
+	c.CheckRecovered()
+}
