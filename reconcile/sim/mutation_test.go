@@ -80,7 +80,7 @@ var rollbackFaults = []sim.Fault{sim.SnapshotTaken, sim.RolledBack, sim.PowerFai
 
 // mutationSeeds is the number of seeds within which each mutation must be detected. TestNoSeedBreaksARule runs as many
 // for each cluster.
-const mutationSeeds = 50
+const mutationSeeds = 60
 
 var mutations = []struct {
 	name     string
