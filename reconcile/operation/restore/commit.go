@@ -36,6 +36,10 @@ func (p *planner) planCommit() {
 	if previous := liveness.MonitoredNode(rec); !hasStoppedWriting(rec, p.Observed, previous) {
 		params.Unfenced = previous
 	}
+	if standbys := p.unseenQuorum(); params.Unfenced != "" && len(standbys) > 0 {
+		p.awaitUnseenQuorum(params.Unfenced, standbys)
+		return
+	}
 	set := failover.BlockingIfEmpty(state.SyncSet{K: failover.AllSyncCandidates(rec.Topology(), params.Node).K}, params.Node)
 	reset := &state.ResetCluster{
 		Term: rec.Term, Primary: params.Node, MinGeneration: rec.MinGeneration + 1, Sync: state.SyncState{Current: set},
@@ -67,6 +71,39 @@ func (p *planner) planCommit() {
 		Source: params.Source, History: p.report(params.Node).History,
 	}}
 	p.Add(s)
+}
+
+// unseenQuorum returns the unreachable standbys that suffice to confirm the previous primary's commits, or nil if they are
+// too few, or an operator has confirmed that it is stopped. They would renew its lease indefinitely (S1).
+func (p *planner) unseenQuorum() []string {
+	rec := p.Record
+	if rec.Failover != nil && rec.Failover.OldPrimaryStopped {
+		return nil
+	}
+	isSeen := func(name string) bool {
+		_, isMember := rec.Members[name]
+		return !isMember || p.Observed.Nodes[name].Reachable || name == liveness.MonitoredNode(rec)
+	}
+	for _, set := range rec.Sync.CurrentTerm() {
+		if unseen := slices.DeleteFunc(slices.Clone(set.Members), isSeen); set.K > 0 && len(unseen) >= set.K {
+			return unseen
+		}
+	}
+	return nil
+}
+
+// awaitUnseenQuorum postpones the commit while the previous primary may commit with its standbys.
+func (p *planner) awaitUnseenQuorum(previous string, standbys []string) {
+	s := p.activationStep()
+	s.WaitingFor = fmt.Sprintf("node %s to stop", previous)
+	p.Add(s)
+	mayYetReport := func(name string) bool { return !p.Observed.Nodes[name].KnownUnreachable() }
+	if slices.ContainsFunc(standbys, mayYetReport) {
+		return
+	}
+	p.Block(previous, "node %s may still commit with its unreachable standbys (%s): start ramd on these hosts, or stop "+
+		"PostgreSQL on node %[1]s, run ramctrl operation cancel %[3]d and ramctrl failover --accept-data-loss "+
+		"--old-primary-stopped, and restore again", previous, strings.Join(standbys, ", "), p.Operation.ID)
 }
 
 // commitNode completes the detached assignment of a node. Without a staged copy the node keeps its generation, which

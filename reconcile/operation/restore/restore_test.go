@@ -161,6 +161,21 @@ func TestALostNodeBlocksARestore(t *testing.T) {
 	}
 }
 
+func TestARestoreIsNotCommittedWhileThePrimaryMayCommitWithAStandby(t *testing.T) {
+	for lost, wantCommit := range map[string]bool{"a": true, "a c": false} {
+		w := inPhase(t, "stop-writes", restore.Request{Source: backupEnd})
+		obs := w.Observed()
+		for name := range strings.FieldsSeq(lost) {
+			obs.Nodes[name] = state.NodeView{Reported: true}
+		}
+		commits := func(s planner.Step) bool { return s.Change() != nil && s.Change().Reset != nil }
+		plan := planner.Diff(w.Record.Spec, w.Record, obs)
+		if got := slices.ContainsFunc(planner.ReadySteps(plan), commits); got != wantCommit {
+			t.Errorf("without %s: committed is %t, want %t; blockers %+v", lost, got, wantCommit, plan.Blocked)
+		}
+	}
+}
+
 // Both commands are computed from the same cluster state, so only the transition can reject the second.
 func TestAReleaseExcludesARestoreAndARotation(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
