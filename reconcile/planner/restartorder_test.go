@@ -302,3 +302,30 @@ func TestARolloutWaitsUntilTheRestartedServerServes(t *testing.T) {
 		}
 	}
 }
+
+func TestThePrimaryDoesNotRestartFirstWhileAStandbyDoesNotServe(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c; max_connections=200")
+	if err := w.Accept(reconciletest.MustSpec(t, "a b c; max_connections=100")); err != nil {
+		t.Fatal(err)
+	}
+	restartsPrimary := func(obs state.Observed) bool {
+		steps := planner.ReadySteps(planner.Diff(w.Record.Spec, w.Record, obs))
+		return slices.ContainsFunc(steps, func(s planner.Step) bool { return s.ID == "restart/a" })
+	}
+	before := w.Record
+	for w.Record.Assignments["a"].Restart == 0 {
+		before = w.Record
+		w.Rounds(1)
+	}
+	obs := w.Observed()
+	w.Record = before
+	if !restartsPrimary(obs) {
+		t.Fatal("the primary is not about to restart")
+	}
+	b := obs.Nodes["b"]
+	b.Report.Unproven = &state.Unproven{Error: "node a cannot connect to it"}
+	obs.Nodes["b"] = b
+	if restartsPrimary(obs) {
+		t.Error("the primary restarts with the settings that have broken node b")
+	}
+}

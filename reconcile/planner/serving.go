@@ -20,6 +20,15 @@ func (d *restartPlanner) awaitsService(node string) bool {
 // empty string. The run that broke that server may have been superseded. A server whose own restart is due is omitted,
 // because that restart may be the correction, and may come later in the order.
 func (d *restartPlanner) anotherNotServing(node string) string {
+	if node == d.primary.Name && d.primaryFirst {
+		// No standby would test the settings first, and those that have broken one would stop all commits.
+		for _, n := range d.nodes {
+			view := d.obs.Nodes[n.Name]
+			if unproven := view.Report.Unproven; n.Name != node && view.Running() && unproven != nil && unproven.Error != "" {
+				return n.Name
+			}
+		}
+	}
 	if d.notServingNodes == nil {
 		d.notServingNodes = []string{}
 		for _, n := range d.nodes {
