@@ -129,7 +129,7 @@ func checkPools(n node) List {
 	case pools.State == state.PoolsStale:
 		return warning("its pooler has outdated settings: "+pools.Reason, seeLogs(n.name))
 	case pools.State == state.PoolsUnsupported:
-		return notice("its pooler may keep outdated settings: "+pools.Reason, "")
+		return notice("its pooler may keep outdated settings, and checks no client's address: "+pools.Reason, "")
 	}
 	return nil
 }

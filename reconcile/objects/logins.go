@@ -30,6 +30,12 @@ func (p Plan) Logins(applied *spec.Cluster) state.LoginChange {
 		if changed[spec.RolePath(want.Name)] && want.Ensure != spec.Absent {
 			after.Roles[d.role(want.Name)] = d.declaredRights(want)
 		}
+		// ram reverts drift in any case, so that is no effect of this spec.
+		_, exists := change.Before.Roles[d.role(want.Name)]
+		onlyDrifted := changed[spec.RolePath(want.Name)] && !slices.Contains(redeclared, spec.RolePath(want.Name))
+		if exists && onlyDrifted && want.Ensure != spec.Absent {
+			change.Before.Roles[d.role(want.Name)] = d.declaredRights(want)
+		}
 	}
 	for _, want := range d.Spec.Databases {
 		d.changeDatabaseRights(after, want, changed)

@@ -223,6 +223,11 @@ func (c *poolChecker) compare(ctx context.Context, rec *state.Record, s *service
 		}
 		compared[pool] = true
 		difference, err := settings.Compare(ctx, pools.Server, pool, password)
+		if err != nil && known {
+			// The database's settings can be compared nevertheless.
+			difference, err = settings.Compare(ctx, pools.Server, pooling.Pool{Database: pool.Database, Role: pooling.LoginRole},
+				settings.Password)
+		}
 		if err != nil {
 			c.cfg.Logger.Debug().Err(err).Str("database", pool.Database).Str("role", pool.Role).
 				Msg("could not compare a pool with its server")

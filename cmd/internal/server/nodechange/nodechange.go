@@ -126,6 +126,12 @@ func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 				"this would also destroy %s: use ramctrl plan and ramctrl apply", step.Destroys)
 		}
 	}
+	// The first revision after an upgrade of ram makes the poolers enforce hba, which the caller has not requested.
+	for _, effect := range planned.Plan.Effects {
+		if effect.Object == "pooler" && effect.Impact == spec.ImpactLockout && !effect.Cleared {
+			return none, api.Conflictf(state.CodeDestructive, "the new spec %s: use ramctrl plan and ramctrl apply", effect.Text)
+		}
+	}
 	resp, err := c.Apply(ctx, api.ApplyRequest{
 		Spec: next, Source: string(hclspec.Encode(next)), Message: ch.message, By: ch.by, Base: &planned.Plan.Base,
 		AllowDestroy: ch.removes,
