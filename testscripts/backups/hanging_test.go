@@ -12,8 +12,6 @@ import (
 	"syscall"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -73,32 +71,12 @@ func TestAHangingRepositoryCanBeReplaced(t *testing.T) {
 	})
 }
 
-// hangDirectory makes every access to a repository block until release, as on a hard NFS mount without its server. It
-// exchanges the directory for a named pipe, whose opening waits for a writer.
-func hangDirectory(t *testing.T, dir string) (release func()) {
-	other := dir + ".hidden"
-	exchange := func() error { return unix.Renameat2(unix.AT_FDCWD, dir, unix.AT_FDCWD, other, unix.RENAME_EXCHANGE) }
-	if err := errors.Join(syscall.Mkfifo(other, 0o600), exchange()); err != nil {
-		t.Fatal(err)
-	}
-	return sync.OnceFunc(func() {
-		if err := exchange(); err != nil {
-			t.Fatal(err)
-		}
-		writer, err := os.OpenFile(other, os.O_RDWR, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { writer.Close() })
-	})
-}
-
 func TestCommitsDoNotDependOnAHangingRepository(t *testing.T) {
 	t.Parallel()
 	dir, url := cluster.EmptyRepository(t)
 	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(url)))
 	c.ArchiveWAL()
-	release := hangDirectory(t, dir)
+	release := cluster.HangRepository(t, dir)
 	defer release()
 
 	primary := c.Primary()
