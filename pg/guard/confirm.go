@@ -53,6 +53,8 @@ type confirmer struct {
 	logger zerolog.Logger
 	// awaited is the write that the standbys have yet to confirm, or nil.
 	awaited atomic.Pointer[write]
+	// latest is the last write, unless its commit needed no standby; or nil. Only run uses it.
+	latest *write
 	// confirmed receives the time before each confirmed write, on CLOCK_BOOTTIME.
 	confirmed chan time.Duration
 	// backend is the process ID of the session, or zero.
@@ -121,6 +123,8 @@ func (c *confirmer) run(ctx context.Context) {
 	logged := ""
 	for {
 		err := c.runSession(ctx)
+		// The server may be in crash recovery. Without renewals it would be suspended before it accepts another session.
+		c.awaited.Store(c.latest)
 		if !clock.Sleep(ctx, c.pollInterval()) {
 			return
 		}
@@ -138,6 +142,7 @@ func (c *confirmer) runSession(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
+	c.awaited.Store(nil) // a write that hangs renews nothing
 	c.backend.Store(conn.PgConn().PID())
 	defer c.backend.Store(0)
 	for {
@@ -179,9 +184,11 @@ func (c *confirmer) awaitConfirmedWrite(ctx context.Context, conn *pgx.Conn, beg
 		}
 		if set.K == 0 {
 			c.awaited.Store(nil)
+			c.latest = nil
 			continue // only the voters may renew the lease of a server that commits alone (S3)
 		}
 		c.awaited.Store(&w)
+		c.latest = &w
 		members := slices.DeleteFunc(flushed, func(name string) bool { return !slices.Contains(set.Members, name) })
 		if len(members) >= set.K {
 			return nil

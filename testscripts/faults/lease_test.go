@@ -90,7 +90,17 @@ func servesWithoutQuorum(c *Cluster) {
 	if err := runIn(conn, commit); err != nil {
 		c.T().Fatalf("a commit after ramd has restarted without a quorum: %v\n%s", err, c.Dump())
 	}
+
+	// A crash ends the guard's session too, and the recovery takes longer than a lease.
+	c.must(c.blockFile(primary, "pg_logical/replorigin_checkpoint"))
+	c.must(c.killBackend(primary))
 	closeNow(conn.PgConn())
+	c.outlastLease()
+	c.endFaults()
+	c.Until("the primary commits after its crash recovery", func() bool {
+		_, err := queryValue(at(config, c.HostOf(primary), c.Client), queryTimeout, commit)
+		return err == nil
+	})
 	c.Repair()
 	c.awaitReports()
 	c.CtlOK("resume")
