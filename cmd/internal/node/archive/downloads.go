@@ -20,6 +20,8 @@ const (
 	requestLimit = 2 * time.Second
 	// cacheWait is the least time that a request waits. It suffices for a segment that has been prefetched.
 	cacheWait = 50 * time.Millisecond
+	// downloadLimit ends a download that hangs, so that a later request can begin another.
+	downloadLimit = 10 * time.Minute
 	// maxDownloads limits the downloads that are running or unclaimed. One may occupy a thread and the space of a segment.
 	maxDownloads = 16
 )
@@ -123,7 +125,9 @@ func (d *downloads) start(name string) *download {
 	p := &download{began: time.Now(), done: make(chan struct{})}
 	d.pending[name] = p
 	go func() {
-		file, err := d.open(d.ctx, name)
+		ctx, cancel := context.WithTimeout(d.ctx, downloadLimit)
+		defer cancel()
+		file, err := d.open(ctx, name)
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		p.file = file
