@@ -23,7 +23,8 @@ func TestTheGraphsOfThePageSurviveAChangeOfTheLeader(t *testing.T) {
 	}
 	before := await(4) // the other nodes have had three occasions to copy the first
 	c.ReplaceLeader(c.Leader())
-	if after := await(1); !after.At.Equal(before.At) {
+	// A node that led while the cluster formed has earlier samples of its own.
+	if after := await(1); after.At.After(before.At) {
 		t.Errorf("the graphs began at %s, and now begin at %s", before.At, after.At)
 	}
 }
