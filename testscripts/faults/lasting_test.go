@@ -76,10 +76,11 @@ func (c *Cluster) checkNewPrimaries(seq uint64, want int) {
 func TestFaultsPacketLoss(t *testing.T) {
 	c := formedWithEndpoint(t, withPoolers(withEndpoint(VirtualAddress, "")))
 	c.Part("the primary holds the endpoint, and loses both", func(*testing.T) {
+		// The first primary does not keep the endpoint if its pooler is slow to start.
+		if holder := c.awaitHolder(); holder != c.awaitStablePrimary() {
+			c.CtlOK("switchover", "--auto-approve", "--to", holder)
+		}
 		replacedWhileFaultLasts(c, func(primary string) {
-			if holder := c.awaitHolder(); holder != primary {
-				c.T().Fatalf("node %s holds the endpoint, want the first primary", holder)
-			}
 			c.Net.Loss(primary, 20)
 			c.awaitHolder(primary)
 		})
