@@ -110,7 +110,13 @@ func (h *history) culprits(needed pg.Bytes, terminated, now time.Time) (files da
 	if h.baseline == nil {
 		return datadir.Unreplicated{}, false
 	}
-	return h.files.GrowingSince(*h.baseline, needed), false
+	growing := h.files.GrowingSince(*h.baseline, needed)
+	nothingGrows := len(growing.FilesByPID)+len(growing.TablesByBackend) == 0
+	if nothingGrows && !h.fullSince.IsZero() && now.Sub(h.fullSince) >= growthWait/2 {
+		// The disk has filled between two scans, so only the times of the last writes show the cause.
+		return h.files.GrowingSince(datadir.Unreplicated{}, needed), false
+	}
+	return growing, false
 }
 
 // relieve terminates the sessions whose temporary files have filled a file system. It reports whether there were any,

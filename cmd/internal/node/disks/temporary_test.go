@@ -68,3 +68,17 @@ func TestConstantFilesAreRemovedOnlyAsALastResort(t *testing.T) {
 		}
 	}
 }
+
+func TestTheLastWriterIsTheCulpritIfTheDiskFilledBetweenTwoScans(t *testing.T) {
+	type sizes = map[int]pg.Bytes
+	full := time.Unix(1000, 0)
+	files := datadir.Unreplicated{
+		FilesByPID: sizes{1: 1300}, FilesWritten: map[int]time.Time{1: full},
+		TablesByBackend: sizes{2: 1400}, TablesWritten: map[int]time.Time{2: full.Add(-time.Second)},
+	}
+	h := history{fullSince: full, baseline: &files, files: files}
+	got, _ := h.culprits(1000, time.Time{}, full.Add(growthWait/2))
+	if diff := cmp.Diff(datadir.Unreplicated{FilesByPID: sizes{1: 1300}, TablesByBackend: sizes{}}, got); diff != "" {
+		t.Error(diff)
+	}
+}
