@@ -83,6 +83,7 @@ func (h *history) add(f state.FileSystem, relieved bool, now time.Time) time.Dur
 // waits for a minute; without that, a scan during the growth of a file could remain the last. Unreplicated files are
 // those that no standby has, such as temporary files.
 func (d *Monitor) measureUnreplicated(f *fileSystem, h *history) {
+	unloggedBefore := h.files.Unlogged
 	as, err := d.server.PostgresUser()
 	change := max(f.Free-h.freeAtScan, h.freeAtScan-f.Free)
 	switch {
@@ -97,6 +98,10 @@ func (d *Monitor) measureUnreplicated(f *fileSystem, h *history) {
 		}
 	}
 	f.Unreplicated = h.files.UnreplicatedSpace
+	if f.IsFull() {
+		// A table may have been dropped since the free space was measured. A switchover would then seem to help.
+		f.Unreplicated.Unlogged = max(f.Unreplicated.Unlogged, unloggedBefore)
+	}
 }
 
 // culprits returns the files whose sessions may be terminated on a full file system. At first those are the files that
