@@ -18,14 +18,14 @@ values() {
 names() {
   values metric '"\K(?=ramd_)' cmd/internal/server/metrics cmd/internal/ramd/daemon/metrics.go
   values code '\bCode += "\K' reconcile/state cmd/internal/ctl/cli
-  values role '\bRole += "\K' reconcile/state reconcile/access
-  values node-state '\bNodeState += "\K' reconcile/status
+  values role '\bRole += "\K' reconcile/state
+  values node-state '\bNodeState += "\K' reconcile/monitor/status
   values condition '\bConditionCode += "\K' reconcile cmd
-  values condition '\bcode: +"\K' reconcile/health
+  values condition '\bcode: +"\K' reconcile/monitor/health
   values event '\b(EventKind|Severity|Topic) += "\K' reconcile/state
   values operation '\b(OperationKind|JobKind) += "\K' reconcile
   values run-state '\bRunState += "\K' reconcile/state
-  values source-state '\bState += "\K' reconcile/gitsync
+  values source-state '\bState += "\K' reconcile/source/gitsync
   values outcome '\bOutcome += "\K' reconcile/state cmd/internal/render
   values outcome '^\t[A-Z]\w+ += "\K' cmd/internal/ctl/follow/poll.go
 }

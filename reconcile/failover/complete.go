@@ -7,8 +7,8 @@ import (
 	"strconv"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/pgconf"
-	"github.com/ramhq/ram/reconcile/promotion"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
+	"github.com/ramhq/ram/reconcile/failover/promotion"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -3,7 +3,7 @@ package failover
 import (
 	"fmt"
 
-	"github.com/ramhq/ram/reconcile/readiness"
+	"github.com/ramhq/ram/reconcile/failover/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

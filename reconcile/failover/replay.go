@@ -3,7 +3,7 @@ package failover
 import (
 	"fmt"
 
-	"github.com/ramhq/ram/reconcile/promotion"
+	"github.com/ramhq/ram/reconcile/failover/promotion"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

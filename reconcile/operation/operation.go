@@ -13,7 +13,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg/base/strictjson"
-	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

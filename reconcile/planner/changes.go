@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/spec"
 )
 

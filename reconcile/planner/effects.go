@@ -3,8 +3,8 @@ package planner
 import (
 	"slices"
 
-	"github.com/ramhq/ram/reconcile/impact"
 	"github.com/ramhq/ram/reconcile/pooling"
+	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/lockout"
+	"github.com/ramhq/ram/reconcile/review/lockout"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

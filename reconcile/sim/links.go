@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/readiness"
+	"github.com/ramhq/ram/reconcile/failover/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/readiness"
+	"github.com/ramhq/ram/reconcile/failover/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/promotion"
+	"github.com/ramhq/ram/reconcile/failover/promotion"
 )
 
 // This file has the grounds on which a node becomes the primary without a failover. Each of them comes with other data

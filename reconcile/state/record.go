@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/state/access"
 	"github.com/ramhq/ram/spec"
 )
 

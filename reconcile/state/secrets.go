@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/state/access"
 )
 
 // Secrets are generated at bootstrap and never displayed: String and GoString mask them, and no plan, event or status

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/state/access"
 )
 
 func generation(n string) Secrets {

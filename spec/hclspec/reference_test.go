@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/hcl/v2"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/impact"
+	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
@@ -48,7 +48,7 @@ func TestEveryAttributeDeclaresItsImpact(t *testing.T) {
 		isHarmless := slices.Contains(declared[f.path()], impact.Declaration{Impact: spec.ImpactNone})
 		switch count := len(declared[f.path()]); {
 		case count == 0:
-			t.Errorf("%s does not declare what a change can do: add it to a rule in reconcile/impact, or to a list of "+
+			t.Errorf("%s does not declare what a change can do: add it to a rule in reconcile/review/impact, or to a list of "+
 				"harmless attributes", f.path())
 		case isHarmless && count > 1:
 			t.Errorf("%s is declared harmless, but has further declarations", f.path())
@@ -59,7 +59,7 @@ func TestEveryAttributeDeclaresItsImpact(t *testing.T) {
 		delete(declared, b.Path)
 	}
 	for path := range declared {
-		t.Errorf("reconcile/impact declares %s, which is neither an attribute nor a block", path)
+		t.Errorf("reconcile/review/impact declares %s, which is neither an attribute nor a block", path)
 	}
 }
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/checklist"
 	"github.com/ramhq/ram/reconcile/failover/survival"
+	"github.com/ramhq/ram/reconcile/review/checklist"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/specfile"
 )

@@ -26,22 +26,22 @@ const modulePath = "github.com/ramhq/ram"
 var levels = [][]string{
 	0: {"pg", "pg/base/backoff", "pg/base/clock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson", "pg/backup/objstore"},
 	1: {
-		"spec", "reconcile/access", "reconcile/promotion", "pg/base/flock", "pg/base/socket", "pg/internal/...",
+		"spec", "reconcile/state/access", "reconcile/failover/promotion", "pg/base/flock", "pg/base/socket", "pg/internal/...",
 		"pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},
 	2: {"reconcile/state", "reconcile/pooling", "examples"},
-	3: {"reconcile/readiness", "reconcile/pgconf", "reconcile/holding", "reconcile/contention"},
-	4: {"reconcile/failover/liveness", "reconcile/failover/wording", "reconcile/lockout"},
+	3: {"reconcile/failover/readiness", "reconcile/config/pgconf", "reconcile/holding", "reconcile/monitor/contention"},
+	4: {"reconcile/failover/liveness", "reconcile/failover/wording", "reconcile/review/lockout"},
 	5: {
-		"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify",
-		"reconcile/objects",
+		"reconcile/backups", "reconcile/failover", "reconcile/source/filechange", "reconcile/agent/nodeplan", "reconcile/monitor/notify",
+		"reconcile/config/objects",
 	},
-	6:  {"reconcile/impact", "reconcile/failover/dryrun", "reconcile/failover/survival"},
-	7:  {"reconcile/operation", "reconcile/checklist"},
+	6:  {"reconcile/review/impact", "reconcile/failover/dryrun", "reconcile/failover/survival"},
+	7:  {"reconcile/operation", "reconcile/review/checklist"},
 	8:  {"reconcile/operation/..."},
 	9:  {"reconcile/planner"},
-	10: {"reconcile/approval", "reconcile/gitsync", "reconcile/health", "reconcile/preview"},
-	11: {"reconcile/status", "reconcile/sim"},
+	10: {"reconcile/review/approval", "reconcile/source/gitsync", "reconcile/monitor/health", "reconcile/review/preview"},
+	11: {"reconcile/monitor/status", "reconcile/sim"},
 	12: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf", "spec/hostfile"},
 	13: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
 	14: {"pg/instance", "pg/logical", "pg/pgraft"},
@@ -65,15 +65,15 @@ const (
 
 // sameLevel lists the permitted imports within one level.
 var sameLevel = map[string]string{
-	"reconcile/gitsync -> reconcile/approval":            "Git and watched files share the rule",
-	"reconcile/approval -> reconcile/preview":            "an approval covers the steps that a healthy cluster would need",
-	"pg/instance/... -> pg/instance/...":                 "recovery and cloning build on the data directory and the programs; Go forbids the cycles",
-	"pg/backup/... -> pg/backup/...":                     "taking and restoring read and write the archive; Go forbids the cycles",
-	"cmd/internal/base/... -> cmd/internal/base/...":     "the cluster key file holds the password key",
-	"cmd/internal/node/... -> cmd/internal/node/...":     "nodeLevels orders these packages",
-	"cmd/internal/server/... -> cmd/internal/server/...": "the protocols share one backend",
-	"cmd/internal/ramd/... -> cmd/internal/ramd/...":     "the daemon starts the background services",
-	"cmd/internal/ctl/... -> cmd/internal/ctl/...":       "the commands share flags, output and progress display",
+	"reconcile/source/gitsync -> reconcile/review/approval": "Git and watched files share the rule",
+	"reconcile/review/approval -> reconcile/review/preview": "an approval covers the steps that a healthy cluster would need",
+	"pg/instance/... -> pg/instance/...":                    "recovery and cloning build on the data directory and the programs; Go forbids the cycles",
+	"pg/backup/... -> pg/backup/...":                        "taking and restoring read and write the archive; Go forbids the cycles",
+	"cmd/internal/base/... -> cmd/internal/base/...":        "the cluster key file holds the password key",
+	"cmd/internal/node/... -> cmd/internal/node/...":        "nodeLevels orders these packages",
+	"cmd/internal/server/... -> cmd/internal/server/...":    "the protocols share one backend",
+	"cmd/internal/ramd/... -> cmd/internal/ramd/...":        "the daemon starts the background services",
+	"cmd/internal/ctl/... -> cmd/internal/ctl/...":          "the commands share flags, output and progress display",
 }
 
 // nodeLevels orders the packages below nodePrefix, which share one of the levels, in the same way.

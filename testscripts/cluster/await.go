@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // A Condition returns nil if a status satisfies it, and otherwise an error that describes what is missing.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // This file contains helpers for backup tests.

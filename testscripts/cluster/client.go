@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // Result is the exit code and output of a command. Code is -1 if the command could not start or was killed.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/gitsync"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
+	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/notify"
+	"github.com/ramhq/ram/reconcile/monitor/notify"
 )
 
 // Receiver is the target of a notify block for all events. It rejects messages until Up is set.

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 // standbyRejected matches the message that a standby logs if its primary is running but rejects the replication

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 // TestFaultsFailover injects a series of faults on the primary. After each, a new primary accepts writes, no

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 // This file injects and repairs node faults.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // TestFaultsFailoverWhileANewNodeClones kills the primary while a new node is cloning from it. After the

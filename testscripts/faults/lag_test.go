@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // TestFaultsLaggingStandby checks that nothing makes commits depend on a standby that streams, but is far behind.

@@ -17,8 +17,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
 	"github.com/ramhq/ram/testscripts/cluster"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 // TestFaultsStoppedProcess stops one process of PostgreSQL while its postmaster accepts connections. That must be

@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/spec/hclspec"
 	"github.com/ramhq/ram/testscripts/cluster"
 )

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/guard"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 

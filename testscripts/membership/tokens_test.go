@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/state/access"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 

@@ -5,9 +5,9 @@ package api
 import (
 	"time"
 
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
 )
 

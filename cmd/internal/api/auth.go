@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
-	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/state/access"
 )
 
 // client is the sender of a request.

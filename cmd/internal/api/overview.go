@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 // Overview is the content of the live page. Its strings are ramctrl output, including ANSI color escape sequences.

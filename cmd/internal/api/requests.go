@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 func get[Out any](ctx context.Context, c *Client, path string) (Out, error) {

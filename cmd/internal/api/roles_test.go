@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/state/access"
 )
 
 // Only an admin may accept a loss of data. This table has each POST route that a lesser role may use, and the fields of

@@ -5,8 +5,8 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/access"
 )
 
 // The roles that a token can have.

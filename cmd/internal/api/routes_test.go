@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/access"
 )
 
 // The test calls each method of Client with example arguments. The request that the method sends, and the type that it

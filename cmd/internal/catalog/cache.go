@@ -10,7 +10,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/session"
-	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/config/objects"
 )
 
 // Cache holds the query results of the latest plan, so that the next one logs in only to the databases whose catalogs

@@ -19,7 +19,7 @@ import (
 
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/session"
-	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/config/objects"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

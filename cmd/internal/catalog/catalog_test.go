@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/catalog"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/config/objects"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"

@@ -5,7 +5,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile/impact"
+	"github.com/ramhq/ram/reconcile/review/impact"
 )
 
 func effectsOfFirstBlocks(t *testing.T, s *server) {

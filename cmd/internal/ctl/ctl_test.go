@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/clustercmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/cmd/internal/ctl/operationcmd"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 func newCluster(t *testing.T) *ctltest.Cluster {

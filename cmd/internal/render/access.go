@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/state/access"
 )
 
 // CreatedToken describes the role and expiry of a new token.

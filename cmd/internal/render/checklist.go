@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/ramhq/ram/reconcile/checklist"
+	"github.com/ramhq/ram/reconcile/review/checklist"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

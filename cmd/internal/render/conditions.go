@@ -3,7 +3,7 @@ package render
 import (
 	"strings"
 
-	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/monitor/health"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

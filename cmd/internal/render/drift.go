@@ -3,8 +3,8 @@ package render
 import (
 	"cmp"
 
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // Drift formats manual changes, one per line.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // statusFailover describes the failover or switchover that is in progress or scheduled, if any.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 // PauseEffects describes the effects of a pause.

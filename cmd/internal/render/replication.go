@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 // Replication formats the replication status of the standbys, and the WAL retained by the primary's slots.

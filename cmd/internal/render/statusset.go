@@ -3,8 +3,8 @@ package render
 import (
 	"fmt"
 
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // ClusterStatus is the status of one of several clusters.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/base/clock"
-	"github.com/ramhq/ram/reconcile/readiness"
+	"github.com/ramhq/ram/reconcile/failover/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -9,7 +9,7 @@ import (
 	"encoding/json"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile/filechange"
+	"github.com/ramhq/ram/reconcile/source/filechange"
 	"github.com/ramhq/ram/spec"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 func TestReplicationStatus(t *testing.T) {

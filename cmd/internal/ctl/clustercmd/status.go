@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/pg/base/clock"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/spec/specfile"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile/checklist"
+	"github.com/ramhq/ram/reconcile/review/checklist"
 )
 
 type app struct{ *cli.App }

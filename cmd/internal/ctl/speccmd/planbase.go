@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/render"
-	"github.com/ramhq/ram/reconcile/gitsync"
-	"github.com/ramhq/ram/reconcile/preview"
+	"github.com/ramhq/ram/reconcile/review/preview"
+	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/spec/gitrepo"
 	"github.com/ramhq/ram/spec/specfile"
 )

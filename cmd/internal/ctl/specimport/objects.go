@@ -9,7 +9,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/catalog"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/config/objects"
 	"github.com/ramhq/ram/spec/hclspec"
 )
 

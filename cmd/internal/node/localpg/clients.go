@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/lockout"
+	"github.com/ramhq/ram/reconcile/review/lockout"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
-	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

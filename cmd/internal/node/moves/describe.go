@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/logical"
-	"github.com/ramhq/ram/reconcile/objects"
+	"github.com/ramhq/ram/reconcile/config/objects"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"

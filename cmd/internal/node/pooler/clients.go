@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
-	"github.com/ramhq/ram/reconcile/lockout"
+	"github.com/ramhq/ram/reconcile/review/lockout"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

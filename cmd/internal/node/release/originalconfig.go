@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/outside"
 	"github.com/ramhq/ram/pg/instance/program"
-	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
 )
 
 // useOriginal sets up r to start the server as it ran before its adoption, and returns the saved description. It

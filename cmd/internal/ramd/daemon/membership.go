@@ -33,8 +33,8 @@ import (
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // membership is one membership of this ramd in its cluster: from opening the Raft directory until

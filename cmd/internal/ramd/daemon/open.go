@@ -30,11 +30,11 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/agent"
-	"github.com/ramhq/ram/reconcile/approval"
 	"github.com/ramhq/ram/reconcile/leader"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/review/approval"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hostfile"
 )

@@ -12,8 +12,8 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/httpapi"
-	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/access"
 )
 
 // hourly is a backend with an event every hour, and one token.

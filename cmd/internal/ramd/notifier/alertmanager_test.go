@@ -11,7 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/reconcile/notify"
+	"github.com/ramhq/ram/reconcile/monitor/notify"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

@@ -1,4 +1,4 @@
-// Package notifier delivers notifications to the receivers in the spec's notify blocks. Package reconcile/notify
+// Package notifier delivers notifications to the receivers in the spec's notify blocks. Package reconcile/monitor/notify
 // determines their content.
 //
 // The Raft leader sends the notifications, alongside its main loop, which never waits for delivery. While there is no
@@ -13,9 +13,9 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/reconcile/notify"
+	"github.com/ramhq/ram/reconcile/monitor/notify"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
 )
 

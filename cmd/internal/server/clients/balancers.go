@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 // maxBalancers limits the tracked addresses, because health checks are unauthenticated.

@@ -20,9 +20,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/console"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/sysuser"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/state/access"
 )
 
 // send sends a request with a token to a server whose backend accepts everything.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 // leaving is a node that loses leadership during each request.

@@ -3,10 +3,10 @@ package metrics
 import (
 	"time"
 
-	"github.com/ramhq/ram/reconcile/gitsync"
-	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/monitor/health"
+	"github.com/ramhq/ram/reconcile/monitor/status"
+	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // AddCluster adds the cluster-wide metrics. Only the leader exports them, so that nothing is counted twice. set must

@@ -12,9 +12,9 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/reconcile/health"
+	"github.com/ramhq/ram/reconcile/monitor/health"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
 )
 
 // text returns a page in the text format. It fails the test if a sample is invalid or inconsistent with another.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/reconcile/notify"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/monitor/notify"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/spec"
 )
 

@@ -14,10 +14,10 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/access"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/reconcile/state/access"
 	"github.com/ramhq/ram/spec"
 )
 

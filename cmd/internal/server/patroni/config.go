@@ -3,7 +3,7 @@ package patroni
 import (
 	"math"
 
-	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/spec"
 )
 

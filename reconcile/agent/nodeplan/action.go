@@ -1,0 +1,604 @@
+package nodeplan
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// An assignment is the desired state of a node, and its serial is its version. The host records the serial that its
+// files have (WrittenSerial), that the server has loaded (LoadedSerial) and was started with (StartedSerial), and that
+// is fully applied (AppliedSerial). The generation is the version of a data directory; a lower one than assigned is
+// replaced.
+//
+// In a failover, a standby is detached: it has no upstream. It is isolated if it has no other source of WAL either, and
+// then promises to accept no more from the old primary. A draining primary shuts down cleanly for a switchover. A
+// closed primary admits no applications until it has prepared its logical slots. The guard is the postmaster's parent
+// process, which suspends or kills the server when its lease expires.
+
+// HostState is an agent's observation of its own host.
+type HostState struct {
+	Data   pg.DataDirectory
+	Server pg.Server
+	// Refusal is why the running server rejects all of ramd's queries: the login fails, or a setting makes every query
+	// fail. It is empty if the server accepts queries. If it is set, LoadedSerial and AppliedSerial are unknown, and so
+	// are all fields of Server but State, PID and Guarded.
+	Refusal string
+	// Failure is why the observation is incomplete; see Partial. It is empty for a complete observation.
+	Failure string
+	Files   pg.ConfigFiles
+	// Drift has the differences between Files and the files that ramd wrote (pgconf.FindDrift). KeptDrift has the
+	// differences that the drift policy keeps.
+	Drift, KeptDrift []state.Drift
+	// FilesOutdated is set if the files have the serial of this assignment, but must be rewritten; see pgconf.Outdated.
+	FilesOutdated bool
+	// SlowRetry is as in pgconf.HostValues.
+	SlowRetry bool
+	// The following fields are as in state.Report.
+	Rejected, RejectedReload *state.RejectedSettings
+
+	WrittenSerial, LoadedSerial, StartedSerial, AppliedSerial uint64
+
+	UsedStartPermit  uint64
+	ColdStartID      string
+	WALEnd           *state.Position
+	SyncEffectiveLSN pg.LSN
+	// Suspended is set while the guard keeps a primary without a lease from serving. The server is then unresponsive.
+	Suspended bool
+	// Promoting is set if promotion was requested and the server is still in recovery.
+	Promoting bool
+	// StuckRestart is as in state.Report.
+	StuckRestart *state.StuckRestart
+	// NoSpace names the disk that PostgreSQL has filled up. It is empty if there is none.
+	NoSpace string
+	// ManuallyPromoted is as in state.Report.
+	ManuallyPromoted *pg.DivergedWAL
+	// AdoptionFailed is why the server did not start during its adoption. It is empty if the server started, or if an
+	// operator has requested a retry.
+	AdoptionFailed string
+	// RolledBack is set once the server of a failed adoption has run again with its previous configuration.
+	RolledBack bool
+	// Unarchived is set if a primary that steps down for a standby stopped before archiving all its WAL. No other
+	// server would archive that WAL.
+	Unarchived bool
+	// Manager is set while the Patroni or repmgrd that previously managed the server is running.
+	Manager bool
+	// ReleasedTo is as in state.Report. ReleaseFailed is why the server did not start without ram; it is empty if an
+	// operator has requested a retry.
+	ReleasedTo, ReleaseFailed string
+	// ReleasePrepared is set once ramd has determined how the server starts without ram.
+	ReleasePrepared bool
+	// ManagerReturns is set if the Patroni or repmgrd that previously managed the server has exited, but may start
+	// again at the next boot.
+	ManagerReturns bool
+	// HasReplacedDataDir is set while a data directory that a clone replaced is still on disk.
+	HasReplacedDataDir bool
+	// Upgrade is as in state.Report.
+	Upgrade pg.LocalUpgrade
+}
+
+// mustWrite reports whether the configuration files have yet to be written for an assignment.
+func (h HostState) mustWrite(a state.Assignment) bool {
+	return h.WrittenSerial != a.Serial || h.FilesOutdated || pgconf.WrittenAdmission(h.Files) != WantedAdmission(a, h)
+}
+
+func (h HostState) mayStart(a state.Assignment) bool {
+	return a.MayStartAfter(h.UsedStartPermit, h.ColdStartID)
+}
+
+// ActionKind is a kind of action that an agent takes on its host. The values appear in logs.
+type ActionKind string
+
+const (
+	ActNone           ActionKind = ""
+	ActInit           ActionKind = "init"            // initdb
+	ActAdopt          ActionKind = "adopt"           // restart an externally started server with ramd's configuration
+	ActRollBack       ActionKind = "roll-back"       // roll back a failed adoption
+	ActStepDown       ActionKind = "step-down"       // leave an adopted primary stopped, so that a standby is promoted
+	ActStopManager    ActionKind = "stop-manager"    // stop the Patroni or repmgrd that managed the server
+	ActRelease        ActionKind = "release"         // restart the server without a guard, and stop managing it
+	ActClone          ActionKind = "clone"           // copy the upstream's data directory
+	ActUsePreseeded   ActionKind = "use-preseeded"   // accept a pre-seeded data directory
+	ActRestore        ActionKind = "restore"         // restore the data directory from a backup
+	ActActivate       ActionKind = "activate"        // replace the data directory with the staged copy of a restore
+	ActFence          ActionKind = "fence"           // shut a primary down for a restore, and archive its last WAL
+	ActAbandon        ActionKind = "abandon"         // stop a server whose data is discarded, without a checkpoint
+	ActWrite          ActionKind = "write"           // write the configuration files, and reload a running server
+	ActStart          ActionKind = "start"           // start PostgreSQL
+	ActStop           ActionKind = "stop"            // stop PostgreSQL
+	ActReload         ActionKind = "reload"          // reload the configuration
+	ActSlots          ActionKind = "slots"           // create and drop replication slots
+	ActFinish         ActionKind = "finish"          // set up the replication role; then the assignment is applied
+	ActRetireData     ActionKind = "retire-data"     // rename the data directory of a removed node and keep it
+	ActDeleteReplaced ActionKind = "delete-replaced" // delete the data directory that a clone replaced
+	ActKill           ActionKind = "kill"            // kill all processes of the server immediately
+	ActKillStuck      ActionKind = "kill-stuck"      // kill a standby whose replay is stuck, and find the end of its WAL
+	ActShutDown       ActionKind = "shut-down"       // shut down cleanly for a switchover, after a checkpoint
+	ActDetach         ActionKind = "detach"          // stop replicating from the old primary
+	ActReplay         ActionKind = "replay"          // unblock WAL replay, and wait briefly for it
+	ActPromote        ActionKind = "promote"         // promote the standby
+	ActSkipWAL        ActionKind = "skip-wal"        // switch WAL segments up to state.Grant.ResumeLSN
+	ActRewind         ActionKind = "rewind"          // run pg_rewind, so that the server can replicate from the upstream
+	ActFail           ActionKind = "fail"            // no action is possible; see Reason
+)
+
+// Action is a single action of an agent. The zero Action means that there is nothing to do.
+type Action struct {
+	Kind ActionKind
+	// Step is the kind of plan step to which the action belongs. Progress and problems are
+	// reported with it.
+	Step state.StepKind
+	// Reason is logged. With ActFail, it is also reported as the node's problem.
+	Reason string
+	// Create and Drop are names of replication slots, for ActSlots.
+	Create, Drop []string
+	// Admission is that of the new primary, for ActPromote. If it is closed, the action first terminates the sessions of
+	// applications, which could otherwise write as soon as recovery has ended.
+	Admission state.Admission
+}
+
+// NextAction returns the next action that brings a host closer to its assignment. The agent executes it, observes the
+// host, and calls NextAction again. No state is kept between calls, so every action may be interrupted at any point
+// (S9). The assignment must have been confirmed by a live leader since the agent's process started (S4).
+func NextAction(a state.Assignment, host HostState) Action {
+	if host.Failure != "" {
+		return actOnPartial(a, host)
+	}
+	switch a.Role() {
+	case state.RoleRetired:
+		return retire(a, host)
+	case state.RolePrimary, state.RoleStandby:
+	default:
+		return Action{}
+	}
+	// The first rule that applies decides. An upgrade comes first, because it handles a directory of its other system,
+	// which foreignData would reject.
+	if action, decided := upgrade(a, host); decided {
+		return action
+	}
+	if reason := foreignData(a, host); reason != "" {
+		return Action{Kind: ActFail, Reason: reason}
+	}
+	if a.Release() != nil {
+		return release(a, host)
+	}
+	if action, decided := restoreCluster(a, host); decided {
+		return action
+	}
+	// A late adoption is that of an externally created standby into a cluster that ram already manages.
+	late := isLateAdoption(a, host)
+	if late && a.Detached() {
+		return Action{} // it does not take part in a failover
+	}
+	if late && !a.Data.CatchingUp() {
+		return Action{} // the adopted directory was replaced, so the leader decides; see usePreseeded
+	}
+	if late || a.BeingAdopted() {
+		if action, begun := adopt(a, host); !begun {
+			return action
+		}
+	}
+	// A pre-seeded directory is a copy of the cluster's data that an operator has put there.
+	if isPreseeded(a, host) {
+		return usePreseeded(a)
+	}
+	if action := provideData(a, host); action.Kind != ActNone {
+		return action
+	}
+
+	switch host.Server.State {
+	case pg.ServerStopped:
+		return startServer(a, host)
+	case pg.ServerRunning:
+		if host.Refusal != "" {
+			return adjustUnqueryable(a, host)
+		}
+		return adjustServer(a, host)
+	case pg.ServerStarting, pg.ServerUnresponsive:
+		return adjustUnavailable(a, host)
+	}
+	return Action{}
+}
+
+// adjustUnavailable returns the next action for a server that is starting or does not respond.
+func adjustUnavailable(a state.Assignment, host HostState) Action {
+	unresponsive := host.Server.State == pg.ServerUnresponsive
+	switch {
+	case a.Role() == state.RoleStandby && host.Data.State == pg.DirCluster && !host.Data.Standby:
+		return Action{
+			Kind: ActKill, Step: state.StepFailover,
+			Reason: "the server is starting as a primary, but this node is a standby now",
+		}
+	case host.Server.RecoveryAbandoned:
+		return Action{Kind: ActKill, Step: state.StepStart, Reason: "its crash recovery has no startup process, and cannot end"}
+	case host.Suspended && a.Role() == state.RoleStandby:
+		// It was chosen but never promoted. Only a restart ends its lease.
+		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server is suspended, and this node is a standby now"}
+	case host.Suspended:
+		return Action{
+			Kind: ActFail, Step: state.StepStart,
+			Reason: "PostgreSQL is suspended until a majority of the voters or its synchronous standbys confirm that it is " +
+				"the primary: check the other nodes and the network",
+		}
+	case unresponsive && !host.Server.Guarded:
+		return Action{
+			Kind: ActStop, Step: state.StepStart,
+			Reason: "PostgreSQL does not respond, and it was not started by ramd's guard",
+		}
+	case unresponsive:
+		return Action{
+			Kind: ActFail, Step: state.StepStart,
+			Reason: "PostgreSQL accepts connections but does not respond: check its log and the host's disk",
+		}
+	case host.Server.AwaitsSnapshot():
+		return adjustWithoutSession(a, host)
+	// With StopReceiver, an operator has stopped its replication, so new files would provide no upstream.
+	case a.Duty.Kind == state.DutyFollow && !a.StopReceiver && host.mustWrite(a):
+		// It may need WAL from its new upstream to become consistent.
+		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
+	}
+	return Action{}
+}
+
+// adjustWithoutSession returns the next action for a consistent standby that accepts no connections, possibly for hours.
+// Only a session could show that it has stopped replicating, so it is detached by a restart.
+func adjustWithoutSession(a state.Assignment, host HostState) Action {
+	if action := stopConflicting(a, host); action.Kind != ActNone {
+		return action
+	}
+	switch {
+	case host.mustWrite(a):
+		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
+	case a.Isolated() && !host.StuckRestart.Detaches(a):
+		// The previous case has removed the upstream from its files, so it does not reconnect after the restart.
+		return Action{Kind: ActKillStuck, Step: state.StepStart, Reason: "the cluster is choosing a new primary"}
+	case awaitsPromotion(a, host) && host.Server.ReplayLSN >= a.Grant.PromoteLSN:
+		return promote(a, host)
+	}
+	return Action{}
+}
+
+// foreignData returns the reason why the agent must not touch the data directory (S6), or an
+// empty string.
+func foreignData(a state.Assignment, host HostState) string {
+	switch {
+	case host.Data.State == pg.DirForeign:
+		return "the data directory is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir"
+	case host.Data.State != pg.DirCluster:
+		return ""
+	case a.Server.Version != 0 && host.Data.Version != a.Server.Version:
+		return fmt.Sprintf("the data directory was created by PostgreSQL %d, but this node runs version %d: "+
+			"move it away, or choose another data_dir", host.Data.Version, a.Server.Version)
+	case a.SystemID != 0 && host.Data.SystemID != a.SystemID:
+		return fmt.Sprintf("the data directory belongs to another PostgreSQL cluster (system identifier %s, this "+
+			"cluster has %s): move it away", host.Data.SystemID, a.SystemID)
+	case a.Adoption() != nil && host.Data.SystemID != a.Adoption().SystemID:
+		return fmt.Sprintf("the data directory has the system identifier %s, but the spec expects %s: "+
+			"choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption().SystemID)
+	case a.SystemID == 0 && a.Adoption() == nil && host.Data.Generation != a.Data.Generation:
+		// A new cluster has no identifier yet, so only the generation shows that this ramd has created the directory.
+		return fmt.Sprintf("the data directory already holds a PostgreSQL cluster (system identifier %s): "+
+			"move it away, or choose another data_dir", host.Data.SystemID)
+	}
+	return ""
+}
+
+// provideData returns the next action to create the assigned generation of the data directory, or ActNone if that
+// exists.
+func provideData(a state.Assignment, host HostState) Action {
+	if host.Data.State == pg.DirCluster && host.Data.Generation >= a.Data.Generation {
+		return Action{}
+	}
+	if a.Detached() {
+		return Action{} // there is no upstream to clone, and the failover may need the old directory
+	}
+	// A primary is restored only until the cluster has data. If it loses that data later, a standby has newer data.
+	if a.Restore() != nil && (a.Role() == state.RoleStandby || a.SystemID == 0) {
+		if host.Server.State != pg.ServerStopped {
+			return Action{Kind: ActStop, Step: state.StepRestore, Reason: "its data is replaced from a backup"}
+		}
+		return Action{
+			Kind: ActRestore, Step: state.StepRestore,
+			Reason: "the node is restored from backup " + a.Restore().Backup,
+		}
+	}
+	if a.Role() == state.RolePrimary {
+		// Only a cluster without data runs initdb. Any other primary would come back empty.
+		if a.SystemID != 0 && host.Data.State == pg.DirCluster {
+			return Action{Kind: ActFail, Reason: state.DataPredateRestore + ": run ramctrl backup restore again"}
+		}
+		if a.SystemID != 0 {
+			return Action{
+				Kind: ActFail,
+				Reason: "the data directory of the primary is missing: " +
+					"restore it, or make another node the primary (ramctrl failover)",
+			}
+		}
+		if host.Server.State != pg.ServerStopped {
+			return Action{Kind: ActStop, Step: state.StepInit, Reason: "data_dir changed before the cluster was initialized"}
+		}
+		return Action{Kind: ActInit, Step: state.StepInit, Reason: "the cluster has no data yet"}
+	}
+	if host.Server.State != pg.ServerStopped {
+		return Action{Kind: ActStop, Step: state.StepClone, Reason: "its data is replaced by a new clone"}
+	}
+	return Action{Kind: ActClone, Step: state.StepClone, Reason: "the node must be cloned"}
+}
+
+// startServer returns the next action for a stopped server.
+func startServer(a state.Assignment, host HostState) Action {
+	isStandby := a.Role() == state.RoleStandby
+	needsRewind := isStandby && state.NeedsRewind(a, host.Data)
+	// A primary with unarchived WAL starts again instead, because no other server would archive that WAL.
+	stepsDown := a.StepsDown() && !host.Unarchived
+	wouldStartAsPrimary := isStandby && !host.Data.Standby
+	switch {
+	case host.Data.State != pg.DirCluster:
+		return Action{}
+	case stepsDown && host.AppliedSerial < a.Serial:
+		// An adopted primary stays stopped in favor of a standby, and records that once.
+		return Action{Kind: ActStepDown, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
+	case stepsDown:
+		return Action{}
+	// A new cluster, which has no system identifier yet, needs no permit, because it cannot fail over.
+	case a.Role() == state.RolePrimary && !host.mayStart(a) && a.SystemID != 0:
+		// The server may already have been started as a primary with this permit. Only the leader decides whether it may
+		// start again (S4).
+		return Action{}
+	case isStandby && host.Data.Rewinding:
+		return Action{
+			Kind: ActFail, Step: state.StepRewind,
+			Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node",
+		}
+	case a.Duty.Kind == state.DutyFollow && host.NoSpace != "":
+		// PostgreSQL would exit at the first WAL record that needs space, and pg_rewind would leave the data unusable.
+		// During a failover the node is started regardless.
+		return Action{
+			Kind: ActFail, Step: state.StepStart,
+			Reason: "no space is left on " + host.NoSpace + ": free some, and PostgreSQL starts automatically",
+		}
+	case needsRewind && a.Detached():
+		return Action{} // there is no new primary yet from which it could replicate
+	case needsRewind && host.ManuallyPromoted != nil:
+		// A rewind would discard writes that only this node has (S7). false selects the advice for a cluster that is
+		// not paused.
+		return Action{
+			Kind: ActFail, Step: state.StepRewind,
+			Reason: state.DescribeManualPromotion(a.Node, a.Primary().Node, *host.ManuallyPromoted, false),
+		}
+	case needsRewind:
+		return Action{
+			Kind: ActRewind, Step: state.StepRewind,
+			Reason: "its data may have writes that node " + a.Primary().Node + " does not have",
+		}
+	case host.mustWrite(a) || len(host.Drift) > 0 || wouldStartAsPrimary:
+		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the server is about to start"}
+	}
+	return Action{Kind: ActStart, Step: state.StepStart, Reason: "the server is stopped and should run"}
+}
+
+// adjustServer returns the next action for a running server.
+func adjustServer(a state.Assignment, host HostState) Action {
+	if action := stopConflicting(a, host); action.Kind != ActNone {
+		return action
+	}
+	admission := WantedAdmission(a, host)
+	mustPromote := awaitsPromotion(a, host)
+	closedPrimary := a.Role() == state.RolePrimary && host.Admission() == state.AdmissionClosed
+	notOpenYet := mustPromote || closedPrimary
+	hasSyncSet := host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]
+	switch {
+	case mustPromote && a.MissesPromoteLSN(host.Server):
+		return Action{Kind: ActFail, Step: state.StepFailover, Reason: fmt.Sprintf(
+			"WAL replay ends at %s, but the node was chosen at %s: its WAL is damaged, so it is not promoted",
+			host.Server.ReplayLSN, a.Grant.PromoteLSN)}
+	case mustPromote && host.Server.ReplayLSN < a.Grant.PromoteLSN:
+		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the server was restarted after it was chosen"}
+	case notOpenYet && len(a.UnwantedLogicalSlots(host.Server)) > 0:
+		// Discarded slots are dropped before the first commit, because their consumers would silently miss changes.
+		return Action{
+			Kind: ActSlots, Step: state.StepFailover, Reason: "their consumers must not continue",
+			Drop: a.UnwantedLogicalSlots(host.Server),
+		}
+	case mustPromote && admission == state.AdmissionOpen && hasSyncSet:
+		// The server already has the synchronous_standby_names that its first commit needs. It
+		// is promoted before the configuration files are written, because clients are waiting.
+		return promote(a, host)
+	case host.mustWrite(a):
+		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
+	case a.Isolated() && host.AppliedSerial < a.Serial:
+		// The files were written first, because they make the promise durable.
+		return Action{Kind: ActDetach, Step: state.StepFailover, Reason: "the cluster is choosing a new primary"}
+	case host.LoadedSerial != a.Serial, host.Admission() != admission:
+		return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the configuration files have changed"}
+	case mustPromote:
+		// It has now loaded the sync set and the admission that its first commit needs.
+		return promote(a, host)
+	case admission == state.AdmissionClosed && !host.Server.Recovery:
+		return prepareSlots(a, host)
+	case restartIsDue(a, host):
+		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
+	case host.AppliedSerial < a.Serial:
+		return finish(a, host)
+	}
+	return maintainServer(a, host)
+}
+
+// restartIsDue reports whether a requested restart is carried out now. It is not if PostgreSQL would reject its settings,
+// or if the node is detached, because the failover may need the server.
+func restartIsDue(a state.Assignment, host HostState) bool {
+	return host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached()
+}
+
+// stopConflicting returns the next action to stop a server, or its previous manager, that must not keep running under an
+// assignment. It returns the zero Action if both may.
+func stopConflicting(a state.Assignment, host HostState) Action {
+	switch {
+	case a.Draining() && !host.Server.Recovery:
+		return Action{Kind: ActShutDown, Step: state.StepFailover, Reason: "a switchover to another node has begun"}
+	case a.Role() == state.RoleStandby && !host.Server.Recovery:
+		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server runs as a primary, but this node is a standby now"}
+	case a.Role() == state.RoleStandby && host.Promoting:
+		// PostgreSQL cannot withdraw a request for promotion.
+		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server is being promoted, but this node is a standby now"}
+	case !host.Server.Guarded:
+		// Nothing would enforce its lease.
+		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
+	case host.Manager && !a.KeepsOriginalUpstream() && !hasFailoverWork(a, host):
+		// From now on the standbys connect with ram's application names, which would make Patroni disable synchronous
+		// replication.
+		return Action{Kind: ActStopManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
+	case a.Duty.Follow.Rewind && host.Data.RewoundForTerm != a.Term:
+		return Action{
+			Kind: ActStop, Step: state.StepRewind,
+			Reason: "it has received WAL that node " + a.Primary().Node + " does not have",
+		}
+	case restartsStuck(a, host) && host.mustWrite(a): // it must not start again with its previous upstream
+		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
+	case restartsStuck(a, host):
+		return Action{
+			Kind: ActKillStuck, Step: state.StepStart,
+			Reason: "WAL replay is stuck: " + host.Server.ReplayWait.Cause(),
+		}
+	}
+	return Action{}
+}
+
+// hasFailoverWork reports whether a failover, or the first commits after it, may be waiting for the node.
+func hasFailoverWork(a state.Assignment, host HostState) bool {
+	return a.Detached() || awaitsPromotion(a, host) || connectsToNext(a, host)
+}
+
+// maintainServer returns the next action for a running server that has applied its assignment.
+func maintainServer(a state.Assignment, host HostState) Action {
+	restartsForDamage := a.Data.CatchingUp() && a.Upstream() != nil && host.Server.StuckAtDamage()
+	switch {
+	// A promotion or the primary's commits wait for its replay, so pauses and conflicting sessions must end.
+	case a.FinishesReplay() && host.Server.Replaying():
+		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the cluster needs this standby"}
+	case restartsForDamage && host.StartedSerial < a.Serial:
+		// After the restart the server no longer reports how much WAL it had acknowledged, so the leader must set
+		// DataCatchingUp first.
+		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
+	case host.HasReplacedDataDir && (a.Role() == state.RolePrimary || host.Server.Receiver.Streaming()):
+		return Action{
+			Kind: ActDeleteReplaced, Step: state.StepClone,
+			Reason: "the new data directory works, so the old one is no longer needed",
+		}
+	}
+	if action := dropUndeclared(a, host); action.Kind != ActNone {
+		return action
+	}
+	// As in stopConflicting, this waits while the standby uses its original upstream, and during a failover.
+	if host.ManagerReturns && !a.KeepsOriginalUpstream() && !a.Detached() {
+		return Action{
+			Kind: ActStopManager, Step: state.StepAdopt,
+			Reason: "the server's previous manager has exited, but may start again at the next boot",
+		}
+	}
+	return Action{}
+}
+
+// adjustUnqueryable returns the next action for a running server that rejects ramd's queries. The usual cause is the
+// server's configuration, so the assigned configuration is written and reloaded unconditionally. The control file shows
+// whether the server is a primary.
+func adjustUnqueryable(a state.Assignment, host HostState) Action {
+	switch {
+	case a.Draining() && host.Data.WasPrimary():
+		return Action{Kind: ActShutDown, Step: state.StepFailover, Reason: "a switchover to another node has begun"}
+	case a.Role() == state.RoleStandby && host.Data.WasPrimary():
+		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server runs as a primary, but this node is a standby now"}
+	case !host.Server.Guarded:
+		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
+	case host.mustWrite(a) || len(host.Drift) > 0:
+		return Action{
+			Kind: ActWrite, Step: state.StepConfigure,
+			Reason: "the server rejects ramd's queries, and its configuration files are not as assigned",
+		}
+	case host.StartedSerial != 0 && host.StartedSerial < a.Restart:
+		// A StartedSerial of zero is unknown, and so does not show that a restart is due.
+		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
+	}
+	return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the server rejects ramd's queries: " + host.Refusal}
+}
+
+// restartsStuck reports whether a standby is killed and started again because its replay is stuck. That is done once,
+// and only if the assignment depends on the startup process: the restart ends all sessions, and may not help.
+func restartsStuck(a state.Assignment, host HostState) bool {
+	if !host.Server.ReplayStuck() || host.StuckRestart != nil {
+		return false
+	}
+	detaches := a.Detached() && host.AppliedSerial < a.Serial
+	restarts := restartIsDue(a, host) // a shutdown would hang
+	mustReplay := a.FinishesReplay() && host.Server.Replaying()
+	return detaches || restarts || mustReplay || awaitsPromotion(a, host)
+}
+
+// connectsToNext reports whether a standby has yet to be configured for the new primary. Commits may be waiting for
+// that standby.
+func connectsToNext(a state.Assignment, host HostState) bool {
+	return a.Role() == state.RoleStandby && host.mustWrite(a) && !host.Server.Receiver.Streaming()
+}
+
+// awaitsPromotion reports whether the server has to be promoted.
+func awaitsPromotion(a state.Assignment, host HostState) bool {
+	return a.Role() == state.RolePrimary && host.Server.Recovery && host.Data.Standby
+}
+
+// finish returns the last actions for an assignment, which need a running server. They set up the replication slots
+// and, on the primary, the replication role.
+func finish(a state.Assignment, host HostState) Action {
+	action := Action{
+		Kind: ActSlots, Step: state.StepConfigure,
+		Reason: "the replication slots are not as assigned", Drop: a.UnwantedSlots(host.Server),
+	}
+	for _, name := range a.Slots {
+		if !slices.ContainsFunc(host.Server.Slots, func(s pg.Slot) bool { return s.Name == name && s.WALStatus != "lost" }) {
+			action.Create = append(action.Create, name)
+		}
+	}
+	if len(action.Create)+len(action.Drop) > 0 {
+		return action
+	}
+	return Action{Kind: ActFinish, Step: state.StepConfigure}
+}
+
+// dropUndeclared drops the inactive slots of a standby that the spec does not declare, if DropUndeclaredSlots is set.
+func dropUndeclared(a state.Assignment, host HostState) Action {
+	if !a.DropUndeclaredSlots || !host.Server.Recovery {
+		return Action{}
+	}
+	action := Action{Kind: ActSlots, Step: state.StepConfigure, Reason: "the spec does not declare these replication slots"}
+	for _, slot := range a.UndeclaredSlots(host.Server) {
+		if !slot.Active {
+			action.Drop = append(action.Drop, slot.Name)
+		}
+	}
+	if len(action.Drop) == 0 {
+		return Action{}
+	}
+	return action
+}
+
+// retire returns the next action on a node that was removed from the spec: stop PostgreSQL,
+// then rename the data directory.
+func retire(a state.Assignment, host HostState) Action {
+	ownSystem := host.Data.SystemID == a.SystemID || a.Upgrade().Involves(host.Data.SystemID)
+	ofAnotherCluster := host.Data.State == pg.DirCluster && !ownSystem
+	if host.Data.State == pg.DirForeign || ofAnotherCluster {
+		return Action{} // the data is not this cluster's (S6)
+	}
+	if host.Data.NotAdopted(host.Server) {
+		return Action{} // ram has never managed this server
+	}
+	if host.Server.State != pg.ServerStopped {
+		return Action{Kind: ActStop, Step: state.StepRetire, Reason: "the node was removed from the spec"}
+	}
+	if host.Data.State == pg.DirCluster {
+		return Action{Kind: ActRetireData, Step: state.StepRetire, Reason: "the node was removed from the spec"}
+	}
+	return Action{}
+}

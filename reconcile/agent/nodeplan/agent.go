@@ -1,0 +1,186 @@
+package nodeplan
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// This file has the rules by which an agent accepts assignments, runs actions and reports their results.
+
+// Accepts reports whether an agent replaces its current assignment with the one that it has received. Pushes and
+// responses may arrive out of order. A push is also ignored until a response to a report of this process has brought an
+// assignment: the push may be stale, and its sender may no longer be the leader (S4).
+func Accepts(current, received state.Assignment, pushed bool) bool {
+	if pushed && current.Serial == 0 {
+		return false
+	}
+	return received.Serial >= current.Serial
+}
+
+// Rejection returns the problem for which an agent does not carry out an assignment, or nil if the assignment is valid
+// or absent. The agent then changes nothing, as in a pause, and does not report the assignment as received. No promise
+// is therefore attributed to it (S2).
+func Rejection(received state.Assignment) *state.Problem {
+	err := received.Validate()
+	if received.Serial == 0 || err == nil {
+		return nil
+	}
+	return &state.Problem{Code: state.CodeActionFailed, Attempts: 1, Text: fmt.Sprintf(
+		"this version of ramd cannot carry out its assignment (%s), and leaves PostgreSQL unchanged: upgrade ramd on this host",
+		strings.ReplaceAll(err.Error(), "\n", "; "))}
+}
+
+// LeaseTerm returns the term for which an agent renews its lease. It reports false unless the node was granted that
+// term: a voter that has yet to apply a term renews the lease of any node (S1). rejected is a later assignment that the
+// agent has rejected, or the zero Assignment. It does not end a grant unless it has another term.
+func LeaseTerm(current, rejected state.Assignment) (term uint64, granted bool) {
+	if rejected.Serial != 0 && (rejected.Term != current.Term || rejected.Role() == state.RolePrimary) {
+		current = rejected
+	}
+	return current.Term, current.Role() == state.RolePrimary
+}
+
+// Interrupts reports whether an action that is running for the current assignment is canceled when the agent accepts
+// the next one. paused is set if the agent must change nothing from now on.
+func Interrupts(current, next state.Assignment, paused bool) bool {
+	otherDuty := next.Role() != current.Role() || next.Draining() != current.Draining()
+	otherUpstream := upstreamOf(next) != upstreamOf(current)
+	otherData := next.Data.Generation != current.Data.Generation
+	otherTask := next.Fenced() != current.Fenced() || next.Upgrade().Interrupts(current.Upgrade())
+	return paused || otherDuty || otherUpstream || otherData || otherTask
+}
+
+func upstreamOf(a state.Assignment) string {
+	if a.Upstream() == nil {
+		return ""
+	}
+	return a.Upstream().Node
+}
+
+// NeedsLease reports whether the agent must obtain a lease from the voters before an action on a host. The assignment
+// alone does not suffice, because it may be out of date. Such an action starts or promotes a primary, or lets it commit
+// without standbys, which may have renewed its current lease after the voters had ceased to (S3).
+func NeedsLease(a state.Assignment, host HostState, action Action) bool {
+	switch action.Kind {
+	case ActStart, ActPromote, ActAdopt, ActRelease:
+		return a.Role() == state.RolePrimary
+	case ActWrite:
+		loaded, known := host.Server.Settings[pgconf.SyncNamesSetting]
+		runsAsPrimary := host.Server.State != pg.ServerStopped && !host.Server.Recovery
+		mayAwaitStandbys := runsAsPrimary && (loaded != "" || !known)
+		return a.Role() == state.RolePrimary && mayAwaitStandbys && a.Settings[pgconf.SyncNamesSetting] == ""
+	}
+	return false
+}
+
+// Stamp is the serial of an agent's assignment, and its latest epoch, at the beginning of an observation.
+type Stamp struct {
+	Serial uint64
+	Epoch  state.Epoch
+}
+
+// Report returns the parts of a report that follow from the observation of a host, from the stamp of that observation,
+// and from the agent's latest assignment.
+func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
+	r := state.Report{
+		Serial: stamp.Serial, Epoch: stamp.Epoch, AppliedSerial: h.AppliedSerial,
+		WrittenSerial: h.WrittenSerial, LoadedSerial: h.LoadedSerial, StartedSerial: h.StartedSerial,
+		Data: h.Data, Server: h.Server, UsedStartPermit: h.UsedStartPermit, SyncEffectiveLSN: h.SyncEffectiveLSN,
+		Drift: h.Drift, KeptDrift: h.KeptDrift, Rejected: h.Rejected, ManualPromotion: h.ManuallyPromoted,
+		WALEnd: h.WALEnd, ReleasedTo: h.ReleasedTo, Upgrade: h.Upgrade,
+		StuckRestart: h.StuckRestart, RejectedReload: h.RejectedReload, Admission: h.Admission(),
+		Retired: a.Role() == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
+	}
+	// The serial is zero until this process has received an assignment.
+	if a.Serial != 0 {
+		r.ColdStartID = h.ColdStartID
+	}
+	if a.Serial != stamp.Serial {
+		r.PendingSerial = a.Serial
+		r.Retired = false // a clone for the earlier assignment may still create the directory
+	}
+	return r
+}
+
+// NotStreamingFor returns state.Report.NotStreamingFor, given the time since LacksStream was last false.
+func (h HostState) NotStreamingFor(a state.Assignment, sinceStreaming time.Duration) time.Duration {
+	if !LacksStream(a, h.Server) {
+		return 0
+	}
+	return sinceStreaming
+}
+
+// TransferReport returns state.Report.Transfer, given the time since the server's position or the serial of the stamp
+// last changed.
+func TransferReport(stamp Stamp, a state.Assignment, unchangedFor time.Duration) *state.TransferReport {
+	if !a.FetchesWAL() || stamp.Serial != a.Serial {
+		return nil
+	}
+	return &state.TransferReport{IdleFor: unchangedFor}
+}
+
+// ColdStart derives state.Report.ColdStartID from the observations of one ramd process.
+type ColdStart struct{ id string }
+
+// NewColdStart returns the ColdStart of a process that has just started. id must not be empty, and must differ from that
+// of every earlier process of the node.
+func NewColdStart(id string) *ColdStart { return &ColdStart{id} }
+
+// Observe records an observation of the server, and returns the HostState.ColdStartID for it.
+func (c *ColdStart) Observe(a state.Assignment, s pg.Server) string {
+	// WAL from a spool or a transfer does not come from a working primary.
+	streams := s.Receiver.Streaming() && !a.Data.Spooled() && !a.FetchesWAL()
+	runs := s.State == pg.ServerRunning && s.LSN != 0
+	works := runs && (!s.Recovery || streams)
+	// A server without a guard was started by something else, without a check of its data. It counts only until an
+	// adoption has established the cluster's data.
+	if works && (s.Guarded || a.BeingAdopted()) {
+		c.id = ""
+	}
+	return c.id
+}
+
+// NeedsWALEnd reports whether an observation must include WALEnd: the host has a stopped primary that the leader may
+// restart.
+func (h HostState) NeedsWALEnd(a state.Assignment) bool {
+	stoppedPrimary := h.Server.State == pg.ServerStopped && h.Data.HasControlFileOfPrimary() && !h.Data.Rewinding
+	awaitsPermit := a.Role() == state.RolePrimary && !h.mayStart(a)
+	return stoppedPrimary && (awaitsPermit || a.Detached())
+}
+
+// Failure is the latest failure of an action or, with ActFail, a state in which no action is possible. The zero Failure
+// means that there is none. An agent discards it when it receives a new assignment, or has nothing left to do.
+type Failure struct {
+	Action ActionKind
+	state.Problem
+}
+
+// Add records that an action has failed. Consecutive failures of one kind of action count as attempts.
+func (f *Failure) Add(action Action, code state.Code, text string) {
+	if f.Action != action.Kind {
+		f.Attempts = 0
+	}
+	*f = Failure{action.Kind, state.Problem{
+		Code: code, Step: action.Step, Text: text, Attempts: f.Attempts + 1, Impossible: code == state.CodeActionImpossible,
+	}}
+}
+
+// Succeeded records that an action has succeeded. The failure of another kind of action remains.
+func (f *Failure) Succeeded(action Action) {
+	if f.Action == action.Kind || f.Action == ActFail {
+		*f = Failure{}
+	}
+}
+
+// Report returns state.Report.Problem.
+func (f Failure) Report() *state.Problem {
+	if f.Action == ActNone {
+		return nil
+	}
+	return &f.Problem
+}

@@ -1,0 +1,168 @@
+package readiness_test
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/failover/readiness"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+var (
+	toPrimary = readiness.Path{Link: state.Link{To: "a", Service: state.ServiceReplication}, Host: "a", CarriesCommits: true}
+	toStandby = readiness.Path{Link: state.Link{To: "c", Service: state.ServiceReplication}, Host: "c"}
+)
+
+// measurement is the history of a Meter with default timeouts, whose path to the standby is sound.
+type measurement struct {
+	qualities []state.PathQuality // of the path to the primary, without repetitions
+	poorAt    time.Duration       // when that path first was poor
+	probes    map[string]int      // by node
+}
+
+// measure runs a Meter. network returns the round trip of a probe of the primary at a time, or zero if it is lost.
+func measure(duration time.Duration, network func(at time.Duration) time.Duration) measurement {
+	var meter readiness.Meter
+	meter.SetPaths([]readiness.Path{toPrimary, toStandby}, state.Timeouts{Detect: time.Second, Lease: 5 * time.Second})
+	m := measurement{probes: map[string]int{}}
+	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	for at := time.Duration(0); at < duration; {
+		due, _ := meter.TakeDue(start.Add(at))
+		for _, p := range due {
+			m.probes[p.To]++
+			roundTrip := time.Millisecond
+			if p == toPrimary {
+				roundTrip = network(at)
+			}
+			meter.Record(p, readiness.Probe{Sent: start.Add(at), Lost: roundTrip == 0, RoundTrip: roundTrip})
+		}
+		quality := state.Report{Paths: meter.Results()}.PathTo("a", state.ServiceReplication)
+		m.qualities = slices.Compact(append(m.qualities, quality))
+		if quality.Poor() && m.poorAt == 0 {
+			m.poorAt = at
+		}
+		_, wait := meter.TakeDue(start.Add(at))
+		at += wait
+	}
+	return m
+}
+
+// faultAt is when the faults of these tests begin.
+const faultAt = 10 * time.Second
+
+// losing returns a network that loses a share of its packets for a time. A probe needs two packets.
+func losing(seed uint64, share float64, duration time.Duration) func(time.Duration) time.Duration {
+	random := rand.New(rand.NewPCG(seed, 0))
+	return func(at time.Duration) time.Duration {
+		lasts := at >= faultAt && at < faultAt+duration
+		if lasts && min(random.Float64(), random.Float64()) < share {
+			return 0
+		}
+		return time.Millisecond
+	}
+}
+
+func TestOnlyThePathToThePrimaryIsProbedWhileAllIsWell(t *testing.T) {
+	m := measure(time.Minute, losing(1, 0, 0))
+	if m.probes["a"] != 60 || m.probes["c"] != 1 {
+		t.Errorf("got probes %v in a minute, want 60 of the primary and 1 of the standby", m.probes)
+	}
+}
+
+func TestLastingLossMakesAPathPoor(t *testing.T) {
+	for share, within := range map[float64]time.Duration{
+		0.05: 90 * time.Second, 0.2: 16 * time.Second, 0.5: 8 * time.Second, 0.8: 12 * time.Second, 1: 4 * time.Second,
+	} {
+		for seed := range uint64(50) {
+			m := measure(faultAt+within, losing(seed, share, time.Hour))
+			if m.poorAt == 0 {
+				t.Errorf("loss %g, seed %d: the path was only %q for %s", share, seed, m.qualities, within)
+			}
+			if m.probes["c"] < 20 {
+				t.Errorf("loss %g, seed %d: the other path had only %d probes to compare with", share, seed, m.probes["c"])
+			}
+		}
+	}
+}
+
+func TestAPathIsGoodAgainAfterItsFault(t *testing.T) {
+	for _, share := range []float64{0.2, 1} {
+		m := measure(faultAt+time.Minute+5*time.Second, losing(1, share, time.Minute))
+		if m.poorAt == 0 || m.qualities[len(m.qualities)-1] != state.PathGood {
+			t.Errorf("loss %g: the path was %q", share, m.qualities)
+		}
+	}
+}
+
+func TestStallsAndRareLossesDoNotMakeAPathPoor(t *testing.T) {
+	for name, network := range map[string]func(time.Duration) time.Duration{
+		"one packet in 500": losing(1, 0.002, time.Hour),
+		"a stall of 0.8 s every 2.1 s": func(at time.Duration) time.Duration {
+			if at%(2100*time.Millisecond) >= 1300*time.Millisecond {
+				return 0
+			}
+			return time.Millisecond
+		},
+		"a distant host": func(time.Duration) time.Duration { return 200 * time.Millisecond },
+	} {
+		if m := measure(time.Hour, network); m.poorAt != 0 {
+			t.Errorf("%s: the path was poor after %s", name, m.poorAt)
+		}
+	}
+}
+
+func TestANewDelayMakesAPathPoor(t *testing.T) {
+	m := measure(faultAt+5*time.Second, func(at time.Duration) time.Duration {
+		if at >= faultAt {
+			return 200 * time.Millisecond
+		}
+		return time.Millisecond
+	})
+	if m.poorAt == 0 {
+		t.Errorf("the path was only %q", m.qualities)
+	}
+}
+
+func TestADelayBecomesNormalAfterAnHour(t *testing.T) {
+	m := measure(faultAt+time.Hour+10*time.Second, func(at time.Duration) time.Duration {
+		if at >= faultAt {
+			return 200 * time.Millisecond
+		}
+		return time.Millisecond
+	})
+	if m.poorAt == 0 || m.qualities[len(m.qualities)-1] != state.PathGood {
+		t.Errorf("the path was %q", m.qualities)
+	}
+}
+
+func TestAHostIsSaturatedOnlyNearItsPeakOrWithFullQueues(t *testing.T) {
+	const mb = 1 << 20
+	var traffic readiness.Traffic
+	sample := readiness.TrafficSample{At: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), Bytes: 900 * mb}
+	traffic.Add(sample)
+	for i, second := range []struct {
+		bytes, overflows uint64
+		want             bool
+	}{
+		{mb / 2, 0, false},
+		{100 * mb, 0, true},
+		{80 * mb, 0, true},
+		// The paths need time to become good again.
+		{5 * mb, 0, true},
+		{5 * mb, 0, true},
+		{5 * mb, 0, true},
+		{5 * mb, 0, true},
+		{5 * mb, 0, false},
+		{5 * mb, 1, true},
+	} {
+		sample.At = sample.At.Add(time.Second)
+		sample.Bytes += second.bytes
+		sample.Overflows += second.overflows
+		traffic.Add(sample)
+		if got := traffic.Saturated(sample.At, time.Second); got != second.want {
+			t.Errorf("second %d: %t, want %t", i, got, second.want)
+		}
+	}
+}

@@ -1,0 +1,148 @@
+// Package approval decides whether a spec that arrives without an operator, from Git or from a watched file, must wait
+// for an approval.
+//
+// Until then, the spec must not act on the outside. A reference is a value that names a file, an address or a program.
+// [Review] lets the hosts check the references that the current revision lacks only after an approval, or after a plan
+// without them has shown that none is needed.
+package approval
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/review/preview"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// These effects do not depend on the plan's details. An approval is bound to the text of each effect, so a text must
+// not contain a value that changes over time, such as a size.
+const (
+	effectDisrupts      = "restarts PostgreSQL or interrupts clients"
+	effectChanges       = "changes the spec"
+	effectOutsideWindow = "interrupts clients without waiting for a maintenance window"
+)
+
+// maxJoined limits the effects in a message. A spec can lock out hundreds of kinds of client.
+const maxJoined = 20
+
+// Join returns effects as the rest of a sentence that begins with "it", for an event or a status.
+func Join(effects []string) string {
+	if extra := len(effects) - maxJoined; extra > 0 {
+		effects = append(effects[:maxJoined:maxJoined], "has "+state.Count(extra, "further effect")+", which its plan shows")
+	}
+	return strings.Join(effects, "; it ")
+}
+
+// levelOf returns require_approval_for, which has its default without a source block.
+func levelOf(c *spec.Cluster) string {
+	if c.Source == nil {
+		return spec.ApproveDestructive
+	}
+	return c.Source.RequireApprovalFor
+}
+
+// Stage determines how much of a spec the hosts may check.
+type Stage int
+
+const (
+	// Unapproved permits only the checks of [Withheld.Spec], and no trial start.
+	Unapproved Stage = iota
+	// Approved permits all checks.
+	Approved
+)
+
+// Planner returns the plan for a spec, including the checks on the hosts that the stage permits.
+type Planner func(*spec.Cluster, Stage) planner.Plan
+
+// Review returns the plan for next and its Effects. permits reports whether a spec with such effects may be applied.
+// If it does and the plan is not rejected, the plan includes all checks.
+func Review(rec *state.Record, next *spec.Cluster, plan Planner, permits func(effects []string) bool) (planner.Plan, []string) {
+	var effects []string
+	if len(Withhold(rec.Spec, next, "").references) > 0 {
+		preliminary := plan(next, Unapproved)
+		effects = Effects(rec, next, preliminary)
+		if _, isRejected := Rejection(preliminary); isRejected || !permits(effects) {
+			return preliminary, effects
+		}
+	}
+	complete := plan(next, Approved)
+	// An approval must cover the effects of both plans, because both are computed again after it.
+	for _, effect := range Effects(rec, next, complete) {
+		if !slices.Contains(effects, effect) {
+			effects = append(effects, effect)
+		}
+	}
+	return complete, effects
+}
+
+// Rejection returns the first reason to reject a plan without asking for an approval. An occupied data directory is
+// none: it needs an approval, so that merely emptying it does not create a server.
+func Rejection(plan planner.Plan) (reason planner.Blocker, found bool) {
+	reason = find(plan.Blocked, func(o planner.Blocker) bool { return o.Rejected && !o.AwaitsApply })
+	return reason, reason.Rejected
+}
+
+// Effects returns the effects of accepting next that need approval under the current revision, or nil if it may be
+// applied. plan is the plan for next. Each effect completes the sentence "The spec ...".
+func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects []string) {
+	if plan.Summary.Destructive {
+		for _, destroyed := range plan.Destroyed() {
+			effects = append(effects, "destroys "+destroyed)
+		}
+	}
+	for _, o := range plan.Blocked {
+		// The path of the node's data directory is occupied. Merely removing those files must not start a new server.
+		if o.AwaitsApply {
+			effects = append(effects, fmt.Sprintf("creates a server on %s where other files are: %s", o.Node, o.Reason))
+		}
+	}
+	if rec.Spec == nil {
+		// There is no earlier spec to compare with, or to set a level.
+		return effects
+	}
+	effects = append(effects, Withhold(rec.Spec, next, "").effects()...)
+	// A spec that reverts an earlier change may fail to restore the earlier state, as after the drop of a database.
+	effects = append(effects, planner.UnrestoredEffects(rec, next)...)
+	// The levels are destructive, disruptive and all. Each includes the effects of those before it.
+	level := levelOf(rec.Spec)
+	for _, e := range plan.Effects {
+		// Clients recover from an interruption by themselves. Every other effect lasts.
+		isTolerated := e.Impact == spec.ImpactInterrupt && level == spec.ApproveDestructive
+		// A possible lockout is cleared if it affects no client that was seen recently.
+		if !e.Cleared && !isTolerated {
+			effects = append(effects, e.Text)
+		}
+	}
+	if plan.Summary.OutsideWindow {
+		effects = append(effects, effectOutsideWindow)
+	}
+	if level != spec.ApproveDestructive && disrupts(rec, next, plan) {
+		effects = append(effects, effectDisrupts)
+	}
+	if level == spec.ApproveAll {
+		effects = append(effects, effectChanges)
+	}
+	return effects
+}
+
+// disrupts reports whether the plan for next has a disruptive step that is not already part of the current run, or
+// whether a healthy cluster would need one. The plan alone does not suffice, because no steps are planned during a
+// failover or for a stopped server.
+func disrupts(rec *state.Record, next *spec.Cluster, plan planner.Plan) bool {
+	disruptive := func(s planner.Step) bool { return s.Disruption != state.DisruptsNothing }
+	// preview.Plan plans the change for a model of a healthy cluster. If that fails, a disruption cannot be ruled out.
+	if healthy, err := preview.Plan(rec.Spec, next); err != nil || slices.ContainsFunc(healthy.Steps, disruptive) {
+		return true
+	}
+	return slices.ContainsFunc(plan.Steps, func(s planner.Step) bool {
+		if !disruptive(s) {
+			return false
+		}
+		return rec.Run == nil || !slices.ContainsFunc(rec.Run.Steps, func(known state.RunStep) bool {
+			return known.ID == s.ID && (known.State == state.StepPending || known.State == state.StepRunning)
+		})
+	})
+}

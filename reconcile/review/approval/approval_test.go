@@ -1,0 +1,69 @@
+package approval_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/review/approval"
+	"github.com/ramhq/ram/spec"
+)
+
+// A watched file has no source block. The tests of package gitsync cover the other levels.
+func TestASpecWithoutASourceHasTheDefaultLevel(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	unprotected := reconciletest.MustSpec(t, "a b c")
+	unprotected.Protect = []string{spec.ProtectBackups}
+	for want, next := range map[string]*spec.Cluster{
+		"":                            reconciletest.MustSpec(t, "a b c; max_connections=200"),
+		"destroys the data on node c": reconciletest.MustSpec(t, "a b"),
+		`removes "data" from protect`: unprotected,
+	} {
+		got := strings.Join(approval.Effects(w.Record, next, planner.Diff(next, w.Record, w.Observed())), "; ")
+		if (got == "") != (want == "") || !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestAnInterruptionNeedsApprovalOutsideTheWindows(t *testing.T) {
+	const base = "a b c; window=0 2 * * * for 2h"
+	w := reconciletest.ConvergedWorld(t, base)
+	next := reconciletest.MustSpec(t, base+"; statement_timeout=1s")
+	for now, want := range map[string]int{"2026-01-31 02:30:00": 0, "2026-01-31 12:00:00": 1} {
+		obs := w.Observed()
+		obs.Now = reconciletest.ParseTime(t, now)
+		if got := approval.Effects(w.Record, next, planner.Diff(next, w.Record, obs)); len(got) != want {
+			t.Errorf("at %s: got %q, want %d effects", now, got, want)
+		}
+	}
+}
+
+// Otherwise each approval would lack the effects of the other plan, and the spec would wait forever.
+func TestAnApprovalCoversThePlansBeforeAndAfterIt(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	next := reconciletest.MustSpec(t, "a b c")
+	next.Roles = []spec.Role{{Name: "app", PasswordFile: "/etc/ram/app.password"}}
+	plan := func(_ *spec.Cluster, stage approval.Stage) planner.Plan {
+		text := map[approval.Stage]string{approval.Unapproved: "before", approval.Approved: "after"}[stage]
+		return planner.Plan{Effects: []planner.Effect{{Impact: spec.ImpactLockout, Text: text}}}
+	}
+	for isApproved, want := range map[bool]string{false: "before", true: "before after"} {
+		_, effects := approval.Review(w.Record, next, plan, func([]string) bool { return isApproved })
+		if got := strings.Join(effects, " "); got != want {
+			t.Errorf("approved = %t: got %q, want %q", isApproved, got, want)
+		}
+	}
+}
+
+func TestAClearedLockoutNeedsNoApproval(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c; hba host all all 10.0.0.0/8 md5")
+	next := reconciletest.MustSpec(t, "a b c")
+	for cleared, want := range map[bool]int{false: 1, true: 0} {
+		plan := planner.Plan{Effects: []planner.Effect{{Impact: spec.ImpactLockout, Text: "can lock out", Cleared: cleared}}}
+		if got := approval.Effects(w.Record, next, plan); len(got) != want {
+			t.Errorf("cleared = %t: got %q, want %d effects", cleared, got, want)
+		}
+	}
+}
