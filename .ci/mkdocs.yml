@@ -33,7 +33,7 @@ nav:
       - Set up:
           - examples/guides/install.md
           - examples/guides/adopt.md
-          - examples/guides/move.md
+          - examples/guides/migration.md
           - examples/guides/configure.md
           - examples/guides/roles-and-databases.md
           - examples/guides/applications.md

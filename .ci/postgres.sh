@@ -8,7 +8,7 @@
 set -euo pipefail
 
 versions=(postgresql=15.18 postgresql=17.10 postgresql=18.6)
-[[ ! ${RAM_TEST_NIGHTLY:-} ]] || versions+=(postgresql=13.23) # only as the origin of a move
+[[ ! ${RAM_TEST_NIGHTLY:-} ]] || versions+=(postgresql=13.23) # only as the origin of a migration
 
 # Under root the servers run as another user, who cannot enter root's home directory.
 if ((EUID == 0)); then XDG_CACHE_HOME=/var/cache; fi

@@ -11,9 +11,9 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Origin is a database on another server, from which ram moves this one in by logical replication. ram copies the
-// origin, follows its changes, and keeps applications out of the copy until a cutover. Removing the block ends the move,
-// and removes ram's objects from the origin.
+// Origin is a database on another server, from which ram migrates this one in by logical replication. ram copies the
+// origin, follows its changes, and keeps applications out of the copy until a cutover. Removing the block ends the
+// migration, and removes ram's objects from the origin.
 type Origin struct {
 	// Host is the name or address of the origin's primary. Its certificate must have this name.
 	Host string `json:"host"`
@@ -39,15 +39,15 @@ type Origin struct {
 	//
 	// Allowed: "origin", "cluster"
 	//
-	// Default: not managed; the origin serves until ramctrl move cutover
+	// Default: not managed; the origin serves until ramctrl migration cutover
 	ServeFrom Side `json:"serve_from,omitempty"`
 	// Reverse replicates the cluster's writes to the origin after a cutover, so that applications can return without
 	// loss. It requires PostgreSQL 16 on both sides, and the origin must be able to connect to the nodes.
 	//
 	// Default: true
 	Reverse *bool `json:"reverse,omitempty"`
-	// MaxRetainedWAL is the WAL that the slots of the move may retain on either side. Beyond it, ram gives up and drops
-	// them.
+	// MaxRetainedWAL is the WAL that the slots of the migration may retain on either side. Beyond it, ram gives up and
+	// drops them.
 	//
 	// Default: "20GB"
 	MaxRetainedWAL pg.Bytes `json:"max_retained_wal,omitempty"`
@@ -55,15 +55,15 @@ type Origin struct {
 	//
 	// Default: "30s"
 	CutoverTimeout Duration `json:"cutover_timeout,omitempty"`
-	// LeaveBehind names the objects that cannot be moved and may stay behind, as the plan prints them, such as
+	// LeaveBehind names the objects that cannot be migrated and may stay behind, as the plan prints them, such as
 	// "unlogged table public.cache".
 	LeaveBehind []string `json:"leave_behind,omitempty"`
 }
 
-// Side is one of the two databases of a move.
+// Side is one of the two databases of a migration.
 type Side string
 
-// The sides of a move.
+// The sides of a migration.
 const (
 	SideOrigin  Side = "origin"
 	SideCluster Side = "cluster"
@@ -100,22 +100,22 @@ func (o Origin) Login() Role {
 	return Role{Name: o.User, Password: o.Password, PasswordFile: o.PasswordFile}
 }
 
-// MovedDatabases returns the database blocks that have an origin. A nil spec has none.
-func (c *Cluster) MovedDatabases() (moved []Database) {
+// MigratedDatabases returns the database blocks that have an origin. A nil spec has none.
+func (c *Cluster) MigratedDatabases() (migrated []Database) {
 	if c == nil {
 		return nil
 	}
 	for _, db := range c.Databases {
 		if db.Origin != nil {
-			moved = append(moved, db)
+			migrated = append(migrated, db)
 		}
 	}
-	return moved
+	return migrated
 }
 
-// MovedDatabase returns the block of a database, and whether it has an origin. The spec may be nil.
-func (c *Cluster) MovedDatabase(name string) (Database, bool) {
-	for _, db := range c.MovedDatabases() {
+// MigratedDatabase returns the block of a database, and whether it has an origin. The spec may be nil.
+func (c *Cluster) MigratedDatabase(name string) (Database, bool) {
+	for _, db := range c.MigratedDatabases() {
 		if db.Name == name {
 			return db, true
 		}
@@ -123,9 +123,9 @@ func (c *Cluster) MovedDatabase(name string) (Database, bool) {
 	return Database{}, false
 }
 
-// ReversesMoves reports whether an origin subscribes to the cluster, which then needs wal_level = logical.
-func (c *Cluster) ReversesMoves() bool {
-	for _, db := range c.MovedDatabases() {
+// ReversesMigrations reports whether an origin subscribes to the cluster, which then needs wal_level = logical.
+func (c *Cluster) ReversesMigrations() bool {
+	for _, db := range c.MigratedDatabases() {
 		if db.Origin.Reverses() {
 			return true
 		}
@@ -133,11 +133,11 @@ func (c *Cluster) ReversesMoves() bool {
 	return false
 }
 
-// MoveRoles returns the names of the two roles that the cluster has for the move of a database. The origin logs in as
-// reader. applier is a superuser that owns the cluster's subscription, and that pg_hba.conf rejects.
-func MoveRoles(database string) (reader, applier string) {
+// MigrationRoles returns the names of the two roles that the cluster has for the migration of a database. The origin
+// logs in as reader. applier is a superuser that owns the cluster's subscription, and that pg_hba.conf rejects.
+func MigrationRoles(database string) (reader, applier string) {
 	digest := sha256.Sum256([]byte(database)) // the name itself may be too long
-	prefix := fmt.Sprintf("%s%x", pg.MovePrefix, digest[:4])
+	prefix := fmt.Sprintf("%s%x", pg.MigrationPrefix, digest[:4])
 	return prefix + "_reader", prefix + "_applier"
 }
 
@@ -158,7 +158,7 @@ func (v objectRules) origin(at string, d Database) {
 		v.errorf(at, "choose another label; the attribute database is the name on the origin",
 			"database %q exists in every cluster, and cannot be replaced", d.Name)
 	case v.c.ReleaseTo != "":
-		v.errorf(at, "end the move first, by removing the origin block", "a cluster cannot be released during a move")
+		v.errorf(at, "end the migration first, by removing the origin block", "a cluster cannot be released during a migration")
 	}
 	if o.Host == "" || strings.ContainsAny(o.Host, " \t\r\n,/@'\"\\=") {
 		v.errorf(at+".host", `write one name or address, such as "orders.example.com"`, "%q is not a host", o.Host)
@@ -188,7 +188,7 @@ func (v objectRules) origin(at string, d Database) {
 		v.errorf(at+".cutover_timeout", `write a duration such as "30s"`, "cutover_timeout must not be negative")
 	}
 	if o.Reverses() && v.c.versionUsable() && v.c.Postgres.Version < ReverseVersion {
-		v.errorf(at, "raise postgres.version, or add reverse = false to move without a way back",
+		v.errorf(at, "raise postgres.version, or add reverse = false to migrate without a way back",
 			"a way back to the origin requires PostgreSQL %d or later", ReverseVersion)
 	}
 }

@@ -40,7 +40,7 @@ func TestValidationOfAnOrigin(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := build("a", "b", "c")
 			c.Postgres.Version = spec.ReverseVersion
-			origin := spec.Origin{Host: "db.example.com", User: "mover", PasswordFile: "/etc/mover", CAFile: "/etc/ca.pem"}
+			origin := spec.Origin{Host: "db.example.com", User: "migrator", PasswordFile: "/etc/migrator", CAFile: "/etc/ca.pem"}
 			c.Databases = []spec.Database{{Name: "orders", Origin: &origin}}
 			tt.change(c, &c.Databases[0])
 			var got []string

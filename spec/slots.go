@@ -61,9 +61,9 @@ func (c *Cluster) validateSlots(p *problems) {
 				"slot %q has a plugin and no database", s.Name)
 		}
 	}
-	// With ReversesMoves, the server from which a database is moved in subscribes to the cluster through a logical
-	// slot.
-	if (c.HasLogicalSlots() || c.ReversesMoves()) && c.versionUsable() {
+	// With ReversesMigrations, the server from which a database is migrated in subscribes to the cluster through a
+	// logical slot.
+	if (c.HasLogicalSlots() || c.ReversesMigrations()) && c.versionUsable() {
 		c.validateSlotParameters(p, "postgres.parameters", c.Postgres.Parameters)
 		for i, at := range c.nodePaths() {
 			c.validateSlotParameters(p, at+".parameters", c.Nodes[i].Parameters)

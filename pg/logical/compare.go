@@ -15,13 +15,13 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// The source is the side of a move that serves the applications, and the destination is the side that subscribes to it.
-// Link.drain waits until the destination has applied all earlier commits of the source. The barrier is a replicated
-// table with one row: while it is locked on the destination, the apply worker stops at the next update of that row. The
-// baseline is the stored digest of the schema, against which later changes are detected. database.yielding ends a read
-// with errYielded if a statement of the application waits for its locks.
+// The source is the side of a migration that serves the applications, and the destination is the side that subscribes
+// to it. Link.drain waits until the destination has applied all earlier commits of the source. The barrier is a
+// replicated table with one row: while it is locked on the destination, the apply worker stops at the next update of
+// that row. The baseline is the stored digest of the schema, against which later changes are detected.
+// database.yielding ends a read with errYielded if a statement of the application waits for its locks.
 
-// Comparison is the result of Move.Compare.
+// Comparison is the result of Migration.Compare.
 type Comparison struct {
 	Tables int
 	Rows   int64
@@ -54,13 +54,13 @@ func (t table) String() string {
 // tables returns the tables that are compared, and the sequences, sorted by name. It takes no locks.
 func (d *database) tables(ctx context.Context, kinds ...string) ([]table, error) {
 	return rowsOf[table](ctx, d, `WITH t(oid, kind, condition) AS (
-			SELECT oid, 'table', '' FROM `+movedTables+` t
+			SELECT oid, 'table', '' FROM `+migratedTables+` t
 			UNION ALL SELECT oid, 'sequence', '' FROM `+userRelations+` r WHERE relkind = 'S'
 			UNION ALL SELECT oid, 'extension', condition FROM (`+extensionTables+`) e
-				WHERE format('extension %I', extname) <> ALL (`+textArray(d.move.LeaveBehind)+`))
+				WHERE format('extension %I', extname) <> ALL (`+textArray(d.migration.LeaveBehind)+`))
 		SELECT nspname::text, c.relname::text, kind, coalesce(columns, ''), coalesce(types, ''), condition,
 			(c.relpages::bigint + coalesce(toast.relpages, 0)) * current_setting('block_size')::bigint,
-			c.oid IN (`+d.move.published()+`)
+			c.oid IN (`+d.migration.published()+`)
 		FROM t JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = c.relnamespace
 		LEFT JOIN pg_class toast ON toast.oid = c.reltoastrelid,
 		LATERAL (SELECT string_agg('"' || replace(attname, '"', '""') || '"', ', ' ORDER BY convert_to(attname, 'UTF8')),
@@ -148,9 +148,9 @@ type comparer struct {
 }
 
 // Compare compares the definitions and the digests of all tables while the application writes. Link.Maintain must run
-// meanwhile. If acceptSchema is set, the present schema of Move.Serving becomes its baseline once the comparison has
-// passed; otherwise a change is an error. Compare returns an error if it cannot finish.
-func (m *Move) Compare(ctx context.Context, acceptSchema bool) (result Comparison, err error) {
+// meanwhile. If acceptSchema is set, the present schema of Migration.Serving becomes its baseline once the comparison
+// has passed; otherwise a change is an error. Compare returns an error if it cannot finish.
+func (m *Migration) Compare(ctx context.Context, acceptSchema bool) (result Comparison, err error) {
 	c := comparer{Link: m.Link()}
 	defer c.Close()
 	defer c.closeReaders()
@@ -259,7 +259,7 @@ func (c *comparer) compareRows(ctx context.Context, tables []table, result *Comp
 	}
 	var differences []string
 	for batch := range slices.Chunk(small, batchTables) {
-		c.move.report("comparing the tables", done, total)
+		c.migration.report("comparing the tables", done, total)
 		rows, unequal, err := c.compareWithRetries(ctx, batch, false)
 		if err != nil {
 			return err
@@ -278,7 +278,7 @@ func (c *comparer) compareRows(ctx context.Context, tables []table, result *Comp
 		}
 	}
 	for _, t := range exact {
-		c.move.report("comparing the tables", done, total)
+		c.migration.report("comparing the tables", done, total)
 		rows, unequal, err := c.compareWithRetries(ctx, []table{t}, true)
 		if err != nil {
 			return err
@@ -339,7 +339,7 @@ func (c *comparer) compareAtBarrier(ctx context.Context, tables []table, locks b
 // caller must close the sessions to release their locks.
 func (c *comparer) takeSnapshots(ctx context.Context, tables []table, locks bool) error {
 	source, destination := c.sides()
-	barrier := c.move.name() + ".barrier"
+	barrier := c.migration.name() + ".barrier"
 	// No earlier update of the barrier may be under way, because the worker would stop at that one.
 	if err := c.drain(ctx, source, destination); err != nil {
 		return err
@@ -369,7 +369,7 @@ func (c *comparer) takeSnapshots(ctx context.Context, tables []table, locks bool
 		var pid int
 		err = destination.get(ctx, fmt.Sprintf(`SELECT (%s), EXISTS (SELECT FROM pg_locks WHERE relation = %s::regclass
 			AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
-			AND mode = 'RowExclusiveLock' AND NOT granted)`, c.move.workerQuery(), literal(barrier)), &pid, &waits)
+			AND mode = 'RowExclusiveLock' AND NOT granted)`, c.migration.workerQuery(), literal(barrier)), &pid, &waits)
 		if err != nil || waits {
 			return waits, err
 		}
@@ -391,10 +391,10 @@ func (c *comparer) connectAll(ctx context.Context) error {
 		return err
 	}
 	source, destination := c.sides()
-	if c.sourceReader, err = c.move.connect(ctx, source.side); err != nil {
+	if c.sourceReader, err = c.migration.connect(ctx, source.side); err != nil {
 		return err
 	}
-	c.destinationReader, err = c.move.connect(ctx, destination.side)
+	c.destinationReader, err = c.migration.connect(ctx, destination.side)
 	return err
 }
 

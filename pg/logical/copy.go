@@ -21,14 +21,14 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// The copy is restored into a staging database with the name Move.name, and then renamed. It is fenced: CONNECT is
+// The copy is restored into a staging database with the name Migration.name, and then renamed. It is fenced: CONNECT is
 // revoked until the cutover. The working slot is the origin's slot from which the cluster's subscription streams. The
 // guard is a permanent slot that trails it, and from which later working slots are copied. Placeholders are temporary
 // roles that stand in for the origin's administrative roles during pg_restore.
 
 // copier holds the state of one copy.
 type copier struct {
-	*Move
+	*Migration
 	target Target
 	jobs   int
 	origin *database
@@ -41,12 +41,12 @@ type copier struct {
 }
 
 // Copy copies the origin into a new database of the cluster, with up to jobs sessions on each side. It replaces an earlier
-// copy of the same move. The database gets its name only when it is complete and fenced. Link.Maintain then starts its
-// subscription.
+// copy of the same migration. The database gets its name only when it is complete and fenced. Link.Maintain then starts
+// its subscription.
 //
 // target.Roles is ignored. After an error other than ErrNotBegun, the caller must call Detach or Copy.
-func (m *Move) Copy(ctx context.Context, target Target, jobs int) error {
-	c := copier{Move: m, target: target, jobs: jobs}
+func (m *Migration) Copy(ctx context.Context, target Target, jobs int) error {
+	c := copier{Migration: m, target: target, jobs: jobs}
 	defer func() {
 		c.origin.close()
 		c.admin.close()
@@ -94,7 +94,7 @@ func (m *Move) Copy(ctx context.Context, target Target, jobs int) error {
 
 // check connects to both sides, and returns an error unless the copy can succeed.
 func (c *copier) check(ctx context.Context) (err error) {
-	// The empty name selects a database other than the moved one.
+	// The empty name selects a database other than the migrated one.
 	if c.admin, err = c.connectCluster(ctx, ""); err != nil {
 		return err
 	}
@@ -122,10 +122,10 @@ func (c *copier) check(ctx context.Context) (err error) {
 		return err
 	}
 	defer earlier.close()
-	// This move's fence shows that the database is an earlier copy.
+	// This migration's fence shows that the database is an earlier copy.
 	state, err := earlier.readFence(ctx)
-	if err == nil && (state == nil || state.Move != c.ID) {
-		return fmt.Errorf("database %s exists in the cluster, and is not a copy of this move: drop it, or choose another name",
+	if err == nil && (state == nil || state.Migration != c.ID) {
+		return fmt.Errorf("database %s exists in the cluster, and is not a copy of this migration: drop it, or choose another name",
 			c.Cluster.Database)
 	}
 	return err
@@ -173,13 +173,13 @@ func createTemporarySlot(ctx context.Context, conn *pgconn.PgConn, name string) 
 // maxStatement replaces the stall timeout of programs, which are idle while the server builds an index.
 const maxStatement = 7 * 24 * time.Hour
 
-// dumpCommand returns the pg_dump of everything that a move copies. dir has the files of writeLogin.
-func (m *Move) dumpCommand(dir string, args ...string) program.Command {
+// dumpCommand returns the pg_dump of everything that a migration copies. dir has the files of writeLogin.
+func (m *Migration) dumpCommand(dir string, args ...string) program.Command {
 	return program.Command{
 		Program: "pg_dump", MinStallTimeout: maxStatement, Env: []string{transferOptions(nil)},
 		Args: append(args, "--no-password", "--dbname="+m.Origin.conninfo(dir).String(), "--compress=0",
 			"--lock-wait-timeout=2000", "--no-blobs", "--no-unlogged-table-data", "--no-publications", "--no-subscriptions",
-			"--no-security-labels", "--exclude-schema="+pg.MovePrefix+"????????", "--exclude-schema="+pg.FenceSchema),
+			"--no-security-labels", "--exclude-schema="+pg.MigrationPrefix+"????????", "--exclude-schema="+pg.FenceSchema),
 	}
 }
 
@@ -246,7 +246,7 @@ var extensionEntry = regexp.MustCompile(`^\d+; \d+ \d+ (?:EXTENSION -|COMMENT - 
 
 // restoreCommand returns the pg_restore of a dump into a database, and writes the list of its entries next to the dump.
 // It omits the extensions for which omits returns true.
-func (m *Move) restoreCommand(
+func (m *Migration) restoreCommand(
 	ctx context.Context, dump string, login pg.Conninfo, omits func(extension string) bool, args ...string,
 ) (program.Command, error) {
 	var all, kept bytes.Buffer
@@ -273,12 +273,12 @@ func (m *Move) restoreCommand(
 	}, m.Cluster.Programs.User.WriteFile(list, kept.Bytes())
 }
 
-func (m *Move) leavesExtension(name string) bool {
+func (m *Migration) leavesExtension(name string) bool {
 	return m.leaves("extension "+name) || m.leaves("extension "+ident(name))
 }
 
 // createPlaceholders creates the roles that the dump refers to, and that the server of to lacks.
-func (m *Move) createPlaceholders(ctx context.Context, origin, to *database) error {
+func (m *Migration) createPlaceholders(ctx context.Context, origin, to *database) error {
 	existing, err := to.list(ctx, "SELECT rolname::text FROM pg_roles")
 	if err != nil {
 		return err
@@ -389,7 +389,7 @@ func (c *copier) finish(ctx context.Context, staging *database) error {
 	if err := staging.run(ctx, statements...); err != nil {
 		return err
 	}
-	// Setting up the fence needs the move's own tables, which the dump excludes.
+	// Setting up the fence needs the migration's own tables, which the dump excludes.
 	if err := staging.createSchema(ctx); err != nil {
 		return err
 	}
@@ -421,7 +421,7 @@ func (c *copier) subscribe(ctx context.Context, position string) error {
 		err = c.admin.run(ctx, "SELECT 1") // the server has not crashed since the restore began
 	}
 	if err == nil {
-		// This fails if a later stage of the move, or a later primary, has superseded this copy.
+		// This fails if a later stage of the migration, or a later primary, has superseded this copy.
 		err = c.origin.claim(ctx, nil)
 	}
 	if err != nil {

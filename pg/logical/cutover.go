@@ -8,17 +8,17 @@ import (
 	"time"
 )
 
-// The source is the side of a move that serves the applications (Move.Serving), and the destination is the other.
-// database.closeDatabase fences a side: it revokes CONNECT and ends the sessions of applications. Link.drain waits
-// until one side has applied all earlier commits of the other. The way back is the subscription in the opposite
+// The source is the side of a migration that serves the applications (Migration.Serving), and the destination is the
+// other. database.closeDatabase fences a side: it revokes CONNECT and ends the sessions of applications. Link.drain
+// waits until one side has applied all earlier commits of the other. The way back is the subscription in the opposite
 // direction.
 
-// Drain fences Move.Serving, and returns nil when the other side has all its changes and sequence values, safe from a
-// failover. Both sides are fenced then, and may be after an error too; only Open ends that.
+// Drain fences Migration.Serving, and returns nil when the other side has all its changes and sequence values, safe
+// from a failover. Both sides are fenced then, and may be after an error too; only Open ends that.
 //
 // Its checks take at most timeout, and applications continue meanwhile. It then calls hold, and takes at most timeout
 // again. hold makes the poolers hold their clients.
-func (m *Move) Drain(ctx context.Context, timeout time.Duration, hold func(context.Context)) error {
+func (m *Migration) Drain(ctx context.Context, timeout time.Duration, hold func(context.Context)) error {
 	l := m.Link()
 	defer l.Close()
 	timedOut := fmt.Errorf("cutover_timeout (%s) has passed", timeout)
@@ -87,9 +87,9 @@ func inOrder(ctx context.Context, steps ...func(context.Context) error) error {
 	return nil
 }
 
-// checkWayBack proves that changes can flow in the opposite direction, if the move has a way back.
+// checkWayBack proves that changes can flow in the opposite direction, if the migration has a way back.
 func (l *Link) checkWayBack(ctx context.Context) error {
-	if !l.move.reverses() {
+	if !l.migration.reverses() {
 		return nil
 	}
 	source, destination := l.sides()

@@ -17,18 +17,18 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// A side is the foreign server from which a database is moved (the origin), or the cluster. The fencing token is
-// Move.Serial, which increases with each stage of the move, and Move.Term, which increases with each change of the
-// cluster's primary.
+// A side is the foreign server from which a database is migrated (the origin), or the cluster. The fencing token is
+// Migration.Serial, which increases with each stage of the migration, and Migration.Term, which increases with each
+// change of the cluster's primary.
 
 // database is a session on one side. Both sides have the same objects and run the same statements. It is not safe for
 // concurrent use.
 type database struct {
 	*pgx.Conn
-	move  *Move
-	side  Side
-	name  string
-	major int
+	migration *Migration
+	side      Side
+	name      string
+	major     int
 }
 
 // close does nothing for a nil database.
@@ -112,7 +112,7 @@ const (
 	dependentObjects = "2BP01"
 )
 
-// schemaTemplate creates the move's tables on one side. Only marker and barrier are published.
+// schemaTemplate creates the migration's tables on one side. Only marker and barrier are published.
 //
 //   - token has the highest fencing token.
 //   - marker has a row for each side, which only that side writes. A side that has the other's latest value has all
@@ -128,18 +128,18 @@ CREATE TABLE %[1]s.barrier (id int PRIMARY KEY) WITH (autovacuum_enabled = false
 INSERT INTO %[1]s.barrier VALUES (1);
 CREATE TABLE %[1]s.baseline (object text NOT NULL, digest numeric NOT NULL)`
 
-// createSchema creates the move's tables in one transaction. It fails if they exist.
+// createSchema creates the migration's tables in one transaction. It fails if they exist.
 func (d *database) createSchema(ctx context.Context) error {
-	return d.run(ctx, fmt.Sprintf(schemaTemplate, d.move.name(), d.move.Serial, d.move.Term))
+	return d.run(ctx, fmt.Sprintf(schemaTemplate, d.migration.name(), d.migration.Serial, d.migration.Term))
 }
 
-// errNoSchema is returned by claim if the side lacks the move's tables.
-var errNoSchema = errors.New("the tables of the move do not exist")
+// errNoSchema is returned by claim if the side lacks the migration's tables.
+var errNoSchema = errors.New("the tables of the migration do not exist")
 
 // claim runs work in a transaction that first stores the fencing token. It returns ErrSuperseded if the side has seen a
 // higher one. work may be nil.
 func (d *database) claim(ctx context.Context, work func() error) error {
-	m := d.move
+	m := d.migration
 	// If this process is suspended, its row lock must not keep another node from opening the database.
 	err := d.run(ctx, "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'; SET LOCAL lock_timeout = '10s'")
 	var claimed int
@@ -205,8 +205,8 @@ var errYielded = errors.New("yielded to the application")
 // yieldInterval bounds how long a statement of the application waits for a lock of a dump or a comparison.
 const yieldInterval = 100 * time.Millisecond
 
-// yieldQuery terminates the sessions of a move for whose table locks another session waits, and returns those tables.
-// OFFSET keeps PostgreSQL from calling the function before the conditions have been tested.
+// yieldQuery terminates the sessions of a migration for whose table locks another session waits, and returns those
+// tables. OFFSET keeps PostgreSQL from calling the function before the conditions have been tested.
 const yieldQuery = `SELECT name FROM (
   SELECT l.relation::regclass::text AS name, blocker
   FROM pg_locks l, unnest(pg_blocking_pids(l.pid)) blocker JOIN pg_stat_activity a ON a.pid = blocker

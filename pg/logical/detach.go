@@ -11,29 +11,29 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// A move copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
-// Move.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
+// A migration copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
+// Migration.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
 // database.closeDatabase sets up that fence, and database.open removes it. database.claim runs a transaction that fails
-// with ErrSuperseded if a later stage of the move, or a later primary, has worked on that side.
+// with ErrSuperseded if a later stage of the migration, or a later primary, has worked on that side.
 
 // releaseTimeout limits the work on one side, so that a side that hangs does not keep the other from being released.
 const releaseTimeout = 30 * time.Second
 
-// Detach removes the move's objects from both sides. It leaves Move.Serving open and the other side fenced, and drops an
-// incomplete copy. It returns one error for each side, and works on each even if the other fails.
-func (m *Move) Detach(ctx context.Context) (originErr, clusterErr error) {
+// Detach removes the migration's objects from both sides. It leaves Migration.Serving open and the other side fenced,
+// and drops an incomplete copy. It returns one error for each side, and works on each even if the other fails.
+func (m *Migration) Detach(ctx context.Context) (originErr, clusterErr error) {
 	// The cluster comes first, because its worker would keep taking the origin's slot.
 	clusterErr = m.withReleaseTimeout(ctx, m.detachCluster)
 	return m.withReleaseTimeout(ctx, m.detachOrigin), clusterErr
 }
 
-func (m *Move) withReleaseTimeout(ctx context.Context, work func(context.Context) error) error {
+func (m *Migration) withReleaseTimeout(ctx context.Context, work func(context.Context) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, releaseTimeout, fmt.Errorf("%s have passed", releaseTimeout))
 	defer cancel()
 	return work(ctx)
 }
 
-func (m *Move) detachOrigin(ctx context.Context) error {
+func (m *Migration) detachOrigin(ctx context.Context) error {
 	d, err := m.connect(ctx, OnOrigin)
 	if err != nil {
 		return err
@@ -42,15 +42,15 @@ func (m *Move) detachOrigin(ctx context.Context) error {
 	return d.release(ctx)
 }
 
-// release removes the move's objects from the database, after it has opened it if it serves.
+// release removes the migration's objects from the database, after it has opened it if it serves.
 func (d *database) release(ctx context.Context) error {
-	m := d.move
+	m := d.migration
 	var token struct{ serial, term uint64 }
 	err := d.get(ctx, "SELECT serial, term FROM "+m.name()+".token", &token.serial, &token.term)
 	hasSchema := err == nil
 	switch {
 	case session.HasCode(err, undefinedTable):
-		// The move's schema was never created here, or is dropped already. Slots may exist nevertheless.
+		// The migration's schema was never created here, or is dropped already. Slots may exist nevertheless.
 	case err != nil:
 		return err
 	case token.serial > m.Serial || token.term > m.Term:
@@ -76,9 +76,9 @@ func (d *database) release(ctx context.Context) error {
 	return errors.Join(slotsErr, err)
 }
 
-// dropStatements returns the statements that drop the move's publications and schema. On the origin they also reset the
-// settings of the move's role, which stays.
-func (m *Move) dropStatements(side Side) []string {
+// dropStatements returns the statements that drop the migration's publications and schema. On the origin they also
+// reset the settings of the migration's role, which stays.
+func (m *Migration) dropStatements(side Side) []string {
 	statements := []string{"DROP PUBLICATION IF EXISTS " + m.publications(), "DROP SCHEMA IF EXISTS " + m.name() + " CASCADE"}
 	if side == OnOrigin {
 		statements = append(statements, setTransferSettings(m.Origin.User, m.Origin.Database, false))
@@ -88,7 +88,7 @@ func (m *Move) dropStatements(side Side) []string {
 
 // CleanUpStatements returns the statements with which an operator does the work of Detach on the origin. Each ends with a
 // semicolon.
-func (m *Move) CleanUpStatements() []string {
+func (m *Migration) CleanUpStatements() []string {
 	slots := "FROM pg_replication_slots WHERE starts_with(slot_name, " + literal(m.slotPrefix()) + ")"
 	statements := []string{
 		"SELECT pg_terminate_backend(active_pid), pg_sleep(1) " + slots + " AND active",
@@ -110,9 +110,10 @@ func (m *Move) CleanUpStatements() []string {
 	return statements
 }
 
-// detachCluster removes the move's files, an incomplete copy, the move's objects in the database, and its two roles.
-func (m *Move) detachCluster(ctx context.Context) error {
-	// The empty name selects a database other than the moved one, which may not exist.
+// detachCluster removes the migration's files, an incomplete copy, the migration's objects in the database, and its two
+// roles.
+func (m *Migration) detachCluster(ctx context.Context) error {
+	// The empty name selects a database other than the migrated one, which may not exist.
 	admin, err := m.connectCluster(ctx, "")
 	if err != nil {
 		return err
@@ -139,7 +140,7 @@ func (m *Move) detachCluster(ctx context.Context) error {
 	return admin.run(ctx, fmt.Sprintf("DROP OWNED BY %[1]s; DROP ROLE %[1]s", commas(roles)))
 }
 
-func (m *Move) releaseCluster(ctx context.Context) error {
+func (m *Migration) releaseCluster(ctx context.Context) error {
 	d, err := m.connect(ctx, OnCluster)
 	if err != nil {
 		return err
@@ -155,7 +156,7 @@ func (d *database) hasDatabase(ctx context.Context, name string) (exists bool, e
 
 // dropStaging drops the database of an incomplete copy, and the roles that stood in for the origin's.
 func (d *database) dropStaging(ctx context.Context) error {
-	if err := d.run(ctx, "DROP DATABASE IF EXISTS "+d.move.name()+" WITH (FORCE)"); err != nil {
+	if err := d.run(ctx, "DROP DATABASE IF EXISTS "+d.migration.name()+" WITH (FORCE)"); err != nil {
 		return err
 	}
 	roles, err := d.placeholders(ctx)
@@ -169,10 +170,10 @@ func (d *database) dropStaging(ctx context.Context) error {
 }
 
 // placeholderComment marks the roles that exist only so that pg_restore finds the origin's administrative roles.
-func (m *Move) placeholderComment() string { return "temporary role of " + m.name() }
+func (m *Migration) placeholderComment() string { return "temporary role of " + m.name() }
 
 // placeholders returns the quoted names of those roles.
 func (d *database) placeholders(ctx context.Context) ([]string, error) {
 	return d.list(ctx, "SELECT quote_ident(rolname) FROM pg_roles WHERE NOT rolcanlogin AND shobj_description(oid, 'pg_authid') = "+
-		literal(d.move.placeholderComment()))
+		literal(d.migration.placeholderComment()))
 }

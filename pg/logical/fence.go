@@ -11,18 +11,19 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// A move copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
-// Move.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
-// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the move, or a later primary, has
-// worked on that side. It returns errNoSchema if the side lacks the move's tables.
+// A migration copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
+// Migration.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
+// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the migration, or a later
+// primary, has worked on that side. It returns errNoSchema if the side lacks the migration's tables.
 
-// A fence revokes CONNECT from every role, the owner included, and grants it to the roles of the move. Unlike a read-only
-// default it binds applications, and unlike ALLOW_CONNECTIONS it lets replication continue. It does not stop superusers.
+// A fence revokes CONNECT from every role, the owner included, and grants it to the roles of the migration. Unlike a
+// read-only default it binds applications, and unlike ALLOW_CONNECTIONS it lets replication continue. It does not stop
+// superusers.
 
 // fence is the comment on pg.FenceSchema.
 type fence struct {
-	// Move is Move.ID.
-	Move string `json:"move"`
+	// Migration is Migration.ID.
+	Migration string `json:"migration"`
 	// Grants are those of CONNECT before the fence.
 	Grants []grant `json:"grants"`
 	// Open has the statements that remove the fence, for an operator. ram never executes this text.
@@ -57,7 +58,7 @@ func (d *database) grantees(ctx context.Context, privilege string) ([]grant, err
 		WHERE datname = current_database() AND privilege_type = `+literal(privilege)+` GROUP BY 1 ORDER BY 1`)
 }
 
-// readFence returns the fence of the database, or nil if it has none. The Move of another role's fence is empty.
+// readFence returns the fence of the database, or nil if it has none. The Migration of another role's fence is empty.
 func (d *database) readFence(ctx context.Context) (*fence, error) {
 	comments, err := d.list(ctx, `SELECT CASE WHEN pg_get_userbyid(nspowner) = session_user
 		THEN coalesce(obj_description(oid, 'pg_namespace'), '') ELSE '' END FROM pg_namespace WHERE nspname = '`+pg.FenceSchema+`'`)
@@ -65,7 +66,7 @@ func (d *database) readFence(ctx context.Context) (*fence, error) {
 		return nil, err
 	}
 	var f fence
-	// A schema with another owner or comment counts as the fence of an unknown move.
+	// A schema with another owner or comment counts as the fence of an unknown migration.
 	if json.Unmarshal([]byte(comments[0]), &f) != nil {
 		return &fence{}, nil
 	}
@@ -76,9 +77,9 @@ func (d *database) readFence(ctx context.Context) (*fence, error) {
 func (d *database) exemptRoles(ctx context.Context) ([]string, error) {
 	// Poolers look up passwords with the first role. The second is the one with which the other side subscribes to this
 	// one.
-	names := []string{d.move.Cluster.PoolerRole, d.move.Origin.User}
+	names := []string{d.migration.Cluster.PoolerRole, d.migration.Origin.User}
 	if d.side == OnCluster {
-		names[1] = d.move.Cluster.Reader.Name
+		names[1] = d.migration.Cluster.Reader.Name
 	}
 	return d.list(ctx, "SELECT rolname::text FROM pg_roles WHERE rolname = ANY ("+textArray(names)+") ORDER BY 1")
 }
@@ -89,10 +90,10 @@ func (d *database) admittedRoles(ctx context.Context, exempt []string) ([]string
 		AND rolname <> ALL (`+textArray(exempt)+`) AND has_database_privilege(oid, current_database(), 'CONNECT') ORDER BY 1`)
 }
 
-// isFenced reports whether the move's fence is in place and intact.
+// isFenced reports whether the migration's fence is in place and intact.
 func (d *database) isFenced(ctx context.Context) (bool, error) {
 	state, err := d.readFence(ctx)
-	if err != nil || state == nil || state.Move != d.move.ID {
+	if err != nil || state == nil || state.Migration != d.migration.ID {
 		return false, err
 	}
 	exempt, err := d.exemptRoles(ctx)
@@ -162,8 +163,8 @@ func (d *database) revokeConnect(ctx context.Context, exempt []string) error {
 	switch {
 	case state == nil:
 		statements = d.createFence(current, exempt)
-	case state.Move != d.move.ID:
-		return fmt.Errorf("the %s has a schema %s that does not belong to this move", d.side, pg.FenceSchema)
+	case state.Migration != d.migration.ID:
+		return fmt.Errorf("the %s has a schema %s that does not belong to this migration", d.side, pg.FenceSchema)
 	}
 	for _, role := range exempt {
 		statements = append(statements, grant{Role: role}.statement("CONNECT", d.name))
@@ -186,11 +187,11 @@ func (d *database) revokeConnect(ctx context.Context, exempt []string) error {
 
 // createFence returns the statements that store the grants for the fence's removal.
 func (d *database) createFence(grants []grant, exempt []string) []string {
-	name := d.move.Origin.Database
+	name := d.migration.Origin.Database
 	if d.side == OnCluster {
-		name = d.move.Cluster.Database // d.name is a temporary one during the copy
+		name = d.migration.Cluster.Database // d.name is a temporary one during the copy
 	}
-	state := fence{Move: d.move.ID, Grants: grants, Open: strings.Join(openStatements(name, grants, exempt), "; ")}
+	state := fence{Migration: d.migration.ID, Grants: grants, Open: strings.Join(openStatements(name, grants, exempt), "; ")}
 	comment, _ := json.Marshal(state) // it has only strings and booleans
 	return []string{"CREATE SCHEMA " + pg.FenceSchema, "COMMENT ON SCHEMA " + pg.FenceSchema + " IS " + literal(string(comment))}
 }
@@ -208,9 +209,9 @@ func openStatements(database string, grants []grant, temporary []string) (statem
 	return append(statements, "DROP SCHEMA "+pg.FenceSchema)
 }
 
-// Open removes the fence of Move.Serving, if it has one. It does not contact the other side. declared overrides, for the
-// cluster, whether a role gets CONNECT; its key for PUBLIC is empty.
-func (m *Move) Open(ctx context.Context, declared map[string]bool) error {
+// Open removes the fence of Migration.Serving, if it has one. It does not contact the other side. declared overrides,
+// for the cluster, whether a role gets CONNECT; its key for PUBLIC is empty.
+func (m *Migration) Open(ctx context.Context, declared map[string]bool) error {
 	d, err := m.connect(ctx, m.Serving)
 	if err != nil {
 		return err
@@ -231,19 +232,20 @@ func (d *database) open(ctx context.Context, declared map[string]bool) error {
 	if !errors.Is(err, errNoSchema) {
 		return err
 	}
-	// Without the token, this call could belong to a move that has since cut over and ended.
+	// Without the token, this call could belong to a migration that has since cut over and ended.
 	state, readErr := d.readFence(ctx)
-	if state != nil && state.Move == d.move.ID {
+	if state != nil && state.Migration == d.migration.ID {
 		return fmt.Errorf("%w, but its fence does: see the comment on schema %s", err, pg.FenceSchema)
 	}
 	return readErr
 }
 
-// restoreConnect removes the move's fence in the current transaction, and restores the grants that it has stored. On
-// the cluster, declared overrides them, as for Move.Open. It does nothing if there is no fence of this move.
+// restoreConnect removes the migration's fence in the current transaction, and restores the grants that it has stored.
+// On the cluster, declared overrides them, as for Migration.Open. It does nothing if there is no fence of this
+// migration.
 func (d *database) restoreConnect(ctx context.Context, declared map[string]bool) error {
 	state, err := d.readFence(ctx)
-	if err != nil || state == nil || state.Move != d.move.ID {
+	if err != nil || state == nil || state.Migration != d.migration.ID {
 		return err
 	}
 	existing, err := d.list(ctx, "SELECT rolname::text FROM pg_roles UNION ALL SELECT ''")
@@ -254,7 +256,7 @@ func (d *database) restoreConnect(ctx context.Context, declared map[string]bool)
 	var temporary []string
 	if d.side == OnOrigin {
 		// The fence has granted CONNECT to this role, which keeps it only if it had it before.
-		temporary = []string{d.move.Origin.User}
+		temporary = []string{d.migration.Origin.User}
 	} else {
 		grants = slices.DeleteFunc(grants, func(g grant) bool {
 			connects, isDeclared := declared[g.Role]
@@ -275,9 +277,10 @@ func (d *database) restoreConnect(ctx context.Context, declared map[string]bool)
 // of other roles.
 const isNoSender = `pid NOT IN (SELECT pid FROM pg_stat_replication)`
 
-// unstoppableSessions is a query for the sessions that no fence stops, apart from those of the provider and of moves.
+// unstoppableSessions is a query for the sessions that no fence stops, apart from those of the provider and of
+// migrations.
 const unstoppableSessions = `SELECT DISTINCT format('a session of %s %I (application %L)',
-		CASE WHEN rolsuper THEN 'superuser' ELSE 'the move''s own role' END, rolname, application_name)
+		CASE WHEN rolsuper THEN 'superuser' ELSE 'the migration''s own role' END, rolname, application_name)
 	FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
 	WHERE datname = current_database() AND (rolsuper OR rolname = session_user) AND rolname !~ ` + providerRoles + `
 	AND coalesce(backend_type, 'client backend') = 'client backend' AND ` + isNoSender + `
@@ -289,7 +292,7 @@ func (d *database) requireNoUnstoppableWrites(ctx context.Context) error {
 	found, err := d.list(ctx, unstoppableSessions+`
 		UNION ALL SELECT format('prepared transaction %L', gid) FROM pg_prepared_xacts WHERE database = current_database()
 		UNION ALL SELECT format('subscription %I', subname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
-			WHERE datname = current_database() AND subenabled AND NOT starts_with(subname, '`+pg.MovePrefix+`')
+			WHERE datname = current_database() AND subenabled AND NOT starts_with(subname, '`+pg.MigrationPrefix+`')
 		ORDER BY 1`)
 	if len(found) > 0 {
 		return fmt.Errorf("no fence stops %s on the %s, so it must end first", commas(firstOf(found)), d.side)

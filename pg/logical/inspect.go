@@ -11,9 +11,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// A move copies a database from a foreign server, the origin, into the cluster by logical replication. At the cutover,
-// a fence revokes CONNECT on the origin. The way back is a subscription of the origin to the cluster, which a move has
-// if Move.reverses is true.
+// A migration copies a database from a foreign server, the origin, into the cluster by logical replication. At the
+// cutover, a fence revokes CONNECT on the origin. The way back is a subscription of the origin to the cluster, which a
+// migration has if Migration.reverses is true.
 
 // Target describes the database that the cluster is to have.
 type Target struct {
@@ -40,7 +40,7 @@ type Properties struct {
 // Findings are the results of an inspection. Each ends with its remedy.
 type Findings struct {
 	Properties
-	// Blockers prevent the move. Warnings are differences that the operator must know of.
+	// Blockers prevent the migration. Warnings are differences that the operator must know of.
 	Blockers, Warnings []string
 }
 
@@ -52,8 +52,8 @@ func (f *Findings) warn(format string, args ...any) {
 	f.Warnings = append(f.Warnings, fmt.Sprintf(format, args...))
 }
 
-// Changes describes everything that the move creates or changes on the origin.
-func (m *Move) Changes() []string {
+// Changes describes everything that the migration creates or changes on the origin.
+func (m *Migration) Changes() []string {
 	changes := []string{
 		fmt.Sprintf("creates schema %[1]s, two publications %[1]s* and two slots %s* on the origin", m.name(), m.slotPrefix()),
 		fmt.Sprintf("sets the text formats and timeouts of role %s in the origin's database", m.Origin.User),
@@ -75,7 +75,7 @@ type severity int
 
 const (
 	blocks severity = iota
-	// staysBehind blocks unless Move.LeaveBehind has the object.
+	// staysBehind blocks unless Migration.LeaveBehind has the object.
 	staysBehind
 	warns
 )
@@ -95,42 +95,42 @@ const isKeyless = `(t.relreplident = 'f' AND NOT EXISTS (SELECT FROM pg_index WH
 // See https://www.postgresql.org/docs/current/logical-replication-restrictions.html.
 var objectChecks = []check{
 	{
-		blocks, `SELECT name FROM ` + movedTables + ` t WHERE ` + lacksIdentity,
+		blocks, `SELECT name FROM ` + migratedTables + ` t WHERE ` + lacksIdentity,
 		"the application's updates and deletes would fail on %s, for lack of a replica identity: add a primary key that is " +
 			"not deferrable and use it as the identity, or run ALTER TABLE ... REPLICA IDENTITY FULL",
 	},
 	{
 		// PostgreSQL 18 rejects such updates as a publisher. Earlier versions omit the column, which stops the subscriber.
-		blocks, `SELECT DISTINCT name FROM ` + movedTables + ` t JOIN pg_attribute ON attrelid = t.oid
+		blocks, `SELECT DISTINCT name FROM ` + migratedTables + ` t JOIN pg_attribute ON attrelid = t.oid
 			WHERE attgenerated <> '' AND NOT attisdropped AND (relreplident = 'f' OR EXISTS (SELECT FROM pg_index
 				WHERE indrelid = t.oid AND attnum = ANY (indkey)
 				AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END))`,
 		"the replica identity of %s includes a generated column: use a key without one as the identity",
 	},
 	{
-		blocks, `SELECT DISTINCT name FROM ` + movedTables + ` t JOIN pg_index ON indrelid = t.oid
+		blocks, `SELECT DISTINCT name FROM ` + migratedTables + ` t JOIN pg_index ON indrelid = t.oid
 			JOIN pg_class i ON i.oid = indexrelid JOIN pg_am ON pg_am.oid = i.relam WHERE amname = 'hash' AND ` + isKeyless,
 		"a subscriber can silently skip updates and deletes of %s, because of a hash index without a primary key: add a " +
 			"primary key, or drop that index",
 	},
 	{
-		blocks, `SELECT name FROM ` + movedTables + ` t WHERE relrowsecurity AND relforcerowsecurity`,
+		blocks, `SELECT name FROM ` + migratedTables + ` t WHERE relrowsecurity AND relforcerowsecurity`,
 		"row-level security would hide rows of %s, and stop replication: run ALTER TABLE ... NO FORCE ROW LEVEL SECURITY " +
-			"for the time of the move",
+			"for the time of the migration",
 	},
 	{
-		blocks, `SELECT name FROM ` + movedTables + ` t WHERE NOT (SELECT bool_and(has_table_privilege(relowner, t.oid, privilege))
+		blocks, `SELECT name FROM ` + migratedTables + ` t WHERE NOT (SELECT bool_and(has_table_privilege(relowner, t.oid, privilege))
 			FROM unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE', 'TRUNCATE']) privilege)`,
 		"changes are applied as the owner, who lacks privileges on %s: run GRANT ALL ON ... TO the owner",
 	},
 	{
-		blocks, `SELECT format('trigger %I of %s', tgname, name) FROM ` + movedTables + ` t JOIN pg_trigger ON tgrelid = t.oid
+		blocks, `SELECT format('trigger %I of %s', tgname, name) FROM ` + migratedTables + ` t JOIN pg_trigger ON tgrelid = t.oid
 			WHERE tgenabled IN ('A', 'R')`,
 		"%s would also fire on the other side: run ALTER TABLE ... ENABLE TRIGGER, without ALWAYS or REPLICA",
 	},
 	{
 		blocks, `SELECT format('subscription %I', subname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
-			WHERE datname = current_database() AND subenabled AND NOT starts_with(subname, '` + pg.MovePrefix + `')`,
+			WHERE datname = current_database() AND subenabled AND NOT starts_with(subname, '` + pg.MigrationPrefix + `')`,
 		"no fence stops the writes of %s: disable it, and create it in the cluster after the cutover",
 	},
 	{
@@ -159,17 +159,17 @@ var objectChecks = []check{
 		"the rows of %s belong to an extension, and are copied but not followed: do not change them before the cutover",
 	},
 	{
-		warns, `SELECT format('publication %I', pubname) FROM pg_publication WHERE NOT starts_with(pubname, '` + pg.MovePrefix + `')
+		warns, `SELECT format('publication %I', pubname) FROM pg_publication WHERE NOT starts_with(pubname, '` + pg.MigrationPrefix + `')
 			UNION ALL SELECT format('slot %I', slot_name) FROM pg_replication_slots
-			WHERE database = current_database() AND NOT starts_with(slot_name, '` + pg.MoveSlotPrefix + `')`,
+			WHERE database = current_database() AND NOT starts_with(slot_name, '` + pg.MigrationSlotPrefix + `')`,
 		"%s stays behind: declare it in the spec, and move its consumer after the cutover",
 	},
 	{
-		warns, `SELECT name FROM ` + movedTables + ` t WHERE reltablespace <> 0`,
+		warns, `SELECT name FROM ` + migratedTables + ` t WHERE reltablespace <> 0`,
 		"%s arrives in the default tablespace: move it after the copy if it needs another",
 	},
 	{
-		warns, `SELECT DISTINCT format('%s (lc_monetary = %L)', name, reset_val) FROM ` + movedTables + ` t
+		warns, `SELECT DISTINCT format('%s (lc_monetary = %L)', name, reset_val) FROM ` + migratedTables + ` t
 			JOIN pg_attribute ON attrelid = t.oid, (SELECT reset_val FROM pg_settings WHERE name = 'lc_monetary') s
 			WHERE atttypid IN ('money'::regtype, 'money[]'::regtype) AND reset_val !~ '^(C|POSIX)(\.|$)'`,
 		"the type money in %s has no unit of its own: give the cluster's database the same lc_monetary",
@@ -224,7 +224,7 @@ var rightChecks = []check{
 // inspect checks the origin, and changes nothing. It returns an error if a query fails.
 func (d *database) inspect(ctx context.Context, target Target) (f Findings, err error) {
 	if d.major < pg.OldestKnownMajor || d.major > target.Major {
-		f.block("the origin runs PostgreSQL %d, and a move needs a version from %d to that of the cluster, which is %d",
+		f.block("the origin runs PostgreSQL %d, and a migration needs a version from %d to that of the cluster, which is %d",
 			d.major, pg.OldestKnownMajor, target.Major)
 		return f, nil
 	}
@@ -250,7 +250,7 @@ func (d *database) runChecks(ctx context.Context, checks []check, f *Findings) e
 		message := func(objects ...string) string {
 			// The names come last, because they may contain the placeholders.
 			before, after, _ := strings.Cut(c.message, "%s")
-			user := strings.NewReplacer("{user}", d.move.Origin.User)
+			user := strings.NewReplacer("{user}", d.migration.Origin.User)
 			return user.Replace(before) + commas(objects) + user.Replace(after)
 		}
 		switch {
@@ -261,15 +261,15 @@ func (d *database) runChecks(ctx context.Context, checks []check, f *Findings) e
 			f.Warnings = append(f.Warnings, message(objects...))
 		default:
 			for _, object := range objects {
-				f.requireConsent(d.move, object, message(object))
+				f.requireConsent(d.migration, object, message(object))
 			}
 		}
 	}
 	return nil
 }
 
-// requireConsent adds the finding for an object that cannot be moved.
-func (f *Findings) requireConsent(m *Move, object, problem string) {
+// requireConsent adds the finding for an object that cannot be migrated.
+func (f *Findings) requireConsent(m *Migration, object, problem string) {
 	if m.leaves(object) {
 		f.warn("%s stays behind, as leave_behind declares", object)
 		return
@@ -283,7 +283,7 @@ const propertiesQuery = `SELECT pg_get_userbyid(datdba), pg_encoding_to_char(enc
 	(SELECT coalesce(sum(relpages), 0) * current_setting('block_size')::bigint FROM pg_class WHERE relkind IN ('r', 't'))::bigint
 	FROM pg_database d, to_jsonb(d) j WHERE datname = current_database()`
 
-// slotsNeeded is the number of slots that the move has on the origin at any time.
+// slotsNeeded is the number of slots that the migration has on the origin at any time.
 const slotsNeeded = 2
 
 // inspectServer stores the properties of the origin's database in f, and checks the settings and the capacity of its
@@ -300,7 +300,7 @@ func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) err
 	var freeSlots, locks, relations int
 	err = d.get(ctx, `SELECT pg_is_in_recovery(), current_setting('max_slot_wal_keep_size') = '-1', current_setting('wal_level'),
 		current_setting('max_replication_slots')::int
-			- (SELECT count(*) FROM pg_replication_slots WHERE NOT starts_with(slot_name, `+literal(d.move.slotPrefix())+`)),
+			- (SELECT count(*) FROM pg_replication_slots WHERE NOT starts_with(slot_name, `+literal(d.migration.slotPrefix())+`)),
 		current_setting('max_locks_per_transaction')::int
 			* (current_setting('max_connections')::int + current_setting('max_prepared_transactions')::int),
 		(SELECT count(*) FROM `+userRelations+` r WHERE relkind IN ('r', 'p'))`,
@@ -320,7 +320,7 @@ func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) err
 		f.block("the origin has wal_level = %s: set it to logical (on RDS, rds.logical_replication = 1), and restart it", level)
 	}
 	if freeSlots < slotsNeeded {
-		f.block("the origin has %d free replication slots, and the move needs %d: raise max_replication_slots", freeSlots, slotsNeeded)
+		f.block("the origin has %d free replication slots, and the migration needs %d: raise max_replication_slots", freeSlots, slotsNeeded)
 	}
 	if relations > locks {
 		f.block("pg_dump locks all %d tables, which could leave no locks for the application: raise max_locks_per_transaction",
@@ -331,8 +331,8 @@ func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) err
 			"reach it: set it there")
 	}
 	state, err := d.readFence(ctx)
-	if state != nil && state.Move != d.move.ID {
-		f.block("another move has fenced the origin: see the comment on its schema %s", pg.FenceSchema)
+	if state != nil && state.Migration != d.migration.ID {
+		f.block("another migration has fenced the origin: see the comment on its schema %s", pg.FenceSchema)
 	}
 	return err
 }
@@ -340,19 +340,19 @@ func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) err
 // reverseVersion is the first major version in which an ordinary role can create a subscription.
 const reverseVersion = 16
 
-// inspectRights checks that the move's role on the origin may replicate, publish and fence the database, and subscribe
-// for the way back.
+// inspectRights checks that the migration's role on the origin may replicate, publish and fence the database, and
+// subscribe for the way back.
 func (d *database) inspectRights(ctx context.Context, _ Target, f *Findings) error {
 	// The right to replicate has another name on some services, so it is tried.
-	if conn, err := d.move.Origin.connectReplication(ctx); err != nil {
+	if conn, err := d.migration.Origin.connectReplication(ctx); err != nil {
 		f.block("%v", err)
 	} else {
 		_ = conn.Close(ctx)
 	}
 	checks := slices.Clone(rightChecks)
-	const orNoWayBack = ", or add reverse = false to move without one"
+	const orNoWayBack = ", or add reverse = false to migrate without one"
 	switch {
-	case !d.move.reverses():
+	case !d.migration.reverses():
 		f.warn("there is no way back after the cutover, because the origin block has reverse = false")
 	case d.major < reverseVersion:
 		f.block("there is no way back to PostgreSQL %d: upgrade the origin to version %d%s", d.major, reverseVersion, orNoWayBack)
@@ -364,7 +364,7 @@ func (d *database) inspectRights(ctx context.Context, _ Target, f *Findings) err
 				orNoWayBack,
 		}, check{
 			blocks, `SELECT rolname FROM pg_roles WHERE rolname = 'pg_create_subscription' AND NOT pg_has_role(oid, 'USAGE')
-				UNION SELECT quote_ident(pg_get_userbyid(relowner)) FROM ` + movedTables + ` t
+				UNION SELECT quote_ident(pg_get_userbyid(relowner)) FROM ` + migratedTables + ` t
 				WHERE pg_has_role(relowner, 'USAGE') AND NOT pg_has_role(relowner, 'SET')`,
 			"role {user} lacks rights for the way back: run GRANT %s TO {user} WITH SET TRUE" + orNoWayBack,
 		})
@@ -379,7 +379,7 @@ const referencedRoles = `SELECT * FROM pg_roles WHERE rolname !~ '^pg_' AND (oid
 	AND (dbid = d.oid OR classid = 'pg_database'::regclass AND objid = d.oid)))`
 
 // inspectRoles finds the roles that the database or its clients use, and that the cluster lacks. A missing
-// administrative role does not block the move: its objects go to the cluster's superuser. OID 10 is the bootstrap
+// administrative role does not block the migration: its objects go to the cluster's superuser. OID 10 is the bootstrap
 // superuser.
 func (d *database) inspectRoles(ctx context.Context, target Target, f *Findings) error {
 	unknown := "rolname <> ALL (" + textArray(target.Roles) + ")"
@@ -444,7 +444,7 @@ func (d *database) inspectSettings(ctx context.Context, target Target, f *Findin
 	for _, s := range settings {
 		want := pg.RoleSetting{Role: s.Role, Name: s.Name}
 		if s.InDatabase {
-			want.Database = d.move.Cluster.Database
+			want.Database = d.migration.Cluster.Database
 		}
 		switch {
 		case target.Declares(want):
@@ -473,13 +473,13 @@ func (d *database) inspectObjects(ctx context.Context, f *Findings) error {
 	// These problems show only when a statement is planned or run. The subscriber has an empty search_path too.
 	for _, c := range []check{
 		{
-			blocks, `SELECT name, format('EXPLAIN SELECT DISTINCT * FROM ONLY %s', name) FROM ` + movedTables + ` t WHERE ` + isKeyless,
+			blocks, `SELECT name, format('EXPLAIN SELECT DISTINCT * FROM ONLY %s', name) FROM ` + migratedTables + ` t WHERE ` + isKeyless,
 			"a subscriber cannot find the rows of %s, which has no primary key (%v): add one",
 		},
 		{
 			blocks, `SELECT format('constraint %I of %s', conname, name),
 				format('SELECT count(%s) FROM (TABLE ONLY %s LIMIT 100) t', pg_get_expr(conbin, conrelid), name)
-				FROM ` + movedTables + ` t JOIN pg_constraint c ON conrelid = t.oid
+				FROM ` + migratedTables + ` t JOIN pg_constraint c ON conrelid = t.oid
 				WHERE contype = 'c' AND convalidated AND EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid
 					AND refclassid = 'pg_proc'::regclass)`,
 			"%s fails without a search_path (%v): run ALTER FUNCTION ... SET search_path for its function",

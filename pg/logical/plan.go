@@ -26,9 +26,9 @@ type Scratch struct {
 // rehearsalTimeout limits the restore of the schema, for which a plan waits.
 const rehearsalTimeout = 40 * time.Second
 
-// Inspect finds everything that prevents the move, or that would differ afterwards. It changes nothing on the origin, and
-// needs no server of the cluster. It returns an error if the origin cannot be read.
-func (m *Move) Inspect(ctx context.Context, target Target, scratch Scratch) (Findings, error) {
+// Inspect finds everything that prevents the migration, or that would differ afterwards. It changes nothing on the
+// origin, and needs no server of the cluster. It returns an error if the origin cannot be read.
+func (m *Migration) Inspect(ctx context.Context, target Target, scratch Scratch) (Findings, error) {
 	origin, err := m.connect(ctx, OnOrigin)
 	if err != nil {
 		return Findings{}, err
@@ -55,8 +55,8 @@ func (m *Move) Inspect(ctx context.Context, target Target, scratch Scratch) (Fin
 	return f, nil
 }
 
-// Reach returns an error unless the origin can be reached. If hasCopy is set, it must also have the move's tables.
-func (m *Move) Reach(ctx context.Context, hasCopy bool) error {
+// Reach returns an error unless the origin can be reached. If hasCopy is set, it must also have the migration's tables.
+func (m *Migration) Reach(ctx context.Context, hasCopy bool) error {
 	origin, err := m.connect(ctx, OnOrigin)
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ const scratchPort = 5432
 
 // rehearse dumps the origin's schema and restores it into a temporary server. Whatever that server rejects becomes a
 // blocker in f; an error means that the rehearsal itself has failed.
-func (m *Move) rehearse(ctx context.Context, origin *database, target Target, scratch Scratch, f *Findings) error {
+func (m *Migration) rehearse(ctx context.Context, origin *database, target Target, scratch Scratch, f *Findings) error {
 	programs := m.Cluster.Programs
 	if err := programs.User.RemoveAll(scratch.Dir); err != nil {
 		return err
@@ -106,7 +106,7 @@ func (m *Move) rehearse(ctx context.Context, origin *database, target Target, sc
 	if err != nil {
 		return err
 	}
-	admin := &database{Conn: conn, move: m, side: "temporary server"}
+	admin := &database{Conn: conn, migration: m, side: "temporary server"}
 	defer admin.close()
 
 	missing, err := m.checkExtensions(ctx, origin, admin, f)
@@ -171,8 +171,8 @@ func startScratch(ctx context.Context, programs program.Runner, scratch Scratch)
 }
 
 // checkExtensions compares the origin's extensions with those that are installed. It returns the missing ones. An
-// extension in Move.LeaveBehind counts as missing; any other missing one blocks the move.
-func (m *Move) checkExtensions(ctx context.Context, origin, scratch *database, f *Findings) (missing []string, err error) {
+// extension in Migration.LeaveBehind counts as missing; any other missing one blocks the migration.
+func (m *Migration) checkExtensions(ctx context.Context, origin, scratch *database, f *Findings) (missing []string, err error) {
 	type extension struct{ Name, Version string }
 	used, err := rowsOf[extension](ctx, origin, "SELECT extname::text, extversion FROM pg_extension ORDER BY 1")
 	if err != nil {

@@ -12,35 +12,36 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// A move copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
-// Move.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
-// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the move, or a later primary, has
-// worked on that side. The baseline is a table of the move that stores an earlier result of fingerprint.
+// A migration copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
+// Migration.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
+// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the migration, or a later
+// primary, has worked on that side. The baseline is a table of the migration that stores an earlier result of
+// fingerprint.
 
 // Fragments of queries about the application's objects.
 const (
-	// userSchemas are all schemas but those of PostgreSQL, including the temporary ones, and those of moves.
+	// userSchemas are all schemas but those of PostgreSQL, including the temporary ones, and those of migrations.
 	userSchemas = `(SELECT * FROM pg_namespace WHERE nspname !~
-		'^(pg_|information_schema$|` + pg.FenceSchema + `$|` + pg.MovePrefix + `[0-9a-f]{8}$)')`
+		'^(pg_|information_schema$|` + pg.FenceSchema + `$|` + pg.MigrationPrefix + `[0-9a-f]{8}$)')`
 	// userRelations are the relations in those schemas that belong to no extension, with their qualified name.
 	userRelations = `(SELECT c.*, nspname, format('%I.%I', nspname, relname) AS name
 		FROM pg_class c JOIN ` + userSchemas + ` n ON n.oid = relnamespace
 		WHERE relkind IN ('r', 'p', 'v', 'm', 'S', 'f', 'c') AND c.oid NOT IN (SELECT objid FROM pg_depend
 			WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_extension'::regclass AND deptype = 'e'))`
-	// movedTables are the tables that are published. Partitions are published by name, because the root of a partitioned
-	// table would include the rows of its foreign partitions.
-	movedTables = `(SELECT * FROM ` + userRelations + ` r WHERE relkind = 'r' AND relpersistence = 'p')`
+	// migratedTables are the tables that are published. Partitions are published by name, because the root of a
+	// partitioned table would include the rows of its foreign partitions.
+	migratedTables = `(SELECT * FROM ` + userRelations + ` r WHERE relkind = 'r' AND relpersistence = 'p')`
 	// lacksIdentity is true for such a table t if PostgreSQL rejects its updates and deletes while it is published.
 	lacksIdentity = `(t.relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND indimmediate
 		AND indisvalid AND CASE t.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END))`
 )
 
-// published returns a query for the OIDs of the tables in the move's publication.
-func (m *Move) published() string {
+// published returns a query for the OIDs of the tables in the migration's publication.
+func (m *Migration) published() string {
 	return "SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = " + literal(m.name())
 }
 
-// largeObjects names all large objects in Move.LeaveBehind.
+// largeObjects names all large objects in Migration.LeaveBehind.
 const largeObjects = "large objects"
 
 // fingerprint returns a query for the name and the digest of each object of the schema. It is compared only with an
@@ -50,7 +51,7 @@ const largeObjects = "large objects"
 // and leave the definition as it was. Everything else is represented by its content, so that routine maintenance such as
 // REINDEX CONCURRENTLY is no change.
 func (d *database) fingerprint() string {
-	m := d.move
+	m := d.migration
 	ofDatabase := ""
 	if d.side == OnOrigin { // on the cluster, the spec changes these
 		ofDatabase = m.databaseParts()
@@ -95,8 +96,8 @@ SELECT object COLLATE "C" AS object, sum(hashtextextended(part COLLATE "C", 0)) 
 }
 
 // databaseParts returns the branches of fingerprint for the privileges and settings of the origin's database. They are
-// the same with and without a fence, and omit those of the move's role.
-func (m *Move) databaseParts() string {
+// the same with and without a fence, and omit those of the migration's role.
+func (m *Migration) databaseParts() string {
 	return `
   UNION ALL SELECT 'privileges on the database', privilege || ' ' || role FROM (
     SELECT privilege_type, CASE grantee WHEN 0 THEN '' ELSE pg_get_userbyid(grantee) END::text
@@ -116,7 +117,7 @@ func (d *database) saveBaseline(ctx context.Context) error {
 }
 
 func (d *database) replaceBaseline(ctx context.Context) error {
-	table := d.move.name() + ".baseline"
+	table := d.migration.name() + ".baseline"
 	return d.run(ctx, "DELETE FROM "+table, "INSERT INTO "+table+" "+d.fingerprint())
 }
 
@@ -125,9 +126,9 @@ func (d *database) replaceBaseline(ctx context.Context) error {
 func (d *database) schemaChanges(ctx context.Context) ([]string, error) {
 	changes, err := d.list(ctx, `SELECT object || CASE WHEN was.digest IS NULL THEN ' (new)'
 			WHEN now.digest IS NULL THEN ' (dropped)' ELSE '' END
-		FROM (SELECT object COLLATE "C" AS object, digest FROM `+d.move.name()+`.baseline) was
+		FROM (SELECT object COLLATE "C" AS object, digest FROM `+d.migration.name()+`.baseline) was
 		FULL JOIN (`+d.fingerprint()+`) now USING (object)
-		WHERE was.digest IS DISTINCT FROM now.digest AND object <> ALL (`+textArray(d.move.LeaveBehind)+`) ORDER BY 1`)
+		WHERE was.digest IS DISTINCT FROM now.digest AND object <> ALL (`+textArray(d.migration.LeaveBehind)+`) ORDER BY 1`)
 	return firstOf(changes), err
 }
 
@@ -137,7 +138,7 @@ func (d *database) requireSameSchema(ctx context.Context) error {
 	if len(changes) > 0 {
 		remedy := "make the same change on the other side and cut over with --accept-schema"
 		if d.side == OnOrigin {
-			remedy = "run ramctrl move restart, or " + remedy
+			remedy = "run ramctrl migration restart, or " + remedy
 		}
 		return fmt.Errorf("the schema has changed on the %s: %s (%s)", d.side, commas(changes), remedy)
 	}
@@ -148,7 +149,7 @@ func (d *database) requireSameSchema(ctx context.Context) error {
 // lost its key.
 func (d *database) requireIdentities(ctx context.Context) error {
 	tables, err := d.list(ctx, `SELECT t.oid::regclass::text FROM pg_class t
-		WHERE t.oid IN (`+d.move.published()+`) AND `+lacksIdentity+` ORDER BY 1`)
+		WHERE t.oid IN (`+d.migration.published()+`) AND `+lacksIdentity+` ORDER BY 1`)
 	if len(tables) > 0 {
 		return brokenf("table %s on the %s has no replica identity any more, and could not be updated while it is published",
 			commas(firstOf(tables)), d.side)
@@ -166,7 +167,7 @@ const (
 // publishedActions returns the option publish of this side's publication, as a literal. Only the side that serves sends
 // rows, so that a superuser's write to the fenced side cannot change the live one.
 func (d *database) publishedActions() string {
-	if d.side == d.move.Serving {
+	if d.side == d.migration.Serving {
 		return "'insert, update, delete, truncate'"
 	}
 	return "''"
@@ -175,9 +176,9 @@ func (d *database) publishedActions() string {
 // setPublishedActions applies publishedActions in the current transaction, if the side has the publication. The sender
 // decodes each transaction with the option that was in effect when it ran.
 func (d *database) setPublishedActions(ctx context.Context) error {
-	name := d.move.name()
+	name := d.migration.name()
 	stale, err := d.list(ctx, fmt.Sprintf("SELECT pubname::text FROM pg_publication WHERE pubname = %s AND pubinsert <> %t",
-		literal(name), d.side == d.move.Serving))
+		literal(name), d.side == d.migration.Serving))
 	if len(stale) == 0 {
 		return err
 	}
@@ -185,23 +186,24 @@ func (d *database) setPublishedActions(ctx context.Context) error {
 }
 
 // publish creates the publications unless they exist, and adds all tables. Its locks block no reads or writes. The
-// first publication is for the application's tables. The second is for the move's own, which both sides always send.
+// first publication is for the application's tables. The second is for the migration's own, which both sides always
+// send.
 func (d *database) publish(ctx context.Context) error {
-	name := d.move.name()
+	name := d.migration.name()
 	var exists bool
 	err := d.get(ctx, "SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = "+literal(name)+")", &exists)
 	if err == nil && !exists {
 		err = d.claim(ctx, func() error {
 			return d.run(ctx, fmt.Sprintf("CREATE PUBLICATION %s WITH (publish = %s)", name, d.publishedActions()),
-				fmt.Sprintf("CREATE PUBLICATION %[1]s FOR TABLE %[2]s.marker, %[2]s.barrier", d.move.markersName(), name))
+				fmt.Sprintf("CREATE PUBLICATION %[1]s FOR TABLE %[2]s.marker, %[2]s.barrier", d.migration.markersName(), name))
 		})
 	}
 	if err != nil {
 		return err
 	}
 	// A table that has lost its key since the inspection is omitted, which the comparison then reports.
-	tables, err := d.list(ctx, `SELECT name FROM `+movedTables+` t
-		WHERE oid NOT IN (`+d.move.published()+`) AND NOT `+lacksIdentity+` ORDER BY 1`)
+	tables, err := d.list(ctx, `SELECT name FROM `+migratedTables+` t
+		WHERE oid NOT IN (`+d.migration.published()+`) AND NOT `+lacksIdentity+` ORDER BY 1`)
 	if err != nil {
 		return err
 	}
@@ -236,6 +238,6 @@ func (d *database) addEachTable(ctx context.Context, tables []string) (err error
 func (d *database) addTables(ctx context.Context, lockTimeout string, tables ...string) error {
 	return d.claim(ctx, func() error {
 		return d.run(ctx, "SET LOCAL lock_timeout = "+literal(lockTimeout),
-			"ALTER PUBLICATION "+d.move.name()+" ADD TABLE ONLY "+strings.Join(tables, ", ONLY "))
+			"ALTER PUBLICATION "+d.migration.name()+" ADD TABLE ONLY "+strings.Join(tables, ", ONLY "))
 	})
 }

@@ -12,21 +12,21 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// A move copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
-// Move.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
-// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the move, or a later primary, has
-// worked on that side.
+// A migration copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
+// Migration.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
+// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the migration, or a later
+// primary, has worked on that side.
 //
 // The origin has two slots. The cluster streams from the working slot, of which each primary has its own. The guard
 // trails it at a position that no failover of the cluster can lose, and each working slot begins as a copy of the
-// guard. The way back (Move.reverses) is a subscription of the origin to the cluster's reverse slot. A marker is a
+// guard. The way back (Migration.reverses) is a subscription of the origin to the cluster's reverse slot. A marker is a
 // replicated timestamp, whose arrival shows that all earlier commits have arrived. brokenf returns an ErrBroken, after
 // which a new copy is needed.
 
-// Link is a session on each side, with which the subscriptions of a move are supervised. It connects on first use, and
-// again after an error. It is not safe for concurrent use. The caller must close it.
+// Link is a session on each side, with which the subscriptions of a migration are supervised. It connects on first use,
+// and again after an error. It is not safe for concurrent use. The caller must close it.
 type Link struct {
-	move            *Move
+	migration       *Migration
 	origin, cluster *database // nil while not connected
 	// attached is set once the subscriptions have been set up over the present sessions.
 	attached bool
@@ -36,20 +36,20 @@ type Link struct {
 	status              Status
 }
 
-// Status is the state of replication from Move.Serving to the other side.
+// Status is the state of replication from Migration.Serving to the other side.
 type Status struct {
 	// Lag is the time between the latest marker and the one that has arrived.
 	Lag time.Duration
-	// RetainedWAL is the WAL that the move's slots retain, on the side that has more.
+	// RetainedWAL is the WAL that the migration's slots retain, on the side that has more.
 	RetainedWAL pg.Bytes
 	// SchemaChanges describes the first changes of the schema.
 	SchemaChanges []string
 }
 
 // Link returns a Link that has not connected yet.
-func (m *Move) Link() *Link {
+func (m *Migration) Link() *Link {
 	now := time.Now()
-	return &Link{move: m, workers: map[Side]*workerHistory{OnOrigin: {seenWorking: now}, OnCluster: {seenWorking: now}}}
+	return &Link{migration: m, workers: map[Side]*workerHistory{OnOrigin: {seenWorking: now}, OnCluster: {seenWorking: now}}}
 }
 
 // Close ends the sessions.
@@ -60,9 +60,9 @@ func (l *Link) Close() {
 	l.attached = false
 }
 
-// sides returns the session on Move.Serving, and that on the other side.
+// sides returns the session on Migration.Serving, and that on the other side.
 func (l *Link) sides() (source, destination *database) {
-	if l.move.Serving == OnOrigin {
+	if l.migration.Serving == OnOrigin {
 		return l.origin, l.cluster
 	}
 	return l.cluster, l.origin
@@ -72,14 +72,14 @@ func (l *Link) sides() (source, destination *database) {
 func (l *Link) connect(ctx context.Context) error {
 	var originErr, clusterErr error
 	if l.origin == nil {
-		l.origin, originErr = l.move.connect(ctx, OnOrigin)
+		l.origin, originErr = l.migration.connect(ctx, OnOrigin)
 	}
 	if l.cluster == nil {
-		l.cluster, clusterErr = l.move.connect(ctx, OnCluster)
+		l.cluster, clusterErr = l.migration.connect(ctx, OnCluster)
 	}
 	const unknownDatabase = "3D000"
 	if session.HasCode(clusterErr, unknownDatabase) {
-		return brokenf("database %s no longer exists in the cluster", l.move.Cluster.Database)
+		return brokenf("database %s no longer exists in the cluster", l.migration.Cluster.Database)
 	}
 	return errors.Join(originErr, clusterErr)
 }
@@ -97,7 +97,7 @@ const (
 
 // Maintain sets up the subscriptions if necessary, checks them and the fence, and lets the origin release WAL. Call it
 // every few seconds. The Status has the latest known values even if there is an error. After ErrBroken, the caller must
-// call Move.Detach.
+// call Migration.Detach.
 func (l *Link) Maintain(ctx context.Context) (Status, error) {
 	err := l.connect(ctx)
 	// Each side is protected even while the other is unreachable.
@@ -160,16 +160,16 @@ func (l *Link) supervise(ctx context.Context) error {
 	if err == nil || lag > 0 { // a failing worker has a lag, but a failed query has no result
 		l.status.Lag = lag
 	}
-	if err == nil && l.move.reverses() {
+	if err == nil && l.migration.reverses() {
 		_, err = l.measure(ctx, destination, source)
 	}
 	return err
 }
 
-// checkSlots returns the WAL that the move's slots retain on this side. It returns ErrBroken if that exceeds the limit,
-// or if the slot from which replication resumes is unusable.
+// checkSlots returns the WAL that the migration's slots retain on this side. It returns ErrBroken if that exceeds the
+// limit, or if the slot from which replication resumes is unusable.
 func (d *database) checkSlots(ctx context.Context) (retained pg.Bytes, err error) {
-	m := d.move
+	m := d.migration
 	needed := m.guardSlot()
 	if d.side == OnCluster {
 		needed = m.reverseSlot()
@@ -205,11 +205,11 @@ func (d *database) hasValidSlot(ctx context.Context, name string) (valid bool, e
 // attach claims both sides, and brings both subscriptions into their working state.
 func (l *Link) attach(ctx context.Context) error {
 	// The directory disappears if PostgreSQL restarts, and the slot if the origin's provider fails over.
-	canStream, err := l.origin.hasValidSlot(ctx, l.move.workingSlot())
+	canStream, err := l.origin.hasValidSlot(ctx, l.migration.workingSlot())
 	if err != nil {
 		return err
 	}
-	_, hasLogin, err := l.move.Cluster.Programs.User.ReadFile(filepath.Join(l.move.inDataDir(l.move.loginDir()), caFile))
+	_, hasLogin, err := l.migration.Cluster.Programs.User.ReadFile(filepath.Join(l.migration.inDataDir(l.migration.loginDir()), caFile))
 	if err != nil {
 		return err
 	}
@@ -231,12 +231,12 @@ func (l *Link) attach(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := l.move.writeLoginIn(l.move.loginDir()); err != nil {
+	if err := l.migration.writeLoginIn(l.migration.loginDir()); err != nil {
 		return err
 	}
 	// Neither statement disturbs a worker that already runs with these values.
-	alter := "ALTER SUBSCRIPTION " + l.move.name()
-	connection := l.move.Origin.conninfo(l.move.loginDir()).String()
+	alter := "ALTER SUBSCRIPTION " + l.migration.name()
+	connection := l.migration.Origin.conninfo(l.migration.loginDir()).String()
 	if err := l.cluster.run(ctx, alter+" CONNECTION "+literal(connection), alter+" ENABLE"); err != nil {
 		return err
 	}
@@ -248,7 +248,7 @@ func (l *Link) attach(ctx context.Context) error {
 }
 
 // progressQuery returns the origin's position up to which the cluster has applied all changes.
-func (m *Move) progressQuery() string {
+func (m *Migration) progressQuery() string {
 	return `SELECT coalesce(pg_replication_origin_progress('pg_' || oid, true), '0/0')::text FROM pg_subscription
 		WHERE subname = ` + literal(m.name())
 }
@@ -258,7 +258,7 @@ func (m *Move) progressQuery() string {
 // The worker commits asynchronously, which is many times faster, and confirms changes that no standby has yet. The slot of
 // an earlier primary may thus be ahead of this server, and the origin would silently skip the difference.
 func (l *Link) replaceWorkingSlot(ctx context.Context) error {
-	m := l.move
+	m := l.migration
 	// Without its login files, no worker can connect until the slot has been replaced, even if this call is
 	// interrupted.
 	if err := m.Cluster.Programs.User.RemoveAll(m.inDataDir(m.loginDir())); err != nil {
@@ -304,7 +304,7 @@ func (l *Link) advanceGuard(ctx context.Context) error {
 	limited, cancel := context.WithTimeoutCause(ctx, commitTimeout, errors.New("a minute has passed"))
 	defer cancel()
 	var applied string
-	err := l.cluster.get(limited, l.move.progressQuery(), &applied)
+	err := l.cluster.get(limited, l.migration.progressQuery(), &applied)
 	if err == nil {
 		err = l.cluster.awaitDurable(limited)
 	}
@@ -312,21 +312,21 @@ func (l *Link) advanceGuard(ctx context.Context) error {
 		return fmt.Errorf("commit on the standbys: %w", err)
 	}
 	err = l.origin.run(ctx, fmt.Sprintf(`SELECT pg_replication_slot_advance(slot_name, %[1]s) FROM pg_replication_slots
-		WHERE slot_name = %[2]s AND NOT active AND confirmed_flush_lsn < %[1]s`, literal(applied), literal(l.move.guardSlot())))
+		WHERE slot_name = %[2]s AND NOT active AND confirmed_flush_lsn < %[1]s`, literal(applied), literal(l.migration.guardSlot())))
 	// Behind a long transaction, an advance reads much WAL. It must not keep one of the origin's processors busy.
 	l.guardDue = time.Now().Add(max(guardInterval, 10*time.Since(began)))
 	return err
 }
 
-// hasSubscription reports whether the side has the move's subscription.
+// hasSubscription reports whether the side has the migration's subscription.
 func (d *database) hasSubscription(ctx context.Context) (exists bool, err error) {
 	err = d.get(ctx, `SELECT EXISTS (SELECT FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
-		WHERE datname = current_database() AND subname = `+literal(d.move.name())+")", &exists)
+		WHERE datname = current_database() AND subname = `+literal(d.migration.name())+")", &exists)
 	return exists, err
 }
 
 // workerQuery returns the process ID of the subscription's worker, or zero.
-func (m *Move) workerQuery() string {
+func (m *Migration) workerQuery() string {
 	return "SELECT coalesce(max(pid), 0) FROM pg_stat_subscription WHERE subname = " + literal(m.name())
 }
 
@@ -335,12 +335,12 @@ func (d *database) stopSubscription(ctx context.Context) (exists bool, err error
 	if exists, err = d.hasSubscription(ctx); !exists {
 		return false, err
 	}
-	if err := d.run(ctx, "ALTER SUBSCRIPTION "+d.move.name()+" DISABLE"); err != nil {
+	if err := d.run(ctx, "ALTER SUBSCRIPTION "+d.migration.name()+" DISABLE"); err != nil {
 		return true, err
 	}
 	// A worker that is connecting, or that waits for a lock, does not notice the change.
 	return true, d.awaitTrue(ctx, "the apply worker to exit",
-		"SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_subscription WHERE subname = "+literal(d.move.name()))
+		"SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_subscription WHERE subname = "+literal(d.migration.name()))
 }
 
 // dropSubscription drops the subscription if it exists, without contacting the other side.
@@ -348,18 +348,18 @@ func (d *database) dropSubscription(ctx context.Context) error {
 	if exists, err := d.hasSubscription(ctx); !exists {
 		return err
 	}
-	return d.run(ctx, d.move.dropSubscriptionStatements()...)
+	return d.run(ctx, d.migration.dropSubscriptionStatements()...)
 }
 
-func (m *Move) dropSubscriptionStatements() []string {
+func (m *Migration) dropSubscriptionStatements() []string {
 	alter := "ALTER SUBSCRIPTION " + m.name()
 	return []string{alter + " DISABLE", alter + " SET (slot_name = NONE)", "DROP SUBSCRIPTION " + m.name()}
 }
 
-// dropSlots drops the move's slots that satisfy a condition, and ends their senders.
+// dropSlots drops the migration's slots that satisfy a condition, and ends their senders.
 func (d *database) dropSlots(ctx context.Context, condition string) error {
 	slots := fmt.Sprintf("FROM pg_replication_slots WHERE CASE WHEN starts_with(slot_name, %s) THEN %s END",
-		literal(d.move.slotPrefix()), condition)
+		literal(d.migration.slotPrefix()), condition)
 	return await(ctx, "the slots on the "+string(d.side)+" to be released", func() (bool, error) {
 		var found int
 		err := d.get(ctx, `SELECT count(CASE WHEN active THEN pg_terminate_backend(active_pid)::text
@@ -383,13 +383,13 @@ func (d *database) withSecret(ctx context.Context, statement, secret string) err
 	})
 }
 
-// attachReverse sets up the origin's subscription to the cluster, or removes it if the move has no way back.
+// attachReverse sets up the origin's subscription to the cluster, or removes it if the migration has no way back.
 //
 // Both subscriptions run all the time, and ignore the changes that the other has applied. A cutover thus neither creates
 // a slot, which waits for transactions, nor starts a worker.
 func (l *Link) attachReverse(ctx context.Context) error {
-	m := l.move
-	// The SQL condition "true" selects all slots of the move.
+	m := l.migration
+	// The SQL condition "true" selects all slots of the migration.
 	if !m.reverses() {
 		return errors.Join(l.origin.dropSubscription(ctx), l.cluster.dropSlots(ctx, "true"),
 			l.cluster.run(ctx, "DROP PUBLICATION IF EXISTS "+m.publications()))
@@ -430,7 +430,7 @@ func (l *Link) attachReverse(ctx context.Context) error {
 
 // createReverseSlot creates the cluster's publication and slot, which is possible only while the cluster is fenced.
 func (l *Link) createReverseSlot(ctx context.Context) error {
-	m := l.move
+	m := l.migration
 	if m.Serving == OnCluster {
 		return brokenf("the cluster has lost slot %s", m.reverseSlot())
 	}
@@ -453,7 +453,7 @@ func (l *Link) createReverseSlot(ctx context.Context) error {
 
 // createSubscription returns the statement that subscribes a server of a major version to an existing slot. connection is
 // an SQL literal.
-func (m *Move) createSubscription(connection, slot string, major int, enabled bool) string {
+func (m *Migration) createSubscription(connection, slot string, major int, enabled bool) string {
 	options := fmt.Sprintf("create_slot = false, copy_data = false, slot_name = %s, enabled = %t", literal(slot), enabled)
 	if major >= reverseVersion {
 		// Without streaming, one worker applies whole transactions in order, which the comparison relies on.
@@ -466,7 +466,7 @@ func (m *Move) createSubscription(connection, slot string, major int, enabled bo
 func (d *database) writeMarker(ctx context.Context) (microseconds int64, err error) {
 	err = d.get(ctx, fmt.Sprintf(`UPDATE %s.marker
 		SET microseconds = greatest(microseconds + 1, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint)
-		WHERE side = %s RETURNING microseconds`, d.move.name(), literal(string(d.side))), &microseconds)
+		WHERE side = %s RETURNING microseconds`, d.migration.name(), literal(string(d.side))), &microseconds)
 	return microseconds, err
 }
 
@@ -506,7 +506,7 @@ func (h *workerHistory) observe(side Side, pid int) error {
 func (l *Link) arrivedMarker(ctx context.Context, from, to *database, awaited int64) (arrived int64, err error) {
 	var pid int
 	err = to.get(ctx, fmt.Sprintf("SELECT microseconds, (%s) FROM %s.marker WHERE side = %s",
-		l.move.workerQuery(), l.move.name(), literal(string(from.side))), &arrived, &pid)
+		l.migration.workerQuery(), l.migration.name(), literal(string(from.side))), &arrived, &pid)
 	if err != nil {
 		return 0, err
 	}

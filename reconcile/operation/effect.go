@@ -23,7 +23,7 @@ const (
 	RestoresPrimary              // the data is replaced from a backup
 	UpgradesPrimary              // the pause of a major upgrade
 	PromotesFallback             // Effect.Node replaces an upgraded primary
-	CutsOver                     // the applications of a moved database change sides
+	CutsOver                     // the applications of a migrated database change sides
 )
 
 // Effect is the effect of a step on clients. Maintenance windows and approvals depend on its Disruption, and never on

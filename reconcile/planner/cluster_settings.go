@@ -27,8 +27,9 @@ func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
 	pgconf.KeepCronDatabase(settings, d.rec.Assignments[d.rec.Primary].Settings, d.libraries)
 	pgconf.SetLoginTimeout(settings)
 	pgconf.SetForPgraft(settings, c, n)
-	if c.HasLogicalSlots() || c.ReversesMoves() || len(d.rec.Slots) > 0 {
-		// The spec declares logical slots, a moved database replicates back to its origin, or a client has created one.
+	if c.HasLogicalSlots() || c.ReversesMigrations() || len(d.rec.Slots) > 0 {
+		// The spec declares logical slots, a migrated database replicates back to its origin, or a client has created
+		// one.
 		pgconf.SetForConsumers(settings, c.Postgres.Version, n)
 	}
 	return settings

@@ -24,7 +24,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	rejected := append(Rejections(rec, desired), review.hostRejections()...)
 	rejected = slices.Concat(rejected, formatRejections(rec, desired, obs), review.releaseRejections(), out.refusedObjects())
 	rejected = append(rejected, review.backlogRejections()...)
-	rejected = append(rejected, out.refusedMoves()...)
+	rejected = append(rejected, out.refusedMigrations()...)
 	// Steps are planned for the major version that runs. Only the upgrade itself uses the version in the spec.
 	c.setDesired(rec.RunningSpec(desired))
 	if out.isPreview() {

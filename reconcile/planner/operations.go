@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
-	"github.com/ramhq/ram/reconcile/operation/move"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
@@ -25,7 +25,7 @@ import (
 // OperationKinds lists every kind of operation except jobs, in planning order. It must not be modified.
 var OperationKinds = []*operation.Kind{
 	&restore.Kind, &release.Kind, &adopt.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind, &majorupgrade.Kind,
-	&switchover.Kind, &switchover.ScheduledKind, &switchover.FailoverKind, &move.Kind,
+	&switchover.Kind, &switchover.ScheduledKind, &switchover.FailoverKind, &migration.Kind,
 }
 
 // CancelOperation returns the change that cancels an operation. It returns an error if the operation has ended, follows

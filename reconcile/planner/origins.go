@@ -5,89 +5,90 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/operation"
-	"github.com/ramhq/ram/reconcile/operation/move"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
-// The primary does the work of a move, and move.Advance records its stages. The planner shows the long stages as steps,
-// and starts the cutover that the spec requests. A move is the logical migration of one database from an external
+// The primary does the work of a migration, and migration.Advance records its stages. The planner shows the long stages
+// as steps, and starts the cutover that the spec requests. A migration copies one database from an external
 // server, its origin. One of the two sides serves the applications and the other is fenced; a cutover exchanges them.
 // A preview is the plan for a spec that has not been accepted yet.
 
-// plannedMoves returns Record.Moves as they are once the desired spec is accepted.
-func (d *builder) plannedMoves() []state.Move {
+// plannedMigrations returns Record.Migrations as they are once the desired spec is accepted.
+func (d *builder) plannedMigrations() []state.Migration {
 	if !d.isPreview() {
-		return d.rec.Moves
+		return d.rec.Migrations
 	}
-	return d.rec.MovesWith(d.written, d.plan.Revision)
+	return d.rec.MigrationsWith(d.written, d.plan.Revision)
 }
 
-// moveCheck returns the check of a database's origin, and whether a node has made one.
-func (d *builder) moveCheck(database string) (state.MoveCheck, bool) {
+// migrationCheck returns the check of a database's origin, and whether a node has made one.
+func (d *builder) migrationCheck(database string) (state.MigrationCheck, bool) {
 	for _, node := range slices.Sorted(maps.Keys(d.obs.HostChecks)) {
-		for _, check := range d.obs.HostChecks[node].Moves {
+		for _, check := range d.obs.HostChecks[node].Migrations {
 			if check.Database == database {
 				return check, true
 			}
 		}
 	}
-	return state.MoveCheck{}, false
+	return state.MigrationCheck{}, false
 }
 
-// refusedMoves rejects a spec with an origin that cannot be moved, or with a change that a move does not permit.
-func (d *builder) refusedMoves() (rejected []Blocker) {
+// refusedMigrations rejects a spec with an origin that cannot be migrated, or with a change that a migration does not
+// permit.
+func (d *builder) refusedMigrations() (rejected []Blocker) {
 	if !d.isPreview() {
 		return nil
 	}
 	reject := func(code state.Code, object, reason string) {
 		rejected = append(rejected, Blocker{Code: code, Object: object, Rejected: true, Reason: reason})
 	}
-	if reason := d.rec.MoveRejection(d.written); reason != "" {
+	if reason := d.rec.MigrationRejection(d.written); reason != "" {
 		reject(state.CodeUnsupportedChange, "", reason)
 	}
-	for _, m := range d.plannedMoves() {
+	for _, m := range d.plannedMigrations() {
 		object := "database " + m.Database
-		check, _ := d.moveCheck(m.Database)
+		check, _ := d.migrationCheck(m.Database)
 		for _, text := range check.Blockers {
 			reject(state.CodeHostCheckFailed, object, object+": "+text)
 		}
 		if len(check.Blockers) > 0 { // a rejected plan has no steps, but should show all findings at once
 			d.warnOfOrigin(m, check)
 		}
-		before, _ := d.rec.MoveOf(m.Database)
+		before, _ := d.rec.MigrationOf(m.Database)
 		newlyRequested := m.Requested != before.Requested && m.Requested == m.Serving.Other()
 		if newlyRequested && m.Stage.Stopped() {
 			// The two sides no longer replicate.
-			reject(state.CodeUnsupportedChange, object, "serve_from cannot change: "+move.NotFollowing(m))
+			reject(state.CodeUnsupportedChange, object, "serve_from cannot change: "+migration.NotFollowing(m))
 		} else if newlyRequested && m.Requested == spec.SideOrigin && !m.Origin.Reverses() {
-			// The move would drop the reverse slot, and the cutover would never start.
+			// The migration would drop the reverse slot, and the cutover would never start.
 			reject(state.CodeUnsupportedChange, object, `serve_from = "origin" requires the way back: remove reverse = false`)
 		}
 	}
 	return rejected
 }
 
-func (d *builder) warnOfOrigin(m state.Move, check state.MoveCheck) {
+func (d *builder) warnOfOrigin(m state.Migration, check state.MigrationCheck) {
 	for _, text := range check.Warnings {
 		d.warn("database %s: %s", m.Database, text)
 	}
 }
 
-// planOrigins adds the steps of the moves. It runs after the operations, which must not wait for hours of copying.
+// planOrigins adds the steps of the migrations. It runs after the operations, which must not wait for hours of copying.
 func (d *builder) planOrigins() {
-	for _, m := range d.plannedMoves() {
-		check, checked := d.moveCheck(m.Database)
+	for _, m := range d.plannedMigrations() {
+		check, checked := d.migrationCheck(m.Database)
 		d.warnOfOrigin(m, check)
-		if _, declared := d.written.MovedDatabase(m.Database); !declared {
-			d.planRemovalOfMove(m)
+		if _, declared := d.written.MigratedDatabase(m.Database); !declared {
+			d.planRemovalOfMigration(m)
 			continue
 		}
-		if m.Stage == state.MoveCopy {
+		if m.Stage == state.MigrationCopy {
 			d.planCopy(m, check)
 		}
-		before, exists := d.rec.MoveOf(m.Database)
+		before, exists := d.rec.MigrationOf(m.Database)
 		if !exists && !checked {
 			d.warn("database %s: the origin was not checked; only a plan with the cluster and a token with the role "+
 				"admin shows what would break or stay behind", m.Database)
@@ -100,7 +101,7 @@ func (d *builder) planOrigins() {
 	}
 }
 
-func (d *builder) planCopy(m state.Move, check state.MoveCheck) {
+func (d *builder) planCopy(m state.Migration, check state.MigrationCheck) {
 	node := d.primary.Name
 	d.addStep(Step{
 		ID: state.StepCopy.ID(m.Database), Kind: state.StepCopy, Node: node, Bytes: check.Size, Details: check.Changes,
@@ -108,20 +109,20 @@ func (d *builder) planCopy(m state.Move, check state.MoveCheck) {
 		Reason:  "the spec declares its origin",
 		After:   d.planned(state.StepInit.ID(node), state.StepRestart.ID(node), state.StepObjects.ID(node)),
 	})
-	if report, _ := d.obs.MoveReportOf(d.rec, m); report.Problem != "" && !d.isPreview() {
+	if report, _ := d.obs.MigrationReportOf(d.rec, m); report.Problem != "" && !d.isPreview() {
 		d.block(state.CodeActionFailed, node, "database %s is not copied: %s", m.Database, report.Problem)
 	}
 }
 
-// planRequestedCutover adds the step that starts the cutover which serve_from requests. There is none if the move no
-// longer replicates, or if the cutover has started: its operation then has the step.
-func (d *builder) planRequestedCutover(m state.Move) {
-	if m.Requested != m.Serving.Other() || m.Stage.Stopped() || move.CutoverOf(d.rec, m) != nil {
+// planRequestedCutover adds the step that starts the cutover which serve_from requests. There is none if the migration
+// no longer replicates, or if the cutover has started: its operation then has the step.
+func (d *builder) planRequestedCutover(m state.Migration) {
+	if m.Requested != m.Serving.Other() || m.Stage.Stopped() || migration.CutoverOf(d.rec, m) != nil {
 		return
 	}
 	step := Step{
 		ID: state.StepCutover.ID(m.Database), Kind: state.StepCutover, Node: d.primary.Name,
-		Summary: move.Summary(m, m.Requested), Reason: fmt.Sprintf("the spec has serve_from = %q", m.Requested),
+		Summary: migration.Summary(m, m.Requested), Reason: fmt.Sprintf("the spec has serve_from = %q", m.Requested),
 		Details: []string{"all tables are compared first, while the applications continue"},
 		After:   d.planned(state.StepCopy.ID(m.Database)),
 		effect:  operation.Effect{Kind: operation.CutsOver},
@@ -129,7 +130,7 @@ func (d *builder) planRequestedCutover(m state.Move) {
 		elective: d.isPreview(),
 	}
 	if !d.isPreview() && len(step.After) == 0 {
-		change, err := move.Start(d.rec, move.Params{Database: m.Database, To: m.Requested})
+		change, err := migration.Start(d.rec, migration.Params{Database: m.Database, To: m.Requested})
 		startsCutover := func(s Step) bool { return s.Kind == state.StepCutover && s.change != nil }
 		switch {
 		case err != nil:
@@ -143,21 +144,21 @@ func (d *builder) planRequestedCutover(m state.Move) {
 	d.addStep(step)
 }
 
-// planRemovalOfMove adds the step that ends a move whose origin block was removed. Leftovers in the primary's report
-// mean that the origin could not be cleaned up.
-func (d *builder) planRemovalOfMove(m state.Move) {
-	if report, _ := d.obs.MoveReportOf(d.rec, m); len(report.Leftovers) > 0 && report.Result == state.MoveDone {
-		return // the step has failed, which UpdateRun records in the entry that ends the move
+// planRemovalOfMigration adds the step that ends a migration whose origin block was removed. Leftovers in the primary's
+// report mean that the origin could not be cleaned up.
+func (d *builder) planRemovalOfMigration(m state.Migration) {
+	if report, _ := d.obs.MigrationReportOf(d.rec, m); len(report.Leftovers) > 0 && report.Result == state.MigrationDone {
+		return // the step has failed, which UpdateRun records in the entry that ends the migration
 	}
 	step := Step{
 		ID: state.StepDetach.ID(m.Database), Kind: state.StepDetach, Node: d.primary.Name,
-		Summary: fmt.Sprintf("end the move of database %s, and remove ram's objects from %s", m.Database, m.Origin.Host),
+		Summary: fmt.Sprintf("end the migration of database %s, and remove ram's objects from %s", m.Database, m.Origin.Host),
 		Reason:  "its origin block was removed",
 	}
 	switch {
 	case m.Serving == spec.SideCluster:
 		step.Details = []string{"the origin stays fenced, and there is no way back to it"}
-	case m.Stage == state.MoveCopy:
+	case m.Stage == state.MigrationCopy:
 		step.Details = []string{"the origin continues to serve, and the incomplete copy is dropped"}
 	default:
 		step.Details = []string{`the origin continues to serve; the copy stays fenced, until you drop it with ensure = "absent"`}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/operation/move"
+	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
@@ -60,7 +60,7 @@ func TestAFirstSpecCopiesAndThenCutsOver(t *testing.T) {
 	}
 }
 
-func TestAMoveFromItsDeclarationToItsRemoval(t *testing.T) {
+func TestAMigrationFromItsDeclarationToItsRemoval(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	p := planner.Diff(sim.WithOrigin(w.Record.Spec, sim.NewOrigin("")), w.Record, w.Observed())
 	if after := plannedStep(t, p, "copy/orders").After; !slices.Contains(after, "restart/a") {
@@ -122,10 +122,10 @@ func TestRequestedCutoversStartOneAtATime(t *testing.T) {
 	c := sim.WithOrigin(w.Record.Spec, sim.NewOrigin(spec.SideCluster))
 	c.Databases = append(c.Databases, spec.Database{Name: "sales", Origin: sim.NewOrigin(spec.SideCluster)})
 	rec := reconciletest.Apply(t, w.Record, state.Command{AcceptSpec: &state.AcceptSpec{Spec: c, Base: w.Record.Revision}})
-	rec.Moves[1].Stage = state.MoveFollow
+	rec.Migrations[1].Stage = state.MigrationFollow
 	starts := 0
 	for _, s := range planner.ReadySteps(planner.Diff(rec.Spec, rec, w.Observed())) {
-		if u := s.Change().Operation; u != nil && u.Kind == move.Name {
+		if u := s.Change().Operation; u != nil && u.Kind == migration.Name {
 			starts++
 		}
 	}
@@ -142,42 +142,42 @@ func TestARemovalThatLeavesObjectsOnTheOriginIsNotDone(t *testing.T) {
 	}
 	rec, obs := w.Record, w.Observed()
 	view := obs.Nodes["a"]
-	view.Report.Moves = slices.Clone(view.Report.Moves)
-	view.Report.Moves[0].Result = state.MoveDone
-	view.Report.Moves[0].Leftovers = []string{"DROP PUBLICATION p;"}
+	view.Report.Migrations = slices.Clone(view.Report.Migrations)
+	view.Report.Migrations[0].Result = state.MigrationDone
+	view.Report.Migrations[0].Leftovers = []string{"DROP PUBLICATION p;"}
 	obs.Nodes["a"] = view
 	for range 2 {
 		progress := planner.UpdateRun(rec, obs, planner.Diff(rec.Spec, rec, obs))
 		rec = reconciletest.Apply(t, rec, state.Command{Progress: &progress})
 	}
 	s := wantStepState(t, rec, "detach/orders", state.StepDropped)
-	if !strings.Contains(s.Incomplete, "DROP PUBLICATION p;") || len(rec.Moves) > 0 {
-		t.Errorf("got the step %+v and the moves %+v", s, rec.Moves)
+	if !strings.Contains(s.Incomplete, "DROP PUBLICATION p;") || len(rec.Migrations) > 0 {
+		t.Errorf("got the step %+v and the migrations %+v", s, rec.Migrations)
 	}
 }
 
-func TestRejectedChangesOfAMove(t *testing.T) {
+func TestRejectedChangesOfAMigration(t *testing.T) {
 	w := followingWorld(t, "a b c")
 	for want, change := range map[string]func(*spec.Origin, *state.Record, *state.Observed){
 		"its database or user":    func(o *spec.Origin, _ *state.Record, _ *state.Observed) { o.User = "ann" },
 		"needs cluster version 7": func(_ *spec.Origin, rec *state.Record, _ *state.Observed) { rec.Format = 6 },
 		"lacks a right": func(_ *spec.Origin, _ *state.Record, obs *state.Observed) {
-			check := state.MoveCheck{Database: sim.MovedDatabase, Blockers: []string{"the user lacks a right"}}
-			obs.HostChecks = map[string]state.HostCheck{"a": {Moves: []state.MoveCheck{check}}}
+			check := state.MigrationCheck{Database: sim.MigratedDatabase, Blockers: []string{"the user lacks a right"}}
+			obs.HostChecks = map[string]state.HostCheck{"a": {Migrations: []state.MigrationCheck{check}}}
 		},
 		"no longer follows": func(o *spec.Origin, rec *state.Record, _ *state.Observed) {
 			o.ServeFrom = spec.SideCluster
-			rec.Moves[0].Stage = state.MoveDetached
+			rec.Migrations[0].Stage = state.MigrationDetached
 		},
 		"requires the way back": func(o *spec.Origin, rec *state.Record, _ *state.Observed) {
 			o.ServeFrom = spec.SideOrigin
 			o.Reverse = new(false)
-			rec.Moves[0].Serving = spec.SideCluster
+			rec.Migrations[0].Serving = spec.SideCluster
 		},
 	} {
 		origin, rec, obs := sim.NewOrigin(""), *w.Record, w.Observed()
 		origin.Port = 5433
-		rec.Moves = slices.Clone(rec.Moves)
+		rec.Migrations = slices.Clone(rec.Migrations)
 		change(origin, &rec, &obs)
 		p := planner.Diff(sim.WithOrigin(rec.Spec, origin), &rec, obs)
 		if !slices.ContainsFunc(p.Blocked, func(b planner.Blocker) bool { return b.Rejected && strings.Contains(b.Reason, want) }) {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
-	"github.com/ramhq/ram/reconcile/operation/move"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
@@ -74,8 +74,8 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		return state.Progress{Operations: slices.DeleteFunc(slices.Clone(p.operationChanges), advances)}
 	}
 	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p), Operations: p.operationChanges}
-	if len(rec.Moves) > 0 {
-		progress.Operations = slices.Concat(progress.Operations, move.Advance(rec, obs))
+	if len(rec.Migrations) > 0 {
+		progress.Operations = slices.Concat(progress.Operations, migration.Advance(rec, obs))
 	}
 	progress.Objects = rec.NewObjectProgress(obs.Nodes[rec.Primary].Report.Objects)
 	// While a restore suspends planning, the absence of another step from the plan means nothing.
@@ -122,8 +122,8 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			continue
 		}
 		clone, replaced := replacingClone(k, p)
-		_, moveFailure := move.StepOutcome(k, rec, obs)
-		switch failure := cmp.Or(majorupgrade.StepFailure(k.ID, rec, obs), moveFailure); {
+		_, migrationFailure := migration.StepOutcome(k, rec, obs)
+		switch failure := cmp.Or(majorupgrade.StepFailure(k.ID, rec, obs), migrationFailure); {
 		case !begun && k.State != state.StepPending: // it has already ended
 		case failure != "":
 			incomplete[k.ID] = failure
@@ -285,7 +285,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		})
 		return last.Outcome == state.OutcomeDone
 	case state.StepCopy, state.StepCutover, state.StepDetach:
-		succeeded, _ := move.StepOutcome(s, rec, obs)
+		succeeded, _ := migration.StepOutcome(s, rec, obs)
 		return succeeded
 	case state.StepRetire:
 		return view.Reachable && view.Report.Retired

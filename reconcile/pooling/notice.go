@@ -39,8 +39,8 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 	if tooMany := connectionLimitWarning(after); tooMany != "" && tooMany != connectionLimitWarning(before) {
 		warnings = append(warnings, tooMany)
 	}
-	known := moveWarnings(before)
-	for _, warning := range moveWarnings(after) {
+	known := migrationWarnings(before)
+	for _, warning := range migrationWarnings(after) {
 		if !slices.Contains(known, warning) {
 			warnings = append(warnings, warning)
 		}

@@ -70,7 +70,7 @@ func (w *World) acknowledge(h *host, at int) {
 		}
 	}
 	w.acks.all = append(w.acks.all, a)
-	w.move.noteAck(a.id)
+	w.migration.noteAck(a.id)
 	w.core.noteAck(h, at)
 }
 

@@ -40,7 +40,7 @@ type Mutation struct {
 	// CountTwice gives it two connections under one name.
 	CountTwice bool
 
-	// IgnoreFencingToken makes both sides of a move accept work with any token.
+	// IgnoreFencingToken makes both sides of a migration accept work with any token.
 	IgnoreFencingToken bool
 	// KeepWorkingSlot makes a new primary subscribe at the position that its predecessor has confirmed.
 	KeepWorkingSlot bool

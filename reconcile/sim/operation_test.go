@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
-	"github.com/ramhq/ram/reconcile/operation/move"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/secrets"
@@ -91,7 +91,7 @@ func operationCases() map[state.OperationKind]operationCase {
 				return w.Unmanaged() == 0 && w.Record.SystemID == 999 && (w.KeptAllWrites() || w.Failovers() > 0)
 			},
 		},
-		move.Name: {
+		migration.Name: {
 			func(t *testing.T, w *sim.World) {
 				accept(t, w, parse(t, operationSpec))
 				converge(t, w)
@@ -99,7 +99,7 @@ func operationCases() map[state.OperationKind]operationCase {
 					t.Fatal(err)
 				}
 				err := w.Operate(func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
-					return move.Start(rec, move.Params{Database: sim.MovedDatabase, To: spec.SideCluster})
+					return migration.Start(rec, migration.Params{Database: sim.MigratedDatabase, To: spec.SideCluster})
 				})
 				if err != nil {
 					t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 // ramd is the in-memory state of a daemon.
 type ramd struct {
 	stagedSlot stagedSlot
-	mover      mover
+	migrator   migrator
 
 	stopped bool
 	started time.Duration

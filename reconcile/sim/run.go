@@ -72,7 +72,7 @@ func (w *World) step() {
 		}
 		w.check()
 	}
-	w.runMove()
+	w.runMigration()
 	w.checkServers()
 	w.runElections()
 }

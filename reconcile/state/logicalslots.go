@@ -189,10 +189,10 @@ func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays
 	declared := slices.ContainsFunc(rec.Spec.Slots, func(d spec.Slot) bool { return d.Name == s.Name })
 	s.Declared = s.Declared || declared
 	removedFromSpec := s.Declared && !declared
-	ofMove := strings.HasPrefix(s.Name, pg.MoveSlotPrefix) // its move detects the loss, and has its own remedy
+	ofMigration := strings.HasPrefix(s.Name, pg.MigrationSlotPrefix) // its migration detects the loss, and has its own remedy
 	// A slot that exists after its drop was applied is a new one, which a client has created.
 	dropApplied := view.HasApplied(assigned) && slices.Contains(assigned.DropSlots, s.Name)
-	lossNeedsNoReport := s.State == SlotResetting || removedFromSpec || ofMove
+	lossNeedsNoReport := s.State == SlotResetting || removedFromSpec || ofMigration
 	switch {
 	case !found && lossNeedsNoReport:
 		return s, false

@@ -107,8 +107,8 @@ type Record struct {
 	// Upgrade is the major upgrade in progress; nil for none.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
 
-	// Moves are the databases that are being moved in from an origin, oldest first.
-	Moves []Move `json:"moves,omitempty" since:"7"`
+	// Migrations are the databases that are being migrated in from an origin, oldest first.
+	Migrations []Migration `json:"migrations,omitempty" since:"7"`
 
 	// MinGeneration is the lowest valid generation of a data directory. A directory with a lower generation predates
 	// the last restore of the cluster.

@@ -190,7 +190,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		})
 		return j
 	})
-	r.Moves = mapped(r.Moves, func(m MoveReport) MoveReport {
+	r.Migrations = mapped(r.Migrations, func(m MigrationReport) MigrationReport {
 		m.Reason = redact(m.Reason)
 		m.Problem = redact(m.Problem)
 		m.Comparison.Problem = redact(m.Comparison.Problem)

@@ -81,7 +81,7 @@ func addDataNodeFiles(c *spec.Cluster, n spec.Node, add func(name string, kind F
 			add(r.PasswordFile, PasswordOfRole, "password_file of role "+r.Name)
 		}
 	}
-	for _, db := range c.MovedDatabases() {
+	for _, db := range c.MigratedDatabases() {
 		add(db.Origin.PasswordFile, SecretFile, "password_file of the origin of database "+db.Name)
 		add(db.Origin.CAFile, PublicFile, "ca_file of the origin of database "+db.Name)
 	}

@@ -159,7 +159,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	if err := r.acceptVersion(cmd.Spec); err != nil {
 		return err
 	}
-	if reason := r.MoveRejection(cmd.Spec); reason != "" {
+	if reason := r.MigrationRejection(cmd.Spec); reason != "" {
 		return fmt.Errorf("%w: %s", ErrStale, reason)
 	}
 	// Rollout has the maintenance windows that apply until this spec is fully applied.
@@ -176,7 +176,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		before := r.Spec
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
 		r.WaitingObjects = r.stillWaiting(cmd.Spec)
-		r.Moves = r.MovesWith(cmd.Spec, r.Revision)
+		r.Migrations = r.MigrationsWith(cmd.Spec, r.Revision)
 		r.PoolerAdmission = r.PoolerAdmissionWith(cmd.Spec)
 		r.Spec = cmd.Spec
 		r.PendingObjects = spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
@@ -284,7 +284,7 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 		}
 	}
 	// A new operation replaces the one of its kind. A cutover that was replaced could leave its database fenced.
-	if u := change.Operation; change.Move != nil && u != nil && u.ID == 0 {
+	if u := change.Operation; change.Migration != nil && u != nil && u.ID == 0 {
 		if other := r.ActiveOperation(u.Kind); other != nil {
 			return fmt.Errorf("%w: %s has started meanwhile", ErrStale, other.Title())
 		}
@@ -317,7 +317,7 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 			return err
 		}
 	}
-	if err := r.changeMove(at, change.Move); err != nil {
+	if err := r.changeMigration(at, change.Migration); err != nil {
 		return err
 	}
 	if err := r.setUpgrade(change.Upgrade); err != nil {

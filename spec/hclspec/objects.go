@@ -69,7 +69,7 @@ func originMembers(o *spec.Origin) []member {
 		attr("host", &o.Host).required(`host = "orders.example.com"`),
 		attr("port", &o.Port),
 		attr("database", &o.Database),
-		attr("user", &o.User).required(`user = "mover"`),
+		attr("user", &o.User).required(`user = "migrator"`),
 		attr("password", &o.Password),
 		attr("password_file", &o.PasswordFile),
 		attr("ca_file", &o.CAFile).required(`ca_file = "/etc/ram/origin-ca.pem"`),

@@ -38,7 +38,7 @@ var levels = [][]string{
 	},
 	6:  {"reconcile/review/impact", "reconcile/failover/dryrun", "reconcile/failover/survival"},
 	7:  {"reconcile/operation", "reconcile/review/checklist"},
-	8:  {"reconcile/operation/..."},
+	8:  {"reconcile/operation/...", "reconcile/feature/migration"},
 	9:  {"reconcile/planner"},
 	10: {"reconcile/review/approval", "reconcile/source/gitsync", "reconcile/monitor/health", "reconcile/review/preview"},
 	11: {"reconcile/monitor/status", "reconcile/sim"},
@@ -48,7 +48,7 @@ var levels = [][]string{
 	15: {"reconcile/agent", "reconcile/leader"},
 	16: {"cmd/internal/base/..."},
 	17: {"cmd/internal/api", "cmd/internal/catalog"},
-	18: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
+	18: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/...", "cmd/internal/feature/..."},
 	19: {"cmd/internal/server/..."},
 	20: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
 	21: {"cmd/internal/ramd", "cmd/internal/ctl"},
@@ -71,6 +71,8 @@ var sameLevel = map[string]string{
 	"pg/backup/... -> pg/backup/...":                        "taking and restoring read and write the archive; Go forbids the cycles",
 	"cmd/internal/base/... -> cmd/internal/base/...":        "the cluster key file holds the password key",
 	"cmd/internal/node/... -> cmd/internal/node/...":        "nodeLevels orders these packages",
+	"cmd/internal/feature/... -> cmd/internal/node/...":     "a feature works on the node's server",
+	"cmd/internal/node/... -> cmd/internal/feature/...":     "the manager starts the features",
 	"cmd/internal/server/... -> cmd/internal/server/...":    "the protocols share one backend",
 	"cmd/internal/ramd/... -> cmd/internal/ramd/...":        "the daemon starts the background services",
 	"cmd/internal/ctl/... -> cmd/internal/ctl/...":          "the commands share flags, output and progress display",
@@ -82,7 +84,7 @@ var nodeLevels = [][]string{
 	{"adopt", "endpoint", "logfiles", "memory", "pooler", "repositories", "witness"},
 	{"basebackup", "local"},
 	{"archive", "backupcheck", "certificates", "declared", "disks", "nodetest", "pitr", "roles"},
-	{"control", "jobs", "moves", "prewarm", "slotcopy", "tablestats"},
+	{"control", "jobs", "prewarm", "slotcopy", "tablestats"},
 	{"provision", "release", "upgrades"},
 	{"hostcheck"},
 	{"localpg"},
@@ -289,7 +291,7 @@ func importViolations(p goPackage) []string {
 			found = append(found, fmt.Sprintf("%s imports %s, which is above it: imports go down only", from, to))
 		case toLevel == fromLevel && sameLevel[fromRule+" -> "+toRule] == "":
 			found = append(found, fmt.Sprintf("%s imports %s beside it: let a package above join the two", from, to))
-		case toLevel == fromLevel && strings.HasPrefix(to, nodePrefix) && nodeLevelOf(to) >= nodeLevelOf(from):
+		case strings.HasPrefix(from, nodePrefix) && strings.HasPrefix(to, nodePrefix) && nodeLevelOf(to) >= nodeLevelOf(from):
 			found = append(found, fmt.Sprintf("%s imports %s, which is not below it in nodeLevels", from, to))
 		}
 	}

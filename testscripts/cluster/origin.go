@@ -26,18 +26,18 @@ const (
 	OriginAdmin = "rdsadmin"
 	// AppPassword is the password of the role app, which owns the database shop.
 	AppPassword = "app's password"
-	// MoverPassword is that of the role mover.
-	MoverPassword = `the mover's: pass\word`
+	// MigratorPassword is that of the role migrator.
+	MigratorPassword = `the migrator's: pass\word`
 )
 
-// Origin is a plain PostgreSQL server that resembles a managed service. It requires TLS and passwords, and its role mover
-// has the rights for a move but is no superuser. Its methods fail the test on error.
+// Origin is a plain PostgreSQL server that resembles a managed service. It requires TLS and passwords, and its role
+// migrator has the rights for a migration but is no superuser. Its methods fail the test on error.
 type Origin struct {
 	c *Cluster
 	// Name is the name of its host in the cluster's network.
 	Name   string
 	binDir string
-	// CAFile verifies it. PasswordFile has the password of mover, and AppPasswordFile that of app.
+	// CAFile verifies it. PasswordFile has the password of migrator, and AppPasswordFile that of app.
 	CAFile, PasswordFile, AppPasswordFile string
 }
 
@@ -48,12 +48,12 @@ func (c *Cluster) StartOrigin(name, binDir string, settings ...string) *Origin {
 	dir := c.Dir(name)
 	o := &Origin{
 		c: c, Name: name, binDir: binDir, CAFile: filepath.Join(dir, "ca.pem"),
-		PasswordFile: filepath.Join(dir, "mover.password"), AppPasswordFile: filepath.Join(dir, "app.password"),
+		PasswordFile: filepath.Join(dir, "migrator.password"), AppPasswordFile: filepath.Join(dir, "app.password"),
 	}
 	c.makeDataDir(name)
 	o.run("initdb", "-D", c.DataDir(name), "-N", "-A", "trust", "--locale=C", "--encoding=UTF8", "-U", OriginAdmin)
 	o.writeCertificate()
-	c.must(os.WriteFile(o.PasswordFile, []byte(MoverPassword+"\n"), 0o600))
+	c.must(os.WriteFile(o.PasswordFile, []byte(MigratorPassword+"\n"), 0o600))
 	c.must(os.WriteFile(o.AppPasswordFile, []byte(AppPassword+"\n"), 0o600))
 	c.Prepend(name, "pg_hba.conf", "hostssl all all all scram-sha-256\nhost all,replication all all reject\n")
 	c.Append(name, "postgresql.conf", strings.Join(append([]string{
@@ -65,8 +65,8 @@ func (c *Cluster) StartOrigin(name, binDir string, settings ...string) *Origin {
 	c.t.Cleanup(func() { o.Stop() })
 	o.AdminIn("postgres",
 		"CREATE ROLE app LOGIN PASSWORD $$"+AppPassword+"$$",
-		"CREATE ROLE mover LOGIN REPLICATION PASSWORD $$"+MoverPassword+"$$ IN ROLE app, pg_signal_backend",
-		"DO $$ BEGIN GRANT pg_create_subscription TO mover; EXCEPTION WHEN undefined_object THEN END $$",
+		"CREATE ROLE migrator LOGIN REPLICATION PASSWORD $$"+MigratorPassword+"$$ IN ROLE app, pg_signal_backend",
+		"DO $$ BEGIN GRANT pg_create_subscription TO migrator; EXCEPTION WHEN undefined_object THEN END $$",
 		"CREATE DATABASE shop OWNER app")
 	return o
 }
@@ -153,7 +153,7 @@ func (o *Origin) App(statements ...string) string {
 
 // Block returns the origin block for it, with further attributes.
 func (o *Origin) Block(attributes ...string) string {
-	return fmt.Sprintf("origin {\nhost = %q\nuser = \"mover\"\npassword_file = %q\nca_file = %q\n%s\n}\n",
+	return fmt.Sprintf("origin {\nhost = %q\nuser = \"migrator\"\npassword_file = %q\nca_file = %q\n%s\n}\n",
 		o.Host(), o.PasswordFile, o.CAFile, strings.Join(attributes, "\n"))
 }
 
@@ -163,7 +163,7 @@ func (o *Origin) Blocks(contents string) string {
 		o.AppPasswordFile, contents)
 }
 
-// Footprint describes everything on the origin that a move could change, other than the rows.
+// Footprint describes everything on the origin that a migration could change, other than the rows.
 func (o *Origin) Footprint() string {
 	o.c.t.Helper()
 	return o.Admin(`SELECT 'slot ' || slot_name FROM pg_replication_slots

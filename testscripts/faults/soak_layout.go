@@ -304,7 +304,7 @@ func (s *soak) desiredSpec() cluster.Spec {
 	if s.git != nil {
 		spec.Cluster += fmt.Sprintf("source \"git\" {\nurl = %q\npath = %q\n}\n", s.git.URL(), cluster.GitSpecDir)
 	}
-	spec.Cluster += s.moved + s.tuned
+	spec.Cluster += s.migrated + s.tuned
 	s.addAccessRules(&spec)
 	return spec
 }

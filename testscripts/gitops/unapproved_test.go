@@ -109,7 +109,7 @@ func (o *outside) requestPassword(conn net.Conn, config *tls.Config) {
 
 // origin returns a database block whose origin is the server.
 func (o *outside) origin(passwordFile string) string {
-	return fmt.Sprintf("database \"shop\" {\norigin {\nhost = \"127.0.0.1\"\nport = %d\nuser = \"mover\"\n"+
+	return fmt.Sprintf("database \"shop\" {\norigin {\nhost = \"127.0.0.1\"\nport = %d\nuser = \"migrator\"\n"+
 		"password_file = %q\nca_file = %q\nreverse = false\n}\n}\n", o.port, passwordFile, o.path("ca.pem"))
 }
 

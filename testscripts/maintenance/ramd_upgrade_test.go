@@ -46,7 +46,7 @@ func TestRollingUpgrade(t *testing.T) {
 	current := build{"current", cluster.BuildEdited(t, "current")}
 	t.Run("from the previous release", func(t *testing.T) {
 		const version = "released"
-		testRollingUpgrade(t, build{version, cluster.BuildRelease(t, previousRelease(t), version)}, current, newMove)
+		testRollingUpgrade(t, build{version, cluster.BuildRelease(t, previousRelease(t), version)}, current, newMigration)
 	})
 	t.Run("to the next format", func(t *testing.T) {
 		testenv.OnlyNightly(t)
@@ -73,13 +73,13 @@ func newTeam(*testing.T, *cluster.Cluster) feature {
 	return feature{name: "team", format: state.RecordFormat + 1, lines: "team = \"payments\"\n"}
 }
 
-// newMove starts an origin, and returns the move of its database.
-func newMove(t *testing.T, c *cluster.Cluster) feature {
+// newMigration starts an origin, and returns the migration of its database.
+func newMigration(t *testing.T, c *cluster.Cluster) feature {
 	origin := c.StartOrigin("origin", pgtest.BinDirOf(t, pgtest.Major(t)))
-	origin.App("CREATE TABLE moved (id int PRIMARY KEY)", "INSERT INTO moved VALUES (1)")
+	origin.App("CREATE TABLE migrated (id int PRIMARY KEY)", "INSERT INTO migrated VALUES (1)")
 	check := func() {
-		c.CtlOK("move", "cutover", "shop", "--auto-approve")
-		c.ExecIn(c.Primary(), "shop", "DO $$ BEGIN ASSERT (TABLE public.moved) = 1; END $$")
+		c.CtlOK("migration", "cutover", "shop", "--auto-approve")
+		c.ExecIn(c.Primary(), "shop", "DO $$ BEGIN ASSERT (TABLE public.migrated) = 1; END $$")
 	}
 	return feature{name: "origin", format: state.RecordFormat, lines: origin.Blocks(origin.Block("reverse = false")), check: check}
 }
@@ -160,7 +160,7 @@ func newRollingUpgrade(t *testing.T, older, newer build, url, key string) *rolli
 	s := cluster.ThreeNodes
 	s.AutoFailover = true
 	s.Lease = time.Minute // the primary keeps running while all ramds are stopped
-	s.Initdb = true       // the plan of a move runs it too
+	s.Initdb = true       // the plan of a migration runs it too
 	s.Postgres = "    hba = [\"host all,replication all all trust\"]\n"
 	u := &rollingUpgrade{older: older, newer: newer, installed: map[string]build{}}
 	u.spec = s.WithBackups(cluster.EncryptedRepository(url, key)).String()

@@ -38,8 +38,9 @@ func (a Address) Connect(ctx context.Context) (*pgx.Conn, error) {
 	return pgx.ConnectConfig(ctx, config)
 }
 
-// Ledger is an application whose database is moved. It writes to whichever of some addresses admits it, and keeps trying
-// the others, so that it would use a side that is open at the wrong time. Its methods are safe for concurrent use.
+// Ledger is an application whose database is migrated. It writes to whichever of some addresses admits it, and keeps
+// trying the others, so that it would use a side that is open at the wrong time. Its methods are safe for concurrent
+// use.
 type Ledger struct {
 	stop func()
 

@@ -27,7 +27,7 @@ type Backend struct {
 	Operations OperationService
 	Failover   FailoverService
 	Upgrades   UpgradeService
-	Moves      MoveService
+	Migrations MigrationService
 	Backups    BackupService
 	Jobs       JobService
 	Restore    RestoreService
@@ -136,12 +136,12 @@ type FailoverService interface {
 	Decision(ctx context.Context, event uint64) (DecisionResponse, error)
 }
 
-// MoveService shows and controls the databases that are moved in from an origin.
-type MoveService interface {
-	Moves(ctx context.Context) ([]MoveStatus, error)
-	CompareMove(ctx context.Context, r MoveRequest) (MoveStatus, error)
-	RestartMove(ctx context.Context, r MoveRequest) (MoveStatus, error)
-	CutOver(ctx context.Context, r MoveRequest) (MoveStatus, error)
+// MigrationService shows and controls the databases that are migrated in from an origin.
+type MigrationService interface {
+	Migrations(ctx context.Context) ([]MigrationStatus, error)
+	CompareMigration(ctx context.Context, r MigrationRequest) (MigrationStatus, error)
+	RestartMigration(ctx context.Context, r MigrationRequest) (MigrationStatus, error)
+	CutOver(ctx context.Context, r MigrationRequest) (MigrationStatus, error)
 }
 
 // UpgradeService controls minor and major upgrades of PostgreSQL.

@@ -33,7 +33,7 @@ var requestsBelowAdmin = map[string]string{
 	"/reinit":                          "nodes restore full_copy", // depends on the node's data
 	"/pause":                           "reason",
 	"/resume":                          "primary !old_primary_stopped", // depends on whether it begins a failover
-	"/moves/compare":                   "database to skip_comparison accept_schema dry_run",
+	"/migrations/compare":              "database to skip_comparison accept_schema dry_run",
 	"/notify/test":                     "notify",
 	"/failover":                        "to site !accept_data_loss !old_primary_stopped !force cold_cache at term",
 	"/switchover":                      "to site !accept_data_loss !old_primary_stopped !force cold_cache at term",

@@ -192,19 +192,19 @@ var Routes = []Route{
 	},
 
 	{
-		"GET", "/moves", Viewer, Leader, read(MoveService.Moves).internal(),
-		"Return the state of the databases that are moved in from an origin.",
+		"GET", "/migrations", Viewer, Leader, read(MigrationService.Migrations).internal(),
+		"Return the state of the databases that are migrated in from an origin.",
 	},
 	{
-		"POST", "/moves/compare", Operator, Leader, body(MoveService.CompareMove).internal(),
-		"Compare all tables of a moved database with its origin.",
+		"POST", "/migrations/compare", Operator, Leader, body(MigrationService.CompareMigration).internal(),
+		"Compare all tables of a migrated database with its origin.",
 	},
 	{
-		"POST", "/moves/restart", Admin, Leader, body(MoveService.RestartMove).internal(),
-		"Discard the copy of a moved database, and copy its origin again.",
+		"POST", "/migrations/restart", Admin, Leader, body(MigrationService.RestartMigration).internal(),
+		"Discard the copy of a migrated database, and copy its origin again.",
 	},
 	{
-		"POST", "/moves/cutover", Admin, Leader, body(MoveService.CutOver).internal(),
+		"POST", "/migrations/cutover", Admin, Leader, body(MigrationService.CutOver).internal(),
 		"Start the operation that moves the applications of a database to the other side.",
 	},
 

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/clustercmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/devcluster"
 	"github.com/ramhq/ram/cmd/internal/ctl/failovercmd"
-	"github.com/ramhq/ram/cmd/internal/ctl/movecmd"
+	"github.com/ramhq/ram/cmd/internal/ctl/migrationcmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/nodecmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/operationcmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/scaffold"
@@ -51,7 +51,7 @@ Exit codes: 0 success, 1 error, 2 invalid usage.`,
 	addGroup(root, "cluster", "Cluster:", append(clustercmd.Commands(a), failovercmd.Explain(a)))
 	addGroup(root, "actions", "Actions:", slices.Concat(
 		nodecmd.Commands(a), failovercmd.Commands(a), clustercmd.PauseCommands(a),
-		[]*cobra.Command{backupcmd.Command(a), movecmd.Command(a), operationcmd.Command(a)}, clustercmd.SecretsCommands(a),
+		[]*cobra.Command{backupcmd.Command(a), migrationcmd.Command(a), operationcmd.Command(a)}, clustercmd.SecretsCommands(a),
 	))
 	addGroup(root, "other", "Other:", []*cobra.Command{devcluster.Command(a), versionCommand(a), completionCommand(a)})
 	root.SetHelpCommandGroupID("other")

@@ -129,9 +129,9 @@ func (l CopyRestarts) MinSlotAge(history CopyHistory, now time.Time) time.Durati
 }
 
 // MayBeShortLived reports whether nothing shows that a protected slot is meant to last. The spec shows that, and so
-// does the option failover. The slots of moves are ram's own.
+// does the option failover. The slots of migrations are ram's own.
 func MayBeShortLived(a state.Assignment, slot pg.SlotDefinition) bool {
-	return !a.Declares(slot.Name) && !slot.Failover && !strings.HasPrefix(slot.Name, pg.MoveSlotPrefix)
+	return !a.Declares(slot.Name) && !slot.Failover && !strings.HasPrefix(slot.Name, pg.MigrationSlotPrefix)
 }
 
 // SlotArrivals has the time at which each protected slot was added to a node's assignment, by name. The time is zero

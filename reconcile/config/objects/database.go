@@ -135,7 +135,7 @@ func (databases) diff(s *scope) {
 			s.checkImmutable(want, have)
 			s.diffDatabase(want, have, s.Catalog.Contents[have.Name])
 		case want.Origin != nil:
-			// The database is moved in from another server.
+			// The database is migrated in from another server.
 			s.awaitCopy(want)
 		case !s.pending[path] && !s.Spec.Drift.Keeps(path, s.major()):
 			// An empty database would hide the loss, and accept writes that a restore would discard.
@@ -239,7 +239,7 @@ func (s *scope) checkImmutable(want spec.Database, have database) {
 	}
 }
 
-// awaitCopy keeps the objects of a database pending until its move has created it.
+// awaitCopy keeps the objects of a database pending until its migration has created it.
 func (d *differ) awaitCopy(db spec.Database) {
 	path := spec.DatabasePath(db.Name)
 	for _, pending := range d.Pending {

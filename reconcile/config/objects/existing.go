@@ -23,7 +23,7 @@ func (p Plan) existingObjects(applied *spec.Cluster) (existing state.ExistingObj
 	for _, want := range d.Spec.Databases {
 		have := d.Catalog.Contents[want.Name]
 		found, exists := im.foundDatabase(want).(spec.Database)
-		// A move creates its database, and manages the access to it.
+		// A migration creates its database, and manages the access to it.
 		if !exists || have == nil || want.Origin != nil {
 			continue
 		}

@@ -83,8 +83,8 @@ const defaultACLQuery = `SELECT CASE defaclobjtype WHEN 'r' THEN 'tables' WHEN '
 	FROM (SELECT *, defaclacl AS acl FROM pg_default_acl) d LEFT JOIN pg_namespace n ON n.oid = defaclnamespace
 	WHERE defaclobjtype IN ('r', 'S', 'f') ORDER BY 1, 2, 3`
 
-// isFenced is true while a move has fenced the database, whether this cluster is its origin or its target. Only a role
-// that could revoke CONNECT itself can thus keep ram from granting it.
+// isFenced is true while a migration has fenced the database, whether this cluster is its origin or its target. Only a
+// role that could revoke CONNECT itself can thus keep ram from granting it.
 const isFenced = `EXISTS (SELECT FROM pg_namespace, pg_database WHERE nspname = '` + pg.FenceSchema + `'
 	AND datname = current_database() AND pg_has_role(nspowner, datdba, 'USAGE'))`
 
@@ -232,7 +232,7 @@ func (s *scope) targets() (targets []*target) {
 		}
 		t.add(g, s.major())
 		if g.On == spec.OnDatabase && len(s.have.Fence) > 0 {
-			// A move of the database has revoked CONNECT to keep the applications out.
+			// A migration of the database has revoked CONNECT to keep the applications out.
 			delete(t.want, "connect")
 		}
 		switch {
@@ -265,7 +265,7 @@ func (s *scope) aclsAfterOwnerChanges() []aclGroup {
 		}
 		groups[i].Owner = owners[g.Schema]
 		groups[i].Items = slices.Clone(g.Items)
-		if len(s.have.Fence) > 0 { // the move decides who may connect
+		if len(s.have.Fence) > 0 { // the migration decides who may connect
 			groups[i].Items = slices.DeleteFunc(groups[i].Items, func(item aclItem) bool { return item.Privilege == "connect" })
 		}
 		for j := range groups[i].Items {

@@ -37,10 +37,9 @@ func Import(major int, read Reader) (c *spec.Cluster, notes []string, err error)
 	return im.c, im.notes, nil
 }
 
-// ImportOrigin is like Import for the origin of a move. It reads only catalogs that every role may read, and only in
-// the named database. The spec has the roles, and a block for that database without the objects that a dump contains.
-// Of those it has only the extensions that need a preloaded library. The errors are those of read. A move is the
-// logical migration of a database into the cluster, and its origin is the server from which it comes.
+// ImportOrigin is like Import for the origin of a migration. It reads only catalogs that every role may read, and only
+// in the named database. The spec has the roles, and a block for that database without the objects that a dump
+// contains. Of those it has only the extensions that need a preloaded library. The errors are those of read.
 func ImportOrigin(major int, name string, read Reader) (c *spec.Cluster, notes []string, err error) {
 	im := importer{c: spec.NewCluster(""), catalog: &Catalog{}}
 	im.c.Postgres.Version = major
@@ -158,7 +157,7 @@ func (im *importer) cluster() {
 	im.roles(im.catalog.Server[0].Superuser)
 	template, _ := find(im.catalog.Databases, "template0", "")
 	for _, d := range im.catalog.Databases {
-		if slices.Contains([]string{pg.Database, "template0", "template1"}, d.Name) || ofMove(d.Name) {
+		if slices.Contains([]string{pg.Database, "template0", "template1"}, d.Name) || ofMigration(d.Name) {
 			continue
 		}
 		if !d.Connectable {
@@ -227,8 +226,8 @@ func (im *importer) contents() {
 		db.Grants = []spec.Grant{{On: spec.OnDatabase}} // a placeholder, so that the ACLs are observed; importer.grants replaces it
 		declared := map[string]bool{}
 		for _, s := range have.Schemas {
-			// ofMove matches the temporary objects that ram creates to move a database in from another server.
-			if !s.OfExtension && !ofMove(s.Name) {
+			// ofMigration matches the temporary objects that ram creates to migrate a database in from another server.
+			if !s.OfExtension && !ofMigration(s.Name) {
 				db.Schemas = append(db.Schemas, spec.Schema{Name: s.Name, Owner: im.owner(db.Path("schema", s.Name), s.Owner)})
 				db.Grants = append(db.Grants, spec.Grant{Schema: s.Name})
 				declared[s.Name] = true
@@ -244,7 +243,7 @@ func (im *importer) contents() {
 			}
 		}
 		for _, p := range have.Publications {
-			if ofMove(p.Name) {
+			if ofMigration(p.Name) {
 				continue
 			}
 			if reason := p.unsupported(); reason != "" {
@@ -260,7 +259,7 @@ func (im *importer) contents() {
 // roleSettings adds the parameters that roles have in a database to its block.
 func (im *importer) roleSettings(db *spec.Database, observed []roleSetting) {
 	for _, s := range observed {
-		if ofMove(s.Name) {
+		if ofMigration(s.Name) {
 			continue
 		}
 		path := db.Path("role_settings", s.Name)
@@ -285,8 +284,8 @@ func (im *importer) grants() {
 		groups := map[string][]aclGroup{} // by grantee
 		for _, g := range have.ACLs {
 			if g.On == spec.OnDatabase && len(have.Fence) > 0 {
-				// Blocks for these privileges would keep the applications out after the move.
-				im.note("%s: the privileges on the database are omitted, because a move has revoked CONNECT",
+				// Blocks for these privileges would keep the applications out after the migration.
+				im.note("%s: the privileges on the database are omitted, because a migration has revoked CONNECT",
 					spec.DatabasePath(db.Name))
 				continue
 			}
@@ -307,7 +306,7 @@ func (im *importer) grantees(g aclGroup) (roles []string) {
 		return nil
 	}
 	for _, item := range g.Items {
-		isOrdinary := item.Grantee != g.Owner && item.Grantee != spec.Public && !ofMove(item.Grantee)
+		isOrdinary := item.Grantee != g.Owner && item.Grantee != spec.Public && !ofMigration(item.Grantee)
 		if isOrdinary && !slices.Contains(roles, item.Grantee) {
 			roles = append(roles, item.Grantee)
 		}

@@ -86,7 +86,7 @@ type contents struct {
 	Publications []publication
 	Tables       []tableName // the existing tables that declared publications may refer to
 	RoleSettings []roleSetting
-	// Fence has one row while a move keeps applications out of the database.
+	// Fence has one row while a migration keeps applications out of the database.
 	Fence []struct{}
 }
 
@@ -219,7 +219,7 @@ type Plan struct {
 	Kept []state.Drift
 	// Unfinished has the paths of Input.Pending for which work remains.
 	Unfinished []string
-	// Fenced has the declared databases that a move has fenced. Their grants of CONNECT are suspended.
+	// Fenced has the declared databases that a migration has fenced. Their grants of CONNECT are suspended.
 	Fenced []string
 	// Undeclared has the paths of objects that exist without a block, in the server and in declared databases.
 	Undeclared []string
@@ -489,13 +489,13 @@ func find[T named](objects []T, name, previous string) (found T, ok bool) {
 	return found, false
 }
 
-// ofMove reports whether a name is that of an object which ram creates for the move of a database.
-func ofMove(name string) bool { return strings.HasPrefix(name, pg.MovePrefix) }
+// ofMigration reports whether a name is that of an object which ram creates for the migration of a database.
+func ofMigration(name string) bool { return strings.HasPrefix(name, pg.MigrationPrefix) }
 
-// listUndeclared records the objects whose name is not known, except those of a move.
+// listUndeclared records the objects whose name is not known, except those of a migration.
 func listUndeclared[T named](d *differ, objects []T, known map[string]bool, path func(name string) string) {
 	for _, o := range objects {
-		if !known[o.objectName()] && !ofMove(o.objectName()) {
+		if !known[o.objectName()] && !ofMigration(o.objectName()) {
 			d.plan.Undeclared = append(d.plan.Undeclared, path(o.objectName()))
 		}
 	}

@@ -63,7 +63,7 @@ const (
 
 // rules has all rules, in the order of display within each severity. planRules depend on the results of the others.
 var rules = slices.Concat(outageRules, nodeRules, diskRules, serverRules, withEndDelay(reportedRules), replicationRules,
-	slotRules, clientRules, archiveRules, backupRules, securityRules, hostRules, operationRules, moveRules, sourceRules,
+	slotRules, clientRules, archiveRules, backupRules, securityRules, hostRules, operationRules, migrationRules, sourceRules,
 	fileRules, planRules)
 
 // ruleOf returns the rule of a code. A node with a later version of ramd may report a code that has none.

@@ -267,9 +267,9 @@ func (w *Withheld) receivers(current *spec.Cluster) {
 }
 
 func (w *Withheld) roles(current *spec.Cluster, standIn string) {
-	// During a move, the poolers log in to the origin with the passwords of the roles.
+	// During a migration, the poolers log in to the origin with the passwords of the roles.
 	passwordUse := readsLocally
-	if w.Spec.Pooler != nil && len(w.Spec.MovedDatabases()) > 0 {
+	if w.Spec.Pooler != nil && len(w.Spec.MigratedDatabases()) > 0 {
 		passwordUse = sendsSecret
 	}
 	w.Spec.Roles = slices.Clone(w.Spec.Roles)

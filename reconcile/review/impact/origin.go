@@ -9,12 +9,12 @@ import (
 // origins pairs the origin blocks by database. A new block is paired with the zero value, because it can request a
 // cutover too.
 func origins(before, after *spec.Cluster) (pairs []pair[spec.Origin]) {
-	for _, db := range after.MovedDatabases() {
-		earlier, _ := before.MovedDatabase(db.Name)
+	for _, db := range after.MigratedDatabases() {
+		earlier, _ := before.MigratedDatabase(db.Name)
 		pairs = append(pairs, pair[spec.Origin]{object: "database " + db.Name, was: orZero(earlier.Origin), is: *db.Origin})
 	}
-	for _, db := range before.MovedDatabases() {
-		if _, stays := after.MovedDatabase(db.Name); !stays {
+	for _, db := range before.MigratedDatabases() {
+		if _, stays := after.MigratedDatabase(db.Name); !stays {
 			pairs = append(pairs, pair[spec.Origin]{object: "database " + db.Name, was: *db.Origin, removed: true})
 		}
 	}
@@ -27,13 +27,14 @@ var originRules = table[spec.Origin]{
 		{
 			paths: "database.origin", impact: spec.ImpactDestroy, when: blockRemoved,
 			effect: func(c change[spec.Origin]) string {
-				return "ends the move of " + c.object + ", after which the side that does not serve cannot catch up"
+				return "ends the migration of " + c.object + ", after which the side that does not serve cannot catch up"
 			},
 		},
 		{
 			paths: "database.origin.serve_from", impact: spec.ImpactLockout, when: "changed",
 			effect: func(c change[spec.Origin]) string {
-				// A move begins with the origin. Otherwise a command may have chosen either side while it was omitted.
+				// A migration begins with the origin. Otherwise a command may have chosen either side while it was
+				// omitted.
 				was := c.was.ServeFrom
 				if c.was.Host == "" {
 					was = spec.SideOrigin

@@ -21,9 +21,9 @@ func TestEffectsOfAnOrigin(t *testing.T) {
 		before, after *spec.Origin
 		forward, back string
 	}{
-		"a new block":                {nil, serving(""), "", "destroy: ends the move"},
-		"a new block on the origin":  {nil, serving(spec.SideOrigin), "", "destroy: ends the move"},
-		"a new block with a cutover": {nil, serving(spec.SideCluster), leavesOrigin, "destroy: ends the move"},
+		"a new block":                {nil, serving(""), "", "destroy: ends the migration"},
+		"a new block on the origin":  {nil, serving(spec.SideOrigin), "", "destroy: ends the migration"},
+		"a new block with a cutover": {nil, serving(spec.SideCluster), leavesOrigin, "destroy: ends the migration"},
 		"a cutover":                  {serving(spec.SideOrigin), serving(spec.SideCluster), leavesOrigin, leavesCluster},
 		"serve_from is declared":     {serving(""), serving(spec.SideOrigin), leavesCluster, ""},
 		"no way back":                {serving(""), &spec.Origin{Host: "db", Reverse: new(false)}, "weaken: way back", ""},

@@ -128,10 +128,10 @@ func (c change) readmission(seen state.SeenClient) outcome {
 	return found
 }
 
-// mayReachOrigin reports whether the poolers may route a client to the origin of a moved database.
+// mayReachOrigin reports whether the poolers may route a client to the origin of a migrated database.
 func (c change) mayReachOrigin(kind state.ClientKind) bool {
-	_, isMoved := c.before.spec.MovedDatabase(kind.Client.Database)
-	return isMoved && kind.Route != ""
+	_, isMigrated := c.before.spec.MigratedDatabase(kind.Client.Database)
+	return isMigrated && kind.Route != ""
 }
 
 // inCatalog returns a kind of client as far as the cluster's catalogs decide its login. While the origin serves a

@@ -25,7 +25,7 @@ func SampleOf(activity pg.Activity) Sample {
 	own := pgconf.OwnRoles()
 	for _, b := range activity.Backends {
 		isSession := b.Type == pg.BackendClient || b.Type == pg.BackendWALSender
-		isOwn := slices.Contains(own, b.User) || strings.HasPrefix(b.User, pg.MovePrefix)
+		isOwn := slices.Contains(own, b.User) || strings.HasPrefix(b.User, pg.MigrationPrefix)
 		// A session has no user until it is authenticated.
 		if !isSession || b.User == "" || isOwn {
 			continue

@@ -74,12 +74,12 @@ func (o *Objects) AddToReport(r *state.Report) {
 	defer o.mu.Unlock()
 	r.Objects, r.KeptDrift = o.report, slices.Concat(r.KeptDrift, o.kept)
 	for _, database := range o.fenced {
-		// A move, the migration of a database into the cluster, can leave that database closed after it has ended.
-		if _, isMoved := o.env.Record().MoveOf(database); !isMoved {
+		// A migration can leave its database closed after it has ended.
+		if _, isMigrated := o.env.Record().MigrationOf(database); !isMigrated {
 			r.Conditions = append(r.Conditions, state.Condition{
 				Code: state.DatabaseFenced, Subject: database, Severity: state.Info,
-				Message: fmt.Sprintf("a move has fenced database %s, so applications cannot connect to it", database),
-				Remedy:  `drop it with ensure = "absent" when the move has ended`,
+				Message: fmt.Sprintf("a migration has fenced database %s, so applications cannot connect to it", database),
+				Remedy:  `drop it with ensure = "absent" when the migration has ended`,
 			})
 		}
 	}
@@ -106,8 +106,9 @@ type objectTask struct {
 	// A change to run or missingSlots does not cancel a comparison in progress.
 	run          uint64
 	missingSlots int
-	// moveSerials changes when a move has created, fenced or opened a database. It cancels no comparison either.
-	moveSerials uint64
+	// migrationSerials changes when a migration has created, fenced or opened a database. It cancels no comparison
+	// either.
+	migrationSerials uint64
 }
 
 func (t objectTask) continues(other objectTask) bool {
@@ -157,8 +158,8 @@ func (o *Objects) task() (objectTask, *state.Record) {
 		return objectTask{}, rec
 	}
 	task := objectTask{revision: rec.Revision, paused: rec.Pause != nil, pid: server.PID, run: rec.LastRun}
-	for _, m := range rec.Moves {
-		task.moveSerials += m.Serial
+	for _, m := range rec.Migrations {
+		task.migrationSerials += m.Serial
 	}
 	// converge creates slots only after the agent has applied the assignment.
 	if observed.AppliedSerial >= a.Serial {

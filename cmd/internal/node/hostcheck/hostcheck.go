@@ -11,12 +11,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/feature/migration"
 	"github.com/ramhq/ram/cmd/internal/node/certificates"
 	"github.com/ramhq/ram/cmd/internal/node/declared"
 	"github.com/ramhq/ram/cmd/internal/node/disks"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/memory"
-	"github.com/ramhq/ram/cmd/internal/node/moves"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/cmd/internal/node/upgrades"
 	"github.com/ramhq/ram/pg"
@@ -37,26 +37,26 @@ const repositoryCheckTimeout = 4 * time.Second
 
 // Checker tests whether a spec or a restore would work on this host. It is safe for concurrent use.
 type Checker struct {
-	env      local.Environment
-	server   *local.Server
-	policy   *local.Policy
-	objects  *declared.Objects
-	upgrades *upgrades.Upgrader
-	moves    *moves.Mover
+	env        local.Environment
+	server     *local.Server
+	policy     *local.Policy
+	objects    *declared.Objects
+	upgrades   *upgrades.Upgrader
+	migrations *migration.Migrator
 }
 
 // Config is the argument of New. All fields are required.
 type Config struct {
-	Server   *local.Server
-	Policy   *local.Policy
-	Objects  *declared.Objects
-	Upgrades *upgrades.Upgrader
-	Moves    *moves.Mover
+	Server     *local.Server
+	Policy     *local.Policy
+	Objects    *declared.Objects
+	Upgrades   *upgrades.Upgrader
+	Migrations *migration.Migrator
 }
 
 // New returns the Checker of this host.
 func New(env local.Environment, c Config) *Checker {
-	return &Checker{env: env, server: c.Server, policy: c.Policy, objects: c.Objects, upgrades: c.Upgrades, moves: c.Moves}
+	return &Checker{env: env, server: c.Server, policy: c.Policy, objects: c.Objects, upgrades: c.Upgrades, migrations: c.Migrations}
 }
 
 // CheckHost tests the spec's requirements on this host: the system user, PostgreSQL's binaries, the location of the
@@ -217,17 +217,17 @@ func (h *hostCheck) checkEndpointCertificate(c *spec.Cluster, n spec.Node, as sy
 }
 
 // checkOrigins checks that this node could log in to the origins, which it does if it becomes the primary. An origin is
-// an external server from which a database is moved into the cluster.
+// an external server from which a database is migrated into the cluster.
 func (h *hostCheck) checkOrigins(ctx context.Context, ck *Checker, c *spec.Cluster, programs program.Runner) {
 	// A node that has just joined may not have the key of encrypted passwords yet.
 	hasKey := ck.env.Record().Secrets.PasswordKey != ""
-	for _, db := range c.MovedDatabases() {
+	for _, db := range c.MigratedDatabases() {
 		if hasKey || db.Origin.Password == "" {
-			_, _, err := ck.moves.ReadSecrets(*db.Origin)
+			_, _, err := ck.migrations.ReadSecrets(*db.Origin)
 			h.add(err, "database "+db.Name, "origin.password", "origin.password_file", "origin.ca_file")
 		}
 	}
-	h.Moves = ck.moves.Check(ctx, c, programs)
+	h.Migrations = ck.migrations.Check(ctx, c, programs)
 }
 
 // checkUpgrade adds the blockers of the major upgrade that a spec would begin.

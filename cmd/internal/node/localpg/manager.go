@@ -10,6 +10,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/feature/migration"
 	"github.com/ramhq/ram/cmd/internal/node/archive"
 	"github.com/ramhq/ram/cmd/internal/node/backupcheck"
 	"github.com/ramhq/ram/cmd/internal/node/certificates"
@@ -19,7 +20,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/hostcheck"
 	"github.com/ramhq/ram/cmd/internal/node/jobs"
 	"github.com/ramhq/ram/cmd/internal/node/local"
-	"github.com/ramhq/ram/cmd/internal/node/moves"
 	"github.com/ramhq/ram/cmd/internal/node/prewarm"
 	"github.com/ramhq/ram/cmd/internal/node/provision"
 	"github.com/ramhq/ram/cmd/internal/node/release"
@@ -56,7 +56,7 @@ type Manager struct {
 	Scratch    *jobs.Scratch
 	Checker    *hostcheck.Checker
 	Objects    *declared.Objects
-	Moves      *moves.Mover
+	Migrations *migration.Migrator
 	PrimaryWAL *PrimaryWAL
 	SlotCopies *slotcopy.Keeper
 	HotBlocks  *prewarm.Source
@@ -118,8 +118,8 @@ type Config struct {
 	FetchStagedWAL func(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error)
 	// FetchHotBlocks is prewarm.Config.Fetch.
 	FetchHotBlocks func(ctx context.Context, node string, r prewarm.Request) (prewarm.Response, error)
-	// HoldClients is moves.Config.HoldClients.
-	HoldClients func(ctx context.Context, m state.Move, nodes []string)
+	// HoldClients is migration.Config.HoldClients.
+	HoldClients func(ctx context.Context, m state.Migration, nodes []string)
 	// ReportNow makes the agent send a report. It must not block.
 	ReportNow func()
 	// LoginRejected is called in a goroutine after each probe of a primary that rejects the login for a permanent reason.
@@ -169,7 +169,7 @@ func New(c Config) *Manager {
 	m.Disks = disks.NewMonitor(env, m.Server)
 	m.Scratch = jobs.NewScratch(env, m.Server, m.latest, m.passwords)
 	m.Objects = declared.New(env, m.Server, m.latest, policy)
-	m.Moves = moves.New(env, moves.Config{
+	m.Migrations = migration.New(env, migration.Config{
 		Server: m.Server, Latest: m.latest, Password: m.Objects.RolePassword,
 		RecordChanged: c.RecordChanged, ReportNow: c.ReportNow, HoldClients: c.HoldClients,
 	})
@@ -197,7 +197,7 @@ func New(c Config) *Manager {
 		FetchBundle: c.FetchBundle, ReportNow: c.ReportNow,
 	})
 	m.Checker = hostcheck.New(env, hostcheck.Config{
-		Server: m.Server, Policy: policy, Objects: m.Objects, Upgrades: m.Upgrades, Moves: m.Moves,
+		Server: m.Server, Policy: policy, Objects: m.Objects, Upgrades: m.Upgrades, Migrations: m.Migrations,
 	})
 	m.releaser = release.New(env, release.Config{
 		Latest: m.latest, Lease: m.Lease, Passwords: m.passwords, Control: m.control, Archive: m.Archive,

@@ -363,7 +363,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 // the disks and the periodic checks. r must already describe the server, the current action and the jobs.
 func (m *Manager) AddToReport(r *state.Report) {
 	m.Objects.AddToReport(r)
-	m.Moves.AddToReport(r)
+	m.Migrations.AddToReport(r)
 	r.SuperuserRole, r.FileSystems = m.needs.SuperuserRole(), m.Disks.Latest()
 	r.Terminated = m.Disks.Terminated()
 	m.Backups.AddToReport(r)

@@ -35,7 +35,7 @@ type process struct {
 	version  pooling.Version
 	// target is the server to which PgBouncer connects its clients.
 	target pooling.Server
-	// routes and passwords are those in the files of the current PgBouncer. See move.go.
+	// routes and passwords are those in the files of the current PgBouncer. See migration.go.
 	routes    pooling.Routes
 	passwords pooling.Passwords
 	// clusterCAs is the content of Config.CAFile when it was last read.

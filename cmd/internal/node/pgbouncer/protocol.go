@@ -36,10 +36,10 @@ type Settings struct {
 	Readers pooling.Readers `json:"readers,omitzero"`
 	// Password is the password of pooling.LoginRole.
 	Password string `json:"password"`
-	// Moves are the databases that are routed to whichever side of their move serves them.
-	Moves []pooling.Move `json:"moves,omitempty" since:"7"`
+	// Migrations are the databases that are routed to whichever side of their migration serves them.
+	Migrations []pooling.Migration `json:"migrations,omitempty" since:"7"`
 	// Passwords has the current passwords of the roles that may log in to an origin, or of Status.Roles if there is no
-	// move. See pooling.Passwords.Next.
+	// migration. See pooling.Passwords.Next.
 	Passwords pooling.Passwords `json:"passwords,omitzero" since:"7"`
 }
 

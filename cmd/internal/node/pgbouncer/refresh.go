@@ -144,7 +144,7 @@ type poolList struct {
 	all []pooling.Pool
 	// hasApplications is set if there is a pool other than those for lookups.
 	hasApplications bool
-	// local are the pools of applications, except in moved databases. inUse is Pools.InUse.
+	// local are the pools of applications, except in migrated databases. inUse is Pools.InUse.
 	local, inUse []pooling.Pool
 }
 
@@ -166,8 +166,8 @@ func (p *process) listPools(ctx context.Context, s Settings) (list poolList, err
 			continue
 		}
 		list.hasApplications = true
-		// A moved database may be served by its origin, and is closed in the cluster then.
-		if slices.ContainsFunc(s.Moves, func(m pooling.Move) bool { return m.Database == pool.Database }) {
+		// A migrated database may be served by its origin, and is closed in the cluster then.
+		if slices.ContainsFunc(s.Migrations, func(m pooling.Migration) bool { return m.Database == pool.Database }) {
 			continue
 		}
 		list.local = append(list.local, pool)

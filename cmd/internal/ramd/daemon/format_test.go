@@ -21,10 +21,10 @@ import (
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
-	"github.com/ramhq/ram/reconcile/operation/move"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
@@ -41,7 +41,7 @@ type formatTypes struct {
 		MinorUpgrade minorupgrade.Params `json:"minor-upgrade"`
 		Switchover   switchover.Params   `json:"switchover"`
 		Restore      restore.Params      `json:"restore"`
-		Cutover      move.Params         `json:"cutover,omitzero" since:"7"`
+		Cutover      migration.Params    `json:"cutover,omitzero" since:"7"`
 	} `json:"params"`
 
 	Identity   peer.Identity                                         `json:"identity"`

@@ -163,7 +163,7 @@ func (m *membership) run(ctx context.Context) error {
 		group.Go(func() error { return m.host.Stager.Run(ctx) })
 		group.Go(func() error { return m.host.Scratch.Watch(ctx) })
 		group.Go(func() error { return m.host.Objects.Run(ctx) })
-		group.Go(func() error { return m.host.Moves.Run(ctx) })
+		group.Go(func() error { return m.host.Migrations.Run(ctx) })
 		group.Go(func() error { return m.host.SlotCopies.Run(ctx) })
 		group.Go(func() error { return m.host.Warmer.Run(ctx) })
 		group.Go(func() error { return m.host.TableStats.Run(ctx) })

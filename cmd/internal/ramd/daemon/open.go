@@ -270,7 +270,9 @@ func (m *membership) openAgent(host hostfile.Host) {
 			Spec: m.start.Spec, Node: m.start.Node, DataDir: m.dataDir,
 			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
 			RecordChanged: m.store.Changed, FetchStagedWAL: m.fetchStagedWAL,
-			HoldClients:    func(ctx context.Context, move state.Move, nodes []string) { m.poolers.HoldDatabase(ctx, move, nodes) },
+			HoldClients: func(ctx context.Context, migration state.Migration, nodes []string) {
+				m.poolers.HoldDatabase(ctx, migration, nodes)
+			},
 			FetchHotBlocks: remote(m, "hot-blocks", m.hotBlocks),
 			FetchBundle:    m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
 			Record: m.store.Record, RequestClone: m.requestClone, Resolver: m.resolver,

@@ -138,11 +138,10 @@ func (m *membership) holdClients(ctx context.Context, hold bool) (holdResponse, 
 // holdResponseTimeout is how long after its wait for transactions a node may take to respond to holdDatabase.
 const holdResponseTimeout = 250 * time.Millisecond
 
-// HoldDatabase makes the poolers of the given nodes hold the clients of a move in state.MoveFence. It returns when
-// their transactions have finished, or after the wait of pooler.CutoverHold. Each pooler resumes its clients when the
-// cluster state shows the end of the cutover. Failures are only logged, because the fence stops the other clients. A
-// move migrates one database into the cluster, and its fence keeps applications out during the cutover.
-func (p poolers) HoldDatabase(ctx context.Context, m state.Move, nodes []string) {
+// HoldDatabase makes the poolers of the given nodes hold the clients of a migration in state.MigrationFence. It returns
+// when their transactions have finished, or after the wait of pooler.CutoverHold. Each pooler resumes its clients when
+// the cluster state shows the end of the cutover. Failures are only logged, because the fence stops the other clients.
+func (p poolers) HoldDatabase(ctx context.Context, m state.Migration, nodes []string) {
 	c := p.store.Record().Spec
 	if c == nil || c.Pooler == nil {
 		return

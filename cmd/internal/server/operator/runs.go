@@ -105,14 +105,14 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 		Blocked: plan.Blocked,
 	}
 	// Each node shows one activity, and a later one replaces an earlier one: loading the cache for a switchover,
-	// copying a database that is moved in, staging a restore, and the agent's own action.
+	// copying a database that is migrated in, staging a restore, and the agent's own action.
 	for name, v := range obs.Nodes {
 		if c := v.Report.Cache; c != nil && switchover.AwaitingCache(rec, name) != 0 {
 			resp.Activities[name] = state.Activity{Step: state.StepPrewarm, Done: c.Cached, Total: c.Hot}
 		}
-		for _, m := range rec.Moves {
-			copiesHere := name == rec.Primary && m.Stage == state.MoveCopy
-			if r, found := obs.MoveReportOf(rec, m); found && copiesHere && r.Total > 0 {
+		for _, m := range rec.Migrations {
+			copiesHere := name == rec.Primary && m.Stage == state.MigrationCopy
+			if r, found := obs.MigrationReportOf(rec, m); found && copiesHere && r.Total > 0 {
 				resp.Activities[name] = state.Activity{Step: state.StepCopy, Done: r.Done, Total: r.Total}
 			}
 		}

@@ -51,7 +51,7 @@ type Services struct {
 	Operations *OperationService
 	Failover   *FailoverService
 	Upgrades   *UpgradeService
-	Moves      *MoveService
+	Migrations *MigrationService
 	Backups    *BackupService
 	Jobs       *JobService
 	Restore    *RestoreService
@@ -105,7 +105,7 @@ func New(c Config) Services {
 
 	s.Operations = &OperationService{store: c.Store, leader: c.Leader, push: c.Push}
 	s.Secrets = &SecretService{store: c.Store, leader: c.Leader, deriveCA: c.DeriveCA, operations: s.Operations}
-	s.Moves = &MoveService{store: c.Store, leader: c.Leader, operations: s.Operations}
+	s.Migrations = &MigrationService{store: c.Store, leader: c.Leader, operations: s.Operations}
 	s.Failover = &FailoverService{
 		store: c.Store, leader: c.Leader, hosts: hosts, operations: s.Operations, callCheckLinks: c.Calls.CheckLinks,
 	}
@@ -152,7 +152,7 @@ func (s Services) Backend() api.Backend {
 		Operations: s.Operations,
 		Failover:   s.Failover,
 		Upgrades:   s.Upgrades,
-		Moves:      s.Moves,
+		Migrations: s.Migrations,
 		Backups:    s.Backups,
 		Jobs:       s.Jobs,
 		Restore:    s.Restore,

@@ -1,0 +1,387 @@
+package migration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/node/disks"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/backoff"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/logical"
+	"github.com/ramhq/ram/reconcile/feature/migration"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// A migration copies one database by logical replication from its origin, an external server, into the cluster. One
+// side serves applications, and the other is fenced so that they cannot connect. A cutover fences both, and then opens
+// one. To detach is to drop the migration's slots, publications and subscriptions.
+
+const (
+	// maintainInterval is the time between two rounds of supervision.
+	maintainInterval = 2 * time.Second
+	// A failed attempt is repeated with exponential backoff. The first delay is short, because applications may be waiting.
+	firstRetry, maxRetry = 100 * time.Millisecond, 5 * time.Second
+	// copyAttempts limits the copies that fail after they have begun. Each may have loaded the origin for hours.
+	copyAttempts = 3
+	// maxJobs is the default limit on the sessions of pg_dump and pg_restore.
+	maxJobs = 4
+	// assistDelay is how long the other nodes leave it to the primary to open the origin.
+	assistDelay = time.Second
+	// removalPatience is how long a removal tries to reach the origin, which may have been deleted.
+	removalPatience = 20 * time.Second
+	// maxProblem limits the text of an error in a report, in bytes.
+	maxProblem = 4000
+)
+
+// worker does the work of one task.
+type worker struct {
+	*Migrator
+	task task
+	// migration is as it was when the task began. Only its Origin can change without a new serial; see current.
+	migration state.Migration
+	log       zerolog.Logger
+}
+
+// run does the work of the migration's stage. A task without a pid is on a node that runs no primary, and only opens
+// the origin.
+func (w *worker) run(ctx context.Context) {
+	if w.task.pid == 0 {
+		// The primary may be lost, and the applications must not wait for its successor. The fencing token makes this safe.
+		if clock.Sleep(ctx, assistDelay) {
+			w.retry(ctx, w.open)
+		}
+		return
+	}
+	// Create the task's report.
+	w.update(func(*state.MigrationReport) {})
+	switch w.migration.Stage {
+	case state.MigrationCopy:
+		w.copy(ctx)
+	case state.MigrationFollow:
+		w.follow(ctx)
+	case state.MigrationCompare:
+		w.compare(ctx)
+	case state.MigrationFence:
+		w.finish(ctx, w.fence(ctx))
+	case state.MigrationOpen:
+		w.retry(ctx, w.open)
+		w.finish(ctx, nil)
+	case state.MigrationDetach:
+		w.retry(ctx, func(ctx context.Context) error { return errors.Join(w.detach(ctx)) })
+		w.finish(ctx, nil)
+	case state.MigrationRemove:
+		w.remove(ctx)
+	}
+}
+
+// update changes the task's report. A result is final, because the leader may already have acted on it.
+func (w *worker) update(change func(*state.MigrationReport)) {
+	if w.task.pid == 0 {
+		return
+	}
+	w.mu.Lock()
+	report := w.reports[w.task.id]
+	before := report
+	report.ID = w.task.id
+	report.Serial = w.task.serial
+	report.Term = w.task.term
+	if report.Result == "" {
+		change(&report)
+	}
+	w.reports[w.task.id] = report
+	w.mu.Unlock()
+	if report.Result != before.Result || report.Problem != before.Problem {
+		w.cfg.ReportNow()
+	}
+	if report.Problem != before.Problem && report.Problem != "" {
+		w.log.Warn().Str("reason", report.Problem).Msg("the work of a migration has failed; retrying")
+	}
+}
+
+// text returns an error, which may be nil, as one line for a report.
+func text(err error) string {
+	if err == nil {
+		return ""
+	}
+	line := strings.Join(strings.Fields(strings.ReplaceAll(err.Error(), "\n", "; ")), " ")
+	return strings.ToValidUTF8(line[:min(len(line), maxProblem)], "")
+}
+
+func (w *worker) setProblem(ctx context.Context, err error) {
+	if ctx.Err() == nil {
+		w.update(func(r *state.MigrationReport) { r.Problem = text(err) })
+	}
+}
+
+// finish reports the result of the stage, unless the task was canceled.
+func (w *worker) finish(ctx context.Context, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+	result := state.MigrationDone
+	switch {
+	case errors.Is(err, logical.ErrBroken):
+		result = state.MigrationBroken
+	case err != nil:
+		result = state.MigrationFailed
+	}
+	w.report(result, err)
+}
+
+func (w *worker) report(result state.MigrationResult, reason error) {
+	w.update(func(r *state.MigrationReport) {
+		r.Result = result
+		r.Reason = text(reason)
+		r.Problem = ""
+	})
+	w.log.Info().Str("result", string(result)).Str("reason", text(reason)).Msg("a stage of a migration has ended")
+}
+
+// retry calls attempt until it succeeds or ctx is done.
+func (w *worker) retry(ctx context.Context, attempt func(context.Context) error) {
+	for failures := 0; ; failures++ {
+		err := attempt(ctx)
+		w.setProblem(ctx, err)
+		if err == nil || !clock.Sleep(ctx, backoff.Delay(firstRetry, maxRetry, failures)) {
+			return
+		}
+	}
+}
+
+// current describes the migration with the latest origin block and secrets. If those cannot be read, it returns an
+// error together with a description that is valid for the cluster's side.
+func (w *worker) current() (*logical.Migration, error) {
+	rec := w.env.Record()
+	m := w.migration
+	if latest, found := rec.MigrationOf(m.Database); found && latest.ID == m.ID {
+		m.Origin = latest.Origin
+	}
+	described, err := w.describe(rec, rec.Spec, m)
+	described.Term = w.task.term
+	described.Progress = func(activity string, done, total pg.Bytes) {
+		w.update(func(r *state.MigrationReport) {
+			r.Activity = activity
+			r.Done = done
+			r.Total = total
+			if m.Stage == state.MigrationCopy { // a new attempt is under way
+				r.Problem = ""
+			}
+		})
+	}
+	return described, err
+}
+
+// awaitedForCopy returns what the cluster must do before it can copy, or an empty string.
+func (w *worker) awaitedForCopy() string {
+	rec := w.env.Record()
+	isRole := func(path string) bool { return strings.HasPrefix(path, spec.RolePath("")) }
+	switch {
+	case slices.ContainsFunc(rec.PendingObjects, isRole):
+		return "waiting for the declared roles"
+	case rec.Spec.ReversesMigrations() && w.cfg.Latest.Observation().Server.Settings["wal_level"] != "logical":
+		return "waiting for the restart that sets wal_level" // it would interrupt the copy
+	}
+	return ""
+}
+
+// copy copies the origin into a new database, and reports the result. It gives up after copyAttempts failures, or after
+// one that a retry cannot fix.
+func (w *worker) copy(ctx context.Context) {
+	showActivity := func(activity string) { w.update(func(r *state.MigrationReport) { r.Activity = activity }) }
+	clock.Poll(ctx, observeInterval, func() bool {
+		awaited := w.awaitedForCopy()
+		showActivity(awaited)
+		return awaited == ""
+	})
+	failures := 0
+	isCopied := false
+	w.retry(ctx, func(ctx context.Context) error {
+		showActivity("waiting for the copy of another database")
+		select {
+		case w.copying <- struct{}{}:
+			defer func() { <-w.copying }()
+		case <-ctx.Done():
+			return nil
+		}
+		showActivity("checking the origin")
+		err := w.copyOnce(ctx)
+		if err == nil || ctx.Err() != nil {
+			isCopied = err == nil
+			w.finish(ctx, nil)
+			return nil
+		}
+		if errors.Is(err, logical.ErrNotBegun) {
+			// Nothing has changed on either side, so there is nothing to clean up, and the attempt does not count.
+			return err
+		}
+		// The next attempt, or the stage detach, repeats this if it fails.
+		_, _ = w.detach(ctx)
+		failures++
+		isHopeless := errors.Is(err, logical.ErrBroken) || errors.Is(err, disks.ErrNearlyFull)
+		if isHopeless || failures == copyAttempts {
+			w.report(state.MigrationBroken, fmt.Errorf("the copy failed: %w", err))
+			return nil
+		}
+		return err
+	})
+	// The next stage normally begins at once. During a pause it does not, and the slot must still be limited.
+	if isCopied && clock.Sleep(ctx, maintainInterval) {
+		w.follow(ctx)
+	}
+}
+
+func (w *worker) copyOnce(ctx context.Context) error {
+	m, err := w.current()
+	c := w.env.Record().Spec
+	db, isDeclared := c.MigratedDatabase(w.migration.Database)
+	if err == nil && !isDeclared {
+		err = errors.New("the origin block was removed")
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", logical.ErrNotBegun, err)
+	}
+	jobs := w.env.Workers()
+	if jobs == 0 {
+		jobs = min(runtime.NumCPU(), maxJobs)
+	}
+	dirs := func() []string { return []string{m.Cluster.DataDir, w.cfg.Server.WALDir()} }
+	return disks.WhileSpare(ctx, dirs, func(ctx context.Context) error { return m.Copy(ctx, targetOf(c, db), jobs) })
+}
+
+// sameLogins reports whether two descriptions of a migration need the same sessions and subscriptions.
+func sameLogins(a, b *logical.Migration) bool {
+	sameReverse := a.Cluster.Reader == b.Cluster.Reader && reflect.DeepEqual(a.Cluster.Publisher, b.Cluster.Publisher)
+	sameLimits := a.WALLimit == b.WALLimit && slices.Equal(a.LeaveBehind, b.LeaveBehind)
+	return sameReverse && sameLimits && reflect.DeepEqual(a.Origin, b.Origin)
+}
+
+// follow supervises replication until it breaks or ctx is done.
+func (w *worker) follow(ctx context.Context) {
+	var linked *logical.Migration
+	var link *logical.Link
+	defer func() {
+		if link != nil {
+			link.Close()
+		}
+	}()
+	for ok := true; ok; ok = clock.Sleep(ctx, maintainInterval) {
+		m, secretErr := w.current()
+		// Without the secrets, the link that exists still protects the origin's disk.
+		if link == nil || secretErr == nil && !sameLogins(m, linked) {
+			if link != nil {
+				link.Close()
+			}
+			linked = m
+			link = m.Link()
+		}
+		status, err := link.Maintain(ctx)
+		if errors.Is(err, logical.ErrBroken) && ctx.Err() == nil {
+			// The slots are dropped at once, because the leader makes no decisions during a pause.
+			w.report(state.MigrationBroken, err)
+			_, _ = w.detach(ctx)
+			return
+		}
+		if secretErr != nil {
+			err = secretErr
+		}
+		w.setProblem(ctx, err)
+		w.update(func(r *state.MigrationReport) {
+			r.Lag = status.Lag
+			r.RetainedWAL = status.RetainedWAL
+			r.SchemaChanges = status.SchemaChanges
+		})
+	}
+}
+
+func (w *worker) compare(ctx context.Context) {
+	var following sync.WaitGroup
+	defer following.Wait()
+	following.Go(func() { w.follow(ctx) })
+
+	m, err := w.current()
+	var result logical.Comparison
+	if err == nil {
+		result, err = m.Compare(ctx, migration.ParamsOf(w.env.Record(), w.migration).AcceptSchema)
+	}
+	w.update(func(r *state.MigrationReport) {
+		r.Comparison = state.MigrationComparison{Tables: result.Tables, Rows: result.Rows, Differences: result.Differences}
+	})
+	w.finish(ctx, err)
+}
+
+func (w *worker) fence(ctx context.Context) error {
+	m, err := w.current()
+	if err != nil {
+		return err
+	}
+	poolers := migration.ParamsOf(w.env.Record(), w.migration).Poolers
+	return m.Drain(ctx, w.migration.Origin.Timeout(), func(ctx context.Context) { w.cfg.HoldClients(ctx, w.migration, poolers) })
+}
+
+func (w *worker) open(ctx context.Context) error {
+	m, err := w.current()
+	// The cluster's side can be opened without the origin's secrets.
+	if err != nil && w.migration.Serving == spec.SideOrigin {
+		return err
+	}
+	db, _ := w.env.Record().Spec.MigratedDatabase(w.migration.Database)
+	return m.Open(ctx, declaredConnect(db))
+}
+
+// declaredConnect returns, for each role with a grant block on the database, whether it may connect. The key of PUBLIC is
+// empty. These grants are suspended during the fence, and clients must not have to wait for the next drift check.
+func declaredConnect(db spec.Database) map[string]bool {
+	connects := map[string]bool{}
+	for _, g := range db.Grants {
+		role := g.Role
+		if role == spec.Public {
+			role = ""
+		}
+		if g.On == spec.OnDatabase && g.Role != db.Owner {
+			connects[role] = connects[role] || slices.Contains(g.Privileges, "connect") || slices.Contains(g.Privileges, "all")
+		}
+	}
+	return connects
+}
+
+func (w *worker) detach(ctx context.Context) (originErr, clusterErr error) {
+	m, secretErr := w.current()
+	originErr, clusterErr = m.Detach(ctx)
+	if originErr != nil && secretErr != nil {
+		originErr = secretErr // it is the cause
+	}
+	return originErr, clusterErr
+}
+
+// remove detaches a migration whose block was removed from the spec. After removalPatience it gives up on the origin,
+// and reports the statements that an operator must run there.
+func (w *worker) remove(ctx context.Context) {
+	deadline := time.Now().Add(removalPatience)
+	var originErr, clusterErr error
+	w.retry(ctx, func(ctx context.Context) error {
+		originErr, clusterErr = w.detach(ctx)
+		if time.Now().After(deadline) {
+			return clusterErr
+		}
+		return errors.Join(originErr, clusterErr)
+	})
+	if ctx.Err() != nil {
+		return
+	}
+	if originErr != nil {
+		m, _ := w.current()
+		w.update(func(r *state.MigrationReport) { r.Leftovers = m.CleanUpStatements() })
+	}
+	w.report(state.MigrationDone, originErr)
+}

@@ -1,0 +1,102 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/reconcile/feature/migration"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// MigrationService shows and controls the databases that are migrated in from an origin.
+type MigrationService struct {
+	store      statestore.Store
+	leader     Observer
+	operations *OperationService
+}
+
+// Migrations implements api.MigrationService.
+func (s *MigrationService) Migrations(context.Context) ([]api.MigrationStatus, error) {
+	rec, obs := s.store.Record(), s.leader.Observed()
+	migrations := []api.MigrationStatus{}
+	for _, m := range rec.Migrations {
+		migrations = append(migrations, migrationStatus(rec, obs, m))
+	}
+	return migrations, nil
+}
+
+func migrationStatus(rec *state.Record, obs state.Observed, m state.Migration) api.MigrationStatus {
+	report, reported := obs.MigrationReportOf(rec, m)
+	status := api.MigrationStatus{
+		Database: m.Database, Origin: fmt.Sprintf("%s:%d/%s", m.Origin.Host, m.Origin.PortOrDefault(), m.Origin.Database),
+		Stage: m.Stage, Serving: m.Serving, Reverse: m.Origin.Reverses(), Serial: m.Serial, Comparison: m.Comparison,
+		Reported: reported, Problem: report.Problem, Activity: report.Activity, Done: report.Done, Total: report.Total,
+		Lag: report.Lag, RetainedWAL: report.RetainedWAL, WALLimit: m.Origin.WALLimit(), SchemaChanges: report.SchemaChanges,
+	}
+	if m.Stage.Stopped() {
+		status.Stopped = migration.NotFollowing(m)
+	}
+	if op := migration.CutoverOf(rec, m); op != nil {
+		status.Operation = op.ID
+	}
+	return status
+}
+
+// CompareMigration implements api.MigrationService.
+func (s *MigrationService) CompareMigration(ctx context.Context, r api.MigrationRequest) (api.MigrationStatus, error) {
+	return s.change(ctx, r, func(rec *state.Record) (state.StateChange, error) { return migration.Compare(rec, r.Database) })
+}
+
+// RestartMigration implements api.MigrationService.
+func (s *MigrationService) RestartMigration(ctx context.Context, r api.MigrationRequest) (api.MigrationStatus, error) {
+	return s.change(ctx, r, func(rec *state.Record) (state.StateChange, error) {
+		return migration.Restart(rec, r.Database, requestedBy(ctx, r.By))
+	})
+}
+
+// CutOver implements api.MigrationService. Like a switchover on request, it does not wait for a maintenance window.
+func (s *MigrationService) CutOver(ctx context.Context, r api.MigrationRequest) (api.MigrationStatus, error) {
+	return s.change(ctx, r, func(rec *state.Record) (state.StateChange, error) {
+		change, err := migration.Start(rec, migration.Params{
+			Database: r.Database, To: r.To, SkipComparison: r.SkipComparison, AcceptSchema: r.AcceptSchema,
+		})
+		if err == nil {
+			change.Operation.Immediate = true
+		}
+		return change, err
+	})
+}
+
+// migrationAttempts is how often a request is decided. The migration may enter its next stage between a decision and
+// its commit.
+const migrationAttempts = 3
+
+// change commits the change that decide returns, unless the request is a dry run.
+func (s *MigrationService) change(
+	ctx context.Context, r api.MigrationRequest, decide func(*state.Record) (state.StateChange, error),
+) (api.MigrationStatus, error) {
+	if !s.leader.ReadyToDecide() {
+		return api.MigrationStatus{}, errNewLeader
+	}
+	for attempt := 1; ; attempt++ {
+		rec := s.store.Record()
+		change, err := decide(rec)
+		if err != nil {
+			return api.MigrationStatus{}, conflict(err)
+		}
+		if !r.DryRun {
+			rec, err = s.operations.operate(ctx, r.By, change)
+		}
+		if errors.Is(err, state.ErrStale) && attempt < migrationAttempts {
+			continue
+		}
+		if err != nil {
+			return api.MigrationStatus{}, err
+		}
+		m, _ := rec.MigrationOf(r.Database)
+		return migrationStatus(rec, s.leader.Observed(), m), nil
+	}
+}
