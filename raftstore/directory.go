@@ -85,15 +85,14 @@ func lockDirectory(path string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("raft directory: %w", err)
 	}
-	err = flock.Lock(lock, 0)
-	if err == nil {
-		return lock, nil
+	if err := flock.Lock(lock, 0); err != nil {
+		_ = lock.Close()
+		if errors.Is(err, flock.ErrLocked) {
+			return nil, fmt.Errorf("raft directory %s: %w", path, ErrLocked)
+		}
+		return nil, fmt.Errorf("lock raft directory %s: %w", path, err)
 	}
-	_ = lock.Close()
-	if errors.Is(err, flock.ErrLocked) {
-		return nil, fmt.Errorf("raft directory %s: %w", path, ErrLocked)
-	}
-	return nil, fmt.Errorf("lock raft directory %s: %w", path, err)
+	return lock, nil
 }
 
 // ClusterOf returns the name of the cluster that a raft directory belongs to. The error wraps fs.ErrNotExist if the

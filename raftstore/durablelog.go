@@ -40,17 +40,21 @@ func openDurableLog(d *directory) (*durableLog, error) {
 	}
 	reserveSpace(d.file(logFile))
 	j := &durableLog{stable: bolt}
-	j.LogCache, err = raft.NewLogCache(cachedEntries, bolt)
-	if err == nil {
-		j.applied, err = os.OpenFile(d.file(appliedFile), os.O_RDWR|os.O_CREATE, 0o600)
-	}
-	if err == nil {
-		err = syncDirectory(d.path)
-	}
-	if err != nil {
+	if err := j.open(d, bolt); err != nil {
 		return nil, errors.Join(fmt.Errorf("raft log: %w", err), j.close())
 	}
 	return j, nil
+}
+
+// open creates the cache in front of logs, and opens the file with the applied index.
+func (j *durableLog) open(d *directory, logs raft.LogStore) (err error) {
+	if j.LogCache, err = raft.NewLogCache(cachedEntries, logs); err != nil {
+		return err
+	}
+	if j.applied, err = os.OpenFile(d.file(appliedFile), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+		return err
+	}
+	return syncDirectory(d.path)
 }
 
 // logReserve is the disk space, in bytes, preallocated beyond the end of the log. hashicorp/raft panics when it cannot

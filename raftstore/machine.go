@@ -133,15 +133,17 @@ func (a *fsm) Restore(source io.ReadCloser) error {
 	if err != nil && !errors.Is(err, ErrIncompatible) && !errors.Is(err, ErrForeign) {
 		return err // corrupted in transit; the leader will resend it
 	}
-	if err == nil && index > a.applied.Load() {
-		if err = a.machine.Restore(payload); err != nil {
-			err = fmt.Errorf("restore raft snapshot: %w", err)
-		}
-	}
 	// An intact snapshot that is too new, belongs to another cluster or is rejected by the Machine would fail again.
 	if err != nil {
 		a.fail(err)
 		return err
+	}
+	if index > a.applied.Load() {
+		if err := a.machine.Restore(payload); err != nil {
+			err = fmt.Errorf("restore raft snapshot: %w", err)
+			a.fail(err)
+			return err
+		}
 	}
 	if index > a.applied.Load() {
 		a.setApplied(index)

@@ -271,8 +271,9 @@ func (s *Store) CheckConnection(ctx context.Context, to Member) error {
 		timeout = time.Until(deadline)
 	}
 	conn, err := s.stream.dialMember(ctx, to.ID(), to.Address, timeout)
-	if err == nil {
-		_ = conn.Close()
+	if err != nil {
+		return err
 	}
-	return err
+	_ = conn.Close()
+	return nil
 }

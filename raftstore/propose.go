@@ -26,24 +26,24 @@ func (s *Store) Propose(ctx context.Context, command []byte) (result any, err er
 		future = s.raft.Apply(command, 0)
 		return future
 	})
-	if err == nil {
-		if s.onCommit != nil {
-			s.onCommit(time.Since(began))
+	if err != nil {
+		// Raft returns these errors before it appends the command. After any other, the command may still be committed.
+		rejected := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress)
+		if !begun || rejected {
+			return nil, s.translate(err)
 		}
-		// Signal announceCommits, unless a signal is already pending.
-		select {
-		case s.proposed <- struct{}{}:
-		default:
-		}
-		resp := future.Response().(applyResult)
-		return resp.result, resp.err
+		return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, s.translate(err))
 	}
-	// Raft returns these errors before it appends the command. After any other, the command may still be committed.
-	rejected := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress)
-	if !begun || rejected {
-		return nil, s.translate(err)
+	if s.onCommit != nil {
+		s.onCommit(time.Since(began))
 	}
-	return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, s.translate(err))
+	// Signal announceCommits, unless a signal is already pending.
+	select {
+	case s.proposed <- struct{}{}:
+	default:
+	}
+	resp := future.Response().(applyResult)
+	return resp.result, resp.err
 }
 
 // commitAnnounceDelay is the idle time after which followers are notified of the last commit.

@@ -187,10 +187,10 @@ func (r *Recovery) CreateGroup(address string, content func(self Member) ([]byte
 	}
 	// The mark is written first, so that finishRecovery can recognize the new directory after an interruption.
 	text, err := json.Marshal(recoveryMark{From: r.store.ID()})
-	if err == nil {
-		err = writeDurably(filepath.Join(path, recoveryMarkFile), append(text, '\n'))
-	}
 	if err != nil {
+		return nil, fmt.Errorf("recover: %w", err)
+	}
+	if err := writeDurably(filepath.Join(path, recoveryMarkFile), append(text, '\n')); err != nil {
 		return nil, fmt.Errorf("recover: %w", err)
 	}
 	d, err := openDirectory(path, r.Cluster, r.Self.Name)
@@ -268,9 +268,10 @@ func (r *Recovery) exchange(newPath string) error {
 		err = os.Rename(next, newPath)
 	case errors.Is(err, unix.EINVAL), errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP):
 		// The file system does not support an atomic exchange, so the directory is briefly absent.
-		if err = os.Rename(r.dir, newPath); err == nil {
-			err = os.Rename(next, r.dir)
+		if err := os.Rename(r.dir, newPath); err != nil {
+			return err
 		}
+		err = os.Rename(next, r.dir)
 	}
 	if err != nil {
 		return err
@@ -311,10 +312,7 @@ func finishRecovery(dir string) error {
 		err = os.Rename(next, dir)
 	case there.id != "" && here.from == there.id:
 		// The directories have been exchanged, so next is the old one. It is kept.
-		var newPath string
-		if newPath, err = freeName(dir + ".lost-"); err == nil {
-			err = os.Rename(next, newPath)
-		}
+		err = renameAsLost(next, dir)
 	case there.from != "" && there.from == here.id, here.id != "" && there.empty:
 		// The exchange has not begun, so next is an unused new directory.
 		err = os.RemoveAll(next)
@@ -326,6 +324,15 @@ func finishRecovery(dir string) error {
 		return fmt.Errorf("finish an interrupted recovery: %w", err)
 	}
 	return syncDirectory(filepath.Dir(dir))
+}
+
+// renameAsLost gives old an unused name that marks it as a former content of dir.
+func renameAsLost(old, dir string) error {
+	newPath, err := freeName(dir + ".lost-")
+	if err != nil {
+		return err
+	}
+	return os.Rename(old, newPath)
 }
 
 // directoryOrigin holds the member that a raft directory belongs to (id) and the member that it was recovered from

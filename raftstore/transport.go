@@ -107,11 +107,11 @@ func (t transport) AppendEntries(
 	id raft.ServerID, address raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
 	sent := clock.SinceBoot()
-	err := t.NetworkTransport.AppendEntries(id, targetOf(id, address), args, resp)
-	if err == nil {
-		t.contacts.record(id, args, resp, sent)
+	if err := t.NetworkTransport.AppendEntries(id, targetOf(id, address), args, resp); err != nil {
+		return err
 	}
-	return err
+	t.contacts.record(id, args, resp, sent)
+	return nil
 }
 
 // RequestVote implements raft.Transport.

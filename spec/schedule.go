@@ -131,10 +131,13 @@ func (f cronField) parseSpan(span string, stepped bool) (low, high int, err erro
 	default:
 		high = low
 	}
-	if err == nil && high < low {
-		err = fmt.Errorf("%s range %q ends before it begins", f.name, span)
+	if err != nil {
+		return low, high, err
 	}
-	return low, high, err
+	if high < low {
+		return low, high, fmt.Errorf("%s range %q ends before it begins", f.name, span)
+	}
+	return low, high, nil
 }
 
 func (f cronField) value(text string) (int, error) {

@@ -46,10 +46,13 @@ func (u *bucketUpload) checkAbsent() error {
 		return nil
 	}
 	there, err := u.b.exists(u.ctx, u.name)
-	if err == nil && there {
-		err = fmt.Errorf("object %s: %w in %s", u.name, ErrExists, u.b.location)
+	if err != nil {
+		return err
 	}
-	return err
+	if there {
+		return fmt.Errorf("object %s: %w in %s", u.name, ErrExists, u.b.location)
+	}
+	return nil
 }
 
 func (u *bucketUpload) Write(p []byte) (int, error) {

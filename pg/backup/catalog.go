@@ -40,10 +40,13 @@ func (r *Repository) Backups(ctx context.Context) ([]Entry, error) {
 	group.SetLimit(concurrentRecords)
 	for i, id := range ids {
 		group.Go(func() (err error) {
-			if entries[i], err = r.readEntry(ctx, id); err == nil && entries[i].ID != "" {
-				err = r.readAnnotations(ctx, &entries[i], files[id])
+			if entries[i], err = r.readEntry(ctx, id); err != nil {
+				return err
 			}
-			return err
+			if entries[i].ID != "" {
+				return r.readAnnotations(ctx, &entries[i], files[id])
+			}
+			return nil
 		})
 	}
 	if err := group.Wait(); err != nil {
@@ -98,13 +101,17 @@ func (r *Repository) readEntry(ctx context.Context, id string) (Entry, error) {
 // version has written is kept forever, because it may be the newest verified one (S7).
 func (r *Repository) readAnnotations(ctx context.Context, e *Entry, files []string) (err error) {
 	if slices.Contains(files, retentionFile) {
-		err = r.readRetention(ctx, e)
-	}
-	if err == nil && slices.Contains(files, verificationFile) {
-		e.Verification, err = r.readVerification(ctx, *e)
-		if errors.Is(err, ErrFormat) {
-			e.Retention.KeepUntil, err = forever, nil
+		if err := r.readRetention(ctx, e); err != nil {
+			return err
 		}
+	}
+	if !slices.Contains(files, verificationFile) {
+		return nil
+	}
+	e.Verification, err = r.readVerification(ctx, *e)
+	if errors.Is(err, ErrFormat) {
+		e.Retention.KeepUntil = forever
+		return nil
 	}
 	return err
 }
@@ -117,16 +124,19 @@ func (r *Repository) readEntryRecord(ctx context.Context, id string) (Entry, err
 	if r.allowUnauthenticated && errors.Is(err, errNoMAC) { // a wrong MAC is never accepted
 		err = nil
 	}
+	if err != nil {
+		return e, err
+	}
 	// readRecord has already rejected formats that are too new.
-	if err == nil && e.Format < oldestFormat {
-		err = fmt.Errorf("object %s: %w: it has format %d, which no release of ram has written; delete the backup with "+
+	if e.Format < oldestFormat {
+		return e, fmt.Errorf("object %s: %w: it has format %d, which no release of ram has written; delete the backup with "+
 			"ramctrl backup delete", entryName(id), ErrFormat, e.Format)
 	}
 	// The entry may have been copied from the directory of another backup.
-	if err == nil && e.ID != id {
-		err = fmt.Errorf("object %s: %w: it is the entry of backup %q", entryName(id), ErrDamaged, e.ID)
+	if e.ID != id {
+		return e, fmt.Errorf("object %s: %w: it is the entry of backup %q", entryName(id), ErrDamaged, e.ID)
 	}
-	return e, err
+	return e, nil
 }
 
 // readVerification reads the result of a backup's last verification, or returns nil if there is none. An unauthenticated

@@ -38,17 +38,25 @@ func (d *directory) root() (*os.Root, error) { return d.rootWith(ownerObject) }
 
 // rootWith opens the directory. It returns errNoOwnerFile unless the named file is in it.
 func (d *directory) rootWith(name string) (*os.Root, error) {
-	root, err := os.OpenRoot(d.path)
-	if err == nil {
-		if _, err = root.Lstat(name); err != nil {
-			root.Close()
-		}
-	}
+	root, err := openRootWith(d.path, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("repository %s: %w", d.path, errNoOwnerFile)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w: %w", d.path, ErrUnavailable, err)
+	}
+	return root, nil
+}
+
+// openRootWith opens dir if it has an entry with the given name.
+func openRootWith(dir, name string) (*os.Root, error) {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := root.Lstat(name); err != nil {
+		root.Close()
+		return nil, err
 	}
 	return root, nil
 }

@@ -125,13 +125,7 @@ func (u *fileUpload) commit() error {
 // publish moves the file to its final name. It retries if a concurrent deletion removes the parent directory.
 func (u *fileUpload) publish() error {
 	for attempt := 0; ; attempt++ {
-		err := u.makeDirs(path.Dir(u.name))
-		if err == nil {
-			err = u.rename()
-		}
-		if err == nil {
-			err = syncIn(u.root, path.Dir(u.name))
-		}
+		err := u.publishOnce()
 		if err == nil {
 			return nil
 		}
@@ -139,6 +133,16 @@ func (u *fileUpload) publish() error {
 			return u.d.failure(u.name, err)
 		}
 	}
+}
+
+func (u *fileUpload) publishOnce() error {
+	if err := u.makeDirs(path.Dir(u.name)); err != nil {
+		return err
+	}
+	if err := u.rename(); err != nil {
+		return err
+	}
+	return syncIn(u.root, path.Dir(u.name))
 }
 
 // makeDirs creates a directory and its parents durably.

@@ -52,20 +52,29 @@ func (d *directory) versions(ctx context.Context, prefix string) (map[string]dir
 // eachSubdirectory calls visit for the subdirectories of a directory in root. A directory that was deleted is empty.
 func eachSubdirectory(root *os.Root, dir string, visit func(parent *os.Root, name string) error) error {
 	parent, err := root.OpenRoot(dir)
-	var entries []fs.DirEntry
-	if err == nil {
-		defer parent.Close()
-		entries, err = fs.ReadDir(parent.FS(), ".")
-	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	entries, err := fs.ReadDir(parent.FS(), ".")
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
 	for _, entry := range entries {
-		if err == nil && entry.IsDir() && !hidden(entry.Name()) {
-			err = visit(parent, entry.Name())
+		if !entry.IsDir() || hidden(entry.Name()) {
+			continue
+		}
+		if err := visit(parent, entry.Name()); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // versionOf returns the version of a directory. It is zero if the directory was deleted, or if its file system is not

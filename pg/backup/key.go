@@ -137,9 +137,10 @@ func (r *Repository) Reencrypt(ctx context.Context, name string) error {
 	if errors.Is(err, ErrKey) || errors.Is(err, ErrUnauthenticated) {
 		return nil
 	}
-	if err == nil {
-		_, err = r.Write(ctx, name, content, CreateOptions{})
+	if err != nil {
+		return err
 	}
+	_, err = r.Write(ctx, name, content, CreateOptions{})
 	return err
 }
 

@@ -88,9 +88,10 @@ func (r *Repository) ReadFrames(ctx context.Context, object Stored, frames []Fra
 		for at := span.Offset; n > 0; at, next, n = frames[next].end(), next+1, n-1 {
 			var plain []byte
 			err := readFrameAfter(from, frames[next].Offset-at, frames[next].Size, buffer)
-			if err == nil {
-				plain, err = decoder((*content)[:0], buffer.Bytes())
+			if err != nil {
+				return ranges.explain(err)
 			}
+			plain, err = decoder((*content)[:0], buffer.Bytes())
 			if err != nil {
 				return ranges.explain(err)
 			}

@@ -165,27 +165,34 @@ func (r *Repository) readRecord(ctx context.Context, name string, v any) error {
 	}
 	defer f.Close()
 	text, err := io.ReadAll(io.LimitReader(f, largeRecord))
-	if err == nil && len(text) == largeRecord {
-		r.large.Lock()
-		defer r.large.Unlock()
-		var rest []byte
-		rest, err = io.ReadAll(io.LimitReader(f, maxRecord-largeRecord))
-		text = append(text, rest...)
-	}
 	if err != nil {
 		return err
 	}
-	covered, code, err := checkRecord(text)
-	if err == nil {
-		err = decodeRecord(covered, v)
+	if len(text) == largeRecord {
+		r.large.Lock()
+		defer r.large.Unlock()
+		rest, err := io.ReadAll(io.LimitReader(f, maxRecord-largeRecord))
+		if err != nil {
+			return err
+		}
+		text = append(text, rest...)
 	}
-	if err == nil {
-		err = r.authenticateRecord(ctx, name, covered, code)
-	}
-	if err != nil {
+	if err := r.decodeAuthenticated(ctx, name, text, v); err != nil {
 		return fmt.Errorf("object %s in %s: %w", name, r.location, err)
 	}
 	return nil
+}
+
+// decodeAuthenticated checks the text of a record, decodes it into v, and then verifies its MAC.
+func (r *Repository) decodeAuthenticated(ctx context.Context, name string, text []byte, v any) error {
+	covered, code, err := checkRecord(text)
+	if err != nil {
+		return err
+	}
+	if err := decodeRecord(covered, v); err != nil {
+		return err
+	}
+	return r.authenticateRecord(ctx, name, covered, code)
 }
 
 // authenticateRecord returns ErrUnauthenticated unless code is the MAC of covered under one of the keys.

@@ -156,11 +156,11 @@ func (r *Repository) changedSegments(
 		} else if name >= from {
 			group.Go(func() error {
 				var list SegmentList
-				err := r.store.walk(ctx, name, list.Add)
-				if err == nil {
-					listed[i] = listedDirectory{version, list.Directories()}
+				if err := r.store.walk(ctx, name, list.Add); err != nil {
+					return err
 				}
-				return err
+				listed[i] = listedDirectory{version, list.Directories()}
+				return nil
 			})
 		}
 	}

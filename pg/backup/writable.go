@@ -48,16 +48,23 @@ func (d *directory) checkClaimed() error {
 
 // checkCreatable checks that the first write would be able to create the directory.
 func (d *directory) checkCreatable() error {
-	dir, err := nearestDirectory(d.path)
-	if err == nil {
-		if dir, err = os.MkdirTemp(dir, markerPrefix); err == nil {
-			err = os.Remove(dir)
-		}
-	}
-	if err != nil {
+	if err := probeDirectory(d.path); err != nil {
 		return fmt.Errorf("repository %s: %w: %w", d.path, ErrUnavailable, err)
 	}
 	return nil
+}
+
+// probeDirectory creates and removes a directory in the nearest existing directory of path.
+func probeDirectory(path string) error {
+	parent, err := nearestDirectory(path)
+	if err != nil {
+		return err
+	}
+	probe, err := os.MkdirTemp(parent, markerPrefix)
+	if err != nil {
+		return err
+	}
+	return os.Remove(probe)
 }
 
 // nearestDirectory returns dir, or the nearest of its parents that exists.

@@ -238,11 +238,7 @@ func (w *Writer) Commit() (Stored, error) {
 	if w.done {
 		return Stored{}, fmt.Errorf("object %s: Commit after Commit or Abort", w.object)
 	}
-	err := w.complete()
-	if err == nil && w.beforeCommit != nil {
-		err = w.beforeCommit(w.stored.size)
-	}
-	if err != nil {
+	if err := w.prepareCommit(); err != nil {
 		w.Abort()
 		return Stored{}, err
 	}
@@ -267,6 +263,16 @@ func (w *Writer) Commit() (Stored, error) {
 	return Stored{Object: w.object, Size: w.stored.size, Plain: w.mark.plain, SHA256: hex.EncodeToString(w.stored.hash.Sum(nil))}, nil
 }
 
+func (w *Writer) prepareCommit() error {
+	if err := w.complete(); err != nil {
+		return err
+	}
+	if w.beforeCommit == nil {
+		return nil
+	}
+	return w.beforeCommit(w.stored.size)
+}
+
 // FrameSizes returns the compressed size of each frame in bytes. It may be called after Commit.
 func (w *Writer) FrameSizes() []uint32 { return w.frames }
 
@@ -279,21 +285,30 @@ func (w *Writer) resolveCommit(commitErr error) error {
 	if !errors.Is(commitErr, ErrExists) && !errors.Is(commitErr, objstore.ErrNoUpload) {
 		return commitErr
 	}
-	hash := sha256.New()
-	stored, err := w.r.store.open(w.ctx, w.object, objstore.Range{})
-	if err == nil {
-		defer stored.Close()
-		_, err = io.Copy(hash, io.LimitReader(stored, w.stored.size+1))
-	}
+	sum, err := w.hashOfStored()
 	switch {
 	case errors.Is(err, ErrNotFound):
 		return commitErr
 	case err != nil:
 		return fmt.Errorf("%w; cannot determine whether this upload created it: %w", commitErr, err)
-	case !bytes.Equal(hash.Sum(nil), w.stored.hash.Sum(nil)):
+	case !bytes.Equal(sum, w.stored.hash.Sum(nil)):
 		return commitErr
 	}
 	return nil
+}
+
+// hashOfStored returns the SHA-256 of the object that the repository has under the writer's name.
+func (w *Writer) hashOfStored() ([]byte, error) {
+	stored, err := w.r.store.open(w.ctx, w.object, objstore.Range{})
+	if err != nil {
+		return nil, err
+	}
+	defer stored.Close()
+	hash := sha256.New()
+	if _, err := io.Copy(hash, io.LimitReader(stored, w.stored.size+1)); err != nil {
+		return nil, err
+	}
+	return hash.Sum(nil), nil
 }
 
 // complete writes the rest of the object and its end mark.

@@ -171,8 +171,11 @@ func (d *differ) apply(b *batch, p *patch, decoder *zstd.Decoder) (changed []boo
 		}
 		return nil
 	})
-	if err == nil && crc32.Checksum(b.content, castagnoli) != p.CRC {
-		err = errPatch
+	if err != nil {
+		return changed, err
 	}
-	return changed, err
+	if crc32.Checksum(b.content, castagnoli) != p.CRC {
+		return changed, errPatch
+	}
+	return changed, nil
 }

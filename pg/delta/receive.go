@@ -56,17 +56,23 @@ func Receive(ctx context.Context, stream io.ReadWriteCloser, o Options) (Stats, 
 	err := r.receive()
 	r.link.close()
 	if err == nil {
-		// Remove the files that the sender does not have, such as those of an interrupted transfer.
-		err = o.User.Do(r.tree.pruneAll)
-	}
-	flushed := false
-	if err == nil && o.Flush != nil {
-		flushed, err = o.Flush()
-	}
-	if err == nil && !flushed {
-		err = o.User.Do(func() error { return r.tree.flush(ctx) })
+		err = r.finish(ctx)
 	}
 	return Stats{Size: r.done, Transferred: pg.Bytes(r.link.bytes.Load())}, err
+}
+
+// finish completes the directory after the last file has arrived.
+func (r *receiver) finish(ctx context.Context) error {
+	// Remove the files that the sender does not have, such as those of an interrupted transfer.
+	if err := r.User.Do(r.tree.pruneAll); err != nil {
+		return err
+	}
+	if r.Flush != nil {
+		if flushed, err := r.Flush(); err != nil || flushed {
+			return err
+		}
+	}
+	return r.User.Do(func() error { return r.tree.flush(ctx) })
 }
 
 // receiver is the receiving side of a transfer. One goroutine replies to offers, and another applies patches.

@@ -64,18 +64,22 @@ type Config struct {
 const defaultStopTimeout = time.Minute
 
 func readConfig(r io.Reader) (Config, error) {
-	var cfg Config
-	var text json.RawMessage
-	err := json.NewDecoder(r).Decode(&text)
-	if err == nil {
-		// An unknown field, as from a newer ramd, is no error. The guard reports it in its status.
-		cfg.ignored, err = strictjson.DecodeMessage(text, &cfg)
-	}
+	cfg, err := decodeConfig(r)
 	if err != nil {
 		return Config{}, fmt.Errorf("read the guard's configuration from standard input: %w; a guard is started by ramd, not manually", err)
 	}
 	cfg.StopTimeout = cmp.Or(cfg.StopTimeout, defaultStopTimeout)
 	return cfg, cfg.check()
+}
+
+func decodeConfig(r io.Reader) (cfg Config, err error) {
+	var text json.RawMessage
+	if err := json.NewDecoder(r).Decode(&text); err != nil {
+		return Config{}, err
+	}
+	// An unknown field, as from a newer ramd, is no error. The guard reports it in its status.
+	cfg.ignored, err = strictjson.DecodeMessage(text, &cfg)
+	return cfg, err
 }
 
 func (cfg Config) check() error {

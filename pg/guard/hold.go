@@ -207,14 +207,15 @@ func (g *guard) holdClients(r request) *Error {
 	g.hold.end()
 	g.hold = newHold(r.Hold.since(time.Duration(r.SentNS)), true)
 	listens, err := g.hold.cover(g.pid)
-	if err == nil && listens {
-		return nil
+	if err != nil {
+		g.hold.end()
+		return &Error{CodeHold, err.Error()}
 	}
-	g.hold.end()
-	if err == nil {
+	if !listens {
+		g.hold.end()
 		return &Error{CodeHold, "the server listens on no TCP port"}
 	}
-	return &Error{CodeHold, err.Error()}
+	return nil
 }
 
 // portSocket returns the path of the socket for requests to release PostgreSQL's port. A guard listens there while it
@@ -259,13 +260,14 @@ func (k *portKeeper) run(signals <-chan os.Signal) {
 		}
 		_ = conn.SetDeadline(k.hold.until)
 		var request [1]byte
-		if _, err := io.ReadFull(conn, request[:]); err == nil {
-			k.listener.Close()
-			k.hold.end()
-			conn.Close()
-			return
+		if _, err := io.ReadFull(conn, request[:]); err != nil {
+			conn.Close() // a probe by KeepsPort
+			continue
 		}
-		conn.Close() // a probe by KeepsPort
+		k.listener.Close()
+		k.hold.end()
+		conn.Close()
+		return
 	}
 }
 

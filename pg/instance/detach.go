@@ -283,18 +283,22 @@ func (f *detacher) restorePause(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	conn, err := f.conn, error(nil)
-	if conn.IsClosed() {
-		if conn, err = f.sessions.login().Connect(ctx); err == nil {
-			defer session.Close(conn)
-		}
-	}
-	if err == nil {
-		_, err = conn.Exec(ctx, statement)
-	}
-	if err != nil {
+	if err := f.execEvenIfClosed(ctx, statement); err != nil {
 		f.logger.Warn().Err(err).Bool("paused before", f.wasPaused).Msg("could not restore the pause state of WAL replay")
 	}
+}
+
+// execEvenIfClosed runs a statement in the detacher's session, or in a temporary one if that is closed.
+func (f *detacher) execEvenIfClosed(ctx context.Context, statement string) (err error) {
+	conn := f.conn
+	if conn.IsClosed() {
+		if conn, err = f.sessions.login().Connect(ctx); err != nil {
+			return err
+		}
+		defer session.Close(conn)
+	}
+	_, err = conn.Exec(ctx, statement)
+	return err
 }
 
 // endQuery must check whether all WAL has been read before it reads the position. Otherwise an earlier position could

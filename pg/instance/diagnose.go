@@ -148,9 +148,10 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 		return err
 	})
 	err := mon.sessions.withCachedSession(ctx, func(conn *pgx.Conn) (err error) {
-		if err = conn.SendBatch(ctx, batch).Close(); err == nil {
-			d.Horizon, err = mon.horizon(ctx, conn, pg.MinHorizonAge)
+		if err = conn.SendBatch(ctx, batch).Close(); err != nil {
+			return err
 		}
+		d.Horizon, err = mon.horizon(ctx, conn, pg.MinHorizonAge)
 		if err != nil {
 			return err
 		}

@@ -37,13 +37,13 @@ func (sl *Slots) ReleaseRows(ctx context.Context, name string) error {
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil
 	}
-	if err == nil {
-		if catalogXmin != 0 {
-			catalogXmin = recent + int64(int32(catalogXmin-recent)) // adds the epoch: the two are less than 2^31 apart
-		}
-		err = sendFeedback(ctx, config, name, end, catalogXmin)
-	}
 	if err != nil {
+		return fmt.Errorf("clear the xmin of replication slot %s: %w", name, err)
+	}
+	if catalogXmin != 0 {
+		catalogXmin = recent + int64(int32(catalogXmin-recent)) // adds the epoch: the two are less than 2^31 apart
+	}
+	if err := sendFeedback(ctx, config, name, end, catalogXmin); err != nil {
 		return fmt.Errorf("clear the xmin of replication slot %s: %w", name, err)
 	}
 	sl.logger.Info().Str("slot", name).Msg("a disconnected standby no longer holds back VACUUM")

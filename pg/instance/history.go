@@ -46,9 +46,10 @@ type launch struct {
 func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
 	pid, _ := hist.process.postmaster()
 	mark, _, err := datadir.ReadMarker(hist.dir.User, hist.cfg.DataDir)
-	if err == nil {
-		err = hist.dir.State.Write(launchFile, launch{Serial: serial, Promoted: pid, Timeline: timeline, Generation: mark.Generation})
+	if err != nil {
+		return fmt.Errorf("record the start or promotion: %w", err)
 	}
+	err = hist.dir.State.Write(launchFile, launch{Serial: serial, Promoted: pid, Timeline: timeline, Generation: mark.Generation})
 	if err != nil {
 		return fmt.Errorf("record the start or promotion: %w", err)
 	}

@@ -277,10 +277,11 @@ func (m *cachedSession) readSettings(ctx context.Context, names []string) error 
 		}
 		return nil
 	})
-	if err == nil {
-		m.slow.settings = settings
+	if err != nil {
+		return err
 	}
-	return err
+	m.slow.settings = settings
+	return nil
 }
 
 // readPending reads the slowest of the cached facts: the settings that await a restart, the built-in defaults, the
@@ -373,17 +374,22 @@ func (mon *Monitor) warmUp(ctx context.Context) {
 		return
 	}
 	m.warmedUp = m.conn
-	_, _, err := readConninfoCleared(ctx, m.conn)
-	if err == nil {
-		_, err = readWALReaders(ctx, m.conn)
-	}
-	if err == nil {
-		_, err = mon.readEnd(ctx, m.conn)
-	}
-	if err == nil {
-		_, err = readPromotionState(ctx, m.conn)
-	}
-	if err != nil {
+	if err := mon.runFailoverQueries(ctx, m.conn); err != nil {
 		mon.logger.Debug().Err(err).Msg("could not prepare the session for a failover, which may take a little longer")
 	}
+}
+
+// runFailoverQueries runs the read-only queries of a failover, and discards their results.
+func (mon *Monitor) runFailoverQueries(ctx context.Context, conn *pgx.Conn) error {
+	if _, _, err := readConninfoCleared(ctx, conn); err != nil {
+		return err
+	}
+	if _, err := readWALReaders(ctx, conn); err != nil {
+		return err
+	}
+	if _, err := mon.readEnd(ctx, conn); err != nil {
+		return err
+	}
+	_, err := readPromotionState(ctx, conn)
+	return err
 }

@@ -115,10 +115,10 @@ func (r *Roles) EnsureDatabase(ctx context.Context) error {
 				"SELECT format('CREATE DATABASE %I TEMPLATE template0 OWNER %I', $1::text, rolname) FROM pg_authid WHERE oid = 10",
 				pg.Database).Scan(&statement)
 		}
-		if err == nil {
-			_, err = conn.Exec(ctx, statement)
-		}
 		if err != nil {
+			return fmt.Errorf("make database %s usable again: %w", pg.Database, err)
+		}
+		if _, err := conn.Exec(ctx, statement); err != nil {
 			return fmt.Errorf("make database %s usable again: %w", pg.Database, err)
 		}
 		// ramd may have been logging in to template1 instead.

@@ -141,12 +141,13 @@ func (sl *Slots) ClearFeedback(ctx context.Context, name string) error {
 // replayed. That works in every version. It reads all WAL from the slot's restart position, which can take long.
 func (sl *Slots) AdvanceLogicalSlot(ctx context.Context, slot pg.Slot, to pg.LSN) error {
 	conn, err := sl.sessions.ConnectTo(ctx, slot.Database)
-	if err == nil {
-		defer session.Close(conn)
-		_, err = conn.Exec(ctx, `SELECT pg_replication_slot_advance(slot_name, $2::text::pg_lsn) FROM pg_replication_slots
-			WHERE slot_name = $1 AND NOT active AND confirmed_flush_lsn < $2::text::pg_lsn AND pg_is_in_recovery()`,
-			slot.Name, to.String())
+	if err != nil {
+		return fmt.Errorf("advance replication slot %s to %s: %w", slot.Name, to, err)
 	}
+	defer session.Close(conn)
+	_, err = conn.Exec(ctx, `SELECT pg_replication_slot_advance(slot_name, $2::text::pg_lsn) FROM pg_replication_slots
+			WHERE slot_name = $1 AND NOT active AND confirmed_flush_lsn < $2::text::pg_lsn AND pg_is_in_recovery()`,
+		slot.Name, to.String())
 	if err != nil {
 		return fmt.Errorf("advance replication slot %s to %s: %w", slot.Name, to, err)
 	}

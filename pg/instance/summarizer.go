@@ -57,10 +57,13 @@ var ErrSummarizer = errors.New("the WAL summarizer has failed")
 func (repl *Replication) WakeSummarizer(ctx context.Context) error {
 	return repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		s, err := repl.wakeSummarizer(ctx, conn)
-		if err == nil && s.failed {
-			err = fmt.Errorf("%w at %s on timeline %d", ErrSummarizer, s.summarized, s.timeline)
+		if err != nil {
+			return err
 		}
-		return err
+		if s.failed {
+			return fmt.Errorf("%w at %s on timeline %d", ErrSummarizer, s.summarized, s.timeline)
+		}
+		return nil
 	})
 }
 

@@ -53,10 +53,11 @@ func (src Source) connect(ctx context.Context) (*pgconn.PgConn, error) {
 		config.LookupFunc = src.Lookup
 	}
 	conn, err := pgconn.ConnectConfig(ctx, config)
-	if err == nil {
-		conn.Frontend().SetMaxBodyLen(maxMessage)
+	if err != nil {
+		return conn, err
 	}
-	return conn, err
+	conn.Frontend().SetMaxBodyLen(maxMessage)
+	return conn, nil
 }
 
 // awaitTimeline returns the end of the server's WAL once it is on the expected timeline. Streaming must not begin before

@@ -143,21 +143,27 @@ func (r *receiver) run(messages <-chan []byte) error {
 	}
 	ticker := time.NewTicker(maintenanceInterval)
 	defer ticker.Stop()
-	err := r.confirm(true)
-	for err == nil {
+	if err := r.confirm(true); err != nil {
+		return err
+	}
+	for {
 		select {
 		case m, open := <-messages:
 			if !open {
 				return nil
 			}
-			if err = r.handleBatch(m, messages); err == nil && r.written == r.switchpoint {
-				err = errEndOfTimeline
+			if err := r.handleBatch(m, messages); err != nil {
+				return err
+			}
+			if r.written == r.switchpoint {
+				return errEndOfTimeline
 			}
 		case <-ticker.C:
-			err = r.maintain()
+			if err := r.maintain(); err != nil {
+				return err
+			}
 		}
 	}
-	return err
 }
 
 // handleBatch stores a message and those that are queued, with one flush and one reply.
@@ -259,9 +265,10 @@ func (r *receiver) confirm(requestReply bool) error {
 		flushed = wal.End
 	}
 	message, err := replication.StatusUpdate(flushed, requestReply).Encode(nil)
-	if err == nil {
-		_, err = r.primary.Write(message)
+	if err != nil {
+		return err
 	}
+	_, err = r.primary.Write(message)
 	return err
 }
 

@@ -141,12 +141,15 @@ func (s *Store) load() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	var c control
-	if err == nil {
-		err = strictjson.DecodeFile(path, text, &c, remedy)
-	}
-	if err != nil || reflect.DeepEqual(c, control{}) { // resume saves the zero value
+	if err != nil {
 		return err
+	}
+	var c control
+	if err := strictjson.DecodeFile(path, text, &c, remedy); err != nil {
+		return err
+	}
+	if reflect.DeepEqual(c, control{}) { // resume saves the zero value
+		return nil
 	}
 	if !pg.ValidSegmentSize(int64(c.SegmentSize)) {
 		return fmt.Errorf("%s is %w (invalid segment size): %s", path, strictjson.ErrDamaged, remedy)

@@ -67,9 +67,10 @@ func (m *Mirror) Fetch(ctx context.Context, remote Remote) (head Commit, tag str
 	}
 	err = m.fetch(ctx, remote)
 	if format := m.formatAfter(ctx, err); format != "" {
-		if err = m.create(ctx, format); err == nil {
-			err = m.fetch(ctx, remote)
+		if err := m.create(ctx, format); err != nil {
+			return Commit{}, "", err
 		}
+		err = m.fetch(ctx, remote)
 	}
 	if err != nil {
 		return Commit{}, "", err

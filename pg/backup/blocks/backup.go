@@ -159,10 +159,11 @@ func (b *Backup) index(ctx context.Context, pack uint32, withSlots bool) (*loade
 		return loaded, nil
 	}
 	x, _, err := readIndex(ctx, b.repository, p.Name())
-	if err == nil && (x.Data != p.Data || len(x.slots) != int(p.Blocks)) {
-		err = fmt.Errorf("object %s: %w: it describes another pack", p.Index.Object, backup.ErrDamaged)
-	}
 	if err != nil {
+		return nil, &PackError{Pack: p, Err: err}
+	}
+	if x.Data != p.Data || len(x.slots) != int(p.Blocks) {
+		err := fmt.Errorf("object %s: %w: it describes another pack", p.Index.Object, backup.ErrDamaged)
 		return nil, &PackError{Pack: p, Err: err}
 	}
 	if loaded.frames == nil {

@@ -154,10 +154,11 @@ func (b *Backup) plan(ctx context.Context, requests []Request) ([]job, error) {
 	for i, pack := range packs {
 		group.Go(func() error {
 			index, err := b.index(ctx, pack, withSlots)
-			if err == nil {
-				jobs[i] = planPack(pack, index, byPack[pack])
+			if err != nil {
+				return err
 			}
-			return err
+			jobs[i] = planPack(pack, index, byPack[pack])
+			return nil
 		})
 	}
 	if err := group.Wait(); err != nil {

@@ -21,20 +21,25 @@ type scratchFile struct {
 func (s *scratchFile) append(dir string, b []byte) (offset int64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.file == nil {
-		s.file, err = os.CreateTemp(dir, ".ram-blocks-")
-		if err == nil {
-			err = os.Remove(s.file.Name())
-		}
-	}
-	if err == nil {
-		_, err = s.file.WriteAt(b, s.size)
-	}
-	if err != nil {
+	if err := s.write(dir, b); err != nil {
 		return 0, fmt.Errorf("temporary file for the checksums of blocks: %w", err)
 	}
 	s.size += int64(len(b))
 	return s.size - int64(len(b)), nil
+}
+
+// write writes b at the end of the file, which it creates in dir on first use. The caller holds s.mu.
+func (s *scratchFile) write(dir string, b []byte) (err error) {
+	if s.file == nil {
+		if s.file, err = os.CreateTemp(dir, ".ram-blocks-"); err != nil {
+			return err
+		}
+		if err := os.Remove(s.file.Name()); err != nil {
+			return err
+		}
+	}
+	_, err = s.file.WriteAt(b, s.size)
+	return err
 }
 
 // read returns n bytes that append has stored.

@@ -14,17 +14,20 @@ import (
 // its map must be intact, and the host must have its key. Check does not read the backup's files. It returns the
 // same errors as Fetch.
 func Check(ctx context.Context, r *backup.Repository, e backup.Entry) error {
-	err := e.CheckUsable()
-	if err == nil {
-		err = checkEntry(e)
-	}
-	if err == nil {
-		err = checkMap(ctx, r, e)
-	}
-	if err != nil {
+	if err := checkBackup(ctx, r, e); err != nil {
 		return fmt.Errorf("backup %s: %w", e.ID, err)
 	}
 	return nil
+}
+
+func checkBackup(ctx context.Context, r *backup.Repository, e backup.Entry) error {
+	if err := e.CheckUsable(); err != nil {
+		return err
+	}
+	if err := checkEntry(e); err != nil {
+		return err
+	}
+	return checkMap(ctx, r, e)
 }
 
 func checkMap(ctx context.Context, r *backup.Repository, e backup.Entry) error {
@@ -45,11 +48,11 @@ func CheckLayout(ctx context.Context, r *backup.Repository, e backup.Entry) erro
 		return err
 	}
 	from, err := blocks.Open(ctx, r, e)
-	if err == nil {
-		defer from.Close()
-		err = from.CheckPacks(ctx)
-	}
 	if err != nil {
+		return fmt.Errorf("backup %s: %w", e.ID, err)
+	}
+	defer from.Close()
+	if err := from.CheckPacks(ctx); err != nil {
 		return fmt.Errorf("backup %s: %w", e.ID, err)
 	}
 	return nil
@@ -59,11 +62,11 @@ func CheckLayout(ctx context.Context, r *backup.Repository, e backup.Entry) erro
 // start of the map, and the catalog entry. It returns the same errors as Fetch.
 func CheckKey(ctx context.Context, r *backup.Repository, id string) error {
 	list, err := r.Read(ctx, backup.MapName(id))
-	if err == nil {
-		defer list.Close()
-		_, err = io.ReadFull(list, make([]byte, 1))
-	}
 	if err != nil {
+		return fmt.Errorf("backup %s: %w", id, err)
+	}
+	defer list.Close()
+	if _, err := io.ReadFull(list, make([]byte, 1)); err != nil {
 		return fmt.Errorf("backup %s: %w", id, err)
 	}
 	_, err = r.Backup(ctx, id)

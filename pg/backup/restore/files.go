@@ -125,10 +125,10 @@ func fetchFiles(ctx context.Context, o Options) error {
 	stop := reportProgress(o.Progress, &f.done, total)
 	err = f.run(ctx)
 	stop()
-	if err == nil {
-		err = targets.finish(ctx)
+	if err != nil {
+		return targets.explainNoSpace(err)
 	}
-	return targets.explainNoSpace(err)
+	return targets.explainNoSpace(targets.finish(ctx))
 }
 
 // neededSpace returns the bytes that are written to each tablespace. It reads the map, so a wrong key or a damaged map
@@ -198,10 +198,10 @@ func (f *fileFetcher) run(ctx context.Context) error {
 		}
 	}()
 	for file, err := range f.from.Files(ctx) {
-		if err == nil {
-			err = f.add(ctx, file)
-		}
 		if err != nil {
+			return err
+		}
+		if err := f.add(ctx, file); err != nil {
 			return err
 		}
 	}
@@ -238,10 +238,10 @@ func (f *fileFetcher) add(ctx context.Context, file blocks.File) error {
 func (f *fileFetcher) flush(ctx context.Context) error {
 	// Only the blocks that an older data directory (Options.Basis) does not have remain to be downloaded.
 	requests, err := f.reuseBasis(ctx)
-	if err == nil {
-		err = f.from.Read(ctx, requests, f.options.Workers)
-	}
 	if err != nil {
+		return err
+	}
+	if err := f.from.Read(ctx, requests, f.options.Workers); err != nil {
 		return err
 	}
 	for _, file := range f.open {

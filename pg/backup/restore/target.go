@@ -70,25 +70,28 @@ func openTargets(o Options, needed map[uint32]int64) (*targets, error) {
 	if err := t.checkSpace(); err != nil {
 		return nil, err
 	}
+	if err := t.create(o); err != nil {
+		t.close()
+		return nil, err
+	}
+	return t, nil
+}
+
+// create makes and opens all directories, and links them. The caller closes t after an error.
+func (t *targets) create(o Options) error {
 	for _, d := range t.byOID {
 		makeDir := d.make
 		if d != t.dataDir && o.MakeTablespace != nil {
 			makeDir = o.MakeTablespace
 		}
-		err := makeDir(d.path)
-		if err == nil {
-			err = d.open()
+		if err := makeDir(d.path); err != nil {
+			return err
 		}
-		if err != nil {
-			t.close()
-			return nil, err
+		if err := d.open(); err != nil {
+			return err
 		}
 	}
-	if err := t.createLinks(); err != nil {
-		t.close()
-		return nil, err
-	}
-	return t, nil
+	return t.createLinks()
 }
 
 // checkPaths checks that all paths are absolute and that no directory contains another.

@@ -34,13 +34,14 @@ type result struct {
 // receive requests a backup from the server and stores it.
 func (o Options) receive(w *blocks.Writer, src *source) (result, error) {
 	received, err := o.receiveInto(w, src)
-	if err == nil {
-		err = w.Finish()
-	} else if cause := context.Cause(w.Context()); cause != nil {
-		// receiveInto failed because the writer's context was canceled, so report the cause.
-		err = cause
+	if err != nil {
+		if cause := context.Cause(w.Context()); cause != nil {
+			// receiveInto failed because the writer's context was canceled, so report the cause.
+			err = cause
+		}
+		return received, advise(err, src.role)
 	}
-	return received, advise(err, src.role)
+	return received, advise(w.Finish(), src.role)
 }
 
 // announcesInPlace is a major version from which the server sends each in-place tablespace as a separate archive.

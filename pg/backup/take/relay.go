@@ -80,10 +80,10 @@ func (o RelayOptions) relay(ctx context.Context, to *delta.Sender) error {
 		return fmt.Errorf("begin the base backup: %w", err)
 	}
 	start, err := backup.begin()
-	if err == nil {
-		err = to.Begin(headerOf(backup.tablespaces))
-	}
 	if err != nil {
+		return err
+	}
+	if err := to.Begin(headerOf(backup.tablespaces)); err != nil {
 		return err
 	}
 	wal := newWALRelay(ctx, start, src.segmentSize)

@@ -179,9 +179,7 @@ func (a *Archiver) push(ctx context.Context, file string) error {
 		var err error
 		switch a.cfg.Role() {
 		case Primary:
-			if err = a.beginForwarding(ctx, file); err == nil {
-				err = a.request(ctx, pushRequest{file: file, role: Primary})
-			}
+			err = a.pushAsPrimary(ctx, file)
 		case Standby:
 			waited, err = a.confirm(ctx, file, waited)
 		case Stopping:
@@ -193,6 +191,13 @@ func (a *Archiver) push(ctx context.Context, file string) error {
 			return err
 		}
 	}
+}
+
+func (a *Archiver) pushAsPrimary(ctx context.Context, file string) error {
+	if err := a.beginForwarding(ctx, file); err != nil {
+		return err
+	}
+	return a.request(ctx, pushRequest{file: file, role: Primary})
 }
 
 // beginForwarding makes new destinations begin with the oldest file that PostgreSQL has yet to archive. If it has run

@@ -46,11 +46,7 @@ func AuthenticateHistories(ctx context.Context, r *backup.Repository, as sysuser
 
 // authenticateHistory writes a history file again, which adds the MAC, if it agrees with the server's own histories.
 func authenticateHistory(ctx context.Context, r *backup.Repository, name string, t pg.Timeline, local []pg.TimelineHistory) error {
-	in, err := r.ReadUnauthenticated(ctx, name)
-	text := ""
-	if err == nil {
-		text, err = historyText(name, in)
-	}
+	text, err := unauthenticatedHistory(ctx, r, name)
 	if errors.Is(err, backup.ErrUnavailable) {
 		return err
 	}
@@ -63,6 +59,15 @@ func authenticateHistory(ctx context.Context, r *backup.Repository, name string,
 	}
 	_, err = r.Write(ctx, name, []byte(text), backup.CreateOptions{})
 	return err
+}
+
+// unauthenticatedHistory returns the text of a stored history file, even if it has no valid MAC.
+func unauthenticatedHistory(ctx context.Context, r *backup.Repository, name string) (string, error) {
+	in, err := r.ReadUnauthenticated(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	return historyText(name, in)
 }
 
 // isConsistent reports whether h equals one of the known histories or is a prefix of one.

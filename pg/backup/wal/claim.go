@@ -115,15 +115,21 @@ func (c Claimant) compareSegments(
 			continue
 		}
 		object, err := backup.WALName(file)
-		if err == nil && path.Dir(object) != directory {
-			directory = path.Dir(object)
-			archived, err = r.List(ctx, directory+"/")
-		}
-		if err == nil && slices.ContainsFunc(archived, func(o backup.Object) bool { return o.Name == object }) {
-			compared[f.Timeline], err = c.compareSegment(ctx, r, object)
-		}
 		if err != nil {
 			return err
+		}
+		if path.Dir(object) != directory {
+			directory = path.Dir(object)
+			archived, err = r.List(ctx, directory+"/")
+			if err != nil {
+				return err
+			}
+		}
+		if slices.ContainsFunc(archived, func(o backup.Object) bool { return o.Name == object }) {
+			compared[f.Timeline], err = c.compareSegment(ctx, r, object)
+			if err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -133,12 +139,16 @@ func (c Claimant) compareSegments(
 // lacks the segment, or the object is damaged.
 func (c Claimant) compareSegment(ctx context.Context, r *backup.Repository, object string) (compared bool, err error) {
 	f, err := c.User.OpenRegular(filepath.Join(c.Dir, path.Base(object)))
-	if err == nil {
-		defer f.Close()
-		err = compare(ctx, r, object, f)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
 	}
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	err = compare(ctx, r, object, f)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && f == nil, isDamage(err):
+	case isDamage(err):
 		return false, nil
 	case errors.Is(err, ErrContentMismatch):
 		return true, fmt.Errorf("%w: both clusters have written a WAL segment %s", ErrDiverged, path.Base(object))

@@ -32,13 +32,13 @@ func (a *Archiver) confirm(ctx context.Context, file string, waited time.Duratio
 	for retry := 0; ; retry++ {
 		left := a.cfg.Wait - waited - time.Since(started)
 		err := a.request(ctx, pushRequest{file: file, role: Standby, overdue: left <= 0})
-		if errors.Is(err, ErrNotYetArchived) && left > 0 {
-			pause := backoff.Delay(minConfirmInterval, maxConfirmInterval, retry)
-			if err = a.sleepAs(ctx, Standby, min(pause, left)); err == nil {
-				continue
-			}
+		if !errors.Is(err, ErrNotYetArchived) || left <= 0 {
+			return waited + time.Since(started), err
 		}
-		return waited + time.Since(started), err
+		pause := backoff.Delay(minConfirmInterval, maxConfirmInterval, retry)
+		if err := a.sleepAs(ctx, Standby, min(pause, left)); err != nil {
+			return waited + time.Since(started), err
+		}
 	}
 }
 

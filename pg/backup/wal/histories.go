@@ -125,10 +125,13 @@ func readHistory(ctx context.Context, r *backup.Repository, name string) (string
 func historyText(name string, in io.ReadCloser) (string, error) {
 	defer in.Close()
 	text, err := io.ReadAll(io.LimitReader(in, maxHistorySize+1))
-	if err == nil && len(text) > maxHistorySize {
-		err = fmt.Errorf("%s: %w", name, errHistoryTooLarge)
+	if err != nil {
+		return string(text), err
 	}
-	return string(text), err
+	if len(text) > maxHistorySize {
+		return string(text), fmt.Errorf("%s: %w", name, errHistoryTooLarge)
+	}
+	return string(text), nil
 }
 
 // ReencryptHistories re-encrypts the history files and the key check object with the current key, so that an old key

@@ -37,10 +37,10 @@ func (a *Archiver) queueMissing(ctx context.Context) {
 			// A first request shows that archiving is enabled. Until all further destinations have a position (begun),
 			// only requested files may be stored. An ExternalPrimary has its files archived by another tool.
 			limited, cancel := context.WithTimeout(ctx, uploadTimeout)
-			if timeline, err := a.queueMissingOnce(limited, role, checked); err == nil {
-				checked = timeline
-			} else {
+			if timeline, err := a.queueMissingOnce(limited, role, checked); err != nil {
 				a.cfg.Logger.Debug().Err(err).Msg("could not compare pg_wal with the repository; retrying")
+			} else {
+				checked = timeline
 			}
 			cancel()
 		case role == Standby:

@@ -150,15 +150,7 @@ const maxPositionSize = 16 << 20
 
 // readPosition returns backup.ErrNotFound if the destination has no position yet.
 func readPosition(ctx context.Context, r *backup.Repository, d Destination) (p position, err error) {
-	var text []byte
-	in, err := r.Read(ctx, d.positionName())
-	if err == nil {
-		defer in.Close()
-		text, err = io.ReadAll(io.LimitReader(in, maxPositionSize))
-	}
-	if err == nil {
-		err = backup.DecodeJSON(text, &p)
-	}
+	err = decodePosition(ctx, r, d, &p)
 	temporary := errors.Is(err, backup.ErrUnavailable) || ctx.Err() != nil
 	if err != nil && !errors.Is(err, backup.ErrNotFound) && !temporary {
 		err = fmt.Errorf("the position of %s cannot be read: %w; if it is damaged or older than the repository's key, "+
@@ -167,11 +159,25 @@ func readPosition(ctx context.Context, r *backup.Repository, d Destination) (p p
 	return p, err
 }
 
+func decodePosition(ctx context.Context, r *backup.Repository, d Destination, p *position) error {
+	in, err := r.Read(ctx, d.positionName())
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	text, err := io.ReadAll(io.LimitReader(in, maxPositionSize))
+	if err != nil {
+		return err
+	}
+	return backup.DecodeJSON(text, p)
+}
+
 func writePosition(ctx context.Context, r *backup.Repository, d Destination, p position, o backup.CreateOptions) error {
 	text, err := json.Marshal(p)
-	if err == nil {
-		_, err = r.Write(ctx, d.positionName(), text, o)
+	if err != nil {
+		return err
 	}
+	_, err = r.Write(ctx, d.positionName(), text, o)
 	return err
 }
 

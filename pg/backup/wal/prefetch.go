@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -214,18 +215,27 @@ func (f *Fetcher) writeCache(ctx context.Context, name string) error {
 		return err
 	}
 	defer f.cfg.User.Remove(temp) // has no effect after the rename
-	err = f.copyStored(ctx, name, parsed, file)
-	if err == nil && f.cfg.Shared {
-		// A first page from an earlier timeline shows a switchpoint. Such a segment must pass through ramd's client,
-		// which also stores it under that timeline's name. Zero skips the check of the system identifier.
-		if header, _ := readHeader(file, parsed, 0); header.timeline != parsed.Timeline {
-			err = errors.New("a segment with a switchpoint must be requested") // see RecoveryCommand
-		}
-	}
+	err = f.fillCacheFile(ctx, name, parsed, file)
 	if err := cmp.Or(err, file.Close()); err != nil {
 		return err
 	}
 	return f.cfg.User.Rename(temp, filepath.Join(f.cfg.CacheDir, name))
+}
+
+// fillCacheFile copies a stored segment to file. It fails for a segment that must not be in a shared cache.
+func (f *Fetcher) fillCacheFile(ctx context.Context, name string, parsed pg.WALFile, file *os.File) error {
+	if err := f.copyStored(ctx, name, parsed, file); err != nil {
+		return err
+	}
+	if !f.cfg.Shared {
+		return nil
+	}
+	// A first page from an earlier timeline shows a switchpoint. Such a segment must pass through ramd's client, which
+	// also stores it under that timeline's name. Zero skips the check of the system identifier.
+	if header, _ := readHeader(file, parsed, 0); header.timeline != parsed.Timeline {
+		return errors.New("a segment with a switchpoint must be requested") // see RecoveryCommand
+	}
+	return nil
 }
 
 func (f *Fetcher) idle() bool {

@@ -113,14 +113,14 @@ func (s *recordScanner) scan(in io.Reader, file string, id pg.SystemID) error {
 		return err
 	}
 	h, err := parseHeader(first)
-	if err == nil {
-		err = h.check(name, id)
-	}
-	if err == nil && (h.pageSize < 1<<10 || h.pageSize > 1<<16 || h.segmentSize%h.pageSize != 0) {
-		err = fmt.Errorf("its header has an invalid page size of %d bytes", h.pageSize)
-	}
 	if err != nil {
 		return mismatch(err)
+	}
+	if err := h.check(name, id); err != nil {
+		return mismatch(err)
+	}
+	if h.pageSize < 1<<10 || h.pageSize > 1<<16 || h.segmentSize%h.pageSize != 0 {
+		return mismatch(fmt.Errorf("its header has an invalid page size of %d bytes", h.pageSize))
 	}
 	page := make([]byte, h.pageSize)
 	for size := int64(0); ; size += h.pageSize {

@@ -212,13 +212,16 @@ func compare(ctx context.Context, r *backup.Repository, object string, f *os.Fil
 	defer stored.Close()
 	used := usedBytes(f, info.Size())
 	same, err := equal(io.LimitReader(stored, used), io.NewSectionReader(f, 0, used))
-	if err == nil && same {
+	if err != nil {
+		return err
+	}
+	if same {
 		var unused int64
 		unused, err = io.Copy(io.Discard, stored)
 		same = used+unused == info.Size()
-	}
-	if err != nil {
-		return err
+		if err != nil {
+			return err
+		}
 	}
 	if !same {
 		return fileError{fmt.Errorf("%w: another server archives to this repository, or this server was restored without ram; "+

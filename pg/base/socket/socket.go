@@ -35,15 +35,18 @@ func Listen(path string, as sysuser.User) (*net.UnixListener, error) {
 func listen(path string, as sysuser.User) (listener *net.UnixListener, err error) {
 	err = as.At(path, func(path string) (err error) {
 		listener, err = net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
-		if err == nil {
-			err = os.Chmod(path, 0o600)
+		if err != nil {
+			return err
+		}
+		if err := os.Chmod(path, 0o600); err != nil {
+			return err
 		}
 		// Other is set if this process is root and the user is another one. At may then have created the socket as
 		// root.
-		if err == nil && as.Other {
-			err = os.Lchown(path, int(as.UID), -1)
+		if as.Other {
+			return os.Lchown(path, int(as.UID), -1)
 		}
-		return err
+		return nil
 	})
 	if err != nil && listener != nil {
 		listener.Close()

@@ -156,10 +156,13 @@ func (u User) checkOwns(dir *os.File, rootOnly bool) error {
 		return nil
 	}
 	info, err := dir.Stat()
-	if err == nil && !u.isOwner(info) {
-		err = fmt.Errorf("%s does not belong to system user %s", dir.Name(), u.Name)
+	if err != nil {
+		return err
 	}
-	return err
+	if !u.isOwner(info) {
+		return fmt.Errorf("%s does not belong to system user %s", dir.Name(), u.Name)
+	}
+	return nil
 }
 
 // openParent opens the parent directory of path, and reports whether only root can modify it. rootOnly is also true if

@@ -159,10 +159,13 @@ func (u User) ReadFile(path string) (content []byte, exists bool, err error) {
 	}
 	defer f.Close()
 	content, err = io.ReadAll(io.LimitReader(f, maxFile+1))
-	if err == nil && len(content) > maxFile {
-		err = fmt.Errorf("%s is too large to be read", path)
+	if err != nil {
+		return content, false, err
 	}
-	return content, err == nil, err
+	if len(content) > maxFile {
+		return content, false, fmt.Errorf("%s is too large to be read", path)
+	}
+	return content, true, nil
 }
 
 // Lstat describes a file, or a symbolic link itself.

@@ -217,10 +217,10 @@ func (s *Staging) discardBuild() error {
 	s.dir.Step("removing leftovers")
 	var err error
 	removed := clock.PollFor(context.Background(), time.Second, 50*time.Millisecond, func() bool {
-		err = s.dir.User.RemoveAll(s.buildData())
-		if err == nil {
-			err = s.dir.User.RemoveAll(s.buildDir())
+		if err = s.dir.User.RemoveAll(s.buildData()); err != nil {
+			return false
 		}
+		err = s.dir.User.RemoveAll(s.buildDir())
 		return err == nil
 	})
 	if removed {

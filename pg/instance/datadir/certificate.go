@@ -58,20 +58,32 @@ func (c *Certificate) Save(files pg.ConfigFiles) error {
 	if originalsMayBeLost && c.dir.User.Owns(saved) {
 		return nil
 	}
-	err = c.removeSaved()
+	if err := c.replaceSaved(files); err != nil {
+		return fmt.Errorf("save the certificate and key of this server: %w", err)
+	}
+	return nil
+}
+
+// replaceSaved replaces the saved copies with the files that are in the data directory now.
+func (c *Certificate) replaceSaved(files pg.ConfigFiles) error {
+	if err := c.removeSaved(); err != nil {
+		return err
+	}
+	saved := c.savedDir()
 	for name, relative := range c.paths(files) {
 		target := c.followInside(relative)
 		path := filepath.Join(c.dir.Path, target)
-		copied := filepath.Join(saved, name)
-		if err == nil && c.dir.has(path) {
-			err = errors.Join(c.dir.User.WithRoot().MakeDir(saved), c.copyPrivately(path, copied))
-			if target != relative {
-				err = errors.Join(err, c.dir.User.WriteFile(copied+targetSuffix, []byte(target)))
-			}
+		if !c.dir.has(path) {
+			continue
 		}
-	}
-	if err != nil {
-		return fmt.Errorf("save the certificate and key of this server: %w", err)
+		copied := filepath.Join(saved, name)
+		err := errors.Join(c.dir.User.WithRoot().MakeDir(saved), c.copyPrivately(path, copied))
+		if target != relative {
+			err = errors.Join(err, c.dir.User.WriteFile(copied+targetSuffix, []byte(target)))
+		}
+		if err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -138,10 +150,10 @@ func (c *Certificate) withSaved(dir string, files pg.ConfigFiles, fn func(saved,
 		if filepath.IsLocal(string(text)) { // untrusted: PostgreSQL's user could have written it
 			target = string(text)
 		}
-		if err == nil {
-			err = fn(saved, filepath.Join(dir, relative), filepath.Join(dir, target))
-		}
 		if err != nil {
+			return fmt.Errorf("%s of this server: %w", name, err)
+		}
+		if err := fn(saved, filepath.Join(dir, relative), filepath.Join(dir, target)); err != nil {
 			return fmt.Errorf("%s of this server: %w", name, err)
 		}
 	}

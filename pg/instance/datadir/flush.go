@@ -38,10 +38,11 @@ func OpenFileSystems(as sysuser.User, dir string) (*FileSystems, error) {
 		}
 		err := as.Do(func() error {
 			f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
-			if err == nil {
-				s.dirs = append(s.dirs, f)
+			if err != nil {
+				return err
 			}
-			return err
+			s.dirs = append(s.dirs, f)
+			return nil
 		})
 		if err != nil {
 			s.Close()
@@ -139,12 +140,18 @@ func countFiles(dir string, device uint64, count *int) error {
 	}
 	entries, err := f.ReadDir(-1)
 	*count += len(entries)
+	if err != nil {
+		return err
+	}
 	for _, entry := range entries {
-		if entry.IsDir() && err == nil {
-			err = countFiles(filepath.Join(dir, entry.Name()), info.Dev, count)
+		if !entry.IsDir() {
+			continue
+		}
+		if err := countFiles(filepath.Join(dir, entry.Name()), info.Dev, count); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // unwrittenBytes returns the amount of data that this host has yet to write, to all its file systems.

@@ -33,11 +33,7 @@ func (s *KeptStore) keepWALOf(ctx context.Context, path string, keep KeepWAL) er
 	if err != nil || keep.Reason == "" || mark.Generation < keep.MinGeneration {
 		return err
 	}
-	var wal pg.DivergedWAL
-	present, err := s.wal.readHistory(s.dir.Path, keep.Timeline)
-	if err == nil {
-		wal, err = s.wal.Diverged(ctx, path, present)
-	}
+	wal, err := s.divergedWAL(ctx, path, keep.Timeline)
 	if err != nil {
 		// An interrupted rewind, for example, may leave no control file. The rewind has already preserved the WAL.
 		s.dir.Logger.Warn().Err(err).Str("path", path).Msg("could not check a replaced data directory for diverged WAL")
@@ -47,6 +43,15 @@ func (s *KeptStore) keepWALOf(ctx context.Context, path string, keep KeepWAL) er
 		return nil
 	}
 	return s.AddWAL(ctx, path, wal, keep.Reason)
+}
+
+// divergedWAL describes the WAL of the directory at path that is outside the history of the given timeline.
+func (s *KeptStore) divergedWAL(ctx context.Context, path string, timeline pg.Timeline) (pg.DivergedWAL, error) {
+	present, err := s.wal.readHistory(s.dir.Path, timeline)
+	if err != nil {
+		return pg.DivergedWAL{}, err
+	}
+	return s.wal.Diverged(ctx, path, present)
 }
 
 // AddWAL copies diverged WAL and the timeline history files from the data directory dir to a new directory next to

@@ -58,9 +58,10 @@ func (l *Location) isAbsent() bool {
 // the last element.
 func (l *Location) relative(path string) (relative string, inside bool) {
 	dir, err := Resolve(filepath.Dir(path))
-	if err == nil {
-		relative, err = filepath.Rel(l.Path, filepath.Join(dir, filepath.Base(path)))
+	if err != nil {
+		return "", false
 	}
+	relative, err = filepath.Rel(l.Path, filepath.Join(dir, filepath.Base(path)))
 	return relative, err == nil && filepath.IsLocal(relative)
 }
 
@@ -107,11 +108,7 @@ func (l *Location) CheckCreatable() error {
 		parent = filepath.Dir(parent)
 	}
 	test := filepath.Join(parent, fmt.Sprintf(".ram-check-%d-%d", os.Getpid(), time.Now().UnixNano()))
-	err := l.User.MakeDir(test)
-	if err == nil {
-		err = l.User.Remove(test)
-	}
-	if err != nil {
+	if err := l.makeAndRemove(test); err != nil {
 		return fmt.Errorf("data directory %s cannot be created: %w; correct that, or change data_dir", l.Path, err)
 	}
 	// Only an existing parent can be checked for a rename. ramd creates a missing one itself.
@@ -119,6 +116,13 @@ func (l *Location) CheckCreatable() error {
 		return l.checkRenamable()
 	}
 	return l.User.CheckTraversal(parent)
+}
+
+func (l *Location) makeAndRemove(dir string) error {
+	if err := l.User.MakeDir(dir); err != nil {
+		return err
+	}
+	return l.User.Remove(dir)
 }
 
 // isMountPoint reads the kernel's table of mounts, which also contains bind mounts within one

@@ -67,13 +67,22 @@ func (l *ServerLog) Restore() {
 	if !l.dir.has(l.savedDir()) {
 		return
 	}
-	files, err := l.conf.Read()
-	if path, inside := l.logDir(files); err == nil && inside {
-		if err = l.dir.User.RemoveAll(path); err == nil {
-			err = l.dir.User.Rename(l.savedDir(), path)
-		}
-	}
-	if err != nil {
+	if err := l.moveBack(); err != nil {
 		l.dir.Logger.Warn().Err(err).Str("path", l.savedDir()).Msg("could not move the server's log directory back")
 	}
+}
+
+func (l *ServerLog) moveBack() error {
+	files, err := l.conf.Read()
+	if err != nil {
+		return err
+	}
+	path, inside := l.logDir(files)
+	if !inside {
+		return nil
+	}
+	if err := l.dir.User.RemoveAll(path); err != nil {
+		return err
+	}
+	return l.dir.User.Rename(l.savedDir(), path)
 }

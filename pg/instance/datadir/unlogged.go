@@ -36,15 +36,23 @@ func (s *Sequences) HasUnwritten() (bool, error) {
 // sequence. It returns an error if a file cannot be listed or copied.
 func (s *Sequences) ResetUnwritten(dir string) error {
 	forks, err := s.initForks(dir)
+	if err != nil {
+		return err
+	}
 	for _, fork := range forks {
-		if main := strings.TrimSuffix(fork, initForkSuffix); err == nil && s.isZeroPage(main) {
-			var page []byte
-			if page, _, err = s.dir.User.ReadFile(fork); err == nil {
-				err = s.dir.User.WriteFile(main, page)
-			}
+		main := strings.TrimSuffix(fork, initForkSuffix)
+		if !s.isZeroPage(main) {
+			continue
+		}
+		page, _, err := s.dir.User.ReadFile(fork)
+		if err != nil {
+			return err
+		}
+		if err := s.dir.User.WriteFile(main, page); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // initForks returns the paths of the initialization forks in all tablespaces of the data directory dir.

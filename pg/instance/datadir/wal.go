@@ -36,10 +36,13 @@ func (w *WAL) HistoryIn(ctx context.Context, dir string) (pg.TimelineHistory, er
 // readHistory is like history.Read, but returns an error if a timeline other than 1 has no history file.
 func (w *WAL) readHistory(dir string, timeline pg.Timeline) (pg.TimelineHistory, error) {
 	h, exists, err := history.Read(w.dir.User, dir, timeline)
-	if err == nil && !exists && timeline > 1 {
+	if err != nil {
+		return h, err
+	}
+	if !exists && timeline > 1 {
 		return pg.TimelineHistory{}, fmt.Errorf("%s does not exist", history.Path(dir, timeline))
 	}
-	return h, err
+	return h, nil
 }
 
 // Diverged summarizes the WAL that the data directory dir has written since its history diverged from other. If the

@@ -142,11 +142,15 @@ func (l *walLink) copyTree(from, to string) error {
 	for _, entry := range entries {
 		source, target := filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name())
 		if !entry.IsDir() {
-			err = as.CopyFile(source, target)
-		} else if err = as.MakeDir(target); err == nil {
-			err = l.copyTree(source, target)
+			if err := as.CopyFile(source, target); err != nil {
+				return err
+			}
+			continue
 		}
-		if err != nil {
+		if err := as.MakeDir(target); err != nil {
+			return err
+		}
+		if err := l.copyTree(source, target); err != nil {
 			return err
 		}
 	}

@@ -54,15 +54,20 @@ func (e *extraction) prepareDump(ctx context.Context) error {
 	}
 	settings := map[string]string{}
 	locks, err := locksSetting(ctx, e.source, relations)
+	if err != nil {
+		return err
+	}
 	if locks != 0 {
 		settings["max_locks_per_transaction"] = strconv.FormatInt(locks, 10)
 	}
-	if err == nil && e.Object.IsDatabase() {
+	if e.Object.IsDatabase() {
 		// Extensions may reject the queries of pg_dump unless their libraries are preloaded.
-		err = e.addLibraries(ctx, settings)
+		if err := e.addLibraries(ctx, settings); err != nil {
+			return err
+		}
 	}
-	if err != nil || len(settings) == 0 {
-		return err
+	if len(settings) == 0 {
+		return nil
 	}
 	e.disconnect()
 	if err := e.workspace.Reconfigure(ctx, settings); err != nil {

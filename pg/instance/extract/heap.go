@@ -81,10 +81,11 @@ func scan(ctx context.Context, files Files, dir string, filenode uint32, visit f
 		if err != nil {
 			return err
 		}
-		for err == nil {
-			if _, err = io.ReadFull(file, page); err == nil {
-				scanPage(page, visit)
+		for {
+			if _, err = io.ReadFull(file, page); err != nil {
+				break
 			}
+			scanPage(page, visit)
 		}
 		file.Close()
 		if err != io.EOF && err != io.ErrUnexpectedEOF {
@@ -144,10 +145,13 @@ func databasesNamed(ctx context.Context, files Files, name string) (oids map[uin
 			oids[t.oid(0)] = true
 		}
 	})
-	if err == nil && rows == 0 {
-		err = errUnreadable
+	if err != nil {
+		return oids, err
 	}
-	return oids, err
+	if rows == 0 {
+		return oids, errUnreadable
+	}
+	return oids, nil
 }
 
 // errUnreadable indicates that a catalog has no tuples in the expected format, for example because PostgreSQL was built

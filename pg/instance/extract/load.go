@@ -37,10 +37,11 @@ UPDATE pg_attribute SET attgenerated = '' WHERE attgenerated = 's' AND attrelid 
 func (e *extraction) loadTables(ctx context.Context) error {
 	l := &loader{extraction: e, progress: e.report(PhaseLoad)}
 	_, err := e.source.Exec(ctx, allowCopy, e.tableOIDs())
-	if err == nil {
-		err = e.source.QueryRow(ctx, "SELECT current_setting('server_encoding'), set_config('lc_monetary', 'C', false)").
-			Scan(&l.encoding, nil)
+	if err != nil {
+		return fmt.Errorf("prepare the recovered server: %w", err)
 	}
+	err = e.source.QueryRow(ctx, "SELECT current_setting('server_encoding'), set_config('lc_monetary', 'C', false)").
+		Scan(&l.encoding, nil)
 	if err != nil {
 		return fmt.Errorf("prepare the recovered server: %w", err)
 	}
@@ -99,16 +100,18 @@ func (l *loader) load(ctx context.Context) error {
 	// copy.
 	var name, columns string // of the copy that is being filled
 	for _, t := range l.tables {
-		var err error
 		if t.OID == t.Root {
 			name = pgx.Identifier{to.Schema, cmp.Or(to.Table, t.Name)}.Sanitize()
-			columns, err = l.createTable(ctx, t, name)
+			var err error
+			if columns, err = l.createTable(ctx, t, name); err != nil {
+				return fmt.Errorf("%s: %w", t, err)
+			}
 		}
 		hasRows := t.Kind == "r" || t.Kind == "m" // an ordinary table or a materialized view
-		if err == nil && hasRows {
-			err = l.copyRows(ctx, t.quoted()+columns, name)
+		if !hasRows {
+			continue
 		}
-		if err != nil {
+		if err := l.copyRows(ctx, t.quoted()+columns, name); err != nil {
 			return fmt.Errorf("%s: %w", t, err)
 		}
 	}
@@ -121,10 +124,13 @@ func (l *loader) load(ctx context.Context) error {
 func (l *loader) lockSchema(ctx context.Context) error {
 	schema := l.Destination.Name.Schema
 	tag, err := l.primary.Exec(ctx, "SELECT FROM pg_namespace WHERE nspname::text = $1 FOR KEY SHARE", schema)
-	if err == nil && tag.RowsAffected() == 0 {
-		err = fmt.Errorf("%s was dropped or renamed; run the command again", pg.ObjectName{Schema: schema})
+	if err != nil {
+		return err
 	}
-	return err
+	if tag.RowsAffected() == 0 {
+		return fmt.Errorf("%s was dropped or renamed; run the command again", pg.ObjectName{Schema: schema})
+	}
+	return nil
 }
 
 // inertType is an SQL condition on the pg_type row t. It is true if the input of a value of that type runs no

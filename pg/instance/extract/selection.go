@@ -194,10 +194,13 @@ func (s *Selection) addCatalogs(ctx context.Context, files Files, database uint3
 			s.add(database, filenode)
 		}
 	})
-	if err == nil && !readable {
-		err = errUnreadable
+	if err != nil {
+		return catalogs, err
 	}
-	return catalogs, err
+	if !readable {
+		return catalogs, errUnreadable
+	}
+	return catalogs, nil
 }
 
 // toastName matches the name of a TOAST table or its index, which contains the OID of the owning table.

@@ -1,7 +1,6 @@
 package history
 
 import (
-	"errors"
 	"fmt"
 	"path/filepath"
 
@@ -19,9 +18,10 @@ func Path(dataDir string, timeline pg.Timeline) string {
 // is unreadable or malformed.
 func Read(user sysuser.User, dataDir string, timeline pg.Timeline) (h pg.TimelineHistory, exists bool, err error) {
 	text, exists, err := user.ReadFile(Path(dataDir, timeline))
-	if err == nil {
-		h, err = pg.ParseTimelineHistory(timeline, string(text))
+	if err != nil {
+		return h, exists, fmt.Errorf("history of timeline %d: %w", timeline, err)
 	}
+	h, err = pg.ParseTimelineHistory(timeline, string(text))
 	if err != nil {
 		return h, exists, fmt.Errorf("history of timeline %d: %w", timeline, err)
 	}
@@ -56,13 +56,16 @@ func RecordRestore(user sysuser.User, dataDir string, timeline pg.Timeline) (pg.
 func MarkCurrent(user sysuser.User, dataDir string, timeline pg.Timeline) error {
 	for {
 		f, text, err := readFile(user, dataDir, timeline)
-		if err == nil {
-			// Writing the same text again updates the modification time.
-			err = user.WriteFile(Path(dataDir, timeline), text)
+		if err != nil {
+			return err
+		}
+		// Writing the same text again updates the modification time.
+		if err := user.WriteFile(Path(dataDir, timeline), text); err != nil {
+			return err
 		}
 		// The first timeline of the restore has another reason than a promotion; see RecordRestore.
-		if err != nil || f[len(f)-1].Reason != pg.ReasonPromotion {
-			return err
+		if f[len(f)-1].Reason != pg.ReasonPromotion {
+			return nil
 		}
 		timeline = f[len(f)-1].Timeline // the restored data was promoted more than once
 	}
@@ -70,14 +73,14 @@ func MarkCurrent(user sysuser.User, dataDir string, timeline pg.Timeline) error 
 
 // readFile returns the entries and the text of a history file, or an error if it has no entries.
 func readFile(user sysuser.User, dataDir string, timeline pg.Timeline) (f pg.HistoryFile, text []byte, err error) {
-	if text, _, err = user.ReadFile(Path(dataDir, timeline)); err == nil {
-		f, err = pg.ParseHistoryFile(timeline, string(text))
-	}
-	if err == nil && len(f) == 0 {
-		err = errors.New("the file is missing or empty")
-	}
-	if err != nil {
+	if text, _, err = user.ReadFile(Path(dataDir, timeline)); err != nil {
 		return nil, nil, fmt.Errorf("history of timeline %d: %w", timeline, err)
+	}
+	if f, err = pg.ParseHistoryFile(timeline, string(text)); err != nil {
+		return nil, nil, fmt.Errorf("history of timeline %d: %w", timeline, err)
+	}
+	if len(f) == 0 {
+		return nil, nil, fmt.Errorf("history of timeline %d: the file is missing or empty", timeline)
 	}
 	return f, text, nil
 }

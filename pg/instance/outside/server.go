@@ -61,17 +61,7 @@ func (s Server) Login(as sysuser.User, role string, major int) session.Config {
 // ReadCommand sets Args, Env and Log from /proc. dataDir is the server's data directory, and configFile is its
 // config_file setting. It returns an error if the process has exited or cannot be inspected.
 func (s *Server) ReadCommand(dataDir, configFile string) error {
-	proc, err := procfs.NewProc(s.PID)
-	if err == nil {
-		s.Args, err = proc.CmdLine()
-	}
-	if err == nil && len(s.Args) == 0 {
-		err = os.ErrProcessDone
-	}
-	if err == nil {
-		s.Env, err = proc.Environ()
-	}
-	if err != nil {
+	if err := s.readArgsAndEnv(); err != nil {
 		return fmt.Errorf("determine how PostgreSQL (process %d) was started: %w", s.PID, err)
 	}
 	process := filepath.Join("/proc", strconv.Itoa(s.PID))
@@ -87,6 +77,21 @@ func (s *Server) ReadCommand(dataDir, configFile string) error {
 		}
 	}
 	return nil
+}
+
+func (s *Server) readArgsAndEnv() error {
+	proc, err := procfs.NewProc(s.PID)
+	if err != nil {
+		return err
+	}
+	if s.Args, err = proc.CmdLine(); err != nil {
+		return err
+	}
+	if len(s.Args) == 0 {
+		return os.ErrProcessDone
+	}
+	s.Env, err = proc.Environ()
+	return err
 }
 
 // Variables returns the names of the variables in the server's environment, sorted.

@@ -12,19 +12,25 @@ import (
 // WAL. TransferSlot does nothing if the target is active or already retains WAL, or if the source retains none. It
 // returns an error if a statement fails.
 func TransferSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
-	var needed bool
-	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND restart_lsn IS NOT NULL)
-		AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $2 AND (restart_lsn IS NOT NULL OR active))`, from, to).Scan(&needed)
-	if err == nil && needed {
-		_, err = conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", to)
-	}
-	if err == nil && needed {
-		_, err = conn.Exec(ctx, "SELECT pg_copy_physical_replication_slot($1, $2)", from, to)
-	}
-	if err != nil {
+	if err := transferSlot(ctx, conn, from, to); err != nil {
 		return fmt.Errorf("make replication slot %s retain the WAL of slot %s: %w", to, from, err)
 	}
 	return nil
+}
+
+func transferSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
+	var needed bool
+	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND restart_lsn IS NOT NULL)
+		AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $2 AND (restart_lsn IS NOT NULL OR active))`, from, to).Scan(&needed)
+	if err != nil || !needed {
+		return err
+	}
+	const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1"
+	if _, err := conn.Exec(ctx, drop, to); err != nil {
+		return err
+	}
+	_, err = conn.Exec(ctx, "SELECT pg_copy_physical_replication_slot($1, $2)", from, to)
+	return err
 }
 
 // DropIdleSlots drops the named replication slots that are inactive. It returns an error if the statement

@@ -107,16 +107,18 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
 		writer.Close()
-		if err == nil {
-			go r.watchProgress(running, c, cmd.Process.Pid, kill)
-			// The process is reaped only after killGroup, which needs its ID to stay reserved.
-			awaitExit(cmd.Process.Pid)
-			_ = stderrPipe.SetReadDeadline(time.Now().Add(outputDelay))
-			if !c.LeavesProcesses {
-				killGroup(cmd.Process.Pid)
-			}
-			err = cmd.Wait()
+		if err != nil {
+			ended <- err
+			return
 		}
+		go r.watchProgress(running, c, cmd.Process.Pid, kill)
+		// The process is reaped only after killGroup, which needs its ID to stay reserved.
+		awaitExit(cmd.Process.Pid)
+		_ = stderrPipe.SetReadDeadline(time.Now().Add(outputDelay))
+		if !c.LeavesProcesses {
+			killGroup(cmd.Process.Pid)
+		}
+		err = cmd.Wait()
 		if c.LeavesProcesses && errors.Is(err, exec.ErrWaitDelay) {
 			err = nil // the program itself has succeeded
 		}

@@ -138,11 +138,7 @@ func (r *round) processTables(ctx context.Context, conn *pgx.Conn, c command, at
 			continue
 		}
 		attempted[table] = true
-		var name string
-		err := conn.QueryRow(ctx, c.recheckQuery(), r.promotedAt, table).Scan(&name)
-		if err == nil {
-			_, err = conn.Exec(ctx, c.sql+" "+name)
-		}
+		name, err := r.processTable(ctx, conn, c, table)
 		_, rejected := errors.AsType[*pgconn.PgError](err)
 		switch {
 		case err == nil:
@@ -161,6 +157,15 @@ func (r *round) processTables(ctx context.Context, conn *pgx.Conn, c command, at
 		}
 	}
 	return nil
+}
+
+// processTable runs c on a table and returns its name. It returns pgx.ErrNoRows if the table no longer needs c.
+func (r *round) processTable(ctx context.Context, conn *pgx.Conn, c command, table uint32) (name string, err error) {
+	if err := conn.QueryRow(ctx, c.recheckQuery(), r.promotedAt, table).Scan(&name); err != nil {
+		return name, err
+	}
+	_, err = conn.Exec(ctx, c.sql+" "+name)
+	return name, err
 }
 
 // withYieldingSession runs fn in a new session. If another session waits for that one, it is ended, and the error is

@@ -62,12 +62,13 @@ func (s Staged) sendFile(out *tar.Writer, path string) error {
 	}
 	defer file.Close()
 	info, err := file.Stat()
-	if err == nil {
-		err = out.WriteHeader(&tar.Header{Name: info.Name(), Size: info.Size()})
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		_, err = io.Copy(out, file)
+	if err := out.WriteHeader(&tar.Header{Name: info.Name(), Size: info.Size()}); err != nil {
+		return err
 	}
+	_, err = io.Copy(out, file)
 	return err
 }
 

@@ -62,18 +62,19 @@ func (s Staged) Inspect(ctx context.Context, o StageOptions, serving func(contex
 		if err := server.startPaused(ctx, o); err != nil {
 			return err
 		}
+		defer func() {
+			stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectionStopTimeout)
+			defer cancel()
+			_ = server.stop(stop) // see inspectionStopTimeout
+		}()
 		var endpoint Endpoint
-		endpoint, f.Reached, err = server.awaitPause(ctx, atEnd)
-		if err == nil {
-			err = s.save(f)
+		if endpoint, f.Reached, err = server.awaitPause(ctx, atEnd); err != nil {
+			return err
 		}
-		if err == nil {
-			err = server.serve(ctx, func(ctx context.Context) { serving(ctx, endpoint) })
+		if err := s.save(f); err != nil {
+			return err
 		}
-		stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectionStopTimeout)
-		defer cancel()
-		_ = server.stop(stop) // see inspectionStopTimeout
-		return err
+		return server.serve(ctx, func(ctx context.Context) { serving(ctx, endpoint) })
 	})
 }
 

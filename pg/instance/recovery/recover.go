@@ -189,33 +189,39 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 	// The copy keeps the recovery settings from applying to later starts.
 	run := *s
 	run.recovery = settings
-	err = run.start(ctx)
-	if err == nil {
-		r.dir.Step("promoted") // Step is a hook at which tests kill the process
-		// This function needs the running server, and is not repeated after it has succeeded once.
-		if s.afterRecovery != nil {
-			if err = s.afterRecovery(ctx, &run); err == nil {
-				s.afterRecovery = nil
-			}
-		}
-		err = errors.Join(err, run.stop(ctx))
-	}
-	if err != nil {
+	if err := r.promoteAndStop(ctx, s, &run); err != nil {
 		if run.log != nil {
 			err = cmp.Or(run.log.targetError(t), err)
 		}
 		return time.Time{}, fmt.Errorf("recover to %s: %w", t, err)
 	}
 	control, err := r.dir.Control.ReadIn(ctx, s.dir)
-	if err == nil && control.State != "shut down" {
-		err = fmt.Errorf("recover to %s: the data directory is %q and not \"shut down\" afterwards; see %s", t,
+	if err != nil {
+		return run.log.reached.Time, err
+	}
+	if control.State != "shut down" {
+		return run.log.reached.Time, fmt.Errorf("recover to %s: the data directory is %q and not \"shut down\" afterwards; see %s", t,
 			control.State, run.logFile())
 	}
-	if err == nil {
-		// Some releases leave the files of unlogged sequences filled with zeros at the end of recovery.
-		err = r.dir.Sequences.ResetUnwritten(s.dir)
-	}
+	// Some releases leave the files of unlogged sequences filled with zeros at the end of recovery.
+	err = r.dir.Sequences.ResetUnwritten(s.dir)
 	return run.log.reached.Time, err
+}
+
+// promoteAndStop starts run, which is s with recovery settings, and stops it after the promotion.
+func (r *Recoverer) promoteAndStop(ctx context.Context, s, run *tempServer) error {
+	if err := run.start(ctx); err != nil {
+		return err
+	}
+	r.dir.Step("promoted") // Step is a hook at which tests kill the process
+	// This function needs the running server, and is not repeated after it has succeeded once.
+	if s.afterRecovery != nil {
+		if err := s.afterRecovery(ctx, run); err != nil {
+			return errors.Join(err, run.stop(ctx))
+		}
+		s.afterRecovery = nil
+	}
+	return run.stop(ctx)
 }
 
 // promoteAtEnd promotes a directory that has already replayed all WAL. A zero timeline means the directory's current
@@ -256,10 +262,13 @@ func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, minTi
 		return pg.ControlData{}, err
 	}
 	control, err := r.dir.Control.ReadIn(ctx, s.dir)
-	if err == nil && control.Timeline < minTimeline {
-		err = fmt.Errorf("the new timeline is %d, but must be %d or later", control.Timeline, minTimeline)
+	if err != nil {
+		return control, err
 	}
-	return control, err
+	if control.Timeline < minTimeline {
+		return control, fmt.Errorf("the new timeline is %d, but must be %d or later", control.Timeline, minTimeline)
+	}
+	return control, nil
 }
 
 // flushTree flushes the file systems of a data directory, its WAL and its tablespaces to disk.

@@ -135,10 +135,13 @@ func (r *Recoverer) checkRestorable(ctx context.Context, o RestoreOptions) (foun
 		return found, done, err
 	}
 	m, _, err := datadir.ReadMarker(r.dir.User, r.dir.Path)
-	if err == nil && m.Restored != nil {
+	if err != nil {
+		return found, true, err
+	}
+	if m.Restored != nil {
 		found.recovered = *m.Restored
 	}
-	return found, true, err
+	return found, true, nil
 }
 
 // restore fetches the backup into the directory data, checks which cluster it belongs to, and recovers it. system is
@@ -170,10 +173,11 @@ func (r *Recoverer) recoverPrimary(
 	report(o.Progress, RecoveryProgress{Phase: PhaseRecover})
 	var warnings []string
 	server.afterRecovery = func(ctx context.Context, s *tempServer) (err error) {
-		if err = s.setSuperuserPassword(ctx); err == nil {
-			// review finds objects that need attention. In a copy, it also disables subscriptions and scheduled jobs.
-			warnings, err = s.review(ctx, isCopy)
+		if err = s.setSuperuserPassword(ctx); err != nil {
+			return err
 		}
+		// review finds objects that need attention. In a copy, it also disables subscriptions and scheduled jobs.
+		warnings, err = s.review(ctx, isCopy)
 		return err
 	}
 	if err := r.protectTablespaces(server.dir, func() (err error) {
@@ -195,10 +199,10 @@ func (r *Recoverer) protectTablespaces(data string, replay func() error) error {
 	// Replay of CREATE TABLESPACE uses the original location, which may hold the files of such a directory.
 	// AllowTablespaces makes pg_tblspc read-only if its last argument is false.
 	used, err := r.dir.Tablespaces.InUse("")
-	if err == nil {
-		err = datadir.AllowTablespaces(r.dir.User, data, len(used) == 0)
-	}
 	if err != nil {
+		return err
+	}
+	if err := datadir.AllowTablespaces(r.dir.User, data, len(used) == 0); err != nil {
 		return err
 	}
 	if err := replay(); err != nil {

@@ -41,11 +41,14 @@ func (r *Recoverer) scratchPath(path string) (string, error) {
 		return r.dir.Path + scratchSuffix, nil
 	}
 	real, err := datadir.Resolve(path)
-	if err == nil && real != filepath.Clean(path) && r.dir.User.CanRedirect(path) {
-		err = fmt.Errorf("%s is reached through a symbolic link that system user %s can modify; "+
+	if err != nil {
+		return real, err
+	}
+	if real != filepath.Clean(path) && r.dir.User.CanRedirect(path) {
+		return real, fmt.Errorf("%s is reached through a symbolic link that system user %s can modify; "+
 			"specify the directory itself: %s", path, r.dir.User.Name, real)
 	}
-	return real, err
+	return real, nil
 }
 
 // useScratch calls use with an empty scratch directory, and removes the directory afterwards.
@@ -86,9 +89,10 @@ func (r *Recoverer) RemoveAbandonedScratch(ctx context.Context) (removed bool, e
 	if err = s.acquire(); errors.Is(err, ErrScratchBusy) {
 		return false, nil
 	}
-	if err == nil {
-		err = s.remove(ctx)
+	if err != nil {
+		return false, err
 	}
+	err = s.remove(ctx)
 	return err == nil, err
 }
 

@@ -85,20 +85,27 @@ func (s Staged) file() string { return filepath.Join(s.dir.Path(), "stage.json")
 
 // load returns stageNone if the copy belongs to another operation, or its state cannot be read. Such a copy is never
 // activated, and is fetched again.
-func (s Staged) load(operation uint64) (f stageFile) {
+func (s Staged) load(operation uint64) stageFile {
 	if id, _ := s.dir.Operation(); id != operation {
 		return stageFile{}
 	}
-	text, exists, err := s.r.dir.User.ReadFile(s.file())
-	if err == nil && exists {
-		err = strictjson.Decode(text, &f)
-	}
+	f, err := s.readStageFile()
 	if err != nil {
 		s.r.dir.Logger.Warn().Err(err).Str("file", s.file()).
 			Msg("could not read the state of the staged data of a restore; that data is not used")
 		return stageFile{}
 	}
 	return f
+}
+
+// readStageFile returns the zero value if the file does not exist.
+func (s Staged) readStageFile() (f stageFile, err error) {
+	text, exists, err := s.r.dir.User.ReadFile(s.file())
+	if err != nil || !exists {
+		return f, err
+	}
+	err = strictjson.Decode(text, &f)
+	return f, err
 }
 
 func (s Staged) save(f stageFile) error {
@@ -237,9 +244,10 @@ func (s Staged) Promote(ctx context.Context, o StageOptions) (datadir.Recovered,
 	}
 	// A replayed copy is usable only if it has not passed the target.
 	f, err := s.resume(ctx, o, func(f stageFile) bool { return f.Stage == stagePromoted || s.precedes(ctx, f, o.Target) })
-	if err == nil && f.Branch.Timeline != o.MinTimeline {
-		err = s.change(ctx, o, &f, func() error { return s.promote(ctx, o, &f) })
+	if err != nil || f.Branch.Timeline == o.MinTimeline {
+		return f.Reached, f.Branch, err
 	}
+	err = s.change(ctx, o, &f, func() error { return s.promote(ctx, o, &f) })
 	return f.Reached, f.Branch, err
 }
 
@@ -258,10 +266,10 @@ func (s Staged) promote(ctx context.Context, o StageOptions, f *stageFile) error
 		f.Stage, f.Branch.ID = stagePromoted, rand.Text()
 		f.Reached, err = s.r.recoverPrimary(ctx, server, o.RecoveryOptions, o.Copy)
 	}
-	if err == nil {
-		err = server.lowerLimits(ctx, o.Limits)
-	}
 	if err != nil {
+		return err
+	}
+	if err := server.lowerLimits(ctx, o.Limits); err != nil {
 		return err
 	}
 	control, err := s.r.dir.Control.ReadIn(ctx, server.dir)

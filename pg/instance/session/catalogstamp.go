@@ -73,6 +73,14 @@ FROM pg_database d LEFT JOIN (SELECT setdatabase, string_agg(setrole || ':' || x
 // change then shows in a session that still exists, or in the counters. See pgstat_shutdown_hook in PostgreSQL's
 // pgstat.c.
 func ReadCatalogStamps(ctx context.Context, conn *pgx.Conn) (map[string]CatalogStamp, error) {
+	stamps, err := queryCatalogStamps(ctx, conn)
+	if err != nil {
+		return nil, fmt.Errorf("read the activity of the databases: %w", err)
+	}
+	return stamps, nil
+}
+
+func queryCatalogStamps(ctx context.Context, conn *pgx.Conn) (map[string]CatalogStamp, error) {
 	var run, snapshot, roles, name string
 	var text *string
 	var logins int64
@@ -81,37 +89,35 @@ func ReadCatalogStamps(ctx context.Context, conn *pgx.Conn) (map[string]CatalogS
 	at := time.Now()
 	sessions := map[string]*string{} // by database; nil if one of its sessions may be writing
 	stamps := map[string]CatalogStamp{}
-	err := conn.QueryRow(ctx, serverStampQuery).Scan(&run, &snapshot, &roles)
+	if err := conn.QueryRow(ctx, serverStampQuery).Scan(&run, &snapshot, &roles); err != nil {
+		return nil, err
+	}
 	statisticsReliable := roles != "" // see serverStampQuery
-	if err == nil {
-		rows, _ := conn.Query(ctx, sessionStampQuery)
-		_, err = pgx.ForEachRow(rows, []any{&name, &text}, func() error {
-			sessions[name] = text
-			return nil
-		})
-	}
-	if err == nil {
-		query := databaseStampQuery
-		if !statisticsReliable {
-			query = "SELECT datname, '', 0::int8 FROM pg_database"
-		}
-		rows, _ := conn.Query(ctx, query)
-		_, err = pgx.ForEachRow(rows, []any{&name, &text, &logins}, func() error {
-			stamp := CatalogStamp{at: at}
-			if snapshot != "" {
-				stamp.snapshot = run + " " + snapshot
-			}
-			idle, inUse := sessions[name]
-			mayBeWriting := inUse && idle == nil
-			if statisticsReliable && !mayBeWriting {
-				stamp.activity = fmt.Sprint(run, roles, *text, " ", logins-own[name], " ", *cmp.Or(idle, new("")))
-			}
-			stamps[name] = stamp
-			return nil
-		})
-	}
+	rows, _ := conn.Query(ctx, sessionStampQuery)
+	_, err := pgx.ForEachRow(rows, []any{&name, &text}, func() error {
+		sessions[name] = text
+		return nil
+	})
 	if err != nil {
-		return nil, fmt.Errorf("read the activity of the databases: %w", err)
+		return nil, err
 	}
-	return stamps, nil
+	query := databaseStampQuery
+	if !statisticsReliable {
+		query = "SELECT datname, '', 0::int8 FROM pg_database"
+	}
+	rows, _ = conn.Query(ctx, query)
+	_, err = pgx.ForEachRow(rows, []any{&name, &text, &logins}, func() error {
+		stamp := CatalogStamp{at: at}
+		if snapshot != "" {
+			stamp.snapshot = run + " " + snapshot
+		}
+		idle, inUse := sessions[name]
+		mayBeWriting := inUse && idle == nil
+		if statisticsReliable && !mayBeWriting {
+			stamp.activity = fmt.Sprint(run, roles, *text, " ", logins-own[name], " ", *cmp.Or(idle, new("")))
+		}
+		stamps[name] = stamp
+		return nil
+	})
+	return stamps, err
 }

@@ -130,16 +130,21 @@ func (r Role) verifier() (string, error) {
 
 // describeOwnSuperuser sets the default role (see OwnSuperuser) and the comment of pg.OwnSuperuser.
 func describeOwnSuperuser(ctx context.Context, conn *pgx.Conn) error {
-	var initial string
-	err := conn.QueryRow(ctx, "SELECT quote_literal("+bootstrapSuperuser+")").Scan(&initial)
-	if err == nil {
-		_, err = conn.Exec(ctx, "ALTER ROLE "+pg.OwnSuperuser+" SET role = "+initial)
-	}
-	if err == nil {
-		_, err = conn.Exec(ctx, "COMMENT ON ROLE "+pg.OwnSuperuser+" IS 'ramd logs in with this role, and undoes changes to it'")
-	}
-	if err != nil {
+	if err := alterOwnSuperuser(ctx, conn); err != nil {
 		return fmt.Errorf("configure role %s: %w", pg.OwnSuperuser, err)
 	}
 	return nil
+}
+
+func alterOwnSuperuser(ctx context.Context, conn *pgx.Conn) error {
+	var initial string
+	if err := conn.QueryRow(ctx, "SELECT quote_literal("+bootstrapSuperuser+")").Scan(&initial); err != nil {
+		return err
+	}
+	if _, err := conn.Exec(ctx, "ALTER ROLE "+pg.OwnSuperuser+" SET role = "+initial); err != nil {
+		return err
+	}
+	const comment = "'ramd logs in with this role, and undoes changes to it'"
+	_, err := conn.Exec(ctx, "COMMENT ON ROLE "+pg.OwnSuperuser+" IS "+comment)
+	return err
 }

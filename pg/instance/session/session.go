@@ -101,10 +101,13 @@ func (c Config) connectExternal(ctx context.Context) (conn *pgx.Conn, err error)
 			break
 		}
 	}
-	if err == nil && c.LoginCache != nil {
+	if err != nil {
+		return conn, err
+	}
+	if c.LoginCache != nil {
 		c.LoginCache.rememberExternal(c.Role)
 	}
-	return conn, err
+	return conn, nil
 }
 
 // openAsPeer opens a session without a password, with the socket credentials of PostgreSQL's system user.

@@ -106,9 +106,10 @@ func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, o Clon
 	stats, err := delta.Receive(ctx, stream, delta.Options{
 		Dir: data, Basis: o.Basis, User: d.User, Progress: o.Progress,
 		Prepare: func(h delta.Header) (err error) {
-			if err = d.Staging.LinkTablespaces(m, h.Tablespaces); err == nil {
-				systems, err = datadir.OpenFileSystems(d.User, data)
+			if err = d.Staging.LinkTablespaces(m, h.Tablespaces); err != nil {
+				return err
 			}
+			systems, err = datadir.OpenFileSystems(d.User, data)
 			return err
 		},
 		// If Flush returns false, Receive flushes each file instead of the whole file systems.
@@ -119,9 +120,10 @@ func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, o Clon
 			return true, systems.Flush()
 		},
 	})
-	if err == nil {
-		d.Logger.Info().Int64("size", int64(stats.Size)).Int64("transferred", int64(stats.Transferred)).
-			Msg("received a clone")
+	if err != nil {
+		return err
 	}
-	return err
+	d.Logger.Info().Int64("size", int64(stats.Size)).Int64("transferred", int64(stats.Transferred)).
+		Msg("received a clone")
+	return nil
 }

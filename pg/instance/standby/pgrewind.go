@@ -20,10 +20,10 @@ import (
 func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFiles, wal *rewindWAL) error {
 	passfile := filepath.Join(d.State.SocketDir(), "rewind-password")
 	line, err := pg.PassfileEntry{Password: o.Password}.Line()
-	if err == nil {
-		err = d.User.WriteFile(passfile, []byte(line))
-	}
 	if err != nil {
+		return errors.Join(err, d.cancelRewind(files))
+	}
+	if err := d.User.WriteFile(passfile, []byte(line)); err != nil {
 		return errors.Join(err, d.cancelRewind(files))
 	}
 	defer d.User.Remove(passfile)

@@ -60,8 +60,11 @@ func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) erro
 		return fmt.Errorf("recover the data directory: %w", err)
 	}
 	after, err := d.Control.Read(ctx)
-	if err == nil && after.State != "shut down" {
-		err = fmt.Errorf("recover the data directory: its state afterwards is %q and not \"shut down\"", after.State)
+	if err != nil {
+		return err
 	}
-	return err
+	if after.State != "shut down" {
+		return fmt.Errorf("recover the data directory: its state afterwards is %q and not \"shut down\"", after.State)
+	}
+	return nil
 }

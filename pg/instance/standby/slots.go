@@ -40,13 +40,14 @@ func OpenSlotSource(
 		return nil, err
 	}
 	source, _, err := queryRewindSource(ctx, conn)
-	if err == nil && (source.systemID != id || source.timeline != timeline) {
-		err = fmt.Errorf("the primary is on timeline %d of system %s, and this standby on timeline %d of %s",
-			source.timeline, source.systemID, timeline, id)
-	}
 	if err != nil {
 		session.Close(conn)
 		return nil, err
+	}
+	if source.systemID != id || source.timeline != timeline {
+		session.Close(conn)
+		return nil, fmt.Errorf("the primary is on timeline %d of system %s, and this standby on timeline %d of %s",
+			source.timeline, source.systemID, timeline, id)
 	}
 	return &SlotSource{dir{d}, conn, source.history}, nil
 }
@@ -88,10 +89,13 @@ func (s *SlotSource) Copy(ctx context.Context, name string) (*SlotCopy, error) {
 		}
 	}
 	// A checkpoint removes the files that precede the restart position.
-	if state, err = s.readState(ctx, name); err == nil && state.RestartLSN() != c.State.RestartLSN() {
-		err = fmt.Errorf("the slot has advanced: %w", fs.ErrNotExist)
+	if state, err = s.readState(ctx, name); err != nil {
+		return c, err
 	}
-	return c, err
+	if state.RestartLSN() != c.State.RestartLSN() {
+		return c, fmt.Errorf("the slot has advanced: %w", fs.ErrNotExist)
+	}
+	return c, nil
 }
 
 func (s *SlotSource) readState(ctx context.Context, name string) (pg.SlotFile, error) {
@@ -108,11 +112,11 @@ func (s *SlotSource) read(ctx context.Context, path string) (content []byte, err
 	for {
 		var chunk []byte
 		err := s.conn.QueryRow(ctx, "SELECT pg_read_binary_file($1, $2, $3, true)", path, len(content), chunkSize).Scan(&chunk)
-		if err == nil && chunk == nil {
-			err = fs.ErrNotExist
-		}
 		if err != nil {
 			return nil, fmt.Errorf("read %s on the primary: %w", path, err)
+		}
+		if chunk == nil {
+			return nil, fmt.Errorf("read %s on the primary: %w", path, fs.ErrNotExist)
 		}
 		if content = append(content, chunk...); len(chunk) < chunkSize {
 			return content, nil

@@ -31,11 +31,11 @@ func (d dir) checkSource(ctx context.Context, o CloneOptions) error {
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
 	results, err := conn.Exec(ctx, "IDENTIFY_SYSTEM").ReadAll()
-	if err == nil && (len(results) == 0 || len(results[0].Rows) == 0) {
-		err = errors.New("IDENTIFY_SYSTEM returned no row")
-	}
 	if err != nil {
 		return fmt.Errorf("read the system identifier of the source: %w", err)
+	}
+	if len(results) == 0 || len(results[0].Rows) == 0 {
+		return errors.New("read the system identifier of the source: IDENTIFY_SYSTEM returned no row")
 	}
 	id, err := pg.ParseSystemID(string(results[0].Rows[0][0]))
 	if err != nil {

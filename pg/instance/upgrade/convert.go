@@ -53,14 +53,14 @@ func (h *Host) convert(ctx context.Context, to int, build func(record, pg.Contro
 		if r.Progress != pg.UpgradeStopped {
 			return errors.New("the server was not stopped for an upgrade")
 		}
-		if err = h.buildAndSwap(ctx, &r, to, build); err == nil {
-			r.Progress = pg.UpgradeConverted
-			return h.write(r)
+		if err := h.buildAndSwap(ctx, &r, to, build); err != nil {
+			if ctx.Err() != nil {
+				return errors.Join(err, h.Fail(nil))
+			}
+			return errors.Join(err, h.Fail(err))
 		}
-		if ctx.Err() != nil {
-			return errors.Join(err, h.Fail(nil))
-		}
-		return errors.Join(err, h.Fail(err))
+		r.Progress = pg.UpgradeConverted
+		return h.write(r)
 	})
 }
 

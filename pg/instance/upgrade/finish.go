@@ -43,9 +43,10 @@ func Finish(
 				return nil
 			}
 			_, err := conn.Exec(ctx, "SET vacuum_cost_delay = 0; SET default_statistics_target = "+target)
-			if err == nil {
-				_, err = analyze(ctx, conn) // the last stage reports the tables that fail
+			if err != nil {
+				return err
 			}
+			_, err = analyze(ctx, conn) // the last stage reports the tables that fail
 			return err
 		})
 		if err != nil {

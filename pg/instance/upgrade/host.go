@@ -97,30 +97,41 @@ type record struct {
 }
 
 // read returns the zero record if there is none.
-func (h *Host) read() (r record, err error) {
-	text, exists, err := h.dir.User.ReadFile(h.work(recordFile))
-	if err == nil && exists {
-		err = strictjson.DecodeFile(recordFile, text, &r, "check the disk, and restore the file")
-	}
+func (h *Host) read() (record, error) {
+	r, err := h.readRecordFile()
 	if err != nil {
 		return record{}, fmt.Errorf("read the state of the major upgrade in %s: %w", h.workDir(), err)
 	}
 	return r, nil
 }
 
+// readRecordFile returns the zero value if the file does not exist.
+func (h *Host) readRecordFile() (r record, err error) {
+	text, exists, err := h.dir.User.ReadFile(h.work(recordFile))
+	if err != nil || !exists {
+		return r, err
+	}
+	err = strictjson.DecodeFile(recordFile, text, &r, "check the disk, and restore the file")
+	return r, err
+}
+
 func (h *Host) write(r record) error {
-	text, err := json.Marshal(r)
-	if err == nil {
-		err = h.makeWorkDir()
-	}
-	if err == nil {
-		err = h.dir.User.WriteFile(h.work(recordFile), append(text, '\n'))
-	}
-	if err != nil {
+	if err := h.writeRecordFile(r); err != nil {
 		return fmt.Errorf("record the state of the major upgrade: %w", err)
 	}
 	h.dir.Step("upgrade " + string(r.Progress))
 	return nil
+}
+
+func (h *Host) writeRecordFile(r record) error {
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	if err := h.makeWorkDir(); err != nil {
+		return err
+	}
+	return h.dir.User.WriteFile(h.work(recordFile), append(text, '\n'))
 }
 
 func (h *Host) makeWorkDir() error {
@@ -137,10 +148,13 @@ func (h *Host) makeWorkDir() error {
 // unreadable or malformed.
 func (h *Host) State() (pg.LocalUpgrade, error) {
 	r, err := h.read()
-	if err == nil && r.Progress == pg.UpgradeConverted {
+	if err != nil {
+		return r.LocalUpgrade, err
+	}
+	if r.Progress == pg.UpgradeConverted {
 		r.Started = h.started(r)
 	}
-	return r.LocalUpgrade, err
+	return r.LocalUpgrade, nil
 }
 
 // started reports whether a server may have written to the converted directory. PostgreSQL flushes a new state to the

@@ -61,13 +61,16 @@ func (h *Host) Link(ctx context.Context, o LinkOptions) error {
 		config := h.dir.Config
 		config.Runner = h.programs(o.To)
 		control, err := datadir.New(config).Control.ReadIn(ctx, h.newDir())
-		if err == nil && o.SystemID != 0 && control.SystemID != o.SystemID {
+		if err != nil {
+			return err
+		}
+		if o.SystemID != 0 && control.SystemID != o.SystemID {
 			return datadir.WrongSystem("the bundle", control.SystemID, o.SystemID)
 		}
 		// Until its first start the directory has the primary's control file. LinkedAt identifies it as that of a
 		// standby.
 		marker.LinkedAt = control.Checkpoint
-		return err
+		return nil
 	})
 }
 
@@ -98,29 +101,24 @@ func (h *Host) unpack(bundle io.Reader, want header) error {
 		old: h.dir.Path, root: h.newDir(), flush: newFlusher(), buf: make([]byte, 256<<10),
 		files: map[string]map[string][]string{},
 	}
-	err = u.extract(in)
-	if err == nil {
-		_, err = io.Copy(io.Discard, plain) // so that the saved bundle is complete
+	extractAll := func() error {
+		if err := u.extract(in); err != nil {
+			return err
+		}
+		// Read the rest, so that the saved bundle is complete.
+		if _, err := io.Copy(io.Discard, plain); err != nil {
+			return err
+		}
+		return u.flush.addPaths(append(u.dirs, saved.Name()))
 	}
-	if err == nil {
-		err = u.flush.addPaths(append(u.dirs, saved.Name()))
-	}
-	if err = errors.Join(err, u.flush.Wait()); err != nil {
+	if err := errors.Join(extractAll(), u.flush.Wait()); err != nil {
 		return fmt.Errorf("unpack the bundle: %w", err)
 	}
 	return os.Rename(saved.Name(), h.work(bundleFile))
 }
 
 func checkHeader(in *tar.Reader, want header) error {
-	var have header
-	var text json.RawMessage
-	_, err := in.Next()
-	if err == nil {
-		err = json.NewDecoder(in).Decode(&text)
-	}
-	if err == nil {
-		err = strictjson.DecodeFile(headerName, text, &have, "check the disk of the node that sent it")
-	}
+	have, err := readHeader(in)
 	switch {
 	case err != nil:
 		return fmt.Errorf("read the header of the bundle: %w", err)
@@ -132,6 +130,18 @@ func checkHeader(in *tar.Reader, want header) error {
 		return fmt.Errorf("%w: it is at %s instead of %s", ErrOtherCheckpoint, want.Checkpoint, have.Checkpoint)
 	}
 	return nil
+}
+
+func readHeader(in *tar.Reader) (h header, err error) {
+	if _, err := in.Next(); err != nil {
+		return h, err
+	}
+	var text json.RawMessage
+	if err := json.NewDecoder(in).Decode(&text); err != nil {
+		return h, err
+	}
+	err = strictjson.DecodeFile(headerName, text, &h, "check the disk of the node that sent it")
+	return h, err
 }
 
 func (u *unpacker) extract(in *tar.Reader) error {

@@ -64,11 +64,11 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	var before, after environment
 	var stopping time.Time
 	err = clone.withServer(ctx, clone.dir.Runner, settings, func(connect Connector) (err error) {
-		if before, err = readEnvironment(ctx, connect, h.dir.Major); err == nil {
-			err = clone.Prepare(ctx, to, connect)
+		defer func() { stopping = time.Now() }()
+		if before, err = readEnvironment(ctx, connect, h.dir.Major); err != nil {
+			return err
 		}
-		stopping = time.Now()
-		return err
+		return clone.Prepare(ctx, to, connect)
 	})
 	if err != nil {
 		return Rehearsal{}, fmt.Errorf("start the copy of the schema: %w", err)

@@ -172,12 +172,13 @@ func (b *bucket) Get(ctx context.Context, key string, r objstore.Range) (io.Read
 				call.Header().Set("Range", r.Header())
 			}
 			out, err := call.Download()
-			if err == nil {
-				content = objstore.Content{
-					Body: out.Body, ETag: out.Header.Get("ETag"), ContentRange: out.Header.Get("Content-Range"),
-				}
+			if err != nil {
+				return err
 			}
-			return err
+			content = objstore.Content{
+				Body: out.Body, ETag: out.Header.Get("ETag"), ContentRange: out.Header.Get("Content-Range"),
+			}
+			return nil
 		})
 		return content, err
 	})

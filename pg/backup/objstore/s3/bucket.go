@@ -140,12 +140,13 @@ func (b *bucket) GetVersion(ctx context.Context, key, version string, r objstore
 		}
 		err = b.session.Do(ctx, func(c *s3.Client) error {
 			out, err := c.GetObject(ctx, in)
-			if err == nil {
-				content = objstore.Content{
-					Body: out.Body, ETag: aws.ToString(out.ETag), ContentRange: aws.ToString(out.ContentRange),
-				}
+			if err != nil {
+				return err
 			}
-			return err
+			content = objstore.Content{
+				Body: out.Body, ETag: aws.ToString(out.ETag), ContentRange: aws.ToString(out.ContentRange),
+			}
+			return nil
 		})
 		return content, err
 	})
