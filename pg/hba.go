@@ -177,11 +177,13 @@ type hbaRule struct {
 	otherHosts bool
 
 	databases, roles hbaField
-	// host is the address field. If that is a network, network is its address, and mask has the same length.
+	// host is the address field. If that is a network, network is its address, and mask has the same length. For a
+	// keyword or a host name, network is not valid.
 	host    hbaToken
 	network netip.Addr
 	mask    []byte
-	// unparsed is the text of a line that NewHBA could not parse. The other fields are zero then.
+	// unparsed is the text of a line that NewHBA could not parse. The other fields are zero then. Such a rule may match
+	// any client, and equals only the same text.
 	unparsed string
 }
 

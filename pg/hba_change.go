@@ -6,10 +6,6 @@ import (
 	"strings"
 )
 
-// The server uses the first rule that matches a client. The field unparsed of a rule is the text of a line that could
-// not be parsed: such a rule may match any client, and equals only the same text. The field network is valid only if
-// the address is an IP network; for a keyword or a host name, only the field host is set.
-
 // Preserves reports whether every client that can log in with the rules of before can log in the same way with h. It
 // compares single rules, and does not resolve names or memberships. It may therefore return false for a harmless
 // change, such as splitting a network, but never true for a harmful one.

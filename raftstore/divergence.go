@@ -8,10 +8,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file handles a leader that lacks committed entries. Raft excludes that, unless a voter has lost entries or
-// votes; see the Leader Completeness Property in figure 3 of https://raft.github.io/raft.pdf.
-
 // guardedLog is the log that hashicorp/raft uses. It fails the fsm if an applied entry is overwritten.
+//
+// That takes a leader that lacks committed entries, which Raft excludes unless a voter has lost entries or votes; see
+// the Leader Completeness Property in figure 3 of https://raft.github.io/raft.pdf.
 type guardedLog struct {
 	*durableLog
 	fsm *fsm

@@ -13,8 +13,8 @@ import (
 type Member struct {
 	// Name is the node's name in the spec.
 	Name string
-	// Incarnation is a random ID of the node's raft directory. A node that has lost its directory
-	// gets a new one.
+	// Incarnation is a random ID of the node's raft directory. A node that has lost its directory gets a new one. The
+	// incarnation is part of the member's ID, so that node is a new member.
 	Incarnation string
 	// Address is the host:port at which the other members reach the node.
 	Address string

@@ -11,10 +11,6 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// An incarnation is the random ID of a node's raft directory, and is part of its member ID. A node that has lost its
-// directory is therefore a new member. The two zeros in the calls of hashicorp/raft mean that a change does not depend
-// on a particular earlier configuration, and has no timeout of its own.
-
 // Members returns all members, sorted by name, according to the latest configuration in this node's log. On a follower
 // that configuration may be stale, or uncommitted and later discarded.
 func (s *Store) Members() []Member {
@@ -179,6 +175,8 @@ func (s *Store) ensureMember(ctx context.Context, member Member) error {
 	}
 	if losesVote {
 		// AddNonvoter does not demote a voter. It is needed afterwards only to change the address.
+		// Here and below, the two zeros mean that a change does not depend on a particular earlier configuration, and
+		// has no timeout of its own.
 		if err := s.appendEntry(ctx, func() raft.Future { return s.raft.DemoteVoter(wanted.ID, 0, 0) }); err != nil {
 			return err
 		}

@@ -17,9 +17,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Machine is the replicated state machine. An incarnation is the random ID of a raft directory, and is part of the
-// member's ID, so a new directory is a new member.
-
 // ErrNoState indicates that a directory contains no state from which to create a new group.
 var ErrNoState = errors.New("it holds no log and no snapshot of a cluster")
 

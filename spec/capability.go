@@ -2,9 +2,6 @@ package spec
 
 import "slices"
 
-// Decisions depend on the capabilities of a node, never on the attributes witness, wal and priority from which they
-// follow. Promotable implies HasData, which implies StoresWAL. The vote is independent of them.
-
 // HasData reports whether the node has a data directory and runs PostgreSQL.
 func (n Node) HasData() bool { return !n.Witness }
 

@@ -6,9 +6,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// A parser starts from the defaults in this file and overwrites those that the spec sets. This distinguishes an
-// explicit zero from a missing attribute.
-
 // DefaultUser is the system user that runs PostgreSQL when ramd runs as root.
 const DefaultUser = "postgres"
 
@@ -16,6 +13,9 @@ const DefaultUser = "postgres"
 const DefaultPriority = 100
 
 // NewCluster returns a cluster with all defaults except that of SyncStandbys, which depends on the nodes.
+//
+// A parser starts from the defaults of NewCluster, NewNode and the like, and overwrites those that the spec sets. This
+// distinguishes an explicit zero from a missing attribute.
 func NewCluster(name string) *Cluster {
 	return &Cluster{
 		Name:     name,

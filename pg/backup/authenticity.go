@@ -16,16 +16,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
-// age encrypts to a public key and therefore does not authenticate the writer. When a key file is configured, objects
-// also carry a message authentication code (MAC): an HMAC-SHA-256 under a key derived from the secret in that file. The
-// MAC covers the object's full name and the cluster's system identifier. An attacker therefore cannot swap two objects,
-// or substitute an object from another cluster or from before a major upgrade.
-//
-// In an encrypted object, a stanza in the age header holds the MAC of the file key. age authenticates each chunk with
-// the file key, so a reader never returns unauthenticated content. See https://age-encryption.org/v1.
-//
-// In a JSON record, the second-to-last member holds the MAC of the preceding text.
-
 const (
 	// macStanza is the type of the header stanza that holds the MAC. The age command ignores it.
 	macStanza = "ram-hmac-sha256"

@@ -13,11 +13,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
-// The catalog consists of JSON records in each backup's directory: the entry, whose existence makes the backup
-// complete, and the optional retention settings and verification result. If the repository has a key, a record without
-// a valid message authentication code (MAC) is unauthenticated: it is forged, predates the key, or has a key that this
-// host lacks. ErrFormat means that another version of ram has written a record.
-
 // concurrentRecords is the number of records that are read or deleted concurrently.
 const concurrentRecords = 8
 

@@ -12,11 +12,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
-// Backups store their blocks in shared objects called packs, which are named after the backup that wrote them. A backup
-// is complete once it has a catalog entry (entryFile); packsFile then lists the packs that it uses. Until then its pin
-// (pinFile), the first record that it writes, names the backups whose packs it may use. checkReplaceable returns
-// ErrFormat for a record that a newer version of ram has written.
-
 // DeleteBackup deletes a backup, and then the packs that no other backup needs. It also completes an interrupted
 // deletion, and deletes the objects of a backup that was never published. It returns ErrNotFound if the repository has
 // no objects of the backup.

@@ -13,9 +13,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
-// This file makes the calls to a directory end with their context. A system call on a hanging file system, such as a
-// hard NFS mount without its server, cannot be interrupted. So each call runs in a goroutine, which can be abandoned.
-
 const (
 	// abandonAfter is how long a call may continue once its context is done. On a working file system it ends by then,
 	// so that nothing changes after the caller has continued.
@@ -31,6 +28,9 @@ var abandonedCalls sync.Map
 
 // interruptible wraps a store whose calls may block. Like a request to an object store that has timed out, an abandoned
 // call may take effect later.
+//
+// A system call on a hanging file system, such as a hard NFS mount without its server, cannot be interrupted. So each
+// call runs in a goroutine, which is abandoned when its context ends.
 type interruptible struct {
 	store
 	path      string

@@ -9,11 +9,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// The record ram.json (ownerObject) names the owner and the system identifier of the repository's first database
-// system, which r.first caches. A system that a major upgrade has added later is stored below r.prefix. r.view(0, 0) is
-// the top level of the repository. The boolean argument of writeRecord makes it return ErrExists instead of replacing a
-// record.
-
 // Owner identifies the cluster that a repository belongs to, like a pgBackRest stanza. Other clusters may read the
 // repository but not write to it.
 type Owner struct {

@@ -16,10 +16,6 @@ import (
 	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
-// A record is a JSON object that is stored without compression or encryption. It ends with a checksum and, if the
-// repository has a key (r.key.recipient), a message authentication code (MAC). The records for which isOwnership is
-// true, such as ram.json, never have a MAC.
-
 // formatVersion is the format version of the records that this package writes. It reads all formats from oldestFormat,
 // which is that of the first release and never changes, up to formatVersion.
 const (

@@ -12,11 +12,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
-// A major upgrade creates a new database system: the cluster gets another system identifier and starts again on
-// timeline 1, so the names of WAL files repeat. A repository therefore stores the backups and WAL of each system
-// separately. The first system, which ram.json names, is at the top level. Each later system has the same layout below
-// a prefix.
-
 // systemsPrefix holds one record for each later system, so that the systems can be found without listing their objects.
 const systemsPrefix = "systems/"
 
@@ -109,6 +104,7 @@ func (r *Repository) SystemID() pg.SystemID { return r.systemID }
 func (r *Repository) Prefix() string { return r.prefix }
 
 // view returns the Repository for system id. first is the system identifier in ram.json, or zero if it is unknown.
+// view(0, 0) is the top level of the repository.
 func (r *Repository) view(id, first pg.SystemID) *Repository {
 	// Start from the top level, even if r is a later system.
 	v := &Repository{

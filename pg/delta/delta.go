@@ -8,6 +8,9 @@
 //  1. The sender offers the extents: their paths, offsets and lengths.
 //  2. The receiver reads these ranges of its own files, and returns the digests of their blocks.
 //  3. The sender returns a patch that turns the receiver's blocks into the sender's.
+//
+// The volatile part of a page consists of the bytes in which a standby may differ from its primary although the rows
+// are the same; see splitVolatile.
 package delta
 
 import (

@@ -2,16 +2,6 @@ package delta
 
 import "encoding/binary"
 
-// A primary and its standby have the same rows in a page, but often not the same bytes, because replay does not
-// reproduce hint bits, command IDs and unused space. These bytes, and the header fields that change with them, are the
-// volatile part of a page; the rest is its stable part.
-//
-// The choice of the volatile bytes affects only the size of a transfer. Correctness requires only that joinVolatile
-// undoes splitVolatile for any input. That holds because the positions of the volatile bytes depend only on the stable
-// part.
-//
-// See https://www.postgresql.org/docs/current/storage-page-layout.html.
-
 // Offsets in PageHeaderData and HeapTupleHeaderData.
 const (
 	pageLower      = 12 // preceded by pd_lsn, pd_checksum and pd_flags
@@ -39,6 +29,16 @@ type volatileBytes struct {
 }
 
 // splitVolatile zeroes the volatile bytes of a block, and appends them to buffer. A block that is not a page has none.
+//
+// A primary and its standby have the same rows in a page, but often not the same bytes, because replay does not
+// reproduce hint bits, command IDs and unused space. These bytes, and the header fields that change with them, are the
+// volatile part of a page; the rest is its stable part.
+//
+// The choice of the volatile bytes affects only the size of a transfer. Correctness requires only that joinVolatile
+// undoes splitVolatile for any input. That holds because the positions of the volatile bytes depend only on the stable
+// part.
+//
+// See https://www.postgresql.org/docs/current/storage-page-layout.html.
 func splitVolatile(block, buffer []byte) []byte {
 	v := volatileBytes{buffer: buffer}
 	v.movePage(block)

@@ -11,10 +11,6 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// The volatile part of a page consists of the bytes in which a standby may differ from its primary although the rows
-// are the same, such as hint bits. The rest is its stable part. splitVolatile zeroes the volatile bytes of a block and
-// appends them to a buffer; joinVolatile puts such bytes back.
-
 const (
 	keySize  = 16
 	hashSize = 16

@@ -16,10 +16,6 @@ import (
 	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
-// Files are split into ranges (extents), which are grouped into batches. For each batch, the sender offers the extents,
-// the receiver replies with the digests of the blocks that it has, and the sender returns a patch. At most window
-// batches are in flight. A message without content is a heartbeat, and is ignored.
-
 // Options are the options of Receive.
 type Options struct {
 	// Dir is the existing directory that receives the files. Its content, such as the files of an interrupted

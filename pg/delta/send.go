@@ -12,10 +12,6 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Files are split into ranges (extents), which are grouped into batches. For each batch, the sender offers the extents,
-// the receiver replies with the digests of the blocks that it has, and the sender returns a patch. At most window
-// batches are in flight.
-
 // Sender is the sending side of a transfer. It is safe for concurrent use.
 type Sender struct {
 	link    *link

@@ -10,9 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An extent is a directory, or a range of a file: Offset and Length locate it, and Size is that of the whole file. The
-// basis is an older data directory, whose blocks need not be transferred again.
-
 // tree is the receiver's directory. Its methods must be called within sysuser.User.Do. read may run concurrently with
 // write.
 type tree struct {

@@ -18,4 +18,6 @@
 // makes them for as long as the synchronous standbys confirm its writes (Client.Delegate).
 //
 // The package works only on Linux: it needs parent-death signals, child subreapers and /proc. See pg/DESIGN.md.
+//
+// A standby has no lease. A hold makes new clients wait during a restart, instead of refusing them.
 package guard

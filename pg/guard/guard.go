@@ -17,10 +17,6 @@ import (
 	"github.com/ramhq/ram/pg/base/clock"
 )
 
-// A lease is the time for which a primary may accept writes without a renewal from ramd; a standby has none. A hold
-// makes new clients wait during a restart, instead of refusing them. The watchdog is the kernel's, and resets the
-// machine unless it is fed.
-
 // killAfterImmediate is how long an immediate shutdown may take before all processes are killed. The postmaster itself
 // kills its children after 5 s.
 const killAfterImmediate = 6 * time.Second

@@ -12,11 +12,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced. The leader permits
-// each start or promotion of a primary only once, and identifies the permit by a serial. launchFile records which
-// permit the node has used.
-
 // History records starts and promotions in ramd's directory, and inspects the timelines and WAL of the data directory.
 // Its methods return an error if a file cannot be read or written.
 type History struct {
@@ -27,7 +22,8 @@ type History struct {
 const launchFile = "launched.json"
 
 // launch records the assignment for which the server was last started or promoted. An assignment is the desired state
-// that the leader issues to a node, and Serial is its version.
+// that the leader issues to a node, and Serial is its version. The leader permits each start or promotion of a primary
+// only once, and identifies the permit by that serial.
 type launch struct {
 	Serial uint64 `json:"serial"`
 	// Promoted is the process ID of the postmaster that was running at the time, as in a promotion; zero for none.

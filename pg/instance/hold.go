@@ -10,10 +10,8 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// The guard is the postmaster's parent process. It outlives ramd, and stops a primary whose lease has expired. It can
-// keep the server's port open during a restart, so that new connections wait instead of being refused.
-
-// Clients holds and drains client connections around planned interruptions.
+// Clients holds and drains client connections around planned interruptions. The guard can keep the server's port open
+// during a restart, so that new connections wait instead of being refused.
 type Clients struct {
 	*installation
 	process  *Process

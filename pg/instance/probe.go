@@ -20,9 +20,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// The guard is the postmaster's parent process. It outlives ramd, and stops a primary whose lease has expired.
-// guardState is guard.Running also for a server without a guard; any other state means that the server is stopping.
-
 // Monitor observes the server: its state, statistics and conditions.
 type Monitor struct {
 	*installation

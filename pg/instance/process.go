@@ -14,10 +14,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// The guard is the postmaster's parent process. It outlives ramd, and stops a primary whose lease has expired.
-// Client.Last is the guard's latest status. guard.ErrEnded means that its server has exited or is being killed, and
-// guard.ErrLost that the guard itself was killed.
-
 // Process starts, stops and signals the postmaster, through its guard.
 type Process struct {
 	*installation
@@ -91,7 +87,7 @@ func isDone(client *guard.Client) bool {
 }
 
 // guardState returns the state that the guard reported last, or guard.Running if no guard is running or the server is
-// only suspended.
+// only suspended. Any other state means that the server is stopping.
 func (p *Process) guardState() guard.State {
 	client := p.runningGuard()
 	if client == nil {

@@ -21,10 +21,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/standby"
 )
 
-// The guard is the postmaster's parent process. It outlives ramd, and stops a primary whose lease has expired. The
-// lease is the time for which the primary may accept writes. A term is a number that increases with each change of
-// primary.
-
 // StartOptions are the options of Process.Start.
 type StartOptions struct {
 	// Args are settings for the command line, which take precedence over the configuration files and ALTER SYSTEM.

@@ -15,8 +15,6 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// The guard is the postmaster's parent process. It outlives ramd, and stops a primary whose lease has expired.
-
 // ShutDownForSwitchover shuts down a primary cleanly and returns as soon as the shutdown checkpoint is on disk. No
 // clients are connected by then, but WAL senders may keep running until all standbys have received all WAL. A shutdown
 // that stalls for timeout is escalated as in Stop, even after the call has returned. It does nothing if the server is

@@ -15,10 +15,6 @@ import (
 	"github.com/ramhq/ram/pg/internal/replication"
 )
 
-// A store is incomplete while it may lack WAL that the node has confirmed earlier. Store.written is the end of the
-// written WAL, and WAL.End that of the flushed and validated records. Store.useDisk makes State report how long an
-// operation has been waiting for the disk.
-
 const (
 	// keepaliveSize is the size of a keepalive message.
 	keepaliveSize = 18

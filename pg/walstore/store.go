@@ -19,10 +19,6 @@ import (
 	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
-// A store is incomplete while it may lack WAL that the node has confirmed to a primary; it then confirms nothing.
-// StoredWAL.CatchUpTo is the position at which it becomes complete. pg.UnknownLSN, the highest LSN, keeps it incomplete
-// until the next connection to a primary sets a real position.
-
 const (
 	controlFile = "control.json"
 	// flushedFile holds a lower bound of the confirmed position. It is not flushed with each commit. It distinguishes

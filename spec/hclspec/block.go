@@ -11,9 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// In r.sourceMap, failed marks the paths that have an error, and misnamed those whose names were misspelled or
-// invalid. Both suppress further errors about the same path.
-
 // block reads one block of a spec. The calls that read its attributes and inner blocks define its schema: close reports
 // everything that was not read.
 type block struct {

@@ -8,9 +8,6 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// The cty marks of a value show whether it may be a secret. They must be removed to read the value, and the marks of a
-// collection are passed on to its elements. A path in sourceMap.failed gets no further errors.
-
 // list reads a list of strings. An empty list leaves a nil field nil.
 func (b *block) list(a attribute, into *[]string) {
 	name, hint := a.name, a.example

@@ -6,9 +6,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file and objects.go are the grammar of the cluster block. The order of the members is that of Encode and of the
-// spec reference.
-
 func (r *reader) readCluster(name string, b *block) *spec.Cluster {
 	c := spec.NewCluster(name)
 	b.readMembers(clusterMembers(c))

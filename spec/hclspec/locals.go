@@ -11,9 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// reader.incomplete is set if a module cannot be evaluated. Parts of the cluster may then be missing, so it is not
-// read. cty.DynamicVal is the unknown value.
-
 // localValues computes the local values and calls the modules of a scope, in dependency order.
 type localValues struct {
 	r     *reader

@@ -19,8 +19,9 @@ type reader struct {
 	files     map[string]*file
 	order     map[string]int // of files, for sorting
 	sourceMap sourceMap
-	secret    redactor
-	diags     Diagnostics
+	// secret removes values from all diagnostics.
+	secret redactor
+	diags  Diagnostics
 
 	// scope is the module's scope during a module call, and the spec's scope otherwise.
 	scope *scope

@@ -11,10 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Values carry cty marks: sensitive if they come from a sensitive variable, external if they come from env() or file(),
-// and private if they come from a file or from a variable with the name of a secret. A path in sourceMap.failed gets no
-// further errors, and r.secret removes values from all diagnostics.
-
 // noteSensitive records whether a part of the spec comes from a sensitive variable and must not be shown. A sensitive
 // element does not make its whole list or map sensitive.
 func (r *reader) noteSensitive(path string, v cty.Value) {

@@ -11,9 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Host.Unrestricted is set if ramd does not run as root. requireListed returns an error unless the host's policy file
-// lists the value.
-
 // CheckUser returns an error if PostgreSQL may not run as the named system user. A user that is already inUse is
 // allowed.
 func (h Host) CheckUser(name string, inUse bool) error {

@@ -19,11 +19,6 @@ import (
 	"github.com/ramhq/ram/spec/ramdconf"
 )
 
-// Two options restrict access. A guarded load must not disclose files that only root can read, because the spec's
-// authors are less privileged than this process. A confined load reads an untrusted tree, such as a commit: all paths
-// are relative to root and cannot leave it. readFiles and listed record the files and directories whose change may
-// change the spec, including those that could not be read.
-
 const (
 	// maxFileBytes limits how much of a file is read. It exceeds the limit of package hclspec, which reports the error.
 	maxFileBytes = 4<<20 + 1
@@ -34,6 +29,11 @@ const (
 )
 
 // disk reads files and records their paths.
+//
+// Two options restrict access. A guarded load must not disclose files that only root can read, because the spec's
+// authors are less privileged than this process. A confined load reads an untrusted tree, such as a commit: all paths
+// are relative to root and cannot leave it. readFiles and listed record the files and directories whose change may
+// change the spec, including those that could not be read.
 type disk struct {
 	stdin     io.Reader
 	guarded   bool

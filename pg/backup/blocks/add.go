@@ -11,11 +11,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// The parent is the earlier backup whose blocks the new one may reuse. A candidate is the location and digest of a
-// stored block; its pack is nil for a block of zeros, which is never stored. Leftovers are blocks that interrupted
-// backups have stored. Compaction stores some unchanged blocks again, to defragment the backup. The map is the backup's
-// list of files and block locations.
-
 // firstLSN is a lower bound for the position of a WAL record, because the first segment is never used. Lower values mark
 // pages that were not logged.
 const firstLSN = pg.LSN(pg.MB)

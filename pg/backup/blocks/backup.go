@@ -16,10 +16,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// A backup consists of a map, which lists its files and their extents (runs of blocks), and of packs, the shared
-// objects that hold the blocks. A pack is compressed in frames of several blocks. Its index has the size of each frame,
-// and a slot with the digest of each block. Slots are cached in a temporary scratch file to save memory.
-
 // PackError is an error in reading a pack.
 type PackError struct {
 	Pack backup.Pack

@@ -5,10 +5,6 @@ import (
 	"slices"
 )
 
-// The parent is the previous backup, whose packs (shared objects with blocks) the new one reuses. A block of a pack is
-// live if the parent refers to it. An extent is a run of blocks that are consecutive in both a file and a pack, and a
-// slot is a block's position in its pack. parent.refs has nil for a pack that is lost, that is, damaged or missing.
-
 // Each incremental backup scatters the changed blocks over another pack, and leaves dead blocks in the older ones.
 // Compaction stores some unchanged blocks again, so that neither the time of a restore nor the size of the repository
 // grows with the number of backups. DESIGN.md derives the constants.

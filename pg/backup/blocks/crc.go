@@ -2,11 +2,11 @@ package blocks
 
 import "hash/crc32"
 
+// multiply returns the product of two polynomials modulo the CRC-32C polynomial.
+//
 // A CRC is a remainder of polynomials over GF(2), so the CRC of a file can be computed from the CRCs of its pieces. A
 // backup can therefore compute the file's CRC without reading unchanged blocks, and a restore can verify it although
 // blocks arrive in any order. The bits of a polynomial are reversed, as in package crc32.
-
-// multiply returns the product of two polynomials modulo the CRC-32C polynomial.
 func multiply(a, b uint32) (product uint32) {
 	for ; a != 0; a <<= 1 {
 		product ^= b & -(a >> 31)

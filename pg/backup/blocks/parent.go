@@ -11,9 +11,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// Packs are the shared objects that hold blocks, and an extent is a run of blocks in one pack. A pack's index has the
-// digests of its blocks. Compaction stores some unchanged blocks again, to defragment the new backup.
-
 // parent is the backup whose blocks a new backup reuses. It keeps about 100 bytes per file in memory; extents and
 // digests are in temporary files.
 type parent struct {
@@ -39,7 +36,8 @@ type parentFile struct {
 	extents int
 }
 
-// candidate is a stored block that may have the same content as a block of the source.
+// candidate is a stored block that may have the same content as a block of the source. Its pack is nil for a block of
+// zeros.
 type candidate struct {
 	location
 	digest  Digest
@@ -47,7 +45,8 @@ type candidate struct {
 	rewrite bool // compaction stores the block again
 }
 
-// unusable reports whether err is permanent, as opposed to a transient failure to read the stored objects.
+// unusable reports whether err is permanent, as opposed to a transient failure to read the stored objects. Damage and a
+// wrong key are permanent; the blocks of such a pack are stored again.
 func unusable(err error) bool {
 	return slices.ContainsFunc(
 		[]error{backup.ErrDamaged, backup.ErrKey, backup.ErrUnauthenticated, backup.ErrFormat},

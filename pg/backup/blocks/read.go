@@ -14,12 +14,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// A pack is an object with blocks, which is compressed in frames of index.frameBlocks blocks. A slot is a block's
-// position in its pack, and an extent is a run of blocks that are consecutive in both a file and a pack. Blocks of
-// zeros have no extent. A pack's index has the size of each frame and the digest of each block. Backup.index loads it,
-// with the digests only if its last argument is true, and useIndexes keeps it cached until the returned function is
-// called.
-
 // Request selects blocks of one of a backup's files.
 type Request struct {
 	File File

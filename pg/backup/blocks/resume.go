@@ -9,10 +9,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// Blocks are stored in objects called packs. A pack's index has a slot for each block, with its digest and its number
-// in the file. unusable reports whether an error is permanent, such as damage or a wrong key; the blocks of such a pack
-// are simply stored again.
-
 // leftovers are the blocks that interrupted backups have stored. A new backup reuses such a block only if the source's
 // block has the same digest, so it does not matter which server those backups came from.
 type leftovers struct {

@@ -15,10 +15,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// A backup consists of a map, which lists its files and the locations of their blocks, and of packs, the shared objects
-// that hold the blocks. The pin is the record that protects those packs from deletion until the backup is published.
-// unusable reports whether an error is permanent, such as damage or a wrong key.
-
 // DefaultPackSize is the default for Options.PackSize.
 const DefaultPackSize = 128 * pg.MB
 

@@ -14,9 +14,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/blocks"
 )
 
-// The basis is an older data directory on this host. Blocks that it has in common with the backup are copied from it
-// instead of being downloaded.
-
 // compareBlocks is the number of blocks that are read from the basis at a time.
 const compareBlocks = 128
 

@@ -17,10 +17,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
-// The map of a backup lists its files and the locations of their blocks in packs, the objects of the repository. A
-// target is a directory that is being restored: a tablespace, or the data directory, which has OID zero. The files in
-// writtenLast, pg_control and PG_VERSION, are written after all others, so that an incomplete directory is never used.
-
 // Choice is the result of Options.Select for one file.
 type Choice int
 

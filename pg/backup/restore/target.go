@@ -44,7 +44,8 @@ type target struct {
 // targets holds the directories of a backup, keyed by tablespace OID. The data directory has OID zero.
 type targets struct {
 	dataDir *target
-	byOID   map[uint32]*target
+	// byOID has the tablespaces, and the data directory under OID zero.
+	byOID map[uint32]*target
 }
 
 // openTargets creates the directories and the links to the tablespaces. The directories must be
@@ -434,7 +435,8 @@ func checkTablespaceName(name string) error {
 	return nil
 }
 
-// writtenLast lists the files of the data directory that are written after all others, in order.
+// writtenLast lists the files of the data directory that are written after all others, in order. An incomplete
+// directory is therefore never used.
 var writtenLast = []string{"global/pg_control", "PG_VERSION"}
 
 // isOmitted reports whether a file is verified but not written. PostgreSQL would use tablespace_map to recreate links

@@ -19,10 +19,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
-// The parent is an earlier backup whose unchanged blocks the new one reuses. Normally the server sends all files, and
-// the blocks.Writer compares them with the parent. With Options.Summaries, the server sends only the blocks that its
-// WAL summaries list as changed. A summariesError means that a backup without summaries may still succeed.
-
 // result describes a backup that has been received, verified against its manifest and stored.
 type result struct {
 	start, stop position

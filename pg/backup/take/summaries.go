@@ -22,8 +22,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
-// The parent is the earlier backup from which the new one takes all blocks that the server does not send.
-
 // ErrSummaries is returned if a backup failed because WAL summaries are missing or cannot be trusted. A backup without
 // Options.Summaries may still succeed.
 var ErrSummaries = errors.New("WAL summaries cannot be used")
@@ -40,7 +38,7 @@ type Summaries struct {
 	Open OpenFunc
 }
 
-// summariesError is an ErrSummaries whose message is only the reason.
+// summariesError is an ErrSummaries whose message is only the reason. A backup without summaries may still succeed.
 type summariesError struct{ error }
 
 func (e summariesError) Unwrap() []error { return []error{ErrSummaries, e.error} }

@@ -14,11 +14,6 @@ import (
 	"github.com/ramhq/ram/pg/base/clock"
 )
 
-// A standby does not normally upload WAL. It releases a file, that is, reports it to PostgreSQL as archived, once the
-// repository has the primary's copy, or no recovery needs the file. A released file thus need not be in the repository.
-// Of the released files, uploader.confirmed has those that PostgreSQL has requested, and uploader.marked those that it
-// has yet to request. The backlog consists of the files with a .ready status.
-
 // A standby that is waiting for the primary to archive a file polls the repository with exponential backoff.
 const (
 	minConfirmInterval = 100 * time.Millisecond

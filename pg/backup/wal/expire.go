@@ -12,9 +12,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// A destination is a further repository or an archive_command to which the archive's files are forwarded. Its position
-// is an object in the repository that records which files it has received.
-
 // Expired counts the objects that Expire has deleted.
 type Expired struct {
 	Objects int

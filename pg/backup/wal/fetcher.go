@@ -30,7 +30,7 @@ type FetcherConfig struct {
 	// User owns CacheDir. The zero value is ramd's own user.
 	User sysuser.User
 	// Shared is set if the command of RecoveryCommand takes prefetched segments out of CacheDir. User must then be
-	// PostgreSQL's user.
+	// PostgreSQL's user. PostgreSQL then needs no request to ramd for them.
 	Shared bool
 	Logger zerolog.Logger
 }

@@ -16,9 +16,6 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// A restore or a promotion starts a new timeline, so the timelines form a tree. histories.origins has each timeline's
-// parent, switchpoint and reason. A takeover is a failover to another site, while the old site may still be running.
-
 // beganSuffix ends the name of the object that has the time at which a timeline became the cluster's current one. The
 // WAL does not have that time: a restore promotes its copy while the cluster still writes on its previous timeline.
 const beganSuffix = ".began"

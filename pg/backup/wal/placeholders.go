@@ -10,12 +10,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// A sender forwards archived files to one destination: a repository (sender.target) or an archive_command. The position
-// records the files that the destination has received, beginning with position.From.
-
-// PostgreSQL's search for the latest timeline ends at the first number without a history file, and ram skips numbers.
-// A command therefore gets a placeholder for each. ram's own restores list the history files instead.
-
 // placeholderHistory is a history file without entries.
 const placeholderHistory = "# ram has skipped this timeline\n"
 

@@ -12,9 +12,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// With FetcherConfig.Shared, PostgreSQL's restore_command moves prefetched segments out of the cache directory itself,
-// without a request to ramd.
-
 const (
 	// prefetchWindow is the number of segments to prefetch, and prefetchWorkers the number fetched concurrently.
 	prefetchWindow, prefetchWorkers = 8, 4

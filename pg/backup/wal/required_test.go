@@ -20,7 +20,6 @@ import (
 // The tests in this file use 1 MB segments and the following notation. "2:5" is segment 5 of timeline 2. The backup
 // "2:5-6" starts in that segment and ends in segment 6. In the history "2<1:4", timeline 2 begins in the middle of
 // segment 4 of timeline 1. In "3<2:6<1:4", timeline 3 then begins in segment 6 of timeline 2.
-
 func entries(t *testing.T, text string) []backup.Entry {
 	t.Helper()
 	var all []backup.Entry

@@ -10,12 +10,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Without an archive block, PostgreSQL runs the archive_command itself, and the placeholders for skipped timeline
-// numbers must pass through it. They are the files in pg_wal that reserve those numbers.
-//
-// Another server may have archived a real history file of the same name. Some commands then fail, and PostgreSQL would
-// retry forever and keep all WAL. A placeholder is therefore only offered for a while.
-
 // offerTimeout is how long a placeholder may block PostgreSQL's archiver, which sleeps for a minute after an error.
 const offerTimeout = 90 * time.Second
 
@@ -39,6 +33,12 @@ func (o placeholderOffer) nextScan() time.Duration {
 
 // offerPlaceholder makes PostgreSQL archive the placeholders between the current timeline and its parent, one at a time
 // and in descending order. status is as for completeFiles.
+//
+// Without an archive block, PostgreSQL runs the archive_command itself, and the placeholders for skipped timeline
+// numbers must pass through it. They are the files in pg_wal that reserve those numbers.
+//
+// Another server may have archived a real history file of the same name. Some commands then fail, and PostgreSQL would
+// retry forever and keep all WAL. A placeholder is therefore only offered for a while.
 func (a *Archiver) offerPlaceholder(local localWAL, status map[string]string) error {
 	offer := &a.offer
 	file := a.nextPlaceholder(local, status)

@@ -22,11 +22,6 @@ import (
 	"github.com/ramhq/ram/pg/base/flock"
 )
 
-// A destination is a further repository or an archive_command that receives the files of the archive. Its position
-// records which files it has received, and is stored in the archive's repository, so that the next primary can
-// continue. The term changes with each change of primary. A placeholder is a history file without entries, which a
-// command gets for each skipped timeline number.
-
 // sender sends files to one destination, one at a time and in the order of their names.
 type sender struct {
 	cfg         ForwarderConfig

@@ -13,11 +13,6 @@ import (
 	"github.com/ramhq/ram/pg/base/backoff"
 )
 
-// A marker is a file by which archive_command succeeds without starting ramd. A standby's requests go to a
-// confirmation, which looks the files up in the repository. The Forwarder sends stored files to further destinations.
-// Until each of those has a starting position (Forwarder.begun), only files that PostgreSQL has requested may be
-// stored.
-
 const (
 	// scanInterval is the interval between scans for files to archive when there are no requests. Requests can cease
 	// despite a backlog, because PostgreSQL's archiver sleeps for a minute after three failures.

@@ -13,10 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The user can plant symbolic links in its directories, and ramd often runs as root (User.Other). User.At and valueAt
-// therefore run a function as root only if the path is in a directory that the user cannot modify, and otherwise with
-// the privileges of the user. User.Do always uses the latter, as does At after WithoutRoot.
-
 // MakeDir creates a directory that belongs to the user and has mode 0700. If the directory exists, MakeDir changes its
 // owner and mode. It returns an error if path is a symbolic link.
 func (u User) MakeDir(path string) error {

@@ -10,10 +10,6 @@ import (
 	"syscall"
 )
 
-// The user can plant symbolic links in its directories, and ramd often runs as root (User.Other). User.At and valueAt
-// therefore run a function as root only if the path is in a directory that the user cannot modify, and otherwise with
-// the privileges of the user. User.Do always uses the latter, as does At after WithoutRoot.
-
 // TempSuffix marks a file that is being written. Each file has one temporary name, so the next write replaces the
 // leftover of a killed process.
 const TempSuffix = ".ram-tmp"

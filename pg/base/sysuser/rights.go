@@ -16,9 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// User.Other is set if ramd runs as root and PostgreSQL as another user. Otherwise both are the same user, and no
-// identity is changed.
-
 // Do runs fn with the user's file permissions instead of root's. It changes the file system identity of one thread, so
 // fn must not start processes, or goroutines that open files. It returns the error of fn, or an error if the identity
 // cannot be changed.

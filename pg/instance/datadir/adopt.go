@@ -10,9 +10,6 @@ import (
 	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. A directory with a
-// marker is managed by ram.
-
 // Adoption takes over the data directory of an existing server, and keeps its original configuration files.
 type Adoption struct {
 	dir   *Location

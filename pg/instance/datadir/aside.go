@@ -12,8 +12,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs.
-
 // asideInfix separates the path of the data directory from the sequence number in the name of a replaced data
 // directory.
 const asideInfix = ".ram-aside-"

@@ -19,10 +19,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced. Change is the
-// method of Dir that serializes modifications, with the lock changing.
-
 // Build describes a new data directory.
 type Build struct {
 	// Marker identifies the owner of the directory. Fill may modify it.

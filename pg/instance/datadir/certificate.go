@@ -9,13 +9,13 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// By default, an operator's certificate and key are in the data directory. They are specific to this host, but a rewind
-// or clone would replace them with those of the source, so they are saved in ramd's directory during those operations.
-
 // certificateDefaults are the settings that name these files, with PostgreSQL's defaults.
 var certificateDefaults = map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}
 
 // Certificate preserves the server's certificate and key while the data directory is rewound or replaced.
+//
+// By default, an operator's certificate and key are in the data directory. They are specific to this host, but a rewind
+// or clone would replace them with those of the source, so they are saved in ramd's directory during those operations.
 type Certificate struct {
 	dir   *Location
 	state *StateDir

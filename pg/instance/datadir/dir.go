@@ -16,9 +16,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced.
-
 // Config describes a data directory and the programs that work on it.
 type Config struct {
 	// Cluster and Node are written into the marker of the data directory.

@@ -11,9 +11,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced.
-
 // InitOptions describes the first data directory of a cluster.
 type InitOptions struct {
 	// Generation is written into the marker.

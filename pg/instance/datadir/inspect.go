@@ -17,11 +17,6 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced. It also records
-// the term (a number that increases with each change of primary) for which the directory was last rewound. A swap
-// replaces the data directory with two renames.
-
 // Inspect describes the data directory. It modifies nothing, except that it first finishes a swap if ramd was killed
 // between the two renames. It does not wait for a concurrent replacement, but describes the state at that moment. It
 // returns the errors of Describe.

@@ -11,9 +11,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced.
-
 // KeepWAL controls whether the diverged WAL of a replaced data directory is preserved. Diverged WAL is WAL with
 // transactions that the cluster lacks.
 type KeepWAL struct {

@@ -16,9 +16,6 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. It also lists the
-// tablespace directories that were empty before a clone filled them.
-
 // leftoverFile is the state file that lists the tablespace directories that remain from replaced data directories, each
 // with a timestamp.
 const leftoverFile = "tablespaces-left.json"

@@ -12,10 +12,6 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced. A term is a number
-// that increases with each change of primary.
-
 // errIncomplete is returned for a data directory that lacks files, or shares them with another server.
 var errIncomplete = errors.New("the data directory is incomplete")
 

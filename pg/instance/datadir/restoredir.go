@@ -5,9 +5,6 @@ import (
 	"path/filepath"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. Here it also has the
-// ID of the restore operation.
-
 // RestoreDir is the directory in which a restore of the cluster is staged. Unlike Staging.Replace, it is filled while a
 // server runs on the data directory, and outlasts clones of that directory. Its methods must not be called concurrently.
 type RestoreDir struct{ staging Staging }

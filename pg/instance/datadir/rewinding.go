@@ -8,10 +8,6 @@ import (
 	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced. A term is a number
-// that increases with each change of primary.
-
 const rewindFile = "rewinding.json"
 
 // RewindState is the content of a state file that exists while pg_rewind may have modified the directory. Before and

@@ -11,11 +11,11 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
+// ServerLog preserves the server's log directory while the data directory is rewound or replaced.
+//
 // With logging_collector, the server's log is in the data directory by default (log_directory). A rewind or clone
 // treats the log as data and replaces it with the primary's, just when an operator needs the old log to find the cause
 // of a failure. The log directory is therefore moved next to the data directory during those operations.
-
-// ServerLog preserves the server's log directory while the data directory is rewound or replaced.
 type ServerLog struct {
 	dir  *Location
 	conf *Configuration

@@ -9,9 +9,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// The new data directory is built in buildData, a subdirectory of buildDir. The marker is a file in buildDir that names
-// the node to which the build belongs, and records whether it is complete.
-
 // swapIn renames the old data directory and moves the new one into place. ramd may be killed after any step;
 // pg/DESIGN.md explains why the order is safe.
 func (s *Staging) swapIn(b Build) error {

@@ -10,9 +10,6 @@ import (
 	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
-// pg_wal may be a symlink to another disk. The link's target is treated like a tablespace: a new clone gets a new
-// directory next to the target.
-
 const walDir = "pg_wal"
 
 // walLocationFile is the state file with the target of pg_wal in a data directory that was moved away; see SaveLayout.
@@ -49,6 +46,9 @@ func externalDirs(as sysuser.User, dir string) (tsDirs []string, err error) {
 }
 
 // walLink keeps the WAL of a new data directory on the same disk as that of the old one.
+//
+// pg_wal may be a symlink to another disk. The link's target is treated like a tablespace: a new clone gets a new
+// directory next to the target.
 type walLink struct {
 	dir         *Location
 	state       *StateDir

@@ -20,9 +20,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// e.source is a session on the temporary server that has recovered the backup, and e.Destination is the new object on
-// the primary.
-
 // maxStatement is how long pg_dump and pg_restore may be idle, for example while the server builds an index.
 const maxStatement = 24 * time.Hour
 

@@ -15,9 +15,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// A Set lists the hot blocks of the primary by file, the most important file first. File.Buffered has the blocks in the
-// primary's shared buffers, and File.Cached those only in its page cache.
-
 // maxRead is the size of the largest read. Cloud disks count a larger one as several requests.
 const maxRead = 256 << 10
 

@@ -12,7 +12,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Set is a set of blocks of a data directory. The zero value is empty.
+// Set is a set of blocks of a data directory. The zero value is empty. It lists them by file, the most important file
+// first.
 type Set struct {
 	BlockSize pg.Bytes `json:"block_size"`
 	// Files is sorted by importance, in descending order.

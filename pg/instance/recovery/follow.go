@@ -12,11 +12,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// A restore of the cluster prepares a copy of a backup next to the data directory of each node (Staged). One node
-// promotes its copy. The Branch is the WAL that this promotion has written, and ends with a shutdown checkpoint. The
-// other nodes replay it. resume returns the recorded stage of the copy, after fetching the backup again if its function
-// argument rejects that stage. change runs a modification and then records the new stage.
-
 const (
 	// maxCheckpointRecord exceeds the size of a checkpoint record with a page header.
 	maxCheckpointRecord = 256

@@ -15,10 +15,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// The copy is the backup that a restore of the cluster prepares next to the data directory (Staged). Its stageFile
-// records the target of the last replay, and the position that was reached. resume returns that record, after fetching
-// the backup again if its function argument rejects the record. change runs a modification and then saves the record.
-
 // Endpoint is the Unix socket of a temporary server, with a role and a database that it accepts.
 type Endpoint struct {
 	SocketDir      string

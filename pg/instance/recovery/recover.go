@@ -200,8 +200,9 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 		return run.log.reached.Time, err
 	}
 	if control.State != "shut down" {
-		return run.log.reached.Time, fmt.Errorf("recover to %s: the data directory is %q and not \"shut down\" afterwards; see %s", t,
-			control.State, run.logFile())
+		return run.log.reached.Time, fmt.Errorf(
+			"recover to %s: the data directory is %q and not \"shut down\" afterwards; see %s",
+			t, control.State, run.logFile())
 	}
 	// Some releases leave the files of unlogged sequences filled with zeros at the end of recovery.
 	err = r.dir.Sequences.ResetUnwritten(s.dir)

@@ -15,9 +15,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced.
-
 // Recoverer restores and verifies base backups for one PostgreSQL server of this host.
 type Recoverer struct {
 	dir *datadir.Dir

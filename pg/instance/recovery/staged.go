@@ -50,7 +50,8 @@ type StageOptions struct {
 	Limits map[string]int64
 }
 
-// Branch is the WAL that Staged.Promote has written.
+// Branch is the WAL that Staged.Promote has written. It ends with a shutdown checkpoint. One node promotes its copy,
+// and the other nodes replay the branch.
 type Branch struct {
 	// ID is random. It stays the same when a copy is promoted again.
 	ID string `json:"id"`
@@ -70,7 +71,8 @@ const (
 	stageFollowing stage = "following"
 )
 
-// stageFile is the content of the file stage.json.
+// stageFile is the content of the file stage.json. It records the target of the last replay, and the position that was
+// reached.
 type stageFile struct {
 	Stage   stage  `json:"stage"`
 	Version uint64 `json:"version"`

@@ -12,9 +12,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced.
-
 // dir is a data directory that is being prepared for a standby.
 type dir struct{ *datadir.Dir }
 

@@ -11,11 +11,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
-// The marker is the file in a data directory that names the node to which the directory belongs. The generation in the
-// marker is the directory's version number, which the cluster raises to have the directory replaced. A term is a number
-// that increases with each change of primary. Rewind.Begin durably records that the directory may be inconsistent
-// (Rewinding), until Rewind.End or cancelRewind.
-
 // RewindOptions are the options of Rewind and UsePreseeded.
 type RewindOptions struct {
 	// Source has the host and port of the primary, and any other libpq option except the password. The role and

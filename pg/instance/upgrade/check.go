@@ -19,9 +19,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/serverlog"
 )
 
-// A private server is a temporary one that only ramd can reach. A rehearsal (Rehearse) upgrades a schema-only copy of
-// the primary. The drift policy determines whether ramd keeps or reverts manual changes such as ALTER SYSTEM.
-
 // Findings are the results of Check. Each message ends with the action to take.
 type Findings struct {
 	// Problems would make the upgrade fail or lose data. Warnings would not.

@@ -20,11 +20,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// The record is the durable state of the upgrade. newDir is where the data directory of the new version is built, and
-// oldDir is where the old one is kept afterwards. The bundle is an archive of the files that pg_upgrade has written,
-// from which the standbys build their directories. The marker is the file in a data directory that names the node to
-// which the directory belongs.
-
 // Convert upgrades the data directory of a primary after RecordStop, and creates the bundle. When it returns nil, the
 // directory of the new version is in place and durable, with the configuration files of the old one. After an error or
 // an interruption, the caller must call Revert.

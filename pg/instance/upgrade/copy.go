@@ -19,19 +19,19 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// A schema-only copy is a base backup in which the files of tables and indexes are empty sparse files. Unlike a dump,
-// the copy takes no locks, and has exactly the catalogs that pg_upgrade will read, including statistics and the list of
-// large objects. Recovery works despite the empty files, because the first change to a page during a backup is logged
-// with a full-page image.
-//
-// See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-LOWLEVEL-BASE-BACKUP.
-
 // dataRelations selects the relations whose content pg_upgrade does not read: user relations other than sequences, and
 // pg_largeobject with its index.
 const dataRelations = `(oid >= 16384 AND relkind IN ('r', 'm', 't', 'i') OR oid IN (2613, 2683))`
 
 // copySchema creates a schema-only copy of the running primary in the directory to. The tablespaces of the copy are
 // placed next to that directory.
+//
+// A schema-only copy is a base backup in which the files of tables and indexes are empty sparse files. Unlike a dump,
+// the copy takes no locks, and has exactly the catalogs that pg_upgrade will read, including statistics and the list of
+// large objects. Recovery works despite the empty files, because the first change to a page during a backup is logged
+// with a full-page image.
+//
+// See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-LOWLEVEL-BASE-BACKUP.
 func (h *Host) copySchema(ctx context.Context, connect Connector, to string) error {
 	return inSession(ctx, connect, "", func(conn *pgx.Conn) error {
 		tablespaces, err := datadir.TablespaceLinks(h.dir.User, h.dir.Path)

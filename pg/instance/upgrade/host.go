@@ -86,6 +86,9 @@ const (
 )
 
 // record is the durable state of an upgrade.
+//
+// Its Progress is empty until the server has stopped for the upgrade. From and To are the major versions, and To is
+// zero until the conversion begins.
 type record struct {
 	pg.LocalUpgrade
 	// From and To are the major versions. To is zero until the conversion begins. Once To is set, every directory of

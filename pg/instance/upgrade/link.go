@@ -19,10 +19,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// The bundle is a tar archive of the primary's new data directory. In place of the data of each relation that
-// pg_upgrade has linked, it has a hard link to the relation's path in the old directory. newDir is where the new
-// directory is built.
-
 // LinkOptions are the arguments of Link.
 type LinkOptions struct {
 	// To is the new version. Its settings are not used.

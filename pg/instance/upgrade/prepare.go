@@ -16,9 +16,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// newDir is where the data directory of the new version is built, inside workDir. The record, which read returns, is
-// the durable state of the upgrade. Its Progress is empty until the server has stopped for the upgrade.
-
 // preparedFile exists only while newDir has been initialized and not yet used by pg_upgrade.
 const preparedFile = "prepared.json"
 

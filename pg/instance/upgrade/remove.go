@@ -12,10 +12,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// The record is the durable state of the upgrade. Its Progress is empty if there is none. From and To are the major
-// versions, and To is zero until the conversion begins. A conversion builds newDir, disables the old control file by
-// renaming it, moves the old directory to oldDir, and moves newDir into its place.
-
 // ErrStarted is returned by Revert if a server has run on the new data directory.
 var ErrStarted = errors.New("the old data directory is unusable, because a server of the new version has modified its files")
 

@@ -24,9 +24,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// The servers that pg_upgrade and this package start are private servers; see package private. They neither archive nor
-// replicate.
-
 // supported returns the settings of a target that the new version's minor release has.
 func (h *Host) supported(to Target) map[string]string {
 	settings := map[string]string{}
