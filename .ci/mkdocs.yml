@@ -89,9 +89,29 @@ nav:
   - Development:
       - CONTRIBUTING.md
       - ARCHITECTURE.md
-      - cmd/DESIGN.md
-      - pg/DESIGN.md
-      - pg/backup/DESIGN.md
-      - raftstore/DESIGN.md
-      - reconcile/DESIGN.md
-      - spec/DESIGN.md
+      - Decisions:
+          - reconcile/DESIGN.md
+          - reconcile/planner/DESIGN.md
+          - reconcile/failover/DESIGN.md
+          - reconcile/review/DESIGN.md
+          - reconcile/backups/DESIGN.md
+          - reconcile/operation/restore/DESIGN.md
+          - reconcile/operation/adopt/DESIGN.md
+          - reconcile/operation/majorupgrade/DESIGN.md
+          - reconcile/operation/tlsrollout/DESIGN.md
+          - reconcile/feature/migration/DESIGN.md
+          - reconcile/sim/DESIGN.md
+      - Daemon:
+          - cmd/DESIGN.md
+          - cmd/internal/node/endpoint/DESIGN.md
+          - cmd/internal/node/pgbouncer/DESIGN.md
+          - raftstore/DESIGN.md
+          - spec/DESIGN.md
+      - PostgreSQL:
+          - pg/DESIGN.md
+          - pg/guard/DESIGN.md
+          - pg/backup/DESIGN.md
+          - pg/walstore/DESIGN.md
+          - pg/instance/upgrade/DESIGN.md
+          - pg/instance/hotset/DESIGN.md
+          - pg/logical/DESIGN.md

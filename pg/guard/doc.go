@@ -17,7 +17,7 @@
 // stopped or was killed. While the voters are silent or ramd is stopped, ramd delegates the renewals to the guard, which
 // makes them for as long as the synchronous standbys confirm its writes (Client.Delegate).
 //
-// The package works only on Linux: it needs parent-death signals, child subreapers and /proc. See pg/DESIGN.md.
+// The package works only on Linux: it needs parent-death signals, child subreapers and /proc. See DESIGN.md.
 //
 // A standby has no lease. A hold makes new clients wait during a restart, instead of refusing them.
 package guard

@@ -20,7 +20,7 @@ import (
 )
 
 // Hold configures the guard to make new clients wait while a server restarts, instead of refusing their connections.
-// See pg/DESIGN.md.
+// See DESIGN.md.
 type Hold struct {
 	// Except lists the addresses that are exempt from the hold, such as those of standbys.
 	Except []netip.Addr `json:"except,omitempty"`

@@ -5,5 +5,5 @@
 // the two sides, and fences one of them. It needs no superuser on the origin.
 //
 // The package makes no decision about which side serves. Every method of Migration can be interrupted at any point and
-// called again, also from another host. pg/DESIGN.md gives the reasons for its design.
+// called again, also from another host. DESIGN.md gives the reasons for its design.
 package logical

@@ -18,7 +18,7 @@ import (
 const rejectedLeases = 6
 
 // restoreProgress replaces a primary that shows no failure, but through which commits do not complete at their normal
-// rate. It does so only if a successor would do better. See "The progress rule" in ../DESIGN.md.
+// rate. It does so only if a successor would do better. See "The progress rule" in DESIGN.md.
 func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	if !rec.Spec.Failover.Automatic {
 		return NextAction{}

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// This file begins, seals and ends the spools of lagging standbys. See "Spools" in reconcile/DESIGN.md.
+// This file begins, seals and ends the spools of lagging standbys. See "Spools" in DESIGN.md.
 //
 // A standby connects to a new primary only after it has replayed its own WAL. If commits would wait for that, its ramd
 // receives and confirms the WAL meanwhile, into a spool, from which PostgreSQL streams. A sealed spool receives no more

@@ -10,7 +10,7 @@ import (
 )
 
 // This file lets the next primary fetch the WAL that other nodes or the archive have. See "Transfers" in
-// reconcile/DESIGN.md.
+// DESIGN.md.
 //
 // c.promised are the nodes that have disconnected from the old primary, in the order of preference. A candidate with a
 // Store is a witness. c.decision is the choice that would be made without a transfer.

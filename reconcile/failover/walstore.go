@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// This file has the promises of WAL witnesses. See "WAL witnesses" in reconcile/DESIGN.md.
+// This file has the promises of WAL witnesses. See "WAL witnesses" in DESIGN.md.
 //
 // A WAL witness has no PostgreSQL, but stores WAL and confirms commits. It promises to accept no more WAL from the old
 // primary by applying DutySeal in the new term.

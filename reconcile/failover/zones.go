@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file distinguishes a lost zone from a stalled link to it. "Zones" in ../DESIGN.md has the argument.
+// This file distinguishes a lost zone from a stalled link to it. "Zones" in ../planner/DESIGN.md has the argument.
 
 const (
 	// confirmLimit is how long a standby may leave WAL unconfirmed before that counts as evidence of its loss. It is

@@ -1,5 +1,5 @@
 // Package holding decides when a node holds and announces the cluster's endpoint, and when a pooled endpoint moves.
-// state.Transition makes the endpoint follow the primary. See "Endpoint" in cmd/DESIGN.md.
+// state.Transition makes the endpoint follow the primary. See cmd/internal/node/endpoint/DESIGN.md.
 package holding
 
 import (

@@ -6,7 +6,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Admission is whether a server admits applications. See "Opening a primary" in reconcile/DESIGN.md.
+// Admission is whether a server admits applications. See "Opening a primary" in reconcile/planner/DESIGN.md.
 type Admission string
 
 const (

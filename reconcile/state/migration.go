@@ -11,8 +11,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Migration is the state of a database that is migrated in from an origin; see "Migrations" in reconcile/DESIGN.md. It
-// exists from the revision that adds the origin block until both sides have been cleaned up after the block's removal.
+// Migration is the state of a database that is migrated in from an origin; see reconcile/feature/migration/DESIGN.md.
+// It exists from the revision that adds the origin block until both sides have been cleaned up after the block's
+// removal.
 type Migration struct {
 	// Database is the name in this cluster.
 	Database string `json:"database"`

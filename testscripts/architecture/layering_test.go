@@ -24,7 +24,11 @@ const modulePath = "github.com/ramhq/ram"
 // levels lists the packages from the bottom up: a package imports only packages of levels before its own.
 // A name that ends in "/..." stands for everything below it.
 var levels = [][]string{
-	0: {"pg", "pg/base/backoff", "pg/base/clock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson", "pg/backup/objstore"},
+	0: {
+		"pg", "pg/base/backoff", "pg/base/clock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson",
+		"pg/backup/objstore",
+		"reconcile/config", "reconcile/monitor", "reconcile/review", "reconcile/source", // only documentation
+	},
 	1: {
 		"spec", "reconcile/state/access", "reconcile/failover/promotion", "pg/base/flock", "pg/base/socket", "pg/internal/...",
 		"pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/...",

@@ -12,7 +12,7 @@ import (
 )
 
 // plannerParts lists the files of package planner by part, from the bottom up. A file uses only its own part and
-// earlier ones. reconcile/DESIGN.md describes the parts.
+// earlier ones. reconcile/planner/DESIGN.md describes the parts.
 var plannerParts = [][]string{
 	{"doc", "plan", "fingerprint"},
 	{"changes", "derived", "revert", "waitingrenames", "objectchanges", "revisions"},

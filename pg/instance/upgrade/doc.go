@@ -2,7 +2,7 @@
 //
 // The primary runs pg_upgrade --link, and packs the files that pg_upgrade has written into an archive, the bundle. A
 // standby builds the same directory from the bundle and from hard links to its own relation files. Every method may be
-// killed at any instruction (S9 in ARCHITECTURE.md); pg/DESIGN.md explains the order of the steps.
+// killed at any instruction (S9 in ARCHITECTURE.md); DESIGN.md explains the order of the steps.
 //
 // The bundle is a tar archive. In place of the data of each relation that pg_upgrade has linked, it has a hard link to
 // the relation's path in the old directory. A conversion builds the new directory (newDir), disables the old control

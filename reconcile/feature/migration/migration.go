@@ -1,5 +1,5 @@
 // Package migration decides the stages of a database that is migrated in from an origin, and defines the operation that
-// cuts its applications over. The primary does the work of each stage; see "Migrations" in reconcile/DESIGN.md.
+// cuts its applications over. The primary does the work of each stage; see DESIGN.md.
 package migration
 
 import (

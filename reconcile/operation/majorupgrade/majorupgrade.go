@@ -2,7 +2,7 @@
 //
 // The primary shuts down and converts its data directory. Each standby that has stopped at the same checkpoint links its
 // own files to the primary's new catalogs. One standby, the fallback, stays on the old version until the upgrade is
-// finalized. reconcile/DESIGN.md has the safety argument.
+// finalized. DESIGN.md has the safety argument.
 package majorupgrade
 
 import (

@@ -1,6 +1,5 @@
 // Package endpoint serves the cluster's endpoint on this host: it holds and announces the virtual IP address, resets the
-// connections of earlier holders, and runs the spec's command. reconcile/holding makes the decisions. See "Endpoint" in
-// cmd/DESIGN.md.
+// connections of earlier holders, and runs the spec's command. reconcile/holding makes the decisions. See DESIGN.md.
 package endpoint
 
 import (

@@ -3,5 +3,5 @@
 // the primary. Like PostgreSQL's parent process (see package guard), the supervisor outlives ramd, so that a hold ends
 // even if ramd is killed. Client controls the supervisor over a Unix socket.
 //
-// pg/DESIGN.md gives the rationale.
+// DESIGN.md gives the rationale.
 package pgbouncer

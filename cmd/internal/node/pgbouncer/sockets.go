@@ -13,7 +13,7 @@ import (
 // When a server refuses a connection, as the port of a crashed primary does, PgBouncer rejects every client that begins
 // a transaction until a login succeeds. When PgBouncer gets no response at all, as from a lost host, it makes clients
 // wait instead. The supervisor therefore creates PgBouncer's TCP sockets itself, with a filter that drops refusals. See
-// pg/DESIGN.md.
+// DESIGN.md.
 
 // sockets uses seccomp to create TCP sockets on behalf of the child processes of one thread.
 type sockets struct {
