@@ -1,5 +1,6 @@
 # `make` lists the targets. Variables may be set on the command line:
 #   make test PKG=./pg/... RUN=TestParseLSN    make test-integration AREA=clusters RUN='Patroni|Repmgr'
+#   make test-integration BASE=v1.2.0          make test-integration FEATURES='pooler endpoint' SHARE=7
 #   make bench PKG=./reconcile/planner BENCH=Diff BENCHTIME=2s
 #   make compare ROWS=switchover RUNS=1
 #   make sim SEEDS=10000                    make faults
@@ -16,17 +17,24 @@ PKG          = ./...
 RUN          = .
 BENCH        = .
 BENCHTIME    = 1s
-AREA         = clusters sim packages race stores versions faults
+AREA         = $(filter-out $(WITHOUT_AREA),versions faults clusters sim packages race stores)
+WITHOUT_AREA =
 PART         = vulnerabilities docs openapi browser service platforms containers fuzz integration sim faults soak
 REQUIRE_ALL  =
 NIGHTLY      = $(if $(filter-out .,$(RUN)),1)
-SHARE        = $(shell $(GIT) rev-parse HEAD 2>/dev/null)
+SHARE        = $(shell .ci/select.sh share)
+FEATURES     = $(shell .ci/select.sh features '$(BASE)')
 TEST_TIMEOUT = 45m
 SEEDS        = 2000
 HOURS        = 0.1
 FUZZTIME     = 1m
 SEED         =
 PREFIX       = /usr/local
+
+# BASE is the commit that precedes the change under test. RECORD is a file in which make test notes the tests that it
+# has skipped or abridged, so that make test-integration can omit the others.
+BASE   = $(RAM_CI_BASE)
+RECORD = $(RAM_CI_RECORD)
 
 # Variables of make soak; see CONTRIBUTING.md.
 SOAK_VARIABLES = HOURS SEED ROUNDS POSTGRES LAYOUT WITHOUT STEPS CHECKS KEEP_GOING SHORTEN
@@ -50,8 +58,8 @@ export CGO_ENABLED := 0
 export GORACE      := atexit_sleep_ms=0 $(GORACE)
 
 # -trimpath lets all checkouts, and both make build and make test, share the build cache. VCS stamping fails in a
-# checkout that belongs to another user.
-override GOFLAGS := -trimpath -buildvcs=false $(or $(GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
+# checkout that belongs to another user. The linker discards DWARF from all programs, so the compiler need not write it.
+override GOFLAGS := -trimpath -buildvcs=false -gcflags=all=-dwarf=false $(or $(GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
 export GOFLAGS
 
 # Version stamps depend only on the commit, so that builds are reproducible. safe.directory is needed because the
@@ -65,10 +73,12 @@ LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $
 
 # Go's test cache does not detect changes to PostgreSQL, hence -count=1. make check runs the full go vet.
 TESTFLAGS = -count=1 -vet=off -timeout $(TEST_TIMEOUT) -p 3 -parallel 4
-# Tests that call testenv.Nightly run with NIGHTLY=1, if RUN selects them, or if they are in the share of the commit SHARE.
+# Tests that call testenv.Nightly run with NIGHTLY=1, if RUN selects them, or if SHARE or FEATURES does.
 export RAM_TEST_NIGHTLY = $(NIGHTLY)
 # GOGC is for the compiler and the tests; the ramd processes of clusters run without it.
 RUNTESTS  = GOGC=400 go run ./testscripts/runtests -area $(patsubst integration-%,%,$@) $(if $(REQUIRE_ALL),-require-all)
+# A record describes a run of all tests, and a nightly run does more in some of them.
+USES_RECORD = $(if $(NIGHTLY)$(filter-out .,$(RUN)),,$(RECORD))
 
 .PHONY: help
 help: ## list the targets
@@ -115,23 +125,28 @@ demo: prerequisites build ## run a local cluster that follows a Git repository (
 # The cluster tests take longest, so they start first.
 .PHONY: test
 test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it before each commit
-	@$(RUNTESTS) -- -short $(TESTFLAGS) -run '$(RUN)' $(if $(filter ./...,$(PKG)),./testscripts/stories) $(PKG)
+	@$(RUNTESTS) -record '$(USES_RECORD)' -- -short $(TESTFLAGS) -run '$(RUN)' \
+	  $(if $(filter ./...,$(PKG)),./testscripts/stories) $(PKG)
 
 # The stages run one after the other, and a failure of one does not hide those of the others. Three areas run alone:
 #   - clusters, because four clusters keep two cores busy, and more work beside them stalls their processes for seconds
 #   - versions, because ramd does not delete a tablespace while the host has a server whose files it cannot read
 #   - faults, because a busy machine exceeds its timeouts
-STAGES = $(filter clusters,$(AREA)) '$(filter-out clusters versions faults,$(AREA))' $(filter versions faults,$(AREA))
+# The two that mostly wait come first, so that .ci/run can use their idle time to compile for the others.
+STAGES = $(filter versions faults,$(AREA)) $(filter clusters,$(AREA)) '$(filter-out clusters versions faults,$(AREA))'
 
 .PHONY: test-integration
-test-integration: export RAM_TEST_COMMIT = $(SHARE)
 test-integration: ## the other tests of each commit (root); AREA selects among clusters, sim, packages, race, stores, versions and faults
-	@failed=0; for stage in $(STAGES); do \
+	@share='$(SHARE)'; features='$(FEATURES)'; suites=$$(.ci/select.sh suites $$features); \
+	export RAM_TEST_SHARE=$$share RAM_TEST_SUITES=$$suites; \
+	echo "test-integration: SHARE=$$share FEATURES='$$features'"; \
+	failed=0; for stage in $(STAGES); do \
 	  [ -z "$$stage" ] || $(MAKE) --keep-going --jobs 2 $$(printf 'integration-%s ' $$stage) || failed=1; \
 	done; exit $$failed
 
 # Packages without goroutines do not need the race detector.
-PURE = $(addprefix ./reconcile,/planner /backups /failover /sim /state /status)
+PURE = ./reconcile/planner ./reconcile/backups ./reconcile/failover ./reconcile/sim ./reconcile/state \
+       ./reconcile/monitor/status
 
 # The area clusters has every package whose tests import testscripts/cluster, unless it has its own target.
 IMPORTS_CLUSTER = {{range .TestImports}}{{if eq . "github.com/ramhq/ram/testscripts/cluster"}}{{$$.ImportPath}}{{end}}{{end}}
@@ -155,19 +170,24 @@ integration-clusters: integration-prerequisites
 
 # The race detector makes compression and checksums several times slower. Each commit therefore uses it only for the
 # packages whose goroutines share the most state. The nightly run uses it for all, and so does a run with PKG.
-PACKAGES   = $(filter-out $(CLUSTER_TESTS) $(shell go list $(PURE) $(addprefix ./testscripts/,architecture faults stores)), \
-               $(shell go list $(PKG)))
+PACKAGES   = $(filter-out $(CLUSTER_TESTS) $(shell go list $(PURE) $(ELSEWHERE)),$(shell go list $(PKG)))
+ELSEWHERE  = ./testscripts/architecture ./testscripts/faults ./testscripts/stores
 CONCURRENT = ./raftstore ./reconcile/agent ./reconcile/leader ./pg/guard ./pg/walstore ./pg/backup/wal \
              ./cmd/internal/base/transport ./cmd/internal/cluster/... ./cmd/internal/ramd/...
 RACE       = $(if $(NIGHTLY)$(filter-out ./...,$(PKG)),$(PACKAGES),$(shell go list $(CONCURRENT)))
 
 integration-packages: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh); packages='$(filter-out $(RACE),$(PACKAGES))'; \
-	  [ -z "$$packages" ] || RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -- $(TESTFLAGS) -run '$(RUN)' $$packages
+	  [ -z "$$packages" ] || RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -after '$(USES_RECORD)' -- \
+	  $(TESTFLAGS) -run '$(RUN)' -- $$packages
+
+# The cloud SDKs are a third of the code that the race detector compiles, and these tests hardly run them.
+SDKS       = github.com/aws github.com/Azure github.com/AzureAD cloud.google.com google.golang.org go.opentelemetry.io
+RACE_FLAGS = -race $(foreach sdk,$(SDKS),-gcflags='$(sdk)/...=-N -l -dwarf=false')
 
 integration-race: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh); \
-	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' $(RACE)
+	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -- $(RACE_FLAGS) $(TESTFLAGS) -run '$(RUN)' $(RACE)
 
 integration-stores:
 	@path=$$(.ci/stores.sh); PATH=$$path $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 6 -run '$(RUN)' ./testscripts/stores
@@ -180,8 +200,17 @@ integration-versions: integration-prerequisites
 	@RUN='$(filter-out .,$(RUN))' .ci/versions.sh
 
 integration-sim:
-	@$(RUNTESTS) -strict -- $(TESTFLAGS) -run '$(RUN)' $(PURE)
+	@packages=$$(go list $(PURE)); $(RUNTESTS) -strict -after '$(USES_RECORD)' -- $(TESTFLAGS) -run '$(RUN)' -- $$packages
 
+# This only fills caches, in the order in which the areas need them. An area builds whatever is still missing.
+.PHONY: integration-caches
+integration-caches: export GOGC := 400
+integration-caches: integration-prerequisites
+	-@go test -count=1 -vet=off -timeout 0 ./testscripts/s3server
+	-@.ci/stores.sh >/dev/null
+	-@CGO_ENABLED=1 go list -export -test $(RACE_FLAGS) $(RACE) >/dev/null
+
+# go tool would ignore the build flags in GOFLAGS, and so compile the standard library once more.
 .PHONY: check
 check: export GOGC := 400
 check: check-format check-vet check-static check-layering check-mod check-workflows check-stable ## gofumpt, go vet, staticcheck, layering, go.mod tidy, actionlint, oasdiff
@@ -189,7 +218,7 @@ check: check-format check-vet check-static check-layering check-mod check-workfl
 .PHONY: check-format check-vet check-static check-layering check-mod check-workflows check-stable
 check-format:
 	@echo 'check: gofumpt'
-	@unformatted=$$(go tool gofumpt -l .); \
+	@unformatted=$$(go run mvdan.cc/gofumpt -l .); \
 	  [ -z "$$unformatted" ] || { printf 'not formatted; run make fmt:\n%s\n' "$$unformatted" >&2; exit 1; }
 
 check-vet:
@@ -198,15 +227,15 @@ check-vet:
 
 check-static:
 	@echo 'check: staticcheck'
-	@go tool staticcheck ./...
+	@go run honnef.co/go/tools/cmd/staticcheck ./...
 
 check-layering:
 	@echo 'check: layering'
-	@go test -count=1 ./testscripts/architecture
+	@go test -count=1 -vet=off -timeout $(TEST_TIMEOUT) ./testscripts/architecture
 
 check-workflows:
 	@echo 'check: actionlint'
-	@go tool -modfile=.ci/tools.mod actionlint
+	@go run -modfile=.ci/tools.mod github.com/rhysd/actionlint/cmd/actionlint
 
 check-stable:
 	@echo 'check: compatibility with the latest release'
@@ -345,7 +374,7 @@ nightly-soak:
 
 .PHONY: fmt
 fmt: build ## gofumpt for Go, ramctrl fmt for examples
-	go tool gofumpt -w .
+	go run mvdan.cc/gofumpt -w .
 	bin/ramctrl fmt examples
 
 .PHONY: install

@@ -35,10 +35,10 @@ from_conda() { "$conda" create --yes --override-channels --channel conda-forge -
 
 from_npm() { npm install --global --ignore-scripts --no-audit --no-fund --before "$npm_before" --prefix "$@"; }
 
-# Optimization would double the build time.
+# Optimization would double the build time. The standard library has the Makefile's flags, and so is already compiled.
 from_go() {
-  GOBIN=$1/bin CGO_ENABLED=0 GOFLAGS='' \
-    go install -trimpath -tags disable_grpc_modules -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' "$2"
+  GOBIN=$1/bin CGO_ENABLED=0 GOFLAGS='' go install -trimpath -tags disable_grpc_modules \
+    -gcflags='all=-N -l -dwarf=false' -gcflags=std=-dwarf=false -ldflags='-s -w' "$2"
 }
 
 apt_update() { apt-get -q -o DPkg::Lock::Timeout=300 update >/dev/null </dev/null; }

@@ -34,7 +34,7 @@ case ${1:-} in
 check)
   # oasdiff has its own module file, because it needs a version of the YAML library that actionlint cannot use.
   # By default, it permits the removal of an optional field from a response.
-  go tool -modfile=.ci/oasdiff.mod oasdiff breaking --flatten-allof --fail-on WARN \
+  go run -modfile=.ci/oasdiff.mod github.com/oasdiff/oasdiff breaking --flatten-allof --fail-on WARN \
     --severity-levels <(echo 'response-optional-property-removed err') "$released/openapi.json" "$document" || {
     echo 'the API is incompatible with the latest release: restore what has changed, and add a new route or field' >&2
     exit 1

@@ -24,14 +24,12 @@ jobs:
       matrix:
         target:
           - check
-          - test
+          - test test-integration AREA='packages sim' RECORD=/tmp/short-tests.json --keep-going
           - test-integration AREA=clusters
-          - test-integration AREA=packages
           - test-integration AREA=race
           - test-integration AREA=stores
           - test-integration AREA=faults
           - test-integration AREA=versions
-          - test-integration AREA=sim
     # The tests install Debian's packages. They create network namespaces, TUN devices and mounts, which
     # requires a privileged container, and kill processes that an init process has to reap.
     container:
@@ -43,11 +41,14 @@ jobs:
           fetch-depth: 0 # TestRollingUpgrade builds the previous release
       # The scripts in .ci use it to install PostgreSQL 15, 17 and 18, Gitea, MinIO, SeaweedFS, Garage and client drivers.
       - uses: mamba-org/setup-micromamba@v2
-        if: startsWith(matrix.target, 'test-integration')
+        if: contains(matrix.target, 'test-integration')
         with:
           init-shell: none
       # With REQUIRE_ALL, a test fails if one of these programs is missing.
       - run: make ${{ matrix.target }} REQUIRE_ALL=1
+        env:
+          # The suites of the features that have changed since this commit run in full.
+          RAM_CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4

@@ -17,7 +17,9 @@ func TestStandardToolsReadObjects(t *testing.T) {
 	for _, c := range encodings(t) {
 		command := strings.Fields(commands[c.Compression])
 		if _, err := exec.LookPath(command[0]); err != nil {
-			t.Logf("skipping %s: %v", command[0], err)
+			t.Run(c.label(), func(t *testing.T) {
+				t.Skipf("needs %s: run .ci/prerequisites.sh --integration as root", command[0])
+			})
 			continue
 		}
 		for _, content := range [][]byte{nil, []byte("x"), sample(3*testChunk + 1)} {

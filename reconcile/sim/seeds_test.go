@@ -38,7 +38,7 @@ func SeedCount(t *testing.T, standard, share uint64) uint64 {
 	switch n, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); {
 	case isSet:
 		return (n + share - 1) / share
-	case testing.Short():
+	case testenv.Abridged(t):
 		return (standard + 15) / 16
 	}
 	return standard

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -131,7 +132,7 @@ func layouts(t *testing.T) uint64 {
 	if n, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); isSet {
 		return max(1, n/10)
 	}
-	if testing.Short() {
+	if testenv.Abridged(t) {
 		return 3
 	}
 	return 16

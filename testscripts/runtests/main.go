@@ -2,8 +2,8 @@
 //
 // Usage:
 //
-//	go run ./testscripts/runtests [-strict] [-require-all] [-tests] [-verbose] [-area NAME] [-jsonfile FILE] --
-//		[go test flags] packages
+//	go run ./testscripts/runtests [-strict] [-require-all] [-tests] [-verbose] [-area NAME] [-jsonfile FILE]
+//		[-record FILE] [-after FILE] -- [go test flags] packages
 //
 // It prints each package as it finishes, then the output of failed tests, the slowest tests and the total time, the
 // skipped tests by reason, the failed tests with the first lines of their errors, and one line with the numbers of
@@ -12,6 +12,9 @@
 // The tests run in a new temporary directory, and as descendants of this process even if they daemonize. When go test
 // exits or is interrupted, the remaining processes are killed and the directory is removed. After a failure the
 // directory stays, because it contains the logs of the failed tests.
+//
+// With -record, it writes down which tests were skipped or abridged. A later run with -after runs only those, of
+// the packages that follow a second "--" as import paths.
 //
 // The exit code is 0 if all tests passed, 1 if not, and 130 after an interrupt.
 package main
@@ -24,6 +27,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 )
 
@@ -35,6 +39,8 @@ type options struct {
 	verbose    bool
 	area       string
 	jsonFile   string
+	record     string
+	after      string
 }
 
 func main() {
@@ -47,6 +53,8 @@ func main() {
 	flag.BoolVar(&o.verbose, "verbose", false, "print the output of the tests while they run")
 	flag.StringVar(&o.area, "area", "", "print the slowest tests, and the total time under the `NAME`")
 	flag.StringVar(&o.jsonFile, "jsonfile", "", "write the events of go test -json to `FILE`")
+	flag.StringVar(&o.record, "record", "", "write the tests that this run has skipped or abridged to `FILE`")
+	flag.StringVar(&o.after, "after", "", "omit the tests that have passed in full, according to the record in `FILE`")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
@@ -71,6 +79,18 @@ func main() {
 // run runs go test with args, writes the report to out, and reports whether all tests passed.
 // If ctx is canceled, it cleans up and returns ctx.Err().
 func run(ctx context.Context, out io.Writer, o options, args []string) (passed bool, err error) {
+	if separator := slices.Index(args, "--"); separator >= 0 {
+		earlier, err := readRecord(o.after)
+		if err != nil {
+			return false, fmt.Errorf("read the record %s: %w", o.after, err)
+		}
+		remainder := earlier.remainder(args[separator+1:])
+		if len(remainder) == 0 {
+			fmt.Fprintln(out, "all tests of these packages have already passed")
+			return true, nil
+		}
+		args = slices.Concat(args[:separator], remainder)
+	}
 	events := io.Discard
 	if o.jsonFile != "" {
 		file, err := os.Create(o.jsonFile)
@@ -96,5 +116,9 @@ func run(ctx context.Context, out io.Writer, o options, args []string) (passed b
 	} else if err := box.remove(); err != nil {
 		return false, err
 	}
-	return r.summarize(result), nil
+	passed = r.summarize(result)
+	if o.record == "" {
+		return passed, nil
+	}
+	return passed, newRecord(r.execution).write(o.record)
 }

@@ -67,7 +67,9 @@ func build(ctx context.Context, dir string) error {
 		return err
 	}
 	defer os.RemoveAll(temp)
-	install := exec.CommandContext(ctx, "go", "install", module+"/cmd/versitygw@"+version)
+	// Optimization would double the build time. The standard library has the Makefile's flags, and so is already compiled.
+	install := exec.CommandContext(ctx, "go", "install", "-gcflags=all=-N -l -dwarf=false", "-gcflags=std=-dwarf=false",
+		"-ldflags=-s -w", module+"/cmd/versitygw@"+version)
 	install.Dir = temp
 	install.Env = append(os.Environ(), "GOBIN="+temp, "CGO_ENABLED=0", "GOFLAGS=-trimpath", "GOOS=", "GOARCH=")
 	if out, err := install.CombinedOutput(); err != nil {

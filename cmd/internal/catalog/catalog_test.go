@@ -18,6 +18,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/catalog"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/config/objects"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -264,7 +265,7 @@ func noGapForClients(t *testing.T, s *server) {
 		result <- err
 	}()
 	changes := 100
-	if testing.Short() {
+	if testenv.Abridged(t) {
 		changes = 12
 	}
 	for i := 1; i <= changes; i++ {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
 // These tests enumerate the clusters of an old primary and up to four other nodes. Each has a true state, from which
@@ -137,8 +138,8 @@ func (c cluster) evidence() *Case {
 
 var all = []condition{silent, intact, replaying, damaged, repaired, witness, spooled}
 
-func maxHolders() int {
-	if testing.Short() {
+func maxHolders(t *testing.T) int {
+	if testenv.Abridged(t) {
 		return 3
 	}
 	return len(names)
@@ -163,17 +164,17 @@ func TestQuorumAdmitsOnlyANodeWithEveryWriteAndStopsTheOldPrimary(t *testing.T) 
 			}
 		}
 	}
-	for size := 1; size <= maxHolders(); size++ {
+	for size := 1; size <= maxHolders(t); size++ {
 		eachCluster(1, size, all, check)
 	}
-	eachCluster(2, maxHolders()-1, all[:4], check)
-	eachCluster(2, maxHolders(), all[:2], check)
+	eachCluster(2, maxHolders(t)-1, all[:4], check)
+	eachCluster(2, maxHolders(t), all[:2], check)
 	t.Log(admitted, "promotions were admitted")
 }
 
 // The old primary was chosen with the writes of the earlier set, and has acknowledged none of its own.
 func TestQuorumKeepsTheWritesOfEarlierTerms(t *testing.T) {
-	for size := 1; size <= maxHolders(); size++ {
+	for size := 1; size <= maxHolders(t); size++ {
 		eachCluster(1, size, all, func(c cluster) {
 			rule := c.evidence()
 			rule.Sets, rule.EarlierSets, rule.Old.Timeline = []SyncSet{{K: 2, Members: []string{"a"}}}, c.sets, 3
@@ -255,7 +256,7 @@ func TestNoGroundsAdmitASecondPrimaryOrALossWithoutPermission(t *testing.T) {
 		}
 	}
 	eachCluster(2, 1, all, check)
-	if !testing.Short() {
+	if !testenv.Abridged(t) {
 		eachCluster(1, 2, all, check)
 		eachCluster(2, 2, all[:2], check)
 		eachCluster(1, len(names), all[:2], check)

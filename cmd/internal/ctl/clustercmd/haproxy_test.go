@@ -61,14 +61,17 @@ func TestHAProxyConfigInTheGuidesIsUpToDate(t *testing.T) {
 	if diff := cmp.Diff(string(want), got); diff != "" {
 		t.Errorf("make golden updates %s: %s", guide, diff)
 	}
-	if _, err := exec.LookPath("haproxy"); err != nil {
-		return // the syntax is checked on hosts that have HAProxy
-	}
-	for _, file := range []string{guide, "../../../../examples/docker/haproxy.cfg"} {
-		if out, err := exec.Command("haproxy", "-c", "-f", file).CombinedOutput(); err != nil || strings.Contains(string(out), "WARNING") {
-			t.Errorf("%s: %v\n%s", file, err, out)
+	t.Run("syntax", func(t *testing.T) {
+		if _, err := exec.LookPath("haproxy"); err != nil {
+			t.Skip("needs haproxy: run .ci/prerequisites.sh --integration as root")
 		}
-	}
+		for _, file := range []string{guide, "../../../../examples/docker/haproxy.cfg"} {
+			out, err := exec.Command("haproxy", "-c", "-f", file).CombinedOutput()
+			if err != nil || strings.Contains(string(out), "WARNING") {
+				t.Errorf("%s: %v\n%s", file, err, out)
+			}
+		}
+	})
 }
 
 // The load balancer image has its own configuration, because it resolves nodes through Docker's DNS.
