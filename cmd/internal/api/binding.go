@@ -21,60 +21,26 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// binding decodes a request, calls one service and returns the response data.
-type binding struct {
-	// Request is the type of the JSON body, or nil if there is none.
-	Request reflect.Type
-	// Query lists the permitted query parameters.
-	Query []string
-	// Response is the type of the data in the envelope.
-	Response reflect.Type
-	// Idempotent is set if a POST is idempotent.
-	Idempotent bool
-	// Internal is set if only ram's own programs may use the route. It may change in any release, and the published
-	// OpenAPI document omits it.
-	Internal bool
-
-	// Call decodes the request and calls the service. It returns an *Error with status 4xx for a malformed request.
-	Call func(Backend, *http.Request) (any, error)
-}
-
-func (o binding) idempotent() binding {
-	o.Idempotent = true
-	return o
-}
-
-func (o binding) internal() binding {
-	o.Internal = true
-	return o
-}
-
 // CheckQuery returns an *Error with status 400 if the query string is malformed or has unknown parameters, which would
 // otherwise be silently ignored.
-func (o binding) CheckQuery(r *http.Request) error {
-	query, err := url.ParseQuery(r.URL.RawQuery)
+func (r Route) CheckQuery(request *http.Request) error {
+	query, err := url.ParseQuery(request.URL.RawQuery)
 	if err != nil {
 		return Errorf(http.StatusBadRequest, "invalid query string: %s", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		switch {
-		case len(o.Query) == 0:
+		case len(r.Query) == 0:
 			return Errorf(http.StatusBadRequest, "unknown parameter %q: this request takes none in its URL", name)
-		case !slices.Contains(o.Query, name):
-			return Errorf(http.StatusBadRequest, "unknown parameter %q: this request takes %s", name, strings.Join(o.Query, ", "))
+		case !slices.Contains(r.Query, name):
+			return Errorf(http.StatusBadRequest, "unknown parameter %q: this request takes %s", name, strings.Join(r.Query, ", "))
 		}
 	}
 	return nil
 }
 
-// withBody declares the body type of a binding whose function decodes the body itself.
-func (o binding) withBody(of reflect.Type) binding {
-	o.Request = of
-	return o
-}
-
 // selector returns a function that selects the service of type S from a Backend. It panics if Backend has no field of
-// that type, so a wrong entry in Routes fails when the package is initialized.
+// that type, so a wrong route fails when the package is initialized.
 func selector[S any]() func(Backend) S {
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[Backend]()) {
 		if field.Type == reflect.TypeFor[S]() {
@@ -84,37 +50,38 @@ func selector[S any]() func(Backend) S {
 	panic("api: Backend has no field of type " + reflect.TypeFor[S]().String())
 }
 
-// query returns a binding without a body from a function that parses the URL itself. Here and in the functions below,
-// S is the type of a service in Backend.
-func query[S, Out any](f func(S, *http.Request) (Out, error), parameters ...string) binding {
+// query completes a GET route whose function parses the URL itself. Here and in the functions below, S is the type of a
+// service in Backend.
+func query[S, Out any](f func(S, *http.Request) (Out, error), route Route) getQuery[Out] {
 	service := selector[S]()
-	return binding{
-		Query: parameters, Response: reflect.TypeFor[Out](),
-		Call: func(b Backend, r *http.Request) (any, error) {
-			out, err := f(service(b), r)
-			// Encode an empty list as [], not null, so that clients need no special case.
-			if list := reflect.ValueOf(&out).Elem(); list.Kind() == reflect.Slice && list.IsNil() {
-				list.Set(reflect.MakeSlice(list.Type(), 0, 0))
-			}
-			return out, err
-		},
+	route.Method = http.MethodGet
+	route.Response = reflect.TypeFor[Out]()
+	route.Call = func(b Backend, r *http.Request) (any, error) {
+		out, err := f(service(b), r)
+		// Encode an empty list as [], not null, so that clients need no special case.
+		if list := reflect.ValueOf(&out).Elem(); list.Kind() == reflect.Slice && list.IsNil() {
+			list.Set(reflect.MakeSlice(list.Type(), 0, 0))
+		}
+		return out, err
 	}
+	return getQuery[Out]{route}
 }
 
-// read returns a binding without parameters.
-func read[S, Out any](f func(S, context.Context) (Out, error)) binding {
-	return query(func(s S, r *http.Request) (Out, error) { return f(s, r.Context()) })
+// read completes a route without parameters.
+func read[S, Out any](f func(S, context.Context) (Out, error), route Route) Get[Out] {
+	return Get[Out](query(func(s S, r *http.Request) (Out, error) { return f(s, r.Context()) }, route))
 }
 
-// numbered returns a binding whose argument is the {number} in the path.
-func numbered[S, Out any](f func(S, context.Context, uint64) (Out, error)) binding {
-	return query(func(s S, r *http.Request) (out Out, err error) {
+// numbered completes a route whose argument is the {number} in the path.
+func numbered[S, Out any](f func(S, context.Context, uint64) (Out, error), route Route) GetNumbered[Out] {
+	serve := func(s S, r *http.Request) (out Out, err error) {
 		n, err := pathNumber(r)
 		if err != nil {
 			return out, err
 		}
 		return f(s, r.Context(), n)
-	})
+	}
+	return GetNumbered[Out](query(serve, route))
 }
 
 func pathNumber(r *http.Request) (uint64, error) {
@@ -155,18 +122,24 @@ const (
 	maxDiscarded = 64 << 20
 )
 
-// body returns a binding with a JSON body. An empty body decodes to the zero value.
-func body[S, In, Out any](f func(S, context.Context, In) (Out, error)) binding {
-	o := query(func(s S, r *http.Request) (out Out, err error) {
+// body completes a route with a JSON body. An empty body decodes to the zero value.
+func body[S, In, Out any](f func(S, context.Context, In) (Out, error), route Route) Post[In, Out] {
+	serve := func(s S, r *http.Request) (out Out, err error) {
 		var in In
 		if err := decodeBody(r, &in); err != nil {
 			return out, err
 		}
-
 		return f(s, r.Context(), in)
-	})
-	o.Request = reflect.TypeFor[In]()
-	return o
+	}
+	return rawBody[In](serve, route)
+}
+
+// rawBody completes a route whose function decodes the body, of type In, itself.
+func rawBody[In, S, Out any](f func(S, *http.Request) (Out, error), route Route) Post[In, Out] {
+	route = query(f, route).route
+	route.Method = http.MethodPost
+	route.Request = reflect.TypeFor[In]()
+	return Post[In, Out]{route}
 }
 
 // UnknownFieldError wraps the *Error for a request with a field that this version of ramd lacks.
@@ -221,9 +194,10 @@ func readBody(r *http.Request) ([]byte, error) {
 	return nil, Errorf(http.StatusBadRequest, "request body: %s", err)
 }
 
-// command returns a binding with a JSON body and no response data.
-func command[S, In any](f func(S, context.Context, In) error) binding {
-	return body(func(s S, ctx context.Context, in In) (struct{}, error) { return struct{}{}, f(s, ctx, in) })
+// command completes a route with a JSON body and no response data.
+func command[S, In any](f func(S, context.Context, In) error, route Route) Command[In] {
+	serve := func(s S, ctx context.Context, in In) (struct{}, error) { return struct{}{}, f(s, ctx, in) }
+	return Command[In](body(serve, route))
 }
 
 func onNodes(cause state.Trigger) func(RunService, context.Context, NodesRequest) (RunStarted, error) {

@@ -51,7 +51,8 @@ type ClientConfig struct {
 // Client sends requests to a cluster. It tries its addresses in order, starting with the one that responded last. It is
 // safe for concurrent use.
 //
-// Its methods return an *Error if ramd responded with an error, and an error matching ErrUnreachable if no ramd
+// Most requests are sent through their route, as in StatusRoute.Call(ctx, client). Those with arguments in the URL are
+// methods. A request returns an *Error if ramd responded with an error, and an error matching ErrUnreachable if no ramd
 // responded.
 type Client struct {
 	config ClientConfig
@@ -127,6 +128,8 @@ type call struct {
 	query  string
 	in     any           // body, encoded as JSON unless nil
 	wait   time.Duration // how long the server may wait before it responds
+	// idempotent is set if the request may be repeated when its outcome is unknown.
+	idempotent bool
 }
 
 // do sends a request and decodes the response data into out.
@@ -138,10 +141,9 @@ func (c *Client) do(ctx context.Context, call call, out any) error {
 	if err != nil {
 		return err
 	}
-	idempotent := isIdempotent(call.method, call.path)
 	deadline := time.Now().Add(c.config.RetryFor)
 	for extended := false; ; {
-		err := c.tryAll(ctx, call, idempotent, body, out)
+		err := c.tryAll(ctx, call, body, out)
 		if c.renewToken(err) {
 			continue
 		}
@@ -149,7 +151,7 @@ func (c *Client) do(ctx context.Context, call call, out any) error {
 			deadline, extended = time.Now().Add(c.config.RetryFor), true
 		}
 		hadNoEffect := errors.Is(err, errLeaderChanging) || errors.Is(err, errTooManyRequests)
-		retry := hadNoEffect || (idempotent && errors.Is(err, ErrUnavailable))
+		retry := hadNoEffect || (call.idempotent && errors.Is(err, ErrUnavailable))
 		if !retry || time.Now().After(deadline) {
 			return err
 		}
@@ -173,7 +175,7 @@ func encodeBody(in any) ([]byte, error) {
 }
 
 // tryAll tries every address once, starting with the one that responded last.
-func (c *Client) tryAll(ctx context.Context, call call, idempotent bool, body []byte, out any) error {
+func (c *Client) tryAll(ctx context.Context, call call, body []byte, out any) error {
 	var noLeader error
 	var failed []*attemptError
 	start := c.preferred()
@@ -186,12 +188,12 @@ func (c *Client) tryAll(ctx context.Context, call call, idempotent bool, body []
 			return ctx.Err()
 		case errors.Is(err, ErrUnavailable):
 			noLeader = err
-			if !idempotent {
+			if !call.idempotent {
 				return err
 			}
 		case errors.As(err, &attempt):
 			failed = append(failed, attempt)
-			if !idempotent && attempt.sent() {
+			if !call.idempotent && attempt.sent() {
 				return fmt.Errorf("%w; the request may have been accepted: see ramctrl status", err)
 			}
 		default:

@@ -81,8 +81,8 @@ func (h *hosts) client(t *testing.T, timeout time.Duration) *Client {
 func TestClientRetriesOnlyWhenSafe(t *testing.T) {
 	ok := respond(200, RunStarted{Run: 1}, "")
 	noLeader := respond(503, nil, "there is no leader")
-	read := func(c *Client) error { _, err := c.Status(context.Background()); return err }
-	write := func(c *Client) error { _, err := c.Apply(context.Background(), ApplyRequest{}); return err }
+	read := func(c *Client) error { _, err := StatusRoute.Call(context.Background(), c); return err }
+	write := func(c *Client) error { _, err := ApplyRoute.Call(context.Background(), c, ApplyRequest{}); return err }
 	cases := map[string]struct {
 		a, b      func() (*http.Response, error)
 		do        func(*Client) error
@@ -127,7 +127,7 @@ func TestClientReloadsARotatedToken(t *testing.T) {
 	h, token := twoHosts(respond(401, nil, "invalid token"), respond(200, nil, "")), "t"
 	c := h.client(t, 0)
 	c.config.CurrentToken = func() (string, error) { return token, nil }
-	if _, err := c.Status(t.Context()); !errors.Is(err, ErrUnauthorized) {
+	if _, err := StatusRoute.Call(t.Context(), c); !errors.Is(err, ErrUnauthorized) {
 		t.Errorf("with a wrong token: got %v, want ErrUnauthorized", err)
 	}
 	token, h.responses[hostA] = "new", func() (*http.Response, error) {
@@ -136,14 +136,14 @@ func TestClientReloadsARotatedToken(t *testing.T) {
 		}
 		return respond(401, nil, "invalid token")()
 	}
-	if _, err := c.Apply(t.Context(), ApplyRequest{}); err != nil {
+	if _, err := ApplyRoute.Call(t.Context(), c, ApplyRequest{}); err != nil {
 		t.Errorf("when the token was replaced: %v", err)
 	}
 }
 
 func TestUnreachableErrorGroupsAddresses(t *testing.T) {
 	untrusted := fails(&transport.AuthenticationError{Wanted: "a ramd of the cluster", Err: errors.New("it has no certificate")})
-	_, err := twoHosts(untrusted, untrusted).client(t, 0).Status(t.Context())
+	_, err := StatusRoute.Call(t.Context(), twoHosts(untrusted, untrusted).client(t, 0))
 	want := "could not reach any ramd of this cluster (10.0.0.11:8080, 10.0.0.12:8080: could not verify that the server is a ramd of the cluster: it has no certificate)"
 	if err == nil || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)
@@ -154,7 +154,7 @@ func TestClientPrefersTheAddressThatResponded(t *testing.T) {
 	h := twoHosts(fails(connectionRefused), respond(200, nil, ""))
 	c := h.client(t, 0)
 	for range 3 {
-		if _, err := c.Status(t.Context()); err != nil {
+		if _, err := StatusRoute.Call(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -175,7 +175,7 @@ func TestClientRetriesAWriteWhileLeadershipChanges(t *testing.T) {
 			}
 			return respond(200, nil, "")()
 		}
-		_, err := twoHosts(moving, fails(connectionRefused)).client(t, 3*time.Second).Apply(t.Context(), ApplyRequest{})
+		_, err := ApplyRoute.Call(t.Context(), twoHosts(moving, fails(connectionRefused)).client(t, 3*time.Second), ApplyRequest{})
 		if err != nil || time.Since(begin) < time.Second {
 			t.Errorf("%v after %s", err, time.Since(begin))
 		}
@@ -192,7 +192,7 @@ func TestClientRetriesASlowRequestDuringWhichLeadershipChanged(t *testing.T) {
 			}
 			return respond(200, nil, "")()
 		}
-		_, err := twoHosts(slow, fails(connectionRefused)).client(t, 3*time.Second).Apply(t.Context(), ApplyRequest{})
+		_, err := ApplyRoute.Call(t.Context(), twoHosts(slow, fails(connectionRefused)).client(t, 3*time.Second), ApplyRequest{})
 		if err != nil {
 			t.Error(err)
 		}
@@ -208,20 +208,20 @@ func TestClientRetriesOnlyWhileThereIsNoLeader(t *testing.T) {
 			}
 			return respond(200, status.Status{Cluster: "demo"}, "")()
 		}
-		status, err := twoHosts(leaderless, fails(connectionRefused)).client(t, 3*time.Second).Status(t.Context())
+		status, err := StatusRoute.Call(t.Context(), twoHosts(leaderless, fails(connectionRefused)).client(t, 3*time.Second))
 		if err != nil || status.Cluster != "demo" || time.Since(begin) < time.Second {
 			t.Errorf("%+v, %v after %s", status, err, time.Since(begin))
 		}
 
 		begin = time.Now()
 		never := respond(503, nil, "there is no quorum")
-		if _, err = twoHosts(never, never).client(t, 3*time.Second).Status(t.Context()); !errors.Is(err, ErrUnavailable) || time.Since(begin) < 3*time.Second {
+		if _, err = StatusRoute.Call(t.Context(), twoHosts(never, never).client(t, 3*time.Second)); !errors.Is(err, ErrUnavailable) || time.Since(begin) < 3*time.Second {
 			t.Errorf("%v after %s", err, time.Since(begin))
 		}
 
 		begin = time.Now()
 		unreachable := fails(connectionRefused)
-		if _, err = twoHosts(unreachable, unreachable).client(t, 3*time.Second).Status(t.Context()); !errors.Is(err, ErrUnreachable) || time.Since(begin) != 0 {
+		if _, err = StatusRoute.Call(t.Context(), twoHosts(unreachable, unreachable).client(t, 3*time.Second)); !errors.Is(err, ErrUnreachable) || time.Since(begin) != 0 {
 			t.Errorf("%v after %s", err, time.Since(begin))
 		}
 	})
@@ -231,7 +231,7 @@ func TestClientRejectsResponsesFromOtherServers(t *testing.T) {
 	page := func() (*http.Response, error) {
 		return &http.Response{StatusCode: 200, Body: io.NopCloser(strings.NewReader("<html>hello</html>"))}, nil
 	}
-	_, err := twoHosts(page, page).client(t, 0).Status(t.Context())
+	_, err := StatusRoute.Call(t.Context(), twoHosts(page, page).client(t, 0))
 	if err == nil || !strings.Contains(err.Error(), "is not from ramd (HTTP 200): check --addr") {
 		t.Error(err)
 	}
@@ -265,7 +265,7 @@ func TestRequestsOverTheNetwork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	started, err := c.Restart(t.Context(), NodesRequest{Nodes: []string{"b"}, By: "ann"})
+	started, err := RestartRoute.Call(t.Context(), c, NodesRequest{Nodes: []string{"b"}, By: "ann"})
 	if err != nil || started.Run != 7 {
 		t.Errorf("%+v, %v", started, err)
 	}
@@ -289,7 +289,7 @@ func TestClientSkipsAHostThatHangs(t *testing.T) {
 	defer close(hang)
 	synctest.Test(t, func(t *testing.T) {
 		h := twoHosts(nil, respond(200, status.Status{Cluster: "demo"}, ""))
-		if got, err := h.client(t, 0).Status(t.Context()); err != nil || got.Cluster != "demo" {
+		if got, err := StatusRoute.Call(t.Context(), h.client(t, 0)); err != nil || got.Cluster != "demo" {
 			t.Errorf("%+v, %v", got, err)
 		}
 	})
@@ -297,16 +297,16 @@ func TestClientSkipsAHostThatHangs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Status(t.Context()); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "timed out") {
+	if _, err := StatusRoute.Call(t.Context(), c); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "timed out") {
 		t.Error(err)
 	}
 }
 
 // A client that is older than ramd ignores new fields, except in a spec, which it may send back.
 func TestClientRejectsOnlyUnknownAttributesOfASpec(t *testing.T) {
-	getSpec := func(c *Client) error { _, err := c.Spec(t.Context()); return err }
-	getRevision := func(c *Client) error { _, err := c.Revision(t.Context(), 1); return err }
-	getPlan := func(c *Client) error { _, err := c.Plan(t.Context(), PlanRequest{}); return err }
+	getSpec := func(c *Client) error { _, err := SpecRoute.Call(t.Context(), c); return err }
+	getRevision := func(c *Client) error { _, err := RevisionRoute.Call(t.Context(), c, 1); return err }
+	getPlan := func(c *Client) error { _, err := PlanRoute.Call(t.Context(), c, PlanRequest{}); return err }
 	const newer = `{"name": "orders", "nodes": [{"name": "a", "future": 1}]}`
 	for _, test := range []struct {
 		request  func(*Client) error

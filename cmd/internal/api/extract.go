@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -150,21 +149,8 @@ func readDump(s ExtractService, r *http.Request) (DumpChunk, error) {
 	return s.ReadDump(r.Context(), DumpRequest{Operation: job, Offset: int64(offset)})
 }
 
-// Extract starts an extraction or, in a dry run, returns its plan.
-func (c *Client) Extract(ctx context.Context, r ExtractRequest) (out ExtractResponse, err error) {
-	// The leader lists the archived WAL and reads the backup's catalogs before it responds.
-	err = c.do(ctx, call{method: http.MethodPost, path: "/backup/extract", in: r, wait: 2 * time.Minute}, &out)
-	return out, err
-}
-
 // ReadDump returns the part of an extraction's dump that begins at an offset in bytes.
-func (c *Client) ReadDump(ctx context.Context, job, offset uint64) (out DumpChunk, err error) {
-	query := url.Values{"offset": {strconv.FormatUint(offset, 10)}}.Encode()
-	err = c.do(ctx, call{method: http.MethodGet, path: fmt.Sprintf("/operations/%d/dump", job), query: query, wait: time.Minute}, &out)
-	return out, err
-}
-
-// DeleteDump deletes the dump of an extraction from its node.
-func (c *Client) DeleteDump(ctx context.Context, r DeleteDumpRequest) error {
-	return c.send(ctx, "/backup/dump/delete", r)
+func (c *Client) ReadDump(ctx context.Context, job, offset uint64) (DumpChunk, error) {
+	query := url.Values{"offset": {strconv.FormatUint(offset, 10)}}
+	return dumpRoute.call(ctx, c, query, strconv.FormatUint(job, 10))
 }

@@ -122,10 +122,5 @@ func (c *Client) ReadLogs(ctx context.Context, r LogsRequest) (LogsResponse, err
 		cursor, _ := json.Marshal(r.Cursor) // maps of numbers always encode
 		query.Set("cursor", string(cursor))
 	}
-	return getQuery[LogsResponse](ctx, c, "/logs", query)
-}
-
-// BugReport returns the files for a bug report. It does not require a leader.
-func (c *Client) BugReport(ctx context.Context) (BugReport, error) {
-	return awaitHosts[BugReport](ctx, c, http.MethodGet, "/bug-report", nil)
+	return logsRoute.call(ctx, c, query)
 }

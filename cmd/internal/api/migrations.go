@@ -1,8 +1,6 @@
 package api
 
 import (
-	"context"
-	"net/http"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -51,25 +49,4 @@ type MigrationRequest struct {
 	// DryRun only checks the request.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`
-}
-
-// Migrations returns the state of all migrations, oldest first.
-func (c *Client) Migrations(ctx context.Context) (migrations []MigrationStatus, err error) {
-	err = c.do(ctx, call{method: http.MethodGet, path: "/migrations"}, &migrations)
-	return migrations, err
-}
-
-// CompareMigration begins a comparison of all tables, and returns the new state of the migration.
-func (c *Client) CompareMigration(ctx context.Context, r MigrationRequest) (MigrationStatus, error) {
-	return post[MigrationStatus](ctx, c, "/migrations/compare", r)
-}
-
-// RestartMigration discards the copy of a database and begins a new one. It returns the new state of the migration.
-func (c *Client) RestartMigration(ctx context.Context, r MigrationRequest) (MigrationStatus, error) {
-	return post[MigrationStatus](ctx, c, "/migrations/restart", r)
-}
-
-// CutOver starts a cutover, and returns the new state of the migration.
-func (c *Client) CutOver(ctx context.Context, r MigrationRequest) (MigrationStatus, error) {
-	return post[MigrationStatus](ctx, c, "/migrations/cutover", r)
 }

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"time"
 )
 
@@ -26,9 +25,3 @@ type NotifyTestResult struct {
 
 // notifyTestTime bounds the delivery of a test notification.
 const notifyTestTime = 35 * time.Second
-
-// TestNotify sends a test notification to the receivers in the current spec.
-func (c *Client) TestNotify(ctx context.Context, r TestNotifyRequest) (out []NotifyTestResult, err error) {
-	err = c.do(ctx, call{method: "POST", path: "/notify/test", in: r, wait: notifyTestTime}, &out)
-	return out, err
-}

@@ -1,9 +1,6 @@
 package api
 
 import (
-	"context"
-	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
@@ -52,27 +49,4 @@ type MinorUpgradeResponse struct {
 	// Operation is the ID of the upgrade that was started or, in a dry run, is in progress. It is zero if there is
 	// none.
 	Operation uint64 `json:"operation,omitempty"`
-}
-
-// Operations returns the operations in progress and the latest finished ones, oldest first.
-func (c *Client) Operations(ctx context.Context) ([]state.Operation, error) {
-	return get[[]state.Operation](ctx, c, "/operations")
-}
-
-// Operation returns one operation with its progress.
-func (c *Client) Operation(ctx context.Context, id uint64) (OperationResponse, error) {
-	return get[OperationResponse](ctx, c, fmt.Sprintf("/operations/%d", id))
-}
-
-// CancelOperation cancels an operation and returns it. If the operation must first roll back, it is still in progress
-// when CancelOperation returns.
-func (c *Client) CancelOperation(ctx context.Context, r CancelOperationRequest) (state.Operation, error) {
-	return post[state.Operation](ctx, c, "/operations/cancel", r)
-}
-
-// UpgradeMinor starts a minor upgrade, unless every server runs the installed release.
-func (c *Client) UpgradeMinor(ctx context.Context, r MinorUpgradeRequest) (MinorUpgradeResponse, error) {
-	var out MinorUpgradeResponse
-	err := c.do(ctx, call{method: http.MethodPost, path: "/upgrade/minor", in: r, wait: preflightTime}, &out)
-	return out, err
 }

@@ -1,335 +1,482 @@
 package api
 
 import (
-	"net/http"
-	"reflect"
-	"slices"
+	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/reconcile/state/access"
 )
 
-// The roles that a token can have.
-const (
-	Viewer   = access.Viewer
-	Operator = access.Operator
-	Admin    = access.Admin
-
-	// Public marks requests that need no token, such as health checks.
-	Public = access.Role("")
-)
-
-// ServedBy identifies the node that handles a request. A client can send the request to any node.
-type ServedBy string
-
-const (
-	// Leader: other nodes forward the request. Without a leader it fails with status 503.
-	Leader ServedBy = "leader"
-	// PreferLeader is like Leader, except that the receiving node responds from its local state if there is no leader.
-	// PostgreSQL keeps running in that case, and clients still have to find it.
-	PreferLeader ServedBy = "leader if there is one"
-	// ThisNode: the request is about the node that receives it.
-	ThisNode ServedBy = "this node"
-)
-
-// Route is one endpoint of the API.
-type Route struct {
-	// Method is GET if the request changes nothing and needs no body, and POST otherwise.
-	Method string
-	// Path follows Prefix. It is a pattern of http.ServeMux.
-	Path     string
-	Role     access.Role // minimum role
-	ServedBy ServedBy
-	binding
-	// Summary is a one-sentence description for the reference (README.md) and the audit log.
-	Summary string
-}
-
-// Routes lists the endpoints for operators. The server's handler, the client, the audit log and README.md use this
-// table. The endpoints for load balancers are in package httpapi.
+// Routes lists the routes for the server's handler, the audit log, README.md and the OpenAPI document. The endpoints
+// for load balancers are in package httpapi.
 //
 // A route that is not internal is stable: see examples/guides/stability.md. So are the fields of its types in this
 // package, unless they have the tag api:"internal". CONTRIBUTING.md has the checklist for a new route.
 var Routes = []Route{
-	{
-		"GET", "/status", Viewer, PreferLeader, read(StatusService.Status),
-		"Return the state of the cluster and of its nodes.",
-	},
-	{"GET", "/nodes", Viewer, Leader, read(StatusService.Nodes), "List the nodes."},
-	{
-		"GET", "/barrier", Viewer, Leader, read(StatusService.Barrier).internal(),
-		"Wait up to 5 seconds for new observations of all nodes, so that later requests reflect a manual change.",
-	},
-	{
-		"GET", "/overview", Viewer, PreferLeader, query(overview, "zone").internal(),
-		"Return the content of the live page.",
-	},
-	{
-		"GET", "/preview/{action}", Viewer, Leader, query(preview, "node").internal(),
-		"Preview a switchover, restart, pause, resume or backup.",
-	},
-	{
-		"GET", EventsPath, Viewer, Leader, query(events, "after", "limit", "wait"),
-		"List the latest events, wait for new ones, or stream them (Accept: text/event-stream).",
-	},
-	{
-		"GET", "/info", Viewer, ThisNode, read(DaemonService.Info),
-		"Return the version, process and state of the ramd that receives the request.",
-	},
-	{
-		"POST", "/log-level", Operator, ThisNode, body(LogService.SetLogLevel).idempotent().internal(),
-		"Set the log level of one ramd or of all, until it is restarted.",
-	},
-	{"GET", "/cluster/health", Viewer, PreferLeader, read(clusterHealth), "Check the health of the cluster and list its problems."},
-	{"POST", "/cluster/add-node", Admin, Leader, body(NodeService.AddNode), "Add a node to the spec and apply it."},
-	{
-		"POST", "/cluster/remove-node", Admin, Leader,
-		query(removeNode, "node_id").withBody(reflect.TypeFor[RemoveNodeRequest]()),
-		"Remove a node from the spec and apply it.",
-	},
-	{
-		"GET", "/replication/status", Viewer, Leader, read(StatusService.Replication),
-		"Return the WAL positions of the standbys and the WAL retained by slots.",
-	},
-	{
-		"POST", "/replication/stop", Operator, Leader, command(setReplication(true)).idempotent(),
-		"Stop replication to a standby until it is started again.",
-	},
-	{"POST", "/replication/start", Operator, Leader, command(setReplication(false)).idempotent(), "Resume replication to a standby."},
-	{"POST", "/replication/reset", Admin, Leader, command(NodeService.ResetSlot), "Reset a logical slot that is lost."},
-	{
-		"GET", "/health", Public, ThisNode, read(HealthService.RamdHealth),
-		"Check the health of the ramd that receives the request.",
-	},
-	{"GET", "/node/health", Public, ThisNode, read(nodeHealth), "Check the health of PostgreSQL on the node that receives the request."},
-	{"POST", "/stop", Admin, ThisNode, command(DaemonService.Stop), "Stop the ramd that receives the request."},
+	StatusRoute.route, NodesRoute.route, BarrierRoute.route, overviewRoute.route, previewRoute.route, eventsRoute.route,
+	InfoRoute.route, SetLogLevelRoute.route, ClusterHealthRoute.route, AddNodeRoute.route, RemoveNodeRoute.route,
+	ReplicationRoute.route, StopReplicationRoute.route, StartReplicationRoute.route, ResetSlotRoute.route,
+	RamdHealthRoute.route, NodeHealthRoute.route, StopRoute.route,
 
-	{
-		"GET", "/sessions", Viewer, ThisNode, query(sessions, "node").internal(),
-		"List the sessions of all nodes, with their statements for the role admin.",
-	},
-	{
-		"POST", "/sessions/{node}/{pid}/cancel", Operator, ThisNode, signalSession(false).internal(),
-		"Cancel the statement of a session.",
-	},
-	{"POST", "/sessions/{node}/{pid}/terminate", Operator, ThisNode, signalSession(true).internal(), "Terminate a session."},
-	{
-		"GET", "/logs", Admin, ThisNode, query(readLogs, "since", "limit", "node", "source", "cursor").internal(),
-		"Return the merged logs of ramd, PostgreSQL and the pooler of all nodes.",
-	},
-	{"GET", "/bug-report", Admin, PreferLeader, read(LogService.BugReport).internal(), "Return the files for a bug report."},
+	sessionsRoute.route, cancelStatementRoute.route, terminateSessionRoute.route, logsRoute.route, BugReportRoute.route,
 
-	{"GET", "/spec", Viewer, PreferLeader, read(SpecService.Spec), "Return the current spec."},
-	{
-		"GET", "/history", Viewer, PreferLeader, read(HistoryService.History),
-		"List the revisions of the spec, without their specs.",
-	},
-	{
-		"GET", "/history/{number}", Viewer, PreferLeader, numbered(HistoryService.Revision),
-		"Return one revision with its spec.",
-	},
-	{
-		"GET", "/history/{number}/diff", Viewer, PreferLeader, query(revisionDiff, "from").internal(),
-		"Return the difference between a revision and another one, by default the one before it.",
-	},
-	{
-		"POST", "/plan", Viewer, Leader, body(SpecService.Plan).idempotent(),
-		"Return the plan for a spec without applying it.",
-	},
-	{"POST", "/apply", Admin, Leader, body(SpecService.Apply), "Apply a spec."},
-	{
-		"GET", "/observed", Viewer, Leader, read(StatusService.Observed).internal(),
-		"Export the inputs of the planner, for offline planning.",
-	},
-	{"GET", "/tokens", Admin, Leader, read(TokenService.Tokens), "List the tokens, without their secrets."},
-	{"POST", "/tokens/create", Admin, Leader, body(TokenService.CreateToken), "Create a token with a role."},
-	{
-		"POST", "/tokens/rotate", Admin, Leader, body(TokenService.RotateToken),
-		"Rotate a token; the old one can stay valid for a grace period.",
-	},
-	{"POST", "/tokens/revoke", Admin, Leader, command(TokenService.RevokeToken), "Revoke a token."},
-	{"GET", "/audit", Admin, ThisNode, query(auditLog, "since", "latest", "limit", "node"), "Return the merged audit logs of all nodes."},
-	{
-		"GET", "/credentials", Admin, PreferLeader, read(SecretService.Credentials),
-		"Return the name and password of PostgreSQL's superuser.",
-	},
+	SpecRoute.route, HistoryRoute.route, RevisionRoute.route, revisionDiffRoute.route, PlanRoute.route,
+	ApplyRoute.route, ObservedRoute.route, TokensRoute.route, CreateTokenRoute.route, RotateTokenRoute.route,
+	RevokeTokenRoute.route, auditRoute.route, CredentialsRoute.route,
 
-	{
-		"GET", "/drift", Viewer, Leader, read(StatusService.Drift).internal(),
-		"List the manual changes that are in effect or were recently reverted.",
-	},
-	{
-		"GET", "/operations", Viewer, Leader, read(OperationService.Operations),
-		"List the operations in progress and the latest finished ones.",
-	},
-	{
-		"GET", "/operations/{number}", Viewer, Leader, numbered(OperationService.Operation),
-		"Return one operation with its progress.",
-	},
-	{
-		"POST", "/operations/cancel", Operator, Leader, body(OperationService.CancelOperation),
-		"Cancel an operation; a restore, an extraction or a change of retention requires the role admin.",
-	},
-	{
-		"POST", "/upgrade/minor", Operator, Leader, body(UpgradeService.UpgradeMinor).internal(),
-		"Start the operation that makes every server run the installed minor release.",
-	},
-	{
-		"POST", "/upgrade/rehearse", Admin, Leader, body(UpgradeService.RehearseUpgrade).internal(),
-		"Start the checks and the rehearsal of a major upgrade, or return their state.",
-	},
-	{
-		"POST", "/upgrade/finalize", Admin, Leader, body(UpgradeService.FinalizeUpgrade).internal(),
-		"Upgrade the standby that a major upgrade has kept on the old version.",
-	},
-	{
-		"POST", "/upgrade/rollback", Admin, Leader, body(UpgradeService.RollBackUpgrade).internal(),
-		"Return to the old major version, discarding the writes since the upgrade.",
-	},
-	{
-		"POST", "/upgrade/retry", Admin, Leader, body(UpgradeService.RetryUpgrade).internal(),
-		"Start a major upgrade again, after a failed check or a rollback.",
-	},
+	DriftRoute.route, OperationsRoute.route, OperationRoute.route, CancelOperationRoute.route, UpgradeMinorRoute.route,
+	RehearseUpgradeRoute.route, FinalizeUpgradeRoute.route, RollBackUpgradeRoute.route, RetryUpgradeRoute.route,
 
-	{
-		"GET", "/migrations", Viewer, Leader, read(MigrationService.Migrations).internal(),
-		"Return the state of the databases that are migrated in from an origin.",
-	},
-	{
-		"POST", "/migrations/compare", Operator, Leader, body(MigrationService.CompareMigration).internal(),
-		"Compare all tables of a migrated database with its origin.",
-	},
-	{
-		"POST", "/migrations/restart", Admin, Leader, body(MigrationService.RestartMigration).internal(),
-		"Discard the copy of a migrated database, and copy its origin again.",
-	},
-	{
-		"POST", "/migrations/cutover", Admin, Leader, body(MigrationService.CutOver).internal(),
-		"Start the operation that moves the applications of a database to the other side.",
-	},
+	MigrationsRoute.route, CompareMigrationRoute.route, RestartMigrationRoute.route, CutOverRoute.route,
 
-	{
-		"GET", "/source", Viewer, Leader, read(SourceService.Source),
-		"Return the state of the Git source, and the plan of a commit that is not applied.",
-	},
-	{"GET", "/source/commits/{id}", Viewer, Leader, query(commitStatus), "Return whether a commit is applied, pending or has failed."},
-	{
-		"POST", "/source/sync", Operator, Leader, command(SourceService.SyncSource).idempotent(),
-		"Start a fetch of the Git source.",
-	},
-	{
-		"POST", "/source/suspend", Operator, Leader, command(SourceService.SuspendSource).idempotent(),
-		"Stop applying new commits.",
-	},
-	{
-		"POST", "/source/resume", Operator, Leader, command(SourceService.ResumeSource).idempotent(),
-		"End a suspension of the Git source, and an override.",
-	},
-	{
-		"POST", "/source/approve", Admin, Leader, command(SourceService.ApproveCommit),
-		"Approve the commit that awaits approval.",
-	},
+	SourceRoute.route, commitStatusRoute.route, SyncSourceRoute.route, SuspendSourceRoute.route,
+	ResumeSourceRoute.route, ApproveCommitRoute.route,
 
-	{"GET", "/runs", Viewer, Leader, read(RunService.Runs), "List the latest runs of plans."},
-	{"GET", "/runs/{number}", Viewer, Leader, numbered(RunService.Run), "Return one run with its progress."},
-	{"POST", "/restart", Operator, Leader, body(onNodes(state.TriggerRestart)), "Restart PostgreSQL on nodes, one at a time."},
-	{"POST", "/reload", Operator, Leader, body(onNodes(state.TriggerReload)), "Reload PostgreSQL's configuration on nodes."},
-	{"POST", "/reinit", Operator, Leader, body(onNodes(state.TriggerReinit)), "Re-clone a standby."},
-	{
-		"POST", "/secrets/rotate", Admin, Leader, body(SecretService.RotateSecrets).internal(),
-		"Rotate the cluster's tokens and passwords.",
-	},
-	{
-		"POST", "/clean", Admin, Leader, body(NodeService.Clean).internal(),
-		"Delete unused files that a node has retained.",
-	},
-	{
-		"POST", "/pause", Operator, Leader, command(PauseService.Pause).idempotent(),
-		"Pause automatic cluster management.",
-	},
-	{
-		"POST", "/resume", Operator, Leader, command(PauseService.Resume).idempotent(),
-		"Resume cluster management; the request may have to specify the primary.",
-	},
+	RunsRoute.route, RunRoute.route, RestartRoute.route, ReloadRoute.route, ReinitRoute.route, RotateSecretsRoute.route,
+	CleanRoute.route, PauseRoute.route, ResumeRoute.route,
 
-	{
-		"POST", "/notify/test", Operator, Leader, body(NotifyService.TestNotify).internal(),
-		"Send a test message to the receivers of the spec's notify blocks.",
-	},
+	TestNotifyRoute.route,
 
-	{
-		"GET", "/preflight/{cause}", Viewer, Leader,
-		query(preflight, "to", "site", "accept_data_loss", "old_primary_stopped", "force", "at"),
-		"Preview a failover or switchover.",
-	},
-	{"POST", "/failover", Operator, Leader, body(changePrimary(state.KindFailover)), "Promote a standby when the primary has failed."},
-	{
-		"POST", "/switchover", Operator, Leader, body(changePrimary(state.KindSwitchover)),
-		"Switch over from a healthy primary to a standby, now or at a given time.",
-	},
-	{
-		"POST", "/switchover/cancel", Operator, Leader, body(FailoverService.CancelSwitchover),
-		"Cancel the scheduled switchover.",
-	},
-	{
-		"POST", "/takeover", Admin, ThisNode, body(DaemonService.TakeOver).internal(),
-		"Make the site of the receiving node active, after the active site is lost.",
-	},
-	{
-		"GET", "/decisions/{event}", Viewer, Leader, query(decision).internal(),
-		"Explain the choice of a primary that an event reports, or the latest one.",
-	},
+	preflightRoute.route, failoverRoute.route, switchoverRoute.route, CancelSwitchoverRoute.route, TakeOverRoute.route,
+	decisionRoute.route,
 
-	{"GET", "/backups", Viewer, Leader, query(backups, "repository"), "List the backups in one repository or in all."},
-	{"GET", "/backups/{id}", Viewer, Leader, query(backup, "repository"), "Return one backup with its recovery range."},
-	{"POST", "/backup", Operator, Leader, body(JobService.CreateBackup), "Start a backup."},
-	{
-		"POST", "/backup/verify", Operator, Leader, body(JobService.VerifyBackup),
-		"Start verifying a backup, by default with a test restore.",
-	},
-	{"POST", "/backup/delete", Admin, Leader, body(JobService.DeleteBackups), "Delete backups."},
-	{
-		"POST", "/backup/keep", Admin, Leader, body(JobService.KeepBackup),
-		"Set or clear the time until which a backup is kept.",
-	},
-	{
-		"POST", "/backup/retention", Viewer, Leader, body(BackupService.Retention).idempotent().internal(),
-		"Explain why each backup is kept, or preview another policy.",
-	},
-	{"POST", "/backup/point", Operator, Leader, body(JobService.RestorePoint), "Create a named restore point."},
-	{
-		"POST", "/backup/restore", Admin, Leader, body(RestoreService.Restore),
-		"Restore the whole cluster to a point in time.",
-	},
-	{
-		"POST", "/backup/restore/move", Admin, Leader, body(RestoreService.MoveRestore).internal(),
-		"Change the target of the held restore.",
-	},
-	{
-		"POST", "/backup/restore/commit", Admin, Leader, body(RestoreService.CommitRestore).internal(),
-		"Replace the cluster's data with that of the held restore.",
-	},
-	{
-		"POST", "/backup/extract", Admin, Leader, body(ExtractService.Extract).internal(),
-		"Start recovering one table, schema or database.",
-	},
-	{
-		"POST", "/backup/dump/delete", Admin, Leader, command(ExtractService.DeleteDump).idempotent().internal(),
-		"Delete the dump of an extraction.",
-	},
-	{
-		"POST", "/backup/takeover", Admin, Leader, body(BackupService.ClaimRepository).internal(),
-		"Claim a repository for this cluster.",
-	},
-	{
-		"GET", "/operations/{number}/dump", Admin, Leader, query(readDump, "offset").internal(),
-		"Return a part of the dump of an extraction.",
-	},
+	backupsRoute.route, backupRoute.route, CreateBackupRoute.route, VerifyBackupRoute.route, DeleteBackupsRoute.route,
+	KeepBackupRoute.route, RetentionRoute.route, RestorePointRoute.route, RestoreRoute.route, MoveRestoreRoute.route,
+	CommitRestoreRoute.route, ExtractRoute.route, DeleteDumpRoute.route, ClaimRepositoryRoute.route, dumpRoute.route,
 }
 
-// isIdempotent reports whether a request is idempotent, so that the client can retry it when the outcome is unknown.
-func isIdempotent(method, path string) bool {
-	return method == http.MethodGet || slices.ContainsFunc(Routes, func(r Route) bool {
-		return r.Method == method && r.Path == path && r.Idempotent
+// preflightTime is how long a server may wait for reconnecting standbys and check links before a switchover.
+const preflightTime = 20 * time.Second
+
+// planTime is how long a server may need to check a spec on the hosts.
+const planTime = state.ComparisonTimeout + 35*time.Second
+
+// The cluster and its nodes.
+var (
+	StatusRoute = read(StatusService.Status, Route{
+		Path: "/status", Role: Viewer, ServedBy: PreferLeader,
+		Summary: "Return the state of the cluster and of its nodes.",
 	})
-}
+	NodesRoute = read(StatusService.Nodes, Route{
+		Path: "/nodes", Role: Viewer, ServedBy: Leader,
+		Summary: "List the nodes.",
+	})
+	// BarrierRoute does not wait for the checks that nodes run in the background, such as those of SQL objects and
+	// backups. They keep their own intervals.
+	BarrierRoute = read(StatusService.Barrier, Route{
+		Path: "/barrier", Role: Viewer, ServedBy: Leader, Internal: true,
+		Summary: "Wait up to 5 seconds for new observations of all nodes, so that later requests reflect a manual change.",
+	})
+	overviewRoute = query(overview, Route{
+		Path: "/overview", Role: Viewer, ServedBy: PreferLeader, Internal: true,
+		Query:   []string{"zone"},
+		Summary: "Return the content of the live page.",
+	})
+	previewRoute = query(preview, Route{
+		Path: "/preview/{action}", Role: Viewer, ServedBy: Leader, Internal: true,
+		Query:   []string{"node"},
+		Summary: "Preview a switchover, restart, pause, resume or backup.",
+	})
+	eventsRoute = query(events, Route{
+		Path: EventsPath, Role: Viewer, ServedBy: Leader,
+		Query:   []string{"after", "limit", "wait"},
+		Summary: "List the latest events, wait for new ones, or stream them (Accept: text/event-stream).",
+	})
+	InfoRoute = read(DaemonService.Info, Route{
+		Path: "/info", Role: Viewer, ServedBy: ThisNode,
+		Summary: "Return the version, process and state of the ramd that receives the request.",
+	})
+	SetLogLevelRoute = body(LogService.SetLogLevel, Route{
+		Path: "/log-level", Role: Operator, ServedBy: ThisNode, Idempotent: true, Internal: true,
+		Summary: "Set the log level of one ramd or of all, until it is restarted.",
+	})
+	ClusterHealthRoute = read(clusterHealth, Route{
+		Path: "/cluster/health", Role: Viewer, ServedBy: PreferLeader,
+		Summary: "Check the health of the cluster and list its problems.",
+	})
+	AddNodeRoute = body(NodeService.AddNode, Route{
+		Path: "/cluster/add-node", Role: Admin, ServedBy: Leader,
+		Summary: "Add a node to the spec and apply it.",
+	})
+	RemoveNodeRoute = rawBody[RemoveNodeRequest](removeNode, Route{
+		Path: "/cluster/remove-node", Role: Admin, ServedBy: Leader,
+		Query:   []string{"node_id"},
+		Summary: "Remove a node from the spec and apply it.",
+	})
+	ReplicationRoute = read(StatusService.Replication, Route{
+		Path: "/replication/status", Role: Viewer, ServedBy: Leader,
+		Summary: "Return the WAL positions of the standbys and the WAL retained by slots.",
+	})
+	StopReplicationRoute = command(setReplication(true), Route{
+		Path: "/replication/stop", Role: Operator, ServedBy: Leader, Idempotent: true,
+		Summary: "Stop replication to a standby until it is started again.",
+	})
+	StartReplicationRoute = command(setReplication(false), Route{
+		Path: "/replication/start", Role: Operator, ServedBy: Leader, Idempotent: true,
+		Summary: "Resume replication to a standby.",
+	})
+	// ResetSlotRoute responds before a declared slot has been created again.
+	ResetSlotRoute = command(NodeService.ResetSlot, Route{
+		Path: "/replication/reset", Role: Admin, ServedBy: Leader,
+		Summary: "Reset a logical slot that is lost.",
+	})
+	RamdHealthRoute = read(HealthService.RamdHealth, Route{
+		Path: "/health", Role: Public, ServedBy: ThisNode,
+		Summary: "Check the health of the ramd that receives the request.",
+	})
+	NodeHealthRoute = read(nodeHealth, Route{
+		Path: "/node/health", Role: Public, ServedBy: ThisNode,
+		Summary: "Check the health of PostgreSQL on the node that receives the request.",
+	})
+	StopRoute = command(DaemonService.Stop, Route{
+		Path: "/stop", Role: Admin, ServedBy: ThisNode,
+		Summary: "Stop the ramd that receives the request.",
+	})
+)
+
+// Sessions and logs.
+var (
+	sessionsRoute = query(sessions, Route{
+		Path: "/sessions", Role: Viewer, ServedBy: ThisNode, Internal: true,
+		Query:   []string{"node"},
+		Summary: "List the sessions of all nodes, with their statements for the role admin.",
+	})
+	cancelStatementRoute = rawBody[SignalRequest](signalSession(false), Route{
+		Path: "/sessions/{node}/{pid}/cancel", Role: Operator, ServedBy: ThisNode, Internal: true,
+		Summary: "Cancel the statement of a session.",
+	})
+	terminateSessionRoute = rawBody[SignalRequest](signalSession(true), Route{
+		Path: "/sessions/{node}/{pid}/terminate", Role: Operator, ServedBy: ThisNode, Internal: true,
+		Summary: "Terminate a session.",
+	})
+	logsRoute = query(readLogs, Route{
+		Path: "/logs", Role: Admin, ServedBy: ThisNode, Internal: true,
+		Query:   []string{"since", "limit", "node", "source", "cursor"},
+		Summary: "Return the merged logs of ramd, PostgreSQL and the pooler of all nodes.",
+	})
+	BugReportRoute = read(LogService.BugReport, Route{
+		Path: "/bug-report", Role: Admin, ServedBy: PreferLeader, Internal: true,
+		Summary: "Return the files for a bug report.",
+		wait:    planTime,
+	})
+)
+
+// The spec, its history, and access.
+var (
+	SpecRoute = read(SpecService.Spec, Route{
+		Path: "/spec", Role: Viewer, ServedBy: PreferLeader,
+		Summary: "Return the current spec.",
+	})
+	// HistoryRoute returns the oldest revision first.
+	HistoryRoute = read(HistoryService.History, Route{
+		Path: "/history", Role: Viewer, ServedBy: PreferLeader,
+		Summary: "List the revisions of the spec, without their specs.",
+	})
+	RevisionRoute = numbered(HistoryService.Revision, Route{
+		Path: "/history/{number}", Role: Viewer, ServedBy: PreferLeader,
+		Summary: "Return one revision with its spec.",
+	})
+	revisionDiffRoute = query(revisionDiff, Route{
+		Path: "/history/{number}/diff", Role: Viewer, ServedBy: PreferLeader, Internal: true,
+		Query:   []string{"from"},
+		Summary: "Return the difference between a revision and another one, by default the one before it.",
+	})
+	PlanRoute = body(SpecService.Plan, Route{
+		Path: "/plan", Role: Viewer, ServedBy: Leader, Idempotent: true,
+		Summary: "Return the plan for a spec without applying it.",
+		wait:    planTime,
+	})
+	// ApplyRoute fails with ErrStalePlan if the cluster has changed since the Base of the request, and with ErrConflict
+	// if the spec or its plan is rejected.
+	ApplyRoute = body(SpecService.Apply, Route{
+		Path: "/apply", Role: Admin, ServedBy: Leader,
+		Summary: "Apply a spec.",
+		wait:    planTime,
+	})
+	ObservedRoute = read(StatusService.Observed, Route{
+		Path: "/observed", Role: Viewer, ServedBy: Leader, Internal: true,
+		Summary: "Export the inputs of the planner, for offline planning.",
+	})
+	TokensRoute = read(TokenService.Tokens, Route{
+		Path: "/tokens", Role: Admin, ServedBy: Leader,
+		Summary: "List the tokens, without their secrets.",
+	})
+	CreateTokenRoute = body(TokenService.CreateToken, Route{
+		Path: "/tokens/create", Role: Admin, ServedBy: Leader,
+		Summary: "Create a token with a role.",
+	})
+	RotateTokenRoute = body(TokenService.RotateToken, Route{
+		Path: "/tokens/rotate", Role: Admin, ServedBy: Leader,
+		Summary: "Rotate a token; the old one can stay valid for a grace period.",
+	})
+	RevokeTokenRoute = command(TokenService.RevokeToken, Route{
+		Path: "/tokens/revoke", Role: Admin, ServedBy: Leader,
+		Summary: "Revoke a token.",
+	})
+	auditRoute = query(auditLog, Route{
+		Path: "/audit", Role: Admin, ServedBy: ThisNode,
+		Query:   []string{"since", "latest", "limit", "node"},
+		Summary: "Return the merged audit logs of all nodes.",
+	})
+	CredentialsRoute = read(SecretService.Credentials, Route{
+		Path: "/credentials", Role: Admin, ServedBy: PreferLeader,
+		Summary: "Return the name and password of PostgreSQL's superuser.",
+	})
+)
+
+// Operations and upgrades.
+var (
+	DriftRoute = read(StatusService.Drift, Route{
+		Path: "/drift", Role: Viewer, ServedBy: Leader, Internal: true,
+		Summary: "List the manual changes that are in effect or were recently reverted.",
+		wait:    planTime,
+	})
+	OperationsRoute = read(OperationService.Operations, Route{
+		Path: "/operations", Role: Viewer, ServedBy: Leader,
+		Summary: "List the operations in progress and the latest finished ones.",
+	})
+	OperationRoute = numbered(OperationService.Operation, Route{
+		Path: "/operations/{number}", Role: Viewer, ServedBy: Leader,
+		Summary: "Return one operation with its progress.",
+	})
+	// CancelOperationRoute returns the operation, which is still in progress if it must first roll back.
+	CancelOperationRoute = body(OperationService.CancelOperation, Route{
+		Path: "/operations/cancel", Role: Operator, ServedBy: Leader,
+		Summary: "Cancel an operation; a restore, an extraction or a change of retention requires the role admin.",
+	})
+	UpgradeMinorRoute = body(UpgradeService.UpgradeMinor, Route{
+		Path: "/upgrade/minor", Role: Operator, ServedBy: Leader, Internal: true,
+		Summary: "Start the operation that makes every server run the installed minor release.",
+		wait:    preflightTime,
+	})
+	RehearseUpgradeRoute = body(UpgradeService.RehearseUpgrade, Route{
+		Path: "/upgrade/rehearse", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Start the checks and the rehearsal of a major upgrade, or return their state.",
+	})
+	FinalizeUpgradeRoute = body(UpgradeService.FinalizeUpgrade, Route{
+		Path: "/upgrade/finalize", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Upgrade the standby that a major upgrade has kept on the old version.",
+	})
+	RollBackUpgradeRoute = body(UpgradeService.RollBackUpgrade, Route{
+		Path: "/upgrade/rollback", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Return to the old major version, discarding the writes since the upgrade.",
+	})
+	RetryUpgradeRoute = body(UpgradeService.RetryUpgrade, Route{
+		Path: "/upgrade/retry", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Start a major upgrade again, after a failed check or a rollback.",
+	})
+)
+
+// Migrations.
+var (
+	MigrationsRoute = read(MigrationService.Migrations, Route{
+		Path: "/migrations", Role: Viewer, ServedBy: Leader, Internal: true,
+		Summary: "Return the state of the databases that are migrated in from an origin.",
+	})
+	CompareMigrationRoute = body(MigrationService.CompareMigration, Route{
+		Path: "/migrations/compare", Role: Operator, ServedBy: Leader, Internal: true,
+		Summary: "Compare all tables of a migrated database with its origin.",
+	})
+	RestartMigrationRoute = body(MigrationService.RestartMigration, Route{
+		Path: "/migrations/restart", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Discard the copy of a migrated database, and copy its origin again.",
+	})
+	CutOverRoute = body(MigrationService.CutOver, Route{
+		Path: "/migrations/cutover", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Start the operation that moves the applications of a database to the other side.",
+	})
+)
+
+// The Git source.
+var (
+	SourceRoute = read(SourceService.Source, Route{
+		Path: "/source", Role: Viewer, ServedBy: Leader,
+		Summary: "Return the state of the Git source, and the plan of a commit that is not applied.",
+		wait:    planTime,
+	})
+	commitStatusRoute = query(commitStatus, Route{
+		Path: "/source/commits/{id}", Role: Viewer, ServedBy: Leader,
+		Summary: "Return whether a commit is applied, pending or has failed.",
+	})
+	SyncSourceRoute = command(SourceService.SyncSource, Route{
+		Path: "/source/sync", Role: Operator, ServedBy: Leader, Idempotent: true,
+		Summary: "Start a fetch of the Git source.",
+	})
+	SuspendSourceRoute = command(SourceService.SuspendSource, Route{
+		Path: "/source/suspend", Role: Operator, ServedBy: Leader, Idempotent: true,
+		Summary: "Stop applying new commits.",
+	})
+	ResumeSourceRoute = command(SourceService.ResumeSource, Route{
+		Path: "/source/resume", Role: Operator, ServedBy: Leader, Idempotent: true,
+		Summary: "End a suspension of the Git source, and an override.",
+	})
+	ApproveCommitRoute = command(SourceService.ApproveCommit, Route{
+		Path: "/source/approve", Role: Admin, ServedBy: Leader,
+		Summary: "Approve the commit that awaits approval.",
+	})
+)
+
+// Runs and maintenance.
+var (
+	// RunsRoute returns the oldest run first.
+	RunsRoute = read(RunService.Runs, Route{
+		Path: "/runs", Role: Viewer, ServedBy: Leader,
+		Summary: "List the latest runs of plans.",
+	})
+	RunRoute = numbered(RunService.Run, Route{
+		Path: "/runs/{number}", Role: Viewer, ServedBy: Leader,
+		Summary: "Return one run with its progress.",
+	})
+	RestartRoute = body(onNodes(state.TriggerRestart), Route{
+		Path: "/restart", Role: Operator, ServedBy: Leader,
+		Summary: "Restart PostgreSQL on nodes, one at a time.",
+	})
+	ReloadRoute = body(onNodes(state.TriggerReload), Route{
+		Path: "/reload", Role: Operator, ServedBy: Leader,
+		Summary: "Reload PostgreSQL's configuration on nodes.",
+	})
+	ReinitRoute = body(onNodes(state.TriggerReinit), Route{
+		Path: "/reinit", Role: Operator, ServedBy: Leader,
+		Summary: "Re-clone a standby.",
+		// The leader may wait for a deletion of backups, and then checks the backup.
+		wait: 10 * time.Second,
+	})
+	RotateSecretsRoute = body(SecretService.RotateSecrets, Route{
+		Path: "/secrets/rotate", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Rotate the cluster's tokens and passwords.",
+	})
+	CleanRoute = body(NodeService.Clean, Route{
+		Path: "/clean", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Delete unused files that a node has retained.",
+	})
+	PauseRoute = command(PauseService.Pause, Route{
+		Path: "/pause", Role: Operator, ServedBy: Leader, Idempotent: true,
+		Summary: "Pause automatic cluster management.",
+	})
+	ResumeRoute = command(PauseService.Resume, Route{
+		Path: "/resume", Role: Operator, ServedBy: Leader, Idempotent: true,
+		Summary: "Resume cluster management; the request may have to specify the primary.",
+	})
+)
+
+// Notifications.
+var (
+	TestNotifyRoute = body(NotifyService.TestNotify, Route{
+		Path: "/notify/test", Role: Operator, ServedBy: Leader, Internal: true,
+		Summary: "Send a test message to the receivers of the spec's notify blocks.",
+		wait:    notifyTestTime,
+	})
+)
+
+// Changes of the primary.
+var (
+	preflightRoute = query(preflight, Route{
+		Path: "/preflight/{cause}", Role: Viewer, ServedBy: Leader,
+		Query:   []string{"to", "site", "accept_data_loss", "old_primary_stopped", "force", "at"},
+		Summary: "Preview a failover or switchover.",
+		wait:    preflightTime,
+	})
+	failoverRoute = body(changePrimary(state.KindFailover), Route{
+		Path: "/failover", Role: Operator, ServedBy: Leader,
+		Summary: "Promote a standby when the primary has failed.",
+	})
+	switchoverRoute = body(changePrimary(state.KindSwitchover), Route{
+		Path: "/switchover", Role: Operator, ServedBy: Leader,
+		Summary: "Switch over from a healthy primary to a standby, now or at a given time.",
+		// The leader repeats the checks of the preflight.
+		wait: preflightTime,
+	})
+	CancelSwitchoverRoute = body(FailoverService.CancelSwitchover, Route{
+		Path: "/switchover/cancel", Role: Operator, ServedBy: Leader,
+		Summary: "Cancel the scheduled switchover.",
+	})
+	// TakeOverRoute can also preview the takeover.
+	TakeOverRoute = body(DaemonService.TakeOver, Route{
+		Path: "/takeover", Role: Admin, ServedBy: ThisNode, Internal: true,
+		Summary: "Make the site of the receiving node active, after the active site is lost.",
+	})
+	decisionRoute = query(decision, Route{
+		Path: "/decisions/{event}", Role: Viewer, ServedBy: Leader, Internal: true,
+		Summary: "Explain the choice of a primary that an event reports, or the latest one.",
+	})
+)
+
+// Backups.
+var (
+	backupsRoute = query(backups, Route{
+		Path: "/backups", Role: Viewer, ServedBy: Leader,
+		Query:   []string{"repository"},
+		Summary: "List the backups in one repository or in all.",
+	})
+	backupRoute = query(backup, Route{
+		Path: "/backups/{id}", Role: Viewer, ServedBy: Leader,
+		Query:   []string{"repository"},
+		Summary: "Return one backup with its recovery range.",
+		// The server lists the WAL since the backup, as for a restore.
+		wait: time.Minute,
+	})
+	CreateBackupRoute = body(JobService.CreateBackup, Route{
+		Path: "/backup", Role: Operator, ServedBy: Leader,
+		Summary: "Start a backup.",
+	})
+	VerifyBackupRoute = body(JobService.VerifyBackup, Route{
+		Path: "/backup/verify", Role: Operator, ServedBy: Leader,
+		Summary: "Start verifying a backup, by default with a test restore.",
+	})
+	DeleteBackupsRoute = body(JobService.DeleteBackups, Route{
+		Path: "/backup/delete", Role: Admin, ServedBy: Leader,
+		Summary: "Delete backups.",
+	})
+	KeepBackupRoute = body(JobService.KeepBackup, Route{
+		Path: "/backup/keep", Role: Admin, ServedBy: Leader,
+		Summary: "Set or clear the time until which a backup is kept.",
+	})
+	// RetentionRoute returns the oldest backup first.
+	RetentionRoute = body(BackupService.Retention, Route{
+		Path: "/backup/retention", Role: Viewer, ServedBy: Leader, Idempotent: true, Internal: true,
+		Summary: "Explain why each backup is kept, or preview another policy.",
+	})
+	RestorePointRoute = body(JobService.RestorePoint, Route{
+		Path: "/backup/point", Role: Operator, ServedBy: Leader,
+		Summary: "Create a named restore point.",
+	})
+	// RestoreRoute only returns the plan in a dry run.
+	RestoreRoute = body(RestoreService.Restore, Route{
+		Path: "/backup/restore", Role: Admin, ServedBy: Leader,
+		Summary: "Restore the whole cluster to a point in time.",
+		// The leader reads the archived WAL before it responds.
+		wait: time.Minute,
+	})
+	MoveRestoreRoute = body(RestoreService.MoveRestore, Route{
+		Path: "/backup/restore/move", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Change the target of the held restore.",
+		wait:    time.Minute,
+	})
+	// CommitRestoreRoute only returns the remaining steps in a dry run.
+	CommitRestoreRoute = body(RestoreService.CommitRestore, Route{
+		Path: "/backup/restore/commit", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Replace the cluster's data with that of the held restore.",
+		wait:    time.Minute,
+	})
+	ExtractRoute = body(ExtractService.Extract, Route{
+		Path: "/backup/extract", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Start recovering one table, schema or database.",
+		// The leader lists the archived WAL and reads the backup's catalogs before it responds.
+		wait: 2 * time.Minute,
+	})
+	DeleteDumpRoute = command(ExtractService.DeleteDump, Route{
+		Path: "/backup/dump/delete", Role: Admin, ServedBy: Leader, Idempotent: true, Internal: true,
+		Summary: "Delete the dump of an extraction.",
+	})
+	ClaimRepositoryRoute = body(BackupService.ClaimRepository, Route{
+		Path: "/backup/takeover", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Claim a repository for this cluster.",
+		// The primary first compares its WAL with the archive, for up to a minute.
+		wait: time.Minute,
+	})
+	dumpRoute = query(readDump, Route{
+		Path: "/operations/{number}/dump", Role: Admin, ServedBy: Leader, Internal: true,
+		Query:   []string{"offset"},
+		Summary: "Return a part of the dump of an extraction.",
+		wait:    time.Minute,
+	})
+)

@@ -5,7 +5,9 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -17,7 +19,6 @@ import (
 // The test calls each method of Client with example arguments. The request that the method sends, and the type that it
 // returns, must match a route.
 func TestClientMatchesTheRoutes(t *testing.T) {
-	used := make(map[string]bool)
 	client := reflect.TypeFor[*Client]()
 	for i := range client.NumMethod() {
 		method := client.Method(i)
@@ -43,7 +44,6 @@ func TestClientMatchesTheRoutes(t *testing.T) {
 			continue
 		}
 		r := Routes[at]
-		used[r.Method+" "+r.Path] = true
 		if r.Request != nil && r.Request != body {
 			t.Errorf("Client.%s sends %v, the route takes %v", method.Name, body, r.Request)
 		}
@@ -56,11 +56,22 @@ func TestClientMatchesTheRoutes(t *testing.T) {
 			}
 		}
 	}
-	used["POST /switchover"] = true // Client.Failover with another kind
-	for _, r := range Routes {
-		if !used[r.Method+" "+r.Path] {
-			t.Errorf("no method of Client uses %s %s", r.Method, r.Path)
+}
+
+// A route that is missing from Routes would compile in a client, but no server would have it.
+func TestEveryRouteIsListed(t *testing.T) {
+	text, err := os.ReadFile("routes.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	declared := regexp.MustCompile(`(\w+Route) += `).FindAllStringSubmatch(string(text), -1)
+	for _, match := range declared {
+		if !regexp.MustCompile(`\b` + match[1] + `\.route,`).Match(text) {
+			t.Errorf("add %s to Routes", match[1])
 		}
+	}
+	if len(declared) != len(Routes) {
+		t.Errorf("routes.go declares %d routes, but Routes has %d", len(declared), len(Routes))
 	}
 }
 

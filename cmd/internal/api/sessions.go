@@ -2,10 +2,8 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"net/url"
-	"reflect"
 	"strconv"
 	"time"
 
@@ -32,8 +30,8 @@ func sessions(s SessionService, r *http.Request) (SessionsResponse, error) {
 	return s.Sessions(r.Context(), r.URL.Query().Get("node"))
 }
 
-func signalSession(terminate bool) binding {
-	return query(func(s SessionService, r *http.Request) (none struct{}, err error) {
+func signalSession(terminate bool) func(SessionService, *http.Request) (struct{}, error) {
+	return func(s SessionService, r *http.Request) (none struct{}, err error) {
 		var request SignalRequest
 		if err := decodeBody(r, &request); err != nil {
 			return none, err
@@ -45,22 +43,22 @@ func signalSession(terminate bool) binding {
 		return none, s.SignalSession(r.Context(), r.PathValue("node"), pg.BackendSignal{
 			PID: int(pid), Terminate: terminate, Started: request.Started, StateChanged: request.StateChanged,
 		})
-	}).withBody(reflect.TypeFor[SignalRequest]())
+	}
 }
 
 // Sessions returns the sessions of one node, or of all data nodes if node is empty.
 func (c *Client) Sessions(ctx context.Context, node string) (SessionsResponse, error) {
-	return getQuery[SessionsResponse](ctx, c, "/sessions", url.Values{"node": {node}})
+	return sessionsRoute.call(ctx, c, url.Values{"node": {node}})
 }
 
 // CancelStatement cancels the current statement of a session. It fails with status 409 if that is unsafe or useless.
 func (c *Client) CancelStatement(ctx context.Context, node string, pid uint64, request SignalRequest) error {
-	_, err := post[struct{}](ctx, c, fmt.Sprintf("/sessions/%s/%d/cancel", node, pid), request)
+	_, err := cancelStatementRoute.call(ctx, c, request, node, strconv.FormatUint(pid, 10))
 	return err
 }
 
 // TerminateSession terminates a session. It fails with status 409 if that is unsafe, or the session has ended.
 func (c *Client) TerminateSession(ctx context.Context, node string, pid uint64, request SignalRequest) error {
-	_, err := post[struct{}](ctx, c, fmt.Sprintf("/sessions/%s/%d/terminate", node, pid), request)
+	_, err := terminateSessionRoute.call(ctx, c, request, node, strconv.FormatUint(pid, 10))
 	return err
 }

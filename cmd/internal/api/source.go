@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -83,37 +82,13 @@ func revisionDiff(s HistoryService, r *http.Request) (RevisionDiff, error) {
 	return s.RevisionDiff(r.Context(), from, to)
 }
 
-// Source returns the state of the Git source.
-func (c *Client) Source(ctx context.Context) (SourceResponse, error) {
-	return awaitHosts[SourceResponse](ctx, c, http.MethodGet, "/source", nil)
-}
-
 // CommitStatus returns the outcome of a commit, given by its ID or a prefix.
 func (c *Client) CommitStatus(ctx context.Context, commit string) (gitsync.CommitStatus, error) {
-	return get[gitsync.CommitStatus](ctx, c, "/source/commits/"+url.PathEscape(commit))
-}
-
-// SyncSource starts a fetch.
-func (c *Client) SyncSource(ctx context.Context, request SyncSourceRequest) error {
-	return c.send(ctx, "/source/sync", request)
-}
-
-// SuspendSource stops the cluster from applying new commits.
-func (c *Client) SuspendSource(ctx context.Context, request SuspendSourceRequest) error {
-	return c.send(ctx, "/source/suspend", request)
-}
-
-// ResumeSource ends a suspension and an override.
-func (c *Client) ResumeSource(ctx context.Context, request ResumeSourceRequest) error {
-	return c.send(ctx, "/source/resume", request)
-}
-
-// ApproveCommit approves the commit that awaits approval.
-func (c *Client) ApproveCommit(ctx context.Context, request ApproveCommitRequest) error {
-	return c.send(ctx, "/source/approve", request)
+	return commitStatusRoute.call(ctx, c, nil, url.PathEscape(commit))
 }
 
 // RevisionDiff returns the difference between two revisions.
 func (c *Client) RevisionDiff(ctx context.Context, from, to uint64) (RevisionDiff, error) {
-	return getQuery[RevisionDiff](ctx, c, fmt.Sprintf("/history/%d/diff", to), url.Values{"from": {strconv.FormatUint(from, 10)}})
+	query := url.Values{"from": {strconv.FormatUint(from, 10)}}
+	return revisionDiffRoute.call(ctx, c, query, strconv.FormatUint(to, 10))
 }

@@ -1,8 +1,6 @@
 package api
 
 import (
-	"context"
-
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/spec"
 )
@@ -46,24 +44,4 @@ type UpgradeResponse struct {
 	Operation uint64 `json:"operation"`
 	// Rollback describes the effects of a rollback; nil for other requests.
 	Rollback *majorupgrade.RollbackPlan `json:"rollback,omitempty"`
-}
-
-// RehearseUpgrade starts the rehearsal of a major upgrade, or returns its state.
-func (c *Client) RehearseUpgrade(ctx context.Context, r RehearseRequest) (RehearseResponse, error) {
-	return post[RehearseResponse](ctx, c, "/upgrade/rehearse", r)
-}
-
-// FinalizeUpgrade upgrades the standby that was kept on the old version.
-func (c *Client) FinalizeUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error) {
-	return post[UpgradeResponse](ctx, c, "/upgrade/finalize", r)
-}
-
-// RollBackUpgrade promotes the standby that was kept on the old version, which discards all writes on the new one.
-func (c *Client) RollBackUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error) {
-	return post[UpgradeResponse](ctx, c, "/upgrade/rollback", r)
-}
-
-// RetryUpgrade starts a major upgrade again, after a failed check or a rollback.
-func (c *Client) RetryUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error) {
-	return post[UpgradeResponse](ctx, c, "/upgrade/retry", r)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
@@ -77,7 +78,7 @@ func ramdVersions(ctx context.Context, a *cli.App) ([]nodeVersion, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
-	nodes, err := client.Nodes(ctx)
+	nodes, err := api.NodesRoute.Call(ctx, client)
 	if err != nil {
 		return nil, cli.ExplainError(err)
 	}

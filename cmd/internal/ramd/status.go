@@ -56,7 +56,7 @@ func (l *localRamd) info(ctx context.Context) (api.Info, error) {
 	if err != nil {
 		return api.Info{}, err
 	}
-	return client.Info(ctx)
+	return api.InfoRoute.Call(ctx, client)
 }
 
 func healthCommand() *cobra.Command {
@@ -74,7 +74,7 @@ Exit code 0 means healthy, 1 not healthy or no response, and 3 that ramd is not 
 			if err != nil {
 				return err
 			}
-			now, err := client.Status(cmd.Context())
+			now, err := api.StatusRoute.Call(cmd.Context(), client)
 			if err != nil {
 				return err
 			}

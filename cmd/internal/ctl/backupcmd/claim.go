@@ -43,7 +43,7 @@ you emptied it intentionally, run this command to use it again.`,
 		}
 		// The dry run returns the present owner, for the prompt.
 		r := api.ClaimRepositoryRequest{Repository: repository, By: a.Sys.User, DryRun: true}
-		found, err := client.ClaimRepository(ctx, r)
+		found, err := api.ClaimRepositoryRoute.Call(ctx, client, r)
 		if err != nil {
 			return err
 		}
@@ -63,7 +63,7 @@ you emptied it intentionally, run this command to use it again.`,
 			return err
 		}
 		r.DryRun = false
-		claimed, err := client.ClaimRepository(ctx, r)
+		claimed, err := api.ClaimRepositoryRoute.Call(ctx, client, r)
 		if err != nil {
 			return err
 		}
@@ -92,7 +92,9 @@ func (a app) endIsolation(ctx context.Context, client *api.Client) error {
 	if err := a.Confirm(ctx, question); err != nil {
 		return err
 	}
-	response, err := client.ClaimRepository(ctx, api.ClaimRepositoryRequest{EndIsolation: true, By: a.Sys.User})
+	response, err := api.ClaimRepositoryRoute.Call(ctx, client, api.ClaimRepositoryRequest{
+		EndIsolation: true, By: a.Sys.User,
+	})
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ is 1 if the backup fails.`,
 		}
 		r.By = a.Sys.User
 		return a.startJob(ctx, f, func(client *api.Client) (api.OperationResponse, error) {
-			return client.CreateBackup(ctx, r)
+			return api.CreateBackupRoute.Call(ctx, client, r)
 		})
 	})
 	return cmd
@@ -99,7 +99,7 @@ Ctrl-C stops the progress display but does not cancel the job. The exit code is
 		}
 		r.By = a.Sys.User
 		return a.startJob(ctx, f, func(client *api.Client) (api.OperationResponse, error) {
-			return client.VerifyBackup(ctx, r)
+			return api.VerifyBackupRoute.Call(ctx, client, r)
 		})
 	})
 	return cmd
@@ -129,7 +129,7 @@ backup, or if any WAL since the backup is missing or corrupt.`,
 		}
 		r := api.RestorePointRequest{Name: args[0], By: a.Sys.User}
 		return a.startJob(ctx, f, func(client *api.Client) (api.OperationResponse, error) {
-			return client.RestorePoint(ctx, r)
+			return api.RestorePointRoute.Call(ctx, client, r)
 		})
 	})
 	return cmd

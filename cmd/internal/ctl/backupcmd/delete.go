@@ -69,7 +69,7 @@ func (a app) deleteBackups(ctx context.Context, r api.DeleteBackupsRequest, f fo
 		return err
 	}
 	return a.startJob(ctx, f, func(*api.Client) (api.OperationResponse, error) {
-		return client.DeleteBackups(ctx, r)
+		return api.DeleteBackupsRoute.Call(ctx, client, r)
 	})
 }
 

@@ -79,7 +79,9 @@ func (a app) download(
 	if err := saveNew(path, func(w io.Writer) error { return a.copyDump(ctx, client, job, w) }); err != nil {
 		return fmt.Errorf("download the dump: %w\nTo retry, run: %s", err, downloadCommandLine(job.ID, path))
 	}
-	if err := client.DeleteDump(ctx, api.DeleteDumpRequest{Operation: job.ID, By: a.Sys.User}); err != nil {
+	if err := api.DeleteDumpRoute.Call(ctx, client, api.DeleteDumpRequest{
+		Operation: job.ID, By: a.Sys.User,
+	}); err != nil {
 		a.Warn("Warning: node %s keeps its copy of the dump for up to 24 hours: %s.", job.Node, err)
 	}
 	if err := (follow.Operation{ID: job.ID}).Report(a.App, done, end); err != nil {

@@ -119,7 +119,7 @@ func (a app) extract(ctx context.Context, f extractFlags) error {
 	}
 	r, dry := f.request, f.request
 	dry.DryRun = true
-	plan, err := client.Extract(ctx, dry)
+	plan, err := api.ExtractRoute.Call(ctx, client, dry)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (a app) extract(ctx context.Context, f extractFlags) error {
 	r.Repository = plan.Backup.Repository
 	r.Backup = plan.Backup.ID
 	r.Node = plan.Job.Node
-	if plan, err = client.Extract(ctx, r); err != nil {
+	if plan, err = api.ExtractRoute.Call(ctx, client, r); err != nil {
 		return err
 	}
 	o := follow.Operation{Flags: f.Flags, ID: plan.Job.ID, Job: &plan.Job}

@@ -31,7 +31,7 @@ session, --auto-approve is required.`,
 		if err != nil {
 			return err
 		}
-		plan, err := client.CommitRestore(ctx, api.CommitRestoreRequest{DryRun: true, By: a.Sys.User})
+		plan, err := api.CommitRestoreRoute.Call(ctx, client, api.CommitRestoreRequest{DryRun: true, By: a.Sys.User})
 		if err != nil {
 			return err
 		}
@@ -39,7 +39,9 @@ session, --auto-approve is required.`,
 			return err
 		}
 		// With Target, the request fails if the restore has been moved since the confirmation.
-		if plan, err = client.CommitRestore(ctx, api.CommitRestoreRequest{Target: plan.Target, By: a.Sys.User}); err != nil {
+		if plan, err = api.CommitRestoreRoute.Call(ctx, client, api.CommitRestoreRequest{
+			Target: plan.Target, By: a.Sys.User,
+		}); err != nil {
 			return err
 		}
 		// The empty verdict reports success with the default word, "done".
@@ -75,7 +77,7 @@ cluster's data is not changed.`,
 		if err != nil {
 			return err
 		}
-		plan, err := client.MoveRestore(ctx, api.MoveRestoreRequest{Target: target, By: a.Sys.User})
+		plan, err := api.MoveRestoreRoute.Call(ctx, client, api.MoveRestoreRequest{Target: target, By: a.Sys.User})
 		if err != nil {
 			return err
 		}

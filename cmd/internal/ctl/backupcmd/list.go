@@ -49,7 +49,7 @@ const noBackups = "There are no backups yet. "
 // firstBackupHint returns a line with the next step towards a backup. If the spec cannot be fetched, it assumes that
 // there is a repository.
 func firstBackupHint(ctx context.Context, client *api.Client) string {
-	if current, err := client.Spec(ctx); err == nil && (current.Spec == nil || len(current.Spec.Repositories) == 0) {
+	if current, err := api.SpecRoute.Call(ctx, client); err == nil && (current.Spec == nil || len(current.Spec.Repositories) == 0) {
 		return "To take backups, add a repository and an archive block to the spec, and apply it.\n"
 	}
 	return "Take a backup with: ramctrl backup create\n"

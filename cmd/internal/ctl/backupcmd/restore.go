@@ -97,7 +97,7 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	}
 	dry := r
 	dry.DryRun = true
-	plan, err := client.Restore(ctx, dry)
+	plan, err := api.RestoreRoute.Call(ctx, client, dry)
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	r.Repository = plan.Backup.Repository
 	r.Backup = plan.Backup.ID
 	r.Node = plan.Node
-	plan, err = client.Restore(ctx, r)
+	plan, err = api.RestoreRoute.Call(ctx, client, r)
 	if err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ const replacesData = "This replaces the data of the whole cluster"
 func (a app) confirmRestore(
 	ctx context.Context, client *api.Client, plan api.RestoreResponse, effect string,
 ) error {
-	s, err := client.Status(ctx)
+	s, err := api.StatusRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}

@@ -57,7 +57,7 @@ the point-in-time recovery window, it can be restored only to its end.`,
 		}
 		r.By = a.Sys.User
 		return a.startJob(ctx, f, func(client *api.Client) (api.OperationResponse, error) {
-			return client.KeepBackup(ctx, r)
+			return api.KeepBackupRoute.Call(ctx, client, r)
 		})
 	})
 	return cmd
@@ -115,7 +115,7 @@ would delete. Nothing is changed; to use the policy, edit the spec and apply it.
 }
 
 func (a app) retention(ctx context.Context, client *api.Client, r api.RetentionRequest) error {
-	list, err := client.Retention(ctx, r)
+	list, err := api.RetentionRoute.Call(ctx, client, r)
 	if err != nil {
 		return err
 	}

@@ -49,7 +49,7 @@ func (a app) bugReport(ctx context.Context, client *api.Client, args []string) e
 	if len(args) > 0 {
 		name = args[0]
 	}
-	report, err := client.BugReport(ctx)
+	report, err := api.BugReportRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func (a app) clean(ctx context.Context, client *api.Client, name string) error {
 		if err := a.Confirm(ctx, question); err != nil {
 			return err
 		}
-		resp, err := client.Clean(ctx, request)
+		resp, err := api.CleanRoute.Call(ctx, client, request)
 		if err != nil {
 			return err
 		}

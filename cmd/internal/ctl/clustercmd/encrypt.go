@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
@@ -68,7 +69,7 @@ func (a app) publicKey(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	response, err := client.Spec(ctx)
+	response, err := api.SpecRoute.Call(ctx, client)
 	if err == nil && response.PublicKey == "" {
 		err = errors.New("the cluster has no key for passwords; use password_file")
 	}

@@ -67,7 +67,7 @@ func (a app) setLogLevel(ctx context.Context, request api.LogLevelRequest) error
 	if err != nil {
 		return err
 	}
-	resp, err := client.SetLogLevel(ctx, request)
+	resp, err := api.SetLogLevelRoute.Call(ctx, client, request)
 	if err != nil {
 		return err
 	}

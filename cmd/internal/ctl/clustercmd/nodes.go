@@ -23,7 +23,7 @@ For the current state of the nodes, use "ramctrl status".`,
   ramctrl nodes -o json | jq '.nodes[] | {name, ramd}'`,
 	}
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
-		nodes, err := client.Nodes(ctx)
+		nodes, err := api.NodesRoute.Call(ctx, client)
 		if err != nil {
 			return err
 		}
@@ -35,7 +35,7 @@ For the current state of the nodes, use "ramctrl status".`,
 
 // findNode returns the cluster name and the status of the named node.
 func findNode(ctx context.Context, client *api.Client, name string) (cluster string, node status.NodeStatus, err error) {
-	s, err := client.Status(ctx)
+	s, err := api.StatusRoute.Call(ctx, client)
 	if err != nil {
 		return "", node, err
 	}

@@ -39,7 +39,7 @@ message is sent by the Raft leader. Requires the operator role.`,
 		if len(args) > 0 {
 			request.Notify = args[0]
 		}
-		tested, err := client.TestNotify(ctx, request)
+		tested, err := api.TestNotifyRoute.Call(ctx, client, request)
 		if err != nil {
 			return err
 		}

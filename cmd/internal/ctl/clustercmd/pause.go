@@ -22,7 +22,7 @@ func (a app) pauseCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "`TEXT` to record as the reason for the pause")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
-		if err := client.Pause(ctx, api.PauseRequest{Reason: reason, By: a.Sys.User}); err != nil {
+		if err := api.PauseRoute.Call(ctx, client, api.PauseRequest{Reason: reason, By: a.Sys.User}); err != nil {
 			return err
 		}
 		return a.printPause(true, "Paused. The cluster makes no automatic changes until you run: ramctrl resume")
@@ -55,7 +55,7 @@ node's disk.`,
 		if request.Primary == "" {
 			return a.resume(ctx, client, request)
 		}
-		if err := client.Resume(ctx, request); err != nil {
+		if err := api.ResumeRoute.Call(ctx, client, request); err != nil {
 			return err
 		}
 		return a.printPause(false, fmt.Sprintf("Resumed with the data of node %s. Follow it with: ramctrl status --watch", request.Primary))
@@ -66,8 +66,8 @@ node's disk.`,
 // resume resumes the cluster with its current primary. It sends the request even if the status shows no pause, because
 // a Raft follower may return an outdated status. The status only determines the message.
 func (a app) resume(ctx context.Context, client *api.Client, request api.ResumeRequest) error {
-	before, statusErr := client.Status(ctx)
-	if err := client.Resume(ctx, request); err != nil {
+	before, statusErr := api.StatusRoute.Call(ctx, client)
+	if err := api.ResumeRoute.Call(ctx, client, request); err != nil {
 		return err
 	}
 	message := "Resumed."

@@ -70,7 +70,7 @@ func (a app) psql(ctx context.Context, client *api.Client, f psqlFlags, args []s
 	if err != nil {
 		return err
 	}
-	credentials, err := client.Credentials(ctx)
+	credentials, err := api.CredentialsRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}

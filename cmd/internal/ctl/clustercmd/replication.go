@@ -19,7 +19,7 @@ func (a app) replicationCommand() *cobra.Command {
 		Short: "Manage replication to standbys and logical consumers",
 	}
 	stop := a.setReplicationCommand(replicationChange{
-		stopped: true, request: (*api.Client).StopReplication,
+		stopped: true, request: api.StopReplicationRoute.Call,
 		done: "Replication to standby %s is stopped. Restart it with: ramctrl replication start %[1]s",
 	})
 	stop.Use = "stop NODE"
@@ -32,7 +32,7 @@ for it. The request is rejected if it would block all commits.
 The primary retains all WAL that the standby lacks, which eventually fills its
 disk.`
 	start := a.setReplicationCommand(replicationChange{
-		request: (*api.Client).StartReplication,
+		request: api.StartReplicationRoute.Call,
 		done:    "Replication to standby %s is starting.",
 	})
 	start.Use = "start NODE"
@@ -60,7 +60,7 @@ and COPIES are the standbys on which it would survive a failover.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
-		replication, err := client.Replication(ctx)
+		replication, err := api.ReplicationRoute.Call(ctx, client)
 		if err != nil {
 			return err
 		}
@@ -78,7 +78,7 @@ type replicationOutput struct {
 // replicationChange describes the replication stop or replication start command.
 type replicationChange struct {
 	stopped bool
-	request func(*api.Client, context.Context, api.ReplicationRequest) error
+	request func(context.Context, *api.Client, api.ReplicationRequest) error
 	done    string // success message; formatted with the node name
 }
 
@@ -91,7 +91,9 @@ func (a app) setReplicationCommand(change replicationChange) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := change.request(client, ctx, api.ReplicationRequest{Node: api.NodeRef(node.Name), By: a.Sys.User}); err != nil {
+			if err := change.request(ctx, client, api.ReplicationRequest{
+				Node: api.NodeRef(node.Name), By: a.Sys.User,
+			}); err != nil {
 				return err
 			}
 			out := replicationChanged{cli.OutputFormat, node.Name, change.stopped}
@@ -120,7 +122,9 @@ Stop the consumer first, and have it copy the data again afterwards.`,
 		Example: "  ramctrl replication reset debezium",
 		Args:    cli.OneArg,
 		RunE: a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
-			if err := client.ResetSlot(ctx, api.ResetSlotRequest{Slot: args[0], By: a.Sys.User}); err != nil {
+			if err := api.ResetSlotRoute.Call(ctx, client, api.ResetSlotRequest{
+				Slot: args[0], By: a.Sys.User,
+			}); err != nil {
 				return err
 			}
 			return a.Show(slotReset{cli.OutputFormat, args[0]}, fmt.Sprintf("Logical slot %s is being reset. Have its "+

@@ -54,7 +54,7 @@ with "ramctrl token rotate".`,
 }
 
 func (a app) rotate(ctx context.Context, client *api.Client, f follow.Flags) error {
-	status, err := client.Status(ctx)
+	status, err := api.StatusRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ Clients that use the admin token need the new admin.token from any host. `+
 	if err := a.Confirm(ctx, question); err != nil {
 		return err
 	}
-	started, err := client.RotateSecrets(ctx, api.RotateSecretsRequest{By: a.Sys.User})
+	started, err := api.RotateSecretsRoute.Call(ctx, client, api.RotateSecretsRequest{By: a.Sys.User})
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ Clients that use the admin token need the new admin.token from any host. `+
 	}
 	// The leader already accepts the new token. Wait for it to reach the other nodes.
 	for deadline := time.Now().Add(a.Timing.Election); !f.Detach && time.Now().Before(deadline); {
-		_, err := client.Operation(ctx, started.Operation)
+		_, err := api.OperationRoute.Call(ctx, client, started.Operation)
 		unknown := errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrUnreachable)
 		if !unknown || !clock.Sleep(ctx, a.Timing.Poll) {
 			break

@@ -75,7 +75,7 @@ func (a app) status(ctx context.Context, client *api.Client, verbose bool) error
 // observedStatus returns a status for which the nodes have observed their hosts after the call, as far as they do so
 // within api.ObservationTimeout.
 func observedStatus(ctx context.Context, client *api.Client) (status.Status, error) {
-	first, err := client.Status(ctx)
+	first, err := api.StatusRoute.Call(ctx, client)
 	if err != nil || !first.Raft.HasQuorum {
 		return first, err // a barrier needs a leader
 	}
@@ -83,10 +83,10 @@ func observedStatus(ctx context.Context, client *api.Client) (status.Status, err
 	defer cancel()
 	// Barrier waits for the new observations. After its timeout, a second status still includes those that have
 	// arrived.
-	if _, err := client.Barrier(barrier); err != nil && barrier.Err() == nil {
+	if _, err := api.BarrierRoute.Call(barrier, client); err != nil && barrier.Err() == nil {
 		return first, nil // an older status is more useful than an error
 	}
-	return client.Status(ctx)
+	return api.StatusRoute.Call(ctx, client)
 }
 
 // currentStatus returns the status, preferably from a node that has a quorum. If the first node has no quorum, it may

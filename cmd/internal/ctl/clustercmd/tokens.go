@@ -90,7 +90,7 @@ user and application. These tokens are not affected by "ramctrl secrets rotate".
 	_ = cmd.RegisterFlagCompletionFunc("role", cobra.FixedCompletions([]string{"viewer", "operator", "admin"},
 		cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder))
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
-		created, err := client.CreateToken(ctx, api.CreateTokenRequest{
+		created, err := api.CreateTokenRoute.Call(ctx, client, api.CreateTokenRequest{
 			Name: args[0], Role: access.Role(role),
 			ValidFor: spec.Duration(expires), By: a.Sys.User,
 		})
@@ -122,7 +122,7 @@ func (a app) tokenListCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 	}
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
-		tokens, err := client.Tokens(ctx)
+		tokens, err := api.TokensRoute.Call(ctx, client)
 		if err != nil {
 			return err
 		}
@@ -147,7 +147,7 @@ token has the same lifetime as the original.`,
 	}
 	cmd.Flags().Var(&keepOld, "keep-old", "`TIME` for which the old token stays valid")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
-		created, err := client.RotateToken(ctx, api.RotateTokenRequest{
+		created, err := api.RotateTokenRoute.Call(ctx, client, api.RotateTokenRequest{
 			Name: args[0], KeepOld: spec.Duration(keepOld), By: a.Sys.User,
 		})
 		if err != nil {
@@ -160,7 +160,7 @@ token has the same lifetime as the original.`,
 
 // tokenNames returns the names of all tokens except the built-in admin token.
 func tokenNames(ctx context.Context, client *api.Client) ([]string, error) {
-	tokens, err := client.Tokens(ctx)
+	tokens, err := api.TokensRoute.Call(ctx, client)
 	var list []string
 	for _, t := range tokens {
 		if t.Name != access.AdminToken {
@@ -180,7 +180,9 @@ func (a app) tokenRevokeCommand() *cobra.Command {
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, tokenNames),
 	}
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
-		if err := client.RevokeToken(ctx, api.RevokeTokenRequest{Name: args[0], By: a.Sys.User}); err != nil {
+		if err := api.RevokeTokenRoute.Call(ctx, client, api.RevokeTokenRequest{
+			Name: args[0], By: a.Sys.User,
+		}); err != nil {
 			return err
 		}
 		a.Info("Token %s is no longer valid.", args[0])

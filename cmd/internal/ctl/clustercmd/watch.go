@@ -51,7 +51,7 @@ func (a app) watchStatus(ctx context.Context, client *api.Client) error {
 // fetch returns the status. It also refreshes the addresses that the client falls back to if its current node fails or
 // is partitioned.
 func (w *statusWatch) fetch(ctx context.Context) (status.Status, error) {
-	s, err := w.client.Status(ctx)
+	s, err := api.StatusRoute.Call(ctx, w.client)
 	if err == nil && !s.Raft.HasQuorum {
 		return w.fetchWithQuorum(ctx, s), nil
 	}
@@ -59,7 +59,7 @@ func (w *statusWatch) fetch(ctx context.Context) (status.Status, error) {
 		return s, err
 	}
 	w.nodesFetched = time.Now()
-	nodes, err := w.client.Nodes(ctx)
+	nodes, err := api.NodesRoute.Call(ctx, w.client)
 	if err != nil {
 		return s, nil // keep the current addresses
 	}

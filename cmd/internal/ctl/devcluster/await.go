@@ -81,7 +81,7 @@ func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*start
 	}
 	request, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	status, err := client.Status(request)
+	status, err := api.StatusRoute.Call(request, client)
 	if err != nil {
 		return nil, err.Error(), nil
 	}
@@ -116,7 +116,7 @@ func expectedMembers(ctx context.Context, client *api.Client, c *spec.Cluster, s
 		if status.Revision == 0 {
 			return names, nil
 		}
-		applied, err := client.Spec(ctx)
+		applied, err := api.SpecRoute.Call(ctx, client)
 		if err != nil {
 			return nil, err
 		}
@@ -151,7 +151,7 @@ func (p *clusterDir) isMember(ctx context.Context, node string, pid int) bool {
 	if err != nil {
 		return false
 	}
-	info, err := client.Info(ctx)
+	info, err := api.InfoRoute.Call(ctx, client)
 	return err == nil && info.PID == pid && info.Phase == "member"
 }
 

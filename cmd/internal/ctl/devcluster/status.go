@@ -8,6 +8,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/monitor/status"
@@ -89,7 +90,7 @@ func (p *clusterDir) report(ctx context.Context) report {
 	case err != nil:
 		r.Reason = "the ramds have not formed a cluster yet"
 	default:
-		status, err := client.Status(ctx)
+		status, err := api.StatusRoute.Call(ctx, client)
 		if err != nil {
 			r.Reason = err.Error()
 			break

@@ -77,20 +77,20 @@ func (a app) showRehearsal(r api.RehearseResponse, binDir string) error {
 // upgradeAction sets the flags and the action of cmd, and returns cmd. The action sends a dry run and passes the
 // response to confirm. It then sends the real request, and follows the operation with the settings in until.
 func (a app) upgradeAction(
-	cmd *cobra.Command, send func(*api.Client, context.Context, api.UpgradeRequest) (api.UpgradeResponse, error),
+	cmd *cobra.Command, send func(context.Context, *api.Client, api.UpgradeRequest) (api.UpgradeResponse, error),
 	confirm func(ctx context.Context, preview api.UpgradeResponse) error, until follow.Operation,
 ) *cobra.Command {
 	cmd.Args = cobra.NoArgs
 	until.Add(cmd)
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
-		preview, err := send(client, ctx, api.UpgradeRequest{DryRun: true})
+		preview, err := send(ctx, client, api.UpgradeRequest{DryRun: true})
 		if err != nil {
 			return err
 		}
 		if err := confirm(ctx, preview); err != nil {
 			return err
 		}
-		started, err := send(client, ctx, api.UpgradeRequest{Operation: preview.Operation, By: a.Sys.User})
+		started, err := send(ctx, client, api.UpgradeRequest{Operation: preview.Operation, By: a.Sys.User})
 		if err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ The upgrade is finalized automatically when postgres.rollback_window has passed.
 	confirm := func(ctx context.Context, _ api.UpgradeResponse) error {
 		return a.Confirm(ctx, "Finalize the upgrade? It can then no longer be rolled back.")
 	}
-	return a.upgradeAction(cmd, (*api.Client).FinalizeUpgrade, confirm, follow.Operation{})
+	return a.upgradeAction(cmd, api.FinalizeUpgradeRoute.Call, confirm, follow.Operation{})
 }
 
 func (a app) retryCommand() *cobra.Command {
@@ -132,7 +132,7 @@ without this command.`,
 	confirm := func(ctx context.Context, _ api.UpgradeResponse) error {
 		return a.Confirm(ctx, "Start the upgrade again? It pauses writes.")
 	}
-	return a.upgradeAction(cmd, (*api.Client).RetryUpgrade, confirm, follow.Operation{})
+	return a.upgradeAction(cmd, api.RetryUpgradeRoute.Call, confirm, follow.Operation{})
 }
 
 func (a app) rollbackCommand() *cobra.Command {
@@ -164,7 +164,7 @@ Afterwards, set postgres.version in the spec back to the old version.`,
 		"confirm that PostgreSQL is stopped on the primary, whose ramd is unreachable")
 	send := func(client *api.Client, ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
 		r.OldPrimaryStopped = *stopped
-		return client.RollBackUpgrade(ctx, r)
+		return api.RollBackUpgradeRoute.Call(ctx, client, r)
 	}
 	return a.upgradeAction(cmd, send, confirm, until)
 }

@@ -48,7 +48,7 @@ func (a app) cancelSwitchover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	resp, err := client.CancelSwitchover(ctx, api.CancelSwitchoverRequest{By: a.Sys.User})
+	resp, err := api.CancelSwitchoverRoute.Call(ctx, client, api.CancelSwitchoverRequest{By: a.Sys.User})
 	if err != nil {
 		return err
 	}

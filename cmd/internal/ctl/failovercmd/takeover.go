@@ -59,7 +59,7 @@ func (a app) takeOver(ctx context.Context, request api.TakeoverRequest, flags fo
 		return err
 	}
 	request.DryRun, request.By = true, a.Sys.User
-	resp, err := client.TakeOver(ctx, request)
+	resp, err := api.TakeOverRoute.Call(ctx, client, request)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (a app) takeOver(ctx context.Context, request api.TakeoverRequest, flags fo
 	}
 	// Promote the node whose data loss the operator has accepted.
 	request.DryRun, request.To = false, p.To
-	if resp, err = client.TakeOver(ctx, request); err != nil {
+	if resp, err = api.TakeOverRoute.Call(ctx, client, request); err != nil {
 		return err
 	}
 	return follow.Operation{Flags: flags, ID: resp.Operation, Plan: resp.Preview}.Run(ctx, a.App, client)

@@ -79,7 +79,7 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 		}
 		return follow.Operation{Flags: f, ID: preview.Operation}.Run(ctx, a.App, client)
 	}
-	current, err := client.Status(ctx)
+	current, err := api.StatusRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,9 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 		return err
 	}
 	// With Confirmed, the request fails if the plan has changed since the preview.
-	started, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{Confirmed: &preview.Plan, Now: now, By: a.Sys.User})
+	started, err := api.UpgradeMinorRoute.Call(ctx, client, api.MinorUpgradeRequest{
+		Confirmed: &preview.Plan, Now: now, By: a.Sys.User,
+	})
 	if err != nil {
 		return err
 	}
@@ -115,7 +117,7 @@ func (a app) expediteUpgrade(ctx context.Context, client *api.Client, id uint64,
 	if err := a.Confirm(ctx, fmt.Sprintf("Continue operation %d outside of maintenance windows?", id)); err != nil {
 		return err
 	}
-	_, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{Now: true, By: a.Sys.User})
+	_, err := api.UpgradeMinorRoute.Call(ctx, client, api.MinorUpgradeRequest{Now: true, By: a.Sys.User})
 	return err
 }
 
@@ -127,7 +129,7 @@ const comparisonDelay = pg.CompareProgramsInterval + 2*time.Second
 func (a app) previewUpgrade(ctx context.Context, client *api.Client) (api.MinorUpgradeResponse, error) {
 	deadline := time.Now().Add(comparisonDelay)
 	for first := true; ; first = false {
-		r, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{DryRun: true})
+		r, err := api.UpgradeMinorRoute.Call(ctx, client, api.MinorUpgradeRequest{DryRun: true})
 		if err != nil {
 			return r, err
 		}

@@ -71,7 +71,9 @@ func (o Operation) Watch(ctx context.Context, a *cli.App, client *api.Client) (a
 	w.last.Operation.ID = o.ID
 	poller := Poller[api.OperationResponse]{
 		View: w.view, Every: a.Timing.Poll, Timeout: o.Timeout, UnknownFor: a.Timing.Election,
-		Fetch:         func(ctx context.Context) (api.OperationResponse, error) { return client.Operation(ctx, o.ID) },
+		Fetch: func(ctx context.Context) (api.OperationResponse, error) {
+			return api.OperationRoute.Call(ctx, client, o.ID)
+		},
 		Read:          w.read,
 		OnUnavailable: func() { w.stuck = blockerTimer{} },
 	}
@@ -134,7 +136,7 @@ func (o Operation) Report(a *cli.App, last api.OperationResponse, end Result) er
 // error if a request fails or the operator declines. Otherwise it returns the result of [Operation.Run].
 func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) error {
 	request := api.CancelOperationRequest{ID: o.ID, DryRun: true, By: a.Sys.User}
-	op, err := client.CancelOperation(ctx, request)
+	op, err := api.CancelOperationRoute.Call(ctx, client, request)
 	if err != nil {
 		return err
 	}
@@ -142,7 +144,7 @@ func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) e
 		return err
 	}
 	request.DryRun = false
-	if op, err = client.CancelOperation(ctx, request); err != nil {
+	if op, err = api.CancelOperationRoute.Call(ctx, client, request); err != nil {
 		return err
 	}
 	// If there was nothing to roll back, the operation has already ended, and its outcome is reported despite --detach.

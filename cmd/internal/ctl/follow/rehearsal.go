@@ -14,7 +14,7 @@ import (
 func Rehearsal(ctx context.Context, a *cli.App, client *api.Client, request api.RehearseRequest) (api.RehearseResponse, error) {
 	shown := ""
 	for {
-		r, err := client.RehearseUpgrade(ctx, request)
+		r, err := api.RehearseUpgradeRoute.Call(ctx, client, request)
 		if err != nil || r.Findings.Running == "" {
 			return r, err
 		}

@@ -48,7 +48,7 @@ func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, 
 	w := runWatcher{run: result.Run, stuckAfter: a.Timing.Stuck, view: NewProgress(a)}
 	poller := Poller[api.RunResponse]{
 		View: w.view, Every: a.Timing.Poll, Timeout: timeout, UnknownFor: a.Timing.Election,
-		Fetch:         func(ctx context.Context) (api.RunResponse, error) { return client.Run(ctx, w.run) },
+		Fetch:         func(ctx context.Context) (api.RunResponse, error) { return api.RunRoute.Call(ctx, client, w.run) },
 		Read:          w.read,
 		OnUnavailable: func() { w.stuck = blockerTimer{} },
 	}

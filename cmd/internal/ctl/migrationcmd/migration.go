@@ -49,7 +49,7 @@ copy, its lag, the WAL that it retains, and its latest comparison.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
-		migrations, err := client.Migrations(ctx)
+		migrations, err := api.MigrationsRoute.Call(ctx, client)
 		switch {
 		case err != nil:
 			return err
@@ -68,7 +68,7 @@ copy, its lag, the WAL that it retains, and its latest comparison.`,
 func (a app) withDatabase(cmd *cobra.Command, action func(context.Context, *api.Client, api.MigrationRequest) error) *cobra.Command {
 	cmd.Args = cobra.ExactArgs(1)
 	cmd.ValidArgsFunction = names.CompleteArgs(a.App, 1, func(ctx context.Context, client *api.Client) (list []string, err error) {
-		migrations, err := client.Migrations(ctx)
+		migrations, err := api.MigrationsRoute.Call(ctx, client)
 		for _, m := range migrations {
 			list = append(list, m.Database)
 		}
@@ -93,7 +93,7 @@ not finish.`,
 	}
 	flags.Add(cmd)
 	return a.withDatabase(cmd, func(ctx context.Context, client *api.Client, r api.MigrationRequest) error {
-		started, err := client.CompareMigration(ctx, r)
+		started, err := api.CompareMigrationRoute.Call(ctx, client, r)
 		if err != nil {
 			return err
 		}
@@ -121,7 +121,7 @@ possible only while the origin serves the database.`,
 	flags.Add(cmd)
 	return a.withDatabase(cmd, func(ctx context.Context, client *api.Client, r api.MigrationRequest) error {
 		r.DryRun = true
-		m, err := client.RestartMigration(ctx, r)
+		m, err := api.RestartMigrationRoute.Call(ctx, client, r)
 		if err == nil {
 			err = a.Confirm(ctx, fmt.Sprintf("Discard the copy of database %s, and copy %s again?", m.Database, m.Origin))
 		}
@@ -129,7 +129,7 @@ possible only while the origin serves the database.`,
 			return err
 		}
 		r.DryRun = false
-		if m, err = client.RestartMigration(ctx, r); err != nil {
+		if m, err = api.RestartMigrationRoute.Call(ctx, client, r); err != nil {
 			return err
 		}
 		return a.followStage(ctx, client, m, flags, func(m api.MigrationStatus) (string, bool) {
@@ -184,7 +184,8 @@ func (a app) watchStage(
 	worked := began // the last time without a problem
 	view := follow.NewProgress(a.App)
 	defer view.End()
-	poller := follow.Poller[[]api.MigrationStatus]{View: view, Every: a.Timing.Poll, Timeout: timeout, Fetch: client.Migrations}
+	fetch := func(ctx context.Context) ([]api.MigrationStatus, error) { return api.MigrationsRoute.Call(ctx, client) }
+	poller := follow.Poller[[]api.MigrationStatus]{View: view, Every: a.Timing.Poll, Timeout: timeout, Fetch: fetch}
 	poller.Read = func(now time.Time, migrations []api.MigrationStatus) follow.Result {
 		i := slices.IndexFunc(migrations, func(m api.MigrationStatus) bool { return m.Database == started.Database })
 		if i < 0 {
@@ -242,7 +243,7 @@ origin, without loss.`,
 			return cli.Usagef("--to must be cluster or origin")
 		}
 		r.DryRun = true
-		m, err := client.CutOver(ctx, r)
+		m, err := api.CutOverRoute.Call(ctx, client, r)
 		if err != nil {
 			return err
 		}
@@ -252,7 +253,7 @@ origin, without loss.`,
 			return err
 		}
 		r.DryRun = false
-		if m, err = client.CutOver(ctx, r); err != nil {
+		if m, err = api.CutOverRoute.Call(ctx, client, r); err != nil {
 			return err
 		}
 		o.ID = m.Operation

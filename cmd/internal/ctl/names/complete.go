@@ -83,7 +83,7 @@ func complete(a *cli.App, cmd *cobra.Command, from Source, present []string) ([]
 
 // Applied fetches the current spec. It returns an error if the request fails or no spec has been applied.
 func Applied(ctx context.Context, client *api.Client) (api.SpecResponse, error) {
-	resp, err := client.Spec(ctx)
+	resp, err := api.SpecRoute.Call(ctx, client)
 	if err == nil && (resp.Spec == nil || resp.Revision == 0) {
 		err = errors.New("no spec has been applied yet: apply one with ramctrl apply")
 	}
@@ -152,7 +152,7 @@ func BackupIDsOrLatest(ctx context.Context, client *api.Client) ([]string, error
 
 // Operations is a [Source] of the IDs of all operations, newest first.
 func Operations(ctx context.Context, client *api.Client) (list []string, err error) {
-	operations, err := client.Operations(ctx)
+	operations, err := api.OperationsRoute.Call(ctx, client)
 	for _, op := range slices.Backward(operations) {
 		list = append(list, fmt.Sprintf("%d\t%s", op.ID, op.Summary))
 	}

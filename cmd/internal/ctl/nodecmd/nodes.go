@@ -36,7 +36,7 @@ next restarts. Clients of the primary are disconnected while it restarts.`,
 	f.Add(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		return a.onNodes(ctx, args, f, nodeAction{
-			begin: (*api.Client).Restart,
+			begin: api.RestartRoute.Call,
 			question: func(status status.Status) string {
 				return render.RestartQuestion(status, args)
 			},
@@ -62,14 +62,14 @@ current transaction. Use that if a prepared statement keeps failing with
 	}
 	f.Add(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		return a.onNodes(ctx, args, f, nodeAction{begin: (*api.Client).Reload})
+		return a.onNodes(ctx, args, f, nodeAction{begin: api.ReloadRoute.Call})
 	})
 	return cmd
 }
 
 // nodeAction is a manual action on a set of nodes.
 type nodeAction struct {
-	begin func(*api.Client, context.Context, api.NodesRequest) (api.RunStarted, error)
+	begin func(context.Context, *api.Client, api.NodesRequest) (api.RunStarted, error)
 	// check validates the action before the prompt. It may be nil.
 	check func(context.Context, *api.Client, status.Status) error
 	// question returns the confirmation prompt. It is nil if no confirmation is needed.
@@ -82,7 +82,7 @@ func (a app) onNodes(ctx context.Context, nodes []string, f follow.Flags, act no
 	if err != nil {
 		return err
 	}
-	status, err := client.Status(ctx)
+	status, err := api.StatusRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (a app) onNodes(ctx context.Context, nodes []string, f follow.Flags, act no
 			return err
 		}
 	}
-	started, err := act.begin(client, ctx, api.NodesRequest{Nodes: nodes, By: a.Sys.User})
+	started, err := act.begin(ctx, client, api.NodesRequest{Nodes: nodes, By: a.Sys.User})
 	if err != nil {
 		return err
 	}

@@ -56,7 +56,7 @@ are compared by content, so damaged blocks are replaced too.`,
 		return a.onNodes(ctx, args, f, nodeAction{
 			begin: func(client *api.Client, ctx context.Context, r api.NodesRequest) (api.RunStarted, error) {
 				r.Restore, r.FullCopy = source, full
-				return client.Reinit(ctx, r)
+				return api.ReinitRoute.Call(ctx, client, r)
 			},
 			check: func(ctx context.Context, client *api.Client, s status.Status) error {
 				if args[0] == s.Primary {

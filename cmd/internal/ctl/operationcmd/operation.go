@@ -49,7 +49,7 @@ superseded.`,
 	}
 	kind := cmd.Flags().String("kind", "", "show only operations of this `KIND`, such as backup, verify or restore")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
-		operations, err := client.Operations(ctx)
+		operations, err := api.OperationsRoute.Call(ctx, client)
 		if *kind != "" {
 			operations = slices.DeleteFunc(operations, func(op state.Operation) bool { return string(op.Kind) != *kind })
 		}
@@ -81,7 +81,7 @@ the newest finished one.`,
   ramctrl operation show 12 -o json`,
 	}
 	return a.withID(cmd, newest, func(ctx context.Context, client *api.Client, id uint64) error {
-		response, err := client.Operation(ctx, id)
+		response, err := api.OperationRoute.Call(ctx, client, id)
 		if err != nil {
 			return err
 		}
@@ -160,7 +160,7 @@ func (a app) withID(
 type chooser func([]state.Operation) (uint64, error)
 
 func defaultID(ctx context.Context, client *api.Client, choose chooser) (uint64, error) {
-	operations, err := client.Operations(ctx)
+	operations, err := api.OperationsRoute.Call(ctx, client)
 	if err != nil || len(operations) == 0 {
 		return 0, cmp.Or(err, errors.New("there have been no operations yet"))
 	}

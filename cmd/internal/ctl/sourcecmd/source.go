@@ -56,7 +56,7 @@ awaiting_window, suspended, failed or unreachable.`,
 }
 
 func (a app) show(ctx context.Context, client *api.Client) error {
-	response, err := client.Source(ctx)
+	response, err := api.SourceRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (a app) print(response api.SourceResponse) error {
 // failed or unreachable.
 func (a app) showAfterFetch(ctx context.Context, client *api.Client) error {
 	for {
-		response, err := client.Source(ctx)
+		response, err := api.SourceRoute.Call(ctx, client)
 		if err != nil {
 			return err
 		}
@@ -107,7 +107,9 @@ The exit code is 1 if the state is failed or unreachable.`,
 	}
 	cmd.Flags().BoolVar(&retry, "retry", false, "retry a failed commit after fixing the cause on the hosts")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
-		if err := client.SyncSource(ctx, api.SyncSourceRequest{Retry: retry, By: a.Sys.User}); err != nil {
+		if err := api.SyncSourceRoute.Call(ctx, client, api.SyncSourceRequest{
+			Retry: retry, By: a.Sys.User,
+		}); err != nil {
 			return err
 		}
 		return a.showAfterFetch(ctx, client)
@@ -133,7 +135,9 @@ to stop those too.`,
 		if cmd.Flags().Changed("for") && duration <= 0 {
 			return cli.Usagef("invalid --for %s: must be a positive duration, such as 4h", duration)
 		}
-		if err := client.SuspendSource(ctx, api.SuspendSourceRequest{For: spec.Duration(duration), Reason: reason, By: a.Sys.User}); err != nil {
+		if err := api.SuspendSourceRoute.Call(ctx, client, api.SuspendSourceRequest{
+			For: spec.Duration(duration), Reason: reason, By: a.Sys.User,
+		}); err != nil {
 			return err
 		}
 		return a.show(ctx, client)
@@ -156,7 +160,7 @@ and the command first shows the plan and prompts for confirmation.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
-		response, err := client.Source(ctx)
+		response, err := api.SourceRoute.Call(ctx, client)
 		if err != nil {
 			return err
 		}
@@ -166,7 +170,7 @@ and the command first shows the plan and prompts for confirmation.`,
 				return err
 			}
 		}
-		if err := client.ResumeSource(ctx, api.ResumeSourceRequest{By: a.Sys.User}); err != nil {
+		if err := api.ResumeSourceRoute.Call(ctx, client, api.ResumeSourceRequest{By: a.Sys.User}); err != nil {
 			return err
 		}
 		return a.showAfterFetch(ctx, client)
@@ -204,7 +208,7 @@ commit or an additional effect requires a new approval.`,
 		if err != nil {
 			return err
 		}
-		response, err := client.Source(ctx)
+		response, err := api.SourceRoute.Call(ctx, client)
 		if err != nil {
 			return err
 		}
@@ -222,7 +226,7 @@ commit or an additional effect requires a new approval.`,
 			return err
 		}
 		request := api.ApproveCommitRequest{Commit: commit, Effects: s.Effects, By: a.Sys.User}
-		if err := client.ApproveCommit(ctx, request); err != nil {
+		if err := api.ApproveCommitRoute.Call(ctx, client, request); err != nil {
 			return err
 		}
 		return a.showAfterFetch(ctx, client)

@@ -136,7 +136,7 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		// awaitHosts only prints progress while the request runs. Base identifies the state for which the plan was
 		// made.
 		resp, err := awaitHosts(a, func() (api.ApplyResponse, error) {
-			return client.Apply(ctx, api.ApplyRequest{
+			return api.ApplyRoute.Call(ctx, client, api.ApplyRequest{
 				Spec: p.spec, Source: p.source, Inputs: p.inputs, Message: p.message, By: a.Sys.User,
 				Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause, Now: f.now,
 			})
@@ -162,7 +162,7 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 // waitingSpec returns a proposal for a change to the watched spec file that awaits --allow-destroy. If there is no such
 // change, it returns p.
 func (a app) waitingSpec(ctx context.Context, client *api.Client, p proposal) (proposal, error) {
-	resp, err := client.Spec(ctx)
+	resp, err := api.SpecRoute.Call(ctx, client)
 	if err != nil || resp.Waiting == nil {
 		return p, err
 	}
@@ -221,7 +221,7 @@ func (a app) isStale(ctx context.Context, client *api.Client, applyErr error, p 
 	}
 	// Another conflict can also result from a change of the cluster. Covers reports whether the old plan is still
 	// valid.
-	now, err := client.Plan(ctx, api.PlanRequest{Spec: p.spec})
+	now, err := api.PlanRoute.Call(ctx, client, api.PlanRequest{Spec: p.spec})
 	return err == nil && !base.Covers(now.Plan.Base)
 }
 

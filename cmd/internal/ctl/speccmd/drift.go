@@ -65,7 +65,7 @@ pending, 2 if one is, and 1 on error or if an incomplete comparison found none.`
 
 func (a app) drift(ctx context.Context, client *api.Client, f driftFlags) error {
 	// awaitHosts only prints progress while the request runs.
-	found, err := awaitHosts(a, func() (api.DriftResponse, error) { return client.Drift(ctx) })
+	found, err := awaitHosts(a, func() (api.DriftResponse, error) { return api.DriftRoute.Call(ctx, client) })
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (a app) drift(ctx context.Context, client *api.Client, f driftFlags) error 
 // driftPatch returns a diff that adds the manual changes to the current spec. It warns about changes that the diff
 // omits, and about changes that make the spec invalid.
 func (a app) driftPatch(ctx context.Context, client *api.Client, drift []status.NodeDrift) (string, error) {
-	current, err := client.Spec(ctx)
+	current, err := api.SpecRoute.Call(ctx, client)
 	if err != nil {
 		return "", err
 	}

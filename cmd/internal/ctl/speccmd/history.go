@@ -56,7 +56,7 @@ diff covers attributes, variables and files read by file().`,
 }
 
 func (a app) history(ctx context.Context, client *api.Client, limit int) error {
-	revisions, err := client.History(ctx)
+	revisions, err := api.HistoryRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (a app) revision(ctx context.Context, client *api.Client, arg string) error
 	if err != nil {
 		return err
 	}
-	revision, err := client.Revision(ctx, number)
+	revision, err := api.RevisionRoute.Call(ctx, client, number)
 	if err != nil {
 		return err
 	}

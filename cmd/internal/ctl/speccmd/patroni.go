@@ -19,7 +19,7 @@ const patroniFile = "/etc/patroni/config.yml"
 // showPatroniHandover prints the commands that hand the released servers to Patroni. If onlyIfDone is set and ram still
 // manages the server of any reachable node, it prints nothing.
 func (a app) showPatroniHandover(ctx context.Context, client *api.Client, c *spec.Cluster, onlyIfDone bool) (shown bool, err error) {
-	nodes, err := client.Nodes(ctx)
+	nodes, err := api.NodesRoute.Call(ctx, client)
 	if err != nil {
 		return false, err
 	}

@@ -162,7 +162,7 @@ func (a app) planOf(ctx context.Context, f planFlags, p proposal) (api.PlanRespo
 // rehearsedPlan returns the plan for a request. If the plan is a major upgrade, rehearsedPlan runs the rehearsal and
 // plans again, so that the plan includes the results of the rehearsal.
 func (a app) rehearsedPlan(ctx context.Context, client *api.Client, request api.PlanRequest) (api.PlanResponse, error) {
-	plan := func() (api.PlanResponse, error) { return client.Plan(ctx, request) }
+	plan := func() (api.PlanResponse, error) { return api.PlanRoute.Call(ctx, client, request) }
 	planned, err := awaitHosts(a, plan)
 	if err != nil || !planned.Rehearse {
 		return planned, err
@@ -225,7 +225,7 @@ func planOffline(path string, p proposal) (api.PlanResponse, error) {
 }
 
 func (a app) saveObserved(ctx context.Context, client *api.Client, path string) error {
-	file, err := client.Observed(ctx)
+	file, err := api.ObservedRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}

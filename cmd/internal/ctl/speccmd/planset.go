@@ -16,7 +16,7 @@ func (a app) planRecursive(ctx context.Context, f planFlags) error {
 			if err != nil {
 				return withoutPlan(s, render.OutcomeFailed, err)
 			}
-			resp, err := client.Plan(ctx, api.PlanRequest{Spec: s.Cluster})
+			resp, err := api.PlanRoute.Call(ctx, client, api.PlanRequest{Spec: s.Cluster})
 			if err != nil {
 				return withoutPlan(s, render.OutcomeFailed, cli.ExplainError(err))
 			}

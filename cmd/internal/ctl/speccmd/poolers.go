@@ -30,7 +30,7 @@ func concernsPoolers(plan planner.Plan, c *spec.Cluster) bool {
 func (a app) awaitPoolers(ctx context.Context, client *api.Client, c *spec.Cluster, timeout time.Duration) error {
 	deadline := time.Now().Add(min(a.Timing.Stuck, cmp.Or(timeout, a.Timing.Stuck)))
 	for {
-		now, err := client.Status(ctx)
+		now, err := api.StatusRoute.Call(ctx, client)
 		// reasons describes the unusable poolers. starting is set if one of them is expected to listen shortly.
 		reasons, starting := now.PoolersMissing(c)
 		switch {

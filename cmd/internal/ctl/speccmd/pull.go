@@ -75,7 +75,7 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 	if err != nil {
 		return err
 	}
-	current, err := client.Spec(ctx)
+	current, err := api.SpecRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 		a.Info("%s already matches the current revision %d.", path, current.Revision)
 		return nil
 	}
-	history, err := client.History(ctx)
+	history, err := api.HistoryRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}

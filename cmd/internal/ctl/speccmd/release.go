@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -54,7 +55,7 @@ func (a app) release(ctx context.Context, to string, f applyFlags) error {
 	if err != nil {
 		return err
 	}
-	current, err := client.Spec(ctx)
+	current, err := api.SpecRoute.Call(ctx, client)
 	if err != nil {
 		return err
 	}

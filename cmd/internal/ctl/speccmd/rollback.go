@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -43,7 +44,7 @@ func (a app) rollback(ctx context.Context, number uint64, f applyFlags) error {
 	if err != nil {
 		return err
 	}
-	revision, err := client.Revision(ctx, number)
+	revision, err := api.RevisionRoute.Call(ctx, client, number)
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/clients"
 	"github.com/ramhq/ram/cmd/internal/server/console"
 	"github.com/ramhq/ram/pg/base/sysuser"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
 // consoleTimeout limits a request of the SQL console. The console applies shorter timeouts to most requests.
@@ -59,6 +60,36 @@ func (d *Daemon) localClient(from string) (*api.Client, error) {
 type consoleCluster struct {
 	*api.Client
 	metrics http.Handler
+}
+
+// Status implements console.Cluster.
+func (c consoleCluster) Status(ctx context.Context) (status.Status, error) {
+	return api.StatusRoute.Call(ctx, c.Client)
+}
+
+// Spec implements console.Cluster.
+func (c consoleCluster) Spec(ctx context.Context) (api.SpecResponse, error) {
+	return api.SpecRoute.Call(ctx, c.Client)
+}
+
+// Nodes implements console.Cluster.
+func (c consoleCluster) Nodes(ctx context.Context) ([]api.NodeInfo, error) {
+	return api.NodesRoute.Call(ctx, c.Client)
+}
+
+// Info implements console.Cluster.
+func (c consoleCluster) Info(ctx context.Context) (api.Info, error) {
+	return api.InfoRoute.Call(ctx, c.Client)
+}
+
+// Plan implements console.Cluster.
+func (c consoleCluster) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse, error) {
+	return api.PlanRoute.Call(ctx, c.Client, r)
+}
+
+// Apply implements console.Cluster.
+func (c consoleCluster) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {
+	return api.ApplyRoute.Call(ctx, c.Client, r)
 }
 
 // Metrics implements console.Cluster.

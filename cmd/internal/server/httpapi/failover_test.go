@@ -102,7 +102,7 @@ func TestFailoverOverTheNetwork(t *testing.T) {
 	if p, err := client.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{At: at}); err != nil || !p.At.Equal(at) {
 		t.Errorf("Preflight: unexpected result %+v, %v", p, err)
 	}
-	if c, err := client.CancelSwitchover(ctx, api.CancelSwitchoverRequest{By: "ann"}); err != nil || c.Scheduled.By != "bob" {
+	if c, err := api.CancelSwitchoverRoute.Call(ctx, client, api.CancelSwitchoverRequest{By: "ann"}); err != nil || c.Scheduled.By != "bob" {
 		t.Errorf("CancelSwitchover = %+v, %v; want the switchover scheduled by bob", c, err)
 	}
 	if v, err := client.Decision(ctx, 0); err != nil || v.Event != 41 || v.Began == nil || v.Began.Seq != 40 {

@@ -68,7 +68,7 @@ func TestRequestsWithoutARoute(t *testing.T) {
 
 func TestAuditRecordsTheAction(t *testing.T) {
 	r, _, client := serve(t)
-	if _, err := client.CancelSwitchover(t.Context(), api.CancelSwitchoverRequest{}); err != nil {
+	if _, err := api.CancelSwitchoverRoute.Call(t.Context(), client, api.CancelSwitchoverRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := client.Decision(t.Context(), 0); err != nil {

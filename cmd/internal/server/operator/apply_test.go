@@ -92,7 +92,7 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := client.Plan(t.Context(), api.PlanRequest{Spec: &want})
+		resp, err := api.PlanRoute.Call(t.Context(), client, api.PlanRequest{Spec: &want})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -102,7 +102,7 @@ func TestResumeShowsEveryManuallyPromotedServer(t *testing.T) {
 	client := clientOf(t, server, access.Operator)
 	p, err := client.Preview(t.Context(), api.ActionResume, "")
 	// There is no Raft group, so that proposing a change would panic.
-	rejection := client.Resume(t.Context(), api.ResumeRequest{})
+	rejection := api.ResumeRoute.Call(t.Context(), client, api.ResumeRequest{})
 	if err != nil || p.Prompt != "" || rejection == nil {
 		t.Fatalf("preview: %+v, %v; resume: %v", p, err, rejection)
 	}

@@ -49,7 +49,7 @@ func TestOnlyAnApproverSeesTheSQLOfACommit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		source, err := client.Source(t.Context())
+		source, err := api.SourceRoute.Call(t.Context(), client)
 		if err != nil {
 			t.Fatal(err)
 		}
