@@ -19,9 +19,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ramd"
 )
 
-// These tests check the documentation against the binaries: links resolve, specs are valid, commands and flags exist,
-// and quoted messages occur in the code.
-
 const top = "../.."
 
 // page is a Markdown file of the repository.
@@ -37,6 +34,8 @@ type block struct{ language, text string }
 
 var inlineCode = regexp.MustCompile("`([^`]+)`")
 
+// pages returns the documents. The tests check them against the binaries: links resolve, specs are valid, commands and
+// flags exist, and quoted messages occur in the code.
 func pages(t *testing.T) []page {
 	t.Helper()
 	var all []page

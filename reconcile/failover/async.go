@@ -9,10 +9,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. c.rule is
-// the safety rule of package promotion, whose checks return an objection, or nil if they pass. c.wait chooses no node
-// yet, and c.restartOld continues with the old primary.
-
 // chooseByLease ranks the nodes when synchronous replication was not active: in async mode, or while a sync set required
 // no standby. The old primary may be the only node with an acknowledged write, and may still accept more.
 func (c *chooser) chooseByLease() {

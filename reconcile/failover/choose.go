@@ -11,10 +11,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. The old
-// primary is branching (state.WALBranching) while it runs as a standby on its own WAL, in order to be promoted to a new
-// timeline. Grounds are the argument by which promotion.Verify admits a node, and an objection is its refusal.
-
 // ChoosePrimary chooses the new primary of a failover or switchover, among the nodes that promotion.Verify admits.
 //
 // Only standbys that have promised are considered, in this order of preference:
@@ -81,6 +77,7 @@ func rank(in state.FailoverInput) *chooser {
 // chooser holds the state of one call of ChoosePrimary. Only promote and restartOld choose a node.
 type chooser struct {
 	in       state.FailoverInput
+	// rule is the safety rule of package promotion, whose checks return an objection, or nil if they pass.
 	rule     *promotion.Case
 	promised []state.Candidate // in the order of preference
 	decision state.Decision

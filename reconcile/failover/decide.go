@@ -14,12 +14,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. A spool
-// holds the WAL that ramd confirms for a standby which is still replaying after a failover. A permit allows one start
-// of a primary. A cold start is the time after a start of ramd, in which the host's disks may come from a snapshot.
-//
-// Expect(rec, obs, kind, "", false) predicts the input of a failover that has no target and no accepted data loss.
-
 // NextAction is the leader's next action to keep or restore a working primary. At most one of Begin, Complete, Evict,
 // Restart and Spools is set. The zero NextAction does nothing.
 type NextAction struct {

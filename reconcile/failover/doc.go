@@ -27,4 +27,21 @@
 //     remain to confirm its commits, or its lease has expired and it cannot run without one.
 //   - A previous primary is a node that was the primary in any earlier term and has not been rewound since. It may have
 //     WAL that no other node has.
+//   - The old primary is branching (state.WALBranching) while it runs as a standby on its own WAL, in order to be
+//     promoted to a new timeline.
+//   - A permit allows one start of a primary. A cold start lasts from a start of ramd until its server has worked. In
+//     that time the host's disks may have returned to an earlier state, as after the restore of a snapshot. Nothing on
+//     that host shows it, so all evidence comes from other nodes and from the cluster state (rollback.go).
+//   - The sync candidates are the usual members of a sync set. A stand-in is another node that may confirm commits,
+//     such as one in the primary's zone.
+//   - A WAL witness has no PostgreSQL, but stores WAL and confirms commits. It promises by applying DutySeal in the new
+//     term. A candidate with a Store is such a witness.
+//   - A standby connects to a new primary only after it has replayed its own WAL. If commits would wait for that, its
+//     ramd receives and confirms the WAL meanwhile, into a spool, from which PostgreSQL streams. A sealed spool
+//     receives no more WAL, and ends once PostgreSQL has replayed it.
+//   - In a transfer, the next primary fetches the WAL that other nodes or the archive have.
+//   - A takeover is a failover to a site that cannot reach a majority of the voters. The site forms a new Raft group, so
+//     neither a lease nor a promise fences the old primary.
+//
+// DESIGN.md has the safety arguments.
 package failover

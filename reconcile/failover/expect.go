@@ -10,9 +10,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. The
-// watermark is the primary's WAL position as last recorded in the cluster state.
-
 // MaxSwitchoverLag is the maximum lag of a switchover target. Clients wait until the target has caught up.
 const MaxSwitchoverLag = 16 * pg.MB
 

@@ -7,11 +7,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// This file has the choices that remain when no standby can be promoted without a loss. It also has an operator's
-// choice of a manually promoted node, which takes precedence even over a lossless one. c.promised are the nodes that
-// have disconnected from the old primary, in the order of preference, and c.wait chooses none yet. To branch is to
-// start a former primary as a standby on its own WAL, so that it can be promoted to a new timeline.
-
 // restartOldOrRequireLoss restarts the old primary if possible. Otherwise it reports that promoting a standby requires
 // accepting data loss.
 func (c *chooser) restartOldOrRequireLoss(problem string) {
@@ -68,7 +63,8 @@ func (c *chooser) targetIsManuallyPromoted() bool {
 	return consented && n.ManualPromotion && usable
 }
 
-// chooseManuallyPromoted lets a manually promoted node take part in the failover with its own history.
+// chooseManuallyPromoted lets a manually promoted node take part in the failover with its own history. It takes
+// precedence even over a lossless choice.
 func (c *chooser) chooseManuallyPromoted() {
 	if c.expectsPromises() {
 		c.wait("the reachable standbys must disconnect from node %s first", c.in.OldPrimary.Node)

@@ -13,11 +13,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. The old
-// primary is branching while it runs as a standby on its own WAL, in order to be promoted to a new timeline. A spool
-// holds WAL that ramd has confirmed for a standby, and that PostgreSQL has yet to replay. An agent applies an
-// assignment in three stages: it has written the files, the server has loaded them, and it has finished.
-
 // promiseTimeout is how long a failover waits for the promises of reachable standbys.
 const promiseTimeout = 5 * time.Second
 

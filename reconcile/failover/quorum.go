@@ -10,11 +10,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A node has promised once it has durably disconnected from the old primary and reported the end of its WAL. c.promised
-// has those nodes in the order of preference. c.lossless returns the grounds on which a node has every acknowledged
-// write, or an objection. c.wait chooses no node yet. The last argument of c.promote describes the possible data loss,
-// and is empty for none.
-
 // chooseByPromises ranks the nodes when synchronous replication was active. The best standby comes first if it has every
 // acknowledged write, then the old primary, then a removed node, and last the choices that need an operator's consent.
 func (c *chooser) chooseByPromises() {

@@ -11,13 +11,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// This file has the rules for a host whose disks have returned to an earlier state, as after the restore of a snapshot.
-// Nothing on that host shows it, so all evidence comes from other nodes and from the cluster state.
-//
-// That is possible during a cold start, which lasts from a start of ramd until its server has worked. The watermark is
-// the primary's WAL position as last recorded in the cluster state, and has a term only if that primary has accepted
-// writes. A holder is a node that stores WAL.
-
 // checkWAL determines whether the stopped primary, or the old primary of a failover, still has all WAL that it wrote. It
 // applies promotion.CheckWAL, but first waits for the positions that will be reported shortly.
 func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {

@@ -11,14 +11,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// This file begins, seals and ends the spools of lagging standbys. See "Spools" in DESIGN.md.
-//
-// A standby connects to a new primary only after it has replayed its own WAL. If commits would wait for that, its ramd
-// receives and confirms the WAL meanwhile, into a spool, from which PostgreSQL streams. A sealed spool receives no more
-// WAL, and ends once PostgreSQL has replayed it. Assignment.Data.Spooled is true in both states, and Assignment.Spools
-// only before the seal. A spool's Confirmed is an upper bound: zero only if it is known to have confirmed nothing, and
-// pg.UnknownLSN if it may have lost WAL.
-
 const (
 	// spoolBacklog is the replay backlog, in WAL segments, above which a spool is used. Creating one takes about as long
 	// as replaying a segment, and so does ending it.
@@ -78,6 +70,9 @@ func spoolStart(standby state.Report, chosen pg.Server) pg.LSN {
 }
 
 // advanceSpools returns the change that seals or ends spools, or nil.
+//
+// Assignment.Data.Spooled is true before and after the seal, and Assignment.Spools only before it. A spool's Confirmed
+// is an upper bound: zero only if it is known to have confirmed nothing, and pg.UnknownLSN if it may have lost WAL.
 func advanceSpools(rec *state.Record, obs state.Observed) *state.StateChange {
 	var list []state.Assignment
 	for name := range rec.Assignments {

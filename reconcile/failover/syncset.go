@@ -8,10 +8,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A sync set is a value of synchronous_standby_names: K of its members must confirm each commit. The sync candidates
-// are its usual members. A stand-in is another node that may confirm commits, such as one in the primary's zone. A node
-// has promised once it has durably disconnected from the old primary and reported the end of its WAL.
-
 // AllSyncCandidates returns the sync set of all nodes that may replace the given primary. Standbys are always
 // configured with the set that they would need as the primary, so that it applies to the first commit after a
 // promotion.

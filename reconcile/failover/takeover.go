@@ -8,9 +8,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A takeover is a failover to a site that cannot reach a majority of the voters. The site forms a new Raft group, so
-// neither a lease nor a promise fences the old primary. "Sites" in DESIGN.md has the argument.
-
 // restrictToSite removes the other sites from the input of a takeover. If they return in the meantime, their history
 // may differ from the one in the cluster state.
 func restrictToSite(rec *state.Record, in *state.FailoverInput) {

@@ -9,12 +9,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// This file lets the next primary fetch the WAL that other nodes or the archive have. See "Transfers" in
-// DESIGN.md.
-//
-// c.promised are the nodes that have disconnected from the old primary, in the order of preference. A candidate with a
-// Store is a witness. c.decision is the choice that would be made without a transfer.
-
 // stallTimeout returns the idle time after which a transfer has stalled. An automatic failover gives up on the archive
 // sooner than an operator who is about to lose data would.
 func stallTimeout(f *state.Failover, from string) time.Duration {

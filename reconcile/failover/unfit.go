@@ -8,9 +8,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A standby is unfit if its host fails a requirement of the databases, such as a collation version. A node has promised
-// once it has disconnected from the old primary. WaitLimit bounds the wait for promises.
-
 // avoidsUnfit decides against an unfit standby that no operator has requested, if there may be an alternative that loses
 // nothing: a fit standby that has yet to promise, or the old primary. It reports whether it has done so. A failover
 // restarts the old primary only once, because it may fail again.

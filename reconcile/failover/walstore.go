@@ -8,11 +8,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// This file has the promises of WAL witnesses. See "WAL witnesses" in DESIGN.md.
-//
-// A WAL witness has no PostgreSQL, but stores WAL and confirms commits. It promises to accept no more WAL from the old
-// primary by applying DutySeal in the new term.
-
 // walWitnesses returns the sorted names of the WAL witnesses, including those that commits may have waited for under an
 // earlier spec.
 func walWitnesses(rec *state.Record) []string {

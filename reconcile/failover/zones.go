@@ -11,8 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file distinguishes a lost zone from a stalled link to it. "Zones" in ../planner/DESIGN.md has the argument.
-
 const (
 	// confirmLimit is how long a standby may leave WAL unconfirmed before that counts as evidence of its loss. It is
 	// less than reportDue, so that two consecutive reports of the primary suffice.
@@ -23,6 +21,7 @@ const (
 
 // StandbyGone reports whether a standby has stopped confirming the WAL of a working primary because it has failed
 // itself. A standby that runs, but cannot reach the primary, is not gone. Nor is one that replicates without its ramd.
+// "Zones" in ../planner/DESIGN.md explains how a lost zone is distinguished from a stalled link to it.
 func StandbyGone(rec *state.Record, obs state.Observed, node string) bool {
 	view := obs.Nodes[node]
 	if view.UnconfirmedFor <= confirmLimit {

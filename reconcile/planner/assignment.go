@@ -14,11 +14,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// An assignment is the desired state of one node; its serial increases with each change. Role returns an empty string
-// for a node that has not been assigned a server yet. d.rec is the replicated cluster state, d.obs has the nodes'
-// latest reports, and d.desired is the spec. A spool is the WAL that ramd receives and confirms for a standby that is
-// still replaying after a failover.
-
 // assigner computes target assignments. It neither reads nor changes the plan.
 type assigner struct {
 	*cluster

@@ -14,9 +14,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A mark designates a value of a spec as sensitive. A derived parameter is one that ram computes from a resources
-// block.
-
 // specChanges compares two specs object by object. before is nil for a cluster that has no spec
 // yet.
 func specChanges(before, after *spec.Cluster) []Change {

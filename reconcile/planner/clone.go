@@ -15,12 +15,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A node's assignment (current) is its desired state, and its report (view) the observed one. An empty Role means that
-// it has not been assigned a server yet. The generation is the version number of a data directory: the leader requests
-// a clone by assigning a higher generation than the node reports. Data below Record.MinGeneration predates the last
-// restore of the cluster. A pre-seeded directory (Data.Copied) is a copy of the cluster's data that an operator has put
-// in place.
-
 // MaxClones is the maximum number of standbys that are cloned concurrently.
 const MaxClones = 4
 

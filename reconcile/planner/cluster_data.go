@@ -9,11 +9,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A pre-seeded data directory is a copy of the cluster's data that an operator has put in place. ram.json is the file
-// in which ramd records a directory's owner and generation; the generation is zero without it. A system is the database
-// cluster with one system identifier, and a major upgrade creates a new one. Record.SystemID is zero until the first
-// primary has been initialized or adopted.
-
 // hasNoData reports whether a node has none of the cluster's data yet, so that all its attributes can still change.
 func hasNoData(rec *state.Record, node string) bool {
 	return rec.Assignments[node].Role() == "" || rec.SystemID == 0

@@ -11,11 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A sync set is a value of synchronous_standby_names: commits wait for K of its members. A spooled standby is still
-// replaying after a failover, while its ramd receives and confirms the new WAL for it. A WAL witness (HasWALStore)
-// stores WAL and confirms commits, but has no PostgreSQL. To promise is to stop receiving WAL from the old primary in a
-// failover.
-
 // primaryTakesWrites reports whether the primary was running and not in recovery at its last report.
 func (d *cluster) primaryTakesWrites() bool {
 	view := d.obs.Nodes[d.primary.Name]

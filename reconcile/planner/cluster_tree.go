@@ -10,9 +10,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file decides from which node each standby receives WAL. "Cascading standbys" in DESIGN.md has the argument.
-// A relay is the standby from which the other nodes of a passive site, one without the primary, receive their WAL.
-
 const (
 	// bypassAfter is how long a standby may fail to stream from a working standby before it bypasses that node.
 	bypassAfter = 5 * time.Second
@@ -22,7 +19,7 @@ const (
 	maxUpstreamLag = 16 * pg.MB
 )
 
-// tree caches the choices of one plan. The zero value is empty.
+// tree caches the choices of one plan. The zero value is empty. "Cascading standbys" in DESIGN.md has the argument.
 type tree struct {
 	upstreams map[string]string // by node
 	relays    map[string]string // by site

@@ -13,11 +13,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// An assignment is the desired state of one node, and its serial increases with each change. The current assignment is
-// the one that the node has, and the target the one that it has when the plan is complete. The next assignment is the
-// part of the target that is safe to apply now. Drift is a manual change. A step without a change only shows work or a
-// wait.
-
 // planConfigure plans to write and reload the configuration files when the assignment changes, a file was edited
 // manually, or an operator requested a reload.
 func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current, target state.Assignment) {

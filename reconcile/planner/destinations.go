@@ -9,10 +9,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A destination is a second repository, or the spec's archive_command, to which the primary sends the WAL from ram's
-// archive. Its backlog is the WAL that it has not received yet. A release (release_to) ends ram's management of the
-// servers. A preview is the plan for a spec that has not been accepted yet.
-
 // warnOfDestinations describes what the tool of a new archive_command requires, and the changes after which a
 // destination has a gap.
 func (d *reviewer) warnOfDestinations() {

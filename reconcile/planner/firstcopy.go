@@ -11,10 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A pre-seeded data directory (Data.Copied) is a copy of the cluster's data that this node's ramd did not create. An
-// assignment with an empty Role belongs to a node that has no server yet. The agent replaces a pre-seeded directory
-// only if the assignment has Data.Replaces or a backup to restore, whatever the generation.
-
 // awaitsApply reports whether a node's data directory must not be created yet, and if so adds a blocker. That is the
 // case if the path is occupied, or was occupied when the spec was applied. An operator who moves those files away does
 // not necessarily want a new server on the same port, and so must apply the spec again.

@@ -9,17 +9,17 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A hot standby cannot replay WAL if one of its pgconf.HotStandbyMinimums is lower than on the primary. These settings
-// are therefore raised on the standbys first, and lowered on the primary first. This file determines the values that a
-// node may have in between.
-//
-// See https://www.postgresql.org/docs/current/hot-standby.html#HOT-STANDBY-ADMIN.
-
 // minimumFor returns the lowest value of a setting that a standby may have. That is the highest of three values of the
 // primary: its running value, the value that a restart would apply, and the value in the WAL that the standby replayed
 // last. Until the primary has reported the first two, the standby's current value is not lowered either. Nor is it
 // while the standby catches up, for example from a backup, because it may have yet to replay a higher value. It returns
 // zero while no primary is assigned.
+//
+// A hot standby cannot replay WAL if one of its pgconf.HotStandbyMinimums is lower than on the primary. These settings
+// are therefore raised on the standbys first, and lowered on the primary first. minimumFor and the functions below
+// determine the values that a node may have in between.
+//
+// See https://www.postgresql.org/docs/current/hot-standby.html#HOT-STANDBY-ADMIN.
 func (d *restartPlanner) minimumFor(name, node string, current state.Assignment) int64 {
 	primary := d.rec.Assignments[d.primary.Name]
 	if primary.Role() != state.RolePrimary {

@@ -10,10 +10,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// The primary's agent compares and changes the declared SQL objects (package objects). The planner only shows that work
-// as steps, and tracks it until the primary reports completion. An object is pending until the primary has applied its
-// declaration. A preview is the plan for a spec that has not been accepted yet.
-
 // pendingObjects returns the value of Record.PendingObjects after the desired spec is accepted.
 func (d *builder) pendingObjects() []string {
 	if !d.isPreview() {

@@ -18,10 +18,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// An operation is a workflow with phases, such as a restore. An implied one is started by the spec instead of a
-// request, and has the ID zero until it is recorded. A job, such as a backup, is an operation that one node runs in the
-// background. A phase holds locks; those that exclude state.ToPlan suspend ordinary planning.
-
 // OperationKinds lists every kind of operation except jobs, in planning order. It must not be modified.
 var OperationKinds = []*operation.Kind{
 	&restore.Kind, &release.Kind, &adopt.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind, &majorupgrade.Kind,

@@ -11,11 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// The primary does the work of a migration, and migration.Advance records its stages. The planner shows the long stages
-// as steps, and starts the cutover that the spec requests. A migration copies one database from an external
-// server, its origin. One of the two sides serves the applications and the other is fenced; a cutover exchanges them.
-// A preview is the plan for a spec that has not been accepted yet.
-
 // plannedMigrations returns Record.Migrations as they are once the desired spec is accepted.
 func (d *builder) plannedMigrations() []state.Migration {
 	if !d.isPreview() {

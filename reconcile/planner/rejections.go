@@ -16,10 +16,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A host check tests a proposed spec on a node; the leader's periodic plans have no host checks. Record.SystemID
-// is zero until the cluster has data. An assignment with an empty Role belongs to a node that has no server yet. A site
-// is passive if it does not have the primary.
-
 // reviewer checks a spec change. It finds the reasons to reject it, adds warnings, and marks changes that destroy data.
 // It adds no steps.
 type reviewer struct {

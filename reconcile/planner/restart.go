@@ -14,10 +14,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// The current assignment is the desired state that a node has now, and the target the one that it has when the plan is
-// complete. A restart takes two changes: the configure step assigns the settings, and requestRestart then raises
-// Assignment.Restart. A step without a change is in progress or waits. An elective step waits for a maintenance window.
-
 // deferRestartSettings returns a copy of to in which each setting that needs a restart keeps its value in from.
 func (d *restartPlanner) deferRestartSettings(from, to map[string]string) map[string]string {
 	settings := maps.Clone(to)

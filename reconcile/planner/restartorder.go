@@ -11,10 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A step without a change cannot be begun by the leader: it is in progress or waits. An elective step waits for a
-// maintenance window. A sync set has the standbys for which commits wait, and K is the number of them that each commit
-// needs.
-
 // restartPlanner plans restarts and their order, and withholds the settings that depend on that order (see
 // nextAssignment). Nodes must be planned in the order in which they restart, and then orderSteps must be called.
 type restartPlanner struct {

@@ -11,12 +11,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Returning to an earlier spec restores the earlier state, with three exceptions among the SQL objects. It would replace
-// a renamed object with an empty one, which is rejected. It leaves in place what the earlier spec does not manage, and
-// it cannot bring back the contents of a dropped object; plans warn of these two, and a commit awaits approval for them.
-
 // UnrestoredEffects returns the ways in which desired, if it reverts an earlier change, does not restore the state
 // before that change. Each completes the sentence "The spec ...".
+//
+// Returning to an earlier spec restores the earlier state, with three exceptions among the SQL objects. It would
+// replace a renamed object with an empty one, which is rejected. It leaves in place what the earlier spec does not
+// manage, and it cannot bring back the contents of a dropped object; plans warn of these two, and a commit awaits
+// approval for them.
 func UnrestoredEffects(rec *state.Record, desired *spec.Cluster) (effects []string) {
 	desired, _ = withOppositeRenames(rec, desired)
 	for _, p := range unmanagedParts(rec.Spec, desired) {

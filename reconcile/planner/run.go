@@ -14,10 +14,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A run is the record of one execution of a plan, for operators to follow. A step with a change begins when the leader
-// commits that change; without one, an agent is executing it or it waits. A deferred step waits for a maintenance
-// window.
-
 // ReadySteps returns the steps of a plan that the leader can begin now, because they wait for no other step or
 // condition. If one of them begins a switchover, only one step is returned: a change of the sync set if there is one,
 // and otherwise the switchover.

@@ -14,10 +14,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// In a sync set, commits wait for K of the members. Sync.Current is the set that is known to be in effect, and
-// Sync.Target the newest assigned one; the state is settled when no other set applies. The candidates are the usual
-// members. A stand-in is a member only while too few of them work, for example a standby in the primary's zone.
-
 // syncPlanner plans the changes of the sync set.
 type syncPlanner struct {
 	*cluster

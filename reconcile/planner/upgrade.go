@@ -7,11 +7,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A major upgrade is an operation (package majorupgrade). It affects ordinary planning in three ways: plans are made
-// for the running version (state.Record.RunningSpec), assignments include the upgrade stage, and nodes with data of the
-// other version are skipped. The cluster is Upgraded from its switch to the new version until the upgrade has ended.
-// The fallback is the standby that stays on the old version until the upgrade is finalized.
-
 // versionRejection returns why the cluster cannot move to the major version of a spec, or an empty string.
 func versionRejection(rec *state.Record, desired *spec.Cluster) string {
 	running := rec.System().Version

@@ -8,10 +8,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// waits reports whether the primary has yet to rename the object of a block in the current spec.
+//
 // An accepted spec with renamed_from does not prove that the object has been renamed. An object whose path is in
 // state.Record.WaitingObjects still has its previous name.
-
-// waits reports whether the primary has yet to rename the object of a block in the current spec.
 func (b renameBlock) waits(rec *state.Record) bool {
 	return b.from != "" && !b.absent && slices.Contains(rec.WaitingObjects, b.path)
 }

@@ -9,8 +9,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A witness is a node without PostgreSQL. With wal = true, it stores the primary's WAL and confirms commits.
-
 // witnessPlanner plans the WAL stores of witnesses.
 type witnessPlanner struct {
 	*cluster

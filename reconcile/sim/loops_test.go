@@ -38,7 +38,7 @@ type realLoops struct {
 	running   sync.WaitGroup
 }
 
-// process is one ramd.
+// process is one ramd. It implements agent.LeaderClient, agent.Voters, leader.Store, leader.Group and leader.Peers.
 type process struct {
 	*realLoops
 	h      *host

@@ -14,8 +14,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// process implements agent.LeaderClient, agent.Voters, leader.Store, leader.Group and leader.Peers.
-
 // Report sends a report to a node that considers itself the leader.
 func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instructions, err error) {
 	p.mu.Lock()

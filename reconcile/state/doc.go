@@ -21,4 +21,12 @@
 //     members, as in synchronous_standby_names.
 //   - A run is one execution of a plan, and consists of steps.
 //   - The generation of a data directory increases whenever the cluster is restored or the node is re-cloned.
+//
+// All comparisons of a report's serials with an assignment are in freshness.go. A test keeps them out of other
+// decisions.
+//
+// grounds.go has the grounds on which a node becomes the primary without a failover. Each of them comes with other data
+// than the previous term had, so the positions in the WAL that promotion.Verify compares do not apply. As in a
+// failover, Transition trusts a command only for its observations, and rejects it if it names no grounds. promotion.go
+// connects the cluster state and the input of a failover with the rule in package promotion.
 package state

@@ -1,7 +1,5 @@
 package state
 
-// This file has all comparisons of a report's serials with an assignment. A test keeps them out of other decisions.
-
 // Epoch orders observations relative to a request, without a clock (S5). The leader raises it for a barrier, and sends
 // it in its responses to reports. An observation that is stamped with an epoch therefore began after that epoch did.
 // The zero Epoch precedes all others.

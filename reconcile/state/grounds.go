@@ -8,10 +8,6 @@ import (
 	"github.com/ramhq/ram/reconcile/failover/promotion"
 )
 
-// This file has the grounds on which a node becomes the primary without a failover. Each of them comes with other data
-// than the previous term had, so the positions in the WAL that promotion.Verify compares do not apply. As in a failover,
-// Transition trusts a command only for its observations, and rejects it if it names no grounds.
-
 // The grounds of a GrantPrimary.
 const (
 	// NoData requires that the cluster has no data yet, and that the node is assigned to create it.

@@ -8,13 +8,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file connects the cluster state and the input of a failover with the rule in package promotion.
-//
-// A node has promised once it durably accepts no more WAL from the old primary. A sync set is a value of
-// synchronous_standby_names. The old primary is branching (WALBranching) while it runs as a standby on its own WAL, in
-// order to begin a new timeline. A cold start is the time after a start of ramd, in which the host's disks may come
-// from a snapshot.
-
 // WithTerms returns in with the fields that the cluster state determines: the request, the spec, the sync sets and the
 // watermark. A failover must be in progress. Only the remaining fields, which are observations, depend on the leader.
 func (in FailoverInput) WithTerms(r *Record) FailoverInput {

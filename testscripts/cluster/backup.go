@@ -11,8 +11,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// This file contains helpers for backup tests.
-
 // Setenv sets an environment variable for every ramd started from now on. Other processes are unaffected.
 func (c *Cluster) Setenv(name, value string) { c.env = append(c.env, name+"="+value) }
 

@@ -15,8 +15,6 @@ import (
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
-// This file creates customized servers, like those that have been in production for years. It requires CreateHomes.
-
 // InitCustomized is like InitUnmanaged, but adds a tablespace named disk, a symlinked pg_wal, a certificate, and
 // settings in postgresql.conf.
 func (c *Cluster) InitCustomized(node, settings string) {

@@ -13,8 +13,6 @@ import (
 	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
-// This file contains disk faults.
-
 // WipeRamd removes the state of a stopped ramd, except for a PostgreSQL data directory within it.
 func (c *Cluster) WipeRamd(name string) {
 	c.t.Helper()

@@ -19,8 +19,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// This file contains manual interventions in a cluster, and helpers that observe their effects.
-
 // PgCtl runs pg_ctl on a node's data directory as the directory's owner.
 func (c *Cluster) PgCtl(node string, args ...string) {
 	c.t.Helper()

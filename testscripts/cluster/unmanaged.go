@@ -15,8 +15,6 @@ import (
 	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
-// This file creates unmanaged servers, which exist before ram is deployed.
-
 // CreateHomes puts the data directories of nodes in a directory owned by the PostgreSQL user, like /var/lib/postgresql.
 // It requires root.
 func (c *Cluster) CreateHomes(nodes ...string) {

@@ -21,8 +21,6 @@ import (
 	"github.com/ramhq/ram/testscripts/faults"
 )
 
-// This file contains the measurements of what applications see when a host is cut off.
-
 // A route returns the connection string of a driver, without the password, or "" if the driver is not measured.
 // standby is a node that survives the fault.
 type route func(d *deployment, driver, standby string) string

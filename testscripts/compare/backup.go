@@ -8,8 +8,6 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// This file contains the measurements of backups and restores.
-
 // backupNode is the only node of a contender that takes backups.
 const backupNode = "a"
 

@@ -8,8 +8,6 @@ import (
 	"github.com/ramhq/ram/testscripts/faults"
 )
 
-// This file contains the contenders on busy hosts, and the measurements of their writes.
-
 var (
 	ramBusy = &contender{
 		name: "ram-busy", label: "ram, busy hosts", color: 0, nodes: threeNodes, busy: true, deploy: deployRam,

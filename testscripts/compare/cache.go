@@ -13,8 +13,6 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// This file contains the measurements of the caches on busy hosts.
-
 // The keys of a sample.
 const (
 	readRatioMetric = "read_ratio"

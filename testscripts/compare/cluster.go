@@ -15,8 +15,6 @@ import (
 	"github.com/ramhq/ram/testscripts/faults"
 )
 
-// This file contains the measurements of replicated clusters.
-
 // A manager is the software that performs failovers.
 type manager interface {
 	// awaitReady waits until the manager considers all nodes healthy, and could perform a failover.

@@ -16,8 +16,7 @@ import (
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
-// This file contains the measurements of migrations. Each row measures its own baseline, on the same servers.
-
+// ramMigration is the contender of the migrations. Each of their rows measures its own baseline, on the same servers.
 var ramMigration = &contender{
 	name: "ram-migration", label: "PostgreSQL 17 to 18", color: 0,
 	settings: "Each row starts a new cluster, and a plain server as the origin, on loopback addresses. All connections " +

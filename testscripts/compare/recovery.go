@@ -15,8 +15,6 @@ import (
 	"github.com/ramhq/ram/testscripts/s3server"
 )
 
-// This file contains the measurements of archiving, and of recoveries that replay much WAL.
-
 // rareCheckpoints gives all contenders the same WAL. Each checkpoint would add another image of most pages.
 var rareCheckpoints = map[string]string{"max_wal_size": "8GB", "checkpoint_timeout": "1h"}
 

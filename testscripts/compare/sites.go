@@ -8,8 +8,6 @@ import (
 	"github.com/ramhq/ram/testscripts/faults"
 )
 
-// This file contains the contenders and measurements with a distant site.
-
 const wanRoundTrip = 40 * time.Millisecond
 
 var (

@@ -2,8 +2,6 @@ package compare
 
 import "slices"
 
-// This file contains the contenders and measurements with a WAL witness.
-
 var ramWitness = &contender{
 	name: "ram-witness", label: "ram, WAL witness", color: 4, nodes: threeNodes,
 	deploy: func(d *deployment) string {

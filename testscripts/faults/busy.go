@@ -11,8 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// This file contains the busy variant of the hosts: the disks, the settings and the load of a small production system.
-
 // BusyScale is pgbench's scale factor on busy hosts, which gives about 600 MB.
 const BusyScale = 40
 

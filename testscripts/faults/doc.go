@@ -46,4 +46,9 @@
 // NewBridged uses TAP devices instead, between which the switch forwards Ethernet frames, including those of ARP and NDP.
 //
 // A round trip through the switch takes about 0.1 ms longer than through a veth pair.
+//
+// # Partial failures
+//
+// Repair clears partial failures. A function that injects one returns an error if the node's state does not allow the
+// fault. Such errors are normal in the soak, whose faults overlap.
 package faults

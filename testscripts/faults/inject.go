@@ -10,8 +10,6 @@ import (
 	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
-// This file injects and repairs node faults.
-
 // KillPostmaster kills only the postmaster of a node.
 func (c *Cluster) KillPostmaster(node string) {
 	c.T().Helper()

@@ -10,8 +10,6 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// This file contains the kinds of fault that the soak injects, and the selection of their nodes.
-
 // role selects the node that a fault affects.
 type role int
 

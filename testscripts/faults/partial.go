@@ -20,9 +20,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// This file contains partial failures, which Repair clears. A function that injects one returns an error if the node's
-// state does not allow the fault. Such errors are normal in the soak, whose faults overlap.
-
 // pageSize is the size of PostgreSQL's data pages and WAL pages, in bytes.
 const pageSize = 8192
 

@@ -25,8 +25,6 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// This file contains the load and the steps of a soak with the option busy.
-
 // loadLead is the time for which the load runs before the first step of a round. It leaves enough dirty buffers for a
 // checkpoint to take longer than the default lease.
 const loadLead = 25 * time.Second

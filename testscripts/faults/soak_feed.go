@@ -11,8 +11,6 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// This file contains the option feed: the cluster subscribes to a plain PostgreSQL server on the client host.
-
 // publisherScript starts a publisher with the programs in $1 and the data directory $2. Its WAL sender gives up soon on
 // a lost subscriber, so that the next primary can use the slot.
 const publisherScript = asPostgres + ` "$1/initdb" --no-sync -A trust -D "$2" >/dev/null

@@ -15,8 +15,6 @@ import (
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
-// This file contains the step migration.
-
 // originName is the name of the host from which the database is migrated.
 const originName = "origin"
 

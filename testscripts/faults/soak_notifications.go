@@ -10,9 +10,6 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// This file contains the check notifications: planned work causes no warning, and whatever fails ramctrl health is
-// notified once, and again when it ends.
-
 // isNotified reports whether a notify block with the default events receives an event.
 func isNotified(e state.Event) bool { return e.Concerns(spec.NewNotify("default")) }
 

@@ -9,8 +9,6 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// This file contains the check planned: planned operations cause no crash recovery and no clone.
-
 // isPlanned reports whether a step must preserve the data directories, and stop servers only cleanly.
 func (step soakStep) isPlanned() bool {
 	isFault := slices.ContainsFunc(faultSteps, func(fault soakStep) bool { return fault.name == step.name })

@@ -17,7 +17,6 @@ import (
 )
 
 // The tests of this package must not run in parallel, because a sandbox reaps all children of the process.
-
 const sample = `package sample
 
 import (

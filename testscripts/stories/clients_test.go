@@ -22,8 +22,6 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// This file contains the clients, and the commands that examine their output. doc.go describes them.
-
 // client returns the command that runs a client once.
 func client(name string) func(*testscript.TestScript, bool, []string) {
 	return func(ts *testscript.TestScript, negated bool, args []string) {

@@ -7,8 +7,6 @@ import (
 	"strings"
 )
 
-// This file contains the commands that change the hosts. doc.go describes them.
-
 func (s *story) node(args []string) {
 	switch action, nodes := args[0], args[1:]; action {
 	case "start":

@@ -16,9 +16,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// These tests hold the JSON output to examples/guides/stability.md. They check the keys that ramctrl adds, and that it
-// passes the API's objects on. make check protects the fields of those objects.
-
+// This test and the next hold the JSON output to examples/guides/stability.md. They check the keys that ramctrl adds,
+// and that it passes the API's objects on. make check protects the fields of those objects.
 func TestStableOutputOfCommands(t *testing.T) {
 	const backup = `{"id": "1", "repository": "main"}`
 	for _, test := range []struct{ command, call, response, keys string }{

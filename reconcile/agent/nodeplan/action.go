@@ -9,16 +9,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// An assignment is the desired state of a node, and its serial is its version. The host records the serial that its
-// files have (WrittenSerial), that the server has loaded (LoadedSerial) and was started with (StartedSerial), and that
-// is fully applied (AppliedSerial). The generation is the version of a data directory; a lower one than assigned is
-// replaced.
-//
-// In a failover, a standby is detached: it has no upstream. It is isolated if it has no other source of WAL either, and
-// then promises to accept no more from the old primary. A draining primary shuts down cleanly for a switchover. A
-// closed primary admits no applications until it has prepared its logical slots. The guard is the postmaster's parent
-// process, which suspends or kills the server when its lease expires.
-
 // HostState is an agent's observation of its own host.
 type HostState struct {
 	Data   pg.DataDirectory

@@ -10,8 +10,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// This file has the rules by which an agent accepts assignments, runs actions and reports their results.
-
 // Accepts reports whether an agent replaces its current assignment with the one that it has received. Pushes and
 // responses may arrive out of order. A push is also ignored until a response to a report of this process has brought an
 // assignment: the push may be stale, and its sender may no longer be the leader (S4).

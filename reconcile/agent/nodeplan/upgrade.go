@@ -5,10 +5,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The old and the new system are the cluster before and after pg_upgrade, each with its own system identifier.
-// HostState.Upgrade.Progress is how far this host has got; it is empty before the upgrade has changed anything, and
-// after its files have been removed.
-
 // The actions of a major upgrade. Each records its result in HostState.Upgrade.
 const (
 	// ActStopForUpgrade shuts the server of the old system down cleanly, if it runs, and records its latest checkpoint.

@@ -10,9 +10,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Drift is a manual change of a declared object. Each found function returns the block that would declare the object as
-// it is observed, so that Accept can write it into the spec. The last argument of find is a previous name, or empty.
-
 // maxFound limits state.Drift.Found, in bytes, because reverted drift is part of the cluster state.
 const maxFound = 4 << 10
 
@@ -224,7 +221,8 @@ func (im *importer) foundTarget(have *contents, declared []spec.Grant) (blocks [
 }
 
 // Accept changes the blocks of c to match the observed state of the drifted object in d, and reports whether it
-// succeeded. It copies each slice before changing it, so c may be a shallow copy.
+// succeeded. It copies each slice before changing it, so c may be a shallow copy. Functions such as foundRole return
+// the block that would declare an object as it is observed.
 func Accept(c *spec.Cluster, d state.Drift) bool {
 	if d.Found == "" {
 		return false

@@ -12,10 +12,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// An object is pending if its declaration has changed and has yet to be applied. A difference in any other object is
-// drift, a manual change, which the drift policy may keep; emit then adds no statement and returns false. s.role
-// returns the name that a declared role has now, before any rename.
-
 type databases struct{}
 
 type database struct {

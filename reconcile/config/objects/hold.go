@@ -7,12 +7,12 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// exclusiveUse describes a statement that fails while its database is in use.
+//
 // PostgreSQL neither renames nor drops a database that is in use, and retrying does harm. ALTER DATABASE RENAME blocks
 // all logins to the database while it waits 5 seconds for the sessions to end. Either statement would then succeed as
 // soon as the clients happen to be disconnected, as in a switchover. Such a statement is therefore held until an
 // operator requests it again.
-
-// exclusiveUse describes a statement that fails while its database is in use.
 type exclusiveUse struct {
 	// database is the observed name, and action is "rename" or "drop".
 	database, action string

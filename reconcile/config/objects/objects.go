@@ -6,6 +6,9 @@
 //
 // Statements run as a superuser with search_path set to pg_catalog, and qualify and quote every name. Renames come
 // last, so all other statements use the name that an object has when it is observed.
+//
+// An object is pending if its declaration has changed and has yet to be applied. A difference in any other object is
+// drift, a manual change, which the drift policy may keep.
 package objects
 
 import (

@@ -9,8 +9,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A release ends ram's management of a server. An adopted server is one that existed before ram managed it.
-
 // ReleasedHost has the host-specific inputs for releasing a server.
 type ReleasedHost struct {
 	// Running are the settings of the server while ram manages it.

@@ -8,9 +8,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The watermark records in the cluster state how far the primary has flushed its WAL, and how far enough standbys have
-// confirmed it. It reveals a host whose disks have returned to an earlier state.
-
 // WatermarkInterval is the time between two watermarks of a primary that writes WAL.
 const WatermarkInterval = 5 * time.Second
 

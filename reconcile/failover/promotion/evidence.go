@@ -7,6 +7,10 @@
 //
 // The arguments assume that the [Evidence] is true, and that two holders with WAL at one position of one timeline have
 // the same WAL up to there. [MayContinueTimeline] preserves the latter.
+//
+// A holder is a place that stores WAL, such as a standby. It has promised once it durably accepts no more WAL from the
+// old primary. A sync set is a value of synchronous_standby_names, and Case.EarlierSets are those of the primaries
+// before the old one. One holder covers another if it has all of its WAL.
 package promotion
 
 import (

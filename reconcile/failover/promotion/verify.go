@@ -7,10 +7,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// A holder is a place that stores WAL, such as a standby. It has promised once it durably accepts no more WAL from the
-// old primary. A sync set is a value of synchronous_standby_names, and Case.EarlierSets are those of the primaries
-// before the old one. One holder covers another if it has all of its WAL.
-
 // Grounds name the argument by which a node may become the primary.
 type Grounds string
 

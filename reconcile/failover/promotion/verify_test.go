@@ -9,9 +9,6 @@ import (
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
-// These tests enumerate the clusters of an old primary and up to four other nodes. Each has a true state, from which
-// the evidence is derived. The rule sees only the evidence, and is judged only by the true state.
-
 // node is the true state of a holder. The old primary has written the positions 1 to last on timeline 1.
 type node struct {
 	// confirmed is the WAL that it has received and confirmed.
@@ -69,6 +66,8 @@ func (n node) evidence(name string) Evidence {
 
 var names = []string{"b", "c", "d", "e"}
 
+// cluster is one of the clusters that the tests enumerate: an old primary and up to four other nodes. Each has a true
+// state, from which the evidence is derived. The rule sees only the evidence, and is judged only by the true state.
 type cluster struct {
 	nodes []node
 	sets  []SyncSet

@@ -10,9 +10,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file computes a Table. It has no rules for the choice of a primary or of a sync set: it removes the lost
-// nodes from the input of the functions that make those choices.
-
 // Of returns what a healthy cluster with a valid spec survives. Each row assumes the worst case, that the
 // primary is among the lost nodes if any of them may be promoted.
 func Of(t spec.Topology) Table {

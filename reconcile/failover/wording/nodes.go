@@ -6,9 +6,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A node has promised once it has disconnected from the old primary and reported the end of its WAL. A candidate with a
-// Store is a witness. WALBranching means that the old primary runs as a standby in order to begin a new timeline.
-
 // Nodes explains why each node was or was not chosen. awaitsCatchUp is set if the positions in the input are those that
 // the standbys will reach in a switchover; the reason in the decision is then adjusted.
 func Nodes(in state.FailoverInput, decision *state.Decision, awaitsCatchUp bool) (list []state.NodeDecision) {

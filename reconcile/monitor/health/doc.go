@@ -7,4 +7,7 @@
 //
 // Each kind of condition is one rule, in the file of its subject. A problem that only a node can detect arrives in
 // state.Report.Conditions instead. Either needs an entry in the troubleshooting guide.
+//
+// An alert is a condition whose start has been logged as an event; the cluster state keeps it until the condition ends.
+// A notice is a condition with the severity Info. The rule of a condition determines its delays and exemptions.
 package health

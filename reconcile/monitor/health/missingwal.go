@@ -9,14 +9,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A spool is the WAL that ramd receives in place of a standby that is replaying a backlog; such a standby does not
-// stream from the primary. Neither does one whose replication an operator has stopped (StopReceiver). Server.AwaitedWAL
-// is set while a starting server waits for the WAL that it needs to become consistent.
-
 // fetchPause is how long a standby may get no new WAL from the archive and still be shown as getting it.
 const fetchPause = 15 * time.Second
 
-// fetchesFromArchive reports whether a standby that does not stream has just received new WAL from the archive.
+// fetchesFromArchive reports whether a standby that does not stream has just received new WAL from the archive. A
+// standby with a spool does not stream from the primary, nor does one whose replication an operator has stopped.
 func fetchesFromArchive(r state.Report) bool {
 	return r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < min(r.NotStreamingFor, fetchPause)
 }

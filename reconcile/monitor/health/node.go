@@ -10,9 +10,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// node.unmet lists the failed and the missing checks of each node (package readiness): its own faults, then failed
-// connections, then checks without a result (Unknown). Only an entry for a connection has a Peer.
-
 const (
 	// NodeUnreachable is a member whose ramd does not report.
 	NodeUnreachable state.ConditionCode = "node_unreachable"

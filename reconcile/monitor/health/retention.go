@@ -12,8 +12,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file has the conditions for whatever holds back VACUUM or the removal of WAL.
-
 // checkHorizon reports the oldest holder on each server. If that is a standby's feedback, the same condition of that
 // standby names the session or slot behind it.
 func checkHorizon(c *spec.Cluster, r state.Report) List {

@@ -13,11 +13,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A node's assignment is its desired state. A standby is detached while it is assigned no upstream, as in a failover,
-// and cascaded if its upstream is another standby. StopReceiver is set if an operator has stopped its replication. A
-// WAL witness stores and confirms WAL without running PostgreSQL. A spool is the WAL that ramd receives in place of a
-// standby that is still replaying a backlog. Report.Problem is a failed action of the node's ramd.
-
 // checkRole reports a node that does not work in its assigned role, with the most specific reason that is known.
 func checkRole(n node) List {
 	if n.view.Report.ManualPromotion != nil {

@@ -9,10 +9,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// An alert is a condition whose start has been logged as an event; the cluster state keeps it until the condition ends.
-// A notice is a condition with the severity Info. The rule of a condition (ruleOf) determines its delays and
-// exemptions.
-
 // Tracker turns the changes of the list of conditions into changes of the alerts. It remembers only how long each
 // condition has lasted, so a new leader restarts the delays, but repeats no event. The zero Tracker is ready for use. It
 // is not safe for concurrent use.

@@ -14,10 +14,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Drift is a manual change to a server. In a state.Drift, Have is the value or line that was found, and Want is the one
-// from the spec; either is empty if it is absent. Where is the place of the change, such as a file. For an SQL object,
-// Want has the statements that revert the change.
-
 // DriftState is the state of a manual change.
 type DriftState string
 

@@ -3,6 +3,13 @@
 // Each server is restarted in place on its own data: the standbys one at a time, then the primary. Until the primary is
 // adopted, the standbys replicate as before. The cluster state has no system identifier during that time, which
 // disables failover.
+//
+// Record.Primary is set once ram has granted the existing primary that role. A node whose assignment has an empty Role
+// has not begun its adoption. Raising Data.Generation above the reported one makes the agent take over the data
+// directory. A server that ram has started runs under a guard process (Guarded).
+//
+// Ordinary planning also needs this package after the operation has ended: an adopted standby changes to the role and
+// slot of ram, and an existing standby may still be added to the spec.
 package adopt
 
 import (

@@ -15,10 +15,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// p.Primary is the node with the existing primary, and Record.Primary is set once ram has granted it that role. A node
-// whose assignment has an empty Role has not begun its adoption. Raising Data.Generation above the reported one makes
-// the agent take over the data directory. A server that ram has started runs under a guard process (Guarded).
-
 // planAdoption adds the steps that remain, or the blocker that prevents them. Once the primary has its assignment, no
 // further standby is adopted before it.
 func (p *planner) planAdoption(existing state.Adoption) {

@@ -10,9 +10,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file holds the decisions that ordinary planning needs after the operation has ended: an adopted standby changes
-// to the role and slot of ram, and an existing standby may still be added to the spec.
-
 // Remaining returns the origin for the next assignment of a node. The current assignment must have an Adoption. A
 // standby switches to ram's role and slot once hasSlot is set and it can replicate from that slot. On the primary, the
 // first sync set replaces Adoption.SyncStandbys. Adoption.PreviousSlot is cleared once that slot is gone, so that its

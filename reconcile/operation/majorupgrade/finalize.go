@@ -12,10 +12,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// The fallback is the standby that stays on the old version during the phase trial, so that the upgrade can be rolled
-// back. Finalizing upgrades it too. A system is the cluster on one major version. A standby is upgraded by linking its
-// own data files to the primary's new catalogs.
-
 // standbyWaitLimit is how long commits may wait for a lost standby before the fallback replaces it.
 const standbyWaitLimit = 30 * time.Second
 

@@ -3,6 +3,11 @@
 // The primary shuts down and converts its data directory. Each standby that has stopped at the same checkpoint links its
 // own files to the primary's new catalogs. One standby, the fallback, stays on the old version until the upgrade is
 // finalized. DESIGN.md has the safety argument.
+//
+// A system is the cluster on one major version, with its own system identifier. A check runs on every data node, and on
+// the primary includes a rehearsal on a copy of the schema. A node is converted when it has a data directory of the new
+// system. The write pause lasts from the shutdown of the old primary to the start of the new one. In the phase trial,
+// the fallback allows a rollback. Finalizing upgrades it too.
 package majorupgrade
 
 import (

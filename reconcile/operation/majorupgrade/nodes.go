@@ -11,9 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A system is the cluster on one major version, with its own system identifier. The fallback is the standby that stays
-// on the old system until the upgrade is finalized. A node is converted when it has a data directory of the new system.
-
 // dataNodes returns the nodes in the spec that are assigned the primary or standby role, sorted by ID.
 func (p *planner) dataNodes() []spec.Node {
 	return slices.DeleteFunc(spec.NodesByID(p.Spec.Nodes), func(n spec.Node) bool {

@@ -12,10 +12,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file plans the write pause, from the shutdown of the old primary to the start of the new one. A system is the
-// cluster on one major version. The fallback is the standby that stays on the old system, so that the upgrade can be
-// rolled back. p.local returns a node's own progress, and p.enter the change that records p.upgrade and enters a phase.
-
 // A phase of the write pause is abandoned after pauseFactor times the rehearsed pause, but not before minPauseLimit.
 const (
 	pauseFactor   = 10

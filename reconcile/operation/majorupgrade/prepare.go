@@ -11,10 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A check runs on every data node, and on the primary includes a rehearsal on a copy of the schema. The fallback is the
-// standby that stays on the old version until the upgrade is finalized. A preview is the plan for a spec that has not
-// been accepted yet. p.Written is the spec with the target version.
-
 // checkLifetime is how long the result of a check is valid. After that, a failed check is repeated. An expired
 // successful check is repeated before the primary is stopped, because the schema may have changed during the wait for a
 // maintenance window.

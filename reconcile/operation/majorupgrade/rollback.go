@@ -14,10 +14,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A system is the cluster on one major version. The fallback is the standby that stays on the old system during the
-// phase trial. A standby promises when it has durably disconnected from the primary in a failover. The primary is
-// fenced once it can no longer acknowledge writes. A term is the period of one primary, and a Reset begins a new one.
-
 var rollbackStepID = state.StepUpgrade.ID("roll-back")
 
 func (p *planner) rollbackStep(reason string) operation.Step {

@@ -16,11 +16,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Each node has staged a copy of the restored data beside its data directory. After the commit it swaps the two. The
-// generation numbers a node's data directories; one below Record.MinGeneration predates the restore, and is never used
-// again. A fenced primary is assigned to keep its server stopped. liveness.MonitoredNode returns the primary or, during
-// a failover, the old primary.
-
 func (p *planner) activationStep() operation.Step {
 	node := p.params.Node
 	s := p.step(stepActivate, node, fmt.Sprintf("replace the cluster's data, and make node %s the primary", node))

@@ -11,9 +11,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// To fence the primary is to assign it to stop its server and keep it stopped. liveness.MonitoredNode returns the
-// primary or, during a failover, the old primary.
-
 // shutdownTimeout is how long a restore waits for a shutdown of the primary that makes no progress. The guard escalates
 // the shutdown earlier, unless the host hangs.
 const shutdownTimeout = 2 * time.Minute

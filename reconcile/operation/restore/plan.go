@@ -11,9 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Each node stages a copy of the restored data beside its data directory. The primary is then fenced, that is, kept
-// stopped, and the commit makes the copies the cluster's data.
-
 // planner computes the contribution of a restore to one plan.
 type planner struct {
 	operation.Input

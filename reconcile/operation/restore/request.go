@@ -12,9 +12,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A restore first stages a copy of the restored data on each node. Until its commit it can be canceled, and it may be
-// held at its target for inspection. It fences the primary by assigning it to keep its server stopped.
-
 // Request is an operator's request for a restore.
 type Request struct {
 	Source state.RestoreSource

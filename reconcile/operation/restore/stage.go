@@ -9,11 +9,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A staged copy is the restored data that a node prepares beside its data directory. The goals are, in order: to fetch
-// the backup; to let an operator inspect the target, if the restore is held; to promote the copy of the future primary
-// (params.Node); and to have the other copies follow the WAL of that promotion, its branch. The restore is offline once
-// it has stopped writes, for which it fences the primary.
-
 // reportOn returns a node's report on a task, or the zero report if it is unreachable or has reported on another.
 func reportOn(id state.StagingID, view state.NodeView) state.StagingReport {
 	if r := view.Report.Staging; view.Reachable && r != nil && r.ID == id {

@@ -5,6 +5,10 @@
 // only the declarations.
 //
 // Rules have a direction. Adding a grant, a rule of pg_hba.conf or encryption has no effect, and removing it has one.
+//
+// A pair has the same block in the previous spec (was) and in the new one (is). A block with ensure = "absent" drops
+// its SQL object, whereas removing the block leaves the object unmanaged. A block that only creates an object normally
+// has no pair, because it takes nothing away.
 package impact
 
 import (

@@ -8,10 +8,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A pair has the same block in the previous spec (was) and in the new one (is). A block with ensure = "absent" drops
-// its SQL object, whereas removing the block leaves the object unmanaged. A block that only creates an object normally
-// has no pair, because it takes nothing away.
-
 // identity is the part of a block that determines which SQL object it declares.
 type identity struct{ name, renamedFrom, ensure string }
 

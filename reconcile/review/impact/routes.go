@@ -10,8 +10,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file has the rules for the ways by which clients reach the cluster: the endpoint, the poolers and the API.
-
 var endpointRules = table[spec.Endpoint]{
 	pairs: single("endpoint", func(c *spec.Cluster) spec.Endpoint { return orZero(c.Endpoint) }),
 	rules: []rule[spec.Endpoint]{

@@ -14,6 +14,12 @@
 //
 // Only the head of the branch is considered, so a newer commit supersedes one that waits or has failed. All rules come
 // from the current revision, never from the commit.
+//
+// The rules are the source block of the current revision (Rules), which determines what is fetched and how it is
+// verified. A candidate is a fetched commit with the result of its inspection. The head is the last commit that was
+// fetched, and the applied commit is the last one that was accepted. Source.HeadDigest and Source.Digest identify their
+// specs. A rollout lasts from the acceptance until the cluster has converged. An override is a spec that an operator
+// has applied in place of the source's.
 package gitsync
 
 import (

@@ -11,10 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// The head is the last commit that was fetched, and the applied commit is the last one that was accepted.
-// Source.HeadDigest and Source.Digest identify their specs. A rollout lasts from the acceptance until the cluster has
-// converged. An override is a spec that an operator has applied in place of the source's.
-
 // State is the relation between a cluster and its Git source.
 type State string
 

@@ -14,10 +14,6 @@ import (
 	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
-// A persistent connection carries the calls of one ramd to another, one at a time. It begins as an HTTP request with an
-// Upgrade header, so it needs no separate port or handshake, and continues inside TLS without HTTP. A call is two JSON
-// values, the path and the body. A response is also two JSON values, the result and the data.
-
 const (
 	protocol = "ram-line"
 	// maxIdle limits the idle connections to one address.

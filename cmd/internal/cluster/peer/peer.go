@@ -3,6 +3,13 @@
 //
 // Members call each other several times a second over persistent, mutually authenticated TLS connections (conn.go). A
 // ramd that is not yet a member uses plain HTTP.
+//
+// A persistent connection carries the calls of one ramd to another, one at a time. It begins as an HTTP request with an
+// Upgrade header, so it needs no separate port or handshake, and continues inside TLS without HTTP. A call is two JSON
+// values, the path and the body. A response is also two JSON values, the result and the data.
+//
+// A stream carries bulk data between two members, in both directions and without a limit on its size or duration. It
+// begins as a call with an Upgrade header, and continues inside TLS without HTTP.
 package peer
 
 import (

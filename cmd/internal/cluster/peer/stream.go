@@ -13,9 +13,6 @@ import (
 	"github.com/ramhq/ram/pg/base/strictjson"
 )
 
-// A stream carries bulk data between two members, in both directions and without a limit on its size or duration. It
-// begins as a call with an Upgrade header, and continues inside TLS without HTTP.
-
 const streamProtocol = "ram-stream"
 
 // StreamFunc serves a stream, which is closed when the function returns or ctx is done. The client receives no status,

@@ -1,5 +1,8 @@
 // Package cli provides the infrastructure shared by all ramctrl commands: global flags, API clients, output,
 // confirmation prompts and exit codes.
+//
+// A token has the form SECRET.CA, where CA identifies the cluster's certificate authority. With that part, the client
+// uses TLS and verifies ramd; without it, the client uses plain HTTP.
 package cli
 
 import (

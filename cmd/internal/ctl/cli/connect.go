@@ -16,9 +16,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
-// A token has the form SECRET.CA, where CA identifies the cluster's certificate authority. With that part, the client
-// uses TLS and verifies ramd; without it, the client uses plain HTTP.
-
 const defaultAddr = "127.0.0.1:" + api.DefaultPort
 
 // Client returns a client for the cluster selected by the flags or the environment. It returns an error if there is no

@@ -1,6 +1,9 @@
 // Package adopt is the host side of an adoption (reconcile/operation/adopt). It restarts a server that ram did not
 // start, under the guard and with ram's configuration, and restores the previous configuration if that fails. It also
 // stops the Patroni or repmgrd that managed the server.
+//
+// The manager is the paused Patroni or repmgrd that ran the server before ram. Its process is suspended while the
+// primary is restarted, because Patroni would otherwise overwrite the new configuration.
 package adopt
 
 import (
@@ -22,10 +25,6 @@ import (
 	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
-
-// In this file, the manager is the paused Patroni or repmgrd that ran the server before ram. Its process is suspended
-// while the primary is restarted, because Patroni would otherwise overwrite the new configuration. The guard is the
-// postmaster's parent process, which stops a primary whose lease has expired.
 
 // Host provides the regular operations on the local server that an adoption builds on.
 type Host interface {

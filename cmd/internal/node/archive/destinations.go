@@ -25,9 +25,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A destination is a second repository, or the spec's archive_command, to which the primary copies WAL from the
-// archive.
-
 // newForwarder returns the Forwarder for the destinations of a spec, or nil if there are none. c may be nil.
 func (s *walService) newForwarder(c *spec.Cluster) *wal.Forwarder {
 	if len(c.Destinations()) == 0 {

@@ -15,8 +15,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// This file sends the destinations their backlog when the archive from which they get WAL ends.
-
 // Drain ends archiving on a primary that now runs without ram, and sends the destinations the WAL that they lack. It
 // returns an error if one of them fails, and can then be repeated.
 func (ar *Archive) Drain(ctx context.Context) error {

@@ -27,10 +27,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A system is the database cluster that one system identifier denotes; a major upgrade begins a new one. A destination
-// is a second repository, or an archive_command, that receives WAL from the archive. A takeover is a failover to
-// another site that forms a new Raft group, while the old site may keep running.
-
 // walService moves WAL between the local PostgreSQL and the repository of the spec's archive block. PostgreSQL runs
 // "ramd wal" as its archive_command and restore_command, and "ramd wal" sends each request to the walService through a
 // socket.

@@ -23,9 +23,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// An assignment is the leader's desired state for this node, and its serial increases with each change. The guard is
-// the postmaster's parent process, which stops a primary whose lease has expired.
-
 // Time limits for the local server.
 const (
 	ProbeTimeout  = 2 * time.Second

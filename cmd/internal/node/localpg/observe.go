@@ -26,10 +26,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// An assignment is the leader's desired state for this node, and its serial increases with each change. The serial is
-// written into the configuration, so an observation shows which one the files have, which one the server has loaded,
-// and with which one it was started.
-
 // Observe implements agent.Host. It also does periodic work that needs no separate action: it advances the slots of a
 // standby, and passes the server's state to the archive.
 func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {

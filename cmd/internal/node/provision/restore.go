@@ -22,9 +22,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// An assignment without a SystemID is that of the first node of a new cluster. A standalone backup is kept without the
-// WAL that follows it. A window is the range of archived WAL through which a backup can be recovered.
-
 // Restore creates the data directory of a standby or of a new cluster from a backup. For the latter, it recovers the
 // backup to the assignment's target. The primary of an existing cluster is restored by staging instead.
 func (pr *Provisioner) Restore(

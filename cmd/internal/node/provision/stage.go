@@ -20,11 +20,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A restore of the cluster first prepares a staged copy beside each node's data directory, usually while the server
-// runs. The leader sets a goal for each copy. That of the next primary is recovered to the target, where it can be
-// inspected, and is then promoted. The others replay ahead, and then follow the branch, which is the WAL that this
-// promotion has written.
-
 // stagingAttempt is one attempt at a staging task.
 type stagingAttempt struct {
 	stager *Stager

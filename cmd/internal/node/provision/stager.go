@@ -18,9 +18,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A staged copy is the data directory that a restore prepares beside the one in use. The ID of a task has the restore's
-// operation, and a version that increases with each change of its tasks.
-
 // Stager keeps the node's staged copy in the state that a restore of the cluster requires. It works beside the agent,
 // which continues to manage the server. It is safe for concurrent use.
 type Stager struct {

@@ -13,9 +13,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A backup is unauthenticated if the repository's key does not prove that the cluster wrote it. A standalone backup is
-// kept without the WAL that follows it.
-
 // FindBackup returns the backup with an ID, or the latest one with a name; ok is false if there is none. The entries
 // must be sorted oldest first. A name resolves to a backup on an abandoned timeline only if no other has that name. An
 // unauthenticated backup is found only by its ID, because anyone with write access to the repository could create one

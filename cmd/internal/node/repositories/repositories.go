@@ -1,6 +1,11 @@
 // Package repositories opens the backup repositories in the cluster's spec by name, and prevents writes to another
 // cluster's repository or below an empty mount point. It also chooses the backup for a restore. The daemon and the
 // other node packages use it; package pg/backup implements the repositories.
+//
+// A backup is unauthenticated if the repository's key does not prove that the cluster wrote it. A standalone backup is
+// kept without the WAL that follows it. A window is the range of archived WAL through which a backup can be recovered.
+// A branch is the sequence of timelines that leads to a target. It is abandoned if the cluster has since left it, as
+// after a restore. The zero target is the end of the archived WAL, and Immediate is the end of the backup itself.
 package repositories
 
 import (

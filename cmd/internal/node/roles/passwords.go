@@ -16,11 +16,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// PostgreSQL accepts only one password per role. During a rotation, the primary changes its roles as soon as it
-// receives the new secrets. Open connections are unaffected. A standby uses the new password for its next connection
-// once the changed role has been replicated to it. The change may not arrive if the standby is disconnected or replays
-// WAL with a delay, so the standby's ramd then tests whether the upstream accepts the new password.
-
 // passwords tracks which passwords the local server uses for its upstream.
 type passwords struct {
 	// version is the version of the secrets that the server has applied.

@@ -1,4 +1,8 @@
 // Package witness runs the WAL store of a witness and the spool of a data node, and passes their WAL to PostgreSQL.
+//
+// A WAL witness runs no PostgreSQL, but stores the primary's WAL and confirms commits like a synchronous standby. In a
+// failover it is sealed: it promises durably to accept no more WAL from the primary of an earlier term, and serves its
+// WAL to the standbys.
 package witness
 
 import (
@@ -23,10 +27,6 @@ import (
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
-
-// A WAL witness runs no PostgreSQL, but stores the primary's WAL and confirms commits like a synchronous standby. In a
-// failover it is sealed: it promises durably to accept no more WAL from the primary of an earlier term, and serves its
-// WAL to the standbys.
 
 func storeDir(dataDir string) string { return filepath.Join(dataDir, "wal") }
 func spoolDir(dataDir string) string { return filepath.Join(dataDir, "standby-wal") }

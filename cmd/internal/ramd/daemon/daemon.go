@@ -3,6 +3,19 @@
 //
 // A membership lasts from opening the Raft directory until ramd stops or the node is removed from the cluster. A
 // removed node begins a new membership, in which it waits to be added again.
+//
+// A cluster's identity is its ID and its peer token, the secret with which members authenticate each other. Each member
+// keeps it in a file. It is sent sealed, that is, encrypted with the receiver's JoinKey. A rotation replaces the
+// secrets, and each of its steps increments Rotation.Version. The cluster key is a file that operators copy to each
+// host, and that authenticates hosts before they are members.
+//
+// In a takeover, a site that cannot reach a majority of the voters continues without the others. One of its nodes, the
+// founder, creates a new Raft group from the newest cluster state that the site has. That group supersedes the old one,
+// and publishes a mark of it in its nodes' NodeInfo and in the backup repositories. Only members of the old group can
+// compute that mark, so it proves the takeover without authentication. Two groups are rivals if both were founded by
+// takeovers, and neither from the other. Absent nodes were removed from the cluster, but could still take over.
+//
+// A result named blocker is the reason why a checked action is impossible, or "".
 package daemon
 
 import (

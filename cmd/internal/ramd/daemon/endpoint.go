@@ -12,9 +12,6 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// The endpoint is the one address at which applications reach the cluster, and its holder is the node that serves it. A
-// pooled endpoint leads to the holder's pooler; any other endpoint leads to the primary.
-
 // openEndpoint creates this node's part of the endpoint. A witness only receives heartbeats, because it may lead. Only
 // data nodes run the endpoint's command, so CheckCommand applies their policy (witness is false).
 func (m *membership) openEndpoint(host hostfile.Host) {

@@ -25,11 +25,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A cluster's identity is its ID and its peer token, the secret with which members authenticate each other. It is sent
-// sealed, that is, encrypted with the receiver's JoinKey. The cluster key is a file that operators copy to each host,
-// and that authenticates hosts before they are members. An incarnation is the random ID of a node's Raft directory. A
-// takeover is a failover in which a site founds a new Raft group, which supersedes the old one.
-
 // joiner makes this node a member, either by joining the cluster that the other nodes of its spec have formed or by
 // forming a new one. It also handles the corresponding requests of other nodes.
 type joiner struct {

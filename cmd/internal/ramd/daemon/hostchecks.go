@@ -21,9 +21,6 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// m.host manages the local PostgreSQL server, and is nil on a witness. A result named blocker is the reason why the
-// checked action is impossible, or "".
-
 // checkHost handles operator.Calls.CheckHost. It reports the parts of the proposed spec c that cannot work on this
 // host.
 func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check state.HostCheck, err error) {

@@ -17,9 +17,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The identity is a file with the cluster's ID and its peer token, the secret with which members authenticate each
-// other. A rotation replaces the secrets, and each of its steps increments Rotation.Version.
-
 // saveSecrets writes the tokens and PostgreSQL's system identifier to the data directory as soon as they are
 // known, and whenever they change.
 func (m *membership) saveSecrets(ctx context.Context) error {

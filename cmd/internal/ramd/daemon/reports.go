@@ -16,9 +16,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// An incarnation is the random ID of a node's Raft directory: a node that has lost it rejoins as a different member. A
-// serial is the version number of a node's assignment. m.host is nil on a witness, and m.witness on a data node.
-
 var errNoLeader = errors.New("no leader is known")
 
 // Report implements agent.LeaderClient. The report goes to the leader, which may be this ramd.

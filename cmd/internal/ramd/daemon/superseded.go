@@ -21,12 +21,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// In a takeover, a site that has lost contact with the majority founds a new Raft group, which supersedes the old one.
-// The new group publishes a mark of the old one, in its nodes' NodeInfo and in the backup repositories. Only members of
-// the old group can compute that mark, so it proves the takeover without authentication. Record.FencingMarkIn selects a
-// mark that ends the group of that record. Two groups are rivals if both were founded by takeovers, and neither from
-// the other. Absent nodes were removed from the cluster, but could still take over.
-
 // supersession records that a takeover has superseded this node's Raft group. As an error, it ends the membership. It
 // stays on disk until the node has joined the new group, and meanwhile keeps it from joining the old group or forming a
 // cluster. The zero value means that there was no takeover.

@@ -25,9 +25,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// In a takeover, a site that cannot reach a majority of the voters continues without the others. One of its nodes, the
-// founder, creates a new Raft group from the newest cluster state that the site has.
-
 const (
 	// surveyTimeout is how long a takeover waits for the other members, of which some are probably lost.
 	surveyTimeout = 4 * time.Second

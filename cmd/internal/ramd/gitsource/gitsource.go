@@ -23,10 +23,6 @@ import (
 	"github.com/ramhq/ram/spec/gitrepo"
 )
 
-// The rules are the source block of the current revision (gitsync.Rules), which determines what is fetched and how it
-// is verified. A candidate is a fetched commit with the result of its inspection. A rollout lasts from the acceptance
-// of a commit until the cluster has converged.
-
 // recheckInterval is how often the loop runs while it depends on reports, which do not change the cluster state.
 const recheckInterval = 500 * time.Millisecond
 

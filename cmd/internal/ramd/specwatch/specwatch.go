@@ -1,6 +1,9 @@
 // Package specwatch makes a spec file the source of truth: it reads the file whenever it
 // changes, and proposes each complete edit to the Raft leader. Several hosts may have copies of
 // the file; package filechange decides which version is applied.
+//
+// The baseline is the last content of this host's file that was not a pending edit. Compared with it and with the
+// revisions, the file is current, stale (a later revision has replaced it) or edited.
 package specwatch
 
 import (
@@ -25,9 +28,6 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 	"github.com/ramhq/ram/spec/specfile"
 )
-
-// The baseline is the last content of this host's file that was not a pending edit. Compared with it and with the
-// revisions, the file is current, stale (a later revision has replaced it) or edited.
 
 const (
 	// quietTime is how long a file must be unchanged before it is read, because editors write in several steps.

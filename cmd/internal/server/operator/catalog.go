@@ -14,11 +14,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A system is the data of one system identifier; a major upgrade begins a new one in the same repository. A branch is
-// the sequence of timelines that leads to a target. It is abandoned if the cluster has since left it, as after a
-// restore. A window is the range of archived WAL that follows a backup. The zero target is the end of the archived WAL,
-// and Immediate is the end of the backup itself.
-
 // catalog opens repositories, and finds the backups in them and the targets that those can reach. It changes nothing.
 type catalog struct {
 	store        statestore.Store

@@ -17,9 +17,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// An extraction is a job that restores a backup to a temporary server on one node, and copies an object from there to
-// the primary or into a dump.
-
 // ExtractService starts extractions, and transfers their dumps.
 type ExtractService struct {
 	store   statestore.Store

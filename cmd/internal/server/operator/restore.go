@@ -24,12 +24,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A restore first stages a copy of the backup beside each node's data directory. It may then be held at its target,
-// where an operator can inspect the data, move it to another target, or commit it. The commit replaces the data
-// directories. The zero target is the end of the archived WAL, and Immediate is the end of the backup itself. An empty
-// wal.ClusterHistory means that a backup is described without regard to the timelines.
-
 // RestoreService starts, moves and commits a point-in-time restore of the cluster.
+//
+// A restore first stages a copy of the backup beside each node's data directory. It may then be held at its target,
+// where an operator can inspect the data, change the target, or commit it. The commit replaces the data directories.
 type RestoreService struct {
 	store        statestore.Store
 	leader       Observer

@@ -20,8 +20,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A run is one execution of a plan, kept for display. During a release, ram hands the servers over to another tool.
-
 // RunService starts runs and reports their progress.
 type RunService struct {
 	store        statestore.Store
