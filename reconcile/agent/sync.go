@@ -280,10 +280,7 @@ func (a *Agent) execute(
 		log.Info().Str("reason", action.Reason).Msg("changing the local PostgreSQL")
 		defer time.AfterFunc(longAction, func() { signal(a.reportSignal) }).Stop()
 	}
-	err := a.ensureLease(ctx, assignment, host, action)
-	if err == nil {
-		err = a.cfg.Host.Execute(ctx, assignment, action, a.recordProgress)
-	}
+	err := a.executeWithLease(ctx, assignment, host, action)
 
 	a.mu.Lock()
 	a.cancelAction = nil
@@ -319,6 +316,16 @@ func (a *Agent) execute(
 	}
 	a.recordFailure(action, code, err.Error())
 	return false
+}
+
+// executeWithLease executes an action once the node has the lease that the action needs.
+func (a *Agent) executeWithLease(
+	ctx context.Context, assignment state.Assignment, host nodeplan.HostState, action nodeplan.Action,
+) error {
+	if err := a.ensureLease(ctx, assignment, host, action); err != nil {
+		return err
+	}
+	return a.cfg.Host.Execute(ctx, assignment, action, a.recordProgress)
 }
 
 // isStopToRestart reports whether an action stops a server as the first half of a restart.

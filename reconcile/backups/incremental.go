@@ -83,16 +83,15 @@ func ChooseMethod(parent Parent, source pg.BackupSource, start pg.LSN) Method {
 	if !source.CanSummarize {
 		return Method{}
 	}
-	err := CheckSummarizable(parent, source)
+	if err := CheckSummarizable(parent, source); err != nil {
+		return Method{Fallback: err.Error()}
+	}
 	precedesParent := start < parent.StopLSN || start <= parent.StartLSN
-	if err == nil && source.Standby && precedesParent {
+	if source.Standby && precedesParent {
 		// A backup from a standby starts at its last restartpoint, which can be older than the parent.
-		err = fmt.Errorf("the standby has not replayed a checkpoint that follows backup %s", parent.ID)
+		return Method{Fallback: "the standby has not replayed a checkpoint that follows backup " + parent.ID}
 	}
-	var summaries []pg.WALSummary
-	if err == nil {
-		summaries, err = summariesSince(parent, source, start)
-	}
+	summaries, err := summariesSince(parent, source, start)
 	if err != nil {
 		return Method{Fallback: err.Error()}
 	}

@@ -247,10 +247,13 @@ func newestOf(backups []state.CatalogBackup, name string) (state.CatalogBackup, 
 // a standby that is delayed or does not stream.
 func SourceNode(rec *state.Record, obs state.Observed, from string) (node, note string, err error) {
 	node, note, err = runningSource(rec, obs, from)
-	if err == nil && obs.Nodes[node].Report.AwaitsRestart(rec.Assignments[node]) {
+	if err != nil {
+		return node, note, err
+	}
+	if obs.Nodes[node].Report.AwaitsRestart(rec.Assignments[node]) {
 		return "", "", fmt.Errorf("no backup can be taken from node %s until it has been restarted", node)
 	}
-	return node, note, err
+	return node, note, nil
 }
 
 // runningSource is SourceNode without the final check for a pending restart.

@@ -188,9 +188,10 @@ func (w *World) beginStep(h *host, s planner.Step) bool {
 	case change.RemoveMember != "":
 		err = w.removeFromGroup(h, change.RemoveMember)
 	}
-	if err == nil {
-		err = w.decide(h, state.Command{BeginStep: &state.BeginStep{Step: s.ID, Change: change}}, s.ID+" ("+s.Reason+")")
+	if err != nil {
+		return false
 	}
+	err = w.decide(h, state.Command{BeginStep: &state.BeginStep{Step: s.ID, Change: change}}, s.ID+" ("+s.Reason+")")
 	return err == nil
 }
 

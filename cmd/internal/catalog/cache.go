@@ -51,9 +51,7 @@ func (c *Cache) inAnyDatabase(ctx context.Context, connect Connect, read func(*p
 		return err
 	}
 	c.session = conn
-	if _, err = conn.Exec(ctx, prepareSession); err == nil {
-		err = read(conn)
-	}
+	err = prepareAndUse(ctx, conn, read)
 	// A session in the fallback database, a template, would block CREATE DATABASE.
 	if err != nil || conn.Config().Database != pg.Database {
 		c.closeSession()
@@ -111,9 +109,12 @@ func (c *Cache) reader(ctx context.Context, connect Connect) objects.Reader {
 		}
 		// A volatile result depends on more than the catalogs, such as on files, so no stamp can validate it.
 		volatile := func(q objects.Query) bool { return q.Volatile != nil && q.Volatile() }
-		if err == nil && !slices.ContainsFunc(queries, volatile) {
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(queries, volatile) {
 			c.results[key] = found
 		}
-		return err
+		return nil
 	}
 }

@@ -63,15 +63,21 @@ func (c Connect) with(ctx context.Context, database string, use func(*pgx.Conn) 
 		return err
 	}
 	defer session.Close(conn)
-	if _, err = conn.Exec(ctx, prepareSession); err == nil {
-		err = use(conn)
-	}
+	err = prepareAndUse(ctx, conn, use)
 	if ctx.Err() != nil { // otherwise the server would continue to execute the statement
 		stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
 		_ = conn.PgConn().CancelRequest(stop)
 	}
 	return err
+}
+
+// prepareAndUse applies prepareSession to a new session, and then calls use.
+func prepareAndUse(ctx context.Context, conn *pgx.Conn, use func(*pgx.Conn) error) error {
+	if _, err := conn.Exec(ctx, prepareSession); err != nil {
+		return err
+	}
+	return use(conn)
 }
 
 // Reader returns an objects.Reader that uses one session for each call.
@@ -166,10 +172,7 @@ func (s Server) Check(ctx context.Context, c *spec.Cluster, pending []string) (o
 		for _, statement := range trials {
 			err, tried := results[statement.Trial]
 			if !tried {
-				err = conn.PgConn().Exec(ctx, "BEGIN").Close()
-				if err == nil {
-					_, err = conn.PgConn().ExecParams(ctx, statement.Trial, nil, nil, nil, nil).Close()
-				}
+				err = beginTrial(ctx, conn, statement.Trial)
 				if _, err := conn.Exec(ctx, "ROLLBACK"); err != nil {
 					return err
 				}
@@ -182,6 +185,15 @@ func (s Server) Check(ctx context.Context, c *spec.Cluster, pending []string) (o
 		return nil
 	})
 	return plan, err
+}
+
+// beginTrial executes sql in a new transaction, which the caller must roll back.
+func beginTrial(ctx context.Context, conn *pgx.Conn, sql string) error {
+	if err := conn.PgConn().Exec(ctx, "BEGIN").Close(); err != nil {
+		return err
+	}
+	_, err := conn.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil).Close()
+	return err
 }
 
 // permanentClasses lists the SQLSTATE classes of errors that only a change of the spec or of the database can fix:
@@ -344,10 +356,7 @@ var transient = []string{"XX000", "55P03", "40P01", "40001", "42P01", "42883"}
 // changes to a database must be atomic.
 func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest []objects.Statement) {
 	at := batch[0]
-	err := e.beforeDrop(ctx, batch)
-	if err == nil {
-		err = e.Connect.with(ctx, at.Database, func(conn *pgx.Conn) error { return e.run(ctx, conn, batch, &at) })
-	}
+	err := e.attempt(ctx, batch, &at)
 	if err == nil {
 		e.done = append(e.done, batch...)
 		return nil
@@ -379,6 +388,14 @@ func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest
 		e.failedPaths[s.Path] = e.failedPaths[s.Path] || failed
 		return failed
 	})
+}
+
+// attempt executes a batch once. It leaves the statement that failed in at.
+func (e *execution) attempt(ctx context.Context, batch []objects.Statement, at *objects.Statement) error {
+	if err := e.beforeDrop(ctx, batch); err != nil {
+		return err
+	}
+	return e.Connect.with(ctx, at.Database, func(conn *pgx.Conn) error { return e.run(ctx, conn, batch, at) })
 }
 
 // beforeDrop calls Server.BeforeDrop if a batch is destructive, unless an earlier call has succeeded.
@@ -436,10 +453,11 @@ func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Sta
 			return err
 		}
 		sql, err := e.withVerifier(*at)
-		if err == nil {
-			_, err = conn.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil).Close() // this protocol accepts only one statement
-		}
 		if err != nil {
+			return err
+		}
+		// This protocol accepts only one statement.
+		if _, err := conn.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil).Close(); err != nil {
 			return err
 		}
 	}
@@ -461,10 +479,13 @@ func requireNoObjects(ctx context.Context, conn *pgx.Conn, role string) error {
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_shdepend JOIN pg_authid r ON r.oid = refobjid JOIN pg_database d ON d.oid = dbid
 		WHERE refclassid = 'pg_authid'::regclass AND rolname = $1 AND datname = current_database() AND deptype = 'o'
 		AND classid NOT IN ('pg_default_acl'::regclass, 'pg_user_mapping'::regclass))`, role).Scan(&owns)
-	if err == nil && owns {
+	if err != nil {
+		return err
+	}
+	if owns {
 		return errors.New("the role still owns objects, which the statement would drop; name their new owner with reassign_to")
 	}
-	return err
+	return nil
 }
 
 // withVerifier returns the SQL to execute. In a statement that sets a password, it replaces the placeholder with the

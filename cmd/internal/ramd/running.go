@@ -109,11 +109,14 @@ func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 		return "", r, err
 	}
 	r, err = daemon.FindRunning(dir)
-	if err == nil && !daemon.HoldsLock(r.PID, dir) {
-		err = fmt.Errorf("%w on %s: the last one (pid %d) was killed; start it again with ramd start",
+	if err != nil {
+		return dir, r, err
+	}
+	if !daemon.HoldsLock(r.PID, dir) {
+		return dir, r, fmt.Errorf("%w on %s: the last one (pid %d) was killed; start it again with ramd start",
 			daemon.ErrNotRunning, dir, r.PID)
 	}
-	return dir, r, err
+	return dir, r, nil
 }
 
 // runningIn returns the data directories of the ramds that run below a directory.

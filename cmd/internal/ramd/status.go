@@ -103,11 +103,13 @@ func (l *localRamd) printHealth(out io.Writer, now status.Status) error {
 	if !verdict.Healthy {
 		text = fmt.Sprintf("Cluster %s is not healthy:\n  ! %s", now.Cluster, strings.Join(reasons, "\n  ! "))
 	}
-	err := l.print(out, verdict, "%s", text)
-	if err == nil && !verdict.Healthy {
-		err = errUnhealthy
+	if err := l.print(out, verdict, "%s", text); err != nil {
+		return err
 	}
-	return err
+	if !verdict.Healthy {
+		return errUnhealthy
+	}
+	return nil
 }
 
 func printStatus(out io.Writer, info api.Info) error {

@@ -18,7 +18,9 @@ type cluster struct {
 	hasQuorum bool
 	// nodes are those of Nodes, and reachable those among them that are members and report.
 	nodes, reachable []node
-	unmet            readiness.Result
+	// unmet lists the failed and the missing checks of each node: its own faults, then failed connections, then checks
+	// without a result (Unknown). Only an entry for a connection has a Peer.
+	unmet readiness.Result
 	// found has the results of the earlier rules.
 	found List
 }

@@ -95,14 +95,13 @@ func ReadJSON(path string, v any) error {
 // the zero value if the file is missing. If the file cannot be read or decoded, ReadCache also logs that.
 func ReadCache[T any](log zerolog.Logger, path string) T {
 	var v, none T
-	err := ReadJSON(path, &v)
-	if err == nil {
-		return v
+	if err := ReadJSON(path, &v); err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			log.Warn().Err(err).Msg("ignored a cache file, which ramd writes again; no action is needed unless this recurs")
+		}
+		return none
 	}
-	if !errors.Is(err, fs.ErrNotExist) {
-		log.Warn().Err(err).Msg("ignored a cache file, which ramd writes again; no action is needed unless this recurs")
-	}
-	return none
+	return v
 }
 
 // WriteJSON atomically replaces a file with the JSON encoding of v. Only the owner can read the file.

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -122,23 +121,22 @@ func (l *loadedCertificate) load(files CertificateFiles, now time.Time) (*tls.Ce
 	var changed [2]time.Time
 	for i, name := range []string{files.Certificate, files.Key} {
 		info, err := os.Stat(name)
-		if err == nil && !info.Mode().IsRegular() {
-			err = errors.New("it is not a regular file")
-		}
 		if err != nil {
 			return l.cert, fmt.Errorf("%s: %w", name, err)
+		}
+		if !info.Mode().IsRegular() {
+			return l.cert, fmt.Errorf("%s: it is not a regular file", name)
 		}
 		changed[i] = info.ModTime()
 	}
 	if changed != l.changed {
 		cert, err := readPair(files)
 		l.changed = changed
-		l.problem = err
-		if err == nil {
-			l.cert = &cert
-		} else {
+		if err != nil {
 			l.problem = fmt.Errorf("%s and %s: %w", files.Certificate, files.Key, err)
+			return l.cert, l.problem
 		}
+		l.cert, l.problem = &cert, nil
 	}
 	if l.problem != nil {
 		return l.cert, l.problem

@@ -158,12 +158,13 @@ func (c *Credentials) verify(issuers []issuer, certs []*x509.Certificate) (m Mem
 		return m, "", errors.New("it has no certificate")
 	}
 	for _, i := range issuers {
-		if m, err = i.verify(certs[0], time.Now()); err == nil {
-			if m.Cluster != c.self.Cluster {
-				return m, "", fmt.Errorf("it belongs to cluster %q", m.Cluster)
-			}
-			return m, i.id, nil
+		if m, err = i.verify(certs[0], time.Now()); err != nil {
+			continue
 		}
+		if m.Cluster != c.self.Cluster {
+			return m, "", fmt.Errorf("it belongs to cluster %q", m.Cluster)
+		}
+		return m, i.id, nil
 	}
 	return m, "", err
 }
@@ -183,10 +184,13 @@ func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Co
 		InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			m, _, err := c.verify(issuers, s.PeerCertificates)
-			if err == nil && m.Node != node {
-				err = fmt.Errorf("it is node %s", m.Node)
+			if err != nil {
+				return err
 			}
-			return err
+			if m.Node != node {
+				return fmt.Errorf("it is node %s", m.Node)
+			}
+			return nil
 		},
 		// During a rotation, present the certificate of a CA that the server accepts.
 		GetClientCertificate: func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {
@@ -283,10 +287,11 @@ func (c *Credentials) serverConfig(verified func(m Member, ca string)) (*tls.Con
 				return nil
 			}
 			m, ca, err := c.verify(issuers, s.PeerCertificates)
-			if err == nil {
-				verified(m, ca)
+			if err != nil {
+				return err
 			}
-			return err
+			verified(m, ca)
+			return nil
 		},
 	}, nil
 }

@@ -101,9 +101,10 @@ func (r *Resolver) begin(ctx context.Context, host string) pendingLookup {
 		defer r.mu.Unlock()
 		delete(r.pending, host)
 		r.failed[host] = err != nil || time.Since(lookup.began) >= slowLookup
-		if err == nil {
-			r.store(host, addrs)
+		if err != nil {
+			return
 		}
+		r.store(host, addrs)
 	}()
 	return lookup
 }

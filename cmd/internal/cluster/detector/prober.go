@@ -189,11 +189,11 @@ func AwaitPostgres(ctx context.Context, addrs []string, connected func()) bool {
 func requestEncryption(ctx context.Context, conn net.Conn) (net.Conn, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	_, err := conn.Write(encryptionRequest[:])
-	if err == nil {
-		_, err = io.ReadFull(conn, make([]byte, 1))
+	if _, err := conn.Write(encryptionRequest[:]); err != nil {
+		_ = conn.Close()
+		return nil, err
 	}
-	if err != nil {
+	if _, err := io.ReadFull(conn, make([]byte, 1)); err != nil {
 		_ = conn.Close()
 		return nil, err
 	}

@@ -43,11 +43,15 @@ func BeginReplication(ctx context.Context, info pg.Conninfo, addrs []string) err
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
-	conn, err := startTLS(raw, config.TLSConfig, required)
-	if err == nil {
-		err = awaitAuthentication(conn, config.User)
-		conn.Close() // PostgreSQL logs a TLS connection that ends without notice
+	authenticate := func() error {
+		conn, err := startTLS(raw, config.TLSConfig, required)
+		if err != nil {
+			return err
+		}
+		defer conn.Close() // PostgreSQL logs a TLS connection that ends without notice
+		return awaitAuthentication(conn, config.User)
 	}
+	err = authenticate()
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("%s does not respond", raw.RemoteAddr())
 	}

@@ -24,11 +24,7 @@ type StreamFunc func(ctx context.Context, stream io.ReadWriteCloser)
 func HandleStream[In any](s *Server, path string, accept func(context.Context, In) (StreamFunc, error)) {
 	s.http.Handle("POST "+path, admit(path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var in In
-		body, err := io.ReadAll(r.Body)
-		if err == nil {
-			err = strictjson.Decode(body, &in)
-		}
-		if err != nil {
+		if err := decodeAll(r.Body, &in); err != nil {
 			api.WriteError(w, api.Errorf(http.StatusBadRequest, "request body: %s", err))
 			return
 		}
@@ -39,6 +35,15 @@ func HandleStream[In any](s *Server, path string, accept func(context.Context, I
 		}
 		serveUpgraded(w, r, streamProtocol, serve)
 	})))
+}
+
+// decodeAll reads r to its end, and decodes the JSON value in it.
+func decodeAll(r io.Reader, v any) error {
+	text, err := io.ReadAll(r)
+	if err != nil {
+		return err
+	}
+	return strictjson.Decode(text, v)
 }
 
 // serveUpgraded switches the connection of a request to another protocol, and serves it.

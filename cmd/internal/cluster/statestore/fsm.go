@@ -68,17 +68,24 @@ func (m *FSM) Snapshot() ([]byte, error) { return json.Marshal(m.Record()) }
 
 // Restore implements raftstore.Machine. The error wraps raftstore.ErrIncompatible if the format is unsupported.
 func (m *FSM) Restore(snapshot []byte) error {
-	var rec state.Record
-	err := json.Unmarshal(snapshot, &rec)
-	if err == nil && rec.Formed() {
-		err = state.CheckFormat(rec.Format)
-	}
+	rec, err := decodeSnapshot(snapshot)
 	if errors.Is(err, state.ErrUnknownFormat) {
 		return fmt.Errorf("%w: %w", err, raftstore.ErrIncompatible)
 	}
 	if err != nil {
 		return fmt.Errorf("decode the cluster state in a Raft snapshot: %w", err)
 	}
-	m.Set(&rec)
+	m.Set(rec)
 	return nil
+}
+
+func decodeSnapshot(snapshot []byte) (*state.Record, error) {
+	var rec state.Record
+	if err := json.Unmarshal(snapshot, &rec); err != nil {
+		return nil, err
+	}
+	if !rec.Formed() {
+		return &rec, nil
+	}
+	return &rec, state.CheckFormat(rec.Format)
 }

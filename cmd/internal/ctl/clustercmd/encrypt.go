@@ -70,10 +70,13 @@ func (a app) publicKey(ctx context.Context) (string, error) {
 		return "", err
 	}
 	response, err := api.SpecRoute.Call(ctx, client)
-	if err == nil && response.PublicKey == "" {
-		err = errors.New("the cluster has no key for passwords; use password_file")
+	if err != nil {
+		return response.PublicKey, err
 	}
-	return response.PublicKey, err
+	if response.PublicKey == "" {
+		return response.PublicKey, errors.New("the cluster has no key for passwords; use password_file")
+	}
+	return response.PublicKey, nil
 }
 
 func (a app) encryptInput(key string) (value string, err error) {

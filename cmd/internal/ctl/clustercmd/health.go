@@ -82,8 +82,11 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 	if len(out.Warnings) > 0 {
 		a.Info("Warnings:\n%s", render.Alerts(out.Warnings))
 	}
-	if err == nil && !out.Healthy {
-		err = cli.ExitError
+	if err != nil {
+		return err
 	}
-	return err
+	if !out.Healthy {
+		return cli.ExitError
+	}
+	return nil
 }

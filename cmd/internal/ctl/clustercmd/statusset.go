@@ -51,10 +51,13 @@ func (a app) statusRecursive(ctx context.Context, f fleet.Flags, opts specfile.O
 	}
 	healthy := !slices.ContainsFunc(clusters, func(c render.ClusterStatus) bool { return c.Problem != "" })
 	err = a.Show(statusSet{Format: cli.OutputFormat, Healthy: healthy, Clusters: clusters}, render.Statuses(clusters, a.Style()))
-	if err == nil && !healthy {
+	if err != nil {
+		return err
+	}
+	if !healthy {
 		return cli.ExitError
 	}
-	return err
+	return nil
 }
 
 // problemOf returns the first reason for which ramctrl health would fail, or "" if there is none.

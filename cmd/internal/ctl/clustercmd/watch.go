@@ -52,11 +52,14 @@ func (a app) watchStatus(ctx context.Context, client *api.Client) error {
 // is partitioned.
 func (w *statusWatch) fetch(ctx context.Context) (status.Status, error) {
 	s, err := api.StatusRoute.Call(ctx, w.client)
-	if err == nil && !s.Raft.HasQuorum {
+	if err != nil {
+		return s, err
+	}
+	if !s.Raft.HasQuorum {
 		return w.fetchWithQuorum(ctx, s), nil
 	}
-	if err != nil || time.Since(w.nodesFetched) < nodeRefreshInterval {
-		return s, err
+	if time.Since(w.nodesFetched) < nodeRefreshInterval {
+		return s, nil
 	}
 	w.nodesFetched = time.Now()
 	nodes, err := api.NodesRoute.Call(ctx, w.client)

@@ -73,8 +73,9 @@ func checkPostgres(c *spec.Cluster, dir string) error {
 		DataDir: filepath.Join(state, "postgres"), StateDir: state, Host: n.Host, Port: n.Ports.Postgres,
 		Logger: zerolog.Nop(),
 	})
-	if err == nil {
-		inst.Close()
+	if err != nil {
+		return err
 	}
-	return err
+	inst.Close()
+	return nil
 }

@@ -162,7 +162,7 @@ Afterwards, set postgres.version in the spec back to the old version.`,
 	until := follow.Operation{Want: state.OutcomeCanceled, Verdict: follow.Done}
 	stopped := cmd.Flags().Bool("old-primary-stopped", false,
 		"confirm that PostgreSQL is stopped on the primary, whose ramd is unreachable")
-	send := func(client *api.Client, ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
+	send := func(ctx context.Context, client *api.Client, r api.UpgradeRequest) (api.UpgradeResponse, error) {
 		r.OldPrimaryStopped = *stopped
 		return api.RollBackUpgradeRoute.Call(ctx, client, r)
 	}

@@ -48,10 +48,13 @@ func (f *Flags) Check(cmd *cobra.Command, args []string) error {
 // Find is [specfile.Find], except that a directory without specs is an error.
 func Find(dir string) ([]string, error) {
 	paths, err := specfile.Find(dir)
-	if err == nil && len(paths) == 0 {
-		err = fmt.Errorf("there is no spec in %s or below: no *.hcl file has a cluster block with a name", dir)
+	if err != nil {
+		return paths, err
 	}
-	return paths, err
+	if len(paths) == 0 {
+		return paths, fmt.Errorf("there is no spec in %s or below: no *.hcl file has a cluster block with a name", dir)
+	}
+	return paths, nil
 }
 
 // Spec is one evaluated spec.

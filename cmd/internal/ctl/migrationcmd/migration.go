@@ -122,9 +122,10 @@ possible only while the origin serves the database.`,
 	return a.withDatabase(cmd, func(ctx context.Context, client *api.Client, r api.MigrationRequest) error {
 		r.DryRun = true
 		m, err := api.RestartMigrationRoute.Call(ctx, client, r)
-		if err == nil {
-			err = a.Confirm(ctx, fmt.Sprintf("Discard the copy of database %s, and copy %s again?", m.Database, m.Origin))
+		if err != nil {
+			return err
 		}
+		err = a.Confirm(ctx, fmt.Sprintf("Discard the copy of database %s, and copy %s again?", m.Database, m.Origin))
 		if err != nil {
 			return err
 		}

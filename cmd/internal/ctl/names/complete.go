@@ -84,10 +84,13 @@ func complete(a *cli.App, cmd *cobra.Command, from Source, present []string) ([]
 // Applied fetches the current spec. It returns an error if the request fails or no spec has been applied.
 func Applied(ctx context.Context, client *api.Client) (api.SpecResponse, error) {
 	resp, err := api.SpecRoute.Call(ctx, client)
-	if err == nil && (resp.Spec == nil || resp.Revision == 0) {
-		err = errors.New("no spec has been applied yet: apply one with ramctrl apply")
+	if err != nil {
+		return resp, err
 	}
-	return resp, err
+	if resp.Spec == nil || resp.Revision == 0 {
+		return resp, errors.New("no spec has been applied yet: apply one with ramctrl apply")
+	}
+	return resp, nil
 }
 
 // Repositories returns the names of the repositories of a spec.

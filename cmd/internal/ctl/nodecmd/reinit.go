@@ -54,7 +54,7 @@ are compared by content, so damaged blocks are replaced too.`,
 			return err
 		}
 		return a.onNodes(ctx, args, f, nodeAction{
-			begin: func(client *api.Client, ctx context.Context, r api.NodesRequest) (api.RunStarted, error) {
+			begin: func(ctx context.Context, client *api.Client, r api.NodesRequest) (api.RunStarted, error) {
 				r.Restore, r.FullCopy = source, full
 				return api.ReinitRoute.Call(ctx, client, r)
 			},

@@ -145,11 +145,14 @@ func (a app) withID(
 			}
 		}
 		client, err := a.Client()
-		if err == nil && id == 0 {
-			id, err = defaultID(ctx, client, choose)
-		}
 		if err != nil {
 			return err
+		}
+		if id == 0 {
+			id, err = defaultID(ctx, client, choose)
+			if err != nil {
+				return err
+			}
 		}
 		return action(ctx, client, id)
 	})

@@ -184,14 +184,12 @@ func writeAll(dir string, files []file) error {
 		return err
 	}
 	for i, f := range files {
-		err := f.create(dir)
-		if err == nil {
-			continue
+		if err := f.create(dir); err != nil {
+			for _, created := range files[:i] {
+				err = errors.Join(err, os.Remove(filepath.Join(dir, created.path)))
+			}
+			return fmt.Errorf("could not write the files: %w", err)
 		}
-		for _, created := range files[:i] {
-			err = errors.Join(err, os.Remove(filepath.Join(dir, created.path)))
-		}
-		return fmt.Errorf("could not write the files: %w", err)
 	}
 	return nil
 }

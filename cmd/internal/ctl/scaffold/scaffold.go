@@ -127,10 +127,13 @@ func findPackages(dir string) ([]file, error) {
 		return packageFiles(filepath.Join(filepath.Dir(program), packagesDir))
 	}
 	files, err := packageFiles(dir)
-	if err == nil && len(files) == 0 {
+	if err != nil {
+		return files, err
+	}
+	if len(files) == 0 {
 		return nil, cli.Usagef("invalid --packages: %s has no file ram_*.deb; download a release's, or run make packages", dir)
 	}
-	return files, err
+	return files, nil
 }
 
 // collect returns the options from the flags in given and, if a required one is missing, from the terminal.
@@ -182,11 +185,12 @@ func (a app) ask(ctx context.Context, o options, q question) (options, error) {
 			return o, fmt.Errorf("no value for --%s, so nothing was written: %w", q.flag, err)
 		}
 		answered, err := o.answer(q, line)
-		if err == nil {
-			a.Info("")
-			return answered, nil
+		if err != nil {
+			a.Info("Not valid: %v", err)
+			continue
 		}
-		a.Info("Not valid: %v", err)
+		a.Info("")
+		return answered, nil
 	}
 }
 

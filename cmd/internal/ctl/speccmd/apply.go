@@ -141,20 +141,23 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 				Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause, Now: f.now,
 			})
 		})
-		if err == nil {
-			if err := a.followApplied(ctx, client, resp, f.Flags); err != nil || f.Detach ||
-				!concernsPoolers(resp.Plan, planned.Spec) {
+		if err != nil {
+			if !a.isStale(ctx, client, err, p, plan.Base) {
 				return err
 			}
-			return a.awaitPoolers(ctx, client, planned.Spec, f.Timeout)
+			if p.plan != nil {
+				return fmt.Errorf("the saved plan is stale, because the cluster has changed since: plan again (%w)", err)
+			}
+			a.Info("The cluster has changed since this plan was made. This is the new plan:\n")
+			continue
 		}
-		if !a.isStale(ctx, client, err, p, plan.Base) {
+		if err := a.followApplied(ctx, client, resp, f.Flags); err != nil {
 			return err
 		}
-		if p.plan != nil {
-			return fmt.Errorf("the saved plan is stale, because the cluster has changed since: plan again (%w)", err)
+		if f.Detach || !concernsPoolers(resp.Plan, planned.Spec) {
+			return nil
 		}
-		a.Info("The cluster has changed since this plan was made. This is the new plan:\n")
+		return a.awaitPoolers(ctx, client, planned.Spec, f.Timeout)
 	}
 	return errors.New("nothing was applied, because the cluster keeps changing while ramctrl plans: see ramctrl events, and try again")
 }

@@ -199,10 +199,10 @@ func (b baseTree) plan(ctx context.Context, p specPair, opts specfile.Options) r
 	}
 	current := p.before.Cluster
 	loaded, err := specfile.LoadCommit(ctx, b.workTree, *current.Source, opts)
-	if err == nil {
-		err = gitsync.CheckSpec(current.Name, loaded.Spec)
-	}
 	if err != nil {
+		return withoutPlan(*cmp.Or(p.after, p.before), render.OutcomeRejected, err)
+	}
+	if err := gitsync.CheckSpec(current.Name, loaded.Spec); err != nil {
 		return withoutPlan(*cmp.Or(p.after, p.before), render.OutcomeRejected, err)
 	}
 	if p.after != nil {

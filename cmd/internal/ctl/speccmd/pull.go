@@ -116,10 +116,13 @@ func (a app) write(ctx context.Context, path string, f specFlags, loaded specfil
 			opts.Overlay[source.Name] = source.Text
 		}
 		edited, diagnostics, err := specfile.Load(ctx, []string{path}, opts)
-		if err == nil && edited.Spec == nil {
-			err = fmt.Errorf("the result would be invalid: %s", diagnostics.First())
+		if err != nil {
+			return edited.Spec, err
 		}
-		return edited.Spec, err
+		if edited.Spec == nil {
+			return edited.Spec, fmt.Errorf("the result would be invalid: %s", diagnostics.First())
+		}
+		return edited.Spec, nil
 	}
 	sources, err := editSources(loaded, current.Spec, evaluate)
 	isSingleFile := len(loaded.Sources) == 1 && len(loaded.Modules) == 0

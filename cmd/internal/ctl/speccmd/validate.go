@@ -157,10 +157,13 @@ func (a app) validate(ctx context.Context, f specFlags, list checklistFlags, dir
 	} else {
 		err = a.showValidation(result, dir != "")
 	}
-	if err == nil && (!result.Valid || result.Missed > 0) {
-		err = cli.ExitError
+	if err != nil {
+		return err
 	}
-	return err
+	if !result.Valid || result.Missed > 0 {
+		return cli.ExitError
+	}
+	return nil
 }
 
 func (a app) validatedPaths(f specFlags, dir string, args []string) ([]string, error) {

@@ -234,9 +234,10 @@ func (s *server) readHost(ctx context.Context, conn *pgx.Conn) error {
 		return nil
 	}
 	upstream, err := pg.ParseConninfo(s.text("primary_conninfo"))
-	if err == nil {
-		delete(upstream, "password")
-		s.upstream, s.ownSlot = upstream, s.text("primary_slot_name")
+	if err != nil {
+		return nil
 	}
+	delete(upstream, "password")
+	s.upstream, s.ownSlot = upstream, s.text("primary_slot_name")
 	return nil
 }

@@ -158,12 +158,13 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 		return fmt.Errorf("PostgreSQL was not stopped, because it would not start again: %s", reason)
 	}
 	if a.Role() == state.RolePrimary {
-		err := s.Host.CreateRoles(ctx)
-		if err == nil && found.Archives() {
-			err = awaitArchived(ctx, s.Instance)
-		}
-		if err != nil {
+		if err := s.Host.CreateRoles(ctx); err != nil {
 			return err
+		}
+		if found.Archives() {
+			if err := awaitArchived(ctx, s.Instance); err != nil {
+				return err
+			}
 		}
 	}
 	if err := s.Host.WriteSecretFiles(a); err != nil {
@@ -223,10 +224,10 @@ func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool
 	}
 	defer resumeManager(s.Instance)
 	err := suspendManager(s.Instance) // the previous ramd may have been killed before it suspended the manager
-	if err == nil {
-		err = s.Host.Start(ctx, a, holdsClients)
-	}
 	if err != nil {
+		return s.rollBackIfStopped(ctx, a, err)
+	}
+	if err := s.Host.Start(ctx, a, holdsClients); err != nil {
 		return s.rollBackIfStopped(ctx, a, err)
 	}
 	return s.stopManager(ctx)

@@ -36,14 +36,15 @@ func withoutManager(inst *instance.Instance, hold bool, change func() error) err
 	if !hold {
 		return change()
 	}
-	err := suspendManager(inst)
-	if err == nil {
-		err = change()
-	}
-	if err != nil {
+	if err := suspendManager(inst); err != nil {
 		resumeManager(inst)
+		return err
 	}
-	return err
+	if err := change(); err != nil {
+		resumeManager(inst)
+		return err
+	}
+	return nil
 }
 
 // resumeManager undoes suspendManager.

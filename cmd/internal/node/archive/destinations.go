@@ -190,10 +190,13 @@ func (sh commandShell) firstLines(path string) string {
 // If the directory is replaced after the check, the file to send leaves with it.
 func (sh commandShell) checkSystem() error {
 	control, _, err := sh.user.ReadFile(filepath.Join(sh.dataDir, "global", "pg_control"))
-	if err == nil && !bytes.HasPrefix(control, binary.NativeEndian.AppendUint64(nil, uint64(sh.system))) {
-		err = fmt.Errorf("the data directory no longer has the system identifier %s, as during a major upgrade", sh.system)
+	if err != nil {
+		return err
 	}
-	return err
+	if !bytes.HasPrefix(control, binary.NativeEndian.AppendUint64(nil, uint64(sh.system))) {
+		return fmt.Errorf("the data directory no longer has the system identifier %s, as during a major upgrade", sh.system)
+	}
+	return nil
 }
 
 // applyGroupAccess returns the umask that PostgreSQL derives from the mode of the data directory. If that allows group

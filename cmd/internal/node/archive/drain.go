@@ -74,11 +74,11 @@ func (s *walService) drainEndedArchives(ctx context.Context) {
 		ar.env.Warnings.Update(ar.archiveLog, err, "a destination lacks WAL that only the previous archive has",
 			"remove the cause, and ramd retries for a week; otherwise take a new backup for that destination")
 		delay := specCheckInterval
-		if err == nil {
-			failures = 0
-		} else {
+		if err != nil {
 			delay = backoff.Delay(minDrainDelay, maxDrainDelay, failures)
 			failures++
+		} else {
+			failures = 0
 		}
 		if !clock.Sleep(ctx, delay) {
 			return

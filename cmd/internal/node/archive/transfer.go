@@ -127,12 +127,13 @@ func (l *latestHistory) open(ctx context.Context, name string) (*os.File, error)
 		return nil, err
 	}
 	info, err := file.Stat()
-	if err == nil && history.IsAbandoned(name, info.Size()) {
-		err = fmt.Errorf("%w: %s has WAL that a later timeline has abandoned", wal.ErrNotFound, name)
-	}
 	if err != nil {
 		file.Close()
 		return nil, err
+	}
+	if history.IsAbandoned(name, info.Size()) {
+		file.Close()
+		return nil, fmt.Errorf("%w: %s has WAL that a later timeline has abandoned", wal.ErrNotFound, name)
 	}
 	return file, nil
 }
@@ -161,8 +162,9 @@ func (l *latestHistory) read(ctx context.Context) (none wal.ClusterHistory, _ er
 	}
 	// Zero selects the latest timeline in the repository.
 	history, err := wal.ReadClusterHistory(ctx, repository, 0)
-	if err == nil {
-		l.history = &history
+	if err != nil {
+		return history, err
 	}
-	return history, err
+	l.history = &history
+	return history, nil
 }

@@ -80,11 +80,7 @@ func (b *Checker) checkCopy(ctx context.Context, source string, d wal.Destinatio
 	if err != nil {
 		return "", nil // the status shows unusable backups, and ram replaces those that an operation has outdated
 	}
-	var window wal.RecoveryWindow
-	err = restore.CheckListed(ctx, repository, entry)
-	if err == nil {
-		window, err = wal.FindRecoveryWindow(ctx, repository, entry)
-	}
+	window, err := windowOfListed(ctx, repository, entry)
 	switch {
 	case ctx.Err() != nil || errors.Is(err, backup.ErrUnavailable):
 		return "", cmp.Or(err, ctx.Err())
@@ -95,4 +91,12 @@ func (b *Checker) checkCopy(ctx context.Context, source string, d wal.Destinatio
 		return "it lacks WAL file " + window.FirstMissing(), nil
 	}
 	return "", nil
+}
+
+// windowOfListed returns the recovery window of a backup, if the repository lists all of its objects.
+func windowOfListed(ctx context.Context, repository *backup.Repository, e backup.Entry) (wal.RecoveryWindow, error) {
+	if err := restore.CheckListed(ctx, repository, e); err != nil {
+		return wal.RecoveryWindow{}, err
+	}
+	return wal.FindRecoveryWindow(ctx, repository, e)
 }

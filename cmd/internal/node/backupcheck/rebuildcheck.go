@@ -115,10 +115,10 @@ func (b *Checker) checkRepository(ctx context.Context, name string, timeline pg.
 	}
 	entries = repositories.ContinueLatest(entries, history)
 	entry, err := repositories.ChooseBackup(entries, state.BackupLatest, state.RecoveryTarget{}, history)
-	if err == nil {
-		err = restore.CheckListed(ctx, repository, entry)
-	}
 	if err != nil {
+		return fmt.Errorf("%w; %s", err, advice)
+	}
+	if err := restore.CheckListed(ctx, repository, entry); err != nil {
 		return fmt.Errorf("%w; %s", err, advice)
 	}
 	window, err := wal.FindRecoveryWindow(ctx, repository, entry)

@@ -177,11 +177,7 @@ func (k *Keeper) checkCertificate(
 ) {
 	ctx, cancel := context.WithTimeout(k.env.Lifetime, certificateTimeout)
 	defer cancel()
-	caCerts, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, k.env.CAFile()))
-	if err == nil {
-		addr := transport.Address(k.env.Resolver.Address(a.Server.Host), a.Server.Port)
-		err = transport.VerifyPostgres(ctx, addr, a.Server.Host, want, caCerts)
-	}
+	err := k.verifyServer(ctx, inst, a, want)
 	if errors.Is(err, transport.ErrOtherCertificate) {
 		// The server presents another certificate than that in the file. A reload lets the next check succeed.
 		err = errors.Join(err, inst.Process.Reload())
@@ -190,18 +186,30 @@ func (k *Keeper) checkCertificate(
 	defer k.mu.Unlock()
 	c := &k.certificate
 	c.checking = false
-	if err == nil {
-		c.verifiedFor = presented
-		c.verified = true
-		c.problem = ""
-		c.failures = 0
+	if err != nil {
+		c.failures++
+		c.checkAt = time.Now().Add(min(time.Duration(c.failures)*100*time.Millisecond, 5*time.Second))
+		if c.failures >= certificateFailures {
+			c.problem = fmt.Sprintf("could not verify the certificate of PostgreSQL: %v: see %s", err, inst.LogFile())
+		}
 		return
 	}
-	c.failures++
-	c.checkAt = time.Now().Add(min(time.Duration(c.failures)*100*time.Millisecond, 5*time.Second))
-	if c.failures >= certificateFailures {
-		c.problem = fmt.Sprintf("could not verify the certificate of PostgreSQL: %v: see %s", err, inst.LogFile())
+	c.verifiedFor = presented
+	c.verified = true
+	c.problem = ""
+	c.failures = 0
+}
+
+// verifyServer connects to the local server, and verifies that it presents want.
+func (k *Keeper) verifyServer(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, want transport.ServerCertificate,
+) error {
+	caCerts, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, k.env.CAFile()))
+	if err != nil {
+		return err
 	}
+	addr := transport.Address(k.env.Resolver.Address(a.Server.Host), a.Server.Port)
+	return transport.VerifyPostgres(ctx, addr, a.Server.Host, want, caCerts)
 }
 
 // Ensure ensures that the server has a certificate for its addresses from the cluster's CA. It returns the certificate
@@ -331,10 +339,13 @@ func readLinked(as sysuser.User, path string) (text []byte, err error) {
 		return nil, err
 	}
 	text, exists, err := as.ReadFile(real)
-	if err == nil && !exists {
-		err = fmt.Errorf("%s is not a regular file", path)
+	if err != nil {
+		return text, err
 	}
-	return text, err
+	if !exists {
+		return text, fmt.Errorf("%s is not a regular file", path)
+	}
+	return text, nil
 }
 
 // certificateNames returns the names by which nodes and clients reach the server. While a node moves, they include its

@@ -254,13 +254,14 @@ func (c *Controller) Start(
 	if a.Role() == state.RoleStandby && errors.Is(err, instance.ErrStillStarting) && ctx.Err() == nil {
 		err = nil
 	}
-	if err == nil {
-		c.Settings.recordStarted(a)
-	}
 	if a.Role() == state.RoleStandby && errors.Is(err, serverlog.ErrHistory) {
 		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	c.Settings.recordStarted(a)
+	return nil
 }
 
 // StopWithoutReaders stops a server after the poolers have moved their read-only clients to other servers.

@@ -304,13 +304,16 @@ func (c *Controller) retryStart(
 	}
 	c.env.Log.Error().Err(failure).Strs("settings", rejected.Names(a.Server.Version)).
 		Msg("PostgreSQL does not start with new settings; starting it with those that last worked")
-	err := c.Settings.rejectSettings(a, failure.Error())
-	if err == nil {
-		err = c.WriteConfig(ctx, inst, a)
+	startWithLast := func() error {
+		if err := c.Settings.rejectSettings(a, failure.Error()); err != nil {
+			return err
+		}
+		if err := c.WriteConfig(ctx, inst, a); err != nil {
+			return err
+		}
+		return start()
 	}
-	if err == nil {
-		err = start()
-	}
+	err := startWithLast()
 	if err == nil {
 		return nil
 	}

@@ -356,10 +356,11 @@ func (o *Objects) writeRestorePoint(ctx context.Context, task objectTask, rec *s
 	}
 	point = state.RestorePoint{Name: rec.NextDropRestorePoint(), SystemID: rec.SystemID}
 	point.Timeline, point.LSN, err = write(ctx, point.Name)
-	if err == nil {
-		o.restorePoint = restorePoint{point, task.revision, task.pid}
+	if err != nil {
+		return point, err
 	}
-	return point, err
+	o.restorePoint = restorePoint{point, task.revision, task.pid}
+	return point, nil
 }
 
 // awaitRecorded includes a restore point in reports until the point appears in the cluster state. A restore looks up

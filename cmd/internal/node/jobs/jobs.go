@@ -174,10 +174,10 @@ func (r Runner) backUp(ctx context.Context, job state.Job, progress jobProgress)
 	if !exists {
 		taken, err = r.takeBackup(ctx, repository, backups, secrets, job, progress)
 	}
-	if err == nil {
-		err = r.checkOwner(ctx, repository, taken.ID)
-	}
 	if err != nil {
+		return result, err
+	}
+	if err := r.checkOwner(ctx, repository, taken.ID); err != nil {
 		return result, err
 	}
 	// Incomplete backups are deleted last, so that the new backup could reuse their blocks.

@@ -78,10 +78,11 @@ func (t *restoreTest) findTarget(ctx context.Context) (recovery.Target, error) {
 		return recovery.Target{}, nil
 	}
 	window, err := wal.FindRecoveryWindow(ctx, t.repository, e)
-	if err == nil {
-		// A gap may be an upload in progress. The empty name, here and below, accepts no gap.
-		window, err = wal.AwaitUploads(ctx, t.repository, e, window, "")
+	if err != nil {
+		return recovery.Target{}, err
 	}
+	// A gap may be an upload in progress. The empty name, here and below, accepts no gap.
+	window, err = wal.AwaitUploads(ctx, t.repository, e, window, "")
 	if err != nil {
 		return recovery.Target{}, err
 	}
@@ -131,10 +132,11 @@ func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o re
 		SystemID: t.entry.SystemID, RecoveryOptions: o, ReplayOnly: o.Target.LSN != 0,
 		Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, scratchTablespaces, "", t.progress.in("restoring")),
 	})
-	if err == nil {
-		fetched := began[recovery.PhaseRecover]
-		replayed := cmp.Or(began[recovery.PhasePages], began[recovery.PhaseIndexes], time.Now())
-		t.fetchTime, t.replayTime = fetched.Sub(began[recovery.PhaseFetch]), replayed.Sub(fetched)
+	if err != nil {
+		return checked, err
 	}
-	return checked, err
+	fetched := began[recovery.PhaseRecover]
+	replayed := cmp.Or(began[recovery.PhasePages], began[recovery.PhaseIndexes], time.Now())
+	t.fetchTime, t.replayTime = fetched.Sub(began[recovery.PhaseFetch]), replayed.Sub(fetched)
+	return checked, nil
 }

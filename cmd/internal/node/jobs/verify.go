@@ -81,11 +81,14 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress)
 	if fault == backup.FaultDatabase {
 		err = fmt.Errorf("%w. The backup can be restored; %s", err, state.RepairDatabase)
 	}
-	if err == nil && test.walErr != nil {
-		err = fmt.Errorf("backup %s is intact, but its recovery with the archived WAL fails: %w; a new backup does not "+
-			"need that WAL", entry.ID, test.walErr)
+	if err != nil {
+		return result, err
 	}
-	return result, err
+	if test.walErr != nil {
+		return result, fmt.Errorf("backup %s is intact, but its recovery with the archived WAL fails: %w; "+
+			"a new backup does not need that WAL", entry.ID, test.walErr)
+	}
+	return result, nil
 }
 
 // compareWithServer compares a sample of an incremental backup with this node's data, and returns the sample's size in
@@ -113,22 +116,31 @@ func (r Runner) checkStored(
 ) (state.JobResult, error) {
 	result := state.JobResult{Backup: entry.ID}
 	started := time.Now()
-	text := fmt.Sprintf("all stored objects (%s) are as they were written", pg.Bytes(entry.Stored).Human())
-	err := restore.CheckStored(ctx, repository, entry, r.env.Workers(), progress.in("reading"))
-	if err == nil {
-		progress("checking the map", 0, 0)
-		if err = restore.CheckLayout(ctx, repository, entry); errors.Is(err, backup.ErrKey) {
-			text, err = text+"; the map was not checked, because this node does not have the backup's key", nil
+	text, err := r.checkObjectsAndMap(ctx, repository, entry, progress)
+	if err != nil {
+		if ctx.Err() != nil || !isBackupFault(err) {
+			return result, err
 		}
+		return r.saveVerification(ctx, repository, result, backup.Verification{Took: time.Since(started)}, err)
 	}
-	if err == nil {
-		result.Text = text
-		return result, nil
+	result.Text = text
+	return result, nil
+}
+
+// checkObjectsAndMap reads the stored objects of a backup and checks its map. It describes what it has checked.
+func (r Runner) checkObjectsAndMap(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
+) (text string, err error) {
+	if err := restore.CheckStored(ctx, repository, entry, r.env.Workers(), progress.in("reading")); err != nil {
+		return "", err
 	}
-	if ctx.Err() != nil || !isBackupFault(err) {
-		return result, err
+	text = fmt.Sprintf("all stored objects (%s) are as they were written", pg.Bytes(entry.Stored).Human())
+	progress("checking the map", 0, 0)
+	err = restore.CheckLayout(ctx, repository, entry)
+	if errors.Is(err, backup.ErrKey) {
+		return text + "; the map was not checked, because this node does not have the backup's key", nil
 	}
-	return r.saveVerification(ctx, repository, result, backup.Verification{Took: time.Since(started)}, err)
+	return text, err
 }
 
 // saveVerification stores the result of a verification with the backup. fault is nil if the backup is valid. If the

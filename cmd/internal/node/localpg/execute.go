@@ -168,11 +168,12 @@ func (m *Manager) restore(
 // retireData renames the data directory, and logs its new path.
 func (m *Manager) retireData(ctx context.Context, inst *instance.Instance, reason string) error {
 	keptAs, err := inst.Data.Kept.Retire(ctx, time.Now().UTC(), reason)
-	if err == nil && keptAs != "" {
-		m.env.Log.Info().Str("kept", keptAs).
-			Msg("renamed the data directory of PostgreSQL; delete it when it is no longer needed")
+	if err != nil || keptAs == "" {
+		return err
 	}
-	return err
+	m.env.Log.Info().Str("kept", keptAs).
+		Msg("renamed the data directory of PostgreSQL; delete it when it is no longer needed")
+	return nil
 }
 
 // abandonTimeout limits an immediate shutdown. A startup process ignores SIGQUIT while it runs restore_command, and the

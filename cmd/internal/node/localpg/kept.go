@@ -146,24 +146,9 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 	// No leader assigns anything to a removed node, so it runs the agent's loop on an assignment of its own.
 	a := state.Assignment{Serial: 1, SystemID: id, Duty: state.Retire()}
 	for ctx.Err() == nil {
-		observed, err := m.Observe(ctx, a)
-		if err == nil {
-			isOwnSystem := id != 0 && observed.Data.SystemID == id
-			if observed.Data.State == pg.DirCluster && !isOwnSystem {
-				m.env.Log.Warn().Stringer("system_id", observed.Data.SystemID).
-					Msg("left the data directory of PostgreSQL as it is, because it may belong to another cluster; " +
-						"move it away before this node joins again")
-				return
-			}
-			if observed.Data.NotAdopted(observed.Server) {
-				m.env.Log.Info().Msg("left PostgreSQL and its data as they are, because ram has not adopted them")
-				return
-			}
-			action := nodeplan.NextAction(a, observed)
-			if action.Kind == nodeplan.ActNone {
-				return
-			}
-			err = m.Execute(ctx, a, action, func(_, _ pg.Bytes) {})
+		done, err := m.retireStep(ctx, a)
+		if done {
+			return
 		}
 		if err != nil {
 			m.env.Log.Warn().Err(err).
@@ -171,4 +156,28 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 			clock.Sleep(ctx, time.Second)
 		}
 	}
+}
+
+// retireStep executes the next action of a, the assignment of a removed node. done is set if there is none.
+func (m *Manager) retireStep(ctx context.Context, a state.Assignment) (done bool, err error) {
+	observed, err := m.Observe(ctx, a)
+	if err != nil {
+		return false, err
+	}
+	isOwnSystem := a.SystemID != 0 && observed.Data.SystemID == a.SystemID
+	if observed.Data.State == pg.DirCluster && !isOwnSystem {
+		m.env.Log.Warn().Stringer("system_id", observed.Data.SystemID).
+			Msg("left the data directory of PostgreSQL as it is, because it may belong to another cluster; " +
+				"move it away before this node joins again")
+		return true, nil
+	}
+	if observed.Data.NotAdopted(observed.Server) {
+		m.env.Log.Info().Msg("left PostgreSQL and its data as they are, because ram has not adopted them")
+		return true, nil
+	}
+	action := nodeplan.NextAction(a, observed)
+	if action.Kind == nodeplan.ActNone {
+		return true, nil
+	}
+	return false, m.Execute(ctx, a, action, func(_, _ pg.Bytes) {})
 }

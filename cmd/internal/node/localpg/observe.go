@@ -339,8 +339,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 		shown, end, err := read(ctx, firstNames)
 		if err != nil {
 			w.log.Debug().Err(err).Msg("could not check whether synchronous_standby_names has taken effect; retrying")
-		}
-		if err == nil && shown == names {
+		} else if shown == names {
 			effective = end
 		}
 	}

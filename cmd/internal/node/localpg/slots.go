@@ -129,16 +129,22 @@ func (p *PrimaryWAL) advanceSlots(ctx context.Context, inst *instance.Instance, 
 	}
 	p.releaseRows(ctx, inst.Slots.ReleaseRows, observed.Server, time.Now())
 	for _, slot := range nodeplan.SlotsToAdvance(a, observed.Server, primarySlots) {
-		err := inst.Slots.AdvanceSlot(ctx, slot.Name, slot.RestartLSN)
-		// The slot of a node that streams from another upstream would otherwise keep its xmin, and hold back VACUUM.
-		if err == nil && strings.HasPrefix(slot.Name, pg.SlotPrefix) {
-			err = inst.Slots.ClearFeedback(ctx, slot.Name)
-		}
-		if err != nil {
+		if err := advanceSlot(ctx, inst, slot.Name, slot.RestartLSN); err != nil {
 			p.log.Debug().Err(err).Str("slot", slot.Name).
 				Msg("could not advance the replication slot; it keeps more WAL than necessary until the next attempt")
 		}
 	}
+}
+
+func advanceSlot(ctx context.Context, inst *instance.Instance, name string, to pg.LSN) error {
+	if err := inst.Slots.AdvanceSlot(ctx, name, to); err != nil {
+		return err
+	}
+	if !strings.HasPrefix(name, pg.SlotPrefix) {
+		return nil
+	}
+	// The slot of a node that streams from another upstream would otherwise keep its xmin, and hold back VACUUM.
+	return inst.Slots.ClearFeedback(ctx, name)
 }
 
 // feedbackGrace is how long the queries of a disconnected standby hold back VACUUM. Those that outlast it may be canceled

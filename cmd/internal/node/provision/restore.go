@@ -114,11 +114,10 @@ func (pr *Provisioner) restoreBackup(
 func (pr *Provisioner) findTarget(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, a state.Assignment,
 ) (recovery.Target, wal.RecoveryWindow, error) {
-	err := pitr.AwaitArchivedWAL(ctx, repository, entry, *a.Restore())
-	if err == nil {
-		err = checkGaps(ctx, repository, entry, a)
+	if err := pitr.AwaitArchivedWAL(ctx, repository, entry, *a.Restore()); err != nil {
+		return recovery.Target{}, wal.RecoveryWindow{}, err
 	}
-	if err != nil {
+	if err := checkGaps(ctx, repository, entry, a); err != nil {
 		return recovery.Target{}, wal.RecoveryWindow{}, err
 	}
 	if warning := repositories.VerificationWarning(entry); warning != "" {
@@ -142,9 +141,10 @@ func checkGaps(ctx context.Context, repository *backup.Repository, entry backup.
 		return nil
 	}
 	window, err := wal.FindRecoveryWindow(ctx, repository, entry)
-	if err == nil {
-		window, err = wal.AwaitUploads(ctx, repository, entry, window, a.Restore().AcceptGap)
+	if err != nil {
+		return fmt.Errorf("find the end of the WAL in the repository: %w", err)
 	}
+	window, err = wal.AwaitUploads(ctx, repository, entry, window, a.Restore().AcceptGap)
 	if err != nil {
 		return fmt.Errorf("find the end of the WAL in the repository: %w", err)
 	}
@@ -244,11 +244,11 @@ func (pr *Provisioner) openSource(ctx context.Context, a state.Assignment) (*bac
 // restore reports the error.
 func hasNoBackup(ctx context.Context, repository *backup.Repository) bool {
 	catalog, err := repositories.CatalogOf(ctx, repository)
-	if err == nil {
-		return len(catalog.Backups) == 0
+	if err != nil {
+		_, err = repository.Owner(ctx)
+		return errors.Is(err, backup.ErrNotFound)
 	}
-	_, err = repository.Owner(ctx)
-	return errors.Is(err, backup.ErrNotFound)
+	return len(catalog.Backups) == 0
 }
 
 // checkNoOtherBackups returns an error unless the repositories to which the spec writes, other than the named empty one,

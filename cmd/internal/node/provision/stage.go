@@ -78,10 +78,11 @@ func (s *Stager) stage(ctx context.Context, inst *instance.Instance, task state.
 	default:
 		err = t.withTarget(ctx, t.promote)
 	}
-	if err == nil {
-		s.publish(t.result)
+	if err != nil {
+		return err
 	}
-	return err
+	s.publish(t.result)
+	return nil
 }
 
 // limitsOf returns recovery.StageOptions.Limits for an assignment.
@@ -174,9 +175,10 @@ func (t *stagingAttempt) promote(ctx context.Context) (err error) {
 	t.result.Branch = state.StagedBranch{
 		ID: b.ID, SwitchPoint: reached.LSN, End: state.Position{Timeline: b.Timeline, LSN: b.Checkpoint},
 	}
-	if err == nil {
-		t.result.History, err = t.inst.Recovery.Staged().History(b)
+	if err != nil {
+		return err
 	}
+	t.result.History, err = t.inst.Recovery.Staged().History(b)
 	return err
 }
 

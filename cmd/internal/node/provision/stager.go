@@ -104,10 +104,11 @@ func (s *Stager) discardUnused() bool {
 		err = s.inst.Recovery.Staged().Discard()
 	}
 	env.Warnings.Update(env.Log, err, "could not remove the staged data of a restore", "remove the cause, and ramd retries")
-	if err == nil {
-		s.inst = current
+	if err != nil {
+		return false
 	}
-	return err == nil
+	s.inst = current
+	return true
 }
 
 // carryOut works on a task until it is done, has failed or is obsolete, and reports the result.
@@ -209,13 +210,17 @@ func (s *Stager) Report() *state.StagingReport {
 
 // ServeWAL writes the WAL of the promoted copy to a standby's stream. On failure the stream is incomplete.
 func (s *Stager) ServeWAL(ctx context.Context, stream io.Writer, b state.StagedBranch) {
-	inst, err := s.pr.server.Instance(ctx)
-	if err == nil {
-		err = inst.Recovery.Staged().SendWAL(ctx, stream, branchOf(b))
-	}
-	if err != nil {
+	if err := s.sendWAL(ctx, stream, b); err != nil {
 		s.pr.env.Log.Warn().Err(err).Msg("could not send the staged WAL of a restore")
 	}
+}
+
+func (s *Stager) sendWAL(ctx context.Context, stream io.Writer, b state.StagedBranch) error {
+	inst, err := s.pr.server.Instance(ctx)
+	if err != nil {
+		return err
+	}
+	return inst.Recovery.Staged().SendWAL(ctx, stream, branchOf(b))
 }
 
 // Activate replaces the data directory with the staged copy that an assignment names. Only the agent's goroutine may

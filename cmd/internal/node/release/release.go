@@ -150,7 +150,7 @@ const releasedStartTimeout = time.Minute
 // the release is rolled back.
 func (rl *Releaser) startReleased(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, r *State,
-) (conn *pgx.Conn, err error) {
+) (*pgx.Conn, error) {
 	// An external server is one that runs without ram, so an earlier call has already restarted it.
 	if _, external := inst.Sessions.ExternalServer(); !external {
 		if a.Role() == state.RolePrimary {
@@ -168,26 +168,35 @@ func (rl *Releaser) startReleased(
 			return nil, err
 		}
 		rl.env.Log.Info().Str("as", r.RunsAs()).Msg("releasing PostgreSQL: starting it without ram")
-		err = r.start(ctx, inst)
+		if err := r.start(ctx, inst); err != nil {
+			return nil, rl.failedStart(ctx, inst, a, r, err)
+		}
 	}
-	var server outside.Server
-	if err == nil {
-		server, err = r.Server.AwaitReady(ctx, inst.SystemUser(), inst.DataDir(), inst.Sessions.ExternalServer, releasedStartTimeout)
+	user := inst.SystemUser()
+	server, err := r.Server.AwaitReady(ctx, user, inst.DataDir(), inst.Sessions.ExternalServer, releasedStartTimeout)
+	if err != nil {
+		return nil, rl.failedStart(ctx, inst, a, r, err)
 	}
-	if err == nil {
-		conn, err = server.Login(inst.SystemUser(), a.Release().Superuser, a.Server.Version).Connect(ctx)
+	conn, err := server.Login(user, a.Release().Superuser, a.Server.Version).Connect(ctx)
+	if err != nil {
+		return nil, rl.failedStart(ctx, inst, a, r, err)
 	}
-	if err == nil {
-		return conn, nil
-	}
+	return conn, nil
+}
+
+// failedStart returns the error for a released server that accepts no session. It rolls the release back unless the
+// server runs.
+func (rl *Releaser) failedStart(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, r *State, err error,
+) error {
 	rejected := new(pgconn.PgError)
 	if _, runs := inst.Sessions.ExternalServer(); !runs {
-		return nil, errors.Join(err, rl.rollBack(ctx, inst, a, *r, err))
+		return errors.Join(err, rl.rollBack(ctx, inst, a, *r, err))
 	} else if errors.As(err, &rejected) && strings.HasPrefix(rejected.Code, "28") { // invalid authorization
-		return nil, fmt.Errorf("PostgreSQL runs without ram, and rejects logins of role %s on its Unix socket: %w",
+		return fmt.Errorf("PostgreSQL runs without ram, and rejects logins of role %s on its Unix socket: %w",
 			a.Release().Superuser, err)
 	}
-	return nil, fmt.Errorf("PostgreSQL runs without ram, which has yet to remove its roles, slots and files there: %w", err)
+	return fmt.Errorf("PostgreSQL runs without ram, which has yet to remove its roles, slots and files there: %w", err)
 }
 
 // start starts the server as the host would. The files that ramd needs for a rollback are kept until the server runs.

@@ -126,10 +126,13 @@ func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secr
 	}
 	// An operator may change that role, so a difference is no drift. Operators' sessions then use ram's own superuser.
 	superuser, err := inst.Roles.RoleState(ctx, session.Role{Name: pg.Superuser, Password: secrets.Superuser, Superuser: true})
-	if err == nil && superuser != session.RoleValid {
+	if err != nil {
+		return seen, err
+	}
+	if superuser != session.RoleValid {
 		seen.operatorRole = pg.OwnSuperuser
 	}
-	return seen, err
+	return seen, nil
 }
 
 func (nc *NeedsChecker) setNeeds(seen needs) {

@@ -154,10 +154,10 @@ func (k *Keeper) Run(ctx context.Context) error {
 		began := time.Now()
 		err := k.round(ctx, t, a, server)
 		due = time.Now().Add(max(interval, min(idleFactor*time.Since(began), time.Minute)))
-		if err == nil {
-			failures = 0
-		} else {
+		if err != nil {
 			failures++
+		} else {
+			failures = 0
 		}
 		if failures == 1 { // the primary may just have been promoted, or have dropped the slot
 			k.env.Log.Debug().Err(err).Msg("could not update the copies of the logical slots; retrying")
@@ -268,10 +268,11 @@ func (r *round) stage(ctx context.Context) (err error) {
 				return errors.New(blocker)
 			}
 			c, err := source.Copy(ctx, slot.Name)
-			if err == nil {
-				next.copies[slot] = c
+			if err != nil {
+				return err
 			}
-			return err
+			next.copies[slot] = c
+			return nil
 		})
 		if failure != nil && err == nil {
 			err = fmt.Errorf("copy logical slot %s: %w", slot.Name, failure)
@@ -293,19 +294,28 @@ func (r *round) stage(ctx context.Context) (err error) {
 // update fetches the WAL that a copy needs, and advances the copy.
 func (r *round) update(ctx context.Context, slot pg.Slot) error {
 	missing, size, err := standby.MissingWAL(ctx, r.inst.Data, slot.RestartLSN, r.standby)
-	for i := 0; i < len(missing) && err == nil; i++ {
-		err = r.request(ctx, func(ctx context.Context, source *standby.SlotSource) error {
-			return source.FetchWAL(ctx, missing[i], size)
+	if err != nil {
+		return err
+	}
+	for _, segment := range missing {
+		err := r.request(ctx, func(ctx context.Context, source *standby.SlotSource) error {
+			return source.FetchWAL(ctx, segment, size)
 		})
 		if errors.Is(err, fs.ErrNotExist) { // the original has advanced, so a new copy needs less
 			return errors.Join(err, r.inst.Slots.DropSlot(ctx, slot.Name))
 		}
+		if err != nil {
+			return err
+		}
 	}
-	if err == nil && len(missing) > 0 {
-		err = r.inst.Process.Reload() // pg.Server.OldestWAL is read again after a reload
+	if len(missing) > 0 {
+		// pg.Server.OldestWAL is read again after a reload.
+		if err := r.inst.Process.Reload(); err != nil {
+			return err
+		}
 	}
-	if to := min(r.position(slot.Name), r.standby.ReplayLSN); err == nil && to > slot.ConfirmedLSN {
-		err = r.inst.Slots.AdvanceLogicalSlot(ctx, slot, to)
+	if to := min(r.position(slot.Name), r.standby.ReplayLSN); to > slot.ConfirmedLSN {
+		return r.inst.Slots.AdvanceLogicalSlot(ctx, slot, to)
 	}
-	return err
+	return nil
 }

@@ -117,11 +117,12 @@ func (u *Upgrader) convert(
 		open := func(ctx context.Context) (io.ReadCloser, error) { return u.fetchBundle(ctx, task.Source, task.Attempt) }
 		err = host.Link(ctx, upgrade.LinkOptions{To: to, SystemID: task.To.ID, Open: open})
 	}
-	if err == nil {
-		u.env.Log.Info().Str("version", binaries.Version).Dur("took", time.Since(began)).
-			Msg("upgraded the data directory")
+	if err != nil {
+		return err
 	}
-	return err
+	u.env.Log.Info().Str("version", binaries.Version).Dur("took", time.Since(began)).
+		Msg("upgraded the data directory")
+	return nil
 }
 
 // findPrograms returns the binaries of a system. It returns an error if the host policy forbids them or they are not
@@ -233,8 +234,9 @@ func (u *Upgrader) sendBundle(ctx context.Context, w io.Writer, attempt uint64) 
 	}
 	defer bundle.Close()
 	sent, err := io.Copy(w, bundle)
-	if err == nil {
-		u.env.Log.Info().Int64("bytes", sent).Msg("sent the files of the major upgrade to a standby")
+	if err != nil {
+		return err
 	}
-	return err
+	u.env.Log.Info().Int64("bytes", sent).Msg("sent the files of the major upgrade to a standby")
+	return nil
 }

@@ -154,11 +154,11 @@ func (u *Upgrader) finish(ctx context.Context, inst *instance.Instance, c *spec.
 	for _, failure := range failed {
 		u.env.Log.Warn().Err(failure).Msg("a statement failed after the major upgrade; run it manually")
 	}
-	if err == nil {
-		u.env.Log.Info().Msg("updated the extensions and the planner statistics after the major upgrade")
-	} else {
+	if err != nil {
 		u.env.Log.Info().Err(err).
 			Msg("the update of extensions and planner statistics was interrupted; it will be repeated")
+	} else {
+		u.env.Log.Info().Msg("updated the extensions and the planner statistics after the major upgrade")
 	}
 	b := &u.background
 	b.mu.Lock()

@@ -166,10 +166,7 @@ func (s *Service) receive(ctx context.Context, a state.Assignment) {
 		src, streamed := s.cfg.source(a), false
 		src.Retention = func() pg.WALRetention { return s.retentionIn(a.Term) }
 		src.OnChange = func() { s.update(func() { s.failure, s.streamed, streamed = nil, true, true }) }
-		err := cmp.Or(s.prepare(a), checkCAFile(src.Conninfo["sslrootcert"]))
-		if err == nil {
-			err = s.store.Receive(ctx, src)
-		}
+		err := s.receiveOnce(ctx, a, src)
 		if ctx.Err() != nil {
 			return
 		}
@@ -183,6 +180,13 @@ func (s *Service) receive(ctx context.Context, a state.Assignment) {
 		}
 		clock.Sleep(ctx, retryAfter(err, time.Since(lostAt)))
 	}
+}
+
+func (s *Service) receiveOnce(ctx context.Context, a state.Assignment, src walstore.Source) error {
+	if err := cmp.Or(s.prepare(a), checkCAFile(src.Conninfo["sslrootcert"])); err != nil {
+		return err
+	}
+	return s.store.Receive(ctx, src)
 }
 
 func retryAfter(err error, failingFor time.Duration) time.Duration {

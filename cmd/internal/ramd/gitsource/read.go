@@ -51,10 +51,10 @@ func (r Reader) Check(s spec.Source) error {
 	if _, err := exec.LookPath("git"); err != nil {
 		return errors.New("git is not installed on this host; install it")
 	}
-	_, err := r.remote(s)
-	if err == nil && s.WebhookSecretFile != "" {
-		_, err = r.Host.ReadKeyFile(s.WebhookSecretFile)
+	if _, err := r.remote(s); err != nil || s.WebhookSecretFile == "" {
+		return err
 	}
+	_, err := r.Host.ReadKeyFile(s.WebhookSecretFile)
 	return err
 }
 
@@ -167,11 +167,12 @@ func (r Reader) First(ctx context.Context, s spec.Source) (specfile.Loaded, erro
 		return specfile.Loaded{}, fmt.Errorf("fetch %s: %w", s.URL, err)
 	}
 	loaded, err := r.evaluate(ctx, mirror, head.ID, s)
-	if err == nil && loaded.Spec.Source == nil {
-		err = fmt.Errorf(`the spec has no source block; add source "git" with url = %q and path = %q to the cluster`, s.URL, s.Path)
-	}
 	if err != nil {
 		return loaded, fmt.Errorf("commit %s of %s: %w", head.Short(), s.URL, err)
+	}
+	if loaded.Spec.Source == nil {
+		return loaded, fmt.Errorf(`commit %s of %s: the spec has no source block; add source "git" with url = %q and `+
+			"path = %q to the cluster", head.Short(), s.URL, s.URL, s.Path)
 	}
 	return loaded, nil
 }

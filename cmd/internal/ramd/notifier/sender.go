@@ -74,9 +74,11 @@ func (s Sender) Check(n spec.Notify) error {
 
 // target returns the address of a receiver and its token, which is empty if the block has no token_file.
 func (s Sender) target(n spec.Notify) (to *url.URL, token string, err error) {
-	if to, err = s.address(n); err == nil && n.TokenFile != "" {
-		token, err = s.Host.ReadToken(n.TokenFile)
+	to, err = s.address(n)
+	if err != nil || n.TokenFile == "" {
+		return to, "", err
 	}
+	token, err = s.Host.ReadToken(n.TokenFile)
 	return to, token, err
 }
 

@@ -96,10 +96,10 @@ func (s *Service) takeKept(name, addr string) net.Listener {
 	s.kept = slices.Delete(s.kept, i, i+1)
 	defer file.Close()
 	l, err := net.FileListener(file)
-	if err == nil && sameAddress(l.Addr(), addr) {
-		return l
-	}
 	if err == nil {
+		if sameAddress(l.Addr(), addr) {
+			return l
+		}
 		_ = l.Close()
 	}
 	_ = s.send("FDSTOREREMOVE=1\nFDNAME="+name, nil)

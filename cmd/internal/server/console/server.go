@@ -94,11 +94,13 @@ func Listen(stateDir string, user sysuser.User) (*net.UnixListener, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = os.Chmod(path, 0o600); err == nil && user.Other {
-		err = os.Chown(path, int(user.UID), int(user.GID))
-	}
-	if err != nil {
+	if err := os.Chmod(path, 0o600); err != nil {
 		return nil, errors.Join(err, l.Close())
+	}
+	if user.Other {
+		if err := os.Chown(path, int(user.UID), int(user.GID)); err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
 	}
 	return l, nil
 }

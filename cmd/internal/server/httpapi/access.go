@@ -97,8 +97,7 @@ func (s *Server) audit(route api.Route, r *http.Request, who string, err error) 
 	}
 	if err != nil {
 		entry.Result = err.Error()
-	}
-	if err == nil && route.Path == "/logs" {
+	} else if route.Path == "/logs" {
 		// ramctrl logs --follow polls every second. A cursor alone must not avoid the audit, because it can be forged.
 		minute := entry.At.Unix() / 60
 		if previous, _ := s.logsReadIn.Swap(who, minute); previous == minute && r.URL.Query().Has("cursor") {

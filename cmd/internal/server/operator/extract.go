@@ -50,10 +50,11 @@ func (s *ExtractService) start(ctx context.Context, r api.ExtractRequest) (api.E
 		return plan, err
 	}
 	started, err := s.jobs.beginJob(ctx, plan.Job)
-	if err == nil {
-		plan.Job = *started.Operation.Job
+	if err != nil {
+		return plan, err
 	}
-	return plan, err
+	plan.Job = *started.Operation.Job
+	return plan, nil
 }
 
 // extractionOf returns an extraction with the source and destination names of a request. The default database is the
@@ -64,10 +65,13 @@ func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, 
 		database = declared[0].Name
 	}
 	e.Object, e.As, err = r.Names(database)
-	if err == nil && r.Database == "" && len(declared) > 1 {
-		err = fmt.Errorf("the spec has %d databases: name one with --database", len(declared))
+	if err != nil {
+		return e, err
 	}
-	return e, err
+	if r.Database == "" && len(declared) > 1 {
+		return e, fmt.Errorf("the spec has %d databases: name one with --database", len(declared))
+	}
+	return e, nil
 }
 
 // planExtraction chooses the backup and the node. A target outside the recovery range is rejected. The WAL files are

@@ -34,10 +34,11 @@ func (s *FailoverService) Preflight(
 	r.To = s.targetOf(kind, r)
 	rec := s.store.Record()
 	p, err := s.preview(rec, links, kind, r)
-	if err == nil && !p.Rejected() {
-		p.LostState = dryrun.LostWithPrimary(s.hosts.primaryOnly(ctx, rec))
+	if err != nil || p.Rejected() {
+		return p, err
 	}
-	return p, err
+	p.LostState = dryrun.LostWithPrimary(s.hosts.primaryOnly(ctx, rec))
+	return p, nil
 }
 
 // prepare delays an immediate switchover while replication resumes after a restart. If that takes too long, the preview
@@ -126,14 +127,17 @@ func (s *FailoverService) permit(
 			*r.Term, rec.Term)
 	}
 	p, err := s.preview(rec, links, kind, r)
-	if err == nil && p.Rejected() {
-		err = api.Conflictf(p.Rejections[0].Code, "%s", p.Rejections.String())
+	if err != nil {
+		return rec, p, err
+	}
+	if p.Rejected() {
+		return rec, p, api.Conflictf(p.Rejections[0].Code, "%s", p.Rejections.String())
 	}
 	// The spec may permit a loss when the primary fails. Abandoning one that works is the requester's own choice.
-	if err == nil && p.Loss != nil && s.leader.Observed().Nodes[rec.Primary].Running() {
-		err = api.RequireAdmin(ctx, "a failover that may lose the writes of a running primary")
+	if p.Loss != nil && s.leader.Observed().Nodes[rec.Primary].Running() {
+		return rec, p, api.RequireAdmin(ctx, "a failover that may lose the writes of a running primary")
 	}
-	return rec, p, err
+	return rec, p, nil
 }
 
 func (s *FailoverService) scheduleSwitchover(

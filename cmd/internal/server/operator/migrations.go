@@ -63,10 +63,11 @@ func (s *MigrationService) CutOver(ctx context.Context, r api.MigrationRequest) 
 		change, err := migration.Start(rec, migration.Params{
 			Database: r.Database, To: r.To, SkipComparison: r.SkipComparison, AcceptSchema: r.AcceptSchema,
 		})
-		if err == nil {
-			change.Operation.Immediate = true
+		if err != nil {
+			return change, err
 		}
-		return change, err
+		change.Operation.Immediate = true
+		return change, nil
 	})
 }
 

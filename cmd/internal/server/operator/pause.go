@@ -32,10 +32,11 @@ func (s *PauseService) Pause(ctx context.Context, r api.PauseRequest) error {
 	err := s.store.Propose(ctx, state.Command{
 		At: time.Now().UTC(), By: r.By, Pause: &state.SetPause{Paused: true, Reason: r.Reason},
 	})
-	if err == nil {
-		s.pushPause(ctx)
+	if err != nil {
+		return err
 	}
-	return err
+	s.pushPause(ctx)
+	return nil
 }
 
 // Resume implements api.PauseService. It decides from observations that begin after the request, because the operator

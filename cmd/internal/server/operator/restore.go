@@ -60,11 +60,13 @@ func (s *RestoreService) verifyWAL(ctx context.Context, chosen *chosenBackup, fr
 	if isRecent && planned.repository == from.name && !r.DryRun {
 		chosen.chain = planned.chain
 	}
-	err := chosen.verifyWAL(ctx, from.Repository, r.Target)
-	if err == nil && r.DryRun {
+	if err := chosen.verifyWAL(ctx, from.Repository, r.Target); err != nil {
+		return err
+	}
+	if r.DryRun {
 		s.planned.Store(&plannedWAL{repository: from.name, chain: chosen.chain, at: time.Now()})
 	}
-	return err
+	return nil
 }
 
 // Restore implements api.RestoreService. An unreachable target is rejected before anything is changed.
@@ -191,11 +193,12 @@ func (s *RestoreService) submit(
 		return resp, err
 	}
 	rec, err := s.operations.operate(ctx, r.By, change)
-	if err == nil {
-		// A change that starts an operation has no ID yet.
-		resp.Operation = cmp.Or(change.Operation.ID, rec.LastOperation)
+	if err != nil {
+		return resp, err
 	}
-	return resp, err
+	// A change that starts an operation has no ID yet.
+	resp.Operation = cmp.Or(change.Operation.ID, rec.LastOperation)
+	return resp, nil
 }
 
 // prepareSource chooses and checks the backup for a request, and describes it. Except in a dry run, it has the primary
@@ -209,13 +212,13 @@ func (s *RestoreService) prepareSource(
 	}
 	defer repository.Close()
 	chosen, err := s.catalog.chooseBackup(ctx, rec, repository, r)
-	if err == nil {
-		err = chosen.checkComplete(r)
-	}
-	if err == nil {
-		err = s.verifyWAL(ctx, &chosen, repository, r)
-	}
 	if err != nil {
+		return source, resp, err
+	}
+	if err := chosen.checkComplete(r); err != nil {
+		return source, resp, err
+	}
+	if err := s.verifyWAL(ctx, &chosen, repository, r); err != nil {
 		return source, resp, err
 	}
 	undo, warnings := s.undoOrWarn(ctx, rec)

@@ -146,10 +146,11 @@ func (s *UpgradeService) changeUpgrade(
 		return out, nil
 	}
 	after, err := s.operations.operate(ctx, r.By, change)
-	if err == nil {
-		out.Operation = cmp.Or(out.Operation, after.LastOperation)
+	if err != nil {
+		return out, err
 	}
-	return out, err
+	out.Operation = cmp.Or(out.Operation, after.LastOperation)
+	return out, nil
 }
 
 // UpgradeMinor implements api.UpgradeService. It starts the operation that restarts the servers whose binaries have
@@ -194,8 +195,9 @@ func (s *UpgradeService) UpgradeMinor(
 		return out, nil
 	}
 	change.Operation.Immediate = r.Now
-	if rec, err = s.operations.operate(ctx, r.By, change); err == nil {
-		out.Operation = rec.LastOperation
+	if rec, err = s.operations.operate(ctx, r.By, change); err != nil {
+		return out, err
 	}
-	return out, err
+	out.Operation = rec.LastOperation
+	return out, nil
 }
