@@ -81,14 +81,7 @@ func (s *stream) accept() {
 // connection as returned by the listener, without wrappers.
 func (s *stream) authenticate(conn, raw net.Conn, host string) {
 	_ = conn.SetDeadline(time.Now().Add(s.timeout))
-	from, err := s.serverHandshake(conn)
-	if err == nil && s.nodeOf != nil {
-		// The handshake proves only that the client has the shared secret. If the connection itself has authenticated a
-		// node, as TLS does, the claimed member ID must be that node's.
-		if node := s.nodeOf(raw); node != "" && node != nameFromID(from) {
-			err = errOtherNode
-		}
-	}
+	from, err := s.identify(conn, raw)
 	// Too many other handshakes were pending, and the connection was closed to make room.
 	if !s.pending.remove(conn) {
 		err = errEvicted
@@ -105,6 +98,20 @@ func (s *stream) authenticate(conn, raw net.Conn, host string) {
 	case <-s.done.Done():
 		_ = conn.Close()
 	}
+}
+
+// identify performs the server's handshake, and returns the member ID that the client has claimed.
+func (s *stream) identify(conn, raw net.Conn) (from string, err error) {
+	from, err = s.serverHandshake(conn)
+	if err != nil || s.nodeOf == nil {
+		return from, err
+	}
+	// The handshake proves only that the client has the shared secret. If the connection itself has authenticated a
+	// node, as TLS does, the claimed member ID must be that node's.
+	if node := s.nodeOf(raw); node != "" && node != nameFromID(from) {
+		return from, errOtherNode
+	}
+	return from, nil
 }
 
 // Accept implements net.Listener. It returns the next authenticated connection.

@@ -51,10 +51,7 @@ func (h *Host) Prepare(ctx context.Context, to Target, connect Connector) error 
 
 // readPrepared returns false unless newDir is ready for an upgrade to the target.
 func (h *Host) readPrepared(ctx context.Context, to Target) (p prepared, ok bool) {
-	text, exists, err := h.dir.User.ReadFile(h.work(preparedFile))
-	if err == nil && exists {
-		err = strictjson.Decode(text, &p)
-	}
+	exists, err := h.decodePrepared(&p)
 	if err != nil {
 		h.dir.Logger.Warn().Err(err).Str("file", h.work(preparedFile)).
 			Msg("could not read the state of the new version's empty data directory; creating it again")
@@ -62,6 +59,15 @@ func (h *Host) readPrepared(ctx context.Context, to Target) (p prepared, ok bool
 	}
 	want, err := h.basisFor(ctx, to)
 	return p, exists && err == nil && p.Basis == want
+}
+
+// decodePrepared leaves p unchanged if the file does not exist.
+func (h *Host) decodePrepared(p *prepared) (exists bool, err error) {
+	text, exists, err := h.dir.User.ReadFile(h.work(preparedFile))
+	if err != nil || !exists {
+		return exists, err
+	}
+	return true, strictjson.Decode(text, p)
 }
 
 // forgetPrepared durably removes preparedFile, so that newDir is not used for a second pg_upgrade. Each pg_upgrade thus

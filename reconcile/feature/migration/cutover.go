@@ -81,10 +81,10 @@ func ParamsOf(rec *state.Record, m state.Migration) Params {
 // p.To serves already or contradicts the spec, or if another cutover is in progress.
 func Start(rec *state.Record, p Params) (state.StateChange, error) {
 	m, err := find(rec, p.Database)
-	if err == nil {
-		err = checkStart(rec, m, p)
-	}
 	if err != nil {
+		return state.StateChange{}, err
+	}
+	if err := checkStart(rec, m, p); err != nil {
 		return state.StateChange{}, err
 	}
 	phase, change := compare, m.Enter(state.MigrationCompare)

@@ -41,8 +41,11 @@ func (a *App) ClientWithFallback(nodes []string, timeout time.Duration) (*api.Cl
 	addrs := a.addrs()
 	for _, addr := range nodes {
 		host, _, err := net.SplitHostPort(addr)
+		if err != nil {
+			continue
+		}
 		protectsToken := ca != "" || transport.IsLoopback(host)
-		if err == nil && protectsToken && !slices.Contains(addrs, addr) {
+		if protectsToken && !slices.Contains(addrs, addr) {
 			addrs = append(addrs, addr)
 		}
 	}

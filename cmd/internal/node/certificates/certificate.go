@@ -111,10 +111,7 @@ func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assi
 		}
 		return
 	}
-	current, replaced, err := k.Ensure(inst, a, false)
-	if err == nil && replaced {
-		err = inst.Process.Reload()
-	}
+	current, err := k.ensureLoaded(inst, a)
 	k.warnOfRenewal(err)
 	if err != nil {
 		return
@@ -148,6 +145,15 @@ func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assi
 		c.checking = true
 		go k.checkCertificate(inst, a, current, presented)
 	}
+}
+
+// ensureLoaded is like Ensure, and makes the server reload a certificate that it has replaced.
+func (k *Keeper) ensureLoaded(inst *instance.Instance, a state.Assignment) (transport.ServerCertificate, error) {
+	current, replaced, err := k.Ensure(inst, a, false)
+	if err != nil || !replaced {
+		return current, err
+	}
+	return current, inst.Process.Reload()
 }
 
 func (k *Keeper) warnOfRenewal(err error) {

@@ -313,9 +313,7 @@ func (o *Objects) FindDrift(ctx context.Context, q state.DriftQuery) (state.Obje
 	o.findingDrift.Lock()
 	defer o.findingDrift.Unlock()
 	plan, err := o.catalogOf(inst).Plan(ctx, q.Spec, q.Pending)
-	if err == nil {
-		err = ctx.Err() // the databases that were not read in time are merely among the plan's problems
-	}
+	err = cmp.Or(err, ctx.Err()) // the databases that were not read in time are merely among the plan's problems
 	pending := objects.ManualChanges(plan.Statements)
 	return state.ObjectDrift{Pending: pending, Kept: plan.Kept, NotCompared: plan.NotCompared}, err
 }

@@ -182,13 +182,13 @@ func (o Options) FindDataDir(ctx context.Context) (string, error) {
 		return o.existingDataDir()
 	}
 	s, err := o.Read(ctx)
-	if err == nil {
-		return o.ChooseDataDir(s)
+	if err != nil {
+		if dir, findErr := o.existingDataDir(); findErr == nil {
+			return dir, nil
+		}
+		return "", err
 	}
-	if dir, findErr := o.existingDataDir(); findErr == nil {
-		return dir, nil
-	}
-	return "", err
+	return o.ChooseDataDir(s)
 }
 
 // Validate is like Begin, but does not fall back to the applied spec.

@@ -31,9 +31,11 @@ func (m *membership) proposeFileChange(ctx context.Context, change peer.SpecFile
 // applyFileChange handles an edit of a watched spec file on the leader. It is equivalent to ramctrl apply, so it is
 // audited too.
 func (m *membership) applyFileChange(ctx context.Context, change peer.SpecFileChange) (waitsFor string, err error) {
-	if err = m.mayChangeSpec(ctx, change.Node); err == nil {
-		waitsFor, err = m.operator.SpecFile.ApplyFileChange(ctx, change)
+	if err := m.mayChangeSpec(ctx, change.Node); err != nil {
+		m.auditFileChange(ctx, change, "", err)
+		return "", err
 	}
+	waitsFor, err = m.operator.SpecFile.ApplyFileChange(ctx, change)
 	m.auditFileChange(ctx, change, waitsFor, err)
 	return waitsFor, err
 }

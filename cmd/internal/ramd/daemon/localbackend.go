@@ -38,12 +38,13 @@ type lockoutWarner struct{ api.SpecService }
 // Plan implements api.SpecService.
 func (w lockoutWarner) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse, error) {
 	resp, err := w.SpecService.Plan(ctx, r)
-	if err == nil {
-		if warning := clients.Warning(ctx, resp.Spec); warning != "" {
-			resp.Plan.Warnings = append(resp.Plan.Warnings, warning)
-		}
+	if err != nil {
+		return resp, err
 	}
-	return resp, err
+	if warning := clients.Warning(ctx, resp.Spec); warning != "" {
+		resp.Plan.Warnings = append(resp.Plan.Warnings, warning)
+	}
+	return resp, nil
 }
 
 // membershipEvents limits requests for events to the duration of a membership.

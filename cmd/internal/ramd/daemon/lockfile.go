@@ -39,13 +39,10 @@ func LockDataDir(dataDir string, s Start) (release func(), err error) {
 		}
 		return nil, fmt.Errorf("%s already runs on %s: stop it, or give this one its own --data-dir", who, dataDir)
 	}
-	b, err := json.Marshal(statedir.Running{
+	err = writeRunning(dataDir, statedir.Running{
 		PID: os.Getpid(), Address: s.listenAddress(s.Node.Ports.API),
 		Node: s.Node.Name, Cluster: s.Spec.Name, Started: time.Now(),
 	})
-	if err == nil {
-		err = writeInPlace(statedir.RunningPath(dataDir), b)
-	}
 	// A full disk must not keep ramd from starting. FindRunning then detects it by its lock.
 	if err != nil && !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
 		lock.Close()
@@ -55,6 +52,14 @@ func LockDataDir(dataDir string, s Start) (release func(), err error) {
 		_ = writeInPlace(statedir.RunningPath(dataDir), nil)
 		lock.Close()
 	}, nil
+}
+
+func writeRunning(dataDir string, r statedir.Running) error {
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return writeInPlace(statedir.RunningPath(dataDir), text)
 }
 
 // runningSize is the size in bytes to which the file that contains statedir.Running is padded with spaces.

@@ -25,17 +25,20 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 	r.SpecFileEdit = m.specFileEdit.Load()
 	r.ListenAddress = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 	resp, err := m.sendReport(ctx, r)
+	if err != nil {
+		return resp, err
+	}
 	// The response also has data for other components than the agent: which WAL a witness must keep, how recent the
 	// leader's cluster state and spec are, and the primary's WAL positions.
-	if err == nil && m.witness != nil {
+	if m.witness != nil {
 		m.witness.SetRetention(resp.Assignment.Term, resp.Retention)
 	}
-	if err == nil && m.host != nil {
+	if m.host != nil {
 		m.host.CatchUp.SetLeaderVersion(resp.Version)
 		m.host.PrimaryWAL.Set(resp.PrimarySlots, resp.PrimaryLSN)
 		m.host.Objects.SetLeaderRevision(resp.Revision)
 	}
-	return resp, err
+	return resp, nil
 }
 
 // sendReport delivers a report to the leader, either directly or through another node. It ends the

@@ -202,8 +202,10 @@ func (d *Daemon) foundGroup(f *founding) (err error) {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 	kept, err := group.Activate()
-	if err == nil {
-		d.log.Warn().Str("site", t.Site).Str("kept", kept).Msg("this site takes over, and this node has founded a new Raft group")
+	if err != nil {
+		return err
 	}
-	return err
+	d.log.Warn().Str("site", t.Site).Str("kept", kept).
+		Msg("this site takes over, and this node has founded a new Raft group")
+	return nil
 }

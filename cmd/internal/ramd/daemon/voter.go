@@ -206,9 +206,10 @@ func (v *voter) RequestLease(ctx context.Context, node string, r liveness.LeaseR
 	var reply liveness.LeaseReply
 	var err error
 	r.Receiver, err = v.incarnationOf(node)
-	if err == nil {
-		err = v.call(ctx, node, peer.PathLease, r, &reply)
+	if err != nil {
+		return reply, err
 	}
+	err = v.call(ctx, node, peer.PathLease, r, &reply)
 	return reply, err
 }
 

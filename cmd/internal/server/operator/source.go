@@ -115,12 +115,14 @@ func (s *SourceService) updateSource(
 		if update != nil {
 			err = s.store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, UpdateSource: update})
 		}
-		if err == nil {
-			s.gitSource.Sync()
+		if errors.Is(err, state.ErrStale) {
+			continue
 		}
-		if !errors.Is(err, state.ErrStale) {
+		if err != nil {
 			return err
 		}
+		s.gitSource.Sync()
+		return nil
 	}
 }
 
