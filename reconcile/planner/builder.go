@@ -56,7 +56,8 @@ func (d *builder) block(code state.Code, node, format string, args ...any) {
 // blockOnProblem adds a blocker if a reachable node reports a problem.
 func (d *builder) blockOnProblem(node string) {
 	if view := d.obs.Nodes[node]; view.Reachable && view.Report.Problem != nil {
-		d.block(view.Report.Problem.Code, node, "node %s: %s", node, view.Report.Problem.Text)
+		problem := NodeProblem{Code: state.ActionFailing, Message: view.Report.Problem.Text}
+		d.plan.Blocked = append(d.plan.Blocked, problem.blocker(view.Report.Problem.Code, node))
 	}
 }
 

@@ -108,7 +108,7 @@ func (d *cluster) standbyLost(name string) bool {
 		return true
 	case report.Server.State == pg.ServerStopped && report.Data.WasPrimary():
 		return true // it has to be rewound
-	case report.Activity != nil && (report.Activity.Step == state.StepClone || report.Activity.Step == state.StepRewind):
+	case report.DataReplacement() == state.StepClone, report.DataReplacement() == state.StepRewind:
 		return true
 	case current.Data.Spooled(), report.Server.AwaitsSnapshot():
 		// Only the primary shows whether such a standby confirms commits.

@@ -116,11 +116,15 @@ func (d *serverPlanner) blockRejectedReload(s *Step, rejected state.RejectedSett
 	}
 	s.Reason = "PostgreSQL has rejected it"
 	s.WaitingFor = "a corrected spec, or ramctrl reload " + s.Node
-	d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
-		Code: state.CodeSettingsRejected, Node: s.Node, StartFails: true,
-		Reason: fmt.Sprintf("node %s: %s%s: change the spec, or repair the host and then run ramctrl reload %[1]s",
-			s.Node, rejected.Reason, kept),
-	})
+	d.out.blockRejectedSettings(s.Node, rejected.Reason+kept, "reload")
+}
+
+// blockRejectedSettings adds the blocker for settings that a node's server rejects. command is the subcommand of
+// ramctrl that tries them again.
+func (d *builder) blockRejectedSettings(node, reason, command string) {
+	message := fmt.Sprintf("%s: change the spec, or repair the host and then run ramctrl %s %s", reason, command, node)
+	problem := NodeProblem{Code: state.SettingsRejected, Message: message}
+	d.plan.Blocked = append(d.plan.Blocked, problem.blocker(state.CodeSettingsRejected, node))
 }
 
 // changesUpstream reports whether a standby is assigned a first or a different upstream.

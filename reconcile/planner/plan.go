@@ -247,6 +247,24 @@ type Blocker struct {
 	// StartFails is set if PostgreSQL on the node does not start with the settings of the spec, or rejects them at a
 	// reload.
 	StartFails bool `json:"start_fails,omitempty"`
+	// Repeats is the problem of Node that Reason only restates, and that health checks therefore list once. It is zero
+	// for other blockers.
+	Repeats NodeProblem `json:"-"`
+}
+
+// NodeProblem is a condition of a node that blocks a plan.
+type NodeProblem struct {
+	Code state.ConditionCode
+	// Message does not name the node.
+	Message string
+}
+
+// blocker returns the blocker that restates the problem.
+func (p NodeProblem) blocker(code state.Code, node string) Blocker {
+	return Blocker{
+		Code: code, Node: node, Reason: "node " + node + ": " + p.Message, Repeats: p,
+		StartFails: p.Code == state.SettingsRejected,
+	}
 }
 
 // Summary has the totals of a plan.

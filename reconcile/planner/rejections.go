@@ -352,7 +352,7 @@ func (d *reviewer) addWarnings() {
 	}
 
 	if before.Failover.Detect != d.desired.Failover.Detect {
-		d.out.warn("failover.detect: Raft's election timeout changes only after each ramd is restarted with this spec")
+		d.out.warn("failover.detect: each ramd reopens Raft in turn, after long work such as a backup has ended")
 	}
 	if d.desired.Bootstrap != nil && !reflect.DeepEqual(before.Bootstrap, d.desired.Bootstrap) && d.rec.SystemID != 0 {
 		d.out.warn("bootstrap has no effect, because this cluster already has data: to restore a backup, use ramctrl backup restore")

@@ -244,9 +244,7 @@ func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.Reject
 	}
 	s.Reason = what
 	s.WaitingFor = fmt.Sprintf("corrected settings, or ramctrl restart %s", n.Name)
-	d.out.block(state.CodeSettingsRejected, n.Name, "node %s: %s; %s: change the spec, or repair the host and then "+
-		"run ramctrl restart %s", n.Name, rejected.Reason, kept, n.Name)
-	d.out.plan.Blocked[len(d.out.plan.Blocked)-1].StartFails = true
+	d.out.blockRejectedSettings(n.Name, rejected.Reason+"; "+kept, "restart")
 	d.out.addStep(s)
 	if n.Name != d.primary.Name {
 		d.standbyRestarts = append(d.standbyRestarts, s.ID)

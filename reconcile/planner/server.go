@@ -55,15 +55,19 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 // blockUnreachable adds the blocker for an unreachable node. After a change of leader, nodes have
 // state.FirstReportLimit to report.
 func (d *serverPlanner) blockUnreachable(n spec.Node, view state.NodeView) {
-	if view.Reported {
-		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s is unreachable: "+
-			"check that the host is up and ramd is running", n.Name)
+	var reason string
+	switch {
+	case view.Reported:
+		reason = "is unreachable: check that the host is up and ramd is running"
+	case view.SinceReport >= state.FirstReportLimit:
+		reason = "has not reported to the new Raft leader yet: check that it is running"
+	default:
 		return
 	}
-	if view.SinceReport >= state.FirstReportLimit {
-		d.out.block(state.CodeNodeUnreachable, n.Name, "ramd on node %s has not reported to the new Raft leader "+
-			"yet: check that it is running", n.Name)
-	}
+	d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
+		Code: state.CodeNodeUnreachable, Node: n.Name, Reason: "ramd on node " + n.Name + " " + reason,
+		Repeats: NodeProblem{Code: state.NodeUnreachable},
+	})
 }
 
 // planStart adds a step for a server that should be running and is not, or that has just started and has not applied

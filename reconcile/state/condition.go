@@ -25,6 +25,16 @@ type Condition struct {
 	Detail string `json:"detail,omitempty"`
 }
 
+// The codes of the conditions that a blocker of a plan can repeat.
+const (
+	// NodeUnreachable is a member whose ramd does not report.
+	NodeUnreachable ConditionCode = "node_unreachable"
+	// ActionFailing is a node that reports a Problem.
+	ActionFailing ConditionCode = "action_failing"
+	// SettingsRejected is a node whose server rejects settings of the spec.
+	SettingsRejected ConditionCode = "settings_rejected"
+)
+
 // RamdWarning is the code of a task of ramd that keeps failing. Its subject is the effect of the failure.
 const RamdWarning ConditionCode = "ramd_warning"
 

@@ -175,11 +175,30 @@ func (r *Record) MigrationOf(database string) (Migration, bool) {
 // MigrationReportOf returns the primary's report about the current stage of a migration, and whether there is one.
 func (o Observed) MigrationReportOf(rec *Record, m Migration) (MigrationReport, bool) {
 	view := o.Nodes[rec.Primary]
-	isCurrent := func(r MigrationReport) bool { return r.ID == m.ID && r.Serial == m.Serial && r.Term == rec.Term }
 	if !view.Reachable {
 		return MigrationReport{}, false
 	}
-	return findLast(view.Report.Migrations, isCurrent)
+	return findLast(view.Report.Migrations, func(r MigrationReport) bool { return r.isAbout(rec, m) })
+}
+
+// isAbout reports whether the report is about the current stage of a migration.
+func (r MigrationReport) isAbout(rec *Record, m Migration) bool {
+	return r.ID == m.ID && r.Serial == m.Serial && r.Term == rec.Term
+}
+
+// step returns the kind of step whose work the report shows to be in progress. It is empty if the work has ended or
+// fails, and in the stages that have no long work.
+func (r MigrationReport) step(rec *Record) StepKind {
+	m, isCurrent := findLast(rec.Migrations, func(m Migration) bool { return r.isAbout(rec, m) })
+	switch {
+	case !isCurrent, r.Result != "", r.Problem != "":
+		return ""
+	case m.Stage == MigrationCopy:
+		return StepCopy
+	case m.Stage == MigrationCompare, m.Stage == MigrationFence:
+		return StepCutover
+	}
+	return ""
 }
 
 // MigrationRejection returns why the migrations of the cluster do not permit a spec, or an empty string.

@@ -107,6 +107,8 @@ type Report struct {
 	// CertificateProblem describes a current or imminent problem with an operator-supplied certificate on this node;
 	// empty if there is none.
 	CertificateProblem string `json:"certificate_problem,omitempty"`
+	// ExpiringCertificate is the use of that certificate if the problem is its expiry; empty for any other problem.
+	ExpiringCertificate CertificateUse `json:"expiring_certificate,omitempty" since:"7"`
 	// Certificates are the server certificates in use on this node.
 	Certificates []Certificate `json:"certificates,omitempty"`
 	// TLSProblem is why PostgreSQL on this node cannot use TLS as assigned; empty if it can.

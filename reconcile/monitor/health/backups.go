@@ -230,27 +230,24 @@ func checkRetention(c *cluster) (found List) {
 // checkStalls reports the work of a node that makes no progress: a restore of its own data directory, the copy that it
 // stages for a restore operation, and its backup jobs. The first has no operation that could be canceled.
 func checkStalls(n node) (found List) {
-	check := func(work string, s *state.Stall, operation uint64) {
-		if s == nil {
-			return
+	for _, w := range n.view.Report.Work(n.rec) {
+		if w.Stall == nil {
+			continue
+		}
+		name := "the " + string(w.Step)
+		if w.Step == "" { // a job, which the leader may have ended since the report
+			op, known := n.rec.Operation(w.Operation)
+			if !known || !op.InProgress() {
+				continue
+			}
+			name = op.Title()
 		}
 		remedy := "check the repository, and the disks and processes of that host"
-		if operation != 0 {
-			remedy += fmt.Sprintf("; or run ramctrl operation cancel %d", operation)
+		if w.Operation != 0 {
+			remedy += fmt.Sprintf("; or run ramctrl operation cancel %d", w.Operation)
 		}
-		found = append(found, warning(fmt.Sprintf("%s has made %s, in the phase %q", work, s, s.Phase), remedy).about(work)...)
-	}
-	r := n.view.Report
-	if r.Activity != nil {
-		check("the restore", r.Activity.Stall, 0)
-	}
-	if r.Staging != nil && r.Staging.Activity != nil {
-		check("the restore", r.Staging.Activity.Stall, r.Staging.ID.Operation)
-	}
-	for _, job := range r.Jobs {
-		if op, known := n.rec.Operation(job.ID); known && op.InProgress() {
-			check(op.Title(), job.Stall, job.ID)
-		}
+		message := fmt.Sprintf("%s has made %s, in the phase %q", name, w.Stall, w.Stall.Phase)
+		found = append(found, warning(message, remedy).about(name)...)
 	}
 	return found
 }

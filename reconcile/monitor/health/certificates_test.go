@@ -15,9 +15,11 @@ func TestStatusReportsExpiringCertificates(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	now := time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC)
+	expiring := state.ForClients
 	show := func(expires time.Time) status.Status {
 		v := obs.Nodes["b"]
 		v.Report.CertificateProblem = "/etc/ram/b.crt: it is valid until noon only"
+		v.Report.ExpiringCertificate = expiring
 		v.Report.Certificates = []state.Certificate{state.NewCertificate(state.ForClients, "/etc/ram/b.crt", expires, now)}
 		obs.Nodes["b"] = v
 		return status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true})
@@ -33,5 +35,9 @@ func TestStatusReportsExpiringCertificates(t *testing.T) {
 	}
 	if len(s.Warnings) > 0 {
 		t.Errorf("a warning repeats the expiry: %q", s.Warnings)
+	}
+	expiring = ""
+	if s = show(now); len(s.Warnings) != 1 {
+		t.Errorf("an expired certificate hides another problem of its file: %q", s.Warnings)
 	}
 }

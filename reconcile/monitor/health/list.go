@@ -95,7 +95,7 @@ func (l List) OfNode(name string) (healthy bool, reason string) {
 		if fails {
 			healthy = false
 		}
-		if fails || c.Code == actionFailing {
+		if fails || c.Code == state.ActionFailing {
 			messages = append(messages, c.Message)
 		}
 	}

@@ -2,21 +2,11 @@ package health
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
-
-// fetchPause is how long a standby may get no new WAL from the archive and still be shown as getting it.
-const fetchPause = 15 * time.Second
-
-// fetchesFromArchive reports whether a standby that does not stream has just received new WAL from the archive. A
-// standby with a spool does not stream from the primary, nor does one whose replication an operator has stopped.
-func fetchesFromArchive(r state.Report) bool {
-	return r.SinceArchiveFetch > 0 && r.SinceArchiveFetch < min(r.NotStreamingFor, fetchPause)
-}
 
 // missingWALReason describes why a standby that should stream does not: its replay has not finished, or it lacks WAL,
 // in which case the text includes how that will be obtained. It also describes a standby that streams but accepts no
@@ -54,9 +44,9 @@ func missingWALReason(node string, rec *state.Record, view, primary state.NodeVi
 	missing := planner.MissingWAL(node, view, primary)
 	readsLocalWAL := view.Running() && r.Server.Recovery && !r.Server.AllWALRead
 	switch {
-	case starting && fetchesFromArchive(r):
+	case starting && r.FetchesFromArchive():
 		return needs + ", and gets it from the archive"
-	case fetchesFromArchive(r):
+	case r.FetchesFromArchive():
 		return "it is replaying WAL from the archive, and will stream afterwards"
 	case !missing && r.Server.AwaitedWAL != 0:
 		return fmt.Sprintf("it waits for WAL from primary %s, and accepts no connections until it arrives", rec.Primary)

@@ -10,18 +10,12 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-const (
-	// NodeUnreachable is a member whose ramd does not report.
-	NodeUnreachable state.ConditionCode = "node_unreachable"
-	// NodeUnhealthy is a node that does not work in its assigned role.
-	NodeUnhealthy state.ConditionCode = "node_unhealthy"
-
-	actionFailing state.ConditionCode = "action_failing"
-)
+// NodeUnhealthy is a node that does not work in its assigned role.
+const NodeUnhealthy state.ConditionCode = "node_unhealthy"
 
 var nodeRules = []rule{
 	{
-		code: NodeUnreachable, meaning: "The ramd of a member does not report to the Raft leader.",
+		code: state.NodeUnreachable, meaning: "The ramd of a member does not report to the Raft leader.",
 		onCluster: checkReports, beforeSpec: true, failsNode: true,
 		title: "does not respond", kind: state.EventNode, delay: shortDelay,
 	},
@@ -40,8 +34,9 @@ var nodeRules = []rule{
 		lastsAsNotice: true,
 	},
 	{
-		code: actionFailing, meaning: "An action of ramd, such as a start or a clone, fails. The first failure is a notice.",
-		onNode: checkAgent, title: "is stuck", kind: state.EventNode, repeats: true, uncertain: isUnsettled,
+		code:    state.ActionFailing,
+		meaning: "An action of ramd, such as a start or a clone, fails. The first failure is a notice.",
+		onNode:  checkAgent, title: "is stuck", kind: state.EventNode, repeats: true, uncertain: isUnsettled,
 		lastsAsNotice: true,
 	},
 	{

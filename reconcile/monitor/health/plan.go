@@ -24,8 +24,9 @@ const (
 // planRules are the reasons why the cluster differs from its spec. The last ones cover whatever has no other rule.
 var planRules = []rule{
 	{
-		code: "settings_rejected", meaning: "PostgreSQL rejects settings of the spec, and keeps those that last worked.",
-		onNode: checkRejectedSettings, reason: state.CodeSettingsRejected,
+		code:    state.SettingsRejected,
+		meaning: "PostgreSQL rejects settings of the spec, and keeps those that last worked.",
+		onNode:  checkRejectedSettings, reason: state.CodeSettingsRejected,
 		title: "keeps the settings that last worked", kind: state.EventNode, repeats: true, uncertain: isUnsettled,
 	},
 	{
@@ -79,8 +80,8 @@ func checkRejectedSettings(n node) List {
 		return nil
 	}
 	for _, b := range n.plan.Blocked {
-		if b.Code == state.CodeSettingsRejected && b.Node == n.name {
-			return failure(strings.TrimPrefix(b.Reason, "node "+n.name+": "), "")
+		if b.Repeats.Code == state.SettingsRejected && b.Node == n.name {
+			return failure(b.Repeats.Message, "")
 		}
 	}
 	// The plan has other settings for the node, or has not reached it.
@@ -140,10 +141,8 @@ func checkBlockers(c *cluster) (found List) {
 		if b.Code == state.CodeChangeHeld { // it has its own rule
 			continue
 		}
-		// The planner quotes the problems that nodes report.
-		isQuoted := func(other state.Condition) bool { return other.String() == b.Reason }
-		onlyUnreachable := b.Code == state.CodeNodeUnreachable && strings.HasPrefix(b.Reason, "ramd on node ")
-		if !onlyUnreachable && !slices.ContainsFunc(c.found, isQuoted) {
+		isRepeated := func(other state.Condition) bool { return other.Code == b.Repeats.Code && other.Node == b.Node }
+		if !slices.ContainsFunc(c.found, isRepeated) {
 			found = append(found, failure(b.Reason, "").about(b.Node)...)
 		}
 	}

@@ -196,41 +196,48 @@ func (c *cluster) hasLostNode() bool {
 	return false
 }
 
-// hasLongWork reports whether work whose duration grows with the data justifies a condition. A restore that has stopped
-// writes and work on the primary's server justify any condition. Work on other nodes does not justify an outage. node is
-// empty for a condition of the whole cluster.
+// hasLongWork reports whether work that stops service, and whose duration grows with the data, justifies a condition. A
+// restore that has stopped writes and work on the primary's server justify any condition. Work on other nodes does not
+// justify an outage. node is empty for a condition of the whole cluster.
 func (c *cluster) hasLongWork(effect plannedEffect, node string) bool {
-	if _, stopped := restore.StopsWrites(c.rec); stopped || isBusy(c.obs.Nodes[c.rec.Primary]) {
+	if _, stopped := restore.StopsWrites(c.rec); stopped || c.isBusy(c.rec.Primary) {
 		return true
 	}
 	if effect == plannedOutage || effect == plannedOnPrimary {
 		return false
 	}
 	if node != "" && c.rec.Assignments[node].HoldsData() {
-		return isBusy(c.obs.Nodes[node])
+		return c.isBusy(node)
 	}
 	// The cluster waits for all nodes, and a new node for its turn.
-	for _, view := range c.obs.Nodes {
-		if isBusy(view) || effect == plannedProgress && isStaging(view) {
+	for name := range c.obs.Nodes {
+		if c.isBusy(name) {
 			return true
 		}
 	}
 	return false
 }
 
-// isBusy reports whether a node copies or converts data, or replays a backlog, and is not known to have stalled.
-func isBusy(view state.NodeView) bool {
-	r := view.Report
-	if r.Activity != nil {
-		long := []state.StepKind{state.StepClone, state.StepRewind, state.StepRestore, state.StepUpgrade}
-		return r.Activity.Stall == nil && slices.Contains(long, r.Activity.Step)
-	}
-	replaysBacklog := r.NotStreamingFor > 0 && r.Server.ReplayPending && r.Server.ReplayWait == ""
-	return replaysBacklog || fetchesFromArchive(r)
+// isBusy reports whether a node has work that stops its service, and that is not known to have stalled.
+func (c *cluster) isBusy(node string) bool {
+	work := c.obs.Nodes[node].Report.Work(c.rec)
+	return slices.ContainsFunc(work, func(w state.Work) bool { return w.StopsService() && w.Stall == nil })
 }
 
-// isStaging reports whether a node prepares the copy for a restore in the background, and has not stalled.
-func isStaging(view state.NodeView) bool {
-	staging := view.Report.Staging
-	return staging != nil && staging.Activity != nil && staging.Activity.Stall == nil
+// runWorksInBackground reports whether a node does the work of a running step in the background, and has not stalled.
+// Such work justifies the duration of the run, whatever has triggered that, and no other condition.
+func (c *cluster) runWorksInBackground() bool {
+	if c.rec.Run == nil {
+		return false
+	}
+	for _, view := range c.obs.Nodes {
+		for _, w := range view.Report.Work(c.rec) {
+			isItsStep := func(s state.RunStep) bool { return s.Kind == w.Step && s.State == state.StepRunning }
+			works := view.Reachable && w.Effect == state.WorkInBackground && w.Stall == nil
+			if works && slices.ContainsFunc(c.rec.Run.Steps, isItsStep) {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -69,8 +69,7 @@ func checkSyncSet(c *cluster) List {
 // operation or to bootstrap the cluster.
 func (c *cluster) primaryIsRestoring() bool {
 	_, inProgress := restore.StopsWrites(c.rec)
-	activity := c.obs.Nodes[c.rec.Primary].Report.Activity
-	return inProgress || activity != nil && activity.Step == state.StepRestore
+	return inProgress || c.obs.Nodes[c.rec.Primary].Report.DataReplacement() == state.StepRestore
 }
 
 // checkCopies reports a primary whose WAL reaches only a WAL witness, which confirms commits but has no data files. If

@@ -3,7 +3,6 @@ package health
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -41,7 +40,7 @@ func checkRole(n node) List {
 	case n.obs.NeedsRestartToStream(n.rec, n.name):
 		return failure("it receives no WAL, and needs a restart because its binaries were replaced",
 			"run ramctrl restart "+n.name)
-	case reason == state.ReplicationStopped:
+	case isStandby && n.rec.Assignments[n.name].StopReceiver:
 		// An operator has stopped it, so the logs have no cause.
 		return failure(reason, "")
 	}
@@ -62,7 +61,7 @@ func (n node) roleProblem() string {
 	}
 	r := n.view.Report
 	// A standby does not try to connect while the archive has more WAL, so its last error may be long resolved.
-	if r.ReceiverError != "" && r.Problem == nil && !fetchesFromArchive(r) {
+	if r.ReceiverError != "" && r.Problem == nil && !r.FetchesFromArchive() {
 		return n.serverProblem() + ": " + r.ReceiverError
 	}
 	return n.serverProblem()
@@ -132,10 +131,9 @@ func (n node) serverProblem() string {
 
 // notRunningReason describes a data node whose server accepts no connections.
 func notRunningReason(r state.Report, assigned state.Assignment) string {
-	replacesData := []state.StepKind{state.StepClone, state.StepRestore, state.StepRewind}
 	switch {
-	case r.Activity != nil && slices.Contains(replacesData, r.Activity.Step):
-		return fmt.Sprintf("its %s is in progress", r.Activity.Step)
+	case r.DataReplacement() != "":
+		return fmt.Sprintf("its %s is in progress", r.DataReplacement())
 	case r.Server.State == pg.ServerStarting:
 		return "PostgreSQL is starting"
 	case r.Server.State == pg.ServerUnresponsive:

@@ -45,11 +45,11 @@ func checkOwnCertificate(n node) List {
 	return warning(n.view.Report.CertificateProblem, "replace that file; no restart is needed")
 }
 
-// repeatsExpiry reports whether the problem of a node's certificate is with a file that checkExpiry reports.
+// repeatsExpiry reports whether the problem of a node's certificate is an expiry that checkExpiry reports.
 func repeatsExpiry(n node) bool {
 	r := n.view.Report
 	return slices.ContainsFunc(r.Certificates, func(c state.Certificate) bool {
-		return c.Expired && c.File != "" && strings.HasPrefix(r.CertificateProblem, c.File+": it is valid until")
+		return c.Expired && c.Use == r.ExpiringCertificate
 	})
 }
 

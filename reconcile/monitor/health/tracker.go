@@ -93,8 +93,9 @@ func (e *episode) advance(c *cluster, work *plannedWork, found state.Condition, 
 	// The delay restarts while a long action such as a clone justifies the condition, or while another error explains
 	// it.
 	isExpected := e.planned && c.hasLongWork(r.planned, found.Node)
+	isWorking := r.planned == plannedProgress && c.runWorksInBackground()
 	isExplained := r.symptom && c.found.explains(found, e.since)
-	if isExpected || isExplained || found.Severity == state.Info {
+	if isExpected || isWorking || isExplained || found.Severity == state.Info {
 		e.delayedFrom = now
 		return false
 	}
@@ -116,7 +117,8 @@ func (l List) explains(symptom state.Condition, since time.Time) bool {
 		isRelated := symptom.Node == "" || other.Node == symptom.Node
 		// An error that has long existed without the symptom is not its cause, unless it blocks all work on its node.
 		isOld := !other.Since.IsZero() && since.Sub(other.Since) > longDelay
-		blocksWork := slices.Contains([]state.ConditionCode{NodeUnreachable, actionFailing, "settings_rejected"}, other.Code)
+		blocking := []state.ConditionCode{state.NodeUnreachable, state.ActionFailing, state.SettingsRejected}
+		blocksWork := slices.Contains(blocking, other.Code)
 		if isOld && !blocksWork {
 			continue
 		}

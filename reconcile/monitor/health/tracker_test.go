@@ -208,6 +208,51 @@ func TestPlannedWorkExcusesOnlyWhatItCauses(t *testing.T) {
 	}
 }
 
+func TestARunIsNoAlertWhileItsStepWorks(t *testing.T) {
+	const stalled = "error run_in_progress"
+	failing := state.MigrationReport{Problem: "the disk is full"}
+	for _, c := range []struct {
+		rule    string
+		trigger state.Trigger
+		step    string
+		stage   state.MigrationStage
+		report  *state.MigrationReport
+		want    string
+	}{
+		{"the first copy", state.TriggerApply, "copy/shop", state.MigrationCopy, &state.MigrationReport{}, ""},
+		{"a copy that was restarted", state.TriggerReconcile, "copy/shop", state.MigrationCopy, &state.MigrationReport{}, ""},
+		{"the comparison of a cutover", state.TriggerApply, "cutover/shop", state.MigrationCompare, &state.MigrationReport{}, ""},
+		{"a copy that no node works on", state.TriggerApply, "copy/shop", state.MigrationCopy, nil, stalled},
+		{"a copy that fails", state.TriggerApply, "copy/shop", state.MigrationCopy, &failing, stalled},
+		{"the work is not that of the step", state.TriggerApply, "objects/a", state.MigrationCopy, &state.MigrationReport{}, stalled},
+	} {
+		w := reconciletest.ConvergedWorld(t, "a b c")
+		rec := *w.Record
+		rec.Run = runWith(c.trigger, c.step)
+		rec.Migrations = []state.Migration{{ID: "0123abcd", Database: "shop", Stage: c.stage}}
+		obs := changed(reconciletest.Observe(t, w, ""), "a", func(r *state.Report) {
+			if c.report != nil {
+				r.Migrations = []state.MigrationReport{{ID: "0123abcd", Term: rec.Term, Problem: c.report.Problem}}
+			}
+		})
+		list := health.List{{Code: "run_in_progress", Severity: state.Failure, Message: "run 7 is in progress"}}
+		var tracker health.Tracker
+		var events []state.Event
+		start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+		for _, now := range []time.Time{start, start.Add(5 * time.Hour)} {
+			progress := state.Progress{Alerts: tracker.Update(&rec, obs, list, now)}
+			next, err := state.Transition(&rec, state.Command{At: now, Progress: &progress})
+			if err != nil {
+				t.Fatal(err)
+			}
+			events = next.Events[len(rec.Events):]
+		}
+		if got := summarize(events); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.rule, got, c.want)
+		}
+	}
+}
+
 func TestTheEffectsOfPlannedWorkMayAppearJustAfterIt(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	for after, isNotified := range map[time.Duration]bool{time.Second: false, time.Minute: true} {

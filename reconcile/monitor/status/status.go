@@ -348,15 +348,13 @@ func nodeState(view state.NodeView, assigned state.Assignment) NodeState {
 	if !view.Reachable {
 		return NodeUnreachable
 	}
-	if a := view.Report.Activity; a != nil {
-		switch a.Step {
-		case state.StepClone:
-			return NodeCloning
-		case state.StepRestore:
-			return NodeRestoring
-		case state.StepRewind:
-			return NodeRewinding
-		}
+	switch view.Report.DataReplacement() {
+	case state.StepClone:
+		return NodeCloning
+	case state.StepRestore:
+		return NodeRestoring
+	case state.StepRewind:
+		return NodeRewinding
 	}
 	switch view.Report.Server.State {
 	case pg.ServerRunning:

@@ -186,7 +186,14 @@ func checkExpiry(expiry, now time.Time) error {
 	if expiry.IsZero() || now.Add(expiryNotice).Before(expiry) {
 		return nil
 	}
-	return fmt.Errorf("it is valid until %s only", expiry.UTC().Format(time.DateTime))
+	return ExpiryError{NotAfter: expiry}
+}
+
+// ExpiryError is the problem of a certificate that has expired, or expires soon.
+type ExpiryError struct{ NotAfter time.Time }
+
+func (e ExpiryError) Error() string {
+	return fmt.Sprintf("it is valid until %s only", e.NotAfter.UTC().Format(time.DateTime))
 }
 
 // Serves reports whether the certificate is signed by a, covers all names, and is not due for renewal.

@@ -173,7 +173,9 @@ func (k *Keeper) AddToReport(r *state.Report) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r.TLSVerified, r.TLSProblem = k.certificate.verified, k.certificate.problem
-	r.CertificateProblem = cmp.Or(r.CertificateProblem, k.certificate.expiryWarning)
+	if r.CertificateProblem == "" && k.certificate.expiryWarning != "" {
+		r.CertificateProblem, r.ExpiringCertificate = k.certificate.expiryWarning, state.ForPostgres
+	}
 	r.Certificates = slices.Concat(r.Certificates, k.certificate.inUse)
 }
 

@@ -178,6 +178,7 @@ func keyRejectedMessage(member, node, cluster string) string {
 type fileState struct {
 	keyID, previousKeyID, certificateProblem string
 	lacksPasswordKey                         bool
+	expiringCertificate                      state.CertificateUse
 	certificates                             []state.Certificate
 }
 
@@ -206,6 +207,9 @@ func (m *membership) watchFiles(ctx context.Context) error {
 		}
 		if err := m.credentials.ClientCertificateProblem(); err != nil {
 			files.certificateProblem = err.Error()
+			if errors.As(err, new(transport.ExpiryError)) {
+				files.expiringCertificate = state.ForClients
+			}
 		}
 		m.files.Store(&files)
 		if !clock.Sleep(ctx, filesInterval) {

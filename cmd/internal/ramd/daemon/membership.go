@@ -286,7 +286,7 @@ const reopenPause = 3 * time.Second
 
 // awaitNewTimeouts returns errOldTimeouts when the spec requires different Raft timeouts. Raft must then be reopened,
 // because hashicorp/raft cannot change all of its timeouts at run time. The nodes take turns to preserve a quorum, and
-// each waits for its agent to be idle. For PostgreSQL the effect is the same as a restart of ramd.
+// each waits until it has no work. For PostgreSQL the effect is the same as a restart of ramd.
 func (m *membership) awaitNewTimeouts(ctx context.Context) error {
 	for {
 		changed := m.store.Changed()
@@ -304,10 +304,9 @@ func (m *membership) awaitNewTimeouts(ctx context.Context) error {
 		if !clock.Sleep(ctx, time.Duration(turn)*reopenPause) {
 			return nil
 		}
-		report := m.agent.CurrentReport()
-		stillDiffer := raftTimeouts(m.start.Spec, m.store.Record()) != m.raftTimeouts
-		agentIsIdle := report.Activity == nil && len(report.Jobs) == 0
-		if stillDiffer && agentIsIdle && m.raft.HasQuorum() {
+		rec = m.store.Record()
+		stillDiffer := raftTimeouts(m.start.Spec, rec) != m.raftTimeouts
+		if stillDiffer && m.agent.CurrentReport().RamdIsIdle(rec) && m.raft.HasQuorum() {
 			m.log.Info().Msg("failover.detect has changed: reopening Raft with new timeouts")
 			return errOldTimeouts
 		}
@@ -325,6 +324,7 @@ func (m *membership) addToReport(r *state.Report) {
 	r.PreviousKeyID = files.previousKeyID
 	r.LacksPasswordKey = files.lacksPasswordKey
 	r.Certificates, r.CertificateProblem = files.certificates, files.certificateProblem
+	r.ExpiringCertificate = files.expiringCertificate
 	leader, _, _ := m.raft.Leader()
 	m.lastLeader.update(leader, time.Now())
 	r.SincePreviousLeader = m.lastLeader.sincePrevious(time.Now())

@@ -15,7 +15,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/restore"
-	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -102,23 +101,11 @@ func progressOf(leader Observer, rec *state.Record, run state.Run, now time.Time
 		Activities: map[string]state.Activity{}, Problems: map[string]state.Problem{}, Waits: waitsOf(rec, run, plan, obs),
 		Blocked: plan.Blocked,
 	}
-	// Each node shows one activity, and a later one replaces an earlier one: loading the cache for a switchover,
-	// copying a database that is migrated in, staging a restore, and the agent's own action.
 	for name, v := range obs.Nodes {
-		if c := v.Report.Cache; c != nil && switchover.AwaitingCache(rec, name) != 0 {
-			resp.Activities[name] = state.Activity{Step: state.StepPrewarm, Done: c.Cached, Total: c.Hot}
-		}
-		for _, m := range rec.Migrations {
-			copiesHere := name == rec.Primary && m.Stage == state.MigrationCopy
-			if r, found := obs.MigrationReportOf(rec, m); found && copiesHere && r.Total > 0 {
-				resp.Activities[name] = state.Activity{Step: state.StepCopy, Done: r.Done, Total: r.Total}
-			}
-		}
-		if s := v.Report.Staging; s != nil && s.Activity != nil {
-			resp.Activities[name] = *s.Activity
-		}
-		if v.Report.Activity != nil {
-			resp.Activities[name] = *v.Report.Activity
+		// Each node shows the first work that belongs to a step.
+		work := v.Report.Work(rec)
+		if i := slices.IndexFunc(work, func(w state.Work) bool { return w.Step != "" }); i >= 0 {
+			resp.Activities[name] = work[i].Activity
 		}
 		if v.Report.Problem != nil {
 			resp.Problems[name] = *v.Report.Problem

@@ -140,7 +140,7 @@ func (f Facts) senders() []Sender {
 
 // serverState returns Patroni's name for the state of a node's server.
 func serverState(r state.Report) string {
-	if a := r.Activity; a != nil && (a.Step == state.StepClone || a.Step == state.StepRestore) {
+	if step := r.DataReplacement(); step == state.StepClone || step == state.StepRestore {
 		return stateCreatingReplica
 	}
 	switch r.Server.State {

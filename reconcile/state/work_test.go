@@ -1,0 +1,82 @@
+package state
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg"
+)
+
+func TestWorkOfAReport(t *testing.T) {
+	rec := &Record{
+		Term: 2,
+		Run:  &Run{Steps: []RunStep{{ID: "prewarm/b", State: StepRunning}}},
+		Migrations: []Migration{
+			{ID: "copies", Stage: MigrationCopy},
+			{ID: "compares", Stage: MigrationCompare},
+			{ID: "follows", Stage: MigrationFollow},
+		},
+	}
+	migrating := func(m MigrationReport) Report { return Report{Migrations: []MigrationReport{m}} }
+	background := func(a Activity, operation uint64) []Work {
+		return []Work{{Activity: a, Effect: WorkInBackground, Operation: operation}}
+	}
+	clone, restart := Activity{Step: StepClone, Done: 1, Total: 2}, Activity{Step: StepRestart}
+	restore, stall := Activity{Step: StepRestore}, &Stall{For: time.Hour}
+	for _, c := range []struct {
+		rule                   string
+		report                 Report
+		want                   []Work
+		stopsService, ramdBusy bool
+	}{
+		{rule: "no work"},
+		{"a clone", Report{Activity: &clone}, []Work{{Activity: clone, Effect: WorkReplacesData}}, true, true},
+		{"a restart", Report{Activity: &restart}, []Work{{Activity: restart, Effect: WorkBrief}}, false, true},
+		{
+			"the replay of a backlog continues without ramd",
+			Report{NotStreamingFor: time.Minute, Server: pg.Server{ReplayPending: true}},
+			[]Work{{Effect: WorkCatchesUp}},
+			true, false,
+		},
+		{
+			"a restore is staged beside the server",
+			Report{Staging: &StagingReport{ID: StagingID{Operation: 7}, Activity: &restore}},
+			background(restore, 7), false, true,
+		},
+		{rule: "a staged copy waits", report: Report{Staging: &StagingReport{State: StagingDone}}},
+		{"a job", Report{Jobs: []JobReport{{ID: 8, Stall: stall}}}, background(Activity{Stall: stall}, 8), false, true},
+		{
+			"the copy of a migration", migrating(MigrationReport{ID: "copies", Term: 2, Done: 1, Total: 2}),
+			background(Activity{Step: StepCopy, Done: 1, Total: 2}, 0), false, true,
+		},
+		{
+			"the comparison of a migration", migrating(MigrationReport{ID: "compares", Term: 2}),
+			background(Activity{Step: StepCutover}, 0), false, true,
+		},
+		{rule: "a migration follows without end", report: migrating(MigrationReport{ID: "follows", Term: 2})},
+		{rule: "a copy has ended", report: migrating(MigrationReport{ID: "copies", Term: 2, Result: MigrationDone})},
+		{rule: "a copy fails", report: migrating(MigrationReport{ID: "copies", Term: 2, Problem: "refused"})},
+		{rule: "a copy of an earlier term", report: migrating(MigrationReport{ID: "copies", Term: 1})},
+		{
+			"a switchover waits for the cache",
+			Report{Node: "b", Cache: &CacheReport{Hot: 2, Cached: 1}},
+			background(Activity{Step: StepPrewarm, Done: 1, Total: 2}, 0), false, true,
+		},
+		{rule: "a cache is kept warm without end", report: Report{Node: "c", Cache: &CacheReport{Hot: 2, Cached: 1}}},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			work := c.report.Work(rec)
+			if diff := cmp.Diff(c.want, work); diff != "" {
+				t.Fatalf("(-want +got):\n%s", diff)
+			}
+			if got := len(work) > 0 && work[0].StopsService(); got != c.stopsService {
+				t.Errorf("StopsService() = %t", got)
+			}
+			if got := c.report.RamdIsIdle(rec); got == c.ramdBusy {
+				t.Errorf("RamdIsIdle() = %t", got)
+			}
+		})
+	}
+}
