@@ -1,11 +1,16 @@
 package cluster
 
 import (
+	"context"
+	"encoding/json"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 // KillTree simulates a power failure: it kills all processes of the nodes simultaneously, including ramd, the guard and
@@ -57,6 +62,7 @@ func (c *Cluster) stopGracefully() {
 	for _, name := range c.Running() {
 		c.nodes[name].exitExpected = true
 		stopping.Go(func() {
+			c.awaitStoppable(name)
 			if r := c.Ramd(name, "stop", "--postgres"); r.Code != 0 {
 				c.t.Errorf("ramd stop --postgres on node %s:\n%s\n%s", name, r.Stderr, c.tails(name))
 			}
@@ -80,6 +86,18 @@ func (c *Cluster) stopGracefully() {
 	if len(left) > 0 {
 		c.t.Errorf("processes remain after ramd stop --postgres on every node:\n%s", describeProcesses(left))
 	}
+}
+
+// awaitStoppable waits until a node's ramd has recorded its process ID, by which "ramd stop" finds it. A test may end
+// just after it has started a ramd. If ramd exits or Timeout passes first, "ramd stop" reports the error.
+func (c *Cluster) awaitStoppable(name string) {
+	n := c.nodes[name]
+	clock.PollFor(context.Background(), Timeout, 20*time.Millisecond, func() bool {
+		var recorded struct{ PID int }
+		text, _ := os.ReadFile(filepath.Join(c.StateDir(name), "ramd.json"))
+		_ = json.Unmarshal(text, &recorded) // the file may be missing, blank or incomplete
+		return recorded.PID == n.cmd.Process.Pid || !n.runs()
+	})
 }
 
 var crashed = regexp.MustCompile(`(?m)^(panic: |fatal error: |WARNING: DATA RACE)`)

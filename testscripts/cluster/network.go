@@ -14,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/prometheus/procfs"
 )
@@ -56,7 +57,20 @@ type loopback struct{ c *Cluster }
 
 func (l loopback) Addr(node string) string { return l.c.block.addr(slices.Index(l.c.hosts, node)) }
 
-func (loopback) Start(_ string, cmd *exec.Cmd) error { return cmd.Start() }
+// Start returns when Processes and Kill can find the process. They search command lines, and the kernel publishes the
+// command line only after cmd.Start has returned.
+func (loopback) Start(_ string, cmd *exec.Cmd) error {
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	for {
+		p, runs := ReadProcess(cmd.Process.Pid)
+		if !runs || p.Command != "" {
+			return nil
+		}
+		time.Sleep(time.Millisecond)
+	}
+}
 
 func (loopback) StartClient(cmd *exec.Cmd) error { return cmd.Start() }
 

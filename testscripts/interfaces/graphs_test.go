@@ -27,4 +27,5 @@ func TestTheGraphsOfThePageSurviveAChangeOfTheLeader(t *testing.T) {
 	if after := await(1); after.At.After(before.At) {
 		t.Errorf("the graphs began at %s, and now begin at %s", before.At, after.At)
 	}
+	c.AwaitConverged()
 }
