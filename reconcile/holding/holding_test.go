@@ -158,7 +158,7 @@ func TestEndpointFollowsThePrimaryUnlessItIsPooled(t *testing.T) {
 	} {
 		rec := record()
 		c.change(rec)
-		if got, err := apply(rec, state.Command{HoldSpec: &state.HoldSpec{}}); err != nil || got != c.want {
+		if got, err := apply(rec, state.Command{DeferSpec: &state.DeferSpec{}}); err != nil || got != c.want {
 			t.Errorf("%s: %+v, %v; want %+v", c.rule, got, err, c.want)
 		}
 	}

@@ -261,8 +261,8 @@ func (l *leadership) changeMembership(ctx context.Context, c state.StateChange) 
 		return l.cfg.Group.SetVoter(ctx, c.Voter, true)
 	case c.Nonvoter != "":
 		return l.cfg.Group.SetVoter(ctx, c.Nonvoter, false)
-	case c.MoveMember != nil:
-		return l.cfg.Group.SetAddress(ctx, c.MoveMember.Node, c.MoveMember.To)
+	case c.ReaddressMember != nil:
+		return l.cfg.Group.SetAddress(ctx, c.ReaddressMember.Node, c.ReaddressMember.To)
 	case c.RemoveMember != "":
 		return l.cfg.Group.Remove(ctx, c.RemoveMember)
 	}

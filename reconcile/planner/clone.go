@@ -208,7 +208,7 @@ func (d *dataPlanner) cloneAssignments(
 	}
 	// The clone is made at the new path even if other changes are withheld, and is no longer an adopted directory.
 	next.Server.DataDir = target.Server.DataDir
-	next.Data.Origin = state.DataOrigin{}
+	next.Data.Origin = state.Provenance{}
 	if d.obs.Nodes[n.Name].Report.Data.Copied {
 		next.Data.Replaces = state.ReplacesPreseeded
 	}

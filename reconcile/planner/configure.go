@@ -80,7 +80,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		step.WaitingFor = d.targets.tls.WaitingFor
 	case !hasTarget:
 		step.Reason = d.describeChanges(current, target)
-		step.WaitingFor = d.holdForTarget(n, current, target)
+		step.WaitingFor = d.delayForTarget(n, current, target)
 	default:
 		return
 	}
@@ -91,12 +91,12 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 	d.out.addStep(step)
 }
 
-// holdForTarget records that a node cannot be assigned its target settings yet. It returns what the node waits for,
+// delayForTarget records that a node cannot be assigned its target settings yet. It returns what the node waits for,
 // which is empty if that is another step. A standby waits to replay the WAL in which the primary lowered a setting, and
 // a lower wal_level waits for the logical slots to be dropped.
-func (d *serverPlanner) holdForTarget(n spec.Node, current, target state.Assignment) (waitingFor string) {
+func (d *serverPlanner) delayForTarget(n spec.Node, current, target state.Assignment) (waitingFor string) {
 	replay := d.awaitsReplay(n, target)
-	d.restarts.holdConfigure(n.Name, replay && current.Delay == 0) // other restarts do not wait for a delay
+	d.restarts.delayConfigure(n.Name, replay && current.Delay == 0) // other restarts do not wait for a delay
 	switch {
 	case replay:
 		return cmp.Or(d.rec.AwaitedReplication(n.Name), fmt.Sprintf("standby %s to replay the WAL in "+

@@ -112,7 +112,7 @@ func (d *dataPlanner) planInit() {
 func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment, source *state.RestoreSource) *state.StateChange {
 	a := d.targets.targetAssignment(d.primary)
 	a.Data.Source = state.RestoreFrom(source)
-	a.Data.Origin = state.DataOrigin{}
+	a.Data.Origin = state.Provenance{}
 	if a.Server.DataDir != current.Server.DataDir {
 		a.Data.Generation++ // ignore any data at the previous path
 	}

@@ -80,7 +80,7 @@ func planSteps(c *cluster, out *builder) {
 	}
 	members := &memberPlanner{cluster: c, out: out, targets: targets}
 	// reached has the nodes' current addresses, and admitted also their new ones, for pg_hba.conf.
-	reached, admitted := members.planMoves()
+	reached, admitted := members.planNewAddresses()
 	c.setDesired(reached)
 	c.primary = c.firstPrimary()
 	targets.hbaFor = admitted
@@ -103,7 +103,7 @@ func planSteps(c *cluster, out *builder) {
 	}
 	data.planData()
 	restarts.orderSteps()
-	restarts.explainHeldRestarts()
+	restarts.explainDelayedRestarts()
 	restarts.explainNotServing()
 	(&witnessPlanner{cluster: c, out: out}).planWitnesses()
 	(&syncPlanner{cluster: c, out: out}).planSync()

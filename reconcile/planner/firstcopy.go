@@ -72,7 +72,7 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 	a.Data.Generation = max(1, data.Generation, current.Data.Generation)
 	a.Data.State = state.DataCatchingUp
 	a.Duty.Follow.Rewind = false
-	a.Data.Origin = state.DataOrigin{}
+	a.Data.Origin = state.Provenance{}
 	d.addFirstAssignment(s, a)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
 		// A retry cannot succeed, and the directory may have writes that its owner needs.

@@ -40,13 +40,13 @@ func (d *restartPlanner) enoughStandbysWithout(node string) bool {
 	return left >= max(d.rec.Sync.Target().K, 1)
 }
 
-// explainHeldRestarts adds a blocker for each unreachable node that delays restarts.
-func (d *restartPlanner) explainHeldRestarts() {
+// explainDelayedRestarts adds a blocker for each unreachable node that delays restarts.
+func (d *restartPlanner) explainDelayedRestarts() {
 	for _, n := range d.nodes {
 		if !n.HasData() || n.Name == d.primary.Name || d.obs.Nodes[n.Name].Reachable {
 			continue
 		}
-		if waiting := d.restartsHeldBy(n.Name); len(waiting) > 0 {
+		if waiting := d.restartsDelayedBy(n.Name); len(waiting) > 0 {
 			d.out.block(state.CodeNodeUnreachable, n.Name, "node %s blocks the restart of node %s, because only one "+
 				"server may be down at a time: bring node %[1]s back, or remove it from the spec to continue "+
 				"without it", n.Name, strings.Join(waiting, " and node "))
@@ -54,9 +54,9 @@ func (d *restartPlanner) explainHeldRestarts() {
 	}
 }
 
-// restartsHeldBy returns the names of the nodes whose restart waits for the given node, either directly or through an
-// earlier step.
-func (d *restartPlanner) restartsHeldBy(node string) []string {
+// restartsDelayedBy returns the names of the nodes whose restart waits for the given node, either directly or through
+// an earlier step.
+func (d *restartPlanner) restartsDelayedBy(node string) []string {
 	held := slices.Clone(d.held[node])
 	var nodes []string
 	for _, s := range d.out.plan.Steps {

@@ -117,13 +117,13 @@ func addressOf(n spec.Node) state.RamdAddress {
 	return state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 }
 
-// planMoves plans changes of members' addresses, one at a time. An operator restarts the node's ramd with the new spec,
-// so that it listens on the new address; then the leader records that address. Until then, everything else is planned
-// with the old address.
+// planNewAddresses plans changes of members' addresses, one at a time. An operator restarts the node's ramd with the
+// new spec, so that it listens on the new address; then the leader records that address. Until then, everything else is
+// planned with the old address.
 //
 // It returns two variants of the spec: reachable has the current addresses of the nodes, and admitted has all addresses
 // that pg_hba.conf must admit.
-func (d *memberPlanner) planMoves() (reachable, admitted *spec.Cluster) {
+func (d *memberPlanner) planNewAddresses() (reachable, admitted *spec.Cluster) {
 	nodes := slices.Clone(d.desired.Nodes)
 	var moving []spec.Node // with their new addresses
 	for _, n := range d.nodes {
@@ -133,15 +133,15 @@ func (d *memberPlanner) planMoves() (reachable, admitted *spec.Cluster) {
 			continue
 		}
 		s := Step{
-			ID: state.StepMove.ID(n.Name), Kind: state.StepMove, Node: n.Name,
+			ID: state.StepReaddress.ID(n.Name), Kind: state.StepReaddress, Node: n.Name,
 			Summary: fmt.Sprintf("reach node %s at %s", n.Name, describeAddress(to)),
 			Reason:  "it was at " + describeAddress(m.Address()),
 		}
 		if d.obs.Nodes[n.Name].Report.ListenAddress == to {
-			s.change = &state.StateChange{MoveMember: &state.MoveMember{Node: n.Name, To: to}}
+			s.change = &state.StateChange{ReaddressMember: &state.ReaddressMember{Node: n.Name, To: to}}
 		} else {
 			for _, earlier := range moving {
-				s.After = append(s.After, d.out.planned(state.StepMove.ID(earlier.Name))...)
+				s.After = append(s.After, d.out.planned(state.StepReaddress.ID(earlier.Name))...)
 			}
 			s.WaitingFor = fmt.Sprintf("ramd on node %s to be restarted with this spec, so that it listens there", n.Name)
 		}

@@ -33,9 +33,9 @@ type restartPlanner struct {
 	notServingNodes []string // see anotherNotServing
 }
 
-// holdConfigure records that the configure step of a node waits for the restart of another node or, with
+// delayConfigure records that the configure step of a node waits for the restart of another node or, with
 // awaitsReplay, for the replay of that restart's WAL.
-func (d *restartPlanner) holdConfigure(node string, awaitsReplay bool) {
+func (d *restartPlanner) delayConfigure(node string, awaitsReplay bool) {
 	d.heldConfigs = append(d.heldConfigs, state.StepConfigure.ID(node))
 	if awaitsReplay {
 		d.awaitingReplay = append(d.awaitingReplay, node)

@@ -150,7 +150,7 @@ func (w *World) operateRestore(h *host) {
 		case w.chance(40):
 			return Cancel(restore.Name)(rec, obs)
 		case w.chance(30):
-			return restore.Move(rec, w.randomSource(), "operator")
+			return restore.Retarget(rec, w.randomSource(), "operator")
 		}
 		return restore.Commit(rec, "", "operator")
 	})

@@ -18,7 +18,7 @@ type Command struct {
 
 	Bootstrap     *Bootstrap     `json:"bootstrap,omitempty"`
 	AcceptSpec    *AcceptSpec    `json:"accept_spec,omitempty"`
-	HoldSpec      *HoldSpec      `json:"hold_spec,omitempty"`
+	DeferSpec     *DeferSpec     `json:"hold_spec,omitempty"`
 	UpdateSource  *UpdateSource  `json:"update_source,omitempty"`
 	AddMember     *AddMember     `json:"add_member,omitempty"`
 	RaiseFormat   *RaiseFormat   `json:"raise_format,omitempty"`
@@ -71,8 +71,8 @@ type AcceptSpec struct {
 	Source  string        `json:"source,omitempty"`
 	Message string        `json:"message,omitempty"`
 	// Origin is the commit that the spec was read from. Without it, the spec overrides the Git source.
-	Origin *Origin `json:"origin,omitempty"`
-	Inputs Inputs  `json:"inputs,omitzero"`
+	Origin *SourceCommit `json:"origin,omitempty"`
+	Inputs Inputs        `json:"inputs,omitzero"`
 	// Base is the revision for which the spec was planned.
 	Base    uint64  `json:"base"`
 	Trigger Trigger `json:"trigger"`
@@ -82,8 +82,8 @@ type AcceptSpec struct {
 	Steps []RunStep `json:"steps,omitempty"`
 }
 
-// HoldSpec holds a changed spec file for an operator's approval. A nil Proposal discards it.
-type HoldSpec struct {
+// DeferSpec holds a changed spec file for an operator's approval. A nil Proposal discards it.
+type DeferSpec struct {
 	Proposal *ProposedSpec `json:"proposal,omitempty"`
 }
 
@@ -127,8 +127,8 @@ type StateChange struct {
 	RemoveMember string `json:"remove_member,omitempty"`
 	// Unreachable is set if the member in RemoveMember has not learned of its removal.
 	Unreachable bool `json:"unreachable,omitempty"`
-	// MoveMember changes the address of a member.
-	MoveMember *MoveMember `json:"move_member,omitempty"`
+	// ReaddressMember changes the address of a member.
+	ReaddressMember *ReaddressMember `json:"move_member,omitempty"`
 	// Leftovers describes the files that a removed member leaves on its host, and how to delete them.
 	Leftovers string `json:"leftovers,omitempty"`
 	// BeginJob begins a backup job.
@@ -170,8 +170,8 @@ func (c StateChange) AllAssignments() []Assignment {
 	return slices.Concat(c.BeginFailover.Assignments, c.Assignments)
 }
 
-// MoveMember changes the address of a member's ramd.
-type MoveMember struct {
+// ReaddressMember changes the address of a member's ramd.
+type ReaddressMember struct {
 	Node string      `json:"node"`
 	To   RamdAddress `json:"to"`
 }

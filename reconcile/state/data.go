@@ -12,7 +12,7 @@ type Data struct {
 	// Generation is the required generation. A directory that is missing or has a lower one is created from Source.
 	Generation uint64     `json:"generation,omitempty"`
 	Source     DataSource `json:"source,omitzero"`
-	Origin     DataOrigin `json:"origin,omitzero"`
+	Origin     Provenance `json:"origin,omitzero"`
 	State      DataState  `json:"state,omitempty"`
 	// CascadeTimeline is the primary's timeline at the time when the node was assigned another standby as its upstream.
 	// It is zero once the node's WAL is known to be the primary's again. See Assignment.HasUnverifiedTimeline.

@@ -29,7 +29,7 @@ func TestInvalidAssignmentsAreRejected(t *testing.T) {
 		{"a deferred restore of a standby", "b", func(a *state.Assignment) {
 			a.Data.Source = state.DataSource{Kind: state.FromStaged, Staged: 1, Branch: state.StagedBranch{ID: "x"}}
 		}, "not valid with the duty"},
-		{"an adoption of nothing", "b", func(a *state.Assignment) { a.Data.Origin.Kind = state.OriginAdopted }, "describe a server"},
+		{"an adoption of nothing", "b", func(a *state.Assignment) { a.Data.Origin.Kind = state.ProvenanceAdopted }, "describe a server"},
 		{"an adoption of any system", "b", func(a *state.Assignment) { a.Data.Origin = state.Adoption{}.Origin() }, "no system identifier"},
 		{"an unknown data state", "b", func(a *state.Assignment) { a.Data.State = "x" }, "unknown data state"},
 		{"an unknown task", "b", func(a *state.Assignment) { a.Task.Kind = "x" }, "unknown task"},

@@ -30,8 +30,8 @@ func (r *Record) beginRun(at time.Time, by string, trigger Trigger, steps []RunS
 	})
 }
 
-// moveMember changes the address of a member's ramd. It does nothing for an unknown member or the same address.
-func (r *Record) moveMember(at time.Time, move MoveMember) {
+// readdressMember changes the address of a member's ramd. It does nothing for an unknown member or the same address.
+func (r *Record) readdressMember(at time.Time, move ReaddressMember) {
 	m, known := r.Members[move.Node]
 	if !known || m.Address() == move.To {
 		return

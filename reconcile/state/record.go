@@ -211,8 +211,8 @@ type Revision struct {
 	At      time.Time     `json:"at"`
 	Message string        `json:"message,omitempty"`
 	// Origin is the commit from which the spec was read; nil if it did not come from the Git source.
-	Origin *Origin `json:"origin,omitempty"`
-	Inputs Inputs  `json:"inputs,omitzero"`
+	Origin *SourceCommit `json:"origin,omitempty"`
+	Inputs Inputs        `json:"inputs,omitzero"`
 	// Objects, if not nil, replaces the roles and databases of Spec. It is set only within the cluster state.
 	Objects *ObjectsDelta `json:"objects,omitempty"`
 }

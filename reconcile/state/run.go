@@ -10,7 +10,7 @@ type StepKind string
 const (
 	StepJoin       StepKind = "join"       // a ramd enters the Raft group
 	StepVoter      StepKind = "voter"      // a member gains or loses its vote
-	StepMove       StepKind = "move"       // a member's address changes
+	StepReaddress  StepKind = "move"       // a member's address changes
 	StepInit       StepKind = "init"       // initdb on the first primary
 	StepAdopt      StepKind = "adopt"      // an existing server is adopted by a restart in place
 	StepRelease    StepKind = "release"    // a server is restarted in place, outside ram's management

@@ -38,8 +38,8 @@ func (c Commit) Describe() string {
 	return text
 }
 
-// Origin is the commit from which a revision was evaluated.
-type Origin struct {
+// SourceCommit is the commit from which a revision was evaluated.
+type SourceCommit struct {
 	Commit Commit `json:"commit"`
 	// ApprovedBy is the operator who approved the commit; empty if it needed no approval.
 	ApprovedBy string `json:"approved_by,omitempty"`

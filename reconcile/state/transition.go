@@ -43,8 +43,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.bootstrap(cmd.At, *cmd.Bootstrap)
 	case cmd.AcceptSpec != nil:
 		err = next.acceptSpec(cmd.At, cmd.By, *cmd.AcceptSpec)
-	case cmd.HoldSpec != nil:
-		next.PendingSpec = cmd.HoldSpec.Proposal
+	case cmd.DeferSpec != nil:
+		next.PendingSpec = cmd.DeferSpec.Proposal
 	case cmd.UpdateSource != nil:
 		err = next.updateSource(cmd.At, cmd.By, *cmd.UpdateSource)
 	case cmd.AddMember != nil:
@@ -369,8 +369,8 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 		}
 		r.removeMember(at, change.RemoveMember, change.Leftovers)
 	}
-	if change.MoveMember != nil {
-		r.moveMember(at, *change.MoveMember)
+	if change.ReaddressMember != nil {
+		r.readdressMember(at, *change.ReaddressMember)
 	}
 	for _, e := range change.Events {
 		r.addEvent(at, e)

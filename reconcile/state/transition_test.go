@@ -53,7 +53,7 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		t.Run(rule.name, func(t *testing.T) { reconciletest.WantRejected(t, rec, rule.cmd, rule.wantErr) })
 	}
 	t.Run("anything before the cluster is formed", func(t *testing.T) {
-		reconciletest.WantRejected(t, &state.Record{}, state.Command{HoldSpec: &state.HoldSpec{}}, "not been formed")
+		reconciletest.WantRejected(t, &state.Record{}, state.Command{DeferSpec: &state.DeferSpec{}}, "not been formed")
 	})
 	t.Run("activating a sync set while another is pending", func(t *testing.T) {
 		pending, err := state.Transition(rec, change(state.StateChange{Revision: 1, Sync: &two}))

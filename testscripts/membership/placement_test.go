@@ -118,7 +118,7 @@ func TestNodesMove(t *testing.T) {
 				}
 				return nil
 			})
-			restartMoved(c, s, name)
+			restartReaddressed(c, s, name)
 			c.CheckHealthy()
 		})
 	}
@@ -130,21 +130,21 @@ func TestNodesMove(t *testing.T) {
 		if r := c.TryApply(s.String(), "--detach", "--addr", previous); r.Code != 0 {
 			t.Fatalf("apply: %s", r)
 		}
-		restartMoved(c, s, s.Nodes...)
+		restartReaddressed(c, s, s.Nodes...)
 		c.CheckHealthy()
 	})
 	c.Part("all nodes get other addresses before the new spec is applied", func(*testing.T) {
 		for _, name := range s.Nodes {
 			c.MoveHost(name)
 		}
-		restartMoved(c, s, s.Nodes...)
+		restartReaddressed(c, s, s.Nodes...)
 		c.Apply(s.String())
 		c.CheckHealthy()
 	})
 }
 
-// restartMoved restarts the ramds of nodes whose addresses have changed in a spec.
-func restartMoved(c *cluster.Cluster, s cluster.Spec, names ...string) {
+// restartReaddressed restarts the ramds of nodes whose addresses have changed in a spec.
+func restartReaddressed(c *cluster.Cluster, s cluster.Spec, names ...string) {
 	c.Stop(names...)
 	for _, name := range names {
 		c.WriteSpec(name, s.String())

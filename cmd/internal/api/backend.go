@@ -173,7 +173,7 @@ type JobService interface {
 // RestoreService starts, moves and commits a point-in-time restore of the cluster.
 type RestoreService interface {
 	Restore(ctx context.Context, r RestoreRequest) (RestoreResponse, error)
-	MoveRestore(ctx context.Context, r MoveRestoreRequest) (RestoreResponse, error)
+	RetargetRestore(ctx context.Context, r RetargetRestoreRequest) (RestoreResponse, error)
 	CommitRestore(ctx context.Context, r CommitRestoreRequest) (RestoreResponse, error)
 }
 

@@ -192,8 +192,8 @@ type RestoreRequest struct {
 	By     string `json:"by,omitempty"`
 }
 
-// MoveRestoreRequest changes the target of the held restore.
-type MoveRestoreRequest struct {
+// RetargetRestoreRequest changes the target of the held restore.
+type RetargetRestoreRequest struct {
 	Target state.RecoveryTarget `json:"target"`
 	By     string               `json:"by,omitempty"`
 }

@@ -40,7 +40,7 @@ var Routes = []Route{
 	decisionRoute.route,
 
 	backupsRoute.route, backupRoute.route, CreateBackupRoute.route, VerifyBackupRoute.route, DeleteBackupsRoute.route,
-	KeepBackupRoute.route, RetentionRoute.route, RestorePointRoute.route, RestoreRoute.route, MoveRestoreRoute.route,
+	KeepBackupRoute.route, RetentionRoute.route, RestorePointRoute.route, RestoreRoute.route, RetargetRestoreRoute.route,
 	CommitRestoreRoute.route, ExtractRoute.route, DeleteDumpRoute.route, ClaimRepositoryRoute.route, dumpRoute.route,
 }
 
@@ -446,7 +446,7 @@ var (
 		// The leader reads the archived WAL before it responds.
 		wait: time.Minute,
 	})
-	MoveRestoreRoute = body(RestoreService.MoveRestore, Route{
+	RetargetRestoreRoute = body(RestoreService.RetargetRestore, Route{
 		Path: "/backup/restore/move", Role: Admin, ServedBy: Leader, Internal: true,
 		Summary: "Change the target of the held restore.",
 		wait:    time.Minute,

@@ -38,5 +38,5 @@ var participles = map[state.StepKind]string{
 	state.StepRestore:   "restoring",
 	state.StepRetire:    "being removed from the cluster",
 	state.StepLeave:     "leaving the cluster",
-	state.StepMove:      "changing its address",
+	state.StepReaddress: "changing its address",
 }

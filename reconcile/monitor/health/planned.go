@@ -119,7 +119,7 @@ func (c *cluster) stopsServer(s state.RunStep) bool {
 	case state.StepJoin, state.StepInit, state.StepClone:
 		// A new node has no server while it waits for its turn.
 		return s.State == state.StepRunning || s.State == state.StepPending
-	case state.StepRestart, state.StepRetire, state.StepMove, state.StepAdopt:
+	case state.StepRestart, state.StepRetire, state.StepReaddress, state.StepAdopt:
 		return s.State == state.StepRunning
 	case state.StepRestore:
 		// A restore of the cluster stages its copy beside the running server. Its phases show when that is stopped.

@@ -15,7 +15,7 @@ import (
 // first sync set replaces Adoption.SyncStandbys. Adoption.PreviousSlot is cleared once that slot is gone, so that its
 // name can be used again. hasSlot means that the primary has ram's slot for the node. A KeepUpstreamTerm of zero ends
 // the use of the original primary_conninfo.
-func Remaining(in operation.Input, n spec.Node, current state.Assignment, hasSlot bool) state.DataOrigin {
+func Remaining(in operation.Input, n spec.Node, current state.Assignment, hasSlot bool) state.Provenance {
 	p := newPlanner(in)
 	next := *current.Adoption()
 	if !current.StepsDown() || p.Observed.Nodes[p.Primary.Name].Running() { // no switchover is pending

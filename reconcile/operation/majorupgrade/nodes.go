@@ -159,7 +159,7 @@ func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) st
 		a.Grant.PromoteLSN = 0
 		a.Data.Source = state.DataSource{}
 		a.Data.KeepOldCopy = false
-		a.Data.Origin = state.DataOrigin{}
+		a.Data.Origin = state.Provenance{}
 	}
 	a.Term = term
 	return a

@@ -94,8 +94,8 @@ func checkHold(p Params) error {
 	return nil
 }
 
-// Held returns the restore that waits for Commit or Move, or an error if there is none. The results are set together
-// with an error if this version of ramd does not support the parameters.
+// Held returns the restore that waits for Commit or Retarget, or an error if there is none. The results are set
+// together with an error if this version of ramd does not support the parameters.
 func Held(rec *state.Record) (state.Operation, Params, error) {
 	op := rec.ActiveOperation(Name)
 	switch {
@@ -115,9 +115,9 @@ func Commit(rec *state.Record, undoBackup, by string) (state.StateChange, error)
 	})
 }
 
-// Move returns the change that gives the held restore another target, at which it is held again. The errors are those
-// of Commit. The source must name the same backup.
-func Move(rec *state.Record, source state.RestoreSource, by string) (state.StateChange, error) {
+// Retarget returns the change that gives the held restore another target, at which it is held again. The errors are
+// those of Commit. The source must name the same backup.
+func Retarget(rec *state.Record, source state.RestoreSource, by string) (state.StateChange, error) {
 	return leaveHold(rec, "restoring ", by, func(p *Params) { p.Source = source })
 }
 

@@ -293,7 +293,7 @@ func (u *update) apply(c Candidate, planFor approval.Planner) {
 		u.reject(plan.Blocked[i].Reason)
 		return
 	}
-	origin := &state.Origin{Commit: s.Head}
+	origin := &state.SourceCommit{Commit: s.Head}
 	if s.Approval != nil {
 		origin.ApprovedBy = s.Approval.By
 	}

@@ -50,7 +50,7 @@ session, --auto-approve is required.`,
 	return cmd
 }
 
-func (a app) moveRestoreCommand() *cobra.Command {
+func (a app) retargetRestoreCommand() *cobra.Command {
 	var f follow.Flags
 	var to targetFlags
 	cmd := &cobra.Command{
@@ -77,7 +77,7 @@ cluster's data is not changed.`,
 		if err != nil {
 			return err
 		}
-		plan, err := api.MoveRestoreRoute.Call(ctx, client, api.MoveRestoreRequest{Target: target, By: a.Sys.User})
+		plan, err := api.RetargetRestoreRoute.Call(ctx, client, api.RetargetRestoreRequest{Target: target, By: a.Sys.User})
 		if err != nil {
 			return err
 		}

@@ -67,7 +67,7 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 	cmd.Flags().StringVar(&f.acceptGap, "accept-gap", "", "end at the missing WAL `FILE`, and lose all later commits")
 	cmd.Flags().BoolVar(&f.hold, "hold", false, "wait at the target, so that the data can be inspected before it is committed")
 	cmd.Flags().BoolVar(&f.stopWrites, "stop-writes", false, "stop the primary before the restore is staged")
-	cmd.AddCommand(a.commitRestoreCommand(), a.moveRestoreCommand())
+	cmd.AddCommand(a.commitRestoreCommand(), a.retargetRestoreCommand())
 	names.AddRepositoryFlag(a.App, cmd, &f.repository)
 	names.CompleteSpecFlag(a.App, cmd, "node", names.DataNodes)
 	names.CompleteFlag(a.App, cmd, "backup", names.BackupIDsOrLatest)

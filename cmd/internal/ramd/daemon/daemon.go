@@ -75,7 +75,7 @@ type Daemon struct {
 
 	membership  atomic.Pointer[membership]   // nil while there is none
 	interrupted atomic.Pointer[interruption] // the latest since this node joined, or nil
-	gitHead     atomic.Pointer[spec.Cluster] // see findMovedMembers; nil if it has fetched none
+	gitHead     atomic.Pointer[spec.Cluster] // see findReaddressedMembers; nil if it has fetched none
 
 	cancel       context.CancelFunc // shuts down the process
 	stopOnce     sync.Once
@@ -95,7 +95,7 @@ func Run(ctx context.Context, opts Options, output *logs.Log) error {
 		return err
 	}
 	// The node cannot listen on its address. It may have moved, and the head of the Git source then has the new one.
-	moved, moveErr := opts.moveAsInGit(ctx, s)
+	moved, moveErr := opts.readdressAsInGit(ctx, s)
 	if moveErr != nil {
 		return fmt.Errorf("%w; %w", err, moveErr)
 	}
@@ -230,7 +230,7 @@ func (d *Daemon) run(ctx context.Context) error {
 	group.Go(func() error { return d.serveHealthPort(ctx) })
 	group.Go(func() error { return d.runMemberships(ctx) })
 	group.Go(func() error { return d.awaitNewAddress(ctx, requests.Addr()) })
-	group.Go(func() error { return d.findMovedMembers(ctx) })
+	group.Go(func() error { return d.findReaddressedMembers(ctx) })
 	group.Go(func() error { d.opts.Service.KeepAlive(ctx, d.checkLocks); return nil })
 	d.opts.Service.Ready()
 	context.AfterFunc(ctx, d.opts.Service.Stopping)

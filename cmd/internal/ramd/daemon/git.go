@@ -55,12 +55,12 @@ func (o Options) readGit(ctx context.Context) (Start, error) {
 	return o.find(Start{Spec: loaded.Spec, loaded: loaded})
 }
 
-// moveAsInGit returns s with the addresses that its nodes have at the head of the Git source, for a node that cannot listen
-// on its address. It returns an error if the fetch fails, or if this node has the same address there.
+// readdressAsInGit returns s with the addresses that its nodes have at the head of the Git source, for a node that
+// cannot listen on its address. It returns an error if the fetch fails, or if this node has the same address there.
 //
 // The cluster cannot accept the new addresses until a majority has started on them. Nothing else is taken from the head,
 // whose signature is not verified. A wrong address does no harm, because members authenticate each other.
-func (o Options) moveAsInGit(ctx context.Context, s Start) (Start, error) {
+func (o Options) readdressAsInGit(ctx context.Context, s Start) (Start, error) {
 	head, err := o.gitReader(o.DataDir).First(ctx, *o.bootstrapSource())
 	if err != nil {
 		return s, fmt.Errorf("could not check whether the node has a new address in Git: %w", err)
@@ -86,14 +86,14 @@ func withAddressesOf(c, from *spec.Cluster) *spec.Cluster {
 	return &moved
 }
 
-// leaderlessFetchInterval is how long the cluster must have had no leader before findMovedMembers fetches, and the time
-// between its fetches.
+// leaderlessFetchInterval is how long the cluster must have had no leader before findReaddressedMembers fetches, and
+// the time between its fetches.
 const leaderlessFetchInterval = 15 * time.Second
 
-// findMovedMembers fetches the head of the --git flags' source while the cluster has no leader, until ctx is done.
-// memberDialer then also tries the addresses in that spec: the only node that can be elected may have to reach a voter
-// that has moved.
-func (d *Daemon) findMovedMembers(ctx context.Context) error {
+// findReaddressedMembers fetches the head of the --git flags' source while the cluster has no leader, until ctx is
+// done. memberDialer then also tries the addresses in that spec: the only node that can be elected may have to reach a
+// voter that has moved.
+func (d *Daemon) findReaddressedMembers(ctx context.Context) error {
 	for hadLeader := false; d.opts.Git.URL != "" && clock.Sleep(ctx, leaderlessFetchInterval); {
 		hasLeader := d.hasLeader()
 		// Except for the first check, two in a row must find no leader, so that an ordinary election causes no fetch.

@@ -250,8 +250,8 @@ func (m *methods) Restore(_ context.Context, _ api.RestoreRequest) (api.RestoreR
 	return record[api.RestoreResponse](m, "Restore")
 }
 
-func (m *methods) MoveRestore(_ context.Context, _ api.MoveRestoreRequest) (api.RestoreResponse, error) {
-	return record[api.RestoreResponse](m, "MoveRestore")
+func (m *methods) RetargetRestore(_ context.Context, _ api.RetargetRestoreRequest) (api.RestoreResponse, error) {
+	return record[api.RestoreResponse](m, "RetargetRestore")
 }
 
 func (m *methods) CommitRestore(_ context.Context, _ api.CommitRestoreRequest) (api.RestoreResponse, error) {

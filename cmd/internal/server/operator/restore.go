@@ -104,8 +104,10 @@ func (s *RestoreService) start(ctx context.Context, r api.RestoreRequest) (api.R
 	return s.submit(ctx, change, request, resp, r.DryRun)
 }
 
-// MoveRestore implements api.RestoreService.
-func (s *RestoreService) MoveRestore(ctx context.Context, r api.MoveRestoreRequest) (api.RestoreResponse, error) {
+// RetargetRestore implements api.RestoreService.
+func (s *RestoreService) RetargetRestore(
+	ctx context.Context, r api.RetargetRestoreRequest,
+) (api.RestoreResponse, error) {
 	rec, by := s.store.Record(), requestedBy(ctx, r.By)
 	_, held, err := restore.Held(rec)
 	if err != nil {
@@ -118,7 +120,7 @@ func (s *RestoreService) MoveRestore(ctx context.Context, r api.MoveRestoreReque
 		return resp, err
 	}
 	resp.RecoveryTime = 0 // the backup is already staged
-	change, err := restore.Move(s.store.Record(), source, by)
+	change, err := restore.Retarget(s.store.Record(), source, by)
 	if err != nil {
 		return resp, conflict(err)
 	}

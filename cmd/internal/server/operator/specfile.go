@@ -49,7 +49,7 @@ func (s *SpecFileService) ApplyFileChange(
 		return "", api.Errorf(http.StatusTooEarly, "a majority of the watched copies must have the same edit, "+
 			"and those on %s do not: update them, or run ramctrl apply", strings.Join(missing, ", "))
 	}
-	return s.applyOrHold(ctx, change.Apply, change.Positions)
+	return s.applyOrDefer(ctx, change.Apply, change.Positions)
 }
 
 // withdraw removes the spec that awaits approval, if by proposed it. It is called when the watched file of by matches
@@ -58,12 +58,12 @@ func (s *SpecFileService) withdraw(ctx context.Context, by string) error {
 	if pending := s.store.Record().PendingSpec; pending == nil || pending.By != by {
 		return nil
 	}
-	return s.store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, HoldSpec: &state.HoldSpec{}})
+	return s.store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, DeferSpec: &state.DeferSpec{}})
 }
 
-// applyOrHold applies a spec, or holds it if its plan has effects that need an operator's approval. positions has the
+// applyOrDefer applies a spec, or holds it if its plan has effects that need an operator's approval. positions has the
 // file and line of each block, for messages.
-func (s *SpecFileService) applyOrHold(
+func (s *SpecFileService) applyOrDefer(
 	ctx context.Context, r api.ApplyRequest, positions map[string]string,
 ) (waitsFor string, err error) {
 	planFor := func(c *spec.Cluster, stage approval.Stage) planner.Plan {
@@ -98,7 +98,8 @@ func (s *SpecFileService) hold(ctx context.Context, r api.ApplyRequest, reason s
 	if pending == nil || pending.Spec.Digest() != r.Spec.Digest() {
 		now := time.Now().UTC()
 		proposal := state.ProposedSpec{Spec: r.Spec, Source: storedSource(r), By: r.By, At: now, Reason: reason}
-		if err := s.store.Propose(ctx, state.Command{At: now, By: r.By, HoldSpec: &state.HoldSpec{Proposal: &proposal}}); err != nil {
+		cmd := state.Command{At: now, By: r.By, DeferSpec: &state.DeferSpec{Proposal: &proposal}}
+		if err := s.store.Propose(ctx, cmd); err != nil {
 			return "", err
 		}
 	}

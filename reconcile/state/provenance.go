@@ -8,32 +8,32 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// OriginKind names one of the states of a DataOrigin.
-type OriginKind string
+// ProvenanceKind names one of the states of a Provenance.
+type ProvenanceKind string
 
 const (
-	// OriginCreated is a directory that ram creates, from Data.Source.
-	OriginCreated OriginKind = ""
-	// OriginAdopted is the directory of a server that was created outside ram. The state outlasts the adoption, and ends
-	// when a clone, a pre-seeded copy, a restore or a major upgrade replaces the directory.
-	OriginAdopted OriginKind = "adopted"
+	// ProvenanceCreated is a directory that ram creates, from Data.Source.
+	ProvenanceCreated ProvenanceKind = ""
+	// ProvenanceAdopted is the directory of a server that was created outside ram. The state outlasts the adoption, and
+	// ends when a clone, a pre-seeded copy, a restore or a major upgrade replaces the directory.
+	ProvenanceAdopted ProvenanceKind = "adopted"
 )
 
-// DataOrigin identifies the creator of a data directory. To change it, replace the whole value with the result of
-// Adoption.Origin, or with the zero DataOrigin, which is OriginCreated.
-type DataOrigin struct {
-	Kind OriginKind `json:"kind,omitempty"`
-	// Adoption is required for OriginAdopted, and otherwise nil.
+// Provenance identifies the creator of a data directory. To change it, replace the whole value with the result of
+// Adoption.Origin, or with the zero Provenance, which is ProvenanceCreated.
+type Provenance struct {
+	Kind ProvenanceKind `json:"kind,omitempty"`
+	// Adoption is required for ProvenanceAdopted, and otherwise nil.
 	Adoption *Adoption `json:"adoption,omitempty"`
 }
 
-func (o DataOrigin) validate() error {
+func (o Provenance) validate() error {
 	switch {
-	case o.Kind != OriginCreated && o.Kind != OriginAdopted:
+	case o.Kind != ProvenanceCreated && o.Kind != ProvenanceAdopted:
 		return fmt.Errorf("unknown origin %q", o.Kind)
-	case (o.Kind == OriginAdopted) != (o.Adoption != nil):
+	case (o.Kind == ProvenanceAdopted) != (o.Adoption != nil):
 		return fmt.Errorf("the origin %q must describe a server if and only if it adopts one", o.Kind)
-	case o.Kind == OriginAdopted && o.Adoption.SystemID == 0:
+	case o.Kind == ProvenanceAdopted && o.Adoption.SystemID == 0:
 		return errors.New("the adopted server has no system identifier")
 	}
 	return nil
@@ -62,17 +62,17 @@ type Adoption struct {
 	Run uint64 `json:"run,omitempty"`
 }
 
-// Origin returns OriginAdopted with these parameters.
-func (d Adoption) Origin() DataOrigin { return DataOrigin{Kind: OriginAdopted, Adoption: &d} }
+// Origin returns ProvenanceAdopted with these parameters.
+func (d Adoption) Origin() Provenance { return Provenance{Kind: ProvenanceAdopted, Adoption: &d} }
 
-// Adoption returns the parameters of OriginAdopted, or nil. The caller must not modify them.
+// Adoption returns the parameters of ProvenanceAdopted, or nil. The caller must not modify them.
 func (a Assignment) Adoption() *Adoption { return a.Data.Origin.Adoption }
 
 // BeingAdopted reports whether a node has an externally created server in a cluster whose adoption is incomplete. Once
 // the cluster has a system identifier, failover is enabled and the server is managed like any other. The server is then
 // never rolled back, because with its previous configuration it would run without a lease.
 func (a Assignment) BeingAdopted() bool {
-	return a.Data.Origin.Kind == OriginAdopted && a.SystemID == 0
+	return a.Data.Origin.Kind == ProvenanceAdopted && a.SystemID == 0
 }
 
 // KeepsOriginalUpstream reports whether an adopted standby replicates with its original primary_conninfo and slot.
