@@ -12,8 +12,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
+	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -99,6 +101,8 @@ type Result struct {
 	// Blocked lists problems that need an operator.
 	Blocked  []Blocker
 	Warnings []string
+	// Effects are the harmful consequences of a preview that the two specs alone do not show.
+	Effects []impact.Effect
 	// Change is committed without a step, typically to enter the next phase. It has an Operation, and no assignments.
 	Change *state.StateChange
 }
@@ -112,6 +116,10 @@ type Step struct {
 	Effect          Effect
 	Details, After  []string
 	WaitingFor      string
+	Bytes           pg.Bytes
+	// Elective makes a disruptive step of a feature's pass wait for a maintenance window. For the step of an operation,
+	// state.Phase.Elective decides instead.
+	Elective bool
 	// Settings lists the settings of Node that the step changes, unless the difference between the specs shows them.
 	Settings []pgconf.ChangedSetting
 	// Change begins the step. It is nil while an agent works on the step, or while the step waits.
@@ -120,8 +128,10 @@ type Step struct {
 
 // Blocker is a problem that needs an operator. The fields are those of planner.Blocker.
 type Blocker struct {
-	Node, Reason string
-	Rejected     bool
+	// Code is state.CodeOperationBlocked if it is empty.
+	Code                 state.Code
+	Node, Object, Reason string
+	Rejected             bool
 }
 
 // Add appends a step.
@@ -130,6 +140,11 @@ func (r *Result) Add(s Step) { r.Steps = append(r.Steps, s) }
 // Block appends a blocker. The node may be empty.
 func (r *Result) Block(node, format string, args ...any) {
 	r.Blocked = append(r.Blocked, Blocker{Node: node, Reason: fmt.Sprintf(format, args...)})
+}
+
+// Warn appends a warning.
+func (r *Result) Warn(format string, args ...any) {
+	r.Warnings = append(r.Warnings, fmt.Sprintf(format, args...))
 }
 
 // Update sets the change that is committed without a step. A nil update is ignored.

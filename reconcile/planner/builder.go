@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -172,6 +173,28 @@ func (d *builder) stepOf(s operation.Step) Step {
 	return Step{
 		ID: s.ID, Kind: s.Kind, Node: s.Node, From: s.From, Summary: s.Summary, Reason: s.Reason,
 		Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
-		change: s.Change, effect: s.Effect,
+		Bytes: s.Bytes, change: s.Change, effect: s.Effect, elective: s.Elective,
 	}
+}
+
+// addFindings adds the blockers, warnings and effects of an operation or a feature.
+func (d *builder) addFindings(r operation.Result) {
+	for _, b := range r.Blocked {
+		d.plan.Blocked = append(d.plan.Blocked, blockerOf(b))
+	}
+	d.plan.Warnings = append(d.plan.Warnings, r.Warnings...)
+	for _, e := range r.Effects {
+		d.addEffect(effectOf(e))
+	}
+}
+
+func blockerOf(b operation.Blocker) Blocker {
+	return Blocker{
+		Code: cmp.Or(b.Code, state.CodeOperationBlocked), Node: b.Node, Object: b.Object, Reason: b.Reason,
+		Rejected: b.Rejected,
+	}
+}
+
+func effectOf(e impact.Effect) Effect {
+	return Effect{Impact: e.Impact, Object: e.Object, Text: e.Text, AtLogin: e.AtLogin}
 }

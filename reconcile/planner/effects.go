@@ -15,10 +15,11 @@ func (d *reviewer) addDeclaredEffects() {
 	if d.rec.Spec == nil || !d.out.isPreview() {
 		return
 	}
-	for _, e := range impact.OfCatalog(d.rec.Spec, d.written, d.obs.HostChecks[d.rec.Primary].Logins) {
+	catalog := d.obs.HostChecks[d.rec.Primary].Logins
+	for _, e := range impact.OfCatalog(d.rec.Spec, d.written, catalog, FeatureImpacts()...) {
 		// Without a server there are neither clients nor data. Weaker rules will still apply to both.
 		if d.hasServers() || e.Impact == spec.ImpactWeaken {
-			d.out.addEffect(Effect{Impact: e.Impact, Object: e.Object, Text: e.Text, AtLogin: e.AtLogin})
+			d.out.addEffect(effectOf(e))
 		}
 	}
 	beginsEnforcing := d.rec.PoolerAdmission != state.AdmitByHBA && d.rec.PoolerAdmissionWith(d.written) == state.AdmitByHBA

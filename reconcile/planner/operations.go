@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
@@ -19,10 +18,10 @@ import (
 )
 
 // OperationKinds lists every kind of operation except jobs, in planning order. It must not be modified.
-var OperationKinds = []*operation.Kind{
+var OperationKinds = append([]*operation.Kind{
 	&restore.Kind, &release.Kind, &adopt.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind, &majorupgrade.Kind,
-	&switchover.Kind, &switchover.ScheduledKind, &switchover.FailoverKind, &migration.Kind,
-}
+	&switchover.Kind, &switchover.ScheduledKind, &switchover.FailoverKind,
+}, featureOperations()...)
 
 // CancelOperation returns the change that cancels an operation. It returns an error if the operation has ended, follows
 // from the spec, or cannot be canceled in its current phase.
@@ -149,13 +148,7 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 			d.reserveLocks(s.Change)
 		}
 	}
-	for _, b := range r.Blocked {
-		d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
-			Code: state.CodeOperationBlocked, Node: b.Node,
-			Reason: b.Reason, Rejected: b.Rejected,
-		})
-	}
-	d.out.plan.Warnings = append(d.out.plan.Warnings, r.Warnings...)
+	d.out.addFindings(r)
 	if r.Change == nil {
 		return
 	}

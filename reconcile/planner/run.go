@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
@@ -70,8 +69,8 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		return state.Progress{Operations: slices.DeleteFunc(slices.Clone(p.operationChanges), advances)}
 	}
 	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p), Operations: p.operationChanges}
-	if len(rec.Migrations) > 0 {
-		progress.Operations = slices.Concat(progress.Operations, migration.Advance(rec, obs))
+	if changes := featureChanges(rec, obs); len(changes) > 0 {
+		progress.Operations = slices.Concat(progress.Operations, changes)
 	}
 	progress.Objects = rec.NewObjectProgress(obs.Nodes[rec.Primary].Report.Objects)
 	// While a restore suspends planning, the absence of another step from the plan means nothing.
@@ -118,14 +117,14 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			continue
 		}
 		clone, replaced := replacingClone(k, p)
-		_, migrationFailure := migration.StepOutcome(k, rec, obs)
-		switch failure := cmp.Or(majorupgrade.StepFailure(k.ID, rec, obs), migrationFailure); {
+		_, featureFailure := featureStepOutcome(k, rec, obs)
+		switch failure := cmp.Or(majorupgrade.StepFailure(k.ID, rec, obs), featureFailure); {
 		case !begun && k.State != state.StepPending: // it has already ended
 		case failure != "":
 			incomplete[k.ID] = failure
 			progress.Dropped = append(progress.Dropped, k.ID)
 			progress.Incomplete = incomplete
-		case (begun || needsNoCommand[k.Kind]) && outcomeSeen(k, rec, obs):
+		case (begun || needsNoCommand(k.Kind)) && outcomeSeen(k, rec, obs):
 			progress.Done = append(progress.Done, k.ID)
 			if k.Kind == state.StepRelease {
 				progress.Events = append(progress.Events, release.Event(k.Node, obs.Nodes[k.Node].Report.ReleasedTo))
@@ -212,17 +211,24 @@ func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []
 	return nodes
 }
 
-// needsNoCommand is the set of step kinds that agents execute without a command from the leader. Such a step may
+// needsNoCommand reports whether nodes execute a kind of step without a command from the leader. Such a step may
 // complete before the leader has seen it begin.
-var needsNoCommand = map[state.StepKind]bool{
-	state.StepJoin: true, state.StepStart: true, state.StepFollow: true, state.StepPrewarm: true,
-	state.StepSlots: true, state.StepObjects: true, state.StepFailover: true, state.StepRewind: true,
-	state.StepCopy: true, state.StepCutover: true, state.StepDetach: true,
+func needsNoCommand(kind state.StepKind) bool {
+	switch kind {
+	case state.StepJoin, state.StepStart, state.StepFollow, state.StepPrewarm, state.StepSlots, state.StepObjects,
+		state.StepFailover, state.StepRewind:
+		return true
+	}
+	return featureOfStep(kind) != nil
 }
 
 // outcomeSeen reports whether the latest observation shows the outcome of a step. A step's absence from the plan is not
 // enough: the node may have become unreachable, or a failover may have intervened.
 func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
+	if featureOfStep(s.Kind) != nil {
+		succeeded, _ := featureStepOutcome(s, rec, obs)
+		return succeeded
+	}
 	view, assigned := obs.Nodes[s.Node], rec.Assignments[s.Node]
 	data := view.Report.Data
 	// The node has the data directory that it was assigned; the generation increases with each new one.
@@ -280,9 +286,6 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 			return o.Job.Kind == state.JobPrune && state.StepPrune.ID(o.Job.Schedule) == s.ID
 		})
 		return last.Outcome == state.OutcomeDone
-	case state.StepCopy, state.StepCutover, state.StepDetach:
-		succeeded, _ := migration.StepOutcome(s, rec, obs)
-		return succeeded
 	case state.StepRetire:
 		return view.Reachable && view.Report.Retired
 	case state.StepUpgrade:

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -10,7 +9,7 @@ import (
 func (h *host) reportCache(r *state.Report) {
 	rec := h.appliedRecord()
 	waiting := switchover.AwaitingCache(rec, h.name)
-	if h.w.DatabaseSize > 0 && nodeplan.Prewarms(rec, h.name, r.Server, waiting != 0) {
+	if h.w.DatabaseSize > 0 && switchover.Prewarms(rec, h.name, r.Server, waiting != 0) {
 		r.Cache = &state.CacheReport{Hot: h.w.DatabaseSize, Cached: h.w.DatabaseSize, FinishedFor: waiting}
 	}
 }

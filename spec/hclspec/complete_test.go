@@ -4,12 +4,15 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
@@ -23,17 +26,13 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 		}
 	}
 	written, _ := writtenIn(t, hclspec.Encode(changedCluster()))
-	shown, _ := writtenIn(t, wholeLanguage(t))
-	// A source has either a branch or tags, and either SSH or HTTPS credentials.
-	overHTTPS, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-source-tags.txtar").sources[0].Text)
-	maps.Copy(shown, overHTTPS)
+	shown := map[string]bool{}
+	for _, example := range validExamples(t) {
+		inExample, _ := writtenIn(t, example.sources[0].Text)
+		maps.Copy(shown, inExample)
+	}
 	generated := generatedAttributes(t)
-	cascade, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-cascade.txtar").sources[0].Text)
-	maps.Copy(shown, cascade)
-	witness, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-wal-witness.txtar").sources[0].Text)
-	maps.Copy(shown, witness)
-	origins, _ := writtenIn(t, readGolden(t, goldenDir+"/valid-origins.txtar").sources[0].Text)
-	maps.Copy(shown, origins)
+	inCore := impact.Declarations()
 	comments := specComments(t)
 	for _, f := range specFields() {
 		path := f.path()
@@ -45,13 +44,46 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 		missing(f.attribute != "", "has no JSON name, which is also its name in the spec language")
 		missing(read[path], "is not in the grammar: add it to language.go")
 		missing(written[path], "is not written by Encode")
-		missing(generated[path], "never differs from its default in the round trip: add it to roundtrip_test.go")
-		missing(shown[path], "has no example: add it to testscripts/spec/valid-whole-language.txtar")
+		// The example of a feature takes the place of random values; see TestValidExamplesSurviveWritingAndReading.
+		missing(generated[path] || inCore[path] == nil, "never differs from its default in the round trip: add it to roundtrip_test.go")
+		missing(shown[path], "has no example: add it to testscripts/spec/valid-whole-language.txtar, or to a "+
+			"new valid-NAME.txtar beside it")
 		missing(comments[f.owner.Name()+"."+f.Name] != "", "has no comment, which is its text in examples/guides/reference.md")
 		delete(read, path)
 	}
 	for path := range read {
 		t.Errorf("language.go reads %s, but package spec has no field with that JSON name", path)
+	}
+}
+
+// validExamples returns the golden cases that have no diagnostics.
+func validExamples(t *testing.T) (examples []golden) {
+	t.Helper()
+	for _, path := range goldenPaths(t) {
+		if strings.HasPrefix(filepath.Base(path), "valid-") {
+			examples = append(examples, readGolden(t, path))
+		}
+	}
+	return examples
+}
+
+func TestValidExamplesSurviveWritingAndReading(t *testing.T) {
+	for _, example := range validExamples(t) {
+		want, diagnostics := hclspec.Parse(example.sources, example.opts)
+		if diagnostics.HasErrors() {
+			t.Fatal(diagnostics.Error())
+		}
+		if len(want.Sensitive) > 0 {
+			continue // Encode omits such values
+		}
+		text := hclspec.Encode(want)
+		got, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "encoded.hcl", Text: text}}, hclspec.Options{})
+		if diagnostics.HasErrors() {
+			t.Fatalf("%s\n%s", diagnostics.Error(), text)
+		}
+		if want.Digest() != got.Digest() {
+			t.Errorf("(-want +got):\n%s\n%s", cmp.Diff(want, got), text)
+		}
 	}
 }
 

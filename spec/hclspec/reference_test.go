@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/hcl/v2"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
@@ -43,13 +44,13 @@ func TestReferenceIsUpToDate(t *testing.T) {
 }
 
 func TestEveryAttributeDeclaresItsImpact(t *testing.T) {
-	declared := impact.Declarations()
+	declared := impact.Declarations(planner.FeatureImpacts()...)
 	for _, f := range specFields() {
 		isHarmless := slices.Contains(declared[f.path()], impact.Declaration{Impact: spec.ImpactNone})
 		switch count := len(declared[f.path()]); {
 		case count == 0:
-			t.Errorf("%s does not declare what a change can do: add it to a rule in reconcile/review/impact, or to a list of "+
-				"harmless attributes", f.path())
+			t.Errorf("%s does not declare what a change can do: add it to a rule or to a list of harmless attributes, "+
+				"in reconcile/review/impact or in the Impacts of its feature", f.path())
 		case isHarmless && count > 1:
 			t.Errorf("%s is declared harmless, but has further declarations", f.path())
 		}
@@ -65,7 +66,7 @@ func TestEveryAttributeDeclaresItsImpact(t *testing.T) {
 
 // impacts describes what a change of an attribute or block can do. It returns "" if nothing is declared.
 func impacts(path string) string {
-	declared := impact.Declarations()[path]
+	declared := impact.Declarations(planner.FeatureImpacts()...)[path]
 	var parts []string
 	for _, class := range []struct {
 		impact spec.Impact

@@ -12,11 +12,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
-var update = flag.Bool("update", false, "rewrite the table of conditions in the monitoring guide")
+var update = flag.Bool("update", false, "rewrite the tables of conditions in the guides")
 
 const guides = "../../../examples/guides/"
 
@@ -42,10 +43,30 @@ func TestTheGuideListsTheRules(t *testing.T) {
 		}
 		table += fmt.Sprintf("| `%s` | %s | %s |\n", r.code, r.meaning, delay)
 	}
-	guide := readFile(t, guides+"monitor.md")
+	checkTable(t, "monitor.md", header, table)
+}
+
+func TestTheGuideListsTheRemediesOfFeatures(t *testing.T) {
+	const header = "| code of an optional feature | action |\n|---|---|\n"
+	table := header
+	for _, f := range planner.Features {
+		for _, r := range f.Conditions {
+			if r.Meaning == "" || r.Remedy == "" {
+				t.Errorf("%s needs a Meaning and a Remedy", r.Code)
+			}
+			table += fmt.Sprintf("| `%s` | %s |\n", r.Code, r.Remedy)
+		}
+	}
+	checkTable(t, "troubleshoot.md", header, table)
+}
+
+// checkTable compares a generated table with the one in a guide that has its header, or replaces that.
+func checkTable(t *testing.T, name, header, table string) {
+	t.Helper()
+	guide := readFile(t, guides+name)
 	current := regexp.MustCompile(regexp.QuoteMeta(header) + `(\|.*\n)*`).FindString(guide)
 	if *update && current != "" {
-		if err := os.WriteFile(guides+"monitor.md", []byte(strings.Replace(guide, current, table, 1)), 0o644); err != nil {
+		if err := os.WriteFile(guides+name, []byte(strings.Replace(guide, current, table, 1)), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	} else if diff := cmp.Diff(table, current); diff != "" {
@@ -73,7 +94,7 @@ func TestEveryDeclaredCodeHasARule(t *testing.T) {
 			}
 			for _, match := range declaration.FindAllStringSubmatch(readFile(t, path), -1) {
 				if ruleOf(state.ConditionCode(match[1])).meaning == "" {
-					t.Errorf("%s: add %s to reportedRules", path, match[1])
+					t.Errorf("%s: add %s to reportedRules, or to the Conditions of its feature", path, match[1])
 				}
 			}
 			return nil

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/feature"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -53,17 +54,14 @@ type rule struct {
 
 // The delays of alerts.
 const (
-	// shortDelay exceeds the time that a restart of ramd or of an idle server takes.
-	shortDelay = 10 * time.Second
-	// retryDelay is for a failure that is retried or checked again after some seconds.
-	retryDelay = 30 * time.Second
-	// longDelay is for a state that load or a rollout across the hosts causes briefly.
-	longDelay = 2 * time.Minute
+	shortDelay = feature.ShortDelay
+	retryDelay = feature.RetryDelay
+	longDelay  = feature.LongDelay
 )
 
 // rules has all rules, in the order of display within each severity. planRules depend on the results of the others.
 var rules = slices.Concat(outageRules, nodeRules, diskRules, serverRules, withEndDelay(reportedRules), replicationRules,
-	slotRules, clientRules, archiveRules, backupRules, securityRules, hostRules, operationRules, migrationRules, sourceRules,
+	slotRules, clientRules, archiveRules, backupRules, securityRules, hostRules, operationRules, featureRules(), sourceRules,
 	fileRules, planRules)
 
 // ruleOf returns the rule of a code. A node with a later version of ramd may report a code that has none.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
@@ -12,6 +13,24 @@ import (
 
 // prewarmLimit is the longest time for which a switchover waits for a warm cache. It is well within Grace.
 const prewarmLimit = 2 * time.Minute
+
+// Prewarms reports whether a node loads the primary's hot blocks. A failover chooses by WAL position, so every standby
+// that may be promoted does. awaited is set if a switchover waits for the node, which may be in a passive site.
+func Prewarms(rec *state.Record, node string, server pg.Server, awaited bool) bool {
+	a := rec.Assignments[node]
+	switch {
+	case rec.Spec == nil, !rec.Spec.Failover.Prewarms(), rec.Pause != nil:
+		return false
+	case rec.Primary == "", a.Duty.Kind != state.DutyFollow, !server.IsStandby():
+		return false // in a failover, replay needs the disk
+	case !nodeplan.InService(a), !nodeplan.InService(rec.Assignments[rec.Primary]):
+		return false
+	case awaited:
+		return true
+	}
+	n, inSpec := rec.Spec.Node(node)
+	return inSpec && rec.Topology().MayPromote(n) && state.WorthPrewarming(server)
+}
 
 // firstPhase returns the phase in which a switchover that is due begins.
 func firstPhase(rec *state.Record, obs state.Observed) state.Phase {
@@ -52,7 +71,7 @@ func planPrewarming(in operation.Input) (r operation.Result) {
 		cache := view.Report.Cache
 		// The last argument states that a switchover waits for the node, so that it loads the blocks even in a passive
 		// site.
-		loads := view.Reachable && nodeplan.Prewarms(rec, n.Name, view.Report.Server, true)
+		loads := view.Reachable && Prewarms(rec, n.Name, view.Report.Server, true)
 		switch {
 		case AwaitingCache(rec, n.Name) != id, !loads:
 		case cache.Finished() == id:

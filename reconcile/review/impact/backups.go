@@ -7,12 +7,12 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-var archiveRules = table[[]string]{
-	pairs: single("archive", walRepositories),
-	rules: []rule[[]string]{{
-		paths: "archive archive.repository archive.copy_to", impact: spec.ImpactWeaken, when: "a repository gets no more WAL",
-		effect: func(c change[[]string]) string {
-			return listIf(missing(c.was, c.is), "stops archiving WAL to repository %s")
+var archiveRules = Table[[]string]{
+	Pairs: single("archive", walRepositories),
+	Rules: []Rule[[]string]{{
+		Paths: "archive archive.repository archive.copy_to", Impact: spec.ImpactWeaken, When: "a repository gets no more WAL",
+		Effect: func(c Change[[]string]) string {
+			return listIf(missing(c.Was, c.Is), "stops archiving WAL to repository %s")
 		},
 	}},
 }
@@ -33,7 +33,7 @@ func isWritten(c *spec.Cluster, r spec.Repository) bool {
 
 // repositories pairs the repositories by name. One that the cluster begins to write to is also compared with an
 // encrypted one that is in use, because it gets the same data.
-func repositories(before, after *spec.Cluster) []pair[spec.Repository] {
+func repositories(before, after *spec.Cluster) []Pair[spec.Repository] {
 	pairs := byName("repository ", before.Repositories, after.Repositories, func(r spec.Repository) string { return r.Name })
 	encrypts := func(r spec.Repository) bool { return r.Encryption != nil && isWritten(before, r) }
 	i := slices.IndexFunc(before.Repositories, encrypts)
@@ -43,109 +43,109 @@ func repositories(before, after *spec.Cluster) []pair[spec.Repository] {
 			// Treat the repository as if it had been encrypted, so that the rule for removed encryption applies.
 			encrypted := r
 			encrypted.Encryption = before.Repositories[i].Encryption
-			pairs = append(pairs, pair[spec.Repository]{object: "repository " + r.Name, was: encrypted, is: r})
+			pairs = append(pairs, Pair[spec.Repository]{Object: "repository " + r.Name, Was: encrypted, Is: r})
 		}
 	}
 	return pairs
 }
 
-var repositoryRules = table[spec.Repository]{
-	pairs: repositories,
-	rules: []rule[spec.Repository]{
-		{paths: "repository.url", impact: spec.ImpactDestroy, when: "the new location has expired backups"},
+var repositoryRules = Table[spec.Repository]{
+	Pairs: repositories,
+	Rules: []Rule[spec.Repository]{
+		{Paths: "repository.url", Impact: spec.ImpactDestroy, When: "the new location has expired backups"},
 		{
-			paths: "repository.url", impact: spec.ImpactWeaken, when: "changed",
-			effect: func(c change[spec.Repository]) string {
-				return textIf(isWritten(c.before, c.was) && c.was.URL != c.is.URL,
-					"moves %s away from its present backups and WAL", c.object)
+			Paths: "repository.url", Impact: spec.ImpactWeaken, When: "changed",
+			Effect: func(c Change[spec.Repository]) string {
+				return TextIf(isWritten(c.Before, c.Was) && c.Was.URL != c.Is.URL,
+					"moves %s away from its present backups and WAL", c.Object)
 			},
 		},
 		{
-			paths: "repository.encryption", impact: spec.ImpactWeaken,
-			when: "the block is removed, or the data also goes to a repository without it",
-			effect: func(c change[spec.Repository]) string {
-				return textIf(c.was.Encryption != nil && c.is.Encryption == nil,
-					"stores new backups and WAL in %s without encryption", c.object)
+			Paths: "repository.encryption", Impact: spec.ImpactWeaken,
+			When: "the block is removed, or the data also goes to a repository without it",
+			Effect: func(c Change[spec.Repository]) string {
+				return TextIf(c.Was.Encryption != nil && c.Is.Encryption == nil,
+					"stores new backups and WAL in %s without encryption", c.Object)
 			},
 		},
 		{
-			paths: "repository.encryption.key_file", impact: spec.ImpactWeaken, when: "changed",
-			effect: func(c change[spec.Repository]) string {
-				return textIf(c.is.Encryption != nil && replaced(orZero(c.was.Encryption).KeyFile, c.is.Encryption.KeyFile),
-					"replaces the key file that the present backups in %s need", c.object)
+			Paths: "repository.encryption.key_file", Impact: spec.ImpactWeaken, When: "changed",
+			Effect: func(c Change[spec.Repository]) string {
+				return TextIf(c.Is.Encryption != nil && replaced(OrZero(c.Was.Encryption).KeyFile, c.Is.Encryption.KeyFile),
+					"replaces the key file that the present backups in %s need", c.Object)
 			},
 		},
 		{
-			paths: "repository.encryption.allow_unauthenticated", impact: spec.ImpactWeaken, when: "turned on",
-			effect: func(c change[spec.Repository]) string {
-				rejected := c.was.Encryption != nil && !c.was.Encryption.AllowUnauthenticated
-				return textIf(rejected && orZero(c.is.Encryption).AllowUnauthenticated,
-					"permits restoring backups from %s that may be forged", c.object)
+			Paths: "repository.encryption.allow_unauthenticated", Impact: spec.ImpactWeaken, When: "turned on",
+			Effect: func(c Change[spec.Repository]) string {
+				rejected := c.Was.Encryption != nil && !c.Was.Encryption.AllowUnauthenticated
+				return TextIf(rejected && OrZero(c.Is.Encryption).AllowUnauthenticated,
+					"permits restoring backups from %s that may be forged", c.Object)
 			},
 		},
 		{
-			paths:  "repository.object_lock repository.object_lock.mode repository.object_lock.days",
-			impact: spec.ImpactWeaken, when: "the lock is removed, shortened or made removable",
-			effect: func(c change[spec.Repository]) string {
-				was, is := orZero(c.was.ObjectLock), orZero(c.is.ObjectLock)
+			Paths:  "repository.object_lock repository.object_lock.mode repository.object_lock.days",
+			Impact: spec.ImpactWeaken, When: "the lock is removed, shortened or made removable",
+			Effect: func(c Change[spec.Repository]) string {
+				was, is := OrZero(c.Was.ObjectLock), OrZero(c.Is.ObjectLock)
 				removable := was.Mode == spec.LockCompliance && is.Mode != spec.LockCompliance
-				return textIf(removable || is.Days < was.Days, "weakens the object lock of %s", c.object)
+				return TextIf(removable || is.Days < was.Days, "weakens the object lock of %s", c.Object)
 			},
 		},
 	},
-	harmless: "repository.compression repository.storage_class repository.wal_storage_class repository.as_of",
+	Harmless: "repository.compression repository.storage_class repository.wal_storage_class repository.as_of",
 }
 
 const keepPaths = `backup.keep.last backup.keep.days backup.keep.daily backup.keep.weekly backup.keep.monthly
 	backup.keep.yearly`
 
-var backupRules = table[spec.Backup]{
-	pairs: func(before, after *spec.Cluster) []pair[spec.Backup] {
+var backupRules = Table[spec.Backup]{
+	Pairs: func(before, after *spec.Cluster) []Pair[spec.Backup] {
 		return byName("backup ", before.Backups, after.Backups, func(b spec.Backup) string { return b.Name })
 	},
-	rules: []rule[spec.Backup]{
+	Rules: []Rule[spec.Backup]{
 		{
-			paths: "backup", impact: spec.ImpactWeaken, when: blockRemoved,
-			effect: func(c change[spec.Backup]) string { return "stops taking " + c.object },
+			Paths: "backup", Impact: spec.ImpactWeaken, When: BlockRemoved,
+			Effect: func(c Change[spec.Backup]) string { return "stops taking " + c.Object },
 		},
 		{
-			paths: "backup.repository", impact: spec.ImpactWeaken, when: "changed",
-			effect: func(c change[spec.Backup]) string {
-				return textIf(c.was.Repository != c.is.Repository, "stops storing %s in repository %s", c.object, c.was.Repository)
+			Paths: "backup.repository", Impact: spec.ImpactWeaken, When: "changed",
+			Effect: func(c Change[spec.Backup]) string {
+				return TextIf(c.Was.Repository != c.Is.Repository, "stops storing %s in repository %s", c.Object, c.Was.Repository)
 			},
 		},
 		{
-			paths: "backup.schedule", impact: spec.ImpactWeaken, when: "it runs less often",
-			effect: func(c change[spec.Backup]) string {
-				return textIf(runsLessOften(c.was.Schedule, c.is.Schedule), "takes %s less often", c.object)
+			Paths: "backup.schedule", Impact: spec.ImpactWeaken, When: "it runs less often",
+			Effect: func(c Change[spec.Backup]) string {
+				return TextIf(runsLessOften(c.Was.Schedule, c.Is.Schedule), "takes %s less often", c.Object)
 			},
 		},
 		{
-			paths: "backup.verify backup.verify.schedule", impact: spec.ImpactWeaken, when: "it runs less often, or never",
-			effect: func(c change[spec.Backup]) string {
-				if c.was.Verify != nil && c.is.Verify == nil {
-					return "stops verifying " + c.object
+			Paths: "backup.verify backup.verify.schedule", Impact: spec.ImpactWeaken, When: "it runs less often, or never",
+			Effect: func(c Change[spec.Backup]) string {
+				if c.Was.Verify != nil && c.Is.Verify == nil {
+					return "stops verifying " + c.Object
 				}
-				return textIf(runsLessOften(orZero(c.was.Verify).Schedule, orZero(c.is.Verify).Schedule),
-					"verifies %s less often", c.object)
+				return TextIf(runsLessOften(OrZero(c.Was.Verify).Schedule, OrZero(c.Is.Verify).Schedule),
+					"verifies %s less often", c.Object)
 			},
 		},
 		{
-			paths: keepPaths, impact: spec.ImpactWeaken, when: "lowered",
-			effect: func(c change[spec.Backup]) string {
+			Paths: keepPaths, Impact: spec.ImpactWeaken, When: "lowered",
+			Effect: func(c Change[spec.Backup]) string {
 				var lowered []string
-				next := c.is.Keep.Attributes()
-				for i, was := range c.was.Keep.Attributes() {
+				next := c.Is.Keep.Attributes()
+				for i, was := range c.Was.Keep.Attributes() {
 					if *next[i].Value < *was.Value {
 						lowered = append(lowered, was.Name)
 					}
 				}
-				return listIf(lowered, "lowers the retention of %s: %s", c.object)
+				return listIf(lowered, "lowers the retention of %s: %s", c.Object)
 			},
 		},
-		{paths: keepPaths + " backup.repository backup.timezone", impact: spec.ImpactDestroy, when: "backups then expire"},
+		{Paths: keepPaths + " backup.repository backup.timezone", Impact: spec.ImpactDestroy, When: "backups then expire"},
 	},
-	harmless: "backup.from backup.max_rate",
+	Harmless: "backup.from backup.max_rate",
 }
 
 // runsLessOften reports whether the longest time between two runs grows. It is false if a schedule is empty.

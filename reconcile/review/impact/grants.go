@@ -84,12 +84,12 @@ func undeclaredPrivileges(t target, next []string) []string {
 }
 
 // grants pairs the privileges on each target that after manages, in the databases that are in both specs.
-func grants(before, after *spec.Cluster) (pairs []pair[grant]) {
+func grants(before, after *spec.Cluster) (pairs []Pair[grant]) {
 	// Both sides use the new names of roles, so that a rename does not appear to revoke anything.
 	renamed := func(role string) string { return newRoleName(after, role) }
 	for _, db := range databases(before, after) {
-		was, earlierTargets := grantsIn(db.was, before.Postgres.Version, renamed)
-		is, targets := grantsIn(db.is, after.Postgres.Version, func(role string) string { return role })
+		was, earlierTargets := grantsIn(db.Was, before.Postgres.Version, renamed)
+		is, targets := grantsIn(db.Is, after.Postgres.Version, func(role string) string { return role })
 		// A target that has lost its own block may now get the privileges declared for its whole schema.
 		for _, t := range append(targets, missing(earlierTargets, targets)...) {
 			next, managed := privilegesOn(is, t)
@@ -100,27 +100,27 @@ func grants(before, after *spec.Cluster) (pairs []pair[grant]) {
 			if !wasManaged {
 				previous = undeclaredPrivileges(t, next)
 			}
-			pairs = append(pairs, pair[grant]{
-				object: "grant " + db.is.Name + "." + t.role,
-				was:    grant{db.is.Name, t, previous}, is: grant{db.is.Name, t, next},
+			pairs = append(pairs, Pair[grant]{
+				Object: "grant " + db.Is.Name + "." + t.role,
+				Was:    grant{db.Is.Name, t, previous}, Is: grant{db.Is.Name, t, next},
 			})
 		}
 	}
 	return pairs
 }
 
-var grantRules = table[grant]{
-	pairs: grants,
-	rules: []rule[grant]{{
-		paths: `database.grant.role database.grant.on database.grant.schema database.grant.objects
+var grantRules = Table[grant]{
+	Pairs: grants,
+	Rules: []Rule[grant]{{
+		Paths: `database.grant.role database.grant.on database.grant.schema database.grant.objects
 			database.grant.privileges database.grant.grant_option`,
-		impact: spec.ImpactLockout, when: "a privilege is revoked",
-		effect: func(c change[grant]) string {
-			revoked := missing(c.was.privileges, c.is.privileges)
+		Impact: spec.ImpactLockout, When: "a privilege is revoked",
+		Effect: func(c Change[grant]) string {
+			revoked := missing(c.Was.privileges, c.Is.privileges)
 			slices.Sort(revoked)
-			return textIf(len(revoked) > 0, "revokes %s on %s from %s",
-				strings.Join(slices.Compact(revoked), ", "), c.is.target.describe(c.is.database), c.is.target.role)
+			return TextIf(len(revoked) > 0, "revokes %s on %s from %s",
+				strings.Join(slices.Compact(revoked), ", "), c.Is.target.describe(c.Is.database), c.Is.target.role)
 		},
 	}},
-	harmless: "database.grant.creators database.grant.no_defaults",
+	Harmless: "database.grant.creators database.grant.no_defaults",
 }

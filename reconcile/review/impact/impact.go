@@ -6,7 +6,7 @@
 //
 // Rules have a direction. Adding a grant, a rule of pg_hba.conf or encryption has no effect, and removing it has one.
 //
-// A pair has the same block in the previous spec (was) and in the new one (is). A block with ensure = "absent" drops
+// A pair has the same block in the previous spec (Was) and in the new one (Is). A block with ensure = "absent" drops
 // its SQL object, whereas removing the block leaves the object unmanaged. A block that only creates an object normally
 // has no pair, because it takes nothing away.
 package impact
@@ -31,10 +31,10 @@ type Effect struct {
 }
 
 // Of returns the effects of changing the spec from before to after, without duplicates and in a fixed order. Both specs
-// must be valid.
-func Of(before, after *spec.Cluster) []Effect {
+// must be valid. features are the tables of the optional features.
+func Of(before, after *spec.Cluster, features ...AnyTable) []Effect {
 	var effects []Effect
-	for _, t := range tables {
+	for _, t := range slices.Concat(tables, features) {
 		effects = append(effects, t.effects(before, after)...)
 	}
 	return withoutDuplicates(effects)
@@ -59,97 +59,105 @@ type Declaration struct {
 }
 
 // Declarations returns the declarations by the path of their attribute or block, such as "node.ports.api". Every
-// attribute has at least one, which a test of package hclspec enforces.
-func Declarations() map[string][]Declaration {
+// attribute has at least one in the core or in a feature, which a test of package hclspec enforces.
+func Declarations(features ...AnyTable) map[string][]Declaration {
 	all := map[string][]Declaration{}
-	for _, t := range tables {
+	for _, t := range slices.Concat(tables, features) {
 		t.declare(all)
 	}
 	return all
 }
 
-// tables has all rules, in the order of their effects.
-var tables = []interface {
+// AnyTable is a Table for any kind of block.
+type AnyTable interface {
 	effects(before, after *spec.Cluster) []Effect
 	declare(all map[string][]Declaration)
-}{
+}
+
+// tables has the rules of the core, in the order of their effects.
+var tables = []AnyTable{
 	clusterRules, postgresRules, serverParameterRules, sessionParameterRules, nodeRules, replicationRules,
 	endpointRules, poolerRules, apiRules, sourceRules, notifyRules, archiveRules, repositoryRules, backupRules,
-	roleRules, rightsRules, databaseRules, schemaRules, extensionRules, grantRules, publicationRules, originRules,
+	roleRules, rightsRules, databaseRules, schemaRules, extensionRules, grantRules, publicationRules,
 }
 
-// table has the rules for one kind of block, whose values have the type T.
-type table[T any] struct {
-	// pairs returns the blocks of before, each with its counterpart in after.
-	pairs func(before, after *spec.Cluster) []pair[T]
-	rules []rule[T]
-	// harmless has the paths of the attributes whose change does nothing, separated by white space. That includes those
+// Table has the rules for one kind of block, whose values have the type T.
+type Table[T any] struct {
+	// Pairs returns the blocks of before, each with its counterpart in after.
+	Pairs func(before, after *spec.Cluster) []Pair[T]
+	Rules []Rule[T]
+	// Harmless has the paths of the attributes whose change does nothing, separated by white space. That includes those
 	// whose change is rejected.
-	harmless string
+	Harmless string
 }
 
-// pair is one block in two specs.
-type pair[T any] struct {
-	// object is Effect.Object.
-	object  string
-	was, is T
-	// removed is set if the new spec lacks the block, or drops its SQL object. is has its zero value then.
-	removed bool
+// Harmless returns the table of attributes that are all harmless. paths is as Table.Harmless.
+func Harmless(paths string) AnyTable {
+	return Table[struct{}]{Pairs: func(_, _ *spec.Cluster) []Pair[struct{}] { return nil }, Harmless: paths}
 }
 
-// change is the input of a rule.
-type change[T any] struct {
-	pair[T]
-	before, after *spec.Cluster
+// Pair is one block in two specs.
+type Pair[T any] struct {
+	// Object is Effect.Object.
+	Object  string
+	Was, Is T
+	// Removed is set if the new spec lacks the block, or drops its SQL object. Is has its zero value then.
+	Removed bool
 }
 
-// rule declares one impact of some attributes.
-type rule[T any] struct {
-	// paths are those of the attributes or blocks, separated by white space.
-	paths  string
-	impact spec.Impact
-	// when is Declaration.When. It also determines whether the rule applies to removed blocks, or to the others.
-	when string
-	// atLogin is Effect.AtLogin.
-	atLogin bool
-	// effect returns Effect.Text, or "" if the change does not have the effect. It is nil if the planner finds it.
-	effect func(c change[T]) string
+// Change is the input of a rule.
+type Change[T any] struct {
+	Pair[T]
+	Before, After *spec.Cluster
 }
 
-// The values of rule.when that select pairs with pair.removed.
+// Rule declares one impact of some attributes.
+type Rule[T any] struct {
+	// Paths are those of the attributes or blocks, separated by white space.
+	Paths  string
+	Impact spec.Impact
+	// When is Declaration.When. It also determines whether the rule applies to removed blocks, or to the others.
+	When string
+	// AtLogin is Effect.AtLogin.
+	AtLogin bool
+	// Effect returns Effect.Text, or "" if the change does not have the effect. It is nil if the planner finds it.
+	Effect func(c Change[T]) string
+}
+
+// The values of Rule.When that select pairs with Pair.Removed.
 const (
-	blockRemoved = "the block is removed"
-	setAbsent    = `set to "absent"`
+	BlockRemoved = "the block is removed"
+	SetAbsent    = `set to "absent"`
 )
 
-func (t table[T]) effects(before, after *spec.Cluster) []Effect {
-	return t.effectsOf(t.pairs(before, after), before, after)
+func (t Table[T]) effects(before, after *spec.Cluster) []Effect {
+	return t.effectsOf(t.Pairs(before, after), before, after)
 }
 
-func (t table[T]) effectsOf(pairs []pair[T], before, after *spec.Cluster) (effects []Effect) {
+func (t Table[T]) effectsOf(pairs []Pair[T], before, after *spec.Cluster) (effects []Effect) {
 	for _, p := range pairs {
-		for _, r := range t.rules {
-			isForRemoval := r.when == blockRemoved || r.when == setAbsent
+		for _, r := range t.Rules {
+			isForRemoval := r.When == BlockRemoved || r.When == SetAbsent
 			// A rule that has no effect function is left to the planner. A removed block has no new values, so only
 			// the rules for a removal apply to it.
-			if r.effect == nil || p.removed != isForRemoval {
+			if r.Effect == nil || p.Removed != isForRemoval {
 				continue
 			}
-			if text := r.effect(change[T]{p, before, after}); text != "" {
-				effects = append(effects, Effect{Impact: r.impact, Object: p.object, Text: text, AtLogin: r.atLogin})
+			if text := r.Effect(Change[T]{p, before, after}); text != "" {
+				effects = append(effects, Effect{Impact: r.Impact, Object: p.Object, Text: text, AtLogin: r.AtLogin})
 			}
 		}
 	}
 	return effects
 }
 
-func (t table[T]) declare(all map[string][]Declaration) {
-	for _, path := range strings.Fields(t.harmless) {
+func (t Table[T]) declare(all map[string][]Declaration) {
+	for _, path := range strings.Fields(t.Harmless) {
 		all[path] = append(all[path], Declaration{Impact: spec.ImpactNone})
 	}
-	for _, r := range t.rules {
-		d := Declaration{Impact: r.impact, When: r.when, ByPlanner: r.effect == nil}
-		for _, path := range strings.Fields(r.paths) {
+	for _, r := range t.Rules {
+		d := Declaration{Impact: r.Impact, When: r.When, ByPlanner: r.Effect == nil}
+		for _, path := range strings.Fields(r.Paths) {
 			if !slices.Contains(all[path], d) {
 				all[path] = append(all[path], d)
 			}
@@ -157,28 +165,28 @@ func (t table[T]) declare(all map[string][]Declaration) {
 	}
 }
 
-// single returns table.pairs for a block that every spec has. block returns the defaults if it is omitted.
-func single[T any](object string, block func(*spec.Cluster) T) func(before, after *spec.Cluster) []pair[T] {
-	return func(before, after *spec.Cluster) []pair[T] {
-		return []pair[T]{{object: object, was: block(before), is: block(after)}}
+// single returns Table.Pairs for a block that every spec has. block returns the defaults if it is omitted.
+func single[T any](object string, block func(*spec.Cluster) T) func(before, after *spec.Cluster) []Pair[T] {
+	return func(before, after *spec.Cluster) []Pair[T] {
+		return []Pair[T]{{Object: object, Was: block(before), Is: block(after)}}
 	}
 }
 
 // byName pairs the blocks that have the same label. prefix turns a label into Effect.Object.
-func byName[T any](prefix string, before, after []T, name func(T) string) (pairs []pair[T]) {
+func byName[T any](prefix string, before, after []T, name func(T) string) (pairs []Pair[T]) {
 	next := make(map[string]T, len(after))
 	for _, block := range after {
 		next[name(block)] = block
 	}
 	for _, was := range before {
 		is, stays := next[name(was)]
-		pairs = append(pairs, pair[T]{object: prefix + name(was), was: was, is: is, removed: !stays})
+		pairs = append(pairs, Pair[T]{Object: prefix + name(was), Was: was, Is: is, Removed: !stays})
 	}
 	return pairs
 }
 
-// textIf returns the formatted text if the condition is true, and otherwise "".
-func textIf(condition bool, format string, args ...any) string {
+// TextIf returns the formatted text if the condition is true, and otherwise "".
+func TextIf(condition bool, format string, args ...any) string {
 	if !condition {
 		return ""
 	}
@@ -207,11 +215,11 @@ func missing[T comparable](was, is []T) (items []T) {
 
 // listIf formats the items as the last argument of a text. It returns "" if there are none.
 func listIf(items []string, format string, args ...any) string {
-	return textIf(len(items) > 0, format, append(args, strings.Join(items, ", "))...)
+	return TextIf(len(items) > 0, format, append(args, strings.Join(items, ", "))...)
 }
 
-// orZero returns the block, or its zero value if it is omitted.
-func orZero[T any](block *T) (value T) {
+// OrZero returns the block, or its zero value if it is omitted.
+func OrZero[T any](block *T) (value T) {
 	if block != nil {
 		value = *block
 	}

@@ -9,11 +9,11 @@ import (
 
 // OfCatalog is like Of, but also uses the primary's catalogs, which may be nil. The first block for an object that
 // exists is then a change of that object, and rights also pass through the roles that no block declares.
-func OfCatalog(before, after *spec.Cluster, catalog *state.LoginChange) []Effect {
+func OfCatalog(before, after *spec.Cluster, catalog *state.LoginChange, features ...AnyTable) []Effect {
 	if catalog == nil {
-		return Of(before, after)
+		return Of(before, after, features...)
 	}
-	effects := Of(withExisting(before, catalog.Existing), after)
+	effects := Of(withExisting(before, catalog.Existing), after, features...)
 	if catalog.After == nil {
 		return effects
 	}

@@ -16,7 +16,7 @@ type identity struct{ name, renamedFrom, ensure string }
 // block that renames an undeclared object is paired with the result of bare, which is nil for kinds without renames.
 func sqlObjects[T any](
 	prefix string, before, after []T, identify func(T) identity, bare func(name string) T,
-) (pairs []pair[T]) {
+) (pairs []Pair[T]) {
 	earlier := make(map[string]T, len(before))
 	for _, block := range before {
 		earlier[identify(block).name] = block
@@ -27,38 +27,38 @@ func sqlObjects[T any](
 		switch {
 		case identify(was).ensure == spec.Absent: // it has no clients
 		case id.ensure == spec.Absent:
-			pairs = append(pairs, pair[T]{object: prefix + id.name, was: was, removed: true})
+			pairs = append(pairs, Pair[T]{Object: prefix + id.name, Was: was, Removed: true})
 		case isDeclared:
-			pairs = append(pairs, pair[T]{object: prefix + id.name, was: was, is: is})
+			pairs = append(pairs, Pair[T]{Object: prefix + id.name, Was: was, Is: is})
 		case id.renamedFrom != "":
 			was, isDeclared = earlier[id.renamedFrom]
 			if !isDeclared {
 				was = bare(id.renamedFrom)
 			}
-			pairs = append(pairs, pair[T]{object: prefix + id.name, was: was, is: is})
+			pairs = append(pairs, Pair[T]{Object: prefix + id.name, Was: was, Is: is})
 		}
 	}
 	return pairs
 }
 
-func roles(before, after *spec.Cluster) []pair[spec.Role] {
+func roles(before, after *spec.Cluster) []Pair[spec.Role] {
 	identify := func(r spec.Role) identity { return identity{r.Name, r.RenamedFrom, r.Ensure} }
 	return sqlObjects("role ", before.Roles, after.Roles, identify, func(name string) spec.Role { return spec.Role{Name: name} })
 }
 
-func databases(before, after *spec.Cluster) []pair[spec.Database] {
+func databases(before, after *spec.Cluster) []Pair[spec.Database] {
 	identify := func(d spec.Database) identity { return identity{d.Name, d.RenamedFrom, d.Ensure} }
 	bare := func(name string) spec.Database { return spec.Database{Name: name} }
 	return sqlObjects("database ", before.Databases, after.Databases, identify, bare)
 }
 
-// inDatabases returns table.pairs for a kind of block in the databases that are in both specs.
+// inDatabases returns table.Pairs for a kind of block in the databases that are in both specs.
 func inDatabases[T any](
 	kind string, blocks func(spec.Database) []T, identify func(T) identity, bare func(name string) T,
-) func(before, after *spec.Cluster) []pair[T] {
-	return func(before, after *spec.Cluster) (pairs []pair[T]) {
+) func(before, after *spec.Cluster) []Pair[T] {
+	return func(before, after *spec.Cluster) (pairs []Pair[T]) {
 		for _, db := range databases(before, after) {
-			pairs = append(pairs, sqlObjects(kind+" "+db.is.Name+".", blocks(db.was), blocks(db.is), identify, bare)...)
+			pairs = append(pairs, sqlObjects(kind+" "+db.Is.Name+".", blocks(db.Was), blocks(db.Is), identify, bare)...)
 		}
 		return pairs
 	}
@@ -73,51 +73,51 @@ func lowersLimit(was, is *int) bool {
 // overwrites reports whether an attribute that is not managed while it is omitted gets another value.
 func overwrites(was, is string) bool { return is != "" && is != was }
 
-var roleRules = table[spec.Role]{
-	pairs: roles,
-	rules: []rule[spec.Role]{
-		{paths: "role.ensure", impact: spec.ImpactDestroy, when: setAbsent},
+var roleRules = Table[spec.Role]{
+	Pairs: roles,
+	Rules: []Rule[spec.Role]{
+		{Paths: "role.ensure", Impact: spec.ImpactDestroy, When: SetAbsent},
 		{
-			paths: "role.ensure", impact: spec.ImpactLockout, when: setAbsent, atLogin: true,
-			effect: func(c change[spec.Role]) string { return "can lock out clients that log in as " + c.object },
+			Paths: "role.ensure", Impact: spec.ImpactLockout, When: SetAbsent, AtLogin: true,
+			Effect: func(c Change[spec.Role]) string { return "can lock out clients that log in as " + c.Object },
 		},
 		{
-			paths: "role.renamed_from", impact: spec.ImpactLockout, when: "set", atLogin: true,
-			effect: func(c change[spec.Role]) string {
-				return textIf(c.was.Name != c.is.Name, "can lock out clients that log in as role %s", c.was.Name)
+			Paths: "role.renamed_from", Impact: spec.ImpactLockout, When: "set", AtLogin: true,
+			Effect: func(c Change[spec.Role]) string {
+				return TextIf(c.Was.Name != c.Is.Name, "can lock out clients that log in as role %s", c.Was.Name)
 			},
 		},
 		{
-			paths: "role.login", impact: spec.ImpactLockout, when: "turned off", atLogin: true,
-			effect: func(c change[spec.Role]) string {
-				return textIf(c.was.Login && !c.is.Login, "can lock out clients that log in as role %s", c.was.Name)
+			Paths: "role.login", Impact: spec.ImpactLockout, When: "turned off", AtLogin: true,
+			Effect: func(c Change[spec.Role]) string {
+				return TextIf(c.Was.Login && !c.Is.Login, "can lock out clients that log in as role %s", c.Was.Name)
 			},
 		},
 		{
-			paths: "role.password role.password_file", impact: spec.ImpactLockout, when: "changed", atLogin: true,
-			effect: func(c change[spec.Role]) string {
-				return textIf(c.was.Login && changesPassword(c.was, c.is),
-					"can lock out clients that use the present password of %s", c.object)
+			Paths: "role.password role.password_file", Impact: spec.ImpactLockout, When: "changed", AtLogin: true,
+			Effect: func(c Change[spec.Role]) string {
+				return TextIf(c.Was.Login && changesPassword(c.Was, c.Is),
+					"can lock out clients that use the present password of %s", c.Object)
 			},
 		},
 		{
-			paths: "role.valid_until", impact: spec.ImpactLockout, when: "set, or moved to an earlier time", atLogin: true,
-			effect: func(c change[spec.Role]) string {
-				was, wasErr := time.Parse(time.RFC3339, c.was.ValidUntil)
-				is, isErr := time.Parse(time.RFC3339, c.is.ValidUntil)
+			Paths: "role.valid_until", Impact: spec.ImpactLockout, When: "set, or moved to an earlier time", AtLogin: true,
+			Effect: func(c Change[spec.Role]) string {
+				was, wasErr := time.Parse(time.RFC3339, c.Was.ValidUntil)
+				is, isErr := time.Parse(time.RFC3339, c.Is.ValidUntil)
 				isEarlier := isErr == nil && (wasErr != nil || is.Before(was))
-				return textIf(c.was.Login && isEarlier, "can lock out the clients of %s at %s", c.object, c.is.ValidUntil)
+				return TextIf(c.Was.Login && isEarlier, "can lock out the clients of %s at %s", c.Object, c.Is.ValidUntil)
 			},
 		},
 		{
-			paths: "role.connection_limit", impact: spec.ImpactLockout, when: "set or lowered", atLogin: true,
-			effect: func(c change[spec.Role]) string {
-				return textIf(c.was.Login && lowersLimit(c.was.ConnectionLimit, c.is.ConnectionLimit),
-					"can lock out clients of %s, because it allows fewer connections", c.object)
+			Paths: "role.connection_limit", Impact: spec.ImpactLockout, When: "set or lowered", AtLogin: true,
+			Effect: func(c Change[spec.Role]) string {
+				return TextIf(c.Was.Login && lowersLimit(c.Was.ConnectionLimit, c.Is.ConnectionLimit),
+					"can lock out clients of %s, because it allows fewer connections", c.Object)
 			},
 		},
 	},
-	harmless: "role.reassign_to",
+	Harmless: "role.reassign_to",
 }
 
 // newRoleName returns the name that a role of the previous spec has in after.
@@ -130,125 +130,125 @@ func newRoleName(after *spec.Cluster, name string) string {
 	return name
 }
 
-var databaseRules = table[spec.Database]{
-	pairs: databases,
-	rules: []rule[spec.Database]{
-		{paths: "database.ensure", impact: spec.ImpactDestroy, when: setAbsent},
+var databaseRules = Table[spec.Database]{
+	Pairs: databases,
+	Rules: []Rule[spec.Database]{
+		{Paths: "database.ensure", Impact: spec.ImpactDestroy, When: SetAbsent},
 		{
-			paths: "database.ensure", impact: spec.ImpactLockout, when: setAbsent, atLogin: true,
-			effect: func(c change[spec.Database]) string { return "can lock out clients that connect to " + c.object },
+			Paths: "database.ensure", Impact: spec.ImpactLockout, When: SetAbsent, AtLogin: true,
+			Effect: func(c Change[spec.Database]) string { return "can lock out clients that connect to " + c.Object },
 		},
 		{
-			paths: "database.renamed_from", impact: spec.ImpactLockout, when: "set", atLogin: true,
-			effect: func(c change[spec.Database]) string {
-				return textIf(c.was.Name != c.is.Name, "can lock out clients that connect to database %s", c.was.Name)
+			Paths: "database.renamed_from", Impact: spec.ImpactLockout, When: "set", AtLogin: true,
+			Effect: func(c Change[spec.Database]) string {
+				return TextIf(c.Was.Name != c.Is.Name, "can lock out clients that connect to database %s", c.Was.Name)
 			},
 		},
 		{
-			paths: "database.owner", impact: spec.ImpactLockout, when: "changed",
-			effect: func(c change[spec.Database]) string { return changesOwner(c.after, c.object, c.was.Owner, c.is.Owner) },
+			Paths: "database.owner", Impact: spec.ImpactLockout, When: "changed",
+			Effect: func(c Change[spec.Database]) string { return changesOwner(c.After, c.Object, c.Was.Owner, c.Is.Owner) },
 		},
 		{
-			paths: "database.connection_limit", impact: spec.ImpactLockout, when: "set or lowered", atLogin: true,
-			effect: func(c change[spec.Database]) string {
-				return textIf(lowersLimit(c.was.ConnectionLimit, c.is.ConnectionLimit),
-					"can lock out clients of %s, because it allows fewer connections", c.object)
+			Paths: "database.connection_limit", Impact: spec.ImpactLockout, When: "set or lowered", AtLogin: true,
+			Effect: func(c Change[spec.Database]) string {
+				return TextIf(lowersLimit(c.Was.ConnectionLimit, c.Is.ConnectionLimit),
+					"can lock out clients of %s, because it allows fewer connections", c.Object)
 			},
 		},
 	},
-	harmless: `database.encoding database.locale database.lc_collate database.lc_ctype database.icu_locale
+	Harmless: `database.encoding database.locale database.lc_collate database.lc_ctype database.icu_locale
 		database.builtin_locale database.tablespace`,
 }
 
 // changesOwner returns the effect of giving an object the owner is. An owner that is only renamed loses nothing.
 func changesOwner(after *spec.Cluster, object, was, is string) string {
 	isRenamed := was != "" && newRoleName(after, was) == is
-	return textIf(overwrites(was, is) && !isRenamed, "takes %s away from its present owner", object)
+	return TextIf(overwrites(was, is) && !isRenamed, "takes %s away from its present owner", object)
 }
 
-var schemaRules = table[spec.Schema]{
-	pairs: inDatabases("schema", func(d spec.Database) []spec.Schema { return d.Schemas },
+var schemaRules = Table[spec.Schema]{
+	Pairs: inDatabases("schema", func(d spec.Database) []spec.Schema { return d.Schemas },
 		func(s spec.Schema) identity { return identity{s.Name, s.RenamedFrom, s.Ensure} },
 		func(name string) spec.Schema { return spec.Schema{Name: name} }),
-	rules: []rule[spec.Schema]{
-		{paths: "database.schema.ensure", impact: spec.ImpactDestroy, when: setAbsent},
+	Rules: []Rule[spec.Schema]{
+		{Paths: "database.schema.ensure", Impact: spec.ImpactDestroy, When: SetAbsent},
 		{
-			paths: "database.schema.ensure", impact: spec.ImpactLockout, when: setAbsent,
-			effect: func(c change[spec.Schema]) string { return "breaks the queries that use " + c.object },
+			Paths: "database.schema.ensure", Impact: spec.ImpactLockout, When: SetAbsent,
+			Effect: func(c Change[spec.Schema]) string { return "breaks the queries that use " + c.Object },
 		},
 		{
-			paths: "database.schema.renamed_from", impact: spec.ImpactLockout, when: "set",
-			effect: func(c change[spec.Schema]) string {
-				return textIf(c.was.Name != c.is.Name, "breaks the queries that use the name %s for %s", c.was.Name, c.object)
+			Paths: "database.schema.renamed_from", Impact: spec.ImpactLockout, When: "set",
+			Effect: func(c Change[spec.Schema]) string {
+				return TextIf(c.Was.Name != c.Is.Name, "breaks the queries that use the name %s for %s", c.Was.Name, c.Object)
 			},
 		},
 		{
-			paths: "database.schema.owner", impact: spec.ImpactLockout, when: "changed",
-			effect: func(c change[spec.Schema]) string { return changesOwner(c.after, c.object, c.was.Owner, c.is.Owner) },
+			Paths: "database.schema.owner", Impact: spec.ImpactLockout, When: "changed",
+			Effect: func(c Change[spec.Schema]) string { return changesOwner(c.After, c.Object, c.Was.Owner, c.Is.Owner) },
 		},
 	},
 }
 
-var extensionRules = table[spec.Extension]{
-	pairs: inDatabases("extension", func(d spec.Database) []spec.Extension { return d.Extensions },
+var extensionRules = Table[spec.Extension]{
+	Pairs: inDatabases("extension", func(d spec.Database) []spec.Extension { return d.Extensions },
 		func(e spec.Extension) identity { return identity{name: e.Name, ensure: e.Ensure} }, nil),
-	rules: []rule[spec.Extension]{
-		{paths: "database.extension.ensure", impact: spec.ImpactDestroy, when: setAbsent},
+	Rules: []Rule[spec.Extension]{
+		{Paths: "database.extension.ensure", Impact: spec.ImpactDestroy, When: SetAbsent},
 		{
-			paths: "database.extension.ensure", impact: spec.ImpactLockout, when: setAbsent,
-			effect: func(c change[spec.Extension]) string { return "breaks the queries that use " + c.object },
+			Paths: "database.extension.ensure", Impact: spec.ImpactLockout, When: SetAbsent,
+			Effect: func(c Change[spec.Extension]) string { return "breaks the queries that use " + c.Object },
 		},
-		{paths: "database.extension database.extension.preload", impact: spec.ImpactInterrupt, when: "a library is preloaded"},
+		{Paths: "database.extension database.extension.preload", Impact: spec.ImpactInterrupt, When: "a library is preloaded"},
 		{
-			paths: "database.extension.version", impact: spec.ImpactDestroy, when: "changed",
-			effect: func(c change[spec.Extension]) string {
-				return textIf(overwrites(c.was.Version, c.is.Version), "updates %s, which a revert may not undo", c.object)
+			Paths: "database.extension.version", Impact: spec.ImpactDestroy, When: "changed",
+			Effect: func(c Change[spec.Extension]) string {
+				return TextIf(overwrites(c.Was.Version, c.Is.Version), "updates %s, which a revert may not undo", c.Object)
 			},
 		},
 		{
-			paths: "database.extension.schema", impact: spec.ImpactLockout, when: "changed",
-			effect: func(c change[spec.Extension]) string {
-				return textIf(overwrites(c.was.Schema, c.is.Schema), "can break the queries that use %s in its present schema", c.object)
+			Paths: "database.extension.schema", Impact: spec.ImpactLockout, When: "changed",
+			Effect: func(c Change[spec.Extension]) string {
+				return TextIf(overwrites(c.Was.Schema, c.Is.Schema), "can break the queries that use %s in its present schema", c.Object)
 			},
 		},
 	},
 }
 
-var publicationRules = table[spec.Publication]{
-	pairs: inDatabases("publication", func(d spec.Database) []spec.Publication { return d.Publications },
+var publicationRules = Table[spec.Publication]{
+	Pairs: inDatabases("publication", func(d spec.Database) []spec.Publication { return d.Publications },
 		func(p spec.Publication) identity { return identity{name: p.Name, ensure: p.Ensure} }, nil),
-	rules: []rule[spec.Publication]{
-		{paths: "database.publication.ensure", impact: spec.ImpactDestroy, when: setAbsent},
+	Rules: []Rule[spec.Publication]{
+		{Paths: "database.publication.ensure", Impact: spec.ImpactDestroy, When: SetAbsent},
 		{
-			paths: "database.publication.ensure", impact: spec.ImpactLockout, when: setAbsent,
-			effect: func(c change[spec.Publication]) string { return "stops the subscribers of " + c.object },
+			Paths: "database.publication.ensure", Impact: spec.ImpactLockout, When: SetAbsent,
+			Effect: func(c Change[spec.Publication]) string { return "stops the subscribers of " + c.Object },
 		},
 		{
-			paths:  "database.publication.schemas database.publication.tables database.publication.publish",
-			impact: spec.ImpactLockout, when: "an item is removed",
-			effect: func(c change[spec.Publication]) string {
+			Paths:  "database.publication.schemas database.publication.tables database.publication.publish",
+			Impact: spec.ImpactLockout, When: "an item is removed",
+			Effect: func(c Change[spec.Publication]) string {
 				operations := func(p spec.Publication) []string {
 					if len(p.Publish) == 0 {
 						return spec.PublishedOperations()
 					}
 					return p.Publish
 				}
-				tables := slices.DeleteFunc(missing(c.was.Tables, c.is.Tables), func(table string) bool {
+				tables := slices.DeleteFunc(missing(c.Was.Tables, c.Is.Tables), func(table string) bool {
 					schema, _, _ := strings.Cut(table, ".")
-					return slices.Contains(c.is.Schemas, schema)
+					return slices.Contains(c.Is.Schemas, schema)
 				})
-				lost := slices.Concat(missing(c.was.Schemas, c.is.Schemas), tables, missing(operations(c.was), operations(c.is)))
-				return listIf(lost, "takes away from the subscribers of %s: %s", c.object)
+				lost := slices.Concat(missing(c.Was.Schemas, c.Is.Schemas), tables, missing(operations(c.Was), operations(c.Is)))
+				return listIf(lost, "takes away from the subscribers of %s: %s", c.Object)
 			},
 		},
 		{
-			paths:  "database.publication.via_partition_root database.publication.generated_columns",
-			impact: spec.ImpactLockout, when: "changed",
-			effect: func(c change[spec.Publication]) string {
-				changes := c.was.ViaPartitionRoot != c.is.ViaPartitionRoot || c.was.GeneratedColumns != c.is.GeneratedColumns
-				return textIf(changes, "can stop the subscribers of %s, which receive other tables or columns", c.object)
+			Paths:  "database.publication.via_partition_root database.publication.generated_columns",
+			Impact: spec.ImpactLockout, When: "changed",
+			Effect: func(c Change[spec.Publication]) string {
+				changes := c.Was.ViaPartitionRoot != c.Is.ViaPartitionRoot || c.Was.GeneratedColumns != c.Is.GeneratedColumns
+				return TextIf(changes, "can stop the subscribers of %s, which receive other tables or columns", c.Object)
 			},
 		},
 	},
-	harmless: "database.publication.all_tables",
+	Harmless: "database.publication.all_tables",
 }

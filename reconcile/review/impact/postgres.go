@@ -8,87 +8,87 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-var postgresRules = table[spec.Postgres]{
-	pairs: single("postgres", func(c *spec.Cluster) spec.Postgres { return c.Postgres }),
-	rules: []rule[spec.Postgres]{
-		{paths: "postgres.version postgres.bin_dir", impact: spec.ImpactInterrupt, when: "changed"},
+var postgresRules = Table[spec.Postgres]{
+	Pairs: single("postgres", func(c *spec.Cluster) spec.Postgres { return c.Postgres }),
+	Rules: []Rule[spec.Postgres]{
+		{Paths: "postgres.version postgres.bin_dir", Impact: spec.ImpactInterrupt, When: "changed"},
 		{
-			paths:  "postgres.resources.memory postgres.resources.cpus node.resources.memory node.resources.cpus",
-			impact: spec.ImpactInterrupt, when: "a derived parameter needs a restart",
+			Paths:  "postgres.resources.memory postgres.resources.cpus node.resources.memory node.resources.cpus",
+			Impact: spec.ImpactInterrupt, When: "a derived parameter needs a restart",
 		},
 		{
-			paths: "postgres.version", impact: spec.ImpactDestroy, when: "raised",
-			effect: func(c change[spec.Postgres]) string {
-				return textIf(c.is.Version > c.was.Version,
-					"upgrades PostgreSQL from %d to %d, which a revert does not undo", c.was.Version, c.is.Version)
+			Paths: "postgres.version", Impact: spec.ImpactDestroy, When: "raised",
+			Effect: func(c Change[spec.Postgres]) string {
+				return TextIf(c.Is.Version > c.Was.Version,
+					"upgrades PostgreSQL from %d to %d, which a revert does not undo", c.Was.Version, c.Is.Version)
 			},
 		},
 		{
-			paths: "postgres.rollback_window", impact: spec.ImpactWeaken, when: "lowered",
-			effect: func(c change[spec.Postgres]) string {
-				return textIf(c.is.RollbackLimit() < c.was.RollbackLimit(),
+			Paths: "postgres.rollback_window", Impact: spec.ImpactWeaken, When: "lowered",
+			Effect: func(c Change[spec.Postgres]) string {
+				return TextIf(c.Is.RollbackLimit() < c.Was.RollbackLimit(),
 					"shortens the time in which a major upgrade can be rolled back")
 			},
 		},
 		{
-			paths: "postgres.tls postgres.hba", impact: spec.ImpactLockout, when: "TLS is then off, and all rules require it",
-			effect: func(c change[spec.Postgres]) string {
-				hadClients := len(c.was.HBA) > 0 && !admitsNobody(c.before)
-				return textIf(hadClients && admitsNobody(c.after),
+			Paths: "postgres.tls postgres.hba", Impact: spec.ImpactLockout, When: "TLS is then off, and all rules require it",
+			Effect: func(c Change[spec.Postgres]) string {
+				hadClients := len(c.Was.HBA) > 0 && !admitsNobody(c.Before)
+				return TextIf(hadClients && admitsNobody(c.After),
 					"locks out all clients that hba admits over the network, because its rules require TLS, which is off")
 			},
 		},
 		{
-			paths: "postgres.tls", impact: spec.ImpactLockout, when: "turned off", atLogin: true,
-			effect: func(c change[spec.Postgres]) string {
-				return textIf(endsTLS(c.before, c.after) && !admitsNobody(c.after),
+			Paths: "postgres.tls", Impact: spec.ImpactLockout, When: "turned off", AtLogin: true,
+			Effect: func(c Change[spec.Postgres]) string {
+				return TextIf(endsTLS(c.Before, c.After) && !admitsNobody(c.After),
 					"can lock out clients that require TLS, or that only a hostssl rule admits")
 			},
 		},
 		{
-			paths: "postgres.tls", impact: spec.ImpactWeaken, when: "turned off",
-			effect: func(c change[spec.Postgres]) string {
-				return textIf(endsTLS(c.before, c.after), "turns TLS off, so queries and replication are not encrypted")
+			Paths: "postgres.tls", Impact: spec.ImpactWeaken, When: "turned off",
+			Effect: func(c Change[spec.Postgres]) string {
+				return TextIf(endsTLS(c.Before, c.After), "turns TLS off, so queries and replication are not encrypted")
 			},
 		},
 		{
-			paths: "postgres.tls_ca_file", impact: spec.ImpactLockout, when: "changed", atLogin: true,
-			effect: func(c change[spec.Postgres]) string {
-				usesTLS := offersTLS(c.before) && offersTLS(c.after)
-				return textIf(usesTLS && c.was.TLSCAFile != c.is.TLSCAFile, otherTLS)
+			Paths: "postgres.tls_ca_file", Impact: spec.ImpactLockout, When: "changed", AtLogin: true,
+			Effect: func(c Change[spec.Postgres]) string {
+				usesTLS := offersTLS(c.Before) && offersTLS(c.After)
+				return TextIf(usesTLS && c.Was.TLSCAFile != c.Is.TLSCAFile, otherTLS)
 			},
 		},
 		{
-			paths: "postgres.hba postgres.hba_first", impact: spec.ImpactLockout,
-			when: "a rule is removed, narrowed or overridden", atLogin: true,
-			effect: func(c change[spec.Postgres]) string {
-				return textIf(narrowsHBA(c.before, c.after), "can lock out clients that pg_hba.conf admits now")
+			Paths: "postgres.hba postgres.hba_first", Impact: spec.ImpactLockout,
+			When: "a rule is removed, narrowed or overridden", AtLogin: true,
+			Effect: func(c Change[spec.Postgres]) string {
+				return TextIf(narrowsHBA(c.Before, c.After), "can lock out clients that pg_hba.conf admits now")
 			},
 		},
 		{
-			paths: "postgres.hba", impact: spec.ImpactWeaken, when: "a rule trusts other hosts, or TLS becomes optional",
-			effect: func(c change[spec.Postgres]) string {
-				trusts := func(line string) bool { return pg.TrustsNetwork(line, c.is.Version) }
-				return textIf(slices.ContainsFunc(missing(c.is.HBA, c.was.HBA), trusts),
+			Paths: "postgres.hba", Impact: spec.ImpactWeaken, When: "a rule trusts other hosts, or TLS becomes optional",
+			Effect: func(c Change[spec.Postgres]) string {
+				trusts := func(line string) bool { return pg.TrustsNetwork(line, c.Is.Version) }
+				return TextIf(slices.ContainsFunc(missing(c.Is.HBA, c.Was.HBA), trusts),
 					"admits clients from other hosts without authentication")
 			},
 		},
 		{
-			paths: "postgres.hba", impact: spec.ImpactWeaken, when: "a rule trusts other hosts, or TLS becomes optional",
-			effect: func(c change[spec.Postgres]) string {
+			Paths: "postgres.hba", Impact: spec.ImpactWeaken, When: "a rule trusts other hosts, or TLS becomes optional",
+			Effect: func(c Change[spec.Postgres]) string {
 				// A list admits clients without TLS exactly if it prevents a further rule from making TLS required.
-				admitsPlain := !pooling.RequiresTLS(append(slices.Clone(c.is.HBA), "hostssl all all all scram-sha-256"))
-				return textIf(pooling.RequiresTLS(c.was.HBA) && admitsPlain, "admits clients without TLS")
+				admitsPlain := !pooling.RequiresTLS(append(slices.Clone(c.Is.HBA), "hostssl all all all scram-sha-256"))
+				return TextIf(pooling.RequiresTLS(c.Was.HBA) && admitsPlain, "admits clients without TLS")
 			},
 		},
 		{
-			paths: "postgres.ident", impact: spec.ImpactLockout, when: "a line is changed or removed", atLogin: true,
-			effect: func(c change[spec.Postgres]) string {
-				return textIf(len(missing(c.was.Ident, c.is.Ident)) > 0, "can lock out clients that pg_ident.conf maps now")
+			Paths: "postgres.ident", Impact: spec.ImpactLockout, When: "a line is changed or removed", AtLogin: true,
+			Effect: func(c Change[spec.Postgres]) string {
+				return TextIf(len(missing(c.Was.Ident, c.Is.Ident)) > 0, "can lock out clients that pg_ident.conf maps now")
 			},
 		},
 	},
-	harmless: "postgres.user",
+	Harmless: "postgres.user",
 }
 
 const otherTLS = "can lock out clients that depend on the present certificates or TLS settings"

@@ -85,11 +85,11 @@ func attributesOf(r state.RoleRights) (names []string) {
 }
 
 // pairRights pairs the rights of each role in is with those that it has in was, under either name. after has the renames.
-func pairRights(was, is map[string]state.RoleRights, after *spec.Cluster) (pairs []pair[rights]) {
+func pairRights(was, is map[string]state.RoleRights, after *spec.Cluster) (pairs []Pair[rights]) {
 	was = withNewNames(was, after)
 	for _, name := range slices.Sorted(maps.Keys(is)) {
 		if !spec.ReservedRole(name) {
-			pairs = append(pairs, pair[rights]{object: "role " + name, was: rightsOf(was, name), is: rightsOf(is, name)})
+			pairs = append(pairs, Pair[rights]{Object: "role " + name, Was: rightsOf(was, name), Is: rightsOf(is, name)})
 		}
 	}
 	return pairs
@@ -113,7 +113,7 @@ func withNewNames(roles map[string]state.RoleRights, after *spec.Cluster) map[st
 
 // declaredRights pairs the rights that follow from the role blocks of two specs. A role whose block is removed stays as
 // it is.
-func declaredRights(before, after *spec.Cluster) []pair[rights] {
+func declaredRights(before, after *spec.Cluster) []Pair[rights] {
 	was := map[string]state.RoleRights{pg.Superuser: {Superuser: true}}
 	blocks := map[string]spec.Role{}
 	for _, r := range before.Roles {
@@ -149,63 +149,63 @@ const (
 	gainsPower      = "a role gains a power"
 )
 
-var rightsRules = table[rights]{
-	pairs: declaredRights,
-	rules: []rule[rights]{
+var rightsRules = Table[rights]{
+	Pairs: declaredRights,
+	Rules: []Rule[rights]{
 		{
-			paths:  "role.superuser role.createdb role.createrole role.replication role.bypassrls",
-			impact: spec.ImpactLockout, when: "turned off",
-			effect: func(c change[rights]) string {
-				if c.is.Superuser {
+			Paths:  "role.superuser role.createdb role.createrole role.replication role.bypassrls",
+			Impact: spec.ImpactLockout, When: "turned off",
+			Effect: func(c Change[rights]) string {
+				if c.Is.Superuser {
 					return ""
 				}
-				return listIf(missing(attributesOf(c.was.RoleRights), attributesOf(c.is.RoleRights)),
-					"takes away from %s: %s", c.object)
+				return listIf(missing(attributesOf(c.Was.RoleRights), attributesOf(c.Is.RoleRights)),
+					"takes away from %s: %s", c.Object)
 			},
 		},
 		{
-			paths: membershipPaths + " role.inherit", impact: spec.ImpactLockout, when: "a membership or its option is removed",
-			effect: func(c change[rights]) string {
-				lost := slices.Concat(missing(c.was.groups, c.is.groups), missing(c.was.inherited, c.is.inherited),
-					missing(c.was.settable, c.is.settable), missing(c.was.Admin, c.is.Admin))
+			Paths: membershipPaths + " role.inherit", Impact: spec.ImpactLockout, When: "a membership or its option is removed",
+			Effect: func(c Change[rights]) string {
+				lost := slices.Concat(missing(c.Was.groups, c.Is.groups), missing(c.Was.inherited, c.Is.inherited),
+					missing(c.Was.settable, c.Is.settable), missing(c.Was.Admin, c.Is.Admin))
 				if slices.Contains(lost, "pg_monitor") {
 					// The catalogs also show its parts, which would make the same effect appear with two texts.
 					lost = missing(lost, partsOfMonitor)
 				}
 				slices.Sort(lost)
-				return listIf(slices.Compact(lost), "revokes or restricts the membership of %s in %s", c.object)
+				return listIf(slices.Compact(lost), "revokes or restricts the membership of %s in %s", c.Object)
 			},
 		},
 		{
-			paths: powerPaths, impact: spec.ImpactWeaken, when: gainsPower,
-			effect: func(c change[rights]) string {
+			Paths: powerPaths, Impact: spec.ImpactWeaken, When: gainsPower,
+			Effect: func(c Change[rights]) string {
 				switch {
-				case c.is.Superuser && !c.was.Superuser:
-					return "makes " + c.object + " a superuser"
-				case c.was.canBecomeSuperuser(): // it has had every power
+				case c.Is.Superuser && !c.Was.Superuser:
+					return "makes " + c.Object + " a superuser"
+				case c.Was.canBecomeSuperuser(): // it has had every power
 					return ""
-				case c.is.canBecomeSuperuser():
-					return "lets " + c.object + " become a superuser"
+				case c.Is.canBecomeSuperuser():
+					return "lets " + c.Object + " become a superuser"
 				}
-				return listIf(missing(c.is.powers, c.was.powers), "gives %s the powers of %s", c.object)
+				return listIf(missing(c.Is.powers, c.Was.powers), "gives %s the powers of %s", c.Object)
 			},
 		},
 		{
-			paths: "role.login", impact: spec.ImpactWeaken, when: "turned on for a role with a power",
-			effect: func(c change[rights]) string {
-				keepsPower := len(c.was.powers) > 0 && len(c.is.powers) > 0
-				if !keepsPower || c.was.Login || !c.is.Login {
+			Paths: "role.login", Impact: spec.ImpactWeaken, When: "turned on for a role with a power",
+			Effect: func(c Change[rights]) string {
+				keepsPower := len(c.Was.powers) > 0 && len(c.Is.powers) > 0
+				if !keepsPower || c.Was.Login || !c.Is.Login {
 					return ""
 				}
-				return listIf(c.is.powers, "lets %s log in, with the powers of %s", c.object)
+				return listIf(c.Is.powers, "lets %s log in, with the powers of %s", c.Object)
 			},
 		},
 		{
-			paths: "role.password role.password_file", impact: spec.ImpactWeaken, when: "changed for a superuser",
-			effect: func(c change[rights]) string {
-				staysSuperuser := c.was.canBecomeSuperuser() && c.is.canBecomeSuperuser()
-				return textIf(staysSuperuser && c.is.Login && c.is.NewPassword,
-					"sets the password of %s, which is or can become a superuser", c.object)
+			Paths: "role.password role.password_file", Impact: spec.ImpactWeaken, When: "changed for a superuser",
+			Effect: func(c Change[rights]) string {
+				staysSuperuser := c.Was.canBecomeSuperuser() && c.Is.canBecomeSuperuser()
+				return TextIf(staysSuperuser && c.Is.Login && c.Is.NewPassword,
+					"sets the password of %s, which is or can become a superuser", c.Object)
 			},
 		},
 	},

@@ -10,40 +10,40 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-var endpointRules = table[spec.Endpoint]{
-	pairs: single("endpoint", func(c *spec.Cluster) spec.Endpoint { return orZero(c.Endpoint) }),
-	rules: []rule[spec.Endpoint]{
+var endpointRules = Table[spec.Endpoint]{
+	Pairs: single("endpoint", func(c *spec.Cluster) spec.Endpoint { return OrZero(c.Endpoint) }),
+	Rules: []Rule[spec.Endpoint]{
 		{
-			paths: addressPaths, impact: spec.ImpactInterrupt, when: "changed",
-			effect: func(c change[spec.Endpoint]) string {
+			Paths: addressPaths, Impact: spec.ImpactInterrupt, When: "changed",
+			Effect: func(c Change[spec.Endpoint]) string {
 				// The host that gives up the address sends nothing to its peers.
-				return listIf(lostAddresses(c.before, c.after), "leaves the open connections to %s hanging")
+				return listIf(lostAddresses(c.Before, c.After), "leaves the open connections to %s hanging")
 			},
 		},
 		{
-			paths: addressPaths, impact: spec.ImpactInterrupt, when: "changed",
-			effect: func(c change[spec.Endpoint]) string {
-				isPooled := c.before.EndpointIsPooled() && c.after.EndpointIsPooled()
-				return textIf(isPooled && c.was.HasAddress() != c.is.HasAddress(),
+			Paths: addressPaths, Impact: spec.ImpactInterrupt, When: "changed",
+			Effect: func(c Change[spec.Endpoint]) string {
+				isPooled := c.Before.EndpointIsPooled() && c.After.EndpointIsPooled()
+				return TextIf(isPooled && c.Was.HasAddress() != c.Is.HasAddress(),
 					"closes the connections of the poolers, which restart to listen on other addresses")
 			},
 		},
 		{
-			paths: addressPaths, impact: spec.ImpactLockout, when: "changed or removed", atLogin: true,
-			effect: func(c change[spec.Endpoint]) string {
-				return listIf(lostAddresses(c.before, c.after), "can lock out clients that connect to %s")
+			Paths: addressPaths, Impact: spec.ImpactLockout, When: "changed or removed", AtLogin: true,
+			Effect: func(c Change[spec.Endpoint]) string {
+				return listIf(lostAddresses(c.Before, c.After), "can lock out clients that connect to %s")
 			},
 		},
 		{
-			paths: "endpoint.names", impact: spec.ImpactLockout, when: "a name is removed",
-			effect: func(c change[spec.Endpoint]) string {
-				return listIf(missing(c.was.Names, c.is.Names), "can lock out clients that verify the certificate for %s")
+			Paths: "endpoint.names", Impact: spec.ImpactLockout, When: "a name is removed",
+			Effect: func(c Change[spec.Endpoint]) string {
+				return listIf(missing(c.Was.Names, c.Is.Names), "can lock out clients that verify the certificate for %s")
 			},
 		},
 		{
-			paths: "endpoint.command", impact: spec.ImpactLockout, when: "changed or removed",
-			effect: func(c change[spec.Endpoint]) string {
-				return textIf(len(c.was.Command) > 0 && !slices.Equal(c.was.Command, c.is.Command),
+			Paths: "endpoint.command", Impact: spec.ImpactLockout, When: "changed or removed",
+			Effect: func(c Change[spec.Endpoint]) string {
+				return TextIf(len(c.Was.Command) > 0 && !slices.Equal(c.Was.Command, c.Is.Command),
 					"can lock out clients at the next move of the endpoint, because its present command no longer runs")
 			},
 		},
@@ -54,9 +54,9 @@ const addressPaths = "endpoint.address endpoint.site_addresses"
 
 // lostAddresses returns the virtual IP addresses that a node which stays in the spec no longer serves.
 func lostAddresses(before, after *spec.Cluster) (lost []string) {
-	for _, n := range nodeRules.pairs(before, after) {
-		was := before.Endpoint.AddressIn(n.was.Site)
-		if !n.removed && n.was.HasData() && replaced(was, after.Endpoint.AddressIn(n.is.Site)) {
+	for _, n := range nodeRules.Pairs(before, after) {
+		was := before.Endpoint.AddressIn(n.Was.Site)
+		if !n.Removed && n.Was.HasData() && replaced(was, after.Endpoint.AddressIn(n.Is.Site)) {
 			lost = append(lost, was.String())
 		}
 	}
@@ -73,12 +73,12 @@ func ownPooler(c *spec.Cluster) spec.Pooler {
 }
 
 // closedPorts returns the ports of the poolers that are no longer served as before.
-func closedPorts(c change[spec.Pooler]) (ports []string) {
-	if replaced(c.was.Port, c.is.Port) {
-		ports = append(ports, fmt.Sprint(c.was.Port))
+func closedPorts(c Change[spec.Pooler]) (ports []string) {
+	if replaced(c.Was.Port, c.Is.Port) {
+		ports = append(ports, fmt.Sprint(c.Was.Port))
 	}
-	if replaced(c.was.ReadPort, c.is.ReadPort) {
-		ports = append(ports, fmt.Sprint(c.was.ReadPort))
+	if replaced(c.Was.ReadPort, c.Is.ReadPort) {
+		ports = append(ports, fmt.Sprint(c.Was.ReadPort))
 	}
 	return ports
 }
@@ -88,97 +88,97 @@ const (
 	poolerPortWhen  = "a port of ram's poolers closes"
 )
 
-var poolerRules = table[spec.Pooler]{
-	pairs: single("pooler", ownPooler),
-	rules: []rule[spec.Pooler]{
+var poolerRules = Table[spec.Pooler]{
+	Pairs: single("pooler", ownPooler),
+	Rules: []Rule[spec.Pooler]{
 		{
-			paths: poolerPortPaths, impact: spec.ImpactInterrupt, when: poolerPortWhen,
-			effect: func(c change[spec.Pooler]) string {
+			Paths: poolerPortPaths, Impact: spec.ImpactInterrupt, When: poolerPortWhen,
+			Effect: func(c Change[spec.Pooler]) string {
 				return listIf(closedPorts(c), "closes the connections to the poolers on port %s")
 			},
 		},
 		{
-			paths: poolerPortPaths, impact: spec.ImpactLockout, when: poolerPortWhen, atLogin: true,
-			effect: func(c change[spec.Pooler]) string {
+			Paths: poolerPortPaths, Impact: spec.ImpactLockout, When: poolerPortWhen, AtLogin: true,
+			Effect: func(c Change[spec.Pooler]) string {
 				return listIf(closedPorts(c), "can lock out clients that connect to the poolers on port %s")
 			},
 		},
 		{
-			paths: "pooler pooler.hook", impact: spec.ImpactLockout, when: "the port of the endpoint changes",
-			effect: func(c change[spec.Pooler]) string {
-				hasEndpoint := c.before.Endpoint.HasHolder() && c.after.Endpoint.HasHolder()
-				return textIf(hasEndpoint && c.before.EndpointIsPooled() != c.after.EndpointIsPooled(),
+			Paths: "pooler pooler.hook", Impact: spec.ImpactLockout, When: "the port of the endpoint changes",
+			Effect: func(c Change[spec.Pooler]) string {
+				hasEndpoint := c.Before.Endpoint.HasHolder() && c.After.Endpoint.HasHolder()
+				return TextIf(hasEndpoint && c.Before.EndpointIsPooled() != c.After.EndpointIsPooled(),
 					"changes the port of the endpoint, whose clients need the new string from ramctrl dsn")
 			},
 		},
 		{
-			paths: "pooler", impact: spec.ImpactLockout, when: "hba admits fewer clients in the form that poolers support",
-			atLogin: true,
-			effect: func(c change[spec.Pooler]) string {
+			Paths: "pooler", Impact: spec.ImpactLockout, When: "hba admits fewer clients in the form that poolers support",
+			AtLogin: true,
+			Effect: func(c Change[spec.Pooler]) string {
 				// Otherwise the rule for postgres.hba reports the change.
-				keepsDirect := !narrowsHBA(c.before, c.after)
-				if c.was.Port == 0 || c.is.Port == 0 || !keepsDirect {
+				keepsDirect := !narrowsHBA(c.Before, c.After)
+				if c.Was.Port == 0 || c.Is.Port == 0 || !keepsDirect {
 					return ""
 				}
-				was, is := pooling.NewHBA(c.before).Lines(), pooling.NewHBA(c.after).Lines()
-				major := c.after.Postgres.Version
+				was, is := pooling.NewHBA(c.Before).Lines(), pooling.NewHBA(c.After).Lines()
+				major := c.After.Postgres.Version
 				keepsPooled := slices.Equal(was, is) || pg.NewHBA(is, major).Preserves(pg.NewHBA(was, major))
-				return textIf(!keepsPooled, "can lock out clients that the poolers admit now")
+				return TextIf(!keepsPooled, "can lock out clients that the poolers admit now")
 			},
 		},
 		{
-			paths: "pooler.mode", impact: spec.ImpactLockout, when: `set to "transaction"`,
-			effect: func(c change[spec.Pooler]) string {
-				return textIf(c.was.Mode == spec.PoolSessions && c.is.Mode == spec.PoolTransactions,
+			Paths: "pooler.mode", Impact: spec.ImpactLockout, When: `set to "transaction"`,
+			Effect: func(c Change[spec.Pooler]) string {
+				return TextIf(c.Was.Mode == spec.PoolSessions && c.Is.Mode == spec.PoolTransactions,
 					"takes session state away from pooled clients")
 			},
 		},
 		{
-			paths: "pooler.max_client_conn", impact: spec.ImpactLockout, when: "lowered", atLogin: true,
-			effect: func(c change[spec.Pooler]) string {
-				return textIf(0 < c.is.MaxClientConn && c.is.MaxClientConn < c.was.MaxClientConn,
+			Paths: "pooler.max_client_conn", Impact: spec.ImpactLockout, When: "lowered", AtLogin: true,
+			Effect: func(c Change[spec.Pooler]) string {
+				return TextIf(0 < c.Is.MaxClientConn && c.Is.MaxClientConn < c.Was.MaxClientConn,
 					"can lock out pooled clients, because it allows fewer connections")
 			},
 		},
 	},
-	harmless: `pooler.max_lag pooler.pool_size pooler.hold_timeout pooler.hold_timeout_action pooler.hook.hold
+	Harmless: `pooler.max_lag pooler.pool_size pooler.hold_timeout pooler.hold_timeout_action pooler.hook.hold
 		pooler.hook.resume`,
 }
 
-var apiRules = table[spec.API]{
-	pairs: single("api", (*spec.Cluster).ClientRules),
-	rules: []rule[spec.API]{
+var apiRules = Table[spec.API]{
+	Pairs: single("api", (*spec.Cluster).ClientRules),
+	Rules: []Rule[spec.API]{
 		{
-			paths: "api.allow api.block", impact: spec.ImpactLockout, when: "fewer addresses are accepted",
-			effect: func(c change[spec.API]) string {
-				allowsLess := len(c.is.Allow) > 0 && (len(c.was.Allow) == 0 || !coversAll(c.is.Allow, c.was.Allow))
-				return textIf(allowsLess || !coversAll(c.was.Block, c.is.Block),
+			Paths: "api.allow api.block", Impact: spec.ImpactLockout, When: "fewer addresses are accepted",
+			Effect: func(c Change[spec.API]) string {
+				allowsLess := len(c.Is.Allow) > 0 && (len(c.Was.Allow) == 0 || !coversAll(c.Is.Allow, c.Was.Allow))
+				return TextIf(allowsLess || !coversAll(c.Was.Block, c.Is.Block),
 					"can lock out ramctrl, load balancers and monitoring, because the API accepts fewer addresses")
 			},
 		},
 		{
-			paths: "api.allow api.block", impact: spec.ImpactWeaken, when: "a restriction is removed",
-			effect: func(c change[spec.API]) string {
-				allowsAll := len(c.was.Allow) > 0 && len(c.is.Allow) == 0
-				return textIf(allowsAll || !coversAll(c.is.Block, c.was.Block), "opens the API to addresses that it rejects now")
+			Paths: "api.allow api.block", Impact: spec.ImpactWeaken, When: "a restriction is removed",
+			Effect: func(c Change[spec.API]) string {
+				allowsAll := len(c.Was.Allow) > 0 && len(c.Is.Allow) == 0
+				return TextIf(allowsAll || !coversAll(c.Is.Block, c.Was.Block), "opens the API to addresses that it rejects now")
 			},
 		},
 		{
-			paths: "api.rate_limit api.max_connections", impact: spec.ImpactLockout, when: "lowered",
-			effect: func(c change[spec.API]) string {
-				return textIf(c.is.RateLimit < c.was.RateLimit || c.is.MaxConnections < c.was.MaxConnections,
+			Paths: "api.rate_limit api.max_connections", Impact: spec.ImpactLockout, When: "lowered",
+			Effect: func(c Change[spec.API]) string {
+				return TextIf(c.Is.RateLimit < c.Was.RateLimit || c.Is.MaxConnections < c.Was.MaxConnections,
 					"can lock out clients of the API that exceed its new limits")
 			},
 		},
 		{
-			paths: "api.tls_cert_file", impact: spec.ImpactLockout, when: "changed",
-			effect: func(c change[spec.API]) string {
-				return textIf(c.was.TLSCertFile != c.is.TLSCertFile,
+			Paths: "api.tls_cert_file", Impact: spec.ImpactLockout, When: "changed",
+			Effect: func(c Change[spec.API]) string {
+				return TextIf(c.Was.TLSCertFile != c.Is.TLSCertFile,
 					"can lock out clients of the API that verify its present certificate")
 			},
 		},
 	},
-	harmless: "api.tls_key_file",
+	Harmless: "api.tls_key_file",
 }
 
 // coversAll reports whether each network in inner is part of one in outer.

@@ -76,6 +76,9 @@ type ends struct {
 // NewChecker returns a Checker without results.
 func NewChecker(cfg Config) *Checker { return &Checker{cfg: cfg, wake: make(chan struct{}, 1)} }
 
+// AddToReport sets state.Report.Links.
+func (c *Checker) AddToReport(r *state.Report) { r.Links = c.Results() }
+
 // Results returns state.Report.Links, which must not be modified.
 func (c *Checker) Results() []state.LinkResult {
 	c.mu.Lock()

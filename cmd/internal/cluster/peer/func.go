@@ -34,3 +34,25 @@ func FanOut[T any](nodes []string, call func(node string) (T, error)) []Result[T
 	calls.Wait()
 	return results
 }
+
+// Router connects the calls of one member to their handlers.
+type Router struct {
+	// Node is the name of the member, and Server receives the calls to it.
+	Node   string
+	Server *Server
+	// Send makes the call with a name to another member, and decodes the response into out.
+	Send func(ctx context.Context, node, name string, in, out any) error
+}
+
+// Register registers the handler of a call between members, and returns the function that makes the call. A call to
+// the member itself goes directly to the handler.
+func Register[In, Out any](r Router, name string, handler func(context.Context, In) (Out, error)) Func[In, Out] {
+	Handle(r.Server, PathOf(name), handler)
+	return func(ctx context.Context, node string, in In) (out Out, err error) {
+		if node == r.Node {
+			return handler(ctx, in)
+		}
+		err = r.Send(ctx, node, name, in, &out)
+		return out, err
+	}
+}

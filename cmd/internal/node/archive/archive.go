@@ -30,23 +30,23 @@ type Archive struct {
 	// released is set by Drain, and cleared by Resume.
 	released atomic.Bool
 
-	// service is nil until Serve has started one.
+	// service is nil until Run has started one.
 	service atomic.Pointer[walService]
 	// lastStreaming is when the server was last observed to be streaming, or not to be a running standby. Only Update,
 	// which the agent's goroutine calls, uses it.
 	lastStreaming time.Time
 }
 
-// New returns an Archive, which moves no WAL until Serve runs. archiveLog is for the archiving and restoring of WAL.
+// New returns an Archive, which moves no WAL until Run runs. archiveLog is for the archiving and restoring of WAL.
 func New(
 	env local.Environment, archiveLog zerolog.Logger, server *local.Server, latest *local.Latest, lease *local.Lease,
 ) *Archive {
 	return &Archive{env: env, archiveLog: archiveLog, server: server, latest: latest, lease: lease}
 }
 
-// Serve moves WAL between PostgreSQL and the repository until ctx is done, and then returns nil. It retries until it
+// Run moves WAL between PostgreSQL and the repository until ctx is done, and then returns nil. It retries until it
 // can create the directory for its socket, which requires PostgreSQL's system user to exist.
-func (ar *Archive) Serve(ctx context.Context) error {
+func (ar *Archive) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		err := ar.runWALService(ctx)
 		if ctx.Err() != nil {

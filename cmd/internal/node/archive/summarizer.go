@@ -26,13 +26,13 @@ type Summarizer struct {
 	failure atomic.Pointer[string] // nil for none
 }
 
-// NewSummarizer returns a Summarizer. The caller must run Watch.
+// NewSummarizer returns a Summarizer. The caller must run Run.
 func NewSummarizer(env local.Environment, server *local.Server, latest *local.Latest) *Summarizer {
 	return &Summarizer{env: env, server: server, latest: latest}
 }
 
-// Watch checks the summarizer until ctx is done, and always returns nil.
-func (s *Summarizer) Watch(ctx context.Context) error {
+// Run checks the summarizer until ctx is done, and always returns nil.
+func (s *Summarizer) Run(ctx context.Context) error {
 	// Report only several failures, because a repaired summarizer counts as failed until its next attempt.
 	const failuresBeforeReport = 6
 	for failures := 0; clock.Sleep(ctx, summarizerInterval); {
@@ -66,7 +66,7 @@ func (s *Summarizer) wake(ctx context.Context) error {
 	return inst.Replication.WakeSummarizer(ctx)
 }
 
-// AddToReport adds a lasting failure of the summarizer. It may be called concurrently with Watch.
+// AddToReport adds a lasting failure of the summarizer. It may be called concurrently with Run.
 func (s *Summarizer) AddToReport(r *state.Report) {
 	if failure := s.failure.Load(); failure != nil {
 		r.SummarizerFailure = *failure

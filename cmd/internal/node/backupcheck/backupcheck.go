@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// pollInterval is how often Watch determines whether a check is due.
+	// pollInterval is how often Run determines whether a check is due.
 	pollInterval = 5 * time.Second
 	// backupCheckInterval is how often an unchanged backup is checked again. backupCheckTimeout limits one check.
 	backupCheckInterval = time.Hour
@@ -46,15 +46,15 @@ type Checker struct {
 	rebuildProblem  *state.RebuildProblem
 }
 
-// New returns a Checker, which has no results until Watch runs.
+// New returns a Checker, which has no results until Run runs.
 func New(env local.Environment, server *local.Server, latest *local.Latest) *Checker {
 	return &Checker{env: env, server: server, latest: latest}
 }
 
-// Watch checks, until ctx is done, that this node can still read the newest backup in each repository. A changed key
+// Run checks, until ctx is done, that this node can still read the newest backup in each repository. A changed key
 // would otherwise go unnoticed until a restore. It reads a few kilobytes after each change and every hour. It also
 // runs checkRebuild and checkCopies. It always returns nil.
-func (b *Checker) Watch(ctx context.Context) error {
+func (b *Checker) Run(ctx context.Context) error {
 	// The cluster state may be outdated just after ramd has started.
 	b.env.CatchUp.Wait(ctx)
 	tried := map[string]backupCheck{}

@@ -33,7 +33,7 @@ type Monitor struct {
 	env    local.Environment
 	server *local.Server
 
-	// history is by device, and repositories by path. Only Watch uses them.
+	// history is by device, and repositories by path. Only Run uses them.
 	history      map[uint64]*history
 	repositories map[string]*remoteDir
 
@@ -42,15 +42,15 @@ type Monitor struct {
 	terminated []state.TerminatedSession
 }
 
-// NewMonitor returns a Monitor, which has no measurement until Watch runs.
+// NewMonitor returns a Monitor, which has no measurement until Run runs.
 func NewMonitor(env local.Environment, server *local.Server) *Monitor {
 	return &Monitor{env: env, server: server, history: map[uint64]*history{}, repositories: map[string]*remoteDir{}}
 }
 
-// Watch monitors the node's disk space until ctx is done, and frees the reserve when PostgreSQL needs it. It runs
+// Run monitors the node's disk space until ctx is done, and frees the reserve when PostgreSQL needs it. It runs
 // independently of the agent's reports and actions, because a disk may hang, and because PostgreSQL needs space during
 // startup. It always returns nil.
-func (d *Monitor) Watch(ctx context.Context) error {
+func (d *Monitor) Run(ctx context.Context) error {
 	for {
 		found := d.fileSystems()
 		for i := range found {
@@ -77,6 +77,12 @@ func (d *Monitor) Watch(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// AddToReport adds the latest measurement, and the sessions that were terminated recently.
+func (d *Monitor) AddToReport(r *state.Report) {
+	r.FileSystems = d.Latest()
+	r.Terminated = d.Terminated()
 }
 
 // Latest returns the latest measurement, which must not be modified.

@@ -17,7 +17,7 @@ import (
 )
 
 // checkAdoption checks whether a running server can be adopted, and collects the facts that show what would change.
-func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Cluster, as sysuser.User, dir *datadir.Dir) {
+func (h *Result) checkAdoption(ctx context.Context, ck *Checker, c *spec.Cluster, as sysuser.User, dir *datadir.Dir) {
 	existing := state.ExistingData(c)
 	if existing == nil || h.Data.State != pg.DirCluster || h.Data.SystemID != existing.SystemID {
 		return
@@ -32,30 +32,30 @@ func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Clus
 	case !runs && h.Data.BackupLabel && ck.env.Record().SystemID != 0:
 		return // a base backup for a new standby
 	case !runs:
-		h.add(fmt.Errorf("PostgreSQL does not run on %s: start it as you did before, "+
+		h.Add(fmt.Errorf("PostgreSQL does not run on %s: start it as you did before, "+
 			"because ram adopts only running servers", dir.Path), object, attribute)
 		return
 	case server.SocketDir == "":
-		h.add(errors.New("PostgreSQL has no Unix socket, through which ramd logs in: set unix_socket_directories, "+
+		h.Add(errors.New("PostgreSQL has no Unix socket, through which ramd logs in: set unix_socket_directories, "+
 			"and restart it"), object, attribute)
 		return
 	}
 	found, err := adopt.ReadSettings(ctx, server, as, existing.Superuser, c.Postgres.Version)
 	if err != nil {
-		h.add(fmt.Errorf("ramd cannot log in to the running PostgreSQL as role %s, through the socket in %s and as "+
+		h.Add(fmt.Errorf("ramd cannot log in to the running PostgreSQL as role %s, through the socket in %s and as "+
 			"system user %s: %w; allow the login (with a line such as local all %[1]s peer in pg_hba.conf), "+
 			"or name another role as superuser",
 			existing.Superuser, server.SocketDir, as.Name, err), object, "existing.superuser")
 		return
 	}
 	for _, text := range outside.Blockers(ctx, as, server, dir.Path, found) {
-		h.add(errors.New(text), object, attribute)
+		h.Add(errors.New(text), object, attribute)
 	}
 	found.Files, err = dir.Conf.Names()
 	if err == nil && found.Archives() {
 		found.Unarchived, err = dir.WAL.Unarchived()
 	}
-	h.add(err, object, attribute)
+	h.Add(err, object, attribute)
 	if manager, manages := outside.FindManager(as, dir.Path); manages {
 		found.Manager = manager.String()
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // tryPasswords checks that this node could set the declared passwords.
-func (h *hostCheck) tryPasswords(ck *Checker, c *spec.Cluster) {
+func (h *Result) tryPasswords(ck *Checker, c *spec.Cluster) {
 	rec := ck.env.Record()
 	// The restore of a backup must start even if the old key file is lost. The roles keep their passwords.
 	restores := c.Bootstrap != nil && c.Bootstrap.Restore != nil && rec.SystemID == 0
@@ -26,14 +26,14 @@ func (h *hostCheck) tryPasswords(ck *Checker, c *spec.Cluster) {
 			continue
 		}
 		if _, err := ck.objects.RolePassword(r); err != nil {
-			h.add(fmt.Errorf("role %s: %w", r.Name, err), "role "+r.Name, "password", "password_file")
+			h.Add(fmt.Errorf("role %s: %w", r.Name, err), "role "+r.Name, "password", "password_file")
 		}
 	}
 }
 
 // tryExtensions checks that the declared extensions are installed on this host. A standby that lacks an extension would
 // replicate normally, and fail only after its promotion.
-func (h *hostCheck) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.Node, programs program.Runner) {
+func (h *Result) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.Node, programs program.Runner) {
 	var dirs []string
 	for _, o := range c.Objects() {
 		e, isExtension := o.Declaration.(spec.Extension)
@@ -43,7 +43,7 @@ func (h *hostCheck) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.N
 		if dirs == nil {
 			dir, err := pgraft.Directory(ctx, programs)
 			if err != nil {
-				h.add(err, o.Title)
+				h.Add(err, o.Title)
 				return
 			}
 			dirs = []string{dir}
@@ -51,7 +51,7 @@ func (h *hostCheck) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.N
 				dirs = append(dirs, filepath.Join(more, "extension"))
 			}
 		}
-		h.add(findExtension(dirs, e), o.Title, "version", "ensure")
+		h.Add(findExtension(dirs, e), o.Title, "version", "ensure")
 	}
 }
 
@@ -74,7 +74,7 @@ func findExtension(dirs []string, e spec.Extension) error {
 
 // checkPlugins checks that the output plugins of the declared slots are installed on this host. A standby needs them
 // for its copies of the slots.
-func (h *hostCheck) checkPlugins(ctx context.Context, c *spec.Cluster, n spec.Node, programs program.Runner) {
+func (h *Result) checkPlugins(ctx context.Context, c *spec.Cluster, n spec.Node, programs program.Runner) {
 	if !slices.ContainsFunc(c.Slots, spec.Slot.Logical) {
 		return
 	}
@@ -91,6 +91,6 @@ func (h *hostCheck) checkPlugins(ctx context.Context, c *spec.Cluster, n spec.No
 		}
 		missing := fmt.Errorf("the output plugin %s of slot %s is not installed in %s: install its package on every "+
 			"node, or correct the name", slot.Plugin, slot.Name, dirs.Libraries)
-		h.add(missing, "slot "+slot.Name, "plugin")
+		h.Add(missing, "slot "+slot.Name, "plugin")
 	}
 }

@@ -30,7 +30,7 @@ func TestOnlyAMissingOutputPluginIsAFinding(t *testing.T) {
 		{Name: "in_path", Plugin: "own", Database: "app"},
 		{Name: "misspelled", Plugin: "pg_output", Database: "app"},
 	}
-	var found hostCheck
+	var found Result
 	found.checkPlugins(t.Context(), c, node, programs)
 	var objects []string
 	for _, f := range found.Findings {
@@ -48,7 +48,7 @@ func TestOnlyAMissingOutputPluginIsAFinding(t *testing.T) {
 	if _, err := moved.Directories(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	found = hostCheck{}
+	found = Result{}
 	found.checkPlugins(t.Context(), c, node, moved)
 	if len(found.Findings) > 0 {
 		t.Errorf("a moved installation: %+v", found.Findings)

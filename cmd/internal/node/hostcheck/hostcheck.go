@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ramhq/ram/cmd/internal/feature/migration"
 	"github.com/ramhq/ram/cmd/internal/node/certificates"
 	"github.com/ramhq/ram/cmd/internal/node/declared"
 	"github.com/ramhq/ram/cmd/internal/node/disks"
@@ -37,31 +36,30 @@ const repositoryCheckTimeout = 4 * time.Second
 
 // Checker tests whether a spec or a restore would work on this host. It is safe for concurrent use.
 type Checker struct {
-	env        local.Environment
-	server     *local.Server
-	policy     *local.Policy
-	objects    *declared.Objects
-	upgrades   *upgrades.Upgrader
-	migrations *migration.Migrator
+	env      local.Environment
+	server   *local.Server
+	policy   *local.Policy
+	objects  *declared.Objects
+	upgrades *upgrades.Upgrader
 }
 
 // Config is the argument of New. All fields are required.
 type Config struct {
-	Server     *local.Server
-	Policy     *local.Policy
-	Objects    *declared.Objects
-	Upgrades   *upgrades.Upgrader
-	Migrations *migration.Migrator
+	Server   *local.Server
+	Policy   *local.Policy
+	Objects  *declared.Objects
+	Upgrades *upgrades.Upgrader
 }
 
 // New returns the Checker of this host.
 func New(env local.Environment, c Config) *Checker {
-	return &Checker{env: env, server: c.Server, policy: c.Policy, objects: c.Objects, upgrades: c.Upgrades, migrations: c.Migrations}
+	return &Checker{env: env, server: c.Server, policy: c.Policy, objects: c.Objects, upgrades: c.Upgrades}
 }
 
 // CheckHost tests the spec's requirements on this host: the system user, PostgreSQL's binaries, the location of the
 // data directory, the port, the files that the spec names, and access to the repositories. It makes no lasting changes.
-func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostCheck {
+// The checks of features follow that of the server.
+func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster, features ...Func) state.HostCheck {
 	n, known := c.Node(ck.env.Node)
 	if !known || !n.HasData() {
 		return state.HostCheck{}
@@ -71,11 +69,14 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 	for i, r := range c.Repositories {
 		checks.Go(func() { repositories[i], keys[i] = ck.checkRepository(ctx, c, r) })
 	}
-	var found hostCheck
+	var found Result
 	var comparison *objects.Plan
 	var objectsErr error
 	checks.Go(func() { comparison, objectsErr = ck.objects.Plan(ctx, c) })
 	found.checkServer(ctx, ck, c, n)
+	for _, check := range features {
+		check(ctx, c, &found)
+	}
 	found.tryPasswords(ck, c)
 	if available, err := memory.Read(os.DirFS("/")); err == nil { // otherwise the plan only lacks some warnings
 		found.Memory = available.Limit
@@ -99,11 +100,19 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 	return found.HostCheck
 }
 
-// hostCheck builds a state.HostCheck.
-type hostCheck struct{ state.HostCheck }
+// Result builds a state.HostCheck.
+type Result struct {
+	state.HostCheck
+	// Programs are those of the spec's version of PostgreSQL. It is nil if the host lacks or forbids them.
+	Programs *program.Runner
+}
 
-// add records a non-nil error as a finding about attributes of an object.
-func (h *hostCheck) add(err error, object string, attributes ...string) {
+// Func adds the findings of a feature about a proposed spec. It must make no lasting changes. The spec may be
+// unapproved, and then lacks the values that approval.Withhold removes.
+type Func func(ctx context.Context, c *spec.Cluster, found *Result)
+
+// Add records a non-nil error as a finding about attributes of an object.
+func (h *Result) Add(err error, object string, attributes ...string) {
 	if err != nil {
 		h.Findings = append(h.Findings, state.HostFinding{Object: object, Attributes: attributes, Text: err.Error()})
 	}
@@ -111,35 +120,35 @@ func (h *hostCheck) add(err error, object string, attributes ...string) {
 
 // checkServer adds the findings about the server that a spec describes for this node, and the state of its data
 // directory. It stops at a finding on which the remaining checks depend.
-func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, n spec.Node) {
+func (h *Result) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, n spec.Node) {
 	node := "node " + n.Name
 	var programs program.Runner
 	var err error
 	programs.User, err = sysuser.LookUp(c.Postgres.User)
 	if err != nil {
-		h.add(err, "postgres", "user")
+		h.Add(err, "postgres", "user")
 		return
 	}
 	rejected := ck.policy.Check(state.ServerOf(c, n))
-	h.add(rejected.User, "postgres", "user")
-	h.add(rejected.Programs, "postgres", "bin_dir")
-	h.add(rejected.DataDir, node, "data_dir")
+	h.Add(rejected.User, "postgres", "user")
+	h.Add(rejected.Programs, "postgres", "bin_dir")
+	h.Add(rejected.DataDir, node, "data_dir")
 	// No program may be run with a user or a path that the host file forbids.
 	if rejected.Err() != nil {
 		return
 	}
 	programs.Binaries, err = ck.findPrograms(state.ServerOf(c, n), programs.User)
-	h.add(err, "postgres", "bin_dir", "version")
+	h.Add(err, "postgres", "bin_dir", "version")
 	if err == nil {
 		h.tryExtensions(ctx, c, n, programs)
 		h.checkPlugins(ctx, c, n, programs)
 		h.checkUpgrade(ctx, ck, c)
-		h.checkOrigins(ctx, ck, c, programs)
+		h.Programs = new(programs)
 	}
-	h.add(checkFiles(c, n, programs.User), "postgres", fileAttributes()...)
+	h.Add(checkFiles(c, n, programs.User), "postgres", fileAttributes()...)
 	if caCerts := c.Postgres.TLSCAFile; caCerts != "" && c.ManagesTLS() {
 		_, err := certificates.ReadOperatorCertificate(programs.User, c.Parameter(n, "ssl_cert_file"), caCerts, n.Host)
-		h.add(err, "postgres", "tls_ca_file", "parameters.ssl_cert_file")
+		h.Add(err, "postgres", "tls_ca_file", "parameters.ssl_cert_file")
 		if err == nil {
 			h.checkEndpointCertificate(c, n, programs.User)
 		}
@@ -148,7 +157,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	h.DataDir = ck.env.DataDirOf(state.ServerOf(c, n))
 	path, err := datadir.Resolve(h.DataDir)
 	if err != nil {
-		h.add(err, node, "data_dir")
+		h.Add(err, node, "data_dir")
 		return
 	}
 	major := c.Postgres.Version
@@ -159,10 +168,10 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 		Cluster: c.Name, Node: n.Name, Path: path, StateDir: ck.env.StateDir,
 		Major: major, Runner: programs,
 	})
-	h.add(dir.State.CheckOwnership(), "postgres", "user")
+	h.Add(dir.State.CheckOwnership(), "postgres", "user")
 	h.Data, err = dir.Read(ctx)
 	if err != nil {
-		h.add(err, node, "data_dir")
+		h.Add(err, node, "data_dir")
 		return
 	}
 	h.FreeSpace = disks.FreeSpace(path)
@@ -171,19 +180,19 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 		h.checkAdoption(ctx, ck, c, programs.User, dir)
 	}
 	if h.Data.State == pg.DirAbsent {
-		h.add(dir.CheckCreatable(), node, "data_dir")
+		h.Add(dir.CheckCreatable(), node, "data_dir")
 	}
 	// During a restart, the server's guard keeps the port open, which would appear as a conflict.
 	if !instance.KeepsPort(ck.env.StateDir) {
 		address := ck.env.Resolver.Address(n.Host)
-		h.add(instance.CheckPort(address, n.Ports.Postgres, ck.server.DataDir(), path), node, "ports.postgres", "host")
+		h.Add(instance.CheckPort(address, n.Ports.Postgres, ck.server.DataDir(), path), node, "ports.postgres", "host")
 		h.checkEndpointPort(c, n, address, ck.server.DataDir())
 	}
 }
 
 // checkEndpointPort checks that the server or pooler behind a virtual address could listen on all addresses of the host.
 // address is that of the node.
-func (h *hostCheck) checkEndpointPort(c *spec.Cluster, n spec.Node, address, dataDir string) {
+func (h *Result) checkEndpointPort(c *spec.Cluster, n spec.Node, address, dataDir string) {
 	if !c.Endpoint.HasAddress() {
 		return
 	}
@@ -194,13 +203,13 @@ func (h *hostCheck) checkEndpointPort(c *spec.Cluster, n spec.Node, address, dat
 	}
 	err := instance.CheckAllAddresses(port, own)
 	// A change of any of these objects can cause the conflict, and is then rejected.
-	h.add(err, "endpoint", "address", "site_addresses."+n.Site)
-	h.add(err, "pooler", "port")
-	h.add(err, "node "+n.Name, "ports.postgres", "host")
+	h.Add(err, "endpoint", "address", "site_addresses."+n.Site)
+	h.Add(err, "pooler", "port")
+	h.Add(err, "node "+n.Name, "ports.postgres", "host")
 }
 
 // checkEndpointCertificate warns if clients of ramctrl dsn would reject an operator-provided certificate.
-func (h *hostCheck) checkEndpointCertificate(c *spec.Cluster, n spec.Node, as sysuser.User) {
+func (h *Result) checkEndpointCertificate(c *spec.Cluster, n spec.Node, as sysuser.User) {
 	hosts := c.EndpointHosts()
 	if len(hosts) == 0 {
 		return
@@ -216,29 +225,15 @@ func (h *hostCheck) checkEndpointCertificate(c *spec.Cluster, n spec.Node, as sy
 	}
 }
 
-// checkOrigins checks that this node could log in to the origins, which it does if it becomes the primary. An origin is
-// an external server from which a database is migrated into the cluster.
-func (h *hostCheck) checkOrigins(ctx context.Context, ck *Checker, c *spec.Cluster, programs program.Runner) {
-	// A node that has just joined may not have the key of encrypted passwords yet.
-	hasKey := ck.env.Record().Secrets.PasswordKey != ""
-	for _, db := range c.MigratedDatabases() {
-		if hasKey || db.Origin.Password == "" {
-			_, _, err := ck.migrations.ReadSecrets(*db.Origin)
-			h.add(err, "database "+db.Name, "origin.password", "origin.password_file", "origin.ca_file")
-		}
-	}
-	h.Migrations = ck.migrations.Check(ctx, c, programs)
-}
-
 // checkUpgrade adds the blockers of the major upgrade that a spec would begin.
-func (h *hostCheck) checkUpgrade(ctx context.Context, ck *Checker, c *spec.Cluster) {
+func (h *Result) checkUpgrade(ctx context.Context, ck *Checker, c *spec.Cluster) {
 	rec := ck.env.Record()
 	if rec.SystemID == 0 || rec.Upgrade != nil || c.Postgres.Version <= rec.System().Version {
 		return
 	}
 	found := ck.upgrades.Preflight(ctx, c)
 	for _, text := range found.Problems {
-		h.add(errors.New(text), "postgres", "version")
+		h.Add(errors.New(text), "postgres", "version")
 	}
 	for _, text := range found.Warnings {
 		h.Warnings = append(h.Warnings, state.HostFinding{Object: "postgres", Attributes: []string{"version"}, Text: text})
@@ -291,16 +286,16 @@ func (ck *Checker) checkRepository(
 ) (findings []state.HostFinding, keys []string) {
 	ctx, cancel := context.WithTimeoutCause(ctx, repositoryCheckTimeout, fmt.Errorf("timed out after %s", repositoryCheckTimeout))
 	defer cancel()
-	var h hostCheck
+	var h Result
 	object := "repository " + r.Name
 	config := repositories.ConfigOf(r)
 	if err := hostfile.CheckRegular(config.KeyFile); err != nil {
-		h.add(err, object, "encryption.key_file")
+		h.Add(err, object, "encryption.key_file")
 		return h.Findings, nil
 	}
 	repository, err := backup.Open(ctx, config)
 	if err != nil {
-		h.add(fmt.Errorf("repository %s: %w", r.Name, err), object, "url", "encryption.key_file")
+		h.Add(fmt.Errorf("repository %s: %w", r.Name, err), object, "url", "encryption.key_file")
 		return h.Findings, nil
 	}
 	defer repository.Close()
@@ -311,12 +306,12 @@ func (ck *Checker) checkRepository(
 	switch owner, err := repository.Owner(ctx); {
 	case errors.Is(err, backup.ErrNotFound) && ck.policy.Host.CheckRepository(r) != nil:
 		// The repository has no owner, and the host file does not allow initializing it.
-		h.add(fmt.Errorf("repository %s: %w", r.Name, ck.policy.Host.CheckRepository(r)), object, "url", "encryption.key_file")
+		h.Add(fmt.Errorf("repository %s: %w", r.Name, ck.policy.Host.CheckRepository(r)), object, "url", "encryption.key_file")
 	case err != nil && !errors.Is(err, backup.ErrNotFound):
-		h.add(err, object, "url", "encryption.key_file")
+		h.Add(err, object, "url", "encryption.key_file")
 	case err != nil || owner.ClusterID == ck.env.Repositories.Owner().ClusterID:
 		// The repository has no owner, or belongs to this cluster.
-		h.add(repository.CheckWritable(ctx), object, "url", "storage_class", "object_lock")
+		h.Add(repository.CheckWritable(ctx), object, "url", "storage_class", "object_lock")
 	}
 	return h.Findings, keys
 }

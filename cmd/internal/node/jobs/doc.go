@@ -1,3 +1,3 @@
-// Package jobs runs the backup jobs that the leader assigns to this node: backups, verifications, extractions, restore
-// points, pruning and changes of retention. It also removes the leftovers of interrupted jobs.
+// Package jobs runs the backup jobs that the leader assigns to this node: backups, verifications, restore points,
+// pruning, changes of retention, and those of features. It also removes the scratch directory of an interrupted job.
 package jobs

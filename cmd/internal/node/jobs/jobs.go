@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -34,7 +35,8 @@ type Runner struct {
 	latest    *local.Latest
 	passwords *roles.PasswordKeeper
 	archive   *archive.Archive
-	primary   primaryLogin
+	// features has the kinds of job that the Runner does not implement itself.
+	features map[state.JobKind]Func
 	// watches has the *pitr.StallWatch of each running job, by ID. stalls is that of the job which this copy
 	// of the Runner runs.
 	watches *sync.Map
@@ -53,9 +55,24 @@ type Config struct {
 func NewRunner(env local.Environment, c Config) Runner {
 	return Runner{
 		env: env, server: c.Server, latest: c.Latest, passwords: c.Passwords, archive: c.Archive,
-		primary: primaryLogin{env, c.Latest, c.Passwords}, watches: &sync.Map{},
+		features: map[state.JobKind]Func{}, watches: &sync.Map{},
 	}
 }
+
+// Func runs a job of a feature. Its results are those of Runner.RunJob.
+type Func func(ctx context.Context, job state.Job, run Run) (state.JobResult, error)
+
+// Run is what the Runner provides for one run of a job.
+type Run struct {
+	// Env opens repositories that wait for the end of an outage.
+	Env local.Environment
+	// Progress and RecoveryProgress report the progress, and detect stalls. The latter is for a temporary server.
+	Progress         Progress
+	RecoveryProgress func(recovery.RecoveryProgress)
+}
+
+// Handle adds kinds of job. It must not be called once jobs run.
+func (r Runner) Handle(kinds map[state.JobKind]Func) { maps.Copy(r.features, kinds) }
 
 // Stall returns nil unless a job has stalled. It may be called while the job runs.
 func (r Runner) Stall(job uint64) *state.Stall {
@@ -65,15 +82,16 @@ func (r Runner) Stall(job uint64) *state.Stall {
 	return nil
 }
 
-// jobProgress reports the current phase of a job and its progress. A total of zero means unknown.
-type jobProgress func(phase string, done, total pg.Bytes)
+// Progress reports the current phase of a job and its progress. A total of zero means unknown.
+type Progress func(phase string, done, total pg.Bytes)
 
-func (p jobProgress) in(phase string) func(done, total pg.Bytes) {
+// In returns the function that reports the progress of one phase.
+func (p Progress) In(phase string) func(done, total pg.Bytes) {
 	return func(done, total pg.Bytes) { p(phase, done, total) }
 }
 
-// watched returns a jobProgress that also detects stalls.
-func (r Runner) watched(progress jobProgress) jobProgress {
+// watched returns a Progress that also detects stalls.
+func (r Runner) watched(progress Progress) Progress {
 	return func(phase string, done, total pg.Bytes) {
 		r.stalls.RecordBytes(phase, done, total)
 		progress(phase, done, total)
@@ -81,7 +99,7 @@ func (r Runner) watched(progress jobProgress) jobProgress {
 }
 
 // watchedCoarsely is watched for work that may pause for minutes, such as a backup during its checkpoint.
-func (r Runner) watchedCoarsely(progress jobProgress) jobProgress {
+func (r Runner) watchedCoarsely(progress Progress) Progress {
 	return func(phase string, done, total pg.Bytes) {
 		r.stalls.RecordBytes(phase, done, 0)
 		progress(phase, done, total)
@@ -90,7 +108,7 @@ func (r Runner) watchedCoarsely(progress jobProgress) jobProgress {
 
 // ofRecovery returns a function that reports the progress of a temporary server. The fetch phase has a separate
 // callback.
-func (r Runner) ofRecovery(progress jobProgress) func(recovery.RecoveryProgress) {
+func (r Runner) ofRecovery(progress Progress) func(recovery.RecoveryProgress) {
 	return func(p recovery.RecoveryProgress) {
 		if p.Phase != recovery.PhaseFetch {
 			progress(p.Phase, pg.Bytes(p.Done), pg.Bytes(p.Total))
@@ -132,8 +150,6 @@ func (r Runner) RunJob(
 		return result, err
 	case state.JobVerify:
 		return r.verify(ctx, job, r.watched(progress))
-	case state.JobExtract:
-		return r.extract(ctx, job, r.watched(progress))
 	case state.JobPrune:
 		return r.prune(ctx, job, r.watchedCoarsely(progress))
 	case state.JobKeep:
@@ -141,12 +157,16 @@ func (r Runner) RunJob(
 	case state.JobRestorePoint:
 		return r.createRestorePoint(ctx, job)
 	}
+	if run := r.features[job.Kind]; run != nil {
+		watched := r.watched(progress)
+		return run(ctx, job, Run{Env: r.env, Progress: watched, RecoveryProgress: r.ofRecovery(watched)})
+	}
 	return state.JobResult{}, fmt.Errorf("this version of ramd does not support the job %q: upgrade ramd on this node", job.Kind)
 }
 
 // backUp takes the backup of a job, unless an earlier ramd has already published it, and then maintains the repository.
 // A failure of that maintenance does not fail the job.
-func (r Runner) backUp(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
+func (r Runner) backUp(ctx context.Context, job state.Job, progress Progress) (state.JobResult, error) {
 	var result state.JobResult
 	secrets, ok := r.passwords.Secrets()
 	if !ok {
@@ -201,7 +221,7 @@ const findPublishedTimeout = 5 * time.Second
 
 // findPublished returns the result of a canceled backup job whose backup was already published. The repository lists
 // such a backup, so the job has succeeded. It reports false if there is no such backup, or if that is unknown.
-func (r Runner) findPublished(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, bool) {
+func (r Runner) findPublished(ctx context.Context, job state.Job, progress Progress) (state.JobResult, bool) {
 	ctx, cancel := context.WithTimeout(backup.WithoutRetry(context.WithoutCancel(ctx)), findPublishedTimeout)
 	defer cancel()
 	repository, err := r.env.Repositories.Open(ctx, job.Repository)
@@ -252,7 +272,7 @@ func backupOfJob(backups []backup.Entry, clusterID string, job state.Job) (backu
 
 func (r Runner) takeBackup(
 	ctx context.Context, repository *backup.Repository, existing []backup.Entry, secrets state.Secrets, job state.Job,
-	progress jobProgress,
+	progress Progress,
 ) (basebackup.Result, error) {
 	inst, err := r.server.Instance(ctx)
 	if err != nil {
@@ -269,7 +289,7 @@ func (r Runner) takeBackup(
 			Repository: repository, Cluster: rec.Cluster, ClusterID: r.env.Repositories.Owner().ClusterID,
 			Node: r.env.Node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
 			Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate, Workers: r.env.Workers(),
-			Progress: progress.in("backing up"), Logger: r.env.Log,
+			Progress: progress.In("backing up"), Logger: r.env.Log,
 		},
 	}
 	if a := r.latest.Assignment(); a.Role() == state.RoleStandby && a.Upstream() != nil {
@@ -305,7 +325,7 @@ func (r Runner) deleteIncomplete(ctx context.Context, repository *backup.Reposit
 }
 
 // prune deletes the backups of the job, and then the WAL that no remaining backup needs.
-func (r Runner) prune(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
+func (r Runner) prune(ctx context.Context, job state.Job, progress Progress) (state.JobResult, error) {
 	var result state.JobResult
 	repository, err := r.env.Repositories.OpenForWriting(ctx, job.Repository)
 	if err != nil {

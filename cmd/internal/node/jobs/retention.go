@@ -63,7 +63,7 @@ func prepareDeletion(ctx context.Context, repository *backup.Repository, job sta
 
 // extendLocks extends the object locks of a repository after a backup. A failure is only a warning, because the backup
 // is complete and the next backup retries the extension.
-func extendLocks(ctx context.Context, repository *backup.Repository, progress jobProgress) (warning string) {
+func extendLocks(ctx context.Context, repository *backup.Repository, progress Progress) (warning string) {
 	_, err := repository.ExtendLocks(ctx, time.Now(), func(done, total int) {
 		if done%1000 == 0 {
 			progress(fmt.Sprintf("extending the locks of %d of %d objects", min(done+1000, total), total), 0, 0)

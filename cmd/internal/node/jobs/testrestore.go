@@ -26,7 +26,7 @@ type restoreTest struct {
 	repository *backup.Repository
 	name       string // of the repository
 	entry      backup.Entry
-	progress   jobProgress
+	progress   Progress
 
 	// walErr is the reason why the backup cannot be recovered to the end of the archive. It is no fault of the backup.
 	walErr error
@@ -130,7 +130,7 @@ func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o re
 	o.Buffers = pitr.Buffers(&t.env, t.entry, o.Target.LSN)
 	checked, err := inst.Recovery.Verify(ctx, recovery.VerifyOptions{
 		SystemID: t.entry.SystemID, RecoveryOptions: o, ReplayOnly: o.Target.LSN != 0,
-		Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, scratchTablespaces, "", t.progress.in("restoring")),
+		Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, ScratchTablespaces, "", t.progress.In("restoring")),
 	})
 	if err != nil {
 		return checked, err

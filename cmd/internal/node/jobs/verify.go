@@ -17,7 +17,7 @@ import (
 )
 
 // verify restores a backup into a temporary directory and checks the result. A quick job only reads the stored files.
-func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
+func (r Runner) verify(ctx context.Context, job state.Job, progress Progress) (state.JobResult, error) {
 	result := state.JobResult{Backup: job.Backup}
 	open := r.env.Repositories.OpenForWriting
 	// A repository with as_of is a read-only view of an earlier time.
@@ -62,7 +62,7 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress)
 	}
 	if errors.Is(err, backup.ErrDamaged) {
 		// The restore stopped at the first damaged object. Find all of them, because other backups may share them.
-		if all := restore.CheckStored(ctx, repository, entry, r.env.Workers(), progress.in("reading")); errors.Is(all, backup.ErrDamaged) {
+		if all := restore.CheckStored(ctx, repository, entry, r.env.Workers(), progress.In("reading")); errors.Is(all, backup.ErrDamaged) {
 			err = all
 		}
 	}
@@ -94,7 +94,7 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress jobProgress)
 // compareWithServer compares a sample of an incremental backup with this node's data, and returns the sample's size in
 // pages. The test restore alone is not enough, because a wrong incremental backup can have valid checksums and indexes.
 func (r Runner) compareWithServer(
-	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress Progress,
 ) (int, error) {
 	inst, err := r.server.Instance(ctx)
 	// In a backup of the repository's previous owner, an LSN may denote a different WAL record than on this server.
@@ -112,7 +112,7 @@ func (r Runner) compareWithServer(
 // checkStored reads the stored objects of a backup, and checks its map and indexes. Only damage is saved as a result:
 // intact objects do not prove that the backup restores.
 func (r Runner) checkStored(
-	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress Progress,
 ) (state.JobResult, error) {
 	result := state.JobResult{Backup: entry.ID}
 	started := time.Now()
@@ -129,9 +129,9 @@ func (r Runner) checkStored(
 
 // checkObjectsAndMap reads the stored objects of a backup and checks its map. It describes what it has checked.
 func (r Runner) checkObjectsAndMap(
-	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress Progress,
 ) (text string, err error) {
-	if err := restore.CheckStored(ctx, repository, entry, r.env.Workers(), progress.in("reading")); err != nil {
+	if err := restore.CheckStored(ctx, repository, entry, r.env.Workers(), progress.In("reading")); err != nil {
 		return "", err
 	}
 	text = fmt.Sprintf("all stored objects (%s) are as they were written", pg.Bytes(entry.Stored).Human())

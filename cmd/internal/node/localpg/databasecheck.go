@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 const (
@@ -44,8 +45,8 @@ type serverRun struct {
 	recovery bool
 }
 
-// Watch checks the databases after each start and promotion, and then periodically. It returns nil when ctx is done.
-func (dc *DatabaseChecker) Watch(ctx context.Context) error {
+// Run checks the databases after each start and promotion, and then periodically. It returns nil when ctx is done.
+func (dc *DatabaseChecker) Run(ctx context.Context) error {
 	var run serverRun
 	var due, succeededAt time.Time
 	sequences := false // they break only at the end of recovery, so one check without findings is sufficient
@@ -91,10 +92,9 @@ func (dc *DatabaseChecker) Watch(ctx context.Context) error {
 	return nil
 }
 
-// report returns Report.Databases for a server.
-func (dc *DatabaseChecker) report(server pg.Server) *pg.DatabaseCheck {
-	if result := dc.result.Load(); result != nil && result.pid == server.PID {
-		return &result.found
+// AddToReport sets state.Report.Databases, if the latest check was of the server that the report shows.
+func (dc *DatabaseChecker) AddToReport(r *state.Report) {
+	if result := dc.result.Load(); result != nil && result.pid == r.Server.PID {
+		r.Databases = &result.found
 	}
-	return nil
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
-	"github.com/ramhq/ram/cmd/internal/feature/migration"
 	"github.com/ramhq/ram/cmd/internal/node/archive"
 	"github.com/ramhq/ram/cmd/internal/node/backupcheck"
 	"github.com/ramhq/ram/cmd/internal/node/certificates"
@@ -20,7 +19,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/hostcheck"
 	"github.com/ramhq/ram/cmd/internal/node/jobs"
 	"github.com/ramhq/ram/cmd/internal/node/local"
-	"github.com/ramhq/ram/cmd/internal/node/prewarm"
 	"github.com/ramhq/ram/cmd/internal/node/provision"
 	"github.com/ramhq/ram/cmd/internal/node/release"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
@@ -56,11 +54,8 @@ type Manager struct {
 	Scratch    *jobs.Scratch
 	Checker    *hostcheck.Checker
 	Objects    *declared.Objects
-	Migrations *migration.Migrator
 	PrimaryWAL *PrimaryWAL
 	SlotCopies *slotcopy.Keeper
-	HotBlocks  *prewarm.Source
-	Warmer     *prewarm.Warmer
 	TableStats *tablestats.Restorer
 	Upgrades   *upgrades.Upgrader
 	Stager     *provision.Stager
@@ -116,10 +111,6 @@ type Config struct {
 	// RecordChanged and FetchStagedWAL are as in provision.StagerConfig.
 	RecordChanged  func() <-chan struct{}
 	FetchStagedWAL func(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error)
-	// FetchHotBlocks is prewarm.Config.Fetch.
-	FetchHotBlocks func(ctx context.Context, node string, r prewarm.Request) (prewarm.Response, error)
-	// HoldClients is migration.Config.HoldClients.
-	HoldClients func(ctx context.Context, m state.Migration, nodes []string)
 	// ReportNow makes the agent send a report. It must not block.
 	ReportNow func()
 	// LoginRejected is called in a goroutine after each probe of a primary that rejects the login for a permanent reason.
@@ -167,18 +158,10 @@ func New(c Config) *Manager {
 	m.Backups = backupcheck.New(env, m.Server, m.latest)
 	m.Summarizer = archive.NewSummarizer(env, m.Server, m.latest)
 	m.Disks = disks.NewMonitor(env, m.Server)
-	m.Scratch = jobs.NewScratch(env, m.Server, m.latest, m.passwords)
+	m.Scratch = jobs.NewScratch(env, m.Server)
 	m.Objects = declared.New(env, m.Server, m.latest, policy)
-	m.Migrations = migration.New(env, migration.Config{
-		Server: m.Server, Latest: m.latest, Password: m.Objects.RolePassword,
-		RecordChanged: c.RecordChanged, ReportNow: c.ReportNow, HoldClients: c.HoldClients,
-	})
 	m.SlotCopies = slotcopy.New(env, slotcopy.Config{
 		Opened: m.Server.Opened, Latest: m.latest, Secrets: m.passwords.Secrets, Position: m.PrimaryWAL.slotPosition,
-	})
-	m.HotBlocks = prewarm.NewSource(env, m.Server, m.latest)
-	m.Warmer = prewarm.NewWarmer(env, prewarm.Config{
-		Server: m.Server, Latest: m.latest, Fetch: c.FetchHotBlocks, ReportNow: c.ReportNow,
 	})
 	m.TableStats = tablestats.New(env, m.Server, m.latest)
 	m.certificates = certificates.NewKeeper(env, m.latest)
@@ -197,7 +180,7 @@ func New(c Config) *Manager {
 		FetchBundle: c.FetchBundle, ReportNow: c.ReportNow,
 	})
 	m.Checker = hostcheck.New(env, hostcheck.Config{
-		Server: m.Server, Policy: policy, Objects: m.Objects, Upgrades: m.Upgrades, Migrations: m.Migrations,
+		Server: m.Server, Policy: policy, Objects: m.Objects, Upgrades: m.Upgrades,
 	})
 	m.releaser = release.New(env, release.Config{
 		Latest: m.latest, Lease: m.Lease, Passwords: m.passwords, Control: m.control, Archive: m.Archive,
@@ -207,6 +190,23 @@ func New(c Config) *Manager {
 	})
 	return m
 }
+
+// Workers returns the background loops of the server, which the caller must run.
+func (m *Manager) Workers() []local.Worker {
+	return []local.Worker{
+		m.Objects, m.Disks, m.Backups, m.Databases, m.Archive, m.Summarizer, m.Stager, m.SlotCopies,
+		local.Loop(m.Scratch.Run), local.Loop(m.TableStats.Run),
+	}
+}
+
+// Env returns the node's names and paths.
+func (m *Manager) Env() local.Environment { return m.env }
+
+// Latest returns the agent's latest assignment and observation. Only the Manager may set them.
+func (m *Manager) Latest() *local.Latest { return m.latest }
+
+// Passwords returns the keeper of the secrets that the server uses.
+func (m *Manager) Passwords() *roles.PasswordKeeper { return m.passwords }
 
 // existing returns the spec's description of a server that is to be adopted, or nil.
 func (c Config) existing() *state.Adoption {

@@ -356,24 +356,16 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 
 // AddToReport adds to r the state that the Manager's parts have collected, such as that of the archive, the backups,
 // the disks and the periodic checks. r must already describe the server, the current action and the jobs.
+// The Workers add their own results.
 func (m *Manager) AddToReport(r *state.Report) {
-	m.Objects.AddToReport(r)
-	m.Migrations.AddToReport(r)
-	r.SuperuserRole, r.FileSystems = m.needs.SuperuserRole(), m.Disks.Latest()
-	r.Terminated = m.Disks.Terminated()
-	m.Backups.AddToReport(r)
+	r.SuperuserRole = m.needs.SuperuserRole()
 	r.Diagnostics, r.Undiagnosed = m.diagnoser.report(r.Server)
 	r.Conditions = append(r.Conditions, m.diagnoser.sessionConditions(r.Server)...)
-	r.Databases = m.Databases.report(r.Server)
-	r.Cache = m.Warmer.Report()
 	r.LoginFailure = m.logins.report(r.Server)
 	r.Unbound = m.listens.report(r.Server)
 	r.ReceiverError = m.stream.report()
 	m.certificates.AddToReport(r)
-	m.Archive.AddToReport(r)
-	m.Summarizer.AddToReport(r)
 	m.Upgrades.AddToReport(r)
-	r.Staging, r.SlotCopies = m.Stager.Report(), m.SlotCopies.Report(r.Server)
 	r.FreeSpace, r.Kept = disks.FreeSpace(m.Server.DataDir()), m.kept()
 	if r.Activity != nil {
 		r.Activity.Stall = m.data.RestoreStalls.Stall()

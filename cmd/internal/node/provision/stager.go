@@ -192,8 +192,11 @@ func (s *Stager) recordFetched(done, total pg.Bytes) {
 	s.done, s.total = done, total
 }
 
-// Report returns state.Report.Staging.
-func (s *Stager) Report() *state.StagingReport {
+// AddToReport sets state.Report.Staging.
+func (s *Stager) AddToReport(r *state.Report) { r.Staging = s.progress() }
+
+// progress returns the state of the staged copy, or nil if there is none.
+func (s *Stager) progress() *state.StagingReport {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.report

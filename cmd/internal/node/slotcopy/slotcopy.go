@@ -77,6 +77,9 @@ func New(env local.Environment, c Config) *Keeper {
 	return &Keeper{env: env, opened: c.Opened, latest: c.Latest, secrets: c.Secrets, position: c.Position}
 }
 
+// AddToReport sets state.Report.SlotCopies.
+func (k *Keeper) AddToReport(r *state.Report) { r.SlotCopies = k.Report(r.Server) }
+
 // Report returns the state of the copies for a report about the given server.
 func (k *Keeper) Report(server pg.Server) (r state.SlotCopies) {
 	k.mu.Lock()

@@ -4,24 +4,24 @@ import (
 	"context"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/cmd/internal/node/prewarm"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 )
 
-// remote registers the handler of a call between members, and returns the function that makes the call. A call to this
-// node goes directly to the handler.
+// remote is peer.Register for the calls of a membership.
 func remote[In, Out any](m *membership, name string, handler func(context.Context, In) (Out, error)) peer.Func[In, Out] {
-	path := peer.PathOf(name)
-	peer.Handle(m.peerServer, path, handler)
-	return func(ctx context.Context, node string, in In) (out Out, err error) {
-		if node == m.start.Node.Name {
-			return handler(ctx, in)
-		}
-		if err = m.client.CallNode(ctx, ramdOf(m.store.Record().Members[node]), path, in, &out); err != nil {
+	return peer.Register(m.router(), name, handler)
+}
+
+// router returns the router of this node's calls. The peer server must exist.
+func (m *membership) router() peer.Router {
+	send := func(ctx context.Context, node, name string, in, out any) error {
+		err := m.client.CallNode(ctx, ramdOf(m.store.Record().Members[node]), peer.PathOf(name), in, out)
+		if err != nil {
 			m.log.Debug().Err(err).Str("call", name).Str("to", node).Msg("a call to another node has failed")
 		}
-		return out, err
+		return err
 	}
+	return peer.Router{Node: m.start.Node.Name, Server: m.peerServer, Send: send}
 }
 
 // operatorCalls registers and returns the calls that operators' requests make.
@@ -37,8 +37,6 @@ func (m *membership) operatorCalls() operator.Calls {
 		CheckClaim:   remote(m, "check-claim", m.checkClaim),
 		CheckUpgrade: remote(m, "check-upgrade", m.checkUpgrade),
 		RemoveKept:   remote(m, "remove-kept", m.removeKept),
-		ReadDump:     remote(m, "read-dump", m.readDump),
-		DeleteDump:   remote(m, "delete-dump", m.deleteDump),
 		ReadAudit:    remote(m, "audit", m.readAudit),
 		SetLogLevel:  remote(m, "log-level", m.setLogLevel),
 
@@ -72,9 +70,4 @@ func (m *membership) handleCalls() {
 	peer.HandleStream(s, peer.PathClone, m.acceptClone)
 	peer.HandleStream(s, peer.PathStoredWAL, m.acceptFetchWAL)
 	peer.HandleStream(s, peer.PathUpgradeBundle, m.acceptBundle)
-}
-
-// hotBlocks handles the call hot-blocks, which only data nodes register.
-func (m *membership) hotBlocks(_ context.Context, r prewarm.Request) (prewarm.Response, error) {
-	return m.host.HotBlocks.Respond(r)
 }

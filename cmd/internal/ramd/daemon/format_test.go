@@ -15,8 +15,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/feature/extraction"
+	"github.com/ramhq/ram/cmd/internal/feature/prewarm"
 	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
-	"github.com/ramhq/ram/cmd/internal/node/prewarm"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/agent"
@@ -58,12 +59,20 @@ type formatTypes struct {
 	StagedWAL  peer.Func[state.StagedBranch, struct{}]               `json:"staged-wal"`
 	Clone      peer.Func[delta.Request, struct{}]                    `json:"clone"`
 	HotBlocks  peer.Func[prewarm.Request, prewarm.Response]          `json:"hot-blocks"`
-	Requests   operator.Calls                                        `json:"requests"`
+	Requests   requestCalls                                          `json:"requests"`
 
 	HoldDatabase peer.Func[pgbouncer.DatabaseHold, struct{}] `json:"hold-database" since:"7"`
 	FindMarker   peer.Func[markerRequest, bool]              `json:"find-marker" since:"7"`
 	Samples      peer.Func[time.Time, []status.Sample]       `json:"samples" since:"7"`
 }
+
+// requestCalls are the calls that the requests of operators make.
+type requestCalls struct {
+	operator.Calls
+	extractionCalls
+}
+
+type extractionCalls = extraction.Calls
 
 // The list of a released format never changes. To add a field, see "Changing a format" in CONTRIBUTING.md.
 func TestFormatsOnlyGrow(t *testing.T) {

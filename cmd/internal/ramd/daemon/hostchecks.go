@@ -25,7 +25,7 @@ import (
 // host.
 func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check state.HostCheck, err error) {
 	if m.host != nil {
-		check = m.host.Checker.CheckHost(ctx, c)
+		check = m.host.Checker.CheckHost(ctx, c, m.featureChecks()...)
 		check.Findings = append(check.Findings, m.checkHook(c)...)
 		check.Findings = append(check.Findings, m.endpoint.CheckSpec(c)...)
 		check.Findings = append(check.Findings, m.checkSharing(ctx, c)...)

@@ -27,6 +27,7 @@ import (
 func (d *Daemon) backend(m *membership) api.Backend {
 	backend, local := m.operator.Backend(), localBackend{membership: m, daemon: d}
 	backend.Daemon, backend.Health = local, local
+	m.serveFeatures(&backend)
 	backend.Spec = lockoutWarner{backend.Spec}
 	backend.Events = membershipEvents{events: backend.Events, membership: m, daemon: d}
 	return backend

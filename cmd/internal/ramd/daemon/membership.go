@@ -20,7 +20,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/links"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/feature"
 	"github.com/ramhq/ram/cmd/internal/node/endpoint"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
 	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/cmd/internal/node/witness"
@@ -91,6 +93,10 @@ type membership struct {
 	retryLinksOn peer.Func[string, struct{}]
 	checkLinksOn peer.Func[[]state.Link, []state.LinkResult]
 
+	// features are the hooks of the optional features, and workers all background loops, including theirs.
+	features []feature.Hooks
+	workers  []local.Worker
+
 	operator    operator.Services
 	apiHandler  http.Handler // serves operators and load balancers
 	peerServer  *peer.Server // serves other ramds
@@ -140,35 +146,13 @@ func (m *membership) run(ctx context.Context) error {
 	group.Go(func() error { return m.joiner.run(ctx) })
 	group.Go(func() error { return m.raft.Lead(ctx, m.lead) })
 	group.Go(func() error { return m.agent.Run(ctx) })
-	group.Go(func() error { return m.saveSecrets(ctx) })
 	group.Go(func() error { return m.followLeader(ctx) })
 	group.Go(func() error { return m.voter.monitor(ctx) })
 	group.Go(func() error { return m.awaitNewTimeouts(ctx) })
 	group.Go(func() error { return m.watchForTakeover(ctx) })
 	group.Go(func() error { return m.awaitFounding(ctx) })
-	group.Go(func() error { return m.watchFiles(ctx) })
-	group.Go(func() error { return m.watchSpecFiles(ctx) })
-	group.Go(func() error { return m.watchHostNames(ctx) })
-	group.Go(func() error { return m.links.Run(ctx) })
-	group.Go(func() error { return m.paths.Run(ctx) })
-	group.Go(func() error { return m.copySamples(ctx) })
-	if m.host != nil {
-		group.Go(func() error { return m.prover.Run(ctx) })
-		group.Go(func() error { return m.host.Archive.Serve(ctx) })
-		group.Go(func() error { return m.host.Disks.Watch(ctx) })
-		group.Go(func() error { return m.host.Backups.Watch(ctx) })
-		group.Go(func() error { return m.watchSharing(ctx) })
-		group.Go(func() error { return m.host.Summarizer.Watch(ctx) })
-		group.Go(func() error { return m.host.Databases.Watch(ctx) })
-		group.Go(func() error { return m.host.Stager.Run(ctx) })
-		group.Go(func() error { return m.host.Scratch.Watch(ctx) })
-		group.Go(func() error { return m.host.Objects.Run(ctx) })
-		group.Go(func() error { return m.host.Migrations.Run(ctx) })
-		group.Go(func() error { return m.host.SlotCopies.Run(ctx) })
-		group.Go(func() error { return m.host.Warmer.Run(ctx) })
-		group.Go(func() error { return m.host.TableStats.Run(ctx) })
-		group.Go(func() error { return m.pooler.Run(ctx) })
-		group.Go(func() error { return m.endpoint.Run(ctx) })
+	for _, w := range m.workers {
+		group.Go(func() error { return w.Run(ctx) })
 	}
 	switch {
 	case m.opts.Watch:
@@ -329,8 +313,7 @@ func (m *membership) addToReport(r *state.Report) {
 	m.lastLeader.update(leader, time.Now())
 	r.SincePreviousLeader = m.lastLeader.sincePrevious(time.Now())
 	r.SlowBalancers, r.UnresolvedHosts = m.balancers.Slow(time.Now()), m.unresolvedHosts()
-	r.Links, r.ListenProblem = m.links.Results(), m.listenProblem()
-	m.paths.AddToReport(r)
+	r.ListenProblem = m.listenProblem()
 	r.Conditions = m.warnings.Lasting()
 	if unshared := m.unshared.Load(); unshared != nil {
 		r.Conditions = slices.Concat(r.Conditions, *unshared)
@@ -343,12 +326,12 @@ func (m *membership) addToReport(r *state.Report) {
 	}
 	if m.host != nil {
 		m.host.AddToReport(r)
-		m.prover.AddToReport(r)
 		m.spool.AddToReport(r)
-		m.pooler.AddToReport(r)
-		m.endpoint.AddToReport(r)
 		// A rotation of the secrets advances only when the local server uses the new ones too.
 		r.SecretsVersion = min(r.SecretsVersion, m.host.SecretsVersion())
+	}
+	for _, w := range m.workers {
+		w.AddToReport(r)
 	}
 }
 

@@ -95,6 +95,9 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	m.prover = m.newProver()
 	m.openAgent(host)
 	m.openEndpoint(host)
+	m.features = m.openFeatures()
+	m.workers = m.listWorkers()
+	m.handleFeatureJobs()
 	m.openOperator(ctx, host)
 	m.handleCalls()
 	m.apiHandler = d.newAPIHandler(m)
@@ -270,11 +273,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 			Spec: m.start.Spec, Node: m.start.Node, DataDir: m.dataDir,
 			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
 			RecordChanged: m.store.Changed, FetchStagedWAL: m.fetchStagedWAL,
-			HoldClients: func(ctx context.Context, migration state.Migration, nodes []string) {
-				m.poolers.HoldDatabase(ctx, migration, nodes)
-			},
-			FetchHotBlocks: remote(m, "hot-blocks", m.hotBlocks),
-			FetchBundle:    m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
+			FetchBundle: m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
 			Record: m.store.Record, RequestClone: m.requestClone, Resolver: m.resolver,
 			LoginRejected: m.checkOtherLogins, ServerAvailable: m.announceServer,
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,

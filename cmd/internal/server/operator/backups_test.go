@@ -36,7 +36,7 @@ func TestARequestWaitsOnlyForAShortDeletionOfBackups(t *testing.T) {
 			fsm.Set(&state.Record{Operations: []state.Operation{holder}})
 			defer time.AfterFunc(c.takes, func() { fsm.Set(&state.Record{}) }).Stop()
 			store := statestore.Store{FSM: fsm}
-			_, err := afterPruning(t.Context(), store, 0, func(context.Context, int) (r api.OperationResponse, _ error) {
+			_, err := AfterPruning(t.Context(), store, 0, func(context.Context, int) (r api.OperationResponse, _ error) {
 				if len(store.Record().Operations) > 0 {
 					return r, holder.Conflict()
 				}

@@ -28,9 +28,6 @@ type Calls struct {
 	CheckUpgrade peer.Func[peer.CheckUpgradeRequest, struct{}]
 	// RemoveKept deletes retained files. It returns false if the deletion is still in progress.
 	RemoveKept peer.Func[[]string, bool]
-	ReadDump   peer.Func[api.DumpRequest, api.DumpChunk]
-	// DeleteDump deletes the dump of a job, if there is one.
-	DeleteDump peer.Func[uint64, struct{}]
 	// ReadAudit returns up to Limit+1 entries of the node's audit log, so that the caller can detect truncation.
 	ReadAudit peer.Func[api.AuditRequest, []api.AuditEntry]
 	// CheckLinks checks the given connections of the node now, and returns the results of all of them.

@@ -29,9 +29,9 @@ type JobService struct {
 // pruneWait is how long a request waits for a deletion of backups. It is less than the timeout of clients.
 const pruneWait = 10 * time.Second
 
-// afterPruning handles a request once no backups are being deleted, or pruneWait has passed. Retention follows each
+// AfterPruning handles a request once no backups are being deleted, or pruneWait has passed. Retention follows each
 // backup, so the next command of a script would otherwise be rejected at random.
-func afterPruning[Request, Response any](
+func AfterPruning[Request, Response any](
 	ctx context.Context, store statestore.Store, r Request, handle func(context.Context, Request) (Response, error),
 ) (Response, error) {
 	deadline := time.Now().Add(pruneWait)
@@ -51,7 +51,7 @@ func afterPruning[Request, Response any](
 
 // CreateBackup implements api.JobService.
 func (s *JobService) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (api.OperationResponse, error) {
-	return afterPruning(ctx, s.store, r, s.createBackup)
+	return AfterPruning(ctx, s.store, r, s.createBackup)
 }
 
 func (s *JobService) createBackup(ctx context.Context, r api.CreateBackupRequest) (api.OperationResponse, error) {
@@ -137,7 +137,7 @@ func backupBlock(rec *state.Record, name string) (spec.Backup, error) {
 
 // VerifyBackup implements api.JobService.
 func (s *JobService) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.OperationResponse, error) {
-	return afterPruning(ctx, s.store, r, s.verifyBackup)
+	return AfterPruning(ctx, s.store, r, s.verifyBackup)
 }
 
 func (s *JobService) verifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.OperationResponse, error) {
@@ -177,7 +177,7 @@ func (s *JobService) verifyBackup(ctx context.Context, r api.VerifyBackupRequest
 // DeleteBackups implements api.JobService. It never deletes the newest backup that passed a restore test, or the only
 // remaining backup (S7 in ARCHITECTURE.md).
 func (s *JobService) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.OperationResponse, error) {
-	return afterPruning(ctx, s.store, r, s.deleteBackups)
+	return AfterPruning(ctx, s.store, r, s.deleteBackups)
 }
 
 func (s *JobService) deleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.OperationResponse, error) {
@@ -212,7 +212,7 @@ func (s *JobService) deleteBackups(ctx context.Context, r api.DeleteBackupsReque
 
 // KeepBackup implements api.JobService.
 func (s *JobService) KeepBackup(ctx context.Context, r api.KeepBackupRequest) (api.OperationResponse, error) {
-	return afterPruning(ctx, s.store, r, s.keepBackup)
+	return AfterPruning(ctx, s.store, r, s.keepBackup)
 }
 
 func (s *JobService) keepBackup(ctx context.Context, r api.KeepBackupRequest) (api.OperationResponse, error) {

@@ -71,7 +71,7 @@ func (s *RestoreService) verifyWAL(ctx context.Context, chosen *chosenBackup, fr
 
 // Restore implements api.RestoreService. An unreachable target is rejected before anything is changed.
 func (s *RestoreService) Restore(ctx context.Context, r api.RestoreRequest) (api.RestoreResponse, error) {
-	return afterPruning(ctx, s.store, r, s.start)
+	return AfterPruning(ctx, s.store, r, s.start)
 }
 
 func (s *RestoreService) start(ctx context.Context, r api.RestoreRequest) (api.RestoreResponse, error) {

@@ -194,7 +194,7 @@ func (s *RunService) StartNodeAction(
 	if r.Restore == nil {
 		return start(ctx, r) // it reads no backup
 	}
-	return afterPruning(ctx, s.store, r, start)
+	return AfterPruning(ctx, s.store, r, start)
 }
 
 func (s *RunService) startNodeAction(

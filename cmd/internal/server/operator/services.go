@@ -51,11 +51,9 @@ type Services struct {
 	Operations *OperationService
 	Failover   *FailoverService
 	Upgrades   *UpgradeService
-	Migrations *MigrationService
 	Backups    *BackupService
 	Jobs       *JobService
 	Restore    *RestoreService
-	Extract    *ExtractService
 	Tokens     *TokenService
 	Secrets    *SecretService
 	Logs       *LogService
@@ -65,6 +63,8 @@ type Services struct {
 	// Planner and SpecFile have no routes. They serve the Git source and the nodes that watch a spec file.
 	Planner  *Planner
 	SpecFile *SpecFileService
+	// Core is for the services of the optional features.
+	Core Core
 }
 
 // New creates the services. Each receives only the dependencies that it uses, which may include services before it.
@@ -105,7 +105,6 @@ func New(c Config) Services {
 
 	s.Operations = &OperationService{store: c.Store, leader: c.Leader, push: c.Push}
 	s.Secrets = &SecretService{store: c.Store, leader: c.Leader, deriveCA: c.DeriveCA, operations: s.Operations}
-	s.Migrations = &MigrationService{store: c.Store, leader: c.Leader, operations: s.Operations}
 	s.Failover = &FailoverService{
 		store: c.Store, leader: c.Leader, hosts: hosts, operations: s.Operations, callCheckLinks: c.Calls.CheckLinks,
 	}
@@ -118,10 +117,7 @@ func New(c Config) Services {
 		store: c.Store, repositories: c.Repositories, catalog: catalog, callCheckClaim: c.Calls.CheckClaim,
 	}
 	s.Jobs = &JobService{store: c.Store, leader: c.Leader, repositories: c.Repositories, catalog: catalog}
-	s.Extract = &ExtractService{
-		store: c.Store, leader: c.Leader, catalog: catalog, jobs: s.Jobs, callReadDump: c.Calls.ReadDump,
-		callDeleteDump: c.Calls.DeleteDump,
-	}
+	s.Core = Core{Store: c.Store, Leader: c.Leader, operations: s.Operations, jobs: s.Jobs, catalog: catalog}
 	s.Restore = &RestoreService{
 		store: c.Store, leader: c.Leader, repositories: c.Repositories, catalog: catalog, operations: s.Operations,
 		callCheckRestore: c.Calls.CheckRestore, callSwitchWAL: c.Calls.SwitchWAL,
@@ -137,7 +133,8 @@ func New(c Config) Services {
 	return s
 }
 
-// Backend returns the services that have routes. The caller must set Daemon and Health, which concern a single ramd.
+// Backend returns the services that have routes. The caller must set Daemon and Health, which concern a single ramd,
+// and the services of the optional features.
 func (s Services) Backend() api.Backend {
 	return api.Backend{
 		Status:     s.Status,
@@ -152,11 +149,9 @@ func (s Services) Backend() api.Backend {
 		Operations: s.Operations,
 		Failover:   s.Failover,
 		Upgrades:   s.Upgrades,
-		Migrations: s.Migrations,
 		Backups:    s.Backups,
 		Jobs:       s.Jobs,
 		Restore:    s.Restore,
-		Extract:    s.Extract,
 		Tokens:     s.Tokens,
 		Secrets:    s.Secrets,
 		Logs:       s.Logs,

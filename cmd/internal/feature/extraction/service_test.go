@@ -1,4 +1,4 @@
-package operator
+package extraction
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -28,14 +29,14 @@ func TestStatusOfADumpRequest(t *testing.T) {
 		{4, api.Errorf(http.StatusServiceUnavailable, "starting"), http.StatusConflict},
 		{4, errors.New("connection refused"), http.StatusConflict},
 	} {
-		cfg := Config{Store: statestore.Store{FSM: fsm}}
-		cfg.Calls.ReadDump = func(_ context.Context, node string, _ api.DumpRequest) (api.DumpChunk, error) {
+		s := service{core: operator.Core{Store: statestore.Store{FSM: fsm}}}
+		s.calls.ReadDump = func(_ context.Context, node string, _ api.DumpRequest) (api.DumpChunk, error) {
 			if node != job.Node {
 				t.Errorf("node %s was called", node)
 			}
 			return api.DumpChunk{}, c.onNode
 		}
-		if _, err := New(cfg).Extract.ReadDump(t.Context(), api.DumpRequest{Operation: c.job}); api.HTTPStatus(err) != c.want {
+		if _, err := s.ReadDump(t.Context(), api.DumpRequest{Operation: c.job}); api.HTTPStatus(err) != c.want {
 			t.Errorf("job %d, %v on its node: %v, want status %d", c.job, c.onNode, err, c.want)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/hotset"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -40,7 +39,7 @@ type Config struct {
 	ReportNow func()
 }
 
-// Warmer loads the primary's hot blocks on the local standby. Report may be called concurrently with Run.
+// Warmer loads the primary's hot blocks on the local standby. It implements local.Worker.
 type Warmer struct {
 	env    local.Environment
 	cfg    Config
@@ -52,8 +51,8 @@ func NewWarmer(env local.Environment, cfg Config) *Warmer {
 	return &Warmer{env: env, cfg: cfg}
 }
 
-// Report returns state.Report.Cache, which must not be modified.
-func (w *Warmer) Report() *state.CacheReport { return w.report.Load() }
+// AddToReport sets state.Report.Cache.
+func (w *Warmer) AddToReport(r *state.Report) { r.Cache = w.report.Load() }
 
 // task describes what to load. The zero task means that there is no work.
 type task struct {
@@ -64,7 +63,7 @@ type task struct {
 func (w *Warmer) task() task {
 	rec := w.env.Record()
 	waiting := switchover.AwaitingCache(rec, w.env.Node)
-	if !nodeplan.Prewarms(rec, w.env.Node, w.cfg.Latest.Observation().Server, waiting != 0) {
+	if !switchover.Prewarms(rec, w.env.Node, w.cfg.Latest.Observation().Server, waiting != 0) {
 		return task{}
 	}
 	return task{primary: rec.Primary, switchover: waiting}

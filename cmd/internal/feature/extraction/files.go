@@ -1,4 +1,4 @@
-package repositories
+package extraction
 
 import (
 	"bytes"
@@ -15,9 +15,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// OpenFiles returns the files of a backup for an extraction. It returns an error if the backup is unusable or its block
+// openFiles returns the files of a backup for an extraction. It returns an error if the backup is unusable or its block
 // map cannot be read. Otherwise the caller must call release.
-func OpenFiles(ctx context.Context, r *backup.Repository, e backup.Entry) (files extract.Backup, release func(), err error) {
+func openFiles(ctx context.Context, r *backup.Repository, e backup.Entry) (files extract.Backup, release func(), err error) {
 	from, err := blocks.Open(ctx, r, e)
 	if err != nil {
 		return nil, nil, err
@@ -102,8 +102,8 @@ func (r *fileReader) Read(p []byte) (int, error) {
 	return r.unread.Read(p)
 }
 
-// FetchOptions returns the options that restore the selected files of a backup. The caller adds the destination.
-func FetchOptions(r *backup.Repository, e backup.Entry, s *extract.Selection) restore.Options {
+// fetchOptions returns the options that restore the selected files of a backup. The caller adds the destination.
+func fetchOptions(r *backup.Repository, e backup.Entry, s *extract.Selection) restore.Options {
 	o := restore.Options{Repository: r, Entry: e}
 	if !s.IsWhole() {
 		o.Select = func(path string, _ int64) restore.Choice {
@@ -117,8 +117,8 @@ func FetchOptions(r *backup.Repository, e backup.Entry, s *extract.Selection) re
 	return o
 }
 
-// Estimate predicts the cost of an extraction, without the WAL.
-type Estimate struct {
+// estimate predicts the cost of an extraction, without the WAL.
+type estimate struct {
 	// Download is the number of stored bytes to read, and Size the size of the restored files.
 	Download, Size pg.Bytes
 	// Whole is set if the backup can only be restored as a whole. Found is set unless the object is known to be absent
@@ -126,21 +126,21 @@ type Estimate struct {
 	Whole, Found bool
 }
 
-// EstimateExtraction reads the system catalogs in a backup to predict the cost of an extraction. It returns an error if
+// estimateOf reads the system catalogs in a backup to predict the cost of an extraction. It returns an error if
 // the backup is unusable, or its block map or catalogs cannot be read.
-func EstimateExtraction(ctx context.Context, r *backup.Repository, entry backup.Entry, e state.Extraction) (Estimate, error) {
-	files, release, err := OpenFiles(ctx, r, entry)
+func estimateOf(ctx context.Context, r *backup.Repository, entry backup.Entry, e state.Extraction) (estimate, error) {
+	files, release, err := openFiles(ctx, r, entry)
 	if err != nil {
-		return Estimate{}, err
+		return estimate{}, err
 	}
 	defer release()
 	s, err := extract.Select(ctx, files, e.Object, e.IsDump())
 	if err != nil {
-		return Estimate{}, err
+		return estimate{}, err
 	}
 	if s.IsWhole() {
-		return Estimate{Download: pg.Bytes(entry.Stored), Size: pg.Bytes(entry.Size), Whole: true, Found: true}, nil
+		return estimate{Download: pg.Bytes(entry.Stored), Size: pg.Bytes(entry.Size), Whole: true, Found: true}, nil
 	}
-	download, err := restore.DownloadSize(ctx, FetchOptions(r, entry, s))
-	return Estimate{Download: download, Size: s.Size(), Found: s.Found}, err
+	download, err := restore.DownloadSize(ctx, fetchOptions(r, entry, s))
+	return estimate{Download: download, Size: s.Size(), Found: s.Found}, err
 }

@@ -1,4 +1,4 @@
-package backups_test
+package extraction_test
 
 import (
 	"fmt"
@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/feature/extraction"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 )
 
@@ -23,11 +23,14 @@ func TestExtractionPrefersAStandbyWithEnoughSpace(t *testing.T) {
 		{standbyFree: 10 * pg.GB, size: pg.GB, node: "b", limit: 11 * pg.GB, want: "lower --disk-limit"},
 		{standbyFree: 10 * pg.GB, size: pg.TB, want: "no reachable node"},
 	} {
-		c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
-		standby := c.obs.Nodes["b"]
-		standby.Report.FreeSpace = test.standbyFree
-		c.obs.Nodes["b"] = standby
-		node, limit, err := backups.PlaceExtraction(c.rec, c.obs, test.size, test.node, test.limit)
+		w := reconciletest.ConvergedWorld(t, "a b")
+		obs := w.Observed()
+		for name, free := range map[string]pg.Bytes{"a": pg.TB, "b": test.standbyFree} {
+			view := obs.Nodes[name]
+			view.Report.FreeSpace = free
+			obs.Nodes[name] = view
+		}
+		node, limit, err := extraction.Place(w.Record, obs, test.size, test.node, test.limit)
 		if got := fmt.Sprint(node, " ", limit, " ", err); !strings.Contains(got, test.want) {
 			t.Errorf("%+v: got %s", test, got)
 		}

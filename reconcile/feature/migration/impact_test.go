@@ -1,8 +1,10 @@
-package impact_test
+package migration_test
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/spec"
 )
@@ -29,7 +31,17 @@ func TestEffectsOfAnOrigin(t *testing.T) {
 		"no way back":                {serving(""), &spec.Origin{Host: "db", Reverse: new(false)}, "weaken: way back", ""},
 		"another address":            {serving(""), &spec.Origin{Host: "new", Port: 5433}, "", ""},
 	} {
-		check(t, name, impact.Of(with(c.before), with(c.after)), c.forward)
-		check(t, "the revert of "+name, impact.Of(with(c.after), with(c.before)), c.back)
+		checkEffect(t, name, impact.Of(with(c.before), with(c.after), planner.FeatureImpacts()...), c.forward)
+		checkEffect(t, "the revert of "+name, impact.Of(with(c.after), with(c.before), planner.FeatureImpacts()...), c.back)
+	}
+}
+
+// checkEffect requires no effect if want is empty, and otherwise one that matches "IMPACT: part of the text".
+func checkEffect(t *testing.T, name string, got []impact.Effect, want string) {
+	t.Helper()
+	class, text, _ := strings.Cut(want, ": ")
+	matches := len(got) == 1 && string(got[0].Impact) == class && strings.Contains(got[0].Text, text) && !got[0].AtLogin
+	if want == "" && len(got) > 0 || want != "" && !matches {
+		t.Errorf("%s: got %+v, want %q", name, got, want)
 	}
 }

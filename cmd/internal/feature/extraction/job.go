@@ -1,4 +1,4 @@
-package jobs
+package extraction
 
 import (
 	"context"
@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/jobs"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
-	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/cmd/internal/node/roles"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -22,13 +22,13 @@ import (
 )
 
 // extract recovers one table, schema or database in the scratch directory, and loads or dumps it.
-func (r Runner) extract(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
+func (x *extractor) extract(ctx context.Context, job state.Job, run jobs.Run) (state.JobResult, error) {
 	result := state.JobResult{Backup: job.Backup}
-	inst, err := r.server.Instance(ctx)
+	inst, err := x.server.Instance(ctx)
 	if err != nil {
 		return result, err
 	}
-	repository, err := r.env.Repositories.Open(ctx, job.Repository)
+	repository, err := run.Env.Repositories.Open(ctx, job.Repository)
 	if err != nil {
 		return result, err
 	}
@@ -40,32 +40,32 @@ func (r Runner) extract(ctx context.Context, job state.Job, progress jobProgress
 	e := *job.Extraction
 	o := extract.Options{
 		Dir: inst.Data, Recoverer: inst.Recovery, Object: e.Object, SystemID: entry.SystemID, DiskLimit: e.DiskLimit,
-		Destination: r.primary.destination(inst, job), Settings: r.primary.latest.Assignment().Settings,
+		Destination: x.destination(inst, job), Settings: x.latest.Assignment().Settings,
 	}
 	if e.IsDump() {
 		o.DumpFile = dumpPath(inst, job.ID)
 	}
-	progress("waiting for WAL", 0, 0)
-	source, err := r.prepareRecovery(ctx, repository, entry, e.Source, &o)
+	run.Progress("waiting for WAL", 0, 0)
+	source, err := x.prepareRecovery(ctx, &run.Env, repository, entry, e.Source, &o)
 	if err != nil {
 		return result, err
 	}
 	defer source.Close()
-	progress("choosing files", 0, 0)
-	files, release, err := repositories.OpenFiles(ctx, repository, entry)
+	run.Progress("choosing files", 0, 0)
+	files, release, err := openFiles(ctx, repository, entry)
 	if err != nil {
 		return result, err
 	}
 	defer release()
-	o.Backup, o.Progress = files, r.ofRecovery(progress)
+	o.Backup, o.Progress = files, run.RecoveryProgress
 	o.Fetch = func(ctx context.Context, dir string, s *extract.Selection) error {
-		fetch := repositories.FetchOptions(repository, entry, s)
+		fetch := fetchOptions(repository, entry, s)
 		fetch.Dir = dir
 		fetch.User = inst.SystemUser()
-		fetch.Tablespace = scratchTablespaces(dir)
+		fetch.Tablespace = jobs.ScratchTablespaces(dir)
 		fetch.MakeTablespace = inst.Data.Tablespaces.Make
-		fetch.Progress = progress.in("restoring")
-		fetch.Logger = r.env.Log
+		fetch.Progress = run.Progress.In("restoring")
+		fetch.Logger = x.env.Log
 		return restore.Fetch(ctx, fetch)
 	}
 	done, err := extract.Run(ctx, o)
@@ -81,8 +81,9 @@ func (r Runner) extract(ctx context.Context, job state.Job, progress jobProgress
 
 // prepareRecovery sets the recovery options of an extraction. It returns the recovery's source of WAL, which the caller
 // must close.
-func (r Runner) prepareRecovery(
-	ctx context.Context, repository *backup.Repository, entry backup.Entry, from state.RestoreSource, o *extract.Options,
+func (x *extractor) prepareRecovery(
+	ctx context.Context, env *local.Environment, repository *backup.Repository, entry backup.Entry,
+	from state.RestoreSource, o *extract.Options,
 ) (*pitr.Source, error) {
 	if from.ArchivedUpTo != 0 {
 		// The recovery may need WAL that is not archived yet. Make the primary complete its current segment, and wait
@@ -93,13 +94,13 @@ func (r Runner) prepareRecovery(
 			return nil, fmt.Errorf("make the primary archive its latest WAL: %w; retry, or choose an earlier target", err)
 		}
 		if err != nil { // recovery fails if the target is not in the archive
-			r.env.Log.Warn().Err(err).Msg("could not make the primary archive its latest WAL; extracting without it")
+			x.env.Log.Warn().Err(err).Msg("could not make the primary archive its latest WAL; extracting without it")
 		}
 	}
 	if err := pitr.AwaitArchivedWAL(ctx, repository, entry, from); err != nil {
 		return nil, err
 	}
-	target, window, err := pitr.ResolveTarget(ctx, &r.env, repository, entry, from)
+	target, window, err := pitr.ResolveTarget(ctx, env, repository, entry, from)
 	if err != nil {
 		return nil, err
 	}
@@ -107,14 +108,14 @@ func (r Runner) prepareRecovery(
 		return nil, fmt.Errorf("the archive ends at LSN %s, and the primary has not archived the rest; "+
 			"see ramctrl status, or choose an earlier target", window.To)
 	}
-	source, err := pitr.NewSource(ctx, &r.env, r.server, pitr.ScratchService, from.Repository, repository.SystemID(),
+	source, err := pitr.NewSource(ctx, env, x.server, pitr.ScratchService, from.Repository, repository.SystemID(),
 		pitr.NeededSegments(ctx, repository, entry, window, target))
 	if err != nil {
 		return nil, err
 	}
 	o.RecoveryOptions = recovery.RecoveryOptions{
 		Target: target, RestoreCommand: source.RestoreCommand, BackupEnded: entry.Finished,
-		AtLeast: pitr.MinRecoveredLSN(target, entry, window), Buffers: pitr.Buffers(&r.env, entry, window.To),
+		AtLeast: pitr.MinRecoveredLSN(target, entry, window), Buffers: pitr.Buffers(env, entry, window.To),
 	}
 	return source, nil
 }
@@ -138,19 +139,11 @@ func describeExtraction(e state.Extraction, done extract.Result) string {
 	return text
 }
 
-// primaryLogin builds the parameters of a superuser connection to the current primary from the node's latest
-// assignment.
-type primaryLogin struct {
-	env       local.Environment
-	latest    *local.Latest
-	passwords *roles.PasswordKeeper
-}
-
 // destination returns the destination of an extraction.
-func (p primaryLogin) destination(inst *instance.Instance, job state.Job) extract.Destination {
+func (x *extractor) destination(inst *instance.Instance, job state.Job) extract.Destination {
 	e := job.Extraction
 	return extract.Destination{
-		Primary: func(ctx context.Context) (pg.Conninfo, error) { return p.await(ctx, inst) },
+		Primary: func(ctx context.Context) (pg.Conninfo, error) { return x.await(ctx, inst) },
 		Major:   inst.Data.Major, Name: e.As, Staging: job.StagingDatabase(),
 		Comment: fmt.Sprintf("Copy of %s at %s, made by ram's operation %d of %s", e.Object, e.Source.Target, job.ID,
 			job.Started.UTC().Format(time.RFC3339Nano)),
@@ -161,11 +154,11 @@ func (p primaryLogin) destination(inst *instance.Instance, job state.Job) extrac
 const primaryTimeout = time.Minute
 
 // await retries conninfo until it succeeds, primaryTimeout has passed, or ctx is done.
-func (p primaryLogin) await(ctx context.Context, inst *instance.Instance) (pg.Conninfo, error) {
+func (x *extractor) await(ctx context.Context, inst *instance.Instance) (pg.Conninfo, error) {
 	var conninfo pg.Conninfo
 	var err error
 	found := clock.PollFor(ctx, primaryTimeout, 100*time.Millisecond, func() bool {
-		conninfo, err = p.conninfo(inst)
+		conninfo, err = x.conninfo(inst)
 		return err == nil
 	})
 	if !found && ctx.Err() != nil {
@@ -174,19 +167,20 @@ func (p primaryLogin) await(ctx context.Context, inst *instance.Instance) (pg.Co
 	return conninfo, err
 }
 
-func (p primaryLogin) conninfo(inst *instance.Instance) (pg.Conninfo, error) {
-	secrets, ok := p.passwords.Secrets()
+// conninfo returns the parameters of a superuser connection to the primary of the latest assignment.
+func (x *extractor) conninfo(inst *instance.Instance) (pg.Conninfo, error) {
+	secrets, ok := x.passwords.Secrets()
 	if !ok {
 		return nil, roles.ErrNoSecrets
 	}
 	var c pg.Conninfo
-	switch a := p.latest.Assignment(); {
+	switch a := x.latest.Assignment(); {
 	case a.Role() == state.RolePrimary:
 		c = pg.NodeConninfo(inst.SocketDir(), a.Server.Port, pg.OwnSuperuser)
 	case a.Upstream() == nil:
 		return nil, errors.New("this node has no primary to connect to; retry when ramctrl status shows one")
 	default:
-		if c = p.env.PrimaryConninfo(a); inst.RequiresSCRAM() {
+		if c = x.env.PrimaryConninfo(a); inst.RequiresSCRAM() {
 			c[pg.RequireAuth] = pg.SCRAM
 		}
 	}

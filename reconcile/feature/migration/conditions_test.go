@@ -1,4 +1,4 @@
-package health_test
+package migration_test
 
 import (
 	"cmp"

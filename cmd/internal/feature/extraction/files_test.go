@@ -1,4 +1,4 @@
-package repositories
+package extraction
 
 import (
 	"bytes"
@@ -42,7 +42,7 @@ func TestOpenFilesReadsLargeAndFragmentedFiles(t *testing.T) {
 	entry, err := w.Publish(backup.Entry{ID: id, Name: "test", SystemID: 1, Finished: time.Now()})
 	must(err)
 
-	files, release, err := OpenFiles(t.Context(), r, entry)
+	files, release, err := openFiles(t.Context(), r, entry)
 	must(err)
 	defer release()
 	for path, want := range contents {
@@ -56,7 +56,7 @@ func TestOpenFilesReadsLargeAndFragmentedFiles(t *testing.T) {
 		t.Errorf("a missing file: %v", err)
 	}
 	unsupported := backup.Entry{ID: id, Damaged: "it has format 1", UnsupportedFormat: true}
-	if _, _, err := OpenFiles(t.Context(), r, unsupported); !errors.Is(err, backup.ErrFormat) {
+	if _, _, err := openFiles(t.Context(), r, unsupported); !errors.Is(err, backup.ErrFormat) {
 		t.Errorf("a backup in an unsupported format: %v", err)
 	}
 }

@@ -1,24 +1,27 @@
-package backups
+// Package extraction decides where a table, schema or database is recovered from a backup. An extraction is a job, which
+// the core schedules like any other, so the package has no hooks.
+package extraction
 
 import (
 	"cmp"
 	"fmt"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// PlaceExtraction chooses the node and the disk limit of an extraction that restores size bytes. node and limit are the
+// Place chooses the node and the disk limit of an extraction that restores size bytes. node and limit are the
 // operator's choices, or zero. The default node is a standby, if one has enough space. The default limit is half of the
 // node's free space, because the node's PostgreSQL server uses the same disk.
 //
 // It returns an error if the node is unknown, unreachable or a witness, if the limit exceeds the free space, or if size
 // exceeds the limit.
-func PlaceExtraction(rec *state.Record, obs state.Observed, size pg.Bytes, node string, limit pg.Bytes) (string, pg.Bytes, error) {
+func Place(rec *state.Record, obs state.Observed, size pg.Bytes, node string, limit pg.Bytes) (string, pg.Bytes, error) {
 	if node == "" {
 		var err error
 		// The default limit is half of the free space, so the node needs twice the size.
-		node, err = VerifyNode(rec, obs, state.CatalogBackup{ID: "the files", Size: cmp.Or(limit, 2*size)})
+		node, err = backups.VerifyNode(rec, obs, state.CatalogBackup{ID: "the files", Size: cmp.Or(limit, 2*size)})
 		if err != nil {
 			return "", 0, fmt.Errorf("%w; free some space, or set --node and --disk-limit", err)
 		}

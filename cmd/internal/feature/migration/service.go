@@ -1,26 +1,21 @@
-package operator
+package migration
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// MigrationService shows and controls the databases that are migrated in from an origin.
-type MigrationService struct {
-	store      statestore.Store
-	leader     Observer
-	operations *OperationService
-}
+// service shows and controls the migrations.
+type service struct{ core operator.Core }
 
 // Migrations implements api.MigrationService.
-func (s *MigrationService) Migrations(context.Context) ([]api.MigrationStatus, error) {
-	rec, obs := s.store.Record(), s.leader.Observed()
+func (s service) Migrations(context.Context) ([]api.MigrationStatus, error) {
+	rec, obs := s.core.Store.Record(), s.core.Leader.Observed()
 	migrations := []api.MigrationStatus{}
 	for _, m := range rec.Migrations {
 		migrations = append(migrations, migrationStatus(rec, obs, m))
@@ -46,19 +41,19 @@ func migrationStatus(rec *state.Record, obs state.Observed, m state.Migration) a
 }
 
 // CompareMigration implements api.MigrationService.
-func (s *MigrationService) CompareMigration(ctx context.Context, r api.MigrationRequest) (api.MigrationStatus, error) {
+func (s service) CompareMigration(ctx context.Context, r api.MigrationRequest) (api.MigrationStatus, error) {
 	return s.change(ctx, r, func(rec *state.Record) (state.StateChange, error) { return migration.Compare(rec, r.Database) })
 }
 
 // RestartMigration implements api.MigrationService.
-func (s *MigrationService) RestartMigration(ctx context.Context, r api.MigrationRequest) (api.MigrationStatus, error) {
+func (s service) RestartMigration(ctx context.Context, r api.MigrationRequest) (api.MigrationStatus, error) {
 	return s.change(ctx, r, func(rec *state.Record) (state.StateChange, error) {
-		return migration.Restart(rec, r.Database, requestedBy(ctx, r.By))
+		return migration.Restart(rec, r.Database, operator.RequestedBy(ctx, r.By))
 	})
 }
 
 // CutOver implements api.MigrationService. Like a switchover on request, it does not wait for a maintenance window.
-func (s *MigrationService) CutOver(ctx context.Context, r api.MigrationRequest) (api.MigrationStatus, error) {
+func (s service) CutOver(ctx context.Context, r api.MigrationRequest) (api.MigrationStatus, error) {
 	return s.change(ctx, r, func(rec *state.Record) (state.StateChange, error) {
 		change, err := migration.Start(rec, migration.Params{
 			Database: r.Database, To: r.To, SkipComparison: r.SkipComparison, AcceptSchema: r.AcceptSchema,
@@ -71,33 +66,14 @@ func (s *MigrationService) CutOver(ctx context.Context, r api.MigrationRequest) 
 	})
 }
 
-// migrationAttempts is how often a request is decided. The migration may enter its next stage between a decision and
-// its commit.
-const migrationAttempts = 3
-
 // change commits the change that decide returns, unless the request is a dry run.
-func (s *MigrationService) change(
+func (s service) change(
 	ctx context.Context, r api.MigrationRequest, decide func(*state.Record) (state.StateChange, error),
 ) (api.MigrationStatus, error) {
-	if !s.leader.ReadyToDecide() {
-		return api.MigrationStatus{}, errNewLeader
+	rec, err := s.core.Change(ctx, r.By, r.DryRun, decide)
+	if err != nil {
+		return api.MigrationStatus{}, err
 	}
-	for attempt := 1; ; attempt++ {
-		rec := s.store.Record()
-		change, err := decide(rec)
-		if err != nil {
-			return api.MigrationStatus{}, conflict(err)
-		}
-		if !r.DryRun {
-			rec, err = s.operations.operate(ctx, r.By, change)
-		}
-		if errors.Is(err, state.ErrStale) && attempt < migrationAttempts {
-			continue
-		}
-		if err != nil {
-			return api.MigrationStatus{}, err
-		}
-		m, _ := rec.MigrationOf(r.Database)
-		return migrationStatus(rec, s.leader.Observed(), m), nil
-	}
+	m, _ := rec.MigrationOf(r.Database)
+	return migrationStatus(rec, s.core.Leader.Observed(), m), nil
 }

@@ -1,7 +1,3 @@
-// Package prewarm keeps the primary's hot blocks in the page cache of the standbys that may succeed it.
-//
-// A standby's Warmer requests the blocks from the primary's Source. Nothing is stored or replicated, and no failover
-// depends on the result.
 package prewarm
 
 import (

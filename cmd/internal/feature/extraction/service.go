@@ -1,4 +1,4 @@
-package operator
+package extraction
 
 import (
 	"context"
@@ -7,49 +7,38 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/backup/wal"
-	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/feature/extraction"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// ExtractService starts extractions, and transfers their dumps.
-type ExtractService struct {
-	store   statestore.Store
-	leader  Observer
-	catalog *catalog
-	jobs    *JobService
-
-	callReadDump   peer.Func[api.DumpRequest, api.DumpChunk]
-	callDeleteDump peer.Func[uint64, struct{}]
+// service starts extractions, and transfers their dumps.
+type service struct {
+	core  operator.Core
+	calls Calls
 }
 
 // Extract implements api.ExtractService.
-func (s *ExtractService) Extract(ctx context.Context, r api.ExtractRequest) (api.ExtractResponse, error) {
-	return afterPruning(ctx, s.store, r, s.start)
+func (s *service) Extract(ctx context.Context, r api.ExtractRequest) (api.ExtractResponse, error) {
+	return operator.AfterPruning(ctx, s.core.Store, r, s.start)
 }
 
-func (s *ExtractService) start(ctx context.Context, r api.ExtractRequest) (api.ExtractResponse, error) {
-	rec := s.store.Record()
-	if err := checkJobCanStart(rec); err != nil {
-		return api.ExtractResponse{}, err
-	}
-	if err := checkNodeExists(rec, r.Node); err != nil {
+func (s *service) start(ctx context.Context, r api.ExtractRequest) (api.ExtractResponse, error) {
+	rec := s.core.Store.Record()
+	if err := operator.CheckJob(rec, r.Node); err != nil {
 		return api.ExtractResponse{}, err
 	}
 	e, err := extractionOf(rec, r)
 	if err != nil {
-		return api.ExtractResponse{}, badRequest(err)
+		return api.ExtractResponse{}, api.Errorf(http.StatusBadRequest, "%s", err)
 	}
 	plan, err := s.planExtraction(ctx, rec, r, e)
 	if err != nil || r.DryRun {
 		return plan, err
 	}
-	started, err := s.jobs.beginJob(ctx, plan.Job)
+	started, err := s.core.BeginJob(ctx, plan.Job)
 	if err != nil {
 		return plan, err
 	}
@@ -76,54 +65,47 @@ func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, 
 
 // planExtraction chooses the backup and the node. A target outside the recovery range is rejected. The WAL files are
 // listed but not read: if one turns out to be damaged, the job fails without having changed anything.
-func (s *ExtractService) planExtraction(
+func (s *service) planExtraction(
 	ctx context.Context, rec *state.Record, r api.ExtractRequest, e state.Extraction,
 ) (api.ExtractResponse, error) {
-	repository, err := s.catalog.openRepository(ctx, r.Repository)
+	chosen, err := s.core.ChooseRecovery(ctx, rec, r.Repository, r.Backup, r.Target)
 	if err != nil {
 		return api.ExtractResponse{}, err
 	}
-	defer repository.Close()
-	chosen, err := s.catalog.chooseBackup(ctx, rec, repository, api.RestoreRequest{Backup: r.Backup, Target: r.Target})
-	if err != nil {
-		return api.ExtractResponse{}, err
-	}
-	plan := api.ExtractResponse{
-		Backup: s.catalog.backupInfo(repository.name, chosen.entry, wal.ClusterHistory{}), Warnings: chosen.warnings,
-		DownloadWAL: pg.Bytes(chosen.archived.StoredUpTo(chosen.goal)),
-	}
+	defer chosen.Repository.Close()
+	plan := api.ExtractResponse{Backup: chosen.Info, Warnings: chosen.Warnings, DownloadWAL: chosen.WAL}
 	// Without a target the operator expects current data. UntilNow is set if the WAL can be archived up to the present.
-	if r.Target == (state.RecoveryTarget{}) && !chosen.window.UntilNow {
-		plan.Warnings = append(plan.Warnings, staleWarning(chosen.window))
+	if r.Target == (state.RecoveryTarget{}) && !chosen.Range.UntilNow {
+		plan.Warnings = append(plan.Warnings, staleWarning(chosen.Range))
 	}
 	var loaded pg.Bytes
 	if r.DryRun || r.Node == "" { // otherwise nothing depends on the estimate: the job checks the disk itself
-		loaded = estimateExtraction(ctx, repository.Repository, chosen.entry, e, &plan)
+		loaded = estimateExtraction(ctx, chosen.Repository, chosen.Entry, e, &plan)
 	}
-	rec, obs := s.store.Record(), s.leader.Observed() // reading the repository may have taken a while
+	rec, obs := s.core.Store.Record(), s.core.Leader.Observed() // reading the repository may have taken a while
 	primary := obs.Nodes[rec.Primary].Report
 	if !e.IsDump() && loaded > primary.FreeSpace/2 {
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the copy and its WAL may fill the disk of the primary, which has %s free",
 			primary.FreeSpace.Human()))
 	}
 	e.Source = state.RestoreSource{
-		Repository: repository.name, Backup: chosen.entry.ID, Target: r.Target, Timeline: chosen.timeline,
+		Repository: chosen.RepositoryName, Backup: chosen.Entry.ID, Target: r.Target, Timeline: chosen.Timeline,
 	}
-	if chosen.window.UntilNow && !r.Target.Immediate {
+	if chosen.Range.UntilNow && !r.Target.Immediate {
 		// This makes the job have the primary archive its latest WAL first. Immediate, the end of the backup, needs
 		// none.
 		e.Source.ArchivedUpTo = primary.Server.LSN
 	}
 	plan.Job = state.Job{
-		Kind: state.JobExtract, Repository: repository.name, Backup: chosen.entry.ID, Extraction: &e,
+		Kind: state.JobExtract, Repository: chosen.RepositoryName, Backup: chosen.Entry.ID, Extraction: &e,
 		By: r.By, Attempt: 1,
 	}
-	plan.Job.Node, e.DiskLimit, err = backups.PlaceExtraction(rec, obs, plan.Size, r.Node, r.DiskLimit)
+	plan.Job.Node, e.DiskLimit, err = extraction.Place(rec, obs, plan.Size, r.Node, r.DiskLimit)
 	if err != nil {
-		return api.ExtractResponse{}, conflict(err)
+		return api.ExtractResponse{}, operator.Conflict(err)
 	}
 	if err := rec.AdmitJob(plan.Job); err != nil {
-		return api.ExtractResponse{}, conflict(err)
+		return api.ExtractResponse{}, operator.Conflict(err)
 	}
 	return plan, nil
 }
@@ -148,7 +130,7 @@ func estimateExtraction(
 ) pg.Bytes {
 	ctx, cancel := context.WithTimeout(ctx, estimateTimeout)
 	defer cancel()
-	estimate, err := repositories.EstimateExtraction(ctx, r, entry, e)
+	estimate, err := estimateOf(ctx, r, entry, e)
 	plan.Download, plan.Size = estimate.Download, estimate.Size
 	switch {
 	case err != nil:
@@ -166,18 +148,18 @@ func estimateExtraction(
 }
 
 // ReadDump implements api.ExtractService.
-func (s *ExtractService) ReadDump(ctx context.Context, r api.DumpRequest) (chunk api.DumpChunk, err error) {
+func (s *service) ReadDump(ctx context.Context, r api.DumpRequest) (chunk api.DumpChunk, err error) {
 	err = s.onDumpNode(ctx, r.Operation, func(ctx context.Context, node string) (err error) {
-		chunk, err = s.callReadDump(ctx, node, r)
+		chunk, err = s.calls.ReadDump(ctx, node, r)
 		return err
 	})
 	return chunk, err
 }
 
 // DeleteDump implements api.ExtractService.
-func (s *ExtractService) DeleteDump(ctx context.Context, r api.DeleteDumpRequest) error {
+func (s *service) DeleteDump(ctx context.Context, r api.DeleteDumpRequest) error {
 	return s.onDumpNode(ctx, r.Operation, func(ctx context.Context, node string) error {
-		_, err := s.callDeleteDump(ctx, node, r.Operation)
+		_, err := s.calls.DeleteDump(ctx, node, r.Operation)
 		return err
 	})
 }
@@ -187,10 +169,10 @@ const dumpTimeout = 45 * time.Second
 
 // onDumpNode makes a call to the node on which a job has written a dump. The error has status 404 if there is no such
 // dump, and otherwise 409.
-func (s *ExtractService) onDumpNode(
+func (s *service) onDumpNode(
 	ctx context.Context, id uint64, call func(ctx context.Context, node string) error,
 ) error {
-	op, _ := s.store.Record().Operation(id)
+	op, _ := s.core.Store.Record().Operation(id)
 	job := op.Job
 	if job == nil || job.Result.SHA256 == "" {
 		return api.Errorf(http.StatusNotFound, "operation %d has not written a dump: see ramctrl operation list", id)

@@ -1,0 +1,71 @@
+// Package feature defines how the core reaches the decisions of optional features, such as migrations.
+//
+// Each subpackage has the decisions of one feature, and exports its hooks as a variable Feature. planner.Features lists
+// them, and no other part of the core may import such a package. The work that a feature does on a host is in the
+// package of the same name below cmd/internal/feature. Its stored types and their checks are in spec and state.
+//
+// No feature decides which node is the primary, or when that accepts writes.
+package feature
+
+import (
+	"time"
+
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/review/impact"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Feature has the hooks of one feature. Any of them may be nil, and all functions are pure.
+type Feature struct {
+	// Impacts declare what a change of each of the feature's attributes can do.
+	Impacts []impact.AnyTable
+
+	// Reject returns the blockers and warnings that reject a spec which has not been accepted yet. It runs before any
+	// step is planned, so Input.Primary and Input.Planner are not set.
+	Reject func(operation.Input) operation.Result
+	// Plan is the feature's pass of the planner. It runs after the steps of servers and operations have been planned,
+	// and not during a failover or while an operation suspends planning. Result.Change is ignored; see Advance.
+	Plan func(operation.Input) operation.Result
+	// Operations are the feature's kinds of operation. They are planned after those of the core.
+	Operations []*operation.Kind
+	// Advance returns the changes of the cluster state that follow from the reports, and need no step. It is not called
+	// in a pause.
+	Advance func(*state.Record, state.Observed) []state.StateChange
+
+	// Steps are the kinds of the feature's steps. StepOutcome is called for such a step once it has left the plan, and
+	// reports whether it has succeeded, or why it has failed. Both results are zero while neither is known.
+	Steps       []state.StepKind
+	StepOutcome func(state.RunStep, *state.Record, state.Observed) (succeeded bool, failure string)
+
+	// Conditions are the feature's rules of health, in the order of display.
+	Conditions []Rule
+}
+
+// Rule defines one kind of condition. The status, health checks, events, alerts and both guides follow from it.
+type Rule struct {
+	Code state.ConditionCode
+	// Meaning and Remedy are the condition's rows in the guides to monitoring and to troubleshooting, in Markdown. The
+	// Meaning of a condition that is never an alert begins with "Notice:".
+	Meaning, Remedy string
+	// Check returns the current conditions, without their Code. It is called only if the cluster state has a spec. It
+	// is nil if a worker appends the condition to state.Report.Conditions instead.
+	Check func(*state.Record, state.Observed) []state.Condition
+
+	// Event is the kind of the events. The default is state.EventHealth.
+	Event state.EventKind
+	// Reason is the code under which the API's health checks list an error. The default is state.CodeNodeUnhealthy.
+	Reason state.Code
+	// Delay is how long the condition lasts before it becomes an alert, and EndDelay how long it is absent before the
+	// alert ends.
+	Delay, EndDelay time.Duration
+}
+
+// The usual delays of alerts.
+const (
+	// ShortDelay exceeds the time that a restart of ramd or of an idle server takes.
+	ShortDelay = 10 * time.Second
+	// RetryDelay is for a failure that is retried or checked again after some seconds.
+	RetryDelay = 30 * time.Second
+	// LongDelay is for a state that load or a rollout across the hosts causes briefly.
+	LongDelay = 2 * time.Minute
+)
