@@ -36,7 +36,6 @@ const (
 	EventEndpoint  EventKind = "endpoint"
 	EventLeader    EventKind = "leader"
 	EventSlot      EventKind = "slot"
-	EventMigration EventKind = "migration"
 )
 
 // Topic is the stable code of a state whose changes are reported by events. It is a ConditionCode, or one of the

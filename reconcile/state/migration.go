@@ -11,6 +11,16 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// The steps of a migration.
+const (
+	StepCopy    StepKind = "copy"    // a database is copied from its origin
+	StepCutover StepKind = "cutover" // the applications of a migrated database change sides
+	StepDetach  StepKind = "detach"  // the objects of a migration are removed from both sides
+)
+
+// EventMigration is the kind of the events of migrations.
+const EventMigration EventKind = "migration"
+
 // Migration is the state of a database that is migrated in from an origin; see reconcile/feature/migration/DESIGN.md.
 // It exists from the revision that adds the origin block until both sides have been cleaned up after the block's
 // removal.

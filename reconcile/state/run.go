@@ -31,9 +31,6 @@ const (
 	StepRestore    StepKind = "restore"    // a data directory is restored from a backup
 	StepUpgrade    StepKind = "upgrade"    // a data directory is converted to another major version
 	StepPrune      StepKind = "prune"      // expired backups are deleted
-	StepCopy       StepKind = "copy"       // a database is copied from its origin
-	StepCutover    StepKind = "cutover"    // the applications of a migrated database change sides
-	StepDetach     StepKind = "detach"     // the objects of a migration are removed from both sides
 	StepSecrets    StepKind = "secrets"    // tokens and passwords are rotated
 )
 

@@ -27,7 +27,7 @@ type Node struct {
 	Changed func() <-chan struct{}
 	// Calls is the argument of peer.Register, which only Open may call.
 	Calls peer.Router
-	// ReportNow makes the agent send a report. It does not block, and must not be called before the workers run.
+	// ReportNow makes the agent send a report. It does not block.
 	ReportNow func()
 }
 

@@ -86,8 +86,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 	if len(c.Repositories) > 0 && c.Postgres.Version >= pg.WALSummaryMajor {
 		s[SummarizeSetting] = "on" // on every node, because any node may be the source of the next incremental backup
 	}
-	if c.HasLogicalSlots() || c.ReversesMigrations() {
-		// The external origin of a migrated database subscribes to the cluster for the way back.
+	if c.NeedsLogicalDecoding() {
 		s[walLevelSetting] = logicalLevel
 	}
 	added := addedLibraries(c, n, libraries)
