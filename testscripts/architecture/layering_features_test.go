@@ -58,8 +58,12 @@ func TestLayeringRulesOfFeatures(t *testing.T) {
 func mayImportFeature(file, imported string) bool {
 	from := path.Dir(file)
 	feature := featureOf(imported)
-	isCommandLine := from == "cmd/internal/ramd" || strings.HasPrefix(file, "cmd/internal/ctl/")
-	return feature == "" || feature == featureOf(from) || slices.Contains(featureLists, file) || isCommandLine || isTestOnly(from)
+	if feature == "" || feature == featureOf(from) || slices.Contains(featureLists, file) {
+		return true
+	}
+	// Package render has the output of ramctrl.
+	isCommandLine := from == "cmd/internal/ramd" || from == "cmd/internal/render" || strings.HasPrefix(file, "cmd/internal/ctl/")
+	return isCommandLine || isTestOnly(from)
 }
 
 // featureOf returns the name of the feature to which a package belongs, or "".
