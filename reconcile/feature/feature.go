@@ -1,8 +1,9 @@
 // Package feature defines how the core reaches the decisions of optional features, such as migrations.
 //
 // Each subpackage has the decisions of one feature, and exports its hooks as a variable Feature. planner.Features lists
-// them, and no other part of the core may import such a package. The work that a feature does on a host is in the
-// package of the same name below cmd/internal/feature. Its stored types and their checks are in spec and state.
+// them, and no other part of the core may import such a package, except for the direct calls that the layering test
+// lists with their reasons. The work that a feature does on a host is in the package of the same name below
+// cmd/internal/feature. Its stored types and their checks are in spec and state.
 //
 // No feature decides which node is the primary, or when that accepts writes.
 package feature
@@ -48,8 +49,11 @@ type Rule struct {
 	// Meaning of a condition that is never an alert begins with "Notice:".
 	Meaning, Remedy string
 	// Check returns the current conditions, without their Code. It is called only if the cluster state has a spec. It
-	// is nil if a worker appends the condition to state.Report.Conditions instead.
+	// is nil if the rule has CheckNode, or if a worker appends the condition to state.Report.Conditions.
 	Check func(*state.Record, state.Observed) []state.Condition
+	// CheckNode returns the conditions of one reachable member, without their Code and Node. The cluster state may have
+	// no spec.
+	CheckNode func(rec *state.Record, node string, r state.Report) []state.Condition
 
 	// Event is the kind of the events. The default is state.EventHealth.
 	Event state.EventKind
@@ -58,7 +62,26 @@ type Rule struct {
 	// Delay is how long the condition lasts before it becomes an alert, and EndDelay how long it is absent before the
 	// alert ends.
 	Delay, EndDelay time.Duration
+	// Planned is set if planned work can cause the condition, which then delays its alert.
+	Planned PlannedEffect
 }
+
+// PlannedEffect is the way in which planned work can cause a condition.
+type PlannedEffect int
+
+const (
+	// Unplanned is for a condition that planned work does not cause.
+	Unplanned PlannedEffect = iota
+	// PlannedOutage is an effect on clients. Only work that stops writes causes it.
+	PlannedOutage
+	// PlannedTransition is a state through which a node passes during work on it, or the cluster during work on any
+	// node.
+	PlannedTransition
+	// PlannedOnPrimary is a state of the cluster that only work on the primary prolongs.
+	PlannedOnPrimary
+	// PlannedProgress is the work itself, even if it runs in the background.
+	PlannedProgress
+)
 
 // The usual delays of alerts.
 const (

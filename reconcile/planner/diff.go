@@ -44,6 +44,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		planSteps(c, out)
 	default:
 		review.addDeclaredEffects()
+		review.warnOfPooler()
 		review.addWarnings()
 		review.warnOfKeptValues()
 		planSteps(c, out)

@@ -1,9 +1,6 @@
 package planner
 
 import (
-	"slices"
-
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -28,26 +25,5 @@ func (d *reviewer) addDeclaredEffects() {
 			Impact: spec.ImpactLockout, Object: "pooler", AtLogin: true,
 			Text: "can lock out clients that hba does not admit, because the poolers begin to enforce it",
 		})
-	}
-}
-
-// warnOfPoolerHBA warns of the differences between the hba of a new spec and the clients that its poolers admit, except
-// those that exist already.
-func (d *reviewer) warnOfPoolerHBA() {
-	if !d.written.EndpointIsPooled() {
-		return
-	}
-	if d.rec.PoolerAdmissionWith(d.written) != state.AdmitByHBA {
-		d.out.warn("pooler: the poolers do not enforce hba with this cluster version: upgrade ramd on all nodes")
-		return
-	}
-	var known []string
-	if d.rec.PoolerAdmission == state.AdmitByHBA {
-		known = pooling.HBAWarnings(d.rec.Spec)
-	}
-	for _, warning := range pooling.HBAWarnings(d.written) {
-		if !slices.Contains(known, warning) {
-			d.out.warn("%s", warning)
-		}
 	}
 }

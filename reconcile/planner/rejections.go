@@ -11,7 +11,6 @@ import (
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -320,25 +319,12 @@ func (d *reviewer) dataDirRejection(n spec.Node, check state.HostCheck) Blocker 
 	}
 }
 
-// withoutPreparedStatements returns the nodes whose PgBouncer is too old to support prepared statements in transaction
-// mode.
-func (d *reviewer) withoutPreparedStatements() (nodes []string) {
-	for _, n := range d.nodes {
-		if found := d.obs.HostChecks[n.Name].PgBouncer; found != nil && found.Problem == "" && !found.KeepsPreparedStatements {
-			nodes = append(nodes, n.Name)
-		}
-	}
-	return nodes
-}
-
 // addWarnings warns of effects of a spec change that no step shows, and of changed attributes that no step can apply.
 func (d *reviewer) addWarnings() {
 	before := d.rec.Spec
 	if !d.out.isPreview() {
 		return
 	}
-	d.out.plan.Warnings = append(d.out.plan.Warnings, pooling.Warnings(before, d.desired, d.withoutPreparedStatements())...)
-	d.warnOfPoolerHBA()
 	d.compareSurvival(before)
 	d.warnOfDestinations()
 	d.warnOfIsolation()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/feature/pooler"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
@@ -144,7 +145,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			}
 		}
 	}
-	progress.Finish = finished && !awaitsPools(rec, obs, progress)
+	progress.Finish = finished && !pooler.DelaysFinish(rec, obs, progress)
 	if progress.Empty() {
 		return state.Progress{}
 	}

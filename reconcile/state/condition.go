@@ -35,6 +35,9 @@ const (
 	SettingsRejected ConditionCode = "settings_rejected"
 )
 
+// EndpointUnavailable is the code of an endpoint through which applications may not reach the primary.
+const EndpointUnavailable ConditionCode = "endpoint_unavailable"
+
 // RamdWarning is the code of a task of ramd that keeps failing. Its subject is the effect of the failure.
 const RamdWarning ConditionCode = "ramd_warning"
 

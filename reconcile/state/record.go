@@ -199,6 +199,9 @@ func (r *Record) ToRelease() []string {
 // ReplicationRole is the database role used for replication and base backups.
 const ReplicationRole = "ram_replication"
 
+// PoolerRole is the role with which poolers look up password verifiers. It has no other privileges.
+const PoolerRole = "ram_pooler"
+
 // Revision is one accepted spec.
 type Revision struct {
 	Number uint64 `json:"number"`

@@ -3,6 +3,7 @@ package architecture
 import (
 	"go/parser"
 	"go/token"
+	"maps"
 	"path"
 	"path/filepath"
 	"slices"
@@ -16,7 +17,28 @@ var featureTrees = []string{"reconcile/feature/", "cmd/internal/feature/"}
 // featureLists are the only files of the core that may import a feature.
 var featureLists = []string{"reconcile/planner/features.go", "cmd/internal/ramd/daemon/features.go"}
 
+// directCalls lists the other files that may import a feature, because a hook would be harder to follow than their
+// calls. The key is the file and the name of the feature. A stale entry fails the test.
+var directCalls = map[[2]string]string{
+	{"cmd/internal/ramd/daemon/endpoint.go", "endpoint"}: "it needs the lease and the leader, and stops in a fixed order",
+	{"cmd/internal/ramd/daemon/pooler.go", "pooler"}:     "it needs the leader, and stops in a fixed order",
+	{"reconcile/monitor/status/endpoint.go", "endpoint"}: "the status has a field for the endpoint's problem",
+	{"reconcile/planner/pooler.go", "pooler"}:            "its warnings have their place among those of the core",
+	{"reconcile/planner/run.go", "pooler"}:               "a run ends only when the pools have confirmed it",
+
+	{"reconcile/leader/clients.go", "pooler"}:          "holding the clients is a step of a switchover",
+	{"reconcile/leader/prepare.go", "pooler"}:          "open transactions can abort a switchover",
+	{"reconcile/operation/effect.go", "pooler"}:        "whether clients notice a step depends on the pooler",
+	{"reconcile/failover/dryrun/predict.go", "pooler"}: "whether clients notice a switchover depends on the pooler",
+
+	{"reconcile/review/impact/postgres.go", "pooler"}: "the pooler requires TLS if hba does",
+	{"reconcile/review/impact/routes.go", "pooler"}:   "a change of hba also changes whom the pooler admits",
+	{"reconcile/review/lockout/login.go", "pooler"}:   "one rule covers every route of a login",
+	{"reconcile/review/lockout/pooler.go", "pooler"}:  "one rule covers every route of a login",
+}
+
 func TestLayeringOnlyTheListsImportFeatures(t *testing.T) {
+	unused := maps.Clone(directCalls)
 	for _, p := range listPackages(t) {
 		for _, name := range p.GoFiles {
 			file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.ImportsOnly)
@@ -25,11 +47,17 @@ func TestLayeringOnlyTheListsImportFeatures(t *testing.T) {
 			}
 			from := path.Join(p.name(), name)
 			for _, imported := range importNames(file) {
-				if to := strings.TrimPrefix(imported, modulePath+"/"); !mayImportFeature(from, to) {
+				to := strings.TrimPrefix(imported, modulePath+"/")
+				call := [2]string{from, featureOf(to)}
+				delete(unused, call)
+				if !mayImportFeature(from, to) && directCalls[call] == "" {
 					t.Errorf("%s imports the feature %s: use a hook, which %s list", from, to, strings.Join(featureLists, " and "))
 				}
 			}
 		}
+	}
+	for call := range unused {
+		t.Errorf("%s does not import the feature %s: remove it from directCalls", call[0], call[1])
 	}
 }
 

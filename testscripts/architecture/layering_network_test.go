@@ -20,17 +20,17 @@ const transportPackage = "cmd/internal/base/transport"
 
 // ownConnections lists the packages that create their own connections, with the reason. A stale entry fails the test.
 var ownConnections = map[string]string{
-	"spec":                        "validates URLs, and opens no connection",
-	"pg/instance":                 "checks that PostgreSQL's own port is free",
-	"pg/guard":                    "controls the guard over a Unix socket; uses PostgreSQL's protocol",
-	"cmd/internal/server/console": "the Unix socket of the SQL console",
-	"cmd/internal/node/pgbouncer": "the Unix socket of the process that runs PgBouncer",
-	"cmd/internal/ramd/systemd":   "systemd's notification socket",
-	"pg/base/socket":              "Unix sockets of the local programs",
-	"cmd/internal/node/endpoint":  "a raw socket, which resets the connections to a lost host; the session check",
-	"pg/backup/wal":               "passes WAL from and to PostgreSQL's commands over a Unix socket",
-	"pg/backup/take":              "uses PostgreSQL's replication protocol, which has its own encryption (sslmode)",
-	"pg/logical":                  "sets TCP options for PostgreSQL's protocol, which has its own encryption",
+	"spec":                                  "validates URLs, and opens no connection",
+	"pg/instance":                           "checks that PostgreSQL's own port is free",
+	"pg/guard":                              "controls the guard over a Unix socket; uses PostgreSQL's protocol",
+	"cmd/internal/server/console":           "the Unix socket of the SQL console",
+	"cmd/internal/feature/pooler/pgbouncer": "the Unix socket of the process that runs PgBouncer",
+	"cmd/internal/ramd/systemd":             "systemd's notification socket",
+	"pg/base/socket":                        "Unix sockets of the local programs",
+	"cmd/internal/feature/endpoint":         "a raw socket, which resets the connections to a lost host; the session check",
+	"pg/backup/wal":                         "passes WAL from and to PostgreSQL's commands over a Unix socket",
+	"pg/backup/take":                        "uses PostgreSQL's replication protocol, which has its own encryption (sslmode)",
+	"pg/logical":                            "sets TCP options for PostgreSQL's protocol, which has its own encryption",
 
 	"pg/backup/objstore":       "object stores",
 	"pg/backup/objstore/s3":    "object stores: validates endpoints",

@@ -33,8 +33,8 @@ var levels = [][]string{
 		"spec", "reconcile/state/access", "reconcile/failover/promotion", "pg/base/flock", "pg/base/socket", "pg/internal/...",
 		"pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},
-	2: {"reconcile/state", "reconcile/pooling", "examples"},
-	3: {"reconcile/failover/readiness", "reconcile/config/pgconf", "reconcile/holding", "reconcile/monitor/contention"},
+	2: {"reconcile/state", "examples"},
+	3: {"reconcile/failover/readiness", "reconcile/config/pgconf", "reconcile/feature/pooler/pooling", "reconcile/monitor/contention"},
 	4: {"reconcile/failover/liveness", "reconcile/failover/wording", "reconcile/review/lockout"},
 	5: {
 		"reconcile/backups", "reconcile/failover", "reconcile/source/filechange", "reconcile/agent/nodeplan", "reconcile/monitor/notify",
@@ -77,6 +77,7 @@ var sameLevel = map[string]string{
 	"cmd/internal/node/... -> cmd/internal/node/...":        "nodeLevels orders these packages",
 	"cmd/internal/server/... -> cmd/internal/server/...":    "the protocols share one backend",
 	"reconcile/feature/... -> reconcile/feature":            "a feature implements the hooks",
+	"cmd/internal/feature/... -> cmd/internal/feature/...":  "a feature may have subpackages; mayImportFeature keeps the features apart",
 	"cmd/internal/feature/... -> cmd/internal/feature":      "a feature implements the hooks",
 	"cmd/internal/feature/... -> cmd/internal/server/...":   "the service of a feature builds on operator.Core",
 	"cmd/internal/feature -> cmd/internal/server/...":       "the service of a feature builds on operator.Core",
@@ -86,8 +87,7 @@ var sameLevel = map[string]string{
 
 // nodeLevels orders the packages below nodePrefix, which share one of the levels, in the same way.
 var nodeLevels = [][]string{
-	{"pgbouncer"},
-	{"adopt", "endpoint", "logfiles", "memory", "pooler", "repositories", "witness"},
+	{"adopt", "logfiles", "memory", "repositories", "witness"},
 	{"basebackup", "local"},
 	{"archive", "backupcheck", "certificates", "declared", "disks", "nodetest", "pitr", "roles"},
 	{"control", "jobs", "slotcopy", "tablestats"},

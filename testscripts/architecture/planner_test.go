@@ -18,7 +18,7 @@ var plannerParts = [][]string{
 	{"changes", "derived", "revert", "waitingrenames", "objectchanges", "revisions"},
 	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings", "cluster_tree", "cluster_witness"},
 	{"features"},
-	{"pools", "run"},
+	{"run"},
 	{"builder", "window"},
 	{"assignment"},
 	{"upgrade"},
@@ -31,7 +31,7 @@ var plannerParts = [][]string{
 	{"data", "clone", "firstcopy"},
 	{"witness"},
 	{"sync"},
-	{"objects", "keptvalues"},
+	{"objects", "pooler"},
 	{"prune"},
 	{"diff"},
 }

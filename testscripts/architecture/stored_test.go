@@ -26,7 +26,7 @@ var update = flag.Bool("update", false, "write the list of stored fields of a fo
 // messages to processes that outlive ramd.
 var storingPackages = []string{
 	"./pg/backup/...", "./pg/guard", "./pg/instance/...", "./pg/walstore", "./raftstore",
-	"./cmd/internal/base/...", "./cmd/internal/node/...", "./cmd/internal/ramd/...",
+	"./cmd/internal/base/...", "./cmd/internal/feature/...", "./cmd/internal/node/...", "./cmd/internal/ramd/...",
 }
 
 // encoders are the functions that encode an argument as JSON, with the index of that argument.

@@ -298,8 +298,8 @@ func (s *pooledClients) awaitWrites() {
 // timed out.
 //
 // granted is the time at which the new primary was chosen. After PgBouncer loads the address of that primary, it
-// rejects clients until its first login there succeeds (see cmd/internal/node/pgbouncer/DESIGN.md). The number of these
-// rejections depends only on the speed of the machine, so they are not counted.
+// rejects clients until its first login there succeeds (see cmd/internal/feature/pooler/pgbouncer/DESIGN.md). The
+// number of these rejections depends only on the speed of the machine, so they are not counted.
 func (s *pooledClients) check(failover time.Duration, granted time.Time) {
 	t := s.c.T()
 	t.Helper()

@@ -19,8 +19,8 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
 	"github.com/ramhq/ram/cmd/internal/cluster/detector"
-	"github.com/ramhq/ram/cmd/internal/node/endpoint"
-	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
+	"github.com/ramhq/ram/cmd/internal/feature/endpoint"
+	"github.com/ramhq/ram/cmd/internal/feature/pooler/pgbouncer"
 	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/spec/specfile"

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -21,7 +20,7 @@ func GuardedSettings() []string {
 }
 
 // OwnRoles returns the roles that ramd creates for itself.
-func OwnRoles() []string { return []string{pg.OwnSuperuser, state.ReplicationRole, pooling.LoginRole} }
+func OwnRoles() []string { return []string{pg.OwnSuperuser, state.ReplicationRole, state.PoolerRole} }
 
 // ParameterNames returns the lower-case names of the parameters that a spec sets for any node, sorted.
 func ParameterNames(c *spec.Cluster) []string {

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -168,7 +167,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase, poolers state.PoolerAdmission) 
 		}
 		lines = append(lines, fmt.Sprintf("%s all %s %s scram-sha-256", host, pg.OwnSuperuser, address))
 		if c.Pooler != nil {
-			lines = append(lines, fmt.Sprintf("%s all %s %s scram-sha-256", host, pooling.LoginRole, address))
+			lines = append(lines, fmt.Sprintf("%s all %s %s scram-sha-256", host, state.PoolerRole, address))
 		}
 	}
 	for _, address := range witnesses {

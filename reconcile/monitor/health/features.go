@@ -18,12 +18,16 @@ func featureRules() (converted []rule) {
 func ruleFrom(r feature.Rule) rule {
 	converted := rule{
 		code: r.Code, meaning: r.Meaning, kind: r.Event, reason: r.Reason, delay: r.Delay, endDelay: r.EndDelay,
+		planned: r.Planned,
 	}
-	if r.Check == nil {
+	switch {
+	case r.Check != nil:
+		converted.onCluster = func(c *cluster) List { return r.Check(c.rec, c.obs) }
+	case r.CheckNode != nil:
+		converted.onNode = func(n node) List { return r.CheckNode(n.rec, n.name, n.view.Report) }
+	default:
 		// As for reportedRules, the alert must outlast a restart of the ramd that reports the condition.
 		converted.endDelay = max(r.EndDelay, retryDelay)
-		return converted
 	}
-	converted.onCluster = func(c *cluster) List { return r.Check(c.rec, c.obs) }
 	return converted
 }

@@ -5,24 +5,19 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/feature"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// plannedEffect is the way in which planned work can cause a condition.
-type plannedEffect int
-
+// The ways in which planned work can cause a condition.
 const (
-	unplanned plannedEffect = iota
-	// plannedOutage is an effect on clients. Only work that stops writes causes it.
-	plannedOutage
-	// plannedTransition is a state through which a node passes during work on it, or the cluster during work on any node.
-	plannedTransition
-	// plannedOnPrimary is a state of the cluster that only work on the primary prolongs.
-	plannedOnPrimary
-	// plannedProgress is the work itself, even if it runs in the background.
-	plannedProgress
+	unplanned         = feature.Unplanned
+	plannedOutage     = feature.PlannedOutage
+	plannedTransition = feature.PlannedTransition
+	plannedOnPrimary  = feature.PlannedOnPrimary
+	plannedProgress   = feature.PlannedProgress
 )
 
 // plannedDelay is the least delay of an alert that planned work may have caused. The alert is not suppressed
@@ -101,7 +96,7 @@ func (w *plannedWork) mayCause(rec *state.Record, found state.Condition, now tim
 	case now.Before(w.writes):
 		return true // every node depends on the primary
 	case effect == plannedOutage:
-		return found.Code == endpointUnavailable && now.Before(w.endpoint)
+		return found.Code == state.EndpointUnavailable && now.Before(w.endpoint)
 	case effect == plannedProgress:
 		return now.Before(w.anything)
 	case node == "":
@@ -199,7 +194,7 @@ func (c *cluster) hasLostNode() bool {
 // hasLongWork reports whether work that stops service, and whose duration grows with the data, justifies a condition. A
 // restore that has stopped writes and work on the primary's server justify any condition. Work on other nodes does not
 // justify an outage. node is empty for a condition of the whole cluster.
-func (c *cluster) hasLongWork(effect plannedEffect, node string) bool {
+func (c *cluster) hasLongWork(effect feature.PlannedEffect, node string) bool {
 	if _, stopped := restore.StopsWrites(c.rec); stopped || c.isBusy(c.rec.Primary) {
 		return true
 	}

@@ -40,7 +40,7 @@ type rule struct {
 	// lastsAsNotice is set if an alert stays when its condition becomes a notice.
 	lastsAsNotice bool
 	// planned is set if planned work can cause the condition.
-	planned plannedEffect
+	planned feature.PlannedEffect
 	// symptom is set if the condition is no alert while another error explains it.
 	symptom bool
 	// repeats is set if each new message is logged, because it has another cause.
@@ -61,8 +61,8 @@ const (
 
 // rules has all rules, in the order of display within each severity. planRules depend on the results of the others.
 var rules = slices.Concat(outageRules, nodeRules, diskRules, serverRules, withEndDelay(reportedRules), replicationRules,
-	slotRules, clientRules, archiveRules, backupRules, securityRules, hostRules, operationRules, featureRules(), sourceRules,
-	fileRules, planRules)
+	slotRules, featureRules(), clientRules, archiveRules, backupRules, securityRules, hostRules, operationRules,
+	sourceRules, fileRules, planRules)
 
 // ruleOf returns the rule of a code. A node with a later version of ramd may report a code that has none.
 func ruleOf(code state.ConditionCode) rule {

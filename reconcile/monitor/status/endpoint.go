@@ -1,7 +1,7 @@
 package status
 
 import (
-	"github.com/ramhq/ram/reconcile/monitor/health"
+	"github.com/ramhq/ram/reconcile/feature/endpoint"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -33,6 +33,6 @@ func endpointStatus(rec *state.Record, obs state.Observed) *EndpointStatus {
 	if r := view.Report.Endpoint; view.Reachable && r != nil && r.Term == rec.Endpoint.Term {
 		s.Command = r.Command
 	}
-	s.Problem = health.EndpointProblem(rec, obs)
+	s.Problem = endpoint.Problem(rec, obs)
 	return s
 }

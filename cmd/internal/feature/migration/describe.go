@@ -15,7 +15,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/logical"
 	"github.com/ramhq/ram/reconcile/config/objects"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -29,7 +28,7 @@ func (mv *Migrator) describe(rec *state.Record, c *spec.Cluster, m state.Migrati
 		WALLimit: m.Origin.WALLimit(), LeaveBehind: m.Origin.LeaveBehind,
 		Origin: logical.Origin{Host: m.Origin.Host, Port: m.Origin.PortOrDefault(), Database: m.Origin.Database, User: m.Origin.User},
 		Cluster: logical.Cluster{
-			Database: m.Database, Applier: applier, PoolerRole: pooling.LoginRole,
+			Database: m.Database, Applier: applier, PoolerRole: state.PoolerRole,
 			Reader: session.Role{Name: reader, Password: readerPassword(rec.Secrets, m)},
 		},
 	}

@@ -19,7 +19,6 @@ import (
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -266,7 +265,7 @@ func (c *Controller) Start(
 
 // StopWithoutReaders stops a server after the poolers have moved their read-only clients to other servers.
 func (c *Controller) StopWithoutReaders(ctx context.Context, inst *instance.Instance) error {
-	if err := inst.Clients.DrainReaders(ctx, pooling.LoginRole); err != nil {
+	if err := inst.Clients.DrainReaders(ctx, state.PoolerRole); err != nil {
 		c.env.Log.Debug().Err(err).Msg("clients that read through poolers may notice that PostgreSQL stops")
 	}
 	return inst.Process.Stop(agent.Committed(ctx), guard.Fast, StopTimeout)

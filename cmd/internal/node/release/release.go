@@ -26,7 +26,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/outside"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -416,7 +415,7 @@ func removeOwn(ctx context.Context, conn *pgx.Conn, a state.Assignment, c *spec.
 		}
 	}
 	if a.Role() == state.RolePrimary {
-		if err := outside.DropRoles(ctx, conn, pg.OwnSuperuser, state.ReplicationRole, pooling.LoginRole); err != nil {
+		if err := outside.DropRoles(ctx, conn, pg.OwnSuperuser, state.ReplicationRole, state.PoolerRole); err != nil {
 			return err
 		}
 	} else if err := outside.DropIdleSlots(ctx, conn, slices.Concat(a.Slots, protectedSlots(a))); err != nil {

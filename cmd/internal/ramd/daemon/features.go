@@ -3,14 +3,25 @@ package daemon
 import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/feature"
+	"github.com/ramhq/ram/cmd/internal/feature/endpoint"
 	"github.com/ramhq/ram/cmd/internal/feature/extraction"
 	"github.com/ramhq/ram/cmd/internal/feature/migration"
+	"github.com/ramhq/ram/cmd/internal/feature/pooler"
 	"github.com/ramhq/ram/cmd/internal/feature/prewarm"
 	"github.com/ramhq/ram/cmd/internal/node/hostcheck"
 )
 
-// openFeatures opens the optional features. This is the only list of them on a host, and no other file of ramd may import
-// one. The features check a host, and add to a report, in this order.
+// clientPaths are the features through which applications reach the servers. The daemon calls them directly, because
+// the order matters: the leader holds the clients before it stops a primary, and a node hands over the endpoint before
+// it stops its pooler, and that before its server.
+type clientPaths struct {
+	pooler   *pooler.Node    // nil on a witness
+	poolers  *pooler.Cluster // those of all nodes
+	endpoint *endpoint.Node
+}
+
+// openFeatures opens the optional features. This is the only list of them on a host, and other files of ramd import one
+// only as the layering test permits. The features check a host, and add to a report, in this order.
 func (m *membership) openFeatures() []feature.Hooks {
 	n := feature.Node{
 		Name: m.start.Node.Name, Host: m.host, Record: m.store.Record, Changed: m.store.Changed, Calls: m.router(),

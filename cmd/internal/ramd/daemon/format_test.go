@@ -16,8 +16,9 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/feature/extraction"
+	"github.com/ramhq/ram/cmd/internal/feature/pooler"
+	"github.com/ramhq/ram/cmd/internal/feature/pooler/pgbouncer"
 	"github.com/ramhq/ram/cmd/internal/feature/prewarm"
-	"github.com/ramhq/ram/cmd/internal/node/pgbouncer"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/agent"
@@ -54,7 +55,7 @@ type formatTypes struct {
 	Probe      peer.Func[peer.ProbeRequest, bool]                    `json:"probe"`
 	Revoke     peer.Func[peer.RevokeLeasesRequest, struct{}]         `json:"refuse-leases"`
 	Survey     peer.Func[surveyRequest, surveyResponse]              `json:"survey"`
-	Hold       peer.Func[bool, holdResponse]                         `json:"hold"`
+	Hold       peer.Func[bool, pooler.HoldResponse]                  `json:"hold"`
 	Checkpoint peer.Func[struct{}, checkpointResponse]               `json:"checkpoint"`
 	StagedWAL  peer.Func[state.StagedBranch, struct{}]               `json:"staged-wal"`
 	Clone      peer.Func[delta.Request, struct{}]                    `json:"clone"`

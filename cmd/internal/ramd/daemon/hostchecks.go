@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/cmd/internal/node/witness"
 	"github.com/ramhq/ram/cmd/internal/ramd/gitsource"
 	"github.com/ramhq/ram/pg"
@@ -26,10 +24,10 @@ import (
 func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check state.HostCheck, err error) {
 	if m.host != nil {
 		check = m.host.Checker.CheckHost(ctx, c, m.featureChecks()...)
-		check.Findings = append(check.Findings, m.checkHook(c)...)
+		check.Findings = append(check.Findings, m.pooler.CheckHook(c)...)
 		check.Findings = append(check.Findings, m.endpoint.CheckSpec(c)...)
 		check.Findings = append(check.Findings, m.checkSharing(ctx, c)...)
-		check.PgBouncer = pooler.CheckHost(ctx, c)
+		check.PgBouncer = m.pooler.CheckProgram(ctx, c)
 		check.Clients = m.recentClients(ctx)
 	}
 	check.Findings = append(check.Findings, witness.CheckHost(c, m.start.Node.Name)...)
@@ -81,27 +79,6 @@ func (m *membership) recentClients(ctx context.Context) *state.SeenClients {
 	seen := m.host.Clients(ctx)
 	m.pooler.AddClients(ctx, &seen)
 	return &seen
-}
-
-// checkHook checks that this host has and allows the hook commands for external poolers.
-func (m *membership) checkHook(c *spec.Cluster) (findings []state.HostFinding) {
-	if c.Pooler == nil || c.Pooler.Hook == nil {
-		return nil
-	}
-	for _, command := range [][]string{c.Pooler.Hook.Hold, c.Pooler.Hook.Resume} {
-		// Only data nodes run hooks, so the stricter policy for a witness (true) does not apply.
-		err := m.sender.Host.CheckCommand(command[0], false)
-		if err == nil {
-			_, err = os.Stat(command[0])
-		}
-		if err != nil {
-			findings = append(findings, state.HostFinding{
-				Object:     "pooler",
-				Attributes: []string{"hook.hold[0]", "hook.resume[0]"}, Text: "pooler hook: " + err.Error(),
-			})
-		}
-	}
-	return findings
 }
 
 // commandUser returns a function that looks up the system user for the commands of notify blocks. That is PostgreSQL's

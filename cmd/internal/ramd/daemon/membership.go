@@ -21,10 +21,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/feature"
-	"github.com/ramhq/ram/cmd/internal/node/endpoint"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
-	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/cmd/internal/node/witness"
 	"github.com/ramhq/ram/cmd/internal/ramd/gitsource"
 	"github.com/ramhq/ram/cmd/internal/ramd/notifier"
@@ -77,11 +75,9 @@ type membership struct {
 	link         *leaderLink
 	lastLeader   *lastLeader
 	host         *localpg.Manager // nil on a witness
-	pooler       *pooler.Node     // nil on a witness
-	poolers      poolers          // those of all nodes
 	witness      *witness.Service // nil on a data node
 	spool        *witness.Spool   // nil on a witness
-	endpoint     *endpoint.Node
+	clientPaths
 	agent        *agent.Agent
 	notifier     *notifier.Notifier
 	sender       notifier.Sender

@@ -19,7 +19,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
-	"github.com/ramhq/ram/cmd/internal/node/pooler"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/cmd/internal/node/witness"
 	"github.com/ramhq/ram/cmd/internal/ramd/gitsource"
@@ -114,7 +113,7 @@ func (m *membership) openLeader(ctx context.Context) {
 		name: name, timeouts: m.timeouts, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: m.log,
 		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(m.awaitPostgres),
 	}
-	m.poolers = newPoolers(m)
+	m.openPoolers()
 	m.leader.Leader = leader.New(leader.Config{
 		Name: name, Store: m.store, Group: statestore.NewGroup(m.raft), Logger: m.logs.Component(logs.Leader),
 		PrepareShutdown: newCheckpointer(m).prepareShutdown,
@@ -282,13 +281,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 		cfg.ExpireChecks = m.host.ExpireChecks
 		m.spool = witness.NewSpool(store, witness.Relay{Instance: m.host.Server.Instance, Dial: m.fetchWAL, Logger: cfg.Logger})
 		cfg.FollowWAL = m.spool.Follow
-		m.pooler = pooler.NewNode(pooler.Config{
-			Node: m.start.Node.Name, DataDir: m.dataDir, Command: m.opts.PoolerCommand,
-			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Server.Instance, Resolver: m.resolver,
-			CheckCommand: func(program string) error { return host.CheckCommand(program, false) },
-			RolePassword: m.host.Objects.RolePassword, ReportNow: func() { m.agent.ReportNow() },
-			Logger: m.logs.Component(logs.Pooler), Warnings: m.warnings,
-		})
+		m.openPooler(host)
 	}
 	m.agent = agent.New(cfg)
 	m.agent.SetSpecFileProblem(m.start.problem)

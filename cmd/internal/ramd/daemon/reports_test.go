@@ -14,11 +14,11 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
-	"github.com/ramhq/ram/cmd/internal/node/pooler"
+	"github.com/ramhq/ram/cmd/internal/feature/pooler"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
 	"github.com/ramhq/ram/reconcile/leader"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -46,7 +46,7 @@ func TestHoldWaitsForALateListOfOpenTransactions(t *testing.T) {
 	pgtest.WaitFor(t, "a hold during which the machine does not stall", func() bool {
 		begun := time.Now()
 		open = holdWithLateResponse(t)
-		return len(open) > 0 || time.Since(begun) < openTimeout
+		return len(open) > 0 || time.Since(begun) < pooler.OpenTimeout
 	})
 	if len(open) != 1 || open[0].PID != 7 || open[0].Pooler != "a" {
 		t.Errorf("the open transactions are %+v", open)
@@ -98,7 +98,8 @@ func holdWithLateResponse(t *testing.T) []pooling.OpenTransaction {
 	for !m.leader.Report(state.Report{Node: "a"}) {
 		time.Sleep(time.Millisecond)
 	}
-	return newPoolers(m).Hold(t.Context())
+	m.openPoolers()
+	return m.poolers.Hold(t.Context())
 }
 
 // There are no leases between the servers of a cluster that is being adopted.
