@@ -119,14 +119,6 @@ func (d *serverPlanner) blockRejectedReload(s *Step, rejected state.RejectedSett
 	d.out.blockRejectedSettings(s.Node, rejected.Reason+kept, "reload")
 }
 
-// blockRejectedSettings adds the blocker for settings that a node's server rejects. command is the subcommand of
-// ramctrl that tries them again.
-func (d *builder) blockRejectedSettings(node, reason, command string) {
-	message := fmt.Sprintf("%s: change the spec, or repair the host and then run ramctrl %s %s", reason, command, node)
-	problem := NodeProblem{Code: state.SettingsRejected, Message: message}
-	d.plan.Blocked = append(d.plan.Blocked, problem.blocker(state.CodeSettingsRejected, node))
-}
-
 // changesUpstream reports whether a standby is assigned a first or a different upstream.
 func changesUpstream(from, to state.Assignment) bool {
 	return to.Upstream() != nil && (from.Upstream() == nil || from.Upstream().Node != to.Upstream().Node)
