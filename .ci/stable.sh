@@ -10,6 +10,9 @@ export LC_ALL=C
 
 readonly document=cmd/internal/server/httpapi/openapi.json released=.ci/released
 
+# The names that belong to experimental features, which stability.md lists. Their routes and fields are internal.
+readonly experimental='^[a-z-]+ (ramd_)?(migration|cutover|database_fenced)'
+
 # values LABEL PATTERN PATH... prints LABEL with each Go string that follows PATTERN.
 values() {
   grep -rhoP --include='*.go' --exclude='*_test.go' "$2"'[^"]+(?=")' "${@:3}" | sed "s/^/$1 /"
@@ -48,7 +51,7 @@ check)
   ;;
 freeze)
   cp "$document" "$released/openapi.json"
-  names | sort -u >"$released/names.txt"
+  names | grep -Ev "$experimental" | sort -u >"$released/names.txt"
   ;;
 *)
   echo 'usage: stable.sh check | freeze' >&2

@@ -13,7 +13,7 @@ import (
 
 // Origin is a database on another server, from which ram migrates this one in by logical replication. ram copies the
 // origin, follows its changes, and keeps applications out of the copy until a cutover. Removing the block ends the
-// migration, and removes ram's objects from the origin.
+// migration, and removes ram's objects from the origin. This block is experimental.
 type Origin struct {
 	// Host is the name or address of the origin's primary. Its certificate must have this name.
 	Host string `json:"host"`

@@ -66,8 +66,10 @@ func TestAMigrationFromItsDeclarationToItsRemoval(t *testing.T) {
 	if after := plannedStep(t, p, "copy/orders").After; !slices.Contains(after, "restart/a") {
 		t.Errorf("the copy comes after %v, and not after the restart for wal_level", after)
 	}
-	if !strings.Contains(strings.Join(p.Warnings, "\n"), "the origin was not checked") {
-		t.Errorf("the warnings are %q", p.Warnings)
+	for _, want := range []string{"the origin was not checked", "migrations are experimental"} {
+		if !strings.Contains(strings.Join(p.Warnings, "\n"), want) {
+			t.Errorf("the warnings %q lack %q", p.Warnings, want)
+		}
 	}
 	applyOrigin(t, w, sim.NewOrigin(""))
 	wantStepState(t, w.Record, "copy/orders", state.StepDone)

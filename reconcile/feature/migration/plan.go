@@ -81,6 +81,11 @@ func plan(in operation.Input) operation.Result {
 	d := &pass{Input: in}
 	for _, m := range d.plannedMigrations() {
 		check, checked := d.migrationCheck(m.Database)
+		before, exists := d.Record.MigrationOf(m.Database)
+		if !exists {
+			d.out.Warn("database %s: migrations are experimental, and none has run against a real managed service: "+
+				"rehearse with a copy", m.Database)
+		}
 		d.warnOfOrigin(m, check)
 		if _, declared := d.Written.MigratedDatabase(m.Database); !declared {
 			d.planRemovalOfMigration(m)
@@ -89,7 +94,6 @@ func plan(in operation.Input) operation.Result {
 		if m.Stage == state.MigrationCopy {
 			d.planCopy(m, check)
 		}
-		before, exists := d.Record.MigrationOf(m.Database)
 		if !exists && !checked {
 			d.out.Warn("database %s: the origin was not checked; only a plan with the cluster and a token with the role "+
 				"admin shows what would break or stay behind", m.Database)

@@ -28,11 +28,14 @@ func Command(of *cli.App) *cobra.Command {
 	a := app{of}
 	cmd := &cobra.Command{
 		Use:   "migration",
-		Short: "Show, compare and cut over databases that are migrated in",
+		Short: "Show, compare and cut over migrated databases (experimental)",
 		Long: `A database block with an origin block migrates that database in from another
 PostgreSQL server. The cluster copies it, follows its changes, and keeps
 applications out of the copy until a cutover. "ramctrl import --migration" drafts the
-spec, and removing the origin block ends the migration.`,
+spec, and removing the origin block ends the migration.
+
+Migrations are experimental: none has run against a real managed service, and any
+release may change the origin block and these commands.`,
 	}
 	cmd.AddCommand(a.statusCommand(), a.compareCommand(), a.cutoverCommand(), a.restartCommand())
 	return cmd

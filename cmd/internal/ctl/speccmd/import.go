@@ -52,7 +52,8 @@ cluster block. The blocks grant nothing new, and notes name what they omit.
 With --migration, ramctrl prints the spec of a new cluster into which ram migrates the
 database of CONNINFO, for example from a managed service. The user need not be a
 superuser. The spec has the roles and parameters that the application needs,
-without those of the provider. Replace its placeholders, and add the passwords.`,
+without those of the provider. Replace its placeholders, and add the passwords.
+Migrations are experimental.`,
 		Example: `  ramctrl import "host=10.0.0.11 user=postgres" > orders.hcl
   ramctrl import postgresql://postgres@10.0.0.11,10.0.0.12/ --name orders
   ramctrl import --objects "host=10.0.0.11 user=postgres"
