@@ -30,23 +30,34 @@ var levels = [][]string{
 		"reconcile/config", "reconcile/monitor", "reconcile/review", "reconcile/source", // only documentation
 	},
 	1: {
-		"spec", "reconcile/state/access", "reconcile/failover/promotion", "pg/base/flock", "pg/base/socket", "pg/internal/...",
+		"spec", "reconcile/state/access", "reconcile/failover/promotion", "pg/base/flock", "pg/base/socket",
+		"pg/internal/...",
 		"pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},
 	2: {"reconcile/state", "examples"},
-	3: {"reconcile/failover/readiness", "reconcile/config/pgconf", "reconcile/feature/pooler/pooling", "reconcile/monitor/contention"},
+	3: {
+		"reconcile/failover/readiness", "reconcile/config/pgconf", "reconcile/feature/pooler/pooling",
+		"reconcile/monitor/contention",
+	},
 	4: {"reconcile/failover/liveness", "reconcile/failover/wording", "reconcile/review/lockout"},
 	5: {
-		"reconcile/backups", "reconcile/failover", "reconcile/source/filechange", "reconcile/agent/nodeplan", "reconcile/monitor/notify",
+		"reconcile/backups", "reconcile/failover", "reconcile/source/filechange", "reconcile/agent/nodeplan",
+		"reconcile/monitor/notify",
 		"reconcile/config/objects",
 	},
-	6:  {"reconcile/review/impact", "reconcile/failover/dryrun", "reconcile/failover/survival"},
-	7:  {"reconcile/operation", "reconcile/review/checklist"},
-	8:  {"reconcile/operation/...", "reconcile/feature", "reconcile/feature/..."},
-	9:  {"reconcile/planner"},
-	10: {"reconcile/review/approval", "reconcile/source/gitsync", "reconcile/monitor/health", "reconcile/review/preview"},
+	6: {"reconcile/review/impact", "reconcile/failover/dryrun", "reconcile/failover/survival"},
+	7: {"reconcile/operation", "reconcile/review/checklist"},
+	8: {"reconcile/operation/...", "reconcile/feature", "reconcile/feature/..."},
+	9: {"reconcile/planner"},
+	10: {
+		"reconcile/review/approval", "reconcile/source/gitsync", "reconcile/monitor/health",
+		"reconcile/review/preview",
+	},
 	11: {"reconcile/monitor/status", "reconcile/sim"},
-	12: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf", "spec/hostfile"},
+	12: {
+		"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf",
+		"spec/hostfile",
+	},
 	13: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
 	14: {"pg/instance", "pg/logical", "pg/pgraft"},
 	15: {"reconcile/agent", "reconcile/leader"},
@@ -68,21 +79,35 @@ const (
 )
 
 // sameLevel lists the permitted imports within one level.
-var sameLevel = map[string]string{
-	"reconcile/source/gitsync -> reconcile/review/approval": "Git and watched files share the rule",
-	"reconcile/review/approval -> reconcile/review/preview": "an approval covers the steps that a healthy cluster would need",
-	"pg/instance/... -> pg/instance/...":                    "recovery and cloning build on the data directory and the programs; Go forbids the cycles",
-	"pg/backup/... -> pg/backup/...":                        "taking and restoring read and write the archive; Go forbids the cycles",
-	"cmd/internal/base/... -> cmd/internal/base/...":        "the cluster key file holds the password key",
-	"cmd/internal/node/... -> cmd/internal/node/...":        "nodeLevels orders these packages",
-	"cmd/internal/server/... -> cmd/internal/server/...":    "the protocols share one backend",
-	"reconcile/feature/... -> reconcile/feature":            "a feature implements the hooks",
-	"cmd/internal/feature/... -> cmd/internal/feature/...":  "a feature may have subpackages; mayImportFeature keeps the features apart",
-	"cmd/internal/feature/... -> cmd/internal/feature":      "a feature implements the hooks",
-	"cmd/internal/feature/... -> cmd/internal/server/...":   "the service of a feature builds on operator.Core",
-	"cmd/internal/feature -> cmd/internal/server/...":       "the service of a feature builds on operator.Core",
-	"cmd/internal/ramd/... -> cmd/internal/ramd/...":        "the daemon starts the background services",
-	"cmd/internal/ctl/... -> cmd/internal/ctl/...":          "the commands share flags, output and progress display",
+var sameLevel = map[string]bool{
+	// Git and watched files share the rule.
+	"reconcile/source/gitsync -> reconcile/review/approval": true,
+	// An approval covers the steps that a healthy cluster would need.
+	"reconcile/review/approval -> reconcile/review/preview": true,
+	// Recovery and cloning build on the data directory and the programs; Go forbids the cycles.
+	"pg/instance/... -> pg/instance/...": true,
+	// Taking and restoring read and write the archive; Go forbids the cycles.
+	"pg/backup/... -> pg/backup/...": true,
+	// The cluster key file holds the password key.
+	"cmd/internal/base/... -> cmd/internal/base/...": true,
+	// nodeLevels orders these packages.
+	"cmd/internal/node/... -> cmd/internal/node/...": true,
+	// The protocols share one backend.
+	"cmd/internal/server/... -> cmd/internal/server/...": true,
+	// A feature implements the hooks.
+	"reconcile/feature/... -> reconcile/feature": true,
+	// A feature may have subpackages; mayImportFeature keeps the features apart.
+	"cmd/internal/feature/... -> cmd/internal/feature/...": true,
+	// A feature implements the hooks.
+	"cmd/internal/feature/... -> cmd/internal/feature": true,
+	// The service of a feature builds on operator.Core.
+	"cmd/internal/feature/... -> cmd/internal/server/...": true,
+	// The service of a feature builds on operator.Core.
+	"cmd/internal/feature -> cmd/internal/server/...": true,
+	// The daemon starts the background services.
+	"cmd/internal/ramd/... -> cmd/internal/ramd/...": true,
+	// The commands share flags, output and progress display.
+	"cmd/internal/ctl/... -> cmd/internal/ctl/...": true,
 }
 
 // nodeLevels orders the packages below nodePrefix, which share one of the levels, in the same way.
@@ -153,7 +178,8 @@ func TestLayeringPgDoesNotImportReconcile(t *testing.T) {
 		name, imports, _ := strings.Cut(line, " ")
 		for imported := range strings.FieldsSeq(imports) {
 			if strings.HasPrefix(imported, modulePath+"/reconcile/") {
-				t.Errorf("%s imports %s: move the type to pg, or the code that executes decisions to cmd/internal", name, imported)
+				t.Errorf("%s imports %s: move the type to pg, or the code that executes decisions to cmd/internal",
+					name, imported)
 			}
 		}
 	}
@@ -202,7 +228,8 @@ func TestLayeringOnlyRamdAndStorageTestsLinkTheCloudSDKs(t *testing.T) {
 	for line := range strings.Lines(string(out)) {
 		name, dependencies, _ := strings.Cut(strings.TrimPrefix(line, modulePath+"/"), ":")
 		if found := sdk.FindString(dependencies); found != "" && !allowed.MatchString(name) {
-			t.Errorf("%s depends on%s: use pg/backup/objstore, and leave the import of its drivers to cmd/ramd", name, found)
+			t.Errorf("%s depends on%s: use pg/backup/objstore, and leave the import of its drivers to cmd/ramd",
+				name, found)
 		}
 	}
 }
@@ -281,7 +308,8 @@ func importViolations(p goPackage) []string {
 		to, internal := strings.CutPrefix(imported, modulePath+"/")
 		if !internal {
 			if isPure && ambient(imported) && !(seeded && isRand(imported)) {
-				found = append(found, fmt.Sprintf("%s imports %s: decisions are pure; pass the value in", from, imported))
+				found = append(found, fmt.Sprintf(
+					"%s imports %s: decisions are pure; pass the value in", from, imported))
 			}
 			continue
 		}
@@ -292,12 +320,14 @@ func importViolations(p goPackage) []string {
 		case !known:
 			found = append(found, fmt.Sprintf("%s imports %s, which has no level: add it to the table", from, to))
 		case fromLevel == loops && firstIO <= toLevel && toLevel <= lastIO:
-			found = append(found, fmt.Sprintf("%s imports %s: declare the methods that the loop needs, and let cmd/internal pass them in", from, to))
+			found = append(found, fmt.Sprintf(
+				"%s imports %s: declare the methods that the loop needs, and let cmd/internal pass them in", from, to))
 		case toLevel > fromLevel:
 			found = append(found, fmt.Sprintf("%s imports %s, which is above it: imports go down only", from, to))
-		case toLevel == fromLevel && sameLevel[fromRule+" -> "+toRule] == "":
+		case toLevel == fromLevel && !sameLevel[fromRule+" -> "+toRule]:
 			found = append(found, fmt.Sprintf("%s imports %s beside it: let a package above join the two", from, to))
-		case strings.HasPrefix(from, nodePrefix) && strings.HasPrefix(to, nodePrefix) && nodeLevelOf(to) >= nodeLevelOf(from):
+		case strings.HasPrefix(from, nodePrefix) && strings.HasPrefix(to, nodePrefix) &&
+			nodeLevelOf(to) >= nodeLevelOf(from):
 			found = append(found, fmt.Sprintf("%s imports %s, which is not below it in nodeLevels", from, to))
 		}
 	}
@@ -356,7 +386,9 @@ var ambientNames = map[string][]string{
 }
 
 // seededNames lists the parts of math/rand that seeded randomness needs. Everything else uses the global source.
-var seededNames = []string{"New", "NewPCG", "NewChaCha8", "NewSource", "NewZipf", "Rand", "Source", "PCG", "ChaCha8", "Zipf"}
+var seededNames = []string{
+	"New", "NewPCG", "NewChaCha8", "NewSource", "NewZipf", "Rand", "Source", "PCG", "ChaCha8", "Zipf",
+}
 
 // impurities lists the locations where a file of a pure package starts a goroutine or uses ambient state. src is as for
 // parser.ParseFile; label is the file name in messages.
@@ -382,7 +414,8 @@ func impurities(label, filename string, src any, seeded bool) ([]string, error) 
 		case *ast.SelectorExpr:
 			qualifier, isName := node.X.(*ast.Ident)
 			if isName && ambientName(imports[qualifier.Name], node.Sel.Name, seeded) {
-				report(node, fmt.Sprintf("uses %s.%s: decisions are pure; pass the value in", qualifier.Name, node.Sel.Name))
+				report(node, fmt.Sprintf("uses %s.%s: decisions are pure; pass the value in",
+					qualifier.Name, node.Sel.Name))
 			}
 		}
 		return true
@@ -429,7 +462,8 @@ func topLevelViolations(files []string) []string {
 	for _, file := range files {
 		entry, _, _ := strings.Cut(file, "/")
 		if !slices.Contains(permitted, entry) && !strings.HasPrefix(entry, ".") {
-			found = append(found, fmt.Sprintf("%s: the top level holds %s and dot files only", file, strings.Join(permitted, ", ")))
+			found = append(found, fmt.Sprintf(
+				"%s: the top level holds %s and dot files only", file, strings.Join(permitted, ", ")))
 		}
 	}
 	return found

@@ -1,5 +1,10 @@
 // Package endpoint decides when a node holds and announces the cluster's endpoint, and when a pooled endpoint moves.
 // state.Transition makes the endpoint follow the primary. See cmd/internal/feature/endpoint/DESIGN.md.
+//
+// The endpoint is the cluster's one address for applications, and its holder is the node that serves it. A pooled
+// endpoint leads to the holder's PgBouncer, so any data node can hold it. An endpoint without poolers moves only with
+// the primary. The terms in this package, other than that of PrimaryLease, are those of state.EndpointHolder, which
+// increase with each change of the holder.
 package endpoint
 
 import (
@@ -10,10 +15,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
-
-// The endpoint is the cluster's one address for applications, and its holder is the node that serves it. A pooled
-// endpoint leads to a PgBouncer, so any data node can hold it. The terms in this file, other than that of PrimaryLease,
-// are those of state.EndpointHolder, which increase with each change of the holder.
 
 // Grant is the leader's response to a heartbeat. The zero Grant is no response.
 type Grant struct {

@@ -11,11 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A migration replicates a database between an external server, its origin, and the cluster. One side serves the
-// applications, and the other is fenced: it admits none. A cutover fences the serving side too, waits until the other
-// has all changes, and opens that one. The primary does the work of each stage of the migration, and reports its
-// result; an empty result means that the work continues.
-
 // Name is the kind of a cutover. The way back is a cutover too.
 const Name state.OperationKind = "cutover"
 

@@ -1,5 +1,11 @@
 // Package migration decides the stages of a database that is migrated in from an origin, and defines the operation that
 // cuts its applications over. The primary does the work of each stage; see DESIGN.md.
+//
+// A migration replicates a database between an external server, its origin, and the cluster. One side serves the
+// applications. The other follows it by logical replication, and is fenced. A cutover fences the serving side too,
+// waits until the other has all changes, and opens that one. The primary reports the result of each stage; an empty
+// result means that the work continues. An empty stage ends the migration. A migration is stopped if its block is still
+// declared, but it no longer replicates. To detach is to drop the migration's slots, publications and subscriptions.
 package migration
 
 import (
@@ -11,10 +17,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
-
-// One side of a migration serves the applications, and the other follows it by logical replication. m.Enter returns the
-// change that begins a stage, and an empty stage ends the migration. A migration is stopped if its block is still
-// declared, but it no longer replicates.
 
 // Advance returns the changes that follow from the primary's reports, for the migrations without a cutover in progress.
 func Advance(rec *state.Record, obs state.Observed) (changes []state.StateChange) {

@@ -9,9 +9,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The holder is the node that serves the endpoint, the cluster's one address for applications. Its term increases with
-// each change of the holder. The leader's reply to a heartbeat, the grant, renews the holder's lease on the address.
-
 // Heartbeat is sent to the other members by a node that is, or may be, the holder.
 type Heartbeat struct {
 	// Holder is the sender, with the term in its cluster state. Serving is set if clients can use it.

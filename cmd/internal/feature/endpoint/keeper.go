@@ -15,10 +15,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 )
 
-// PostgreSQL and the pooler keep running while ramd is stopped, so the address must stay too. An address without a
-// lifetime would also stay after the cluster has moved it. A ramd that exits therefore starts the keeper, a process that
-// renews the address while it is in use and no other host has it.
-
 const (
 	// keeperLifetime is the lifetime that the keeper gives the address. It also covers the time that the next ramd needs
 	// to find a leader.

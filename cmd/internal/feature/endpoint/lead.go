@@ -11,9 +11,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The holder is the node that serves the endpoint. A pooled endpoint leads to the holder's pooler, so the holder need
-// not be the primary. An endpoint without poolers moves only with the primary.
-
 func (n *Node) setAlive(holder state.EndpointHolder) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

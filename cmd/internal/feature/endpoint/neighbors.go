@@ -77,14 +77,18 @@ func (a address) probeARP() (string, error) {
 	}
 	defer client.Close()
 	err = errors.Join(a.requestARP(client, netip.IPv4Unspecified()), client.SetReadDeadline(time.Now().Add(probeTimeout)))
-	for err == nil {
-		var reply *arp.Packet
-		reply, _, err = client.Read()
-		if err == nil && reply.SenderIP == a.ip && !bytes.Equal(reply.SenderHardwareAddr, a.link.HardwareAddr) {
+	if err != nil {
+		return "", err
+	}
+	for {
+		reply, _, err := client.Read()
+		if err != nil {
+			return "", err
+		}
+		if reply.SenderIP == a.ip && !bytes.Equal(reply.SenderHardwareAddr, a.link.HardwareAddr) {
 			return reply.SenderHardwareAddr.String(), nil
 		}
 	}
-	return "", err
 }
 
 func (a address) probeNDP() (string, error) {

@@ -1,6 +1,12 @@
 // Package endpoint serves the cluster's endpoint on this host: it holds and announces the virtual IP address, resets the
 // connections of earlier holders, and runs the spec's command. reconcile/feature/endpoint makes the decisions. See
 // DESIGN.md.
+//
+// PostgreSQL and the pooler keep running while ramd is stopped, so the address must stay too. An address without a
+// lifetime would also stay after the cluster has moved it. A ramd that exits therefore starts the keeper, a process
+// that renews the address while it is in use and no other host has it.
+//
+// The leader's reply to a heartbeat, the grant, renews the holder's lease on the address.
 package endpoint
 
 import (

@@ -39,11 +39,11 @@ func (n *Node) checkSessions(ctx context.Context, t *tenure, try func(context.Co
 			err = try(ctx, rec)
 		}
 		pause := sessionIntervalOf(rec)
-		if err == nil {
-			failures = 0
-		} else {
+		if err != nil {
 			pause = backoff.Delay(sessionRetry, maxSessionRetry, failures)
 			failures++
+		} else {
+			failures = 0
 		}
 		t.change(func(r *state.EndpointReport) {
 			switch {

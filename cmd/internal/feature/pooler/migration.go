@@ -18,9 +18,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A migration copies a database from its origin, an external server, into the cluster. The poolers route that database
-// to the side that serves applications, and a cutover changes that side.
-
 const (
 	// cutoverMargin is how long after the timeout of a cutover its clients stay held. It covers reopening a side.
 	cutoverMargin = 15 * time.Second

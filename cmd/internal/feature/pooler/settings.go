@@ -157,11 +157,11 @@ func (*Node) CheckProgram(ctx context.Context, c *spec.Cluster) *state.Installed
 	if c.Pooler == nil || c.Pooler.Hook != nil {
 		return nil
 	}
-	var version pooling.Version
 	program, err := findProgram()
-	if err == nil {
-		version, err = pgbouncer.Version(ctx, program)
+	if err != nil {
+		return &state.InstalledPooler{Problem: err.Error()}
 	}
+	version, err := pgbouncer.Version(ctx, program)
 	if err != nil {
 		return &state.InstalledPooler{Problem: err.Error()}
 	}

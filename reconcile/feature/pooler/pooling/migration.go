@@ -14,10 +14,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A migration copies a database from an external server, its origin. While the origin serves the
-// database, the poolers route its clients there. They hold those clients during the cutover, in which both sides may be
-// fenced, that is, admit no applications. The serial of a migration increases with each of its stages.
-
 // Migration is the state of a database that is migrated in, as far as poolers need it. See state.Migration.
 type Migration struct {
 	Database string `json:"database"`

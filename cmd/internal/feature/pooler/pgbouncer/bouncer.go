@@ -85,18 +85,16 @@ func (b *bouncer) runOnce(ctx context.Context, command func(context.Context) ([]
 	child.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	child.Stdout, child.Stderr = b, b
 	b.mu.Lock()
-	err = child.Start()
-	if err == nil {
-		b.child = child
-		b.problem = ""
-		b.startError = ""
-		b.listens = false
-		b.listenError = ""
-	}
-	b.mu.Unlock()
-	if err != nil {
+	if err := child.Start(); err != nil {
+		b.mu.Unlock()
 		return err
 	}
+	b.child = child
+	b.problem = ""
+	b.startError = ""
+	b.listens = false
+	b.listenError = ""
+	b.mu.Unlock()
 	defer context.AfterFunc(ctx, b.kill)()
 	select {
 	case b.started <- struct{}{}:

@@ -4,4 +4,7 @@
 // even if ramd is killed. Client controls the supervisor over a Unix socket.
 //
 // DESIGN.md gives the rationale.
+//
+// With a hook, the poolers are external, and the operator's commands hold and resume their clients. A lookup is
+// PgBouncer's auth_query. The zero pooling.Route leads to the cluster, without lookups.
 package pgbouncer

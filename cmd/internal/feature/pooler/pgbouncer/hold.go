@@ -11,8 +11,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// With a hook, the poolers are external, and the operator's commands hold and resume their clients.
-
 // hold is a period in which clients wait for a planned change of the primary.
 type hold struct {
 	// idle is closed when all transactions have finished. ended is closed when clients are resumed.

@@ -16,10 +16,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A migration copies a database from its origin, an external server, into the cluster. PgBouncer routes that database
-// to the side that serves applications, and a cutover changes that side. A lookup is PgBouncer's auth_query. The zero
-// pooling.Route leads to the cluster, without lookups.
-
 // databaseHold is a period in which the clients of one database wait for a cutover. It is independent of process.hold.
 type databaseHold struct {
 	cutover pooling.Cutover

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// If PostgreSQL rejects the logins of a pool, PgBouncer 1.18 keeps the pool's clients waiting and retries, even after
-// they have left. SHOW POOLS does not distinguish that from a full pool. Only the log does.
-
 // rejections holds the logins that PostgreSQL has recently rejected because of their database or user. The zero value is
 // empty. It is safe for concurrent use.
+//
+// If PostgreSQL rejects the logins of a pool, PgBouncer 1.18 keeps the pool's clients waiting and retries, even after
+// they have left. SHOW POOLS does not distinguish that from a full pool. Only the log does.
 type rejections struct {
 	mu     sync.Mutex
 	latest map[login]rejection

@@ -10,12 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// sockets uses seccomp to create TCP sockets on behalf of the child processes of one thread.
+//
 // When a server refuses a connection, as the port of a crashed primary does, PgBouncer rejects every client that begins
 // a transaction until a login succeeds. When PgBouncer gets no response at all, as from a lost host, it makes clients
 // wait instead. The supervisor therefore creates PgBouncer's TCP sockets itself, with a filter that drops refusals. See
 // DESIGN.md.
-
-// sockets uses seccomp to create TCP sockets on behalf of the child processes of one thread.
 type sockets struct {
 	// calls is the seccomp notification descriptor. It is readable while a child is blocked in socket(2).
 	calls *os.File
@@ -138,10 +138,10 @@ func (s *sockets) close() { _ = s.calls.Close() }
 func (c systemCall) respond(listener uintptr) error {
 	result := callResult{id: c.id}
 	number, err := c.addSocket(listener)
-	if err == nil {
-		result.value = int64(number)
-	} else {
+	if err != nil {
 		result.flags = unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE
+	} else {
+		result.value = int64(number)
 	}
 	_, errno := ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&result))
 	if errno == unix.ENOENT { // the process has exited
