@@ -9,15 +9,19 @@ import (
 // Preserves reports whether every client that can log in with the rules of before can log in the same way with h. It
 // compares single rules, and does not resolve names or memberships. It may therefore return false for a harmless
 // change, such as splitting a network, but never true for a harmful one.
-func (h HBA) Preserves(before HBA) bool {
-	for i, rule := range before.rules {
-		earlier := before.rules[:i]
+func (h HBA) Preserves(before HBA) bool { return len(before.Beyond(h)) == 0 }
+
+// Beyond returns the lines of h by which a client may log in that cannot log in the same way with other. As in
+// Preserves, it may return a line that admits no further client, but omits none that does.
+func (h HBA) Beyond(other HBA) (lines []string) {
+	for i, rule := range h.rules {
+		earlier := h.rules[:i]
 		isUsed := !slices.ContainsFunc(earlier, func(e hbaRule) bool { return e.covers(rule) })
-		if isUsed && rule.method != MethodReject && !h.admitsClientsOf(rule, earlier) {
-			return false
+		if isUsed && rule.method != MethodReject && !other.admitsClientsOf(rule, earlier) {
+			lines = append(lines, h.lines[i])
 		}
 	}
-	return true
+	return lines
 }
 
 // admitsClientsOf reports whether h admits the clients that match a rule and none of the rules earlier.

@@ -35,7 +35,11 @@ const (
 )
 
 // HBA is a parsed pg_hba.conf. The zero value has no lines.
-type HBA struct{ rules []hbaRule }
+type HBA struct {
+	rules []hbaRule
+	// lines has the text of each rule.
+	lines []string
+}
 
 // NewHBA parses the lines of pg_hba.conf for a major version. A line that CheckHBA rejects, such as an include
 // directive, may match any client, with an unknown method.
@@ -45,10 +49,12 @@ func NewHBA(lines []string, major int) HBA {
 		rule, err := parseHBA(line, major)
 		switch {
 		case err != nil:
-			hba.rules = append(hba.rules, hbaRule{unparsed: line})
-		case rule.kind != "": // otherwise the line is blank or a comment
-			hba.rules = append(hba.rules, rule)
+			rule = hbaRule{unparsed: line}
+		case rule.kind == "": // the line is blank or a comment
+			continue
 		}
+		hba.rules = append(hba.rules, rule)
+		hba.lines = append(hba.lines, line)
 	}
 	return hba
 }

@@ -199,9 +199,12 @@ func (d *assigner) assignSlots(a *state.Assignment, n spec.Node, current state.A
 		}
 	}
 	a.AbsentSlots = d.absentSlots
-	if n.Name == d.primary.Name || n.Promotable() {
-		// A protected slot is a logical slot that must survive a failover, so every possible primary has a copy.
+	switch {
+	case n.Name == d.primary.Name:
 		a.ProtectedSlots = d.rec.Slots.Protected()
+	case n.Promotable():
+		// A protected slot is a logical slot that must survive a failover, so every possible primary has a copy.
+		a.ProtectedSlots = d.rec.Slots.Lasting().Protected()
 	}
 	a.DropSlots = slices.Concat(d.noLongerDeclared(*a, current), d.logicalSlotsToDrop(*a, current))
 	slices.Sort(a.DropSlots)

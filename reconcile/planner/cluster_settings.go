@@ -27,7 +27,7 @@ func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
 	pgconf.KeepCronDatabase(settings, d.rec.Assignments[d.rec.Primary].Settings, d.libraries)
 	pgconf.SetLoginTimeout(settings)
 	pgconf.SetForPgraft(settings, c, n)
-	if c.NeedsLogicalDecoding() || len(d.rec.Slots) > 0 {
+	if c.NeedsLogicalDecoding() || len(d.rec.Slots.Lasting()) > 0 {
 		// The spec requires logical slots, or a client has created one.
 		// one.
 		pgconf.SetForConsumers(settings, c.Postgres.Version, n)

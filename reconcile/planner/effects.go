@@ -1,6 +1,9 @@
 package planner
 
 import (
+	"fmt"
+	"strings"
+
 	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -19,6 +22,7 @@ func (d *reviewer) addDeclaredEffects() {
 			d.out.addEffect(effectOf(e))
 		}
 	}
+	d.addWidenedHBA()
 	beginsEnforcing := d.rec.PoolerAdmission != state.AdmitByHBA && d.rec.PoolerAdmissionWith(d.written) == state.AdmitByHBA
 	if beginsEnforcing && d.rec.Spec.EndpointIsPooled() && d.hasServers() {
 		d.out.addEffect(Effect{
@@ -26,4 +30,20 @@ func (d *reviewer) addDeclaredEffects() {
 			Text: "can lock out clients that hba does not admit, because the poolers begin to enforce it",
 		})
 	}
+}
+
+// addWidenedHBA names the lines of hba that admit further clients, whether or not one has been seen. Those clients must
+// still authenticate, so the effect is cleared. Package impact has the effects of a line that weakens protection.
+func (d *reviewer) addWidenedHBA() {
+	var lines []string
+	for _, i := range impact.WideningHBA(d.rec.Spec, d.written) {
+		lines = append(lines, fmt.Sprintf("hba[%d]", i))
+	}
+	if len(lines) == 0 || !d.hasServers() {
+		return
+	}
+	d.out.addEffect(Effect{
+		Impact: spec.ImpactNone, Object: "postgres", Cleared: true,
+		Text: "can admit further clients, through " + strings.Join(lines, ", "),
+	})
 }

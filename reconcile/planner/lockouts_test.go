@@ -146,3 +146,45 @@ func TestPoolersOfAnEarlierReleaseBeginToEnforceHBAWithAPlan(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestAWiderHBAIsShownWithoutAClientThatNeedsIt(t *testing.T) {
+	const (
+		office   = "host all app 10.1.0.0/16 scram-sha-256"
+		company  = "host all app 10.0.0.0/8 scram-sha-256"
+		guests   = "host all all 10.1.9.0/24 reject"
+		trusting = "host all app 10.1.0.0/16 trust"
+	)
+	w := reconciletest.ConvergedWorld(t, "a b")
+	for _, c := range []struct {
+		rule, before, after string
+		// through has the lines that the effect names.
+		through string
+		weakens bool
+	}{
+		{"a wider network", office, company, "hba[0]", false},
+		{"a further role", office, "# the reports;" + office + ";host all bi all md5", "hba[2]", false},
+		{"a rejection is removed", guests + ";" + office, office, "hba[0]", false},
+		{"a narrower network", company, office, "", false},
+		{"a rejection is added", office, guests + ";" + office, "", false},
+		{"a line that adds nothing", company, company + ";" + office, "", false},
+		{"a password is required", trusting, office, "", false},
+		{"no password is required", office, trusting, "hba[0]", true},
+		{"a trusting line is uncovered", guests + ";" + trusting, trusting, "hba[0]", true},
+		{"a trusting line is narrowed", trusting, "host all app 10.1.2.0/24 trust", "", false},
+	} {
+		rec, before, after := *w.Record, *w.Record.Spec, *w.Record.Spec
+		before.Postgres.HBA = strings.Split(c.before, ";")
+		after.Postgres.HBA = strings.Split(c.after, ";")
+		rec.Spec = &before
+		plan := planner.Diff(&after, &rec, w.Observed())
+		through := ""
+		for _, e := range plan.Effects {
+			if lines, isWidening := strings.CutPrefix(e.Text, "can admit further clients, through "); isWidening && e.Cleared {
+				through = lines
+			}
+		}
+		if through != c.through || plan.Has(spec.ImpactWeaken) != c.weakens {
+			t.Errorf("%s: the effects are %+v", c.rule, plan.Effects)
+		}
+	}
+}

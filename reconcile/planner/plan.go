@@ -179,7 +179,7 @@ type Effect struct {
 	// Detail is a remark that may change over time, such as "14 sessions now". Nothing is bound to it.
 	Detail string `json:"detail,omitempty"`
 	// Cleared is set if the effect is a possible lockout, and a live plan has found that it affects no recently seen
-	// client. Such an effect is shown, but needs no approval.
+	// client, or if the effect only admits clients. Such an effect is shown, but needs no approval.
 	Cleared bool `json:"cleared,omitempty"`
 	// AtLogin is set for an effect that concerns only whether a client can log in. No other effect can be cleared,
 	// because the sessions of a client do not show which privileges it needs.

@@ -58,10 +58,5 @@ func (d *reviewer) warnOfKeptValues() {
 		return compared == nil || slices.ContainsFunc(compared.Changes, creates)
 	}
 	kept := pooling.KeptValues(d.rec.Spec, d.written, isNew)
-	d.out.plan.Warnings = append(d.out.plan.Warnings, kept...)
-	for _, n := range d.nodes {
-		if pools := d.obs.Nodes[n.Name].Report.Pools; len(kept) > 0 && pools != nil && pools.State == state.PoolsUnsupported {
-			d.out.warn("node %s: new clients of its pooler may get the earlier settings too: %s", n.Name, pools.Reason)
-		}
-	}
+	d.out.plan.Warnings = slices.Concat(d.out.plan.Warnings, kept, pooler.UpgradeWarnings(d.rec.Spec, d.written, d.obs))
 }

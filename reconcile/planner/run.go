@@ -274,7 +274,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		if !needsSlots || !view.Running() {
 			return false
 		}
-		return len(assigned.SlotsToCreate(server, rec.Slots)) == 0 && len(rec.Slots.MissingOn(server)) == 0
+		return len(assigned.SlotsToCreate(server, rec.Slots)) == 0 && len(rec.Slots.Lasting().MissingOn(server)) == 0
 	case state.StepObjects:
 		report := currentObjects(rec, obs)
 		return s.Node == rec.Primary && report != nil && !objectsFailed(report)

@@ -21,7 +21,7 @@ func (d *builder) planSlotCopies() {
 	}
 	for _, n := range d.nodes {
 		if view := d.obs.Nodes[n.Name]; n.Promotable() && view.Follows(d.rec.Assignments[n.Name]) {
-			d.planCopiesOn(n, slots.MissingOn(view.Report.Server))
+			d.planCopiesOn(n, slots.Lasting().MissingOn(view.Report.Server))
 		}
 	}
 }

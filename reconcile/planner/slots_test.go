@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -176,5 +177,52 @@ func TestASlotKeepsItsPluginAndDatabase(t *testing.T) {
 	rejected := planner.Rejections(w.Record, &other)
 	if !slices.ContainsFunc(rejected, func(o planner.Blocker) bool { return strings.Contains(o.Reason, "slot changes cannot change") }) {
 		t.Errorf("got rejections %+v, want one about the slot", rejected)
+	}
+}
+
+func TestANewSlotIsNoWorkForTheStandbysUntilItHasLasted(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	for _, c := range []struct {
+		rule     string
+		slot     pg.Slot
+		declared bool
+		age      time.Duration
+		copied   bool
+	}{
+		{"a new slot", pg.Slot{Name: "tool"}, false, 0, false},
+		{"just under a minute", pg.Slot{Name: "tool"}, false, 59 * time.Second, false},
+		{"a minute", pg.Slot{Name: "tool"}, false, time.Minute, true},
+		{"a new leader whose clock is far behind", pg.Slot{Name: "tool"}, false, -time.Hour, true},
+		{"the option failover", pg.Slot{Name: "cdc", Failover: true}, false, 0, true},
+		{"a slot that is then declared", pg.Slot{Name: "cdc"}, true, 0, true},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			obs := reconciletest.Observe(t, w, "")
+			obs.Now = time.Unix(1_800_000_000, 0)
+			primary := obs.Nodes["a"]
+			c.slot.RestartLSN = primary.Report.Server.LSN
+			primary.Report.Server.LogicalSlots = []pg.Slot{c.slot}
+			obs.Nodes["a"] = primary
+			rec := *w.Record
+			rec.Slots = state.ObservedSlotChange(&rec, obs).After
+			if c.declared {
+				desired := *rec.Spec
+				desired.Slots = []spec.Slot{{Name: c.slot.Name, Plugin: "pgoutput", Database: "postgres"}}
+				rec.Spec = &desired
+			}
+			obs.Now = obs.Now.Add(c.age)
+			if change := state.ObservedSlotChange(&rec, obs); change != nil {
+				rec.Slots = change.After
+			}
+			steps := planner.Diff(rec.Spec, &rec, obs).Steps
+			onStandby := func(s planner.Step) bool { return s.Node == "b" }
+			if hasWork := slices.ContainsFunc(steps, onStandby); hasWork != c.copied {
+				t.Errorf("the steps are %+v", steps)
+			}
+			// A switchover must not lose it unnoticed.
+			if missing := rec.Slots.MissingOn(obs.Nodes["b"].Report.Server); len(missing) != 1 {
+				t.Errorf("node b lacks the slots %q", missing)
+			}
+		})
 	}
 }

@@ -31,7 +31,8 @@ const (
 	AdmitByHBA PoolerAdmission = "hba"
 )
 
-// PoolerIgnoresHBA is the code of a node whose poolers keep AdmitAny until the next revision.
+// PoolerIgnoresHBA is the code of a node whose poolers keep AdmitAny until the next revision, or until their supervisor
+// is replaced.
 const PoolerIgnoresHBA ConditionCode = "pooler_ignores_hba"
 
 // poolerHBAFormat is the first format with AdmitByHBA.

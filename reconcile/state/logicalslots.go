@@ -22,7 +22,17 @@ type LogicalSlot struct {
 	Declared bool `json:"declared,omitempty"`
 	// Fork is the latest failover at which the consumer may have been ahead of the new primary; zero for none.
 	Fork SlotFork `json:"fork,omitzero"`
+	// NewSince is when a leader first observed the slot, in Unix seconds, as long as it may be the working slot of a tool.
+	// Standbys do not copy it yet, because each copy costs a restart. It is zero for any other slot.
+	NewSince int64 `json:"new_since,omitempty" since:"7"`
 }
+
+const (
+	// lastingSlotAge is how long a slot must exist before it is copied, if nothing else shows that it is meant to last.
+	lastingSlotAge = time.Minute
+	// newSlotFormat is the first format with LogicalSlot.NewSince.
+	newSlotFormat = 7
+)
 
 // SlotFork is the position at which the WAL of a new primary has left that of the old one.
 type SlotFork struct {
@@ -51,6 +61,7 @@ func (s LogicalSlot) Lose(to SlotState, format string, args ...any) LogicalSlot 
 	s.State = to
 	s.Reason = fmt.Sprintf(format, args...)
 	s.Fork = SlotFork{}
+	s.NewSince = 0
 	return s
 }
 
@@ -79,6 +90,11 @@ func (l LogicalSlots) Protected() (slots []pg.SlotDefinition) {
 		}
 	}
 	return slots
+}
+
+// Lasting returns the slots except those with NewSince.
+func (l LogicalSlots) Lasting() LogicalSlots {
+	return slices.DeleteFunc(slices.Clone(l), func(s LogicalSlot) bool { return s.NewSince != 0 })
 }
 
 // MissingOn returns the names of the protected slots of which a server is not known to have a usable copy.
@@ -163,9 +179,14 @@ func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
 	// A new slot becomes protected, unless it is being dropped, or serves only one copy of a table.
 	for _, slot := range server.LogicalSlots {
 		dropping := slices.Contains(assigned.DropSlots, slot.Name) && !view.HasApplied(assigned)
-		if _, known := slots.Named(slot.Name); !known && !slot.CopiesTable() && !dropping {
-			slots = append(slots, LogicalSlot{SlotDefinition: slot.Definition(), State: SlotProtected})
+		if _, known := slots.Named(slot.Name); known || slot.CopiesTable() || dropping {
+			continue
 		}
+		added := LogicalSlot{SlotDefinition: slot.Definition(), State: SlotProtected}
+		if rec.Format >= newSlotFormat {
+			added.NewSince = obs.Now.Unix()
+		}
+		slots = append(slots, added)
 	}
 	var next LogicalSlots
 	for _, s := range slots {
@@ -219,6 +240,12 @@ func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays
 	}
 	s.SlotDefinition = slot.Definition()
 	s.Term = rec.Term
+	isMeantToLast := s.Declared || s.Failover || ofMigration
+	// The clock of a new leader may be behind that of the previous one.
+	hasLasted := obs.Now.Sub(time.Unix(s.NewSince, 0)).Abs() >= lastingSlotAge
+	if isMeantToLast || hasLasted {
+		s.NewSince = 0
+	}
 	return s, true
 }
 

@@ -277,6 +277,12 @@ func (s *soak) settle() {
 		if len(now.Operations) > 0 {
 			return fmt.Errorf("operation %d is in progress: %s", now.Operations[0].ID, now.Operations[0].Summary)
 		}
+		// A cluster converges without the copies of a slot that is new and undeclared.
+		for _, slot := range now.Slots {
+			if len(slot.MissingOn) > 0 {
+				return fmt.Errorf("the nodes %q have no copy of slot %s", slot.MissingOn, slot.Name)
+			}
+		}
 		return cluster.Converged(now)
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -102,6 +103,19 @@ func TestOneHostsFileIsNotTheDesiredState(t *testing.T) {
 	})
 	c.Part("all hosts return to an earlier password", func(t *testing.T) {
 		setPassword(t, "first", cluster.ABC...)
+		awaitPassword("c", "first")
+	})
+	c.Part("the expiry of a password is a condition before and after", func(t *testing.T) {
+		validUntil := func(d time.Duration) string {
+			return fmt.Sprintf("createdb = true\nvalid_until = %q", time.Now().Add(d).UTC().Format(time.RFC3339))
+		}
+		c.Apply(specWith(validUntil(72*time.Hour), ""))
+		c.Await("the expiry is announced", hasCondition("password_expiring", "role app"))
+		c.Apply(specWith(validUntil(5*time.Second), ""))
+		c.Await("the expiry is reported", hasCondition("password_expired", "role app"))
+		awaitPassword("c", "")
+		c.Apply(specWith("createdb = true", ""))
+		c.Await("the password is valid", hasCondition("password_expired", ""))
 		awaitPassword("c", "first")
 	})
 	c.Part("a directory is compared on a node that was down during the plan", func(t *testing.T) {

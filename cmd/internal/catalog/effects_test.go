@@ -1,11 +1,13 @@
 package catalog_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/reconcile/review/impact"
+	"github.com/ramhq/ram/spec"
 )
 
 func effectsOfFirstBlocks(t *testing.T, s *server) {
@@ -34,6 +36,31 @@ func effectsOfFirstBlocks(t *testing.T, s *server) {
 		next := s.parse(blocks)
 		var got []string
 		for _, e := range impact.OfCatalog(applied, next, new(s.plan(next).Logins(applied))) {
+			got = append(got, e.Text)
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("%s: %s", blocks, diff)
+		}
+	}
+}
+
+func effectsWithDrift(t *testing.T, s *server) {
+	s.node.SQL(t, "DO $$ BEGIN CREATE ROLE dr_team; CREATE ROLE dr_app LOGIN CREATEDB IN ROLE dr_team; END $$")
+	defer s.node.SQL(t, "DROP ROLE dr_team, dr_app")
+	const app = "role \"dr_app\" {\nlogin = true\n%s\n}\n"
+	applied := s.parse(fmt.Sprintf(app, ""))
+	for blocks, want := range map[string][]string{
+		fmt.Sprintf(app, "") + `role "dr_other" {}`: nil,
+		// The statements for a changed block are those of the new spec, whatever has caused the difference.
+		fmt.Sprintf(app, "createdb = true"): {"revokes or restricts the membership of role dr_app in dr_team"},
+	} {
+		next := s.parse(blocks)
+		plan, err := s.Plan(t.Context(), next, spec.PendingObjects(applied, next, nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, e := range impact.OfCatalog(applied, next, new(plan.Logins(applied))) {
 			got = append(got, e.Text)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {

@@ -32,7 +32,7 @@ func TestRestartsForOneSlotAreLimited(t *testing.T) {
 }
 
 func TestShortLivedSlotsCauseFewRestarts(t *testing.T) {
-	for lifetime, want := range map[time.Duration]int{6 * time.Second: 0, time.Minute: 0, 5 * time.Minute: 3} {
+	for lifetime, want := range map[time.Duration]int{6 * time.Second: 1, time.Minute: 3, 5 * time.Minute: 6} {
 		var l CopyRestarts
 		start := time.Unix(1e9, 0)
 		for now := start; now.Sub(start) < time.Hour; now = now.Add(lifetime) {
@@ -44,21 +44,5 @@ func TestShortLivedSlotsCauseFewRestarts(t *testing.T) {
 		if len(l) != want {
 			t.Errorf("slots that live for %s cause %d restarts in an hour, want %d", lifetime, len(l), want)
 		}
-	}
-}
-
-func TestOnlySlotsThatArriveLaterAreYoung(t *testing.T) {
-	protecting := func(names ...string) (a state.Assignment) {
-		for _, name := range names {
-			a.ProtectedSlots = append(a.ProtectedSlots, pg.SlotDefinition{Name: name})
-		}
-		return a
-	}
-	created := time.Unix(1e9, 0)
-	arrivals := SlotArrivals(nil).Next(protecting("old"), created.Add(-time.Second))
-	arrivals = arrivals.Next(protecting("old", "young"), created)
-	arrivals = arrivals.Next(protecting("old", "young"), created.Add(time.Second))
-	if !arrivals["old"].IsZero() || !arrivals["young"].Equal(created) {
-		t.Errorf("the slots have arrived at %v", arrivals)
 	}
 }

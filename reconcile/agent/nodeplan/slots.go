@@ -3,7 +3,6 @@ package nodeplan
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -109,47 +108,22 @@ func (l CopyRestarts) Recent(a state.Assignment, now time.Time) (recent CopyRest
 	return recent
 }
 
-// firstMinSlotAge is the result of MinSlotAge without earlier restarts.
-const firstMinSlotAge = time.Minute
+// firstMinSlotAge is the result of MinSlotAge after one restart for a slot that was then dropped.
+const firstMinSlotAge = 15 * time.Second
 
-// MinSlotAge returns how long a slot that MayBeShortLived must have existed before a standby is restarted for it. It
-// doubles with each recent restart for a slot that has been dropped since. A client that keeps creating and dropping
-// slots therefore causes no restart if they last less than a minute, and otherwise few.
-func (l CopyRestarts) MinSlotAge(history CopyHistory, now time.Time) time.Duration {
-	age := firstMinSlotAge
+// MinSlotAge returns how long an undeclared slot must have existed before a standby is restarted for it. It is zero unless
+// a recent restart was for a slot that has been dropped since, and doubles with each such restart. A client that keeps
+// creating and dropping slots therefore causes few restarts.
+func (l CopyRestarts) MinSlotAge(history CopyHistory, now time.Time) (age time.Duration) {
 	var previous time.Time // one restart has an entry for each of its slots
 	for _, r := range l {
 		counts := r.History == history && now.Sub(r.At) < copyRestartPeriod
 		if counts && r.Dropped && !r.At.Equal(previous) {
-			age *= 2
+			age = max(2*age, firstMinSlotAge)
 			previous = r.At
 		}
 	}
 	return age
-}
-
-// MayBeShortLived reports whether nothing shows that a protected slot is meant to last. The spec shows that, and so
-// does the option failover. The slots of migrations are ram's own.
-func MayBeShortLived(a state.Assignment, slot pg.SlotDefinition) bool {
-	return !a.Declares(slot.Name) && !slot.Failover && !strings.HasPrefix(slot.Name, pg.MigrationSlotPrefix)
-}
-
-// SlotArrivals has the time at which each protected slot was added to a node's assignment, by name. The time is zero
-// for a slot of the node's first assignment, whose age is unknown, and which therefore counts as old. The map is nil
-// before that assignment.
-type SlotArrivals map[string]time.Time
-
-// Next returns the arrivals after a new assignment.
-func (s SlotArrivals) Next(a state.Assignment, now time.Time) SlotArrivals {
-	next := make(SlotArrivals, len(a.ProtectedSlots))
-	for _, slot := range a.ProtectedSlots {
-		arrived, known := s[slot.Name]
-		if !known && s != nil {
-			arrived = now
-		}
-		next[slot.Name] = arrived
-	}
-	return next
 }
 
 // Blocker returns why another restart for a slot is unlikely to help, or an empty string.

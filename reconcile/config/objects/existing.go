@@ -23,8 +23,9 @@ func (p Plan) existingObjects(applied *spec.Cluster) (existing state.ExistingObj
 	for _, want := range d.Spec.Databases {
 		have := d.Catalog.Contents[want.Name]
 		found, exists := im.foundDatabase(want).(spec.Database)
+		wasRead := exists && have != nil
 		// A migration creates its database, and manages the access to it.
-		if !exists || have == nil || want.Origin != nil {
+		if !wasRead || want.Origin != nil {
 			continue
 		}
 		found.Schemas = firstBlocks(want.Schemas, declared,
@@ -41,7 +42,9 @@ func (p Plan) existingObjects(applied *spec.Cluster) (existing state.ExistingObj
 			return declared[path] || d.unfinished[path]
 		})
 		contents := len(found.Schemas) + len(found.Extensions) + len(found.Publications) + len(found.RoleSettings)
-		if !declared[spec.DatabasePath(want.Name)] || contents+len(found.Grants) > 0 {
+		isFirstBlock := !declared[spec.DatabasePath(want.Name)]
+		containsFirstBlocks := contents+len(found.Grants) > 0
+		if isFirstBlock || containsFirstBlocks {
 			existing.Databases = append(existing.Databases, found)
 		}
 	}

@@ -27,14 +27,17 @@ func (p Plan) Logins(applied *spec.Cluster) state.LoginChange {
 	}
 	after := d.observedRights()
 	for _, want := range d.Spec.Roles {
-		if changed[spec.RolePath(want.Name)] && want.Ensure != spec.Absent {
-			after.Roles[d.role(want.Name)] = d.declaredRights(want)
+		path := spec.RolePath(want.Name)
+		if !changed[path] || want.Ensure == spec.Absent {
+			continue
 		}
-		// ram reverts drift in any case, so that is no effect of this spec.
-		_, exists := change.Before.Roles[d.role(want.Name)]
-		onlyDrifted := changed[spec.RolePath(want.Name)] && !slices.Contains(redeclared, spec.RolePath(want.Name))
-		if exists && onlyDrifted && want.Ensure != spec.Absent {
-			change.Before.Roles[d.role(want.Name)] = d.declaredRights(want)
+		name := d.role(want.Name)
+		after.Roles[name] = d.declaredRights(want)
+		_, exists := change.Before.Roles[name]
+		onlyDrifted := exists && !slices.Contains(redeclared, path)
+		if onlyDrifted {
+			// ram reverts drift in any case, so that is no effect of this spec.
+			change.Before.Roles[name] = d.declaredRights(want)
 		}
 	}
 	for _, want := range d.Spec.Databases {
@@ -111,7 +114,8 @@ func (d *differ) declaredRights(want spec.Role) state.RoleRights {
 			continue
 		}
 		// See grantMembership for a row that the automatic membership shares with a declared one.
-		mayShareRow := d.major() >= membershipOptionsVersion && want.CreateRole && m.Primary && m.Admin
+		joinsCreatedRoles := d.major() >= membershipOptionsVersion && want.CreateRole
+		mayShareRow := joinsCreatedRoles && m.Primary && m.Admin
 		isListed := slices.ContainsFunc(want.MemberOf, func(name string) bool { return d.role(name) == m.Role })
 		switch {
 		case mayShareRow && isListed:

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
 	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -19,11 +21,57 @@ func poolingNodes(rec *state.Record, obs state.Observed) (nodes []string) {
 	}
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		view := obs.Nodes[n.Name]
-		if pools := view.Report.Pools; view.Reachable && pools != nil && pools.State != state.PoolsUnsupported {
+		checksPools := view.Reachable && view.Report.Pools != nil
+		if !checksPools {
+			continue
+		}
+		// An earlier supervisor confirms nothing, so the run waits until the operator has replaced it.
+		if !hasEarlierSupervisor(view.Report) || runNeedsSupervisor(rec, view.Report) {
 			nodes = append(nodes, n.Name)
 		}
 	}
 	return nodes
+}
+
+func hasEarlierSupervisor(r state.Report) bool {
+	return r.Pools != nil && r.Pools.State == state.PoolsUnsupported
+}
+
+// runNeedsSupervisor reports whether the clients of a node with an earlier supervisor lack a part of the current run.
+func runNeedsSupervisor(rec *state.Record, r state.Report) bool {
+	admitsRejectedClient := func(c state.Condition) bool { return c.Code == state.PoolerIgnoresHBA && c.Severity != state.Info }
+	if rec.Run.Trigger == state.TriggerReload || slices.ContainsFunc(r.Conditions, admitsRejectedClient) {
+		return true
+	}
+	previous, found := rec.FindRevision(rec.Revision - 1)
+	return found && needsSupervisor(previous.Spec, rec.Spec)
+}
+
+// needsSupervisor reports whether a change of the spec reaches pooled clients only through a supervisor that refreshes
+// the pools and enforces hba. That holds for the settings of sessions, and for the loss of a login.
+func needsSupervisor(before, after *spec.Cluster) bool {
+	// The two specs do not show whether a new block describes an existing role or database.
+	isNew := func(string) bool { return false }
+	changesSettings := len(pooling.KeptValues(before, after, isNew)) > 0
+	return changesSettings || slices.ContainsFunc(impact.Of(before, after), func(e impact.Effect) bool { return e.AtLogin })
+}
+
+// UpgradeWarnings names the nodes whose poolers need more than a new spec, because an earlier version of ram has started
+// them or still runs.
+func UpgradeWarnings(before, after *spec.Cluster, obs state.Observed) (warnings []string) {
+	for _, n := range spec.NodesByID(after.Nodes) {
+		report := obs.Nodes[n.Name].Report
+		isUnchecked := report.Pooler != nil && report.Pools == nil
+		switch {
+		case hasEarlierSupervisor(report) && needsSupervisor(before, after):
+			warnings = append(warnings, fmt.Sprintf("node %s: the change is not done until you replace its pooler: %s",
+				n.Name, report.Pools.Reason))
+		case isUnchecked && needsSupervisor(before, after):
+			warnings = append(warnings, fmt.Sprintf("node %s: new clients of its pooler may keep their earlier settings "+
+				"and access with this cluster version: upgrade ramd on all nodes first", n.Name))
+		}
+	}
+	return warnings
 }
 
 // unconfirmedPools returns those of poolingNodes that have not confirmed the current milestone.
@@ -56,7 +104,7 @@ func Blockers(rec *state.Record, obs state.Observed) (blockers []operation.Block
 	}
 	for _, node := range unconfirmedPools(rec, obs) {
 		cause := cmp.Or(obs.Nodes[node].Report.Pools.Reason, "its check has not finished")
-		reason := fmt.Sprintf("node %s: clients of its pooler may still get earlier settings: %s; see "+
+		reason := fmt.Sprintf("node %s: clients of its pooler may still get earlier settings or access: %s; see "+
 			"ramctrl logs --node %[1]s", node, cause)
 		blockers = append(blockers, operation.Blocker{Node: node, Reason: reason})
 	}

@@ -36,7 +36,7 @@ func checkSlotCopies(c *cluster) (found List) {
 	for _, name := range CopyHolders(c.rec, c.obs) {
 		r := c.obs.Nodes[name].Report
 		message := ""
-		if missing := c.rec.Slots.MissingOn(r.Server); len(missing) > 0 {
+		if missing := c.rec.Slots.Lasting().MissingOn(r.Server); len(missing) > 0 {
 			message = "it has no copy of " + state.DescribeSlots(missing) + " yet, which a failover to it would lose"
 		} else if r.SlotCopies.Problem != "" {
 			message = "it retains more and more WAL: " + r.SlotCopies.Problem

@@ -68,8 +68,8 @@ var postgresRules = Table[spec.Postgres]{
 		{
 			Paths: "postgres.hba", Impact: spec.ImpactWeaken, When: "a rule trusts other hosts, or TLS becomes optional",
 			Effect: func(c Change[spec.Postgres]) string {
-				trusts := func(line string) bool { return pg.TrustsNetwork(line, c.Is.Version) }
-				return TextIf(slices.ContainsFunc(missing(c.Is.HBA, c.Was.HBA), trusts),
+				trusts := func(i int) bool { return pg.TrustsNetwork(c.Is.HBA[i], c.Is.Version) }
+				return TextIf(slices.ContainsFunc(WideningHBA(c.Before, c.After), trusts),
 					"admits clients from other hosts without authentication")
 			},
 		},
@@ -112,14 +112,32 @@ func narrowsHBA(before, after *spec.Cluster) bool {
 	return !same && !clientRules(after).Preserves(clientRules(before))
 }
 
-// clientRules returns the lines of pg_hba.conf that can apply to clients. It follows pgconf.HBAFor, but omits the lines
-// for ram's own roles, and has one line for all nodes, so that their addresses do not matter.
-func clientRules(c *spec.Cluster) pg.HBA {
-	general := []string{"local all all scram-sha-256", "host all " + pg.Superuser + " samenet scram-sha-256"}
-	lines := slices.Concat(general, c.Postgres.HBA)
-	if c.Postgres.HBAFirst {
-		lines = slices.Concat(c.Postgres.HBA, general)
+// WideningHBA returns the indexes of the lines in after's hba that may admit a client which cannot log in that way
+// before. Such a line need not be new: one that preceded it may be gone.
+func WideningHBA(before, after *spec.Cluster) (indexes []int) {
+	was := pg.NewHBA(directLines(before), before.Postgres.Version)
+	is := pg.NewHBA(directLines(after), after.Postgres.Version)
+	for _, line := range is.Beyond(was) {
+		if i := slices.Index(after.Postgres.HBA, line); i >= 0 {
+			indexes = append(indexes, i)
+		}
 	}
+	return indexes
+}
+
+// directLines returns the lines of pg_hba.conf that can apply to direct clients. It follows pgconf.HBAFor, but omits the
+// lines for ram's own roles, and has one line for all nodes, so that their addresses do not matter.
+func directLines(c *spec.Cluster) []string {
+	general := []string{"local all all scram-sha-256", "host all " + pg.Superuser + " samenet scram-sha-256"}
+	if c.Postgres.HBAFirst {
+		return slices.Concat(c.Postgres.HBA, general)
+	}
+	return slices.Concat(general, c.Postgres.HBA)
+}
+
+// clientRules returns directLines, and the lines for the poolers' connections.
+func clientRules(c *spec.Cluster) pg.HBA {
+	lines := directLines(c)
 	if c.EndpointIsPooled() {
 		for _, names := range pg.PooledNames(c.Postgres.HBA, c.Postgres.Version) {
 			lines = append(lines, "host "+names+" samenet scram-sha-256")

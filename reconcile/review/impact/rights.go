@@ -60,7 +60,8 @@ func rightsOf(roles map[string]state.RoleRights, name string) rights {
 	for _, role := range reach(uses) {
 		// CREATEDB gives no access to existing data.
 		r.powers = append(r.powers, missing(attributesOf(roles[role]), []string{"CREATEDB"})...)
-		if strings.HasPrefix(role, "pg_") && !slices.Contains(harmlessRoles, role) {
+		isPredefined := strings.HasPrefix(role, "pg_")
+		if isPredefined && !slices.Contains(harmlessRoles, role) {
 			r.powers = append(r.powers, role)
 		}
 	}
@@ -99,7 +100,8 @@ func pairRights(was, is map[string]state.RoleRights, after *spec.Cluster) (pairs
 func withNewNames(roles map[string]state.RoleRights, after *spec.Cluster) map[string]state.RoleRights {
 	newNames := map[string]string{}
 	for _, r := range after.Roles {
-		if _, exists := roles[r.Name]; r.RenamedFrom != "" && !exists {
+		_, hasNewName := roles[r.Name]
+		if r.RenamedFrom != "" && !hasNewName {
 			newNames[r.RenamedFrom] = r.Name
 		}
 	}
@@ -194,7 +196,8 @@ var rightsRules = Table[rights]{
 			Paths: "role.login", Impact: spec.ImpactWeaken, When: "turned on for a role with a power",
 			Effect: func(c Change[rights]) string {
 				keepsPower := len(c.Was.powers) > 0 && len(c.Is.powers) > 0
-				if !keepsPower || c.Was.Login || !c.Is.Login {
+				gainsLogin := c.Is.Login && !c.Was.Login
+				if !keepsPower || !gainsLogin {
 					return ""
 				}
 				return listIf(c.Is.powers, "lets %s log in, with the powers of %s", c.Object)
@@ -204,7 +207,8 @@ var rightsRules = Table[rights]{
 			Paths: "role.password role.password_file", Impact: spec.ImpactWeaken, When: "changed for a superuser",
 			Effect: func(c Change[rights]) string {
 				staysSuperuser := c.Was.canBecomeSuperuser() && c.Is.canBecomeSuperuser()
-				return TextIf(staysSuperuser && c.Is.Login && c.Is.NewPassword,
+				logsInWithNewPassword := c.Is.Login && c.Is.NewPassword
+				return TextIf(staysSuperuser && logsInWithNewPassword,
 					"sets the password of %s, which is or can become a superuser", c.Object)
 			},
 		},

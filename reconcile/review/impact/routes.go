@@ -117,7 +117,8 @@ var poolerRules = Table[spec.Pooler]{
 			Effect: func(c Change[spec.Pooler]) string {
 				// Otherwise the rule for postgres.hba reports the change.
 				keepsDirect := !narrowsHBA(c.Before, c.After)
-				if c.Was.Port == 0 || c.Is.Port == 0 || !keepsDirect {
+				keepsPooler := c.Was.Port != 0 && c.Is.Port != 0
+				if !keepsPooler || !keepsDirect {
 					return ""
 				}
 				was, is := pooling.NewHBA(c.Before).Lines(), pooling.NewHBA(c.After).Lines()

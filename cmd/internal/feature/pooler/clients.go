@@ -25,7 +25,7 @@ type clientMemory struct {
 // sample stores the clients that are connected to a service now, and adds them to current.
 func (c *clientMemory) sample(ctx context.Context, s *service, current lockout.Sample) error {
 	resp, err := (pgbouncer.Client{Dir: s.dir}).Clients(ctx)
-	if isDialError(err) {
+	if isNotRunning(err) {
 		return nil // PgBouncer does not outlive its supervisor
 	}
 	if err != nil {

@@ -35,7 +35,13 @@ func hbaOf(c *spec.Cluster) (pooling.HBA, error) {
 
 // unenforcedHBA returns the condition state.PoolerIgnoresHBA if it applies to this node.
 func (n *Node) unenforcedHBA(rec *state.Record) []state.Condition {
-	if rec.Spec == nil || rec.PoolerAdmission == rec.PoolerAdmissionWith(rec.Spec) {
+	if rec.Spec == nil {
+		return nil
+	}
+	awaitsRevision := rec.PoolerAdmission != rec.PoolerAdmissionWith(rec.Spec)
+	pools := n.pools.Load()
+	awaitsSupervisor := rec.PoolerAdmission == state.AdmitByHBA && pools != nil && pools.State == state.PoolsUnsupported
+	if !awaitsRevision && !awaitsSupervisor {
 		return nil
 	}
 	rules, err := hbaOf(rec.Spec)
@@ -46,5 +52,8 @@ func (n *Node) unenforcedHBA(rec *state.Record) []state.Condition {
 	n.clients.mu.Lock()
 	seen := n.clients.memory.Recall(nil, time.Now())
 	n.clients.mu.Unlock()
+	if awaitsSupervisor {
+		return lockout.IgnoredHBA(rules, rec.Spec.Postgres.Version, seen.Clients)
+	}
 	return []state.Condition{lockout.UnenforcedHBA(rules, rec.Spec.Postgres.Version, seen.Clients)}
 }

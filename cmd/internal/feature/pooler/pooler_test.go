@@ -449,7 +449,7 @@ func TestNoProcessLeaksWhenRamdExitsDuringItsStart(t *testing.T) {
 			return slices.Contains(args, dir)
 		})
 	})
-	if _, err := (pgbouncer.Client{Dir: dir}).Status(t.Context()); !isDialError(err) {
+	if _, err := (pgbouncer.Client{Dir: dir}).Status(t.Context()); !isNotRunning(err) {
 		t.Errorf("a process is still running: %v", err)
 	}
 }

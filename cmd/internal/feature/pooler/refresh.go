@@ -153,7 +153,7 @@ func (c *poolChecker) checkService(ctx context.Context, rec *state.Record, s *se
 	supervisor := pgbouncer.Client{Dir: s.dir}
 	pools, err := supervisor.Refresh(ctx, refreshFor(rec))
 	switch {
-	case isDialError(err):
+	case isNotRunning(err):
 		return pools, nil // PgBouncer does not outlive its supervisor
 	case err != nil:
 		return pools, err

@@ -148,6 +148,22 @@ func TestPoolsAreRefreshed(t *testing.T) {
 		h.finishRun(state.TriggerApply)
 		h.wantSetting("TimeZone", "Europe/Oslo")
 	})
+	part("the comparison uses ram's own role if the declared password fails", func(t *testing.T) {
+		rec := *h.rec.Load()
+		desired := *rec.Spec
+		desired.Roles = []spec.Role{{Name: "app", Login: true, Password: "outdated"}}
+		rec.Spec = &desired
+		h.rec.Store(&rec)
+		// The server's value stays hidden from the supervisor, but not from that role in this database.
+		h.server.SQL(t, "ALTER ROLE ram_pooler IN DATABASE postgres SET TimeZone = 'Asia/Tokyo'")
+		h.server.SQL(t, "ALTER ROLE ram_pooler RESET TimeZone")
+		h.finishRun(state.TriggerApply)
+		h.wantSetting("TimeZone", "Europe/Oslo")
+		h.server.SQL(t, "ALTER SYSTEM SET TimeZone = 'America/Lima'")
+		h.reloadServer("TimeZone", "America/Lima")
+		h.finishRun(state.TriggerApply)
+		h.wantSetting("TimeZone", "America/Lima")
+	})
 	part("a pool keeps no session of a role that has lost its access", func(t *testing.T) {
 		h.wantSetting("work_mem", "7MB")
 		h.server.SQL(t, "REVOKE CONNECT ON DATABASE shop FROM app, PUBLIC")

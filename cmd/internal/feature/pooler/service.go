@@ -110,7 +110,7 @@ func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, 
 	case err == nil && (hook || resp.Status.Version != ""):
 		return resp.Status, nil
 	}
-	notRunning := isDialError(err)
+	notRunning := isNotRunning(err)
 	if err != nil && !notRunning {
 		return pgbouncer.Status{}, err
 	}
@@ -189,16 +189,21 @@ func (s *service) stop(ctx context.Context) error {
 	_, err := (pgbouncer.Client{Dir: s.dir}).Stop(ctx)
 	// A supervisor that is already exiting closes the connection, possibly without reading the request.
 	closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-	if isDialError(err) || closed {
+	if isNotRunning(err) || closed {
 		return nil
 	}
 	return err
 }
 
-// isDialError reports whether no process listens on the socket.
-func isDialError(err error) bool {
-	var failed *net.OpError
-	return errors.As(err, &failed) && failed.Op == "dial"
+// isNotRunning reports whether the error of a request shows that no process listens on the socket.
+func isNotRunning(err error) bool {
+	failed, isNetwork := errors.AsType[*net.OpError](err)
+	if !isNetwork || failed.Op != "dial" {
+		return false
+	}
+	// The context may have ended before the attempt, or the backlog of a stalled supervisor may be full.
+	isInconclusive := failed.Timeout() || errors.Is(err, context.Canceled)
+	return !isInconclusive
 }
 
 // hold pauses the clients. See Node.Hold.

@@ -50,8 +50,8 @@ type Keeper struct {
 	staged   staged
 	problem  string
 	restarts nodeplan.CopyRestarts
-	// assignedAt is replaced, never modified.
-	assignedAt nodeplan.SlotArrivals
+	// assignedAt is when each protected slot was first seen in an assignment. It is replaced, never modified.
+	assignedAt map[string]time.Time
 }
 
 // staged holds the copies that one run of a standby could load. Their positions are in WAL that it has replayed.
@@ -177,7 +177,11 @@ func (k *Keeper) trackSlots(a state.Assignment, now time.Time) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.restarts = k.restarts.Recent(a, now)
-	k.assignedAt = k.assignedAt.Next(a, now)
+	assignedAt := make(map[string]time.Time, len(a.ProtectedSlots))
+	for _, slot := range a.ProtectedSlots {
+		assignedAt[slot.Name] = cmp.Or(k.assignedAt[slot.Name], now)
+	}
+	k.assignedAt = assignedAt
 	// The copy of a dropped slot must not be loaded for a later slot with that name, whose consumer would receive changes
 	// from before its creation.
 	for slot := range k.staged.copies {
@@ -261,9 +265,10 @@ func (r *round) stage(ctx context.Context) (err error) {
 	r.mu.Unlock()
 	next := staged{nodeplan.CopyHistoryOf(r.a, r.latest.Observation().Data), r.standby, map[pg.SlotDefinition]*standby.SlotCopy{}}
 	for _, slot := range nodeplan.SlotsToCopy(r.a, r.standby) {
-		// Each copy costs a restart, which a tool's working slot is not worth.
-		isYoung := time.Since(assignedAt[slot.Name]) < earlier.MinSlotAge(next.history, time.Now())
-		if isYoung && nodeplan.MayBeShortLived(r.a, slot) {
+		// Each copy costs a restart. After restarts for slots that were soon dropped, a slot that the spec does not
+		// declare must first reach a minimum age.
+		mayBeShortLived := time.Since(assignedAt[slot.Name]) < earlier.MinSlotAge(next.history, time.Now())
+		if mayBeShortLived && !r.a.Declares(slot.Name) {
 			continue
 		}
 		failure := r.request(ctx, func(ctx context.Context, source *standby.SlotSource) error {

@@ -16,7 +16,6 @@ import (
 	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
@@ -208,26 +207,5 @@ func TestALostStandbyKeepsItsWALAndCatalogRowsButNoOtherRows(t *testing.T) {
 	}
 	if xmin, after := slot("xmin"), slot(kept); xmin != "" || after != before {
 		t.Errorf("got the xmin %q with %s, want none with %s", xmin, after, before)
-	}
-}
-
-func TestAStandbyIsNotRestartedForASlotThatMayBeShortLived(t *testing.T) {
-	p := newPair(t)
-	loadable := func(age time.Duration) []string {
-		p.trackSlots(state.Assignment{}, time.Now())
-		p.trackSlots(p.assignment, time.Now().Add(-age))
-		p.mustRunRound()
-		return p.Report(p.observe()).Loadable
-	}
-	const justCreated = -time.Hour // it stays so however long the test takes
-	if got := loadable(justCreated); len(got) > 0 {
-		t.Errorf("the standby would be restarted for the new slot %q", got)
-	}
-	if got := loadable(time.Minute); len(got) != 1 {
-		t.Error("a slot that has lasted is not copied")
-	}
-	p.assignment.LogicalSlots = []spec.Slot{{Name: cdc.Name, Plugin: cdc.Plugin, Database: cdc.Database}}
-	if got := loadable(justCreated); len(got) != 1 {
-		t.Error("a declared slot is not copied at once")
 	}
 }

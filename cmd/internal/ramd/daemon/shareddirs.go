@@ -58,7 +58,10 @@ func (m *membership) referenceNode(c *spec.Cluster) string {
 	}
 	own, inSpec := c.Node(m.start.Node.Name)
 	_, isMember := rec.Members[reference]
-	if rec.Format < state.FilesFormat || !inSpec || !own.HasData() || !isMember || reference == own.Name {
+	usesRepositories := inSpec && own.HasData()
+	// An earlier ramd lacks the call for the comparison.
+	canCompare := isMember && rec.Format >= state.FilesFormat
+	if !usesRepositories || !canCompare || reference == own.Name {
 		return ""
 	}
 	return reference

@@ -18,6 +18,7 @@ import (
 type cluster struct {
 	applied *api.ApplyRequest
 	steps   []planner.Step
+	effects []planner.Effect
 	stale   int // how many plans are stale
 	empty   bool
 }
@@ -44,7 +45,7 @@ func (c *cluster) Spec(context.Context) (api.SpecResponse, error) {
 }
 
 func (c *cluster) Plan(context.Context, api.PlanRequest) (api.PlanResponse, error) {
-	return api.PlanResponse{Plan: planner.Plan{Base: planner.Base{Revision: 4}, Steps: c.steps}}, nil
+	return api.PlanResponse{Plan: planner.Plan{Base: planner.Base{Revision: 4}, Steps: c.steps, Effects: c.effects}}, nil
 }
 
 func (c *cluster) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {
@@ -119,6 +120,34 @@ func TestARemovalDestroysOnlyTheNamedNode(t *testing.T) {
 	}
 	if _, err := nodechange.Remove(t.Context(), &cluster{empty: true}, api.RemoveNodeRequest{Node: "1"}); !strings.HasPrefix(describe(err), "409 no spec") {
 		t.Errorf("before the first spec: %v", err)
+	}
+}
+
+func TestANodeChangeDoesNotMakeThePoolersLockOutClients(t *testing.T) {
+	const enforces = "can lock out clients that hba does not admit"
+	for name, c := range map[string]struct {
+		effect planner.Effect
+		want   string
+	}{
+		"a client may be affected": {
+			planner.Effect{Impact: spec.ImpactLockout, Object: "pooler", Text: enforces},
+			"409 the new spec " + enforces + ": use ramctrl plan and ramctrl apply",
+		},
+		"no recent client is affected": {planner.Effect{Impact: spec.ImpactLockout, Object: "pooler", Text: enforces, Cleared: true}, ""},
+		"an effect of the request":     {planner.Effect{Impact: spec.ImpactLockout, Object: "node b"}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			adding := &cluster{effects: []planner.Effect{c.effect}}
+			_, err := nodechange.Add(t.Context(), adding, api.AddNodeRequest{Node: "c", Address: "10.0.0.3"})
+			if describe(err) != c.want || (adding.applied == nil) != (err != nil) {
+				t.Errorf("Add returned %v, and applied %+v", err, adding.applied)
+			}
+			removing := &cluster{effects: []planner.Effect{c.effect}}
+			_, err = nodechange.Remove(t.Context(), removing, api.RemoveNodeRequest{Node: "b"})
+			if describe(err) != c.want || (removing.applied == nil) != (err != nil) {
+				t.Errorf("Remove returned %v, and applied %+v", err, removing.applied)
+			}
+		})
 	}
 }
 
