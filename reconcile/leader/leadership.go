@@ -144,6 +144,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 	progress.Unfit = state.UnfitChange(rec, obs)
 	progress.Slots = state.ObservedSlotChange(rec, obs)
 	progress.PasswordFiles = state.PasswordFileChange(rec, obs)
+	progress.DoneRepairs = state.DoneRepairs(rec, obs)
 	progress.RamdVersions = state.NewRamdVersions(rec, obs)
 	progress.DrainedArchives = state.DrainedArchives(rec, obs)
 	progress.Events = append(progress.Events, status.EventsOf(rec, obs)...)

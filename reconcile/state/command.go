@@ -38,6 +38,8 @@ type Command struct {
 
 	// EndIsolation confirms that a cluster from a backup may act on the outside; see Record.Isolated.
 	EndIsolation bool `json:"end_isolation,omitempty"`
+	// AcknowledgeRepairs are the IDs of the elements of Record.Repairs that an operator accepts as they are.
+	AcknowledgeRepairs []string `json:"acknowledge_repairs,omitempty"`
 
 	// Operate starts or cancels an operation on request. Unlike BeginStep, it does not depend on a revision, and is
 	// accepted while the cluster is paused.
@@ -217,6 +219,8 @@ type Progress struct {
 	RamdVersions map[string]string `json:"ramd_versions,omitempty"`
 	// DrainedArchives are the revisions of the elements to remove from Record.EndedArchives.
 	DrainedArchives []uint64 `json:"drained_archives,omitempty"`
+	// DoneRepairs are the IDs of the elements to remove from Record.Repairs.
+	DoneRepairs []string `json:"done_repairs,omitempty"`
 	// Unfit replaces Record.Unfit; nil if unchanged.
 	Unfit *UnfitNodes `json:"unfit,omitempty"`
 	// PasswordFiles replaces Record.PasswordFiles; nil if unchanged.
@@ -263,7 +267,7 @@ func (p Progress) Empty() bool {
 	beginsOrEndsRun := p.BeginRun != "" || p.Finish
 	stepChanges := len(p.AddSteps) + len(p.Started) + len(p.Done) + len(p.Dropped)
 	otherItems := len(p.Events) + len(p.Alerts) + len(p.AwaitApply) + len(p.RamdVersions) + len(p.DrainedArchives) +
-		len(p.Operations)
+		len(p.Operations) + len(p.DoneRepairs)
 	recordsObservation := p.Objects != nil || p.Unfit != nil || p.Slots != nil || p.PasswordFiles != nil
 	changesRollout := p.Window != nil || p.Resumed || p.RolledOut != 0
 	changesRun := beginsOrEndsRun || stepChanges > 0 || changesRollout

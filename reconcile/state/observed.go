@@ -144,6 +144,8 @@ type Report struct {
 	UpgradeAnalyzed uint64 `json:"upgrade_analyzed,omitempty"`
 	// UpgradeUnfinished describes the statements of that update that failed; empty if there are none.
 	UpgradeUnfinished string `json:"upgrade_unfinished,omitempty"`
+	// Repairs has the results for those of Record.Repairs that this node has examined as the primary, sorted by ID.
+	Repairs []RepairReport `json:"repairs,omitempty" since:"7"`
 	// Staging is the state of the copy that the node stages for a restore; nil if it has no such task.
 	Staging *StagingReport `json:"staging,omitempty"`
 	// Retired is set if a node that is being removed has stopped its server and moved its data aside.

@@ -78,6 +78,7 @@ func (r *Record) recordProgress(at time.Time, p Progress) error {
 	r.recordObjects(at, p.Objects)
 	r.recordRamdVersions(at, p.RamdVersions)
 	r.forgetEndedArchives(p.DrainedArchives)
+	r.endRepairs(at, p.DoneRepairs, "repaired or verified", "")
 	if p.Unfit != nil {
 		r.Unfit = *p.Unfit
 	}

@@ -106,6 +106,8 @@ type Record struct {
 
 	// Upgrade is the major upgrade in progress; nil for none.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
+	// Repairs are the objects that major upgrades may have left wrong, oldest first.
+	Repairs []Repair `json:"repairs,omitempty" since:"7"`
 
 	// Migrations are the databases that are being migrated in from an origin, oldest first.
 	Migrations []Migration `json:"migrations,omitempty" since:"7"`

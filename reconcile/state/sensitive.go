@@ -148,6 +148,10 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.CertificateProblem = redact(r.CertificateProblem)
 	r.SpecFileProblem = redact(r.SpecFileProblem)
 	r.UpgradeUnfinished = redact(r.UpgradeUnfinished)
+	r.Repairs = mapped(r.Repairs, func(repair RepairReport) RepairReport {
+		repair.Obstacle = redact(repair.Obstacle)
+		return repair
+	})
 	r.Data.RestoreWarnings = redact(r.Data.RestoreWarnings)
 	r.Objects = edited(r.Objects, func(o *ObjectReport) {
 		o.Problems, o.Warnings = mapped(o.Problems, redact), mapped(o.Warnings, redact)

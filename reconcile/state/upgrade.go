@@ -81,6 +81,8 @@ type Upgrade struct {
 	CheckedAt time.Time `json:"checked_at,omitzero"`
 	// Pause is the write pause that the latest rehearsal predicts.
 	Pause time.Duration `json:"pause_ns,omitempty"`
+	// Suspects are the objects that it has found. They become Record.Repairs at the switch to the new system.
+	Suspects []pg.Suspect `json:"suspects,omitempty" since:"7"`
 	// Attempt identifies one attempt to convert the data. It is zero until the primary is assigned to stop.
 	Attempt uint64 `json:"attempt,omitempty"`
 	// Checkpoint is the shutdown checkpoint of the old primary; zero until it has stopped. Timeline is the highest
@@ -196,6 +198,8 @@ type UpgradeCheck struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Pause is the predicted write pause of the cluster; zero unless a rehearsal has succeeded.
 	Pause time.Duration `json:"pause_ns,omitempty"`
+	// Suspects are the objects that may be wrong after the upgrade. Warnings describes them too.
+	Suspects []pg.Suspect `json:"suspects,omitempty" since:"7"`
 }
 
 // Redacted returns a copy of the check without sensitive values, or nil for nil. The messages quote PostgreSQL.
@@ -203,6 +207,10 @@ func (c *UpgradeCheck) Redacted(r *spec.Redactor) *UpgradeCheck {
 	return edited(c, func(c *UpgradeCheck) {
 		c.Problems = mapped(c.Problems, r.Redact)
 		c.Warnings = mapped(c.Warnings, r.Redact)
+		c.Suspects = mapped(c.Suspects, func(s pg.Suspect) pg.Suspect {
+			s.Detail = r.Redact(s.Detail)
+			return s
+		})
 	})
 }
 
@@ -316,6 +324,9 @@ func (r *Record) setUpgrade(cmd *SetUpgrade) error {
 		r.Timeline = u.Timeline
 	default:
 		return fmt.Errorf("%w: system %s is not part of the upgrade to the version in the spec", ErrStale, cmd.Switch)
+	}
+	if cmd.Switch != 0 {
+		r.switchRepairs(*cmd.Upgrade)
 	}
 	r.Upgrade = cmd.Upgrade
 	return nil

@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -33,6 +34,49 @@ func replicaCheck(c *cluster.Cluster, node string) int {
 	return resp.StatusCode
 }
 
+// createArticles creates a table with three ways to search for the word "added", whose stem PostgreSQL 18 has
+// changed.
+func createArticles(c *cluster.Cluster) {
+	c.Exec(c.Primary(), `DO $$ BEGIN
+		CREATE TABLE public.articles (body text, manual tsvector,
+			words tsvector GENERATED ALWAYS AS (to_tsvector('english', body)) STORED);
+		CREATE INDEX stems ON public.articles USING gin (to_tsvector('english', body));
+		INSERT INTO public.articles (body) VALUES ('added'), ('kept');
+		CREATE FUNCTION public.search(word text) RETURNS text LANGUAGE sql SET enable_seqscan = off AS
+			'SELECT count(*)::text FROM public.articles WHERE to_tsvector(''english'', body) @@ to_tsquery(''english'', word)';
+		END $$`)
+}
+
+// awaitRepairs waits until the status names exactly the given ones of the objects of createArticles.
+func awaitRepairs(c *cluster.Cluster, want ...string) {
+	c.Await(fmt.Sprintf("the objects %q need a repair", want), func(s status.Status) error {
+		var message string
+		for _, condition := range s.Conditions {
+			if condition.Code == "repair_needed" {
+				message = condition.Message
+			}
+		}
+		isAbsent := func(name string) bool { return !strings.Contains(message, "postgres.public."+name) }
+		if !slices.Equal(want, slices.DeleteFunc([]string{"stems", "articles.words", "articles.manual"}, isAbsent)) {
+			return fmt.Errorf("the condition is %q", message)
+		}
+		return nil
+	})
+}
+
+// repairArticles checks that ram rebuilds the index of createArticles, and reports the columns until they are repaired
+// or acknowledged.
+func repairArticles(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	awaitRepairs(c, "articles.words", "articles.manual")
+	c.CheckValue("SELECT public.search('added')", "1")
+	c.Exec(c.Primary(), "UPDATE ONLY public.articles SET body = body")
+	awaitRepairs(c, "articles.manual")
+	c.CtlFails([]string{"needs no repair"}, "upgrade", "acknowledge", "postgres.public.stems", "--auto-approve")
+	cluster.CheckContains(t, c.CtlOK("upgrade", "acknowledge", "--auto-approve"), "postgres.public.articles.manual")
+	awaitRepairs(c)
+}
+
 func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 	t.Parallel()
 	cluster.NeedPrograms(t, "pgbouncer")
@@ -40,6 +84,7 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 	c := cluster.NewHealthy(t, old)
 	workload.CreateShop(t, c)
 	c.Exec("a", "CREATE TABLE notes AS SELECT 'before' AS note")
+	createArticles(c)
 
 	c.Part("a missing installation changes nothing", func(t *testing.T) {
 		missing := next
@@ -53,7 +98,8 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 	c.Part("clients of the poolers wait, and readers continue", func(t *testing.T) {
 		writers, readers := startPooledClients(t, c, 1, cluster.ABC...), startReaders(t, c, cluster.ABC...)
 		cluster.CheckContains(t, c.Apply(next.String()).String(), "the rehearsal predicts a write pause of",
-			"standby c stays on PostgreSQL 17")
+			"standby c stays on PostgreSQL 17", "postgres.public.stems", "UPDATE ONLY public.articles SET body = body",
+			"postgres.public.articles.manual")
 		readers.await("no reader stays on the old version",
 			map[string][]string{"a": {"a", "b"}, "b": {"a", "b"}, "c": {"a", "b"}})
 		writers.close(t, c)
@@ -86,6 +132,7 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 		cluster.CheckContains(t, out, "Node c becomes the primary", "DISCARDED")
 		c.Await("the spec's version is not applied again", cluster.Blocked("ramctrl upgrade retry"))
 		checkServerVersion(t, c, "17", cluster.ABC...)
+		awaitRepairs(c)
 		if got := c.Query("c", "SELECT note FROM notes"); !slices.Equal(got, []string{"before"}) {
 			t.Errorf("the notes are %q, want only the row from before the upgrade", got)
 		}
@@ -107,6 +154,13 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 		c.CtlOK("upgrade", "finalize", "--auto-approve")
 		writers.close(t, c)
 		checkServerVersion(t, c, "18", cluster.ABC...)
+	})
+	c.Part("stems that have changed are repaired, and the output of pg_upgrade is kept", func(t *testing.T) {
+		repairArticles(t, c)
+		for _, node := range cluster.ABC {
+			notes, _ := os.ReadFile(filepath.Join(c.DataDir(node), "pg_upgrade_notes.txt"))
+			cluster.CheckContains(t, string(notes), "Upgrade Complete")
+		}
 		c.CheckHealthy()
 	})
 }

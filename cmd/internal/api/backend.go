@@ -151,6 +151,7 @@ type UpgradeService interface {
 	FinalizeUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error)
 	RollBackUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error)
 	RetryUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error)
+	AcknowledgeUpgrade(ctx context.Context, r AcknowledgeRequest) (AcknowledgeResponse, error)
 }
 
 // BackupService describes the backups in repositories, and claims repositories.

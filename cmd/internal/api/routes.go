@@ -25,6 +25,7 @@ var Routes = []Route{
 
 	DriftRoute.route, OperationsRoute.route, OperationRoute.route, CancelOperationRoute.route, UpgradeMinorRoute.route,
 	RehearseUpgradeRoute.route, FinalizeUpgradeRoute.route, RollBackUpgradeRoute.route, RetryUpgradeRoute.route,
+	AcknowledgeUpgradeRoute.route,
 
 	MigrationsRoute.route, CompareMigrationRoute.route, RestartMigrationRoute.route, CutOverRoute.route,
 
@@ -263,6 +264,10 @@ var (
 	RetryUpgradeRoute = body(UpgradeService.RetryUpgrade, Route{
 		Path: "/upgrade/retry", Role: Admin, ServedBy: Leader, Internal: true,
 		Summary: "Start a major upgrade again, after a failed check or a rollback.",
+	})
+	AcknowledgeUpgradeRoute = body(UpgradeService.AcknowledgeUpgrade, Route{
+		Path: "/upgrade/acknowledge", Role: Admin, ServedBy: Leader, Internal: true,
+		Summary: "Accept objects that a major upgrade may have left wrong, without a repair.",
 	})
 )
 

@@ -45,3 +45,25 @@ type UpgradeResponse struct {
 	// Rollback describes the effects of a rollback; nil for other requests.
 	Rollback *majorupgrade.RollbackPlan `json:"rollback,omitempty"`
 }
+
+// AcknowledgeRequest accepts objects that a major upgrade may have left wrong, without a repair.
+type AcknowledgeRequest struct {
+	// DryRun only returns the objects.
+	DryRun bool `json:"dry_run,omitempty"`
+	// Objects are the paths of the objects. The default is all, except the indexes that ram is rebuilding.
+	Objects []string `json:"objects,omitempty"`
+	By      string   `json:"by,omitempty"`
+}
+
+// AcknowledgeResponse lists the objects that a request has acknowledged, or would.
+type AcknowledgeResponse struct {
+	Objects []SuspectObject `json:"objects"`
+}
+
+// SuspectObject is an object that a major upgrade may have left wrong.
+type SuspectObject struct {
+	// Path is its name, beginning with the database.
+	Path string `json:"path"`
+	// Message describes the evidence, and ends with the repair.
+	Message string `json:"message"`
+}

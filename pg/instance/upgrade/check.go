@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sys/unix"
@@ -64,6 +65,7 @@ func (h *Host) Check(ctx context.Context, to Target, connect Connector) Findings
 	c.add(h.checkUnused(to.Binaries.Major))
 	c.checkPaths()
 	c.checkAutoConf()
+	c.checkLimits()
 	// checkSettings runs the new programs, and would repeat the problems of checkAutoConf.
 	if len(c.Problems) == 0 {
 		c.add(c.checkSettings(ctx))
@@ -76,7 +78,8 @@ func (h *Host) Check(ctx context.Context, to Target, connect Connector) Findings
 	}
 	if connect != nil {
 		err := c.checkObjects(ctx, connect)
-		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		// A connection can time out just before ctx reports its deadline.
+		if deadline, hasDeadline := ctx.Deadline(); hasDeadline && !time.Now().Before(deadline) {
 			c.Warnings = append(c.Warnings, "not all databases could be checked in time: run ramctrl upgrade rehearse")
 		} else if err != nil {
 			c.problem("could not query PostgreSQL: %v; try again", err)

@@ -188,8 +188,9 @@ func (h *Host) runUpgrade(ctx context.Context, to Target) error {
 	// Save time: pg_upgrade analyzes empty databases that it then replaces, and discards the WAL that it writes.
 	newOptions["default_statistics_target"], newOptions["wal_init_zero"] = "1", "off"
 	port := strconv.Itoa(h.port)
+	// Without --retain, pg_upgrade removes the reports to which its warnings refer.
 	args := []string{
-		"--link", "--jobs", strconv.Itoa(runtime.GOMAXPROCS(0)), "--username", p.Superuser, "--socketdir", h.socketDir,
+		"--link", "--retain", "--jobs", strconv.Itoa(runtime.GOMAXPROCS(0)), "--username", p.Superuser, "--socketdir", h.socketDir,
 		"--old-bindir", h.dir.Binaries.Dir, "--old-datadir", h.dir.Path, "--old-port", port,
 		"--new-bindir", to.Binaries.Dir, "--new-datadir", h.newDir(), "--new-port", port,
 		"--old-options", shellOptions(oldOptions), "--new-options", shellOptions(newOptions),
@@ -209,7 +210,11 @@ func (h *Host) runUpgrade(ctx context.Context, to Target) error {
 		Program: "pg_upgrade", Args: args, Env: env, Dir: h.workDir(), Inherit: lock, Stdout: &out,
 		MinStallTimeout: maxIdle,
 	})
-	if err == nil || ctx.Err() != nil {
+	if err == nil {
+		h.warnings, err = h.keepNotes(out.String())
+		return err
+	}
+	if ctx.Err() != nil {
 		return err
 	}
 	reason := h.explain(out.String())

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -27,8 +28,9 @@ type Host struct {
 	// package starts. They do not listen on TCP.
 	socketDir string
 	port      int
-	// upgraded is the time at which pg_upgrade finished in Convert.
+	// upgraded is the time at which pg_upgrade finished in Convert, and warnings are those that it has printed.
 	upgraded time.Time
+	warnings []pg.Suspect
 }
 
 // These ports differ from those of the servers that restore or verify a backup, because all their sockets are in the
@@ -57,6 +59,14 @@ type Target struct {
 	Slots []string
 	// Databases are those that the spec for the new version declares.
 	Databases []spec.Database
+}
+
+// Pins reports whether the spec sets the version of an extension, which is then not updated.
+func (t Target) Pins(database, extension string) bool {
+	return slices.ContainsFunc(t.Databases, func(db spec.Database) bool {
+		isPinned := func(e spec.Extension) bool { return e.Name == extension && e.Version != "" }
+		return db.Name == database && slices.ContainsFunc(db.Extensions, isPinned)
+	})
 }
 
 // programs returns the runner for the programs of the new version.

@@ -18,6 +18,8 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/derived"
+	"github.com/ramhq/ram/pg/instance/session"
 )
 
 // Rehearsal is the result of a successful upgrade of a schema-only copy.
@@ -28,6 +30,9 @@ type Rehearsal struct {
 	Pause time.Duration
 	// Warnings describe differences between the versions that need attention. Each ends with the action to take.
 	Warnings []string
+	// Suspects are the objects that may be wrong after the upgrade, and the warnings of pg_upgrade. Those that are known
+	// to be wrong come first.
+	Suspects []pg.Suspect
 }
 
 func (h *Host) rehearsalDir() string { return h.dir.Path + ".ram-rehearsal" }
@@ -45,9 +50,10 @@ func (h *Host) rehearsal() *Host {
 
 // Rehearse upgrades a schema-only copy of the running primary with the same code as Convert, and starts the result with
 // the configuration of the target. It returns an error if either step fails. The rehearsal includes all checks of
-// pg_upgrade --check, and also detects schemas that pass those checks but cannot be restored. The primary performs one
-// checkpoint and is otherwise unaffected. The copy is removed afterwards. connect opens a superuser session in a
-// database of the primary, and progress is called with a description of each activity.
+// pg_upgrade --check, and also detects schemas that pass those checks but cannot be restored. It then compares the results of
+// both versions on the primary's rows. The primary performs one checkpoint, and is read for about compareTime at most.
+// The copy is removed afterwards. connect opens a superuser session in a database of the primary, and progress is
+// called with a description of each activity.
 //
 // Calls must not overlap.
 func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progress func(string)) (r Rehearsal, err error) {
@@ -83,16 +89,79 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	}
 	configure := func() (map[string]string, error) { return h.configureAsReal(clone, to) }
 	// Without further arguments, the server starts normally instead of in binary upgrade mode.
-	err = clone.runServer(ctx, clone.programs(to), nil, configure, func(connect Connector) (err error) {
+	err = clone.runServer(ctx, clone.programs(to), nil, configure, func(upgraded Connector) (err error) {
 		r.Pause = time.Since(stopping) + time.Since(clone.upgraded)
-		after, err = readEnvironment(ctx, connect, to.Binaries.Major)
+		if after, err = readEnvironment(ctx, upgraded, to.Binaries.Major); err != nil {
+			return err
+		}
+		progress("comparing the results of both versions on the rows")
+		r.Suspects, err = compareResults(ctx, to, connect, upgraded)
 		return err
 	})
 	if err != nil {
-		return Rehearsal{}, fmt.Errorf("start the upgraded copy of the schema: %w", err)
+		return Rehearsal{}, fmt.Errorf("run the upgraded copy of the schema: %w", err)
 	}
 	r.Warnings = before.compare(after, to.Settings)
+	r.Suspects = slices.Concat(clone.warnings, r.Suspects)
+	order := []pg.Verdict{pg.Differs, pg.Unchecked, pg.Uncheckable}
+	slices.SortStableFunc(r.Suspects, func(a, b pg.Suspect) int {
+		return slices.Index(order, a.Verdict) - slices.Index(order, b.Verdict)
+	})
 	return r, nil
+}
+
+// compareTime limits the comparison of all databases, for which a plan waits.
+const compareTime = 2 * time.Minute
+
+// compareResults returns the objects of the primary that have not passed derived.Compare with the upgraded copy. One
+// database gets at most half of the remaining time, unless it is the last.
+func compareResults(ctx context.Context, to Target, primary, upgraded Connector) (suspects []pg.Suspect, err error) {
+	var databases []string
+	err = inSession(ctx, primary, "", func(conn *pgx.Conn) (err error) {
+		databases, err = column(ctx, conn, `SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2
+			ORDER BY pg_database_size(oid), 1`)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	end := time.Now().Add(compareTime)
+	for i, database := range databases {
+		deadline := time.Now().Add(time.Until(end) / time.Duration(min(2, len(databases)-i)))
+		found, err := compareDatabase(ctx, to, primary, upgraded, database, deadline)
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		if err != nil {
+			// It may have been created after the copy, or one of its functions may end the session.
+			found = []pg.Suspect{{
+				Kind: pg.SuspectNote, Verdict: pg.Uncheckable, Name: database,
+				Detail: fmt.Sprintf("the results of both versions could not be compared in this database (%v)", err),
+			}}
+		}
+		suspects = append(suspects, found...)
+	}
+	return suspects, nil
+}
+
+func compareDatabase(
+	ctx context.Context, to Target, primary, upgraded Connector, database string, deadline time.Time,
+) ([]pg.Suspect, error) {
+	oldConn, err := primary(ctx, database)
+	if err != nil {
+		return nil, err
+	}
+	defer session.Close(oldConn)
+	newConn, err := upgraded(ctx, database)
+	if err != nil {
+		return nil, err
+	}
+	defer session.Close(newConn)
+	// Finish will update the extensions, which can change their functions. It also reports the updates that fail.
+	if _, err := updateExtensions(ctx, newConn, func(name string) bool { return to.Pins(database, name) }); err != nil {
+		return nil, err
+	}
+	return derived.Compare(ctx, oldConn, newConn, deadline)
 }
 
 // configureAsReal is serverOptions for the upgraded copy in clone, with the whole configuration of the target. The

@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
@@ -16,6 +17,11 @@ var operationRules = []rule{
 	{code: "paused", meaning: "Notice: the cluster is paused, and does not fail over.", onCluster: checkPause, beforeSpec: true},
 	{code: "restore_in_progress", meaning: "Notice: a restore is in progress or held.", onCluster: checkRestore},
 	{code: "upgrade_not_finalized", meaning: "Notice: a standby stays on the old major version.", onCluster: checkUpgrade},
+	{
+		code: "repair_needed", meaning: "A major upgrade may have left [indexes or stored values wrong]" +
+			"(major-upgrade.md#results-that-differ-between-versions).",
+		onCluster: checkRepairs,
+	},
 	{code: notifyFailing, meaning: "The receiver of a `notify` block does not accept messages."},
 }
 
@@ -65,6 +71,24 @@ func checkUpgrade(c *cluster) List {
 	return notice(fmt.Sprintf("reduced redundancy: standby %s stays on PostgreSQL %d until %s, receives no writes and "+
 		"cannot be promoted", u.Fallback, u.From.Version, deadline.UTC().Format(time.RFC3339)),
 		"run ramctrl upgrade finalize to upgrade it now, or ramctrl upgrade rollback to return to it")
+}
+
+// checkRepairs describes the first objects that a major upgrade may have left wrong.
+func checkRepairs(c *cluster) List {
+	const maxShown = 3
+	repairs := c.rec.Repairs
+	if len(repairs) == 0 {
+		return nil
+	}
+	var parts []string
+	for _, repair := range repairs[:min(len(repairs), maxShown)] {
+		parts = append(parts, majorupgrade.DescribeRepair(repair, c.rec, c.obs))
+	}
+	if more := len(repairs) - maxShown; more > 0 {
+		parts = append(parts, fmt.Sprintf("and %d more", more))
+	}
+	return warning("queries may return wrong results after the major upgrade: "+strings.Join(parts, "; "),
+		"ramctrl upgrade acknowledge lists the objects that need you, and can accept them as they are")
 }
 
 // OfReceiver returns the condition of a notify block whose deliveries fail. Only the notifier has that state, so Of does

@@ -3,9 +3,11 @@ package majorupgrade
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -44,6 +46,8 @@ type Findings struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Pause is the write pause that the rehearsal predicts; zero unless it has succeeded.
 	Pause time.Duration `json:"pause_ns,omitempty"`
+	// Suspects are the objects that the rehearsal has found. Warnings describes them.
+	Suspects []pg.Suspect `json:"suspects,omitempty"`
 }
 
 // Add adds the check result of a node to f. A nil check means that the node has not begun its check.
@@ -61,6 +65,13 @@ func (f *Findings) Add(node string, check *state.UpgradeCheck) {
 		f.Warnings = addFinding(f.Warnings, node, text)
 	}
 	f.Pause = max(f.Pause, check.Pause)
+	// Two nodes have rehearsed if the primary has changed meanwhile.
+	for _, s := range check.Suspects {
+		isSame := func(other pg.Suspect) bool { return other.Kind == s.Kind && other.Path() == s.Path() }
+		if !slices.ContainsFunc(f.Suspects, isSame) {
+			f.Suspects = append(f.Suspects, s)
+		}
+	}
 }
 
 // addFinding adds "node a: text" to list. A text that several nodes report is listed once, as "nodes a, b: text".
@@ -128,6 +139,7 @@ func (p *planner) planPreparation() {
 		p.Change = p.requestCheck()
 	case checkEnded && !checkFailed:
 		p.upgrade.Pause = findings.Pause
+		p.upgrade.Suspects = findings.Suspects
 		p.upgrade.CheckedAt = p.Observed.Now
 		p.Change = p.enter(wait)
 	case p.In(rehearse):

@@ -26,7 +26,8 @@ func (a app) rehearseCommand() *cobra.Command {
 		Long: `Check that the new version is installed on every host, and upgrade a copy of the
 schema on the primary's host while the cluster keeps running. This finds
 problems that would make the upgrade fail, and estimates how long the upgrade
-would pause writes.
+would pause writes. It also reads the tables for up to two minutes, to find
+indexes and stored values that the new version computes differently.
 
 "ramctrl plan" and "ramctrl apply" do the same for a spec that raises
 postgres.version. The exit code is 1 if a problem prevents the upgrade.`,
@@ -68,9 +69,14 @@ func (a app) showRehearsal(r api.RehearseResponse, binDir string) error {
 	if binDir != "" {
 		change += fmt.Sprintf(" and bin_dir = %q", binDir)
 	}
-	a.Info("The rehearsal has passed. The upgrade from PostgreSQL %d to %d would pause writes for about %s.\n"+
+	verdict := "The rehearsal has passed"
+	if len(r.Findings.Warnings) > 0 {
+		// A warning may be about data that is wrong afterwards, or that was not checked.
+		verdict = "Nothing prevents the upgrade, but read the warnings above"
+	}
+	a.Info("%s. The upgrade from PostgreSQL %d to %d would pause writes for about %s.\n"+
 		"To upgrade, set %s in the postgres block of the spec.",
-		r.From, r.To, spec.Duration(r.Findings.Pause.Round(100*time.Millisecond)), change)
+		verdict, r.From, r.To, spec.Duration(r.Findings.Pause.Round(100*time.Millisecond)), change)
 	return a.PrintResult(r)
 }
 
@@ -133,6 +139,42 @@ without this command.`,
 		return a.Confirm(ctx, "Start the upgrade again? It pauses writes.")
 	}
 	return a.upgradeAction(cmd, api.RetryUpgradeRoute.Call, confirm, follow.Operation{})
+}
+
+func (a app) acknowledgeCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "acknowledge [OBJECT...]",
+		Short: "Accept objects that a major upgrade may have left wrong",
+		Long: `List the indexes, columns and constraints that may be wrong after a major
+upgrade, each with its repair. If you confirm, ram no longer reports or repairs
+them. Without a name, this covers all except the indexes that ram is rebuilding.
+
+ram notices most repairs itself. Use this command for the others, such as a
+tsvector column that you have computed again.`,
+		Example: `  ramctrl upgrade acknowledge
+  ramctrl upgrade acknowledge shop.public.articles.words`,
+	}
+	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, objects []string) error {
+		preview, err := api.AcknowledgeUpgradeRoute.Call(ctx, client, api.AcknowledgeRequest{DryRun: true, Objects: objects})
+		if err != nil {
+			return err
+		}
+		request := api.AcknowledgeRequest{By: a.Sys.User}
+		for _, object := range preview.Objects {
+			a.Info("- %s.", object.Message)
+			request.Objects = append(request.Objects, object.Path)
+		}
+		if err := a.Confirm(ctx, "Accept these objects as they are?"); err != nil {
+			return err
+		}
+		done, err := api.AcknowledgeUpgradeRoute.Call(ctx, client, request)
+		if err != nil {
+			return err
+		}
+		a.Info("Acknowledged %s.", state.Count(len(done.Objects), "object"))
+		return a.PrintResult(done)
+	})
+	return cmd
 }
 
 func (a app) rollbackCommand() *cobra.Command {

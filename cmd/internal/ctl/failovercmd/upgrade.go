@@ -56,7 +56,7 @@ required.`,
 		}
 		return a.upgradeMinor(ctx, f, now)
 	})
-	cmd.AddCommand(a.rehearseCommand(), a.finalizeCommand(), a.rollbackCommand(), a.retryCommand())
+	cmd.AddCommand(a.rehearseCommand(), a.finalizeCommand(), a.rollbackCommand(), a.retryCommand(), a.acknowledgeCommand())
 	return cmd
 }
 

@@ -34,6 +34,7 @@ type Upgrader struct {
 	fetchBundle func(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error)
 	reportNow   func()
 	background  upgradeBackground
+	repairer    repairer
 	// drained are the logical slots whose consumers had confirmed all changes when this process last stopped the primary
 	// for an upgrade. Only Execute uses it.
 	drained []string

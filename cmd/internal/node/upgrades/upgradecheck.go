@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -98,6 +97,10 @@ func (u *Upgrader) Update(inst *instance.Instance, rec *state.Record, a state.As
 	if !isPrimary || b.primarySince.IsZero() {
 		b.primarySince = time.Now()
 	}
+	// The repairs need the updated extensions, and would compete with ANALYZE for locks.
+	awaitsFinish := rec.Upgraded() && b.finished != rec.Upgrade.Attempt
+	servesCluster := isPrimary && rec.Primary == u.env.Node && observed.Data.SystemID == rec.SystemID
+	u.updateRepairs(inst, rec, servesCluster && !awaitsFinish && rec.Admits(state.ToScheduleJob))
 	switch up := rec.Upgrade; {
 	case up == nil || up.Halted != "":
 		// There is no upgrade, or it was rolled back. The files of earlier checks are removed once.
@@ -143,14 +146,7 @@ func (u *Upgrader) cleanUp(ctx context.Context, inst *instance.Instance) {
 
 // finish updates extensions and statistics on the upgraded primary. If it is interrupted, the next update repeats it.
 func (u *Upgrader) finish(ctx context.Context, inst *instance.Instance, c *spec.Cluster, attempt uint64) {
-	// Extensions whose version is set in the spec are not updated.
-	isPinned := func(database, extension string) bool {
-		return slices.ContainsFunc(c.Databases, func(db spec.Database) bool {
-			return db.Name == database &&
-				slices.ContainsFunc(db.Extensions, func(e spec.Extension) bool { return e.Name == extension && e.Version != "" })
-		})
-	}
-	failed, err := upgrade.Finish(ctx, inst.Sessions.ConnectTo, isPinned)
+	failed, err := upgrade.Finish(ctx, inst.Sessions.ConnectTo, upgrade.Target{Databases: c.Databases}.Pins)
 	for _, failure := range failed {
 		u.env.Log.Warn().Err(failure).Msg("a statement failed after the major upgrade; run it manually")
 	}
@@ -260,6 +256,10 @@ func (u *Upgrader) runCheck(
 			return found, fmt.Errorf("the rehearsal on a copy of the schema failed: %w; correct that and try again", err)
 		}
 		found.Pause, found.Warnings = rehearsal.Pause, append(found.Warnings, rehearsal.Warnings...)
+		addSuspects(&found, rehearsal.Suspects, u.env.Record().Format)
+		for _, s := range rehearsal.Suspects {
+			u.env.Log.Info().Stringer("finding", s).Str("remedy", s.Remedy()).Msg("an object may need a repair after the upgrade")
+		}
 		if prepare {
 			progress("creating the new data directory")
 			if err := host.Prepare(ctx, to, connect); err != nil {
@@ -331,6 +331,7 @@ func (u *Upgrader) AddToReport(r *state.Report) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r.UpgradeAnalyzed, r.UpgradeUnfinished = b.finished, b.failed
+	r.Repairs = u.repairer.reports()
 	check := b.required
 	if check == nil && b.check != nil {
 		if b.check.isRunning() || time.Since(b.check.ended) < checkLifetime {

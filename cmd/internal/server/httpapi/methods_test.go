@@ -143,6 +143,10 @@ func (m *methods) RollBackUpgrade(context.Context, api.UpgradeRequest) (api.Upgr
 	return record[api.UpgradeResponse](m, "RollBackUpgrade")
 }
 
+func (m *methods) AcknowledgeUpgrade(context.Context, api.AcknowledgeRequest) (api.AcknowledgeResponse, error) {
+	return record[api.AcknowledgeResponse](m, "AcknowledgeUpgrade")
+}
+
 func (m *methods) RetryUpgrade(context.Context, api.UpgradeRequest) (api.UpgradeResponse, error) {
 	return record[api.UpgradeResponse](m, "RetryUpgrade")
 }

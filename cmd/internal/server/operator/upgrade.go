@@ -126,6 +126,30 @@ func (s *UpgradeService) RollBackUpgrade(ctx context.Context, r api.UpgradeReque
 	return out, err
 }
 
+// AcknowledgeUpgrade implements api.UpgradeService.
+func (s *UpgradeService) AcknowledgeUpgrade(
+	ctx context.Context, r api.AcknowledgeRequest,
+) (out api.AcknowledgeResponse, err error) {
+	if !s.leader.ReadyToDecide() {
+		return out, errNewLeader
+	}
+	rec, obs := s.store.Record(), s.leader.Observed()
+	repairs, err := majorupgrade.Acknowledgeable(rec, obs, r.Objects)
+	if err != nil {
+		return out, conflict(err)
+	}
+	cmd := state.Command{At: time.Now().UTC(), By: requestedBy(ctx, r.By)}
+	for _, repair := range repairs {
+		message := majorupgrade.DescribeRepair(repair, rec, obs)
+		out.Objects = append(out.Objects, api.SuspectObject{Path: repair.Object.Path(), Message: message})
+		cmd.AcknowledgeRepairs = append(cmd.AcknowledgeRepairs, repair.ID())
+	}
+	if r.DryRun {
+		return out, nil
+	}
+	return out, s.store.Propose(ctx, cmd)
+}
+
 // changeUpgrade commits the change that decide returns, unless the request is a dry run.
 func (s *UpgradeService) changeUpgrade(
 	ctx context.Context, r api.UpgradeRequest, decide func(*state.Record) (state.StateChange, error),

@@ -1,0 +1,180 @@
+package upgrades
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/derived"
+	"github.com/ramhq/ram/pg/instance/session"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const (
+	// maxSuspects limits the objects that the cluster state lists, and maxSuspectWarnings those that a plan does.
+	maxSuspects        = 500
+	maxSuspectWarnings = 30
+)
+
+// addSuspects adds the objects that a rehearsal has found to the result of a check, with a warning for each. format is
+// that of the cluster.
+func addSuspects(check *state.UpgradeCheck, suspects []pg.Suspect, format int) {
+	tracked := format >= state.RepairFormat
+	for _, s := range suspects[:min(len(suspects), maxSuspectWarnings)] {
+		action := "after the upgrade, " + s.Remedy()
+		if tracked && (state.Repair{Object: s}).IsAutomatic() {
+			action = "ram rebuilds it after the upgrade" + s.DescribeRepairTime()
+		}
+		check.Warnings = append(check.Warnings, s.String()+": "+action)
+	}
+	if more := len(suspects) - maxSuspectWarnings; more > 0 {
+		var total pg.Suspect
+		for _, s := range suspects[maxSuspectWarnings:] {
+			total.RepairTime += s.RepairTime
+		}
+		check.Warnings = append(check.Warnings, fmt.Sprintf("%d more objects may need a repair%s: "+
+			"ramctrl upgrade rehearse -o json and the log of the primary's ramd list them", more, total.DescribeRepairTime()))
+	}
+	if len(suspects) > 0 && !tracked {
+		check.Warnings = append(check.Warnings, fmt.Sprintf("ram neither repairs these objects nor reports them later, "+
+			"because the cluster version is below %d: upgrade ramd on all nodes first", state.RepairFormat))
+		return
+	}
+	check.Suspects = slices.Clone(suspects[:min(len(suspects), maxSuspects)])
+	if more := len(suspects) - maxSuspects; more > 0 {
+		check.Suspects = append(check.Suspects, pg.Suspect{
+			Kind: pg.SuspectNote, Verdict: pg.Uncheckable, Name: "others",
+			Detail: fmt.Sprintf("%d more objects may need a repair, and only the log of the rehearsal lists them", more),
+		})
+	}
+}
+
+// repairer works on state.Record.Repairs while the node is the primary. Each pass rebuilds or verifies all of them.
+type repairer struct {
+	mu sync.Mutex // guards the fields below
+	// cancel cancels the pass in progress; nil if there is none. next is the earliest time for the next one.
+	cancel context.CancelFunc
+	next   time.Time
+	// obstacles has the state.RepairReport.Obstacle of each repair that has been examined, by ID.
+	obstacles map[string]string
+}
+
+// A pass may read whole tables, so the time between two is restFactor times as long as a pass, and at least minRest.
+const (
+	restFactor = 20
+	minRest    = 10 * time.Second
+)
+
+// updateRepairs begins a pass if one is due, and cancels the current one unless mayRun is set.
+func (u *Upgrader) updateRepairs(inst *instance.Instance, rec *state.Record, mayRun bool) {
+	r := &u.repairer
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	listed := map[string]bool{}
+	for _, repair := range rec.Repairs {
+		listed[repair.ID()] = true
+	}
+	maps.DeleteFunc(r.obstacles, func(id, _ string) bool { return !listed[id] })
+	wanted := mayRun && len(rec.Repairs) > 0
+	switch {
+	case r.cancel != nil && !wanted:
+		r.cancel()
+	case r.cancel == nil && wanted && time.Now().After(r.next):
+		ctx, cancel := context.WithCancel(u.env.Lifetime)
+		r.cancel = cancel
+		go func() {
+			defer cancel()
+			rest := max(minRest, restFactor*u.repairAll(ctx, inst, rec.Repairs))
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.cancel = nil
+			r.next = time.Now().Add(rest)
+		}()
+	}
+}
+
+// repairAll is one pass. It returns the time that it has spent on verifying objects that are still not in order, which
+// the next pass will spend again.
+func (u *Upgrader) repairAll(ctx context.Context, inst *instance.Instance, repairs []state.Repair) (wasted time.Duration) {
+	r := &u.repairer
+	for _, repair := range repairs {
+		r.mu.Lock()
+		earlier, examined := r.obstacles[repair.ID()]
+		r.mu.Unlock()
+		isDone := examined && earlier == ""
+		wasAcknowledged := !slices.Contains(u.env.Record().Repairs, repair)
+		if isDone || wasAcknowledged || repair.Object.Verdict == pg.Uncheckable {
+			continue
+		}
+		// A rebuild that PostgreSQL has rejected would be rejected again, and may take hours.
+		rebuild := repair.IsAutomatic() && !examined
+		began := time.Now()
+		obstacle, err := examine(ctx, inst, repair.Object, rebuild)
+		if err != nil {
+			u.env.Log.Debug().Err(err).Str("object", repair.Object.Path()).Msg("a repair was interrupted; it will be repeated")
+			continue
+		}
+		if obstacle != nil && !rebuild {
+			wasted += time.Since(began)
+		}
+		if examined && errors.Is(obstacle, derived.ErrNotRebuilt) {
+			continue // keep the reason for which the rebuild has failed
+		}
+		r.record(repair.ID(), obstacle)
+		u.reportNow()
+	}
+	return wasted
+}
+
+// examine rebuilds an object or verifies it. obstacle is nil if it is then in order. err is set instead if the session
+// could not be opened, or has ended.
+func examine(ctx context.Context, inst *instance.Instance, object pg.Suspect, rebuild bool) (obstacle, err error) {
+	conn, err := inst.Sessions.ConnectTo(ctx, object.Database)
+	if session.HasCode(err, sqlStateNoDatabase) {
+		return errors.New("its database was dropped or renamed"), nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer session.Close(conn)
+	work := derived.Verify
+	if rebuild {
+		work = derived.Rebuild
+	}
+	obstacle = work(ctx, conn, object)
+	if obstacle != nil && (conn.IsClosed() || ctx.Err() != nil) {
+		return nil, obstacle
+	}
+	return obstacle, nil
+}
+
+// See https://www.postgresql.org/docs/current/errcodes-appendix.html.
+const sqlStateNoDatabase = "3D000"
+
+func (r *repairer) record(id string, obstacle error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.obstacles == nil {
+		r.obstacles = map[string]string{}
+	}
+	r.obstacles[id] = ""
+	if obstacle != nil {
+		r.obstacles[id] = obstacle.Error()
+	}
+}
+
+// reports returns the value of state.Report.Repairs.
+func (r *repairer) reports() (reports []state.RepairReport) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(r.obstacles)) {
+		reports = append(reports, state.RepairReport{ID: id, Obstacle: r.obstacles[id]})
+	}
+	return reports
+}

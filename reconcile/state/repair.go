@@ -1,0 +1,95 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// RepairFormat is the first format that has Record.Repairs.
+const RepairFormat = 7
+
+// Repair is an object that a major upgrade may have left wrong. It stays in Record.Repairs until a primary reports it
+// as done, an operator acknowledges it, or the upgrade is rolled back.
+type Repair struct {
+	// Attempt is the Upgrade.Attempt that has caused it.
+	Attempt uint64     `json:"attempt"`
+	Object  pg.Suspect `json:"object"`
+}
+
+// ID identifies the repair in reports and commands. A constraint can have the name of a column, so it includes the kind.
+func (r Repair) ID() string {
+	return fmt.Sprintf("%d %s %s", r.Attempt, r.Object.Kind, r.Object.Path())
+}
+
+// IsAutomatic reports whether the primary makes the repair itself. It rebuilds only the indexes that are known to be
+// wrong. A change of rows would fire triggers and reach logical consumers, so that is left to the operator.
+func (r Repair) IsAutomatic() bool {
+	return r.Object.Kind == pg.SuspectIndex && r.Object.Verdict == pg.Differs
+}
+
+// RepairReport is a primary's latest result for a Repair.
+type RepairReport struct {
+	ID string `json:"id"`
+	// Obstacle is why the object is not known to be in order. It is empty if the repair is done.
+	Obstacle string `json:"obstacle,omitempty"`
+}
+
+// DoneRepairs returns the IDs of the elements of Record.Repairs that the primary reports as done.
+func DoneRepairs(rec *Record, obs Observed) (ids []string) {
+	reports := obs.Nodes[rec.Primary].Report.Repairs
+	for _, repair := range rec.Repairs {
+		if slices.Contains(reports, RepairReport{ID: repair.ID()}) {
+			ids = append(ids, repair.ID())
+		}
+	}
+	return ids
+}
+
+// switchRepairs updates Record.Repairs when the cluster has switched to one of the two systems of an upgrade.
+func (r *Record) switchRepairs(u Upgrade) {
+	r.removeRepairs(func(repair Repair) bool { return repair.Attempt == u.Attempt })
+	if r.SystemID != u.To.ID {
+		return
+	}
+	for _, object := range u.Suspects {
+		r.Repairs = append(r.Repairs, Repair{Attempt: u.Attempt, Object: object})
+	}
+}
+
+// endRepairs removes the repairs with the given IDs, and logs that with a verb such as "repaired". reason may be empty.
+func (r *Record) endRepairs(at time.Time, ids []string, verb, reason string) {
+	const maxNamed = 5
+	removed := r.removeRepairs(func(repair Repair) bool { return slices.Contains(ids, repair.ID()) })
+	if len(removed) == 0 {
+		return
+	}
+	var paths []string
+	for _, repair := range removed[:min(len(removed), maxNamed)] {
+		paths = append(paths, repair.Object.Path())
+	}
+	list := strings.Join(paths, ", ")
+	if more := len(removed) - maxNamed; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	r.addEvent(at, Event{
+		Kind: EventOperation, Severity: Info, Reason: reason, Message: verb + " after the major upgrade: " + list,
+	})
+}
+
+// removeRepairs replaces Record.Repairs with a new slice that lacks some of them, and returns those.
+func (r *Record) removeRepairs(remove func(Repair) bool) (removed []Repair) {
+	var kept []Repair
+	for _, repair := range r.Repairs {
+		if remove(repair) {
+			removed = append(removed, repair)
+		} else {
+			kept = append(kept, repair)
+		}
+	}
+	r.Repairs = kept
+	return removed
+}
