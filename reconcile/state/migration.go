@@ -44,7 +44,7 @@ type Migration struct {
 	// Reason is why the migration has given up, in MigrationDetach and MigrationDetached. It is empty if the spec wants
 	// no way back.
 	Reason string `json:"reason,omitempty"`
-	// Generation is Record.MinGeneration when the copy began. A restore of the cluster raises that.
+	// Generation is Record.MinGeneration when the copy or the latest detachment began. A restore of the cluster raises that.
 	Generation uint64 `json:"generation,omitempty"`
 }
 
@@ -135,7 +135,7 @@ type MigrationReport struct {
 	// Problem is the latest error of work that is retried; empty if the latest attempt succeeded.
 	Problem string `json:"problem,omitempty"`
 
-	// Activity describes long work, such as "dumping the origin". Done and Total are its estimated progress in bytes.
+	// Activity describes long work, such as "copying the rows". Done and Total are its estimated progress in bytes.
 	Activity string   `json:"activity,omitempty"`
 	Done     pg.Bytes `json:"done,omitempty"`
 	Total    pg.Bytes `json:"total,omitempty"`
@@ -308,6 +308,7 @@ func (r *Record) changeMigration(at time.Time, c *MigrationChange) error {
 		m.Generation = r.MinGeneration
 	case MigrationDetach:
 		m.Reason = c.Reason
+		m.Generation = r.MinGeneration
 	}
 	r.Migrations[i] = m
 	return nil

@@ -9,6 +9,7 @@
 package migration
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -44,6 +45,9 @@ func advance(rec *state.Record, m state.Migration, report state.MigrationReport)
 		return state.StateChange{Migration: m.Enter(state.MigrationRemove)}
 	case m.Stage == state.MigrationDetach && done:
 		return state.StateChange{Migration: m.Enter(state.MigrationDetached)}
+	case m.Stage == state.MigrationDetached && m.Generation != rec.MinGeneration:
+		// The restore may have brought back the database's fence, its subscription, and outdated sequences.
+		return state.StateChange{Migration: detach(m, cmp.Or(m.Reason, wasRestored))}
 	case m.Stage.Stopped():
 	case breakage(rec, m, report) != "":
 		return state.StateChange{Migration: detach(m, breakage(rec, m, report))}
@@ -71,6 +75,8 @@ func advance(rec *state.Record, m state.Migration, report state.MigrationReport)
 	return state.StateChange{}
 }
 
+const wasRestored = "the cluster was restored from a backup"
+
 // breakage returns why the replication of a migration cannot continue, or an empty string.
 func breakage(rec *state.Record, m state.Migration, report state.MigrationReport) string {
 	switch {
@@ -78,7 +84,7 @@ func breakage(rec *state.Record, m state.Migration, report state.MigrationReport
 		return report.Reason
 	case m.Generation != rec.MinGeneration:
 		// Each restore of the cluster raises MinGeneration.
-		return "the cluster was restored from a backup"
+		return wasRestored
 	}
 	return ""
 }
