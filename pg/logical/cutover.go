@@ -2,16 +2,12 @@ package logical
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 )
-
-// The source is the side of a migration that serves the applications (Migration.Serving), and the destination is the
-// other. database.closeDatabase fences a side: it revokes CONNECT and ends the sessions of applications. Link.drain
-// waits until one side has applied all earlier commits of the other. The way back is the subscription in the opposite
-// direction.
 
 // Drain fences Migration.Serving, and returns nil when the other side has all its changes and sequence values, safe
 // from a failover. Both sides are fenced then, and may be after an error too; only Open ends that.
@@ -25,7 +21,7 @@ func (m *Migration) Drain(ctx context.Context, timeout time.Duration, hold func(
 	checking, cancel := context.WithTimeoutCause(ctx, timeout, timedOut)
 	defer cancel()
 	m.report("checking both sides", 0, 0)
-	extensionTables, err := l.prepareCutover(checking)
+	compared, err := l.prepareCutover(checking)
 	if err != nil {
 		return withCause(checking, err)
 	}
@@ -33,7 +29,7 @@ func (m *Migration) Drain(ctx context.Context, timeout time.Duration, hold func(
 	paused, cancel := context.WithTimeoutCause(ctx, timeout, timedOut)
 	defer cancel()
 	hold(paused)
-	return withCause(paused, l.cutOver(paused, extensionTables))
+	return withCause(paused, l.cutOver(paused, compared))
 }
 
 // withCause replaces the error of a statement that a timeout has interrupted.
@@ -44,22 +40,31 @@ func withCause(ctx context.Context, err error) error {
 	return err
 }
 
-// prepareCutover does everything that needs no fence, so that a cutover which cannot succeed disturbs no application. It
-// returns the tables of extensions.
-func (l *Link) prepareCutover(ctx context.Context) ([]table, error) {
+// compared is what the preparation of a cutover has found equal on both sides, apart from the replicated rows.
+type compared struct {
+	relations []relation
+	// unreplicated are the tables among them that no subscription carries. versions has the result of readVersions from
+	// before their comparison.
+	unreplicated []relation
+	versions     []string
+}
+
+// prepareCutover does everything that needs no fence, so that a cutover which cannot succeed disturbs no application.
+func (l *Link) prepareCutover(ctx context.Context) (compared, error) {
 	if err := l.connect(ctx); err != nil {
-		return nil, err
+		return compared{}, err
 	}
 	source, destination := l.sides()
 	for _, d := range []*database{source, destination} {
 		// This fails if a slot is lost, or retains too much WAL.
 		if _, err := d.checkSlots(ctx); err != nil {
-			return nil, err
+			return compared{}, err
 		}
 	}
 	catchUp := func(ctx context.Context) error { return l.drain(ctx, source, destination) }
 	err := inOrder(ctx,
-		l.attach,
+		l.attachForward,
+		l.attachReverse,
 		source.requireNoUnstoppableWrites,
 		source.requireSameSchema,
 		destination.closeDatabase,
@@ -67,24 +72,91 @@ func (l *Link) prepareCutover(ctx context.Context) ([]table, error) {
 		l.checkWayBack,
 		catchUp)
 	if err != nil {
-		return nil, err
+		return compared{}, err
 	}
-	extensionTables, err := source.tables(ctx, "extension")
+	result, err := l.compareUnreplicated(ctx)
 	if err != nil {
-		return nil, err
+		return compared{}, err
 	}
 	// The first pass has worked off the lag, and this one takes whatever has accumulated meanwhile.
-	return extensionTables, catchUp(ctx)
+	return result, catchUp(ctx)
 }
 
-// inOrder calls steps until one fails.
-func inOrder(ctx context.Context, steps ...func(context.Context) error) error {
-	for _, step := range steps {
-		if err := step(ctx); err != nil {
+// compareUnreplicated returns an error unless both sides have the same relations, with the same rows in those that no
+// subscription carries. The latest comparison may be old, and the baseline does not cover the tables of extensions.
+func (l *Link) compareUnreplicated(ctx context.Context) (result compared, err error) {
+	source, _ := l.sides()
+	relations, differences, err := l.compareRelations(ctx)
+	if err != nil {
+		return result, err
+	}
+	if len(differences) > 0 {
+		return result, errors.New(strings.Join(firstOf(differences), "; "))
+	}
+	if err := requirePublished(relations); err != nil {
+		return result, err
+	}
+	tables := l.migration.tablesAmong(relations)
+	result = compared{relations: relations, unreplicated: slices.DeleteFunc(tables, relation.isReplicated)}
+	if result.versions, err = source.readVersions(ctx, result.unreplicated); err != nil {
+		return result, err
+	}
+	return result, l.requireEqual(ctx, result.unreplicated)
+}
+
+// requireEqual returns an error unless tables that are not replicated have the same rows on both sides.
+func (l *Link) requireEqual(ctx context.Context, tables []relation) error {
+	source, destination := l.sides()
+	for _, table := range tables {
+		_, difference, err := compareUnreplicated(ctx, source, destination, table)
+		if err != nil {
 			return err
+		}
+		if difference != "" {
+			return fmt.Errorf("the tables of extension %s are not replicated, and %s", table.Extension, difference)
 		}
 	}
 	return nil
+}
+
+// readVersions returns a text for each table that changes with every write to it. That takes less time than a digest.
+func (d *database) readVersions(ctx context.Context, tables []relation) ([]string, error) {
+	if len(tables) == 0 {
+		return nil, nil
+	}
+	queries := make([]string, len(tables))
+	for i, table := range tables {
+		queries[i] = "(SELECT concat(count(*), ' ', sum(hashtext(xmin::text))) FROM ONLY " + table.qualified() + ")"
+	}
+	var versions []string
+	err := d.get(ctx, "SELECT ARRAY["+commas(queries)+"]", &versions)
+	return versions, err
+}
+
+// confirm returns an error unless the result of Link.compareUnreplicated still holds for the fenced source.
+func (c compared) confirm(ctx context.Context, l *Link) error {
+	source, _ := l.sides()
+	relations, err := source.relationNames(ctx)
+	if err != nil {
+		return err
+	}
+	known := byName(c.relations)
+	for _, r := range relations {
+		if known[r.qualified()].OID != r.OID && !l.migration.isLeftBehind(r) {
+			return fmt.Errorf("%s has just been created on the %s", r, source.side)
+		}
+	}
+	versions, err := source.readVersions(ctx, c.unreplicated)
+	if err != nil {
+		return err
+	}
+	var changed []relation
+	for i, table := range c.unreplicated {
+		if versions[i] != c.versions[i] {
+			changed = append(changed, table)
+		}
+	}
+	return l.requireEqual(ctx, changed)
 }
 
 // checkWayBack proves that changes can flow in the opposite direction, if the migration has a way back.
@@ -97,114 +169,51 @@ func (l *Link) checkWayBack(ctx context.Context) error {
 }
 
 // cutOver is the part of Drain during which applications wait.
-func (l *Link) cutOver(ctx context.Context, extensionTables []table) error {
+func (l *Link) cutOver(ctx context.Context, prepared compared) error {
 	source, destination := l.sides()
-	if err := source.closeDatabase(ctx); err != nil {
+	err := inOrder(ctx,
+		source.closeDatabase,
+		// The checks are repeated, because the application may have acted since the preparation.
+		source.requireNoUnstoppableWrites,
+		source.requireSameSchema,
+		l.drainAndEndSenders)
+	if err != nil {
 		return err
 	}
-	// The checks are repeated, because the application may have acted since the preparation.
-	if err := source.requireNoUnstoppableWrites(ctx); err != nil {
+	if err := prepared.confirm(ctx, l); err != nil {
 		return err
 	}
-	if err := source.requireSameSchema(ctx); err != nil {
+	if err := copySequences(ctx, source, destination, l.migration.sequencesAmong(prepared.relations)); err != nil {
 		return err
 	}
+	// No failover of the destination may lose the changes that it has applied.
+	if err := destination.awaitDurable(ctx, func(t *token) { t.Drained = true }); err != nil {
+		return err
+	}
+	if source.side == OnCluster {
+		// Its fence must survive a failover too.
+		if err := source.awaitDurable(ctx, nil); err != nil {
+			return err
+		}
+	}
+	isFenced, err := source.isFenced(ctx)
+	if err != nil || isFenced {
+		return err
+	}
+	return fmt.Errorf("another session has granted CONNECT on the %s again", source.side)
+}
+
+// drainAndEndSenders drains the fenced source. It then ends the WAL senders of other consumers, which the fence has
+// spared, although their connections can execute SQL too.
+func (l *Link) drainAndEndSenders(ctx context.Context) error {
+	source, destination := l.sides()
 	if err := l.drain(ctx, source, destination); err != nil {
 		return err
 	}
-	// The fence has spared the WAL senders of other consumers, whose connections can execute SQL too. The SQL condition
-	// "true" selects all sessions of applications.
-	hadSenders, err := source.endSessions(ctx, "true")
-	if err == nil && hadSenders {
-		err = l.drain(ctx, source, destination)
-	}
-	if err != nil {
+	const allSessions = "true"
+	hadSenders, err := source.endSessions(ctx, allSessions)
+	if err != nil || !hadSenders {
 		return err
 	}
-	// The tables of extensions were copied but are not replicated, so they must not have changed.
-	_, unequal, err := compareDigests(ctx, source, destination, extensionTables)
-	if len(unequal) > 0 {
-		return fmt.Errorf("%s, and is not replicated", unequal[0].text)
-	}
-	if err == nil {
-		err = copySequences(ctx, source, destination)
-	}
-	if err == nil {
-		// No failover of the destination may lose the changes that it has applied.
-		err = destination.awaitDurable(ctx)
-	}
-	if err == nil && source.side == OnCluster {
-		err = source.awaitDurable(ctx) // its fence must survive a failover too
-	}
-	if err != nil {
-		return err
-	}
-	isFenced, err := source.isFenced(ctx)
-	if err == nil && !isFenced {
-		return fmt.Errorf("another session has granted CONNECT on the %s again", source.side)
-	}
-	return err
-}
-
-// sequenceBatch limits the sequences, and so the locks, of one statement.
-const sequenceBatch = 1000
-
-// copySequences gives the destination's sequences the state of the source's. Subscriptions do not carry them.
-func copySequences(ctx context.Context, source, destination *database) error {
-	// format would quote only the keywords of the source's version.
-	all, err := source.list(ctx, `SELECT format('"%s"."%s"', replace(nspname, '"', '""'), replace(relname, '"', '""'))
-		FROM `+userRelations+` r WHERE relkind = 'S'`)
-	if err != nil {
-		return err
-	}
-	for names := range slices.Chunk(all, sequenceBatch) {
-		values, called, err := source.readSequences(ctx, names)
-		if err != nil {
-			return err
-		}
-		_, err = destination.Exec(ctx, `SELECT count(setval(name::regclass, value, called))
-			FROM unnest($1::text[], $2::bigint[], $3::bool[]) s(name, value, called)`, names, values, called)
-		if err != nil {
-			return destination.wrap(fmt.Errorf("set the sequences: %w", err))
-		}
-	}
-	return nil
-}
-
-// readSequences returns the arguments of setval for sequences.
-func (d *database) readSequences(ctx context.Context, names []string) (values []int64, called []bool, err error) {
-	var last []*int64
-	err = d.QueryRow(ctx, `SELECT array_agg(pg_sequence_last_value(name::regclass) ORDER BY n)
-		FROM unnest($1::text[]) WITH ORDINALITY s(name, n)`, names).Scan(&last)
-	if err != nil {
-		return nil, nil, d.wrap(fmt.Errorf("read the sequences: %w", err))
-	}
-	values = make([]int64, len(names))
-	called = make([]bool, len(names))
-	// That function returns no value for a sequence that was restarted at any value, but not called since. Such a sequence
-	// is read directly, which takes longer.
-	var uncalled []int
-	var queries []string
-	for i, value := range last {
-		if value == nil {
-			uncalled = append(uncalled, i)
-			queries = append(queries, "SELECT last_value FROM "+names[i])
-			continue
-		}
-		values[i] = *value
-		called[i] = true
-	}
-	if len(uncalled) == 0 {
-		return values, called, nil
-	}
-	results, err := d.PgConn().Exec(ctx, strings.Join(queries, "; ")).ReadAll()
-	if err != nil {
-		return nil, nil, d.wrap(fmt.Errorf("read the sequences: %w", err))
-	}
-	for i, result := range results {
-		if _, err := fmt.Sscan(string(result.Rows[0][0]), &values[uncalled[i]]); err != nil {
-			return nil, nil, err
-		}
-	}
-	return values, called, nil
+	return l.drain(ctx, source, destination)
 }

@@ -11,15 +11,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/session"
 )
-
-// A side is the foreign server from which a database is migrated (the origin), or the cluster. The fencing token is
-// Migration.Serial, which increases with each stage of the migration, and Migration.Term, which increases with each
-// change of the cluster's primary.
 
 // database is a session on one side. Both sides have the same objects and run the same statements. It is not safe for
 // concurrent use.
@@ -56,6 +51,34 @@ func (d *database) run(ctx context.Context, statements ...string) error {
 	return nil
 }
 
+// encoding returns the name of the database's encoding.
+func (d *database) encoding() string { return d.PgConn().ParameterStatus("server_encoding") }
+
+// transaction runs begin and then work. It commits if both succeed, and otherwise rolls back.
+func (d *database) transaction(ctx context.Context, begin string, work func() error) error {
+	err := inOrder(ctx, d.statement(begin), func(context.Context) error { return work() })
+	if err != nil {
+		_ = d.run(ctx, "ROLLBACK") // this fails only if the session has ended
+		return err
+	}
+	return d.run(ctx, "COMMIT")
+}
+
+// statement returns a step of inOrder that runs a statement.
+func (d *database) statement(sql string) func(context.Context) error {
+	return func(ctx context.Context) error { return d.run(ctx, sql) }
+}
+
+// inOrder calls steps until one fails.
+func inOrder(ctx context.Context, steps ...func(context.Context) error) error {
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // get stores the only row of a query without parameters.
 func (d *database) get(ctx context.Context, sql string, into ...any) error {
 	return d.wrap(d.QueryRow(ctx, sql, pgx.QueryExecModeExec).Scan(into...))
@@ -80,17 +103,17 @@ func rowsOf[T any](ctx context.Context, d *database, sql string) ([]T, error) {
 func await(ctx context.Context, condition string, done func() (bool, error)) error {
 	for attempt := 0; ; attempt++ {
 		isDone, err := done()
-		if isDone && err == nil {
+		switch {
+		case err != nil && ctx.Err() == nil:
+			return err
+		case err != nil: // the context has interrupted the statement, and explains it better
+		case isDone:
 			return nil
-		}
-		if err == nil {
+		default:
 			clock.Sleep(ctx, backoff.Delay(time.Millisecond, 100*time.Millisecond, attempt/8))
 		}
 		if ctx.Err() != nil {
 			return fmt.Errorf("%w while waiting for %s", context.Cause(ctx), condition)
-		}
-		if err != nil {
-			return err
 		}
 	}
 }
@@ -105,88 +128,26 @@ func (d *database) awaitTrue(ctx context.Context, condition, sql string) error {
 
 // The SQLSTATE codes that the package handles.
 const (
-	undefinedTable   = "42P01"
-	lockNotAvailable = "55P03"
-	objectInUse      = "55006"
-	undefinedObject  = "42704"
-	dependentObjects = "2BP01"
+	undefinedSchema   = "3F000"
+	undefinedColumn   = "42703"
+	undefinedFunction = "42883"
+	undefinedTable    = "42P01"
+	lockNotAvailable  = "55P03"
+	objectInUse       = "55006"
+	undefinedObject   = "42704"
+	dependentObjects  = "2BP01"
 )
 
-// schemaTemplate creates the migration's tables on one side. Only marker and barrier are published.
-//
-//   - token has the highest fencing token.
-//   - marker has a row for each side, which only that side writes. A side that has the other's latest value has all
-//     of its earlier commits.
-//   - barrier is updated to stop the subscriber at a commit. A vacuum would conflict with the lock that does so.
-//   - baseline has the digests of the schema at the time of the copy, or of the cutover to this side.
-const schemaTemplate = `CREATE SCHEMA %[1]s;
-CREATE TABLE %[1]s.token (serial bigint NOT NULL, term bigint NOT NULL);
-INSERT INTO %[1]s.token VALUES (%[2]d, %[3]d);
-CREATE TABLE %[1]s.marker (side text PRIMARY KEY, microseconds bigint NOT NULL);
-INSERT INTO %[1]s.marker VALUES ('origin', 0), ('cluster', 0);
-CREATE TABLE %[1]s.barrier (id int PRIMARY KEY) WITH (autovacuum_enabled = false);
-INSERT INTO %[1]s.barrier VALUES (1);
-CREATE TABLE %[1]s.baseline (object text NOT NULL, digest numeric NOT NULL)`
+// transactionTimeoutVersion is the first major version with transaction_timeout.
+const transactionTimeoutVersion = 17
 
-// createSchema creates the migration's tables in one transaction. It fails if they exist.
-func (d *database) createSchema(ctx context.Context) error {
-	return d.run(ctx, fmt.Sprintf(schemaTemplate, d.migration.name(), d.migration.Serial, d.migration.Term))
-}
-
-// errNoSchema is returned by claim if the side lacks the migration's tables.
-var errNoSchema = errors.New("the tables of the migration do not exist")
-
-// claim runs work in a transaction that first stores the fencing token. It returns ErrSuperseded if the side has seen a
-// higher one. work may be nil.
-func (d *database) claim(ctx context.Context, work func() error) error {
-	m := d.migration
-	// If this process is suspended, its row lock must not keep another node from opening the database.
-	err := d.run(ctx, "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'; SET LOCAL lock_timeout = '10s'")
-	var claimed int
-	if err == nil {
-		err = d.get(ctx, fmt.Sprintf(`WITH claimed AS (UPDATE %[1]s.token SET serial = %[2]d, term = %[3]d
-			WHERE (serial, term) <= (%[2]d, %[3]d) RETURNING 1) SELECT count(*) FROM claimed`, m.name(), m.Serial, m.Term), &claimed)
-	}
-	switch {
-	case session.HasCode(err, undefinedTable):
-		err = d.wrap(errNoSchema)
-	case err == nil && claimed == 0:
-		err = ErrSuperseded
-	case err == nil && work != nil:
-		err = work()
-	}
-	if err != nil {
-		_ = d.run(ctx, "ROLLBACK") // this fails only if the session has ended
-		return err
-	}
-	return d.run(ctx, "COMMIT")
-}
-
-// awaitDurable returns when no failover of this side can lose its earlier commits, including asynchronous ones.
-func (d *database) awaitDurable(ctx context.Context) error {
-	// The claim is a synchronous commit, and WAL is flushed and replicated in order.
-	if err := d.claim(ctx, nil); err != nil || d.side == OnOrigin {
-		return err
-	}
-	// The claim also suffices in a cluster with synchronous standbys. On the origin, nothing more is possible.
-	var position string
-	var isSynchronous bool
-	err := d.get(ctx, "SELECT pg_current_wal_flush_lsn()::text, current_setting('synchronous_standby_names') <> ''",
-		&position, &isSynchronous)
-	if err != nil || isSynchronous {
-		return err
-	}
-	// An asynchronous cluster promotes the standby with the most WAL. The prefix selects the nodes of the cluster. If
-	// none of them streams, there is nothing to wait for.
-	return d.awaitTrue(ctx, "a standby to receive the changes", fmt.Sprintf(`SELECT coalesce(max(flush_lsn) >= %s, true)
-		FROM pg_stat_replication WHERE state = 'streaming' AND starts_with(application_name, %s)`,
-		literal(position), literal(pg.SlotPrefix)))
-}
-
-// setTransferSettings returns the statement that gives a role transferSettings in a database, or resets them. The
+// setTransferSettings returns the statement that gives a role transferSettings in the database, or resets them. The
 // processes of a subscription take no settings from its definition.
-func setTransferSettings(role, database string, set bool) string {
+func (d *database) setTransferSettings(role string, set bool) string {
 	settings := maps.Clone(transferSettings)
+	if d.major >= transactionTimeoutVersion {
+		settings["transaction_timeout"] = "0"
+	}
 	settings["role"] = "none" // a default of the database would make those processes act as the application's role
 	var statements []string
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
@@ -194,7 +155,7 @@ func setTransferSettings(role, database string, set bool) string {
 		if set {
 			action = fmt.Sprintf("SET %s = %s", name, literal(settings[name]))
 		}
-		statements = append(statements, fmt.Sprintf("ALTER ROLE %s IN DATABASE %s %s", ident(role), ident(database), action))
+		statements = append(statements, fmt.Sprintf("ALTER ROLE %s IN DATABASE %s %s", ident(role), ident(d.name), action))
 	}
 	return strings.Join(statements, "; ")
 }
@@ -216,19 +177,15 @@ const yieldQuery = `SELECT name FROM (
 WHERE pg_terminate_backend(blocker)`
 
 // yielding runs work, which reads tables in other sessions, and watches it from this one. Such a read blocks TRUNCATE and
-// most DDL, behind which all other statements would queue. yielding then ends the work, and returns errYielded. check is
-// as for watching, and may be nil.
-func (d *database) yielding(ctx context.Context, check func() error, work func(context.Context) error) error {
+// most DDL, behind which all other statements would queue. yielding then ends the work, and returns errYielded.
+func (d *database) yielding(ctx context.Context, work func(context.Context) error) error {
 	return watching(ctx, func() error {
 		blocked, err := d.list(ctx, yieldQuery)
-		switch {
-		case len(blocked) > 0:
-			return markedError{fmt.Errorf("ram gave way to a statement on the %s that needs an exclusive lock on %s",
-				d.side, blocked[0]), errYielded}
-		case err != nil || check == nil:
+		if len(blocked) == 0 {
 			return err
 		}
-		return check()
+		return markedError{fmt.Errorf("ram gave way to a statement on the %s that needs an exclusive lock on %s",
+			d.side, blocked[0]), errYielded}
 	}, work)
 }
 
@@ -252,6 +209,20 @@ func watching(ctx context.Context, check func() error, work func(context.Context
 			<-finished
 			return err
 		}
+	}
+}
+
+// throttled returns a check for watching that calls check once a second, or less often if that takes long.
+func throttled(check func() error) func() error {
+	var due time.Time
+	return func() error {
+		began := time.Now()
+		if began.Before(due) {
+			return nil
+		}
+		err := check()
+		due = time.Now().Add(max(time.Second, min(50*time.Since(began), 10*time.Second)))
+		return err
 	}
 }
 

@@ -1,6 +1,7 @@
 package logical
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,20 +12,27 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// A migration copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
-// Migration.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
-// database.closeDatabase sets up that fence, and database.open removes it. database.claim runs a transaction that fails
-// with ErrSuperseded if a later stage of the migration, or a later primary, has worked on that side.
-
 // releaseTimeout limits the work on one side, so that a side that hangs does not keep the other from being released.
 const releaseTimeout = 30 * time.Second
 
 // Detach removes the migration's objects from both sides. It leaves Migration.Serving open and the other side fenced,
 // and drops an incomplete copy. It returns one error for each side, and works on each even if the other fails.
+//
+// If the cluster serves, but was restored to a time before its cutover, its database stays fenced until it has got the
+// origin's sequence values. A failure of that counts as one of the origin.
 func (m *Migration) Detach(ctx context.Context) (originErr, clusterErr error) {
 	// The cluster comes first, because its worker would keep taking the origin's slot.
 	clusterErr = m.withReleaseTimeout(ctx, m.detachCluster)
-	return m.withReleaseTimeout(ctx, m.detachOrigin), clusterErr
+	originErr = m.ReleaseOrigin(ctx)
+	if errors.Is(clusterErr, errStaleSequences) {
+		return cmp.Or(originErr, clusterErr), nil
+	}
+	return originErr, clusterErr
+}
+
+// ReleaseOrigin is the part of Detach that concerns the origin. It keeps an incomplete copy, which Copy can resume.
+func (m *Migration) ReleaseOrigin(ctx context.Context) error {
+	return m.withReleaseTimeout(ctx, m.detachOrigin)
 }
 
 func (m *Migration) withReleaseTimeout(ctx context.Context, work func(context.Context) error) error {
@@ -44,46 +52,80 @@ func (m *Migration) detachOrigin(ctx context.Context) error {
 
 // release removes the migration's objects from the database, after it has opened it if it serves.
 func (d *database) release(ctx context.Context) error {
-	m := d.migration
-	var token struct{ serial, term uint64 }
-	err := d.get(ctx, "SELECT serial, term FROM "+m.name()+".token", &token.serial, &token.term)
-	hasSchema := err == nil
-	switch {
-	case session.HasCode(err, undefinedTable):
-		// The migration's schema was never created here, or is dropped already. Slots may exist nevertheless.
-	case err != nil:
+	// Unlike a claim, this needs no write.
+	stored, err := d.readToken(ctx)
+	if errors.Is(err, errNoSchema) {
+		// The schema was never created here, or is dropped already. Slots may exist nevertheless.
+		return d.dropSlots(ctx, allSlots)
+	}
+	if err != nil {
 		return err
-	case token.serial > m.Serial || token.term > m.Term:
-		// This is like the check of claim, but needs no write.
-		return ErrSuperseded
 	}
 	// The slots come first, because dropping them needs no WAL. The disk may be full of it.
-	slotsErr := d.dropSlots(ctx, "true")
-	if !hasSchema {
-		return slotsErr
-	}
-	if d.side == m.Serving {
-		err = d.open(ctx, nil)
-	} else if d.side == OnCluster {
-		err = d.closeDatabase(ctx) // a restore may have returned it to a time at which it served
-	}
-	if err == nil {
-		err = d.dropSubscription(ctx)
-	}
-	if err == nil {
-		err = d.claim(ctx, func() error { return d.run(ctx, m.dropStatements(d.side)...) })
-	}
-	return errors.Join(slotsErr, err)
+	return errors.Join(d.dropSlots(ctx, allSlots), d.dropObjects(ctx, stored))
 }
 
-// dropStatements returns the statements that drop the migration's publications and schema. On the origin they also
-// reset the settings of the migration's role, which stays.
-func (m *Migration) dropStatements(side Side) []string {
-	statements := []string{"DROP PUBLICATION IF EXISTS " + m.publications(), "DROP SCHEMA IF EXISTS " + m.name() + " CASCADE"}
-	if side == OnOrigin {
-		statements = append(statements, setTransferSettings(m.Origin.User, m.Origin.Database, false))
+func (d *database) dropObjects(ctx context.Context, stored token) error {
+	m := d.migration
+	err := d.setFinalFence(ctx, stored)
+	if errors.Is(err, errStaleSequences) {
+		// The schema stays, because a later attempt needs the token to open the database.
+		return errors.Join(err, d.dropSubscription(ctx))
 	}
-	return statements
+	if err != nil {
+		return err
+	}
+	if err := d.dropSubscription(ctx); err != nil {
+		return err
+	}
+	statements := m.dropStatements()
+	if d.side == OnOrigin {
+		statements = append(statements, d.setTransferSettings(m.Origin.User, false)) // the role itself stays
+	}
+	return d.claim(ctx, func() error { return d.run(ctx, statements...) })
+}
+
+// errStaleSequences marks the failure to open a restored database, because the origin's sequences cannot be read.
+var errStaleSequences = errors.New("the cluster was restored to a time before the cutover, and stays fenced until it has " +
+	"the origin's sequence values")
+
+// setFinalFence opens the side if it serves. A restore may have returned the cluster to a time at which it had the other
+// role.
+func (d *database) setFinalFence(ctx context.Context, stored token) error {
+	m := d.migration
+	switch {
+	case d.side == OnOrigin && m.Serving == OnOrigin:
+		return d.open(ctx, nil)
+	case d.side == OnOrigin:
+		return nil
+	case m.Serving == OnOrigin:
+		return d.closeDatabase(ctx)
+	}
+	state, err := d.readFence(ctx)
+	if err != nil {
+		return err
+	}
+	// Only a cutover copies the sequences, so they are behind the rows that were replicated until then.
+	if state != nil && !stored.Drained {
+		if err := d.advanceToOrigin(ctx); err != nil {
+			return fmt.Errorf("%w: %w", errStaleSequences, err)
+		}
+	}
+	return d.open(ctx, nil)
+}
+
+func (d *database) advanceToOrigin(ctx context.Context) error {
+	origin, err := d.migration.connect(ctx, OnOrigin)
+	if err != nil {
+		return err
+	}
+	defer origin.close()
+	return advanceSequences(ctx, origin, d)
+}
+
+// dropStatements returns the statements that drop the migration's publication and schema.
+func (m *Migration) dropStatements() []string {
+	return []string{"DROP PUBLICATION IF EXISTS " + m.name(), "DROP SCHEMA IF EXISTS " + m.name() + " CASCADE"}
 }
 
 // CleanUpStatements returns the statements with which an operator does the work of Detach on the origin. Each ends with a
@@ -101,8 +143,7 @@ func (m *Migration) CleanUpStatements() []string {
 			`FROM pg_namespace WHERE nspname = '%s' AND pg_get_userbyid(nspowner) = current_user `+
 			`AND obj_description(oid) LIKE '%%%s%%'), 'SELECT'); END $$`, pg.FenceSchema, m.ID))
 	}
-	// The variant for the cluster omits the many RESET statements, which the next statement replaces.
-	statements = append(statements, m.dropStatements(OnCluster)...)
+	statements = append(statements, m.dropStatements()...)
 	statements = append(statements, fmt.Sprintf("ALTER ROLE %s IN DATABASE %s RESET ALL", ident(m.Origin.User), ident(m.Origin.Database)))
 	for i := range statements {
 		statements[i] += ";"
@@ -110,8 +151,7 @@ func (m *Migration) CleanUpStatements() []string {
 	return statements
 }
 
-// detachCluster removes the migration's files, an incomplete copy, the migration's objects in the database, and its two
-// roles.
+// detachCluster removes an incomplete copy, and everything that releaseCluster does.
 func (m *Migration) detachCluster(ctx context.Context) error {
 	// The empty name selects a database other than the migrated one, which may not exist.
 	admin, err := m.connectCluster(ctx, "")
@@ -119,34 +159,45 @@ func (m *Migration) detachCluster(ctx context.Context) error {
 		return err
 	}
 	defer admin.close()
-	as := m.Cluster.Programs.User
-	err = errors.Join(as.RemoveAll(m.inDataDir(m.loginDir())), as.RemoveAll(m.inDataDir(m.dumpDir())), admin.dropStaging(ctx))
-	if err != nil {
+	if err := admin.dropStaging(ctx); err != nil {
 		return err
 	}
-	exists, err := admin.hasDatabase(ctx, m.Cluster.Database)
-	if exists {
-		err = m.releaseCluster(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	roles, err := admin.list(ctx, "SELECT quote_ident(rolname) FROM pg_roles WHERE rolname = ANY ("+
-		textArray([]string{m.Cluster.Applier, m.Cluster.Reader.Name})+")")
-	if len(roles) == 0 {
-		return err
-	}
-	// They own nothing any more, so this only revokes CONNECT.
-	return admin.run(ctx, fmt.Sprintf("DROP OWNED BY %[1]s; DROP ROLE %[1]s", commas(roles)))
+	return admin.releaseCluster(ctx)
 }
 
-func (m *Migration) releaseCluster(ctx context.Context) error {
-	d, err := m.connect(ctx, OnCluster)
+// releaseCluster removes the migration's files, its objects in the migrated database, and its two roles. The session is in
+// another database.
+func (d *database) releaseCluster(ctx context.Context) error {
+	m := d.migration
+	as := m.Cluster.Programs.User
+	if err := errors.Join(as.RemoveAll(m.inDataDir(m.loginDir())), as.RemoveAll(m.inDataDir(m.dumpDir()))); err != nil {
+		return err
+	}
+	releaseErr := d.releaseDatabase(ctx)
+	if releaseErr != nil && !errors.Is(releaseErr, errStaleSequences) {
+		return releaseErr
+	}
+	roles, err := d.list(ctx, "SELECT quote_ident(rolname) FROM pg_roles WHERE rolname = ANY ("+
+		textArray([]string{m.Cluster.Applier, m.Cluster.Reader.Name})+")")
+	if len(roles) == 0 {
+		return cmp.Or(err, releaseErr)
+	}
+	// They own nothing any more, so this only revokes CONNECT.
+	return cmp.Or(d.run(ctx, fmt.Sprintf("DROP OWNED BY %[1]s; DROP ROLE %[1]s", commas(roles))), releaseErr)
+}
+
+// releaseDatabase calls release in the migrated database of the cluster, if that exists.
+func (d *database) releaseDatabase(ctx context.Context) error {
+	exists, err := d.hasDatabase(ctx, d.migration.Cluster.Database)
+	if !exists {
+		return err
+	}
+	migrated, err := d.migration.connect(ctx, OnCluster)
 	if err != nil {
 		return err
 	}
-	defer d.close()
-	return d.release(ctx)
+	defer migrated.close()
+	return migrated.release(ctx)
 }
 
 func (d *database) hasDatabase(ctx context.Context, name string) (exists bool, err error) {
@@ -159,21 +210,25 @@ func (d *database) dropStaging(ctx context.Context) error {
 	if err := d.run(ctx, "DROP DATABASE IF EXISTS "+d.migration.name()+" WITH (FORCE)"); err != nil {
 		return err
 	}
+	return d.dropPlaceholders(ctx)
+}
+
+// dropPlaceholders drops the placeholders that nothing depends on. The incomplete copy of another migration may.
+func (d *database) dropPlaceholders(ctx context.Context) error {
 	roles, err := d.placeholders(ctx)
 	for _, role := range roles {
-		// Something else may have come to depend on the role, which is then kept.
-		if err := d.run(ctx, "DROP ROLE "+role); err != nil && !session.HasCode(err, dependentObjects) {
+		if err := d.run(ctx, "DROP ROLE IF EXISTS "+role); err != nil && !session.HasCode(err, dependentObjects) {
 			return err
 		}
 	}
 	return err
 }
 
-// placeholderComment marks the roles that exist only so that pg_restore finds the origin's administrative roles.
-func (m *Migration) placeholderComment() string { return "temporary role of " + m.name() }
+// placeholderComment marks the roles that exist only so that pg_restore finds an origin's administrative roles.
+const placeholderComment = "temporary role of a migration by ram"
 
 // placeholders returns the quoted names of those roles.
 func (d *database) placeholders(ctx context.Context) ([]string, error) {
 	return d.list(ctx, "SELECT quote_ident(rolname) FROM pg_roles WHERE NOT rolcanlogin AND shobj_description(oid, 'pg_authid') = "+
-		literal(d.migration.placeholderComment()))
+		literal(placeholderComment))
 }

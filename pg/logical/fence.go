@@ -11,16 +11,10 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// A migration copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
-// Migration.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
-// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the migration, or a later
-// primary, has worked on that side. It returns errNoSchema if the side lacks the migration's tables.
-
-// A fence revokes CONNECT from every role, the owner included, and grants it to the roles of the migration. Unlike a
-// read-only default it binds applications, and unlike ALLOW_CONNECTIONS it lets replication continue. It does not stop
-// superusers.
-
 // fence is the comment on pg.FenceSchema.
+//
+// A fence revokes CONNECT from every role, the owner included, and grants it to the roles of the migration. Unlike a
+// read-only default it binds applications, and unlike ALLOW_CONNECTIONS it lets replication continue.
 type fence struct {
 	// Migration is Migration.ID.
 	Migration string `json:"migration"`
@@ -101,7 +95,19 @@ func (d *database) isFenced(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	admitted, err := d.admittedRoles(ctx, exempt)
-	return err == nil && len(admitted) == 0, err
+	if err != nil {
+		return false, err
+	}
+	return len(admitted) == 0, nil
+}
+
+// repairFence fences the database again if an operator, or a failover of the origin's provider, has undone that.
+func (d *database) repairFence(ctx context.Context) error {
+	isFenced, err := d.isFenced(ctx)
+	if err != nil || isFenced {
+		return err
+	}
+	return d.closeDatabase(ctx)
 }
 
 // closeDatabase fences the database, and returns when no session of an application is left.
@@ -113,20 +119,25 @@ func (d *database) closeDatabase(ctx context.Context) error {
 	if err := d.claim(ctx, func() error { return d.revokeConnect(ctx, exempt) }); err != nil {
 		return err
 	}
-	// A login that has passed the check of CONNECT is not in pg_stat_activity yet, but holds a lock on the database.
-	const logins = `SELECT virtualtransaction FROM pg_locks, pg_database d WHERE locktype = 'object' AND mode = 'RowExclusiveLock'
-		AND classid = 'pg_database'::regclass AND objid = d.oid AND datname = current_database()`
-	inProgress, err := d.list(ctx, logins)
-	if err == nil && len(inProgress) > 0 {
-		err = d.awaitTrue(ctx, "logins in progress on the "+string(d.side),
-			"SELECT NOT EXISTS ("+logins+" AND virtualtransaction = ANY ("+textArray(inProgress)+"))")
-	}
-	if err != nil {
+	if err := d.awaitLogins(ctx); err != nil {
 		return err
 	}
 	// The consumers of other slots may still receive the last changes.
 	_, err = d.endSessions(ctx, isNoSender)
 	return err
+}
+
+// awaitLogins returns when the logins that are in progress have ended. One that has passed the check of CONNECT is not in
+// pg_stat_activity yet, but holds a lock on the database.
+func (d *database) awaitLogins(ctx context.Context) error {
+	const logins = `SELECT virtualtransaction FROM pg_locks, pg_database d WHERE locktype = 'object' AND mode = 'RowExclusiveLock'
+		AND classid = 'pg_database'::regclass AND objid = d.oid AND datname = current_database()`
+	inProgress, err := d.list(ctx, logins)
+	if err != nil || len(inProgress) == 0 {
+		return err
+	}
+	return d.awaitTrue(ctx, "logins in progress on the "+string(d.side),
+		"SELECT NOT EXISTS ("+logins+" AND virtualtransaction = ANY ("+textArray(inProgress)+"))")
 }
 
 // endSessions terminates the sessions of applications that satisfy a condition, and reports whether there were any.

@@ -2,6 +2,7 @@ package logical
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,10 +11,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/session"
 )
-
-// A migration copies a database from a foreign server, the origin, into the cluster by logical replication. At the
-// cutover, a fence revokes CONNECT on the origin. The way back is a subscription of the origin to the cluster, which a
-// migration has if Migration.reverses is true.
 
 // Target describes the database that the cluster is to have.
 type Target struct {
@@ -33,8 +30,8 @@ type Properties struct {
 	Owner, Encoding, LCCollate, LCCtype string
 	// ICULocale and BuiltinLocale are empty unless the database has that locale provider.
 	ICULocale, BuiltinLocale string
-	// Size includes the indexes, and TableSize does not.
-	Size, TableSize pg.Bytes
+	// Size includes the indexes.
+	Size pg.Bytes
 }
 
 // Findings are the results of an inspection. Each ends with its remedy.
@@ -48,6 +45,14 @@ func (f *Findings) block(format string, args ...any) {
 	f.Blockers = append(f.Blockers, fmt.Sprintf(format, args...))
 }
 
+// err returns the blockers as an error, or nil if there are none.
+func (f *Findings) err() error {
+	if len(f.Blockers) == 0 {
+		return nil
+	}
+	return errors.New(strings.Join(f.Blockers, "; "))
+}
+
 func (f *Findings) warn(format string, args ...any) {
 	f.Warnings = append(f.Warnings, fmt.Sprintf(format, args...))
 }
@@ -55,7 +60,7 @@ func (f *Findings) warn(format string, args ...any) {
 // Changes describes everything that the migration creates or changes on the origin.
 func (m *Migration) Changes() []string {
 	changes := []string{
-		fmt.Sprintf("creates schema %[1]s, two publications %[1]s* and two slots %s* on the origin", m.name(), m.slotPrefix()),
+		fmt.Sprintf("creates schema %[1]s, publication %[1]s and two slots %s* on the origin", m.name(), m.slotPrefix()),
 		fmt.Sprintf("sets the text formats and timeouts of role %s in the origin's database", m.Origin.User),
 		fmt.Sprintf("drops those slots if they retain more than %s of WAL", m.WALLimit.Human()),
 		fmt.Sprintf("at the cutover, revokes CONNECT on the origin's database, and creates schema %s", pg.FenceSchema),
@@ -155,8 +160,16 @@ var objectChecks = []check{
 		"the contents of materialized view %s stay as they were at the copy: refresh it after the cutover",
 	},
 	{
-		warns, `SELECT name FROM (` + extensionTables + `) t`,
-		"the rows of %s belong to an extension, and are copied but not followed: do not change them before the cutover",
+		warns, `SELECT name FROM ` + storedRelations + ` r WHERE relkind = 'r' AND condition IS NOT NULL`,
+		"the rows of %s belong to an extension, and are copied again at the cutover: a later change prevents the way back",
+	},
+	{
+		warns, `SELECT format('%I.%I', nspname, typname) FROM pg_type t JOIN ` + userSchemas + ` n ON n.oid = typnamespace
+			WHERE typtype <> 'c' AND typcategory <> 'A' AND EXISTS (SELECT FROM pg_attribute JOIN ` + userRelations + ` r
+				ON r.oid = attrelid WHERE atttypid IN (t.oid, typarray))
+			UNION SELECT name FROM ` + userRelations + ` r WHERE relkind = 'c'`,
+		"type %s gets another OID, which some drivers look up once for each connection: make pooled clients reconnect " +
+			"after the cutover",
 	},
 	{
 		warns, `SELECT format('publication %I', pubname) FROM pg_publication WHERE NOT starts_with(pubname, '` + pg.MigrationPrefix + `')
@@ -175,12 +188,6 @@ var objectChecks = []check{
 		"the type money in %s has no unit of its own: give the cluster's database the same lc_monetary",
 	},
 }
-
-// extensionTables are the tables of extensions that pg_dump copies, with the WHERE clause that selects their rows. Only a
-// superuser could publish them.
-const extensionTables = `SELECT format('%I.%I', nspname, relname) AS name, c.oid, extname, condition
-	FROM pg_extension, unnest(extconfig, extcondition) config(oid, condition) JOIN pg_class c ON c.oid = config.oid
-	JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'r'`
 
 // rightChecks find the rights that the origin's user lacks. {user} stands for its name.
 var rightChecks = []check{
@@ -202,13 +209,13 @@ var rightChecks = []check{
 		"role {user} cannot use every schema: run GRANT USAGE ON SCHEMA %s TO {user}",
 	},
 	{
-		blocks, `SELECT name FROM (` + extensionTables + `) t WHERE NOT has_table_privilege(oid, 'SELECT')`,
-		"role {user} cannot read every table of an extension: run GRANT SELECT ON %s TO {user}",
-	},
-	{
 		blocks, `SELECT quote_ident(datname) FROM pg_database WHERE datname = current_database()
 			AND pg_has_role(datdba, 'USAGE') AND NOT has_database_privilege(oid, 'CREATE')`,
 		"role {user} cannot create a publication: run GRANT CREATE ON DATABASE %s TO {user}",
+	},
+	{
+		blocks, `SELECT name FROM unnest(ARRAY['lo_create(oid)', 'lo_unlink(oid)']) name WHERE NOT has_function_privilege(name, 'EXECUTE')`,
+		"role {user} cannot write its markers to the WAL: run GRANT EXECUTE ON FUNCTION %s TO {user}",
 	},
 	{
 		blocks, `SELECT 'pg_signal_backend' WHERE NOT pg_has_role('pg_signal_backend', 'USAGE')`,
@@ -229,7 +236,7 @@ func (d *database) inspect(ctx context.Context, target Target) (f Findings, err 
 		return f, nil
 	}
 	steps := []func(context.Context, Target, *Findings) error{
-		d.inspectServer, d.inspectRights, d.inspectRoles, d.inspectRoleRights, d.inspectSettings,
+		d.inspectServer, d.inspectRights, d.inspectRoles, d.inspectRoleRights, d.inspectSettings, d.inspectVersions,
 		func(ctx context.Context, _ Target, f *Findings) error { return d.inspectObjects(ctx, f) },
 	}
 	for _, step := range steps {
@@ -279,19 +286,30 @@ func (f *Findings) requireConsent(m *Migration, object, problem string) {
 
 const propertiesQuery = `SELECT pg_get_userbyid(datdba), pg_encoding_to_char(encoding), datcollate::text, datctype::text,
 	coalesce(CASE j->>'datlocprovider' WHEN 'i' THEN coalesce(j->>'datlocale', j->>'daticulocale') END, ''),
-	coalesce(CASE j->>'datlocprovider' WHEN 'b' THEN j->>'datlocale' END, ''), pg_database_size(d.oid),
-	(SELECT coalesce(sum(relpages), 0) * current_setting('block_size')::bigint FROM pg_class WHERE relkind IN ('r', 't'))::bigint
+	coalesce(CASE j->>'datlocprovider' WHEN 'b' THEN j->>'datlocale' END, ''), pg_database_size(d.oid)
 	FROM pg_database d, to_jsonb(d) j WHERE datname = current_database()`
 
 // slotsNeeded is the number of slots that the migration has on the origin at any time.
 const slotsNeeded = 2
 
+// idleSlotChecks concern the guard, which is idle between its advances. The setting is in seconds.
+var idleSlotChecks = []check{
+	{
+		blocks, `SELECT current_setting(name) FROM pg_settings WHERE name = 'idle_replication_slot_timeout'
+			AND setting::int BETWEEN 1 AND 59`,
+		"the origin has idle_replication_slot_timeout = %s, which would invalidate a slot that is in use: raise it to at least 1min",
+	},
+	{
+		warns, `SELECT current_setting(name) FROM pg_settings WHERE name = 'idle_replication_slot_timeout' AND setting::int >= 60`,
+		"the origin has idle_replication_slot_timeout = %s, so a longer outage of this cluster requires a new copy",
+	},
+}
+
 // inspectServer stores the properties of the origin's database in f, and checks the settings and the capacity of its
 // server.
 func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) error {
 	p := &f.Properties
-	err := d.get(ctx, propertiesQuery, &p.Owner, &p.Encoding, &p.LCCollate, &p.LCCtype, &p.ICULocale, &p.BuiltinLocale,
-		&p.Size, &p.TableSize)
+	err := d.get(ctx, propertiesQuery, &p.Owner, &p.Encoding, &p.LCCollate, &p.LCCtype, &p.ICULocale, &p.BuiltinLocale, &p.Size)
 	if err != nil {
 		return err
 	}
@@ -329,6 +347,9 @@ func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) err
 	if isUnlimited {
 		f.warn("max_slot_wal_keep_size is not set on the origin, so its disk can fill while this cluster is down or cannot " +
 			"reach it: set it there")
+	}
+	if err := d.runChecks(ctx, idleSlotChecks, f); err != nil {
+		return err
 	}
 	state, err := d.readFence(ctx)
 	if state != nil && state.Migration != d.migration.ID {
@@ -460,6 +481,20 @@ func (d *database) inspectSettings(ctx context.Context, target Target, f *Findin
 	return err
 }
 
+// inspectVersions warns of the stored values that another major version may compute differently, and that no rehearsal
+// can check, because the schema does not state how they were computed.
+func (d *database) inspectVersions(ctx context.Context, target Target, f *Findings) error {
+	if d.major == target.Major {
+		return nil
+	}
+	return d.runChecks(ctx, []check{{
+		warns, `SELECT format('%s.%I', name, attname) FROM ` + userRelations + ` t JOIN pg_attribute ON attrelid = t.oid
+			WHERE atttypid = 'tsvector'::regtype AND attgenerated = '' AND relkind IN ('r', 'p') AND NOT relispartition`,
+		"column %s keeps the word stems of the origin's version, so a text search can miss its rows: compute it again " +
+			"after the cutover",
+	}}, f)
+}
+
 // inspectObjects checks the objects of either side.
 func (d *database) inspectObjects(ctx context.Context, f *Findings) error {
 	if err := d.runChecks(ctx, objectChecks, f); err != nil {
@@ -490,7 +525,6 @@ func (d *database) inspectObjects(ctx context.Context, f *Findings) error {
 			return err
 		}
 		for _, p := range probes {
-			const undefinedFunction = "42883"
 			// A transaction that has run a query cannot become writable, and the rollback undoes any setting.
 			err := d.PgConn().Exec(ctx, "BEGIN READ ONLY; SELECT 1; "+p.Query).Close()
 			if err := d.run(ctx, "ROLLBACK"); err != nil {

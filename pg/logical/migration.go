@@ -36,10 +36,13 @@ type Migration struct {
 	Cluster Cluster
 	// WALLimit is the WAL that the migration's slots may retain on either side.
 	WALLimit pg.Bytes
-	// LeaveBehind has the names of the objects that cannot be migrated, and that may stay behind.
+	// LeaveBehind has the names of the objects that may stay behind, and of the differences that are accepted.
 	LeaveBehind []string
 	// Progress, if not nil, receives the progress of long work. The sizes are estimates, and zero if unknown.
 	Progress func(activity string, done, total pg.Bytes)
+	// OnCopyRetains, if not nil, periodically receives the WAL that the slot of Copy retains. Its result replaces WALLimit,
+	// which may change in the hours of a copy.
+	OnCopyRetains func(retained pg.Bytes) (limit pg.Bytes)
 }
 
 // Side is one of the two databases. Its value names it in messages.
@@ -84,6 +87,8 @@ var (
 	ErrBroken = errors.New("replication cannot continue")
 	// ErrNotBegun marks an error of Copy that has occurred before anything was changed on either side.
 	ErrNotBegun = errors.New("the copy has not begun")
+	// ErrInterrupted marks an error of a Copy that has added to the work which the next call keeps.
+	ErrInterrupted = errors.New("the copy was interrupted")
 	// ErrSuperseded is returned if a side has seen a higher fencing token.
 	ErrSuperseded = errors.New("a later stage of the migration has superseded this work")
 )
@@ -103,12 +108,6 @@ func brokenf(format string, args ...any) error {
 // name is that of the migration's schema, publication and subscription on each side, and of the database during the
 // copy. It needs no quotes.
 func (m *Migration) name() string { return pg.MigrationPrefix + m.ID }
-
-// markersName is that of the publication of the migration's own tables, which both sides always send.
-func (m *Migration) markersName() string { return m.name() + "_markers" }
-
-// publications lists both publications of a side.
-func (m *Migration) publications() string { return m.name() + ", " + m.markersName() }
 
 func (m *Migration) slotPrefix() string { return pg.MigrationSlotPrefix + m.ID + "_" }
 
@@ -293,10 +292,14 @@ func (m *Migration) connectCluster(ctx context.Context, name string) (*database,
 // error.
 func (m *Migration) prepare(ctx context.Context, conn *pgx.Conn, side Side, name string) (*database, error) {
 	d := &database{Conn: conn, migration: m, side: side, name: name}
-	err := d.run(ctx, applySettings())
-	if err == nil {
-		err = d.get(ctx, "SELECT current_setting('server_version_num')::int / 10000", &d.major)
+	statements := applySettings()
+	if d.encoding() == "SQL_ASCII" {
+		// The server converts nothing either way, but would reject the keys that are no valid UTF-8.
+		statements += "; SET client_encoding = 'SQL_ASCII'"
 	}
+	err := inOrder(ctx, d.statement(statements), func(ctx context.Context) error {
+		return d.get(ctx, "SELECT current_setting('server_version_num')::int / 10000", &d.major)
+	})
 	if err != nil {
 		d.close()
 		return nil, err
@@ -336,7 +339,7 @@ func (m *Migration) loginDir() string {
 	return filepath.Join(temporaryDir, "pgsql_tmp.ram-migration-"+m.ID)
 }
 
-// dumpDir is the directory of the dump, relative to the data directory.
+// dumpDir is the directory of the dumps of the schema, relative to the data directory.
 func (m *Migration) dumpDir() string { return m.loginDir() + "-dump" }
 
 func (m *Migration) inDataDir(path string) string { return filepath.Join(m.Cluster.DataDir, path) }

@@ -15,16 +15,15 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// Scratch describes the temporary server into which Inspect restores the origin's schema.
+// Scratch describes the temporary server into which Inspect restores the origin's schema and some rows.
 type Scratch struct {
 	// Dir is replaced, and removed afterwards. Its path must be short enough for a socket.
 	Dir string
 	// Settings are those of the cluster, of which the server needs the libraries.
 	Settings map[string]string
+	// Timeout limits its work. What it has not tried by then is a warning.
+	Timeout time.Duration
 }
-
-// rehearsalTimeout limits the restore of the schema, for which a plan waits.
-const rehearsalTimeout = 40 * time.Second
 
 // Inspect finds everything that prevents the migration, or that would differ afterwards. It changes nothing on the
 // origin, and needs no server of the cluster. It returns an error if the origin cannot be read.
@@ -38,15 +37,15 @@ func (m *Migration) Inspect(ctx context.Context, target Target, scratch Scratch)
 	if err != nil || f.Encoding == "" { // its version is not supported
 		return f, err
 	}
-	rehearsal, cancel := context.WithTimeout(ctx, rehearsalTimeout)
+	limited, cancel := context.WithTimeout(ctx, scratch.Timeout)
 	defer cancel()
 	blockers := len(f.Blockers)
-	err = m.rehearse(rehearsal, origin, target, scratch, &f)
+	err = m.rehearse(limited, origin, target, scratch, &f)
 	switch {
 	case err == nil:
-	case rehearsal.Err() != nil && ctx.Err() == nil:
-		f.warn("the schema is too large to be restored within %s, so only the copy shows whether PostgreSQL %d accepts it",
-			rehearsalTimeout, target.Major)
+	case limited.Err() != nil && ctx.Err() == nil:
+		f.warn("the schema is too large to be tried within %s, so only the copy shows whether PostgreSQL %d accepts it",
+			scratch.Timeout, target.Major)
 	case blockers > 0: // a missing right makes pg_dump fail too
 		f.warn("whether PostgreSQL %d accepts the schema is not known until the other problems are solved", target.Major)
 	default:
@@ -55,7 +54,7 @@ func (m *Migration) Inspect(ctx context.Context, target Target, scratch Scratch)
 	return f, nil
 }
 
-// Reach returns an error unless the origin can be reached. If hasCopy is set, it must also have the migration's tables.
+// Reach returns an error unless the origin can be reached. If hasCopy is set, it must also have the migration's schema.
 func (m *Migration) Reach(ctx context.Context, hasCopy bool) error {
 	origin, err := m.connect(ctx, OnOrigin)
 	if err != nil {
@@ -65,9 +64,13 @@ func (m *Migration) Reach(ctx context.Context, hasCopy bool) error {
 	if !hasCopy {
 		return nil
 	}
-	err = origin.run(ctx, "SELECT FROM "+m.name()+".token")
-	if session.HasCode(err, undefinedTable) {
-		return fmt.Errorf("%s is not the server that was copied, because it lacks schema %s: correct host and port", m.Origin.Host, m.name())
+	_, err = origin.readToken(ctx)
+	if errors.Is(err, ErrSuperseded) { // a plan may be made from an earlier stage
+		return nil
+	}
+	if errors.Is(err, errNoSchema) {
+		return fmt.Errorf("%s is not the server that was copied, because it lacks schema %s: correct host and port",
+			m.Origin.Host, m.name())
 	}
 	return err
 }
@@ -87,10 +90,8 @@ func (m *Migration) rehearse(ctx context.Context, origin *database, target Targe
 		return err
 	}
 	dump := filepath.Join(scratch.Dir, "schema")
-	// yielding ends the dump if a statement of the application waits for its locks.
-	err := origin.yielding(ctx, nil, func(ctx context.Context) error {
-		return programs.Run(ctx, m.dumpCommand(scratch.Dir, "--format=custom", "--schema-only", "--no-sync", "--file="+dump))
-	})
+	command := m.dumpCommand(m.Origin.conninfo(scratch.Dir), dump, "--schema-only")
+	err := origin.yielding(ctx, func(ctx context.Context) error { return programs.Run(ctx, command) })
 	if err != nil {
 		return err
 	}
@@ -110,11 +111,11 @@ func (m *Migration) rehearse(ctx context.Context, origin *database, target Targe
 	defer admin.close()
 
 	missing, err := m.checkExtensions(ctx, origin, admin, f)
-	if err == nil {
-		// pg_restore needs every role to which the dump refers.
-		err = m.createPlaceholders(ctx, origin, admin)
-	}
 	if err != nil {
+		return err
+	}
+	// pg_restore needs every role to which the dump refers.
+	if err := m.createPlaceholders(ctx, origin, admin); err != nil {
 		return err
 	}
 	for _, role := range target.Roles { // the owner may be one that the origin lacks
@@ -128,21 +129,49 @@ func (m *Migration) rehearse(ctx context.Context, origin *database, target Targe
 		return ctx.Err()
 	}
 	omits := func(name string) bool { return m.leavesExtension(name) || slices.Contains(missing, name) }
-	command, err := m.restoreCommand(ctx, dump, pg.NodeConninfo(scratch.Dir, scratchPort, pg.Superuser), omits)
+	entries, err := m.listEntries(ctx, dump, omits)
 	if err != nil {
 		return err
 	}
-	var failures restoreFailures
-	command.Line = failures.add
-	err = programs.Run(ctx, command)
+	failures, err := m.restore(ctx, dump, entries, pg.NodeConninfo(scratch.Dir, scratchPort, pg.Superuser))
 	// Otherwise the rejected statements explain the error of pg_restore, and are findings.
-	if ctx.Err() != nil || len(failures) == 0 {
+	if err != nil && (ctx.Err() != nil || len(failures) == 0) {
 		return err
 	}
-	for _, failure := range firstOf(failures) {
-		f.block("PostgreSQL %d rejects a part of the schema (%s): change or drop that object on the origin", target.Major, failure)
+	f.addFailures(failures, programs.Binaries)
+
+	if conn, err = login.ConnectTo(ctx, m.name()); err != nil {
+		return err
 	}
-	return nil
+	restored, err := m.prepare(ctx, conn, admin.side, m.name())
+	if err != nil {
+		return err
+	}
+	defer restored.close()
+	// Other findings name the missing extensions.
+	reduced := *m
+	reduced.LeaveBehind = slices.Clone(m.LeaveBehind)
+	for _, name := range missing {
+		reduced.LeaveBehind = append(reduced.LeaveBehind, "extension "+name)
+	}
+	r := rehearsal{Migration: &reduced, scratch: restored, findings: f}
+	return origin.yielding(ctx, r.run)
+}
+
+// addFailures adds the blockers for the statements of the schema that a server has rejected.
+func (f *Findings) addFailures(failures restoreFailures, server program.Binaries) {
+	// PostgreSQL itself stores this option, so changing the table is no remedy.
+	others := slices.DeleteFunc(slices.Clone(failures), func(text string) bool {
+		return strings.Contains(text, pg.ColumnVersionOption)
+	})
+	if first := pg.FirstWithColumnVersions(server.Major); first != 0 && len(others) < len(failures) {
+		f.block("PostgreSQL %s was released before the origin's minor release, and rejects the column option %s that it "+
+			"stores: install PostgreSQL %s or later", server.Version, pg.ColumnVersionOption, first)
+		failures = others
+	}
+	for _, failure := range firstOf(failures) {
+		f.block("PostgreSQL %d rejects a part of the schema (%s): change or drop that object on the origin", server.Major, failure)
+	}
 }
 
 func startScratch(ctx context.Context, programs program.Runner, scratch Scratch) (*private.Server, error) {
@@ -191,19 +220,4 @@ func (m *Migration) checkExtensions(ctx context.Context, origin, scratch *databa
 		}
 	}
 	return missing, err
-}
-
-// restoreFailures collects the errors of pg_restore, each with the first line of its statement.
-type restoreFailures []string
-
-// add implements program.Command.Line. It returns true, so that the line also stays in the program's error.
-func (r *restoreFailures) add(line string) bool {
-	if _, message, isError := strings.Cut(line, "could not execute query: ERROR:"); isError {
-		*r = append(*r, strings.TrimSpace(message))
-	}
-	if statement, isStatement := strings.CutPrefix(line, "Command was: "); isStatement && len(*r) > 0 {
-		last := &(*r)[len(*r)-1]
-		*last = fmt.Sprintf("%.120s: %s", strings.TrimRight(statement, " (;"), *last)
-	}
-	return true
 }

@@ -12,12 +12,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// A migration copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
-// Migration.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
-// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the migration, or a later
-// primary, has worked on that side. The baseline is a table of the migration that stores an earlier result of
-// fingerprint.
-
 // Fragments of queries about the application's objects.
 const (
 	// userSchemas are all schemas but those of PostgreSQL, including the temporary ones, and those of migrations.
@@ -49,7 +43,8 @@ const largeObjects = "large objects"
 //
 // Columns are represented by the transaction that has last changed them, because ALTER TYPE ... USING can change all rows
 // and leave the definition as it was. Everything else is represented by its content, so that routine maintenance such as
-// REINDEX CONCURRENTLY is no change.
+// REINDEX CONCURRENTLY is no change. The triggers and constraints that implement a foreign key are omitted, so that a new
+// table or partition is no change of the tables at the key's other end.
 func (d *database) fingerprint() string {
 	m := d.migration
 	ofDatabase := ""
@@ -64,8 +59,9 @@ of_relation(oid, part) AS (
   UNION ALL SELECT indrelid, concat_ws(' ', indkey, indclass, indcollation, indoption, indisunique, indisprimary,
     indisreplident, indexprs, indpred) FROM pg_index WHERE indisvalid
   UNION ALL SELECT conrelid, concat_ws(' ', conname, contype, conkey, confrelid, confkey, confupdtype, confdeltype,
-    convalidated, condeferrable, conbin) FROM pg_constraint
+    convalidated, condeferrable, conbin) FROM pg_constraint WHERE contype <> 'f' OR conparentid = 0
   UNION ALL SELECT tgrelid, concat_ws(' ', tgname, tgfoid, tgtype, tgenabled, tgargs, tgqual) FROM pg_trigger
+    WHERE NOT tgisinternal OR tgenabled <> 'O'
   UNION ALL SELECT ev_class, concat_ws(' ', rulename, xmin) FROM pg_rewrite
   UNION ALL SELECT polrelid, p::text FROM pg_policy p
   UNION ALL SELECT adrelid, concat_ws(' ', adnum, adbin) FROM pg_attrdef
@@ -95,18 +91,21 @@ parts(object, part) AS (
 SELECT object COLLATE "C" AS object, sum(hashtextextended(part COLLATE "C", 0)) AS digest FROM parts GROUP BY 1`
 }
 
+// The objects of databaseParts.
+const databasePrivileges, databaseSettings = "privileges on the database", "settings of the database"
+
 // databaseParts returns the branches of fingerprint for the privileges and settings of the origin's database. They are
 // the same with and without a fence, and omit those of the migration's role.
 func (m *Migration) databaseParts() string {
 	return `
-  UNION ALL SELECT 'privileges on the database', privilege || ' ' || role FROM (
+  UNION ALL SELECT '` + databasePrivileges + `', privilege || ' ' || role FROM (
     SELECT privilege_type, CASE grantee WHEN 0 THEN '' ELSE pg_get_userbyid(grantee) END::text
       FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE datname = current_database()
       AND (privilege_type <> 'CONNECT' OR to_regnamespace('` + pg.FenceSchema + `') IS NULL)
     UNION SELECT 'CONNECT', g ->> 'role'
       FROM jsonb_array_elements(obj_description(to_regnamespace('` + pg.FenceSchema + `'), 'pg_namespace')::jsonb -> 'grants') g
     ) p(privilege, role) WHERE role <> ALL (` + textArray([]string{m.Origin.User, m.Cluster.PoolerRole}) + `)
-  UNION ALL SELECT 'settings of the database', concat_ws(' ', setrole, setconfig) FROM pg_db_role_setting
+  UNION ALL SELECT '` + databaseSettings + `', concat_ws(' ', setrole, setconfig) FROM pg_db_role_setting
     WHERE setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database())
     AND pg_get_userbyid(setrole) <> session_user`
 }
@@ -116,20 +115,82 @@ func (d *database) saveBaseline(ctx context.Context) error {
 	return d.claim(ctx, func() error { return d.replaceBaseline(ctx) })
 }
 
-func (d *database) replaceBaseline(ctx context.Context) error {
-	table := d.migration.name() + ".baseline"
-	return d.run(ctx, "DELETE FROM "+table, "INSERT INTO "+table+" "+d.fingerprint())
+// fingerprintLines returns a query with one text for each row of fingerprint: the digest, a space, and the object.
+func (d *database) fingerprintLines() string {
+	return "SELECT digest || ' ' || object FROM (" + d.fingerprint() + ") f"
 }
 
-// schemaChanges describes the first objects that differ from the baseline. Subscriptions do not carry such changes, and
-// many of them alter rows without an error.
-func (d *database) schemaChanges(ctx context.Context) ([]string, error) {
-	changes, err := d.list(ctx, `SELECT object || CASE WHEN was.digest IS NULL THEN ' (new)'
-			WHEN now.digest IS NULL THEN ' (dropped)' ELSE '' END
-		FROM (SELECT object COLLATE "C" AS object, digest FROM `+d.migration.name()+`.baseline) was
-		FULL JOIN (`+d.fingerprint()+`) now USING (object)
-		WHERE was.digest IS DISTINCT FROM now.digest AND object <> ALL (`+textArray(d.migration.LeaveBehind)+`) ORDER BY 1`)
-	return firstOf(changes), err
+// baselineLines returns a query for the result of fingerprintLines that replaceBaseline has stored.
+func (d *database) baselineLines() string {
+	return "SELECT unnest(obj_description('" + d.migration.name() + ".baseline'::regclass, 'pg_class')::text[])"
+}
+
+func (d *database) replaceBaseline(ctx context.Context) error {
+	comment := literal("COMMENT ON VIEW " + d.migration.name() + ".baseline IS %L")
+	return d.run(ctx, "DO "+literal("BEGIN EXECUTE format("+comment+", ARRAY("+d.fingerprintLines()+")); END"))
+}
+
+// schemaChange is an object whose digest has changed.
+type schemaChange struct {
+	object string
+	kind   changeKind
+}
+
+// changeKind is the way in which an object has changed. Its value follows the object's name in messages.
+type changeKind string
+
+const (
+	objectAltered changeKind = ""
+	objectCreated changeKind = " (new)"
+	objectDropped changeKind = " (dropped)"
+)
+
+// changesBetween compares two results of fingerprintLines. The changes are sorted by object.
+func changesBetween(before, after []string) (changes []schemaChange) {
+	digests := map[string]string{}
+	for _, line := range before {
+		digest, object, _ := strings.Cut(line, " ")
+		digests[object] = digest
+	}
+	for _, line := range after {
+		digest, object, _ := strings.Cut(line, " ")
+		earlier, existed := digests[object]
+		delete(digests, object)
+		switch {
+		case !existed:
+			changes = append(changes, schemaChange{object, objectCreated})
+		case digest != earlier:
+			changes = append(changes, schemaChange{object, objectAltered})
+		}
+	}
+	for object := range digests {
+		changes = append(changes, schemaChange{object, objectDropped})
+	}
+	slices.SortFunc(changes, func(a, b schemaChange) int { return strings.Compare(a.object, b.object) })
+	return changes
+}
+
+// describeChanges describes the first changes.
+func describeChanges(changes []schemaChange) (descriptions []string) {
+	for _, c := range changes {
+		descriptions = append(descriptions, c.object+string(c.kind))
+	}
+	return firstOf(descriptions)
+}
+
+// schemaChanges returns the objects that differ from the baseline, and are not left behind. Subscriptions do not carry
+// such changes, and many of them alter rows without an error.
+func (d *database) schemaChanges(ctx context.Context) ([]schemaChange, error) {
+	// Only the lines that differ are sent, because this is part of a cutover's pause.
+	var before, after []string
+	err := d.get(ctx, `WITH was(line) AS (`+d.baselineLines()+`), now(line) AS (`+d.fingerprintLines()+`)
+		SELECT ARRAY(SELECT line COLLATE "C" FROM was EXCEPT SELECT line COLLATE "C" FROM now),
+			ARRAY(SELECT line COLLATE "C" FROM now EXCEPT SELECT line COLLATE "C" FROM was)`, &before, &after)
+	if err != nil {
+		return nil, err
+	}
+	isLeftBehind := func(c schemaChange) bool { return d.migration.leaves(c.object) }
+	return slices.DeleteFunc(changesBetween(before, after), isLeftBehind), nil
 }
 
 // requireSameSchema returns an error if the schema differs from the baseline.
@@ -140,7 +201,7 @@ func (d *database) requireSameSchema(ctx context.Context) error {
 		if d.side == OnOrigin {
 			remedy = "run ramctrl migration restart, or " + remedy
 		}
-		return fmt.Errorf("the schema has changed on the %s: %s (%s)", d.side, commas(changes), remedy)
+		return fmt.Errorf("the schema has changed on the %s: %s (%s)", d.side, commas(describeChanges(changes)), remedy)
 	}
 	return err
 }
@@ -185,19 +246,16 @@ func (d *database) setPublishedActions(ctx context.Context) error {
 	return d.run(ctx, fmt.Sprintf("ALTER PUBLICATION %s SET (publish = %s)", name, d.publishedActions()))
 }
 
-// publish creates the publications unless they exist, and adds all tables. Its locks block no reads or writes. The
-// first publication is for the application's tables. The second is for the migration's own, which both sides always
-// send.
+// publish creates the publication unless it exists, and adds all tables. Its locks block no reads or writes.
 func (d *database) publish(ctx context.Context) error {
 	name := d.migration.name()
-	var exists bool
-	err := d.get(ctx, "SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = "+literal(name)+")", &exists)
-	if err == nil && !exists {
-		err = d.claim(ctx, func() error {
-			return d.run(ctx, fmt.Sprintf("CREATE PUBLICATION %s WITH (publish = %s)", name, d.publishedActions()),
-				fmt.Sprintf("CREATE PUBLICATION %[1]s FOR TABLE %[2]s.marker, %[2]s.barrier", d.migration.markersName(), name))
-		})
-	}
+	err := d.claim(ctx, func() error {
+		existing, err := d.list(ctx, "SELECT pubname::text FROM pg_publication WHERE pubname = "+literal(name))
+		if err != nil || len(existing) > 0 {
+			return err
+		}
+		return d.run(ctx, fmt.Sprintf("CREATE PUBLICATION %s WITH (publish = %s)", name, d.publishedActions()))
+	})
 	if err != nil {
 		return err
 	}

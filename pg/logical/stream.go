@@ -12,25 +12,15 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// A migration copies a database from a foreign server, the origin, into the cluster, and replicates it until a cutover.
-// Migration.Serving is the side that admits applications; the other is fenced, which means that CONNECT is revoked.
-// database.claim runs a transaction that fails with ErrSuperseded if a later stage of the migration, or a later
-// primary, has worked on that side.
-//
-// The origin has two slots. The cluster streams from the working slot, of which each primary has its own. The guard
-// trails it at a position that no failover of the cluster can lose, and each working slot begins as a copy of the
-// guard. The way back (Migration.reverses) is a subscription of the origin to the cluster's reverse slot. A marker is a
-// replicated timestamp, whose arrival shows that all earlier commits have arrived. brokenf returns an ErrBroken, after
-// which a new copy is needed.
-
 // Link is a session on each side, with which the subscriptions of a migration are supervised. It connects on first use,
 // and again after an error. It is not safe for concurrent use. The caller must close it.
 type Link struct {
 	migration       *Migration
 	origin, cluster *database // nil while not connected
-	// attached is set once the subscriptions have been set up over the present sessions.
-	attached bool
-	workers  map[Side]*workerHistory
+	// isAttached and isReverseAttached are set once the cluster's and the origin's subscription have been set up over the
+	// present sessions.
+	isAttached, isReverseAttached bool
+	subscribers                   map[Side]*subscriber
 	// guardDue and schemaDue are the times of the next runs of the more expensive parts of Maintain.
 	guardDue, schemaDue time.Time
 	status              Status
@@ -38,7 +28,7 @@ type Link struct {
 
 // Status is the state of replication from Migration.Serving to the other side.
 type Status struct {
-	// Lag is the time between the latest marker and the one that has arrived.
+	// Lag is the age of the Link's oldest marker that has not arrived; zero for none.
 	Lag time.Duration
 	// RetainedWAL is the WAL that the migration's slots retain, on the side that has more.
 	RetainedWAL pg.Bytes
@@ -49,7 +39,7 @@ type Status struct {
 // Link returns a Link that has not connected yet.
 func (m *Migration) Link() *Link {
 	now := time.Now()
-	return &Link{migration: m, workers: map[Side]*workerHistory{OnOrigin: {seenWorking: now}, OnCluster: {seenWorking: now}}}
+	return &Link{migration: m, subscribers: map[Side]*subscriber{OnOrigin: {seenWorking: now}, OnCluster: {seenWorking: now}}}
 }
 
 // Close ends the sessions.
@@ -57,7 +47,8 @@ func (l *Link) Close() {
 	l.origin.close()
 	l.cluster.close()
 	l.origin, l.cluster = nil, nil
-	l.attached = false
+	l.isAttached = false
+	l.isReverseAttached = false
 }
 
 // sides returns the session on Migration.Serving, and that on the other side.
@@ -88,8 +79,6 @@ const (
 	// guardInterval is the least time between two advances of the guard. Each reads the origin's WAL again.
 	guardInterval  = 5 * time.Second
 	schemaInterval = 20 * time.Second
-	// markerWait is how long Maintain waits for a marker, so that a subscriber which keeps up has no lag.
-	markerWait = 500 * time.Millisecond
 	// commitTimeout limits the work that needs synchronous commits, so that the retained WAL is still checked while they
 	// hang.
 	commitTimeout = time.Minute
@@ -109,13 +98,14 @@ func (l *Link) Maintain(ctx context.Context) (Status, error) {
 			err = worse(err, worse(failure, d.requireIdentities(ctx)))
 		}
 	}
-	// After an error, the side that retains more may not have been measured.
-	if err == nil || retained > l.status.RetainedWAL {
-		l.status.RetainedWAL = retained
+	if err != nil {
+		// The side that retains more may not have been measured.
+		l.status.RetainedWAL = max(l.status.RetainedWAL, retained)
+		l.Close()
+		return l.status, err
 	}
-	if err == nil {
-		err = l.supervise(ctx)
-	}
+	l.status.RetainedWAL = retained
+	err = l.supervise(ctx)
 	// Any other error may have come from a broken session, so the next call connects again.
 	if err != nil && !errors.Is(err, errWorkerFails) {
 		l.Close()
@@ -131,43 +121,56 @@ func worse(a, b error) error {
 	return a
 }
 
-// supervise is the part of Maintain that needs both sides. It repairs the subscriptions and the fence, looks for
-// changes of the schema, advances the guard, and measures the lag.
+// supervise is the part of Maintain that needs both sides. No failure of one duty keeps it from the others. Above all,
+// the guard advances whatever else fails, because the origin's disk depends on that.
 func (l *Link) supervise(ctx context.Context) error {
-	limited, cancel := context.WithTimeoutCause(ctx, commitTimeout, errors.New("a minute has passed"))
-	defer cancel()
-	if err := l.attach(limited); err != nil {
+	source, destination := l.sides()
+	limited := func(work func(context.Context) error) error {
+		ctx, cancel := context.WithTimeoutCause(ctx, commitTimeout, errors.New("a minute has passed"))
+		defer cancel()
+		return work(ctx)
+	}
+	if err := limited(l.attachForward); err != nil {
 		return err
 	}
-	source, destination := l.sides()
-	// An operator, or a failover of the origin's provider, may have undone the fence.
-	isFenced, err := destination.isFenced(limited)
-	if err == nil && !isFenced {
-		err = destination.closeDatabase(limited)
+	err := l.advanceGuard(ctx)
+	for _, duty := range []func(context.Context) error{destination.repairFence, l.attachReverse, l.watchSchema} {
+		err = worse(err, limited(duty))
 	}
-	if err == nil && time.Now().After(l.schemaDue) {
-		l.status.SchemaChanges, err = source.schemaChanges(limited)
-		l.schemaDue = time.Now().Add(schemaInterval)
+	err = worse(err, limited(func(ctx context.Context) error {
+		lag, err := l.measure(ctx, source, destination)
+		if err == nil || lag > 0 { // a failing worker has a lag, but a failed query has no result
+			l.status.Lag = lag
+		}
+		return err
+	}))
+	if err != nil || !l.migration.reverses() {
+		return err
 	}
-	if err == nil {
-		err = l.advanceGuard(ctx)
+	return limited(func(ctx context.Context) error {
+		_, err := l.measure(ctx, destination, source)
+		return err
+	})
+}
+
+// watchSchema looks for changes of the source's schema, if that is due.
+func (l *Link) watchSchema(ctx context.Context) error {
+	if time.Now().Before(l.schemaDue) {
+		return nil
 	}
+	source, _ := l.sides()
+	changes, err := source.schemaChanges(ctx)
 	if err != nil {
 		return err
 	}
-	// The markers also give the guard a position to advance to while the application is idle.
-	lag, err := l.measure(ctx, source, destination)
-	if err == nil || lag > 0 { // a failing worker has a lag, but a failed query has no result
-		l.status.Lag = lag
-	}
-	if err == nil && l.migration.reverses() {
-		_, err = l.measure(ctx, destination, source)
-	}
-	return err
+	l.status.SchemaChanges = describeChanges(changes)
+	l.schemaDue = time.Now().Add(schemaInterval)
+	return nil
 }
 
-// checkSlots returns the WAL that the migration's slots retain on this side. It returns ErrBroken if that exceeds the
-// limit, or if the slot from which replication resumes is unusable.
+// checkSlots returns the WAL that the migration's slots retain on this side. On the source, it returns ErrBroken if that
+// exceeds the limit, or if the slot from which replication resumes is unusable. The slots of the destination have nothing
+// to send, so they are dropped beyond the limit, and created again when they are missing.
 func (d *database) checkSlots(ctx context.Context) (retained pg.Bytes, err error) {
 	m := d.migration
 	needed := m.guardSlot()
@@ -179,13 +182,19 @@ func (d *database) checkSlots(ctx context.Context) (retained pg.Bytes, err error
 		coalesce(max(CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_lsn() - restart_lsn END), 0)::bigint,
 		coalesce(bool_or(slot_name = `+literal(needed)+` AND `+slotIsValid+`), false)
 		FROM pg_replication_slots s WHERE starts_with(slot_name, `+literal(m.slotPrefix())+`)`, &isStandby, &retained, &isUsable)
-	// While the cluster is fenced, its slot has nothing to send, and can be created again.
-	isNeeded := d.side == OnOrigin || m.Serving == OnCluster && m.reverses()
+	isSource := d.side == m.Serving
+	isNeeded := isSource && (d.side == OnOrigin || m.reverses())
 	switch {
 	case err != nil:
 		return 0, err
 	case isStandby:
 		return 0, fmt.Errorf("the %s is a standby: set host to its primary", d.side)
+	case retained > m.WALLimit && !isSource:
+		// After a later cutover, they would have something to send.
+		if _, err := d.readToken(ctx); err != nil && !errors.Is(err, errNoSchema) {
+			return retained, err
+		}
+		return 0, d.dropSlots(ctx, allSlots)
 	case retained > m.WALLimit:
 		return retained, brokenf("its slots retained %s of WAL on the %s, which exceeds max_retained_wal", retained.Human(), d.side)
 	case isNeeded && !isUsable:
@@ -197,23 +206,26 @@ func (d *database) checkSlots(ctx context.Context) (retained pg.Bytes, err error
 // slotIsValid is true for a row s of pg_replication_slots that can still be used. The second column is new in version 17.
 const slotIsValid = `(wal_status IS DISTINCT FROM 'lost' AND to_jsonb(s) ->> 'invalidation_reason' IS NULL)`
 
-func (d *database) hasValidSlot(ctx context.Context, name string) (valid bool, err error) {
-	err = d.get(ctx, "SELECT EXISTS (SELECT FROM pg_replication_slots s WHERE slot_name = "+literal(name)+" AND "+slotIsValid+")", &valid)
-	return valid, err
+func (d *database) hasValidSlots(ctx context.Context, names ...string) (bool, error) {
+	valid, err := d.list(ctx, "SELECT slot_name::text FROM pg_replication_slots s WHERE slot_name = ANY ("+textArray(names)+
+		") AND "+slotIsValid)
+	return len(valid) == len(names), err
 }
 
-// attach claims both sides, and brings both subscriptions into their working state.
-func (l *Link) attach(ctx context.Context) error {
-	// The directory disappears if PostgreSQL restarts, and the slot if the origin's provider fails over.
-	canStream, err := l.origin.hasValidSlot(ctx, l.migration.workingSlot())
+// attachForward claims both sides, and brings the cluster's subscription into its working state.
+func (l *Link) attachForward(ctx context.Context) error {
+	m := l.migration
+	// The directory disappears if PostgreSQL restarts, and the slots if the origin's provider fails over.
+	hasSlots, err := l.origin.hasValidSlots(ctx, m.workingSlot(), m.guardSlot())
 	if err != nil {
 		return err
 	}
-	_, hasLogin, err := l.migration.Cluster.Programs.User.ReadFile(filepath.Join(l.migration.inDataDir(l.migration.loginDir()), caFile))
+	_, hasLogin, err := m.Cluster.Programs.User.ReadFile(filepath.Join(m.inDataDir(m.loginDir()), caFile))
 	if err != nil {
 		return err
 	}
-	if l.attached && canStream && hasLogin {
+	canStream := hasSlots && hasLogin
+	if l.isAttached && canStream {
 		return nil
 	}
 	for _, d := range []*database{l.origin, l.cluster} {
@@ -226,31 +238,49 @@ func (l *Link) attach(ctx context.Context) error {
 			return err
 		}
 	}
-	if !canStream || !hasLogin {
+	if !canStream {
 		if err := l.replaceWorkingSlot(ctx); err != nil {
 			return err
 		}
 	}
-	if err := l.migration.writeLoginIn(l.migration.loginDir()); err != nil {
+	if err := m.writeLoginIn(m.loginDir()); err != nil {
 		return err
 	}
 	// Neither statement disturbs a worker that already runs with these values.
-	alter := "ALTER SUBSCRIPTION " + l.migration.name()
-	connection := l.migration.Origin.conninfo(l.migration.loginDir()).String()
+	alter := "ALTER SUBSCRIPTION " + m.name()
+	connection := m.Origin.conninfo(m.loginDir()).String()
 	if err := l.cluster.run(ctx, alter+" CONNECTION "+literal(connection), alter+" ENABLE"); err != nil {
 		return err
 	}
-	if err := l.attachReverse(ctx); err != nil {
-		return fmt.Errorf("the way back cannot be set up: %w; let the origin connect to every node, or add reverse = false", err)
-	}
-	l.attached = true
+	l.isAttached = true
 	return nil
 }
 
-// progressQuery returns the origin's position up to which the cluster has applied all changes.
-func (m *Migration) progressQuery() string {
-	return `SELECT coalesce(pg_replication_origin_progress('pg_' || oid, true), '0/0')::text FROM pg_subscription
-		WHERE subname = ` + literal(m.name())
+// appliedPosition returns a position of the origin up to which the cluster has applied all changes.
+//
+// The subscription's replication origin advances only with its commits. While the origin sends none, the position is that
+// of the latest keepalive, which the worker handles after all earlier messages, or the one that the token has kept.
+func (d *database) appliedPosition(ctx context.Context) (pg.LSN, error) {
+	stored, err := d.readToken(ctx)
+	if err != nil {
+		return 0, err
+	}
+	var applied pg.LSN
+	err = d.get(ctx, `SELECT greatest(pg_replication_origin_progress('pg_' || s.oid, true), latest_end_lsn, '0/0')::text
+		FROM pg_subscription s LEFT JOIN pg_stat_subscription ON subid = s.oid
+		WHERE s.subname = `+literal(d.migration.name()), &applied)
+	return max(applied, stored.Applied), err
+}
+
+// setAppliedPosition makes the stopped subscription of the cluster continue at a position, which may be an earlier one.
+// It returns when that is durable.
+func (d *database) setAppliedPosition(ctx context.Context, position pg.LSN) error {
+	err := d.run(ctx, fmt.Sprintf("SELECT pg_replication_origin_advance('pg_' || oid, '%s') FROM pg_subscription WHERE subname = %s",
+		position, literal(d.migration.name())))
+	if err != nil {
+		return err
+	}
+	return d.awaitDurable(ctx, func(t *token) { t.Applied = position })
 }
 
 // replaceWorkingSlot makes the subscription continue from a new copy of the guard.
@@ -265,34 +295,68 @@ func (l *Link) replaceWorkingSlot(ctx context.Context) error {
 		return err
 	}
 	exists, err := l.cluster.stopSubscription(ctx)
-	if err == nil && !exists {
-		err = brokenf("subscription %s no longer exists in the cluster", m.name())
-	}
-	var applied string
-	if err == nil {
-		err = l.cluster.get(ctx, m.progressQuery(), &applied)
-	}
 	if err != nil {
 		return err
 	}
-	var isAhead bool
-	err = l.origin.get(ctx, fmt.Sprintf("SELECT confirmed_flush_lsn > %s FROM pg_replication_slots WHERE slot_name = %s",
-		literal(applied), literal(m.guardSlot())), &isAhead)
-	if isAhead {
-		return brokenf("the cluster has lost changes that the origin has released")
+	if !exists {
+		return brokenf("subscription %s no longer exists in the cluster", m.name())
 	}
-	if err == nil {
-		// A slot of a later term belongs to this primary's successor.
-		err = l.origin.dropSlots(ctx, fmt.Sprintf(`substring(slot_name FROM '_(\d+)$')::bigint <= %d`, m.Term))
+	// A slot of a later term belongs to this primary's successor.
+	if err := l.origin.dropSlots(ctx, fmt.Sprintf(`substring(slot_name FROM '_(\d+)$')::bigint <= %d`, m.Term)); err != nil {
+		return err
 	}
-	if err == nil {
-		err = l.origin.run(ctx, fmt.Sprintf("SELECT pg_copy_logical_replication_slot(%s, %s, false)",
-			literal(m.guardSlot()), literal(m.workingSlot())))
+	if err := l.ensureGuard(ctx); err != nil {
+		return err
 	}
+	err = l.origin.run(ctx, fmt.Sprintf("SELECT pg_copy_logical_replication_slot(%s, %s, false)",
+		literal(m.guardSlot()), literal(m.workingSlot())))
 	if err != nil {
 		return err
 	}
 	return l.cluster.run(ctx, fmt.Sprintf("ALTER SUBSCRIPTION %s SET (slot_name = %s)", m.name(), literal(m.workingSlot())))
+}
+
+// ensureGuard returns nil if the guard has every change of the origin that the stopped subscription lacks. A fenced origin
+// has no such change, and so can get a new guard.
+func (l *Link) ensureGuard(ctx context.Context) error {
+	m := l.migration
+	applied, err := l.cluster.appliedPosition(ctx)
+	if err != nil {
+		return err
+	}
+	var isUsable bool
+	err = l.origin.get(ctx, fmt.Sprintf(`SELECT EXISTS (SELECT FROM pg_replication_slots s
+		WHERE slot_name = %s AND confirmed_flush_lsn <= '%s' AND %s)`, literal(m.guardSlot()), applied, slotIsValid), &isUsable)
+	if err != nil || isUsable {
+		return err
+	}
+	if m.Serving == OnOrigin {
+		return brokenf("the cluster has lost changes that the origin has released")
+	}
+	// After a failover of the origin, the old position may be ahead of the new slot. If this call is interrupted, the
+	// new guard is ahead of the cluster, and is replaced again.
+	const beginning = 1
+	if err := l.cluster.setAppliedPosition(ctx, beginning); err != nil {
+		return err
+	}
+	if err := l.origin.dropSlots(ctx, "slot_name = "+literal(m.guardSlot())); err != nil {
+		return err
+	}
+	position, err := l.origin.createSlot(ctx, m.guardSlot(), "")
+	if err != nil {
+		return err
+	}
+	return l.cluster.setAppliedPosition(ctx, position)
+}
+
+// createSlot creates a permanent slot with further arguments of pg_create_logical_replication_slot, and returns its
+// position. That waits for the running transactions, but blocks none.
+func (d *database) createSlot(ctx context.Context, name, arguments string) (position pg.LSN, err error) {
+	err = d.transaction(ctx, "BEGIN; SET LOCAL lock_timeout = 0", func() error {
+		return d.get(ctx, fmt.Sprintf("SELECT lsn::text FROM pg_create_logical_replication_slot(%s, 'pgoutput'%s)",
+			literal(name), arguments), &position)
+	})
+	return position, err
 }
 
 // advanceGuard moves the guard to the position that is safe from a failover of the cluster, if that is due.
@@ -303,16 +367,16 @@ func (l *Link) advanceGuard(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeoutCause(ctx, commitTimeout, errors.New("a minute has passed"))
 	defer cancel()
-	var applied string
-	err := l.cluster.get(limited, l.migration.progressQuery(), &applied)
-	if err == nil {
-		err = l.cluster.awaitDurable(limited)
-	}
+	applied, err := l.cluster.appliedPosition(limited)
 	if err != nil {
+		return err
+	}
+	if err := l.cluster.awaitDurable(limited, func(t *token) { t.Applied = max(t.Applied, applied) }); err != nil {
 		return fmt.Errorf("commit on the standbys: %w", err)
 	}
-	err = l.origin.run(ctx, fmt.Sprintf(`SELECT pg_replication_slot_advance(slot_name, %[1]s) FROM pg_replication_slots
-		WHERE slot_name = %[2]s AND NOT active AND confirmed_flush_lsn < %[1]s`, literal(applied), literal(l.migration.guardSlot())))
+	// Even an advance to the same position keeps idle_replication_slot_timeout from invalidating the slot.
+	err = l.origin.run(ctx, fmt.Sprintf(`SELECT pg_replication_slot_advance(slot_name, greatest(confirmed_flush_lsn, '%s'))
+		FROM pg_replication_slots WHERE slot_name = %s AND NOT active`, applied, literal(l.migration.guardSlot())))
 	// Behind a long transaction, an advance reads much WAL. It must not keep one of the origin's processors busy.
 	l.guardDue = time.Now().Add(max(guardInterval, 10*time.Since(began)))
 	return err
@@ -323,11 +387,6 @@ func (d *database) hasSubscription(ctx context.Context) (exists bool, err error)
 	err = d.get(ctx, `SELECT EXISTS (SELECT FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 		WHERE datname = current_database() AND subname = `+literal(d.migration.name())+")", &exists)
 	return exists, err
-}
-
-// workerQuery returns the process ID of the subscription's worker, or zero.
-func (m *Migration) workerQuery() string {
-	return "SELECT coalesce(max(pid), 0) FROM pg_stat_subscription WHERE subname = " + literal(m.name())
 }
 
 // stopSubscription disables the subscription if it exists, and waits until its worker has exited.
@@ -355,6 +414,9 @@ func (m *Migration) dropSubscriptionStatements() []string {
 	alter := "ALTER SUBSCRIPTION " + m.name()
 	return []string{alter + " DISABLE", alter + " SET (slot_name = NONE)", "DROP SUBSCRIPTION " + m.name()}
 }
+
+// allSlots is the condition of dropSlots that selects all slots of the migration.
+const allSlots = "true"
 
 // dropSlots drops the migration's slots that satisfy a condition, and ends their senders.
 func (d *database) dropSlots(ctx context.Context, condition string) error {
@@ -389,26 +451,39 @@ func (d *database) withSecret(ctx context.Context, statement, secret string) err
 // a slot, which waits for transactions, nor starts a worker.
 func (l *Link) attachReverse(ctx context.Context) error {
 	m := l.migration
-	// The SQL condition "true" selects all slots of the migration.
-	if !m.reverses() {
-		return errors.Join(l.origin.dropSubscription(ctx), l.cluster.dropSlots(ctx, "true"),
-			l.cluster.run(ctx, "DROP PUBLICATION IF EXISTS "+m.publications()))
+	hasSlot, err := l.cluster.hasValidSlots(ctx, m.reverseSlot())
+	if err != nil || l.isReverseAttached && hasSlot == m.reverses() {
+		return err
 	}
+	if m.reverses() {
+		err = l.subscribeOrigin(ctx, hasSlot)
+	} else {
+		err = errors.Join(l.origin.dropSubscription(ctx), l.cluster.dropSlots(ctx, allSlots),
+			l.cluster.run(ctx, "DROP PUBLICATION IF EXISTS "+m.name()))
+	}
+	if err != nil {
+		return fmt.Errorf("the way back cannot be set up: %w; let the origin connect to every node, or add reverse = false", err)
+	}
+	l.isReverseAttached = true
+	return nil
+}
+
+// subscribeOrigin creates or updates the way back: the reader's role, the slot unless it exists, and the subscription.
+func (l *Link) subscribeOrigin(ctx context.Context, hasSlot bool) error {
+	m := l.migration
 	reader := m.Cluster.Reader
 	if _, err := reader.Ensure(ctx, l.cluster.Conn); err != nil {
 		return err
 	}
-	err := l.cluster.run(ctx, setTransferSettings(reader.Name, l.cluster.name, true),
+	err := l.cluster.run(ctx, l.cluster.setTransferSettings(reader.Name, true),
 		grant{Role: reader.Name}.statement("CONNECT", l.cluster.name))
 	if err != nil {
 		return err
 	}
-	hasSlot, err := l.cluster.hasValidSlot(ctx, m.reverseSlot())
-	if err == nil && !hasSlot {
-		err = l.createReverseSlot(ctx)
-	}
-	if err != nil {
-		return err
+	if !hasSlot {
+		if err := l.createReverseSlot(ctx); err != nil {
+			return err
+		}
 	}
 	subscribed, err := l.origin.hasSubscription(ctx)
 	if err != nil {
@@ -435,7 +510,7 @@ func (l *Link) createReverseSlot(ctx context.Context) error {
 		return brokenf("the cluster has lost slot %s", m.reverseSlot())
 	}
 	// The position of an earlier subscription may be ahead of the new slot.
-	if err := errors.Join(l.origin.dropSubscription(ctx), l.cluster.dropSlots(ctx, "true")); err != nil {
+	if err := errors.Join(l.origin.dropSubscription(ctx), l.cluster.dropSlots(ctx, allSlots)); err != nil {
 		return err
 	}
 	if err := l.cluster.publish(ctx); err != nil {
@@ -445,10 +520,8 @@ func (l *Link) createReverseSlot(ctx context.Context) error {
 	if l.cluster.major >= pg.FailoverSlotVersion {
 		options = ", failover => true" // the origin receives no commit that a failover could lose
 	}
-	// The creation of a slot waits for running transactions, but blocks none.
-	return l.cluster.run(ctx, "SET lock_timeout = 0",
-		fmt.Sprintf("SELECT pg_create_logical_replication_slot(%s, 'pgoutput'%s)", literal(m.reverseSlot()), options),
-		"SET lock_timeout = "+literal(sessionSettings["lock_timeout"]))
+	_, err := l.cluster.createSlot(ctx, m.reverseSlot(), options)
+	return err
 }
 
 // createSubscription returns the statement that subscribes a server of a major version to an existing slot. connection is
@@ -456,94 +529,8 @@ func (l *Link) createReverseSlot(ctx context.Context) error {
 func (m *Migration) createSubscription(connection, slot string, major int, enabled bool) string {
 	options := fmt.Sprintf("create_slot = false, copy_data = false, slot_name = %s, enabled = %t", literal(slot), enabled)
 	if major >= reverseVersion {
-		// Without streaming, one worker applies whole transactions in order, which the comparison relies on.
+		// Without streaming, one worker applies whole transactions in order, which markers rely on.
 		options += ", origin = none, streaming = off"
 	}
-	return fmt.Sprintf("CREATE SUBSCRIPTION %s CONNECTION %s PUBLICATION %s WITH (%s)", m.name(), connection, m.publications(), options)
-}
-
-// writeMarker commits a new marker on a side, and returns its value.
-func (d *database) writeMarker(ctx context.Context) (microseconds int64, err error) {
-	err = d.get(ctx, fmt.Sprintf(`UPDATE %s.marker
-		SET microseconds = greatest(microseconds + 1, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint)
-		WHERE side = %s RETURNING microseconds`, d.migration.name(), literal(string(d.side))), &microseconds)
-	return microseconds, err
-}
-
-// workerFailureLimit is how long a subscription may lack a lasting worker. PostgreSQL restarts one every 5 s by default.
-const workerFailureLimit = 15 * time.Second
-
-var errWorkerFails = errors.New("the apply worker keeps failing")
-
-// workerHistory distinguishes a subscription that lags from one that fails. The worker of the latter lives only for a
-// moment.
-type workerHistory struct {
-	pid                    int
-	seenFirst, seenWorking time.Time
-}
-
-// observe returns errWorkerFails if no worker has lasted for a while.
-func (h *workerHistory) observe(side Side, pid int) error {
-	now := time.Now()
-	if pid != h.pid {
-		h.pid, h.seenFirst = pid, now
-	}
-	if pid != 0 && now.Sub(h.seenFirst) > time.Second {
-		h.seenWorking = now
-	}
-	if now.Sub(h.seenWorking) < workerFailureLimit {
-		return nil
-	}
-	remedy := "see ramctrl logs"
-	if side == OnOrigin {
-		remedy = "see the origin's log"
-	}
-	return markedError{fmt.Errorf("the apply worker on the %s keeps failing: %s", side, remedy), errWorkerFails}
-}
-
-// arrivedMarker returns the latest marker of from that to has applied. If that is less than awaited, it returns
-// errWorkerFails if no more can be expected.
-func (l *Link) arrivedMarker(ctx context.Context, from, to *database, awaited int64) (arrived int64, err error) {
-	var pid int
-	err = to.get(ctx, fmt.Sprintf("SELECT microseconds, (%s) FROM %s.marker WHERE side = %s",
-		l.migration.workerQuery(), l.migration.name(), literal(string(from.side))), &arrived, &pid)
-	if err != nil {
-		return 0, err
-	}
-	if arrived >= awaited {
-		l.workers[to.side].seenWorking = time.Now()
-	}
-	return arrived, l.workers[to.side].observe(to.side, pid)
-}
-
-// measure writes a marker, and returns the lag of its destination.
-func (l *Link) measure(ctx context.Context, from, to *database) (time.Duration, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, commitTimeout, errors.New("a minute has passed"))
-	defer cancel()
-	written, err := from.writeMarker(ctx)
-	if err != nil {
-		return 0, err
-	}
-	var arrived int64
-	deadline := time.Now().Add(markerWait)
-	err = await(ctx, "a marker", func() (bool, error) {
-		arrived, err = l.arrivedMarker(ctx, from, to, written)
-		return arrived >= written || time.Now().After(deadline), err
-	})
-	if arrived == 0 { // the query has failed, or the subscription has yet to apply its first marker
-		return 0, err
-	}
-	return time.Duration(max(written-arrived, 0)) * time.Microsecond, err
-}
-
-// drain returns when to has applied every commit that from had before the call.
-func (l *Link) drain(ctx context.Context, from, to *database) error {
-	written, err := from.writeMarker(ctx)
-	if err != nil {
-		return err
-	}
-	return await(ctx, "the "+string(to.side)+" to catch up", func() (bool, error) {
-		arrived, err := l.arrivedMarker(ctx, from, to, written)
-		return arrived >= written, err
-	})
+	return fmt.Sprintf("CREATE SUBSCRIPTION %s CONNECTION %s PUBLICATION %s WITH (%s)", m.name(), connection, m.name(), options)
 }

@@ -317,9 +317,10 @@ func TestMigrationOntoAFullDisk(t *testing.T) {
 	s.Start("a")
 	s.Apply("")
 	s.origin = s.StartOrigin("origin", pgtest.BinDirOf(t, 17))
-	// The table is small, because PostgreSQL compresses its values. Its dump is not.
+	// The table is small, because PostgreSQL has compressed its values. Its copy is not.
 	s.origin.App("CREATE TABLE bulk (id serial PRIMARY KEY, filler text)",
-		"INSERT INTO bulk (filler) SELECT repeat('x', 1000000) FROM generate_series(1, 300)")
+		"INSERT INTO bulk (filler) SELECT repeat('x', 1000000) FROM generate_series(1, 300)",
+		"ALTER TABLE bulk ALTER filler SET STORAGE EXTERNAL")
 	untouched := s.origin.Footprint()
 	s.checkFailure(s.TryApply(s.with("reverse = false")), "the copy failed")
 	m := s.awaitMigration("the migration has stopped", func(m migrationStatus) bool { return m.Stage == state.MigrationDetached })

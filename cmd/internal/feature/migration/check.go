@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/disks"
 	"github.com/ramhq/ram/pg"
@@ -19,8 +20,6 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
-
-// The origin of a migration is the external server from which the database comes.
 
 // maxCAFile is the size limit of a CA bundle. Those of providers and distributions have a few hundred kilobytes.
 const maxCAFile = 4 * pg.MB
@@ -84,7 +83,7 @@ func (mv *Migrator) Check(ctx context.Context, c *spec.Cluster, programs program
 		case !exists:
 			mv.checkNew(ctx, c, db, described, &check)
 		case !sameLogin(before.Origin, m.Origin):
-			// Once the copy exists, the new login must lead to an origin that has the migration's tables.
+			// Once the copy exists, the new login must lead to an origin that has the migration's schema.
 			hasCopy := m.Stage != state.MigrationCopy && !m.Stage.Stopped()
 			if err := described.Reach(ctx, hasCopy); err != nil {
 				check.Blockers = []string{text(err)}
@@ -100,10 +99,11 @@ func sameLogin(a, b spec.Origin) bool {
 	return sameServer && reflect.DeepEqual(a.Login(), b.Login())
 }
 
-// checkRemoval returns a warning if the origin cannot be cleaned up. err is the error of reading its secrets.
-func checkRemoval(ctx context.Context, m *logical.Migration, err error) []string {
-	if err == nil {
-		// The origin need not have the migration's tables.
+// checkRemoval returns a warning if the origin cannot be cleaned up. secretErr is the error of reading its secrets.
+func checkRemoval(ctx context.Context, m *logical.Migration, secretErr error) []string {
+	// The origin need not have the migration's schema.
+	err := secretErr
+	if secretErr == nil {
 		err = m.Reach(ctx, false)
 	}
 	if err == nil {
@@ -113,6 +113,9 @@ func checkRemoval(ctx context.Context, m *logical.Migration, err error) []string
 		"run these statements in its database %s as %s: %s",
 		text(err), m.Origin.Database, m.Origin.User, strings.Join(m.CleanUpStatements(), " "))}
 }
+
+// rehearsalTimeout limits the restore of an origin's schema and sample rows, for which a plan waits.
+const rehearsalTimeout = 40 * time.Second
 
 // checkNew sets the blockers and warnings of a migration that has not begun.
 func (mv *Migrator) checkNew(ctx context.Context, c *spec.Cluster, db spec.Database, m *logical.Migration, check *state.MigrationCheck) {
@@ -136,14 +139,15 @@ func (mv *Migrator) checkNew(ctx context.Context, c *spec.Cluster, db spec.Datab
 	// instance.CheckStateDir checks the length of socket paths only for the directory "run", so this name is no longer.
 	scratch := logical.Scratch{
 		Dir: filepath.Join(mv.env.StateDir, "mv"), Settings: pgconf.SettingsFor(c, node, c.PreloadedLibraries()...),
+		Timeout: rehearsalTimeout,
 	}
 	withoutTablespace := db
 	withoutTablespace.Tablespace = "" // the temporary server has none
-	err := m.Cluster.Programs.User.GrantTraversal(mv.env.StateDir)
-	var found logical.Findings
-	if err == nil {
-		found, err = m.Inspect(ctx, targetOf(c, withoutTablespace), scratch)
+	if err := m.Cluster.Programs.User.GrantTraversal(mv.env.StateDir); err != nil {
+		block("%s", text(err))
+		return
 	}
+	found, err := m.Inspect(ctx, targetOf(c, withoutTablespace), scratch)
 	*check = state.MigrationCheck{
 		Database: db.Name, Size: found.Size, Changes: m.Changes(), Blockers: found.Blockers, Warnings: found.Warnings,
 	}
@@ -165,8 +169,8 @@ func (mv *Migrator) checkNew(ctx context.Context, c *spec.Cluster, db spec.Datab
 			strings.TrimSpace(found.LCCollate+" "+found.ICULocale+found.BuiltinLocale))
 	}
 	dataDir := mv.env.DataDirOf(state.ServerOf(c, node))
-	if spare, needed := disks.SpareSpace(dataDir), found.Size+found.TableSize; spare < needed {
-		block("the copy and its dump need about %s, and node %s can spare %s: free some space", needed.Human(), node.Name, spare.Human())
+	if spare := disks.SpareSpace(dataDir); spare < found.Size {
+		block("the copy needs about %s, and node %s can spare %s: free some space", found.Size.Human(), node.Name, spare.Human())
 	}
 	for _, r := range c.Roles {
 		if r.Login && !r.HasPassword() && r.Ensure != spec.Absent {

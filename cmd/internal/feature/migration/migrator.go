@@ -2,6 +2,8 @@
 //
 // Package reconcile/feature/migration decides the stages, and pg/logical has the SQL. The work runs independently of
 // the agent, and keeps no state that a successor would need.
+//
+// The terms are those of package logical. To detach is to drop the migration's slots, publications and subscriptions.
 package migration
 
 import (
@@ -14,13 +16,22 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
+// Server is the local PostgreSQL server. *local.Server implements it.
+type Server interface {
+	// Opened returns nil until the server has been opened.
+	Opened() *instance.Instance
+	Address() state.Server
+	WALDir() string
+}
+
 // Config is the argument of New. All fields are required.
 type Config struct {
-	Server *local.Server
+	Server Server
 	Latest *local.Latest
 	// Password returns the plain password of a role block.
 	Password func(spec.Role) (string, error)

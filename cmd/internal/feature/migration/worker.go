@@ -23,18 +23,14 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A migration copies one database by logical replication from its origin, an external server, into the cluster. One
-// side serves applications, and the other is fenced so that they cannot connect. A cutover fences both, and then opens
-// one. To detach is to drop the migration's slots, publications and subscriptions.
-
 const (
 	// maintainInterval is the time between two rounds of supervision.
 	maintainInterval = 2 * time.Second
 	// A failed attempt is repeated with exponential backoff. The first delay is short, because applications may be waiting.
 	firstRetry, maxRetry = 100 * time.Millisecond, 5 * time.Second
-	// copyAttempts limits the copies that fail after they have begun. Each may have loaded the origin for hours.
+	// copyAttempts limits the consecutive attempts at a copy that fail without adding to it.
 	copyAttempts = 3
-	// maxJobs is the default limit on the sessions of pg_dump and pg_restore.
+	// maxJobs is the default limit on the sessions that copy rows or build indexes.
 	maxJobs = 4
 	// assistDelay is how long the other nodes leave it to the primary to open the origin.
 	assistDelay = time.Second
@@ -164,9 +160,7 @@ func (w *worker) retry(ctx context.Context, attempt func(context.Context) error)
 func (w *worker) current() (*logical.Migration, error) {
 	rec := w.env.Record()
 	m := w.migration
-	if latest, found := rec.MigrationOf(m.Database); found && latest.ID == m.ID {
-		m.Origin = latest.Origin
-	}
+	m.Origin = w.latestOrigin()
 	described, err := w.describe(rec, rec.Spec, m)
 	described.Term = w.task.term
 	described.Progress = func(activity string, done, total pg.Bytes) {
@@ -179,7 +173,19 @@ func (w *worker) current() (*logical.Migration, error) {
 			}
 		})
 	}
+	described.OnCopyRetains = func(retained pg.Bytes) pg.Bytes {
+		w.update(func(r *state.MigrationReport) { r.RetainedWAL = retained })
+		return w.latestOrigin().WALLimit()
+	}
 	return described, err
+}
+
+// latestOrigin returns the origin block of the migration, which can change during a stage.
+func (w *worker) latestOrigin() spec.Origin {
+	if latest, found := w.env.Record().MigrationOf(w.migration.Database); found && latest.ID == w.migration.ID {
+		return latest.Origin
+	}
+	return w.migration.Origin
 }
 
 // awaitedForCopy returns what the cluster must do before it can copy, or an empty string.
@@ -195,8 +201,8 @@ func (w *worker) awaitedForCopy() string {
 	return ""
 }
 
-// copy copies the origin into a new database, and reports the result. It gives up after copyAttempts failures, or after
-// one that a retry cannot fix.
+// copy copies the origin into a new database, and reports the result. Each attempt resumes the previous one. It gives up
+// after copyAttempts that make no progress, or after a failure that a retry cannot fix.
 func (w *worker) copy(ctx context.Context) {
 	showActivity := func(activity string) { w.update(func(r *state.MigrationReport) { r.Activity = activity }) }
 	clock.Poll(ctx, observeInterval, func() bool {
@@ -216,8 +222,8 @@ func (w *worker) copy(ctx context.Context) {
 		}
 		showActivity("checking the origin")
 		err := w.copyOnce(ctx)
-		if err == nil || ctx.Err() != nil {
-			isCopied = err == nil
+		isCopied = err == nil
+		if isCopied || ctx.Err() != nil {
 			w.finish(ctx, nil)
 			return nil
 		}
@@ -225,14 +231,20 @@ func (w *worker) copy(ctx context.Context) {
 			// Nothing has changed on either side, so there is nothing to clean up, and the attempt does not count.
 			return err
 		}
-		// The next attempt, or the stage detach, repeats this if it fails.
-		_, _ = w.detach(ctx)
 		failures++
+		if errors.Is(err, logical.ErrInterrupted) {
+			failures = 0
+		}
 		isHopeless := errors.Is(err, logical.ErrBroken) || errors.Is(err, disks.ErrNearlyFull)
 		if isHopeless || failures == copyAttempts {
+			// The stage detach repeats this if it fails.
+			_, _ = w.detach(ctx)
 			w.report(state.MigrationBroken, fmt.Errorf("the copy failed: %w", err))
 			return nil
 		}
+		// The next attempt may have to wait, and nothing watches the origin's publication until then.
+		m, _ := w.current()
+		_ = m.ReleaseOrigin(ctx)
 		return err
 	})
 	// The next stage normally begins at once. During a pause it does not, and the slot must still be limited.
@@ -243,13 +255,13 @@ func (w *worker) copy(ctx context.Context) {
 
 func (w *worker) copyOnce(ctx context.Context) error {
 	m, err := w.current()
-	c := w.env.Record().Spec
-	db, isDeclared := c.MigratedDatabase(w.migration.Database)
-	if err == nil && !isDeclared {
-		err = errors.New("the origin block was removed")
-	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", logical.ErrNotBegun, err)
+	}
+	c := w.env.Record().Spec
+	db, isDeclared := c.MigratedDatabase(w.migration.Database)
+	if !isDeclared {
+		return fmt.Errorf("%w: the origin block was removed", logical.ErrNotBegun)
 	}
 	jobs := w.env.Workers()
 	if jobs == 0 {
@@ -310,10 +322,11 @@ func (w *worker) compare(ctx context.Context) {
 	following.Go(func() { w.follow(ctx) })
 
 	m, err := w.current()
-	var result logical.Comparison
-	if err == nil {
-		result, err = m.Compare(ctx, migration.ParamsOf(w.env.Record(), w.migration).AcceptSchema)
+	if err != nil {
+		w.finish(ctx, err)
+		return
 	}
+	result, err := m.Compare(ctx, migration.ParamsOf(w.env.Record(), w.migration).AcceptSchema)
 	w.update(func(r *state.MigrationReport) {
 		r.Comparison = state.MigrationComparison{Tables: result.Tables, Rows: result.Rows, Differences: result.Differences}
 	})

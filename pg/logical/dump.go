@@ -1,0 +1,133 @@
+package logical
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/program"
+)
+
+// maxStatement replaces the stall timeout of programs, which are idle while the server builds an index.
+const maxStatement = 7 * 24 * time.Hour
+
+// The sections of a dump. The first has the definitions that rows need, and the second the indexes, constraints and
+// triggers, and the refreshes of materialized views.
+const preData, postData = "--section=pre-data", "--section=post-data"
+
+// excludeExtensionVersion is the first major version whose pg_dump has --exclude-extension.
+const excludeExtensionVersion = 17
+
+// dumpCommand returns the pg_dump of a schema into a file. args must exclude the rows.
+func (m *Migration) dumpCommand(from pg.Conninfo, file string, args ...string) program.Command {
+	for _, entry := range m.LeaveBehind {
+		// This also omits the privileges and policies of the extension's objects.
+		name, isExtension := strings.CutPrefix(entry, "extension ")
+		if isExtension && m.Cluster.Programs.Binaries.Major >= excludeExtensionVersion {
+			args = append(args, "--exclude-extension="+ident(strings.Trim(name, `"`)))
+		}
+	}
+	connection, env := programLogin(from)
+	return program.Command{
+		Program: "pg_dump", MinStallTimeout: maxStatement, Env: append(env, transferOptions(nil)),
+		Args: append(args, "--no-password", connection, "--format=custom", "--file="+file, "--no-sync", "--compress=0",
+			"--lock-wait-timeout=2000", "--no-blobs", "--no-publications", "--no-subscriptions", "--no-security-labels",
+			"--exclude-schema="+pg.MigrationPrefix+"????????", "--exclude-schema="+pg.FenceSchema),
+	}
+}
+
+// programLogin returns the argument and the environment with which a program logs in. Passwords must not appear on a
+// command line (S8).
+func programLogin(login pg.Conninfo) (argument string, env []string) {
+	login = maps.Clone(login)
+	if password, has := login["password"]; has {
+		env = []string{"PGPASSWORD=" + password}
+		delete(login, "password")
+	}
+	return "--dbname=" + login.String(), env
+}
+
+// inStaging returns the parameters of a login to a server for its staging database.
+func (m *Migration) inStaging(login pg.Conninfo) pg.Conninfo {
+	login = maps.Clone(login)
+	login["dbname"] = m.name()
+	login["application_name"] = applicationName
+	return login
+}
+
+// dumpEntry is a line of pg_restore --list. Its object, which is the type, schema, name and owner, is the same in the dump
+// of another server.
+type dumpEntry struct{ line, object string }
+
+var (
+	entryLine = regexp.MustCompile(`(?m)^\d+; \d+ \d+ (.*)$`)
+	// omittedObjects matches the objects that stay behind. The privileges on PostgreSQL's own objects are the provider's,
+	// and may concern functions that only its servers have.
+	omittedObjects = regexp.MustCompile(`^(ACL (pg_catalog|information_schema) |(COMMENT - )?EVENT TRIGGER |USER MAPPING )`)
+	// extensionObject matches the objects of an extension, and captures its name.
+	extensionObject = regexp.MustCompile(`^(?:EXTENSION -|COMMENT - EXTENSION) "?([^ "]+)`)
+)
+
+// listEntries returns the entries of a dump that are migrated, without the extensions for which omits returns true.
+func (m *Migration) listEntries(ctx context.Context, dump string, omits func(extension string) bool) ([]dumpEntry, error) {
+	var list strings.Builder
+	err := m.Cluster.Programs.Run(ctx, program.Command{Program: "pg_restore", Args: []string{"--list", dump}, Stdout: &list})
+	if err != nil {
+		return nil, err
+	}
+	var entries []dumpEntry
+	for _, match := range entryLine.FindAllStringSubmatch(list.String(), -1) {
+		entry := dumpEntry{line: match[0], object: match[1]}
+		extension := extensionObject.FindStringSubmatch(entry.object)
+		if !omittedObjects.MatchString(entry.object) && (extension == nil || !omits(extension[1])) {
+			entries = append(entries, entry)
+		}
+	}
+	return entries, nil
+}
+
+func (m *Migration) leavesExtension(name string) bool {
+	return m.leaves("extension "+name) || m.leaves("extension "+ident(name))
+}
+
+// restore runs pg_restore for some entries of a dump, in the staging database of a server. With an error, it returns the
+// statements that the server has rejected, if any.
+func (m *Migration) restore(
+	ctx context.Context, dump string, entries []dumpEntry, login pg.Conninfo, args ...string,
+) (failures restoreFailures, err error) {
+	var lines strings.Builder
+	for _, entry := range entries {
+		lines.WriteString(entry.line + "\n")
+	}
+	list := dump + ".list"
+	if err := m.Cluster.Programs.User.WriteFile(list, []byte(lines.String())); err != nil {
+		return nil, err
+	}
+	connection, env := programLogin(m.inStaging(login))
+	err = m.Cluster.Programs.Run(ctx, program.Command{
+		Program: "pg_restore", MinStallTimeout: maxStatement, Line: failures.add,
+		Args: append(args, "--no-password", "--no-tablespaces", "--use-list="+list, connection, dump),
+		// The copy is made durable once, at its end.
+		Env: append(env, transferOptions(map[string]string{"synchronous_commit": "off"})),
+	})
+	return failures, err
+}
+
+// restoreFailures collects the errors of pg_restore, each with the first line of its statement.
+type restoreFailures []string
+
+// add implements program.Command.Line. It returns true, so that the line also stays in the program's error.
+func (r *restoreFailures) add(line string) bool {
+	if _, message, isError := strings.Cut(line, "could not execute query: ERROR:"); isError {
+		*r = append(*r, strings.TrimSpace(message))
+	}
+	if statement, isStatement := strings.CutPrefix(line, "Command was: "); isStatement && len(*r) > 0 {
+		last := &(*r)[len(*r)-1]
+		*last = fmt.Sprintf("%.120s: %s", strings.TrimRight(statement, " (;"), *last)
+	}
+	return true
+}

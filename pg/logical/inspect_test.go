@@ -1,0 +1,105 @@
+package logical_test
+
+import (
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/logical"
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/migrationtest"
+)
+
+var inspectCases = []testCase{
+	{"the inspection names each harmful object, and changes nothing", testHarmfulObjects},
+	{"a wrong login is explained", testWrongLogin},
+	{"the rehearsal runs the schema's code on real rows", testRehearsalWithRows},
+	{"a table that joined an extension is named", testTableOfAnExtension},
+}
+
+func testHarmfulObjects(t *testing.T, f *fixture) {
+	f.asAdmin(f.Origin, "CREATE ROLE undeclared")
+	defer f.asAdmin(f.Origin, "DROP OWNED BY undeclared", "DROP ROLE undeclared")
+	f.load("harmful")
+	untouched := f.Footprint(t)
+	f.m.LeaveBehind = []string{"large objects"}
+	// A later minor release stores this option when a column is added.
+	f.asAdmin(f.Origin, `UPDATE pg_attribute SET attoptions = '{pg_attver=1}'
+		WHERE attrelid = 'harmful.keyless'::regclass AND attnum = 1`)
+	findings := f.inspect()
+	wantLines(t, findings.Blockers,
+		[]string{"harmful.deferred, harmful.keyless, harmful.no_identity", "REPLICA IDENTITY FULL"},
+		[]string{"harmful.generated_full, harmful.generated_key", "generated column"},
+		[]string{"harmful.hashed", "hash index"},
+		[]string{"harmful.unequal", "equality operator"},
+		[]string{"harmful.forced", "NO FORCE"},
+		[]string{"harmful.revoked", "GRANT ALL"},
+		[]string{"constraint unqualified of harmful.checked", "SET search_path"},
+		[]string{"trigger twice of harmful.triggered"},
+		[]string{`"unlogged table harmful.cache"`, "leave_behind"},
+		[]string{`"user mapping app on elsewhere"`, "leave_behind"},
+		[]string{"undeclared", "role block"})
+	if first := pg.FirstWithColumnVersions(18); pg.ParseRelease(f.Cluster.Binaries().Version) < first {
+		wantLines(t, findings.Blockers, []string{"pg_attver", "install PostgreSQL " + first.String()})
+	}
+	wantLines(t, findings.Warnings, []string{"large objects stays behind"}, []string{"max_slot_wal_keep_size"})
+	pgtest.WantError(t, f.m.Copy(f.context(), f.target(), 1), logical.ErrNotBegun, "harmful.keyless")
+	f.CheckFootprint(t, untouched)
+}
+
+func testWrongLogin(t *testing.T, f *fixture) {
+	f.must(f.m.Reach(f.context(), false))
+	pgtest.WantError(t, f.m.Reach(f.context(), true), nil, "is not the server that was copied")
+	f.m.Origin.Password = "wrong"
+	pgtest.WantError(t, f.m.Reach(f.context(), false), nil, "correct the user or the password")
+	f.m.Origin.Password = migrationtest.Password
+	f.m.Origin.Host = "localhost"
+	pgtest.WantError(t, f.m.Reach(f.context(), false), nil, "host is a name in its certificate")
+}
+
+func testRehearsalWithRows(t *testing.T, f *fixture) {
+	f.onOrigin(`CREATE FUNCTION helper(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';
+		CREATE FUNCTION folded(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN helper($1); END';
+		CREATE TABLE indexed (name text PRIMARY KEY);
+		CREATE INDEX ON indexed (folded(name));
+		INSERT INTO indexed VALUES ('Ann');
+		CREATE TABLE versioned (id int PRIMARY KEY CHECK (current_setting('server_version_num')::int < 180000));
+		INSERT INTO versioned VALUES (1);
+		CREATE TABLE posts (id int PRIMARY KEY, body text, plain tsvector,
+			size int GENERATED ALWAYS AS (length(body)) STORED,
+			words tsvector GENERATED ALWAYS AS (to_tsvector('english', body)) STORED);
+		INSERT INTO posts VALUES (1, 'added')`) // PostgreSQL 18 has another stem for this word
+	findings := f.inspect()
+	wantLines(t, findings.Blockers,
+		[]string{"public.indexed", "helper(text) does not exist", "SET search_path"},
+		[]string{"public.versioned", "versioned_check"},
+		[]string{"PostgreSQL 18 computes other values", `"values of column public.posts.words"`})
+	wantLines(t, findings.Warnings, []string{"public.posts.plain", "text search"})
+	if len(findings.Blockers) != 3 {
+		t.Errorf("the blockers are %q", findings.Blockers)
+	}
+
+	f.onOrigin("DROP TABLE indexed, versioned")
+	f.start()
+	wantLines(t, f.compare(), []string{"table public.posts has other values", `"values of column public.posts.words"`})
+	f.m.LeaveBehind = []string{"values of column public.posts.words"}
+	f.wantEqual()
+	f.onCluster("UPDATE posts SET plain = 'other'")
+	wantLines(t, f.compare(), []string{"table public.posts has other values", "column plain"})
+}
+
+// pgmq creates its queues like this. pg_dump omits such a table.
+func testTableOfAnExtension(t *testing.T, f *fixture) {
+	f.onOrigin("CREATE EXTENSION citext", "CREATE TABLE queue (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY)",
+		"INSERT INTO queue DEFAULT VALUES", "ALTER EXTENSION citext ADD TABLE queue")
+	wantLines(t, f.inspect().Blockers, []string{"table public.queue", "ALTER EXTENSION citext DROP TABLE", "leave_behind"})
+	f.start()
+	wantLines(t, f.compare(), []string{"table public.queue is missing on the cluster"})
+	pgtest.WantError(t, f.drain(), nil, "table public.queue is missing on the cluster")
+
+	f.m.LeaveBehind = []string{"table public.queue"}
+	f.wantEqual()
+	f.onOrigin("CREATE TABLE later (id int)", "ALTER EXTENSION citext ADD TABLE later")
+	pgtest.WantError(t, f.drain(), nil, "table public.later")
+	f.onOrigin("ALTER EXTENSION citext DROP TABLE later", "DROP TABLE later")
+	f.cutOver(logical.OnCluster)
+}
