@@ -1,6 +1,7 @@
 package logical_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/pg"
@@ -10,6 +11,9 @@ import (
 )
 
 var inspectCases = []testCase{
+	{"an origin that would log the password of the way back causes a warning", testLoggedPassword},
+	{"a name that the database's encoding cannot express is rejected", testInexpressibleName},
+	{"a constraint whose function writes is rejected, and writes nothing", testWritingConstraint},
 	{"the inspection names each harmful object, and changes nothing", testHarmfulObjects},
 	{"a wrong login is explained", testWrongLogin},
 	{"the rehearsal runs the schema's code on real rows", testRehearsalWithRows},
@@ -102,4 +106,43 @@ func testTableOfAnExtension(t *testing.T, f *fixture) {
 	pgtest.WantError(t, f.drain(), nil, "table public.later")
 	f.onOrigin("ALTER EXTENSION citext DROP TABLE later", "DROP TABLE later")
 	f.cutOver(logical.OnCluster)
+}
+
+func testLoggedPassword(t *testing.T, f *fixture) {
+	const alterRole = "ALTER ROLE " + migrationtest.User
+	defer f.asAdmin(f.Origin, alterRole+" RESET log_statement")
+	warns := func() bool {
+		const warning = "because of log_statement, the origin records the password"
+		return strings.Contains(strings.Join(f.inspect().Warnings, "\n"), warning)
+	}
+	f.asAdmin(f.Origin, alterRole+" SET log_statement = 'ddl'")
+	if warns() {
+		t.Error("the inspection warns, although the origin logs only DDL")
+	}
+	f.asAdmin(f.Origin, alterRole+" SET log_statement = 'all'")
+	if !warns() {
+		t.Error("the inspection does not warn")
+	}
+	f.m.Cluster.Publisher = nil // there is no way back
+	if warns() {
+		t.Error("the inspection warns, although the origin gets no password")
+	}
+}
+
+func testInexpressibleName(t *testing.T, f *fixture) {
+	migrationtest.Exec(t, f.Origin, "", `CREATE DATABASE "läden" OWNER app ENCODING LATIN1 LOCALE 'C' TEMPLATE template0`)
+	f.m.Origin.Database = "läden"
+	wantLines(t, f.inspect().Blockers, []string{"no statement in the encoding LATIN1 can name"})
+}
+
+func testWritingConstraint(t *testing.T, f *fixture) {
+	// No rollback undoes nextval.
+	f.onOrigin("CREATE SEQUENCE calls",
+		"CREATE FUNCTION counted(int) RETURNS boolean LANGUAGE sql AS $$SELECT nextval('public.calls') > 0$$",
+		"CREATE TABLE checked (id int PRIMARY KEY CHECK (counted(id)))", "INSERT INTO checked VALUES (1)")
+	_, err := f.m.Inspect(f.context(), f.target(), logical.Scratch{})
+	pgtest.WantError(t, err, nil, "constraint checked_id_check of public.checked: ERROR: cannot execute nextval() in a read-only")
+	if calls := f.onOrigin("SELECT last_value FROM calls"); calls != "1" {
+		t.Errorf("the function has written %s times, want only for the application's row", calls)
+	}
 }

@@ -273,40 +273,6 @@ func TestMigrationProtectsItsOrigin(t *testing.T) {
 	})
 }
 
-func TestPlanOfAMigrationFromUnusualOrigins(t *testing.T) {
-	testenv.Nightly(t)
-	t.Parallel()
-	s := newScenario(t, cluster.OneNode, 17)
-	s.Part("an origin that would log the password of the way back", func(t *testing.T) {
-		const warning = "because of log_statement, the origin records the password"
-		warns := func(spec string) bool { return strings.Contains(strings.Join(s.Plan(spec).Warnings, "\n"), warning) }
-		if warns(s.with()) {
-			t.Error("the plan warns, although the origin logs only DDL")
-		}
-		s.origin.Admin("ALTER ROLE migrator SET log_statement = 'all'")
-		if !warns(s.with()) {
-			t.Error("the plan does not warn")
-		}
-		if warns(s.with("reverse = false")) {
-			t.Error("the plan warns, although the origin gets no password")
-		}
-	})
-	s.Part("a name that the database's encoding cannot express", func(*testing.T) {
-		s.origin.Admin(`CREATE DATABASE "läden" OWNER app ENCODING LATIN1 TEMPLATE template0`)
-		s.checkFailure(s.TryApply(s.with(`database = "läden"`)), "no statement in the encoding LATIN1 can name")
-	})
-	s.Part("a constraint whose function writes", func(t *testing.T) {
-		// No rollback undoes nextval.
-		s.origin.App("CREATE SEQUENCE calls",
-			"CREATE FUNCTION counted(int) RETURNS boolean LANGUAGE sql AS $$SELECT nextval('public.calls') > 0$$",
-			"CREATE TABLE checked (id int PRIMARY KEY CHECK (counted(id)))", "INSERT INTO checked VALUES (1)")
-		s.checkFailure(s.TryApply(s.with()), "constraint checked_id_check of public.checked", "read-only transaction")
-		if calls := s.origin.App("SELECT last_value FROM calls"); calls != "1" {
-			t.Errorf("the function has written %s times, want only for the application's row", calls)
-		}
-	})
-}
-
 func TestMigrationOntoAFullDisk(t *testing.T) {
 	testenv.Nightly(t)
 	cluster.NeedRoot(t)
