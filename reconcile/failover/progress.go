@@ -200,12 +200,17 @@ func stallLimit(rec *state.Record, obs state.Observed) (limit time.Duration, isL
 // primary.
 func (r replacement) isBetterPrimary(node string) bool {
 	rec, obs := r.rec, r.obs
-	if node == "" || node == rec.Primary || rec.Unfit.Has(node) || !r.awaitsWAL(node) {
+	isStandby := node != "" && node != rec.Primary
+	if !isStandby || rec.Unfit.Has(node) || !r.awaitsWAL(node) {
 		return false
 	}
-	isPeer := func(name string) bool { return name != rec.Primary && name != node && obs.WellConnected(node, name) }
+	isPeer := func(name string) bool {
+		isThird := name != rec.Primary && name != node
+		return isThird && obs.WellConnected(node, name)
+	}
+	isInGroup := func(name string) bool { return name == node || isPeer(name) }
 	// The failed connections of the other nodes are their own fault.
-	others := slices.DeleteFunc(slices.Sorted(maps.Keys(obs.Nodes)), func(name string) bool { return name == node || isPeer(name) })
+	others := slices.DeleteFunc(slices.Sorted(maps.Keys(obs.Nodes)), isInGroup)
 	ready := readiness.Of(rec, obs).Without(others...)
 	if slices.ContainsFunc(ready[node], stopsCommits) {
 		return false
@@ -213,7 +218,8 @@ func (r replacement) isBetterPrimary(node string) bool {
 	topology := rec.Topology()
 	standbys := slices.DeleteFunc(topology.Confirmers(node), func(name string) bool {
 		// A previous primary cannot be rewound over a poor path, but can from the successor.
-		awaitsRewind := needsRewind(rec, obs.Nodes[name]) && obs.Nodes[name].Report.PathTo(rec.Primary, state.ServiceReplication).Poor()
+		hasPoorPath := obs.Nodes[name].Report.PathTo(rec.Primary, state.ServiceReplication).Poor()
+		awaitsRewind := hasPoorPath && needsRewind(rec, obs.Nodes[name])
 		canConfirm := r.awaitsWAL(name) || awaitsRewind
 		return !isPeer(name) || !canConfirm || !ready.Can(name, readiness.Confirm)
 	})
@@ -223,7 +229,7 @@ func (r replacement) isBetterPrimary(node string) bool {
 	voters := topology.Voters()
 	votes := 0
 	for _, name := range voters {
-		if name == node || isPeer(name) {
+		if isInGroup(name) {
 			votes++
 		}
 	}
@@ -234,8 +240,10 @@ func (r replacement) isBetterPrimary(node string) bool {
 // summarizer, are not worth an outage.
 func stopsCommits(u readiness.Unmet) bool {
 	isConnection := u.Peer != ""
-	isEssential := isConnection || u.Need == readiness.NeedLogin || u.Need == readiness.NeedDisk || u.Need == readiness.NeedCertificate
-	return isEssential && !u.Unknown && slices.Contains(u.Lacks, readiness.Serve)
+	essential := []readiness.Need{readiness.NeedLogin, readiness.NeedDisk, readiness.NeedCertificate}
+	isEssential := isConnection || slices.Contains(essential, u.Need)
+	cannotServe := !u.Unknown && slices.Contains(u.Lacks, readiness.Serve)
+	return isEssential && cannotServe
 }
 
 // keepsZones reports whether commits may depend on a new primary and its standbys as far as zones are concerned. A

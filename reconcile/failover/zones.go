@@ -134,10 +134,10 @@ func BetterLeader(rec *state.Record, obs state.Observed) string {
 	for _, m := range obs.Raft {
 		view := obs.Nodes[m.Name]
 		responds := view.Reachable && view.SinceReport < state.FirstReportLimit
-		if m.Voter && responds && rankAsLeader(rec, obs, m.Name) > own && receivesReports(rec, obs, m.Name) {
-			if n, inSpec := rec.Spec.Node(m.Name); inSpec {
-				better = append(better, n)
-			}
+		n, inSpec := rec.Spec.Node(m.Name)
+		canLead := inSpec && m.Voter && responds
+		if canLead && rankAsLeader(rec, obs, m.Name) > own && receivesReports(rec, obs, m.Name) {
+			better = append(better, n)
 		}
 	}
 	if len(better) == 0 {

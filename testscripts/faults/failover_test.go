@@ -71,7 +71,8 @@ func TestFaultsClients(t *testing.T) {
 	})
 }
 
-// postgresHangs suspends every process of the primary's server and never resumes them. The guard must kill them.
+// postgresHangs suspends every process of the primary's server and never resumes them. The guard must end them once
+// the primary has been replaced.
 func postgresHangs(c *Cluster) {
 	c.T().Helper()
 	old := c.awaitStablePrimary()

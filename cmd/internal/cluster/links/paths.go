@@ -114,7 +114,9 @@ func (m *PathMonitor) probe(ctx context.Context, path readiness.Path, timeout ti
 // wasNotSent reports whether a probe has failed for a reason that is unrelated to its path.
 func wasNotSent(err error) bool {
 	_, unresolved := errors.AsType[*net.DNSError](err)
-	return unresolved || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.EADDRNOTAVAIL)
+	lacksFiles := errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+	lacksPorts := errors.Is(err, syscall.EADDRNOTAVAIL)
+	return unresolved || lacksFiles || lacksPorts
 }
 
 // sampleTraffic records the counters of this process's network namespace. If they cannot be read, the host does not count
