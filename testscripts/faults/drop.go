@@ -3,6 +3,7 @@ package faults
 import (
 	"encoding/binary"
 	"fmt"
+	"net/netip"
 	"slices"
 )
 
@@ -38,6 +39,10 @@ type Drop struct {
 	Ports []uint16
 	// PeerPorts are TCP ports at the other end. They select the connections that Host opens.
 	PeerPorts []uint16
+	// Destination is an IPv4 address, such as VirtualAddress.
+	Destination string
+	// LongerThan is a length in bytes. It selects the packets that a link with this MTU would drop.
+	LongerThan int
 	// Percent is the probability with which a matching packet is dropped. Zero means 100.
 	Percent float64
 }
@@ -50,6 +55,12 @@ func (d Drop) String() string {
 	}
 	if len(d.Ports) > 0 {
 		text += fmt.Sprintf(", on its ports %v", d.Ports)
+	}
+	if d.Destination != "" {
+		text += ", for the address " + d.Destination
+	}
+	if d.LongerThan > 0 {
+		text += fmt.Sprintf(", if longer than %d bytes", d.LongerThan)
 	}
 	if d.Peer != "" {
 		text += ", with the peer " + d.Peer
@@ -74,6 +85,13 @@ func (d Drop) drops(direction Direction, peer string, packet []byte) bool {
 		return false
 	}
 	if d.Peer != "" && d.Peer != peer {
+		return false
+	}
+	if len(packet) <= d.LongerThan {
+		return false
+	}
+	const destinationAt = 16 // in an IPv4 header
+	if d.Destination != "" && netip.AddrFrom4([4]byte(packet[destinationAt:])).String() != d.Destination {
 		return false
 	}
 	header := parseTCP(packet)

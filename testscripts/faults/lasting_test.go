@@ -32,6 +32,7 @@ func TestFaultsThatLast(t *testing.T) {
 		{"PostgreSQL's port loses a tenth of its responses", true, func(primary string) {
 			c.Net.Drop(Drop{Host: primary, Direction: Outbound, Ports: []uint16{PostgresPort}, Percent: 10})
 		}},
+		{"the network drops large packets", true, func(primary string) { c.Net.Drop(Drop{Host: primary, LongerThan: 1000}) }},
 		{"the network delays all packets", true, func(primary string) { c.Net.Latency(primary, 300*time.Millisecond) }},
 	} {
 		c.Part(p.rule, func(t *testing.T) {
@@ -95,6 +96,18 @@ func TestFaultsPacketLoss(t *testing.T) {
 		c.Net.Loss(holder, 20)
 		c.awaitHolder(holder)
 		c.AwaitHealthFailure("loses or delays many packets")
+		closeNow(c.connectToEndpoint(VirtualAddress, "--pooled").PgConn())
+		c.Repair()
+		c.AwaitConverged()
+		c.checkNewPrimaries(before, 0)
+	})
+	c.Part("a firewall drops only the virtual address", func(*testing.T) {
+		holder := c.awaitHolder()
+		c.awaitStablePrimary()
+		time.Sleep(2 * c.timing.Detect) // the other nodes probe the address once in that time
+		before := c.LastEvent()
+		c.Net.Drop(Drop{Host: holder, Destination: VirtualAddress})
+		c.awaitHolder(holder)
 		closeNow(c.connectToEndpoint(VirtualAddress, "--pooled").PgConn())
 		c.Repair()
 		c.AwaitConverged()

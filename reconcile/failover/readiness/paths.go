@@ -14,10 +14,14 @@ type Path struct {
 	Port int
 	// CarriesCommits is set for the primary's PostgreSQL, and for the pooler that holds the endpoint.
 	CarriesCommits bool
+	// Virtual is set if Host is the endpoint's virtual address. A firewall may admit only applications to that address, so
+	// the path counts only once it has accepted a probe. Otherwise the endpoint would move from node to node forever.
+	Virtual bool
 }
 
 // Paths returns the paths that a node measures, in the order of the spec: those to PostgreSQL on the other data nodes
-// and, with a pooled endpoint, to their poolers. Both ends are in the active site, because only those carry commits.
+// and, with a pooled endpoint, to their poolers. The holder's pooler has a second path, through the virtual address. Both
+// ends are in the active site, because only those carry commits.
 func Paths(rec *state.Record, node string) (paths []Path) {
 	if rec.Spec == nil || rec.Passive(node) {
 		return nil
@@ -36,11 +40,19 @@ func Paths(rec *state.Record, node string) (paths []Path) {
 			Link: state.Link{To: n.Name, Service: state.ServiceReplication},
 			Host: server.Host, Port: server.Port, CarriesCommits: n.Name == primary,
 		})
-		if rec.Spec.EndpointIsPooled() {
-			paths = append(paths, Path{
-				Link: state.Link{To: n.Name, Service: state.ServicePooler},
-				Host: server.Host, Port: rec.Spec.Pooler.Port, CarriesCommits: n.Name == rec.Endpoint.Node,
-			})
+		if !rec.Spec.EndpointIsPooled() {
+			continue
+		}
+		holds := n.Name == rec.Endpoint.Node
+		pooler := Path{
+			Link: state.Link{To: n.Name, Service: state.ServicePooler},
+			Host: server.Host, Port: rec.Spec.Pooler.Port, CarriesCommits: holds,
+		}
+		paths = append(paths, pooler)
+		if address := rec.Spec.Endpoint.AddressIn(n.Site); holds && address.IsValid() {
+			pooler.Host = address.String()
+			pooler.Virtual = true
+			paths = append(paths, pooler)
 		}
 	}
 	return paths
@@ -176,6 +188,10 @@ func (m *Meter) Record(path Path, probe Probe) (changed bool) {
 	if p == nil {
 		return false
 	}
+	isUnproven := p.Virtual && p.timelyAt.IsZero()
+	if isUnproven && (probe.Lost || probe.Refused) {
+		return false
+	}
 	if !probe.Lost && probe.RoundTrip > 0 {
 		if p.quality == state.PathBlocked && probe.Sent.Sub(p.timelyAt) >= newRouteAfter {
 			p.fastest = 0
@@ -257,11 +273,19 @@ func countLosses(probes []Probe) (lost, separate int) {
 	return lost, separate
 }
 
-// Results returns state.Report.Paths.
+// Results returns state.Report.Paths. A link with two paths has the quality of the first that is poor or refused, and is
+// otherwise suspect if either is.
 func (m *Meter) Results() (results []state.PathResult) {
 	for _, p := range m.paths {
-		if p.quality != state.PathGood {
+		if p.quality == state.PathGood {
+			continue
+		}
+		i := slices.IndexFunc(results, func(r state.PathResult) bool { return r.Link == p.Link })
+		switch {
+		case i < 0:
 			results = append(results, state.PathResult{Link: p.Link, Quality: p.quality})
+		case results[i].Quality == state.PathSuspect:
+			results[i].Quality = p.quality
 		}
 	}
 	return results

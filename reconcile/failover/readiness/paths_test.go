@@ -137,6 +137,24 @@ func TestADelayBecomesNormalAfterAnHour(t *testing.T) {
 	}
 }
 
+func TestTheVirtualAddressCountsOnceItHasAcceptedAProbe(t *testing.T) {
+	link := state.Link{To: "a", Service: state.ServicePooler}
+	own := readiness.Path{Link: link, Host: "a", CarriesCommits: true}
+	virtual := readiness.Path{Link: link, Host: "10.0.0.100", CarriesCommits: true, Virtual: true}
+	for blockedFrom, want := range map[time.Duration]state.PathQuality{0: state.PathGood, faultAt: state.PathBlocked} {
+		var meter readiness.Meter
+		meter.SetPaths([]readiness.Path{own, virtual}, state.Timeouts{Detect: time.Second, Lease: 5 * time.Second})
+		start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+		for at := time.Duration(0); at < 2*faultAt; at += time.Second {
+			meter.Record(own, readiness.Probe{Sent: start.Add(at)})
+			meter.Record(virtual, readiness.Probe{Sent: start.Add(at), Lost: at >= blockedFrom})
+		}
+		if got := (state.Report{Paths: meter.Results()}).PathTo("a", state.ServicePooler); got != want {
+			t.Errorf("with the address blocked from %s on, the path is %q, want %q", blockedFrom, got, want)
+		}
+	}
+}
+
 func TestAHostIsSaturatedOnlyNearItsPeakOrWithFullQueues(t *testing.T) {
 	const mb = 1 << 20
 	var traffic readiness.Traffic
