@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/feature/pooler"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
 	"github.com/ramhq/ram/reconcile/leader"
@@ -83,7 +84,10 @@ func holdWithLateResponse(t *testing.T) []pooling.OpenTransaction {
 
 	m := &membership{store: statestore.New(fsm, nil), log: zerolog.Nop(), leader: &leading{}, peerServer: peer.NewServer(nil)}
 	m.start.Node.Name = "a"
-	m.pooler = pooler.NewNode(pooler.Config{Node: "a", DataDir: dir, Record: fsm.Record, Logger: zerolog.Nop()})
+	m.pooler = pooler.NewNode(pooler.Config{
+		Node: "a", DataDir: dir, Record: fsm.Record, Logger: zerolog.Nop(),
+		Instance: func(context.Context) (*instance.Instance, error) { return nil, errors.New("this test has no server") },
+	})
 	m.leader.Leader = leader.New(leader.Config{
 		Name: "a", Store: noRaft{m.store}, Group: noGroup{}, Logger: zerolog.Nop(),
 		UnreachableAfter: time.Minute, Interval: time.Minute,
