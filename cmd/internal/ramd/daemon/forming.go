@@ -100,6 +100,9 @@ func (j *joiner) run(ctx context.Context) error {
 			continue // The leader has added this node, and the log will confirm it.
 		}
 		reason, err := j.joinOrBootstrap(ctx)
+		if ctx.Err() != nil {
+			return nil // a shutdown has interrupted the attempt, and the next start repeats it
+		}
 		if err != nil {
 			return err
 		}
