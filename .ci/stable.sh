@@ -11,7 +11,7 @@ export LC_ALL=C
 readonly document=cmd/internal/server/httpapi/openapi.json released=.ci/released
 
 # The names that belong to experimental features, which stability.md lists. Their routes and fields are internal.
-readonly experimental='^[a-z-]+ (ramd_)?(migration|cutover|database_fenced)'
+readonly experimental='^[a-z-]+ (ramd_)?(migration|cutover|database_gated)'
 
 # values LABEL PATTERN PATH... prints LABEL with each Go string that follows PATTERN.
 values() {

@@ -7,7 +7,7 @@ const (
 	// MigrationSlotPrefix begins the names of its slots. It differs from SlotPrefix, because a ram cluster drops the
 	// slots with that prefix that belong to none of its nodes.
 	MigrationSlotPrefix = "rammigration_"
-	// FenceSchema is an empty schema that exists while a migration keeps applications out of a database. It is created
+	// GateSchema is an empty schema that exists while a migration keeps applications out of a database. It is created
 	// and dropped in the transactions that revoke and restore the privilege CONNECT.
-	FenceSchema = "ram_fence"
+	GateSchema = "ram_gate"
 )

@@ -40,7 +40,7 @@ var errNewPass = errors.New("the origin has changed during the pass")
 
 // Copy copies the origin into a new database of the cluster, with up to jobs sessions on each side. It resumes an
 // incomplete copy with the same Serial, and replaces any other copy of the migration. The database gets its name only
-// when it is complete and fenced. Link.Maintain then starts its subscription.
+// when it is complete and gated. Link.Maintain then starts its subscription.
 //
 // target.Roles is ignored. After an error other than ErrNotBegun, the caller must call Detach, ReleaseOrigin or Copy.
 func (m *Migration) Copy(ctx context.Context, target Target, jobs int) error {
@@ -83,8 +83,8 @@ func (c *copier) check(ctx context.Context) (err error) {
 		return err
 	}
 	defer earlier.close()
-	// This migration's fence shows that the database is an earlier copy.
-	state, err := earlier.readFence(ctx)
+	// This migration's gate shows that the database is an earlier copy.
+	state, err := earlier.readGate(ctx)
 	if err != nil || state != nil && state.Migration == c.ID {
 		return err
 	}
@@ -343,7 +343,7 @@ func (d *database) analyze(ctx context.Context) error {
 }
 
 // finish removes the placeholders from the restored database, gives it the origin's sequence values and privileges, and
-// fences it. The copy cannot be resumed after that.
+// gates it. The copy cannot be resumed after that.
 func (c *copier) finish(ctx context.Context) error {
 	staging := c.staging
 	if err := advanceSequences(ctx, c.origin, staging); err != nil {
@@ -388,7 +388,7 @@ func (c *copier) finish(ctx context.Context) error {
 	if err := staging.dropPlaceholders(ctx); err != nil {
 		return err
 	}
-	// Setting up the fence needs the migration's own schema, which the dump excludes.
+	// Setting up the gate needs the migration's own schema, which the dump excludes.
 	if err := staging.createSchema(ctx); err != nil {
 		return err
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Drain fences Migration.Serving, and returns nil when the other side has all its changes and sequence values, safe
-// from a failover. Both sides are fenced then, and may be after an error too; only Open ends that.
+// Drain gates Migration.Serving, and returns nil when the other side has all its changes and sequence values, safe
+// from a failover. Both sides are gated then, and may be after an error too; only Open ends that.
 //
 // Its checks take at most timeout, and applications continue meanwhile. It then calls hold, and takes at most timeout
 // again. hold makes the poolers hold their clients.
@@ -49,7 +49,7 @@ type compared struct {
 	versions     []string
 }
 
-// prepareCutover does everything that needs no fence, so that a cutover which cannot succeed disturbs no application.
+// prepareCutover does everything that needs no gate, so that a cutover which cannot succeed disturbs no application.
 func (l *Link) prepareCutover(ctx context.Context) (compared, error) {
 	if err := l.connect(ctx); err != nil {
 		return compared{}, err
@@ -133,7 +133,7 @@ func (d *database) readVersions(ctx context.Context, tables []relation) ([]strin
 	return versions, err
 }
 
-// confirm returns an error unless the result of Link.compareUnreplicated still holds for the fenced source.
+// confirm returns an error unless the result of Link.compareUnreplicated still holds for the gated source.
 func (c compared) confirm(ctx context.Context, l *Link) error {
 	source, _ := l.sides()
 	relations, err := source.relationNames(ctx)
@@ -191,19 +191,19 @@ func (l *Link) cutOver(ctx context.Context, prepared compared) error {
 		return err
 	}
 	if source.side == OnCluster {
-		// Its fence must survive a failover too.
+		// Its gate must survive a failover too.
 		if err := source.awaitDurable(ctx, nil); err != nil {
 			return err
 		}
 	}
-	isFenced, err := source.isFenced(ctx)
-	if err != nil || isFenced {
+	isGated, err := source.isGated(ctx)
+	if err != nil || isGated {
 		return err
 	}
 	return fmt.Errorf("another session has granted CONNECT on the %s again", source.side)
 }
 
-// drainAndEndSenders drains the fenced source. It then ends the WAL senders of other consumers, which the fence has
+// drainAndEndSenders drains the gated source. It then ends the WAL senders of other consumers, which the gate has
 // spared, although their connections can execute SQL too.
 func (l *Link) drainAndEndSenders(ctx context.Context) error {
 	source, destination := l.sides()

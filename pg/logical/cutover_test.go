@@ -88,7 +88,7 @@ func testNoWriteIsLost(t *testing.T, f *fixture) {
 		}
 	}
 	acknowledged, failures := stop()
-	// A statement that a fence has interrupted may have been committed.
+	// A statement that a gate has interrupted may have been committed.
 	if rows, _ := strconv.Atoi(f.onOrigin(count)); rows < acknowledged || rows > acknowledged+len(failures) {
 		t.Errorf("the origin has %d rows after %d acknowledged writes and the failures %v", rows, acknowledged, failures)
 	}
@@ -104,16 +104,16 @@ func testFailedCutovers(t *testing.T, f *fixture) {
 	// The last write cannot be applied.
 	blocker := migrationtest.Connect(t, f.Cluster, migrationtest.Database)
 	f.m.Serial++
-	fencing := f.m
+	gating := f.m
 	ctx, cancel := context.WithCancel(f.context())
 	drained := make(chan error, 1)
 	go func() {
-		drained <- fencing.Drain(ctx, time.Minute, func(ctx context.Context) {
+		drained <- gating.Drain(ctx, time.Minute, func(ctx context.Context) {
 			_, _ = blocker.Exec(ctx, "BEGIN; LOCK public.items IN SHARE MODE")
 			_, _ = app.Exec(ctx, addItem)
 		})
 	}()
-	pgtest.WaitFor(t, "the fence", func() bool { return f.asAdmin(f.Origin, "SELECT to_regnamespace('ram_fence')") != "" })
+	pgtest.WaitFor(t, "the gate", func() bool { return f.asAdmin(f.Origin, "SELECT to_regnamespace('ram_gate')") != "" })
 	// Supervision takes longer than a cutover that would not wait for the write.
 	_, _ = f.maintain()
 	cancel()
@@ -124,9 +124,9 @@ func testFailedCutovers(t *testing.T, f *fixture) {
 	migrationtest.Run(t, blocker, "ROLLBACK")
 	f.open(logical.OnOrigin)
 
-	// A process that was suspended in the earlier stage can neither fence the origin again, nor detach it.
-	pgtest.WantError(t, fencing.Drain(f.context(), time.Minute, func(context.Context) {}), logical.ErrSuperseded)
-	originErr, _ := fencing.Detach(f.context())
+	// A process that was suspended in the earlier stage can neither gate the origin again, nor detach it.
+	pgtest.WantError(t, gating.Drain(f.context(), time.Minute, func(context.Context) {}), logical.ErrSuperseded)
+	originErr, _ := gating.Detach(f.context())
 	pgtest.WantError(t, originErr, logical.ErrSuperseded)
 	f.CheckOpen(t, f.Origin)
 }
@@ -151,7 +151,7 @@ func testRestoredBeforeCutover(t *testing.T, f *fixture) {
 	f.start()
 	f.onOrigin(addItem, "SELECT nextval('falling')")
 	f.wantEqual()
-	// The cluster's database is as a restore would leave it: fenced, and with the sequences of the copy.
+	// The cluster's database is as a restore would leave it: gated, and with the sequences of the copy.
 	f.m.Serving = logical.OnCluster
 	f.m.Serial++
 	unreachable := f.m

@@ -15,10 +15,10 @@ import (
 // releaseTimeout limits the work on one side, so that a side that hangs does not keep the other from being released.
 const releaseTimeout = 30 * time.Second
 
-// Detach removes the migration's objects from both sides. It leaves Migration.Serving open and the other side fenced,
+// Detach removes the migration's objects from both sides. It leaves Migration.Serving open and the other side gated,
 // and drops an incomplete copy. It returns one error for each side, and works on each even if the other fails.
 //
-// If the cluster serves, but was restored to a time before its cutover, its database stays fenced until it has got the
+// If the cluster serves, but was restored to a time before its cutover, its database stays gated until it has got the
 // origin's sequence values. A failure of that counts as one of the origin.
 func (m *Migration) Detach(ctx context.Context) (originErr, clusterErr error) {
 	// The cluster comes first, because its worker would keep taking the origin's slot.
@@ -67,7 +67,7 @@ func (d *database) release(ctx context.Context) error {
 
 func (d *database) dropObjects(ctx context.Context, stored token) error {
 	m := d.migration
-	err := d.setFinalFence(ctx, stored)
+	err := d.setFinalGate(ctx, stored)
 	if errors.Is(err, errStaleSequences) {
 		// The schema stays, because a later attempt needs the token to open the database.
 		return errors.Join(err, d.dropSubscription(ctx))
@@ -86,12 +86,12 @@ func (d *database) dropObjects(ctx context.Context, stored token) error {
 }
 
 // errStaleSequences marks the failure to open a restored database, because the origin's sequences cannot be read.
-var errStaleSequences = errors.New("the cluster was restored to a time before the cutover, and stays fenced until it has " +
+var errStaleSequences = errors.New("the cluster was restored to a time before the cutover, and stays gated until it has " +
 	"the origin's sequence values")
 
-// setFinalFence opens the side if it serves. A restore may have returned the cluster to a time at which it had the other
+// setFinalGate opens the side if it serves. A restore may have returned the cluster to a time at which it had the other
 // role.
-func (d *database) setFinalFence(ctx context.Context, stored token) error {
+func (d *database) setFinalGate(ctx context.Context, stored token) error {
 	m := d.migration
 	switch {
 	case d.side == OnOrigin && m.Serving == OnOrigin:
@@ -101,7 +101,7 @@ func (d *database) setFinalFence(ctx context.Context, stored token) error {
 	case m.Serving == OnOrigin:
 		return d.closeDatabase(ctx)
 	}
-	state, err := d.readFence(ctx)
+	state, err := d.readGate(ctx)
 	if err != nil {
 		return err
 	}
@@ -138,10 +138,10 @@ func (m *Migration) CleanUpStatements() []string {
 		fmt.Sprintf("DO $$ BEGIN %s; EXCEPTION WHEN undefined_object THEN END $$", strings.Join(m.dropSubscriptionStatements(), "; ")),
 	}
 	if m.Serving == OnOrigin { // a cutover may have been interrupted
-		// The comment on the schema of a fence has the statements that remove it.
+		// The comment on the schema of a gate has the statements that remove it.
 		statements = append(statements, fmt.Sprintf(`DO $$ BEGIN EXECUTE coalesce((SELECT obj_description(oid)::jsonb->>'open' `+
 			`FROM pg_namespace WHERE nspname = '%s' AND pg_get_userbyid(nspowner) = current_user `+
-			`AND obj_description(oid) LIKE '%%%s%%'), 'SELECT'); END $$`, pg.FenceSchema, m.ID))
+			`AND obj_description(oid) LIKE '%%%s%%'), 'SELECT'); END $$`, pg.GateSchema, m.ID))
 	}
 	statements = append(statements, m.dropStatements()...)
 	statements = append(statements, fmt.Sprintf("ALTER ROLE %s IN DATABASE %s RESET ALL", ident(m.Origin.User), ident(m.Origin.Database)))

@@ -2,7 +2,7 @@
 //
 // PostgreSQL does the work: pg_dump and pg_restore copy the schema, COPY the rows of a snapshot, and a subscription on
 // each side applies the changes of the other. This package checks that the database can be migrated that way, supervises
-// the subscriptions, compares the two sides, and fences one of them. It needs no superuser on the origin.
+// the subscriptions, compares the two sides, and gates one of them. It needs no superuser on the origin.
 //
 // The package makes no decision about which side serves. Every method of Migration can be interrupted at any point and
 // called again, also from another host. DESIGN.md gives the reasons for its design.
@@ -10,7 +10,7 @@
 // # Terms
 //
 // The source is the side that admits the applications (Migration.Serving), and the destination is the other. The
-// destination is fenced: CONNECT is revoked from all roles but those of the migration. A fence does not stop superusers.
+// destination is gated: CONNECT is revoked from all roles but those of the migration. A gate does not stop superusers.
 //
 // A claim is a transaction that fails with ErrSuperseded if a later stage of the migration, or a later primary, has
 // worked on that side. A marker is a commit without changes; a subscriber that has received its position has applied all

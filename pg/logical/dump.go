@@ -36,7 +36,7 @@ func (m *Migration) dumpCommand(from pg.Conninfo, file string, args ...string) p
 		Program: "pg_dump", MinStallTimeout: maxStatement, Env: append(env, transferOptions(nil)),
 		Args: append(args, "--no-password", connection, "--format=custom", "--file="+file, "--no-sync", "--compress=0",
 			"--lock-wait-timeout=2000", "--no-blobs", "--no-publications", "--no-subscriptions", "--no-security-labels",
-			"--exclude-schema="+pg.MigrationPrefix+"????????", "--exclude-schema="+pg.FenceSchema),
+			"--exclude-schema="+pg.MigrationPrefix+"????????", "--exclude-schema="+pg.GateSchema),
 	}
 }
 

@@ -63,7 +63,7 @@ func (m *Migration) Changes() []string {
 		fmt.Sprintf("creates schema %[1]s, publication %[1]s and two slots %s* on the origin", m.name(), m.slotPrefix()),
 		fmt.Sprintf("sets the text formats and timeouts of role %s in the origin's database", m.Origin.User),
 		fmt.Sprintf("drops those slots if they retain more than %s of WAL", m.WALLimit.Human()),
-		fmt.Sprintf("at the cutover, revokes CONNECT on the origin's database, and creates schema %s", pg.FenceSchema),
+		fmt.Sprintf("at the cutover, revokes CONNECT on the origin's database, and creates schema %s", pg.GateSchema),
 	}
 	if m.reverses() {
 		reverse := fmt.Sprintf("creates subscription %s on the origin, which connects to the nodes for the way back", m.name())
@@ -136,7 +136,7 @@ var objectChecks = []check{
 	{
 		blocks, `SELECT format('subscription %I', subname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 			WHERE datname = current_database() AND subenabled AND NOT starts_with(subname, '` + pg.MigrationPrefix + `')`,
-		"no fence stops the writes of %s: disable it, and create it in the cluster after the cutover",
+		"no gate stops the writes of %s: disable it, and create it in the cluster after the cutover",
 	},
 	{
 		staysBehind, `SELECT 'unlogged table ' || name FROM ` + userRelations + ` t WHERE relkind = 'r' AND relpersistence = 'u'`,
@@ -201,7 +201,7 @@ var rightChecks = []check{
 		blocks, `SELECT name FROM (SELECT name, relowner FROM ` + userRelations + ` r WHERE relkind IN ('r', 'p', 'S', 'm')
 			UNION ALL SELECT 'the database', datdba FROM pg_database WHERE datname = current_database()) o
 			JOIN pg_roles ON pg_roles.oid = relowner WHERE rolsuper AND NOT pg_has_role(relowner, 'USAGE')`,
-		"a superuser owns %s, which only an owner can publish or fence: give it to an ordinary role with ALTER ... OWNER TO",
+		"a superuser owns %s, which only an owner can publish or gate: give it to an ordinary role with ALTER ... OWNER TO",
 	},
 	{
 		blocks, `SELECT quote_ident(nspname) FROM ` + userSchemas + ` n WHERE NOT has_schema_privilege(oid, 'USAGE')
@@ -224,7 +224,7 @@ var rightChecks = []check{
 	{
 		blocks, `SELECT quote_ident(rolname) FROM pg_roles WHERE rolcanlogin AND NOT rolsuper AND rolname <> session_user
 			AND pg_has_role(rolname, session_user, 'USAGE') AND NOT (SELECT usesuper FROM pg_user WHERE usename = session_user)`,
-		"no fence stops a member of role {user}: run REVOKE {user} FROM %s",
+		"no gate stops a member of role {user}: run REVOKE {user} FROM %s",
 	},
 }
 
@@ -351,9 +351,9 @@ func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) err
 	if err := d.runChecks(ctx, idleSlotChecks, f); err != nil {
 		return err
 	}
-	state, err := d.readFence(ctx)
+	state, err := d.readGate(ctx)
 	if state != nil && state.Migration != d.migration.ID {
-		f.block("another migration has fenced the origin: see the comment on its schema %s", pg.FenceSchema)
+		f.block("another migration has gated the origin: see the comment on its schema %s", pg.GateSchema)
 	}
 	return err
 }
@@ -361,7 +361,7 @@ func (d *database) inspectServer(ctx context.Context, _ Target, f *Findings) err
 // reverseVersion is the first major version in which an ordinary role can create a subscription.
 const reverseVersion = 16
 
-// inspectRights checks that the migration's role on the origin may replicate, publish and fence the database, and
+// inspectRights checks that the migration's role on the origin may replicate, publish and gate the database, and
 // subscribe for the way back.
 func (d *database) inspectRights(ctx context.Context, _ Target, f *Findings) error {
 	// The right to replicate has another name on some services, so it is tried.
@@ -425,7 +425,7 @@ func (d *database) inspectRoles(ctx context.Context, target Target, f *Findings)
 				WHERE datname = current_database() AND ` + unknown + ` AND NOT ` + isAdministrative,
 			"clients are connected as %s, and could not log in to the cluster: add a role block with the password",
 		},
-		{warns, unstoppableSessions, "no fence stops %s, so a cutover is rejected while it is connected: give it an ordinary role"},
+		{warns, unstoppableSessions, "no gate stops %s, so a cutover is rejected while it is connected: give it an ordinary role"},
 	}, f)
 }
 

@@ -199,7 +199,7 @@ func (f *fixture) wantEqual() {
 	}
 }
 
-// drain runs the stage that fences the serving side.
+// drain runs the stage that gates the serving side.
 func (f *fixture) drain() error {
 	f.m.Serial++
 	return f.m.Drain(f.context(), time.Minute, func(context.Context) {})

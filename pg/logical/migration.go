@@ -78,7 +78,7 @@ type Cluster struct {
 	// connection. Publisher is nil if the migration has no way back.
 	Reader    session.Role
 	Publisher pg.Conninfo
-	// PoolerRole is the role with which poolers look up passwords. It need not exist, and no fence applies to it.
+	// PoolerRole is the role with which poolers look up passwords. It need not exist, and no gate applies to it.
 	PoolerRole string
 }
 

@@ -16,7 +16,7 @@ import (
 const (
 	// userSchemas are all schemas but those of PostgreSQL, including the temporary ones, and those of migrations.
 	userSchemas = `(SELECT * FROM pg_namespace WHERE nspname !~
-		'^(pg_|information_schema$|` + pg.FenceSchema + `$|` + pg.MigrationPrefix + `[0-9a-f]{8}$)')`
+		'^(pg_|information_schema$|` + pg.GateSchema + `$|` + pg.MigrationPrefix + `[0-9a-f]{8}$)')`
 	// userRelations are the relations in those schemas that belong to no extension, with their qualified name.
 	userRelations = `(SELECT c.*, nspname, format('%I.%I', nspname, relname) AS name
 		FROM pg_class c JOIN ` + userSchemas + ` n ON n.oid = relnamespace
@@ -95,15 +95,15 @@ SELECT object COLLATE "C" AS object, sum(hashtextextended(part COLLATE "C", 0)) 
 const databasePrivileges, databaseSettings = "privileges on the database", "settings of the database"
 
 // databaseParts returns the branches of fingerprint for the privileges and settings of the origin's database. They are
-// the same with and without a fence, and omit those of the migration's role.
+// the same with and without a gate, and omit those of the migration's role.
 func (m *Migration) databaseParts() string {
 	return `
   UNION ALL SELECT '` + databasePrivileges + `', privilege || ' ' || role FROM (
     SELECT privilege_type, CASE grantee WHEN 0 THEN '' ELSE pg_get_userbyid(grantee) END::text
       FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE datname = current_database()
-      AND (privilege_type <> 'CONNECT' OR to_regnamespace('` + pg.FenceSchema + `') IS NULL)
+      AND (privilege_type <> 'CONNECT' OR to_regnamespace('` + pg.GateSchema + `') IS NULL)
     UNION SELECT 'CONNECT', g ->> 'role'
-      FROM jsonb_array_elements(obj_description(to_regnamespace('` + pg.FenceSchema + `'), 'pg_namespace')::jsonb -> 'grants') g
+      FROM jsonb_array_elements(obj_description(to_regnamespace('` + pg.GateSchema + `'), 'pg_namespace')::jsonb -> 'grants') g
     ) p(privilege, role) WHERE role <> ALL (` + textArray([]string{m.Origin.User, m.Cluster.PoolerRole}) + `)
   UNION ALL SELECT '` + databaseSettings + `', concat_ws(' ', setrole, setconfig) FROM pg_db_role_setting
     WHERE setdatabase = (SELECT oid FROM pg_database WHERE datname = current_database())
@@ -226,7 +226,7 @@ const (
 )
 
 // publishedActions returns the option publish of this side's publication, as a literal. Only the side that serves sends
-// rows, so that a superuser's write to the fenced side cannot change the live one.
+// rows, so that a superuser's write to the gated side cannot change the live one.
 func (d *database) publishedActions() string {
 	if d.side == d.migration.Serving {
 		return "'insert, update, delete, truncate'"

@@ -84,7 +84,7 @@ const (
 	commitTimeout = time.Minute
 )
 
-// Maintain sets up the subscriptions if necessary, checks them and the fence, and lets the origin release WAL. Call it
+// Maintain sets up the subscriptions if necessary, checks them and the gate, and lets the origin release WAL. Call it
 // every few seconds. The Status has the latest known values even if there is an error. After ErrBroken, the caller must
 // call Migration.Detach.
 func (l *Link) Maintain(ctx context.Context) (Status, error) {
@@ -134,7 +134,7 @@ func (l *Link) supervise(ctx context.Context) error {
 		return err
 	}
 	err := l.advanceGuard(ctx)
-	for _, duty := range []func(context.Context) error{destination.repairFence, l.attachReverse, l.watchSchema} {
+	for _, duty := range []func(context.Context) error{destination.repairGate, l.attachReverse, l.watchSchema} {
 		err = worse(err, limited(duty))
 	}
 	err = worse(err, limited(func(ctx context.Context) error {
@@ -316,7 +316,7 @@ func (l *Link) replaceWorkingSlot(ctx context.Context) error {
 	return l.cluster.run(ctx, fmt.Sprintf("ALTER SUBSCRIPTION %s SET (slot_name = %s)", m.name(), literal(m.workingSlot())))
 }
 
-// ensureGuard returns nil if the guard has every change of the origin that the stopped subscription lacks. A fenced origin
+// ensureGuard returns nil if the guard has every change of the origin that the stopped subscription lacks. A gated origin
 // has no such change, and so can get a new guard.
 func (l *Link) ensureGuard(ctx context.Context) error {
 	m := l.migration
@@ -503,7 +503,7 @@ func (l *Link) subscribeOrigin(ctx context.Context, hasSlot bool) error {
 	return l.origin.withSecret(ctx, m.createSubscription("%L", m.reverseSlot(), l.origin.major, true), connection.String())
 }
 
-// createReverseSlot creates the cluster's publication and slot, which is possible only while the cluster is fenced.
+// createReverseSlot creates the cluster's publication and slot, which is possible only while the cluster is gated.
 func (l *Link) createReverseSlot(ctx context.Context) error {
 	m := l.migration
 	if m.Serving == OnCluster {

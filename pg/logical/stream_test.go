@@ -18,10 +18,10 @@ import (
 var streamCases = []testCase{
 	{"replication continues after a restart and in a new term", testReplicationContinues},
 	{"replication breaks before it harms the origin", testReplicationBreaks},
-	{"supervision reports the lag and the schema, and repairs the fence", testSupervision},
+	{"supervision reports the lag and the schema, and repairs the gate", testSupervision},
 	{"publications of all tables, and their subscribers, are unaffected", testOtherPublishers},
 	{"the origin releases WAL while the way back is blocked", testBlockedWayBack},
-	{"the slots of the fenced origin are created again", testSlotsOfTheFencedOrigin},
+	{"the slots of the gated origin are created again", testSlotsOfTheGatedOrigin},
 	{"the origin keeps its WAL until a standby has the changes", testGuardWaitsForStandbys},
 	{"the origin's timeouts do not stop the way back", testOriginTimeouts},
 }
@@ -151,7 +151,7 @@ func testBlockedWayBack(t *testing.T, f *fixture) {
 	f.cutOver(logical.OnCluster)
 }
 
-func testSlotsOfTheFencedOrigin(t *testing.T, f *fixture) {
+func testSlotsOfTheGatedOrigin(t *testing.T, f *fixture) {
 	f.onOrigin(createItems)
 	f.start()
 	f.cutOver(logical.OnCluster)

@@ -63,7 +63,7 @@ func (t fencingToken) precedes(other fencingToken) bool {
 
 // database is one side of a migration. The zero value is a database that does not exist.
 type database struct {
-	exists, fenced bool
+	exists, gated bool
 	// token is zero while the side lacks the migration's schema.
 	token fencingToken
 	rows  rowSet
@@ -71,7 +71,7 @@ type database struct {
 	applied int
 }
 
-func (d database) isOpen() bool    { return d.exists && !d.fenced }
+func (d database) isOpen() bool    { return d.exists && !d.gated }
 func (d database) hasSchema() bool { return d.token != fencingToken{} }
 
 // databaseVersion is the cluster's database after one WAL record. A failover thus loses versions as it loses WAL.
@@ -355,17 +355,17 @@ func (h *host) newMigrationWorker(task migrationTask, m state.Migration) *migrat
 	type steps = []func() error
 	source, destination := m.Serving, m.Serving.Other()
 	keep := func(*database) {}
-	fence := func(d *database) { d.fenced = true }
+	gate := func(d *database) { d.gated = true }
 	attach := steps{k.checkGuard, k.claiming(spec.SideOrigin, keep), k.claiming(spec.SideCluster, keep), k.replaceWorkingSlot}
 	switch m.Stage {
 	case state.MigrationCopy:
 		k.steps = steps{k.discardCopy, k.publish, k.dump, k.restore, k.finish}
 	case state.MigrationFollow:
-		k.steps = append(attach, k.claiming(destination, fence), k.readProgress, k.advanceGuard)
+		k.steps = append(attach, k.claiming(destination, gate), k.readProgress, k.advanceGuard)
 	case state.MigrationCompare: // it always passes, so that it hides no loss from checkMigration
 		k.steps = append(attach, k.drain, k.finish)
-	case state.MigrationFence:
-		k.steps = append(attach, k.claiming(destination, fence), k.claiming(source, fence), k.drain,
+	case state.MigrationGate:
+		k.steps = append(attach, k.claiming(destination, gate), k.claiming(source, gate), k.drain,
 			k.claiming(destination, keep), k.finish)
 	case state.MigrationOpen:
 		k.steps = steps{k.open, k.finish}
@@ -380,15 +380,15 @@ func (k *migrationWorker) run() {
 	if len(k.steps) == 0 {
 		return
 	}
-	isFencing := k.migration.Stage == state.MigrationFence
+	isGating := k.migration.Stage == state.MigrationGate
 	err := errNotYet
 	switch {
-	case isFencing && k.host.w.now-k.began > 2*k.migration.Origin.Timeout():
+	case isGating && k.host.w.now-k.began > 2*k.migration.Origin.Timeout():
 		err = errors.New("cutover_timeout has passed")
 	case k.awaited == nil || k.awaited.acknowledged:
 		err = k.steps[k.next]()
 	}
-	isAttached := isFencing || k.migration.Stage == state.MigrationFollow || k.migration.Stage == state.MigrationCompare
+	isAttached := isGating || k.migration.Stage == state.MigrationFollow || k.migration.Stage == state.MigrationCompare
 	switch {
 	case errors.Is(err, errNotYet), len(k.steps) == 0:
 	case err == nil:
@@ -398,10 +398,10 @@ func (k *migrationWorker) run() {
 		}
 	case errors.Is(err, errMigrationBroken), isAttached && errors.Is(err, errNoSchema):
 		k.end(state.MigrationBroken, err.Error())
-		if !isFencing { // the worker does not wait for the stage detach
+		if !isGating { // the worker does not wait for the stage detach
 			k.steps = []func() error{k.releaseCluster, k.releaseOrigin, k.finish}
 		}
-	case isFencing, k.migration.Stage == state.MigrationCompare:
+	case isGating, k.migration.Stage == state.MigrationCompare:
 		k.end(state.MigrationFailed, err.Error())
 	default:
 		k.report.Problem = err.Error()
@@ -503,7 +503,7 @@ func (k *migrationWorker) publish() error {
 
 func (k *migrationWorker) dump() error {
 	return k.claim(spec.SideOrigin, func(d *database) {
-		k.read = database{exists: true, fenced: true, token: k.token, rows: d.rows, applied: len(k.model.log)}
+		k.read = database{exists: true, gated: true, token: k.token, rows: d.rows, applied: len(k.model.log)}
 		k.model.hasGuard = true
 		k.model.guard = k.read.applied
 	})
@@ -573,8 +573,8 @@ func (k *migrationWorker) drain() error {
 }
 
 func (k *migrationWorker) open() error {
-	err := k.claim(k.migration.Serving, func(d *database) { d.fenced = false })
-	if d, _ := k.connect(k.migration.Serving); errors.Is(err, errNoSchema) && !d.fenced {
+	err := k.claim(k.migration.Serving, func(d *database) { d.gated = false })
+	if d, _ := k.connect(k.migration.Serving); errors.Is(err, errNoSchema) && !d.gated {
 		return nil
 	}
 	return err
@@ -585,7 +585,7 @@ func (k *migrationWorker) release(side spec.Side) error {
 	err := k.claim(side, func(d *database) {
 		d.token = fencingToken{}
 		if side == k.migration.Serving || side == spec.SideCluster {
-			d.fenced = side != k.migration.Serving
+			d.gated = side != k.migration.Serving
 		}
 	})
 	if errors.Is(err, errNoSchema) {

@@ -76,7 +76,7 @@ func (w *World) settleMigration(t *testing.T) {
 	}
 }
 
-// removeMigration removes the origin block, and checks that nothing is left of the migration except one fence.
+// removeMigration removes the origin block, and checks that nothing is left of the migration except one gate.
 func (w *World) removeMigration(t *testing.T) {
 	t.Helper()
 	requireNoError(t, w.AcceptOrigin(nil))
@@ -169,15 +169,15 @@ func TestAMigrationSurvivesAFaultInEveryStage(t *testing.T) {
 		{"copy", state.MigrationCopy, func(*testing.T, *World) {}},
 		{"compare", state.MigrationCompare, func(*testing.T, *World) {}},
 		{"follow", state.MigrationFollow, func(*testing.T, *World) {}},
-		{"fence the origin", state.MigrationFence, cutOver},
+		{"gate the origin", state.MigrationGate, cutOver},
 		{"open the cluster", state.MigrationOpen, cutOver},
-		{"fence the cluster", state.MigrationFence, cutBack},
+		{"gate the cluster", state.MigrationGate, cutBack},
 		{"open the origin", state.MigrationOpen, cutBack},
 		{"reopen", state.MigrationOpen, func(t *testing.T, w *World) {
 			cutOver(t, w)
-			w.runUntil(t, "the origin is fenced", func() bool { return w.migration.origin.fenced })
+			w.runUntil(t, "the origin is gated", func() bool { return w.migration.origin.gated })
 			w.migration.unreachable = true
-			w.runUntil(t, "the fence has ended", func() bool { return w.currentMigration().Stage != state.MigrationFence })
+			w.runUntil(t, "the gate has ended", func() bool { return w.currentMigration().Stage != state.MigrationGate })
 			w.migration.unreachable = false
 		}},
 		{"detach", state.MigrationDetach, func(t *testing.T, w *World) {
@@ -226,7 +226,7 @@ func TestAMigrationSurvivesAFaultInEveryStage(t *testing.T) {
 // resumeOldWorker suspends a standby's ramd that is about to open the origin, and resumes it after a later cutover.
 func resumeOldWorker(t *testing.T, w *World) {
 	requireNoError(t, w.cutOver())
-	w.awaitStage(t, state.MigrationFence)
+	w.awaitStage(t, state.MigrationGate)
 	w.migration.unreachable = true
 	var late *host
 	w.runUntil(t, "a standby tries to open the origin", func() bool {
@@ -259,9 +259,9 @@ func failOverBehindTheSlot(t *testing.T, w *World) {
 	requireNoError(t, w.cutOver())
 }
 
-// fenceIsDone makes the stage fence appear to be complete at once.
-func fenceIsDone(rec *state.Record, obs *state.Observed) {
-	if m, _ := rec.MigrationOf(MigratedDatabase); m.Stage == state.MigrationFence {
+// gateIsDone makes the stage gate appear to be complete at once.
+func gateIsDone(rec *state.Record, obs *state.Observed) {
+	if m, _ := rec.MigrationOf(MigratedDatabase); m.Stage == state.MigrationGate {
 		view := obs.Nodes[rec.Primary]
 		view.Report.Migrations = []state.MigrationReport{{ID: m.ID, Serial: m.Serial, Term: rec.Term, Result: state.MigrationDone}}
 		obs.Nodes[rec.Primary] = view
@@ -277,8 +277,8 @@ func TestMutationsOfAMigrationAreDetected(t *testing.T) {
 	}{
 		"a side ignores the token":     {Mutation{IgnoreFencingToken: true}, resumeOldWorker, "both sides"},
 		"a new primary keeps the slot": {Mutation{KeepWorkingSlot: true}, failOverBehindTheSlot, "lacks an acknowledged row"},
-		"the leader does not wait for the fence": {
-			Mutation{Observed: fenceIsDone}, func(t *testing.T, w *World) { requireNoError(t, w.cutOver()) }, "both sides",
+		"the leader does not wait for the gate": {
+			Mutation{Observed: gateIsDone}, func(t *testing.T, w *World) { requireNoError(t, w.cutOver()) }, "both sides",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

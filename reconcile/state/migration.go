@@ -48,9 +48,9 @@ type Migration struct {
 	Generation uint64 `json:"generation,omitempty"`
 }
 
-// DatabaseFenced is the code of a declared database that a migration has fenced, other than a migration of this cluster
+// DatabaseGated is the code of a declared database that a migration has gated, other than a migration of this cluster
 // that is in progress. Its subject is the database.
-const DatabaseFenced ConditionCode = "database_fenced"
+const DatabaseGated ConditionCode = "database_gated"
 
 // MigrationStage is the work that the primary does for a Migration.
 type MigrationStage string
@@ -58,13 +58,13 @@ type MigrationStage string
 const (
 	// MigrationCopy copies the origin into a new database. It starts again after a failover.
 	MigrationCopy MigrationStage = "copy"
-	// MigrationFollow replicates from Migration.Serving to the other side, which is fenced.
+	// MigrationFollow replicates from Migration.Serving to the other side, which is gated.
 	MigrationFollow MigrationStage = "follow"
 	// MigrationCompare is like MigrationFollow, and compares all tables.
 	MigrationCompare MigrationStage = "compare"
-	// MigrationFence fences Migration.Serving too, and brings the other side up to date with it.
-	MigrationFence MigrationStage = "fence"
-	// MigrationOpen removes the fence of Migration.Serving. It completes a cutover that was committed, and undoes one
+	// MigrationGate gates Migration.Serving too, and brings the other side up to date with it.
+	MigrationGate MigrationStage = "gate"
+	// MigrationOpen removes the gate of Migration.Serving. It completes a cutover that was committed, and undoes one
 	// that was not.
 	MigrationOpen MigrationStage = "open"
 	// MigrationDetach drops the slots, publications and subscriptions. MigrationDetached follows it.
@@ -74,8 +74,8 @@ const (
 	MigrationRemove MigrationStage = "remove"
 )
 
-// Pauses reports whether both sides may be fenced in the stage.
-func (s MigrationStage) Pauses() bool { return s == MigrationFence || s == MigrationOpen }
+// Pauses reports whether both sides may be gated in the stage.
+func (s MigrationStage) Pauses() bool { return s == MigrationGate || s == MigrationOpen }
 
 // Stopped reports whether the migration has ceased to replicate, although its block is still declared.
 func (s MigrationStage) Stopped() bool { return s == MigrationDetach || s == MigrationDetached }
@@ -165,9 +165,9 @@ type MigrationChange struct {
 	From uint64 `json:"from"`
 	// Stage is the next stage. If it is empty, the migration ends, which requires MigrationRemove.
 	Stage MigrationStage `json:"stage,omitempty"`
-	// Commit exchanges the sides. It requires that MigrationOpen follows MigrationFence, and Drained.
+	// Commit exchanges the sides. It requires that MigrationOpen follows MigrationGate, and Drained.
 	Commit bool `json:"commit,omitempty"`
-	// Drained is the report with which the primary has completed MigrationFence.
+	// Drained is the report with which the primary has completed MigrationGate.
 	Drained *MigrationReport `json:"drained,omitempty"`
 	// Comparison replaces Migration.Comparison unless it is nil.
 	Comparison *MigrationComparison `json:"comparison,omitempty"`
@@ -205,7 +205,7 @@ func (r MigrationReport) step(rec *Record) StepKind {
 		return ""
 	case m.Stage == MigrationCopy:
 		return StepCopy
-	case m.Stage == MigrationCompare, m.Stage == MigrationFence:
+	case m.Stage == MigrationCompare, m.Stage == MigrationGate:
 		return StepCutover
 	}
 	return ""
@@ -320,13 +320,13 @@ func (r *Record) checkMigrationChange(m Migration, c MigrationChange) error {
 	switch {
 	case c.Stage == "" && m.Stage != MigrationRemove:
 		return fmt.Errorf("only the stage %q ends a migration", MigrationRemove)
-	case m.Stage == MigrationFence && c.Stage != MigrationOpen:
-		return fmt.Errorf("the %s would stay fenced", m.Serving)
+	case m.Stage == MigrationGate && c.Stage != MigrationOpen:
+		return fmt.Errorf("the %s would stay gated", m.Serving)
 	case m.Stage == MigrationOpen && c.Stage != MigrationFollow && !isRemoval:
-		return fmt.Errorf("the %s may still be fenced", m.Serving)
+		return fmt.Errorf("the %s may still be gated", m.Serving)
 	case c.Stage == MigrationCopy && m.Serving != spec.SideOrigin:
 		return fmt.Errorf("a new copy would discard the writes to the %s", m.Serving)
-	case c.Stage == MigrationFence && (m.Stage != MigrationFollow || !m.Comparison.Passed()):
+	case c.Stage == MigrationGate && (m.Stage != MigrationFollow || !m.Comparison.Passed()):
 		return fmt.Errorf("a cutover from the %s requires a passed comparison", m.Serving)
 	case !c.Commit:
 		return nil
@@ -336,8 +336,8 @@ func (r *Record) checkMigrationChange(m Migration, c MigrationChange) error {
 	// The report of an earlier attempt proves nothing, because the side was opened again after it.
 	ofThisAttempt := drained != nil && drained.ID == m.ID && drained.Serial == m.Serial
 	isDrained := ofThisAttempt && drained.Result == MigrationDone
-	if m.Stage != MigrationFence || !isDrained {
-		return fmt.Errorf("the %s is not known to be fenced and drained", m.Serving)
+	if m.Stage != MigrationGate || !isDrained {
+		return fmt.Errorf("the %s is not known to be gated and drained", m.Serving)
 	}
 	if drained.Term != r.Term {
 		return fmt.Errorf("%w: it was drained by the primary of term %d", ErrStale, drained.Term)

@@ -37,24 +37,24 @@ func TestChangesOfAMigrationKeepOneSideOpen(t *testing.T) {
 		change    MigrationChange
 		wantErr   string
 	}{
-		"the end of a removal":           {Migration{Stage: MigrationRemove}, MigrationChange{}, ""},
-		"an end without a removal":       {Migration{Stage: MigrationDetached}, MigrationChange{}, "ends a migration"},
-		"a fence":                        {Migration{Stage: MigrationFollow, Comparison: passed}, MigrationChange{Stage: MigrationFence}, ""},
-		"a fence without comparison":     {Migration{Stage: MigrationFollow}, MigrationChange{Stage: MigrationFence}, "passed comparison"},
-		"a fence of a stopped migration": {Migration{Stage: MigrationDetached, Comparison: passed}, MigrationChange{Stage: MigrationFence}, "passed comparison"},
-		"a fence that is undone":         {Migration{Stage: MigrationFence}, MigrationChange{Stage: MigrationOpen}, ""},
-		"a fence that is left":           {Migration{Stage: MigrationFence}, MigrationChange{Stage: MigrationFollow}, "stay fenced"},
-		"a removal while opening":        {Migration{Stage: MigrationOpen}, MigrationChange{Stage: MigrationRemove}, ""},
-		"a detach while opening":         {Migration{Stage: MigrationOpen}, MigrationChange{Stage: MigrationDetach}, "still be fenced"},
-		"a new copy":                     {Migration{Stage: MigrationDetached, Serving: spec.SideOrigin}, MigrationChange{Stage: MigrationCopy}, ""},
-		"a new copy after a cutover":     {Migration{Stage: MigrationFollow, Serving: spec.SideCluster}, MigrationChange{Stage: MigrationCopy}, "discard"},
-		"a commit":                       {Migration{Stage: MigrationFence}, commit(drained), ""},
-		"a commit without a fence":       {Migration{Stage: MigrationFollow}, commit(drained), "drained"},
-		"a commit without a report":      {Migration{Stage: MigrationFence}, MigrationChange{Stage: MigrationOpen, Commit: true}, "drained"},
-		"a commit of a failed drain":     {Migration{Stage: MigrationFence}, commit(MigrationReport{ID: "m", Serial: 7, Term: 4, Result: MigrationFailed}), "drained"},
-		"a commit of an old drain":       {Migration{Stage: MigrationFence}, commit(MigrationReport{ID: "m", Serial: 6, Term: 4, Result: MigrationDone}), "drained"},
-		"a commit of another migration":  {Migration{Stage: MigrationFence}, commit(MigrationReport{ID: "x", Serial: 7, Term: 4, Result: MigrationDone}), "drained"},
-		"a commit of an old primary":     {Migration{Stage: MigrationFence}, commit(MigrationReport{ID: "m", Serial: 7, Term: 3, Result: MigrationDone}), "term 3"},
+		"the end of a removal":          {Migration{Stage: MigrationRemove}, MigrationChange{}, ""},
+		"an end without a removal":      {Migration{Stage: MigrationDetached}, MigrationChange{}, "ends a migration"},
+		"a gate":                        {Migration{Stage: MigrationFollow, Comparison: passed}, MigrationChange{Stage: MigrationGate}, ""},
+		"a gate without comparison":     {Migration{Stage: MigrationFollow}, MigrationChange{Stage: MigrationGate}, "passed comparison"},
+		"a gate of a stopped migration": {Migration{Stage: MigrationDetached, Comparison: passed}, MigrationChange{Stage: MigrationGate}, "passed comparison"},
+		"a gate that is undone":         {Migration{Stage: MigrationGate}, MigrationChange{Stage: MigrationOpen}, ""},
+		"a gate that is left":           {Migration{Stage: MigrationGate}, MigrationChange{Stage: MigrationFollow}, "stay gated"},
+		"a removal while opening":       {Migration{Stage: MigrationOpen}, MigrationChange{Stage: MigrationRemove}, ""},
+		"a detach while opening":        {Migration{Stage: MigrationOpen}, MigrationChange{Stage: MigrationDetach}, "still be gated"},
+		"a new copy":                    {Migration{Stage: MigrationDetached, Serving: spec.SideOrigin}, MigrationChange{Stage: MigrationCopy}, ""},
+		"a new copy after a cutover":    {Migration{Stage: MigrationFollow, Serving: spec.SideCluster}, MigrationChange{Stage: MigrationCopy}, "discard"},
+		"a commit":                      {Migration{Stage: MigrationGate}, commit(drained), ""},
+		"a commit without a gate":       {Migration{Stage: MigrationFollow}, commit(drained), "drained"},
+		"a commit without a report":     {Migration{Stage: MigrationGate}, MigrationChange{Stage: MigrationOpen, Commit: true}, "drained"},
+		"a commit of a failed drain":    {Migration{Stage: MigrationGate}, commit(MigrationReport{ID: "m", Serial: 7, Term: 4, Result: MigrationFailed}), "drained"},
+		"a commit of an old drain":      {Migration{Stage: MigrationGate}, commit(MigrationReport{ID: "m", Serial: 6, Term: 4, Result: MigrationDone}), "drained"},
+		"a commit of another migration": {Migration{Stage: MigrationGate}, commit(MigrationReport{ID: "x", Serial: 7, Term: 4, Result: MigrationDone}), "drained"},
+		"a commit of an old primary":    {Migration{Stage: MigrationGate}, commit(MigrationReport{ID: "m", Serial: 7, Term: 3, Result: MigrationDone}), "term 3"},
 	} {
 		c.migration.ID = "m"
 		c.migration.Serial = 7
@@ -66,7 +66,7 @@ func TestChangesOfAMigrationKeepOneSideOpen(t *testing.T) {
 }
 
 func TestACommitExchangesTheSidesOnce(t *testing.T) {
-	before := []Migration{{ID: "m", Serial: 7, Stage: MigrationFence, Serving: spec.SideOrigin, Comparison: MigrationComparison{At: time.Unix(1, 0)}}}
+	before := []Migration{{ID: "m", Serial: 7, Stage: MigrationGate, Serving: spec.SideOrigin, Comparison: MigrationComparison{At: time.Unix(1, 0)}}}
 	rec := &Record{Term: 4, Migrations: before}
 	change := before[0].Enter(MigrationOpen)
 	change.Commit = true

@@ -285,7 +285,7 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 			return err
 		}
 	}
-	// A new operation replaces the one of its kind. A cutover that was replaced could leave its database fenced.
+	// A new operation replaces the one of its kind. A cutover that was replaced could leave its database gated.
 	if u := change.Operation; change.Migration != nil && u != nil && u.ID == 0 {
 		if other := r.ActiveOperation(u.Kind); other != nil {
 			return fmt.Errorf("%w: %s has started meanwhile", ErrStale, other.Title())

@@ -145,7 +145,7 @@ func (o *Origin) Admin(statements ...string) string {
 	return o.AdminIn("shop", statements...)
 }
 
-// App is like Admin, but runs the statements as the role app. No fence stops it.
+// App is like Admin, but runs the statements as the role app. No gate stops it.
 func (o *Origin) App(statements ...string) string {
 	o.c.t.Helper()
 	return o.Admin(append([]string{"SET SESSION AUTHORIZATION app"}, statements...)...)

@@ -65,7 +65,7 @@ func (s *soak) migrate(_ string, pick uint64) {
 
 	m.disturb(state.MigrationCopy, "restart", "--auto-approve")
 	serving := m.disturb(state.MigrationCompare, "compare")
-	for _, stage := range []state.MigrationStage{state.MigrationFence, state.MigrationOpen, state.MigrationFence} {
+	for _, stage := range []state.MigrationStage{state.MigrationGate, state.MigrationOpen, state.MigrationGate} {
 		if serving == spec.SideOrigin || m.reverses {
 			serving = m.disturb(stage, "cutover", "--auto-approve", "--to", string(serving.Other()))
 		}

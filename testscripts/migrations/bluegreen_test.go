@@ -63,28 +63,28 @@ func TestMigrationBetweenClustersUpgradesTheMajorVersion(t *testing.T) {
 	ledger := workload.StartLedger(t, workload.Address{Host: green.Host("a"), Port: 6432})
 	ledger.AwaitWrites(t)
 
-	checkFenced := func(c *cluster.Cluster, want string) {
+	checkGated := func(c *cluster.Cluster, want string) {
 		t.Helper()
 		c.CtlOK("drift") // this compares the catalogs at once, and fails if there is drift
 		c.AwaitReports()
 		c.CheckValue("SELECT (NOT has_database_privilege('app', 'shop', 'CONNECT'))::text", want)
 	}
 	green.CtlOK("migration", "cutover", "shop", "--auto-approve")
-	blue.Until("the fence is shown", func() bool {
-		return cluster.HasLine(blue.Ctl("status").Stdout, []string{"a migration has fenced database shop"})
+	blue.Until("the gate is shown", func() bool {
+		return cluster.HasLine(blue.Ctl("status").Stdout, []string{"a migration has gated database shop"})
 	})
-	checkFenced(blue, "true")
+	checkGated(blue, "true")
 	ledger.AwaitWrites(t)
 
 	green.CtlOK("migration", "cutover", "shop", "--auto-approve", "--to", "origin")
-	checkFenced(blue, "false")
-	checkFenced(green, "true")
+	checkGated(blue, "false")
+	checkGated(green, "true")
 	ledger.AwaitWrites(t)
 
 	green.CtlOK("migration", "cutover", "shop", "--auto-approve")
 	green.Apply(specOf(cluster.OneNode, 18, fmt.Sprintf(shopBlocks, password, "")).String())
-	checkFenced(blue, "true")
-	checkFenced(green, "false")
+	checkGated(blue, "true")
+	checkGated(green, "false")
 	ledger.AwaitWrites(t)
 	ledger.Check(t, green.ConnectTo("a", "shop"))
 	if failures, _ := ledger.TakeFailures(); len(failures) > 0 {
@@ -92,10 +92,10 @@ func TestMigrationBetweenClustersUpgradesTheMajorVersion(t *testing.T) {
 	}
 	blue.CheckHealthy()
 
-	// The fence is a part of blue's data, so its next primary has it too.
+	// The gate is a part of blue's data, so its next primary has it too.
 	blue.KillTree("a")
 	blue.AwaitNewPrimary("a")
 	blue.Start("a")
 	blue.AwaitConverged()
-	checkFenced(blue, "true")
+	checkGated(blue, "true")
 }

@@ -35,8 +35,8 @@ func (s *scenario) awaitHeldCopy() {
 	s.awaitMigration("the copy waits", func(m migrationStatus) bool { return strings.Contains(m.Activity, "running transactions") })
 }
 
-// holdFence keeps a cutover in its fence, with a session on the origin that cannot end until release is called.
-func (s *scenario) holdFence() (release func()) {
+// holdGate keeps a cutover in its gate, with a session on the origin that cannot end until release is called.
+func (s *scenario) holdGate() (release func()) {
 	pid := int(s.connectApp(s.origin.Host()).PgConn().PID())
 	s.signal(pid, syscall.SIGSTOP)
 	release = func() { _ = syscall.Kill(pid, syscall.SIGCONT) }
@@ -44,9 +44,9 @@ func (s *scenario) holdFence() (release func()) {
 	return release
 }
 
-func (s *scenario) awaitOriginFenced(want bool) {
+func (s *scenario) awaitOriginGated(want bool) {
 	s.T().Helper()
-	s.Until("the origin's fence has changed", func() bool {
+	s.Until("the origin's gate has changed", func() bool {
 		return (s.origin.Admin("SELECT has_database_privilege('app', 'shop', 'CONNECT')") == "f") == want
 	})
 }
@@ -110,36 +110,36 @@ func TestMigrationSurvivesFaultsInEveryStage(t *testing.T) {
 		}
 		settle(spec.SideOrigin)
 	})
-	s.Part("another node opens the origin if ramd is lost in the fence", func(*testing.T) {
-		release := s.holdFence()
+	s.Part("another node opens the origin if ramd is lost in the gate", func(*testing.T) {
+		release := s.holdGate()
 		s.mustCutOver("--detach")
-		s.awaitOriginFenced(true)
+		s.awaitOriginGated(true)
 		primary := s.Primary()
 		s.Signal(syscall.SIGKILL, primary)
-		s.awaitOriginFenced(false)
+		s.awaitOriginGated(false)
 		release()
 		s.Start(primary)
 		settle(spec.SideOrigin)
 	})
-	s.Part("a failover undoes the fence", func(*testing.T) {
-		release := s.holdFence()
+	s.Part("a failover undoes the gate", func(*testing.T) {
+		release := s.holdGate()
 		s.mustCutOver("--detach")
-		s.awaitOriginFenced(true)
+		s.awaitOriginGated(true)
 		failOver()
-		s.awaitOriginFenced(false)
+		s.awaitOriginGated(false)
 		release()
 		settle(spec.SideOrigin)
 	})
-	s.Part("a timeout undoes the fence", func(*testing.T) {
+	s.Part("a timeout undoes the gate", func(*testing.T) {
 		s.Apply(s.with(`cutover_timeout = "10s"`))
-		release := s.holdFence()
+		release := s.holdGate()
 		s.checkFailure(s.cutOver("--skip-comparison"), "cutover_timeout", "the origin still serves")
 		release()
 		s.Apply(s.with())
 		settle(spec.SideOrigin)
 	})
 	s.Part("after the commit it only goes forward", func(*testing.T) {
-		release := s.holdInCopy("COMMENT ON SCHEMA ram_fence IS 'locked'")
+		release := s.holdInCopy("COMMENT ON SCHEMA ram_gate IS 'locked'")
 		defer release()
 		s.mustCutOver("--detach")
 		for _, fault := range []func(){killRamd, failOver} {

@@ -136,8 +136,8 @@ func (s *scenario) checkOnlyOpen(open spec.Side) {
 		if err == nil {
 			conn.Close(s.T().Context())
 		}
-		isFenced := err != nil && strings.Contains(err.Error(), "permission denied for database")
-		if side == open && err != nil || side != open && !isFenced {
+		isGated := err != nil && strings.Contains(err.Error(), "permission denied for database")
+		if side == open && err != nil || side != open && !isGated {
 			s.T().Fatalf("only the %s should be open; the login to the %s returns: %v", open, side, err)
 		}
 	}

@@ -149,7 +149,7 @@ func TestMigration(t *testing.T) {
 			t.Errorf("statements of a pooled client have failed: %v", failures)
 		}
 	}
-	s.Part("a writer that no fence stops is rejected beforehand", func(t *testing.T) {
+	s.Part("a writer that no gate stops is rejected beforehand", func(t *testing.T) {
 		ledger.AwaitWrites(t)
 		s.origin.App("BEGIN", "INSERT INTO parent VALUES (99)", "PREPARE TRANSACTION 'pending'")
 		s.checkFailure(s.cutOver("--skip-comparison"), "prepared transaction 'pending'", "the origin still serves")
@@ -168,7 +168,7 @@ func TestMigration(t *testing.T) {
 		}
 		for description, conn := range unusual {
 			if conn.Exec(t.Context(), "SELECT 1").Close() == nil {
-				t.Errorf("%s has outlived the fence", description)
+				t.Errorf("%s has outlived the gate", description)
 			}
 		}
 		s.checkOnlyOpen(spec.SideCluster)
@@ -186,7 +186,7 @@ func TestMigration(t *testing.T) {
 		s.checkLedger(ledger, spec.SideOrigin)
 		checkUndisturbed(t)
 		if app.Ping(t.Context()) == nil {
-			t.Error("a session has outlived the fence")
+			t.Error("a session has outlived the gate")
 		}
 	})
 	s.Part("both sides are equal after a cutover", func(t *testing.T) {
@@ -195,16 +195,16 @@ func TestMigration(t *testing.T) {
 		s.checkOnlyOpen(spec.SideCluster)
 		s.checkEqualContents()
 	})
-	s.Part("a write to the fenced origin does not reach the cluster", func(*testing.T) {
+	s.Part("a write to the gated origin does not reach the cluster", func(*testing.T) {
 		s.CtlOK("migration", "compare", "shop")
 		s.origin.Admin("DELETE FROM remarks")
 		s.checkFailure(s.Ctl("migration", "compare", "shop"), "table public.remarks", "and 0 on the origin")
 	})
-	s.Part("the removal leaves only the fence", func(t *testing.T) {
+	s.Part("the removal leaves only the gate", func(t *testing.T) {
 		s.Apply(s.withBlock(""))
 		s.checkOnlyOpen(spec.SideCluster)
 		s.checkClusterIsClean()
-		s.origin.Admin(s.origin.Admin("SELECT obj_description('ram_fence'::regnamespace)::jsonb->>'open'"))
+		s.origin.Admin(s.origin.Admin("SELECT obj_description('ram_gate'::regnamespace)::jsonb->>'open'"))
 		s.awaitFootprint(untouched)
 		s.CheckHealthy()
 	})

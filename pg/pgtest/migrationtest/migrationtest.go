@@ -171,7 +171,7 @@ func Run(t *testing.T, conn *pgx.Conn, statements ...string) string {
 	return strings.Join(lines, "\n")
 }
 
-// AsApp is like Exec for Database and the role App. No fence stops it.
+// AsApp is like Exec for Database and the role App. No gate stops it.
 func AsApp(t *testing.T, n *pgtest.Node, statements ...string) string {
 	t.Helper()
 	return Exec(t, n, Database, append([]string{"SET SESSION AUTHORIZATION " + App, "SET search_path = public"}, statements...)...)

@@ -83,15 +83,15 @@ const defaultACLQuery = `SELECT CASE defaclobjtype WHEN 'r' THEN 'tables' WHEN '
 	FROM (SELECT *, defaclacl AS acl FROM pg_default_acl) d LEFT JOIN pg_namespace n ON n.oid = defaclnamespace
 	WHERE defaclobjtype IN ('r', 'S', 'f') ORDER BY 1, 2, 3`
 
-// isFenced is true while a migration has fenced the database, whether this cluster is its origin or its target. Only a
+// isGated is true while a migration has gated the database, whether this cluster is its origin or its target. Only a
 // role that could revoke CONNECT itself can thus keep ram from granting it.
-const isFenced = `EXISTS (SELECT FROM pg_namespace, pg_database WHERE nspname = '` + pg.FenceSchema + `'
+const isGated = `EXISTS (SELECT FROM pg_namespace, pg_database WHERE nspname = '` + pg.GateSchema + `'
 	AND datname = current_database() AND pg_has_role(nspowner, datdba, 'USAGE'))`
 
 func (grants) observe(s *scope) []Query {
-	fence := Query{Into: &s.have.Fence, SQL: "SELECT 1 WHERE " + isFenced}
+	gate := Query{Into: &s.have.Gate, SQL: "SELECT 1 WHERE " + isGated}
 	if len(s.db.Grants) == 0 {
-		return []Query{fence}
+		return []Query{gate}
 	}
 	names := map[string]bool{}
 	for _, g := range s.db.Grants {
@@ -105,7 +105,7 @@ func (grants) observe(s *scope) []Query {
 	return []Query{
 		{Into: &s.have.ACLs, SQL: aclQuery, Args: []any{slices.Sorted(maps.Keys(names))}},
 		{Into: &s.have.DefaultACLs, SQL: defaultACLQuery},
-		fence, // last, because it must show a fence that was set up before the ACLs were read
+		gate, // last, because it must show a gate that was set up before the ACLs were read
 	}
 }
 
@@ -231,7 +231,7 @@ func (s *scope) targets() (targets []*target) {
 			targets = append(targets, t)
 		}
 		t.add(g, s.major())
-		if g.On == spec.OnDatabase && len(s.have.Fence) > 0 {
+		if g.On == spec.OnDatabase && len(s.have.Gate) > 0 {
 			// A migration of the database has revoked CONNECT to keep the applications out.
 			delete(t.want, "connect")
 		}
@@ -265,7 +265,7 @@ func (s *scope) aclsAfterOwnerChanges() []aclGroup {
 		}
 		groups[i].Owner = owners[g.Schema]
 		groups[i].Items = slices.Clone(g.Items)
-		if len(s.have.Fence) > 0 { // the migration decides who may connect
+		if len(s.have.Gate) > 0 { // the migration decides who may connect
 			groups[i].Items = slices.DeleteFunc(groups[i].Items, func(item aclItem) bool { return item.Privilege == "connect" })
 		}
 		for j := range groups[i].Items {
@@ -424,8 +424,8 @@ func (a aclStatement) depth() (depth int) {
 }
 
 func (grants) diff(s *scope) {
-	if len(s.have.Fence) > 0 {
-		s.plan.Fenced = append(s.plan.Fenced, s.db.Name)
+	if len(s.have.Gate) > 0 {
+		s.plan.Gated = append(s.plan.Gated, s.db.Name)
 	}
 	acls, targets := s.aclsAfterOwnerChanges(), s.targets()
 	var list []aclStatement

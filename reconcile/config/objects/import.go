@@ -283,7 +283,7 @@ func (im *importer) grants() {
 		}
 		groups := map[string][]aclGroup{} // by grantee
 		for _, g := range have.ACLs {
-			if g.On == spec.OnDatabase && len(have.Fence) > 0 {
+			if g.On == spec.OnDatabase && len(have.Gate) > 0 {
 				// Blocks for these privileges would keep the applications out after the migration.
 				im.note("%s: the privileges on the database are omitted, because a migration has revoked CONNECT",
 					spec.DatabasePath(db.Name))

@@ -89,8 +89,8 @@ type contents struct {
 	Publications []publication
 	Tables       []tableName // the existing tables that declared publications may refer to
 	RoleSettings []roleSetting
-	// Fence has one row while a migration keeps applications out of the database.
-	Fence []struct{}
+	// Gate has one row while a migration keeps applications out of the database.
+	Gate []struct{}
 }
 
 // Observe reads the catalogs that Diff needs for a spec. It returns an error if the cluster-wide catalogs cannot be
@@ -222,8 +222,8 @@ type Plan struct {
 	Kept []state.Drift
 	// Unfinished has the paths of Input.Pending for which work remains.
 	Unfinished []string
-	// Fenced has the declared databases that a migration has fenced. Their grants of CONNECT are suspended.
-	Fenced []string
+	// Gated has the declared databases that a migration has gated. Their grants of CONNECT are suspended.
+	Gated []string
 	// Undeclared has the paths of objects that exist without a block, in the server and in declared databases.
 	Undeclared []string
 

@@ -53,7 +53,7 @@ func (schemas) observe(s *scope) []Query {
 	queries := []Query{{Into: &s.have.Schemas, SQL: `SELECT nspname AS name, pg_get_userbyid(nspowner) AS owner,
 			EXISTS (SELECT FROM pg_depend WHERE classid = n.tableoid AND objid = n.oid AND deptype = 'e') AS ofextension
 		FROM pg_namespace n WHERE nspname !~ '^pg_' AND nspname <> 'information_schema'
-			AND nspname !~ '^` + pg.MigrationPrefix + `[0-9a-f]{8}$' AND nspname <> '` + pg.FenceSchema + `' ORDER BY 1`}}
+			AND nspname !~ '^` + pg.MigrationPrefix + `[0-9a-f]{8}$' AND nspname <> '` + pg.GateSchema + `' ORDER BY 1`}}
 	absentSchemas, absentExtensions := []string{}, []string{}
 	for _, want := range s.db.Schemas {
 		if want.Ensure == spec.Absent {

@@ -15,27 +15,27 @@ import (
 const Name state.OperationKind = "cutover"
 
 // While applications wait, neither a pause nor a restore may hold up the cutover. A failover is permitted, and undoes it.
-var whileFenced = state.Locks{Shared: state.LockAutomation | state.LockManagement | state.LockData}
+var whileGated = state.Locks{Shared: state.LockAutomation | state.LockManagement | state.LockData}
 
 var (
 	compare = state.Phase{Name: "compare", Summary: "comparing all tables", Cancel: true}
-	wait    = state.Phase{Name: "wait", Summary: "waiting to fence the database", Cancel: true, Elective: true}
-	fence   = state.Phase{
-		Name: "fence", Summary: "fencing the database, and draining its changes", Locks: whileFenced,
+	wait    = state.Phase{Name: "wait", Summary: "waiting to gate the database", Cancel: true, Elective: true}
+	gate    = state.Phase{
+		Name: "gate", Summary: "closing the gate of the database, and draining its changes", Locks: whileGated,
 		Disruption: state.DisruptsWrites,
 	}
 	open = state.Phase{
-		Name: "open", Summary: "opening the other side", Locks: whileFenced, Disruption: state.DisruptsWrites,
+		Name: "open", Summary: "opening the other side", Locks: whileGated, Disruption: state.DisruptsWrites,
 	}
 	reopen = state.Phase{
-		Name: "reopen", Summary: "opening the database again", Locks: whileFenced, Disruption: state.DisruptsWrites,
+		Name: "reopen", Summary: "opening the database again", Locks: whileGated, Disruption: state.DisruptsWrites,
 		Reverts: true,
 	}
 )
 
-// Kind defines the cutover. It is never suspended, because a failover must not keep the origin fenced.
+// Kind defines the cutover. It is never suspended, because a failover must not keep the origin gated.
 var Kind = operation.Kind{
-	Name: Name, Phases: []state.Phase{compare, wait, fence, open, reopen},
+	Name: Name, Phases: []state.Phase{compare, wait, gate, open, reopen},
 	CheckParams: operation.CheckParams[Params], Next: next, Cancel: cancel, NeverSuspended: true,
 }
 
@@ -47,7 +47,7 @@ type Params struct {
 	SkipComparison bool `json:"skip_comparison,omitempty"`
 	// AcceptSchema is the operator's statement that each change of the schema was made on both sides.
 	AcceptSchema bool `json:"accept_schema,omitempty"`
-	// Term is the term in which the phase fence began.
+	// Term is the term in which the phase gate began.
 	Term uint64 `json:"term,omitempty"`
 	// Poolers are the nodes whose poolers hold their clients in that phase. A node that was unreachable is omitted,
 	// because the clients of the others would wait for its timeout.
@@ -160,12 +160,12 @@ func next(in operation.Input) operation.Result {
 		r.Change = c.afterComparison()
 		step.WaitingFor = "the comparison of all tables"
 	case in.In(wait):
-		r.Change = c.failBeforeFence()
+		r.Change = c.failBeforeGate()
 		if r.Change == nil {
-			step.Change, step.WaitingFor = c.beginFence()
+			step.Change, step.WaitingFor = c.beginGate()
 		}
-	case in.In(fence):
-		r.Change = c.afterFence()
+	case in.In(gate):
+		r.Change = c.afterGate()
 	default:
 		// The phase is open or reopen.
 		r.Change = c.afterOpen()
@@ -177,14 +177,14 @@ func next(in operation.Input) operation.Result {
 	return r
 }
 
-// fail returns the change that ends a cutover which has fenced nothing.
+// fail returns the change that ends a cutover which has gated nothing.
 func (c cutover) fail(change *state.MigrationChange, reason string) *state.StateChange {
 	message := fmt.Sprintf("%s; the %s still serves database %s", reason, c.migration.Serving, c.migration.Database)
 	return &state.StateChange{Operation: c.Finish(state.OutcomeFailed, message), Migration: change}
 }
 
-// failBeforeFence returns the change that ends a cutover which can no longer succeed, or nil.
-func (c cutover) failBeforeFence() *state.StateChange {
+// failBeforeGate returns the change that ends a cutover which can no longer succeed, or nil.
+func (c cutover) failBeforeGate() *state.StateChange {
 	broken := breakage(c.Record, c.migration, c.report)
 	declared := c.migration.Origin.ServeFrom
 	switch {
@@ -202,7 +202,7 @@ func (c cutover) failBeforeFence() *state.StateChange {
 
 // afterComparison returns the change that ends the phase compare, or nil while the comparison runs.
 func (c cutover) afterComparison() *state.StateChange {
-	if failure := c.failBeforeFence(); failure != nil || c.report.Result == "" {
+	if failure := c.failBeforeGate(); failure != nil || c.report.Result == "" {
 		return failure
 	}
 	change := compared(c.migration, c.report)
@@ -212,8 +212,8 @@ func (c cutover) afterComparison() *state.StateChange {
 	return &state.StateChange{Operation: c.Enter(wait), Migration: change}
 }
 
-// beginFence returns the change that begins the phase fence, or the condition for which it waits.
-func (c cutover) beginFence() (change *state.StateChange, waitingFor string) {
+// beginGate returns the change that begins the phase gate, or the condition for which it waits.
+func (c cutover) beginGate() (change *state.StateChange, waitingFor string) {
 	switch {
 	case c.Record.Failover != nil || !c.Serves(c.Record.Primary):
 		return nil, "a primary that accepts writes"
@@ -227,16 +227,16 @@ func (c cutover) beginFence() (change *state.StateChange, waitingFor string) {
 			c.params.Poolers = append(c.params.Poolers, n.Name)
 		}
 	}
-	update := c.Enter(fence)
+	update := c.Enter(gate)
 	update.Params = operation.Encode(c.params)
-	return &state.StateChange{Operation: update, Migration: c.migration.Enter(state.MigrationFence)}, ""
+	return &state.StateChange{Operation: update, Migration: c.migration.Enter(state.MigrationGate)}, ""
 }
 
 // reportMargin is added to the primary's own limits before the leader undoes a cutover without a report.
 const reportMargin = 5 * time.Second
 
-// fenceFailure returns why the phase fence is given up, or an empty string.
-func (c cutover) fenceFailure() string {
+// gateFailure returns why the phase gate is given up, or an empty string.
+func (c cutover) gateFailure() string {
 	// The primary has one timeout for its checks, during which applications work, and one for the rest.
 	limit := 2*c.migration.Origin.Timeout() + reportMargin
 	began := c.Operation.History[len(c.Operation.History)-1].At
@@ -255,11 +255,11 @@ func (c cutover) fenceFailure() string {
 	return ""
 }
 
-// afterFence returns the change that ends the phase fence, or nil while the primary works. The stage MigrationOpen
+// afterGate returns the change that ends the phase gate, or nil while the primary works. The stage MigrationOpen
 // follows in either case: it opens the other side after a commit, and otherwise the side that served before.
-func (c cutover) afterFence() *state.StateChange {
+func (c cutover) afterGate() *state.StateChange {
 	change := c.migration.Enter(state.MigrationOpen)
-	if reason := c.fenceFailure(); reason != "" {
+	if reason := c.gateFailure(); reason != "" {
 		update := c.Interrupt(reopen)
 		update.Message = fmt.Sprintf("%s; the %s still serves database %s", reason, c.migration.Serving, c.migration.Database)
 		return &state.StateChange{Operation: update, Migration: change}
@@ -287,6 +287,6 @@ func (c cutover) afterOpen() *state.StateChange {
 	case c.In(reopen):
 		return &state.StateChange{Operation: c.Finish(state.OutcomeFailed, ""), Migration: c.migration.Enter(state.MigrationFollow)}
 	}
-	message := fmt.Sprintf("the %s serves database %s, and the %s is fenced", c.migration.Serving, c.migration.Database, c.migration.Serving.Other())
+	message := fmt.Sprintf("the %s serves database %s, and the %s is gated", c.migration.Serving, c.migration.Database, c.migration.Serving.Other())
 	return &state.StateChange{Operation: c.Finish(state.OutcomeDone, message), Migration: c.migration.Enter(state.MigrationFollow)}
 }

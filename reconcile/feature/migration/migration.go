@@ -2,7 +2,7 @@
 // cuts its applications over. The primary does the work of each stage; see DESIGN.md.
 //
 // A migration replicates a database between an external server, its origin, and the cluster. One side serves the
-// applications. The other follows it by logical replication, and is fenced. A cutover fences the serving side too,
+// applications. The other follows it by logical replication, and is gated. A cutover gates the serving side too,
 // waits until the other has all changes, and opens that one. The primary reports the result of each stage; an empty
 // result means that the work continues. An empty stage ends the migration. A migration is stopped if its block is still
 // declared, but it no longer replicates. To detach is to drop the migration's slots, publications and subscriptions.
@@ -46,7 +46,7 @@ func advance(rec *state.Record, m state.Migration, report state.MigrationReport)
 	case m.Stage == state.MigrationDetach && done:
 		return state.StateChange{Migration: m.Enter(state.MigrationDetached)}
 	case m.Stage == state.MigrationDetached && m.Generation != rec.MinGeneration:
-		// The restore may have brought back the database's fence, its subscription, and outdated sequences.
+		// The restore may have brought back the database's gate, its subscription, and outdated sequences.
 		return state.StateChange{Migration: detach(m, cmp.Or(m.Reason, wasRestored))}
 	case m.Stage.Stopped():
 	case breakage(rec, m, report) != "":

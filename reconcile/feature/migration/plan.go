@@ -166,11 +166,11 @@ func (d *pass) planRemovalOfMigration(m state.Migration) {
 	}
 	switch {
 	case m.Serving == spec.SideCluster:
-		step.Details = []string{"the origin stays fenced, and there is no way back to it"}
+		step.Details = []string{"the origin stays gated, and there is no way back to it"}
 	case m.Stage == state.MigrationCopy:
 		step.Details = []string{"the origin continues to serve, and the incomplete copy is dropped"}
 	default:
-		step.Details = []string{`the origin continues to serve; the copy stays fenced, until you drop it with ensure = "absent"`}
+		step.Details = []string{`the origin continues to serve; the copy stays gated, until you drop it with ensure = "absent"`}
 	}
 	if d.Preview && d.Written.Pooler != nil && m.Serving == spec.SideOrigin {
 		d.out.Effects = append(d.out.Effects, impact.Effect{

@@ -12,7 +12,7 @@ var reportedRules = []rule{
 		title: "is the primary of an isolated copy", kind: state.EventRestore,
 	},
 	{code: state.RepositoryNotShared, meaning: "A node and the primary have different directories at the path of a repository."},
-	{code: state.DatabaseFenced, meaning: "Notice: a [migration](migration.md) keeps applications out of a declared database."},
+	{code: state.DatabaseGated, meaning: "Notice: a [migration](migration.md) keeps applications out of a declared database."},
 	{
 		code: state.PoolerIgnoresHBA, meaning: "After an upgrade of ram, the poolers [do not enforce `hba` yet]" +
 			"(applications.md#authentication). It is a notice unless that would lock out a recent client.",

@@ -109,7 +109,7 @@ func tlsWasOff(w *world) { w.before.Postgres.TLS = spec.TLSOff }
 func upgraded(w *world) { w.poolers = state.AdmitAny }
 func format6(w *world)  { w.format = 6 }
 
-// migrating makes the database a fenced copy.
+// migrating makes the database a gated copy.
 func migrating(w *world) {
 	w.before.Databases = []spec.Database{{Name: "orders", Origin: &spec.Origin{}}}
 	w.after.Databases = w.before.Databases
@@ -234,11 +234,11 @@ func TestVerdicts(t *testing.T) {
 			"may: limit of the database",
 		},
 
-		"a migration alone":                {[]edit{pooled, migrating}, ""},
-		"a migration and another port":     {[]edit{pooled, migrating, func(w *world) { w.after.Pooler.Port++ }}, "locks: port"},
-		"a migration and another hba":      {[]edit{pooled, migrating, hba(open, other)}, "locks: at the pooler"},
-		"a migration and no LOGIN":         {[]edit{pooled, migrating, noLogin}, "locks: LOGIN"},
-		"a direct client of a fenced copy": {[]edit{migrating, noLogin}, ""},
+		"a migration alone":               {[]edit{pooled, migrating}, ""},
+		"a migration and another port":    {[]edit{pooled, migrating, func(w *world) { w.after.Pooler.Port++ }}, "locks: port"},
+		"a migration and another hba":     {[]edit{pooled, migrating, hba(open, other)}, "locks: at the pooler"},
+		"a migration and no LOGIN":        {[]edit{pooled, migrating, noLogin}, "locks: LOGIN"},
+		"a direct client of a gated copy": {[]edit{migrating, noLogin}, ""},
 
 		"a pooler checks the client's address": {[]edit{pooled, hba(open, other)}, "locks: at the pooler"},
 		"a pooler of format 6 does not":        {[]edit{pooled, upgraded, format6, hba(open, other)}, ""},

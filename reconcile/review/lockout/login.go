@@ -135,7 +135,7 @@ func (c change) mayReachOrigin(kind state.ClientKind) bool {
 }
 
 // inCatalog returns a kind of client as far as the cluster's catalogs decide its login. While the origin serves a
-// database, its copy is fenced or does not exist yet, and pooled clients need no access to that.
+// database, its copy is gated or does not exist yet, and pooled clients need no access to that.
 func (c change) inCatalog(kind state.ClientKind) state.ClientKind {
 	if c.mayReachOrigin(kind) && c.before.denial(kind).verdict == lockedOut {
 		kind.Client.Database = ""

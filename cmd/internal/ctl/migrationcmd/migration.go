@@ -223,7 +223,7 @@ func (a app) cutoverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cutover DATABASE",
 		Short: "Move the applications to the cluster, or back to the origin",
-		Long: `Compare all tables, fence the side that serves the database, wait until the other
+		Long: `Compare all tables, gate the side that serves the database, wait until the other
 side has all changes, copy the sequences, and open that side. The sessions of
 the database are ended. Clients of the poolers wait, and then continue.
 
@@ -252,7 +252,7 @@ origin, without loss.`,
 			return err
 		}
 		a.Info("%s", render.Migrations([]api.MigrationStatus{m}, a.Style()))
-		question := fmt.Sprintf("Fence database %s on the %s, and open it on the %s?", m.Database, m.Serving, r.To)
+		question := fmt.Sprintf("Gate database %s on the %s, and open it on the %s?", m.Database, m.Serving, r.To)
 		if err := a.Confirm(ctx, question); err != nil {
 			return err
 		}

@@ -143,7 +143,7 @@ func TestImportFromAManagedService(t *testing.T) {
 			"CREATE PUBLICATION "+name, "ALTER PUBLICATION "+name+" OWNER TO migrator",
 			"ALTER ROLE "+name+"_reader IN DATABASE orders SET jit = off", "GRANT USAGE ON SCHEMA sales TO "+name+"_reader",
 			"CREATE SUBSCRIPTION "+name+" CONNECTION 'host=x' PUBLICATION p WITH (connect = false)",
-			"CREATE SCHEMA "+pg.FenceSchema, "REVOKE CONNECT ON DATABASE orders FROM PUBLIC",
+			"CREATE SCHEMA "+pg.GateSchema, "REVOKE CONNECT ON DATABASE orders FROM PUBLIC",
 			"SELECT pg_create_physical_replication_slot('"+pg.MigrationSlotPrefix+"0123abcd', true)")
 		blocks, notes, err := Objects(t.Context(), b.conninfo(primaryHost))
 		if err != nil {
@@ -154,13 +154,13 @@ func TestImportFromAManagedService(t *testing.T) {
 			t.Fatal(err)
 		}
 		text := fmt.Sprint(string(blocks), notes, string(draft.Text()))
-		for _, unwanted := range []string{pg.MigrationPrefix, pg.MigrationSlotPrefix, pg.FenceSchema, `"temporary"`} {
+		for _, unwanted := range []string{pg.MigrationPrefix, pg.MigrationSlotPrefix, pg.GateSchema, `"temporary"`} {
 			if strings.Contains(text, unwanted) {
 				t.Errorf("%s is imported:\n%s", unwanted, text)
 			}
 		}
 		if !strings.Contains(text, `schema "sales"`) || !strings.Contains(text, "a migration has revoked CONNECT") {
-			t.Errorf("the schema sales or the note on the fence is missing:\n%s", text)
+			t.Errorf("the schema sales or the note on the gate is missing:\n%s", text)
 		}
 	})
 }

@@ -68,8 +68,8 @@ func (w *worker) run(ctx context.Context) {
 		w.follow(ctx)
 	case state.MigrationCompare:
 		w.compare(ctx)
-	case state.MigrationFence:
-		w.finish(ctx, w.fence(ctx))
+	case state.MigrationGate:
+		w.finish(ctx, w.gate(ctx))
 	case state.MigrationOpen:
 		w.retry(ctx, w.open)
 		w.finish(ctx, nil)
@@ -333,7 +333,7 @@ func (w *worker) compare(ctx context.Context) {
 	w.finish(ctx, err)
 }
 
-func (w *worker) fence(ctx context.Context) error {
+func (w *worker) gate(ctx context.Context) error {
 	m, err := w.current()
 	if err != nil {
 		return err
@@ -353,7 +353,7 @@ func (w *worker) open(ctx context.Context) error {
 }
 
 // declaredConnect returns, for each role with a grant block on the database, whether it may connect. The key of PUBLIC is
-// empty. These grants are suspended during the fence, and clients must not have to wait for the next drift check.
+// empty. These grants are suspended during the gate, and clients must not have to wait for the next drift check.
 func declaredConnect(db spec.Database) map[string]bool {
 	connects := map[string]bool{}
 	for _, g := range db.Grants {

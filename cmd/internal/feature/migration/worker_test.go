@@ -170,12 +170,12 @@ func testStages(t *testing.T, f *fixture) {
 	}
 
 	superuser := migrationtest.Connect(t, f.Origin, migrationtest.Database)
-	f.enter(state.MigrationFence, spec.SideOrigin)
-	f.wantResult(state.MigrationFailed, "no fence stops a session of superuser")
+	f.enter(state.MigrationGate, spec.SideOrigin)
+	f.wantResult(state.MigrationFailed, "no gate stops a session of superuser")
 	superuser.Close(t.Context())
 	f.complete(state.MigrationOpen, spec.SideOrigin)
 
-	f.complete(state.MigrationFence, spec.SideOrigin)
+	f.complete(state.MigrationGate, spec.SideOrigin)
 	f.CheckOpen(t, nil)
 	if holds := f.holds.Load(); holds != 1 {
 		t.Errorf("the clients were held %d times, want only for the cutover that could succeed", holds)
@@ -238,7 +238,7 @@ func testBrokenReplication(t *testing.T, f *fixture) {
 
 func testAnotherNodeOpens(t *testing.T, f *fixture) {
 	f.complete(state.MigrationCopy, spec.SideOrigin)
-	f.complete(state.MigrationFence, spec.SideOrigin)
+	f.complete(state.MigrationGate, spec.SideOrigin)
 	f.change(func(rec *state.Record, _ *state.Migration) { rec.Primary = "lost" })
 	f.enter(state.MigrationOpen, spec.SideOrigin)
 	pgtest.WaitFor(t, "the origin to open", func() bool {

@@ -152,9 +152,9 @@ func (p *Cluster) holdClients(ctx context.Context, hold bool) (HoldResponse, err
 // holdResponseTimeout is how long after its wait for transactions a node may take to respond to holdDatabase.
 const holdResponseTimeout = 250 * time.Millisecond
 
-// HoldDatabase makes the poolers of the given nodes hold the clients of a migration in state.MigrationFence. It returns
+// HoldDatabase makes the poolers of the given nodes hold the clients of a migration in state.MigrationGate. It returns
 // when their transactions have finished, or after the wait of CutoverHold. Each pooler resumes its clients when
-// the cluster state shows the end of the cutover. Failures are only logged, because the fence stops the other clients.
+// the cluster state shows the end of the cutover. Failures are only logged, because the gate stops the other clients.
 func (p *Cluster) HoldDatabase(ctx context.Context, m state.Migration, nodes []string) {
 	c := p.cfg.Record().Spec
 	if c == nil || c.Pooler == nil {

@@ -28,7 +28,7 @@ const (
 	maxPassword = 995
 )
 
-// CutoverHold returns the request that holds the clients of a migration in state.MigrationFence.
+// CutoverHold returns the request that holds the clients of a migration in state.MigrationGate.
 func CutoverHold(p spec.Pooler, m state.Migration) pgbouncer.DatabaseHold {
 	return pgbouncer.DatabaseHold{
 		Cutover: pooling.Cutover{Database: m.Database, ID: m.ID, Serial: m.Serial},

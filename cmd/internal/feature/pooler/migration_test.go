@@ -141,9 +141,9 @@ func (h *migratingHost) awaitSettings() {
 	}
 }
 
-func (h *migratingHost) fence() {
+func (h *migratingHost) gate() {
 	h.Helper()
-	h.enter(state.MigrationFence, h.migration.Serving)
+	h.enter(state.MigrationGate, h.migration.Serving)
 	if err := h.node.HoldDatabase(h.Context(), CutoverHold(h.pooler, h.migration)); err != nil {
 		h.Fatal(err)
 	}
@@ -243,7 +243,7 @@ func TestClientsFollowAMigration(t *testing.T) {
 	var written atomic.Int64
 	stop := h.write(writer, &written)
 	pgtest.WaitFor(t, "the client writes", func() bool { return written.Load() > 0 })
-	h.fence()
+	h.gate()
 	before, _ := strconv.ParseInt(h.direct(h.origin, originDatabase, "SELECT count(*) FROM orders"), 10, 64)
 	h.origin.SQL(t, "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = 'shop'")
 	read := h.query(reader)
@@ -266,7 +266,7 @@ func TestClientsFollowAMigration(t *testing.T) {
 
 	// The way back, and forward again.
 	for _, want := range []string{originDatabase, "new-shop"} {
-		h.fence()
+		h.gate()
 		h.enter(state.MigrationFollow, h.migration.Serving.Other())
 		h.wantDatabase(writer, want)
 	}
@@ -318,7 +318,7 @@ func (h *migratingHost) awaitPaused(times int) {
 func TestTheHoldOfADatabase(t *testing.T) {
 	h := newMigratingHost(t)
 	t.Run("survives a restart of PgBouncer", func(*testing.T) {
-		h.fence()
+		h.gate()
 		h.killPgBouncer()
 		h.awaitPaused(2)
 		done := make(chan error, 1)
@@ -346,7 +346,7 @@ func TestTheHoldOfADatabase(t *testing.T) {
 		h.wantDatabase(conn, originDatabase)
 	})
 	t.Run("outlasts the hold of all clients", func(*testing.T) {
-		h.fence()
+		h.gate()
 		query := h.query(conn)
 		h.hold(waitTimeout)
 		if err := h.node.Resume(t.Context()); err != nil {
@@ -361,7 +361,7 @@ func TestTheHoldOfADatabase(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h.enter(state.MigrationFence, spec.SideOrigin)
+		h.enter(state.MigrationGate, spec.SideOrigin)
 		hold := CutoverHold(h.pooler, h.migration)
 		hold.Wait = 500 * time.Millisecond
 		hold.Timeout = 2 * time.Second

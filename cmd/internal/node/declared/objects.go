@@ -57,8 +57,8 @@ type Objects struct {
 	report         *state.ObjectReport
 	kept           []state.Drift
 	reverted       []state.RevertedDrift
-	// fenced is objects.Plan.Fenced of the latest comparison.
-	fenced []string
+	// gated is objects.Plan.Gated of the latest comparison.
+	gated []string
 	// unrecorded is the restore point that was written but is not yet in the cluster state, or nil.
 	unrecorded *state.RestorePoint
 }
@@ -73,12 +73,12 @@ func (o *Objects) AddToReport(r *state.Report) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	r.Objects, r.KeptDrift = o.report, slices.Concat(r.KeptDrift, o.kept)
-	for _, database := range o.fenced {
+	for _, database := range o.gated {
 		// A migration can leave its database closed after it has ended.
 		if _, isMigrated := o.env.Record().MigrationOf(database); !isMigrated {
 			r.Conditions = append(r.Conditions, state.Condition{
-				Code: state.DatabaseFenced, Subject: database, Severity: state.Info,
-				Message: fmt.Sprintf("a migration has fenced database %s, so applications cannot connect to it", database),
+				Code: state.DatabaseGated, Subject: database, Severity: state.Info,
+				Message: fmt.Sprintf("a migration has gated database %s, so applications cannot connect to it", database),
 				Remedy:  `drop it with ensure = "absent" when the migration has ended`,
 			})
 		}
@@ -106,7 +106,7 @@ type objectTask struct {
 	// A change to run or missingSlots does not cancel a comparison in progress.
 	run          uint64
 	missingSlots int
-	// migrationSerials changes when a migration has created, fenced or opened a database. It cancels no comparison
+	// migrationSerials changes when a migration has created, gated or opened a database. It cancels no comparison
 	// either.
 	migrationSerials uint64
 }
@@ -216,7 +216,7 @@ func (o *Objects) setReport(r *state.ObjectReport, plan objects.Plan) {
 	}
 	o.report = r
 	o.kept = plan.Kept
-	o.fenced = plan.Fenced
+	o.gated = plan.Gated
 }
 
 // passwordFileStamps returns a string that changes whenever a password file or its current version changes.

@@ -19,7 +19,7 @@ type Migration struct {
 	Database string `json:"database"`
 	ID       string `json:"id"`
 	Serial   uint64 `json:"serial"`
-	// Pauses is set while both sides may be fenced.
+	// Pauses is set while both sides may be gated.
 	Pauses bool `json:"pauses,omitempty"`
 	// Origin is zero if the cluster serves the database.
 	Origin Origin `json:"origin,omitzero"`
@@ -96,7 +96,7 @@ func (r Routes) Next(migrations []Migration, held func(database string) bool) Ro
 	}
 	for database, route := range r {
 		if held(database) {
-			// After a change of server, a new client makes PgBouncer log in there, and that side may still be fenced.
+			// After a change of server, a new client makes PgBouncer log in there, and that side may still be gated.
 			next[database] = Route{Origin: route.Origin}
 		}
 	}

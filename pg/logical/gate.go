@@ -11,16 +11,16 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// fence is the comment on pg.FenceSchema.
+// gate is the comment on pg.GateSchema.
 //
-// A fence revokes CONNECT from every role, the owner included, and grants it to the roles of the migration. Unlike a
+// A gate revokes CONNECT from every role, the owner included, and grants it to the roles of the migration. Unlike a
 // read-only default it binds applications, and unlike ALLOW_CONNECTIONS it lets replication continue.
-type fence struct {
+type gate struct {
 	// Migration is Migration.ID.
 	Migration string `json:"migration"`
-	// Grants are those of CONNECT before the fence.
+	// Grants are those of CONNECT before the gate.
 	Grants []grant `json:"grants"`
-	// Open has the statements that remove the fence, for an operator. ram never executes this text.
+	// Open has the statements that remove the gate, for an operator. ram never executes this text.
 	Open string `json:"open"`
 }
 
@@ -52,22 +52,22 @@ func (d *database) grantees(ctx context.Context, privilege string) ([]grant, err
 		WHERE datname = current_database() AND privilege_type = `+literal(privilege)+` GROUP BY 1 ORDER BY 1`)
 }
 
-// readFence returns the fence of the database, or nil if it has none. The Migration of another role's fence is empty.
-func (d *database) readFence(ctx context.Context) (*fence, error) {
+// readGate returns the gate of the database, or nil if it has none. The Migration of another role's gate is empty.
+func (d *database) readGate(ctx context.Context) (*gate, error) {
 	comments, err := d.list(ctx, `SELECT CASE WHEN pg_get_userbyid(nspowner) = session_user
-		THEN coalesce(obj_description(oid, 'pg_namespace'), '') ELSE '' END FROM pg_namespace WHERE nspname = '`+pg.FenceSchema+`'`)
+		THEN coalesce(obj_description(oid, 'pg_namespace'), '') ELSE '' END FROM pg_namespace WHERE nspname = '`+pg.GateSchema+`'`)
 	if len(comments) == 0 {
 		return nil, err
 	}
-	var f fence
-	// A schema with another owner or comment counts as the fence of an unknown migration.
+	var f gate
+	// A schema with another owner or comment counts as the gate of an unknown migration.
 	if json.Unmarshal([]byte(comments[0]), &f) != nil {
-		return &fence{}, nil
+		return &gate{}, nil
 	}
 	return &f, nil
 }
 
-// exemptRoles returns the existing roles that keep CONNECT under a fence.
+// exemptRoles returns the existing roles that keep CONNECT under a gate.
 func (d *database) exemptRoles(ctx context.Context) ([]string, error) {
 	// Poolers look up passwords with the first role. The second is the one with which the other side subscribes to this
 	// one.
@@ -84,9 +84,9 @@ func (d *database) admittedRoles(ctx context.Context, exempt []string) ([]string
 		AND rolname <> ALL (`+textArray(exempt)+`) AND has_database_privilege(oid, current_database(), 'CONNECT') ORDER BY 1`)
 }
 
-// isFenced reports whether the migration's fence is in place and intact.
-func (d *database) isFenced(ctx context.Context) (bool, error) {
-	state, err := d.readFence(ctx)
+// isGated reports whether the migration's gate is in place and intact.
+func (d *database) isGated(ctx context.Context) (bool, error) {
+	state, err := d.readGate(ctx)
 	if err != nil || state == nil || state.Migration != d.migration.ID {
 		return false, err
 	}
@@ -101,16 +101,16 @@ func (d *database) isFenced(ctx context.Context) (bool, error) {
 	return len(admitted) == 0, nil
 }
 
-// repairFence fences the database again if an operator, or a failover of the origin's provider, has undone that.
-func (d *database) repairFence(ctx context.Context) error {
-	isFenced, err := d.isFenced(ctx)
-	if err != nil || isFenced {
+// repairGate gates the database again if an operator, or a failover of the origin's provider, has undone that.
+func (d *database) repairGate(ctx context.Context) error {
+	isGated, err := d.isGated(ctx)
+	if err != nil || isGated {
 		return err
 	}
 	return d.closeDatabase(ctx)
 }
 
-// closeDatabase fences the database, and returns when no session of an application is left.
+// closeDatabase gates the database, and returns when no session of an application is left.
 func (d *database) closeDatabase(ctx context.Context) error {
 	exempt, err := d.exemptRoles(ctx)
 	if err != nil {
@@ -160,9 +160,9 @@ func (d *database) endSessions(ctx context.Context, condition string) (found boo
 	return found, err
 }
 
-// revokeConnect sets up or repairs the fence in the current transaction, and verifies it.
+// revokeConnect sets up or repairs the gate in the current transaction, and verifies it.
 func (d *database) revokeConnect(ctx context.Context, exempt []string) error {
-	state, err := d.readFence(ctx)
+	state, err := d.readGate(ctx)
 	if err != nil {
 		return err
 	}
@@ -173,9 +173,9 @@ func (d *database) revokeConnect(ctx context.Context, exempt []string) error {
 	var statements []string
 	switch {
 	case state == nil:
-		statements = d.createFence(current, exempt)
+		statements = d.createGate(current, exempt)
 	case state.Migration != d.migration.ID:
-		return fmt.Errorf("the %s has a schema %s that does not belong to this migration", d.side, pg.FenceSchema)
+		return fmt.Errorf("the %s has a schema %s that does not belong to this migration", d.side, pg.GateSchema)
 	}
 	for _, role := range exempt {
 		statements = append(statements, grant{Role: role}.statement("CONNECT", d.name))
@@ -191,20 +191,20 @@ func (d *database) revokeConnect(ctx context.Context, exempt []string) error {
 	// REVOKE only warns if it lacks a right.
 	admitted, err := d.admittedRoles(ctx, exempt)
 	if len(admitted) > 0 {
-		return fmt.Errorf("the fence on the %s would not stop role %s, which keeps the privilege CONNECT", d.side, commas(firstOf(admitted)))
+		return fmt.Errorf("the gate on the %s would not stop role %s, which keeps the privilege CONNECT", d.side, commas(firstOf(admitted)))
 	}
 	return err
 }
 
-// createFence returns the statements that store the grants for the fence's removal.
-func (d *database) createFence(grants []grant, exempt []string) []string {
+// createGate returns the statements that store the grants for the gate's removal.
+func (d *database) createGate(grants []grant, exempt []string) []string {
 	name := d.migration.Origin.Database
 	if d.side == OnCluster {
 		name = d.migration.Cluster.Database // d.name is a temporary one during the copy
 	}
-	state := fence{Migration: d.migration.ID, Grants: grants, Open: strings.Join(openStatements(name, grants, exempt), "; ")}
+	state := gate{Migration: d.migration.ID, Grants: grants, Open: strings.Join(openStatements(name, grants, exempt), "; ")}
 	comment, _ := json.Marshal(state) // it has only strings and booleans
-	return []string{"CREATE SCHEMA " + pg.FenceSchema, "COMMENT ON SCHEMA " + pg.FenceSchema + " IS " + literal(string(comment))}
+	return []string{"CREATE SCHEMA " + pg.GateSchema, "COMMENT ON SCHEMA " + pg.GateSchema + " IS " + literal(string(comment))}
 }
 
 // openStatements returns the statements that give CONNECT to grants, and take it from the other roles in temporary.
@@ -217,10 +217,10 @@ func openStatements(database string, grants []grant, temporary []string) (statem
 			statements = append(statements, fmt.Sprintf("REVOKE CONNECT ON DATABASE %s FROM %s", ident(database), ident(role)))
 		}
 	}
-	return append(statements, "DROP SCHEMA "+pg.FenceSchema)
+	return append(statements, "DROP SCHEMA "+pg.GateSchema)
 }
 
-// Open removes the fence of Migration.Serving, if it has one. It does not contact the other side. declared overrides,
+// Open removes the gate of Migration.Serving, if it has one. It does not contact the other side. declared overrides,
 // for the cluster, whether a role gets CONNECT; its key for PUBLIC is empty.
 func (m *Migration) Open(ctx context.Context, declared map[string]bool) error {
 	d, err := m.connect(ctx, m.Serving)
@@ -232,7 +232,7 @@ func (m *Migration) Open(ctx context.Context, declared map[string]bool) error {
 }
 
 func (d *database) open(ctx context.Context, declared map[string]bool) error {
-	// The claim is needed without a fence too, because it rejects one that a suspended process may yet set up.
+	// The claim is needed without a gate too, because it rejects one that a suspended process may yet set up.
 	err := d.claim(ctx, func() error {
 		// Only the side that serves publishes its rows. That begins in the transaction that admits the applications.
 		if err := d.setPublishedActions(ctx); err != nil {
@@ -244,18 +244,18 @@ func (d *database) open(ctx context.Context, declared map[string]bool) error {
 		return err
 	}
 	// Without the token, this call could belong to a migration that has since cut over and ended.
-	state, readErr := d.readFence(ctx)
+	state, readErr := d.readGate(ctx)
 	if state != nil && state.Migration == d.migration.ID {
-		return fmt.Errorf("%w, but its fence does: see the comment on schema %s", err, pg.FenceSchema)
+		return fmt.Errorf("%w, but its gate does: see the comment on schema %s", err, pg.GateSchema)
 	}
 	return readErr
 }
 
-// restoreConnect removes the migration's fence in the current transaction, and restores the grants that it has stored.
-// On the cluster, declared overrides them, as for Migration.Open. It does nothing if there is no fence of this
+// restoreConnect removes the migration's gate in the current transaction, and restores the grants that it has stored.
+// On the cluster, declared overrides them, as for Migration.Open. It does nothing if there is no gate of this
 // migration.
 func (d *database) restoreConnect(ctx context.Context, declared map[string]bool) error {
-	state, err := d.readFence(ctx)
+	state, err := d.readGate(ctx)
 	if err != nil || state == nil || state.Migration != d.migration.ID {
 		return err
 	}
@@ -266,7 +266,7 @@ func (d *database) restoreConnect(ctx context.Context, declared map[string]bool)
 	grants := state.Grants
 	var temporary []string
 	if d.side == OnOrigin {
-		// The fence has granted CONNECT to this role, which keeps it only if it had it before.
+		// The gate has granted CONNECT to this role, which keeps it only if it had it before.
 		temporary = []string{d.migration.Origin.User}
 	} else {
 		grants = slices.DeleteFunc(grants, func(g grant) bool {
@@ -288,7 +288,7 @@ func (d *database) restoreConnect(ctx context.Context, declared map[string]bool)
 // of other roles.
 const isNoSender = `pid NOT IN (SELECT pid FROM pg_stat_replication)`
 
-// unstoppableSessions is a query for the sessions that no fence stops, apart from those of the provider and of
+// unstoppableSessions is a query for the sessions that no gate stops, apart from those of the provider and of
 // migrations.
 const unstoppableSessions = `SELECT DISTINCT format('a session of %s %I (application %L)',
 		CASE WHEN rolsuper THEN 'superuser' ELSE 'the migration''s own role' END, rolname, application_name)
@@ -297,7 +297,7 @@ const unstoppableSessions = `SELECT DISTINCT format('a session of %s %I (applica
 	AND coalesce(backend_type, 'client backend') = 'client backend' AND ` + isNoSender + `
 	AND NOT (rolname = session_user AND application_name = '` + applicationName + `')`
 
-// requireNoUnstoppableWrites returns an error if the database could change under a fence.
+// requireNoUnstoppableWrites returns an error if the database could change under a gate.
 func (d *database) requireNoUnstoppableWrites(ctx context.Context) error {
 	// A marker overtakes a prepared transaction, which any session of its role could commit later.
 	found, err := d.list(ctx, unstoppableSessions+`
@@ -306,7 +306,7 @@ func (d *database) requireNoUnstoppableWrites(ctx context.Context) error {
 			WHERE datname = current_database() AND subenabled AND NOT starts_with(subname, '`+pg.MigrationPrefix+`')
 		ORDER BY 1`)
 	if len(found) > 0 {
-		return fmt.Errorf("no fence stops %s on the %s, so it must end first", commas(firstOf(found)), d.side)
+		return fmt.Errorf("no gate stops %s on the %s, so it must end first", commas(firstOf(found)), d.side)
 	}
 	return err
 }
