@@ -76,7 +76,7 @@ func rank(in state.FailoverInput) *chooser {
 
 // chooser holds the state of one call of ChoosePrimary. Only promote and restartOld choose a node.
 type chooser struct {
-	in       state.FailoverInput
+	in state.FailoverInput
 	// rule is the safety rule of package promotion, whose checks return an objection, or nil if they pass.
 	rule     *promotion.Case
 	promised []state.Candidate // in the order of preference

@@ -132,6 +132,8 @@ type Blocker struct {
 	Code                 state.Code
 	Node, Object, Reason string
 	Rejected             bool
+	// Repeats is the condition of Node that states the same problem, if there is one.
+	Repeats state.ConditionCode
 }
 
 // Add appends a step.
@@ -140,6 +142,11 @@ func (r *Result) Add(s Step) { r.Steps = append(r.Steps, s) }
 // Block appends a blocker. The node may be empty.
 func (r *Result) Block(node, format string, args ...any) {
 	r.Blocked = append(r.Blocked, Blocker{Node: node, Reason: fmt.Sprintf(format, args...)})
+}
+
+// BlockOnProblem appends the blocker for an action that fails on a node.
+func (r *Result) BlockOnProblem(node string, p *state.Problem) {
+	r.Blocked = append(r.Blocked, Blocker{Node: node, Reason: "node " + node + ": " + p.Text, Repeats: state.ActionFailing})
 }
 
 // Warn appends a warning.

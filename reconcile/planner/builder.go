@@ -199,7 +199,7 @@ func (d *builder) addFindings(r operation.Result) {
 func blockerOf(b operation.Blocker) Blocker {
 	return Blocker{
 		Code: cmp.Or(b.Code, state.CodeOperationBlocked), Node: b.Node, Object: b.Object, Reason: b.Reason,
-		Rejected: b.Rejected,
+		Rejected: b.Rejected, Repeats: NodeProblem{Code: b.Repeats},
 	}
 }
 

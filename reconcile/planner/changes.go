@@ -162,7 +162,7 @@ func specObjects(c *spec.Cluster) map[string]any {
 		return nil
 	}
 	objects := map[string]any{
-		"cluster":     map[string]any{"name": c.Name, "protect": c.Protect},
+		"cluster":     topLevelAttributes(c),
 		"postgres":    c.Postgres,
 		"replication": c.Replication,
 		"failover":    c.Failover,
@@ -214,6 +214,24 @@ func specObjects(c *spec.Cluster) map[string]any {
 		objects["bootstrap"] = *c.Bootstrap
 	}
 	return objects
+}
+
+// topLevelAttributes returns the attributes of a spec that are in no block, by name. It omits release_to, which a plan
+// shows as an operation, and the marks of sensitive values.
+func topLevelAttributes(c *spec.Cluster) map[string]any {
+	values := map[string]any{}
+	for field, value := range reflect.ValueOf(*c).Fields() {
+		element := field.Type
+		if element.Kind() == reflect.Pointer || element.Kind() == reflect.Slice {
+			element = element.Elem()
+		}
+		isBlock := element.Kind() == reflect.Struct
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if !isBlock && name != "release_to" && name != "sensitive" {
+			values[name] = value.Interface()
+		}
+	}
+	return values
 }
 
 // objectOrder returns object names in plan order: cluster-wide objects, then nodes by ID with removed nodes last, then

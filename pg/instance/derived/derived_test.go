@@ -140,6 +140,34 @@ func TestResultsThatDifferAreFoundAndRepaired(t *testing.T) {
 		setUp(t, from, "DROP TABLE s.a")
 	})
 
+	t.Run("a check gives way to a session that waits for its table", func(t *testing.T) {
+		const table = `CREATE FUNCTION s.waits(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+			  WHILE %t AND current_setting('application_name') <> 'setup' LOOP
+			    EXIT WHEN EXISTS (SELECT FROM pg_locks WHERE NOT granted);
+			    PERFORM pg_sleep(0.01);
+			  END LOOP;
+			  RETURN n;
+			END $$;
+			CREATE TABLE s.b (n int CONSTRAINT waits CHECK (s.waits(n) > 0));`
+		setUp(t, from, fmt.Sprintf(table, true)+"INSERT INTO s.b SELECT generate_series(1, 100)")
+		setUp(t, to, fmt.Sprintf(table, false))
+		other, dropped := connect(t, from), make(chan error, 1)
+		go func() {
+			_, err := other.Exec(t.Context(), `DO $$ BEGIN
+				  WHILE NOT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND pid <> pg_backend_pid()) LOOP
+				    PERFORM pg_sleep(0.003), pg_stat_clear_snapshot();
+				  END LOOP;
+				END $$; DROP TABLE s.b`)
+			dropped <- err
+		}()
+		if s := compare(t, from, to, time.Hour)["b.waits"]; s.Verdict != pg.Unchecked || !strings.Contains(s.Detail, "gave way") {
+			t.Errorf("got %+v", s)
+		}
+		if err := <-dropped; err != nil {
+			t.Error(err)
+		}
+	})
+
 	t.Run("an error leaves only its own object unchecked", func(t *testing.T) {
 		setUp(t, to, `DROP INDEX s.trigrams; CREATE OR REPLACE FUNCTION s.whole(d s.docs) RETURNS int IMMUTABLE
 			LANGUAGE plpgsql AS 'BEGIN RETURN missing(); END'`)

@@ -14,7 +14,11 @@ import (
 // unprepared keeps a query from using a named statement, which a user's function could replace with its own.
 const unprepared = pgx.QueryExecModeDescribeExec
 
-var errDropped = errors.New("it was dropped meanwhile")
+var (
+	errDropped  = errors.New("it was dropped meanwhile")
+	errTampered = errors.New("a function of the table has changed the session")
+	errAwaited  = errors.New("the check gave way to a session that waited for the table")
+)
 
 // sandbox is a transaction in which queries run with the privileges of a table's owner.
 //
@@ -28,8 +32,7 @@ type sandbox struct {
 
 // The settings make the text form of every value the same on both servers. With synchronize_seqscans off, a scan begins
 // at the first block, so that its position shows its progress.
-const sandboxSetup = `BEGIN;
-SET LOCAL lock_timeout = '2s'; SET LOCAL statement_timeout = '1min'; SET LOCAL search_path = pg_catalog, pg_temp;
+const sandboxSetup = "BEGIN;" + sandboxLimits + `
 SET LOCAL TimeZone = 'UTC'; SET LOCAL lc_monetary = 'C'; SET LOCAL synchronize_seqscans = off;
 SET LOCAL session_replication_role = replica; SET LOCAL client_min_messages = error;
 CREATE FUNCTION pg_temp.as_owner(query text, batch text[], OUT result text[]) SECURITY DEFINER LANGUAGE plpgsql AS $$
@@ -37,8 +40,14 @@ BEGIN
   IF batch IS NULL THEN EXECUTE query; ELSE EXECUTE query INTO result USING batch; END IF;
 END $$;
 ALTER FUNCTION pg_temp.as_owner OWNER TO %[1]s; GRANT EXECUTE ON FUNCTION pg_temp.as_owner TO %[1]s;
-%[2]s
+%[2]s` + sandboxSeal
+
+const (
+	sandboxLimits = `
+SET LOCAL lock_timeout = '2s'; SET LOCAL statement_timeout = '1min'; SET LOCAL search_path = pg_catalog, pg_temp;`
+	sandboxSeal = `
 SET LOCAL transaction_read_only = on; SAVEPOINT clean`
+)
 
 // withSandbox calls fn with a sandbox of the role owner. setup are statements that run first, as the superuser.
 func withSandbox(ctx context.Context, conn *pgx.Conn, owner, setup string, fn func(*sandbox) error) (err error) {
@@ -101,23 +110,66 @@ func withScan(ctx context.Context, conn *pgx.Conn, objects []object, fn func(*sc
 		strings.Join(append([]string{`ctid AS "ram position"`}, s.columns...), ", "), table.Table, table.Owner)
 	return withSandbox(ctx, conn, table.Owner, setup, func(box *sandbox) error {
 		s.sandbox = box
-		const sizeQuery = "SELECT coalesce(pg_relation_size($1::oid), 0) / current_setting('block_size')::int"
-		if err := conn.QueryRow(ctx, sizeQuery, unprepared, table.TableOID).Scan(&s.blocks); err != nil || s.blocks == 0 {
+		err := conn.QueryRow(ctx, sizeQuery, unprepared, table.TableOID).Scan(&s.blocks)
+		if errors.Is(err, pgx.ErrNoRows) {
+			return errors.New("it was renamed or replaced meanwhile")
+		}
+		if err != nil || s.blocks == 0 {
 			return err
 		}
 		// The planner calls functions in the expressions of the table's indexes, so the owner must plan the query. Their
 		// effects stay until the transaction ends, and each later statement is independent of search_path.
-		_, err := conn.Exec(ctx, `SELECT pg_temp.as_owner('DECLARE ram_rows NO SCROLL CURSOR FOR TABLE pg_temp.ram_rows', NULL);
-			SET LOCAL search_path = pg_catalog, pg_temp; SAVEPOINT clean`)
-		if err != nil {
+		const declare = "SELECT pg_temp.as_owner('DECLARE ram_rows NO SCROLL CURSOR FOR TABLE pg_temp.ram_rows', NULL);"
+		if _, err := conn.Exec(ctx, declare+sandboxLimits+sandboxSeal); err != nil {
+			return err
+		}
+		if err := box.checkIntact(ctx); err != nil {
 			return err
 		}
 		return fn(&s)
 	})
 }
 
+// sizeQuery returns the number of blocks of the table $1. It returns no row unless ram_rows reads that table. The name
+// may have passed to a view, whose functions FETCH would run as the superuser.
+const sizeQuery = `SELECT pg_relation_size(c.oid) / current_setting('block_size')::int
+FROM pg_class c WHERE c.oid = $1 AND c.relkind IN ('r', 'm') AND EXISTS (
+  SELECT FROM pg_rewrite r JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid
+  WHERE r.ev_class = 'pg_temp.ram_rows'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = c.oid)`
+
+// checkIntact returns an error unless as_owner is the only temporary function, and still runs as its owner.
+func (s *sandbox) checkIntact(ctx context.Context) error {
+	const query = "SELECT count(*) = 1 AND bool_and(prosecdef) FROM pg_proc WHERE pronamespace = pg_my_temp_schema()"
+	var isIntact bool
+	if err := s.conn.QueryRow(ctx, query, unprepared).Scan(&isIntact); err != nil {
+		return err
+	}
+	if !isIntact {
+		return errTampered
+	}
+	return nil
+}
+
+// checkWaiters returns errAwaited if a session waits for a lock on a table that this one reads. The clients of that table
+// would otherwise queue behind it until the scan ends.
+func (s *sandbox) checkWaiters(ctx context.Context) error {
+	const query = `SELECT EXISTS (SELECT FROM pg_locks
+		WHERE CASE WHEN locktype = 'relation' AND NOT granted THEN pg_backend_pid() = ANY (pg_blocking_pids(pid)) END)`
+	var isAwaited bool
+	if err := s.conn.QueryRow(ctx, query, unprepared).Scan(&isAwaited); err != nil {
+		return err
+	}
+	if isAwaited {
+		return errAwaited
+	}
+	return nil
+}
+
 // next returns the next rows. They may be none if done is set afterwards.
 func (s *scan) next(ctx context.Context) (batch, error) {
+	if err := s.checkWaiters(ctx); err != nil {
+		return nil, err
+	}
 	results, err := s.conn.PgConn().Exec(ctx, fmt.Sprintf("FETCH %d FROM ram_rows", s.batchRows)).ReadAll()
 	if err != nil {
 		return nil, err

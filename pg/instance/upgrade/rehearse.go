@@ -161,6 +161,9 @@ func compareDatabase(
 	if _, err := updateExtensions(ctx, newConn, func(name string) bool { return to.Pins(database, name) }); err != nil {
 		return nil, err
 	}
+	// Compare checks the deadline only between batches, and a user's function can catch the timeout of its statement.
+	ctx, cancel := context.WithTimeout(ctx, max(0, time.Until(deadline))+time.Minute)
+	defer cancel()
 	return derived.Compare(ctx, oldConn, newConn, deadline)
 }
 

@@ -400,7 +400,7 @@ func TestAConfigurationThatTheNewVersionRejectsIsFound(t *testing.T) {
 
 	to.Settings, to.HBA = map[string]string{"max_slot_wal_keep_size": "1GB"}, []string{"host all all all no_such"}
 	_, err := h.Rehearse(t.Context(), to, n.Sessions.ConnectTo, func(string) {})
-	pgtest.WantError(t, err, nil, "start the upgraded copy", "no_such")
+	pgtest.WantError(t, err, nil, "run the upgraded copy", "no_such")
 }
 
 // Prepare is not called, as if the server had been down before the upgrade.

@@ -14,8 +14,7 @@ type Path struct {
 	Port int
 	// CarriesCommits is set for the primary's PostgreSQL, and for the pooler that holds the endpoint.
 	CarriesCommits bool
-	// Virtual is set if Host is the endpoint's virtual address. A firewall may admit only applications to that address, so
-	// the path counts only once it has accepted a probe. Otherwise the endpoint would move from node to node forever.
+	// Virtual is set if Host is the endpoint's virtual address.
 	Virtual bool
 }
 
@@ -96,6 +95,8 @@ type Probe struct {
 type Meter struct {
 	timeouts state.Timeouts
 	paths    []*measuredPath
+	// virtualPoorAt is when the virtual address was last poor on a previous holder, or has lost a probe soon after that.
+	virtualPoorAt time.Time
 }
 
 // measuredPath is a path with its recent probes.
@@ -118,6 +119,12 @@ func (m *Meter) SetPaths(paths []Path, timeouts state.Timeouts) {
 			measured[i] = &measuredPath{}
 		}
 		measured[i].Path = p
+	}
+	for _, p := range m.paths {
+		isRemoved := !slices.Contains(measured, p)
+		if p.Virtual && isRemoved && p.poorAt.After(m.virtualPoorAt) {
+			m.virtualPoorAt = p.poorAt
+		}
 	}
 	m.paths = measured
 	m.timeouts = timeouts
@@ -188,8 +195,7 @@ func (m *Meter) Record(path Path, probe Probe) (changed bool) {
 	if p == nil {
 		return false
 	}
-	isUnproven := p.Virtual && p.timelyAt.IsZero()
-	if isUnproven && (probe.Lost || probe.Refused) {
+	if p.Virtual && m.mayFollowAddress(p, probe) {
 		return false
 	}
 	if !probe.Lost && probe.RoundTrip > 0 {
@@ -215,6 +221,19 @@ func (m *Meter) Record(path Path, probe Probe) (changed bool) {
 		p.probes = sentWithin(p.probes, 0)
 	}
 	return p.quality != before
+}
+
+// mayFollowAddress reports whether a probe of the virtual address must be ignored, because its fault may follow the address
+// to any holder. A firewall may admit only applications to it, so it counts once it has accepted a probe. After it was poor
+// on another holder, it counts once it has lost no probe for the time of a probation.
+func (m *Meter) mayFollowAddress(p *measuredPath, probe Probe) bool {
+	failed := probe.Lost || probe.Refused
+	onProbation := probe.Sent.Sub(m.virtualPoorAt) < probation
+	if onProbation && failed {
+		m.virtualPoorAt = probe.Sent
+	}
+	isUnproven := p.timelyAt.IsZero()
+	return onProbation || failed && isUnproven
 }
 
 // blockedAfter returns how long a path must lose every probe to count as blocked. It leaves time for a failover within

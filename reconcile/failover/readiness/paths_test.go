@@ -155,6 +155,29 @@ func TestTheVirtualAddressCountsOnceItHasAcceptedAProbe(t *testing.T) {
 	}
 }
 
+func TestAFaultThatFollowsTheVirtualAddressMovesItOnce(t *testing.T) {
+	var meter readiness.Meter
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	// becomesPoor probes a new holder. Every other probe is lost if isLossy is set.
+	becomesPoor := func(holder string, isLossy bool, duration time.Duration) bool {
+		path := readiness.Path{Link: state.Link{To: holder, Service: state.ServicePooler}, Host: "10.0.0.100", Virtual: true}
+		meter.SetPaths([]readiness.Path{path}, state.Timeouts{Detect: time.Second, Lease: 5 * time.Second})
+		const interval = 100 * time.Millisecond
+		for i := range duration / interval {
+			now = now.Add(interval)
+			meter.Record(path, readiness.Probe{Sent: now, Lost: isLossy && i%2 == 1})
+		}
+		return state.Report{Paths: meter.Results()}.PathTo(holder, state.ServicePooler).Poor()
+	}
+	got := []bool{
+		becomesPoor("a", true, time.Minute), becomesPoor("b", true, time.Hour),
+		becomesPoor("b", false, time.Hour), becomesPoor("b", true, time.Minute),
+	}
+	if want := []bool{true, false, false, true}; !slices.Equal(got, want) {
+		t.Errorf("the path was poor: %v, want %v", got, want)
+	}
+}
+
 func TestAHostIsSaturatedOnlyNearItsPeakOrWithFullQueues(t *testing.T) {
 	const mb = 1 << 20
 	var traffic readiness.Traffic

@@ -24,9 +24,9 @@ var conditions = []feature.Rule{
 	{
 		Code:    "migration_failing",
 		Meaning: "A [migration](migration.md) cannot reach its origin, or cannot apply its changes.",
-		Remedy:  "Remove the cause that the message names, and the migration continues. " +
+		Remedy: "Remove the cause that the message names, and the migration continues. " +
 			"If the apply worker fails, `ramctrl logs` has its error.",
-		Check:   forMigrations(checkMigrationProblem), Event: state.EventMigration,
+		Check: forMigrations(checkMigrationProblem), Event: state.EventMigration,
 		Delay: feature.RetryDelay, EndDelay: feature.RetryDelay,
 	},
 	{

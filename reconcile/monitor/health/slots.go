@@ -42,6 +42,10 @@ func checkSlotCopies(c *cluster) (found List) {
 			message = "it retains more and more WAL: " + r.SlotCopies.Problem
 		}
 		found = append(found, warning(message, "see ramctrl plan").on(name)...)
+		if missing := c.rec.Slots.MissingOn(r.Server); message == "" && len(missing) > 0 {
+			message = "it gets a copy of " + state.DescribeSlots(missing) + " only after a minute; until then a failover would lose it"
+			found = append(found, notice(message, "declare the slot to have it copied at once").on(name)...)
+		}
 	}
 	return found
 }

@@ -148,7 +148,7 @@ func (p *planner) planStandby(n spec.Node, existing state.Adoption, before []str
 	}
 	p.Add(step)
 	if problem := view.Report.Problem; view.Reachable && problem != nil {
-		p.Block(n.Name, "node %s: %s", n.Name, problem.Text)
+		p.BlockOnProblem(n.Name, problem)
 	}
 	return step.ID
 }
@@ -241,7 +241,7 @@ func (p *planner) planPrimary(existing state.Adoption, before []string) {
 			name, other)
 	}
 	if problem := view.Report.Problem; view.Reachable && problem != nil {
-		p.Block(name, "node %s: %s", name, problem.Text)
+		p.BlockOnProblem(name, problem)
 	}
 }
 

@@ -262,7 +262,7 @@ func (p *planner) planReleaseOf(n spec.Node, before []string) string {
 	switch r := view.Report; {
 	case !view.Reachable:
 	case r.Problem != nil:
-		p.Block(n.Name, "node %s: %s", n.Name, r.Problem.Text)
+		p.BlockOnProblem(n.Name, r.Problem)
 	case r.ReleasedTo != "" && r.Server.State == pg.ServerStopped:
 		p.Block(n.Name, "PostgreSQL on node %s has stopped, and is no longer managed by ram: start it on its host", n.Name)
 	}
