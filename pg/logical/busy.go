@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg/base/clock"
 )
 
 const (
@@ -47,17 +49,17 @@ func (c *comparer) compareBusy(ctx context.Context, table relation) (rows int64,
 	if err := c.drain(ctx, source, destination); err != nil {
 		return 0, "", err
 	}
-	pages, _, err := onBoth(c.sourceReader, c.destinationReader, func(d *database) (pages uint64, err error) {
-		// The lock precedes the snapshot, which would show a truncated table as empty. The settings select a hash table
-		// that fits in memory, instead of a sort of all rows.
-		err = d.run(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL work_mem = '48MB'; "+
-			"SET LOCAL enable_sort = off; LOCK ONLY "+t.qualified()+" IN ACCESS SHARE MODE")
-		if err != nil {
-			return 0, err
-		}
-		err = d.get(ctx, "SELECT pg_relation_size("+literal(t.qualified())+") / current_setting('block_size')::int", &pages)
-		return pages, err
-	})
+	// The lock precedes the snapshot, which would show a truncated table as empty. The settings select a hash table that
+	// fits in memory, instead of a sort of all rows.
+	begin := "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL work_mem = '48MB'; SET LOCAL enable_sort = off; " +
+		"LOCK ONLY " + t.qualified() + " IN ACCESS SHARE MODE"
+	// The destination's snapshot comes first, so that no later insertion can take the place of a row that it lacks.
+	err = inOrder(ctx, c.sourceReader.statement(begin), c.destinationReader.statement(begin+"; SELECT 1"))
+	if err != nil {
+		return 0, "", err
+	}
+	var pages uint64
+	err = c.sourceReader.get(ctx, "SELECT pg_relation_size("+literal(t.qualified())+") / current_setting('block_size')::int", &pages)
 	if err != nil {
 		return 0, "", err
 	}
@@ -223,17 +225,18 @@ func (c *comparer) awaitAgreement(ctx context.Context, t digester, rows selectio
 	}
 	deadline := time.Now().Add(maxSamplingTime)
 	for round := 0; round < maxRounds && (round < 2*quietRounds || time.Now().Before(deadline)); round++ {
-		if err := c.drain(ctx, source, destination); err != nil {
-			return "", err
-		}
-		want, have, err := onBoth(source, destination, func(d *database) ([]map[string]groupState, error) {
-			// Most suspects agree at once, and need only one sample.
-			return d.sample(ctx, t, rows, time.Duration(min(round, 1))*samplingTime)
-		})
+		want, have, err := c.sampleRound(ctx, t, rows, round)
 		if err != nil {
 			return "", err
 		}
-		maps.DeleteFunc(histories, func(name string, h *groupHistory) bool { return h.add(name, round, want, have) })
+		maps.DeleteFunc(histories, func(name string, h *groupHistory) bool {
+			agrees := h.add(name, round, want, have)
+			if t.hasIdenticalRows(rows) {
+				before, after := want[0][name], want[1][name]
+				return before == after && after.digest == have[0][name].digest
+			}
+			return agrees
+		})
 		if len(histories) == 0 {
 			return "", nil
 		}
@@ -245,6 +248,43 @@ func (c *comparer) awaitAgreement(ctx context.Context, t digester, rows selectio
 		}
 	}
 	return fmt.Sprintf("%s has rows that keep changing, and that were never equal on both sides%s", t, toAccept(t.rowsName())), nil
+}
+
+// hasIdenticalRows reports whether each of the selected groups consists of identical rows. Its state is then only their
+// number, which a destination that lacks one of them reaches with the next insertion. Such a group agrees only while it
+// does not change on the source.
+func (t digester) hasIdenticalRows(rows selection) bool {
+	return len(t.Key) == 0 && rows.grouping != asWhole
+}
+
+// sampleRound drains, and samples the selected groups on both sides. For identical rows, it reads the destination once,
+// and the source before the drain and at the end.
+func (c *comparer) sampleRound(
+	ctx context.Context, t digester, rows selection, round int,
+) (want, have []map[string]groupState, err error) {
+	source, destination := c.sides()
+	drain := func(ctx context.Context) error { return c.drain(ctx, source, destination) }
+	if t.hasIdenticalRows(rows) {
+		read := func(d *database, samples *[]map[string]groupState) func(context.Context) error {
+			return func(ctx context.Context) error {
+				states, err := d.readGroups(ctx, t, rows.grouping, rows)
+				*samples = append(*samples, states)
+				return err
+			}
+		}
+		if round > 0 {
+			clock.Sleep(ctx, samplingTime) // the rounds must not all fall into one burst of writes
+		}
+		err = inOrder(ctx, read(source, &want), drain, read(destination, &have), read(source, &want))
+		return want, have, err
+	}
+	if err := drain(ctx); err != nil {
+		return nil, nil, err
+	}
+	return onBoth(source, destination, func(d *database) ([]map[string]groupState, error) {
+		// Most suspects agree at once, and need only one sample.
+		return d.sample(ctx, t, rows, time.Duration(min(round, 1))*samplingTime)
+	})
 }
 
 // sample reads the selected groups again and again for some time, and at least once.

@@ -68,18 +68,27 @@ func (m *Migration) Compare(ctx context.Context, acceptSchema bool) (result Comp
 		return c.compareRows(ctx, relations)
 	}
 
-	if err := c.replicateNewTables(ctx, relations); err != nil {
+	if err := c.givingWay(ctx, c.replicateNewTables); err != nil {
 		return result, err
 	}
+	source, _ = c.sides() // the sessions may have been replaced
 	before, err := source.list(ctx, source.fingerprintLines())
 	if err != nil {
+		return result, err
+	}
+	// The statement to which that has given way may have changed a table.
+	relations, differences, err = c.compareRelations(ctx)
+	if err != nil || len(differences) > 0 {
+		return Comparison{Differences: firstOf(differences)}, err
+	}
+	if err := requirePublished(relations); err != nil {
 		return result, err
 	}
 	result, err = c.compareRows(ctx, relations)
 	if err != nil || len(result.Differences) > 0 {
 		return result, err
 	}
-	source, _ = c.sides() // the sessions may have been replaced
+	source, _ = c.sides()
 	return result, source.acceptSchema(ctx, before)
 }
 
@@ -153,7 +162,12 @@ func (c *comparer) compareRows(ctx context.Context, relations []relation) (Compa
 	var differences []string
 	for _, t := range tables {
 		c.migration.report("comparing the tables", done, total)
-		rows, difference, err := c.compareWithRetries(ctx, t)
+		var rows int64
+		var difference string
+		err := c.givingWay(ctx, func(ctx context.Context) (err error) {
+			rows, difference, err = c.compareTable(ctx, t)
+			return err
+		})
 		if err != nil {
 			return Comparison{}, err
 		}
@@ -168,21 +182,19 @@ func (c *comparer) compareRows(ctx context.Context, relations []relation) (Compa
 	return result, nil
 }
 
-// compareWithRetries repeats compareTable while that gives way to the application.
-func (c *comparer) compareWithRetries(ctx context.Context, table relation) (rows int64, difference string, err error) {
+// givingWay runs work, which reads tables of the source. It repeats that with new sessions while it gives way to the
+// application.
+func (c *comparer) givingWay(ctx context.Context, work func(context.Context) error) error {
 	deadline := time.Now().Add(retryTime)
 	for attempt := 1; ; attempt++ {
 		if err := c.connectAll(ctx); err != nil {
-			return 0, "", err
-		}
-		err = c.watcher.yielding(ctx, func(ctx context.Context) (err error) {
-			rows, difference, err = c.compareTable(ctx, table)
 			return err
-		})
+		}
+		err := c.watcher.yielding(ctx, work)
 		hasGivenWay := errors.Is(err, errYielded) || errors.Is(err, errTooBusy) || session.HasCode(err, lockNotAvailable)
 		isOverdue := attempt >= minAttempts && time.Now().After(deadline)
 		if !hasGivenWay || isOverdue {
-			return rows, difference, err
+			return err
 		}
 		// New sessions are the simplest way to end all transactions.
 		c.closeAll()
@@ -196,8 +208,9 @@ func (c *comparer) compareTable(ctx context.Context, table relation) (rows int64
 	if !table.isReplicated() {
 		return compareUnreplicated(ctx, source, destination, table)
 	}
-	if table.Size <= smallTable {
-		want, have, err := readDigests(ctx, source, destination, digesterOf(table, source, destination))
+	// Without a key, the order of the two snapshots matters.
+	if t := digesterOf(table, source, destination); table.Size <= smallTable && len(t.Key) > 0 {
+		want, have, err := readDigests(ctx, source, destination, t)
 		if err != nil || want == have {
 			return want.Rows, "", err
 		}

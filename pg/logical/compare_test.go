@@ -5,6 +5,7 @@ import (
 
 	"github.com/ramhq/ram/pg/logical"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/migrationtest"
 )
 
 var compareCases = []testCase{
@@ -12,6 +13,9 @@ var compareCases = []testCase{
 	{"a changed schema must be accepted", testChangedSchema},
 	{"busy tables are compared without a lock", testBusyTables},
 	{"a table that was created on both sides is accepted", testNewTable},
+	{"the copy of a new table gives way, and is repeated", testNewTableGivesWay},
+	{"later insertions do not hide the lack of an identical row", testIdenticalRows},
+	{"neither casts nor event triggers of users run", testUsersCode},
 }
 
 func testDifferences(t *testing.T, f *fixture) {
@@ -90,6 +94,60 @@ func testBusyTables(t *testing.T, f *fixture) {
 	wantLines(t, differences, []string{"public.accounts"}, []string{"public.keyless"}, []string{"public.renumbered"})
 	if _, failures := stop(); len(failures) > 0 || len(differences) != 3 {
 		t.Errorf("the writer has failed with %v, or there are other differences: %q", failures, differences)
+	}
+}
+
+func testIdenticalRows(t *testing.T, f *fixture) {
+	f.onOrigin("CREATE TABLE hits AS SELECT 1 AS page", "ALTER TABLE hits REPLICA IDENTITY FULL")
+	f.start()
+	f.onCluster("DELETE FROM hits")
+	f.keepWriting("INSERT INTO hits VALUES (1)")
+	wantLines(t, f.compare(), []string{"public.hits"})
+}
+
+func testUsersCode(t *testing.T, f *fixture) {
+	f.onOrigin(`CREATE TYPE mood AS ENUM ('calm', 'glad');
+		CREATE TYPE pair AS (a int, b text);
+		CREATE TABLE moods (mood mood, list mood[] DEFAULT '{calm}', doc jsonb DEFAULT '{"a": 1}', pair pair DEFAULT '(1,"a b")',
+			code char(3) DEFAULT 'a', n int, PRIMARY KEY (mood, list, doc, pair, code));
+		INSERT INTO moods (mood) VALUES ('calm'), ('glad');
+		CREATE FUNCTION printed(mood) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RAISE 'the cast has run'; END $$;
+		CREATE FUNCTION parsed(text) RETURNS mood LANGUAGE plpgsql AS $$ BEGIN RAISE 'the cast has run'; END $$;
+		CREATE CAST (mood AS text) WITH FUNCTION printed;
+		CREATE CAST (text AS mood) WITH FUNCTION parsed`)
+	f.start()
+	f.onCluster("UPDATE moods SET n = 1 WHERE mood = 'glad'")
+	wantLines(t, f.compare(), []string{"table public.moods has other values", "column n"})
+
+	f.asAdmin(f.Cluster, `CREATE FUNCTION public.fired() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'fired'; END $$;
+		CREATE EVENT TRIGGER comments ON ddl_command_start WHEN TAG IN ('COMMENT') EXECUTE FUNCTION public.fired()`)
+	f.follow()
+}
+
+func testNewTableGivesWay(t *testing.T, f *fixture) {
+	f.start()
+	// On the cluster, the check waits for the test's lock.
+	const create = `CREATE FUNCTION admitted() RETURNS bool LANGUAGE sql AS 'SELECT pg_advisory_xact_lock_shared(1); SELECT true';
+		CREATE TABLE notes (id int PRIMARY KEY CHECK (admitted()))`
+	f.onCluster(create)
+	f.onOrigin(create, "INSERT INTO notes SELECT generate_series(1, 5)")
+	holder := migrationtest.Connect(t, f.Cluster, migrationtest.Database)
+	migrationtest.Run(t, holder, "SELECT pg_advisory_lock(1)")
+	var result logical.Comparison
+	ctx := f.context()
+	compared := make(chan error, 1)
+	go func() {
+		var err error
+		result, err = f.m.Compare(ctx, true)
+		compared <- err
+	}()
+	pgtest.WaitFor(t, "the copy to wait", func() bool {
+		return f.asAdmin(f.Cluster, "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted") == "1"
+	})
+	f.onOrigin("INSERT INTO notes VALUES (6)", "SET lock_timeout = '1min'", "BEGIN; LOCK notes; COMMIT")
+	migrationtest.Run(t, holder, "SELECT pg_advisory_unlock(1)")
+	if err := <-compared; err != nil || len(result.Differences) > 0 || result.Rows != 6 {
+		t.Errorf("the comparison returns %+v, %v", result, err)
 	}
 }
 

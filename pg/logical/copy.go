@@ -280,7 +280,8 @@ func (c *copier) dumpSchema(ctx context.Context, snapshot string) error {
 	return cmp.Or(c.repeatIfChanged(ctx, anyChanges), err)
 }
 
-// buildIndexes restores the section post-data.
+// buildIndexes restores the section post-data. If a resumed staging database rejects an entry, it drops that database and
+// returns errNewPass.
 func (c *copier) buildIndexes(ctx context.Context, isResumed bool) error {
 	// Another migration may have dropped the unused ones since the section pre-data.
 	if err := c.createPlaceholders(ctx, c.origin, c.admin); err != nil {
@@ -299,10 +300,22 @@ func (c *copier) buildIndexes(ctx context.Context, isResumed bool) error {
 		c.report("building the indexes", size, max(size, c.properties.Size))
 		return nil
 	}
+	var isRejected bool
 	err := watching(ctx, throttled(reportSize), func(ctx context.Context) error {
-		_, err := c.restoreMissing(ctx, isResumed, postData, "--jobs="+strconv.Itoa(c.jobs))
+		failures, err := c.restoreMissing(ctx, isResumed, postData, "--jobs="+strconv.Itoa(c.jobs))
+		isRejected = err != nil && len(failures) > 0 && ctx.Err() == nil // a canceled statement fails too
 		return err
 	})
+	if isRejected {
+		// The next call would fail here too, and then discard the work.
+		c.hasAdvanced.Store(false)
+		if !isResumed {
+			return err
+		}
+		// The objects of an earlier pass may be the cause, such as the key that a new partition has inherited.
+		c.staging.close()
+		return cmp.Or(c.admin.dropStaging(ctx), error(markedError{err, errNewPass}))
+	}
 	counting, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
 	defer cancel()
 	if c.staging.get(counting, countObjects, &after) == nil && after > before {
@@ -351,7 +364,12 @@ func (c *copier) finish(ctx context.Context) error {
 	}
 	// The first commit waits for the standbys to receive the copy, which may take long.
 	progress := c.progressSchema()
-	if err := staging.run(ctx, "UPDATE "+progress+".state SET serial = serial", "DROP SCHEMA "+progress+" CASCADE"); err != nil {
+	if err := staging.run(ctx, "UPDATE "+progress+".state SET serial = serial"); err != nil {
+		return err
+	}
+	// The next call keeps nothing from here on, so a failure that persists must use up the caller's attempts.
+	c.hasAdvanced.Store(false)
+	if err := staging.run(ctx, "DROP SCHEMA "+progress+" CASCADE"); err != nil {
 		return err
 	}
 	placeholders, err := staging.placeholders(ctx)

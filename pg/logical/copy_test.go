@@ -2,6 +2,7 @@ package logical_test
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,6 +21,8 @@ var copyCases = []testCase{
 	{"a copy outlasts a truncation, a new partition and lost sessions", testDisturbedCopy},
 	{"text arrives in another encoding", testOtherEncoding},
 	{"a changed table is copied again", testResumeAfterSchemaChange},
+	{"a copy resumes after its constraints were added", testResumeAfterConstraints},
+	{"a failure that discards the copy is no progress", testFailureWithoutProgress},
 }
 
 func testExistingDatabase(t *testing.T, f *fixture) {
@@ -89,7 +92,7 @@ func testResumedCopy(t *testing.T, f *fixture) {
 	f.Cluster.MustStart(t)
 	f.m.Term++
 	// The second interruption leaves the indexes and the foreign key.
-	f.copyUntil(func(activity string, _, _ pg.Bytes) bool { return activity == "analyzing the tables" })
+	f.copyUntil(isAnalyzing)
 	index := "SELECT pg_relation_filenode('public.large_pkey')"
 	built := migrationtest.Exec(t, f.Cluster, pg.MigrationPrefix+f.m.ID, index)
 	f.onOrigin("UPDATE large SET body = 'first' WHERE id = 1", "DELETE FROM items WHERE id = 2", "DELETE FROM large WHERE id = 2")
@@ -158,12 +161,55 @@ func testDisturbedCopy(t *testing.T, f *fixture) {
 
 func testResumeAfterSchemaChange(t *testing.T, f *fixture) {
 	f.onOrigin(createItems)
-	f.copyUntil(func(activity string, _, _ pg.Bytes) bool { return activity == "analyzing the tables" })
+	f.copyUntil(isAnalyzing)
 	// This changes every row, although it writes none.
 	f.onOrigin("ALTER TABLE items DROP amount", "ALTER TABLE items ADD amount int NOT NULL DEFAULT 7")
 	f.start()
 	f.cutOver(logical.OnCluster)
 	f.CheckEqual(t)
+}
+
+func isAnalyzing(activity string, _, _ pg.Bytes) bool { return activity == "analyzing the tables" }
+
+func testResumeAfterConstraints(t *testing.T, f *fixture) {
+	f.onOrigin(createItems, "ALTER TABLE items ADD CONSTRAINT late CHECK (id > 50) NOT VALID",
+		"CREATE TABLE events (day int PRIMARY KEY) PARTITION BY LIST (day)")
+	f.copyUntil(isAnalyzing)
+	f.onOrigin("VACUUM FULL items")
+	f.copyUntil(isAnalyzing)
+	const check = "SELECT convalidated FROM pg_constraint WHERE conname = 'late'"
+	if validated := migrationtest.Exec(t, f.Cluster, pg.MigrationPrefix+f.m.ID, check); validated != "f" {
+		t.Errorf("convalidated of the check is %q", validated)
+	}
+	// In the staging database, the partition inherits a key with another name.
+	f.onOrigin("CREATE TABLE day1 (day int CONSTRAINT own PRIMARY KEY)", "ALTER TABLE events ATTACH PARTITION day1 FOR VALUES IN (1)")
+	f.start()
+	f.wantEqual()
+}
+
+func testFailureWithoutProgress(t *testing.T, f *fixture) {
+	f.onOrigin(createItems, `CREATE FUNCTION local(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+		AS $$ BEGIN ASSERT current_database() = 'shop', 'elsewhere'; RETURN $1; END $$`, "CREATE INDEX failing ON items (local(id))")
+	wantFailure := func(text string) {
+		t.Helper()
+		err := f.m.Copy(f.context(), f.target(), 1)
+		pgtest.WantError(t, err, nil, text)
+		if errors.Is(err, logical.ErrInterrupted) {
+			t.Errorf("this counts as progress: %v", err)
+		}
+	}
+	wantFailure("elsewhere")
+	wantFailure("elsewhere")
+
+	f.onOrigin("DROP INDEX failing")
+	// This name is needed only after the record of the progress has been dropped.
+	cluster := migrationtest.Connect(t, f.Cluster, "")
+	f.m.Progress = func(activity string, done, total pg.Bytes) {
+		if isAnalyzing(activity, done, total) {
+			_, _ = cluster.Exec(t.Context(), "CREATE ROLE "+f.m.Cluster.Applier) // otherwise the copy succeeds
+		}
+	}
+	wantFailure("already exists")
 }
 
 func testOtherEncoding(t *testing.T, f *fixture) {

@@ -69,6 +69,26 @@ func (d *database) statement(sql string) func(context.Context) error {
 	return func(ctx context.Context) error { return d.run(ctx, sql) }
 }
 
+// generated returns a step of inOrder that runs the statements which a query returns.
+func (d *database) generated(query string) func(context.Context) error {
+	return func(ctx context.Context) error {
+		statements, err := d.list(ctx, query)
+		if err != nil {
+			return err
+		}
+		return d.run(ctx, statements...)
+	}
+}
+
+// suspendTriggers keeps triggers, event triggers and foreign keys from acting in the current transaction on the cluster.
+// Elsewhere it does nothing, because the session is not a superuser's.
+func (d *database) suspendTriggers(ctx context.Context) error {
+	if d.side != OnCluster {
+		return nil
+	}
+	return d.run(ctx, "SET LOCAL session_replication_role = replica")
+}
+
 // inOrder calls steps until one fails.
 func inOrder(ctx context.Context, steps ...func(context.Context) error) error {
 	for _, step := range steps {

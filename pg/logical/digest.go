@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
@@ -56,7 +57,8 @@ func (t digester) key() string {
 	}
 	values := make([]string, len(t.Key))
 	for i, column := range t.Key {
-		values[i] = "t." + ident(column) + `::text COLLATE "C"`
+		// Unlike a cast, which the owner of a type can define, this calls only the type's output function.
+		values[i] = "format('%s', t." + ident(column) + `) COLLATE "C"`
 	}
 	return "ARRAY[" + commas(values) + "]::text"
 }
@@ -90,10 +92,24 @@ func (t digester) byKey() grouping {
 	if len(t.Key) == 0 {
 		return grouping{name: t.key(), isIn: t.rowHash() + " IN (SELECT unnest($1::text[])::bigint)"}
 	}
-	matches := t.hasKey(func(position int, column string) string {
-		return fmt.Sprintf("CAST(k.key[%d] AS %s)", position+1, t.Types[slices.Index(t.Columns, column)])
-	})
-	return grouping{name: t.key(), isIn: "EXISTS (SELECT FROM (SELECT unnest($1::text[])::text[]) k(key) WHERE " + matches + ")"}
+	values := make([]string, len(t.Key))
+	for i, column := range t.Key {
+		values[i] = parseAs(fmt.Sprintf("key[%d]", i+1), t.Types[slices.Index(t.Columns, column)]) + " AS " + ident(column)
+	}
+	keys := "SELECT " + commas(values) + " FROM (SELECT unnest($1::text[])::text[]) s(key) OFFSET 0"
+	matches := t.hasKey(func(_ int, column string) string { return "k." + ident(column) })
+	return grouping{name: t.key(), isIn: "EXISTS (SELECT FROM (" + keys + ") k WHERE " + matches + ")"}
+}
+
+// parseAs returns an expression that passes a text to the input function of a type. A cast could instead call a function
+// of the type's owner.
+func parseAs(text, typeName string) string {
+	const parse = "(SELECT %s FROM jsonb_to_record(jsonb_build_object('v', %s)) r(v %s))"
+	if strings.HasSuffix(typeName, "[]") {
+		return fmt.Sprintf(parse, "v", text, typeName)
+	}
+	// Outside an array, a value of type jsonb would become a JSON string.
+	return fmt.Sprintf(parse, "v[1]", "ARRAY["+text+"]::text", typeName+"[]")
 }
 
 // selection is the rows in some groups.

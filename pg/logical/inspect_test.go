@@ -17,6 +17,7 @@ var inspectCases = []testCase{
 	{"the inspection names each harmful object, and changes nothing", testHarmfulObjects},
 	{"a wrong login is explained", testWrongLogin},
 	{"the rehearsal runs the schema's code on real rows", testRehearsalWithRows},
+	{"the rehearsal runs that code without a superuser's rights", testUnprivilegedRehearsal},
 	{"a table that joined an extension is named", testTableOfAnExtension},
 }
 
@@ -89,6 +90,29 @@ func testRehearsalWithRows(t *testing.T, f *fixture) {
 	f.wantEqual()
 	f.onCluster("UPDATE posts SET plain = 'other'")
 	wantLines(t, f.compare(), []string{"table public.posts has other values", "column plain"})
+}
+
+func testUnprivilegedRehearsal(t *testing.T, f *fixture) {
+	// The function fails only in the temporary server, and with the code that is a finding for a view too.
+	f.onOrigin(`CREATE FUNCTION probe(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+			IF current_database() <> 'shop' AND EXISTS (SELECT FROM pg_roles WHERE rolsuper AND rolname IN (session_user, current_user))
+			THEN RAISE undefined_object USING MESSAGE = 'called by a superuser'; END IF;
+			RETURN $1; END $$;
+		REVOKE ALL ON FUNCTION probe FROM PUBLIC;
+		CREATE DOMAIN probed AS int CHECK (probe(VALUE) > 0);
+		CREATE TABLE checked (id int PRIMARY KEY CHECK (probe(id) > 0), other probed);
+		CREATE INDEX ON checked (probe(id));
+		ALTER TABLE checked ENABLE ROW LEVEL SECURITY;
+		INSERT INTO checked VALUES (1, 1)`)
+	f.asAdmin(f.Origin, `CREATE FUNCTION public.definer(int) RETURNS int SECURITY DEFINER LANGUAGE sql AS 'SELECT public.probe($1)';
+		ALTER TABLE public.checked ADD CHECK (public.definer(id) > 0);
+		CREATE MATERIALIZED VIEW public.derived AS SELECT public.probe(id) FROM public.checked;
+		GRANT ALL ON public.derived TO app`)
+	blockers := f.inspect().Blockers
+	wantLines(t, blockers, []string{"a superuser owns public.derived"})
+	if len(blockers) != 1 {
+		t.Errorf("the blockers are %q", blockers)
+	}
 }
 
 // pgmq creates its queues like this. pg_dump omits such a table.

@@ -122,6 +122,8 @@ func (l *Link) drain(ctx context.Context, from, to *database) error {
 	if err != nil {
 		return err
 	}
+	// Nothing may have observed the worker since the last drain.
+	l.subscribers[to.side].seenWorking = time.Now()
 	return await(ctx, "the "+string(to.side)+" to catch up", func() (bool, error) {
 		arrived, _, err := l.hasArrived(ctx, from, to, position)
 		return arrived, err

@@ -75,6 +75,9 @@ func (m *Migration) Reach(ctx context.Context, hasCopy bool) error {
 	return err
 }
 
+// onScratch names the temporary server in messages.
+const onScratch Side = "temporary server"
+
 // scratchPort only names the socket in Scratch.Dir.
 const scratchPort = 5432
 
@@ -107,7 +110,7 @@ func (m *Migration) rehearse(ctx context.Context, origin *database, target Targe
 	if err != nil {
 		return err
 	}
-	admin := &database{Conn: conn, migration: m, side: "temporary server"}
+	admin := &database{Conn: conn, migration: m, side: onScratch}
 	defer admin.close()
 
 	missing, err := m.checkExtensions(ctx, origin, admin, f)
@@ -140,10 +143,7 @@ func (m *Migration) rehearse(ctx context.Context, origin *database, target Targe
 	}
 	f.addFailures(failures, programs.Binaries)
 
-	if conn, err = login.ConnectTo(ctx, m.name()); err != nil {
-		return err
-	}
-	restored, err := m.prepare(ctx, conn, admin.side, m.name())
+	restored, err := m.connectUnprivileged(ctx, login)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/session"
 )
@@ -26,10 +28,57 @@ const computingTables = `SELECT oid FROM pg_class c WHERE relchecks > 0
 	OR EXISTS (SELECT FROM pg_class WHERE relkind = 'm' AND relispopulated)`
 
 // dropUnvalidated is a query for the statements that drop the checks which older rows may violate. A copy adds them after
-// the rows.
+// the rows. Those of extensions stay, because no dump has them.
 const dropUnvalidated = `SELECT CASE conrelid WHEN 0 THEN format('ALTER DOMAIN %s', contypid::regtype)
 		ELSE format('ALTER TABLE %s', conrelid::regclass) END || format(' DROP CONSTRAINT IF EXISTS %I', conname)
-	FROM pg_constraint WHERE contype IN ('c', 'n') AND NOT convalidated AND coninhcount = 0`
+	FROM pg_constraint WHERE contype IN ('c', 'n') AND NOT convalidated AND coninhcount = 0 AND NOT EXISTS (SELECT FROM pg_depend
+		WHERE deptype = 'e' AND (classid, objid) IN (('pg_class'::regclass, conrelid), ('pg_type'::regclass, contypid)))`
+
+// equipRole returns a query for the statements that let a role use all restored objects. The role also takes over those of
+// superusers, because the refresh of a view and a SECURITY DEFINER function run as their owner.
+func equipRole(role string) string {
+	return `WITH superusers AS (SELECT oid FROM pg_roles WHERE rolsuper)
+		SELECT format('GRANT %I TO ` + role + `', rolname) FROM pg_roles
+			WHERE oid >= 16384 AND NOT rolsuper AND rolname <> '` + role + `'
+		UNION ALL SELECT format('GRANT ALL ON %s %I TO ` + role + `', objects, nspname) FROM ` + userSchemas + ` n,
+			unnest('{SCHEMA, ALL TABLES IN SCHEMA, ALL SEQUENCES IN SCHEMA}'::text[]) objects
+		UNION ALL SELECT format('ALTER TABLE %s OWNER TO ` + role + `', name) FROM ` + userRelations + ` r
+			WHERE relkind IN ('r', 'p', 'v', 'm') AND relowner IN (TABLE superusers)
+		UNION ALL SELECT format('ALTER ROUTINE %s OWNER TO ` + role + `', p.oid::regprocedure)
+			FROM pg_proc p JOIN pg_language l ON l.oid = prolang
+			WHERE p.oid >= 16384 AND lanpltrusted AND proowner IN (TABLE superusers) AND NOT EXISTS (SELECT FROM pg_depend
+				WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')`
+}
+
+// connectUnprivileged prepares the restored database of a temporary server for rows, and logs in to it as a new role that
+// is no superuser. The origin's functions run in that session, and could undo a SET ROLE.
+func (m *Migration) connectUnprivileged(ctx context.Context, login session.Config) (*database, error) {
+	conn, err := login.ConnectTo(ctx, m.name())
+	if err != nil {
+		return nil, err
+	}
+	admin := &database{Conn: conn, migration: m, side: onScratch}
+	defer admin.close()
+	role := m.name() + "_rehearsal"
+	// Triggers, rules and foreign keys do not act during a copy.
+	err = admin.run(ctx, "CREATE ROLE "+role+" LOGIN BYPASSRLS", "ALTER ROLE "+role+" SET session_replication_role = replica")
+	if err != nil {
+		return nil, err
+	}
+	if err := inOrder(ctx, admin.generated(dropUnvalidated), admin.generated(equipRole(role))); err != nil {
+		return nil, err
+	}
+	config, err := login.ConnConfig(role, m.name())
+	if err != nil {
+		return nil, err
+	}
+	// Some of the usual settings need a superuser.
+	config.RuntimeParams = map[string]string{"search_path": "pg_catalog", "client_encoding": "UTF8"}
+	if conn, err = pgx.ConnectConfig(ctx, config); err != nil {
+		return nil, err
+	}
+	return m.prepare(ctx, conn, onScratch, m.name())
+}
 
 // rehearsal tries rows of the origin in a temporary server that has its schema. That shows the results of the schema's
 // functions under the new version, which no list of known changes could.
@@ -51,14 +100,6 @@ func (r *rehearsal) run(ctx context.Context) (err error) {
 	}
 	computing, err := rowsOf[struct{ OID uint32 }](ctx, r.reader, computingTables)
 	if err != nil {
-		return err
-	}
-	drops, err := r.scratch.list(ctx, dropUnvalidated)
-	if err != nil {
-		return err
-	}
-	// Triggers, rules and foreign keys do not act during a copy.
-	if err := r.scratch.run(ctx, append(drops, "SET session_replication_role = replica")...); err != nil {
 		return err
 	}
 	others := byName(restored)

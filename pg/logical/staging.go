@@ -89,6 +89,10 @@ func (c *copier) resumeStaging(ctx context.Context, baseline []string) (err erro
 	if err != nil {
 		return err
 	}
+	// These checks would reject older rows that are copied again. The section post-data adds them anew.
+	if err := c.staging.generated(dropUnvalidated)(ctx); err != nil {
+		return err
+	}
 	changes := slices.DeleteFunc(changesBetween(earlier, baseline), func(change schemaChange) bool { return c.leaves(change.object) })
 	if isRestored && len(changes) == 0 {
 		return nil

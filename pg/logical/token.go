@@ -28,6 +28,9 @@ type token struct {
 	Applied pg.LSN `json:"applied"`
 	// Drained is set if the stage with this serial has given the side all rows and sequence values of the other.
 	Drained bool `json:"drained,omitempty"`
+	// Unfilled is, on the source, the OID of a new table that is published, but whose earlier rows the destination may
+	// lack. It is zero for none.
+	Unfilled uint32 `json:"unfilled,omitempty"`
 }
 
 // errNoSchema is returned if a side lacks the migration's schema.
@@ -83,14 +86,18 @@ func (d *database) updateToken(ctx context.Context, change func(*token)) error {
 	if err != nil {
 		return err
 	}
-	next := token{Serial: m.Serial, Term: m.Term, Applied: stored.Applied, Drained: stored.Drained && stored.Serial == m.Serial}
+	next := stored
+	next.Serial = m.Serial
+	next.Term = m.Term
+	next.Drained = stored.Drained && stored.Serial == m.Serial
 	if change != nil {
 		change(&next)
 	}
 	if next == stored {
 		return nil
 	}
-	return d.run(ctx, m.tokenStatement(next))
+	// The event triggers of users must not run in a superuser's session.
+	return inOrder(ctx, d.suspendTriggers, d.statement(m.tokenStatement(next)))
 }
 
 // claim runs work in a transaction that first stores the fencing token. It returns ErrSuperseded if the side has seen a

@@ -43,11 +43,9 @@ func transfer(ctx context.Context, from, to *database, query, target string) err
 // copyRows adds the rows of a table that a WHERE clause selects to the same table of another session, in that session's
 // current transaction. The clause may be empty. The receiver computes the generated columns.
 func copyRows(ctx context.Context, from, to *database, table relation, where string) error {
-	if to.side != OnOrigin {
-		// Triggers and foreign keys have acted on these rows already.
-		if err := to.run(ctx, "SET LOCAL session_replication_role = replica"); err != nil {
-			return err
-		}
+	// Triggers and foreign keys have acted on these rows already.
+	if err := to.suspendTriggers(ctx); err != nil {
+		return err
 	}
 	columns := table.writable()
 	query := fmt.Sprintf("SELECT %s FROM ONLY %s %s", columnList("", columns), table.qualified(), where)
@@ -63,9 +61,9 @@ func copyTarget(table string, columns []string) string {
 }
 
 // copyConfiguration replaces the user's rows in the configuration table of an extension, in the current transaction of to,
-// which is a superuser's.
+// which is not on the origin.
 func copyConfiguration(ctx context.Context, from, to *database, table relation) error {
-	err := to.run(ctx, "SET LOCAL session_replication_role = replica", "DELETE FROM ONLY "+table.qualified()+" "+table.Condition)
+	err := inOrder(ctx, to.suspendTriggers, to.statement("DELETE FROM ONLY "+table.qualified()+" "+table.Condition))
 	if err != nil {
 		return err
 	}

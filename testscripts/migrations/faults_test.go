@@ -163,7 +163,7 @@ func TestMigrationReportsTheLagOfItsFirstCatchUp(t *testing.T) {
 	// Only the apply worker is slow, so it stays at the first write that the ledger has made during the copy.
 	s.origin.App(`CREATE FUNCTION public.is_applied_slowly() RETURNS boolean LANGUAGE plpgsql SET search_path = '' AS $$
 		BEGIN
-			IF current_setting('session_replication_role') = 'replica' THEN PERFORM pg_sleep(3600); END IF;
+			IF EXISTS (SELECT FROM pg_stat_subscription WHERE pid = pg_backend_pid()) THEN PERFORM pg_sleep(3600); END IF;
 			RETURN true;
 		END $$`, "ALTER TABLE public.ledger ADD CHECK (public.is_applied_slowly())")
 	s.startLedger(t).AwaitWrites(t)
