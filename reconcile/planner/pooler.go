@@ -25,7 +25,7 @@ func (d *reviewer) warnOfPooler() {
 		return
 	}
 	warnings := pooling.Warnings(d.rec.Spec, d.desired, d.withoutPreparedStatements())
-	d.out.plan.Warnings = slices.Concat(d.out.plan.Warnings, warnings, pooler.HBAWarnings(d.rec, d.written))
+	d.out.plan.Warnings = append(d.out.plan.Warnings, slices.Concat(warnings, pooler.HBAWarnings(d.rec, d.written))...)
 }
 
 // withoutPreparedStatements returns the nodes whose PgBouncer is too old to support prepared statements in transaction
@@ -58,5 +58,5 @@ func (d *reviewer) warnOfKeptValues() {
 		return compared == nil || slices.ContainsFunc(compared.Changes, creates)
 	}
 	kept := pooling.KeptValues(d.rec.Spec, d.written, isNew)
-	d.out.plan.Warnings = slices.Concat(d.out.plan.Warnings, kept, pooler.UpgradeWarnings(d.rec.Spec, d.written, d.obs))
+	d.out.plan.Warnings = append(d.out.plan.Warnings, slices.Concat(kept, pooler.UpgradeWarnings(d.rec.Spec, d.written, d.obs))...)
 }

@@ -68,8 +68,10 @@ func TestARunThatAnEarlierSupervisorWithholdsFromClientsDoesNotEnd(t *testing.T)
 	}{
 		{"a wider hba", wider, state.TriggerApply, nil, true},
 		{"a narrower hba", withHBA("host all app 10.1.2.0/24 scram-sha-256"), state.TriggerApply, nil, false},
-		{"a role's setting", withRole(spec.Role{Name: "app", Login: true, Parameters: map[string]string{"work_mem": "9MB"}}),
-			state.TriggerSource, nil, false},
+		{
+			"a role's setting", withRole(spec.Role{Name: "app", Login: true, Parameters: map[string]string{"work_mem": "9MB"}}),
+			state.TriggerSource, nil, false,
+		},
 		{"a role's login", withRole(spec.Role{Name: "app"}), state.TriggerApply, nil, false},
 		{"a reload", wider, state.TriggerReload, nil, false},
 		{"a client that hba rejects", wider, state.TriggerApply, rejected, false},

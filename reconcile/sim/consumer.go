@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// consumerSlot is the logical slot of the consumer.
-var consumerSlot = pg.SlotDefinition{Name: "consumer", Plugin: "pgoutput", Database: "app"}
+// consumerSlot is the logical slot of the consumer. With the option failover, the standbys copy it at once.
+var consumerSlot = pg.SlotDefinition{Name: "consumer", Plugin: "pgoutput", Database: "app", Failover: true}
 
 // logicalSlot is consumerSlot on one disk. The zero value means that it is absent.
 type logicalSlot struct {
@@ -62,7 +62,7 @@ func (d *disk) reportedLogicalSlots() []pg.Slot {
 	}
 	s := consumerSlot
 	return []pg.Slot{{
-		Name: s.Name, Plugin: s.Plugin, Database: s.Database, WALStatus: "reserved",
+		Name: s.Name, Plugin: s.Plugin, Database: s.Database, Failover: s.Failover, WALStatus: "reserved",
 		RestartLSN: lsn(max(d.oldest, d.logical.confirmed)), ConfirmedLSN: lsn(d.logical.confirmed),
 	}}
 }

@@ -78,6 +78,7 @@ archive_command = 'cp %%p %s/%%f'
 			return slices.Equal(receiversOf(c, "a"), []string{"pg_receivewal", "ram_b", "ram_c", "x"})
 		})
 		awaitSlotsDropped(c, "b", "manual_c")
+		c.AwaitSlotCopies(2, "cdc")
 		checkCustomizations(t)
 	})
 	stopReceiving()

@@ -76,6 +76,19 @@ func (c *Cluster) checkNewPrimaries(seq uint64, want int) {
 
 func TestFaultsPacketLoss(t *testing.T) {
 	c := formedWithEndpoint(t, withPoolers(withEndpoint(VirtualAddress, "")))
+	// This is first, because the virtual address is on probation after any other fault.
+	c.Part("a firewall drops only the virtual address", func(*testing.T) {
+		holder := c.awaitHolder()
+		c.awaitStablePrimary()
+		time.Sleep(2 * c.timing.Detect) // the other nodes probe the address once in that time
+		before := c.LastEvent()
+		c.Net.Drop(Drop{Host: holder, Destination: VirtualAddress})
+		c.awaitHolder(holder)
+		closeNow(c.connectToEndpoint(VirtualAddress, "--pooled").PgConn())
+		c.Repair()
+		c.AwaitConverged()
+		c.checkNewPrimaries(before, 0)
+	})
 	c.Part("the primary holds the endpoint, and loses both", func(*testing.T) {
 		// The first primary does not keep the endpoint if its pooler is slow to start.
 		if holder := c.awaitHolder(); holder != c.awaitStablePrimary() {
@@ -96,18 +109,6 @@ func TestFaultsPacketLoss(t *testing.T) {
 		c.Net.Loss(holder, 20)
 		c.awaitHolder(holder)
 		c.AwaitHealthFailure("loses or delays many packets")
-		closeNow(c.connectToEndpoint(VirtualAddress, "--pooled").PgConn())
-		c.Repair()
-		c.AwaitConverged()
-		c.checkNewPrimaries(before, 0)
-	})
-	c.Part("a firewall drops only the virtual address", func(*testing.T) {
-		holder := c.awaitHolder()
-		c.awaitStablePrimary()
-		time.Sleep(2 * c.timing.Detect) // the other nodes probe the address once in that time
-		before := c.LastEvent()
-		c.Net.Drop(Drop{Host: holder, Destination: VirtualAddress})
-		c.awaitHolder(holder)
 		closeNow(c.connectToEndpoint(VirtualAddress, "--pooled").PgConn())
 		c.Repair()
 		c.AwaitConverged()

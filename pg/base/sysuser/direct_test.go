@@ -73,6 +73,7 @@ var direct = map[string]string{
 	"pg/instance/trystart.go kernelHugePages":            "/proc",
 	"pg/instance/upgrade/bundle.go addFile":              "within User.Do",
 	"pg/instance/upgrade/bundle.go addPaths":             "within User.Do",
+	"pg/instance/upgrade/notes.go keepNotes":             "within User.Do",
 	"pg/instance/upgrade/bundle.go createBundle":         "within User.Do",
 	"pg/instance/upgrade/bundle.go pack":                 "within User.Do",
 	"pg/instance/upgrade/bundle.go walk":                 "within User.Do",

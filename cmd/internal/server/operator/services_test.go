@@ -11,7 +11,7 @@ import (
 func TestNewCreatesDependenciesFirst(t *testing.T) {
 	services := reflect.ValueOf(New(Config{StartSpec: spec.NewCluster("demo")}))
 	for i := range services.NumField() {
-		service := services.Field(i).Elem()
+		service := reflect.Indirect(services.Field(i))
 		for j := range service.NumField() {
 			field := service.Field(j)
 			if field.Kind() == reflect.Interface {
