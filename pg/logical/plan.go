@@ -128,8 +128,11 @@ func (m *Migration) rehearse(ctx context.Context, origin *database, target Targe
 		}
 	}
 	if err := conn.PgConn().Exec(ctx, target.Create(m.name(), f.Properties)).Close(); err != nil {
+		if ctx.Err() != nil {
+			return ctx.Err() // a timeout says nothing about the database
+		}
 		f.block("the database cannot be created (%v): install its locale on every node, or declare another one", err)
-		return ctx.Err()
+		return nil
 	}
 	omits := func(name string) bool { return m.leavesExtension(name) || slices.Contains(missing, name) }
 	entries, err := m.listEntries(ctx, dump, omits)

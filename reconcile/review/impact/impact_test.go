@@ -53,6 +53,8 @@ func TestEffectsOfEditsAndTheirReverts(t *testing.T) {
 		{"#role", `parameters = { role = "staff" }`, "lockout: another role", "lockout: another role"},
 		{"#database", `parameters = { default_transaction_isolation = "serializable" }`, "lockout: standbys reject", ""},
 		{"#database", `parameters = { synchronous_commit = "off" }`, "weaken: clients of database orders", ""},
+		{"#role", `parameters = { session_replication_role = "replica" }`, "weaken: bypass foreign keys", ""},
+		{"#database", `parameters = { lo_compat_privileges = true }`, "weaken: large objects", ""},
 		{"#database", `role_settings "app" { parameters = { lock_timeout = 5 } }`, "interrupt: role_settings orders.app", ""},
 
 		{`"10.0.0.3"`, `"10.0.0.4"`, "login: node c at 10.0.0.3", "login: node c at 10.0.0.4"},
@@ -174,6 +176,23 @@ func TestTheRemovalOfAnOverrideExposesTheValueBelowIt(t *testing.T) {
 	}
 }
 
+func TestAnOverrideIsComparedWithTheInheritedValue(t *testing.T) {
+	with := func(role, database string) *spec.Cluster {
+		return parse(t, "cluster \"c\" {\npostgres { version = 16 }\nnode \"a\" { host = \"10.0.0.1\" }\n"+
+			"role \"app\" {\n"+role+"\n}\ndatabase \"d\" {\n"+database+"\n}\n}")
+	}
+	const (
+		readOnly = `parameters = { default_transaction_read_only = "on" }`
+		exempted = `role_settings "app" { parameters = { default_transaction_read_only = "off" } }`
+		twoPaths = `parameters = { search_path = "s, public" }`
+		onePath  = `parameters = { search_path = "public" }`
+	)
+	const other = `role_settings "app" { parameters = { work_mem = "8MB" } }`
+	check(t, "the removal of an exemption", impact.Of(with(readOnly, exempted), with(readOnly, other)), "lockout: read-only")
+	check(t, "a shorter path", impact.Of(with("", twoPaths), with(onePath, twoPaths)), "lockout: search_path")
+	check(t, "a repeated value", impact.Of(with(readOnly, ""), with(readOnly, `role_settings "app" { `+readOnly+" }")), "")
+}
+
 func TestEffectsFollowFromTheResultingRights(t *testing.T) {
 	const (
 		dba     = `role "dba" { superuser = true }`
@@ -195,14 +214,23 @@ func TestEffectsFollowFromTheResultingRights(t *testing.T) {
 		"a superuser gains nothing":     {login("superuser = true"), login("superuser = true\nbypassrls = true"), ""},
 		"poolers lose a group's member": {grouped + login(`member_of = ["staff"]`), grouped, "login: the poolers admit now"},
 		"poolers get a group's member":  {grouped, grouped + login(`member_of = ["staff"]`), ""},
+		"a role with a power gets a password": {
+			login("createrole = true"), login("createrole = true\npassword_file = \"/p\""),
+			"login: password|weaken: has the powers of CREATEROLE",
+		},
+		"a role joins a trusted group through another": {
+			`role "team" { member_of = ["trusted"] }` + login(""),
+			`role "team" { member_of = ["trusted"] }` + login(`member_of = ["team"]`), "weaken: app from other hosts without authentication",
+		},
 		"a superuser gets a password": {
 			dba + login(`member_of = ["dba"]`), dba + login("member_of = [\"dba\"]\npassword_file = \"/p\""),
 			"login: password|weaken: sets the password of role app",
 		},
 	} {
 		with := func(blocks string) *spec.Cluster {
-			return parse(t, "cluster \"c\" {\npostgres {\nversion = 16\nhba = [\"host all +staff all md5\"]\n}\n"+
-				"node \"a\" { host = \"10.0.0.1\" }\n"+blocks+"\n}")
+			return parse(t, "cluster \"c\" {\npostgres {\nversion = 16\n"+
+				"hba = [\"host all +trusted all trust\", \"host all +staff all md5\"]\n}\n"+
+				"node \"a\" { host = \"10.0.0.1\" }\nrole \"trusted\" {}\n"+blocks+"\n}")
 		}
 		check(t, name, impact.Of(with(c.before), with(c.after)), c.want)
 	}

@@ -140,27 +140,27 @@ var serverParameterRules = Table[parameters]{
 // sessionParameters pairs the parameters of the servers, and those of the roles and databases that are in both specs.
 func sessionParameters(before, after *spec.Cluster) []Pair[parameters] {
 	pairs := serverParameters(before, after)
-	// defaults are the lists whose values the object overrides, from the lowest precedence to the highest.
-	add := func(object string, removed bool, was, is map[string]string, defaults ...map[string]string) {
+	// add pairs the values that result for the parameters that an object overrides in either spec. Where it does not, the
+	// session of role in database inherits the value. Either name may be empty.
+	add := func(object string, removed bool, was, is map[string]string, role, database string) {
 		p := Pair[parameters]{object, parametersOf(before, was), parametersOf(after, is), removed}
-		// The removal of an override exposes the value below it.
-		for name, value := range parametersOf(after, defaults...).values {
-			if p.Was.values[name] != "" && p.Is.values[name] == "" {
-				p.Is.values[name] = value
-			}
+		inheritedBefore := inheritedParameters(before, role, database)
+		inheritedAfter := inheritedParameters(after, role, database)
+		for name := range parametersOf(after, was, is).values {
+			p.Was.values[name] = cmp.Or(p.Was.values[name], inheritedBefore.values[name])
+			p.Is.values[name] = cmp.Or(p.Is.values[name], inheritedAfter.values[name])
 		}
 		pairs = append(pairs, p)
 	}
-	server := after.Postgres.Parameters
 	for _, r := range roles(before, after) {
-		add(r.Object, r.Removed, r.Was.Parameters, r.Is.Parameters, server)
+		add(r.Object, r.Removed, r.Was.Parameters, r.Is.Parameters, "", "")
 		// A role's setting also overrides that of each database.
 		for _, db := range after.Databases {
-			add(r.Object, r.Removed, r.Was.Parameters, r.Is.Parameters, server, db.Parameters)
+			add(r.Object, r.Removed, r.Was.Parameters, r.Is.Parameters, "", db.Name)
 		}
 	}
 	for _, db := range databases(before, after) {
-		add(db.Object, db.Removed, db.Was.Parameters, db.Is.Parameters, server)
+		add(db.Object, db.Removed, db.Was.Parameters, db.Is.Parameters, "", "")
 		earlier := map[string]map[string]string{}
 		for _, s := range db.Was.RoleSettings {
 			earlier[s.Name] = s.Parameters
@@ -168,11 +168,26 @@ func sessionParameters(before, after *spec.Cluster) []Pair[parameters] {
 		for _, s := range db.Is.RoleSettings {
 			// A new role has no sessions yet.
 			if slices.ContainsFunc(before.Roles, func(r spec.Role) bool { return r.Name == s.Name }) || earlier[s.Name] != nil {
-				add("role_settings "+db.Is.Name+"."+s.Name, false, earlier[s.Name], s.Parameters, server, db.Is.Parameters)
+				add("role_settings "+db.Is.Name+"."+s.Name, false, earlier[s.Name], s.Parameters, s.Name, db.Is.Name)
 			}
 		}
 	}
 	return pairs
+}
+
+// inheritedParameters merges the parameters of the servers, a database and a role, in the order of their precedence. A
+// name that the spec does not declare adds nothing.
+//
+// See https://www.postgresql.org/docs/current/sql-alterrole.html.
+func inheritedParameters(c *spec.Cluster, role, database string) parameters {
+	lists := []map[string]string{c.Postgres.Parameters}
+	if i := slices.IndexFunc(c.Databases, func(db spec.Database) bool { return db.Name == database }); i >= 0 {
+		lists = append(lists, c.Databases[i].Parameters)
+	}
+	if i := slices.IndexFunc(c.Roles, func(r spec.Role) bool { return r.Name == role }); i >= 0 {
+		lists = append(lists, c.Roles[i].Parameters)
+	}
+	return parametersOf(c, lists...)
 }
 
 // timeouts end a statement or a session.
@@ -234,6 +249,20 @@ var sessionParameterRules = Table[parameters]{
 				// A schema with the name of the role is rare, and most explicit paths omit it.
 				lost := missing(schemas(c.Was), append(schemas(c.Is), "$user"))
 				return TextIf(len(lost) > 0, "takes a schema out of the search_path of the clients of %s", c.Object)
+			},
+		},
+		{
+			Paths: sessionPaths, Impact: spec.ImpactWeaken, When: "a check is turned off",
+			Effect: func(c Change[parameters]) string {
+				becomes := func(name, value string) bool { return c.Was.get(name) != value && c.Is.get(name) == value }
+				var checks []string
+				if becomes("session_replication_role", "replica") {
+					checks = append(checks, "foreign keys", "triggers")
+				}
+				if becomes("lo_compat_privileges", "on") {
+					checks = append(checks, "the privileges of large objects")
+				}
+				return listIf(checks, "lets the clients of %s bypass %s", c.Object)
 			},
 		},
 		{

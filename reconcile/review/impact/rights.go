@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -204,13 +205,35 @@ var rightsRules = Table[rights]{
 			},
 		},
 		{
-			Paths: "role.password role.password_file", Impact: spec.ImpactWeaken, When: "changed for a superuser",
+			Paths: "role.password role.password_file", Impact: spec.ImpactWeaken, When: "changed for a role with a power",
 			Effect: func(c Change[rights]) string {
-				staysSuperuser := c.Was.canBecomeSuperuser() && c.Is.canBecomeSuperuser()
+				keepsPower := len(c.Was.powers) > 0 && len(c.Is.powers) > 0
 				logsInWithNewPassword := c.Is.Login && c.Is.NewPassword
-				return TextIf(staysSuperuser && logsInWithNewPassword,
-					"sets the password of %s, which is or can become a superuser", c.Object)
+				switch {
+				case !keepsPower || !logsInWithNewPassword:
+					return ""
+				case c.Is.canBecomeSuperuser():
+					return "sets the password of " + c.Object + ", which is or can become a superuser"
+				}
+				return listIf(c.Is.powers, "sets the password of %s, which has the powers of %s", c.Object)
+			},
+		},
+		{
+			Paths: membershipPaths, Impact: spec.ImpactWeaken, When: "a role joins a group that hba trusts",
+			Effect: func(c Change[rights]) string {
+				isUntrusted := func(group string) bool { return !c.Is.Login || !trustsGroup(c.After, group) }
+				joined := slices.DeleteFunc(slices.Clone(missing(c.Is.groups, c.Was.groups)), isUntrusted)
+				return listIf(joined, "admits %s from other hosts without authentication, as a member of %s", c.Object)
 			},
 		},
 	},
+}
+
+// trustsGroup reports whether a line of hba admits the members of a group from other hosts without authentication.
+func trustsGroup(c *spec.Cluster, group string) bool {
+	isSeparator := func(r rune) bool { return r == ',' || unicode.IsSpace(r) }
+	return slices.ContainsFunc(c.Postgres.HBA, func(line string) bool {
+		tokens := strings.FieldsFunc(strings.ReplaceAll(line, `"`, ""), isSeparator)
+		return pg.TrustsNetwork(line, c.Postgres.Version) && slices.Contains(tokens, "+"+group)
+	})
 }

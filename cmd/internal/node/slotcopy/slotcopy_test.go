@@ -171,11 +171,10 @@ func TestASlotThatIsCreatedAgainGetsNoOldCopyAndNoImmediateRestart(t *testing.T)
 		t.Error("the copy of the dropped slot is still staged")
 	}
 
-	createAgain(time.Minute)
 	p.mustRunRound()
 	p.restart()
 	p.standby.SQL(t, "SELECT pg_drop_replication_slot('cdc')::text")
-	for age, want := range map[time.Duration]bool{time.Minute: false, 2 * time.Minute: true} {
+	for age, want := range map[time.Duration]bool{0: false, time.Minute: true} {
 		p.observe()
 		createAgain(age)
 		p.mustRunRound()
