@@ -198,10 +198,12 @@ func (d *database) checkSlots(ctx context.Context) (retained pg.Bytes, err error
 	case retained > m.WALLimit:
 		return retained, brokenf("its slots retained %s of WAL on the %s, which exceeds max_retained_wal", retained.Human(), d.side)
 	case isNeeded && !isUsable:
-		return retained, brokenf("the %s has lost slot %s", d.side, needed)
+		return retained, lostSlot(d.side, needed)
 	}
 	return retained, nil
 }
+
+func lostSlot(side Side, slot string) error { return brokenf("the %s has lost slot %s", side, slot) }
 
 // slotIsValid is true for a row s of pg_replication_slots that can still be used. The second column is new in version 17.
 const slotIsValid = `(wal_status IS DISTINCT FROM 'lost' AND to_jsonb(s) ->> 'invalidation_reason' IS NULL)`
@@ -324,11 +326,14 @@ func (l *Link) ensureGuard(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var isUsable bool
-	err = l.origin.get(ctx, fmt.Sprintf(`SELECT EXISTS (SELECT FROM pg_replication_slots s
-		WHERE slot_name = %s AND confirmed_flush_lsn <= '%s' AND %s)`, literal(m.guardSlot()), applied, slotIsValid), &isUsable)
+	var exists, isUsable bool
+	err = l.origin.get(ctx, fmt.Sprintf(`SELECT count(*) > 0, coalesce(bool_or(confirmed_flush_lsn <= '%s'), false)
+		FROM pg_replication_slots s WHERE slot_name = %s AND %s`, applied, literal(m.guardSlot()), slotIsValid), &exists, &isUsable)
 	if err != nil || isUsable {
 		return err
+	}
+	if m.Serving == OnOrigin && !exists {
+		return lostSlot(OnOrigin, m.guardSlot()) // it has disappeared since checkSlots
 	}
 	if m.Serving == OnOrigin {
 		return brokenf("the cluster has lost changes that the origin has released")
@@ -434,14 +439,15 @@ func (d *database) dropSlots(ctx context.Context, condition string) error {
 }
 
 // withSecret executes a statement in which %L stands for a secret. The secret is sent as a parameter, and is removed from
-// errors, so that it reaches neither pg_stat_activity nor the log of DDL statements (S8).
+// errors, so that it reaches neither pg_stat_activity nor the log of DDL statements (S8). In PL/pgSQL, OTHERS does not
+// match a cancellation.
 func (d *database) withSecret(ctx context.Context, statement, secret string) error {
 	return d.claim(ctx, func() error {
 		if _, err := d.Exec(ctx, "SELECT set_config('ram.secret', $1, true) IS NULL", secret); err != nil {
 			return d.wrap(err)
 		}
 		return d.run(ctx, `DO $ram$ BEGIN EXECUTE format(`+literal(statement)+`, current_setting('ram.secret'));
-			EXCEPTION WHEN OTHERS THEN RAISE '%', SQLERRM; END $ram$`)
+			EXCEPTION WHEN OTHERS OR query_canceled THEN RAISE '%', SQLERRM; END $ram$`)
 	})
 }
 

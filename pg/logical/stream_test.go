@@ -3,7 +3,9 @@ package logical_test
 import (
 	"context"
 	"errors"
+	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -18,6 +20,8 @@ import (
 var streamCases = []testCase{
 	{"replication continues after a restart and in a new term", testReplicationContinues},
 	{"replication breaks before it harms the origin", testReplicationBreaks},
+	{"a slot that is dropped during a round is named", testSlotIsLostDuringARound},
+	{"a canceled statement does not log the reader's password", testCancellationLogsNoPassword},
 	{"supervision reports the lag and the schema, and repairs the gate", testSupervision},
 	{"publications of all tables, and their subscribers, are unaffected", testOtherPublishers},
 	{"the origin releases WAL while the way back is blocked", testBlockedWayBack},
@@ -64,6 +68,38 @@ func testReplicationBreaks(t *testing.T, f *fixture) {
 
 	f.dropSlot("%guard")
 	wantBroken("the origin has lost slot")
+}
+
+// onCommand makes the origin run a statement as a superuser before each command with a tag.
+func (f *fixture) onCommand(tag, statement string) {
+	f.t.Helper()
+	f.asAdmin(f.Origin,
+		"CREATE FUNCTION interfere() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN "+statement+"; END $$",
+		"CREATE EVENT TRIGGER interfere ON ddl_command_start WHEN TAG IN ('"+tag+"') EXECUTE FUNCTION interfere()")
+}
+
+func testSlotIsLostDuringARound(t *testing.T, f *fixture) {
+	f.onOrigin(createItems)
+	f.start()
+	// A new term claims the origin with a comment, after the check of the slots and before the use of the guard.
+	f.onCommand("COMMENT", "PERFORM pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name LIKE '%guard'")
+	f.m.Term++
+	_, err := f.maintain()
+	pgtest.WantError(t, err, logical.ErrBroken, "the origin has lost slot")
+}
+
+func testCancellationLogsNoPassword(t *testing.T, f *fixture) {
+	f.onOrigin(createItems)
+	f.start()
+	f.onCommand("ALTER SUBSCRIPTION", "RAISE query_canceled")
+	if _, err := f.maintain(); err == nil {
+		t.Fatal("the statement was not canceled")
+	}
+	log, err := os.ReadFile(f.Origin.LogFile())
+	f.must(err)
+	if !strings.Contains(string(log), "query_canceled") || strings.Contains(string(log), "password="+f.m.Cluster.Reader.Password) {
+		t.Errorf("the origin's log lacks the error, or has the password:\n%s", log)
+	}
 }
 
 func testSupervision(t *testing.T, f *fixture) {
