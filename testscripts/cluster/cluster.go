@@ -269,7 +269,9 @@ func (c *Cluster) ramd(name string, args ...string) *exec.Cmd {
 	}
 	cmd := exec.Command(program, args...)
 	cmd.Env = append(Environment("GORACE=halt_on_error=0 atexit_sleep_ms=0"), c.env...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	// Linux may divide the processors equally among sessions; see "autogroup" in sched(7). In the session of the tests,
+	// all ramds and compilers together would get as much as one process of PostgreSQL, and probes would time out.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return cmd
 }
 
