@@ -56,7 +56,8 @@ type Origin struct {
 	// Default: "30s"
 	CutoverTimeout Duration `json:"cutover_timeout,omitempty"`
 	// LeaveBehind names the objects that cannot be migrated and may stay behind, as the plan prints them, such as
-	// "unlogged table public.cache".
+	// "unlogged table public.cache". An entry such as "rows of table public.sessions" or
+	// "values of column public.posts.words" accepts a difference: those values are copied, but not compared.
 	LeaveBehind []string `json:"leave_behind,omitempty"`
 }
 

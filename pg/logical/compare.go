@@ -130,6 +130,7 @@ func (l *Link) compareRelations(ctx context.Context) (relations []relation, diff
 	if err != nil {
 		return nil, nil, err
 	}
+	markConfigurations(want, have)
 	return want, l.migration.compareDefinitions(want, have, destination.side), nil
 }
 
@@ -218,8 +219,8 @@ func (c *comparer) compareTable(ctx context.Context, table relation) (rows int64
 	return c.compareBusy(ctx, table)
 }
 
-// compareUnreplicated is compareTable for the table of an extension, which only its owner could publish. If the cluster's
-// copy of a configuration table is outdated, it is copied again. The origin's role lacks the rights for the opposite.
+// compareUnreplicated is compareTable for the table of an extension, which only its owner could publish. It first brings an
+// outdated configuration table up to date, as far as it can.
 func compareUnreplicated(
 	ctx context.Context, source, destination *database, table relation,
 ) (rows int64, difference string, err error) {
@@ -228,8 +229,8 @@ func compareUnreplicated(
 	if err != nil || want == have {
 		return want.Rows, "", err
 	}
-	if table.IsConfiguration && destination.side == OnCluster {
-		if err := destination.claim(ctx, func() error { return copyConfiguration(ctx, source, destination, table) }); err != nil {
+	if table.IsConfiguration {
+		if err := refreshConfiguration(ctx, source, destination, table); err != nil {
 			return 0, "", err
 		}
 		want, have, err = readDigests(ctx, source, destination, t)

@@ -274,8 +274,13 @@ func (c *copier) dumpPath() string { return filepath.Join(c.inDataDir(c.dumpDir(
 // dumpSchema dumps the origin's schema as the snapshot shows it. Only this locks all tables at once.
 func (c *copier) dumpSchema(ctx context.Context, snapshot string) error {
 	c.report("dumping the schema", 0, 0)
-	command := c.dumpCommand(c.Origin.conninfo(c.inDataDir(c.dumpDir())), c.dumpPath(), preData, postData, "--snapshot="+snapshot)
-	err := c.origin.yielding(ctx, func(ctx context.Context) error { return c.Cluster.Programs.Run(ctx, command) })
+	args, err := c.origin.withoutConfigurations(ctx)
+	if err != nil {
+		return err
+	}
+	args = append(args, preData, postData, "--snapshot="+snapshot)
+	command := c.dumpCommand(c.Origin.conninfo(c.inDataDir(c.dumpDir())), c.dumpPath(), args...)
+	err = c.origin.yielding(ctx, func(ctx context.Context) error { return c.Cluster.Programs.Run(ctx, command) })
 	// A change may be the reason why pg_dump has failed.
 	return cmp.Or(c.repeatIfChanged(ctx, anyChanges), err)
 }

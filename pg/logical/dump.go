@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,18 +20,15 @@ const maxStatement = 7 * 24 * time.Hour
 // triggers, and the refreshes of materialized views.
 const preData, postData = "--section=pre-data", "--section=post-data"
 
-// excludeExtensionVersion is the first major version whose pg_dump has --exclude-extension.
-const excludeExtensionVersion = 17
+// withoutConfigurations returns the arguments that keep pg_dump from reading the configuration tables and sequences of
+// extensions. It would read such a sequence even for a dump without data, and fail if it lacks the privilege.
+func (d *database) withoutConfigurations(ctx context.Context) ([]string, error) {
+	return d.list(ctx, `SELECT format('--exclude-table-data="%s"."%s"', replace(nspname, '"', '""'), replace(relname, '"', '""'))
+		FROM `+storedRelations+` r WHERE condition IS NOT NULL`)
+}
 
 // dumpCommand returns the pg_dump of a schema into a file. args must exclude the rows.
 func (m *Migration) dumpCommand(from pg.Conninfo, file string, args ...string) program.Command {
-	for _, entry := range m.LeaveBehind {
-		// This also omits the privileges and policies of the extension's objects.
-		name, isExtension := strings.CutPrefix(entry, "extension ")
-		if isExtension && m.Cluster.Programs.Binaries.Major >= excludeExtensionVersion {
-			args = append(args, "--exclude-extension="+ident(strings.Trim(name, `"`)))
-		}
-	}
 	connection, env := programLogin(from)
 	return program.Command{
 		Program: "pg_dump", MinStallTimeout: maxStatement, Env: append(env, transferOptions(nil)),
@@ -68,12 +66,40 @@ var (
 	// omittedObjects matches the objects that stay behind. The privileges on PostgreSQL's own objects are the provider's,
 	// and may concern functions that only its servers have.
 	omittedObjects = regexp.MustCompile(`^(ACL (pg_catalog|information_schema) |(COMMENT - )?EVENT TRIGGER |USER MAPPING )`)
-	// extensionObject matches the objects of an extension, and captures its name.
-	extensionObject = regexp.MustCompile(`^(?:EXTENSION -|COMMENT - EXTENSION) "?([^ "]+)`)
 )
 
-// listEntries returns the entries of a dump that are migrated, without the extensions for which omits returns true.
-func (m *Migration) listEntries(ctx context.Context, dump string, omits func(extension string) bool) ([]dumpEntry, error) {
+// extensionEntries is a query for the name of each extension, with the beginning of each dumpEntry.object that belongs
+// to it. Of its members, a dump has only the privileges and policies, which cannot be restored without them. The option
+// --exclude-extension would omit those too, but is new in PostgreSQL 17.
+const extensionEntries = `SELECT extname::text, prefix FROM pg_extension e, LATERAL (
+	VALUES (format('EXTENSION - %s ', extname)), (format('COMMENT - EXTENSION %I ', extname))
+	UNION ALL SELECT unnest(CASE
+		WHEN c.oid IS NOT NULL THEN ARRAY[
+			format('ACL %s %s %I ', nspname, CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, relname),
+			format('ACL %s COLUMN %I.', nspname, relname),
+			format('POLICY %s %s ', nspname, relname), format('ROW SECURITY %s %s ', nspname, relname)]
+		WHEN p.oid IS NOT NULL THEN ARRAY[format('ACL %s %s %I(%s) ', nspname,
+			CASE prokind WHEN 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END, proname, pg_get_function_identity_arguments(p.oid))]
+		WHEN o.type = 'schema' THEN ARRAY[format('ACL - SCHEMA %s ', o.identity), format('DEFAULT ACL %s ', o.name)]
+		ELSE ARRAY[format('ACL %s %s %s ', coalesce(o.schema, '-'), upper(translate(o.type, '-', ' ')), o.name)] END)
+	FROM pg_depend d CROSS JOIN pg_identify_object(classid, objid, 0) o
+	LEFT JOIN pg_class c ON classid = 'pg_class'::regclass AND c.oid = objid
+	LEFT JOIN pg_proc p ON classid = 'pg_proc'::regclass AND p.oid = objid
+	LEFT JOIN pg_namespace n ON n.oid = coalesce(relnamespace, pronamespace)
+	WHERE refclassid = 'pg_extension'::regclass AND refobjid = e.oid AND deptype = 'e') entries(prefix)`
+
+// entriesOfExtensions returns the beginnings of the dump's entries for the extensions that omits selects.
+func (d *database) entriesOfExtensions(ctx context.Context, omits func(extension string) bool) ([]string, error) {
+	extensions, err := d.list(ctx, "SELECT extname::text FROM pg_extension")
+	omitted := slices.DeleteFunc(extensions, func(name string) bool { return !omits(name) })
+	if len(omitted) == 0 {
+		return nil, err
+	}
+	return d.list(ctx, "SELECT prefix FROM ("+extensionEntries+") e WHERE extname = ANY ("+textArray(omitted)+")")
+}
+
+// listEntries returns the entries of a dump that are migrated. omitted is a result of entriesOfExtensions.
+func (m *Migration) listEntries(ctx context.Context, dump string, omitted []string) ([]dumpEntry, error) {
 	var list strings.Builder
 	err := m.Cluster.Programs.Run(ctx, program.Command{Program: "pg_restore", Args: []string{"--list", dump}, Stdout: &list})
 	if err != nil {
@@ -82,8 +108,8 @@ func (m *Migration) listEntries(ctx context.Context, dump string, omits func(ext
 	var entries []dumpEntry
 	for _, match := range entryLine.FindAllStringSubmatch(list.String(), -1) {
 		entry := dumpEntry{line: match[0], object: match[1]}
-		extension := extensionObject.FindStringSubmatch(entry.object)
-		if !omittedObjects.MatchString(entry.object) && (extension == nil || !omits(extension[1])) {
+		isOfExtension := slices.ContainsFunc(omitted, func(prefix string) bool { return strings.HasPrefix(entry.object, prefix) })
+		if !isOfExtension && !omittedObjects.MatchString(entry.object) {
 			entries = append(entries, entry)
 		}
 	}
@@ -92,6 +118,11 @@ func (m *Migration) listEntries(ctx context.Context, dump string, omits func(ext
 
 func (m *Migration) leavesExtension(name string) bool {
 	return m.leaves("extension "+name) || m.leaves("extension "+ident(name))
+}
+
+// isLeftExtension returns the condition of leavesExtension for a column extname.
+func (m *Migration) isLeftExtension() string {
+	return `(ARRAY[format('extension %s', extname), format('extension "%s"', extname)] && ` + textArray(m.LeaveBehind) + ")"
 }
 
 // restore runs pg_restore for some entries of a dump, in the staging database of a server. With an error, it returns the

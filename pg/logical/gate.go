@@ -288,13 +288,16 @@ func (d *database) restoreConnect(ctx context.Context, declared map[string]bool)
 // of other roles.
 const isNoSender = `pid NOT IN (SELECT pid FROM pg_stat_replication)`
 
+// cronScheduler is the application name of pg_cron's background worker, as a literal.
+const cronScheduler = `'pg_cron scheduler'`
+
 // unstoppableSessions is a query for the sessions that no gate stops, apart from those of the provider and of
-// migrations.
+// migrations. A background worker looks like such a session to a role without pg_read_all_stats.
 const unstoppableSessions = `SELECT DISTINCT format('a session of %s %I (application %L)',
 		CASE WHEN rolsuper THEN 'superuser' ELSE 'the migration''s own role' END, rolname, application_name)
 	FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
 	WHERE datname = current_database() AND (rolsuper OR rolname = session_user) AND rolname !~ ` + providerRoles + `
-	AND coalesce(backend_type, 'client backend') = 'client backend' AND ` + isNoSender + `
+	AND coalesce(backend_type = 'client backend', application_name <> ` + cronScheduler + `) AND ` + isNoSender + `
 	AND NOT (rolname = session_user AND application_name = '` + applicationName + `')`
 
 // requireNoUnstoppableWrites returns an error if the database could change under a gate.

@@ -94,6 +94,27 @@ type check struct {
 // isKeyless is true for a table t whose rows the subscriber finds by comparing all columns.
 const isKeyless = `(t.relreplident = 'f' AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND indisprimary AND indimmediate))`
 
+// ownTypes is a query for the types that the database's clients can meet, and whose OIDs differ between the sides. The
+// types of extensions, and those of tables, count only if a column has them.
+const ownTypes = `SELECT format('%I.%I', nspname, typname) FROM pg_type t JOIN ` + userSchemas + ` n ON n.oid = typnamespace,
+	(SELECT array_agg(DISTINCT atttypid) FROM pg_attribute JOIN ` + userRelations + ` r ON r.oid = attrelid) c(used)
+	WHERE t.oid NOT IN (SELECT typarray FROM pg_type) AND (ARRAY[t.oid, typarray] && used
+		OR typrelid NOT IN (SELECT oid FROM pg_class WHERE relkind <> 'c')
+		AND t.oid NOT IN (SELECT objid FROM pg_depend WHERE classid = 'pg_type'::regclass AND deptype IN ('e', 'i')))`
+
+// HasOwnTypes reports whether the database has types whose OIDs differ between the sides. A client that has looked up
+// one of those must reconnect after a cutover.
+func (m *Migration) HasOwnTypes(ctx context.Context) (found bool, err error) {
+	// A cutover requires the same schema on both sides, and this one is local.
+	cluster, err := m.connect(ctx, OnCluster)
+	if err != nil {
+		return false, err
+	}
+	defer cluster.close()
+	err = cluster.get(ctx, "SELECT EXISTS ("+ownTypes+")", &found)
+	return found, err
+}
+
 // objectChecks are the known ways in which logical replication fails, loses rows or harms the application. They cannot
 // be complete, so a cutover also needs a comparison.
 //
@@ -160,16 +181,16 @@ var objectChecks = []check{
 		"the contents of materialized view %s stay as they were at the copy: refresh it after the cutover",
 	},
 	{
-		warns, `SELECT name FROM ` + storedRelations + ` r WHERE relkind = 'r' AND condition IS NOT NULL`,
-		"the rows of %s belong to an extension, and are copied again at the cutover: a later change prevents the way back",
+		warns, ownTypes,
+		"type %s gets another OID, which drivers look up once for each connection: ram's poolers disconnect their clients " +
+			"at each cutover, so make sure that those reconnect, and restart the clients of any other pooler",
 	},
 	{
-		warns, `SELECT format('%I.%I', nspname, typname) FROM pg_type t JOIN ` + userSchemas + ` n ON n.oid = typnamespace
-			WHERE typtype <> 'c' AND typcategory <> 'A' AND EXISTS (SELECT FROM pg_attribute JOIN ` + userRelations + ` r
-				ON r.oid = attrelid WHERE atttypid IN (t.oid, typarray))
-			UNION SELECT name FROM ` + userRelations + ` r WHERE relkind = 'c'`,
-		"type %s gets another OID, which some drivers look up once for each connection: make pooled clients reconnect " +
-			"after the cutover",
+		// Its scheduler may be connected to any database of the server, and start jobs in this one.
+		warns, `SELECT 'pg_cron' FROM pg_extension WHERE extname = 'pg_cron'
+			UNION SELECT 'pg_cron' FROM pg_stat_activity WHERE application_name = ` + cronScheduler,
+		"the jobs of %s stay on the origin, where no gate stops those of superusers: unschedule them before the cutover, " +
+			"and schedule them in the cluster after it",
 	},
 	{
 		warns, `SELECT format('publication %I', pubname) FROM pg_publication WHERE NOT starts_with(pubname, '` + pg.MigrationPrefix + `')
@@ -425,7 +446,11 @@ func (d *database) inspectRoles(ctx context.Context, target Target, f *Findings)
 				WHERE datname = current_database() AND ` + unknown + ` AND NOT ` + isAdministrative,
 			"clients are connected as %s, and could not log in to the cluster: add a role block with the password",
 		},
-		{warns, unstoppableSessions, "no gate stops %s, so a cutover is rejected while it is connected: give it an ordinary role"},
+		{
+			warns, unstoppableSessions,
+			"no gate stops %s, so a cutover is rejected while it is connected: give it an ordinary role, or, if it is the " +
+				"background worker of an extension, run GRANT pg_read_all_stats TO {user}",
+		},
 	}, f)
 }
 
@@ -497,7 +522,19 @@ func (d *database) inspectVersions(ctx context.Context, target Target, f *Findin
 
 // inspectObjects checks the objects of either side.
 func (d *database) inspectObjects(ctx context.Context, f *Findings) error {
-	if err := d.runChecks(ctx, objectChecks, f); err != nil {
+	configurations := check{
+		warns, `SELECT name FROM ` + storedRelations + ` r WHERE relkind = 'r' AND condition IS NOT NULL
+			AND NOT ` + d.migration.isLeftExtension(),
+		"the rows of %s belong to an extension, and are copied again at the cutover: adding or deleting one after it " +
+			"prevents the way back",
+	}
+	owners := check{
+		warns, `SELECT DISTINCT quote_ident(extname) FROM ` + storedRelations + ` r JOIN pg_roles o ON o.oid = relowner
+			WHERE extname IS NOT NULL AND NOT rolsuper AND rolname !~ ` + providerRoles + ` AND NOT ` + d.migration.isLeftExtension(),
+		"the cluster's superuser gets extension %s with its tables, which an ordinary role owns on the origin: grant that " +
+			"role the privileges that it needs after the copy",
+	}
+	if err := d.runChecks(ctx, append(slices.Clone(objectChecks), configurations, owners), f); err != nil {
 		return err
 	}
 	// The probes call functions of the application, which must not run as the cluster's superuser.

@@ -18,6 +18,7 @@ var inspectCases = []testCase{
 	{"a wrong login is explained", testWrongLogin},
 	{"the rehearsal runs the schema's code on real rows", testRehearsalWithRows},
 	{"the rehearsal runs that code without a superuser's rights", testUnprivilegedRehearsal},
+	{"only the types that clients can meet make them reconnect", testOwnTypes},
 	{"a table that joined an extension is named", testTableOfAnExtension},
 }
 
@@ -168,5 +169,25 @@ func testWritingConstraint(t *testing.T, f *fixture) {
 	pgtest.WantError(t, err, nil, "constraint checked_id_check of public.checked: ERROR: cannot execute nextval() in a read-only")
 	if calls := f.onOrigin("SELECT last_value FROM calls"); calls != "1" {
 		t.Errorf("the function has written %s times, want only for the application's row", calls)
+	}
+}
+
+func testOwnTypes(t *testing.T, f *fixture) {
+	f.onOrigin(createItems, "CREATE EXTENSION citext", "CREATE VIEW names AS SELECT name FROM items")
+	f.start()
+	for schema, want := range map[string]bool{
+		"CREATE TABLE t (list int[], span int4range)": false,
+		"CREATE TYPE mood AS ENUM ()":                 true,
+		"CREATE TYPE pair AS (a int, b int)":          true,
+		"CREATE TYPE span AS RANGE (subtype = time)":  true,
+		"CREATE DOMAIN list AS int[]":                 true,
+		"CREATE TABLE t (names public.citext[])":      true,
+		"CREATE TABLE t (item public.items)":          true,
+	} {
+		f.onCluster("CREATE SCHEMA s", "SET search_path = s", schema)
+		if got, err := f.m.HasOwnTypes(f.context()); err != nil || got != want {
+			t.Errorf("%s: got %t, %v", schema, got, err)
+		}
+		f.onCluster("DROP SCHEMA s CASCADE")
 	}
 }

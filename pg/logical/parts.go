@@ -148,6 +148,7 @@ func (l *loader) plan(ctx context.Context, s *sessions) (tables []*tableCopy, er
 	if err != nil {
 		return nil, err
 	}
+	markConfigurations(relations, staged)
 	existing := byName(staged)
 	named := map[string]*tableCopy{}
 	for _, r := range relations {
@@ -216,7 +217,9 @@ func (l *loader) load(ctx context.Context, tables []*tableCopy) error {
 		l.total += t.sizeOf(allBlocks)
 		// Transaction IDs can be compared only within this distance.
 		const maxAge = 1 << 30
-		isUseless := len(t.done) > 0 && (t.doneVersion != t.version || l.horizon-t.horizon > maxAge || l.horizon < t.horizon)
+		isComparable := t.horizon <= l.horizon && l.horizon-t.horizon <= maxAge
+		isRewritten := t.doneVersion != t.version
+		isUseless := len(t.done) > 0 && (isRewritten || !isComparable)
 		if isUseless {
 			if err := l.staging.transaction(ctx, "BEGIN", func() error { return l.staging.clear(ctx, t.relation) }); err != nil {
 				return err

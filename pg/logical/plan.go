@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -135,7 +136,11 @@ func (m *Migration) rehearse(ctx context.Context, origin *database, target Targe
 		return nil
 	}
 	omits := func(name string) bool { return m.leavesExtension(name) || slices.Contains(missing, name) }
-	entries, err := m.listEntries(ctx, dump, omits)
+	omitted, err := origin.entriesOfExtensions(ctx, omits)
+	if err != nil {
+		return err
+	}
+	entries, err := m.listEntries(ctx, dump, omitted)
 	if err != nil {
 		return err
 	}
@@ -144,7 +149,11 @@ func (m *Migration) rehearse(ctx context.Context, origin *database, target Targe
 	if err != nil && (ctx.Err() != nil || len(failures) == 0) {
 		return err
 	}
-	f.addFailures(failures, programs.Binaries)
+	rejected := f.addRejectedExtensions(m, failures)
+	// The objects that need such an extension fail too, and have no remedy of their own.
+	if len(rejected) == 0 {
+		f.addFailures(failures, programs.Binaries)
+	}
 
 	restored, err := m.connectUnprivileged(ctx, login)
 	if err != nil {
@@ -154,11 +163,27 @@ func (m *Migration) rehearse(ctx context.Context, origin *database, target Targe
 	// Other findings name the missing extensions.
 	reduced := *m
 	reduced.LeaveBehind = slices.Clone(m.LeaveBehind)
-	for _, name := range missing {
+	for _, name := range slices.Concat(missing, rejected) {
 		reduced.LeaveBehind = append(reduced.LeaveBehind, "extension "+name)
 	}
 	r := rehearsal{Migration: &reduced, scratch: restored, findings: f}
 	return origin.yielding(ctx, r.run)
+}
+
+// extensionFailure matches an element of restoreFailures about an extension, and captures its name and the error.
+var extensionFailure = regexp.MustCompile(`^CREATE EXTENSION IF NOT EXISTS "?([^ "]+).*?: (.*)`)
+
+// addRejectedExtensions adds a blocker for each extension that is installed, but cannot be created in a copy, and returns
+// their names. pg_cron, for example, accepts only the database that a parameter names.
+func (f *Findings) addRejectedExtensions(m *Migration, failures restoreFailures) (names []string) {
+	for _, failure := range failures {
+		if match := extensionFailure.FindStringSubmatch(failure); match != nil {
+			object := "extension " + match[1]
+			f.requireConsent(m, object, fmt.Sprintf("%s cannot be created in a copy (%s): drop it on the origin", object, match[2]))
+			names = append(names, match[1])
+		}
+	}
+	return names
 }
 
 // addFailures adds the blockers for the statements of the schema that a server has rejected.

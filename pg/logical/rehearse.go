@@ -102,6 +102,7 @@ func (r *rehearsal) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	markConfigurations(relations, restored)
 	others := byName(restored)
 	// A copy begins with the tables of extensions too.
 	for _, table := range relations {
@@ -114,7 +115,9 @@ func (r *rehearsal) run(ctx context.Context) (err error) {
 	for _, table := range relations {
 		_, exists := others[table.qualified()]
 		// Another finding names a table that is missing or unreadable.
-		if exists && table.isReplicated() && table.IsReadable && slices.Contains(computing, struct{ OID uint32 }{table.OID}) {
+		canTry := exists && table.IsReadable
+		computes := slices.Contains(computing, struct{ OID uint32 }{table.OID})
+		if table.isReplicated() && computes && canTry {
 			if err := r.trySample(ctx, table); err != nil {
 				return err
 			}
@@ -157,7 +160,7 @@ func (r *rehearsal) checkMember(ctx context.Context, member, other relation) err
 		}
 	}
 	r.findings.requireConsent(r.Migration, member.rowsName(), fmt.Sprintf(
-		"%s would differ, because extension %s creates its rows anew: give the origin the cluster's version of the "+
+		"%s would differ, because extension %s creates its own rows: give the origin the cluster's version of the "+
 			"extension, and undo any changes to those rows", member, member.Extension))
 	return nil
 }

@@ -27,10 +27,10 @@ type relation struct {
 	// Label is the qualified name for messages. Unlike that of qualified, its quoting depends on the server's version.
 	Label string
 	Kind  relationKind
-	// Extension is the extension to which the relation belongs; empty for none.
-	Extension string
+	// Extension is the extension to which the relation belongs, and Version is its version; both are empty for none.
+	Extension, Version string
 	// IsConfiguration is set if that extension declares that the rows selected by Condition, a WHERE clause that may be
-	// empty, are the user's. Its script creates all other rows.
+	// empty, are the user's. Its script creates all other rows. markConfigurations sets it for further tables.
 	IsConfiguration bool
 	Condition       string
 	// OwnedBy is the label of the extension's table to which a sequence belongs; empty for none.
@@ -68,7 +68,7 @@ func (r relation) columnName(column string) string {
 
 // storedRelations are all relations that have storage, other than those of PostgreSQL itself, indexes and temporary ones.
 // Unlike the lists of pg_dump and of the publication, it depends on no rule about what can be migrated.
-const storedRelations = `(SELECT c.*, nspname, format('%I.%I', nspname, relname) AS name, extname,
+const storedRelations = `(SELECT c.*, nspname, format('%I.%I', nspname, relname) AS name, extname, extversion,
 		extcondition[array_position(extconfig, c.oid)] AS condition
 	FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 	LEFT JOIN pg_depend d ON classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'
@@ -108,7 +108,7 @@ func (d *database) listRelations(ctx context.Context, columns string) ([]relatio
 	return rowsOf[relation](ctx, d, `SELECT r.oid, r.relfilenode, nspname::text, r.relname::text, name,
 			CASE WHEN r.relkind = 'S' THEN 'sequence' WHEN r.relkind = 'm' THEN 'materialized view'
 				WHEN r.relpersistence = 'u' AND extname IS NULL THEN 'unlogged table' ELSE 'table' END,
-			coalesce(extname, ''), condition IS NOT NULL, coalesce(condition, ''),
+			coalesce(extname, ''), coalesce(extversion, ''), condition IS NOT NULL, coalesce(condition, ''),
 			coalesce((SELECT o.refobjid::regclass::text FROM pg_depend o
 				JOIN pg_depend m ON m.classid = o.refclassid AND m.objid = o.refobjid AND m.deptype = 'e'
 				WHERE r.relkind = 'S' AND o.classid = 'pg_class'::regclass AND o.objid = r.oid AND o.refclassid = o.classid
@@ -135,7 +135,9 @@ func (m *Migration) isLeftBehind(r relation) bool {
 	case r.Kind == kindMaterializedView:
 		return true // it has only derived rows, so the plan warns of it without requiring consent
 	case r.Extension != "":
-		return m.leavesExtension(r.Extension) || m.leaves(r.String()) || m.leaves(r.rowsName()) || m.leaves("table "+r.OwnedBy)
+		isNamed := m.leaves(r.String()) || m.leaves(r.rowsName())
+		leavesOwner := m.leavesExtension(r.Extension) || m.leaves("table "+r.OwnedBy)
+		return isNamed || leavesOwner
 	case r.Kind == kindSequence:
 		return m.leaves("table " + r.OwnedBy)
 	}

@@ -44,14 +44,18 @@ const largeObjects = "large objects"
 // Columns are represented by the transaction that has last changed them, because ALTER TYPE ... USING can change all rows
 // and leave the definition as it was. Everything else is represented by its content, so that routine maintenance such as
 // REINDEX CONCURRENTLY is no change. The triggers and constraints that implement a foreign key are omitted, so that a new
-// table or partition is no change of the tables at the key's other end.
+// table or partition is no change of the tables at the key's other end. So are the schemas and functions of an extension
+// that is left behind, which an operator creates in the cluster after the cutover.
 func (d *database) fingerprint() string {
 	m := d.migration
 	ofDatabase := ""
 	if d.side == OnOrigin { // on the cluster, the spec changes these
 		ofDatabase = m.databaseParts()
 	}
-	return `WITH r AS ` + userRelations + `, n AS ` + userSchemas + `,
+	return `WITH r AS ` + userRelations + `,
+left_behind AS (SELECT classid, objid FROM pg_depend JOIN pg_extension e ON e.oid = refobjid
+  WHERE refclassid = e.tableoid AND deptype = 'e' AND ` + m.isLeftExtension() + `),
+n AS (SELECT * FROM ` + userSchemas + ` n WHERE ('pg_namespace'::regclass::oid, oid) NOT IN (TABLE left_behind)),
 of_relation(oid, part) AS (
   SELECT oid, concat_ws(' ', oid, relkind, relowner, relacl, relpersistence, relreplident, relrowsecurity,
     relforcerowsecurity, relpartbound, CASE relkind WHEN 'v' THEN reloptions END) FROM r
@@ -79,6 +83,7 @@ parts(object, part) AS (
   UNION ALL SELECT format('type %I.%I', nspname, typname), part
     FROM of_type JOIN pg_type t USING (oid) JOIN n ON n.oid = typnamespace
   UNION ALL SELECT format('function %I.%I', nspname, proname), p::text FROM pg_proc p JOIN n ON n.oid = pronamespace
+    WHERE (p.tableoid, p.oid) NOT IN (TABLE left_behind)
   UNION ALL SELECT format('schema %I', nspname), concat_ws(' ', oid, nspowner, nspacl) FROM n
   UNION ALL SELECT format('extension %I', extname), extversion FROM pg_extension
   UNION ALL SELECT 'default privileges', d::text FROM pg_default_acl d

@@ -89,7 +89,7 @@ func (c *copier) resumeStaging(ctx context.Context, baseline []string) (err erro
 	if err != nil {
 		return err
 	}
-	// These checks would reject older rows that are copied again. The section post-data adds them anew.
+	// These checks would reject older rows that are copied again. The section post-data adds them again.
 	if err := c.staging.generated(dropUnvalidated)(ctx); err != nil {
 		return err
 	}
@@ -160,7 +160,11 @@ func (c *copier) restoreDefinitions(ctx context.Context, baseline []string, isRe
 // restoreMissing restores those entries of the origin's dump that the staging database lacks. It dumps that database to
 // find them, unless it is new. The server runs each entry as one transaction, so none is incomplete.
 func (c *copier) restoreMissing(ctx context.Context, isResumed bool, args ...string) (restoreFailures, error) {
-	entries, err := c.listEntries(ctx, c.dumpPath(), c.leavesExtension)
+	omitted, err := c.origin.entriesOfExtensions(ctx, c.leavesExtension)
+	if err != nil {
+		return nil, err
+	}
+	entries, err := c.listEntries(ctx, c.dumpPath(), omitted)
 	if err != nil {
 		return nil, err
 	}
@@ -180,7 +184,7 @@ func (c *copier) stagedObjects(ctx context.Context) (map[string]bool, error) {
 	if err := c.Cluster.Programs.Run(ctx, c.dumpCommand(c.inStaging(c.Cluster.Login), dump, preData, postData)); err != nil {
 		return nil, err
 	}
-	entries, err := c.listEntries(ctx, dump, c.leavesExtension)
+	entries, err := c.listEntries(ctx, dump, nil)
 	objects := map[string]bool{}
 	for _, entry := range entries {
 		objects[entry.object] = true

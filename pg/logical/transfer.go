@@ -76,5 +76,7 @@ func copyConfiguration(ctx context.Context, from, to *database, table relation) 
 // hasConfiguration reports whether a copy includes rows of an extension's table. It does so even if a difference of the
 // table is accepted.
 func (m *Migration) hasConfiguration(r relation) bool {
-	return r.Kind == kindTable && r.IsConfiguration && r.IsReadable && !m.leavesExtension(r.Extension) && !m.leaves(r.String())
+	isCopyable := r.Kind == kindTable && r.IsConfiguration && r.IsReadable
+	isOmitted := m.leavesExtension(r.Extension) || m.leaves(r.String())
+	return isCopyable && !isOmitted
 }

@@ -37,6 +37,8 @@ type Migration struct {
 	Serial uint64 `json:"serial"`
 	// Serving is the only side that may accept applications. The entry that changes it commits a cutover.
 	Serving spec.Side `json:"serving"`
+	// HasOwnTypes is MigrationReport.HasOwnTypes of the latest cutover that was committed.
+	HasOwnTypes bool `json:"has_own_types,omitempty"`
 	// Requested is the side to which the spec has requested a cutover that has yet to start; empty for none.
 	Requested spec.Side `json:"requested,omitempty"`
 	// Comparison is the latest comparison since the copy and since the last cutover; zero for none.
@@ -51,6 +53,10 @@ type Migration struct {
 // DatabaseGated is the code of a declared database that a migration has gated, other than a migration of this cluster
 // that is in progress. Its subject is the database.
 const DatabaseGated ConditionCode = "database_gated"
+
+// CopyRestored is the code of a database that is gated as the copy of a migration which has ended, and so cannot open it.
+// Its subject is the database.
+const CopyRestored ConditionCode = "migration_copy_restored"
 
 // MigrationStage is the work that the primary does for a Migration.
 type MigrationStage string
@@ -132,6 +138,8 @@ type MigrationReport struct {
 	Leftovers []string `json:"leftovers,omitempty"`
 	// Comparison is set with MigrationDone in MigrationCompare. Its At is zero.
 	Comparison MigrationComparison `json:"comparison,omitzero"`
+	// HasOwnTypes is set in MigrationGate if the database has types whose OIDs differ between the sides.
+	HasOwnTypes bool `json:"has_own_types,omitempty"`
 	// Problem is the latest error of work that is retried; empty if the latest attempt succeeded.
 	Problem string `json:"problem,omitempty"`
 
@@ -139,6 +147,8 @@ type MigrationReport struct {
 	Activity string   `json:"activity,omitempty"`
 	Done     pg.Bytes `json:"done,omitempty"`
 	Total    pg.Bytes `json:"total,omitempty"`
+	// SinceProgress is how long those three have been unchanged, in whole minutes.
+	SinceProgress time.Duration `json:"since_progress_ns,omitempty"`
 	// Lag is the age of the oldest change of Migration.Serving that the other side lacks.
 	Lag time.Duration `json:"lag_ns,omitempty"`
 	// RetainedWAL is the WAL that the migration's slots retain, on the side that has more.
@@ -292,6 +302,7 @@ func (r *Record) changeMigration(at time.Time, c *MigrationChange) error {
 	m.Serial++
 	if c.Commit {
 		m.Serving = m.Serving.Other()
+		m.HasOwnTypes = c.Drained.HasOwnTypes
 		m.Comparison = MigrationComparison{}
 	}
 	if c.Comparison != nil {

@@ -8,8 +8,10 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -95,7 +97,10 @@ func TestMigration(t *testing.T) {
 	s.Part("the copy follows, and is closed", func(t *testing.T) {
 		direct := workload.StartLedger(t, workload.Address{Host: s.origin.Host(), Port: 5432})
 		direct.AwaitWrites(t)
-		t.Log(s.Apply(s.with(leaveMapping)).Stdout)
+		applied := s.Apply(s.with(leaveMapping))
+		t.Log(applied.Stdout)
+		cluster.CheckContains(t, strings.Join(strings.Fields(applied.Stdout+applied.Stderr), " "),
+			"then restarts standby", "type public.citext, public.mood gets another OID")
 		if m := s.awaitFollowing(spec.SideOrigin); !m.Comparison.Passed() {
 			t.Fatalf("the first comparison has not passed: %+v", m)
 		}
@@ -149,6 +154,16 @@ func TestMigration(t *testing.T) {
 			t.Errorf("statements of a pooled client have failed: %v", failures)
 		}
 	}
+	// The database has an enum, so a cutover disconnects the pooled clients once.
+	checkReconnected := func(t *testing.T, old *pgx.Conn) {
+		ledger.AwaitWrites(t)
+		if failures, _ := ledger.TakeFailures(); len(failures) != 1 {
+			t.Errorf("the pooled client should fail once: %v", failures)
+		}
+		if old.Ping(t.Context()) == nil {
+			t.Error("a client that has looked up a type is still connected")
+		}
+	}
 	s.Part("a writer that no gate stops is rejected beforehand", func(t *testing.T) {
 		ledger.AwaitWrites(t)
 		s.origin.App("BEGIN", "INSERT INTO parent VALUES (99)", "PREPARE TRANSACTION 'pending'")
@@ -160,7 +175,8 @@ func TestMigration(t *testing.T) {
 		s.checkOnlyOpen(spec.SideOrigin)
 		checkUndisturbed(t)
 	})
-	s.Part("pooled clients only wait for the cutover", func(t *testing.T) {
+	s.Part("pooled clients wait for the cutover, and reconnect", func(t *testing.T) {
+		typed := s.connectWithType(pooler)
 		unusual := s.openUnusualSessions()
 		result := s.cutOver()
 		if t.Log(result); result.Code != 0 {
@@ -173,10 +189,11 @@ func TestMigration(t *testing.T) {
 		}
 		s.checkOnlyOpen(spec.SideCluster)
 		s.checkLedger(ledger, spec.SideCluster)
-		checkUndisturbed(t)
+		checkReconnected(t, typed)
 		s.checkFailure(s.Ctl("migration", "restart", "shop", "--auto-approve"), "would discard its writes")
 	})
 	s.Part("the way back loses nothing", func(t *testing.T) {
+		typed := s.connectWithType(pooler)
 		app := s.connectApp(s.Host(s.Primary()))
 		for _, sql := range changeRows {
 			s.exec(app, sql)
@@ -184,7 +201,7 @@ func TestMigration(t *testing.T) {
 		s.Apply(s.with(leaveMapping, `serve_from = "origin"`))
 		s.checkOnlyOpen(spec.SideOrigin)
 		s.checkLedger(ledger, spec.SideOrigin)
-		checkUndisturbed(t)
+		checkReconnected(t, typed)
 		if app.Ping(t.Context()) == nil {
 			t.Error("a session has outlived the gate")
 		}
@@ -208,6 +225,15 @@ func TestMigration(t *testing.T) {
 		s.awaitFootprint(untouched)
 		s.CheckHealthy()
 	})
+	s.Part("a database that is a gated copy again is an error", func(*testing.T) {
+		// A restore to a time before the cutover brings back these schemas.
+		s.inCopy("SET ROLE "+pg.OwnSuperuser, "CREATE SCHEMA ram_gate", "CREATE SCHEMA ram_migration_0123abcd")
+		s.CtlOK("drift") // this compares the catalogs at once
+		s.Until("the cluster is unhealthy", func() bool {
+			result := s.Health()
+			return result.Code != 0 && strings.Contains(result.Stdout+result.Stderr, "as it was before its cutover")
+		})
+	})
 	s.Part("no log has a password", func(t *testing.T) {
 		for _, path := range []string{s.origin.LogFile(), s.LogFile("a"), s.LogFile("b"), s.LogFile("c")} {
 			text, err := os.ReadFile(path)
@@ -216,6 +242,24 @@ func TestMigration(t *testing.T) {
 			}
 		}
 	})
+}
+
+// connectWithType returns a client of a node's pooler that has looked up the OID of an enum, and has used it.
+func (s *scenario) connectWithType(node string) *pgx.Conn {
+	ctx := s.T().Context()
+	conn, err := cluster.ConnectShop(ctx, s.Host(node), 6432)
+	if err != nil {
+		s.T().Fatal(err)
+	}
+	var oid uint32
+	if err := conn.QueryRow(ctx, "SELECT 'public.mood'::regtype::oid").Scan(&oid); err != nil {
+		s.T().Fatal(err)
+	}
+	_, err = conn.PgConn().ExecParams(ctx, "SELECT $1 = 'sad'::public.mood", [][]byte{[]byte("fine")}, []uint32{oid}, nil, nil).Close()
+	if err != nil {
+		s.T().Fatal(err)
+	}
+	return conn
 }
 
 // openUnusualSessions opens sessions on the origin that are easily overlooked, and returns them by their description.

@@ -201,7 +201,9 @@ func (s *Servers) CheckOpen(t *testing.T, open *pgtest.Node) {
 			session.Close(conn)
 		}
 		const noPrivilege = "42501"
-		if n == open && err != nil || n != open && !session.HasCode(err, noPrivilege) {
+		isWronglyClosed := n == open && err != nil
+		isNotGated := n != open && !session.HasCode(err, noPrivilege)
+		if isWronglyClosed || isNotGated {
 			t.Fatalf("the %s should be open: %t; the login returns: %v", name, n == open, err)
 		}
 	}

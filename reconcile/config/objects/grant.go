@@ -88,8 +88,13 @@ const defaultACLQuery = `SELECT CASE defaclobjtype WHEN 'r' THEN 'tables' WHEN '
 const isGated = `EXISTS (SELECT FROM pg_namespace, pg_database WHERE nspname = '` + pg.GateSchema + `'
 	AND datname = current_database() AND pg_has_role(nspowner, datdba, 'USAGE'))`
 
+// isCopy is true in the database that a migration has created, until that migration has been detached from it. On an
+// origin, the migration's schema belongs to another role than ramd's.
+const isCopy = `EXISTS (SELECT FROM pg_namespace WHERE nspname ~ '^` + pg.MigrationPrefix + `[0-9a-f]{8}$'
+	AND pg_get_userbyid(nspowner) = '` + pg.OwnSuperuser + `')`
+
 func (grants) observe(s *scope) []Query {
-	gate := Query{Into: &s.have.Gate, SQL: "SELECT 1 WHERE " + isGated}
+	gate := Query{Into: &s.have.Gate, SQL: "SELECT " + isCopy + " AS iscopy WHERE " + isGated}
 	if len(s.db.Grants) == 0 {
 		return []Query{gate}
 	}
@@ -425,7 +430,7 @@ func (a aclStatement) depth() (depth int) {
 
 func (grants) diff(s *scope) {
 	if len(s.have.Gate) > 0 {
-		s.plan.Gated = append(s.plan.Gated, s.db.Name)
+		s.plan.Gated = append(s.plan.Gated, GatedDatabase{Name: s.db.Name, IsCopy: s.have.Gate[0].IsCopy})
 	}
 	acls, targets := s.aclsAfterOwnerChanges(), s.targets()
 	var list []aclStatement

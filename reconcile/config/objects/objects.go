@@ -90,7 +90,7 @@ type contents struct {
 	Tables       []tableName // the existing tables that declared publications may refer to
 	RoleSettings []roleSetting
 	// Gate has one row while a migration keeps applications out of the database.
-	Gate []struct{}
+	Gate []struct{ IsCopy bool }
 }
 
 // Observe reads the catalogs that Diff needs for a spec. It returns an error if the cluster-wide catalogs cannot be
@@ -223,7 +223,7 @@ type Plan struct {
 	// Unfinished has the paths of Input.Pending for which work remains.
 	Unfinished []string
 	// Gated has the declared databases that a migration has gated. Their grants of CONNECT are suspended.
-	Gated []string
+	Gated []GatedDatabase
 	// Undeclared has the paths of objects that exist without a block, in the server and in declared databases.
 	Undeclared []string
 
@@ -490,6 +490,13 @@ func find[T named](objects []T, name, previous string) (found T, ok bool) {
 		}
 	}
 	return found, false
+}
+
+// GatedDatabase is a database that a migration has gated.
+type GatedDatabase struct {
+	Name string
+	// IsCopy is set if a migration into this cluster has created the database, and still has its objects there.
+	IsCopy bool
 }
 
 // ofMigration reports whether a name is that of an object which ram creates for the migration of a database.

@@ -13,6 +13,12 @@ import (
 // maxMigrationLag is the lag from which a migration has a warning.
 const maxMigrationLag = time.Minute
 
+// maxCopyStall is how long a copy may show no progress without a warning. It shows none while it sorts rows for an index.
+const maxCopyStall = 30 * time.Minute
+
+// AwaitsOtherCopy is the state.MigrationReport.Activity of a copy that waits for its turn.
+const AwaitsOtherCopy = "waiting for the copy of another database"
+
 // conditions are about the databases that are migrated in. The subject is the database.
 var conditions = []feature.Rule{
 	{
@@ -34,6 +40,12 @@ var conditions = []feature.Rule{
 		Meaning: "A migration has given up, and has dropped its slots.",
 		Remedy:  "Remove the cause, and run `ramctrl migration restart`. After a cutover, there is no way back any more.",
 		Check:   forMigrations(checkMigrationStopped), Event: state.EventMigration,
+	},
+	{
+		Code:    "migration_stalls",
+		Meaning: "The copy of a migration has shown no progress for 30 minutes.",
+		Remedy:  "Look for long transactions and lock waits in `pg_stat_activity` on both sides. A very large index may need that long.",
+		Check:   forMigrations(checkCopyProgress), Event: state.EventMigration, EndDelay: feature.RetryDelay,
 	},
 	{
 		Code:    "migration_lags",
@@ -117,6 +129,17 @@ func checkMigrationStopped(m state.Migration, _ state.MigrationReport) *state.Co
 		return nil
 	}
 	return condition(state.Failure, NotFollowing(m), "")
+}
+
+func checkCopyProgress(m state.Migration, report state.MigrationReport) *state.Condition {
+	isCopying := m.Stage == state.MigrationCopy && report.Result == "" && report.Activity != AwaitsOtherCopy
+	if !isCopying || report.SinceProgress < maxCopyStall {
+		return nil
+	}
+	return condition(state.Warning,
+		fmt.Sprintf("the copy of database %s has shown no progress for %s while %s", m.Database,
+			spec.Duration(report.SinceProgress), report.Activity),
+		"look for long transactions and lock waits in pg_stat_activity on both sides")
 }
 
 func checkMigrationLag(m state.Migration, report state.MigrationReport) *state.Condition {

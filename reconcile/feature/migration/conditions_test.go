@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/monitor/health"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -17,6 +18,7 @@ func TestConditionsOfAMigration(t *testing.T) {
 	type report = state.MigrationReport
 	at := time.Unix(1, 0)
 	toCluster := spec.Origin{ServeFrom: spec.SideCluster}
+	copying := state.Migration{Stage: state.MigrationCopy}
 	differs := state.MigrationComparison{At: at, Differences: []string{"table t"}}
 	// want is the code of the only condition besides migration_in_progress.
 	for name, c := range map[string]struct {
@@ -28,6 +30,9 @@ func TestConditionsOfAMigration(t *testing.T) {
 		"an error":             {state.Migration{}, report{Problem: "timeout"}, "migration_failing"},
 		"an outdated error":    {state.Migration{Serial: 1}, report{Problem: "timeout"}, ""},
 		"lag":                  {state.Migration{}, report{Lag: 2 * time.Minute}, "migration_lags"},
+		"a copy that hangs":    {copying, report{SinceProgress: time.Hour}, "migration_stalls"},
+		"a copy in the queue":  {copying, report{SinceProgress: time.Hour, Activity: migration.AwaitsOtherCopy}, ""},
+		"a slow copy":          {copying, report{SinceProgress: time.Minute}, ""},
 		"retained WAL":         {state.Migration{}, report{RetainedWAL: 11 * pg.GB}, "migration_retains_wal"},
 		"a changed schema":     {state.Migration{}, report{SchemaChanges: []string{"table t"}}, "migration_schema_changed"},
 		"a difference":         {state.Migration{Comparison: differs}, report{}, "migration_differs"},

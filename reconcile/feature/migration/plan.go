@@ -109,8 +109,9 @@ func plan(in operation.Input) operation.Result {
 
 func (d *pass) planCopy(m state.Migration, check state.MigrationCheck) {
 	node := d.Primary.Name
+	details := slices.Concat(check.Changes, d.standbyRestarts(m))
 	d.out.Add(operation.Step{
-		ID: state.StepCopy.ID(m.Database), Kind: state.StepCopy, Node: node, Bytes: check.Size, Details: check.Changes,
+		ID: state.StepCopy.ID(m.Database), Kind: state.StepCopy, Node: node, Bytes: check.Size, Details: details,
 		Summary: fmt.Sprintf("copy %s, and follow it as database %s", m.Source(), m.Database),
 		Reason:  "the spec declares its origin",
 		After:   []string{state.StepInit.ID(node), state.StepRestart.ID(node), state.StepObjects.ID(node)},
@@ -121,6 +122,18 @@ func (d *pass) planCopy(m state.Migration, check state.MigrationCheck) {
 			Reason: fmt.Sprintf("database %s is not copied: %s", m.Database, report.Problem),
 		})
 	}
+}
+
+// standbyRestarts describes the restarts with which the standbys load their copies of the slot for the way back. They
+// become steps only when that slot exists.
+func (d *pass) standbyRestarts(m state.Migration) (details []string) {
+	for _, n := range spec.NodesByID(d.Spec.Nodes) {
+		if m.Origin.Reverses() && n.Promotable() && n.Name != d.Primary.Name {
+			details = append(details, fmt.Sprintf("then restarts standby %s, without waiting for a maintenance window, "+
+				"so that it loads the slot of the way back", n.Name))
+		}
+	}
+	return details
 }
 
 // planRequestedCutover adds the step that starts the cutover which serve_from requests. There is none if the migration

@@ -14,6 +14,10 @@ var reportedRules = []rule{
 	{code: state.RepositoryNotShared, meaning: "A node and the primary have different directories at the path of a repository."},
 	{code: state.DatabaseGated, meaning: "Notice: a [migration](migration.md) keeps applications out of a declared database."},
 	{
+		code: state.CopyRestored, meaning: "A restore has returned a database to a time before its cutover, after the " +
+			"[migration had ended](migration.md#end-the-migration). It is closed, and its sequences are outdated.",
+	},
+	{
 		code: state.PoolerIgnoresHBA, meaning: "After an upgrade of ram, the poolers [do not enforce `hba` yet]" +
 			"(applications.md#authentication). It is a notice unless that would lock out a recent client.",
 	},

@@ -225,7 +225,8 @@ func (a app) cutoverCommand() *cobra.Command {
 		Short: "Move the applications to the cluster, or back to the origin",
 		Long: `Compare all tables, gate the side that serves the database, wait until the other
 side has all changes, copy the sequences, and open that side. The sessions of
-the database are ended. Clients of the poolers wait, and then continue.
+the database are ended. Clients of the poolers wait, and then continue. They must
+reconnect if the database has its own types, such as enums.
 
 If anything fails before the cutover is committed, the side that served the
 database is opened again. With --to origin, the applications return to the

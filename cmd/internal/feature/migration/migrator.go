@@ -51,13 +51,18 @@ type Migrator struct {
 	copying  chan struct{}
 	checking sync.Mutex // held while the scratch directory is in use
 
-	mu      sync.Mutex                       // guards reports
+	mu      sync.Mutex                       // guards the rest
 	reports map[string]state.MigrationReport // by ID
+	// progressed has the time at which each report's activity or progress last changed.
+	progressed map[string]time.Time
 }
 
 // New returns a Migrator that does nothing until Run is called.
 func New(env local.Environment, cfg Config) *Migrator {
-	return &Migrator{env: env, cfg: cfg, copying: make(chan struct{}, 1), reports: map[string]state.MigrationReport{}}
+	return &Migrator{
+		env: env, cfg: cfg, copying: make(chan struct{}, 1),
+		reports: map[string]state.MigrationReport{}, progressed: map[string]time.Time{},
+	}
 }
 
 // AddToReport adds the progress of the migrations.
@@ -65,6 +70,11 @@ func (mv *Migrator) AddToReport(r *state.Report) {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
 	r.Migrations = slices.SortedFunc(maps.Values(mv.reports), func(a, b state.MigrationReport) int { return strings.Compare(a.ID, b.ID) })
+	for i, report := range r.Migrations {
+		if report.Activity != "" {
+			r.Migrations[i].SinceProgress = time.Since(mv.progressed[report.ID]).Truncate(time.Minute)
+		}
+	}
 }
 
 // task identifies the work for one migration. It is canceled when any field changes.
@@ -153,5 +163,6 @@ func (mv *Migrator) start(ctx context.Context, t task, m state.Migration) (stop 
 		mv.mu.Lock()
 		defer mv.mu.Unlock()
 		delete(mv.reports, t.id)
+		delete(mv.progressed, t.id)
 	}
 }

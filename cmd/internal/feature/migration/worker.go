@@ -34,8 +34,8 @@ const (
 	maxJobs = 4
 	// assistDelay is how long the other nodes leave it to the primary to open the origin.
 	assistDelay = time.Second
-	// removalPatience is how long a removal tries to reach the origin, which may have been deleted.
-	removalPatience = 20 * time.Second
+	// removalTimeout is how long a removal tries to reach the origin, which may have been deleted.
+	removalTimeout = 20 * time.Second
 	// maxProblem limits the text of an error in a report, in bytes.
 	maxProblem = 4000
 )
@@ -96,6 +96,10 @@ func (w *worker) update(change func(*state.MigrationReport)) {
 		change(&report)
 	}
 	w.reports[w.task.id] = report
+	isSameWork := report.Serial == before.Serial && report.Activity == before.Activity
+	if !isSameWork || report.Done != before.Done || report.Total != before.Total {
+		w.progressed[w.task.id] = time.Now()
+	}
 	w.mu.Unlock()
 	if report.Result != before.Result || report.Problem != before.Problem {
 		w.cfg.ReportNow()
@@ -213,7 +217,7 @@ func (w *worker) copy(ctx context.Context) {
 	failures := 0
 	isCopied := false
 	w.retry(ctx, func(ctx context.Context) error {
-		showActivity("waiting for the copy of another database")
+		showActivity(migration.AwaitsOtherCopy)
 		select {
 		case w.copying <- struct{}{}:
 			defer func() { <-w.copying }()
@@ -338,6 +342,12 @@ func (w *worker) gate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Drain fails if the schema changes after this.
+	hasOwnTypes, err := m.HasOwnTypes(ctx)
+	if err != nil {
+		return err
+	}
+	w.update(func(r *state.MigrationReport) { r.HasOwnTypes = hasOwnTypes })
 	poolers := migration.ParamsOf(w.env.Record(), w.migration).Poolers
 	return m.Drain(ctx, w.migration.Origin.Timeout(), func(ctx context.Context) { w.cfg.HoldClients(ctx, w.migration, poolers) })
 }
@@ -377,10 +387,10 @@ func (w *worker) detach(ctx context.Context) (originErr, clusterErr error) {
 	return originErr, clusterErr
 }
 
-// remove detaches a migration whose block was removed from the spec. After removalPatience it gives up on the origin,
+// remove detaches a migration whose block was removed from the spec. After removalTimeout it gives up on the origin,
 // and reports the statements that an operator must run there.
 func (w *worker) remove(ctx context.Context) {
-	deadline := time.Now().Add(removalPatience)
+	deadline := time.Now().Add(removalTimeout)
 	var originErr, clusterErr error
 	w.retry(ctx, func(ctx context.Context) error {
 		originErr, clusterErr = w.detach(ctx)

@@ -62,7 +62,9 @@ func (n *Node) addMigrations(s *pgbouncer.Settings, rec *state.Record, loaded []
 		if !verifiesServers || m.Stage == state.MigrationRemove || !pooling.Routable(m.Database, m.Origin.Database) {
 			continue
 		}
-		migration := pooling.Migration{Database: m.Database, ID: m.ID, Serial: m.Serial, Pauses: m.Stage.Pauses()}
+		migration := pooling.Migration{
+			Database: m.Database, ID: m.ID, Serial: m.Serial, Pauses: m.Stage.Pauses(), Disconnects: m.HasOwnTypes,
+		}
 		if m.Serving == spec.SideOrigin {
 			certificates, err := readCertificates(m.Origin.CAFile)
 			if err != nil {

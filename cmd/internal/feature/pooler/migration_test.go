@@ -291,6 +291,42 @@ func TestClientsFollowAMigration(t *testing.T) {
 	h.wantNoLookupOnOrigin()
 }
 
+func TestClientsReconnectIfTypesGetOtherOIDs(t *testing.T) {
+	h := newMigratingHost(t)
+	h.migration.HasOwnTypes = true
+	h.direct(h.origin, originDatabase, "CREATE TABLE orders ()")
+	h.direct(h.server, "new-shop", "CREATE TABLE orders ()")
+	writer, reader, other := h.shop(h.pooler.Port), h.shop(h.pooler.ReadPort), h.mustConnect(h.pooler.Port)
+	h.gate()
+	h.enter(state.MigrationFollow, spec.SideOrigin)
+	h.wantDatabase(writer, originDatabase) // a cutover that has failed changes no OID
+
+	h.gate()
+	inserted := make(chan error, 1)
+	go func() { inserted <- writer.PgConn().Exec(t.Context(), "INSERT INTO orders DEFAULT VALUES").Close() }()
+	h.wantBlocked(inserted)
+	h.enter(state.MigrationFollow, spec.SideCluster)
+	h.awaitSettings()
+	if <-inserted == nil || <-h.query(reader) == nil {
+		t.Error("a client has kept its connection")
+	}
+	const count = "SELECT count(*) FROM orders"
+	if h.direct(h.origin, originDatabase, count) != "0" || h.direct(h.server, "new-shop", count) != "0" {
+		t.Error("the statement that has failed was executed")
+	}
+	h.wantCompleted(h.query(other))
+	writer = h.shop(h.pooler.Port)
+	h.wantDatabase(writer, "new-shop")
+
+	// This pooler misses the hold of the way back.
+	h.enter(state.MigrationFollow, spec.SideOrigin)
+	h.awaitSettings()
+	if <-h.query(writer) == nil {
+		t.Error("a client that was not held has kept its connection")
+	}
+	h.wantDatabase(h.shop(h.pooler.Port), originDatabase)
+}
+
 // killPgBouncer kills the PgBouncer of the write port, and waits for the next one.
 func (h *migratingHost) killPgBouncer() {
 	h.Helper()

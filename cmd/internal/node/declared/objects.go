@@ -57,8 +57,8 @@ type Objects struct {
 	report         *state.ObjectReport
 	kept           []state.Drift
 	reverted       []state.RevertedDrift
-	// gated is objects.Plan.Gated of the latest comparison.
-	gated []string
+	// gated is objects.Plan.Gated of the latest comparison, without the databases that had a migration then.
+	gated []objects.GatedDatabase
 	// unrecorded is the restore point that was written but is not yet in the cluster state, or nil.
 	unrecorded *state.RestorePoint
 }
@@ -75,17 +75,30 @@ func (o *Objects) AddToReport(r *state.Report) {
 	r.Objects, r.KeptDrift = o.report, slices.Concat(r.KeptDrift, o.kept)
 	for _, database := range o.gated {
 		// A migration can leave its database closed after it has ended.
-		if _, isMigrated := o.env.Record().MigrationOf(database); !isMigrated {
-			r.Conditions = append(r.Conditions, state.Condition{
-				Code: state.DatabaseGated, Subject: database, Severity: state.Info,
-				Message: fmt.Sprintf("a migration has gated database %s, so applications cannot connect to it", database),
-				Remedy:  `drop it with ensure = "absent" when the migration has ended`,
-			})
-		}
+		r.Conditions = append(r.Conditions, gateCondition(database))
 	}
 	if o.unrecorded != nil {
 		report := *cmp.Or(o.report, &state.ObjectReport{})
 		report.RestorePoint, r.Objects = o.unrecorded, &report
+	}
+}
+
+// gateCondition describes a gated database for which this cluster has no migration.
+func gateCondition(database objects.GatedDatabase) state.Condition {
+	// The end of a migration removes its objects from the copy, so only a restore can have brought them back.
+	if database.IsCopy {
+		return state.Condition{
+			Code: state.CopyRestored, Subject: database.Name, Severity: state.Failure,
+			Message: fmt.Sprintf("database %s is as it was before its cutover: applications cannot connect to it, "+
+				"and its sequences are outdated", database.Name),
+			Remedy: "set its sequences beyond the values in use, and then run the statements in the comment on its schema " +
+				pg.GateSchema,
+		}
+	}
+	return state.Condition{
+		Code: state.DatabaseGated, Subject: database.Name, Severity: state.Info,
+		Message: fmt.Sprintf("a migration has gated database %s, so applications cannot connect to it", database.Name),
+		Remedy:  `drop it with ensure = "absent" when the migration has ended`,
 	}
 }
 
@@ -185,7 +198,7 @@ func (o *Objects) Run(ctx context.Context) error {
 		if task == (objectTask{}) {
 			last = task
 			o.catalogs.Reset()
-			o.setReport(nil, objects.Plan{})
+			o.setReport(rec, nil, objects.Plan{})
 			continue
 		}
 		// A changed password file, or another current version of it, makes a comparison due at once.
@@ -208,7 +221,8 @@ func (o *Objects) Run(ctx context.Context) error {
 	return nil
 }
 
-func (o *Objects) setReport(r *state.ObjectReport, plan objects.Plan) {
+// setReport stores the result of a comparison that has begun with the cluster state rec.
+func (o *Objects) setReport(rec *state.Record, r *state.ObjectReport, plan objects.Plan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if r != nil {
@@ -216,7 +230,11 @@ func (o *Objects) setReport(r *state.ObjectReport, plan objects.Plan) {
 	}
 	o.report = r
 	o.kept = plan.Kept
-	o.gated = plan.Gated
+	// A migration may end before the next comparison, and its copy must not then be taken for a restored one.
+	o.gated = slices.DeleteFunc(slices.Clone(plan.Gated), func(database objects.GatedDatabase) bool {
+		_, isMigrated := rec.MigrationOf(database.Name)
+		return isMigrated
+	})
 }
 
 // passwordFileStamps returns a string that changes whenever a password file or its current version changes.
@@ -296,7 +314,7 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	report.Drift = objects.ManualChanges(plan.Statements)
 	report.Drift = report.Drift[:min(len(report.Drift), reportedChanges)]
 	report.Waiting = waiting
-	o.setReport(&report, plan)
+	o.setReport(rec, &report, plan)
 	if len(plan.Problems)+len(plan.Conflicts)+len(plan.Held)+len(done) > 0 {
 		return min(objectRetry, c.Drift.CheckInterval())
 	}

@@ -21,6 +21,9 @@ type Migration struct {
 	Serial   uint64 `json:"serial"`
 	// Pauses is set while both sides may be gated.
 	Pauses bool `json:"pauses,omitempty"`
+	// Disconnects is set if a client must not keep its connection when the other side begins to serve. Drivers look up
+	// the OID of a type once for each connection.
+	Disconnects bool `json:"disconnects,omitempty"`
 	// Origin is zero if the cluster serves the database.
 	Origin Origin `json:"origin,omitzero"`
 }
@@ -101,6 +104,18 @@ func (r Routes) Next(migrations []Migration, held func(database string) bool) Ro
 		}
 	}
 	return next
+}
+
+// Disconnected returns the databases whose clients must be disconnected before next replaces r.
+func (r Routes) Disconnected(next Routes, migrations []Migration) (databases []string) {
+	for _, m := range migrations {
+		route, isLoaded := r[m.Database]
+		changesSides := isLoaded && route.ToOrigin() != next[m.Database].ToOrigin()
+		if m.Disconnects && changesSides {
+			databases = append(databases, m.Database)
+		}
+	}
+	return databases
 }
 
 // CAs returns the PEM certificates that verify the origins.

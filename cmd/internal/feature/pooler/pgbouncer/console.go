@@ -88,6 +88,12 @@ func resume(ctx context.Context, c pooling.Config) error {
 	return ignoreServerError(err)
 }
 
+// killDatabase disconnects the clients of one database. New ones wait until resumeDatabase.
+func killDatabase(ctx context.Context, c pooling.Config, database string) error {
+	_, err := command(ctx, c, "KILL "+pooling.Quote(database))
+	return err
+}
+
 // resumeDatabase resumes the clients of one database. It is not an error if they are not held.
 func resumeDatabase(ctx context.Context, c pooling.Config, database string) error {
 	_, err := command(ctx, c, "RESUME "+pooling.Quote(database))

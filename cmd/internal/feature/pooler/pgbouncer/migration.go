@@ -164,11 +164,23 @@ func (p *process) reload(ctx context.Context) (err error) {
 			next[database] = pooling.Route{}
 		}
 	}
-	p.setRoutes(next)
-	if !p.outdated {
-		return err
+	// The previous side is gated, and the next one is not routed yet, so no statement that fails here has run.
+	disconnected := p.routes.Disconnected(next, p.settings.Migrations)
+	for _, database := range disconnected {
+		p.log.Info().Str("database", database).Msg("disconnecting the clients of a database, because its types have other OIDs")
+		if failed := killDatabase(ctx, p.settings.Config, database); failed != nil {
+			err = errors.Join(err, fmt.Errorf("disconnect the clients of database %s: %w", database, failed))
+			next[database] = p.routes[database]
+		}
 	}
-	return errors.Join(err, p.load(ctx))
+	p.setRoutes(next)
+	if p.outdated {
+		err = errors.Join(err, p.load(ctx))
+	}
+	for _, database := range disconnected {
+		err = errors.Join(err, resumeDatabase(ctx, p.settings.Config, database))
+	}
+	return err
 }
 
 // endLookups ensures that no client of a database waits for auth_query. PgBouncer would otherwise log in to the next
@@ -189,10 +201,10 @@ func (p *process) endLookups(ctx context.Context, database string) error {
 	if !slices.ContainsFunc(pools, awaitsLookup) {
 		return err
 	}
-	// PgBouncer 1.18 cannot disconnect a single client. KILL also pauses the database.
+	// PgBouncer 1.18 cannot disconnect a single client.
 	p.log.Warn().Str("database", database).Msg("disconnecting the clients of a database, because a login is pending " +
 		"that must not continue on its origin")
-	_, err = command(ctx, p.settings.Config, "KILL "+pooling.Quote(database))
+	err = killDatabase(ctx, p.settings.Config, database)
 	return errors.Join(err, resumeDatabase(ctx, p.settings.Config, database))
 }
 
