@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/derived"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
@@ -432,8 +433,15 @@ func (d *database) inspectRoles(ctx context.Context, target Target, f *Findings)
 			"the database has objects or privileges of %s, which the cluster lacks: add a role block for each",
 		},
 		{
+			blocks, `SELECT quote_ident(rolname) FROM pg_roles r WHERE ` + unknown + ` AND ` + isAdministrative + ` AND NOT rolsuper
+				AND EXISTS (SELECT FROM pg_proc p WHERE proowner = r.oid AND prosecdef AND NOT EXISTS (SELECT FROM pg_depend
+					WHERE (classid, objid, deptype) = ('pg_proc'::regclass, p.oid, 'e')))`,
+			"the SECURITY DEFINER functions of %s would run as the cluster's superuser: add a role block for each",
+		},
+		{
+			// The migration's user always has a privilege, which it needs only on the origin.
 			warns, `SELECT quote_ident(rolname) FROM (` + referencedRoles + `) r WHERE ` + unknown + ` AND ` + isAdministrative +
-				` AND oid <> 10 AND rolname <> session_user`,
+				` AND oid <> 10 AND (rolname <> session_user OR oid IN (SELECT relowner FROM pg_class WHERE relkind IN ('r', 'p', 'm')))`,
 			"the privileges of %s stay behind, and the cluster's superuser gets its objects: add a role block to keep them",
 		},
 		{
@@ -514,7 +522,8 @@ func (d *database) inspectVersions(ctx context.Context, target Target, f *Findin
 	}
 	return d.runChecks(ctx, []check{{
 		warns, `SELECT format('%s.%I', name, attname) FROM ` + userRelations + ` t JOIN pg_attribute ON attrelid = t.oid
-			WHERE atttypid = 'tsvector'::regtype AND attgenerated = '' AND relkind IN ('r', 'p') AND NOT relispartition`,
+			WHERE atttypid IN (` + derived.TextSearchTypes + `)
+			AND attgenerated = '' AND relkind IN ('r', 'p') AND NOT relispartition`,
 		"column %s keeps the word stems of the origin's version, so a text search can miss its rows: compute it again " +
 			"after the cutover",
 	}}, f)

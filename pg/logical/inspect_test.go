@@ -26,6 +26,8 @@ func testHarmfulObjects(t *testing.T, f *fixture) {
 	f.asAdmin(f.Origin, "CREATE ROLE undeclared")
 	defer f.asAdmin(f.Origin, "DROP OWNED BY undeclared", "DROP ROLE undeclared")
 	f.load("harmful")
+	f.asAdmin(f.Origin, "CREATE FUNCTION public.definer() RETURNS int SECURITY DEFINER LANGUAGE sql AS 'SELECT 1'",
+		"ALTER FUNCTION public.definer OWNER TO "+migrationtest.User)
 	untouched := f.Footprint(t)
 	f.m.LeaveBehind = []string{"large objects"}
 	// A later minor release stores this option when a column is added.
@@ -43,6 +45,7 @@ func testHarmfulObjects(t *testing.T, f *fixture) {
 		[]string{"trigger twice of harmful.triggered"},
 		[]string{`"unlogged table harmful.cache"`, "leave_behind"},
 		[]string{`"user mapping app on elsewhere"`, "leave_behind"},
+		[]string{"SECURITY DEFINER functions of " + migrationtest.User, "role block"},
 		[]string{"undeclared", "role block"})
 	if first := pg.FirstWithColumnVersions(18); pg.ParseRelease(f.Cluster.Binaries().Version) < first {
 		wantLines(t, findings.Blockers, []string{"pg_attver", "install PostgreSQL " + first.String()})
@@ -70,7 +73,7 @@ func testRehearsalWithRows(t *testing.T, f *fixture) {
 		INSERT INTO indexed VALUES ('Ann');
 		CREATE TABLE versioned (id int PRIMARY KEY CHECK (current_setting('server_version_num')::int < 180000));
 		INSERT INTO versioned VALUES (1);
-		CREATE TABLE posts (id int PRIMARY KEY, body text, plain tsvector,
+		CREATE TABLE posts (id int PRIMARY KEY, body text, plain tsvector, queries tsquery[],
 			size int GENERATED ALWAYS AS (length(body)) STORED,
 			words tsvector GENERATED ALWAYS AS (to_tsvector('english', body)) STORED);
 		INSERT INTO posts VALUES (1, 'added')`) // PostgreSQL 18 has another stem for this word
@@ -79,7 +82,7 @@ func testRehearsalWithRows(t *testing.T, f *fixture) {
 		[]string{"public.indexed", "helper(text) does not exist", "SET search_path"},
 		[]string{"public.versioned", "versioned_check"},
 		[]string{"PostgreSQL 18 computes other values", `"values of column public.posts.words"`})
-	wantLines(t, findings.Warnings, []string{"public.posts.plain", "text search"})
+	wantLines(t, findings.Warnings, []string{"public.posts.plain", "public.posts.queries", "text search"})
 	if len(findings.Blockers) != 3 {
 		t.Errorf("the blockers are %q", findings.Blockers)
 	}

@@ -45,6 +45,18 @@ func (o object) suspect(verdict pg.Verdict, detail string) pg.Suspect {
 // trigramClasses selects the operator classes of pg_trgm, which store the results of its function show_trgm.
 const trigramClasses = `SELECT oid, opcnamespace FROM pg_opclass WHERE opcname IN ('gin_trgm_ops', 'gist_trgm_ops')`
 
+// typeMembers is a subquery that pairs each domain, array, range and composite type with the types of which it consists.
+const typeMembers = `(SELECT oid, greatest(typbasetype, typelem) FROM pg_type WHERE typbasetype <> 0 OR typelem <> 0
+  UNION ALL SELECT rngtypid, rngsubtype FROM pg_range
+  UNION ALL SELECT reltype, atttypid FROM pg_attribute JOIN pg_class c ON c.oid = attrelid
+  WHERE attrelid >= 16384 AND attnum > 0 AND reltype <> 0) members(whole, member)`
+
+// TextSearchTypes is a query for the OIDs of tsvector and tsquery, and of all types that contain one of them.
+const TextSearchTypes = `WITH RECURSIVE contained(type) AS (
+  SELECT oid FROM pg_type WHERE oid IN ('tsvector'::regtype, 'tsquery'::regtype)
+  UNION SELECT whole FROM contained JOIN ` + typeMembers + ` ON member = type
+) SELECT type FROM contained`
+
 // objectsQuery lists the objects of the table $1, or of all tables if that is zero, with the smallest tables first. It
 // opens no table, so it waits for no lock and runs no function of a user. The column number 0 stands for the whole row.
 const objectsQuery = `
@@ -52,7 +64,7 @@ WITH RECURSIVE contained(type, part) AS (
   SELECT oid, oid FROM pg_type t
   WHERE oid IN ('tsvector'::regtype, 'tsquery'::regtype)
     OR oid >= 16384 AND oid IN (SELECT contypid FROM pg_constraint WHERE contype = 'c')
-  UNION SELECT t.oid, part FROM contained JOIN pg_type t ON type IN (t.typbasetype, t.typelem)
+  UNION SELECT whole, part FROM contained JOIN ` + typeMembers + ` ON member = type
 ), ancestors(partition, parent) AS (
   SELECT inhrelid, inhparent FROM pg_inherits JOIN pg_class c ON c.oid = inhrelid WHERE relispartition AND relkind = 'r'
   UNION ALL SELECT partition, inhparent FROM ancestors JOIN pg_inherits ON inhrelid = parent

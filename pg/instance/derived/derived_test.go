@@ -44,7 +44,8 @@ CREATE INDEX whole_row ON s.docs (s.whole(docs));
 CREATE UNIQUE INDEX collides ON s.docs (s.shift(id));
 CREATE INDEX guarded ON s.docs ((id + s.guard()));
 CREATE DOMAIN s.fixed AS int CHECK (s.shift(VALUE) = VALUE + s.guard());
-CREATE TABLE s.typed (bad s.fixed[], good s.fixed);
+CREATE TYPE s.pair AS (n s.fixed, query tsquery);
+CREATE TABLE s.typed (bad s.fixed[], good s.fixed, nested s.pair[]);
 CREATE TABLE s.parts (n int, k int) PARTITION BY RANGE ((s.shift(n) + s.guard()));
 CREATE TABLE s.low PARTITION OF s.parts FOR VALUES FROM (0) TO (71) PARTITION BY HASH (k);
 CREATE TABLE s.leaf PARTITION OF s.low FOR VALUES WITH (MODULUS 1, REMAINDER 0);
@@ -57,7 +58,7 @@ RESET ROLE`
 const rows = `
 INSERT INTO s.docs (id, "Body", price)
   SELECT n, CASE WHEN n % 100 = 0 THEN 'added' WHEN n % 2 = 0 THEN 'a "kept" {word}' END, n FROM generate_series(1, 300) n;
-INSERT INTO s.typed VALUES ('{1, 70}', 1);
+INSERT INTO s.typed VALUES ('{1, 70}', 1, '{"(1,word)"}');
 INSERT INTO s.parts SELECT n, n FROM generate_series(1, 100) n`
 
 func connect(t *testing.T, n *pgtest.Node) *pgx.Conn {
@@ -105,16 +106,17 @@ func TestResultsThatDifferAreFoundAndRepaired(t *testing.T) {
 			got[path] = fmt.Sprintf("%s %s: %s", s.Kind, s.Verdict, s.Detail)
 		}
 		want := map[string]string{
-			"stems":       "index differs: 3 of 300 rows differ",
-			"predicate":   "index differs: 1 of 300 rows differ",
-			"whole_row":   "index differs: 1 of 300 rows differ",
-			"collides":    "index differs: 1 of 300 rows differ",
-			"of_view":     "index differs: 1 of 1 rows differ",
-			"docs.words":  "generated column differs: 3 of 300 rows differ",
-			"docs.same":   "check constraint differs: 1 of 300 rows differ",
-			"typed.bad":   "domain column differs: it rejects a row: SQLSTATE 23514",
-			"leaf":        "partition differs: 1 of 70 rows differ",
-			"docs.manual": "text search column uncheckable: ",
+			"stems":        "index differs: 3 of 300 rows differ",
+			"predicate":    "index differs: 1 of 300 rows differ",
+			"whole_row":    "index differs: 1 of 300 rows differ",
+			"collides":     "index differs: 1 of 300 rows differ",
+			"of_view":      "index differs: 1 of 1 rows differ",
+			"docs.words":   "generated column differs: 3 of 300 rows differ",
+			"docs.same":    "check constraint differs: 1 of 300 rows differ",
+			"typed.bad":    "domain column differs: it rejects a row: SQLSTATE 23514",
+			"leaf":         "partition differs: 1 of 70 rows differ",
+			"docs.manual":  "text search column uncheckable: ",
+			"typed.nested": "text search column uncheckable: ",
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Error(diff)
@@ -188,6 +190,16 @@ func TestResultsThatDifferAreFoundAndRepaired(t *testing.T) {
 		err := derived.Rebuild(t.Context(), conn, suspects["predicate"])
 		if err := errors.Join(err, derived.Verify(t.Context(), conn, suspects["predicate"])); err != nil {
 			t.Error(err)
+		}
+	})
+
+	t.Run("an index that was replaced before the first check is rebuilt", func(t *testing.T) {
+		pgtest.WantError(t, derived.VerifyFirst(t.Context(), conn, suspects["of_view"]), derived.ErrNotRebuilt)
+		setUp(t, from, "REFRESH MATERIALIZED VIEW s.view")
+		const file = "SELECT pg_relation_filenode('s.of_view')"
+		before := from.SQL(t, file)
+		if err := derived.VerifyFirst(t.Context(), conn, suspects["of_view"]); err != nil || from.SQL(t, file) == before {
+			t.Errorf("the index was not rebuilt: %v", err)
 		}
 	})
 

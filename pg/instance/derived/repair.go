@@ -74,6 +74,16 @@ func verifyIndex(ctx context.Context, conn *pgx.Conn, s pg.Suspect) error {
 	return nil
 }
 
+// VerifyFirst is the first Verify of a suspect on the upgraded primary. An index that has been replaced since the
+// rehearsal may have been built by the old version, for example by a refresh of its materialized view. VerifyFirst
+// therefore rebuilds it.
+func VerifyFirst(ctx context.Context, conn *pgx.Conn, s pg.Suspect) error {
+	if err := Verify(ctx, conn, s); err != nil || s.Kind != pg.SuspectIndex {
+		return err
+	}
+	return Rebuild(ctx, conn, s)
+}
+
 // indexQuery finds an index of the table $1. It may have been renamed, or have another OID after REINDEX CONCURRENTLY.
 const indexQuery = `SELECT indexrelid::regclass::text FROM pg_index
 WHERE indrelid = $1 AND (indexrelid = $2 OR indexrelid::regclass::text = $3) AND indisvalid`

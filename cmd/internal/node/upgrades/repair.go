@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/derived"
@@ -114,8 +116,15 @@ func (u *Upgrader) repairAll(ctx context.Context, inst *instance.Instance, repai
 		}
 		// A rebuild that PostgreSQL has rejected would be rejected again, and may take hours.
 		rebuild := repair.IsAutomatic() && !examined
+		work := derived.Verify
+		switch {
+		case rebuild:
+			work = derived.Rebuild
+		case !examined:
+			work = derived.VerifyFirst
+		}
 		began := time.Now()
-		obstacle, err := examine(ctx, inst, repair.Object, rebuild)
+		obstacle, err := examine(ctx, inst, repair.Object, work)
 		if err != nil {
 			u.env.Log.Debug().Err(err).Str("object", repair.Object.Path()).Msg("a repair was interrupted; it will be repeated")
 			continue
@@ -134,7 +143,9 @@ func (u *Upgrader) repairAll(ctx context.Context, inst *instance.Instance, repai
 
 // examine rebuilds an object or verifies it. obstacle is nil if it is then in order. err is set instead if the session
 // could not be opened, or has ended.
-func examine(ctx context.Context, inst *instance.Instance, object pg.Suspect, rebuild bool) (obstacle, err error) {
+func examine(
+	ctx context.Context, inst *instance.Instance, object pg.Suspect, work func(context.Context, *pgx.Conn, pg.Suspect) error,
+) (obstacle, err error) {
 	conn, err := inst.Sessions.ConnectTo(ctx, object.Database)
 	if session.HasCode(err, sqlStateNoDatabase) {
 		return errors.New("its database was dropped or renamed"), nil
@@ -143,10 +154,6 @@ func examine(ctx context.Context, inst *instance.Instance, object pg.Suspect, re
 		return nil, err
 	}
 	defer session.Close(conn)
-	work := derived.Verify
-	if rebuild {
-		work = derived.Rebuild
-	}
 	obstacle = work(ctx, conn, object)
 	if obstacle != nil && (conn.IsClosed() || ctx.Err() != nil) {
 		return nil, obstacle
