@@ -20,6 +20,7 @@ var copyCases = []testCase{
 	{"an interrupted copy keeps its rows, and catches up with changes", testResumedCopy},
 	{"a copy outlasts a truncation, a new partition and lost sessions", testDisturbedCopy},
 	{"text arrives in another encoding", testOtherEncoding},
+	{"extreme values arrive in the binary format", testBinaryFormat},
 	{"a changed table is copied again", testResumeAfterSchemaChange},
 	{"a copy resumes after its constraints were added", testResumeAfterConstraints},
 	{"a failure that discards the copy is no progress", testFailureWithoutProgress},
@@ -225,4 +226,17 @@ func testOtherEncoding(t *testing.T, f *fixture) {
 	f.wantEqual()
 	f.onCluster(`UPDATE "läden" SET "größe" = 'klein' WHERE name = 'Bäcker'`)
 	wantLines(t, f.compare(), []string{"läden", "in column größe"})
+}
+
+func testBinaryFormat(t *testing.T, f *fixture) {
+	f.onOrigin(`CREATE TABLE plain (id bigint PRIMARY KEY, a bool, b smallint, c real, d float8, e numeric, f numeric(5, -2),
+		g text, h char(4), i varchar(9), j bytea, k uuid, l json, m jsonb, n date, o time(2), p timetz, q timestamp,
+		r timestamptz(3), s int[], u text[], v bigint GENERATED ALWAYS AS (id + 1) STORED)`,
+		`INSERT INTO plain VALUES (-9223372036854775808, true, -32768, '-0', 'NaN', '1.500', 12345, E'\\\\.\n\tü', 'é', '', '\x00ff',
+		gen_random_uuid(), '{"a":  1, "a": 2}', '[1e400, "\u00fc"]', '4713-01-01 BC', '24:00', '01:02+15:59', '-infinity',
+		'294276-12-31 23:59:59Z', '[-1:0][5:5]={{1},{NULL}}', '{}')`,
+		"INSERT INTO plain (id, e, g) VALUES (0, 'Infinity', repeat('long', 100000)), (1, NULL, NULL)")
+	f.start()
+	f.cutOver(logical.OnCluster)
+	f.CheckEqual(t)
 }

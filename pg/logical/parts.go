@@ -323,14 +323,14 @@ func (l *loader) copyPart(ctx context.Context, s *sessions, t *tableCopy, ranges
 func (l *loader) refresh(ctx context.Context, s *sessions, t *tableCopy, ranges []blockRange) error {
 	// A frozen row from before a wraparound may seem new, which only copies it again.
 	isOld := fmt.Sprintf("age(t.xmin) > age('%d'::xid)", uint32(t.horizon))
-	var kept, fresh int64
-	err := s.reader.get(ctx, fmt.Sprintf(`SELECT count(*) FILTER (WHERE %[1]s), count(*) FILTER (WHERE NOT %[1]s)
-		FROM ONLY %s t WHERE %s`, isOld, t.qualified(), inBlocks(ranges...)), &kept, &fresh)
-	if err != nil {
-		return err
-	}
-	var staged int64
-	if err := s.writer.get(ctx, "SELECT count(*) FROM ONLY "+t.qualified(), &staged); err != nil {
+	var kept, visible, staged int64
+	var counting errgroup.Group
+	counting.Go(func() error {
+		return s.reader.get(ctx, fmt.Sprintf("SELECT count(*) FILTER (WHERE %s), count(*) FROM ONLY %s t WHERE %s",
+			isOld, t.qualified(), inBlocks(ranges...)), &kept, &visible)
+	})
+	counting.Go(func() error { return s.writer.get(ctx, "SELECT count(*) FROM ONLY "+t.qualified(), &staged) })
+	if err := counting.Wait(); err != nil {
 		return err
 	}
 	if staged != kept {
@@ -348,7 +348,7 @@ func (l *loader) refresh(ctx context.Context, s *sessions, t *tableCopy, ranges 
 		}
 		missing = inBlocks(ranges...)
 	}
-	if fresh > 0 || staged != kept {
+	if visible > kept || staged != kept {
 		if err := copyRows(ctx, s.reader, s.writer, t.relation, "t WHERE "+missing); err != nil {
 			return err
 		}
@@ -377,7 +377,7 @@ func (s *sessions) keepOnly(ctx context.Context, table relation, condition strin
 	if err != nil {
 		return 0, err
 	}
-	if err := transfer(ctx, s.reader, s.writer, keys+" WHERE "+condition, "pg_temp.kept"); err != nil {
+	if err := transferColumns(ctx, s.reader, s.writer, table, keys+" WHERE "+condition, "pg_temp.kept"); err != nil {
 		return 0, err
 	}
 	if err := s.writer.run(ctx, "ANALYZE pg_temp.kept"); err != nil {

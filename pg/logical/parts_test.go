@@ -24,3 +24,17 @@ func TestMissingPartsCoverEveryOtherBlockOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyPortableTypesAreTransferredInBinary(t *testing.T) {
+	for name, want := range map[string]bool{
+		"bigint": true, "character varying(20)[]": true, "numeric(5,-2)": true, "timestamp(3) with time zone": true,
+		"interval": false, "regclass": false, "money": false, "public.text": false, "public.mood[]": false, "jsonpath": false,
+	} {
+		if got := (relation{Types: []string{"integer", name}}).hasPortableTypes(); got != want {
+			t.Errorf("%s: got %t, want %t", name, got, want)
+		}
+	}
+	if (relation{Extension: "pgmq", Types: []string{"integer"}}).hasPortableTypes() {
+		t.Error("the table of an extension is portable")
+	}
+}

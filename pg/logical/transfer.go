@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
+	"slices"
 )
 
 // transferBuffer is the size of the writes to the receiving session. The sending one gets a message for each row.
@@ -17,7 +19,35 @@ var errReceiverEnded = errors.New("the receiving statement has ended")
 // with its list of columns. After an error, the session from may have been closed.
 func transfer(ctx context.Context, from, to *database, query, target string) error {
 	// The receiver converts the text only if its database has another encoding.
-	options := " (ENCODING " + literal(from.encoding()) + ")"
+	return transferWith(ctx, from, to, query, target, " (ENCODING "+literal(from.encoding())+")")
+}
+
+// transferColumns is transfer for columns of a table, which have the same types on both sides unless it is an extension's.
+// It uses the binary format where that is safe, because printing and parsing text takes much of the servers' time.
+func transferColumns(ctx context.Context, from, to *database, table relation, query, target string) error {
+	// The binary format ignores the option ENCODING.
+	isUnconverted := func(d *database) bool {
+		return d.encoding() == from.encoding() && d.PgConn().ParameterStatus("client_encoding") == from.encoding()
+	}
+	if table.hasPortableTypes() && isUnconverted(from) && isUnconverted(to) {
+		return transferWith(ctx, from, to, query, target, " (FORMAT binary)")
+	}
+	return transfer(ctx, from, to, query, target)
+}
+
+// portableType matches format_type's names of common types whose binary format has the same meaning on every server. That
+// of others may contain OIDs, or depend on the version, as the infinite intervals of PostgreSQL 17 do.
+var portableType = regexp.MustCompile(`^(boolean|smallint|integer|bigint|real|double precision|numeric|text|character|` +
+	`character varying|bytea|uuid|json|jsonb|date|time|timestamp)(\([\d,-]+\))?( with(out)? time zone)?(\[\])?$`)
+
+// hasPortableTypes reports whether the table's rows can be transferred in the binary format. The table of an extension may
+// have other types in the other side's version.
+func (r relation) hasPortableTypes() bool {
+	return r.Extension == "" && !slices.ContainsFunc(r.Types, func(name string) bool { return !portableType.MatchString(name) })
+}
+
+// transferWith is transfer with the options of both COPY statements.
+func transferWith(ctx context.Context, from, to *database, query, target, options string) error {
 	reader, writer := io.Pipe()
 	send := func() error {
 		buffered := bufio.NewWriterSize(writer, transferBuffer)
@@ -49,7 +79,7 @@ func copyRows(ctx context.Context, from, to *database, table relation, where str
 	}
 	columns := table.writable()
 	query := fmt.Sprintf("SELECT %s FROM ONLY %s %s", columnList("", columns), table.qualified(), where)
-	return transfer(ctx, from, to, query, copyTarget(table.qualified(), columns))
+	return transferColumns(ctx, from, to, table, query, copyTarget(table.qualified(), columns))
 }
 
 // copyTarget returns a table with its columns as COPY names them.
