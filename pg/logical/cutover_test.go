@@ -113,7 +113,10 @@ func testFailedCutovers(t *testing.T, f *fixture) {
 			_, _ = app.Exec(ctx, addItem)
 		})
 	}()
-	pgtest.WaitFor(t, "the gate", func() bool { return f.asAdmin(f.Origin, "SELECT to_regnamespace('ram_gate')") != "" })
+	// A superuser's session in the migrated database would make the cutover fail.
+	pgtest.WaitFor(t, "the gate", func() bool {
+		return migrationtest.Exec(t, f.Origin, "", "SELECT has_database_privilege('app', 'shop', 'CONNECT')") == "f"
+	})
 	// Supervision takes longer than a cutover that would not wait for the write.
 	_, _ = f.maintain()
 	cancel()

@@ -3,10 +3,8 @@ package compare
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"testing"
 	"time"
 
@@ -16,19 +14,24 @@ import (
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
-// ramMigration is the contender of the migrations. Each of their rows measures its own baseline, on the same servers.
-var ramMigration = &contender{
-	name: "ram-migration", label: "PostgreSQL 17 to 18", color: 0,
-	settings: "Each row starts a new cluster, and a plain server as the origin, on loopback addresses. All connections " +
-		"between them use TLS. The servers have `shared_buffers = 256MB`, and none of the settings above. Automatic " +
-		"failover is off.",
-}
+// The contenders of the migrations. Each of their rows starts its own servers.
+var (
+	ramMigration = &contender{
+		name: "ram-migration", label: "PostgreSQL 17 to 18", color: 0,
+		settings: "Each row starts a new cluster, and a plain server as the origin, on loopback addresses. All connections " +
+			"between them use TLS. The servers have `shared_buffers = 256MB`, and none of the settings above. Automatic " +
+			"failover is off.",
+	}
+	earlierMigration = &contender{
+		name: "earlier-migration", label: "Earlier ram, 17 to 18", color: 4, earlier: true,
+		settings: "The same with the build in `EARLIER`.",
+	}
+)
 
 // The keys of the samples of migrations.
 const (
 	migrationMetric = "migration"
 	baselineMetric  = "baseline"
-	pgcopydbMetric  = "pgcopydb"
 )
 
 var cutoverSection = section{
@@ -36,35 +39,22 @@ var cutoverSection = section{
 	method: "Four clients each commit every 20 ms through a pooler of three nodes. The database has 1,000 sequences. " +
 		"The pause is the longest interval between two commits of a client, and the median of five rounds of a cutover, " +
 		"a switchover, and the way back.",
-	contenders: []*contender{ramMigration},
+	contenders: []*contender{ramMigration, earlierMigration},
 	summary:    &metric{title: "Pause", unit: "s"},
 	metrics:    []metric{{name: migrationMetric, title: "Cutover"}, {name: baselineMetric, title: "Switchover"}},
 	rows:       []row{{"migration-cutover", "Cutover", onOwnServers(measureCutover)}},
 }
 
 var upgradeSection = section{
-	title: "Major upgrade by a migration",
-	method: "The same clients use a database with 5,000 tables, each with a primary key. One cluster of three nodes is " +
+	title: "Major upgrade",
+	method: "The same clients use a database with 1,000 tables, each with a primary key. One cluster of three nodes is " +
 		"upgraded in place, and the database is migrated into another.",
-	contenders: []*contender{ramMigration},
-	summary:    &metric{title: "Pause", unit: "s"},
-	metrics:    []metric{{name: migrationMetric, title: "Migration"}, {name: baselineMetric, title: "In place"}},
-	rows:       []row{{"migration-upgrade", "Major upgrade", onOwnServers(measureUpgrade)}},
-}
-
-var copySection = section{
-	title: "Copy of a migrated database",
-	method: "Two tables with three indexes each, of 15 MB for each unit of `BACKUP_SCALE`, are copied into one node with " +
-		"two jobs. The CPU time is that of both servers, of ramd, and of the programs that copy. ram's includes its plan, " +
-		"but not its comparison.",
-	contenders: []*contender{ramMigration},
-	summary:    &metric{title: "CPU time", unit: "s"},
-	metrics: []metric{
-		{name: migrationMetric, title: "ram"},
-		{name: baselineMetric, title: "Plain subscription"},
-		{name: pgcopydbMetric, title: "pgcopydb"},
+	contenders: []*contender{ramMigration, earlierMigration},
+	metrics:    []metric{{name: outageMetric, title: "Pause", unit: "s"}},
+	rows: []row{
+		{"migration-upgrade", "Migration", onOwnServers(measureUpgradeByMigration)},
+		{"migration-in-place", "In place", onOwnServers(measureUpgradeInPlace)},
 	},
-	rows: []row{{"migration-copy", "Copy", onOwnServers(measureCopy)}},
 }
 
 var applySection = section{
@@ -78,17 +68,28 @@ var applySection = section{
 }
 
 // onOwnServers runs a measurement in a subtest, whose servers end with it.
-func onOwnServers(measure func(t *testing.T, o Options) sample) func(*deployment) sample {
+func onOwnServers(measure func(*testing.T, *deployment) sample) func(*deployment) sample {
 	return func(d *deployment) (measured sample) {
 		d.setup.Versions = ""
+		d.setup.Data = "see the method"
 		for _, major := range []int{17, 18} {
 			d.noteVersion("PostgreSQL", filepath.Join(pgtest.BinDirOf(d.T(), major), "postgres"), "--version")
 		}
-		d.noteVersion("pgcopydb", "pgcopydb", "--version")
-		d.setup.Data = fmt.Sprintf("`BACKUP_SCALE=%d`", d.options.BackupScale)
-		d.T().(*testing.T).Run("servers", func(t *testing.T) { measured = measure(t, d.options) })
+		d.T().(*testing.T).Run("servers", func(t *testing.T) { measured = measure(t, d) })
 		return measured
 	}
+}
+
+// startOwnCluster is like cluster.NewHealthy, with the contender's programs.
+func (d *deployment) startOwnCluster(t *testing.T, s cluster.Spec) *cluster.Cluster {
+	c := cluster.New(t, s.String())
+	if d.contender.earlier {
+		c.UsePrograms(d.options.Earlier)
+	}
+	c.Start(s.Nodes...)
+	c.Apply("")
+	c.CheckHealthy()
+	return c
 }
 
 // migrationSetup is a cluster with an origin.
@@ -106,9 +107,9 @@ func migrationSpec(t *testing.T, base cluster.Spec, major int) cluster.Spec {
 	return base
 }
 
-func newMigrationSetup(t *testing.T, base cluster.Spec) *migrationSetup {
+func newMigrationSetup(t *testing.T, d *deployment, base cluster.Spec) *migrationSetup {
 	s := &migrationSetup{base: migrationSpec(t, base, 18)}
-	s.Cluster = cluster.NewHealthy(t, s.base)
+	s.Cluster = d.startOwnCluster(t, s.base)
 	s.origin = s.StartOrigin("origin", pgtest.BinDirOf(t, 17), "shared_buffers = 256MB")
 	s.origin.App(workload.CreateLedger)
 	return s
@@ -154,8 +155,8 @@ func (clients pooledClients) pause(t *testing.T, action func()) float64 {
 
 func medianOf(values []float64) float64 { return median(slices.Sorted(slices.Values(values))) }
 
-func measureCutover(t *testing.T, _ Options) sample {
-	s := newMigrationSetup(t, cluster.WithPoolers)
+func measureCutover(t *testing.T, d *deployment) sample {
+	s := newMigrationSetup(t, d, cluster.WithPoolers)
 	s.origin.App("SET synchronous_commit = off", repeat(1000, "CREATE SEQUENCE s%1$s; SELECT nextval(''s%1$s'')"))
 	s.declare()
 	clients := startPooledClients(t, s.Cluster)
@@ -170,38 +171,29 @@ func measureCutover(t *testing.T, _ Options) sample {
 	return sample{migrationMetric: medianOf(cutovers), baselineMetric: medianOf(switchovers)}
 }
 
-func measureUpgrade(t *testing.T, _ Options) sample {
-	createTables := repeat(5000, "CREATE TABLE t%s (id int PRIMARY KEY)")
-	measured := sample{}
-	t.Run("migration", func(t *testing.T) {
-		s := newMigrationSetup(t, cluster.WithPoolers)
-		s.origin.App("SET synchronous_commit = off", createTables)
-		s.declare()
-		clients := startPooledClients(t, s.Cluster)
-		measured[migrationMetric] = clients.pause(t, func() { s.CtlOK("migration", "cutover", "shop", "--auto-approve") })
-	})
-	t.Run("in place", func(t *testing.T) {
-		password := filepath.Join(t.TempDir(), "password")
-		if err := os.WriteFile(password, []byte(cluster.AppPassword), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		base := cluster.WithPoolers
-		base.Cluster += (&cluster.Origin{AppPasswordFile: password}).Blocks("")
-		c := cluster.NewHealthy(t, migrationSpec(t, base, 17))
-		c.ExecIn(c.Primary(), "shop", "SET ROLE app; SET synchronous_commit = off", workload.CreateLedger, createTables)
-		clients := startPooledClients(t, c)
-		measured[baselineMetric] = clients.pause(t, func() { c.Apply(migrationSpec(t, base, 18).String()) })
-	})
-	return measured
+// createManyTables creates the tables of the upgrades.
+func createManyTables() string { return repeat(1000, "CREATE TABLE t%s (id int PRIMARY KEY)") }
+
+func measureUpgradeByMigration(t *testing.T, d *deployment) sample {
+	s := newMigrationSetup(t, d, cluster.WithPoolers)
+	s.origin.App("SET synchronous_commit = off", createManyTables())
+	s.declare()
+	clients := startPooledClients(t, s.Cluster)
+	return sample{outageMetric: clients.pause(t, func() { s.CtlOK("migration", "cutover", "shop", "--auto-approve") })}
 }
 
-// copiedTable creates a table with three indexes, given its name and the number of rows.
-const copiedTable = `CREATE TABLE %[1]s AS SELECT n::bigint AS id, md5(n::text) AS code, hashint4(n) AS customer,
-	now() - n * interval '1s' AS at, repeat(md5(n::text), 4) AS remark FROM generate_series(1, %[2]d) n;
-	ALTER TABLE %[1]s ADD PRIMARY KEY (id); CREATE INDEX ON %[1]s (code); CREATE INDEX ON %[1]s (customer, at)`
-
-// rowsPerScale is the number of rows with which both tables of copiedTable together have 15 MB.
-const rowsPerScale = 23000
+func measureUpgradeInPlace(t *testing.T, d *deployment) sample {
+	password := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(password, []byte(cluster.AppPassword), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	base := cluster.WithPoolers
+	base.Cluster += (&cluster.Origin{AppPasswordFile: password}).Blocks("")
+	c := d.startOwnCluster(t, migrationSpec(t, base, 17))
+	c.ExecIn(c.Primary(), "shop", "SET ROLE app; SET synchronous_commit = off", workload.CreateLedger, createManyTables())
+	clients := startPooledClients(t, c)
+	return sample{outageMetric: clients.pause(t, func() { c.Apply(migrationSpec(t, base, 18).String()) })}
+}
 
 // originConninfo returns the connection string of migrator, with its password.
 func (s *migrationSetup) originConninfo() string {
@@ -231,58 +223,10 @@ func (s *migrationSetup) awaitTrue(database string, interval time.Duration, quer
 	s.T().Fatalf("timed out: %s", query)
 }
 
-// cpuTime returns the CPU time of both servers, and of the programs that the test has run.
-func (s *migrationSetup) cpuTime() time.Duration {
-	time.Sleep(500 * time.Millisecond) // NodeCPU omits a backend that has exited until it has been reaped
-	var programs syscall.Rusage
-	_ = syscall.Getrusage(syscall.RUSAGE_CHILDREN, &programs) // its arguments are valid
-	return s.NodeCPU("a") + s.NodeCPU(s.origin.Name) + time.Duration(programs.Utime.Nano()+programs.Stime.Nano())
-}
-
-func measureCopy(t *testing.T, o Options) sample {
-	s := newMigrationSetup(t, cluster.OneNode)
-	rows := rowsPerScale * o.BackupScale
-	s.origin.App(fmt.Sprintf(copiedTable, "orders", rows), fmt.Sprintf(copiedTable, "returns", rows), "VACUUM FREEZE orders, returns")
-	t.Log("the origin has", s.origin.Admin("SELECT pg_size_pretty(pg_database_size('shop'))"))
-	s.origin.Admin("CHECKPOINT")
-	measured := sample{}
-
-	began := s.cpuTime()
-	s.declare("--detach")
-	s.awaitTrue("postgres", 200*time.Millisecond, "SELECT EXISTS (SELECT FROM pg_subscription)")
-	measured[migrationMetric] = (s.cpuTime() - began).Seconds()
-	s.declare() // waits for the rollout
-	s.Apply(s.base.String())
-
-	s.ExecIn("a", "postgres", "DROP DATABASE shop WITH (FORCE)", "CREATE DATABASE other", "CHECKPOINT")
-	began = s.cpuTime()
-	s.runPgcopydb("other")
-	measured[pgcopydbMetric] = (s.cpuTime() - began).Seconds()
-
-	s.ExecIn("a", "postgres", "DROP DATABASE other", "CREATE DATABASE other", "CHECKPOINT")
-	s.ExecIn("a", "other", fmt.Sprintf(copiedTable, "orders", 0), fmt.Sprintf(copiedTable, "returns", 0))
-	began = s.cpuTime()
-	s.subscribe("other", "orders, returns")
-	measured[baselineMetric] = (s.cpuTime() - began).Seconds()
-	return measured
-}
-
-// runPgcopydb copies the origin into a database of node a.
-func (s *migrationSetup) runPgcopydb(database string) {
-	s.Exec("a", "ALTER DATABASE "+database+" OWNER TO app")
-	cmd := exec.Command("pgcopydb", "clone", "--table-jobs=2", "--index-jobs=2", "--no-owner", "--no-acl", "--skip-extensions",
-		"--skip-large-objects", "--dir", filepath.Join(s.T().TempDir(), "work"),
-		"--source", "postgres://app@"+s.origin.Host()+"/shop", "--target", "postgres://app@"+s.Host("a")+"/"+database)
-	cmd.Env = cluster.Environment("PGPASSWORD="+cluster.AppPassword, "PATH="+pgtest.BinDirOf(s.T(), 18)+":"+os.Getenv("PATH"))
-	if output, err := cmd.CombinedOutput(); err != nil {
-		s.T().Fatalf("pgcopydb: %v\n%s", err, output)
-	}
-}
-
-func measureApply(t *testing.T, _ Options) sample {
+func measureApply(t *testing.T, d *deployment) sample {
 	const backlog = 100_000
 	const createTable = "CREATE TABLE events (id int PRIMARY KEY)"
-	s := newMigrationSetup(t, cluster.ThreeNodes)
+	s := newMigrationSetup(t, d, cluster.ThreeNodes)
 	s.origin.App(createTable)
 	s.declare()
 	s.Exec(s.Primary(), "CREATE DATABASE other")

@@ -108,7 +108,7 @@ var contenders = []*contender{
 	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramPooled, earlierPooled, patroniAddress,
 	ramBackup, pgBackRest,
 	ramRecovery, pgBackRestRecovery, ramRemote, pgBackRestRemote,
-	ramBusy, earlierBusy, patroniBusy, ramMigration,
+	ramBusy, earlierBusy, patroniBusy, ramMigration, earlierMigration,
 }
 
 // The keys of a sample.
