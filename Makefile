@@ -374,9 +374,9 @@ nightly-soak:
 	@$(MAKE) --keep-going --jobs 1 soak soak-versions
 
 .PHONY: fmt
-fmt: build ## gofumpt for Go, ramctrl fmt for examples
+fmt: build ## gofumpt for Go, ramctrl spec fmt for examples
 	go run mvdan.cc/gofumpt -w .
-	bin/ramctrl fmt examples
+	bin/ramctrl spec fmt examples
 
 .PHONY: install
 install: build ## ramd and ramctrl to $(DESTDIR)$(PREFIX)/bin

@@ -135,7 +135,7 @@ leaves_nothing() { [[ ! $(inside docker ps -aq)$(inside docker volume ls -q)$(in
 # declare_application adds a role with an encrypted password and a database to the cluster block, which the nodes watch.
 declare_application() {
   local password
-  password=$(echo secret | inside docker exec -i ram-b-1 ramctrl encrypt) || return
+  password=$(echo secret | inside docker exec -i ram-b-1 ramctrl secrets encrypt) || return
   {
     sed '$d' examples/docker/cluster.hcl
     printf '  role "app" {\n    login    = true\n    password = "%s"\n  }\n  database "app" { owner = "app" }\n}\n' "$password"

@@ -285,7 +285,7 @@ check_installation() {
   # The control node has lost one key, of which only the last host has a copy, and has a wrong version of the other.
   mv "$secrets" "$work/keys"
   mkdir "$secrets"
-  on a ramctrl keygen /root/other.key >/dev/null
+  on a ramctrl secrets keygen /root/other.key >/dev/null
   cp "$work/a/root/root/other.key" "$secrets/orders.key"
   for name in a b; do on "$name" rm /etc/ram/backup.key; done
   play_fails 'Require the same secrets'
@@ -341,9 +341,18 @@ has_variable() {
 }
 
 # check_environment changes the credentials of a bucket, first for a running cluster and then before the first revision.
+# The first run also rotates the cluster key.
 check_environment() {
   echo 'STORE_KEY: second' >"$project/secrets/environment.yml"
-  play
+  play -e ram_rotate_key=true
+  ! cmp -s "$work/keys/orders.key" "$secrets/orders.key" || fail "the cluster key was not rotated"
+  for name in a b c; do
+    cmp -s "$secrets/orders.key" "$work/$name/root/etc/ram/orders.key" || fail "machine $name lacks the new key"
+  done
+  [[ $(on a ramctrl status) != *cluster_key* ]] || fail "the rotation is incomplete: $(on a ramctrl status)"
+  [[ $(as_application 'SELECT 1') == 1 ]] || fail "the application cannot connect after the rotation"
+  cp "$secrets/orders.key" "$work/keys/rotated.key" # for check_logs
+  say "one run rotated the cluster key and the secrets"
   has_variable STORE_KEY=first || fail "ramd lacks the variable of ramctrl init, or the playbook has restarted it"
   remove_cluster
   play -e ram_apply=false

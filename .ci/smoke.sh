@@ -13,9 +13,9 @@ ramctrl dev up cluster.hcl
 eval "$(ramctrl dev env cluster.hcl)"
 ramctrl apply cluster.hcl --auto-approve
 await_health
-ramctrl psql -- -c 'CREATE TABLE smoke AS SELECT 42 AS answer'
+ramctrl connect psql -- -c 'CREATE TABLE smoke AS SELECT 42 AS answer'
 ramctrl switchover --to b --auto-approve
 await_health
-[[ $(ramctrl psql --node b -- -Atc 'SELECT answer, pg_is_in_recovery() FROM smoke') == '42|f' ]]
+[[ $(ramctrl connect psql --node b -- -Atc 'SELECT answer, pg_is_in_recovery() FROM smoke') == '42|f' ]]
 ramctrl dev down cluster.hcl
 echo "$(. /etc/os-release && echo "$PRETTY_NAME"), $(uname -m), PostgreSQL $version: passed"

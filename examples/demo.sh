@@ -63,7 +63,7 @@ commit() {
 
 # sql runs psql on the primary, or on the node given with --node, and strips trailing blank lines.
 sql() {
-  run ramctrl psql "$@" 2>&1 | awk '/^$/ { blank++; next } { for (; blank; blank--) print ""; print }'
+  run ramctrl connect psql "$@" 2>&1 | awk '/^$/ { blank++; next } { for (; blank; blank--) print ""; print }'
 }
 
 # versions prints the major versions of PostgreSQL that are installed, newest first.
@@ -165,7 +165,7 @@ kept() {
     "  cd $work && PATH=$home/bin:\$PATH" \
     "  eval \"\$(ramctrl dev env $cluster)\"" \
     '  ramctrl status --watch' \
-    '  ramctrl psql' \
+    '  ramctrl connect psql' \
     '  $EDITOR quickstart.hcl && git commit --all && ramctrl source sync' '' \
     'To remove it:' '' \
     "  ramctrl dev down $cluster && rm -r $work"
@@ -201,7 +201,7 @@ settled() {
 arrived() {
   local i
   for ((i = 0; i < 100; i++)); do
-    if [[ $(ramctrl psql --node "$1" -- -Atqc 'select count(*) from rams' 2>/dev/null) == "${2:-3}" ]]; then return 0; fi
+    if [[ $(ramctrl connect psql --node "$1" -- -Atqc 'select count(*) from rams' 2>/dev/null) == "${2:-3}" ]]; then return 0; fi
     sleep 0.1
   done
   fail "the rows have not come to node $1"
@@ -252,10 +252,10 @@ main() {
 
   heading 'The primary is killed'
   old=$(primary)
-  pid=$(ramctrl psql --node "$old" -- -Atqc "select split_part(pg_read_file('postmaster.pid'), e'\n', 1)")
+  pid=$(ramctrl connect psql --node "$old" -- -Atqc "select split_part(pg_read_file('postmaster.pid'), e'\n', 1)")
   run kill -9 "$pid"
   replaced "$old"
-  run ramctrl explain
+  run ramctrl failover explain
   say '' 'The rows are there, and so is the former primary, as a standby:'
   sql -- -c "insert into rams values ('Lambert')"
   sql -- -c "select count(*) as rams from rams"
@@ -286,7 +286,7 @@ NODES
   run ramctrl status
 
   heading 'The history shows the commits and their authors'
-  run ramctrl history
+  run ramctrl spec history
 
   heading "Done in $((SECONDS - began)) seconds"
 }

@@ -62,7 +62,7 @@ type Cluster struct {
 	// Nil protects both; an empty list protects nothing.
 	Protect []string `json:"protect"`
 	// ReleaseTo is the service manager or tool to which ram hands over the PostgreSQL servers. It is set by ramctrl
-	// release.
+	// spec release.
 	//
 	// Allowed: "service", "patroni"
 	//

@@ -10,8 +10,8 @@ import (
 // Endpoint is the one address of the cluster for applications. It leads to the primary or, if ramd runs poolers, to one
 // of them. With only names, your own load balancer or DNS must do that.
 type Endpoint struct {
-	// Names are the DNS names of the endpoint. They are added to the servers' certificates, and ramctrl dsn prints the
-	// first one. ram does not create DNS records.
+	// Names are the DNS names of the endpoint. They are added to the servers' certificates, and ramctrl connect dsn prints
+	// the first one. ram does not create DNS records.
 	Names []string `json:"names,omitempty"`
 	// Address is a virtual IP address that ramd moves between the hosts. It must be unused, and in a subnet of every
 	// data node. PostgreSQL, or else the pooler, then listens on all addresses of its host, which needs a restart.

@@ -61,8 +61,8 @@ type Role struct {
 	//
 	// Default: never
 	ValidUntil string `json:"valid_until,omitempty"`
-	// Password is the encrypted password, as printed by ramctrl encrypt. If neither this nor PasswordFile is set, the
-	// password is not managed. In both, a SCRAM verifier or an MD5 hash is stored unchanged, as by ALTER ROLE.
+	// Password is the encrypted password, as printed by ramctrl secrets encrypt. If neither this nor PasswordFile is set,
+	// the password is not managed. In both, a SCRAM verifier or an MD5 hash is stored unchanged, as by ALTER ROLE.
 	Password string `json:"password,omitempty"`
 	// PasswordFile is the absolute path of a file that contains the password. It must exist on every node and have mode
 	// 0600. A change to the file takes effect without ramctrl apply.

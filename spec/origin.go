@@ -28,7 +28,7 @@ type Origin struct {
 	// User is the role with which ram logs in. No application may use it. It need not be a superuser, and a plan lists
 	// the rights that it lacks.
 	User string `json:"user"`
-	// Password is the encrypted password of User, as printed by ramctrl encrypt.
+	// Password is the encrypted password of User, as printed by ramctrl secrets encrypt.
 	Password string `json:"password,omitempty"`
 	// PasswordFile is the absolute path of a file that contains the password of User. It must exist on every node and
 	// have mode 0600.
@@ -174,7 +174,7 @@ func (v objectRules) origin(at string, d Database) {
 	// The rules for a role's password apply: it is either encrypted or in a file. Unlike a role, an origin needs one.
 	v.password(at, o.Login())
 	if !o.Login().HasPassword() {
-		v.errorf(at, "add password, with the output of ramctrl encrypt, or password_file", "the origin has no password")
+		v.errorf(at, "add password, with the output of ramctrl secrets encrypt, or password_file", "the origin has no password")
 	}
 	if !path.IsAbs(o.CAFile) {
 		v.errorf(at+".ca_file", `write a path such as "/etc/ram/origin-ca.pem"`, "%q is not an absolute path", o.CAFile)

@@ -201,7 +201,7 @@ func (v objectRules) password(at string, r Role) {
 	encrypted := hasPrefix && err == nil && strings.HasPrefix(string(ciphertext), "age-encryption.org/")
 	switch {
 	case r.Password != "" && !encrypted:
-		v.secretf(at+".password", "write the output of ramctrl encrypt, or use password_file",
+		v.secretf(at+".password", "write the output of ramctrl secrets encrypt, or use password_file",
 			"the password of role %q is not encrypted", r.Name)
 	case r.Password != "" && r.PasswordFile != "":
 		v.errorf(at+".password_file", "remove one of them", "role %q has both password and password_file", r.Name)

@@ -15,9 +15,9 @@ body:
   - type: textarea
     id: report
     attributes:
-      label: File from ramctrl bug-report
+      label: File from ramctrl tools bug-report
       description: >-
-        Run `ramctrl bug-report` and attach the ZIP file. It omits secrets, but has addresses and the names of hosts,
+        Run `ramctrl tools bug-report` and attach the ZIP file. It omits secrets, but has addresses and the names of hosts,
         roles and databases, so review it first. If ramd has crashed or does not start, attach the output of
         `ramd --version` and `journalctl -u 'ramd@*'`.
   - type: input

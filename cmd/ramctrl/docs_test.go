@@ -307,7 +307,7 @@ func TestCheckCallRejects(t *testing.T) {
 	for text, want := range map[string]string{
 		"ramctrl status --watch":              "",
 		"ramctrl backup show latest -v":       "",
-		"ramctrl psql --node b -- -Atc x":     "",
+		"ramctrl connect psql -- -Atc x":      "",
 		"ramd start --spec x.hcl --node a":    "",
 		"ramctrl statut":                      "there is no command statut",
 		"ramctrl backup make":                 "there is no command make",

@@ -37,7 +37,7 @@ services:
   key:
     build: {context: ../.., dockerfile: examples/docker/Dockerfile, target: node}
     image: ram
-    entrypoint: ["sh", "-c", 'test -e "$$RAMD_KEY_FILE" || ramctrl keygen "$$RAMD_KEY_FILE"']
+    entrypoint: ["sh", "-c", 'test -e "$$RAMD_KEY_FILE" || ramctrl secrets keygen "$$RAMD_KEY_FILE"']
     volumes: ["key:/var/lib/ram-key"]
 
   haproxy:

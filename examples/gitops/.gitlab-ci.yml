@@ -19,7 +19,7 @@ plan:
     - |
       ramctrl plan --base "$CI_MERGE_REQUEST_DIFF_BASE_SHA" --recursive clusters -o markdown > plan.md
     - |
-      ramctrl fmt --check --diff clusters/* modules/*
+      ramctrl spec fmt --check --diff clusters/* modules/*
       ramctrl validate --recursive clusters
   after_script:
     - |

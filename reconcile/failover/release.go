@@ -22,7 +22,7 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 	// checkWAL has a Reason unless the primary is known to have all WAL that it wrote.
 	if other := cmp.Or(otherPrimary(rec, obs), checkWAL(rec, obs).Reason); other != "" {
 		return NextAction{
-			WaitingFor: fmt.Sprintf("%s; %s: to make it the primary again, run ramctrl restart %s", failure, other,
+			WaitingFor: fmt.Sprintf("%s; %s: to make it the primary again, run ramctrl nodes restart %s", failure, other,
 				rec.Primary),
 		}
 	}
@@ -43,7 +43,7 @@ func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string)
 	namesOnlyPrimary := len(nodes) == 1 && nodes[0] == rec.Primary
 	if !restartable || !namesOnlyPrimary {
 		return nil, fmt.Sprintf("ram is releasing the servers, which restarts each of them: the only permitted "+
-			"restart is ramctrl restart %[1]s, if PostgreSQL on node %[1]s has stopped", rec.Primary)
+			"restart is ramctrl nodes restart %[1]s, if PostgreSQL on node %[1]s has stopped", rec.Primary)
 	}
 	return restartPrimary(rec, obs), ""
 }
@@ -84,7 +84,7 @@ func ManualPromotionHint(rec *state.Record, obs state.Observed) string {
 	// No node has been assigned to release its server yet, so the release can still be undone.
 	if len(rec.ToRelease()) == 0 {
 		return "ram is releasing the servers, so there is no failover: to enable failover again, return to the " +
-			"previous revision with ramctrl rollback"
+			"previous revision with ramctrl spec rollback"
 	}
 	if promoted := PromotedDuringRelease(rec, obs); promoted != "" {
 		return fmt.Sprintf("PostgreSQL on node %s is a primary now, and ram is releasing the remaining standbys: "+

@@ -265,7 +265,7 @@ func Params[P any](op state.Operation) (params P) {
 }
 
 // LastApplied returns the ID of the last run that was triggered by applying a spec. Other runs, such as that of ramctrl
-// reload, must not retry a failed adoption or release. A run is one execution of a plan. The result is zero if there
+// nodes reload, must not retry a failed adoption or release. A run is one execution of a plan. The result is zero if there
 // was no such run.
 func LastApplied(rec *state.Record) (last uint64) {
 	for _, a := range rec.Assignments {

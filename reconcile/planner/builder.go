@@ -62,10 +62,9 @@ func (d *builder) blockOnProblem(node string) {
 	}
 }
 
-// blockRejectedSettings adds the blocker for settings that a node's server rejects. command is the subcommand of
-// ramctrl that tries them again.
+// blockRejectedSettings adds the blocker for settings that a node's server rejects. command tries them again.
 func (d *builder) blockRejectedSettings(node, reason, command string) {
-	message := fmt.Sprintf("%s: change the spec, or repair the host and then run ramctrl %s %s", reason, command, node)
+	message := fmt.Sprintf("%s: change the spec, or repair the host and then run %s %s", reason, command, node)
 	problem := NodeProblem{Code: state.SettingsRejected, Message: message}
 	d.plan.Blocked = append(d.plan.Blocked, problem.blocker(state.CodeSettingsRejected, node))
 }

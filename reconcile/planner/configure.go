@@ -115,8 +115,8 @@ func (d *serverPlanner) blockRejectedReload(s *Step, rejected state.RejectedSett
 		kept = "; it keeps the last working " + strings.Join(rejected.Names, ", ")
 	}
 	s.Reason = "PostgreSQL has rejected it"
-	s.WaitingFor = "a corrected spec, or ramctrl reload " + s.Node
-	d.out.blockRejectedSettings(s.Node, rejected.Reason+kept, "reload")
+	s.WaitingFor = "a corrected spec, or ramctrl nodes reload " + s.Node
+	d.out.blockRejectedSettings(s.Node, rejected.Reason+kept, "ramctrl nodes reload")
 }
 
 // changesUpstream reports whether a standby is assigned a first or a different upstream.

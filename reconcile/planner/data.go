@@ -135,7 +135,7 @@ func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment
 // original one.
 func (d *dataPlanner) bootstrapEvents(data pg.DataDirectory) (events []state.Event) {
 	warnings := []string{"a backup contains no API tokens; copy the new admin.token, and create the tokens of " +
-		"pipelines and other clients again with ramctrl token create"}
+		"pipelines and other clients again with ramctrl secrets token create"}
 	if d.rec.Secrets.CA == (state.DerivedCA{}) {
 		warnings = append(warnings, "the hosts have no cluster key, so the CA is new; give clients the new ca.crt")
 	}

@@ -76,7 +76,7 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 	d.addFirstAssignment(s, a)
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
 		// A retry cannot succeed, and the directory may have writes that its owner needs.
-		d.out.block(p.Code, n.Name, "node %s: %s: move it away so that ram clones the node, or run ramctrl reinit "+
+		d.out.block(p.Code, n.Name, "node %s: %s: move it away so that ram clones the node, or run ramctrl nodes reinit "+
 			"%s to replace it", n.Name, p.Text, n.Name)
 	} else {
 		d.out.blockOnProblem(n.Name)

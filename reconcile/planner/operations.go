@@ -33,7 +33,7 @@ func CancelOperation(rec *state.Record, obs state.Observed, op state.Operation, 
 	case op.Job != nil && op.Phase.Cancel:
 		return state.StateChange{Operation: op.CancelJob(by)}, nil
 	case i >= 0 && OperationKinds[i].Implied != nil:
-		return state.StateChange{}, fmt.Errorf("%s follows from the spec: change the spec, or use ramctrl rollback",
+		return state.StateChange{}, fmt.Errorf("%s follows from the spec: change the spec, or use ramctrl spec rollback",
 			op.Title())
 	case i < 0 || !op.Phase.Cancel:
 		return state.StateChange{}, fmt.Errorf("%s cannot be canceled while it is %s", op.Title(), op.Phase.Summary)

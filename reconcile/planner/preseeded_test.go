@@ -130,7 +130,7 @@ func TestDivergedPreseededDataIsNotReplaced(t *testing.T) {
 	obs.Nodes["b"] = b
 	p := planner.Diff(w.Record.Spec, w.Record, obs)
 	if _, cloned := stepOf(p, "clone/b"); cloned || !slices.ContainsFunc(p.Blocked, func(o planner.Blocker) bool {
-		return strings.Contains(o.Reason, "it has writes") && strings.Contains(o.Reason, "ramctrl reinit b")
+		return strings.Contains(o.Reason, "it has writes") && strings.Contains(o.Reason, "ramctrl nodes reinit b")
 	}) {
 		t.Errorf("steps %+v, blocked %+v", p.Steps, p.Blocked)
 	}

@@ -86,7 +86,7 @@ func TestOldRequestStartsNoSecondPrimaryDuringRelease(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
 	for _, node := range []string{"a", "b"} {
-		if change, reason := failover.RestartDuringRelease(c.rec, c.obs, []string{node}); change != nil || !strings.Contains(reason, "ramctrl restart a") {
+		if change, reason := failover.RestartDuringRelease(c.rec, c.obs, []string{node}); change != nil || !strings.Contains(reason, "ramctrl nodes restart a") {
 			t.Errorf("%s runs, and is restarted: %q", node, reason)
 		}
 	}
@@ -265,7 +265,7 @@ func TestFailedReleaseIsRepeatedOnlyByAnOperator(t *testing.T) {
 	c, before := newReleased(t)
 	c.releaseUntil("release/b")
 	c.change("b", func(v *state.NodeView) { v.Report.ReleasedTo = "" })
-	if plan := planner.Diff(before, c.rec, c.obs); !plan.Rejected() || !strings.Contains(plan.Blocked[0].Reason, "run ramctrl release again") || strings.Contains(plan.Blocked[0].Reason, "ramctrl import") {
+	if plan := planner.Diff(before, c.rec, c.obs); !plan.Rejected() || !strings.Contains(plan.Blocked[0].Reason, "run ramctrl spec release again") || strings.Contains(plan.Blocked[0].Reason, "ramctrl spec import") {
 		t.Errorf("wrong advice while ram still manages every server: %+v", plan.Blocked)
 	}
 	serial := c.rec.Assignments["b"].Serial

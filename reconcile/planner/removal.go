@@ -33,7 +33,7 @@ func (d *memberPlanner) planRemovals() {
 		}
 		d.planLeave(name)
 		d.out.warn("the host of node %s keeps the cluster's tokens, passwords and key, which stay valid: when the node has "+
-			"left, replace them with ramctrl secrets rotate, and the key with ramctrl keygen --rotate", name)
+			"left, replace them with ramctrl secrets rotate, and the key with ramctrl secrets keygen --rotate", name)
 	}
 }
 
@@ -140,7 +140,7 @@ func (d *memberPlanner) planLeave(name string) {
 // remains describes the secrets and files that stay on the host of a removed node, and the commands that clean them up.
 func (d *memberPlanner) remains(name string) string {
 	return "it still has the cluster's tokens and passwords, which ramctrl secrets rotate replaces, and its key, " +
-		"which ramctrl keygen --rotate replaces; " + d.remainingFiles(name)
+		"which ramctrl secrets keygen --rotate replaces; " + d.remainingFiles(name)
 }
 
 func (d *memberPlanner) remainingFiles(name string) string {

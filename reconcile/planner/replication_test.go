@@ -117,7 +117,7 @@ func TestAStandbyThatIsAboutToStopIsNotCounted(t *testing.T) {
 }
 
 func TestStepsNameStoppedReplicationAsBlocker(t *testing.T) {
-	const want = `replication to node c, which an operator has stopped: ramctrl replication start c starts it again`
+	const want = `replication to node c, which an operator has stopped: ramctrl nodes replication start c starts it again`
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	stopped, err := state.Transition(w.Record, state.Command{At: time.Unix(1, 0), By: "ann", SetReplication: &state.SetReplication{Node: "c", Stopped: true}})
 	if err != nil {

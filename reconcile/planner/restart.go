@@ -243,8 +243,8 @@ func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.Reject
 		kept = "it keeps the last working " + what
 	}
 	s.Reason = what
-	s.WaitingFor = fmt.Sprintf("corrected settings, or ramctrl restart %s", n.Name)
-	d.out.blockRejectedSettings(n.Name, rejected.Reason+"; "+kept, "restart")
+	s.WaitingFor = fmt.Sprintf("corrected settings, or ramctrl nodes restart %s", n.Name)
+	d.out.blockRejectedSettings(n.Name, rejected.Reason+"; "+kept, "ramctrl nodes restart")
 	d.out.addStep(s)
 	if n.Name != d.primary.Name {
 		d.standbyRestarts = append(d.standbyRestarts, s.ID)

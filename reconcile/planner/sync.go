@@ -301,7 +301,7 @@ func StopReplicationBlocker(rec *state.Record, obs state.Observed, node string) 
 	}
 	if laggard := obs.LaggardWithout(rec, node); laggard != "" {
 		return fmt.Sprintf("without node %s, commits would wait for node %s, which is %s behind: try again when it has "+
-			"caught up (ramctrl replication status)", node, laggard, obs.Nodes[laggard].CommitLag)
+			"caught up (ramctrl nodes replication status)", node, laggard, obs.Nodes[laggard].CommitLag)
 	}
 	replication := rec.Spec.Replication
 	if replication.Mode != spec.ModeQuorum || replication.OnStandbyLoss == spec.OnStandbyLossDegrade {

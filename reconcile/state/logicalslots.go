@@ -70,7 +70,7 @@ func (s LogicalSlot) Problem() string {
 	if s.State != SlotDiscarded && s.State != SlotLost {
 		return ""
 	}
-	return fmt.Sprintf("logical slot %s is lost, because %s: run ramctrl replication reset %[1]s, and have its consumer "+
+	return fmt.Sprintf("logical slot %s is lost, because %s: run ramctrl nodes replication reset %[1]s, and have its consumer "+
 		"copy the data again", s.Name, s.Reason)
 }
 
@@ -319,7 +319,7 @@ type ResetSlot struct {
 func (r *Record) ResetSlotBlocker(name string) string {
 	switch s, known := r.Slots.Named(name); {
 	case !known:
-		return fmt.Sprintf("there is no logical slot %s: ramctrl replication status lists the slots", name)
+		return fmt.Sprintf("there is no logical slot %s: ramctrl nodes replication status lists the slots", name)
 	case s.State == SlotProtected:
 		return fmt.Sprintf("logical slot %s is not lost, so its consumer can continue", name)
 	case s.State == SlotDiscarded:

@@ -133,7 +133,7 @@ type Report struct {
 	ManualPromotion *pg.DivergedWAL `json:"manual_promotion,omitempty"`
 	// Kept are the files that this node keeps although its server no longer uses them.
 	Kept []pg.KeptFiles `json:"kept,omitempty"`
-	// ReleasedTo is the service or command to which ramctrl release has handed this node's server. For Patroni it is
+	// ReleasedTo is the service or command to which ramctrl spec release has handed this node's server. For Patroni it is
 	// the path of the configuration file. It is empty while ramd manages the server.
 	ReleasedTo string `json:"released_to,omitempty"`
 	// Upgrade is the state of a major upgrade on the host.
@@ -567,7 +567,7 @@ func (o Observed) StreamLost(standby, primary string) bool {
 // paused cluster these are the choices of ramctrl resume, which does not start a stopped primary in between.
 func DescribeManualPromotion(node, primary string, written pg.DivergedWAL, paused bool) string {
 	keep := fmt.Sprintf("ramctrl failover --to %s --accept-data-loss", node)
-	discard := fmt.Sprintf("move the data directory of node %[1]s aside: ramctrl reinit %[1]s", node)
+	discard := fmt.Sprintf("move the data directory of node %[1]s aside: ramctrl nodes reinit %[1]s", node)
 	if paused {
 		keep = "ramctrl resume --primary " + node
 		discard = fmt.Sprintf("stop node %s: ramctrl resume --primary %s", node, primary)

@@ -42,7 +42,7 @@ func (r *Run) HasWork() bool {
 	return r != nil && r.Window == nil && slices.ContainsFunc(r.Steps, isUnfinished)
 }
 
-// LastReload returns the ID of the latest retained run that ramctrl reload has begun, or zero.
+// LastReload returns the ID of the latest retained run that ramctrl nodes reload has begun, or zero.
 func (r *Record) LastReload() uint64 {
 	if r.Run != nil && r.Run.Trigger == TriggerReload {
 		return r.Run.ID

@@ -54,7 +54,7 @@ func (r *Record) admitBesideRebuilds(c Claim) error {
 	for _, node := range slices.Sorted(maps.Keys(r.Members)) {
 		if slices.ContainsFunc(r.claimsOfStandby(node), c.conflictsWith) {
 			message := fmt.Sprintf("node %s may need the repository until it has caught up: wait for that, or clone it "+
-				"from the primary with ramctrl reinit %[1]s", node)
+				"from the primary with ramctrl nodes reinit %[1]s", node)
 			return &Conflict{Reason{CodeConflict, message}, fmt.Sprintf("node %s to catch up", node)}
 		}
 	}

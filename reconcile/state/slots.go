@@ -119,7 +119,7 @@ func (r *Record) setReplication(at time.Time, by string, cmd SetReplication) err
 }
 
 // ReplicationStopped is the reason given for a standby whose replication an operator has stopped.
-const ReplicationStopped = "its replication was stopped: ramctrl replication start starts it again"
+const ReplicationStopped = "its replication was stopped: ramctrl nodes replication start starts it again"
 
 // AwaitedReplication returns the blocker for a step that needs replication to a node, if an operator has stopped that
 // replication. Otherwise it returns an empty string.
@@ -127,5 +127,6 @@ func (r *Record) AwaitedReplication(node string) string {
 	if _, stopped := r.StoppedReplication[node]; !stopped {
 		return ""
 	}
-	return fmt.Sprintf("replication to node %s, which an operator has stopped: ramctrl replication start %[1]s starts it again", node)
+	return fmt.Sprintf("replication to node %s, which an operator has stopped: "+
+		"ramctrl nodes replication start %[1]s starts it again", node)
 }

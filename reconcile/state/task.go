@@ -34,7 +34,7 @@ type Release struct {
 	// Superuser is the role as which PostgreSQL's operating system user connects on the Unix socket. It is not one of
 	// ram's own roles.
 	Superuser string `json:"superuser"`
-	// Run is the latest run of ramctrl release that had started when the release was assigned. A later run retries a
+	// Run is the latest run of ramctrl spec release that had started when the release was assigned. A later run retries a
 	// failed release.
 	Run uint64 `json:"run,omitempty"`
 }

@@ -53,7 +53,7 @@ var (
 
 	apiHost      = conversion{nil, "not needed: ramd listens on the host of its node"}
 	alwaysTLS    = conversion{nil, "not needed: ramd always offers TLS"}
-	token        = conversion{nil, "left out, because a spec has no secrets: ramd issues tokens, see ramctrl token create"}
+	token        = conversion{nil, "left out, because a spec has no secrets: ramd issues tokens, see ramctrl secrets token create"}
 	password     = conversion{nil, "left out, because a spec has no secrets: ramd generates its passwords"}
 	ownRole      = conversion{nil, "not needed: ramd uses its own roles"}
 	replication  = conversion{nil, "not needed: ramd chooses it, unless postgres.parameters has it"}

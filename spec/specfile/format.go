@@ -58,7 +58,7 @@ func Format(paths []string, opts Options) ([]Formatted, hclspec.Diagnostics, err
 		}
 		if disk.legacy.Spec != nil {
 			return nil, nil, fmt.Errorf(
-				"%s is a configuration file of the older ramd: convert it to a spec with ramctrl import", path)
+				"%s is a configuration file of the older ramd: convert it to a spec with ramctrl spec import", path)
 		}
 		after, err := hclspec.Format(source.Name, source.Text)
 		if found, ok := errors.AsType[hclspec.Diagnostics](err); ok {

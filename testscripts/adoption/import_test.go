@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
-// The spec that "ramctrl import" prints can be applied unchanged. The servers keep their settings and addresses.
+// The spec that "ramctrl spec import" prints can be applied unchanged. The servers keep their settings and addresses.
 func TestImportedSpecIsApplied(t *testing.T) {
 	cluster.NeedRoot(t) // so that PostgreSQL runs as a separate user
 	t.Parallel()

@@ -149,7 +149,7 @@ func changedSettings(plan string) (names []string) {
 	return slices.Compact(names)
 }
 
-// checkImported checks that a spec from "ramctrl import" changes exactly the given settings and contains the given
+// checkImported checks that a spec from "ramctrl spec import" changes exactly the given settings and contains the given
 // strings.
 func checkImported(t *testing.T, c *cluster.Cluster, imported string, changes []string, texts ...string) {
 	t.Helper()

@@ -62,7 +62,7 @@ func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
 		if err != nil || len(parts) == 0 {
 			t.Fatal(parts, err)
 		}
-		// Keep the file lists, which "ramctrl reinit" checks first.
+		// Keep the file lists, which "ramctrl nodes reinit" checks first.
 		move := func(from, to string) {
 			for _, part := range parts {
 				if err := os.Rename(part+from, part+to); err != nil {

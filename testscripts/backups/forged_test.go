@@ -83,7 +83,7 @@ func forgedBackupIsNotRoot(c *cluster.Cluster, url string) func(t *testing.T) {
 		if created, err := os.ReadDir(rootOwned); err != nil || len(created) > 0 {
 			t.Errorf("restoring the forged backup created %v, %v", created, err)
 		}
-		c.CtlFails([]string{"node b may need the repository", "ramctrl reinit b"}, "backup", "delete", forged, "--auto-approve")
+		c.CtlFails([]string{"node b may need the repository", "ramctrl nodes reinit b"}, "backup", "delete", forged, "--auto-approve")
 		c.CtlOK("reinit", "b", "--auto-approve", "--detach")
 		c.CheckHealthy()
 		c.CtlOK("backup", "delete", forged, "--auto-approve")

@@ -80,7 +80,7 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 			c.CtlOK("resume", "--primary", "a")
 			c.Await("b is stopped, and the choices are shown", func(s status.Status) error {
 				n, suggestsReinit := cluster.NodeStatus(s, "b"), func(o planner.Blocker) bool {
-					return strings.Contains(o.Reason, "ramctrl reinit b")
+					return strings.Contains(o.Reason, "ramctrl nodes reinit b")
 				}
 				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted manually") ||
 					!slices.ContainsFunc(s.Blocked, suggestsReinit) {

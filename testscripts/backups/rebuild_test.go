@@ -152,7 +152,7 @@ func TestRebuildDrill(t *testing.T) {
 		api.Close()
 	})
 	c.Part("the rebuild reports that tokens must be created again", func(t *testing.T) {
-		cluster.CheckContains(t, c.CtlOK("events"), "ramctrl token create")
+		cluster.CheckContains(t, c.CtlOK("events"), "ramctrl secrets token create")
 		cluster.CheckContains(t, c.CtlAs(pipeline, "status").Stderr, "after a rebuild")
 		viewer := c.CreateToken("create", "ci", "--role", "viewer")
 		if r := c.CtlAs(viewer, "source", "wait", "--commit", head); r.Code != 0 {

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// AuditLine is one line of ramctrl audit -o json.
+// AuditLine is one line of ramctrl events audit -o json.
 type AuditLine struct {
 	Node, Who, By, Client, Path string
 	Status                      int

@@ -38,7 +38,7 @@ const OrdersBlocks = `
 // variable is declared sensitive.
 const PlantedMarker = "zq7planted"
 
-// Encrypted returns the output of ramctrl encrypt, in the environment env, for the password that consists of
+// Encrypted returns the output of ramctrl secrets encrypt, in the environment env, for the password that consists of
 // PlantedMarker and suffix.
 func Encrypted(t testing.TB, env []string, suffix string, flags ...string) string {
 	t.Helper()
@@ -55,8 +55,8 @@ func Encrypted(t testing.TB, env []string, suffix string, flags ...string) strin
 	return strings.TrimSpace(string(value))
 }
 
-// CheckImportedObjects adds the output of ramctrl import --objects to s, which must declare no objects. It checks that
-// the output contains blocks and that the plan has no SQL, and applies the result.
+// CheckImportedObjects adds the output of ramctrl spec import --objects to s, which must declare no objects. It checks
+// that the output contains blocks and that the plan has no SQL, and applies the result.
 func (c *Cluster) CheckImportedObjects(s Spec, blocks ...string) {
 	role, err := c.Credentials()
 	if err != nil {

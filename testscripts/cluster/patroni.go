@@ -295,7 +295,7 @@ func (p *Patroni) Runs(node string) bool {
 	return syscall.Kill(p.processes[node].Process.Pid, 0) == nil
 }
 
-// printedCommand matches a host and a command in the output of "ramctrl release --to patroni".
+// printedCommand matches a host and a command in the output of "ramctrl spec release --to patroni".
 var printedCommand = regexp.MustCompile(`(?m)^   on (\S+):  (.+)$`)
 
 // RunReleaseCommands hands the servers to Patroni by running the commands that ramctrl printed, in order. It emulates

@@ -88,7 +88,7 @@ func (s Secrets) Accepted(t testing.TB, c *Cluster) (valid []string) {
 	return valid
 }
 
-// CreateToken runs ramctrl token with args, waits until every running node accepts the new token, and returns it.
+// CreateToken runs ramctrl secrets token with args, waits until every running node accepts the new token, and returns it.
 func (c *Cluster) CreateToken(args ...string) string {
 	token := strings.TrimSpace(c.CtlOK(append([]string{"token"}, args...)...))
 	for _, node := range c.Running() {

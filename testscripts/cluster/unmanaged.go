@@ -29,7 +29,7 @@ func (c *Cluster) CreateHomes(nodes ...string) {
 // Home returns the directory that CreateHomes creates for a node.
 func (c *Cluster) Home(node string) string { return filepath.Join(c.Dir(node), "home") }
 
-// Import returns the spec that "ramctrl import" generates, with the failover timeouts of a Spec. The nodes get the
+// Import returns the spec that "ramctrl spec import" generates, with the failover timeouts of a Spec. The nodes get the
 // given names, in order of discovery.
 func (c *Cluster) Import(conninfo string, nodes ...string) string {
 	c.t.Helper()

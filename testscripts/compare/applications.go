@@ -47,7 +47,7 @@ var (
 			}
 			return strings.TrimSpace(d.CtlOK("dsn", "--user", "app"))
 		}),
-		settings: "libpq with the string from `ramctrl dsn`, which lists all nodes and sets keepalives and timeouts.",
+		settings: "libpq with the string from `ramctrl connect dsn`, which lists all nodes and sets keepalives and timeouts.",
 	}
 	patroniKeepalived = &contender{
 		name: "patroni-keepalived", label: "Patroni with keepalived", color: 3, nodes: threeNodes, bridged: true,

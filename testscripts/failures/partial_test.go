@@ -77,7 +77,7 @@ func TestPartialFailures(t *testing.T) {
 				t.Errorf("%s of %s returns %d, want 503", path, old, code)
 			}
 		}
-		c.Await("status names the remedy", cluster.Blocked("pg_control", "ramctrl reinit "+old))
+		c.Await("status names the remedy", cluster.Blocked("pg_control", "ramctrl nodes reinit "+old))
 		c.CtlOK("reinit", old, "--auto-approve")
 		c.CheckHealthy()
 		if kept, _ := filepath.Glob(c.DataDir(old) + ".ram-removed-*"); len(kept) != 1 {

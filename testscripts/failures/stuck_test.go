@@ -54,7 +54,7 @@ func TestFailoverWithStuckStandby(t *testing.T) {
 			}
 			return nil
 		})
-		c.AwaitHealthFailure("ramctrl restart " + stuck)
+		c.AwaitHealthFailure("ramctrl nodes restart " + stuck)
 		failOver(t, primary)
 	})
 	c.Part("the only complete standby is restarted, and a stopped WAL receiver is detached", func(t *testing.T) {

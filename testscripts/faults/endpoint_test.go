@@ -255,8 +255,8 @@ func (c *Cluster) awaitHolder(except ...string) (holder string) {
 	return holder
 }
 
-// connectToEndpoint waits until clerk has written through the endpoint, with the string from ramctrl dsn and verified
-// TLS, and returns the connection, which has no keepalives. The string's only host is resolved to address.
+// connectToEndpoint waits until clerk has written through the endpoint, with the string from ramctrl connect dsn and
+// verified TLS, and returns the connection, which has no keepalives. The string's only host is resolved to address.
 func (c *Cluster) connectToEndpoint(address string, dsnFlags ...string) (conn *pgx.Conn) {
 	c.T().Helper()
 	args := []string{"dsn", "--driver", "pgx", "--user", "clerk", "--token-file", c.TokenFile("a")}

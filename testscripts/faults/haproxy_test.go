@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// BenchmarkHAProxy compares the outage of a client behind HAProxy, configured by "ramctrl example haproxy", with that
-// of a multi-host client. Both clients write during the same faults. The proxied client has a long timeout, so it waits
-// until HAProxy closes its connection.
+// BenchmarkHAProxy compares the outage of a client behind HAProxy, configured by "ramctrl tools example haproxy", with
+// that of a multi-host client. Both clients write during the same faults. The proxied client has a long timeout, so it
+// waits until HAProxy closes its connection.
 func BenchmarkHAProxy(b *testing.B) {
 	pace := Pace{Timeout: 10 * time.Second}
 	for _, o := range []outage{outages[0], outages[2], outages[len(outages)-1]} {

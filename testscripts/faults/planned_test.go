@@ -89,8 +89,8 @@ func (c *Cluster) stopPooledWriter(w *Writer, since time.Time) (longest time.Dur
 	return longest
 }
 
-// startPsql runs multi-statement transactions in psql, with the DSN from "ramctrl dsn --pooled". stop checks that there
-// were no errors and that every row is present.
+// startPsql runs multi-statement transactions in psql, with the DSN from "ramctrl connect dsn --pooled". stop checks
+// that there were no errors and that every row is present.
 func (c *Cluster) startPsql() (stop func()) {
 	c.T().Helper()
 	table := c.newTable("psql")

@@ -52,7 +52,7 @@ func (c *Cluster) checkCutOff(site string) {
 	running := regexp.MustCompile(`(?m)^  ` + nodes[1] + ` +standby +running `)
 	c.Until("site "+site+" reports that it is cut off, and its running nodes", func() bool {
 		out := c.CtlAt(nodes[:1], "status").Stdout
-		return strings.Contains(out, "CUT OFF: site "+site) && strings.Contains(out, "ramctrl takeover --site "+site) &&
+		return strings.Contains(out, "CUT OFF: site "+site) && strings.Contains(out, "ramctrl failover takeover --site "+site) &&
 			running.MatchString(out) && !strings.Contains(out, "NO QUORUM")
 	})
 }

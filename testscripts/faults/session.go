@@ -153,7 +153,7 @@ func closeNow(conn *pgconn.PgConn) {
 }
 
 // Superuser returns the configuration for a session of the superuser from the client host. It uses the DSN that
-// ramctrl dsn prints, which tries all data nodes in turn until one accepts writes.
+// ramctrl connect dsn prints, which tries all data nodes in turn until one accepts writes.
 func (c *Cluster) Superuser() *pgx.ConnConfig {
 	c.T().Helper()
 	if c.superuser != nil {

@@ -193,7 +193,8 @@ func (s *soak) pgxConnector(route *pgx.ConnConfig) driver.Connector {
 	return stdlib.GetConnector(*config)
 }
 
-// loadDialer connects from a host, with the kinds of TCP timeouts that ramctrl dsn recommends. It implements pq.Dialer.
+// loadDialer connects from a host, with the kinds of TCP timeouts that ramctrl connect dsn recommends. It implements
+// pq.Dialer.
 type loadDialer struct{ host *Host }
 
 func (d loadDialer) Dial(network, addr string) (net.Conn, error) {

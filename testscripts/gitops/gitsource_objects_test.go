@@ -92,7 +92,7 @@ func TestObjectsFromGit(t *testing.T) {
 	g.Part("drift is compared on request, and reverted at the spec's interval", func(t *testing.T) {
 		g.CtlOK("pause")
 		g.Exec("a", "ALTER ROLE app SUPERUSER")
-		g.Until("ramctrl drift compares the roles", func() bool {
+		g.Until("ramctrl spec drift compares the roles", func() bool {
 			r := g.Ctl("drift")
 			if r.Code != 0 || strings.Contains(r.Stderr, "no primary is running") { // a probe has timed out
 				return false

@@ -78,7 +78,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		if s := c.AwaitConverged(); s.Revision != 4 {
 			t.Errorf("revision %d, want 4", s.Revision)
 		}
-		if r := c.Ctl("rollback", "99", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "ramctrl history") {
+		if r := c.Ctl("rollback", "99", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "ramctrl spec history") {
 			t.Errorf("rollback to an unknown revision: %s", r)
 		}
 	})

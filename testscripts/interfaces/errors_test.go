@@ -67,7 +67,7 @@ func TestRamdStartErrorsAreActionable(t *testing.T) {
 		{
 			name: "a non-loopback address without a cluster key", node: "a",
 			spec: strings.ReplaceAll(good, `"@a"`, `"192.0.2.1"`),
-			want: []string{"192.0.2.1", "run ramctrl keygen /etc/ram/", "not a loopback address"},
+			want: []string{"192.0.2.1", "run ramctrl secrets keygen /etc/ram/", "not a loopback address"},
 		},
 		{
 			name: "an address of another host", node: "a",

@@ -15,10 +15,10 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// awaitPsql waits until ramctrl psql opens a session that acts as a role.
+// awaitPsql waits until ramctrl connect psql opens a session that acts as a role.
 func awaitPsql(t *testing.T, c *cluster.Cluster, role string) {
 	t.Helper()
-	c.Until("ramctrl psql works", func() bool {
+	c.Until("ramctrl connect psql works", func() bool {
 		r := c.Ctl("psql", "--", "-Atc", "SELECT current_user || ' ' || current_setting('is_superuser')")
 		return r.Code == 0 && strings.TrimSpace(r.Stdout) == role+" on"
 	})

@@ -95,9 +95,9 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("stopping replication to the last standby: %v", err)
 	}
 	if r := c.Ctl("replication", "stop", "b"); r.Code != 1 || !strings.Contains(r.Stderr, "commits would wait forever") {
-		t.Errorf("ramctrl replication stop of the last standby: %s", r)
+		t.Errorf("ramctrl nodes replication stop of the last standby: %s", r)
 	}
-	c.Until("ramctrl replication status shows the stop", func() bool {
+	c.Until("ramctrl nodes replication status shows the stop", func() bool {
 		shown := c.CtlOK("replication", "status")
 		return strings.Contains(shown, "commits wait for 1 of b.") && strings.Contains(shown, "stopped by an operator")
 	})
@@ -117,7 +117,7 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	}
 	c.CheckHealthy()
 	if got := c.CtlOK("replication", "stop", "b", "-o", "json"); !strings.Contains(got, `"stopped": true`) {
-		t.Errorf("ramctrl replication stop b: %s", got)
+		t.Errorf("ramctrl nodes replication stop b: %s", got)
 	}
 	c.Until("b has no WAL receiver", func() bool { return receiver("b") == "stopped true" })
 	c.CtlOK("replication", "start", "b")

@@ -152,7 +152,7 @@ func TestDeclaredObjects(t *testing.T) {
 		checkOutput(t, c.Ctl("plan", "--undeclared"), 0, `ALTER ROLE "app" LOGIN;`, "role.app  # drift",
 			"role.unlisted is not declared")
 		c.Exec("b", "ALTER DATABASE orders ALLOW_CONNECTIONS false")
-		c.Until("ramctrl drift names the database", func() bool {
+		c.Until("ramctrl spec drift names the database", func() bool {
 			return strings.Contains(c.Ctl("drift").Stderr, "could not compare database.orders")
 		})
 		c.Exec("b", "ALTER DATABASE orders ALLOW_CONNECTIONS true")

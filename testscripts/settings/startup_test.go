@@ -92,7 +92,7 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.CtlOK("restart", "b", "--auto-approve", "--detach")
-		c.Await("status shows the next action", cluster.Blocked("node b", library, "ramctrl restart b"))
+		c.Await("status shows the next action", cluster.Blocked("node b", library, "ramctrl nodes restart b"))
 		checkOnlyRestarted(t)
 		if err := os.Rename(library+".away", library); err != nil {
 			t.Fatal(err)
@@ -115,7 +115,7 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 			if r.Code == 0 || !strings.Contains(r.Stdout+r.Stderr, "could not map anonymous shared memory") {
 				t.Errorf("apply does not show PostgreSQL's error: %s", r)
 			}
-			c.Await("status shows the next action", cluster.Blocked("node b", "shared_buffers", "ramctrl restart b"))
+			c.Await("status shows the next action", cluster.Blocked("node b", "shared_buffers", "ramctrl nodes restart b"))
 			c.AwaitEvent(seq, "node b keeps the settings that last worked")
 			checkOnlyRestarted(t, "b")
 		})
@@ -143,7 +143,7 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 		s := base
 		s.Node = map[string]string{"a": cluster.TooMuchMemory}
 		c.Apply(s.String(), "--detach")
-		c.Await("status shows the next action", cluster.Blocked("node a", "shared_buffers", "ramctrl restart a"))
+		c.Await("status shows the next action", cluster.Blocked("node a", "shared_buffers", "ramctrl nodes restart a"))
 		checkOnlyRestarted(t, "a")
 		c.CheckShown("shared_buffers", cluster.Everywhere("16MB"))
 	})

@@ -35,7 +35,7 @@ var (
 	consoleBlock = regexp.MustCompile("(?s)\n```console\n(.*?)```")
 	prompt       = regexp.MustCompile(`(?m)^\$ `)
 	// readOnly matches the commands that are repeated until they have the tutorial's output.
-	readOnly = regexp.MustCompile(`^ramctrl (plan|status|drift|explain|health|psql -- -Atc "SELECT)\b`)
+	readOnly = regexp.MustCompile(`^ramctrl (plan|status|spec drift|failover explain|health|connect psql -- -Atc "SELECT)\b`)
 )
 
 // TestTutorial runs the commands in the tutorial's console blocks in a shell, and compares their output with the lines

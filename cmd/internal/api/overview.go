@@ -26,7 +26,7 @@ type Overview struct {
 	Plan string `json:"plan"`
 	// Source is the output of ramctrl source status; empty if the cluster follows no Git source.
 	Source string `json:"source"`
-	// History is the output of ramctrl history for the latest revisions.
+	// History is the output of ramctrl spec history for the latest revisions.
 	History string `json:"history"`
 	// Samples are those of the last hour that the leader has in memory, oldest first.
 	Samples []status.Sample `json:"samples,omitempty"`

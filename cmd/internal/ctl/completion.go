@@ -14,10 +14,10 @@ func completionCommand(a *cli.App) *cobra.Command {
 		Short: "Generate a shell completion script",
 		Long: `Print a completion script for the given shell. Source it in the current shell,
 or install it in the shell's completion directory.`,
-		Example: `  source <(ramctrl completion bash)
-  ramctrl completion bash > /etc/bash_completion.d/ramctrl
-  ramctrl completion zsh > "${fpath[1]}/_ramctrl"
-  ramctrl completion fish > ~/.config/fish/completions/ramctrl.fish`,
+		Example: `  source <(ramctrl tools completion bash)
+  ramctrl tools completion bash > /etc/bash_completion.d/ramctrl
+  ramctrl tools completion zsh > "${fpath[1]}/_ramctrl"
+  ramctrl tools completion fish > ~/.config/fish/completions/ramctrl.fish`,
 		ValidArgs: []string{"bash", "zsh", "fish"},
 		Args:      cobra.MatchAll(cli.OneArg, cobra.OnlyValidArgs),
 	}

@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -30,9 +31,9 @@ and backups.
 When run on a node as the ramd user, ramctrl connects to the local ramd
 automatically. From any other host, set --addr or RAM_ADDR to a comma-separated
 list of node addresses, and provide a token: either a copy of admin.token from a
-ramd data directory, or one created by "ramctrl token create". Pass the token
-file with --token-file or RAM_TOKEN_FILE, or set RAM_TOKEN to the token or its
-path.
+ramd data directory, or one created by "ramctrl secrets token create". Pass the
+token file with --token-file or RAM_TOKEN_FILE, or set RAM_TOKEN to the token or
+its path.
 
 Exit codes: 0 success, 1 error, 2 invalid usage.`,
 		Example: `  ramctrl validate cluster.hcl
@@ -45,24 +46,42 @@ Exit codes: 0 success, 1 error, 2 invalid usage.`,
 	root.Flags().Bool("version", false, "print the version of ramctrl")
 	root.CompletionOptions.DisableDefaultCmd = true
 	a.AddFlags(root)
-	addGroup(root, "spec", "Spec:", slices.Concat(
-		[]*cobra.Command{scaffold.Command(a)}, speccmd.Commands(a), sourcecmd.Commands(a),
-	))
-	addGroup(root, "cluster", "Cluster:", append(clustercmd.Commands(a), failovercmd.Explain(a)))
-	addGroup(root, "actions", "Actions:", slices.Concat(
-		nodecmd.Commands(a), failovercmd.Commands(a), clustercmd.PauseCommands(a),
-		[]*cobra.Command{backupcmd.Command(a), migrationcmd.Command(a), operationcmd.Command(a)}, clustercmd.SecretsCommands(a),
-	))
-	addGroup(root, "other", "Other:", []*cobra.Command{devcluster.Command(a), versionCommand(a), completionCommand(a)})
-	root.SetHelpCommandGroupID("other")
+	root.AddCommand(commands(a)...)
+	moveCommands(root, commands(a))
+	arrangeHelp(root)
 	return root
 }
 
-// addGroup adds commands below a heading of their own in the help.
-func addGroup(root *cobra.Command, id, title string, commands []*cobra.Command) {
-	root.AddGroup(&cobra.Group{ID: id, Title: title})
-	for _, c := range commands {
-		c.GroupID = id
-		root.AddCommand(c)
+// commands returns new instances of the commands, before any of them is moved.
+func commands(a *cli.App) []*cobra.Command {
+	return slices.Concat(
+		speccmd.Commands(a), sourcecmd.Commands(a), nodecmd.Commands(a), failovercmd.Commands(a),
+		clustercmd.Commands(a), clustercmd.PauseCommands(a), clustercmd.SecretsCommands(a),
+		[]*cobra.Command{
+			scaffold.Command(a), failovercmd.Explain(a), backupcmd.Command(a), migrationcmd.Command(a),
+			operationcmd.Command(a), devcluster.Command(a), versionCommand(a), completionCommand(a),
+			{Use: "connect", Short: "Open a psql session, or print a connection string"},
+			{Use: "tools", Short: "Write a bug report, test notifications, or configure other software"},
+		},
+	)
+}
+
+// arrangeHelp lists the commands by task, the daily ones first.
+func arrangeHelp(root *cobra.Command) {
+	for _, group := range []struct{ title, names string }{
+		{"Inspect the cluster:", "status health nodes events logs sessions connect"},
+		{"Change the spec:", "validate plan apply spec source"},
+		{"Operate the cluster:", "backup switchover failover pause resume upgrade operation secrets"},
+		{"Create a cluster:", "init dev migration"},
+		{"Other:", "tools version"},
+	} {
+		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
+		for name := range strings.FieldsSeq(group.names) {
+			subcommand(root, name).GroupID = group.title
+		}
 	}
+	// The last line of the help mentions --help. Cobra lists the help command regardless of Hidden, and adds a heading
+	// unless it has a group.
+	root.SetHelpCommandGroupID("Other:")
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), `(eq .Name "help")`, "false"))
 }

@@ -18,7 +18,7 @@ func logLevelCommand() *cobra.Command {
 		Short: "Set the log level of the ramd on this host until it restarts",
 		Long: `Sets the log level of the ramd on this host: trace, debug, info, warn, error, or default for
 the value of --log-level. COMPONENT is a component name as shown in the log. This also works
-while the cluster is unavailable; ramctrl log-level sets the level on all nodes.`,
+while the cluster is unavailable; ramctrl logs level sets the level on all nodes.`,
 		Example: `  ramd log-level debug
   ramd log-level raft default`,
 		Args: func(_ *cobra.Command, args []string) error {

@@ -44,7 +44,7 @@ func recoverCommand() *cobra.Command {
 		Short: "Create a new cluster from one node after a majority of the voters is permanently lost",
 		Long: `Use this only if the disks of a majority of the voters are lost. If a majority can
 be started again, start it instead: then nothing is lost. If a passive site remains, use
-ramctrl takeover.
+ramctrl failover takeover.
 
 Stop ramd on one remaining node and run this command there. It shows the state of this
 node and what may be lost, and prompts for confirmation. It then makes this node the only

@@ -56,7 +56,7 @@ func restartCommand() *cobra.Command {
 		Short: "Restart the ramd on this host; PostgreSQL keeps running",
 		Long: `Stops the ramd on this host and starts it again with the same flags, for example after an
 upgrade. It returns when ramd is running again. A ramd started by systemd is restarted with
-systemctl. To restart PostgreSQL, use ramctrl restart.`,
+systemctl. To restart PostgreSQL, use ramctrl nodes restart.`,
 		Example: `  ramd restart
   ramd restart --data-dir /srv/ram`,
 		Args: noArgs,

@@ -49,7 +49,7 @@ primary stops when its lease (failover.lease) expires if its ramd was killed, or
 stopped in async mode, and is not started again before that. When systemd shuts down the
 host, ramd first switches over to another node if it can, and then stops PostgreSQL.
 
-With --config, ramd also accepts a legacy ramd.conf, for evaluation. ramctrl import
+With --config, ramd also accepts a legacy ramd.conf, for evaluation. ramctrl spec import
 converts it to a spec and reports how each key was translated. Without any file, --address
 starts a single-node cluster for evaluation, with this host as node 1.
 
@@ -69,10 +69,12 @@ On SIGHUP, ramd reopens the file given by --log-file, as logrotate requires.`,
 	fs.BoolVar(&f.Watch, "watch", false, "apply the spec file automatically whenever it changes")
 	fs.StringVar(&f.HostFile, "host-file", "",
 		"root-owned file that grants specs additional permissions on this host (default /etc/ram/host.hcl)")
-	fs.StringVar(&f.KeyFile, "key-file", "", "cluster key file, created by ramctrl keygen (default /etc/ram/CLUSTER.key, if it exists)")
+	fs.StringVar(&f.KeyFile, "key-file", "",
+		"cluster key file, created by ramctrl secrets keygen (default /etc/ram/CLUSTER.key, if it exists)")
 	fs.StringVar(&f.Watchdog, "watchdog", "", "watchdog device, such as /dev/watchdog, "+
 		"with which the kernel resets this host if the guard of a primary hangs")
-	fs.StringVar(&f.log.Level, "log-level", "info", "trace, debug, info, warn or error; change it at run time with ramctrl log-level")
+	fs.StringVar(&f.log.Level, "log-level", "info",
+		"trace, debug, info, warn or error; change it at run time with ramctrl logs level")
 	fs.StringVar(&f.log.Format, "log-format", "auto", "json, text, or auto, which is text on a terminal and json otherwise")
 	fs.StringVar(&f.log.File, "log-file", "", "also write the log to this file, as JSON")
 	fs.BoolVar(&f.foreground, "foreground", false, "stay in the foreground (the default)")

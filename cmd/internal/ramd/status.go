@@ -101,7 +101,8 @@ func (l *localRamd) printHealth(out io.Writer, now status.Status) error {
 	verdict := healthOutput{Cluster: now.Cluster, Healthy: len(reasons) == 0, Reasons: reasons}
 	text := fmt.Sprintf("Cluster %s is healthy.", now.Cluster)
 	if !verdict.Healthy {
-		text = fmt.Sprintf("Cluster %s is not healthy:\n  ! %s", now.Cluster, strings.Join(reasons, "\n  ! "))
+		causes := now.Causes().Errors().Texts()
+		text = fmt.Sprintf("Cluster %s is not healthy:\n  ! %s", now.Cluster, strings.Join(causes, "\n  ! "))
 	}
 	if err := l.print(out, verdict, "%s", text); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package render
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/monitor/health"
@@ -10,16 +11,30 @@ import (
 // conditionIndent aligns the further lines of a condition with its first one.
 const conditionIndent = "           "
 
-// statusConditions lists conditions with their remedies. Without a width, each is one line, which suits grep.
+// statusConditions lists conditions with their remedies. Without a width, each is one line, which suits grep. A
+// condition that several nodes have is listed once.
 func statusConditions(out *strings.Builder, conditions health.List, style Style) {
 	if len(conditions) == 0 {
 		return
 	}
 	out.WriteString("\n" + style.Bold("Conditions:") + "\n")
-	for _, c := range conditions {
+	for i, c := range conditions {
+		isRepetition := func(other state.Condition) bool { return differOnlyInNode(c, other) }
+		if slices.ContainsFunc(conditions[:i], isRepetition) {
+			continue
+		}
 		message := oneLine(c.Message)
 		if c.Node != "" {
 			message = "node " + c.Node + ": " + message
+		}
+		var others []string
+		for _, other := range conditions[i+1:] {
+			if isRepetition(other) {
+				others = append(others, "node "+other.Node)
+			}
+		}
+		if len(others) > 0 {
+			message += " (also " + strings.Join(others, ", ") + ")"
 		}
 		tag := oneLine(string(c.Code))
 		if !c.Since.IsZero() && !style.Now.IsZero() {
@@ -42,6 +57,13 @@ func statusConditions(out *strings.Builder, conditions health.List, style Style)
 			out.WriteString(wrap(line, conditionIndent, style.Width) + "\n")
 		}
 	}
+}
+
+// differOnlyInNode reports whether two nodes have the same condition.
+func differOnlyInNode(a, b state.Condition) bool {
+	onTwoNodes := a.Node != "" && b.Node != "" && a.Node != b.Node
+	sameText := a.Message == b.Message && a.Remedy == b.Remedy && a.Detail == b.Detail
+	return onTwoNodes && sameText && a.Code == b.Code && a.Severity == b.Severity && a.Subject == b.Subject
 }
 
 // severityLabel returns a label of constant width.

@@ -21,7 +21,7 @@ import (
 func Status(s status.Status, style Style) string {
 	var above, below strings.Builder
 	statusHeading(&above, s, style)
-	statusConditions(&below, s.Conditions.WithoutAdvancingRun(), style) // the heading has the run
+	statusConditions(&below, s.Causes().WithoutAdvancingRun(), style) // the heading has the run
 	statusSites(&below, s.Sites, style)
 	statusTree(&below, s)
 	if len(s.Survival) > 0 {
@@ -261,7 +261,7 @@ func list(out *strings.Builder, head string, lines []string) {
 // Overview returns the content of the web page for a status and the pending plan, worded as in [Status] and [Plan].
 func Overview(s status.Status, p planner.Plan, style Style) api.Overview {
 	o := api.Overview{Status: s, Verdict: statusVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
-	o.Status.Conditions = s.Conditions.WithoutAdvancingRun()
+	o.Status.Conditions = s.Causes().WithoutAdvancingRun()
 	for _, n := range s.Nodes {
 		state := statusState(n)
 		o.Nodes = append(o.Nodes, api.OverviewNode{

@@ -49,5 +49,5 @@ func actOnPartial(a state.Assignment, host HostState) Action {
 	if host.Data.Generation < a.Data.Generation && !a.Detached() {
 		return provideData(a, host)
 	}
-	return Action{Kind: ActFail, Reason: fmt.Sprintf("%s; or run ramctrl reinit %s", host.Failure, a.Node)}
+	return Action{Kind: ActFail, Reason: fmt.Sprintf("%s; or run ramctrl nodes reinit %s", host.Failure, a.Node)}
 }

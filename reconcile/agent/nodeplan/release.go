@@ -19,7 +19,7 @@ func release(a state.Assignment, host HostState) Action {
 		return Action{
 			Kind: ActFail, Step: state.StepRelease,
 			Reason: "PostgreSQL is still managed by ramd, because it failed to start " +
-				"on its own: " + host.ReleaseFailed + "; correct that, and run ramctrl release again",
+				"on its own: " + host.ReleaseFailed + "; correct that, and run ramctrl spec release again",
 		}
 	case host.Server.State == pg.ServerStopped && !host.ReleasePrepared:
 		return startServer(a, host)

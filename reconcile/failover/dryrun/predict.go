@@ -329,7 +329,7 @@ func (p *previewer) checkSlots(in state.FailoverInput, decision state.Decision) 
 	case len(missing) == 0:
 	case p.Kind == state.KindSwitchover && !p.isForcedTo(node):
 		p.Rejections.Add(state.CodeTargetUnfit, "node %[1]s has no copy of %[2]s yet: try again when it has one (ramctrl "+
-			"replication status), or switch over regardless with --to %[1]s --force", node, state.DescribeSlots(missing))
+			"nodes replication status), or switch over regardless with --to %[1]s --force", node, state.DescribeSlots(missing))
 	default:
 		p.warn("%s would be lost, because node %s has no copy", state.DescribeSlots(missing), node)
 	}

@@ -193,7 +193,7 @@ func (p *previewer) checkTarget() {
 
 // rejectStuck rejects a switchover to a node whose replay is stuck. Clients would wait for its restart.
 func (p *previewer) rejectStuck(node string) {
-	p.Rejections.Add(state.CodeTargetIneligible, "WAL replay is stuck on node %[1]s: run ramctrl restart %[1]s first", node)
+	p.Rejections.Add(state.CodeTargetIneligible, "WAL replay is stuck on node %[1]s: run ramctrl nodes restart %[1]s first", node)
 }
 
 // isUsablePreviousPrimary reports whether a node is a previous primary that can continue with its own data, because the

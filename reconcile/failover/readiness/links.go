@@ -3,6 +3,7 @@ package readiness
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -130,6 +131,30 @@ func resultsOf(r state.Report) map[state.Link]string {
 		results[l.Link] = cmp.Or(l.Error, pathErrors[r.PathTo(l.To, l.Service)])
 	}
 	return results
+}
+
+// isRefused reports whether the other host has refused the connection, as it does if no process listens on the port.
+// Reports have only the text of the error.
+func isRefused(l state.LinkResult) bool { return strings.Contains(l.Error, "connection refused") }
+
+// RamdRefuses reports whether a node's host refuses connections to the API port, and no reachable node fails to
+// connect to it for another reason.
+func RamdRefuses(obs state.Observed, node string) bool {
+	api := state.Link{To: node, Service: state.ServiceAPI}
+	refuses := false
+	for _, view := range obs.Nodes {
+		for _, l := range view.Report.Links {
+			// The check of a link that has worked may be a minute old.
+			if !view.Reachable || l.Link != api || l.Error == "" {
+				continue
+			}
+			if !isRefused(l) {
+				return false
+			}
+			refuses = true
+		}
+	}
+	return refuses
 }
 
 // Passed returns state.Report.Links for a node whose connections all work. It is for models of a cluster.

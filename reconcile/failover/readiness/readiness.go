@@ -26,6 +26,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -164,14 +165,14 @@ func ownFaults(c *spec.Cluster, a state.Assignment, view state.NodeView) (unmet 
 func describeUnbound(node string, u state.UnboundAddress) string {
 	text := fmt.Sprintf("PostgreSQL does not listen on %s, which it could not bind when it started: ", u.Address)
 	if u.Available {
-		return text + "wait for the planned restart, or run ramctrl restart " + node
+		return text + "wait for the planned restart, or run ramctrl nodes restart " + node
 	}
 	return text + "add the address to the host and free its port (with an endpoint or a wildcard, on all addresses), " +
 		"or remove it from listen_addresses"
 }
 
 func describeLogin(node, failure string) string {
-	return fmt.Sprintf("PostgreSQL rejects every login: %s; remove the cause, and run ramctrl restart %s", failure, node)
+	return fmt.Sprintf("PostgreSQL rejects every login: %s; remove the cause, and run ramctrl nodes restart %s", failure, node)
 }
 
 // check is the result of one link.
@@ -228,10 +229,15 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 				lacks = slices.Concat(lacks, port.incoming)
 			}
 			r.add(c.from, Unmet{Need: need, Lacks: lacks, Peer: c.To, Message: fmt.Sprintf(
-				"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, LinkRemedy)})
+				"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, blockedRemedy)})
 		default:
+			remedy := blockedRemedy
+			// A port that accepts another node has a listener, so only a firewall can have refused the connection.
+			if isRefused(c.LinkResult) && !isReached[end{c.To, c.Service}] {
+				remedy = refusedRemedy
+			}
 			r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(
-				"node %s cannot connect to its %s: %s; %s", c.from, port.name, c.Error, LinkRemedy)})
+				"node %s cannot connect to its %s: %s; %s", c.from, port.name, c.Error, remedy)})
 		}
 	}
 	for _, c := range unknown {
@@ -261,8 +267,21 @@ func (r Result) addUnknown(c check, reached bool) {
 
 func (r Result) add(node string, u Unmet) { r[node] = append(r[node], u) }
 
-// LinkRemedy ends the message about a failed connection, after a semicolon.
-const LinkRemedy = "check the firewalls, and host and ports in the spec"
+// One of these ends the message about a failed connection, after a semicolon.
+const (
+	blockedRemedy = "check the firewalls, and host and ports in the spec"
+	refusedRemedy = "check that the node is running, and listens on the host and ports in the spec"
+)
+
+// CauseAndRemedy returns the two parts of the message about a failed connection. The remedy is empty for other messages.
+func (u Unmet) CauseAndRemedy() (cause, remedy string) {
+	for _, remedy := range []string{blockedRemedy, refusedRemedy} {
+		if cause, found := strings.CutSuffix(u.Message, "; "+remedy); found {
+			return cause, remedy
+		}
+	}
+	return u.Message, ""
+}
 
 // ports has, for each service, the abilities that depend on accepting its connections and on making them.
 var ports = map[state.Service]struct {

@@ -24,7 +24,7 @@ var conditions = []feature.Rule{
 		Code: "pooler_stale",
 		Meaning: "New clients of a PgBouncer get [other settings](applications.md#changed-settings) " +
 			"than direct clients. It is a notice if ramd cannot refresh that PgBouncer.",
-		Remedy: "Let the named standby replay, or run `ramctrl reload`. For the notice, send the parent process of " +
+		Remedy: "Let the named standby replay, or run `ramctrl nodes reload`. For the notice, send the parent process of " +
 			"each PgBouncer SIGTERM, which disconnects its clients; ramd starts a new one.",
 		CheckNode: checkPools, Delay: feature.ShortDelay, Planned: feature.PlannedTransition,
 	},

@@ -22,7 +22,8 @@ func checkBalancers(c *cluster) (found List) {
 			intervals[address] = max(intervals[address], interval)
 		}
 	}
-	const remedy = "use the intervals that ramctrl example haproxy prints. If it is a monitoring system, point it at /health"
+	const remedy = "use the intervals that ramctrl tools example haproxy prints. " +
+		"If it is a monitoring system, point it at /health"
 	for _, address := range slices.Sorted(maps.Keys(intervals)) {
 		message := fmt.Sprintf("the load balancer at %s checks only every %s which node is the primary, so its clients "+
 			"wait for seconds after a failover or switchover", address, intervals[address])

@@ -31,7 +31,7 @@ func TestStatusReportsDiskConsumers(t *testing.T) {
 			r.Server.OldestWAL, r.Server.LSN = 10*gb, 55*gb
 			r.Server.Slots = []pg.Slot{{Name: "ram_b", Active: true, RestartLSN: 55 * gb}, {Name: "barman", RestartLSN: 11 * gb}}
 		}, "node a: only 3.0 GB free of 50 GB on the disk with WAL: WAL takes 45 GB, of which 44 GB are kept by replication slot barman, which is not in use: start its consumer, or drop it with " +
-			`ramctrl psql --node a -- -c "SELECT pg_drop_replication_slot('barman')"` + "; or " + enlarge},
+			`ramctrl connect psql --node a -- -c "SELECT pg_drop_replication_slot('barman')"` + "; or " + enlarge},
 		{"a stalled archive", wal, func(r *state.Report) {
 			r.Server.OldestWAL, r.Server.LSN, r.Server.Slots = 10*gb, 55*gb, nil
 			r.Archive = &state.ArchiveReport{Backlog: 1, Bytes: 40 * pg.GB, Failure: "access denied"}

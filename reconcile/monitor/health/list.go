@@ -52,12 +52,29 @@ func (l List) Warnings() List {
 // WithoutAdvancingRun omits the condition of a run that has not stalled. It fails the health check, so that scripts wait
 // for the run, but is no problem that an operator must act on.
 func (l List) WithoutAdvancingRun() List {
-	return l.filter(func(c state.Condition) bool {
-		// A run is one execution of a plan. Its condition gets a Since only when a step has lasted long enough for an
-		// alert.
-		isAlert := !c.Since.IsZero()
-		return c.Code != runInProgress || isAlert
-	})
+	return l.filter(func(c state.Condition) bool { return !isAdvancingRun(c) })
+}
+
+func isAdvancingRun(c state.Condition) bool {
+	// A run is one execution of a plan. Its condition gets a Since only when a step has lasted long enough for an alert.
+	return c.Code == runInProgress && c.Since.IsZero()
+}
+
+// WithoutConsequences omits the errors that only repeat the cause of another: the failed connections of a silent node,
+// whose host is probably lost, and a run that has not stalled. A list that has an error keeps at least one.
+func (l List) WithoutConsequences(isSilent func(node string) bool) (kept List) {
+	for _, c := range l {
+		// The list is in the order of the rules, in which a cause precedes these consequences.
+		earlier := kept.Errors()
+		nodeHasError := slices.ContainsFunc(earlier, func(other state.Condition) bool { return other.Node == c.Node })
+		switch {
+		case c.Code == connectionFailing && isSilent(c.Node) && nodeHasError:
+		case isAdvancingRun(c) && len(earlier) > 0:
+		default:
+			kept = append(kept, c)
+		}
+	}
+	return kept
 }
 
 // Texts returns each condition as one line, with its node and its remedy.

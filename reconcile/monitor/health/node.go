@@ -3,7 +3,6 @@ package health
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover/readiness"
@@ -12,6 +11,8 @@ import (
 
 // NodeUnhealthy is a node that does not work in its assigned role.
 const NodeUnhealthy state.ConditionCode = "node_unhealthy"
+
+const connectionFailing state.ConditionCode = "connection_failing"
 
 var nodeRules = []rule{
 	{
@@ -54,7 +55,7 @@ var nodeRules = []rule{
 		onNode: checkNeeds, failsNode: true, kind: state.EventNode, delay: shortDelay, planned: plannedTransition,
 	},
 	{
-		code: "connection_failing", meaning: "New connections between two nodes fail, as when a firewall blocks a port.",
+		code: connectionFailing, meaning: "New connections between two nodes fail, as when a firewall blocks a port.",
 		onNode: checkConnections, failsNode: true, kind: state.EventNode, delay: retryDelay, planned: plannedTransition,
 		endDelay: retryDelay,
 	},
@@ -84,6 +85,9 @@ func checkReports(c *cluster) (found List) {
 		m := c.rec.Members[n.name]
 		remedy := fmt.Sprintf("check that host %s and its ramd are running, and that no firewall blocks port %d or %d",
 			m.Host, m.APIPort, m.RaftPort)
+		if readiness.RamdRefuses(c.obs, n.name) {
+			remedy = fmt.Sprintf("start ramd on host %s, which refuses connections to port %d", m.Host, m.APIPort)
+		}
 		found = append(found, failure(message, remedy).on(n.name)...)
 	}
 	return found
@@ -170,8 +174,7 @@ func checkConnections(n node) (found List) {
 		return nil // they fail as a consequence of a wrong address
 	}
 	for _, u := range n.firstUnmet(func(u readiness.Unmet) bool { return u.Peer != "" }) {
-		cause := strings.TrimSuffix(u.Message, "; "+readiness.LinkRemedy)
-		found = append(found, failure(cause, readiness.LinkRemedy).about(string(u.Need))...)
+		found = append(found, failure(u.CauseAndRemedy()).about(string(u.Need))...)
 	}
 	return found
 }

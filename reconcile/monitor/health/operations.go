@@ -97,6 +97,6 @@ func OfReceiver(name string, waiting int, since time.Time, cause string) state.C
 	return state.Condition{
 		Code: notifyFailing, Subject: name, Severity: state.Warning, Since: since.UTC(),
 		Message: fmt.Sprintf("notify %s could not deliver %s: %s", name, state.Count(waiting, "event"), cause),
-		Remedy:  "test it with ramctrl notify test " + name,
+		Remedy:  "test it with ramctrl tools notify test " + name,
 	}
 }

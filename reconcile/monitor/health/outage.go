@@ -50,7 +50,7 @@ func checkQuorum(c *cluster) List {
 	}
 	if cut := CutOffOf(c.rec, c.obs); cut != nil {
 		return failure(cut.String()+"; this is the last known state", fmt.Sprintf("if only the link is down, site %[1]s "+
-			"catches up when it returns. If site %[2]s is lost, make sure that it is stopped, and run ramctrl takeover "+
+			"catches up when it returns. If site %[2]s is lost, make sure that it is stopped, and run ramctrl failover takeover "+
 			"--site %[1]s", cut.Site, cut.ActiveSite))
 	}
 	return failure(fmt.Sprintf("the Raft group has no quorum: node %s has no contact with a majority of the voters, and "+
@@ -135,7 +135,7 @@ func checkFailover(c *cluster) List {
 		return nil
 	}
 	return failure(fmt.Sprintf("there is no primary: a %s from node %s is in progress", f.Kind, f.OldPrimary),
-		"see ramctrl explain")
+		"see ramctrl failover explain")
 }
 
 func checkCommits(c *cluster) List {
@@ -184,7 +184,7 @@ func replicationStopped(rec *state.Record) string {
 	if len(stopped) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("has stopped replication to %s; to resume it, run ramctrl replication start %s",
+	return fmt.Sprintf("has stopped replication to %s; to resume it, run ramctrl nodes replication start %s",
 		strings.Join(stopped, ", "), stopped[0])
 }
 

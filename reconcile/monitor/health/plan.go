@@ -99,7 +99,7 @@ func describeDrift(fate string, drift []state.Drift) List {
 	if len(drift) == 0 {
 		return nil
 	}
-	return warning("it has manual changes "+fate+": "+state.DescribeDrift(drift), "see ramctrl drift")
+	return warning("it has manual changes "+fate+": "+state.DescribeDrift(drift), "see ramctrl spec drift")
 }
 
 func hasNotComparedFiles(n node) bool {

@@ -140,7 +140,7 @@ func (n node) slowReplay(backlog string) List {
 	switch server := n.view.Report.Server; {
 	case server.ReplayPaused:
 		return warning(backlog+", because replay is paused",
-			"run ramctrl psql --node "+n.name+` -- -c "SELECT pg_wal_replay_resume()"`)
+			"run ramctrl connect psql --node "+n.name+` -- -c "SELECT pg_wal_replay_resume()"`)
 	case server.ReplayStuck(), server.ReplayWait == pg.ReplayWaitQuery:
 		return nil // these have their own conditions
 	}

@@ -69,7 +69,7 @@ func describeSlot(c *spec.Cluster, r state.Report, s pg.Slot) (holder, remedy st
 	holder = "replication slot " + s.Name
 	switch node := nodeOfSlot(c, s.Name); {
 	case s.Name == pg.ConflictSlot && r.Server.Recovery:
-		return holder + ", which is left from a time as the primary", "run ramctrl restart " + r.Node
+		return holder + ", which is left from a time as the primary", "run ramctrl nodes restart " + r.Node
 	case s.Name == pg.ConflictSlot:
 		return holder + ", which serves the subscriptions with retain_dead_tuples",
 			"enable or repair them, or turn that option off"
@@ -84,7 +84,7 @@ func describeSlot(c *spec.Cluster, r state.Report, s pg.Slot) (holder, remedy st
 	case slices.ContainsFunc(c.Slots, func(declared spec.Slot) bool { return declared.Name == s.Name }):
 		return holder + ", which is not in use", "start its consumer, or remove the slot from the spec"
 	}
-	drop := fmt.Sprintf(`ramctrl psql --node %s -- -c "SELECT pg_drop_replication_slot('%s')"`, r.Node, s.Name)
+	drop := fmt.Sprintf(`ramctrl connect psql --node %s -- -c "SELECT pg_drop_replication_slot('%s')"`, r.Node, s.Name)
 	return holder + ", which is not in use", "start its consumer, or drop it with " + drop
 }
 

@@ -39,7 +39,7 @@ func checkRole(n node) List {
 		return notice(reason, "") // a standby is not at fault while there is no primary to follow
 	case n.obs.NeedsRestartToStream(n.rec, n.name):
 		return failure("it receives no WAL, and needs a restart because its binaries were replaced",
-			"run ramctrl restart "+n.name)
+			"run ramctrl nodes restart "+n.name)
 	case isStandby && n.rec.Assignments[n.name].StopReceiver:
 		// An operator has stopped it, so the logs have no cause.
 		return failure(reason, "")
@@ -204,7 +204,7 @@ func (n node) outdatedReason(isStandby bool) string {
 		return fmt.Sprintf("it has sent no heartbeat for %s", spec.Duration(silence.Round(10*time.Millisecond)))
 	case n.view.Report.ReleasedTo != "": // a released standby replicates under another application name
 	case obs.ReceiverHangs(rec, n.name):
-		return fmt.Sprintf("its WAL receiver hangs, and %s sends it no WAL: run ramctrl restart %s", senderTitle, n.name)
+		return fmt.Sprintf("its WAL receiver hangs, and %s sends it no WAL: run ramctrl nodes restart %s", senderTitle, n.name)
 	case !isStandby, assigned.Delay != 0:
 		// The remaining cases concern standbys that must stream at all times.
 	case sender.Running() && sender.SinceReport < age && !sender.Report.Server.SendsTo(n.name):

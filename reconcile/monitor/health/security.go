@@ -128,7 +128,8 @@ func checkKeys(c *cluster) List {
 	case len(keeping) > 0 && !unreachable:
 		// An unreachable node might have only the old key, so the advice to drop it waits until all nodes report.
 		return warning("all nodes have the new cluster key, and "+have(keeping)+" the old one too; a host that joins with a "+
-			"copy of their key file would still trust the old key", "run ramctrl keygen --drop-old "+file+" on "+theirHosts(keeping))
+			"copy of their key file would still trust the old key",
+			"run ramctrl secrets keygen --drop-old "+file+" on "+theirHosts(keeping))
 	case !ids[rec.Secrets.CA.KeyID] && !rec.Rotation.InProgress():
 		return warning("the CA in ca.crt does not belong to the current cluster key, so clients would reject a rebuilt "+
 			"cluster, and holders of an earlier key may be able to impersonate the servers",

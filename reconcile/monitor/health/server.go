@@ -179,9 +179,9 @@ func checkStorage(_ *spec.Cluster, r state.Report) List {
 	case !certain:
 		return warning(fault, seeLogs(r.Node)+", and check the host's disks")
 	case r.Server.Recovery:
-		return failure(fault, "repair the disk, and run ramctrl reinit "+r.Node+" if data is damaged")
+		return failure(fault, "repair the disk, and run ramctrl nodes reinit "+r.Node+" if data is damaged")
 	}
-	return failure(fault, "run ramctrl switchover, repair the disk, and run ramctrl reinit "+r.Node+" if data is damaged")
+	return failure(fault, "run ramctrl switchover, repair the disk, and run ramctrl nodes reinit "+r.Node+" if data is damaged")
 }
 
 // Replay that is stuck is reported after stuckLimit, and work on a single record after busyLimit.
@@ -201,9 +201,9 @@ func checkReplay(_ *spec.Cluster, r state.Report) List {
 	case s.ReplayStuck() && r.StuckRestart != nil:
 		// ramd has restarted the standby for this reason already, and does not do so again.
 		return failure(fmt.Sprintf("WAL replay is stuck again after a restart, at %s: %s", s.ReplayLSN, s.ReplayWait.Cause()),
-			seeLogs(r.Node)+", and remove the cause or run ramctrl reinit "+r.Node)
+			seeLogs(r.Node)+", and remove the cause or run ramctrl nodes reinit "+r.Node)
 	case s.ReplayStuck() && s.ReplayWaitFor > stuckLimit:
-		return failure(stalledFor(stuckLimit), seeLogs(r.Node)+", and run ramctrl restart "+r.Node)
+		return failure(stalledFor(stuckLimit), seeLogs(r.Node)+", and run ramctrl nodes restart "+r.Node)
 	case s.ReplayWait == pg.ReplayWaitBusy && s.ReplayWaitFor > busyLimit:
 		return warning(stalledFor(busyLimit), "check the host's disks")
 	}

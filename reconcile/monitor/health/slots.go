@@ -80,7 +80,7 @@ func checkUnusedSlots(n node) (found List) {
 		}
 		message := fmt.Sprintf("%s slot %s holds %s of WAL, which will grow until the disk is full, and no client uses it",
 			slot.Kind, slot.Name, slot.HeldBytes.Human())
-		remedy := fmt.Sprintf(`drop it with ramctrl psql --node %s -- -c "SELECT pg_drop_replication_slot('%s')", `+
+		remedy := fmt.Sprintf(`drop it with ramctrl connect psql --node %s -- -c "SELECT pg_drop_replication_slot('%s')", `+
 			`or declare it with a slot block in the spec`, n.name, slot.Name)
 		found = append(found, warning(message, remedy).about(slot.Name)...)
 	}

@@ -1,6 +1,8 @@
 package status
 
 import (
+	"slices"
+
 	"github.com/ramhq/ram/reconcile/monitor/health"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -16,6 +18,18 @@ type Condition struct {
 
 // Problems returns the reasons why the cluster is unhealthy. For a healthy cluster the list is empty but not nil.
 func (s Status) Problems() []string { return s.Conditions.Reasons().Messages() }
+
+// silenceLimit is the age of a node's last report, in milliseconds, at which it has missed the next one. A node reports
+// every second, but is considered unreachable only after several.
+const silenceLimit = 1500
+
+// Causes returns the conditions to show to a person, which omit the consequences of other conditions. It has an error
+// whenever Conditions has one.
+func (s Status) Causes() health.List {
+	return s.Conditions.WithoutConsequences(func(node string) bool {
+		return slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Name == node && n.LastSeen > silenceLimit })
+	})
+}
 
 // addConditions adds conditions to the list, and updates Warnings.
 func (s *Status) addConditions(more health.List) {

@@ -63,7 +63,7 @@ func TestStatusDescribesNodes(t *testing.T) {
 		{"low disk space does not affect health", "a b", "a free 3GB", true, "a primary running; b standby running quorum"},
 		{"a blocked port", "a b", "a cannot-reach b raft", false, "a primary running; b standby running quorum unhealthy: node a cannot connect to its Raft port: timeout"},
 		{"unknown is not healthy", "a b c", "b unchecked", false, "a primary running; b standby running quorum unhealthy: its logins have not been checked yet; c standby running quorum"},
-		{"rejected logins", "a b", "b rejects-logins 2s", false, "a primary running; b standby running quorum unhealthy: PostgreSQL rejects every login: could not open shared memory segment; remove the cause, and run ramctrl restart b"},
+		{"rejected logins", "a b", "b rejects-logins 2s", false, "a primary running; b standby running quorum unhealthy: PostgreSQL rejects every login: could not open shared memory segment; remove the cause, and run ramctrl nodes restart b"},
 		{"a pending restart", "a b", "b pending shared_buffers", false, "a primary running; b standby running quorum pending-restart"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -171,7 +171,7 @@ func TestStatusNamesNodesWithoutTheClusterKey(t *testing.T) {
 		{"2+1 1 1", "nodes b, c have the old cluster key"},
 		{"2+1 2+1 1", "node c has the old cluster key"},
 		{"2+1 3 1", "have different cluster keys"},
-		{"2+1 2+1 2", "nodes a, b have the old one too; a host that joins with a copy of their key file would still trust the old key: run ramctrl keygen --drop-old"},
+		{"2+1 2+1 2", "nodes a, b have the old one too; a host that joins with a copy of their key file would still trust the old key: run ramctrl secrets keygen --drop-old"},
 		{"2+1 2+1 down", ""},
 		{"2 2 2", ""},
 		{"4 4 4", "the CA in ca.crt does not belong to the current cluster key"}, // it was created without a key
@@ -215,7 +215,7 @@ func TestStatusWarns(t *testing.T) {
 		prepare          func(*state.Record)
 		want             string
 	}{
-		{"writes wait because an operator has stopped replication", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their conditions. An operator has stopped replication to c; to resume it, run ramctrl replication start c"},
+		{"writes wait because an operator has stopped replication", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their conditions. An operator has stopped replication to c; to resume it, run ramctrl nodes replication start c"},
 		{"synchronous replication is off", "a b c", "", reconciletest.AllowDegraded, "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade)"},
 		{"synchronous replication is not on yet", "a b c", "", reconciletest.WithoutSyncQuorum, "SYNCHRONOUS REPLICATION IS NOT ON YET"},
 		{"too few synchronous standbys", "a b c", "", two, "SYNCHRONOUS REPLICATION IS REDUCED: commits wait for 1 standby, but sync_standbys is 2"},
@@ -267,7 +267,7 @@ func TestStatusReportsUnusedSlots(t *testing.T) {
 	}
 	got := status.Of(w.Record, obs, planner.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 	if len(got.Warnings) != 1 || !strings.HasPrefix(got.Warnings[0], "node b: physical slot barman holds 3.0 MB of WAL, ") ||
-		!strings.Contains(got.Warnings[0], `ramctrl psql --node b -- -c "SELECT pg_drop_replication_slot('barman')"`) {
+		!strings.Contains(got.Warnings[0], `ramctrl connect psql --node b -- -c "SELECT pg_drop_replication_slot('barman')"`) {
 		t.Errorf("warnings = %q, want one about slot barman on b", got.Warnings)
 	}
 	for _, n := range got.Nodes {

@@ -23,10 +23,10 @@ func Rejection(in operation.Input, remaining func(*spec.Cluster) (blocker, step 
 		})
 		if len(released) == 0 {
 			return fmt.Sprintf("ram has begun to release PostgreSQL on %s, which cannot be rolled back: "+
-				"fix any blocker that ramctrl status shows, and run ramctrl release again", strings.Join(releasing, ", "))
+				"fix any blocker that ramctrl status shows, and run ramctrl spec release again", strings.Join(releasing, ", "))
 		}
 		return fmt.Sprintf("PostgreSQL on %s is no longer managed by ram, so the spec has no effect: to adopt the "+
-			"servers again, stop ramd on all nodes, and start over with ramctrl import and new directories for "+
+			"servers again, stop ramd on all nodes, and start over with ramctrl spec import and new directories for "+
 			"ramd. KEEP the old ones as long as they contain a PostgreSQL data directory, as they do by default",
 			strings.Join(released, ", "))
 	}

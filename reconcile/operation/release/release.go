@@ -234,7 +234,7 @@ func (p *planner) planReleaseOf(n spec.Node, before []string) string {
 	next.Task = state.Release{Superuser: superuserOf(p.Spec), Run: operation.LastApplied(p.Record)}.Task()
 	next.Settings = maps.Clone(current.Settings)
 	next.Settings[pgconf.SyncNamesSetting] = p.syncNames(n.Name, false)
-	// Each ramctrl release begins a new run, and so retries a release that has failed.
+	// Each ramctrl spec release begins a new run, and so retries a release that has failed.
 	assignedByEarlierRun := current.Release() != nil && current.Release().Run < next.Release().Run
 	retries := assignedByEarlierRun && view.Report.ReleasedTo == ""
 	// The agent of a lost standby releases the server when it reconnects.

@@ -162,7 +162,7 @@ func conclude(in operation.Input, p Params) *state.OperationUpdate {
 		}
 	}
 	primary := in.Record.Primary
-	explain := fmt.Sprintf("ramctrl explain %d", decision.Event)
+	explain := fmt.Sprintf("ramctrl failover explain %d", decision.Event)
 	update := in.Enter(rejoin)
 	// Continuing on a new timeline, or in a takeover, is a valid outcome for the old primary.
 	mayStayPrimary := decision.Input.OldPrimary.WAL.State == state.WALBranching || decision.Input.Site != ""

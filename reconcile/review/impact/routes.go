@@ -108,7 +108,7 @@ var poolerRules = Table[spec.Pooler]{
 			Effect: func(c Change[spec.Pooler]) string {
 				hasEndpoint := c.Before.Endpoint.HasHolder() && c.After.Endpoint.HasHolder()
 				return TextIf(hasEndpoint && c.Before.EndpointIsPooled() != c.After.EndpointIsPooled(),
-					"changes the port of the endpoint, whose clients need the new string from ramctrl dsn")
+					"changes the port of the endpoint, whose clients need the new string from ramctrl connect dsn")
 			},
 		},
 		{

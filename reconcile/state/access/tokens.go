@@ -82,7 +82,7 @@ func (ts Tokens) Holder(secret string, now time.Time) (Holder, error) {
 			return none, fmt.Errorf("token %s was replaced at %s, and the old one is no longer valid: use the new one",
 				t.Name, stamp(t.IssuedAt))
 		case current && t.Expired(now):
-			return none, fmt.Errorf("token %s expired at %s: an admin can renew it with ramctrl token rotate %[1]s",
+			return none, fmt.Errorf("token %s expired at %s: an admin can renew it with ramctrl secrets token rotate %[1]s",
 				t.Name, stamp(t.Expires))
 		}
 		return Holder{Token: t.Name, Role: t.Role}, nil
@@ -192,7 +192,8 @@ func (ts Tokens) created(c Create, at time.Time, by string) (Tokens, error) {
 	case c.ValidFor < 0 || c.Secret.Hash == "":
 		return ts, fmt.Errorf("%w: a secret is required, and the duration must not be negative", ErrInvalid)
 	case ts.Find(c.Name) >= 0:
-		return ts, fmt.Errorf("%w: %s. Use another name, or replace its secret with ramctrl token rotate %[2]s", ErrNameTaken, c.Name)
+		return ts, fmt.Errorf("%w: %s. Use another name, or replace its secret with ramctrl secrets token rotate %[2]s",
+			ErrNameTaken, c.Name)
 	case valid >= maxTokens:
 		return ts, fmt.Errorf("%w: a cluster has at most %d tokens: revoke unused ones", ErrInvalid, maxTokens)
 	}

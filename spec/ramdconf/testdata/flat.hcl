@@ -62,7 +62,7 @@ cluster "orders" {
 # http_bind_address: not needed: ramd listens on the host of its node
 # http_port: ports.api of the nodes
 # http_auth_enabled: not needed: every request needs a token, except health checks
-# http_auth_token: left out, because a spec has no secrets: ramd issues tokens, see ramctrl token create
+# http_auth_token: left out, because a spec has no secrets: ramd issues tokens, see ramctrl secrets token create
 # monitor_interval_ms: left out: failover.detect sets the failure detection time, 1 s by default
 # health_check_timeout_ms: left out: failover.detect sets the failure detection time, 1 s by default
 # failover_timeout_ms: left out: failover.detect sets the failure detection time, 1 s by default

@@ -53,7 +53,7 @@ cluster "shop-db" {
 # [api] host: not needed: ramd listens on the host of its node
 # [api] port: ports.api of the nodes
 # [api] ssl_enabled: not needed: ramd always offers TLS
-# [api] auth_token: left out, because a spec has no secrets: ramd issues tokens, see ramctrl token create
+# [api] auth_token: left out, because a spec has no secrets: ramd issues tokens, see ramctrl secrets token create
 # [postgresql] host: host of the node, if the file names no other servers
 # [postgresql] port: ports.postgres of the node, if the file names no other servers
 # [postgresql] user: not needed: ramd uses its own roles

@@ -90,7 +90,8 @@ func (c contents) encode() string {
 		text += prefix + key + "\n"
 	}
 	if c.passwordKey != "" {
-		text += "# Public key for ramctrl encrypt --key: " + password.PublicKey(c.passwordKey) + "\n" + c.passwordKey + "\n"
+		text += "# Public key for ramctrl secrets encrypt --key: " + password.PublicKey(c.passwordKey) + "\n"
+		text += c.passwordKey + "\n"
 	}
 	return text
 }
@@ -104,7 +105,7 @@ func read(path string) (contents, error) {
 }
 
 func errNoKey(path string) error {
-	return fmt.Errorf("%s is not a cluster key: copy the file that ramctrl keygen created", path)
+	return fmt.Errorf("%s is not a cluster key: copy the file that ramctrl secrets keygen created", path)
 }
 
 func decode(path, text string) (c contents, err error) {

@@ -68,7 +68,7 @@ const padding = 32
 func Encrypt(public, password string) (string, error) {
 	recipient, err := age.ParseX25519Recipient(public)
 	if err != nil {
-		return "", errors.New("the public key is not valid: use the output of ramctrl encrypt --show-key")
+		return "", errors.New("the public key is not valid: use the output of ramctrl secrets encrypt --show-key")
 	}
 	var ciphertext bytes.Buffer
 	w, err := age.Encrypt(&ciphertext, recipient)
@@ -84,7 +84,7 @@ func Encrypt(public, password string) (string, error) {
 
 // ErrDecrypt means that a value was damaged, or encrypted for another key.
 var ErrDecrypt = errors.New("the password cannot be decrypted with this cluster's key: " +
-	"run ramctrl encrypt against this cluster, and replace the value")
+	"run ramctrl secrets encrypt against this cluster, and replace the value")
 
 // Decrypt reverses Encrypt. The error wraps ErrDecrypt if the value is damaged, or the private key is invalid or does
 // not match.

@@ -52,7 +52,7 @@ Ctrl-C stops the progress display but does not cancel the restore. Use
 cancellation or a failure only discards the staged data.
 
 To create a new cluster from a backup, add bootstrap { restore { ... } } to its
-spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
+spec. To restore a single node, use "ramctrl nodes reinit NODE --from backup".`,
 		Example: `  ramctrl backup restore --to-time "2026-11-22 14:05:00"
   ramctrl backup restore --to-time 2026-11-22T13:05:00Z --node b
   ramctrl backup restore --to-point before-migration --hold

@@ -27,18 +27,18 @@ func (a app) auditCommand() *cobra.Command {
 		Short: "Show the audit log",
 		Long: `Show the merged audit logs of all nodes, oldest first. Each entry records a
 request for a change or a secret, including rejected requests, with its caller,
-source address and result. The caller is the token name (see "ramctrl token"),
-followed in parentheses by the unverified user name sent by ramctrl. Requires
-the admin role.
+source address and result. The caller is the token name (see
+"ramctrl secrets token"), followed in parentheses by the unverified user name
+sent by ramctrl. Requires the admin role.
 
 Each node logs the requests that it handles to audit.log in its --data-dir.
 Files rotated by logrotate are included. Unreachable nodes produce a warning.
 
 With -o json, each entry is printed on its own line.`,
-		Example: `  ramctrl audit --since 1h
-  ramctrl audit --follow
-  ramctrl audit --node b --limit 1000
-  ramctrl audit --since 7d -n 5000 -o json | jq -r 'select(.who == "ann") | .action'`,
+		Example: `  ramctrl events audit --since 1h
+  ramctrl events audit --follow
+  ramctrl events audit --node b --limit 1000
+  ramctrl events audit --since 7d -n 5000 -o json | jq -r 'select(.who == "ann") | .action'`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVarP(&stream, "follow", "f", false, "stream new entries until interrupted")

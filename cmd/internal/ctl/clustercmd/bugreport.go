@@ -30,8 +30,8 @@ Requires the admin role, but no quorum. FILE must not exist.
 The file omits passwords, tokens, sensitive values, the URLs and commands in the
 spec, and PostgreSQL's log. It contains addresses, and the names of hosts, roles
 and databases, so review it before you publish it.`,
-		Example: `  ramctrl bug-report
-  ramctrl bug-report failover.zip`,
+		Example: `  ramctrl tools bug-report
+  ramctrl tools bug-report failover.zip`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: a.DoWithClient(a.bugReport),
 	}

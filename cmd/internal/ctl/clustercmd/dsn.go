@@ -51,11 +51,11 @@ standby if one is available.
 The string remains valid after a failover. Clients detect a clean shutdown
 immediately, but detect an unresponsive host only by a timeout. The string sets
 the keepalives and timeouts that the driver has.`,
-		Example: `  psql "$(ramctrl dsn --user app --dbname orders)"
-  ramctrl dsn --driver jdbc --user app --dbname orders
-  ramctrl dsn --pooled --user app --dbname orders
-  ramctrl dsn --pooled --read-only --user app --dbname orders
-  ramctrl dsn --read-only`,
+		Example: `  psql "$(ramctrl connect dsn --user app --dbname orders)"
+  ramctrl connect dsn --driver jdbc --user app --dbname orders
+  ramctrl connect dsn --pooled --user app --dbname orders
+  ramctrl connect dsn --pooled --read-only --user app --dbname orders
+  ramctrl connect dsn --read-only`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVar(&f.readOnly, "read-only", false, "connect to a standby if there is one")

@@ -35,11 +35,11 @@ encrypted with age and the cluster's public key. It is safe to commit, because
 only the cluster's nodes can decrypt it.
 
 ramctrl requests the public key from the cluster, which requires the viewer
-role. With --key, no cluster is contacted. "ramctrl keygen" prints the public
-key, so you can encrypt passwords before the cluster exists.`,
-		Example: `  ramctrl encrypt
-  ramctrl encrypt --show-key > orders.pub
-  ramctrl encrypt --key "$(cat orders.pub)" < app.password`,
+role. With --key, no cluster is contacted. "ramctrl secrets keygen" prints the
+public key, so you can encrypt passwords before the cluster exists.`,
+		Example: `  ramctrl secrets encrypt
+  ramctrl secrets encrypt --show-key > orders.pub
+  ramctrl secrets encrypt --key "$(cat orders.pub)" < app.password`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&key, "key", "", "encrypt for this public `KEY` (default: request it from the cluster)")

@@ -26,7 +26,7 @@ func (a app) eventsCommand() *cobra.Command {
 	var f eventsFlags
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "Show cluster events",
+		Short: "Show cluster events, or the audit log",
 		Long: `Show recent events and their reasons, oldest first: applied specs, started and
 finished steps, detected and corrected drift, and membership changes.
 

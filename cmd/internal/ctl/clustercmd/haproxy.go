@@ -34,7 +34,7 @@ standbys. HAProxy discovers each node's role through ramd's health checks.
 
 Append the output to haproxy.cfg. Regenerate and replace it whenever the
 cluster's nodes change.`,
-		Example: `  ramctrl example haproxy >> /etc/haproxy/haproxy.cfg
+		Example: `  ramctrl tools example haproxy >> /etc/haproxy/haproxy.cfg
   haproxy -c -f /etc/haproxy/haproxy.cfg && systemctl reload haproxy`,
 		Args: cobra.NoArgs,
 	}
@@ -61,7 +61,7 @@ type haproxy struct{ Port, ReadPort int }
 // haproxyConfig can be appended to any other configuration. An unresolvable node name does not prevent HAProxy from
 // starting.
 var haproxyConfig = template.Must(template.New("").Parse(`# PostgreSQL cluster {{.Cluster}}, ` +
-	`from ramctrl example haproxy. Port {{.Port}} leads to the primary,
+	`from ramctrl tools example haproxy. Port {{.Port}} leads to the primary,
 # port {{.ReadPort}} to the standbys, or to the primary while there is none.
 {{- if .Restricted}}
 # The api block of the cluster's spec must allow the address of this machine.

@@ -26,7 +26,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the HAProxy configuration in the guides")
 
-// exampleHAProxy returns the output of ramctrl example haproxy for a cluster with spec s.
+// exampleHAProxy returns the output of ramctrl tools example haproxy for a cluster with spec s.
 func exampleHAProxy(t *testing.T, s *spec.Cluster, args ...string) string {
 	t.Helper()
 	f := newCluster(t)

@@ -77,7 +77,7 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 		a.Info("Cluster %s is healthy: primary %s, %d nodes, revision %d.", status.Cluster, status.Primary,
 			len(status.Nodes), status.Revision)
 	default:
-		a.Info("Cluster %s is not healthy:\n%s", status.Cluster, render.Alerts(out.Reasons))
+		a.Info("Cluster %s is not healthy:\n%s", status.Cluster, render.Alerts(status.Causes().Errors().Texts()))
 	}
 	if len(out.Warnings) > 0 {
 		a.Info("Warnings:\n%s", render.Alerts(out.Warnings))

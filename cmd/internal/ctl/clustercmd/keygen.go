@@ -28,18 +28,20 @@ Traffic between members is encrypted with separate secrets, which
 "ramctrl secrets rotate" replaces. The CA in ca.crt is derived from the key, so
 keep a copy elsewhere: clients accept a cluster that is rebuilt with it.
 
-Rotate the key after removing a host that has a copy. --rotate adds a new key to
-the file and keeps the previous one. Copy the file to every host; ramd reloads
-it automatically. Once all nodes have the new key, the old key can no longer be
-used to join, and you can remove it with --drop-old on every host.
+Rotate the key after removing a host that has a copy. The Ansible playbook does
+so in one run with -e ram_rotate_key=true. Without it, use --rotate, which adds
+a new key to the file and keeps the previous one. Copy the file to every host;
+ramd reloads it automatically. Once all nodes have the new key, the old key can
+no longer be used to join, and you can remove it with --drop-old on every host.
 "ramctrl status" lists the hosts that still need updating. Then run
 "ramctrl secrets rotate" to replace the CA.
 
 The file also contains the key that decrypts the passwords in the spec. --rotate
-does not change that key. Its public key is printed for "ramctrl encrypt --key".`,
-		Example: `  ramctrl keygen /etc/ram/orders.key
-  ramctrl keygen --rotate /etc/ram/orders.key
-  ramctrl keygen --drop-old /etc/ram/orders.key`,
+does not change that key. Its public key is printed for
+"ramctrl secrets encrypt --key".`,
+		Example: `  ramctrl secrets keygen /etc/ram/orders.key
+  ramctrl secrets keygen --rotate /etc/ram/orders.key
+  ramctrl secrets keygen --drop-old /etc/ram/orders.key`,
 		Args: cli.OneArg,
 	}
 	cmd.Flags().BoolVar(&rotate, "rotate", false, "add a new key to an existing file")
@@ -63,7 +65,7 @@ does not change that key. Its public key is printed for "ramctrl encrypt --key".
 type keygenOutput struct {
 	Format int    `json:"format"`
 	File   string `json:"file"`
-	// PublicKey is for ramctrl encrypt. It is empty if the file has no password key.
+	// PublicKey is for ramctrl secrets encrypt. It is empty if the file has no password key.
 	PublicKey string `json:"public_key,omitempty"`
 }
 
@@ -87,7 +89,7 @@ func (a app) keygen(path string, write func(string) error, done string) error {
 	}
 	a.Info(done, path)
 	if public != "" {
-		a.Info("Public key for ramctrl encrypt --key: %s", public)
+		a.Info("Public key for ramctrl secrets encrypt --key: %s", public)
 	}
 	return nil
 }

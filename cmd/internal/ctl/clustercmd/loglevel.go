@@ -25,12 +25,12 @@ change lasts until ramd restarts. The level default restores the value of ramd's
 
 COMPONENT limits the change to one of daemon, raft, leader, agent, postgres,
 archive, console or pooler.`,
-		Example: `  ramctrl log-level debug
-  ramctrl log-level raft debug --node b
-  ramctrl log-level default`,
+		Example: `  ramctrl logs level debug
+  ramctrl logs level raft debug --node b
+  ramctrl logs level default`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 && len(args) != 2 {
-				return cli.Usagef("log-level requires a level, optionally preceded by a component")
+				return cli.Usagef("expected a level, optionally preceded by a component")
 			}
 			return nil
 		},

@@ -15,7 +15,7 @@ import (
 func (a app) nodesCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "nodes",
-		Short: "List nodes with their addresses, versions and data directories",
+		Short: "List the nodes, or restart, reload or re-clone their servers",
 		Long: `List each node's addresses and ports, Raft voting status, priority, ramd version
 and data directory. With -o json, the output includes each node's full report.
 For the current state of the nodes, use "ramctrl status".`,

@@ -29,8 +29,8 @@ func (a app) notifyTestCommand() *cobra.Command {
 		Long: `Send a test message to the receiver of the notify block NAME in the current
 spec, or to all receivers, and show the responses. Like any notification, the
 message is sent by the Raft leader. Requires the operator role.`,
-		Example: `  ramctrl notify test
-  ramctrl notify test chat`,
+		Example: `  ramctrl tools notify test
+  ramctrl tools notify test chat`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, names.FromSpec(notifyNames)),
 	}

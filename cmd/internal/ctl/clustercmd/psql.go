@@ -36,9 +36,9 @@ func (a app) psqlCommand() *cobra.Command {
 password is passed in the environment, never on the command line.
 
 Arguments after -- are passed to psql unchanged.`,
-		Example: `  ramctrl psql
-  ramctrl psql -- -c 'select pg_is_in_recovery()'
-  ramctrl psql --node b --dbname orders`,
+		Example: `  ramctrl connect psql
+  ramctrl connect psql -- -c 'select pg_is_in_recovery()'
+  ramctrl connect psql --node b --dbname orders`,
 	}
 	cmd.Flags().StringVar(&f.node, "node", "", "connect to this `NODE`")
 	cmd.Flags().BoolVar(&f.readOnly, "read-only", false, "connect to a standby if there is one")
@@ -160,5 +160,5 @@ func findPsql(c *spec.Cluster) (string, error) {
 		}
 	}
 	return "", errors.New("psql is not installed on this machine: install the PostgreSQL client, " +
-		"or use the output of ramctrl dsn on another machine")
+		"or use the output of ramctrl connect dsn on another machine")
 }

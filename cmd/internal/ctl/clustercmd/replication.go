@@ -20,11 +20,11 @@ func (a app) replicationCommand() *cobra.Command {
 	}
 	stop := a.setReplicationCommand(replicationChange{
 		stopped: true, request: api.StopReplicationRoute.Call,
-		done: "Replication to standby %s is stopped. Restart it with: ramctrl replication start %[1]s",
+		done: "Replication to standby %s is stopped. Restart it with: ramctrl nodes replication start %[1]s",
 	})
 	stop.Use = "stop NODE"
 	stop.Short = "Stop replication to a standby"
-	stop.Example = "  ramctrl replication stop c"
+	stop.Example = "  ramctrl nodes replication stop c"
 	stop.Long = `Stop the WAL receiver of a standby. It stays stopped across restarts of
 PostgreSQL and ramd. The standby keeps serving reads, and commits do not wait
 for it. The request is rejected if it would block all commits.
@@ -37,7 +37,7 @@ disk.`
 	})
 	start.Use = "start NODE"
 	start.Short = "Restart replication to a standby"
-	start.Example = "  ramctrl replication start c"
+	start.Example = "  ramctrl nodes replication start c"
 	cmd.AddCommand(a.replicationStatusCommand(), stop, start, a.resetSlotCommand())
 	return cmd
 }
@@ -55,8 +55,8 @@ recent WAL took to become visible to queries on the standby.
 
 For a logical slot, LAG is the amount of WAL that its consumer has not confirmed,
 and COPIES are the standbys on which it would survive a failover.`,
-		Example: `  ramctrl replication status
-  ramctrl replication status -o json | jq '.standbys[] | {node, lag_bytes}'`,
+		Example: `  ramctrl nodes replication status
+  ramctrl nodes replication status -o json | jq '.standbys[] | {node, lag_bytes}'`,
 		Args: cobra.NoArgs,
 	}
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
@@ -119,7 +119,7 @@ created again at the current position; otherwise its consumer must create it.
 A slot that the consumer has created again already is kept.
 
 Stop the consumer first, and have it copy the data again afterwards.`,
-		Example: "  ramctrl replication reset debezium",
+		Example: "  ramctrl nodes replication reset debezium",
 		Args:    cli.OneArg,
 		RunE: a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
 			if err := api.ResetSlotRoute.Call(ctx, client, api.ResetSlotRequest{
@@ -128,7 +128,7 @@ Stop the consumer first, and have it copy the data again afterwards.`,
 				return err
 			}
 			return a.Show(slotReset{cli.OutputFormat, args[0]}, fmt.Sprintf("Logical slot %s is being reset. Have its "+
-				"consumer copy the data again. If the spec declares the slot, first wait until ramctrl replication status "+
+				"consumer copy the data again. If the spec declares the slot, first wait until ramctrl nodes replication status "+
 				"lists it again.\n", args[0]))
 		}),
 	}

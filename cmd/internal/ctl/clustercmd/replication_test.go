@@ -54,7 +54,7 @@ func TestReplicationIsStoppedAndStarted(t *testing.T) {
 		args []string
 		want ctltest.Outcome
 	}{
-		{[]string{"stop", "b"}, ctltest.Outcome{Stdout: "Replication to standby b is stopped. Restart it with: ramctrl replication start b\n"}},
+		{[]string{"stop", "b"}, ctltest.Outcome{Stdout: "Replication to standby b is stopped. Restart it with: ramctrl nodes replication start b\n"}},
 		{[]string{"stop", "b", "-o", "json"}, ctltest.Outcome{Stdout: "{\n  \"format\": 1,\n  \"node\": \"b\",\n  \"stopped\": true\n}\n"}},
 		{[]string{"start", "b"}, ctltest.Outcome{Code: 1, Stderr: "ramctrl: try again later\n"}},
 		{[]string{"stop", "x"}, ctltest.Outcome{Code: 2, Stderr: "ramctrl: there is no node \"x\": see ramctrl nodes\nSee ramctrl replication stop --help.\n"}},

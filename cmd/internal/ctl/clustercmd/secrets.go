@@ -16,7 +16,7 @@ import (
 func (a app) secretsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "secrets",
-		Short: "Manage the cluster's generated tokens and passwords",
+		Short: "Manage the cluster key, API tokens and passwords",
 	}
 	cmd.AddCommand(a.rotateCommand())
 	return cmd
@@ -34,15 +34,15 @@ interrupted. The old secrets stay valid until every node uses the new ones, so
 all nodes must be up.
 
 A removed host also has the cluster key, from which the CA in ca.crt is derived.
-Replace the key first with "ramctrl keygen --rotate"; otherwise the CA stays the
-same. A cluster without a key always gets a new CA.
+Replace the key first with "ramctrl secrets keygen --rotate"; otherwise the CA
+stays the same. A cluster without a key always gets a new CA.
 
 Each ramd writes the new admin.token and ca.crt to its --data-dir. PostgreSQL
 clients can use the old ca.crt for a limited time; clients of the HTTP API need
 the new one immediately. A password that you set for the postgres role is kept.
 
-Tokens created by "ramctrl token create" stay valid; replace a compromised one
-with "ramctrl token rotate".`,
+Tokens created by "ramctrl secrets token create" stay valid; replace a
+compromised one with "ramctrl secrets token rotate".`,
 		Example: `  ramctrl secrets rotate`,
 		Args:    cobra.NoArgs,
 	}

@@ -65,7 +65,7 @@ func problemOf(name string, s status.Status) string {
 	if s.Cluster != name {
 		return fmt.Sprintf("the hosts belong to cluster %s", s.Cluster)
 	}
-	switch problems := s.Problems(); len(problems) {
+	switch problems := s.Causes().Errors().Texts(); len(problems) {
 	case 0:
 		return ""
 	case 1:

@@ -80,8 +80,8 @@ RAM_TOKEN_FILE.
 
 The token name appears in the audit log, so create a separate token for each
 user and application. These tokens are not affected by "ramctrl secrets rotate".`,
-		Example: `  (umask 077; ramctrl token create grafana --role viewer > grafana.token)
-  ramctrl token create ann --role operator --expires 90d`,
+		Example: `  (umask 077; ramctrl secrets token create grafana --role viewer > grafana.token)
+  ramctrl secrets token create ann --role operator --expires 90d`,
 		Args: cli.OneArg,
 	}
 	cmd.Flags().StringVar(&role, "role", "", "`ROLE` of the token: viewer, operator or admin")
@@ -118,7 +118,7 @@ func (a app) tokenListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
 		Short:   "List tokens and their roles",
-		Example: `  ramctrl token list`,
+		Example: `  ramctrl secrets token list`,
 		Args:    cobra.NoArgs,
 	}
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
@@ -140,8 +140,8 @@ func (a app) tokenRotateCommand() *cobra.Command {
 valid for the grace period set by --keep-old, one day by default. If the old
 token may be compromised, use --keep-old 0s to revoke it immediately. The new
 token has the same lifetime as the original.`,
-		Example: `  ramctrl token rotate ann
-  ramctrl token rotate grafana --keep-old 0s > grafana.token`,
+		Example: `  ramctrl secrets token rotate ann
+  ramctrl secrets token rotate grafana --keep-old 0s > grafana.token`,
 		Args:              cli.OneArg,
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, tokenNames),
 	}
@@ -175,7 +175,7 @@ func (a app) tokenRevokeCommand() *cobra.Command {
 		Use:               "revoke NAME",
 		Short:             "Revoke a token",
 		Long:              `Revoke a token immediately. If it was rotated, the old token is revoked too.`,
-		Example:           `  ramctrl token revoke ann`,
+		Example:           `  ramctrl secrets token revoke ann`,
 		Args:              cli.OneArg,
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, tokenNames),
 	}

@@ -140,7 +140,7 @@ func (d *dev) env(args []string) error {
 		return fmt.Errorf("the ramds of dev cluster %s have not formed a cluster yet: run %s", p.Cluster,
 			d.devCommand("up", p))
 	}
-	// ramctrl dsn and ramctrl psql look for the CA certificates next to the token.
+	// ramctrl connect dsn and ramctrl connect psql look for the CA certificates next to the token.
 	if err := errors.Join(p.copyToken(), p.copyFromNode(transport.CABundleFile)); err != nil {
 		return err
 	}

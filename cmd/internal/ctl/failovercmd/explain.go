@@ -32,9 +32,9 @@ failover, what the cluster is waiting for.
 With -o json, print the full input and result of the decision. To replay the
 decision offline, pass that output, or only its "input" field, as FILE; use -
 for standard input. The exit code is 1 if the result differs from the saved one.`,
-		Example: `  ramctrl explain
-  ramctrl explain 41
-  ramctrl explain 41 -o json > choice.json && ramctrl explain choice.json`,
+		Example: `  ramctrl failover explain
+  ramctrl failover explain 41
+  ramctrl failover explain 41 -o json > choice.json && ramctrl failover explain choice.json`,
 		Args: cobra.MaximumNArgs(1),
 	}
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
@@ -131,7 +131,7 @@ func (a app) readDecision(path string) (choice api.DecisionResponse, hasDecision
 	}
 	if err != nil {
 		return choice, false, fmt.Errorf("could not read the saved decision: %w; EVENT is a number, "+
-			"and FILE the output of ramctrl explain -o json", err)
+			"and FILE the output of ramctrl failover explain -o json", err)
 	}
 	var keys map[string]json.RawMessage
 	if json.Unmarshal(text, &keys) != nil {
@@ -165,5 +165,5 @@ func checkInput(path string, in state.FailoverInput) error {
 }
 
 func errNotADecision(path string) error {
-	return fmt.Errorf("%s is not the output of ramctrl explain -o json: specify such a file or an event number", path)
+	return fmt.Errorf("%s is not the output of ramctrl failover explain -o json: specify such a file or an event number", path)
 }

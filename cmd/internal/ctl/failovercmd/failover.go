@@ -38,7 +38,7 @@ func (a app) failoverCommand() *cobra.Command {
 	var f failoverFlags
 	cmd := &cobra.Command{
 		Use:   "failover",
-		Short: "Promote a standby when the primary has failed",
+		Short: "Promote a standby when the primary has failed, or explain a failover",
 		Long: `Promote a standby regardless of the state of the current primary. The cluster
 fails over automatically unless failover.automatic is false in the spec. Use
 this command when the primary is running but unhealthy, or when an automatic
@@ -60,7 +60,7 @@ The node is chosen after the standbys have reported their final WAL positions,
 so it may differ from the one shown.
 
 --site promotes a node of a passive site. If the voters of the active site are
-lost too, use "ramctrl takeover".
+lost too, use "ramctrl failover takeover".
 
 To unblock a failover that is already waiting, run this command with --to or
 --accept-data-loss.

@@ -36,8 +36,8 @@ nothing.
 
 Ctrl-C stops the progress display but does not cancel the takeover. In a
 non-interactive session, --auto-approve is required.`,
-		Example: `  ramctrl takeover --site west --addr 10.1.0.11
-  ramctrl takeover --site west --addr 10.1.0.11 --old-site-stopped`,
+		Example: `  ramctrl failover takeover --site west --addr 10.1.0.11
+  ramctrl failover takeover --site west --addr 10.1.0.11 --old-site-stopped`,
 		Args: cobra.NoArgs,
 	}
 	flags.Add(cmd)

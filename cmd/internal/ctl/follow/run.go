@@ -98,7 +98,7 @@ func runError(run uint64, end Result) error {
 	case TimedOut:
 		return fmt.Errorf("run %d did not finish before --timeout, and continues. %s", run, again)
 	case Superseded:
-		return fmt.Errorf("%s: see ramctrl history", end.Reason)
+		return fmt.Errorf("%s: see ramctrl spec history", end.Reason)
 	case Failed:
 		return fmt.Errorf("run %d has ended: %s\nSee what is left to do with: ramctrl plan", run, end.Reason)
 	case Blocked:

@@ -31,8 +31,8 @@ func Command(of *cli.App) *cobra.Command {
 		Short: "Show, compare and cut over migrated databases (experimental)",
 		Long: `A database block with an origin block migrates that database in from another
 PostgreSQL server. The cluster copies it, follows its changes, and keeps
-applications out of the copy until a cutover. "ramctrl import --migration" drafts the
-spec, and removing the origin block ends the migration.
+applications out of the copy until a cutover. "ramctrl spec import --migration"
+drafts the spec, and removing the origin block ends the migration.
 
 Migrations are experimental: none has run against a real managed service, and any
 release may change the origin block and these commands.`,
@@ -59,7 +59,7 @@ copy, its lag, the WAL that it retains, and its latest comparison.`,
 		case a.JSON():
 			return a.PrintJSON(cli.List("migrations", migrations))
 		case len(migrations) == 0:
-			a.Info("No database has an origin block. To draft one, see: ramctrl import --help")
+			a.Info("No database has an origin block. To draft one, see: ramctrl spec import --help")
 			return nil
 		}
 		return a.Print(render.Migrations(migrations, a.Style()))

@@ -30,8 +30,8 @@ func (a app) restartCommand() *cobra.Command {
 		Long: `Restart PostgreSQL on the given nodes, or on all nodes. Standbys restart first,
 one at a time, followed by the primary. Each node must be healthy before the
 next restarts. Clients of the primary are disconnected while it restarts.`,
-		Example: `  ramctrl restart b
-  ramctrl restart --auto-approve`,
+		Example: `  ramctrl nodes restart b
+  ramctrl nodes restart --auto-approve`,
 	}
 	f.Add(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
@@ -57,8 +57,8 @@ because "ramctrl apply" reloads automatically.
 The poolers of all nodes also replace their server connections, each after its
 current transaction. Use that if a prepared statement keeps failing with
 "cached plan must not change result type" after a change of the schema.`,
-		Example: `  ramctrl reload
-  ramctrl reload b c`,
+		Example: `  ramctrl nodes reload
+  ramctrl nodes reload b c`,
 	}
 	f.Add(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {

@@ -37,10 +37,10 @@ streaming. The primary cannot be reinitialized.
 
 Only the blocks that differ from the old data directory are transferred. They
 are compared by content, so damaged blocks are replaced too.`,
-		Example: `  ramctrl reinit b
-  ramctrl reinit b --full
-  ramctrl reinit b --from backup
-  ramctrl reinit b --from backup:20261122T030000Z-daily`,
+		Example: `  ramctrl nodes reinit b
+  ramctrl nodes reinit b --full
+  ramctrl nodes reinit b --from backup
+  ramctrl nodes reinit b --from backup:20261122T030000Z-daily`,
 		Args: cli.OneArg,
 	}
 	f.Add(cmd)

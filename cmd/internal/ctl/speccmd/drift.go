@@ -49,9 +49,9 @@ same edits in your files and apply them.
 
 With --detailed-exitcode, the exit code is 0 if no change is reported or
 pending, 2 if one is, and 1 on error or if an incomplete comparison found none.`,
-		Example: `  ramctrl drift
-  ramctrl drift --patch --since 10m
-  ramctrl drift --detailed-exitcode -o json`,
+		Example: `  ramctrl spec drift
+  ramctrl spec drift --patch --since 10m
+  ramctrl spec drift --detailed-exitcode -o json`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().DurationVar(&f.since, "since", 24*time.Hour, "include changes that were reverted within this `TIME` (0: none)")

@@ -25,9 +25,9 @@ files. Only indentation, alignment and blank lines are affected.
 Each PATH is a file, a directory of *.hcl files, or - to read standard input and
 write standard output. The default is the current directory. With --check or
 --diff, no files are modified.`,
-		Example: `  ramctrl fmt
-  ramctrl fmt --check --diff examples
-  ramctrl fmt - < cluster.hcl`,
+		Example: `  ramctrl spec fmt
+  ramctrl spec fmt --check --diff examples
+  ramctrl spec fmt - < cluster.hcl`,
 	}
 	cmd.Flags().BoolVar(&f.check, "check", false, "do not modify files; exit with 1 if any is not formatted")
 	cmd.Flags().BoolVar(&f.diff, "diff", false, "do not modify files; print a diff of the formatting changes")

@@ -26,9 +26,9 @@ Given a revision number, print the source of that revision.
 
 With --diff, compare two revisions, or one revision with its predecessor. The
 diff covers attributes, variables and files read by file().`,
-		Example: `  ramctrl history
-  ramctrl history 3
-  ramctrl history --diff 2 3`,
+		Example: `  ramctrl spec history
+  ramctrl spec history 3
+  ramctrl spec history --diff 2 3`,
 		Args: cobra.MaximumNArgs(2),
 	}
 	cmd.Flags().IntVarP(&limit, "limit", "n", 20, "show the last `NUMBER` revisions (0: all)")
@@ -36,7 +36,7 @@ diff covers attributes, variables and files read by file().`,
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
 		switch {
 		case diff && len(args) == 0:
-			return cli.Usagef("--diff needs one or two revisions: see ramctrl history")
+			return cli.Usagef("--diff needs one or two revisions: see ramctrl spec history")
 		case !diff && len(args) == 2:
 			return cli.Usagef("two revisions need --diff")
 		}
@@ -123,7 +123,7 @@ func sourceOf(revision state.Revision) string {
 func revisionNumber(arg string) (uint64, error) {
 	number, err := strconv.ParseUint(arg, 10, 64)
 	if err != nil || number == 0 {
-		return 0, cli.Usagef("invalid revision number %q: see ramctrl history", arg)
+		return 0, cli.Usagef("invalid revision number %q: see ramctrl spec history", arg)
 	}
 	return number, nil
 }

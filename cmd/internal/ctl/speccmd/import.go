@@ -54,13 +54,13 @@ database of CONNINFO, for example from a managed service. The user need not be a
 superuser. The spec has the roles and parameters that the application needs,
 without those of the provider. Replace its placeholders, and add the passwords.
 Migrations are experimental.`,
-		Example: `  ramctrl import "host=10.0.0.11 user=postgres" > orders.hcl
-  ramctrl import postgresql://postgres@10.0.0.11,10.0.0.12/ --name orders
-  ramctrl import --objects "host=10.0.0.11 user=postgres"
-  ramctrl import --migration "host=db.example.com user=migrator dbname=orders" > orders.hcl
-  ramctrl import /etc/patroni/config.yml > orders.hcl
-  ramctrl import a/config.yml b/config.yml --dynamic show-config.yml
-  ramctrl import /etc/ramd.conf > orders.hcl`,
+		Example: `  ramctrl spec import "host=10.0.0.11 user=postgres" > orders.hcl
+  ramctrl spec import postgresql://postgres@10.0.0.11,10.0.0.12/ --name orders
+  ramctrl spec import --objects "host=10.0.0.11 user=postgres"
+  ramctrl spec import --migration "host=db.example.com user=migrator dbname=orders" > orders.hcl
+  ramctrl spec import /etc/patroni/config.yml > orders.hcl
+  ramctrl spec import a/config.yml b/config.yml --dynamic show-config.yml
+  ramctrl spec import /etc/ramd.conf > orders.hcl`,
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) == 0:

@@ -56,12 +56,12 @@ func releasedPrimary(nodes []api.NodeInfo) (string, error) {
 	case 0:
 		return "", errors.New("no reachable node is the primary. If Patroni is already running on the primary's " +
 			"host, continue with the commands printed earlier. Otherwise start ramd there, " +
-			"or promote a standby with pg_ctl promote if that host is lost, and run ramctrl release --to patroni again")
+			"or promote a standby with pg_ctl promote if that host is lost, and run ramctrl spec release --to patroni again")
 	case 1:
 		return primaries[0], nil
 	}
 	return "", fmt.Errorf("nodes %s are all primaries: make one of them a standby of the other, "+
-		"and run ramctrl release --to patroni again", strings.Join(primaries, " and "))
+		"and run ramctrl spec release --to patroni again", strings.Join(primaries, " and "))
 }
 
 // patroniHandover returns the commands in a safe order: Patroni must start on the primary first, and must stay paused
@@ -93,7 +93,7 @@ func patroniHandover(c *spec.Cluster, nodes []api.NodeInfo, primary string) stri
 		"Run these commands as root, in this order:\n"}
 	if len(missing) > 0 {
 		text = append(text, fmt.Sprintf("BUT FIRST: PostgreSQL on %s is still managed by ram. "+
-			"Wait until its ramd is reachable and has released it, and run ramctrl release --to patroni again. "+
+			"Wait until its ramd is reachable and has released it, and run ramctrl spec release --to patroni again. "+
 			"Continue without it only if that host is lost.\n", strings.Join(missing, ", ")))
 	}
 	text = append(text, "1. Install the Patroni configuration. In each file, replace ETCD with the etcd addresses.")

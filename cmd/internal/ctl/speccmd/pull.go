@@ -21,7 +21,7 @@ import (
 func (a app) specCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "spec",
-		Short: "Update local spec files from the cluster",
+		Short: "Format, import or pull specs, show drift and history, or roll back",
 	}
 	cmd.AddCommand(a.pullCommand())
 	return cmd
@@ -34,8 +34,8 @@ func (a app) pullCommand() *cobra.Command {
 		Use:   "pull [SPEC]",
 		Short: "Write the cluster's current spec to your spec files",
 		Long: `Update your spec files to match the cluster's current spec. Use this after the
-spec was changed through REST, SQL, "ramctrl rollback" or another copy of the
-files.
+spec was changed through REST, SQL, "ramctrl spec rollback" or another copy of
+the files.
 
 Only attributes and blocks that differ are rewritten; comments and other
 expressions are preserved. Modules and variable files are never modified: if a
@@ -87,7 +87,7 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 		return err
 	}
 	if loaded.Legacy.Spec != nil {
-		return fmt.Errorf("%s is a legacy ramd.conf, so nothing was changed: convert it with ramctrl import", path)
+		return fmt.Errorf("%s is a legacy ramd.conf, so nothing was changed: convert it with ramctrl spec import", path)
 	}
 	// PublicDigest ignores sensitive values, which the cluster returns only in encrypted form.
 	digest := loaded.Spec.PublicDigest()

@@ -138,7 +138,7 @@ func TestPullDoesNotChangeALegacyFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "spec", "pull", path)
-	if text, err := os.ReadFile(path); err != nil || string(text) != file || !strings.Contains(got.Stderr, "ramctrl import") {
+	if text, err := os.ReadFile(path); err != nil || string(text) != file || !strings.Contains(got.Stderr, "ramctrl spec import") {
 		t.Errorf("%+v, %v, the file is now\n%s", got, err, text)
 	}
 }

@@ -29,14 +29,14 @@ servers get their original postgresql.conf back, unless it is obsolete.
 
 Afterwards, ramd no longer starts or stops PostgreSQL, and there is no automatic
 failover. The output lists the remaining steps for each host. To manage the
-servers with ram again, adopt them with "ramctrl import".
+servers with ram again, adopt them with "ramctrl spec import".
 
 With --to patroni, a Patroni configuration is also written to each host, and the
 output lists the commands that hand the running servers over to Patroni. The
 file contains a password, and is readable only by root and the PostgreSQL system
 user. Rerun the command to print the instructions again.`,
-		Example: `  ramctrl release
-  ramctrl release --to patroni`,
+		Example: `  ramctrl spec release
+  ramctrl spec release --to patroni`,
 	}
 	f.Flags.Add(cmd)
 	cmd.Flags().StringVar(&to, "to", "", "hand the servers to `TARGET`: service (on each host) or patroni (default: "+
@@ -81,7 +81,7 @@ func (a app) release(ctx context.Context, to string, f applyFlags) error {
 	}
 	switch {
 	case to == spec.ReleaseToPatroni && f.Detach:
-		a.Info("\nOnce all servers are released, run ramctrl release --to patroni again to print the commands that " +
+		a.Info("\nOnce all servers are released, run ramctrl spec release --to patroni again to print the commands that " +
 			"hand them over to Patroni.")
 	case to == spec.ReleaseToPatroni:
 		// Print the instructions even if some nodes are not released yet; they name those nodes.

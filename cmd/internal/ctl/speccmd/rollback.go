@@ -23,8 +23,8 @@ is preserved: the old spec becomes a new revision.
 If ramd watches a spec file, revert that file as well. If the cluster follows a
 Git source, revert the commit as well: the rollback overrides the source only
 until a new commit changes the spec.`,
-		Example: `  ramctrl history
-  ramctrl rollback 3`,
+		Example: `  ramctrl spec history
+  ramctrl spec rollback 3`,
 		Args: cli.OneArg,
 	}
 	f.add(cmd)
@@ -49,7 +49,7 @@ func (a app) rollback(ctx context.Context, number uint64, f applyFlags) error {
 		return err
 	}
 	if revision.Spec == nil {
-		return fmt.Errorf("the spec of revision %d is no longer stored: see ramctrl history", number)
+		return fmt.Errorf("the spec of revision %d is no longer stored: see ramctrl spec history", number)
 	}
 	message := cmp.Or(f.message, fmt.Sprintf("rollback to revision %d", number))
 	p := proposal{spec: revision.Spec, source: revision.Source, cause: state.TriggerRollback, message: message}

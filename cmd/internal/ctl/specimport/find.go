@@ -227,7 +227,7 @@ func connect(ctx context.Context, conninfo string, at address) (*pgx.Conn, error
 		return nil, err
 	}
 	config.ConnectTimeout = connectTimeout
-	config.RuntimeParams["application_name"] = "ramctrl import"
+	config.RuntimeParams["application_name"] = "ramctrl spec import"
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil && strings.HasPrefix(at.host, "/") {
 		// Debian allows passwordless login only for the system user postgres. If ramctrl runs as root, connect as that

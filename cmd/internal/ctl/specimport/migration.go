@@ -22,7 +22,8 @@ import (
 )
 
 // migrationHint is part of the errors for a user who is not a superuser.
-const migrationHint = "ramctrl import --migration needs no superuser, and drafts a new cluster into which ram migrates a database"
+const migrationHint = "ramctrl spec import --migration needs no superuser, and drafts a new cluster " +
+	"into which ram migrates a database"
 
 // origin is the server and the database from which a migration copies, as an ordinary role can read them.
 type origin struct {
@@ -218,7 +219,8 @@ func (d *migrationBuilder) removeProviderRoles() {
 	d.Spec.Roles = kept
 	for _, r := range kept {
 		if r.Login {
-			d.before(spec.RolePath(r.Name), "The password cannot be read. Add password, from ramctrl encrypt, or password_file.")
+			d.before(spec.RolePath(r.Name),
+				"The password cannot be read. Add password, from ramctrl secrets encrypt, or password_file.")
 		}
 	}
 }

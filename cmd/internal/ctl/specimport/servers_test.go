@@ -198,7 +198,7 @@ func TestImportUnmanagedServers(t *testing.T) {
 			t.Error("the text differs from the draft")
 		}
 		if formatted, err := hclspec.Format("spec", []byte(text)); err != nil || !bytes.Equal(formatted, []byte(text)) {
-			t.Errorf("ramctrl fmt changes the text: %v\n%s", err, formatted)
+			t.Errorf("ramctrl spec fmt changes the text: %v\n%s", err, formatted)
 		}
 		if strings.Contains(text, secret) {
 			t.Errorf("the text contains a secret")

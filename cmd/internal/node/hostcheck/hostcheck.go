@@ -208,7 +208,7 @@ func (h *Result) checkEndpointPort(c *spec.Cluster, n spec.Node, address, dataDi
 	h.Add(err, "node "+n.Name, "ports.postgres", "host")
 }
 
-// checkEndpointCertificate warns if clients of ramctrl dsn would reject an operator-provided certificate.
+// checkEndpointCertificate warns if clients of ramctrl connect dsn would reject an operator-provided certificate.
 func (h *Result) checkEndpointCertificate(c *spec.Cluster, n spec.Node, as sysuser.User) {
 	hosts := c.EndpointHosts()
 	if len(hosts) == 0 {

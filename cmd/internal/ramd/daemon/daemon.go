@@ -187,7 +187,7 @@ func (d *Daemon) logStart() {
 	s, log := d.start, d.log
 	if names := s.loaded.Legacy.LeftOut(); len(names) > 0 {
 		log.Warn().Strs("settings", names).
-			Msg("these settings in the legacy ramd.conf have no effect; run ramctrl import for the reasons")
+			Msg("these settings in the legacy ramd.conf have no effect; run ramctrl spec import for the reasons")
 	}
 	if d.opts.SpecPath == "" && d.opts.Git.URL == "" {
 		log.Info().Str("cluster", s.Spec.Name).Msg("no spec file given, " +

@@ -63,7 +63,7 @@ func requireKey(n spec.Node, path string) error {
 		return nil
 	}
 	return fmt.Errorf("node %s has host %s, which is not a loopback address, so a cluster key is required: "+
-		"run ramctrl keygen %s on one host and copy the file to all others", n.Name, n.Host, path)
+		"run ramctrl secrets keygen %s on one host and copy the file to all others", n.Name, n.Host, path)
 }
 
 // keys returns the cluster keys that this ramd accepts.

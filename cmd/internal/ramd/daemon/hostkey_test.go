@@ -109,7 +109,7 @@ func TestNonLoopbackAddressesRequireAKey(t *testing.T) {
 		if (err != nil) != wantError {
 			t.Errorf("%+v: %v", o, err)
 		}
-		if wantError && o.KeyFile == "" && !strings.Contains(err.Error(), "run ramctrl keygen /etc/ram/demo.key") {
+		if wantError && o.KeyFile == "" && !strings.Contains(err.Error(), "run ramctrl secrets keygen /etc/ram/demo.key") {
 			t.Errorf("the error lacks the next action: %v", err)
 		}
 	}
@@ -179,7 +179,7 @@ func TestALeaderWithoutAKeyAdmitsOnlyLoopbackAddresses(t *testing.T) {
 	remote.Nodes[1].Host = "192.0.2.1"
 	a.joiner.start.Spec = &remote
 	request := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: b.raft.Incarnation(), Nonce: b.joiner.nonce}
-	if _, err := a.joiner.addMember(t.Context(), request); err == nil || !strings.Contains(err.Error(), "ramctrl keygen") {
+	if _, err := a.joiner.addMember(t.Context(), request); err == nil || !strings.Contains(err.Error(), "ramctrl secrets keygen") {
 		t.Errorf("got %v, want an error that requires a key", err)
 	}
 }

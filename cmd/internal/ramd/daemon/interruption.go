@@ -41,7 +41,7 @@ func (d *Daemon) record() *state.Record {
 }
 
 // interruptionTimeout is how long requests are held, measured from the start of an interruption. It is slightly shorter
-// than the health check timeout of load balancers; see ramctrl example haproxy.
+// than the health check timeout of load balancers; see ramctrl tools example haproxy.
 const interruptionTimeout = 2 * time.Second
 
 // rulesTimeout replaces interruptionTimeout for requests from addresses that the applied spec might not allow. It is

@@ -115,7 +115,7 @@ func (o Options) startAlone() (Start, error) {
 			"--address is enough: ramd start --node-id 1 --address 127.0.0.1")
 	case o.NodeID > 1:
 		return Start{}, fmt.Errorf("no spec given: without one, ramd can only start a new cluster, as node 1. "+
-			"Node %d needs the spec of its cluster: ramctrl history REV prints it there; copy it to this host, "+
+			"Node %d needs the spec of its cluster: ramctrl spec history REV prints it there; copy it to this host, "+
 			"and use --spec", o.NodeID)
 	}
 	c, err := ramdconf.SingleNode(o.ClusterName, o.Address, o.Port)

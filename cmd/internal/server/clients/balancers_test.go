@@ -17,7 +17,7 @@ func TestSlowLoadBalancersAreDetected(t *testing.T) {
 		{"the interval in Patroni's documentation", "3.01s 3s 3.02s 1s", 3 * time.Second},
 		{"HAProxy's default", "2s 2s 2s 0s", 2 * time.Second},
 		{"a cloud load balancer's default", "30s 30s 30s 29s", 30 * time.Second},
-		{"the interval of ramctrl example haproxy", "250ms 250ms 250ms 0s", 0},
+		{"the interval of ramctrl tools example haproxy", "250ms 250ms 250ms 0s", 0},
 		{"the same interval on a host that stalls briefly", "250ms 2s 3s 0s", 0},
 		{"once a second", "1s 1s 1s 0s", 0},
 		{"a monitoring system", "60s 60s 60s 1s", 0},

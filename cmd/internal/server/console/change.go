@@ -100,7 +100,7 @@ func (f forPostgres) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyRe
 		return api.ApplyResponse{}, &sqlError{
 			"42501", fmt.Sprintf("superusers in SQL can add nodes only when every host has the cluster's key, and "+
 				"node %s has reported none", nodes[without].Name),
-			"See ramctrl keygen, or use ramctrl apply.",
+			"See ramctrl secrets keygen, or use ramctrl apply.",
 		}
 	}
 	return f.Cluster.Apply(ctx, r)

@@ -66,7 +66,7 @@ func (s *Server) authorized(route api.Route, next http.Handler) http.Handler {
 
 // errInClearText rejects a request whose token may have been intercepted.
 func errInClearText(holder access.Holder) error {
-	replace := "ramctrl token rotate " + holder.Token
+	replace := "ramctrl secrets token rotate " + holder.Token
 	if holder.Token == access.AdminToken {
 		replace = "ramctrl secrets rotate"
 	}

@@ -52,7 +52,7 @@ func TestTokensInClearTextAreRejected(t *testing.T) {
 			if status != want || len(called) > 0 || len(audit) != 1 {
 				t.Errorf("%s %s with the token %q: HTTP %d, calls %q, audit log %+v", r.Method, r.Path, token, status, called, audit)
 			}
-			if want == http.StatusForbidden && (audit[0].Who != "of-admin" || !strings.Contains(message, "ramctrl token rotate of-admin") || !strings.Contains(message, "use https")) {
+			if want == http.StatusForbidden && (audit[0].Who != "of-admin" || !strings.Contains(message, "ramctrl secrets token rotate of-admin") || !strings.Contains(message, "use https")) {
 				t.Errorf("%s %s: %q, audited as %+v", r.Method, r.Path, message, audit)
 			}
 		}

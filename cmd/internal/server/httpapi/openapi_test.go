@@ -138,7 +138,7 @@ func openAPIDocument(t *testing.T, internal bool) object {
 		{"tags", values(tags)},
 		{"paths", paths},
 		{"components", object{
-			{"securitySchemes", object{{"token", object{{"type", "http"}, {"scheme", "bearer"}, {"description", "The admin.token in ramd's data directory, or a token from `ramctrl token create`."}}}}},
+			{"securitySchemes", object{{"token", object{{"type", "http"}, {"scheme", "bearer"}, {"description", "The admin.token in ramd's data directory, or a token from `ramctrl secrets token create`."}}}}},
 			{"responses", responses},
 			{"schemas", w.components},
 		}},

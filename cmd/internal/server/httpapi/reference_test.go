@@ -27,7 +27,7 @@ const introduction = `# The HTTP API of ramd
 Generated from the routes and types of this package. To regenerate it, run ` + "`go test ./cmd/internal/server/httpapi -update`" + `.
 
 Every node serves the API on its API port (` + "`ports.api`, " + api.DefaultPort + ` by default). Send ` + "`Authorization: Bearer TOKEN`" + ` with the ` + "`admin.token`" + `
-in ramd's data directory, or with a token from ` + "`ramctrl token create`" + `. Use https, and verify the node with the ` + "`ca.crt`" + ` in that directory: a token sent from another host
+in ramd's data directory, or with a token from ` + "`ramctrl secrets token create`" + `. Use https, and verify the node with the ` + "`ca.crt`" + ` in that directory: a token sent from another host
 over http is rejected, because it could have been intercepted. ramctrl is a client of this API.
 
 Every response is a JSON object: ` + "`success`, `data`, `code`, `message`" + ` (the error and the next action) and ` + "`timestamp`" + `.
@@ -47,7 +47,7 @@ The api block of the spec can block an address (403) and rate-limit its requests
 ## Requests
 
 *Role* is the minimum role that a token needs. A viewer has read access, except to credentials. An operator can also run routine operations that do not change
-the spec. An admin can also change the spec, restore, delete and manage tokens. The ` + "`admin.token`" + ` has the role admin; ` + "`ramctrl token create`" + ` creates other tokens.
+the spec. An admin can also change the spec, restore, delete and manage tokens. The ` + "`admin.token`" + ` has the role admin; ` + "`ramctrl secrets token create`" + ` creates other tokens.
 
 *Served by*: any node accepts any request and forwards it to the leader if necessary. "this node" is the node that receives it.
 

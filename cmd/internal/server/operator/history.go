@@ -31,7 +31,7 @@ func (s *HistoryService) Revision(_ context.Context, number uint64) (state.Revis
 	if r, found := rec.FindRevision(number); found {
 		return rec.SensitiveValues().Revision(r, newSealer(rec).seal), nil
 	}
-	return state.Revision{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl history", number)
+	return state.Revision{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl spec history", number)
 }
 
 // RevisionDiff implements api.HistoryService.
@@ -42,7 +42,7 @@ func (s *HistoryService) RevisionDiff(_ context.Context, from, to uint64) (api.R
 	for i, number := range []uint64{from, to} {
 		var found bool
 		if stored[i], found = rec.FindRevision(number); !found {
-			return api.RevisionDiff{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl history", number)
+			return api.RevisionDiff{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl spec history", number)
 		}
 		// stored is compared and shown is returned. The comparison needs the real values, marked so that it masks the
 		// sensitive ones. The response has only the metadata of each revision.

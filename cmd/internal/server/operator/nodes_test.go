@@ -79,7 +79,7 @@ func TestSecretsAreNotRotatedWhileReplicationIsStopped(t *testing.T) {
 	}
 	cfg.DeriveCA = func() state.DerivedCA { return state.DerivedCA{} }
 	_, err := New(cfg).Secrets.RotateSecrets(t.Context(), api.RotateSecretsRequest{By: "ann"})
-	if api.HTTPStatus(err) != http.StatusConflict || !strings.Contains(err.Error(), `ramctrl replication start c starts it again`) {
+	if api.HTTPStatus(err) != http.StatusConflict || !strings.Contains(err.Error(), `ramctrl nodes replication start c starts it again`) {
 		t.Errorf("RotateSecrets = %v, want status 409 and the command that starts replication", err)
 	}
 	if err := nodes.SetReplication(t.Context(), false, api.ReplicationRequest{Node: "c"}); err != nil {

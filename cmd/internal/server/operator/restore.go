@@ -271,7 +271,7 @@ func (s *RestoreService) undoOrWarn(ctx context.Context, rec *state.Record) (id 
 	}
 	for _, slot := range rec.Slots.Protected() {
 		warnings = append(warnings, fmt.Sprintf("logical slot %s is lost, because its consumer may have received commits "+
-			"after the target: run ramctrl replication reset %[1]s afterwards, and have it copy the data again", slot.Name))
+			"after the target: run ramctrl nodes replication reset %[1]s afterwards, and have it copy the data again", slot.Name))
 	}
 	// Only ram's own archive shows which timeline numbers may be given a placeholder.
 	if rec.Spec.Archive == nil && rec.Spec.HasArchiveCommand() {

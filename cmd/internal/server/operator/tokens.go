@@ -97,7 +97,7 @@ func (s *TokenService) changeTokens(ctx context.Context, name, by string, change
 	after, err := s.store.ProposeRecord(ctx, state.Command{At: now, By: by, ChangeTokens: &change})
 	switch {
 	case errors.Is(err, access.ErrNoToken):
-		return nil, api.Errorf(http.StatusNotFound, "%s: see ramctrl token list", err)
+		return nil, api.Errorf(http.StatusNotFound, "%s: see ramctrl secrets token list", err)
 	case errors.Is(err, access.ErrNameTaken):
 		return nil, conflict(err)
 	case errors.Is(err, access.ErrInvalid):

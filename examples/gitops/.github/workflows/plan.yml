@@ -18,7 +18,7 @@ jobs:
       - uses: ./.github/actions/ramctrl
       - name: Check
         run: |
-          ramctrl fmt --check --diff clusters/* modules/*
+          ramctrl spec fmt --check --diff clusters/* modules/*
           ramctrl validate --recursive clusters
       - name: Plan
         if: ${{ !cancelled() }}

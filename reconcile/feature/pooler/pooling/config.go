@@ -134,7 +134,7 @@ func (c Config) Text(to Server, routes Routes, v Version) string {
 	set("default_pool_size", c.Pooler.PoolSize)
 	c.setTimeouts(set, v)
 	// Java drivers send extra_float_digits, with a value equivalent to PostgreSQL's default. Some drivers forward
-	// tcp_user_timeout, from ramctrl dsn, instead of using it themselves.
+	// tcp_user_timeout, from ramctrl connect dsn, instead of using it themselves.
 	set("ignore_startup_parameters", "extra_float_digits,tcp_user_timeout")
 	for _, name := range []string{"log_connections", "log_disconnections", "log_stats"} {
 		set(name, 0)

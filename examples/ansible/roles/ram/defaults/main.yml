@@ -42,5 +42,8 @@ ram_secrets: "{{ query('ansible.builtin.fileglob', ram_secrets_dir ~ '/*') }}"
 # Whether to replace a secret that differs on a host. The host keeps the old file as NAME.PID.TIME~.
 ram_replace_secrets: false
 
+# Whether to replace the cluster key, and then the cluster's tokens, passwords and CA. Set it for one run, with -e.
+ram_rotate_key: false
+
 # The approximate time to wait for the cluster to form or to become healthy, in seconds.
 ram_timeout: 300

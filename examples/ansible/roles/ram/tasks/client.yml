@@ -3,7 +3,7 @@
 
 - name: Query the connection string
   ansible.builtin.command:
-    argv: [ramctrl, dsn, --user, "{{ ram_client.user }}", --dbname, "{{ ram_client.dbname }}"]
+    argv: "{{ ram_commands.dsn.split() + ['--user', ram_client.user | string, '--dbname', ram_client.dbname | string] }}"
   register: ram_dsn
   changed_when: false
 

@@ -54,10 +54,13 @@
     name: "{{ ['logrotate'] + ram_other_packages }}"
     cache_valid_time: 86400
 
+- name: Select the names of the commands
+  ansible.builtin.import_tasks: commands.yml
+
 - name: Create the keys that the control node lacks
   ansible.builtin.include_tasks: key.yml
   loop:
-    - { file: "{{ ram_cluster }}.key", command: ramctrl keygen }
+    - { file: "{{ ram_cluster }}.key", command: "{{ ram_commands.keygen }}" }
     - { file: backup.key, command: ramctrl backup keygen --out }
   loop_control:
     loop_var: ram_key
@@ -96,7 +99,10 @@
   vars:
     # With --check, the files that would be installed still differ.
     ram_pending: "{{ ram_installed.results | select('changed') | map(attribute='item') | list if ansible_check_mode else [] }}"
-    ram_different: "{{ ram_compared.results | select('changed') | map(attribute='item') | difference(ram_pending) }}"
+    # So does the cluster key after an interrupted rotation, which the next one repairs.
+    ram_rotated: "{{ [ram_secrets_dir ~ '/' ~ ram_cluster ~ '.key'] if ram_rotate_key | bool else [] }}"
+    ram_different: >-
+      {{ ram_compared.results | select('changed') | map(attribute='item') | difference(ram_pending + ram_rotated) }}
 
 - name: Install the spec
   ansible.builtin.copy:
@@ -188,8 +194,13 @@
       ansible.builtin.import_tasks: backup.yml
       when: ram_apply | bool and ram_first_backup | bool
 
-    - name: Save the files of a client
-      ansible.builtin.import_tasks: client.yml
-      when:
-        - ram_apply | bool and ram_client | length > 0
-        - (ram_secrets_dir ~ '/' ~ ram_client.user ~ '.password') is file
+- name: Rotate the cluster key and the secrets
+  ansible.builtin.include_tasks: rotate.yml
+  when: not ansible_check_mode and ram_rotate_key | bool
+
+- name: Save the files of a client
+  ansible.builtin.import_tasks: client.yml
+  run_once: true
+  when:
+    - not ansible_check_mode and ram_apply | bool and ram_client | length > 0
+    - (ram_secrets_dir ~ '/' ~ ram_client.user ~ '.password') is file
