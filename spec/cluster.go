@@ -309,8 +309,8 @@ type Failover struct {
 	//
 	// Default: "5m"
 	RestartTimeout Duration `json:"restart_timeout,omitempty"`
-	// Prewarm makes the standbys that can be promoted keep the primary's hot blocks in the kernel's page cache, so that
-	// queries are fast immediately after a failover or a switchover.
+	// Prewarm makes the standbys that can be promoted keep the primary's hot blocks in memory, so that queries are fast
+	// immediately after a failover or a switchover.
 	//
 	// Default: true
 	Prewarm *bool `json:"prewarm,omitempty"`

@@ -63,8 +63,10 @@ WHERE relkind = 'i' AND relpersistence <> 't'
   AND ($1::oid = ANY (indcollation::oid[]) OR concat(indexprs, indpred) LIKE '%:inputcollid ' || $1::oid || ' %')
 ORDER BY 1`
 
+	// The only function in pg_toast is that of prewarming, which a host can do without.
 	librariesQuery = `
-SELECT DISTINCT probin FROM pg_proc WHERE prolang = (SELECT oid FROM pg_language WHERE lanname = 'c') ORDER BY 1`
+SELECT DISTINCT probin FROM pg_proc
+WHERE prolang = (SELECT oid FROM pg_language WHERE lanname = 'c') AND pronamespace <> 'pg_toast'::regnamespace ORDER BY 1`
 
 	// requirementsQuery returns the same digest in databases for which the other queries would examine the same locales
 	// and libraries. The columns of locale providers differ between versions, so they are read from JSON.

@@ -94,6 +94,9 @@ func TestCheckDatabasesSkipsUnchangedDatabasesButNotTheHost(t *testing.T) {
 		"CREATE FUNCTION public.f() RETURNS language_handler LANGUAGE c AS 'plpgsql', 'plpgsql_call_handler'",
 		"UPDATE pg_proc SET probin = '" + library + "' WHERE proname = 'f'",
 		"CREATE DATABASE x TEMPLATE postgres", "CREATE DATABASE y", "CREATE DATABASE z",
+		// The library of prewarming's function is not required.
+		"CREATE FUNCTION pg_toast.g() RETURNS language_handler LANGUAGE c AS 'plpgsql', 'plpgsql_call_handler'",
+		"UPDATE pg_proc SET probin = 'absent' WHERE proname = 'g'",
 	} {
 		n.SQL(t, statement)
 	}

@@ -32,7 +32,17 @@ func TestSuccessorIsWarm(t *testing.T) {
 		c.Exec("a", "VACUUM FREEZE "+table)
 		files[table] = filepath.Join(dataDir, c.Query("a", "SELECT pg_relation_filepath($1::text)", table)[0])
 	}
+	c.Exec("a", "CREATE EXTENSION pg_buffercache SCHEMA public")
 	c.CheckHealthy()
+	onB := c.Session("b")
+	defer onB.Close()
+	onB.Query("SET application_name = 'ramd test'") // it must not count as a reader
+	// isBuffered reports whether a table has a quarter of the 2,048 shared buffers of node b.
+	isBuffered := func(table string) bool {
+		return onB.Query(`SELECT (count(*) > 512)::text FROM public.pg_buffercache
+			WHERE relfilenode = pg_relation_filenode($1::text)`, "public."+table)[0] == "true"
+	}
+	const functions = "SELECT count(*)::text FROM pg_proc WHERE proname = 'ram_prewarm'"
 	read := func(table string) {
 		for range 3 { // until the other table has left shared buffers
 			c.Exec("a", cluster.ReadBlocks(table, 3000))
@@ -44,17 +54,22 @@ func TestSuccessorIsWarm(t *testing.T) {
 		testenv.Evict(t, files["first"])
 		read("first")
 		c.Until("node b has the table in memory", func() bool { return testenv.CachedPercent(t, files["first"]) >= warm })
+		c.Until("node b has the table in shared buffers", func() bool { return isBuffered("first") })
 		c.Until("the status shows it", func() bool { return strings.Contains(c.CtlOK("status"), "cache 100% warm") })
 		if cache := cluster.NodeStatus(c.AwaitConverged(), "c").Cache; cache != nil {
 			t.Errorf("node c is never promoted, but reports: %s", cache)
 		}
 	})
 	c.Part("a switchover loads the rest first", func(t *testing.T) {
+		onB.Query("SET application_name = 'reader'") // only the switchover may now evict buffers
 		read("second")
 		testenv.Evict(t, files["second"])
 		output := c.CtlOK("switchover", "--to", "b", "--auto-approve")
 		if got := testenv.CachedPercent(t, files["second"]); got < warm {
 			t.Errorf("the new primary has %d%% of the table in memory", got)
+		}
+		if !isBuffered("second") {
+			t.Error("the new primary does not have the table in shared buffers")
 		}
 		cluster.CheckContains(t, output, "warming the cache", "load the primary's hot blocks on node b")
 	})
@@ -68,8 +83,10 @@ func TestSuccessorIsWarm(t *testing.T) {
 			}
 		}
 		c.Await("the old primary follows the hot blocks", prewarms(true))
+		c.CheckValue(functions, "1")
 		c.Apply(strings.Replace(s.String(), "failover {", "failover {\nprewarm = false", 1))
 		c.Await("it has stopped", prewarms(false))
+		c.Until("the function is gone", func() bool { return c.Query("b", functions)[0] == "0" })
 		if output := c.CtlOK("switchover", "--to", "a", "--auto-approve"); strings.Contains(output, "warming") {
 			t.Errorf("the switchover has waited for the cache:\n%s", output)
 		}

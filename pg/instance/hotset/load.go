@@ -24,6 +24,8 @@ type Comparison struct {
 	Hot, Cached pg.Bytes
 	// Missing are the blocks to load.
 	Missing Set
+	// Ready are the buffered blocks that are in the page cache, from which they enter shared buffers quickly.
+	Ready Set
 }
 
 // Compare finds the blocks of a set that are not in the page cache. Only the most important capacity bytes of the set
@@ -38,7 +40,7 @@ func (d Dir) Compare(ctx context.Context, set Set, capacity pg.Bytes) (Compariso
 	for _, f := range set.Files {
 		cachedRoom -= pg.Bytes(f.Buffered.count()) * set.BlockSize
 	}
-	c := Comparison{Missing: Set{BlockSize: set.BlockSize}}
+	c := Comparison{Missing: Set{BlockSize: set.BlockSize}, Ready: Set{BlockSize: set.BlockSize}}
 	for _, f := range set.Files {
 		cached, length, err := d.resident(f.Path, set.BlockSize)
 		if err := cmp.Or(err, ctx.Err()); err != nil {
@@ -60,6 +62,7 @@ func (d Dir) Compare(ctx context.Context, set Set, capacity pg.Bytes) (Compariso
 			}
 			return missing
 		}
+		c.Ready.Files = append(c.Ready.Files, File{Path: f.Path, Buffered: f.Buffered.without(f.Buffered.without(cached))})
 		f.Buffered = compare(f.Buffered, &bufferedRoom)
 		f.Cached = compare(f.Cached, &cachedRoom)
 		if f.Buffered != nil || f.Cached != nil {

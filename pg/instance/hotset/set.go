@@ -1,8 +1,7 @@
-// Package hotset finds the blocks that a server has in memory, and reads them into the kernel's page cache on another
-// host.
+// Package hotset finds the blocks that a server has in memory, and loads them on a standby in two stages.
 //
-// Loading reads the relation files directly. Unlike pg_prewarm, it therefore takes no lock for which replay could wait,
-// needs no function in any database, and evicts nothing from the standby's shared buffers.
+// Dir.Load reads the relation files into the kernel's page cache. That is the slow stage, and takes no lock for which
+// replay could wait. Server.Fill then copies the blocks into shared buffers, in statements of about a millisecond.
 package hotset
 
 import (

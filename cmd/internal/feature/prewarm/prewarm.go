@@ -1,7 +1,7 @@
-// Package prewarm keeps the primary's hot blocks in the page cache of the standbys that may succeed it.
+// Package prewarm keeps the primary's hot blocks in the memory of the standbys that may succeed it.
 //
-// A standby's Warmer requests the blocks from the primary's Source. Nothing is stored or replicated, and no failover
-// depends on the result. The decisions are a phase of the switchover; see switchover.Prewarms.
+// A standby's Warmer requests the blocks from the primary's Source. They are not stored, and no failover depends on the
+// result. The decisions are a phase of the switchover; see switchover.Prewarms.
 package prewarm
 
 import (
@@ -20,7 +20,7 @@ func Open(n feature.Node) feature.Hooks {
 	source := NewSource(n.Host.Env(), n.Host.Server, n.Host.Latest())
 	respond := func(_ context.Context, r Request) (Response, error) { return source.Respond(r) }
 	warmer := NewWarmer(n.Host.Env(), Config{
-		Server: n.Host.Server, Latest: n.Host.Latest(), ReportNow: n.ReportNow,
+		Server: n.Host.Server, Latest: n.Host.Latest(), Source: source, ReportNow: n.ReportNow,
 		Fetch: peer.Register(n.Calls, "hot-blocks", respond),
 	})
 	return feature.Hooks{Workers: []local.Worker{warmer}}

@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/hotset"
+	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -33,6 +34,8 @@ var (
 type Config struct {
 	Server *local.Server
 	Latest *local.Latest
+	// Source is that of the local server.
+	Source *Source
 	// Fetch calls Source.Respond on a node.
 	Fetch func(ctx context.Context, node string, r Request) (Response, error)
 	// ReportNow makes the agent send a report. It must not block.
@@ -44,6 +47,8 @@ type Warmer struct {
 	env    local.Environment
 	cfg    Config
 	report atomic.Pointer[state.CacheReport]
+	// buffers belongs to the current task, and outlasts it so that a switchover does not repeat earlier work.
+	buffers buffers
 }
 
 // NewWarmer returns a Warmer that does nothing until Run is called.
@@ -58,20 +63,37 @@ func (w *Warmer) AddToReport(r *state.Report) { r.Cache = w.report.Load() }
 type task struct {
 	primary    string
 	switchover uint64 // as in Request
+	// cleanUp is set instead of the other fields on a primary whose databases no longer need the function for prewarming.
+	cleanUp bool
 }
 
 func (w *Warmer) task() task {
 	rec := w.env.Record()
+	server := w.cfg.Latest.Observation().Server
+	if w.env.CatchUp.Done() && needsCleanUp(rec, w.cfg.Latest.Assignment(), server) {
+		return task{cleanUp: true}
+	}
 	waiting := switchover.AwaitingCache(rec, w.env.Node)
-	if !switchover.Prewarms(rec, w.env.Node, w.cfg.Latest.Observation().Server, waiting != 0) {
+	if !switchover.Prewarms(rec, w.env.Node, server, waiting != 0) {
 		return task{}
 	}
 	return task{primary: rec.Primary, switchover: waiting}
 }
 
+// needsCleanUp reports whether a server is a primary on which prewarming may have been in use, and has ended.
+func needsCleanUp(rec *state.Record, a state.Assignment, server pg.Server) bool {
+	hasEnded := rec.Format >= buffersFormat && rec.Spec != nil && !fillsBuffers(rec)
+	mayWrite := rec.Pause == nil && nodeplan.InService(a) && runsAsPrimary(a, server)
+	return hasEnded && mayWrite && state.WorthPrewarming(server)
+}
+
 // Run keeps the cache warm until ctx is done. It always returns nil.
 func (w *Warmer) Run(ctx context.Context) error {
 	local.RunTasks(ctx, poll, w.task, func(ctx context.Context, t task) {
+		if t.cleanUp {
+			w.cfg.Source.undeclare(ctx)
+			return
+		}
 		defer w.report.Store(nil)
 		f := follower{Warmer: w, task: t}
 		f.run(ctx)
@@ -163,7 +185,7 @@ func (f *follower) replayIsBehind() bool {
 	return server.ReplayLSN.Behind(server.LSN) > maxReplayBacklog
 }
 
-// load reads the hot blocks that are not in the page cache, within the limits for the disk and the memory.
+// load loads the hot blocks into the page cache, and from there into shared buffers.
 func (f *follower) load(ctx context.Context) error {
 	dir := dirOf(f.cfg.Server.Opened()) // the agent has observed the server
 	available, err := memory.Read(os.DirFS("/"))
@@ -182,9 +204,27 @@ func (f *follower) load(ctx context.Context) error {
 	}
 	f.progress = state.CacheReport{Hot: found.Hot, Cached: found.Cached, FinishedFor: f.progress.FinishedFor}
 	f.budget.refill(available, time.Now())
+	readErr := f.read(ctx, dir, found)
+	if readErr != nil && !errors.Is(readErr, errMemory) {
+		return readErr
+	}
+	if len(found.Missing.Files) > 0 {
+		if found, err = dir.Compare(ctx, f.hot.Set, capacity); err != nil {
+			return err
+		}
+	}
+	// The page cache gives most of the benefit, so this failure is not reported as a problem.
+	if err := f.fill(ctx, found.Ready, available.Limit); err != nil {
+		f.env.Log.Debug().Err(err).Msg("could not load all hot blocks into shared buffers")
+	}
+	return readErr
+}
+
+// read reads the hot blocks that are not in the page cache, within the limits for the disk and the memory.
+func (f *follower) read(ctx context.Context, dir hotset.Dir, found hotset.Comparison) error {
 	pace := pacer{urgent: f.task.switchover != 0}
 	var loaded pg.Bytes
-	err = dir.Load(found.Missing, func(read hotset.Read) error {
+	err := dir.Load(found.Missing, func(read hotset.Read) error {
 		loaded += read.Size
 		f.progress.Cached += read.Hot
 		f.publish()
