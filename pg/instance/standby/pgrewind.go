@@ -71,7 +71,7 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 		return errors.Join(err, d.cancelRewind(files))
 	case begun:
 		// pg_rewind may have removed segments that the rewound server needs, and left others that it must not replay.
-		return wal.prepareRecovery(ctx, hasArchive)
+		return wal.prepareRecovery(hasArchive)
 	}
 	return nil // pg_rewind has found that no rewind is required
 }

@@ -36,8 +36,8 @@ type RewindOptions struct {
 var ErrRewindImpossible = errors.New("the data directory cannot be rewound and must be re-cloned")
 
 // Rewind resynchronizes the data directory of a stopped server with a primary from whose timeline it has diverged,
-// using pg_rewind. A crashed server is recovered first. Afterwards the directory has this node's marker and
-// configuration and a standby.signal, even if no rewind was needed.
+// using pg_rewind. A crashed server is recovered first, unless the primary has all of its WAL. Afterwards the directory
+// has this node's marker and configuration and a standby.signal, even if no rewind was needed.
 //
 // It returns ErrRewindImpossible if the caller must clone instead, and datadir.ErrWrongSystem if the primary belongs to
 // another cluster. Any other error may be retried. If pg_rewind is interrupted while copying, no server may be started
@@ -125,16 +125,19 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err != nil {
 		return err
 	}
-	// Request a checkpoint if the primary has had none since its promotion. This precedes the recovery, after which a
-	// failure would cost a standby its data directory.
-	if err := d.prepareRewindSource(ctx, o); err != nil {
+	if d.crashedAt(ctx, control, fork) {
+		d.Logger.Info().Stringer("lsn", fork).Msg("pg_rewind is not needed, because the primary has all WAL of this node")
+		// As after pg_rewind, the slots are created or copied again from the primary's.
+		return removeSlots(d.Dir, func(pg.Slot) bool { return true })
+	}
+	if err := d.checkWALSpace(ctx, o); err != nil {
 		return err
 	}
-	if err := d.makeRewindable(ctx, o, source, control, timeline); err != nil {
+	if err := d.prepareBothServers(ctx, o, source, control, timeline); err != nil {
 		return err
 	}
 	// Keep the segments before the fork open, so that they can be written back if pg_rewind removes them.
-	wal, err := d.openRewindWAL(source.history, fork, control.SegmentSize)
+	wal, err := d.openRewindWAL(source, fork, control.SegmentSize)
 	if err != nil {
 		return err
 	}
@@ -160,6 +163,24 @@ func sourceHasAllWAL(source rewindSource, control pg.ControlData) bool {
 	switchpoint, isAncestor := source.history.Switchpoint(control.Timeline)
 	followsCheckpoint := switchpoint > control.Checkpoint && switchpoint < control.Checkpoint+maxCheckpointRecord
 	return control.State == "shut down" && isAncestor && followsCheckpoint
+}
+
+// crashedAt reports whether the directory is that of a crashed primary whose WAL ends exactly at fork. PostgreSQL
+// writes WAL before the data that it describes, so such a directory has no change that the primary lacks, and can
+// recover as a standby. A recovery for pg_rewind would be what makes it diverge.
+//
+// WAL that ends earlier does not qualify: a standby has received more, so some of it is lost, and pages may be newer.
+func (d dir) crashedAt(ctx context.Context, control pg.ControlData, fork pg.LSN) bool {
+	if !control.NeedsCrashRecovery() || control.Checkpoint >= fork {
+		return false
+	}
+	// With a label, recovery would not begin at the checkpoint of the control file.
+	if label, err := d.WAL.LabelStart(); err != nil || label != 0 {
+		return false
+	}
+	// If the WAL cannot be read, the recovery reports the reason.
+	timeline, end, err := d.WAL.End(ctx)
+	return err == nil && timeline == control.Timeline && end == fork
 }
 
 // findFork returns the position at which the directory left the primary's history. It returns ErrRewindImpossible if
@@ -204,6 +225,24 @@ func (d dir) keepDiverged(ctx context.Context, o RewindOptions, source rewindSou
 		return err
 	}
 	return d.Kept.AddWAL(ctx, d.Path, wal, o.KeepWAL)
+}
+
+// prepareBothServers performs the primary's checkpoint and the directory's recovery, if they are needed.
+func (d dir) prepareBothServers(
+	ctx context.Context, o RewindOptions, source rewindSource, control pg.ControlData, timeline pg.Timeline,
+) error {
+	if control.InRecovery() {
+		// After the recovery, a failed checkpoint would cost a standby its data directory.
+		if err := d.prepareRewindSource(ctx, o); err != nil {
+			return err
+		}
+		return d.makeRewindable(ctx, o, source, control, timeline)
+	}
+	// Each may write all of shared_buffers, on a different host.
+	checkpointed := make(chan error, 1)
+	go func() { checkpointed <- d.prepareRewindSource(ctx, o) }()
+	err := d.makeRewindable(ctx, o, source, control, timeline)
+	return errors.Join(err, <-checkpointed)
 }
 
 // makeRewindable recovers a directory that was not cleanly shut down as a primary. The recovery writes a checkpoint

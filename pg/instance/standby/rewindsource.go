@@ -19,6 +19,7 @@ type rewindSource struct {
 	role, database string // used by ramd to log in
 	systemID       pg.SystemID
 	timeline       pg.Timeline
+	flushed        pg.LSN // the end of its WAL when it was queried
 	// historyFile is the content of the timeline's history file, which is empty for timeline 1.
 	historyFile string
 	history     pg.TimelineHistory
@@ -51,8 +52,9 @@ func (d dir) readRewindSource(ctx context.Context, o RewindOptions) (rewindSourc
 }
 
 // prepareRewindSource requests a checkpoint if the primary has had none since its promotion. Its control file has the
-// old timeline until then, and pg_rewind before version 16 would wrongly conclude that no rewind is needed. There is no
-// timeout, because that checkpoint may have to write all of shared_buffers.
+// old timeline until then, and pg_rewind before version 16 would wrongly conclude that no rewind is needed. Later
+// versions get the checkpoint too, because they copy files that may not yet have all changes from before the last common
+// checkpoint. There is no timeout, because the checkpoint may have to write all of shared_buffers.
 func (d dir) prepareRewindSource(ctx context.Context, o RewindOptions) error {
 	conn, err := o.connect(ctx, d.Major)
 	if err != nil {
@@ -118,11 +120,12 @@ func checkpoint(ctx context.Context, conn *pgx.Conn) error {
 // for a server in recovery.
 func queryRewindSource(ctx context.Context, conn *pgx.Conn) (source rewindSource, upToDate bool, err error) {
 	var recovery bool
-	var id, inControl, inWAL int64
+	var id, inControl, inWAL, flushed int64
 	err = conn.QueryRow(ctx, `SELECT s.r, (SELECT system_identifier FROM pg_control_system()),
 		(SELECT timeline_id FROM pg_control_checkpoint()),
-		CASE WHEN s.r THEN 0 ELSE ('x' || substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8))::bit(32)::int END
-		FROM (SELECT pg_is_in_recovery() AS r OFFSET 0) s`).Scan(&recovery, &id, &inControl, &inWAL)
+		CASE WHEN s.r THEN 0 ELSE ('x' || substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8))::bit(32)::int END,
+		CASE WHEN s.r THEN 0 ELSE (pg_current_wal_flush_lsn() - '0/0')::bigint END
+		FROM (SELECT pg_is_in_recovery() AS r OFFSET 0) s`).Scan(&recovery, &id, &inControl, &inWAL, &flushed)
 	if err != nil {
 		return source, false, fmt.Errorf("read the timeline of the primary: %w", err)
 	}
@@ -131,6 +134,7 @@ func queryRewindSource(ctx context.Context, conn *pgx.Conn) (source rewindSource
 	}
 	source.role, source.database = conn.Config().User, conn.Config().Database
 	source.systemID, source.timeline = pg.SystemID(id), pg.Timeline(inWAL)
+	source.flushed = pg.LSN(flushed)
 	if source.timeline > 1 {
 		err = conn.QueryRow(ctx, "SELECT pg_read_file($1)", "pg_wal/"+source.timeline.HistoryFileName()).Scan(&source.historyFile)
 		if err != nil {

@@ -9,8 +9,12 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/session"
 )
 
 // rewindWAL corrects the contents of pg_wal after pg_rewind. A rewound server replays from the redo position of the
@@ -19,6 +23,7 @@ import (
 type rewindWAL struct {
 	dir         dir
 	history     pg.TimelineHistory // of the primary
+	flushed     pg.LSN             // the end of the primary's WAL before pg_rewind began
 	segmentSize int64
 	// common holds the segments before the point of divergence, by number. An open file stays readable after its
 	// removal, needs no second directory on the WAL's file system, and leaves nothing behind if ramd is killed.
@@ -26,8 +31,11 @@ type rewindWAL struct {
 }
 
 // openRewindWAL opens the segments that end at or before fork. It must precede pg_rewind. The caller must call close.
-func (d dir) openRewindWAL(history pg.TimelineHistory, fork pg.LSN, segmentSize pg.Bytes) (*rewindWAL, error) {
-	w := &rewindWAL{dir: d, history: history, segmentSize: int64(segmentSize), common: map[uint64]*os.File{}}
+func (d dir) openRewindWAL(source rewindSource, fork pg.LSN, segmentSize pg.Bytes) (*rewindWAL, error) {
+	w := &rewindWAL{
+		dir: d, history: source.history, flushed: source.flushed, segmentSize: int64(segmentSize),
+		common: map[uint64]*os.File{},
+	}
 	var descriptors syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &descriptors); err != nil {
 		return nil, fmt.Errorf("read the limit of open files: %w", err)
@@ -63,8 +71,8 @@ func (w *rewindWAL) segmentPath(number uint64) string {
 }
 
 // prepareRecovery provides the WAL that the rewound server needs to become consistent. It returns ErrRewindImpossible
-// if a segment is missing, and there is no archive from which the server could fetch it.
-func (w *rewindWAL) prepareRecovery(ctx context.Context, hasArchive bool) error {
+// if the primary has removed such a segment, and there is no archive from which the server could fetch it.
+func (w *rewindWAL) prepareRecovery(hasArchive bool) error {
 	begin, err := w.dir.WAL.LabelStart()
 	if err != nil {
 		return err
@@ -72,14 +80,11 @@ func (w *rewindWAL) prepareRecovery(ctx context.Context, hasArchive bool) error 
 	if begin == 0 {
 		return fmt.Errorf("%w: pg_rewind left no backup_label with a start WAL location", ErrRewindImpossible)
 	}
-	control, err := w.dir.Control.Read(ctx)
-	if err != nil {
-		return err
-	}
 	if err := w.removeSuperseded(begin); err != nil {
 		return err
 	}
-	for number := w.numberAt(begin); number <= w.numberAt(control.MinRecoveryEnd-1); number++ {
+	// pg_rewind copies only the segments that exist when it lists the primary's files. The server streams later ones.
+	for number := w.numberAt(begin); number <= w.numberAt(w.flushed-1); number++ {
 		provided, err := w.provide(number)
 		if err != nil {
 			return err
@@ -139,4 +144,55 @@ func (w *rewindWAL) provide(number uint64) (bool, error) {
 	}
 	_, err = io.Copy(restored, removed)
 	return true, errors.Join(err, restored.Sync(), restored.Close())
+}
+
+// checkWALSpace returns ErrRewindImpossible if the primary's pg_wal cannot fit in place of the directory's. pg_rewind
+// copies it whether the WAL is needed or not, and would destroy the directory when the disk fills up. A clone copies
+// only the WAL from its own checkpoint on.
+func (d dir) checkWALSpace(ctx context.Context, o RewindOptions) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	conn, err := o.connect(ctx, d.Major)
+	if err != nil {
+		return err
+	}
+	defer session.Close(conn)
+	var needed int64
+	if err := conn.QueryRow(ctx, "SELECT coalesce(sum(size), 0)::bigint FROM pg_ls_waldir()").Scan(&needed); err != nil {
+		return fmt.Errorf("read the size of the primary's WAL: %w", err)
+	}
+	room, err := d.roomForWAL()
+	if err != nil {
+		return fmt.Errorf("determine the space for WAL: %w", err)
+	}
+	if pg.Bytes(needed) > room {
+		return fmt.Errorf("%w: pg_rewind would copy the primary's %s of WAL, but there is space for only %s",
+			ErrRewindImpossible, pg.Bytes(needed), room)
+	}
+	return nil
+}
+
+// roomForWAL returns the size of the files in pg_wal, plus the free space of their file system.
+func (d dir) roomForWAL() (room pg.Bytes, err error) {
+	path := filepath.Join(d.Path, "pg_wal")
+	err = d.User.Do(func() error {
+		var disk unix.Statfs_t
+		if err := unix.Statfs(path, &disk); err != nil {
+			return err
+		}
+		room = pg.Bytes(disk.Bavail) * pg.Bytes(disk.Bsize)
+		entries, err := os.ReadDir(path)
+		if err != nil {
+			return err
+		}
+		for _, entry := range entries {
+			info, err := entry.Info()
+			if err != nil {
+				return err
+			}
+			room += pg.Bytes(info.Size())
+		}
+		return nil
+	})
+	return room, err
 }

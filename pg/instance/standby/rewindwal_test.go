@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/ramhq/ram/pg/instance/standby"
@@ -60,6 +61,7 @@ func TestRewindKeepsTheWALSinceTheLastCommonCheckpoint(t *testing.T) {
 			pgtest.Detach(t, b)
 			pgtest.WaitFor(t, "an inactive slot", func() bool { return a.SQL(t, "SELECT active::int FROM pg_replication_slots") == "0" })
 			a.SQL(t, "SELECT pg_drop_replication_slot('ram_b')")
+			a.SQL(t, "INSERT INTO public.t VALUES (66)")
 			pgtest.Crash(t, a)
 			failOver(t, a, b, func() {})
 			dropSpareWAL(t, b)
@@ -88,5 +90,41 @@ func TestRewoundServerCannotReplayItsDivergedWAL(t *testing.T) {
 	pgtest.WantError(t, err, standby.ErrRewindImpossible, "no longer has the WAL")
 	if _, err := os.Stat(filepath.Join(a.DataDir(), "pg_wal", diverged)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("segment %s is still there: %v", diverged, err)
+	}
+}
+
+// pg_rewind does not copy these segments, but the server needs them to become consistent.
+func TestRewoundServerStreamsTheWALWrittenDuringTheRewind(t *testing.T) {
+	a, b := pgtest.Pair(t)
+	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); a.MustStop(t) })
+	a.OnStep = func(name string) {
+		if name != "rewinding" {
+			return
+		}
+		if pid := pgRewind(a); pid != 0 {
+			// pg_rewind may have finished meanwhile.
+			_ = syscall.Kill(pid, syscall.SIGSTOP)
+			defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
+		}
+		skipSegments(t, b)
+	}
+	rewind(t, a, b)
+	wantFollows(t, a, b, 1)
+}
+
+func TestRewindDoesNotBeginWithoutSpaceForThePrimarysWAL(t *testing.T) {
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("integration test that mounts a file system")
+	}
+	a, b := pgtest.Pair(t)
+	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); a.MustStop(t) })
+	mountDisk(t, filepath.Join(a.DataDir(), "pg_wal"))
+	pgtest.WaitFor(t, "more WAL than fits on that disk", func() bool {
+		skipSegments(t, b) // its slot retains them
+		return b.SQL(t, "SELECT (sum(size) > 64 * 1024 * 1024)::int FROM pg_ls_waldir()") == "1"
+	})
+	pgtest.WantError(t, a.Rewind(t.Context(), rewindOptions(t, a, b)), standby.ErrRewindImpossible, "there is space for only")
+	if pgtest.Inspect(t, a).Rewinding {
+		t.Error("the directory is unusable")
 	}
 }
