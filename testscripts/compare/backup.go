@@ -41,6 +41,31 @@ type backupTool interface {
 	tidy()
 }
 
+// realisticFillers creates $1 values for the column that pgbench leaves blank: a token, three words and a number. They
+// repeat in each branch, at a distance beyond the window of the compressors.
+const realisticFillers = `WITH vocabulary AS (
+		SELECT array_agg(translate(left(md5(n::text), 3 + n % 6), '0123456789', 'tionshrlum')) AS words
+		FROM generate_series(1, 256) AS n)
+	INSERT INTO fillers
+	SELECT n, concat_ws(' ', md5(n::text), words[1 + (h & 255)], words[1 + (h >> 8 & 255)], words[1 + (h >> 16 & 255)],
+		h >> 24 & 255)
+	FROM vocabulary, generate_series(1, $1::int) AS n, hashint4(n) AS h`
+
+// loadRealisticData creates pgbench's tables with accounts that zstd compresses 3.6 times, instead of 20 times.
+func (d *deployment) loadRealisticData(scale int) {
+	d.Pgbench("--initialize", "--init-steps=dt")
+	session := d.Session(backupNode)
+	defer session.Close()
+	session.Query("INSERT INTO pgbench_branches (bid, bbalance) SELECT generate_series(1, $1::int), 0", scale)
+	session.Query("CREATE TEMPORARY TABLE fillers (n int, filler text)")
+	session.Query(realisticFillers, accountsPerScale)
+	for branch := range scale {
+		session.Query("INSERT INTO pgbench_accounts SELECT $1::int + n, $2::int, 0, filler FROM fillers",
+			branch*accountsPerScale, branch+1)
+	}
+	d.Pgbench("--initialize", "--init-steps=vp")
+}
+
 func (d *deployment) measureFullBackup() sample { return d.measureBackup(full) }
 
 func (d *deployment) measureIncrementalBackup() sample {

@@ -103,8 +103,13 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 	case c.busy:
 		scale = o.BusyScale
 	}
-	d.Pgbench("--initialize", "--quiet", "--scale", strconv.Itoa(scale))
 	d.setup.Data = fmt.Sprintf("scale %d (about %d MB)", scale, 15*scale)
+	if c.realistic {
+		d.loadRealisticData(scale)
+		d.setup.Data += ", with text that compresses 3.6 times"
+	} else {
+		d.Pgbench("--initialize", "--quiet", "--scale", strconv.Itoa(scale))
+	}
 	if !c.archives {
 		d.setup.Data += fmt.Sprintf(", `DURATION=%s`", o.Duration)
 	}

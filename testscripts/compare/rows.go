@@ -12,6 +12,8 @@ type contender struct {
 	nodes    []string
 	// archives is set if the contender has a backup repository, and the data size is Options.BackupScale.
 	archives bool
+	// realistic is set if the tables compress like real data; see loadRealisticData.
+	realistic bool
 	// overrides replace the common parameters of the servers.
 	overrides map[string]string
 	// bridged is set if the hosts use ARP; see faults.NewBridged.
@@ -91,11 +93,13 @@ var (
 	}
 	ramBackup = &contender{
 		name: "ram-backup", label: "ram, one node", color: 0, nodes: oneNode, archives: true, deploy: deployRamBackup,
+		realistic: true,
 		settings: "A `repository` and an `archive` block with their defaults: zstd at its fastest level, and the default " +
 			"number of workers. On two cores, that is two for a backup and four for a restore.",
 	}
 	pgBackRest = &contender{
 		name: "pgbackrest", label: "pgBackRest", color: 2, nodes: oneNode, archives: true, deploy: deployPgBackRest,
+		realistic: true,
 		settings: "One server, started by `pg_ctl`, that archives with `archive-push`. zstd at level 1, as many processes " +
 			"as ram has workers, `start-fast` and `repo1-bundle`. `repo1-block` is enabled from version 2.46 on; an " +
 			"incremental backup of an earlier version copies each changed file entirely.",
@@ -189,8 +193,9 @@ var sections = []section{
 	{
 		title: "Backup and restore",
 		method: "Whole commands are timed on one server that archives its WAL. The repository is an unencrypted directory " +
-			"on the same file system, and the files are in the page cache. The data is pgbench's, which compresses far " +
-			"better than most real data. The growth of the repository includes the WAL that is archived during the " +
+			"on the same file system, and the files are in the page cache. The data is pgbench's. Unless the setup " +
+			"states that it has text, it compresses far better than most real data. " +
+			"The growth of the repository includes the WAL that is archived during the " +
 			"backup.\n\nA restore returns to the end of a backup, after which 1 % of the pages have changed. It is timed " +
 			"from the start of the procedure until the restored server commits a write, and its data is checked. When they " +
 			"reuse the old files, pgBackRest overwrites them (`--delta`), whereas ram copies from them and keeps them.",
