@@ -83,9 +83,12 @@ func newCodec(compression string) (*codec, error) {
 // newZstdEncoder returns an encoder with the fastest level. For PostgreSQL's pages and WAL, the next level needs twice
 // the CPU time and saves a few percent of space (see DESIGN.md). The window is limited to one chunk, because the
 // encoder allocates the whole window and no frame is larger than a chunk.
+//
+// The window must precede the level, which would otherwise halve the size of blocks. A frame of a pack is then one
+// block, for which the encoder keeps no history and is a tenth faster.
 func newZstdEncoder() any {
 	return must(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true),
-		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(defaultChunk)))
+		zstd.WithWindowSize(defaultChunk), zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true)))
 }
 
 func newLZ4Encoder() any {
