@@ -70,7 +70,9 @@ type ArchiverConfig struct {
 	// Forwarder, if not nil, sends the files that a primary has stored to further destinations.
 	Forwarder *Forwarder
 	// Wait is how long a standby waits for the primary before Push returns ErrNotYetArchived. Zero means five seconds.
-	Wait   time.Duration
+	Wait time.Duration
+	// Batch is the longest time by which PushBatch delays a success. Zero means one second.
+	Batch  time.Duration
 	Logger zerolog.Logger
 }
 
@@ -88,6 +90,8 @@ type Archiver struct {
 	requested   atomic.Bool      // set by the first Push, which shows that archive_mode is not off
 	awake       atomic.Bool      // set if the last Push succeeded, or Wake was called since
 	offer       placeholderOffer // only queueMissing uses it
+	// lastReply is the time of the last success of PushBatch, or nil.
+	lastReply atomic.Pointer[time.Time]
 
 	mu sync.Mutex
 	// status contains the results of archiving; its backlog fields are unused. failedFile is the file that caused the
@@ -102,6 +106,8 @@ type pushRequest struct {
 	role    Role       // Primary or Standby
 	overdue bool       // a standby has waited for ArchiverConfig.Wait
 	reply   chan error // capacity 1
+	// batchUntil is set if the file is already archived. The request then only waits, at most until that time.
+	batchUntil time.Time
 }
 
 const (
@@ -115,6 +121,9 @@ const (
 func NewArchiver(cfg ArchiverConfig) (*Archiver, error) {
 	if cfg.Wait == 0 {
 		cfg.Wait = 5 * time.Second
+	}
+	if cfg.Batch == 0 {
+		cfg.Batch = time.Second
 	}
 	// Markers from a previous run may refer to another server or repository.
 	if err := recreateDir(cfg.User, cfg.MarkerDir); err != nil {

@@ -5,9 +5,9 @@
 // FindRecoveryWindow computes how far a backup can be recovered. pg/backup/DESIGN.md gives the rationale.
 //
 // The backlog consists of the files with a .ready status. A marker is a file by which archive_command succeeds without
-// starting ramd. A standby does not normally upload WAL. It releases a file, that is, reports it to PostgreSQL as
-// archived, once the repository has the primary's copy, or no recovery needs the file. A released file thus need not be
-// in the repository.
+// starting ramd. A batch is a delay of one reply, during which the following files get markers. A standby does not
+// normally upload WAL. It releases a file, that is, reports it to PostgreSQL as archived, once the repository has the
+// primary's copy, or no recovery needs the file. A released file thus need not be in the repository.
 //
 // A destination is a further repository or an archive_command to which the archive's files are forwarded. Its position
 // records which files it has received, and is stored in the archive's repository, so that the next primary can

@@ -65,7 +65,9 @@ func serve(home, repo, wal, uid string) int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	s, err := Listen(ServiceConfig{Socket: filepath.Join(home, "sock"), User: user, Push: a.Push, Logger: zerolog.Nop()})
+	s, err := Listen(ServiceConfig{
+		Socket: filepath.Join(home, "sock"), User: user, Push: a.PushBatch, Logger: zerolog.Nop(),
+	})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

@@ -46,6 +46,28 @@ func TestPostgreSQLArchivesABacklog(t *testing.T) {
 	s.signal(t, syscall.SIGINT)
 }
 
+func TestPostgreSQLCountsEachSegmentOfABatch(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	t.Parallel()
+	s := newServer(t)
+	d := newDaemon(t, s, newRepository(t, s.systemID(t)), Primary)
+	s.start(t, d.archiving(t)...)
+	for n := range 5 {
+		s.sql(t, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 1 << 20))::text")
+		waitFor(t, "a filled segment in the repository", func() bool { return d.stored(t) > n })
+	}
+	last := s.sql(t, "SELECT pg_walfile_name(pg_switch_wal())")
+	waitFor(t, "the last segment", func() bool { return slices.Contains(names(t, d.repo, "wal/"), last) })
+	counted := fmt.Sprintf("SELECT (archived_count >= %d)::text FROM pg_stat_archiver", d.stored(t))
+	waitFor(t, "PostgreSQL to count each segment", func() bool { return s.sql(t, counted) == "true" })
+	if failed := s.sql(t, "SELECT failed_count::text FROM pg_stat_archiver"); failed != "0" {
+		t.Errorf("pg_stat_archiver has %s failures, want none", failed)
+	}
+	s.signal(t, syscall.SIGINT)
+}
+
 func TestPostgreSQLRunsWithoutRepositoryAndWithoutRamd(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")

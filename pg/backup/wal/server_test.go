@@ -286,7 +286,7 @@ func (d *daemon) start(t testing.TB, s *server) {
 		t.Fatal(err)
 	}
 	service, err := Listen(ServiceConfig{
-		Socket: d.socket, User: s.account.user(), Push: d.Push, Fetch: d.Fetcher.Open, Logger: zerolog.Nop(),
+		Socket: d.socket, User: s.account.user(), Push: d.PushBatch, Fetch: d.Fetcher.Open, Logger: zerolog.Nop(),
 	})
 	if err != nil {
 		t.Fatal(err)

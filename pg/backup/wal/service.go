@@ -26,7 +26,7 @@ type ServiceConfig struct {
 	Socket string
 	// User is the system user that PostgreSQL runs as. The zero value is ramd's own user.
 	User sysuser.User
-	// Push archives a file, as Archiver.Push does.
+	// Push archives a file, as Archiver.PushBatch does.
 	Push func(ctx context.Context, file string) error
 	// Fetch opens an archived file, as Fetcher.Open does. The service closes the file.
 	Fetch  func(ctx context.Context, file string) (*os.File, error)

@@ -45,6 +45,9 @@ type uploader struct {
 	// Files in marked are durable but not yet requested by PostgreSQL. Files in confirmed were reported to PostgreSQL
 	// as archived, but still have a .ready file.
 	marked, confirmed map[string]bool
+
+	batch   *pushRequest // the request that PushBatch delays, or nil
+	awaited string       // the newest marked file that no batch may delay; see isFilled
 }
 
 // upload is a running upload with the requests that wait for it.
@@ -81,6 +84,7 @@ func (a *Archiver) Run(ctx context.Context) error {
 			u.handleConfirmation(c)
 		case <-time.After(u.idleTime(time.Now())):
 		}
+		u.advanceBatch(time.Now())
 		u.startConfirmation(ctx)
 		u.startUploads(ctx)
 	}
@@ -99,6 +103,10 @@ func (u *uploader) awaitUploads() {
 // handleRequest replies immediately if the file is already durable. Otherwise the request waits for a confirmation on a
 // standby, and for an upload on a primary.
 func (u *uploader) handleRequest(r pushRequest) {
+	if !r.batchUntil.IsZero() {
+		u.beginBatch(r)
+		return
+	}
 	u.scanSoon = true
 	if u.marked[r.file] {
 		u.unmark(r.file)
@@ -192,6 +200,8 @@ func (u *uploader) startUploads(ctx context.Context) {
 // idleTime returns how long Run may sleep if no request or result arrives.
 func (u *uploader) idleTime(now time.Time) time.Duration {
 	switch {
+	case u.batch != nil:
+		return rolePollInterval
 	case now.Before(u.backoffUntil):
 		return u.backoffUntil.Sub(now)
 	case u.scanSoon && u.cfg.Role() == Primary && u.cfg.Forwarder.begun():
@@ -228,6 +238,9 @@ func (u *uploader) scan(now time.Time) []string {
 // mark creates the marker for a file that became durable before PostgreSQL requested it, and wakes its archiver.
 func (u *uploader) mark(file string) {
 	u.marked[file] = true
+	if !u.isFilled(file) {
+		u.awaited = max(u.awaited, file)
+	}
 	if u.cfg.MarkerDir != "" {
 		// Without the marker, PostgreSQL simply sends a request.
 		_ = u.cfg.User.CreateFlag(filepath.Join(u.cfg.MarkerDir, file))

@@ -133,7 +133,7 @@ func (s *walService) repository() string {
 func (s *walService) run(ctx context.Context) error {
 	service, err := wal.Listen(wal.ServiceConfig{
 		Socket: filepath.Join(s.archive.env.RunDir(), local.WALSocket), User: s.user,
-		Push: s.archiver.Push, Fetch: s.fetch, Logger: s.archive.archiveLog,
+		Push: s.archiver.PushBatch, Fetch: s.fetch, Logger: s.archive.archiveLog,
 	})
 	if err != nil {
 		return fmt.Errorf("listen for PostgreSQL's archive_command: %w", err)
