@@ -91,10 +91,10 @@ func (s Suspect) Remedy() string {
 	var action string
 	switch s.Kind {
 	case SuspectIndex:
-		action = "run REINDEX INDEX CONCURRENTLY " + s.Name
+		action = fmt.Sprintf("run REINDEX INDEX CONCURRENTLY %s in database %s", s.Name, s.Database)
 	case SuspectGenerated:
 		// SET column = DEFAULT would keep the stored value.
-		action = fmt.Sprintf("run UPDATE ONLY %s SET %s = %[2]s", s.Table, s.Input)
+		action = fmt.Sprintf("run UPDATE ONLY %s SET %s = %[2]s in database %s", s.Table, s.Input, s.Database)
 		if s.Input == "" {
 			action = "drop the column, and add it again"
 		}
@@ -103,7 +103,7 @@ func (s Suspect) Remedy() string {
 	case SuspectPartition:
 		action = "delete the rows that violate its bounds, and insert them again through the parent table"
 	case SuspectTextSearch:
-		action = "compute its values again"
+		action = "compute its values again, and acknowledge it"
 	default:
 		action = "review it"
 	}

@@ -85,7 +85,7 @@ func newCodec(compression string) (*codec, error) {
 // encoder allocates the whole window and no frame is larger than a chunk.
 //
 // The window must precede the level, which would otherwise halve the size of blocks. A frame of a pack is then one
-// block, for which the encoder keeps no history and is a tenth faster.
+// block, for which the encoder keeps no history and is slightly faster.
 func newZstdEncoder() any {
 	return must(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true),
 		zstd.WithWindowSize(defaultChunk), zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true)))

@@ -17,6 +17,17 @@ func awaitSuspension(t *testing.T, c *Client) {
 	t.Helper()
 	waitFor(t, "a renewal that arrives in time", func() bool { return c.RenewSuspendable(t.Context(), 1, shortLease) == nil })
 	waitFor(t, "the event of the suspension", func() bool { return c.Last().State == Suspended })
+	awaitStopped(t, c)
+}
+
+// awaitStopped waits until the postmaster has acted on SIGSTOP. Until then, it takes any other signal first, and stops
+// before it has run the handler. The guard does not see such a signal, which has its effect only after a renewal.
+func awaitStopped(t *testing.T, c *Client) {
+	t.Helper()
+	waitFor(t, "the postmaster to stop", func() bool {
+		stat, _ := readStat(c.Last().PID)
+		return stat.state == 'T'
+	})
 }
 
 func wantTerminated(t *testing.T, conn *pgx.Conn) {
@@ -44,10 +55,7 @@ func TestSuspendedServerIsResumedByARenewal(t *testing.T) {
 	})
 	t.Run("a postmaster that another program resumes is stopped again", func(t *testing.T) {
 		kill(t, c.Last().PID, syscall.SIGCONT)
-		waitFor(t, "the postmaster to stop", func() bool {
-			stat, _ := readStat(c.Last().PID)
-			return stat.state == 'T'
-		})
+		awaitStopped(t, c)
 	})
 
 	renew(t, c, 1, time.Hour)

@@ -15,10 +15,17 @@ func markConfigurations(source, destination []relation) {
 	for i, r := range source {
 		other := others[r.qualified()]
 		isSameExtension := r.Extension != "" && r.Extension == other.Extension && r.Version == other.Version
-		if isSameExtension && r.Kind == kindTable && r.Size <= smallTable {
+		isSmallTable := r.Kind == kindTable && r.Size <= smallTable
+		if isSameExtension && isSmallTable && !r.storesOIDs() {
 			source[i].IsConfiguration = true
 		}
 	}
+}
+
+// storesOIDs reports whether a table has numbers that would name other objects on the other side. Types such as regclass
+// are copied by name.
+func (r relation) storesOIDs() bool {
+	return slices.ContainsFunc(r.Types, func(name string) bool { return name == "oid" || name == "oid[]" || name == "oidvector" })
 }
 
 // refreshConfiguration gives the destination the source's rows in the configuration table of an extension. The origin

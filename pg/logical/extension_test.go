@@ -19,6 +19,7 @@ SELECT pg_extension_config_dump('kit.units', 'WHERE id > 100');
 CREATE TABLE kit.layers (id serial PRIMARY KEY, unit int REFERENCES kit.units, last_run int);
 SELECT pg_extension_config_dump('kit.layers', '');
 SELECT pg_extension_config_dump('kit.layers_id_seq', '');
+CREATE TABLE kit.watched (relation oid);
 CREATE TABLE kit.rules (name text);
 INSERT INTO kit.rules VALUES ('built in')`
 
@@ -49,7 +50,7 @@ func TestExtensions(t *testing.T) {
 	servers := migrationtest.Start(t, 18, 18, "extension_control_path = '$system:"+dir+"'", "idle_replication_slot_timeout = '1h'")
 	runCases(t, servers, []testCase{
 		{"each table of an extension is equal or named", testExtensionTables},
-		{"all tables are copied if the extension keeps its version", testSameExtension},
+		{"all tables without OIDs are copied if the extension keeps its version", testSameExtension},
 		{"an extension stays behind with its tables", testExtensionStaysBehind},
 	})
 }
@@ -95,11 +96,14 @@ func testSameExtension(t *testing.T, f *fixture) {
 	f.createExtension("1")
 	f.asAdmin(f.Origin, "ALTER TABLE kit.rules OWNER TO app")
 	f.onOrigin("INSERT INTO kit.rules VALUES ('added')")
+	f.onOrigin("INSERT INTO kit.watched VALUES ('kit.rules'::regclass)") // the cluster would give that table another OID
 	findings := f.inspect()
 	wantLines(t, findings.Warnings, []string{"superuser gets extension kit"})
-	if len(findings.Blockers) > 0 {
+	wantLines(t, findings.Blockers, []string{`"rows of table kit.watched"`})
+	if len(findings.Blockers) != 1 {
 		t.Error(findings.Blockers)
 	}
+	f.onOrigin("DELETE FROM kit.watched")
 	f.start()
 	f.onOrigin("DELETE FROM kit.rules WHERE name = 'built in'")
 	f.cutOver(logical.OnCluster)

@@ -83,7 +83,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	case cmd.EndIsolation:
 		next.endIsolation(cmd.At, cmd.By)
 	case len(cmd.AcknowledgeRepairs) > 0:
-		next.endRepairs(cmd.At, cmd.AcknowledgeRepairs, "acknowledged without a repair", "requested by "+cmd.By)
+		next.endRepairs(cmd.At, cmd.AcknowledgeRepairs, "acknowledged", "requested by "+cmd.By)
 	case cmd.Operate != nil:
 		err = next.applyChange(cmd.At, cmd.By, *cmd.Operate)
 	case cmd.ChangeTokens != nil:

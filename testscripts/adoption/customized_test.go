@@ -86,6 +86,7 @@ archive_command = 'cp %%p %s/%%f'
 	var primary string
 	c.Part("the old primary is rewound after a failover", func(t *testing.T) {
 		awaitArchived(c, "a") // WAL that is unarchived when a primary is lost stays missing
+		c.WriteUnreplicated("a")
 		c.KillTree("a")
 		primary = c.AwaitNewPrimary("a")
 		c.Start("a")

@@ -43,7 +43,8 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 		}
 		fields := described.RequestBody.Value.Content["application/json"].Schema.Value.Properties
 		for name, field := range fields {
-			if !slices.Contains(nodeFields, name) {
+			namesSide := name == "to" && strings.HasPrefix(described.Path, "/api/v1/migrations/")
+			if !slices.Contains(nodeFields, name) || namesSide {
 				continue
 			}
 			body := map[string]any{name: nobody}

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/ramhq/ram/pg/base/clock"
@@ -31,6 +32,20 @@ func (c *Cluster) KillTree(names ...string) {
 		}
 	}
 	c.CheckNoProcess(names...)
+}
+
+// WriteUnreplicated suspends the WAL senders of a primary, and writes WAL that no standby receives. The caller must then
+// kill the server. It will need pg_rewind, which ram skips for a primary whose standbys have all its WAL.
+func (c *Cluster) WriteUnreplicated(primary string) {
+	c.t.Helper()
+	conn := c.Connect(primary) // commits must not stall for longer than necessary
+	senders, err := Column[int](c, primary, "SELECT pid FROM pg_stat_replication")
+	c.must(err)
+	for _, pid := range senders {
+		c.must(syscall.Kill(pid, syscall.SIGSTOP))
+	}
+	_, err = conn.Exec(c.t.Context(), "SET synchronous_commit = local; SELECT pg_logical_emit_message(true, 'test', '')")
+	c.must(err)
 }
 
 // finish stops the cluster, checks for leftovers, and removes its files.

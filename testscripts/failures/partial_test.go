@@ -25,6 +25,7 @@ func TestPartialFailures(t *testing.T) {
 		// it.
 		signalProcess(t, c.FindProcess(old, "background writer").PID, syscall.SIGSTOP)
 		backend := int(c.Connect(old).PgConn().PID())
+		c.WriteUnreplicated(old)
 		signalProcess(t, backend, syscall.SIGKILL)
 		c.AwaitEvent(seq, "a PostgreSQL process on node "+old+" has crashed")
 		c.AwaitNewPrimary(old)

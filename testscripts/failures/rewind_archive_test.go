@@ -17,6 +17,7 @@ func TestRewoundNodeGetsTheNewTimelineFromTheArchive(t *testing.T) {
 	old := c.Primary()
 	c.Exec(old, "CHECKPOINT")
 	c.Write()
+	c.WriteUnreplicated(old)
 	c.KillTree(old)
 	primary := c.AwaitNewPrimary(old)
 	c.Write()

@@ -72,7 +72,7 @@ func repairArticles(t *testing.T, c *cluster.Cluster) {
 	c.CheckValue("SELECT public.search('added')", "1")
 	c.Exec(c.Primary(), "UPDATE ONLY public.articles SET body = body")
 	awaitRepairs(c, "articles.manual")
-	c.CtlFails([]string{"needs no repair"}, "upgrade", "acknowledge", "postgres.public.stems", "--auto-approve")
+	c.CtlFails([]string{"no object that awaits a repair"}, "upgrade", "acknowledge", "postgres.public.stems", "--auto-approve")
 	cluster.CheckContains(t, c.CtlOK("upgrade", "acknowledge", "--auto-approve"), "postgres.public.articles.manual")
 	awaitRepairs(c)
 }

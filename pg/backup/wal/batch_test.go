@@ -52,6 +52,12 @@ func TestBatchArchivesFilledSegmentsWithoutRequests(t *testing.T) {
 			b.put(t, segmentFile(6), 1)
 			b.ready(t, segmentFile(6))
 		},
+		"a marker that cannot be written ends it": func(t *testing.T, b *testArchiver) {
+			if err := os.RemoveAll(b.cfg.MarkerDir); err != nil {
+				t.Fatal(err)
+			}
+			b.putFilled(t, 6)
+		},
 		"a shutdown ends it":     func(_ *testing.T, b *testArchiver) { b.role.set(Stopping) },
 		"a loss of role ends it": func(_ *testing.T, b *testArchiver) { b.role.set(NoRole) },
 	} {

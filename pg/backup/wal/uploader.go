@@ -238,12 +238,10 @@ func (u *uploader) scan(now time.Time) []string {
 // mark creates the marker for a file that became durable before PostgreSQL requested it, and wakes its archiver.
 func (u *uploader) mark(file string) {
 	u.marked[file] = true
-	if !u.isFilled(file) {
+	hasMarker := u.cfg.MarkerDir != "" && u.cfg.User.CreateFlag(filepath.Join(u.cfg.MarkerDir, file)) == nil
+	// Without its marker, PostgreSQL sends a request for the file. A batch before each would limit the archive's rate.
+	if !hasMarker || !u.isFilled(file) {
 		u.awaited = max(u.awaited, file)
-	}
-	if u.cfg.MarkerDir != "" {
-		// Without the marker, PostgreSQL simply sends a request.
-		_ = u.cfg.User.CreateFlag(filepath.Join(u.cfg.MarkerDir, file))
 	}
 	// PostgreSQL's archiver needs no signal if its last request succeeded, or if it has been woken since.
 	if u.cfg.Wake != nil && !u.awake.Swap(true) {

@@ -173,26 +173,23 @@ func (d dir) checkWALSpace(ctx context.Context, o RewindOptions) error {
 }
 
 // roomForWAL returns the size of the files in pg_wal, plus the free space of their file system.
-func (d dir) roomForWAL() (room pg.Bytes, err error) {
+func (d dir) roomForWAL() (pg.Bytes, error) {
 	path := filepath.Join(d.Path, "pg_wal")
-	err = d.User.Do(func() error {
-		var disk unix.Statfs_t
-		if err := unix.Statfs(path, &disk); err != nil {
-			return err
-		}
-		room = pg.Bytes(disk.Bavail) * pg.Bytes(disk.Bsize)
-		entries, err := os.ReadDir(path)
+	var disk unix.Statfs_t
+	if err := d.User.Do(func() error { return unix.Statfs(path, &disk) }); err != nil {
+		return 0, err
+	}
+	room := pg.Bytes(disk.Bavail) * pg.Bytes(disk.Bsize)
+	entries, err := d.User.ReadDir(path)
+	if err != nil {
+		return 0, err
+	}
+	for _, entry := range entries {
+		info, err := d.User.Lstat(filepath.Join(path, entry.Name()))
 		if err != nil {
-			return err
+			return 0, err
 		}
-		for _, entry := range entries {
-			info, err := entry.Info()
-			if err != nil {
-				return err
-			}
-			room += pg.Bytes(info.Size())
-		}
-		return nil
-	})
-	return room, err
+		room += pg.Bytes(info.Size())
+	}
+	return room, nil
 }

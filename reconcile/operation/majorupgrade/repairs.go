@@ -27,7 +27,8 @@ func DescribeRepair(repair state.Repair, rec *state.Record, obs state.Observed) 
 func Acknowledgeable(rec *state.Record, obs state.Observed, paths []string) ([]state.Repair, error) {
 	for _, path := range paths {
 		if !slices.ContainsFunc(rec.Repairs, func(r state.Repair) bool { return r.Object.Path() == path }) {
-			return nil, fmt.Errorf("%s needs no repair: run ramctrl upgrade acknowledge without a name to list the objects", path)
+			return nil, fmt.Errorf("no object that awaits a repair has the name %s: run ramctrl upgrade acknowledge without "+
+				"a name to list them", path)
 		}
 	}
 	reports := obs.Nodes[rec.Primary].Report.Repairs

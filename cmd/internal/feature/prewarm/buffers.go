@@ -21,7 +21,8 @@ const (
 
 // fillsBuffers reports whether the standbys load hot blocks into their shared buffers too.
 func fillsBuffers(rec *state.Record) bool {
-	return rec.Format >= buffersFormat && rec.Spec != nil && rec.Spec.Failover.Prewarms() && rec.Spec.ReleaseTo == ""
+	isManaged := rec.Spec != nil && rec.Spec.ReleaseTo == ""
+	return isManaged && rec.Format >= buffersFormat && rec.Spec.Failover.Prewarms()
 }
 
 // buffers decides when a standby makes a pass, which loads all hot blocks into its shared buffers. The zero value means

@@ -178,9 +178,16 @@ func (p *process) reload(ctx context.Context) (err error) {
 		err = errors.Join(err, p.load(ctx))
 	}
 	for _, database := range disconnected {
-		err = errors.Join(err, resumeDatabase(ctx, p.settings.Config, database))
+		p.resumeKilled(ctx, database)
 	}
 	return err
+}
+
+// resumeKilled resumes a database that killDatabase has paused. It does so even if ctx is done, because no later reload
+// would. The caller holds mu.
+func (p *process) resumeKilled(ctx context.Context, database string) {
+	ctx = context.WithoutCancel(ctx)
+	p.resumeOrRestart(ctx, func() error { return resumeDatabase(ctx, p.settings.Config, database) })
 }
 
 // endLookups ensures that no client of a database waits for auth_query. PgBouncer would otherwise log in to the next
@@ -205,7 +212,8 @@ func (p *process) endLookups(ctx context.Context, database string) error {
 	p.log.Warn().Str("database", database).Msg("disconnecting the clients of a database, because a login is pending " +
 		"that must not continue on its origin")
 	err = killDatabase(ctx, p.settings.Config, database)
-	return errors.Join(err, resumeDatabase(ctx, p.settings.Config, database))
+	p.resumeKilled(ctx, database)
+	return err
 }
 
 // writeCABundle writes the CAs of the cluster and of the origins into one file, if there is a route to an origin. The

@@ -57,6 +57,8 @@ type refresher struct {
 	// session is connected to server, or is nil.
 	session *pgconn.PgConn
 	server  pooling.Server
+	// parameters is the result of parametersQuery in session, as of the state loaded; see defaultsQuery.
+	parameters, loaded string
 	// defaults are those that no pool predates. They are zero if unknown.
 	defaults pooling.Defaults
 	// handled has the latest Request and Configuration.
@@ -223,12 +225,17 @@ func reconnect(ctx context.Context, c pooling.Config, databases []string) error 
 const sessionSetup = `SET search_path = pg_catalog; SET statement_timeout = 0;
 SET default_transaction_isolation = 'read committed'`
 
-// defaultsQuery needs no privileges. It omits the parameters of extensions, which a session lists only once it has
-// loaded them.
+// parametersQuery returns pooling.Defaults.Server, and needs no privileges. It omits the parameters of extensions, which
+// a session lists only once it has loaded them.
+const parametersQuery = `
+SELECT encode(sha256(textsend(version() || pg_is_in_recovery() || array_agg(name || '=' || reset_val ORDER BY name)::text)),
+    'hex') AS digest
+  FROM pg_settings WHERE context IN ('user', 'superuser') AND name NOT LIKE '%.%'`
+
+// defaultsQuery returns pooling.Defaults.Settings, and needs no privileges. Its row for the server changes whenever the
+// result of parametersQuery may have changed in this session. That query takes several times as long.
 const defaultsQuery = `
-SELECT true AS is_server, '' AS database, '' AS role, encode(sha256(textsend(version() || pg_is_in_recovery() ||
-    array_agg(name || '=' || reset_val ORDER BY name)::text)), 'hex') AS digest
-  FROM pg_settings WHERE context IN ('user', 'superuser') AND name NOT LIKE '%.%'
+SELECT true AS is_server, '' AS database, '' AS role, pg_conf_load_time()::text || pg_is_in_recovery() AS digest
 UNION ALL SELECT false, coalesce(datname::text, ''), coalesce(rolname::text, ''), encode(sha256(textsend(setconfig::text)), 'hex')
   FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase LEFT JOIN pg_roles r ON r.oid = setrole`
 
@@ -258,15 +265,27 @@ func (f *refresher) readDefaults(ctx context.Context, s Settings, server pooling
 
 func (f *refresher) queryDefaults(ctx context.Context) (pooling.Defaults, error) {
 	rows, err := queryRows(ctx, f.session, defaultsQuery)
-	defaults := pooling.Defaults{Settings: map[pooling.Pool]string{}}
+	if err != nil {
+		return pooling.Defaults{}, err
+	}
+	var loaded string
+	settings := map[pooling.Pool]string{}
 	for _, row := range rows {
 		if row["is_server"] == "t" {
-			defaults.Server = row["digest"]
+			loaded = row["digest"]
 		} else {
-			defaults.Settings[pooling.Pool{Database: row["database"], Role: row["role"]}] = row["digest"]
+			settings[pooling.Pool{Database: row["database"], Role: row["role"]}] = row["digest"]
 		}
 	}
-	return defaults, err
+	if loaded != f.loaded {
+		rows, err := queryRows(ctx, f.session, parametersQuery)
+		if err != nil {
+			return pooling.Defaults{}, err
+		}
+		f.parameters = rows[0]["digest"] // an aggregate has one row
+		f.loaded = loaded
+	}
+	return pooling.Defaults{Server: f.parameters, Settings: settings}, nil
 }
 
 // loginsQuery returns one row for each pool in the JSON array $1, in the same order.
@@ -302,6 +321,7 @@ func (f *refresher) closeSession() {
 	}
 	_ = f.session.Conn().Close() // skip the Terminate message, which could block on a lost host
 	f.session = nil
+	f.loaded = "" // the next session may have other defaults
 }
 
 // checkName is the application_name of the sessions that check pools.
