@@ -281,10 +281,6 @@ compare: build ## measure ram, Patroni and pgBackRest, and write tables and char
 	  -scale $(SCALE) -backup-scale $(BACKUP_SCALE) -busy-scale $(BUSY_SCALE) -duration $(DURATION) \
 	  -origin-mb $(ORIGIN_MB) -lasting $(LASTING) -earlier '$(abspath $(EARLIER))'
 
-.PHONY: images
-images: ## generate the charts of idle cost and plans from examples/images/measured.txt
-	@go run ./testscripts/plot -out examples/images examples/images/measured.txt
-
 .PHONY: sim
 sim: ## simulate failover and reconciliation with SEEDS random fault schedules, beginning with SEED
 	GOGC=400 RAM_SIM_SEEDS=$(SEEDS) RAM_SIM_FIRST_SEED=$(SEED) go test -count=1 -timeout 0 ./reconcile/sim

@@ -1,9 +1,11 @@
 package compare
 
 import (
+	"fmt"
 	"syscall"
 	"time"
 
+	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/benchmark"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -41,29 +43,56 @@ type backupTool interface {
 	tidy()
 }
 
-// realisticFillers creates $1 values for the column that pgbench leaves blank: a token, three words and a number. They
-// repeat in each branch, at a distance beyond the window of the compressors.
-const realisticFillers = `WITH vocabulary AS (
+// realisticAccounts fills pgbench_accounts with 500 MB, including the index that follows. The column that pgbench leaves
+// blank gets a token, three words and a number, so that zstd compresses the table 3.6 times instead of 20 times. The
+// values repeat in each of the 32 branches, at a distance beyond the window of the compressors.
+const realisticAccounts = `DO $$BEGIN
+	CREATE TEMPORARY TABLE fillers ON COMMIT DROP AS
+	WITH vocabulary AS (
 		SELECT array_agg(translate(left(md5(n::text), 3 + n % 6), '0123456789', 'tionshrlum')) AS words
 		FROM generate_series(1, 256) AS n)
-	INSERT INTO fillers
 	SELECT n, concat_ws(' ', md5(n::text), words[1 + (h & 255)], words[1 + (h >> 8 & 255)], words[1 + (h >> 16 & 255)],
-		h >> 24 & 255)
-	FROM vocabulary, generate_series(1, $1::int) AS n, hashint4(n) AS h`
+		h >> 24 & 255) AS filler
+	FROM vocabulary, generate_series(1, 100000) AS n, hashint4(n) AS h;
+	FOR branch IN 1..32 LOOP
+		INSERT INTO pgbench_accounts SELECT (branch - 1) * 100000 + n, branch, 0, filler FROM fillers;
+	END LOOP;
+END$$`
 
-// loadRealisticData creates pgbench's tables with accounts that zstd compresses 3.6 times, instead of 20 times.
-func (d *deployment) loadRealisticData(scale int) {
+// loadRealisticData creates pgbench's tables, and as many other databases with the same accounts as the size requires.
+// Most of those are copies of files, which need no WAL. No contender stores equal blocks of different files only once.
+func (d *deployment) loadRealisticData(gigabytes int) {
+	const template = "copy_1"
+	d.SetTimeout(d.dataTimeout())
 	d.Pgbench("--initialize", "--init-steps=dt")
-	session := d.Session(backupNode)
-	defer session.Close()
-	session.Query("INSERT INTO pgbench_branches (bid, bbalance) SELECT generate_series(1, $1::int), 0", scale)
-	session.Query("CREATE TEMPORARY TABLE fillers (n int, filler text)")
-	session.Query(realisticFillers, accountsPerScale)
-	for branch := range scale {
-		session.Query("INSERT INTO pgbench_accounts SELECT $1::int + n, $2::int, 0, filler FROM fillers",
-			branch*accountsPerScale, branch+1)
-	}
+	d.Exec(backupNode, "INSERT INTO pgbench_branches (bid, bbalance) SELECT generate_series(1, 32), 0")
+	d.Exec(backupNode, realisticAccounts)
 	d.Pgbench("--initialize", "--init-steps=vp")
+
+	d.Exec(backupNode, "CREATE DATABASE "+template)
+	d.execIn(template, "CREATE TABLE pgbench_accounts (aid int NOT NULL, bid int, abalance int, filler char(84))")
+	d.execIn(template, realisticAccounts)
+	d.execIn(template, "ALTER TABLE pgbench_accounts ADD PRIMARY KEY (aid)")
+	d.execIn(template, "VACUUM (FREEZE, ANALYZE)")
+	d.copies = []string{template}
+	strategy := ""
+	if pgtest.Major(d.T()) >= 15 { // it is the only one before
+		strategy = " STRATEGY FILE_COPY"
+	}
+	for number := 2; number < 2*gigabytes; number++ {
+		name := fmt.Sprint("copy_", number)
+		d.Exec(backupNode, "CREATE DATABASE "+name+" TEMPLATE "+template+strategy)
+		d.copies = append(d.copies, name)
+	}
+}
+
+// execIn runs a statement in a database, and closes its session.
+func (d *deployment) execIn(database, sql string, args ...any) {
+	ctx := d.T().Context()
+	conn := d.ConnectTo(backupNode, database)
+	defer conn.Close(ctx)
+	_, err := conn.Exec(ctx, sql, args...)
+	d.must(err)
 }
 
 func (d *deployment) measureFullBackup() sample { return d.measureBackup(full) }
@@ -86,8 +115,18 @@ func (d *deployment) measureBackup(e extent) sample {
 	return sample{elapsedMetric: elapsed.Seconds(), storedMetric: float64(added) / 1e6}
 }
 
-// contents summarizes the table that the measurements change.
-const contents = "SELECT count(*) || ' rows, sum ' || sum(abalance) FROM pgbench_accounts"
+// contents summarizes a table that changePages changes. If there are copies, it is one that pgbench does not use.
+func (d *deployment) contents() (summary string) {
+	const query = "SELECT count(*) || ' rows, sum ' || sum(abalance) FROM pgbench_accounts"
+	if len(d.copies) == 0 {
+		return d.Query(backupNode, query)[0]
+	}
+	ctx := d.T().Context()
+	conn := d.ConnectTo(backupNode, d.copies[len(d.copies)-1])
+	defer conn.Close(ctx)
+	d.must(conn.QueryRow(ctx, query).Scan(&summary))
+	return summary
+}
 
 func (d *deployment) awaitWrites() {
 	d.UntilFor("the restored server accepts writes", d.dataTimeout(), func() bool {
@@ -100,7 +139,7 @@ func (d *deployment) awaitWrites() {
 }
 
 func (d *deployment) measureRestore(e extent) sample {
-	want := d.Query(backupNode, contents)[0]
+	want := d.contents()
 	d.drainArchive()
 	d.backups.backUp(delta)
 	d.changePages()
@@ -118,6 +157,9 @@ const changeRows = `UPDATE pgbench_accounts SET abalance = abalance + 1 WHERE ct
 func (d *deployment) changePages() {
 	d.changes++
 	d.Exec(backupNode, changeRows, d.changes)
+	for _, database := range d.copies {
+		d.execIn(database, changeRows, d.changes)
+	}
 }
 
 // drainArchive writes all changes to disk and archives their WAL, so that the next command does not pay for them.
@@ -138,5 +180,6 @@ func (d *deployment) awaitArchiver() {
 
 // dataTimeout limits a wait whose duration depends on the amount of data.
 func (d *deployment) dataTimeout() time.Duration {
-	return cluster.Timeout + time.Duration(d.options.BackupScale)*5*time.Second
+	return cluster.Timeout + time.Duration(d.options.BackupScale)*5*time.Second +
+		time.Duration(d.contender.gigabytes)*time.Minute
 }

@@ -3,8 +3,10 @@ package compare
 import (
 	"maps"
 	"os"
+	"syscall"
 	"time"
 
+	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/faults"
 )
 
@@ -46,11 +48,12 @@ var busyWriteSection = section{
 	method: "After a checkpoint, pgbench updates 1,000 random rows per second, in transactions of 50 rows. The event " +
 		"follows after three times `DURATION`, and the load continues until all nodes are back. The pause is measured " +
 		"like the outage of a fault, and includes the preparation of a switchover. The time until the old primary " +
-		"streams begins with the new primary's first commit, and ends no earlier than the command. Clones are counted " +
+		"streams ends no earlier than the command. The promotion is the new primary's first commit. Clones are counted " +
 		"in the managers' logs, and are the total of all runs.",
 	contenders: busyContenders,
 	metrics: []metric{
 		{name: outageMetric, title: "Longest pause of commits", unit: "s"},
+		{name: rejoinMetric, title: "From the event until the old primary streams", unit: "s"},
 		{name: followMetric, title: "From the promotion until the old primary streams", unit: "s"},
 		{name: clonesMetric, title: "Clones", total: true},
 		{name: lostMetric, title: "Acknowledged writes lost", total: true},
@@ -58,6 +61,10 @@ var busyWriteSection = section{
 	rows: []row{
 		switchover.writeRow(),
 		fault{name: "crash", label: "Postmaster killed", inject: (*deployment).KillPostmaster}.writeRow(),
+		fault{
+			name: "diverged", label: "Postmaster killed, with WAL that no standby has",
+			inject: (*deployment).killDiverged,
+		}.writeRow(),
 		fault{
 			name: "checkpoint", label: "CHECKPOINT alone", keepsPrimary: true,
 			inject: func(d *deployment, node string) { d.Exec(node, "CHECKPOINT") },
@@ -78,6 +85,18 @@ func (f fault) writeRow() row {
 		result[clonesMetric] = float64(d.manager.clones() - before)
 		return result
 	}}
+}
+
+// killDiverged kills the postmaster of the primary after it has written WAL that no standby has.
+func (d *deployment) killDiverged(node string) {
+	senders, err := cluster.Column[int](d.Cluster.Cluster, node, "SELECT pid FROM pg_stat_replication")
+	d.must(err)
+	d.WriteUnreplicated(node)
+	d.KillPostmaster(node)
+	// The senders are suspended, so they cannot exit with their postmaster.
+	for _, pid := range senders {
+		_ = syscall.Kill(pid, syscall.SIGKILL) // the manager may have been faster
+	}
 }
 
 // accounts returns the number of rows in pgbench_accounts on busy hosts.

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 	flag.StringVar(&options.Contenders, "contenders", ".", "regular expression for the contenders to measure")
 	flag.IntVar(&options.Runs, "runs", 1, "number of runs")
 	flag.IntVar(&options.Scale, "scale", 1, "pgbench's scale factor for clusters")
-	flag.IntVar(&options.BackupScale, "backup-scale", 1, "pgbench's scale factor for backups")
+	flag.IntVar(&options.BackupScale, "backup-scale", 1, "pgbench's scale factor for archiving and recovery")
 	flag.IntVar(&options.BusyScale, "busy-scale", 1, "pgbench's scale factor on busy hosts")
 	flag.IntVar(&options.OriginMB, "origin-mb", 200, "size of the database that a migration copies")
 	flag.StringVar(&options.Earlier, "earlier", "", "directory of an earlier build of ramd and ramctrl")
@@ -85,8 +85,8 @@ func TestScheduleAlternatesTheSelectedContenders(t *testing.T) {
 		got = append(got, line)
 	}
 	want := []string{
-		"1 ram host-idle host-load", "1 patroni-fastest host-idle host-load", "1 ram-backup backup-full",
-		"2 ram-backup backup-full", "2 patroni-fastest host-idle host-load", "2 ram host-idle host-load",
+		"1 ram host-idle host-load", "1 patroni-fastest host-idle host-load",
+		"1 ram-backup backup-full backup-full", "2 patroni-fastest host-idle host-load", "2 ram host-idle host-load",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
@@ -126,9 +126,9 @@ func TestMeasurementReplacesOnlyItsOwnResult(t *testing.T) {
 	}
 	for name, parts := range map[string][]string{
 		tablesFile: {
-			"| Host killed, idle | 1.10 s (1.00 to 1.50) | 25 s (20 to 30) | not measured |\n" +
-				"| Switchover, idle | 0.25 s | not measured | not measured |\n\n",
-			"| Host killed, idle | 0 | 3 | not measured |\n",
+			"| Host killed, idle | 1.10 s (1.00 to 1.50) | 25 s (20 to 30) |\n" +
+				"| Switchover, idle | 0.25 s | not measured |\n\n",
+			"| Host killed, idle | 0 | 3 |\n",
 			"| ram | host-idle | 3 | 2 December 2026 |",
 			"| ram | switchover-idle | 1 | 1 December 2026 |",
 		},

@@ -43,6 +43,10 @@ type deployment struct {
 	route route
 	// blocks are the additional blocks of ram's spec.
 	blocks string
+	// absent are the nodes that ram's spec does not have yet.
+	absent []string
+	// copies are the databases that loadRealisticData has created.
+	copies []string
 	// changes counts the calls of changePages.
 	changes int
 	// backedUpAt is the walPosition after the backup of prepareRecovery, or zero.
@@ -104,9 +108,9 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 		scale = o.BusyScale
 	}
 	d.setup.Data = fmt.Sprintf("scale %d (about %d MB)", scale, 15*scale)
-	if c.realistic {
-		d.loadRealisticData(scale)
-		d.setup.Data += ", with text that compresses 3.6 times"
+	if c.gigabytes > 0 {
+		d.loadRealisticData(c.gigabytes)
+		d.setup.Data = fmt.Sprintf("%d GB, with text that compresses 3.6 times", c.gigabytes)
 	} else {
 		d.Pgbench("--initialize", "--quiet", "--scale", strconv.Itoa(scale))
 	}

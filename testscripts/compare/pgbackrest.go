@@ -113,11 +113,11 @@ func (p pgBackRestTool) backUp(e extent) {
 
 // restore renames the old data directory for a full restore, as ram does.
 func (p pgBackRestTool) restore(e extent) {
-	p.pgCtl(backupNode, "stop", "--mode=fast")
 	args := []string{"restore", "--type=immediate", "--target-action=promote"}
 	if e == full {
-		p.must(os.Rename(p.DataDir(backupNode), p.oldDataDir()))
+		p.setAside()
 	} else {
+		p.pgCtl(backupNode, "stop", "--mode=fast")
 		args = append(args, "--delta")
 	}
 	p.pgBackRest(args...)
@@ -125,17 +125,13 @@ func (p pgBackRestTool) restore(e extent) {
 }
 
 func (p pgBackRestTool) recoverLatest() {
-	p.pgCtl(backupNode, "stop", "--mode=fast")
-	p.must(os.Rename(p.DataDir(backupNode), p.oldDataDir()))
+	p.setAside()
 	p.rebuild()
 }
 
 func (pgBackRestTool) rehearse() sample { return nil }
 
-func (p pgBackRestTool) destroy() {
-	p.pgCtl(backupNode, "stop", "--mode=immediate")
-	p.must(os.RemoveAll(p.DataDir(backupNode)))
-}
+func (p pgBackRestTool) destroy() { p.destroyServer() }
 
 func (p pgBackRestTool) rebuild() {
 	p.pgBackRest("restore")
@@ -143,5 +139,3 @@ func (p pgBackRestTool) rebuild() {
 }
 
 func (p pgBackRestTool) tidy() { p.must(os.RemoveAll(p.oldDataDir())) }
-
-func (p pgBackRestTool) oldDataDir() string { return p.DataDir(backupNode) + ".old" }

@@ -59,7 +59,7 @@ func (r ramCluster) spec(blocks string) string {
 		fmt.Fprintf(&b, "%s = %q\n", name, r.parameters[name])
 	}
 	b.WriteString("}\n}\n")
-	for _, node := range r.Nodes() {
+	for _, node := range r.Others(r.absent...) {
 		fmt.Fprintf(&b, "node %q {\nhost = %q\n%s\n}\n", node, r.Host(node), r.nodeLines[node])
 	}
 	return b.String() + blocks + "}\n"
@@ -69,7 +69,9 @@ func (r ramCluster) spec(blocks string) string {
 func (r ramCluster) form(blocks string) string {
 	r.blocks = blocks
 	r.SetSpec(r.spec(blocks))
-	r.Form()
+	r.Start(r.Others(r.absent...)...)
+	r.Apply("")
+	r.AwaitConverged()
 	version, _, _ := strings.Cut(r.CtlOK("version"), "\n")
 	r.noteProduct("ram " + strings.Fields(version)[1])
 	role, err := r.Credentials()

@@ -24,10 +24,18 @@ var (
 		overrides: rareCheckpoints,
 		settings:  "One node with the defaults, and a repository on the same file system.",
 	}
+	earlierRecovery = &contender{
+		name: "earlier-recovery", label: "Earlier ram, directory", color: 4, nodes: oneNode, archives: true, earlier: true,
+		overrides: rareCheckpoints, deploy: deployRamBackup, settings: "The same with the build in `EARLIER`.",
+	}
 	pgBackRestRecovery = &contender{
 		name: "pgbackrest-recovery", label: "pgBackRest, directory", color: 2, nodes: oneNode, archives: true,
 		overrides: rareCheckpoints, deploy: deployPgBackRestRecovery,
 		settings: "pgBackRest as above, with `archive-async` and one process for each core.",
+	}
+	baseBackupRecovery = &contender{
+		name: "postgres-recovery", label: "pg_basebackup and cp", color: 3, nodes: oneNode, archives: true,
+		overrides: rareCheckpoints, deploy: deployBaseBackup, settings: "The same as pg_basebackup above.",
 	}
 	ramRemote = &contender{
 		name: "ram-s3", label: "ram, S3", color: 0, nodes: oneNode, archives: true, deploy: deployRamRemote,
@@ -61,7 +69,9 @@ var recoverySection = section{
 		"The estimate is that of `ramctrl status` after a verification. That and " +
 		"the extraction of a small table replay the same WAL. The servers have `max_wal_size=8GB` and " +
 		"`checkpoint_timeout=1h`.",
-	contenders: []*contender{ramRecovery, pgBackRestRecovery, ramRemote, pgBackRestRemote},
+	contenders: []*contender{
+		ramRecovery, earlierRecovery, pgBackRestRecovery, baseBackupRecovery, ramRemote, pgBackRestRemote,
+	},
 	metrics: []metric{
 		{name: elapsedMetric, title: "Duration of a recovery", unit: "s"},
 		{name: estimateMetric, title: "Estimated duration", unit: "s"},
@@ -153,7 +163,7 @@ const scatteredUpdates = `UPDATE pgbench_accounts SET abalance = abalance + 1 WH
 	SELECT (1 + abs(hashint4extended(n, $1::int) % $2::int))::int FROM generate_series(1, 1000) AS n))`
 
 // prepareRecovery takes a backup and updates rows, unless an earlier row has done so, and archives all WAL. It returns
-// the amount of WAL since the backup, and the result of the query contents.
+// the amount of WAL since the backup, and the result of contents.
 func (d *deployment) prepareRecovery() (measured sample, want string) {
 	if d.backedUpAt == 0 {
 		// Autovacuum would give the contenders different amounts of WAL.
@@ -163,7 +173,7 @@ func (d *deployment) prepareRecovery() (measured sample, want string) {
 		d.backedUpAt = d.walPosition()
 		d.updateScatteredRows()
 	}
-	want = d.Query(backupNode, contents)[0] // it writes WAL too, for hint bits
+	want = d.contents() // it writes WAL too, for hint bits
 	d.drainArchive()
 	return sample{walMetric: d.walPosition() - d.backedUpAt}, want
 }
@@ -197,8 +207,8 @@ func (d *deployment) measureRebuild() sample {
 	return measured
 }
 
-// timeRecovery returns the seconds from the call of start until the server accepts writes. want is the result of the
-// query contents.
+// timeRecovery returns the seconds from the call of start until the server accepts writes. want is the result of
+// contents.
 func (d *deployment) timeRecovery(start func(), want string) float64 {
 	begun := time.Now()
 	start()
@@ -206,7 +216,7 @@ func (d *deployment) timeRecovery(start func(), want string) float64 {
 	elapsed := time.Since(begun)
 
 	d.backups.tidy()
-	if got := d.Query(backupNode, contents)[0]; got != want {
+	if got := d.contents(); got != want {
 		d.T().Fatalf("the restored table has %s, want %s", got, want)
 	}
 	return elapsed.Seconds()

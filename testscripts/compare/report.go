@@ -9,7 +9,8 @@ import (
 	"github.com/ramhq/ram/testscripts/plot/svg"
 )
 
-// report returns the contents of the tables and charts, by file name. Sections and rows without results are omitted.
+// report returns the contents of the tables and charts, by file name. Sections, rows and contenders without
+// results are omitted.
 func (all results) report() map[string]string {
 	files := map[string]string{}
 	var page document
@@ -18,7 +19,7 @@ func (all results) report() map[string]string {
 		"several runs, their range is in parentheses. Lost writes are the total of all runs.")
 	for _, s := range sections {
 		var tables document
-		all, s := all.summarized(s)
+		all, s := all.summarized(all.withMeasuredContenders(s))
 		for _, m := range s.metrics {
 			if chart := all.chart(s, m); chart != "" {
 				files[m.chart] = chart
@@ -35,12 +36,22 @@ func (all results) report() map[string]string {
 	page.paragraph("## Settings")
 	page.paragraph(describeSettings())
 	for _, c := range contenders {
-		page.paragraph("**" + c.label + ".** " + c.settings)
+		if slices.ContainsFunc(all, func(r result) bool { return r.Contender == c.name }) {
+			page.paragraph("**" + c.label + ".** " + c.settings)
+		}
 	}
 	page.paragraph("## Versions and machine")
 	page.table(all.setups())
 	files[tablesFile] = strings.TrimSuffix(page.String(), "\n")
 	return files
+}
+
+// withMeasuredContenders returns s without the contenders that have no result in it.
+func (all results) withMeasuredContenders(s section) section {
+	s.contenders = slices.DeleteFunc(slices.Clone(s.contenders), func(c *contender) bool {
+		return !slices.ContainsFunc(s.rows, func(r row) bool { return all.find(r.name, c.name) != nil })
+	})
+	return s
 }
 
 // summarized returns the results and the section to show. If the section has a summary, that is the only metric, and

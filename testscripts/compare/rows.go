@@ -10,10 +10,13 @@ type contender struct {
 	// settings describes the configuration for readers, in Markdown.
 	settings string
 	nodes    []string
-	// archives is set if the contender has a backup repository, and the data size is Options.BackupScale.
+	// archives is set if the contender has a backup repository. The default data size is then Options.BackupScale.
 	archives bool
-	// realistic is set if the tables compress like real data; see loadRealisticData.
-	realistic bool
+	// gigabytes, unless it is zero, is the size of data that compresses like real data; see loadRealisticData. Loading it
+	// takes minutes, so all runs share one deployment.
+	gigabytes int
+	// once is set if there is one run, whatever Options.Runs is.
+	once bool
 	// overrides replace the common parameters of the servers.
 	overrides map[string]string
 	// bridged is set if the hosts use ARP; see faults.NewBridged.
@@ -74,6 +77,10 @@ var (
 		name: "ram", label: "ram", color: 0, nodes: threeNodes, deploy: deployRam,
 		settings: "Three nodes with the default `failover` and `replication` blocks. A commit waits for either standby.",
 	}
+	earlierRam = &contender{
+		name: "earlier", label: "Earlier ram", color: 4, nodes: threeNodes, earlier: true, deploy: deployRam,
+		settings: "The same with the build in `EARLIER`.",
+	}
 	patroniDefault = &contender{
 		name: "patroni-default", label: "Patroni, default timing", color: 3, nodes: threeNodes,
 		deploy: patroniTiming{ttl: 30, loopWait: 10, retryTimeout: 10, primaryStartTimeout: 300}.deploy,
@@ -93,25 +100,35 @@ var (
 	}
 	ramBackup = &contender{
 		name: "ram-backup", label: "ram, one node", color: 0, nodes: oneNode, archives: true, deploy: deployRamBackup,
-		realistic: true,
+		gigabytes: 8,
 		settings: "A `repository` and an `archive` block with their defaults: zstd at its fastest level, and the default " +
 			"number of workers. On two cores, that is two for a backup and four for a restore.",
 	}
+	earlierBackup = &contender{
+		name: "earlier-backup", label: "Earlier ram, one node", color: 4, nodes: oneNode, archives: true, earlier: true,
+		gigabytes: 8, deploy: deployRamBackup, settings: "The same with the build in `EARLIER`.",
+	}
 	pgBackRest = &contender{
 		name: "pgbackrest", label: "pgBackRest", color: 2, nodes: oneNode, archives: true, deploy: deployPgBackRest,
-		realistic: true,
+		gigabytes: 8,
 		settings: "One server, started by `pg_ctl`, that archives with `archive-push`. zstd at level 1, as many processes " +
 			"as ram has workers, `start-fast` and `repo1-bundle`. `repo1-block` is enabled from version 2.46 on; an " +
 			"incremental backup of an earlier version copies each changed file entirely.",
+	}
+	baseBackup = &contender{
+		name: "postgres-backup", label: "pg_basebackup", color: 3, nodes: oneNode, archives: true, gigabytes: 8,
+		deploy: deployBaseBackup,
+		settings: "One server that archives with `cp`, which neither compresses nor flushes. Every backup is a full one, " +
+			"in the tar format, with zstd at level 1 and a worker for each core. `tar` restores all its files.",
 	}
 )
 
 // contenders lists the contenders in the order of their turns.
 var contenders = []*contender{
-	unmanaged, ram, patroniDefault, patroniFastest, ramZones, ramSites, ramSitesArchive, ramDistant,
+	unmanaged, ram, earlierRam, patroniDefault, patroniFastest, ramZones, ramSites, ramSitesArchive, ramDistant,
 	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramPooled, earlierPooled, patroniAddress,
-	ramBackup, pgBackRest,
-	ramRecovery, pgBackRestRecovery, ramRemote, pgBackRestRemote,
+	ramBackup, earlierBackup, pgBackRest, baseBackup, ramSmall, ramLarge, ramStaged, earlierStaged,
+	ramRecovery, earlierRecovery, pgBackRestRecovery, baseBackupRecovery, ramRemote, pgBackRestRemote,
 	ramBusy, earlierBusy, patroniBusy, ramMigration, earlierMigration,
 }
 
@@ -135,7 +152,7 @@ var sections = []section{
 		title: "Commit throughput",
 		method: "pgbench runs its default transaction with 8 clients on the client host. All traffic passes through a " +
 			"switch in user space, so the ratio means more than the absolute figures.",
-		contenders: []*contender{ram, unmanaged},
+		contenders: []*contender{ram, earlierRam, unmanaged},
 		metrics:    []metric{{name: throughputMetric, title: "Transactions per second", unit: "tps"}},
 		rows:       []row{{throughputRow, "pgbench", (*deployment).measureThroughput}},
 	},
@@ -152,7 +169,7 @@ var sections = []section{
 			"The outage is the longest interval between two acknowledged writes. All nodes are back when both standbys " +
 			"stream from the primary, counted from the fault. If the old primary needs pg_rewind, this includes " +
 			"copying the WAL that `wal_keep_size` retains. The acknowledged writes are then compared with the data.",
-		contenders: []*contender{ram, patroniDefault, patroniFastest},
+		contenders: []*contender{ram, earlierRam, patroniDefault, patroniFastest},
 		metrics: []metric{
 			{
 				name: outageMetric, title: "Write outage", unit: "s", chart: "outages.svg", logarithmic: true,
@@ -193,13 +210,13 @@ var sections = []section{
 	{
 		title: "Backup and restore",
 		method: "Whole commands are timed on one server that archives its WAL. The repository is an unencrypted directory " +
-			"on the same file system, and the files are in the page cache. The data is pgbench's. Unless the setup " +
-			"states that it has text, it compresses far better than most real data. " +
+			"on the same file system. The data is 16 databases, each with " +
+			"pgbench's largest table and text that compresses 3.6 times. A contender's runs follow each other on one server. " +
 			"The growth of the repository includes the WAL that is archived during the " +
 			"backup.\n\nA restore returns to the end of a backup, after which 1 % of the pages have changed. It is timed " +
 			"from the start of the procedure until the restored server commits a write, and its data is checked. When they " +
 			"reuse the old files, pgBackRest overwrites them (`--delta`), whereas ram copies from them and keeps them.",
-		contenders: []*contender{ramBackup, pgBackRest},
+		contenders: []*contender{ramBackup, earlierBackup, pgBackRest, baseBackup},
 		metrics: []metric{
 			{
 				name: elapsedMetric, title: "Duration of backups and restores", unit: "s", chart: "backups.svg",
@@ -214,6 +231,8 @@ var sections = []section{
 			{"restore-delta", "Restore that reuses the old files", func(d *deployment) sample { return d.measureRestore(delta) }},
 		},
 	},
+	scalingSection,
+	stagedSection,
 	recoverySection,
 	cutoverSection,
 	upgradeSection,

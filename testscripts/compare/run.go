@@ -20,7 +20,8 @@ type Options struct {
 	Rows, Contenders string
 	// Runs is the number of samples of each row and contender. Unless it is 1, throughput has at least throughputRuns.
 	Runs int
-	// Scale is pgbench's scale factor for clusters, and BackupScale that for backups. One unit is about 15 MB.
+	// Scale is pgbench's scale factor for clusters, and BackupScale that for archiving and recovery.
+	// One unit is about 15 MB.
 	Scale, BackupScale int
 	// BusyScale is the scale factor on busy hosts.
 	BusyScale int
@@ -72,8 +73,17 @@ func schedule(o Options) ([]turn, error) {
 	for run := 1; run <= max(o.Runs, throughputRuns); run++ {
 		for _, c := range order {
 			rows := slices.DeleteFunc(rowsOf(c), func(r row) bool { return !rowNames.MatchString(r.name) || run > o.runsOf(r) })
-			if len(rows) > 0 && contenderNames.MatchString(c.name) {
+			if len(rows) == 0 || !contenderNames.MatchString(c.name) {
+				continue
+			}
+			switch {
+			case c.gigabytes == 0:
 				turns = append(turns, turn{run, c, rows})
+			case run > 1: // all runs are in the first turn
+			case c.once:
+				turns = append(turns, turn{run, c, rows})
+			default:
+				turns = append(turns, turn{run, c, slices.Repeat(rows, o.Runs)})
 			}
 		}
 		slices.Reverse(order)

@@ -3,7 +3,9 @@ package compare
 import (
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 )
 
@@ -50,4 +52,83 @@ func (d *deployment) startServer(node string) {
 
 func (d *deployment) pgCtl(node string, args ...string) {
 	d.run(node, d.program("pg_ctl"), append(args, "--wait", "--timeout=3600", "--pgdata", d.DataDir(node))...)
+}
+
+// baseBackupTool is PostgreSQL's own programs as a backup tool. It requires PostgreSQL 15 or later, for zstd.
+type baseBackupTool struct{ *deployment }
+
+func deployBaseBackup(d *deployment) string {
+	b := baseBackupTool{d}
+	d.backups = b
+	d.run(backupNode, "mkdir", b.repository())
+	d.initdb(backupNode, map[string]string{
+		"archive_mode": "on", "archive_timeout": "60s", // the timeout that ram sets
+		"archive_command": "cp %p " + b.repository() + "/%f", "restore_command": "cp " + b.repository() + "/%f %p",
+	})
+	d.startServer(backupNode)
+	return peerPassword
+}
+
+func (b baseBackupTool) repository() string { return filepath.Join(b.home(backupNode), "repository") }
+
+// backups returns the directories of the backups, oldest first.
+func (b baseBackupTool) backups() []string {
+	dirs, err := filepath.Glob(filepath.Join(b.repository(), "backup-*"))
+	b.must(err)
+	return dirs
+}
+
+// backUp always takes a full backup.
+func (b baseBackupTool) backUp(extent) {
+	dir := filepath.Join(b.repository(), fmt.Sprintf("backup-%03d", len(b.backups())))
+	b.run(backupNode, b.program("pg_basebackup"), "--pgdata", dir, "--host", b.home(backupNode), "--username=postgres",
+		"--checkpoint=fast", "--wal-method=none", "--format=tar",
+		fmt.Sprint("--compress=client-zstd:level=1,workers=", runtime.GOMAXPROCS(0)))
+}
+
+// restore always restores all files.
+func (b baseBackupTool) restore(extent) {
+	b.setAside()
+	b.extract()
+	b.Append(backupNode, "postgresql.conf", "recovery_target = 'immediate'\nrecovery_target_action = 'promote'\n")
+	b.startServer(backupNode)
+}
+
+func (b baseBackupTool) recoverLatest() {
+	b.setAside()
+	b.rebuild()
+}
+
+func (b baseBackupTool) rebuild() {
+	b.extract()
+	b.Append(backupNode, "postgresql.conf", "recovery_target = ''\n") // the backup may have that of an earlier restore
+	b.startServer(backupNode)
+}
+
+// extract writes the newest backup to the data directory. The server flushes it when it starts.
+func (b baseBackupTool) extract() {
+	backups, dir := b.backups(), b.DataDir(backupNode)
+	b.run(backupNode, "mkdir", "--mode=700", dir)
+	b.run(backupNode, "tar", "--extract", "--directory", dir, "--file", filepath.Join(backups[len(backups)-1], "base.tar.zst"))
+	b.run(backupNode, "touch", filepath.Join(dir, "recovery.signal"))
+}
+
+func (baseBackupTool) rehearse() sample { return nil }
+
+func (b baseBackupTool) destroy() { b.destroyServer() }
+
+func (b baseBackupTool) tidy() { b.must(os.RemoveAll(b.oldDataDir())) }
+
+// setAside stops the server of a peer, and renames its data directory, as ram does.
+func (d *deployment) setAside() {
+	d.pgCtl(backupNode, "stop", "--mode=fast")
+	d.must(os.Rename(d.DataDir(backupNode), d.oldDataDir()))
+}
+
+func (d *deployment) oldDataDir() string { return d.DataDir(backupNode) + ".old" }
+
+// destroyServer kills the server of a peer, and deletes its data.
+func (d *deployment) destroyServer() {
+	d.pgCtl(backupNode, "stop", "--mode=immediate")
+	d.must(os.RemoveAll(d.DataDir(backupNode)))
 }

@@ -36,7 +36,7 @@ var witnessFailoverSection = section{
 
 // dataNodes returns the nodes that run PostgreSQL, except the given ones.
 func (d *deployment) dataNodes(except ...string) []string {
-	return d.Others(slices.Concat(except, d.witnesses)...)
+	return d.Others(slices.Concat(except, d.witnesses, d.absent)...)
 }
 
 func (d *deployment) measureWithoutStandby() sample {

@@ -1,11 +1,10 @@
-// Plot generates the SVG charts of BENCHMARKS.md from benchmark results.
+// Plot generates SVG charts from benchmark results.
 //
 // Usage:
 //
 //	go run ./testscripts/plot -out DIR FILE...
 //
-// Each FILE is the output of go test -bench. Charts without results are omitted. "make bench" and "make images" run this
-// command.
+// Each FILE is the output of go test -bench. Charts without results are omitted. "make bench" runs this command.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Package svg draws the charts of BENCHMARKS.md, for light and dark themes.
+// Package svg draws the charts of benchmarks, for light and dark themes.
 package svg
 
 import (
