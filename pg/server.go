@@ -1,7 +1,9 @@
 package pg
 
 import (
+	"path"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -54,6 +56,23 @@ type DataDirectory struct {
 	NextWAL LSN `json:"next_wal,omitempty"`
 	// RestoreWarnings has the warnings of the restore that created the directory, one per line. It is for display only.
 	RestoreWarnings string `json:"restore_warnings,omitempty"`
+	// WALLink is the absolute path to which pg_wal links. It is empty if pg_wal is not a symbolic link.
+	WALLink string `json:"wal_link,omitempty" since:"7"`
+}
+
+// WALDirPrefix begins the name of each directory that ram creates in a node's wal_dir.
+const WALDirPrefix = "ram-wal."
+
+// IsInWALDir reports whether a path names a directory that ram has created in a node's wal_dir.
+func IsInWALDir(dir string) bool { return strings.HasPrefix(path.Base(dir), WALDirPrefix) }
+
+// HasWALIn reports whether the WAL is where a wal_dir, given as a clean path, requires it. Without a wal_dir, that is the
+// data directory or the target of an operator's link.
+func (d DataDirectory) HasWALIn(walDir string) bool {
+	if walDir == "" {
+		return !IsInWALDir(d.WALLink)
+	}
+	return d.WALLink == walDir || path.Dir(d.WALLink) == walDir
 }
 
 // WasPrimary reports whether the last server on this data directory was a primary, according to the control file. The

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -87,6 +88,12 @@ type Postgres struct {
 	//
 	// Default: the distribution's directory for this version, then PATH
 	BinDir string `json:"bin_dir,omitempty"`
+	// WALDir is the absolute path, on every data node, of a directory on the disk for the WAL. It must exist, and
+	// PostgreSQL's system user must be able to write to it. ramd creates a subdirectory there, and links pg_wal to it. A
+	// change moves the WAL in a rolling restart.
+	//
+	// Default: none; the WAL is in the data directory, unless you have made pg_wal a symbolic link
+	WALDir string `json:"wal_dir,omitempty" since:"7"`
 	// RollbackWindow is how long one standby stays on the old version after a major upgrade, so that ramctrl upgrade
 	// rollback can return to it. The other nodes retain WAL for it meanwhile.
 	//
@@ -127,6 +134,15 @@ type Postgres struct {
 
 // RollbackLimit returns RollbackWindow, or its default.
 func (p Postgres) RollbackLimit() time.Duration { return cmp.Or(p.RollbackWindow.Std(), time.Hour) }
+
+// WALDirOf returns the wal_dir that applies to a node as a clean path, or an empty string if there is none.
+func (c *Cluster) WALDirOf(n Node) string {
+	dir := cmp.Or(n.WALDir, c.Postgres.WALDir)
+	if dir == "" || !n.HasData() {
+		return ""
+	}
+	return path.Clean(dir)
+}
 
 // Node is one host of the cluster. The label is its name.
 type Node struct {
@@ -171,6 +187,10 @@ type Node struct {
 	//
 	// Default: the subdirectory postgres of ramd's --data-dir
 	DataDir string `json:"data_dir,omitempty"`
+	// WALDir replaces wal_dir of the postgres block for this node.
+	//
+	// Default: wal_dir of the postgres block
+	WALDir string `json:"wal_dir,omitempty" since:"7"`
 	// MinFreeSpace is the low disk space threshold. If any disk of the node has less free space, status and health
 	// checks show a warning and an event is recorded.
 	//

@@ -70,6 +70,7 @@ func (c *Cluster) validatePostgres(p *problems) {
 			`write an absolute path, such as "/usr/lib/postgresql/15/bin", or omit it if PostgreSQL is in its default location`,
 			"bin_dir %q is not an absolute path", postgres.BinDir)
 	}
+	validateWALDir(p, "postgres.wal_dir", postgres.WALDir)
 	switch {
 	case postgres.User == "root":
 		p.errorf("postgres.user", `name an ordinary system user, such as "postgres"`, "PostgreSQL cannot run as root")

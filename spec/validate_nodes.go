@@ -64,11 +64,23 @@ func (c *Cluster) validateNode(p *problems, at string, n Node) {
 		p.errorf(at+".data_dir", `write the absolute path of a directory, such as "/var/lib/postgresql/15/orders"`,
 			"data_dir %q is not the absolute path of a directory", n.DataDir)
 	}
+	validateWALDir(p, at+".wal_dir", n.WALDir)
+	if walDir := c.WALDirOf(n); n.DataDir != "" && strings.HasPrefix(walDir+"/", path.Clean(n.DataDir)+"/") {
+		p.errorf(at+".data_dir", "choose a wal_dir on another disk, or remove wal_dir",
+			"data_dir %q contains wal_dir %q", n.DataDir, walDir)
+	}
 	if n.Workers < 0 || n.Workers > maxWorkers {
 		p.errorf(at+".workers", "leave it out to derive it from the host", "workers must be from 1 to %d", maxWorkers)
 	}
 	n.Resources.validate(p, at+".resources")
 	c.validateParameters(p, at+".parameters", n.Parameters, &n)
+}
+
+func validateWALDir(p *problems, at, dir string) {
+	if dir != "" && (!path.IsAbs(dir) || path.Clean(dir) == "/") {
+		p.errorf(at, `write the absolute path of a directory, such as "/mnt/wal/postgres"`,
+			"wal_dir %q is not the absolute path of a directory", dir)
+	}
 }
 
 // maxWorkers limits Node.Workers.
@@ -78,6 +90,9 @@ func validateWitness(p *problems, at string, n Node) {
 	const detail = "remove it, or remove witness = true"
 	if n.DataDir != "" {
 		p.errorf(at+".data_dir", detail, "witness %q holds no data, so it has no data_dir", n.Name)
+	}
+	if n.WALDir != "" {
+		p.errorf(at+".wal_dir", detail, "witness %q runs no PostgreSQL, so it has no wal_dir", n.Name)
 	}
 	if n.MinFreeSpace != 0 {
 		p.errorf(at+".min_free_space", detail, "the disks of witness %q are not monitored, so it has no min_free_space", n.Name)

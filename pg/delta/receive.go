@@ -19,7 +19,7 @@ import (
 // Options are the options of Receive.
 type Options struct {
 	// Dir is the existing directory that receives the files. Its content, such as the files of an interrupted
-	// transfer, is reused or removed.
+	// transfer, is reused or removed. If its pg_wal is a link to a directory, that receives the WAL.
 	Dir string
 	// Basis is an older data directory whose content is reused too. It is only read, and may be damaged or absent.
 	// Empty means none.

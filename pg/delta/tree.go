@@ -56,8 +56,12 @@ func readBlocks(path string, content []byte, offset int64) int {
 func (t *tree) write(e extent, content []byte) error {
 	path := filepath.Join(t.dir, e.Path)
 	if _, known := t.received[e.Path]; !known {
+		stat := os.Lstat
+		if e.Path == "pg_wal" {
+			stat = os.Stat // it may be a link to another disk
+		}
 		// An interrupted transfer may have left something else under this name.
-		if info, err := os.Lstat(path); err == nil && info.Mode().Type() != e.Mode.Type() {
+		if info, err := stat(path); err == nil && info.Mode().Type() != e.Mode.Type() {
 			if err := os.RemoveAll(path); err != nil {
 				return err
 			}

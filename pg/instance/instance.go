@@ -34,6 +34,8 @@ type Config struct {
 	User string
 	// DataDir is PostgreSQL's data directory.
 	DataDir string
+	// WALDir is as in datadir.Config.
+	WALDir string
 	// StateDir is ramd's private directory. It contains sockets, logs and password files.
 	StateDir string
 	// Host and Port are the address for clients and other nodes.
@@ -150,8 +152,9 @@ func assemble(cfg Config, programs program.Runner) *Instance {
 	i.Sessions.cached.busy = make(chan struct{}, 1)
 	i.Sessions.SetSuperuserPassword(cfg.SuperuserPassword)
 	base.dir = datadir.New(datadir.Config{
-		Cluster: cfg.Cluster, Node: cfg.Name, Path: cfg.DataDir, StateDir: cfg.StateDir, Major: cfg.Major,
-		SuperuserPassword: i.Sessions.superuserPassword, Runner: programs, Logger: cfg.Logger, Step: cfg.Step,
+		Cluster: cfg.Cluster, Node: cfg.Name, Path: cfg.DataDir, WALDir: cfg.WALDir, StateDir: cfg.StateDir,
+		Major: cfg.Major, SuperuserPassword: i.Sessions.superuserPassword, Runner: programs, Logger: cfg.Logger,
+		Step: cfg.Step,
 	})
 	i.Data, i.Recovery = base.dir, recovery.New(base.dir, i.Sessions.login)
 	return i

@@ -55,7 +55,7 @@ const startPollInterval = 5 * time.Millisecond
 //
 // If the server exits first, Start returns a *StartError. If it is not ready within o.Timeout, Start returns
 // ErrStillStarting and startup continues. The server is not started if the error is datadir.ErrRunning,
-// datadir.ErrForeign, datadir.ErrRewinding or serverlog.ErrPortInUse.
+// datadir.ErrForeign, datadir.ErrRewinding, datadir.ErrWALMissing or serverlog.ErrPortInUse.
 func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	begin := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(o.Timeout, defaultStartTimeout))
@@ -116,6 +116,9 @@ func (p *Process) checkStartable(ctx context.Context) error {
 	if _, is, err := p.dir.State.Rewinding(mark); is || err != nil {
 		return errors.Join(fmt.Errorf("PostgreSQL must not be started on %s: %w; the node must be re-cloned",
 			p.cfg.DataDir, datadir.ErrRewinding), err)
+	}
+	if err := p.dir.WALLink.CheckPresent(); err != nil {
+		return err
 	}
 	if err := p.dir.State.Prepare(); err != nil {
 		return err

@@ -206,8 +206,9 @@ func (d *dataPlanner) cloneAssignments(
 	if current.Role() == state.RoleStandby { // a new node has no earlier settings to keep
 		next = d.restarts.assignableNow(n, next)
 	}
-	// The clone is made at the new path even if other changes are withheld, and is no longer an adopted directory.
+	// The clone is made at the new paths even if other changes are withheld, and is no longer an adopted directory.
 	next.Server.DataDir = target.Server.DataDir
+	next.Server.WALDir = target.Server.WALDir
 	next.Data.Origin = state.Provenance{}
 	if d.obs.Nodes[n.Name].Report.Data.Copied {
 		next.Data.Replaces = state.ReplacesPreseeded

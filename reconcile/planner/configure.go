@@ -137,6 +137,9 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	if names := pgconf.ChangedSettings(from.Settings, to.Settings, d.major()); len(names) > 0 {
 		parts = append(parts, strings.Join(names, ", "))
 	}
+	if from.Server.WALDir != to.Server.WALDir {
+		parts = append(parts, walDirAttribute)
+	}
 	if from.TLSCAFile != to.TLSCAFile {
 		parts = append(parts, "certificates from a different CA")
 	}

@@ -27,9 +27,9 @@ func (d *restartPlanner) deferRestartSettings(from, to map[string]string) map[st
 	return settings
 }
 
-// planRestart plans a restart of a node's server, when a setting or the port needs one or when an operator requested
-// it. scheduleRestart decides when it may begin. A restart is also planned to repair streaming, to bind an address, and
-// to load the copies of logical slots.
+// planRestart plans a restart of a node's server, when a setting, the port or wal_dir needs one or when an operator
+// requested it. scheduleRestart decides when it may begin. A restart is also planned to repair streaming, to bind an
+// address, and to load the copies of logical slots.
 func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, target state.Assignment) {
 	inRestart := d.restartInProgress(n, view, current)
 	if view.Reachable && view.Report.Server.State != pg.ServerRunning && !inRestart {
@@ -57,6 +57,8 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 		step.After = d.out.planned(configure)
 	}
 	pending := pendingRestart(current, report)
+	// The report of a stopped server is not considered, because its next start moves the WAL.
+	misplacedWAL := view.Running() && report.HasLoaded(current) && state.MustMoveWAL(current, report.Data)
 	switch {
 	case !view.Reported && len(unassigned) == 0:
 		return // nothing is known about this node
@@ -69,6 +71,9 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	case report.HasLoaded(current) && portChanged(current, report):
 		// The port is on the server's command line, which a reload does not change.
 		step.Reason = "port"
+		step.change = requestRestart(current)
+	case misplacedWAL && current.Server.WALDir == target.Server.WALDir:
+		step.Reason = strings.Join(append(pending, walDirAttribute), ", ")
 		step.change = requestRestart(current)
 	case len(pending) > 0 && !report.StartedFor(current):
 		step.Reason = strings.Join(pending, ", ")
@@ -145,7 +150,22 @@ func (d *restartPlanner) awaitedSettings(n spec.Node, current, target state.Assi
 	if urgent && d.out.closedWindow() != nil {
 		target = d.assignableNow(n, d.nextAssignment(n, target))
 	}
-	return d.settingsNeedingRestart(current.Settings, target.Settings)
+	return d.changesNeedingRestart(current, target)
+}
+
+// walDirAttribute is the reason of a step that assigns or applies Server.WALDir.
+const walDirAttribute = "wal_dir"
+
+// changesNeedingRestart returns the names of the settings and attributes that differ between two assignments of a node,
+// and that take effect only with a restart.
+func (d *cluster) changesNeedingRestart(from, to state.Assignment) []string {
+	names := d.settingsNeedingRestart(from.Settings, to.Settings)
+	data := d.obs.Nodes[from.Node].Report.Data
+	// An operator may have linked pg_wal to the new wal_dir already.
+	if from.Server.WALDir != to.Server.WALDir && !data.HasWALIn(to.Server.WALDir) {
+		names = append(names, walDirAttribute)
+	}
+	return names
 }
 
 // addRestart adds the restart of a node at its place in the restart order.

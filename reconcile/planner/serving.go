@@ -53,7 +53,8 @@ func (d *restartPlanner) restartIsDue(n spec.Node) bool {
 	report := d.obs.Nodes[n.Name].Report
 	unassigned := len(d.settingsNeedingRestart(current.Settings, d.settingsFor(n))) > 0
 	pending := len(report.Server.PendingRestart) > 0 && !report.StartedFor(current)
-	return unassigned || pending || d.rec.Requests[n.Name].Restart || canBindMore(report)
+	movesWAL := !report.Data.HasWALIn(d.desired.WALDirOf(n))
+	return unassigned || pending || movesWAL || d.rec.Requests[n.Name].Restart || canBindMore(report)
 }
 
 // canBindMore reports whether a restart would bind an item of listen_addresses that the server lacks.

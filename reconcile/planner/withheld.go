@@ -55,7 +55,7 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 func (d *restartPlanner) assignableNow(n spec.Node, next state.Assignment) state.Assignment {
 	view := d.obs.Nodes[n.Name]
 	current := d.rec.Assignments[n.Name]
-	if len(d.settingsNeedingRestart(current.Settings, next.Settings)) == 0 || d.out.closedWindow() == nil {
+	if len(d.changesNeedingRestart(current, next)) == 0 || d.out.closedWindow() == nil {
 		return next
 	}
 	// The new settings may be the remedy for a server that cannot start, or that listens on its node's previous address.
@@ -66,6 +66,7 @@ func (d *restartPlanner) assignableNow(n spec.Node, next state.Assignment) state
 	}
 	next.Settings = d.deferRestartSettings(current.Settings, next.Settings)
 	next.Server.Port = current.Server.Port
+	next.Server.WALDir = current.Server.WALDir
 	if n.Name != d.primary.Name {
 		d.raiseToMinimums(n, next.Settings)
 	}

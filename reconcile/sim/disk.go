@@ -52,6 +52,7 @@ type disk struct {
 	backupLabel    bool
 	rewoundForTerm uint64
 	rewinding      bool
+	walLink        string
 }
 
 // fileSystemWith returns a 100 GB file system that contains the data, the WAL and ramd's directory.
@@ -187,7 +188,7 @@ func (d *disk) dataDirectory() pg.DataDirectory {
 		return pg.DataDirectory{
 			State: pg.DirCluster, Version: cmp.Or(d.version, major), SystemID: d.systemID, Generation: d.generation, Timeline: d.timeline(),
 			ControlState: d.controlState, Checkpoint: d.checkpoint, BackupLabel: d.backupLabel, Standby: d.files.Standby,
-			RewoundForTerm: d.rewoundForTerm, Rewinding: d.rewinding, SegmentSize: segmentSize,
+			RewoundForTerm: d.rewoundForTerm, Rewinding: d.rewinding, SegmentSize: segmentSize, WALLink: d.walLink,
 		}
 	}
 	return pg.DataDirectory{State: d.state}

@@ -69,6 +69,11 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		if h.awaitsSnapshot() {
 			s.reload(h.disk.files)
 		}
+	case nodeplan.ActMoveWAL:
+		h.disk.walLink = ""
+		if a.Server.WALDir != "" {
+			h.disk.walLink = a.Server.WALDir + "/" + pg.WALDirPrefix + h.name
+		}
 	case nodeplan.ActStart:
 		h.executeStart(a)
 	case nodeplan.ActStopForUpgrade:

@@ -75,6 +75,8 @@ func parseNode(word string, position int) (spec.Node, error) {
 			n.Priority, err = 0, n.Delay.UnmarshalText([]byte(value))
 		case "zone":
 			n.Zone, err = value, nil
+		case "wal_dir":
+			n.WALDir, err = value, nil
 		case "dir":
 			n.DataDir, err = value, nil
 		default:
@@ -120,6 +122,8 @@ func parseClause(c *spec.Cluster, clause string) error {
 		err := window.Duration.UnmarshalText([]byte(duration))
 		c.MaintenanceWindows = append(c.MaintenanceWindows, window)
 		return err
+	case key == "wal_dir":
+		c.Postgres.WALDir = value
 	case key == "version":
 		c.Postgres.Version, _ = strconv.Atoi(value)
 	case key == "memory":

@@ -137,12 +137,13 @@ func (r *Record) VerifiesServers() bool {
 	return verifies
 }
 
-// Server locates a node's PostgreSQL installation, data directory and port.
+// Server locates a node's PostgreSQL installation, data directory, WAL and port.
 type Server struct {
 	Version int    `json:"version"`
 	BinDir  string `json:"bin_dir,omitempty"`
 	User    string `json:"user,omitempty"`
 	DataDir string `json:"data_dir,omitempty"`
+	WALDir  string `json:"wal_dir,omitempty" since:"7"`
 	Host    string `json:"host"`
 	Port    int    `json:"port"`
 }
@@ -151,7 +152,7 @@ type Server struct {
 func ServerOf(c *spec.Cluster, n spec.Node) Server {
 	return Server{
 		Version: c.Postgres.Version, BinDir: c.Postgres.BinDir, User: c.Postgres.User,
-		DataDir: n.DataDir, Host: n.Host, Port: n.Ports.Postgres,
+		DataDir: n.DataDir, WALDir: c.WALDirOf(n), Host: n.Host, Port: n.Ports.Postgres,
 	}
 }
 
@@ -219,6 +220,12 @@ func NeedsRewind(a Assignment, d pg.DataDirectory) bool {
 	mayHaveDiverged := d.WasPrimary() || a.Duty.Follow.Rewind
 	rewound := d.RewoundForTerm == a.Term
 	return mayHaveDiverged && !rewound && !a.KeepsOwnHistory()
+}
+
+// MustMoveWAL reports whether the WAL of a data directory is not in the assigned Server.WALDir. The agent moves it
+// before the next start. The files of a server are left in place until its adoption is complete.
+func MustMoveWAL(a Assignment, d pg.DataDirectory) bool {
+	return d.State == pg.DirCluster && !d.HasWALIn(a.Server.WALDir) && !a.BeingAdopted()
 }
 
 var equalAssignments = newEqual[Assignment]()

@@ -91,6 +91,7 @@ func postgresMembers(p *spec.Postgres) []member {
 	return []member{
 		attr("version", &p.Version).required("the major version, such as version = 15"),
 		attr("bin_dir", &p.BinDir),
+		attr("wal_dir", &p.WALDir),
 		attr("user", &p.User),
 		attr("tls", &p.TLS),
 		attr("rollback_window", &p.RollbackWindow),
@@ -131,6 +132,7 @@ func nodeMembers(n *spec.Node) []member {
 		attr("upstream", &n.Upstream),
 		attr("delay", &n.Delay).checkedBy(implyPriority),
 		attr("data_dir", &n.DataDir),
+		attr("wal_dir", &n.WALDir),
 		attr("min_free_space", &n.MinFreeSpace),
 		attr("workers", &n.Workers),
 		attr("witness", &n.Witness).checkedBy(rejectDefaultPriority),

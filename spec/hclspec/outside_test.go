@@ -36,6 +36,7 @@ var decisions = map[decision]string{
 	// The hosts use it only locally.
 	{isReference: true, isWithheld: true}: `
 		source.webhook_secret_file postgres.user postgres.tls_ca_file node.host node.data_dir
+		postgres.wal_dir node.wal_dir
 		api.tls_cert_file api.tls_key_file endpoint.address endpoint.site_addresses
 		repository.encryption.key_file role.password_file`,
 	// Only a running PostgreSQL acts on it.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -25,7 +26,8 @@ type Options struct {
 	Repository *backup.Repository
 	// Entry is the backup, from the repository's catalog.
 	Entry backup.Entry
-	// Dir becomes the data directory. It must be empty or absent, and its parent must exist.
+	// Dir becomes the data directory. It must be empty or absent, and its parent must exist. As an exception, it may have
+	// pg_wal as a link to an empty directory, which then receives the WAL.
 	Dir string
 	// Tablespace returns the new location of a tablespace: an absolute path outside Dir that is empty or absent. If
 	// Tablespace is nil, the original locations are used.
@@ -50,6 +52,9 @@ type Options struct {
 	// is never called concurrently.
 	Progress func(done, total pg.Bytes)
 	Logger   zerolog.Logger
+
+	// linkedWAL is the target of the link pg_wal in Dir, or empty. Fetch sets it.
+	linkedWAL string
 }
 
 // defaultWorkers exceeds the number of processors, because downloads also wait for the store.
@@ -78,6 +83,7 @@ func Fetch(ctx context.Context, o Options) error {
 	o.Entry.Tablespaces = slices.DeleteFunc(slices.Clone(o.Entry.Tablespaces), func(t backup.Tablespace) bool {
 		return t.Location == fmt.Sprint("pg_tblspc/", t.OID)
 	})
+	o.linkedWAL, _ = o.User.Readlink(filepath.Join(o.Dir, "pg_wal")) // usually it does not exist
 	started := time.Now()
 	if err := fetchFiles(ctx, o); err != nil {
 		return fmt.Errorf("backup %s: %w", o.Entry.ID, err)
@@ -92,7 +98,7 @@ func checkEntry(e backup.Entry) error {
 	if err := ident.ValidID(e.ID); err != nil {
 		return err
 	}
-	known := map[uint32]bool{0: true}
+	known := map[uint32]bool{0: true, walOID: true}
 	for _, t := range e.Tablespaces {
 		if t.OID == 0 || known[t.OID] {
 			return fmt.Errorf("%w: the catalog lists tablespace %d twice, or without an OID", backup.ErrDamaged, t.OID)

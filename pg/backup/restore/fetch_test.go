@@ -65,6 +65,27 @@ func TestFetchRestoresAllFiles(t *testing.T) {
 	}
 }
 
+func TestFetchWritesWALThroughALink(t *testing.T) {
+	r, e, _ := store(t, backup.Config{}, sample())
+	o, wal := options(t, r, e), tempDir(t)
+	if err := errors.Join(os.MkdirAll(o.Dir, 0o700), os.Symlink(wal, filepath.Join(o.Dir, "pg_wal"))); err != nil {
+		t.Fatal(err)
+	}
+	if err := Fetch(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	want := map[string]string{
+		"./": "", "archive_status/": "", "archive_status/000000010000000000000001.done": "",
+		"000000010000000000000001": "65536 bytes", "000000010000000000000002": "65536 bytes",
+	}
+	if diff := cmp.Diff(want, tree(t, wal)); diff != "" {
+		t.Error(diff)
+	}
+	if got := tree(t, o.Dir)["pg_wal"]; got != wal {
+		t.Errorf("pg_wal links to %q, want %q", got, wal)
+	}
+}
+
 func TestFilesAreReadableByTheirOwnerOnly(t *testing.T) {
 	r, e, _ := store(t, backup.Config{}, sample())
 	o := options(t, r, e)

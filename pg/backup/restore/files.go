@@ -138,7 +138,7 @@ func neededSpace(ctx context.Context, o Options, from *blocks.Backup) (map[uint3
 		if err != nil {
 			return nil, err
 		}
-		oid, _, err := locate(o.Entry, f.Path)
+		oid, _, err := o.locate(f.Path)
 		if err != nil {
 			return nil, fmt.Errorf("object %s: %w: %w", o.Entry.Map.Object, backup.ErrDamaged, err)
 		}
@@ -164,10 +164,13 @@ func neededSpace(ctx context.Context, o Options, from *blocks.Backup) (map[uint3
 
 // locate returns the tablespace of a path in a backup, and the path relative to the directory of that tablespace. It
 // returns an error for a path in a tablespace that PostgreSQL would not create there.
-func locate(e backup.Entry, file string) (oid uint32, name string, err error) {
+func (o Options) locate(file string) (oid uint32, name string, err error) {
+	if top, rest, _ := strings.Cut(file, "/"); top == "pg_wal" && o.linkedWAL != "" {
+		return walOID, path.Clean(rest), nil
+	}
 	rest, found := strings.CutPrefix(file, "pg_tblspc/")
 	link, name, _ := strings.Cut(rest, "/")
-	for _, t := range e.Tablespaces {
+	for _, t := range o.Entry.Tablespaces {
 		if found && link == strconv.FormatUint(uint64(t.OID), 10) {
 			name = path.Clean(name)
 			return t.OID, name, checkTablespaceName(name)
@@ -206,7 +209,7 @@ func (f *fileFetcher) run(ctx context.Context) error {
 
 // add creates a directory or a file, and adds the file to the batch.
 func (f *fileFetcher) add(ctx context.Context, file blocks.File) error {
-	oid, name, err := locate(f.options.Entry, file.Path)
+	oid, name, err := f.options.locate(file.Path)
 	if err != nil {
 		return fmt.Errorf("%w: %w", backup.ErrDamaged, err)
 	}

@@ -44,9 +44,12 @@ type target struct {
 // targets holds the directories of a backup, keyed by tablespace OID. The data directory has OID zero.
 type targets struct {
 	dataDir *target
-	// byOID has the tablespaces, and the data directory under OID zero.
+	// byOID has the tablespaces, the data directory under OID zero, and a linked pg_wal under walOID.
 	byOID map[uint32]*target
 }
+
+// walOID stands for the target of a linked pg_wal. No tablespace has this OID, which is that of the database template1.
+const walOID = 1
 
 // openTargets creates the directories and the links to the tablespaces. The directories must be
 // empty or absent, and have enough free space for the bytes needed in each.
@@ -61,6 +64,9 @@ func openTargets(o Options, needed map[uint32]int64) (*targets, error) {
 		}
 		// The location may come from the untrusted catalog, so its files are not written with root's privileges.
 		t.byOID[tablespace.OID] = &target{path: location, user: o.User.WithoutRoot()}
+	}
+	if o.linkedWAL != "" {
+		t.byOID[walOID] = &target{path: o.linkedWAL, user: o.User.WithoutRoot()}
 	}
 	for oid, size := range needed {
 		t.byOID[oid].needed = size
@@ -80,9 +86,9 @@ func openTargets(o Options, needed map[uint32]int64) (*targets, error) {
 
 // create makes and opens all directories, and links them. The caller closes t after an error.
 func (t *targets) create(o Options) error {
-	for _, d := range t.byOID {
+	for oid, d := range t.byOID {
 		makeDir := d.make
-		if d != t.dataDir && o.MakeTablespace != nil {
+		if isTablespace(oid) && o.MakeTablespace != nil {
 			makeDir = o.MakeTablespace
 		}
 		if err := makeDir(d.path); err != nil {
@@ -115,10 +121,16 @@ func (t *targets) checkPaths() error {
 	return nil
 }
 
+// isTablespace reports whether a key of targets.byOID is that of a tablespace.
+func isTablespace(oid uint32) bool { return oid != 0 && oid != walOID }
+
 // describeTarget names the target with an OID, for error messages.
 func describeTarget(oid uint32) string {
-	if oid == 0 {
+	switch oid {
+	case 0:
 		return "the data directory"
+	case walOID:
+		return "the WAL directory"
 	}
 	return fmt.Sprintf("tablespace %d", oid)
 }
@@ -129,10 +141,13 @@ func (t *targets) checkEmpty() error {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
 			return err
 		}
+		if d == t.dataDir && t.byOID[walOID] != nil {
+			entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "pg_wal" })
+		}
 		if len(entries) == 0 {
 			continue // an unreadable directory is rejected later, when it is opened
 		}
-		if oid == 0 {
+		if !isTablespace(oid) {
 			return fmt.Errorf("%s is not empty; remove its content or choose another directory", d.path)
 		}
 		return fmt.Errorf("%s, the directory for tablespace %d, is not empty; move its content away", d.path, oid)
@@ -160,7 +175,7 @@ func (d *target) open() (err error) {
 // createLinks creates the data directory's links to the tablespaces.
 func (t *targets) createLinks() error {
 	for oid, d := range t.byOID {
-		if oid == 0 {
+		if !isTablespace(oid) {
 			continue
 		}
 		if err := t.dataDir.makeDir("pg_tblspc"); err != nil {

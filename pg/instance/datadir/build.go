@@ -44,7 +44,7 @@ type Staging struct {
 	certificate *Certificate
 	log         *ServerLog
 	tablespaces *Tablespaces
-	walLink     *walLink
+	walLink     *WALLink
 	kept        *KeptStore
 	suffix      string
 
@@ -150,10 +150,13 @@ func (s *Staging) resumeBuild(m Marker) (err error) {
 		return err
 	}
 	s.dir.Logger.Info().Str("path", s.buildData()).Msg("resuming an interrupted clone")
-	// The WAL belongs to another base backup, and walLink.create may have replaced the directory with a link.
-	data := s.buildData()
-	return errors.Join(s.dir.User.MakeDir(data), s.dir.User.RemoveAll(filepath.Join(data, walDir)))
+	// The WAL belongs to another base backup.
+	return errors.Join(s.dir.User.MakeDir(s.buildData()), s.walLink.discard(s.buildData()))
 }
+
+// LinkWAL creates pg_wal as a link into Config.WALDir, if that is set, so that no WAL is written to the disk of the data
+// directory. Build.Fill may call it before it writes any WAL. It returns the errors of WALLink.CheckDir.
+func (s *Staging) LinkWAL() error { return s.walLink.prepare(s.buildData()) }
 
 func (s *Staging) unlockBuild() {
 	if s.buildLock != nil {
@@ -163,8 +166,8 @@ func (s *Staging) unlockBuild() {
 }
 
 // Install writes the configuration and the marker into the new data directory dir, and calls swap, which must move dir
-// to Path. The new directory inherits the certificate and the server log of the old one, and its WAL is on the same
-// file system as the old WAL. Install must be called within Change.
+// to Path. The new directory inherits the certificate and the server log of the old one, and its WAL is in
+// Config.WALDir, or else on the disk to which an operator has linked pg_wal. Install must be called within Change.
 func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func() error) error {
 	if err := s.conf.writeTo(dir, files); err != nil {
 		return err
@@ -175,9 +178,9 @@ func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func(
 	if err := s.certificate.restoreTo(dir, files); err != nil {
 		return err
 	}
-	// If the old pg_wal is a link to another disk, the new WAL moves there too. A staged restore has done that already.
-	if s.suffix != restoreSuffix { // see RestoreDir.LinkWAL
-		if err := s.walLink.create(dir, m.Generation); err != nil {
+	// A staged restore has placed its WAL already; see RestoreDir.LinkWAL.
+	if s.suffix != restoreSuffix {
+		if err := s.walLink.place(dir, m.Generation); err != nil {
 			return err
 		}
 	}
@@ -188,7 +191,7 @@ func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func(
 		return err
 	}
 	// The new directory is in place, so the state that was saved for it is no longer needed.
-	return errors.Join(s.walLink.finish(), s.certificate.removeSaved(), s.state.remove(walLocationFile))
+	return errors.Join(s.certificate.removeSaved(), s.state.remove(walLocationFile))
 }
 
 // SaveLayout saves the certificate and the WAL location of the data directory for the next Install. Call it within
@@ -213,6 +216,9 @@ func (s *Staging) discardBuild() error {
 	s.dir.Step("removing leftovers")
 	var err error
 	removed := clock.PollFor(context.Background(), time.Second, 50*time.Millisecond, func() bool {
+		if err = s.walLink.discard(s.buildData()); err != nil {
+			return false
+		}
 		if err = s.dir.User.RemoveAll(s.buildData()); err != nil {
 			return false
 		}

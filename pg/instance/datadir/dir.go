@@ -23,6 +23,9 @@ type Config struct {
 	Node    string
 	// Path is the path of the data directory, with symbolic links resolved (see Resolve).
 	Path string
+	// WALDir is the directory in which each new data directory gets a directory for its WAL. If it is empty, the WAL
+	// stays in the data directory, unless an operator has made pg_wal a link.
+	WALDir string
 	// StateDir is ramd's private directory, for state files, sockets and password files.
 	StateDir string
 	// Major is PostgreSQL's major version.
@@ -51,6 +54,7 @@ type Dir struct {
 	Conf        *Configuration
 	Sequences   *Sequences
 	WAL         *WAL
+	WALLink     *WALLink
 	Certificate *Certificate
 	Log         *ServerLog
 	Tablespaces *Tablespaces
@@ -77,11 +81,11 @@ func New(c Config) *Dir {
 	d.Certificate = &Certificate{dir: l, state: d.State}
 	d.Log = &ServerLog{dir: l, conf: d.Conf}
 	d.Tablespaces = &Tablespaces{dir: l, state: d.State}
-	link := &walLink{dir: l, state: d.State, tablespaces: d.Tablespaces}
+	d.WALLink = &WALLink{dir: l, state: d.State, tablespaces: d.Tablespaces}
 	d.Kept = &KeptStore{dir: l, state: d.State, control: d.Control, wal: d.WAL, tablespaces: d.Tablespaces}
 	d.Staging = &Staging{
 		dir: l, state: d.State, conf: d.Conf, certificate: d.Certificate, log: d.Log,
-		tablespaces: d.Tablespaces, walLink: link, kept: d.Kept, suffix: buildSuffix,
+		tablespaces: d.Tablespaces, walLink: d.WALLink, kept: d.Kept, suffix: buildSuffix,
 	}
 	d.Restore = &RestoreDir{*d.Staging}
 	d.Restore.staging.suffix = restoreSuffix

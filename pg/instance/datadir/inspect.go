@@ -18,11 +18,14 @@ import (
 )
 
 // Inspect describes the data directory. It modifies nothing, except that it first finishes a swap if ramd was killed
-// between the two renames. It does not wait for a concurrent replacement, but describes the state at that moment. It
-// returns the errors of Describe.
+// between the two renames, and ends an interrupted move of the WAL. It does not wait for a concurrent replacement, but
+// describes the state at that moment. It returns the errors of Describe.
 func (d *Dir) Inspect(ctx context.Context) (pg.DataDirectory, error) {
 	if d.changing.TryLock() {
 		err := d.Staging.finishSwap()
+		if err == nil {
+			err = d.WALLink.finishMove()
+		}
 		d.changing.Unlock()
 		// ErrBuilding means that another process is building a directory, and will finish its own swap.
 		if err != nil && !errors.Is(err, ErrBuilding) {
@@ -81,7 +84,8 @@ func VersionOf(as sysuser.User, dir string) int {
 
 // Describe reads the version, marker and control file of a data directory. For another major version, it sets only
 // State and Version. It returns an error if PG_VERSION is malformed, if the marker of the node's data directory is
-// damaged and no rewind was interrupted, and the errors of ReadMarker and ControlFile.ReadIn.
+// damaged and no rewind was interrupted, ErrWALMissing if that directory lacks its WAL, and the errors of ReadMarker
+// and ControlFile.ReadIn.
 func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error) {
 	version, _, err := d.User.ReadFile(filepath.Join(dir, "PG_VERSION"))
 	if err != nil {
@@ -104,6 +108,14 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	found.Generation = mark.Generation
 	found.RewoundForTerm = mark.RewoundForTerm
 	found.Copied = !d.isOwn(mark)
+	found.WALLink = d.WALLink.target(dir, walDir)
+	// No decision may rest on a directory without its WAL: a rewind would fail, and a clone would replace it. In a
+	// copy, the link is the source's, which Preseeded.Check rejects.
+	if dir == d.Path && !found.Copied {
+		if err := d.WALLink.CheckPresent(); err != nil {
+			return pg.DataDirectory{}, err
+		}
+	}
 	if mark.Restored != nil {
 		found.RestoreWarnings = mark.Restored.Warnings
 	}

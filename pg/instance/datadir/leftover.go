@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 )
 
@@ -87,8 +89,12 @@ func (t *Tablespaces) removeAllOf(dir string) error {
 	return t.updateLeftovers(left, nil)
 }
 
-// isOwnSibling reports whether Locator has chosen a directory for this node, because the original location was in use.
+// isOwnSibling reports whether this node has named a directory: one in Config.WALDir, or one that Locator has chosen
+// because the original location was in use.
 func (t *Tablespaces) isOwnSibling(tsDir string) bool {
+	if pg.IsInWALDir(tsDir) {
+		return strings.HasPrefix(filepath.Base(tsDir), t.dir.ownWALPrefix())
+	}
 	return regexp.MustCompile(`[./]ram-` + regexp.QuoteMeta(t.dir.Node) + `-[0-9.]+$`).MatchString(tsDir)
 }
 
@@ -107,7 +113,8 @@ func (t *Tablespaces) Remove(tsDir string, major int) error {
 		}
 	}
 	if err := t.removeEntries(tsDir, func(name string) bool {
-		return strings.HasPrefix(name, version) || wal && isWAL(name)
+		// A directory in Config.WALDir has no other use, so PostgreSQL's temporary files are removed too.
+		return strings.HasPrefix(name, version) || wal && isWAL(name) || pg.IsInWALDir(tsDir)
 	}); err != nil {
 		return err
 	}

@@ -1,9 +1,6 @@
 package datadir
 
-import (
-	"errors"
-	"path/filepath"
-)
+import "errors"
 
 // RestoreDir is the directory in which a restore of the cluster is staged. Unlike Staging.Replace, it is filled while a
 // server runs on the data directory, and outlasts clones of that directory. Its methods must not be called concurrently.
@@ -22,8 +19,8 @@ func (r *RestoreDir) Operation() (id uint64, exists bool) {
 	return m.StagedFor, err == nil && r.staging.dir.has(r.Path())
 }
 
-// Create discards the directory, and creates it with an empty DataDir. It returns ErrNotReplaceable if the node's data
-// directory could not be swapped with it.
+// Create discards the directory, and creates it with a DataDir that is empty, except for the link of Staging.LinkWAL.
+// It returns ErrNotReplaceable if the node's data directory could not be swapped with it.
 func (r *RestoreDir) Create(operation uint64) error {
 	l := r.staging.dir
 	if err := errors.Join(l.User.MakeParents(l.Path), l.checkRenamable(), r.staging.state.Prepare(), r.Discard()); err != nil {
@@ -37,16 +34,16 @@ func (r *RestoreDir) Create(operation uint64) error {
 	if err := l.WriteMarker(r.Path(), m); err != nil {
 		return err
 	}
-	return l.User.MakeDir(r.DataDir())
+	if err := l.User.MakeDir(r.DataDir()); err != nil {
+		return err
+	}
+	return r.staging.LinkWAL()
 }
 
 // LinkWAL moves the staged WAL to the disk that has the node's WAL. Call it once after DataDir has been filled.
 func (r *RestoreDir) LinkWAL() error {
 	operation, _ := r.Operation()
-	if err := r.staging.walLink.create(r.DataDir(), operation); err != nil {
-		return err
-	}
-	return RemoveIfExists(r.staging.dir.User.WithoutRoot(), filepath.Join(r.DataDir(), walDir, unfinishedMark))
+	return r.staging.walLink.place(r.DataDir(), operation)
 }
 
 // Locations returns DataDir, and the directories of its tablespaces and its WAL as far as they can be read. It may be
@@ -68,9 +65,10 @@ func (r *RestoreDir) Discard() error {
 	if err != nil {
 		return err
 	}
-	for _, dir := range r.Locations() {
+	tsDirs, _ := TablespaceLinks(s.dir.User, r.DataDir()) // DiscardFailed reports the error
+	for _, dir := range tsDirs {
 		// Directories that this node has named itself are removed entirely. DiscardFailed only empties the other
-		// tablespaces.
+		// tablespaces, and removes the WAL.
 		if !used[dir] && s.tablespaces.isOwnSibling(dir) {
 			err = errors.Join(err, s.tablespaces.Remove(dir, s.dir.Major))
 		}

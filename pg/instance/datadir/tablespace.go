@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
@@ -155,6 +157,13 @@ func (t *Tablespaces) InUse(except string) (map[string]bool, error) {
 	}))
 }
 
+// AnyInUse reports whether InUse has a directory that is a tablespace, as opposed to WAL.
+func (t *Tablespaces) AnyInUse() (bool, error) {
+	used, err := t.InUse("")
+	maps.DeleteFunc(used, func(tsDir string, _ bool) bool { return t.isWALDir(tsDir) })
+	return len(used) > 0, err
+}
+
 // addExternalDirs adds the tablespace and WAL directories of the given data directories to used.
 func (t *Tablespaces) addExternalDirs(used map[string]bool, dataDirs []string) error {
 	for _, dir := range dataDirs {
@@ -218,5 +227,5 @@ func (t *Tablespaces) removeEntries(tsDir string, matches func(name string) bool
 // isWALDir reports whether a directory is or was the pg_wal of a server.
 func (t *Tablespaces) isWALDir(tsDir string) bool {
 	_, err := t.dir.User.WithoutRoot().Lstat(filepath.Join(tsDir, archiveStatus))
-	return err == nil
+	return err == nil || pg.IsInWALDir(tsDir)
 }

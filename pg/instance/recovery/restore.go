@@ -34,8 +34,8 @@ func New(dir *datadir.Dir, login func() session.Config) *Recoverer {
 	return &Recoverer{dir: dir, login: login}
 }
 
-// FetchFunc copies the files of a base backup, including backup_label, into the empty directory dir. They must belong
-// to PostgreSQL's system user.
+// FetchFunc copies the files of a base backup, including backup_label, into the directory dir. That is empty, except
+// that pg_wal may be a link to an empty directory. The files must belong to PostgreSQL's system user.
 type FetchFunc = func(ctx context.Context, dir string) error
 
 // RestoreOptions specify the backup to restore and the recovery target.
@@ -144,6 +144,9 @@ func (r *Recoverer) checkRestorable(ctx context.Context, o RestoreOptions) (foun
 // restore fetches the backup into the directory data, checks which cluster it belongs to, and recovers it. system is
 // the system identifier of the directory to be replaced, or zero. It stores the point at which recovery ended in done.
 func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, system pg.SystemID, done *datadir.Recovered) error {
+	if err := r.dir.Staging.LinkWAL(); err != nil {
+		return err
+	}
 	report(o.Progress, RecoveryProgress{Phase: PhaseFetch})
 	if err := r.fetch(ctx, data, o.Fetch, o.SystemID, system); err != nil {
 		return err
@@ -195,11 +198,11 @@ func (r *Recoverer) recoverPrimary(
 func (r *Recoverer) protectTablespaces(data string, replay func() error) error {
 	// Replay of CREATE TABLESPACE uses the original location, which may hold the files of such a directory.
 	// AllowTablespaces makes pg_tblspc read-only if its last argument is false.
-	used, err := r.dir.Tablespaces.InUse("")
+	used, err := r.dir.Tablespaces.AnyInUse()
 	if err != nil {
 		return err
 	}
-	if err := datadir.AllowTablespaces(r.dir.User, data, len(used) == 0); err != nil {
+	if err := datadir.AllowTablespaces(r.dir.User, data, !used); err != nil {
 		return err
 	}
 	if err := replay(); err != nil {

@@ -90,6 +90,9 @@ func (d dir) clone(ctx context.Context, o CloneOptions) error {
 
 // receive fills the directory data with a base backup of the source.
 func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, o CloneOptions) error {
+	if err := d.Staging.LinkWAL(); err != nil {
+		return err
+	}
 	stream, err := o.Connect(ctx, delta.Request{SystemID: o.SystemID, Slot: o.Slot, MaxRate: o.MaxRate})
 	if err != nil {
 		return err

@@ -8,8 +8,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
 const keyTarget = "tls/2026.key"
@@ -73,6 +75,42 @@ func TestNodeKeepsItsCertificate(t *testing.T) {
 			wantCertificate(t, a)
 		})
 	}
+}
+
+func TestCloneWritesWALOnlyToWALDir(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	a, disk := pgtest.StartPrimary(t), testenv.TempDir(t)
+	b := pgtest.New(t, "b", func(c *instance.Config) { c.WALDir = filepath.Join(disk, "wal") })
+	o := pgtest.CloneOptions(t, a)
+	pgtest.WantError(t, b.Clone(t.Context(), o), nil, "cannot write to wal_dir", "mount its disk")
+	if err := b.SystemUser().MakeDir(b.Config.WALDir); err != nil {
+		t.Fatal(err)
+	}
+	b.OnStep = func(name string) {
+		if name == "WAL copied" {
+			t.Error("the WAL was first written to the disk of the data directory")
+		}
+	}
+	// The second clone has the first as its basis.
+	for _, step := range []string{"WAL linked", "new directory built"} {
+		o.Generation++
+		pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Clone: &o, DieAt: step})
+		if err := errors.Join(b.Clone(t.Context(), o), b.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{})); err != nil {
+			t.Fatal(err)
+		}
+		found, _ := filepath.Glob(filepath.Join(b.Config.WALDir, "*"))
+		if diff := cmp.Diff([]string{pgtest.Inspect(t, b).WALLink}, found); diff != "" {
+			t.Errorf("after a kill at %q, wal_dir has (-want +got):\n%s", step, diff)
+		}
+		o.Basis = b.DataDir()
+	}
+	if used, err := b.Data.Tablespaces.AnyInUse(); used || err != nil {
+		t.Errorf("the WAL counts as a tablespace: %t, %v", used, err)
+	}
+	b.MustStart(t)
+	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
 }
 
 func TestCloneKeepsWALOnItsDisk(t *testing.T) {

@@ -74,6 +74,9 @@ func (h *Host) revert(ctx context.Context, r record) error {
 	if err := guard.KillLeftovers(ctx, h.newDir()); err != nil {
 		return err
 	}
+	if err := h.dir.WALLink.Settle(h.newDir()); err != nil {
+		return err
+	}
 	// Use the tablespace links of the old directory, because the new one may have files in a tablespace but no link to
 	// it.
 	return errors.Join(h.removeTablespaces(path, r.To), h.removeWAL(h.newDir()))

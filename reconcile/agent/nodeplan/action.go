@@ -97,6 +97,7 @@ const (
 	ActFence          ActionKind = "fence"           // shut a primary down for a restore, and archive its last WAL
 	ActAbandon        ActionKind = "abandon"         // stop a server whose data is discarded, without a checkpoint
 	ActWrite          ActionKind = "write"           // write the configuration files, and reload a running server
+	ActMoveWAL        ActionKind = "move-wal"        // move the WAL of the stopped server to the assigned wal_dir
 	ActStart          ActionKind = "start"           // start PostgreSQL
 	ActStop           ActionKind = "stop"            // stop PostgreSQL
 	ActReload         ActionKind = "reload"          // reload the configuration
@@ -343,6 +344,9 @@ func startServer(a state.Assignment, host HostState) Action {
 			Kind: ActFail, Step: state.StepRewind,
 			Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node",
 		}
+	case state.MustMoveWAL(a, host.Data) && !a.Detached():
+		// A failover does not wait for the copy. The move precedes the next case, because it may be the remedy.
+		return Action{Kind: ActMoveWAL, Step: state.StepStart, Reason: "its WAL is not in the assigned wal_dir"}
 	case a.Duty.Kind == state.DutyFollow && host.NoSpace != "":
 		// PostgreSQL would exit at the first WAL record that needs space, and pg_rewind would leave the data unusable.
 		// During a failover the node is started regardless.

@@ -96,6 +96,10 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 		l.Data = pg.DataDirectory{State: pg.DirAbsent}
 	case "foreign":
 		l.Data = pg.DataDirectory{State: pg.DirForeign}
+	case "wal-elsewhere":
+		l.Data.WALLink = "/mnt/wal/ram-wal.orders.a.x"
+	case "wal-linked":
+		l.Data.WALLink = "/mnt/wal/pg_wal"
 	case "other-system":
 		l.Data.SystemID = 8
 	case "other-version":
@@ -240,6 +244,11 @@ func TestNextAction(t *testing.T) {
 
 		{"write the configuration before the start", "primary", "unwritten stopped", "write"},
 		{"revert drift before the start", "standby", "drift stopped", "write"},
+		{"move the WAL before the start", "primary", "wal-elsewhere stopped", "move-wal"},
+		{"move the WAL off a full disk", "standby", "wal-elsewhere no-space stopped", "move-wal"},
+		{"leave the WAL of a running server to the leader's restart", "standby", "wal-elsewhere", ""},
+		{"a failover does not wait for a move of the WAL", "detached", "wal-elsewhere stopped", "start"},
+		{"keep an operator's link for the WAL", "standby", "wal-linked stopped", "start"},
 		{"start a stopped server", "primary", "stopped", "start"},
 		{"do not restart a standby repeatedly on a full disk", "standby", "no-space stopped", "fail: no space is left on the disk with WAL: free some, and PostgreSQL starts automatically"},
 		{"do not begin a rewind on a full disk", "standby", "no-space was-primary stopped", "fail: no space is left on the disk with WAL: free some, and PostgreSQL starts automatically"},

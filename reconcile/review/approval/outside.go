@@ -134,6 +134,7 @@ func (w *Withheld) postgres(current *spec.Cluster) {
 		is.Version = was.Version // the binaries determine it
 	}
 	w.restore(&is.User, was.User, "postgres", "user", readsLocally)
+	w.restore(&is.WALDir, was.WALDir, "postgres", "wal_dir", readsLocally)
 	w.restore(&is.TLSCAFile, was.TLSCAFile, "postgres", "tls_ca_file", readsLocally)
 	is.Parameters = w.serverParameters("postgres", is.Parameters, was.Parameters)
 	for _, library := range w.Spec.PreloadedLibraries() {
@@ -190,6 +191,7 @@ func (w *Withheld) nodes(current *spec.Cluster) {
 		object := "node " + is.Name
 		w.restore(&is.Host, was.Host, object, "host", readsLocally)
 		w.restore(&is.DataDir, was.DataDir, object, "data_dir", readsLocally)
+		w.restore(&is.WALDir, was.WALDir, object, "wal_dir", readsLocally)
 		is.Parameters = w.serverParameters(object, is.Parameters, was.Parameters)
 	}
 	// A new node has no earlier address.

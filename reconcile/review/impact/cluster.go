@@ -58,7 +58,7 @@ var nodeRules = Table[spec.Node]{
 		{Paths: "node", Impact: spec.ImpactInterrupt, When: BlockRemoved},
 		{Paths: "node", Impact: spec.ImpactWeaken, When: BlockRemoved},
 		{Paths: "node", Impact: spec.ImpactDestroy, When: BlockRemoved},
-		{Paths: "node.host node.ports.postgres node.data_dir", Impact: spec.ImpactInterrupt, When: "changed"},
+		{Paths: "node.host node.ports.postgres node.data_dir node.wal_dir", Impact: spec.ImpactInterrupt, When: "changed"},
 		{Paths: "node.data_dir", Impact: spec.ImpactDestroy, When: "changed"},
 		{
 			Paths:  "node.id node.zone node.site node.priority node.delay node.witness node.wal",

@@ -11,7 +11,7 @@ import (
 var postgresRules = Table[spec.Postgres]{
 	Pairs: single("postgres", func(c *spec.Cluster) spec.Postgres { return c.Postgres }),
 	Rules: []Rule[spec.Postgres]{
-		{Paths: "postgres.version postgres.bin_dir", Impact: spec.ImpactInterrupt, When: "changed"},
+		{Paths: "postgres.version postgres.bin_dir postgres.wal_dir", Impact: spec.ImpactInterrupt, When: "changed"},
 		{
 			Paths:  "postgres.resources.memory postgres.resources.cpus node.resources.memory node.resources.cpus",
 			Impact: spec.ImpactInterrupt, When: "a derived parameter needs a restart",

@@ -142,6 +142,9 @@ func (m *Model) applyAssignment(a state.Assignment) {
 		State: pg.DirCluster, Version: a.Server.Version, SystemID: systemID,
 		Timeline: 1, Generation: a.Data.Generation, Standby: a.Role() == state.RoleStandby,
 	}
+	if a.Server.WALDir != "" {
+		r.Data.WALLink = a.Server.WALDir + "/" + pg.WALDirPrefix + a.Node
+	}
 	r.Server = pg.Server{
 		State: pg.ServerRunning, Guarded: true, Recovery: a.Role() == state.RoleStandby, Timeline: 1, LSN: lsn,
 		Size: r.Server.Size, Settings: map[string]string{"port": strconv.Itoa(a.Server.Port)},

@@ -47,6 +47,10 @@ func checkRunnable(c *spec.Cluster, dir string) error {
 			problems = append(problems, fmt.Errorf("node %s has data_dir %s, but a dev cluster keeps its data in %s, "+
 				"so that dev down can delete it: remove data_dir", n.Name, n.DataDir, dir))
 		}
+		if walDir := c.WALDirOf(n); walDir != "" {
+			problems = append(problems, fmt.Errorf("node %s has wal_dir %s, but a dev cluster keeps its WAL in %s, "+
+				"so that dev down can delete it: remove wal_dir", n.Name, walDir, dir))
+		}
 	}
 	if len(problems) > 0 {
 		return errors.Join(problems...)

@@ -150,8 +150,12 @@ func (c *Controller) chooseSockets(ctx context.Context, inst *instance.Instance,
 const dryRunTimeout = 10 * time.Second
 
 // StopToRestart stops the server for a restart that an assignment requests, unless PostgreSQL would not start again. In
-// that case the server keeps running with its current settings.
+// that case the server keeps running with its current settings. It also keeps running, and StopToRestart returns an
+// error, if its WAL could not be moved to the assigned wal_dir.
 func (c *Controller) StopToRestart(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+	if err := inst.Data.WALLink.CheckMove(a.Server.WALDir); err != nil {
+		return err
+	}
 	reason := c.RestartBlocker(ctx, inst, a)
 	if reason == "" {
 		if a.Role() != state.RolePrimary {

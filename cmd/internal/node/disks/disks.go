@@ -136,6 +136,10 @@ type diskDir struct {
 func (d *Monitor) diskDirs(as sysuser.User) []diskDir {
 	data := d.server.DataDir()
 	dirs := []diskDir{{state.UseData, data}, {state.UseWAL, d.server.WALDir()}}
+	// A clone writes there before the node has a pg_wal.
+	if walDir := d.server.Address().WALDir; walDir != "" {
+		dirs = append(dirs, diskDir{state.UseWAL, walDir})
+	}
 	tablespaces, _ := datadir.TablespaceLinks(as, data)
 	for _, path := range slices.Sorted(maps.Values(tablespaces)) {
 		dirs = append(dirs, diskDir{state.UseTablespaces, path})
@@ -175,7 +179,7 @@ func (d *Monitor) fileSystems() []fileSystem {
 			i = len(list)
 			index[found.device] = i
 			list = append(list, fileSystem{FileSystem: found.space, device: found.device})
-			if dir.use == state.UseData || dir.use == state.UseWAL {
+			if dir.use == state.UseData || dir.path == d.server.WALDir() {
 				list[i].reserve, list[i].Reserve = datadir.ReserveOf(as, dir.path)
 				// The reserve counts as free, because ramd can delete it at any time.
 				list[i].Free += list[i].Reserve

@@ -175,6 +175,7 @@ func (h *Result) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, 
 		return
 	}
 	h.FreeSpace = disks.FreeSpace(path)
+	h.checkWALDir(c, n, dir)
 	if rec := ck.env.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role() == "" {
 		// Not checked after the adoption, although the spec may still list the server as existing.
 		h.checkAdoption(ctx, ck, c, programs.User, dir)
@@ -187,6 +188,19 @@ func (h *Result) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, 
 		address := ck.env.Resolver.Address(n.Host)
 		h.Add(instance.CheckPort(address, n.Ports.Postgres, ck.server.DataDir(), path), node, "ports.postgres", "host")
 		h.checkEndpointPort(c, n, address, ck.server.DataDir())
+	}
+}
+
+// checkWALDir checks that the node's wal_dir is usable, and that the WAL which has to move there fits.
+func (h *Result) checkWALDir(c *spec.Cluster, n spec.Node, dir *datadir.Dir) {
+	walDir := c.WALDirOf(n)
+	err := dir.WALLink.CheckDir(walDir)
+	if err == nil && h.Data.State == pg.DirCluster {
+		err = dir.WALLink.CheckMove(walDir)
+	}
+	h.Add(err, "node "+n.Name, "wal_dir")
+	if n.WALDir == "" {
+		h.Add(err, "postgres", "wal_dir")
 	}
 }
 

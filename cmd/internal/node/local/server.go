@@ -185,7 +185,7 @@ func (s *Server) open(want state.Server) (*instance.Instance, error) {
 	secrets, _ := s.secrets()
 	return instance.Open(instance.Config{
 		Cluster: s.env.Cluster, Name: s.env.Node, Major: want.Version, BinDir: want.BinDir, User: want.User,
-		DataDir: s.env.DataDirOf(want), StateDir: s.env.StateDir, Host: want.Host, Port: want.Port,
+		DataDir: s.env.DataDirOf(want), WALDir: want.WALDir, StateDir: s.env.StateDir, Host: want.Host, Port: want.Port,
 		AddressOf: s.env.Resolver.Address, SuperuserPassword: secrets.Superuser, GuardCommand: s.env.GuardCommand,
 		Env: s.guardEnv, Version: buildinfo.Version, Logger: s.env.Log,
 	})

@@ -45,7 +45,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 		m.latest.SetStopping(true)
 		defer m.latest.SetStopping(false)
 	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced, nodeplan.ActSetAside,
-		nodeplan.ActActivate:
+		nodeplan.ActActivate, nodeplan.ActMoveWAL:
 		// These actions create or remove the old data directories and WAL that reports list.
 		defer m.keptFiles.invalidate()
 	}
@@ -83,6 +83,8 @@ func (m *Manager) execute(
 		return m.Stager.Activate(ctx, inst, a)
 	case nodeplan.ActWrite:
 		return m.control.WriteConfig(ctx, inst, a)
+	case nodeplan.ActMoveWAL:
+		return inst.Data.WALLink.Move(ctx, a.Server.WALDir)
 	case nodeplan.ActStart:
 		// New clients of a primary wait until it is ready.
 		return m.start(ctx, inst, a, true)

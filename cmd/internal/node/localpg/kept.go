@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -122,7 +123,22 @@ func (m *Manager) Leftovers() state.Leftovers {
 	wal, _ := filepath.Glob(local.EscapeGlob(m.Server.DataDir()) + ".ram-wal-*")
 	data, _ := filepath.Glob(local.EscapeGlob(m.Server.DataDir()) + ".ram-removed-*") // their names end in a timestamp
 	slices.Sort(data)
-	return state.Leftovers{RamdDir: m.env.StateDir, Data: append(wal, data...)}
+	return state.Leftovers{RamdDir: m.env.StateDir, Data: slices.Concat(wal, m.dirsInWALDir(data), data)}
+}
+
+// dirsInWALDir returns the directories in wal_dir that have the WAL of the given data directories.
+func (m *Manager) dirsInWALDir(dataDirs []string) (found []string) {
+	as, err := m.Server.PostgresUser()
+	if err != nil {
+		return nil // PostgreSQL cannot have files if its user does not exist
+	}
+	for _, dir := range dataDirs {
+		// Any other link may lead to a directory that an operator must not be advised to delete.
+		if wal := datadir.LinkedWAL(as, dir); pg.IsInWALDir(wal) {
+			found = append(found, wal)
+		}
+	}
+	return found
 }
 
 // Abandon is like Retire, but also forgets the start permits that the node has used, because it joins an unrelated Raft

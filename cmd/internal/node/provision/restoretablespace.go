@@ -31,7 +31,7 @@ func (pr *Provisioner) checkTablespaces(
 		return err
 	}
 	// An unreadable data directory is a reason for a restore, not against one.
-	if used, _ := inst.Data.Tablespaces.InUse(""); len(used) == 0 {
+	if used, _ := inst.Data.Tablespaces.AnyInUse(); !used {
 		return nil
 	}
 	window, err := wal.FindRecoveryWindowOn(ctx, r, e, source.Timeline)

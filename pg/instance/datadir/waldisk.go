@@ -1,0 +1,120 @@
+package datadir
+
+import (
+	"crypto/rand"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// walMountFile is the state file that maps the Config.WALDir in which the node last created a directory to the mount
+// point of its file system.
+const walMountFile = "wal-mount.json"
+
+// ownWALPrefix begins the names of the directories that this node creates in Config.WALDir.
+func (l *Location) ownWALPrefix() string { return pg.WALDirPrefix + l.Cluster + "." + l.Node + "." }
+
+// newTarget returns the path of a new directory in dir, which is a value of Config.WALDir, or an empty string if dir is
+// empty. It returns the errors of CheckDir. The name is random, so the link of an earlier data directory, whose disk
+// may have been replaced, never leads to it.
+func (l *WALLink) newTarget(dir string) (string, error) {
+	if dir == "" {
+		return "", nil
+	}
+	if err := l.CheckDir(dir); err != nil {
+		return "", err
+	}
+	mountPoint, err := mountPointOf(dir)
+	if err != nil {
+		return "", err
+	}
+	const randomLength = 8 // 40 bits
+	name := l.dir.ownWALPrefix() + strings.ToLower(rand.Text()[:randomLength])
+	return filepath.Join(dir, name), l.state.Write(walMountFile, map[string]string{dir: mountPoint})
+}
+
+// CheckDir returns an error if dir cannot be Config.WALDir. It accepts an empty string, and changes nothing.
+//
+// ram never creates that directory, and does not use root privileges in it. The mount point of a disk that is not
+// mounted is therefore rejected, because it belongs to root. Otherwise walMountFile reveals that the disk is missing.
+func (l *WALLink) CheckDir(dir string) error {
+	if dir == "" {
+		return nil
+	}
+	if err := l.dir.User.WithoutRoot().CheckWritable(dir); err != nil {
+		return fmt.Errorf("system user %s cannot write to wal_dir %s: %v; mount its disk, and create the directory "+
+			"there (install -d -m 700 -o %[1]s '%[2]s')", l.dir.User.Name, dir, err)
+	}
+	resolved, err := Resolve(dir)
+	if err != nil {
+		return err
+	}
+	inDataDir := strings.HasPrefix(resolved+"/", l.dir.Path+"/")
+	if inDataDir || slices.ContainsFunc(strings.Split(resolved, "/"), pg.IsInWALDir) {
+		return fmt.Errorf("wal_dir %s is in a directory that a clone replaces; choose one outside it", dir)
+	}
+	var mountPoints map[string]string
+	if _, err := l.state.Read(walMountFile, &mountPoints); err != nil || mountPoints[dir] == "" {
+		return err
+	}
+	if mounted, err := isMountPoint(mountPoints[dir]); mounted || err != nil {
+		return err
+	}
+	return fmt.Errorf("the disk of wal_dir %s is not mounted at %s; mount it, or delete %s if it was removed for good",
+		dir, mountPoints[dir], filepath.Join(l.dir.StateDir, walMountFile))
+}
+
+// CheckMove returns an error if Move would fail because of CheckDir, or for lack of space. It returns nil if the WAL is
+// in to already. It changes nothing, and the server may be running.
+func (l *WALLink) CheckMove(to string) error {
+	if l.isIn(to) {
+		return nil
+	}
+	if err := l.CheckDir(to); err != nil {
+		return err
+	}
+	if to == "" {
+		to = l.dir.Path
+	}
+	var needed pg.Bytes
+	var disk unix.Statfs_t
+	err := l.dir.User.Do(func() error {
+		entries, err := l.dir.User.ReadDir(filepath.Join(l.dir.Path, walDir))
+		if err != nil {
+			return err
+		}
+		for _, entry := range entries {
+			if info, err := entry.Info(); err == nil { // a running server removes segments
+				needed += pg.Bytes(info.Size())
+			}
+		}
+		return unix.Statfs(to, &disk)
+	})
+	if err != nil {
+		return fmt.Errorf("measure the WAL: %w", err)
+	}
+	if free := pg.Bytes(disk.Bavail) * pg.Bytes(disk.Bsize); free < needed {
+		return fmt.Errorf("the WAL needs %s, and %s has %s of free space; free some, or change wal_dir",
+			needed.Human(), to, free.Human())
+	}
+	return nil
+}
+
+// mountPointOf returns the mount point of the file system that contains path, or an empty string for the root.
+func mountPointOf(path string) (string, error) {
+	path, err := Resolve(path)
+	if err != nil {
+		return "", err
+	}
+	for ; path != filepath.Dir(path); path = filepath.Dir(path) {
+		if mounted, err := isMountPoint(path); mounted || err != nil {
+			return path, err
+		}
+	}
+	return "", nil
+}

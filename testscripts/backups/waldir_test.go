@@ -1,0 +1,86 @@
+package backups
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/ramhq/ram/pg/base/sysuser"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// newWALDir creates a directory for the WAL of all nodes, and returns it with a copy of s that has it as wal_dir.
+func newWALDir(t *testing.T, s cluster.Spec) (string, cluster.Spec) {
+	t.Helper()
+	dir := filepath.Join(testenv.TempDir(t), "wal")
+	user, err := sysuser.LookUp("")
+	if err := errors.Join(err, user.MakeDir(dir)); err != nil {
+		t.Fatal(err)
+	}
+	s.Postgres = fmt.Sprintf("    wal_dir = %q\n", dir)
+	return dir, s
+}
+
+// awaitWALIn waits until dir has the WAL of the nodes a, b and c, and no other.
+func awaitWALIn(c *cluster.Cluster, dir string) {
+	c.Until("wal_dir has exactly the WAL of the nodes", func() bool {
+		var links []string
+		for _, node := range cluster.ABC {
+			link, _ := os.Readlink(filepath.Join(c.DataDir(node), "pg_wal"))
+			links = append(links, link)
+		}
+		found, _ := filepath.Glob(filepath.Join(dir, "*"))
+		isReserve := func(path string) bool { return filepath.Ext(path) == ".ram-reserve" } // depends on free disk space
+		return slices.Equal(links, slices.DeleteFunc(found, isReserve))
+	})
+}
+
+func TestWALOnItsOwnDisk(t *testing.T) {
+	t.Parallel()
+	_, url := cluster.EmptyRepository(t)
+	base := cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(url))
+	first, onFirst := newWALDir(t, base)
+	second, onSecond := newWALDir(t, base)
+	c := cluster.NewHealthy(t, onFirst)
+	awaitWALIn(c, first)
+
+	c.Part("a change is a rolling restart", func(t *testing.T) {
+		c.ApplyAndCheckRestarts(onSecond.String(), "b", "c", "a")
+		awaitWALIn(c, second)
+		if left, err := os.ReadDir(first); len(left) > 0 || err != nil {
+			t.Errorf("the previous wal_dir has %v: %v", left, err)
+		}
+	})
+	c.Part("a node without its WAL waits for the disk", func(t *testing.T) {
+		if r := c.StopPostgres("b"); r.Code != 0 {
+			t.Fatal(r)
+		}
+		wal, err := os.Readlink(filepath.Join(c.DataDir("b"), "pg_wal"))
+		if err := errors.Join(err, os.Rename(wal, wal+".unmounted")); err != nil {
+			t.Fatal(err)
+		}
+		starts := c.ServerStarts()["b"]
+		c.Start("b")
+		c.Await("the missing disk is reported", cluster.NodeHasReason("b", "the WAL is missing", "mount its disk"))
+		if c.ServerStarts()["b"] != starts {
+			t.Error("the server was started without its WAL")
+		}
+		if err := os.Rename(wal+".unmounted", wal); err != nil {
+			t.Fatal(err)
+		}
+		c.CheckHealthy()
+		if now, _ := os.Readlink(filepath.Join(c.DataDir("b"), "pg_wal")); now != wal {
+			t.Errorf("the WAL is in %s instead of %s, so the node was cloned", now, wal)
+		}
+	})
+	c.Part("a clone from a backup has its WAL there", func(*testing.T) {
+		c.BackUp()
+		c.CtlOK("nodes", "reinit", "c", "--from", "backup", "--auto-approve")
+		c.CheckHealthy()
+		awaitWALIn(c, second)
+	})
+}
