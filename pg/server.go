@@ -66,8 +66,8 @@ const WALDirPrefix = "ram-wal."
 // IsInWALDir reports whether a path names a directory that ram has created in a node's wal_dir.
 func IsInWALDir(dir string) bool { return strings.HasPrefix(path.Base(dir), WALDirPrefix) }
 
-// HasWALIn reports whether the WAL is where a wal_dir, given as a clean path, requires it. Without a wal_dir, that is the
-// data directory or the target of an operator's link.
+// HasWALIn reports whether the WAL is where a wal_dir, given as a clean path, requires it. Without a wal_dir, that is
+// the data directory or the target of an operator's link.
 func (d DataDirectory) HasWALIn(walDir string) bool {
 	if walDir == "" {
 		return !IsInWALDir(d.WALLink)

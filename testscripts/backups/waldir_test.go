@@ -77,8 +77,8 @@ func TestWALOnItsOwnDisk(t *testing.T) {
 			t.Errorf("the WAL is in %s instead of %s, so the node was cloned", now, wal)
 		}
 	})
-	c.Part("a clone from a backup has its WAL there", func(*testing.T) {
-		c.BackUp()
+	c.Part("a verification and a clone from a backup leave no other WAL there", func(*testing.T) {
+		c.CtlOK("backup", "verify", c.BackUp())
 		c.CtlOK("nodes", "reinit", "c", "--from", "backup", "--auto-approve")
 		c.CheckHealthy()
 		awaitWALIn(c, second)

@@ -26,8 +26,8 @@ type Options struct {
 	Repository *backup.Repository
 	// Entry is the backup, from the repository's catalog.
 	Entry backup.Entry
-	// Dir becomes the data directory. It must be empty or absent, and its parent must exist. As an exception, it may have
-	// pg_wal as a link to an empty directory, which then receives the WAL.
+	// Dir becomes the data directory. It must be empty or absent, and its parent must exist. As an exception, it may
+	// have pg_wal as a link to an empty directory, which then receives the WAL.
 	Dir string
 	// Tablespace returns the new location of a tablespace: an absolute path outside Dir that is empty or absent. If
 	// Tablespace is nil, the original locations are used.

@@ -151,12 +151,12 @@ func (s *Staging) resumeBuild(m Marker) (err error) {
 	}
 	s.dir.Logger.Info().Str("path", s.buildData()).Msg("resuming an interrupted clone")
 	// The WAL belongs to another base backup.
-	return errors.Join(s.dir.User.MakeDir(s.buildData()), s.walLink.discard(s.buildData()))
+	return errors.Join(s.dir.User.MakeDir(s.buildData()), s.walLink.Discard(s.buildData()))
 }
 
-// LinkWAL creates pg_wal as a link into Config.WALDir, if that is set, so that no WAL is written to the disk of the data
-// directory. Build.Fill may call it before it writes any WAL. It returns the errors of WALLink.CheckDir.
-func (s *Staging) LinkWAL() error { return s.walLink.prepare(s.buildData()) }
+// LinkWAL creates pg_wal as a link into Config.WALDir, if that is set, so that no WAL is written to the disk of the
+// data directory. Build.Fill may call it before it writes any WAL. It returns the errors of WALLink.CheckDir.
+func (s *Staging) LinkWAL() error { return s.walLink.Create(s.buildData()) }
 
 func (s *Staging) unlockBuild() {
 	if s.buildLock != nil {
@@ -216,7 +216,7 @@ func (s *Staging) discardBuild() error {
 	s.dir.Step("removing leftovers")
 	var err error
 	removed := clock.PollFor(context.Background(), time.Second, 50*time.Millisecond, func() bool {
-		if err = s.walLink.discard(s.buildData()); err != nil {
+		if err = s.walLink.Discard(s.buildData()); err != nil {
 			return false
 		}
 		if err = s.dir.User.RemoveAll(s.buildData()); err != nil {

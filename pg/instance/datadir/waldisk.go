@@ -35,6 +35,8 @@ func (l *WALLink) newTarget(dir string) (string, error) {
 	}
 	const randomLength = 8 // 40 bits
 	name := l.dir.ownWALPrefix() + strings.ToLower(rand.Text()[:randomLength])
+	l.recording.Lock()
+	defer l.recording.Unlock()
 	return filepath.Join(dir, name), l.state.Write(walMountFile, map[string]string{dir: mountPoint})
 }
 

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -70,6 +71,8 @@ type WALLink struct {
 	dir         *Location
 	state       *StateDir
 	tablespaces *Tablespaces
+	// recording is held while walMountFile is written.
+	recording sync.Mutex
 }
 
 // ErrWALMissing is returned for a data directory whose pg_wal is a link to a missing or empty directory.
@@ -101,7 +104,7 @@ func (l *WALLink) checkPresent(dir string) error {
 		return fmt.Errorf("%w: %v; check its disk", ErrWALMissing, err)
 	}
 	if missing {
-		return fmt.Errorf("%w: pg_wal links to %s, which is empty or does not exist; mount its disk", ErrWALMissing, target)
+		return fmt.Errorf("%w: pg_wal links to %s, which is empty or absent; mount its disk", ErrWALMissing, target)
 	}
 	return nil
 }
@@ -242,8 +245,8 @@ func (l *WALLink) finishMove() error {
 	return l.Settle(l.dir.Path)
 }
 
-// discard removes all WAL of the unfinished data directory dir.
-func (l *WALLink) discard(dir string) error {
+// Discard removes all WAL of the unfinished or temporary data directory dir, including that on another disk.
+func (l *WALLink) Discard(dir string) error {
 	return errors.Join(l.remove(dir, newWAL), l.remove(dir, oldWAL), l.remove(dir, walDir))
 }
 
@@ -285,8 +288,9 @@ func (l *WALLink) removeTarget(dir, name string) error {
 	return nil
 }
 
-// prepare creates pg_wal of the new data directory dir as a link into Config.WALDir, if that is set.
-func (l *WALLink) prepare(dir string) error {
+// Create creates pg_wal of the empty data directory dir as a link into Config.WALDir, if that is set. It returns the
+// errors of CheckDir.
+func (l *WALLink) Create(dir string) error {
 	target, err := l.newTarget(l.dir.WALDir)
 	if err != nil || target == "" {
 		return err
@@ -310,7 +314,7 @@ func (l *WALLink) place(dir string, generation uint64) error {
 	return l.move(context.Background(), dir, target)
 }
 
-// followOperator moves the WAL of the new data directory dir to the disk that has the WAL of the current data directory.
+// followOperator moves the WAL of the new data directory dir to the disk that has the WAL of the current one.
 // If that fails, the WAL stays in dir, so that the node can still start. It does nothing unless the current pg_wal is
 // a link, or was one at SaveLayout if the directory is gone. generation is part of the name of the new WAL directory.
 func (l *WALLink) followOperator(dir string, generation uint64) error {

@@ -69,7 +69,7 @@ func moveUntil(t *testing.T, n *pgtest.Node, to string, kills func(step string) 
 	return false
 }
 
-// checkOneCopy checks that the WAL is in the wal_dir want, and that neither the data directory nor dirs have another copy.
+// checkOneCopy checks that the WAL is in the wal_dir want, and that the data directory and dirs have no other copy.
 func checkOneCopy(t *testing.T, n *pgtest.Node, want string, dirs ...string) {
 	t.Helper()
 	link, _ := os.Readlink(filepath.Join(n.DataDir(), "pg_wal"))

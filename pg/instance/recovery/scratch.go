@@ -123,14 +123,21 @@ func (r *Recoverer) openScratch(ctx context.Context, path string) (*scratchDir, 
 	return s, nil
 }
 
-// prepare creates the marker and an empty data directory.
+// prepare creates the marker and a data directory for a FetchFunc. The default scratch directory uses the node's disks,
+// so its WAL is in the node's wal_dir.
 func (s *scratchDir) prepare() error {
 	dir := s.r.dir
 	m := datadir.Marker{Cluster: dir.Cluster, Node: dir.Node}
 	if err := errors.Join(dir.User.MakeDir(s.path), dir.WriteMarker(s.path, m)); err != nil {
 		return err
 	}
-	return dir.User.MakeDir(s.data())
+	if err := dir.User.MakeDir(s.data()); err != nil {
+		return err
+	}
+	if s.path != dir.Path+scratchSuffix {
+		return nil
+	}
+	return dir.WALLink.Create(s.data())
 }
 
 // acquire creates the directory if necessary, and locks it. The previous lock holder may remove the directory between
@@ -187,6 +194,9 @@ func (s *scratchDir) clear(ctx context.Context) error {
 }
 
 func (s *scratchDir) removeAll() error {
+	if err := s.r.dir.WALLink.Discard(s.data()); err != nil {
+		return err
+	}
 	entries, err := s.r.dir.User.ReadDir(s.path)
 	if err != nil {
 		return err

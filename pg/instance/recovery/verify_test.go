@@ -23,6 +23,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
 // noScratch checks that a verification has left no files or processes.
@@ -36,6 +37,27 @@ func noScratch(t *testing.T, n *pgtest.Node) {
 		t.Errorf("leftover files: %v %v", beside, sockets)
 	}
 	noTempServer(t, n.DataDir()+".ram-verify/data")
+}
+
+func TestVerifyHasItsWALInWALDirAndRemovesIt(t *testing.T) {
+	disk := filepath.Join(testenv.TempDir(t), "wal")
+	n := pgtest.New(t, "a", func(c *instance.Config) { c.WALDir = disk })
+	if err := n.SystemUser().MakeDir(disk); err != nil {
+		t.Fatal(err)
+	}
+	pgtest.DieAt(t, pgtest.RamdTask{Config: n.Plain(), Verify: &recovery.VerifyOptions{}, DieAt: "verifying"})
+	interrupted := errors.New("interrupted")
+	_, err := n.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: func(_ context.Context, dir string) error {
+		link, _ := os.Readlink(filepath.Join(dir, "pg_wal"))
+		if found, _ := filepath.Glob(disk + "/*"); !slices.Equal(found, []string{link}) {
+			t.Errorf("pg_wal links to %q, and wal_dir has %q", link, found)
+		}
+		return interrupted
+	}})
+	pgtest.WantError(t, err, interrupted)
+	if found, _ := filepath.Glob(disk + "/*"); len(found) > 0 {
+		t.Errorf("wal_dir still has %q", found)
+	}
 }
 
 func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {

@@ -79,26 +79,34 @@ func (w *Workspace) watchDisk(ctx context.Context) error {
 // CheckDisk returns ErrDiskLimit if the workspace has no room for the given number of additional bytes. Only the
 // allocated blocks of sparse files count. It may be called concurrently with other methods.
 func (w *Workspace) CheckDisk(more pg.Bytes) error {
-	needed := more
-	_ = w.dir.r.dir.User.Do(func() error {
-		return filepath.WalkDir(w.dir.path, func(_ string, entry fs.DirEntry, err error) error {
-			if err != nil {
-				return nil // the server has removed it
-			}
-			if info, err := entry.Info(); err == nil {
-				needed += pg.Bytes(info.Sys().(*syscall.Stat_t).Blocks) * 512
-			}
-			return nil
-		})
-	})
+	as, needed := w.dir.r.dir.User, more
+	add := func(_ string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return nil // the server has removed it
+		}
+		if info, err := entry.Info(); err == nil {
+			needed += pg.Bytes(info.Sys().(*syscall.Stat_t).Blocks) * 512
+		}
+		return nil
+	}
+	// growth has the additional bytes for each directory of the workspace.
+	growth := map[string]pg.Bytes{w.dir.path: more}
+	if wal := datadir.LinkedWAL(as, w.dir.data()); wal != "" {
+		growth[wal] = 0
+	}
+	for dir := range growth {
+		_ = as.Do(func() error { return filepath.WalkDir(dir, add) })
+	}
 	if needed > w.limit {
 		return fmt.Errorf("%w: %s needs at least %s, and the limit is %s; raise --disk-limit, or choose another --node",
 			ErrDiskLimit, w.dir.path, needed.Human(), w.limit.Human())
 	}
-	var stat syscall.Statfs_t
-	if syscall.Fstatfs(int(w.dir.lock.Fd()), &stat) == nil && pg.Bytes(stat.Bavail)*pg.Bytes(stat.Bsize) < more+minFreeSpace {
-		return fmt.Errorf("%w: less than %s would remain free on the file system of %s; free some space, or choose another --node",
-			ErrDiskLimit, minFreeSpace.Human(), w.dir.path)
+	for dir, bytes := range growth {
+		var stat syscall.Statfs_t
+		if syscall.Statfs(dir, &stat) == nil && pg.Bytes(stat.Bavail)*pg.Bytes(stat.Bsize) < bytes+minFreeSpace {
+			return fmt.Errorf("%w: less than %s would remain free on the file system of %s; free some space, or "+
+				"choose another --node", ErrDiskLimit, minFreeSpace.Human(), dir)
+		}
 	}
 	return nil
 }
