@@ -28,6 +28,7 @@ func (d generator) cluster() *spec.Cluster {
 	c := spec.NewCluster(pick(d, "demo", "a", "orders-2"))
 	c.Postgres.Version = 13 + d.IntN(6)
 	c.Postgres.BinDir = pick(d, "", "/usr/lib/postgresql/15/bin")
+	c.Postgres.WALDir = pick(d, "", "/mnt/wal")
 	c.Postgres.TLS = pick(d, "", "on", "off")
 	c.Postgres.User = pick(d, "postgres", "pg")
 	c.Postgres.Parameters = d.parameters()
@@ -188,6 +189,7 @@ func (d generator) node(i int) spec.Node {
 	}
 	n.Priority = 1 + d.IntN(200)
 	n.DataDir = pick(d, "", "/srv/pg")
+	n.WALDir = pick(d, "", "/mnt/fast")
 	n.MinFreeSpace = pick(d, 0, 50*pg.GB)
 	n.Workers = pick(d, 0, 16)
 	n.Resources = spec.Resources{Memory: pick(d, 0, 64*pg.GB), CPUs: pick(d, 0, 16)}
