@@ -268,6 +268,8 @@ type PoolerReport struct {
 	// Version is the PgBouncer version, and Server the node to which it connects its clients.
 	Version string `json:"version,omitempty"`
 	Server  string `json:"server,omitempty"`
+	// OtherServers are the standbys that share the clients of read_port with Server.
+	OtherServers []string `json:"other_servers,omitempty" since:"7"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`
 	// Clients is the number of connected clients, and Waiting the number of those that wait for a server connection.

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/base/clock"
 )
 
-// readersLoseTheirHost partitions the standby to which the primary's pooler routes readers. Every reader must continue
+// readersLoseTheirHost partitions a standby to which the primary's pooler routes readers. Every reader must continue
 // elsewhere during the partition instead of hanging.
 func readersLoseTheirHost(c *Cluster) {
 	c.T().Helper()
@@ -73,8 +73,8 @@ func readersLoseTheirHost(c *Cluster) {
 	}
 	nodes := c.Nodes()
 	next := (slices.Index(nodes, c.Primary()) + 1) % len(nodes)
-	lost := nodes[next] // the standby that readers normally use
-	awaitReads("all clients read from the standby that is next in the spec", lost)
+	lost := nodes[next]
+	awaitReads("all clients read from the standby that will be lost", lost)
 	c.Net.Cut(lost)
 	awaitReads("all clients read from another server", c.Others(lost)...)
 	c.Net.Heal()

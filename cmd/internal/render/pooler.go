@@ -52,7 +52,7 @@ func poolerServer(p pooler) cell {
 	if p.Problem != "" {
 		return cell{text: "not usable", ink: red}
 	}
-	return plain(dash(p.Server))
+	return plain(strings.Join(append([]string{dash(p.Server)}, p.OtherServers...), ", "))
 }
 
 func poolerWait(p pooler) cell {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -74,6 +75,34 @@ func TestDSNListsAllDataNodes(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestDSNSpreadsDirectReaders(t *testing.T) {
+	const random = "load_balance_hosts=random"
+	for _, c := range []struct {
+		rule   string
+		third  func(*spec.Node)
+		driver string
+		option string
+		want   bool
+	}{
+		{"libpq chooses a standby at random", func(*spec.Node) {}, "libpq", random, true},
+		{"so does JDBC", func(*spec.Node) {}, "jdbc", "loadBalanceHosts=true", true},
+		{"a delayed standby gets no share", func(n *spec.Node) { n.Delay = spec.Duration(time.Hour) }, "libpq", random, false},
+		{"nor does another site", func(n *spec.Node) { n.Site = "far" }, "libpq", random, false},
+	} {
+		f, s := newCluster(t), ctltest.Spec()
+		s.Postgres.Version, s.Endpoint = 16, &spec.Endpoint{Address: "10.0.0.10"}
+		third := spec.NewNode("third", 9)
+		third.Host = "10.0.0.19"
+		c.third(&third)
+		s.Nodes = append(s.Nodes, third)
+		f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "dsn", "--read-only", "--driver", c.driver)
+		if got.Code != 0 || strings.Contains(got.Stdout, c.option) != c.want {
+			t.Errorf("%s: %+v", c.rule, got)
+		}
 	}
 }
 

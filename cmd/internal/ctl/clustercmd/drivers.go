@@ -22,6 +22,8 @@ type destination struct {
 	version int
 	// readOnly prefers a standby to the primary.
 	readOnly bool
+	// shared is set if every host that is a standby may serve the readers of a direct connection.
+	shared bool
 	// pool is the mode of the poolers, which choose the server themselves. It is empty for direct connections.
 	pool spec.PoolMode
 	// resets is set if the host is a virtual address, whose next holder resets the connections to a lost one.
@@ -87,7 +89,7 @@ func (e destination) libpq() pg.Conninfo {
 }
 
 // spreads reports whether there are several hosts that serve a client equally well.
-func (e destination) spreads() bool { return e.pool != "" && len(e.hosts) > 1 }
+func (e destination) spreads() bool { return (e.pool != "" || e.shared) && len(e.hosts) > 1 }
 
 // timeoutNotes returns the note for a driver whose string cannot limit the wait for a lost host. advice is what the
 // application's code must do instead.

@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
+	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -94,6 +95,10 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 		return err
 	}
 	e := directTo(resp.Spec, dataNodes(resp.Spec), f.readOnly)
+	if f.readOnly && !f.pooled && sharesReads(resp.Spec) {
+		e = directTo(resp.Spec, spreadHosts(dataNodes(resp.Spec), f.user+"@"+f.dbname), true)
+		e.shared = true
+	}
 	if f.pooled {
 		if resp.Spec.Pooler == nil {
 			return errors.New("the spec has no poolers: add the block pooler {} and apply it, or omit --pooled")
@@ -148,6 +153,13 @@ func dataNodes(c *spec.Cluster) []spec.Node {
 	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n spec.Node) bool { return !n.HasData() })
 }
 
+// sharesReads reports whether a direct reader may use any standby. A driver cannot avoid a delayed or a distant one.
+func sharesReads(c *spec.Cluster) bool {
+	nodes := dataNodes(c)
+	isAvoided := func(n spec.Node) bool { return !pooling.ServesReads(c, n) || n.Site != nodes[0].Site }
+	return len(nodes) > 2 && !slices.ContainsFunc(nodes, isAvoided)
+}
+
 // connectTimeout is how many seconds a client waits for one host before trying the next. libpq's minimum is 2.
 const connectTimeout = "2"
 
@@ -159,9 +171,9 @@ const tcpUserTimeout = "4000"
 // nothing else, and by default sends the first one after two hours.
 const keepaliveInterval = "1"
 
-// spreadHosts orders the hosts of poolers for drivers that try them in turn. The first node, which begins as the
+// spreadHosts orders equivalent hosts for drivers that try them in turn. The first node, which begins as the
 // primary, comes last. The order of the others depends on the application's name, and is otherwise stable.
-func spreadHosts(hosts []string, application string) []string {
+func spreadHosts[Host any](hosts []Host, application string) []Host {
 	if len(hosts) < 2 {
 		return hosts
 	}

@@ -138,9 +138,14 @@ func (c *poolChecker) checkBoth(ctx context.Context, rec *state.Record, verify b
 		return err
 	case readErr != nil:
 		return fmt.Errorf("read_port: %w", readErr)
-	case reads.Settings != "" && writes.Settings != "" && reads.Settings != writes.Settings:
-		return differenceError{fmt.Sprintf("read_port leads to node %s, which has not replayed the latest settings of roles "+
-			"and databases", reads.Server.Node)}
+	}
+	for _, primary := range writes.Servers {
+		for _, server := range reads.Servers {
+			if reads.Settings[server.Node] != writes.Settings[primary.Node] {
+				return differenceError{fmt.Sprintf("read_port leads to node %s, which has not replayed the latest "+
+					"settings of roles and databases", server.Node)}
+			}
+		}
 	}
 	return nil
 }
@@ -222,11 +227,11 @@ func (c *poolChecker) compare(ctx context.Context, rec *state.Record, s *service
 			continue
 		}
 		compared[pool] = true
-		difference, err := settings.Compare(ctx, pools.Server, pool, password)
+		difference, err := settings.Compare(ctx, pools.Servers, pool, password)
 		if err != nil && known {
 			// The database's settings can be compared nevertheless.
 			ofLogin := pooling.Pool{Database: pool.Database, Role: state.PoolerRole}
-			difference, err = settings.Compare(ctx, pools.Server, ofLogin, settings.Password)
+			difference, err = settings.Compare(ctx, pools.Servers, ofLogin, settings.Password)
 		}
 		if err != nil {
 			c.cfg.Logger.Debug().Err(err).Str("database", pool.Database).Str("role", pool.Role).

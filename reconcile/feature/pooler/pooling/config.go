@@ -105,13 +105,34 @@ func (c Config) File() string { return path.Join(c.Dir, "pgbouncer.ini") }
 // preparedStatements is how many prepared statements PgBouncer keeps for each connection to PostgreSQL.
 const preparedStatements = 200
 
-// Text returns the configuration file for a version of PgBouncer that connects its clients to the given server,
-// except as routes specifies.
+// BalancerSocket returns the Unix socket through which PgBouncer reaches its servers while it has several.
+func (c Config) BalancerSocket() string {
+	return path.Join(c.balancerDir(), fmt.Sprintf(".s.PGSQL.%d", balancerPort))
+}
+
+// balancerDir has a short name, because the length of a socket's path is limited.
+func (c Config) balancerDir() string { return path.Join(c.Dir, "to") }
+
+// balancerPort only determines the name of BalancerSocket.
+const balancerPort = 1
+
+// connectionsPerServer is the least number of connections that a pool with clients has to each of several servers. All
+// connections get the same share of the transactions, so two servers that differ by one get at worst 43 and 57%.
+const connectionsPerServer = 3
+
+// Text returns the configuration file for a version of PgBouncer that connects its clients to the given servers,
+// except as routes specifies. There must be at least one server.
 //
 // See https://www.pgbouncer.org/config.html.
-func (c Config) Text(to Server, routes Routes, v Version) string {
+func (c Config) Text(to []Server, routes Routes, v Version) string {
+	cluster := fmt.Sprintf("host=%s port=%d", to[0].Reachable(), to[0].Port)
+	roundRobin, minPoolSize := 0, 0
+	if len(to) > 1 {
+		cluster = fmt.Sprintf("host=%s port=%d", quoteValue(c.balancerDir()), balancerPort)
+		roundRobin, minPoolSize = 1, min(connectionsPerServer*len(to), c.Pooler.PoolSize)
+	}
 	var text strings.Builder
-	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n%s[pgbouncer]\n", routes.entries(to))
+	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n%s[pgbouncer]\n", routes.entries(cluster))
 	set := func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) }
 	listens := cmp.Or(c.Addresses, c.Host)
 	if c.AllAddresses {
@@ -132,6 +153,10 @@ func (c Config) Text(to Server, routes Routes, v Version) string {
 	set("pool_mode", string(c.Pooler.Mode))
 	set("max_client_conn", c.Pooler.MaxClientConn)
 	set("default_pool_size", c.Pooler.PoolSize)
+	if c.Reads {
+		set("server_round_robin", roundRobin)
+		set("min_pool_size", minPoolSize)
+	}
 	c.setTimeouts(set, v)
 	// Java drivers send extra_float_digits, with a value equivalent to PostgreSQL's default. Some drivers forward
 	// tcp_user_timeout, from ramctrl connect dsn, instead of using it themselves.

@@ -126,16 +126,15 @@ func (r Routes) CAs() (certificates string) {
 	return certificates
 }
 
-// entries returns the section [databases] without its heading. to is the cluster's server.
-func (r Routes) entries(to Server) string {
+// entries returns the section [databases] without its heading. cluster has the host and port of the cluster.
+func (r Routes) entries(cluster string) string {
 	// Each entry has its own auth_user, because the global setting would also apply to an origin.
 	const lookups = " auth_user=" + state.PoolerRole
-	cluster := fmt.Sprintf("host=%s port=%d", to.Reachable(), to.Port)
 	var text strings.Builder
 	for _, database := range slices.Sorted(maps.Keys(r)) {
 		route, target := r[database], cluster
 		if o := route.Origin; route.ToOrigin() {
-			target = fmt.Sprintf("host=%s port=%d dbname='%s'", o.Host, o.Port, strings.ReplaceAll(o.Database, "'", "''"))
+			target = fmt.Sprintf("host=%s port=%d dbname=%s", o.Host, o.Port, quoteValue(o.Database))
 		} else if route.Lookups {
 			target += lookups
 		}
@@ -143,6 +142,9 @@ func (r Routes) entries(to Server) string {
 	}
 	return text.String() + "* = " + cluster + lookups + "\n"
 }
+
+// quoteValue returns a value in the syntax of an entry.
+func quoteValue(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 
 // entryName matches the name of an entry. PgBouncer 1.18 supports no quotes there, although its manual describes them.
 var entryName = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)

@@ -59,7 +59,8 @@ func (p *process) holdClients(ctx context.Context, limit time.Duration) (idle bo
 		requestedAt = time.Now()
 		p.mu.Lock()
 	}
-	if p.settings.Config.Reads && p.target.Node != p.settings.Primary {
+	readsFromStandby := p.target.Node != p.settings.Primary || len(p.others) > 0
+	if p.settings.Config.Reads && readsFromStandby {
 		p.mu.Unlock()
 		return true, nil
 	}

@@ -3,11 +3,15 @@ package pgbouncer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
+	"slices"
 	"time"
+
+	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
 )
 
-// followStandbys polls all servers continuously and routes clients to the one selected for reads. The caller holds mu.
+// followStandbys polls all servers continuously and routes clients to those selected for reads. The caller holds mu.
 func (p *process) followStandbys(ctx context.Context) {
 	settings := p.settings
 	settings.Primary = ""     // determined by polling
@@ -40,7 +44,7 @@ func (p *process) followStandbys(ctx context.Context) {
 
 var errNotPolled = errors.New("not all servers have been polled yet")
 
-// routeReaders routes clients to the server selected for reads, based on the latest observations.
+// routeReaders routes clients to the servers selected for reads, based on the latest observations.
 func (p *process) routeReaders(ctx context.Context, s Settings, watcher *watch) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -52,9 +56,58 @@ func (p *process) routeReaders(ctx context.Context, s Settings, watcher *watch) 
 		return errNotPolled
 	}
 	p.progress.Add(seen, time.Now())
-	to := s.Readers.Server(seen, p.progress, p.target)
-	if to == p.target {
+	to := s.Readers.Servers(seen, p.progress, p.targets())
+	if slices.Equal(to, p.targets()) {
 		return nil
 	}
-	return p.retarget(ctx, to)
+	return p.retargetReaders(ctx, to)
+}
+
+// retargetReaders routes new transactions to the given servers. Those in progress continue, because their server may
+// still work. The caller holds mu.
+func (p *process) retargetReaders(ctx context.Context, to []pooling.Server) error {
+	before := p.targets()
+	if len(to) > 1 {
+		if err := p.balancer.listen(p.settings.Config.BalancerSocket()); err != nil {
+			return fmt.Errorf("start the balancer: %w", err)
+		}
+	}
+	p.balancer.use(to)
+	p.target, p.others = to[0], to[1:]
+	if err := p.moveReaders(ctx, before, to); err != nil {
+		p.target, p.others = before[0], before[1:]
+		p.balancer.use(before)
+		return err
+	}
+	if slices.Equal(before, to) {
+		return nil
+	}
+	var nodes []string
+	for _, server := range to {
+		nodes = append(nodes, server.Node)
+	}
+	p.log.Info().Strs("servers", nodes).Msg("routing clients to other servers")
+	return nil
+}
+
+// moveReaders makes PgBouncer replace its connections to the servers before with connections to the servers to. The
+// caller holds mu.
+func (p *process) moveReaders(ctx context.Context, before, to []pooling.Server) error {
+	if !p.bouncer.running() {
+		return p.load(ctx)
+	}
+	// The change must not cost the clients of a server that stays. A login to a lost server would not finish.
+	stays := func(s pooling.Server) bool { return slices.Contains(to, s) }
+	if !slices.Equal(before, to) && slices.ContainsFunc(before, stays) {
+		awaitAllLogins(ctx, p.settings.Config)
+	}
+	if err := p.load(ctx); err != nil {
+		return err
+	}
+	if len(before) == 1 || len(to) == 1 {
+		return nil // PgBouncer replaces its connections if their address has changed
+	}
+	awaitAllLogins(ctx, p.settings.Config)
+	_, err := command(ctx, p.settings.Config, "RECONNECT")
+	return err
 }

@@ -31,16 +31,16 @@ type Refresh struct {
 	Force bool `json:"force,omitempty"`
 }
 
-// Pools describes PgBouncer's pools after a Refresh. It is zero if the server cannot be read and no application has a
+// Pools describes PgBouncer's pools after a Refresh. It is zero if a server cannot be read and no application has a
 // pool.
 type Pools struct {
-	// Server is the server of the pools.
-	Server pooling.Server `json:"server"`
-	// Settings identifies the settings of roles and databases on that server.
-	Settings string `json:"settings"`
+	// Servers are the servers of the pools.
+	Servers []pooling.Server `json:"servers"`
+	// Settings identifies the settings of roles and databases on each of them, by node.
+	Settings map[string]string `json:"settings"`
 	// Refreshes counts the refreshes since the supervisor started.
 	Refreshes uint64 `json:"refreshes,omitempty"`
-	// InUse are up to maxInUse pools of applications that have a client or a connection to Server.
+	// InUse are up to maxInUse pools of applications that have a client or a server connection.
 	InUse []pooling.Pool `json:"in_use,omitempty"`
 }
 
@@ -54,17 +54,21 @@ const (
 // refresher is the state of process.refresh.
 type refresher struct {
 	mu sync.Mutex // held during a refresh, and locked before process.mu
-	// session is connected to server, or is nil.
-	session *pgconn.PgConn
-	server  pooling.Server
-	// parameters is the result of parametersQuery in session, as of the state loaded; see defaultsQuery.
-	parameters, loaded string
+	// sessions has the open connections to the servers of the pools.
+	sessions map[pooling.Server]*serverSession
 	// defaults are those that no pool predates. They are zero if unknown.
 	defaults pooling.Defaults
 	// handled has the latest Request and Configuration.
 	handled   Refresh
 	refreshes uint64
 	triedAt   time.Time
+}
+
+// serverSession is the connection through which a refresher reads the defaults of one server.
+type serverSession struct {
+	conn *pgconn.PgConn
+	// parameters is the result of parametersQuery, as of the state loaded; see defaultsQuery.
+	parameters, loaded string
 }
 
 // keepRefreshed refreshes outdated pools while ramd does not request that, until ctx is done.
@@ -81,7 +85,7 @@ func (p *process) keepRefreshed(ctx context.Context) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.closeSession()
+	f.closeSessionsExcept(nil)
 }
 
 // refresh makes the outdated pools discard what they have cached. No client is disconnected, and a server connection
@@ -93,7 +97,7 @@ func (p *process) refresh(ctx context.Context, r Refresh) (Pools, error) {
 	f.triedAt = time.Now()
 	p.mu.Lock()
 	settings := p.settings
-	target := p.target
+	targets := p.targets()
 	isHeld := p.hold != nil || len(p.databaseHolds) > 0
 	p.mu.Unlock()
 	if isHeld {
@@ -102,22 +106,23 @@ func (p *process) refresh(ctx context.Context, r Refresh) (Pools, error) {
 	f.accept(r)
 
 	// The order matters: a pool that is created after the list has connected after the defaults were read.
-	defaults, readErr := f.readDefaults(ctx, settings, target)
+	each, readErr := f.readAllDefaults(ctx, settings, targets)
 	list, err := p.listPools(ctx, settings)
 	if err != nil {
 		return Pools{}, err
 	}
 	if readErr == nil {
-		defaults.Logins, readErr = f.readLogins(ctx, list.local)
+		readErr = f.addLogins(ctx, each, targets, list.local)
 	}
 	switch {
 	case readErr != nil && !list.hasApplications:
 		return Pools{}, nil // as in a new cluster, which lacks state.PoolerRole
 	case readErr != nil:
 		// New server connections might fail too, so the present ones are kept.
-		return Pools{}, fmt.Errorf("read the settings of node %s: %w", target.Node, readErr)
+		return Pools{}, readErr
 	}
 
+	defaults := pooling.Combine(each)
 	if outdated := defaults.Outdated(f.defaults, list.all); len(outdated) > 0 {
 		if err := reconnect(ctx, settings.Config, outdated); err != nil {
 			return Pools{}, fmt.Errorf("refresh the pools: %w", err)
@@ -126,8 +131,12 @@ func (p *process) refresh(ctx context.Context, r Refresh) (Pools, error) {
 		p.log.Info().Int("databases", len(outdated)).Msg("refreshed the pools")
 	}
 	f.defaults = defaults
-	digest := sha256.Sum256(fmt.Appendf(nil, "%q", defaults.Settings)) // fmt sorts the keys
-	return Pools{Server: target, Settings: fmt.Sprintf("%x", digest), Refreshes: f.refreshes, InUse: list.inUse}, nil
+	pools := Pools{Servers: targets, Settings: map[string]string{}, Refreshes: f.refreshes, InUse: list.inUse}
+	for i, server := range targets {
+		digest := sha256.Sum256(fmt.Appendf(nil, "%q", each[i].Settings)) // fmt sorts the keys
+		pools.Settings[server.Node] = fmt.Sprintf("%x", digest)
+	}
+	return pools, nil
 }
 
 // accept outdates all pools if r has a new reason. That lasts until a refresh has succeeded.
@@ -197,16 +206,8 @@ func reconnect(ctx context.Context, c pooling.Config, databases []string) error 
 	defer console.Close(ctx)
 	patientUntil := time.Now().Add(loginPatience)
 	for _, database := range databases {
-		isLoggingIn := func(server map[string]string) bool { return server["database"] == database && server["state"] == "new" }
-		for time.Now().Before(patientUntil) {
-			servers, err := queryRows(ctx, console, "SHOW SERVERS")
-			if err != nil {
-				return err
-			}
-			if !slices.ContainsFunc(servers, isLoggingIn) {
-				break
-			}
-			clock.Sleep(ctx, pollInterval)
+		if err := awaitLogins(ctx, console, database, patientUntil); err != nil {
+			return err
 		}
 		_, err := queryRows(ctx, console, "RECONNECT "+pooling.Quote(database))
 		if ignoreServerError(err) != nil {
@@ -218,6 +219,34 @@ func reconnect(ctx context.Context, c pooling.Config, databases []string) error 
 		}
 	}
 	return nil
+}
+
+// awaitLogins waits until PgBouncer does not log in to a database, or until the deadline. An empty name stands for all.
+func awaitLogins(ctx context.Context, console *pgconn.PgConn, database string, deadline time.Time) error {
+	isLoggingIn := func(server map[string]string) bool {
+		return server["state"] == "new" && (database == "" || server["database"] == database)
+	}
+	for time.Now().Before(deadline) {
+		servers, err := queryRows(ctx, console, "SHOW SERVERS")
+		if err != nil || !slices.ContainsFunc(servers, isLoggingIn) {
+			return err
+		}
+		clock.Sleep(ctx, pollInterval)
+	}
+	return nil
+}
+
+// awaitAllLogins lets the logins in progress finish before a command that would abort them. See reconnect. If the console
+// fails, that command reports it.
+func awaitAllLogins(ctx context.Context, c pooling.Config) {
+	ctx, cancel := context.WithTimeout(ctx, consoleTimeout)
+	defer cancel()
+	console, err := openConsole(ctx, c)
+	if err != nil {
+		return
+	}
+	defer console.Close(ctx)
+	_ = awaitLogins(ctx, console, "", time.Now().Add(loginPatience))
 }
 
 // sessionSetup makes the queries independent of the defaults that they read. It is not sent at the login, which would
@@ -239,32 +268,46 @@ SELECT true AS is_server, '' AS database, '' AS role, pg_conf_load_time()::text 
 UNION ALL SELECT false, coalesce(datname::text, ''), coalesce(rolname::text, ''), encode(sha256(textsend(setconfig::text)), 'hex')
   FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase LEFT JOIN pg_roles r ON r.oid = setrole`
 
+// readAllDefaults returns the defaults of each server, without Logins.
+func (f *refresher) readAllDefaults(ctx context.Context, s Settings, servers []pooling.Server) ([]pooling.Defaults, error) {
+	f.closeSessionsExcept(servers)
+	var each []pooling.Defaults
+	for _, server := range servers {
+		defaults, err := f.readDefaults(ctx, s, server)
+		if err != nil {
+			return nil, fmt.Errorf("read the settings of node %s: %w", server.Node, err)
+		}
+		each = append(each, defaults)
+	}
+	return each, nil
+}
+
 // readDefaults returns the defaults of a server, without Logins.
 func (f *refresher) readDefaults(ctx context.Context, s Settings, server pooling.Server) (pooling.Defaults, error) {
 	ctx, cancel := context.WithTimeout(ctx, consoleTimeout)
 	defer cancel()
-	if f.session != nil && f.server == server {
-		if defaults, err := f.queryDefaults(ctx); err == nil {
+	if session := f.sessions[server]; session != nil {
+		if defaults, err := session.queryDefaults(ctx); err == nil {
 			return defaults, nil
 		}
 		// The server may have been restarted since the session was last used.
 	}
-	f.closeSession()
-	session, err := s.logIn(ctx, server, pooling.Pool{Database: pg.Database, Role: state.PoolerRole}, s.Password)
+	f.closeSession(server)
+	conn, err := s.logIn(ctx, server, pooling.Pool{Database: pg.Database, Role: state.PoolerRole}, s.Password)
 	if err != nil {
 		return pooling.Defaults{}, err
 	}
-	f.session = session
-	f.server = server
-	if _, err := queryRows(ctx, session, sessionSetup); err != nil {
-		f.closeSession()
+	session := &serverSession{conn: conn}
+	f.sessions[server] = session
+	if _, err := queryRows(ctx, conn, sessionSetup); err != nil {
+		f.closeSession(server)
 		return pooling.Defaults{}, err
 	}
-	return f.queryDefaults(ctx)
+	return session.queryDefaults(ctx)
 }
 
-func (f *refresher) queryDefaults(ctx context.Context) (pooling.Defaults, error) {
-	rows, err := queryRows(ctx, f.session, defaultsQuery)
+func (s *serverSession) queryDefaults(ctx context.Context) (pooling.Defaults, error) {
+	rows, err := queryRows(ctx, s.conn, defaultsQuery)
 	if err != nil {
 		return pooling.Defaults{}, err
 	}
@@ -277,15 +320,15 @@ func (f *refresher) queryDefaults(ctx context.Context) (pooling.Defaults, error)
 			settings[pooling.Pool{Database: row["database"], Role: row["role"]}] = row["digest"]
 		}
 	}
-	if loaded != f.loaded {
-		rows, err := queryRows(ctx, f.session, parametersQuery)
+	if loaded != s.loaded {
+		rows, err := queryRows(ctx, s.conn, parametersQuery)
 		if err != nil {
 			return pooling.Defaults{}, err
 		}
-		f.parameters = rows[0]["digest"] // an aggregate has one row
-		f.loaded = loaded
+		s.parameters = rows[0]["digest"] // an aggregate has one row
+		s.loaded = loaded
 	}
-	return pooling.Defaults{Server: f.parameters, Settings: settings}, nil
+	return pooling.Defaults{Server: s.parameters, Settings: settings}, nil
 }
 
 // loginsQuery returns one row for each pool in the JSON array $1, in the same order.
@@ -296,8 +339,20 @@ SELECT CASE WHEN datallowconn AND datconnlimit NOT IN (0, -2) AND rolcanlogin AN
   LEFT JOIN pg_database d ON datname = pool ->> 'database' LEFT JOIN pg_roles r ON rolname = pool ->> 'role'
   ORDER BY position`
 
-// readLogins returns pooling.Defaults.Logins. readDefaults must have succeeded.
-func (f *refresher) readLogins(ctx context.Context, pools []pooling.Pool) (map[pooling.Pool]string, error) {
+// addLogins completes the result of readAllDefaults.
+func (f *refresher) addLogins(ctx context.Context, each []pooling.Defaults, servers []pooling.Server, pools []pooling.Pool) error {
+	for i, server := range servers {
+		logins, err := readLogins(ctx, f.sessions[server].conn, pools)
+		if err != nil {
+			return fmt.Errorf("read the settings of node %s: %w", server.Node, err)
+		}
+		each[i].Logins = logins
+	}
+	return nil
+}
+
+// readLogins returns pooling.Defaults.Logins.
+func readLogins(ctx context.Context, session *pgconn.PgConn, pools []pooling.Pool) (map[pooling.Pool]string, error) {
 	if len(pools) == 0 {
 		return nil, nil
 	}
@@ -307,7 +362,7 @@ func (f *refresher) readLogins(ctx context.Context, pools []pooling.Pool) (map[p
 	if err != nil {
 		return nil, err
 	}
-	result := f.session.ExecParams(ctx, loginsQuery, [][]byte{list}, nil, nil, nil).Read()
+	result := session.ExecParams(ctx, loginsQuery, [][]byte{list}, nil, nil, nil).Read()
 	logins := map[pooling.Pool]string{}
 	for i, row := range result.Rows[:min(len(result.Rows), len(pools))] {
 		logins[pools[i]] = string(row[0])
@@ -315,13 +370,19 @@ func (f *refresher) readLogins(ctx context.Context, pools []pooling.Pool) (map[p
 	return logins, result.Err
 }
 
-func (f *refresher) closeSession() {
-	if f.session == nil {
-		return
+func (f *refresher) closeSessionsExcept(servers []pooling.Server) {
+	for server := range f.sessions {
+		if !slices.Contains(servers, server) {
+			f.closeSession(server)
+		}
 	}
-	_ = f.session.Conn().Close() // skip the Terminate message, which could block on a lost host
-	f.session = nil
-	f.loaded = "" // the next session may have other defaults
+}
+
+func (f *refresher) closeSession(server pooling.Server) {
+	if session := f.sessions[server]; session != nil {
+		_ = session.conn.Conn().Close() // skip the Terminate message, which could block on a lost host
+		delete(f.sessions, server)
+	}
 }
 
 // checkName is the application_name of the sessions that check pools.
@@ -347,13 +408,17 @@ func logInWith(ctx context.Context, config *pgconn.Config, pool pooling.Pool, pa
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-// Compare logs in to a pool through PgBouncer's Unix socket, and directly to the pool's server. It runs no statement.
-// It returns the pooling.Difference, or an error if a login fails.
-func (s Settings) Compare(ctx context.Context, server pooling.Server, pool pooling.Pool, password string) (string, error) {
-	// The direct login is first, because PgBouncer would keep retrying one that the server rejects.
-	direct, err := announced(s.logIn(ctx, server, pool, password))
-	if err != nil {
-		return "", err
+// Compare logs in to a pool through PgBouncer's Unix socket, and directly to the pool's servers. It runs no statement.
+// It returns a pooling.Difference if the pool differs from all of them, or an error if a login fails.
+func (s Settings) Compare(ctx context.Context, servers []pooling.Server, pool pooling.Pool, password string) (string, error) {
+	// The direct logins are first, because PgBouncer would keep retrying one that the server rejects.
+	var direct []map[string]string
+	for _, server := range servers {
+		parameters, err := announced(s.logIn(ctx, server, pool, password))
+		if err != nil {
+			return "", err
+		}
+		direct = append(direct, parameters)
 	}
 	config, err := socketConfig(s.Config)
 	if err != nil {
@@ -363,7 +428,14 @@ func (s Settings) Compare(ctx context.Context, server pooling.Server, pool pooli
 	if err != nil {
 		return "", err
 	}
-	return pooling.Difference(pool, direct, pooled), nil
+	// A pool announces the parameters of one of its servers, which can differ, as during a minor upgrade.
+	difference := ""
+	for _, parameters := range direct {
+		if difference = pooling.Difference(pool, parameters, pooled); difference == "" {
+			break
+		}
+	}
+	return difference, nil
 }
 
 // announced takes the results of a login. It returns the parameters that the server has announced, by lower-case name,

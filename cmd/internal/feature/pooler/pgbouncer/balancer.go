@@ -1,0 +1,352 @@
+package pgbouncer
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/rs/zerolog"
+	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/socket"
+	"github.com/ramhq/ram/pg/base/sysuser"
+	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
+)
+
+// balancer spreads PgBouncer's server connections over several standbys. It accepts them on a Unix socket, and forwards
+// each to the standby that has the fewest of its pool. DESIGN.md explains why PgBouncer's own list of hosts is not used.
+// Its methods may be called concurrently.
+//
+// See https://www.postgresql.org/docs/current/protocol-message-formats.html for the messages.
+type balancer struct {
+	log  zerolog.Logger
+	work sync.WaitGroup
+
+	mu sync.Mutex // guards the following fields, and those of each link
+	// stop closes the socket and all connections. It is nil until listen has succeeded.
+	stop     context.CancelFunc
+	settings Settings
+	// servers get the new connections.
+	servers []pooling.Server
+	links   map[*link]bool
+}
+
+// link is a connection of PgBouncer that the balancer forwards.
+type link struct {
+	pool   pooling.Pool
+	server pooling.Server
+	// key is the content of the server's BackendKeyData, which a CancelRequest repeats. It is empty during the login.
+	key string
+}
+
+const (
+	// attemptTimeout is how long a server may take to respond while there is another one to try. It must be shorter than
+	// PgBouncer's server_connect_timeout.
+	attemptTimeout = time.Second
+	// unacknowledgedLimit ends a connection to a lost host. With the keepalives, it equals PgBouncer's own settings.
+	unacknowledgedLimit = 5 * time.Second
+	// maxLoginMessage limits the length of a message before the first ReadyForQuery, in bytes.
+	maxLoginMessage = 1 << 20
+	// cancelRequestCode takes the place of the protocol version in a CancelRequest.
+	cancelRequestCode = 80877102
+)
+
+func newBalancer(s Settings, log zerolog.Logger) *balancer {
+	return &balancer{log: log, settings: s, links: map[*link]bool{}}
+}
+
+// configure replaces the settings with which new connections verify their server.
+func (b *balancer) configure(s Settings) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.settings = s
+}
+
+// use replaces the servers for new connections. Existing connections last until PgBouncer or their server closes them.
+func (b *balancer) use(servers []pooling.Server) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.servers = servers
+}
+
+// listen accepts connections at path until close is called. It does nothing if it has succeeded before.
+func (b *balancer) listen(path string) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.stop != nil {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	listener, err := socket.Listen(path, sysuser.User{})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	b.stop = func() {
+		cancel()
+		_ = listener.Close()
+	}
+	b.work.Go(func() {
+		for ctx.Err() == nil {
+			conn, err := listener.Accept()
+			if err != nil { // the listener is closed, or there are too many open files
+				clock.Sleep(ctx, restartDelay)
+				continue
+			}
+			b.work.Go(func() { b.serve(ctx, conn) })
+		}
+	})
+	return nil
+}
+
+func (b *balancer) close() {
+	b.mu.Lock()
+	if b.stop != nil {
+		b.stop()
+	}
+	b.mu.Unlock()
+	b.work.Wait()
+}
+
+// serve forwards one connection of PgBouncer until either side closes it.
+func (b *balancer) serve(ctx context.Context, bouncer net.Conn) {
+	defer bouncer.Close()
+	defer context.AfterFunc(ctx, func() { _ = bouncer.Close() })()
+	const lengthSize, codeSize = 4, 4
+	first, err := readMessage(bouncer, lengthSize)
+	if err != nil || len(first) < lengthSize+codeSize {
+		return
+	}
+	if binary.BigEndian.Uint32(first[lengthSize:]) == cancelRequestCode {
+		b.cancel(ctx, first, string(first[lengthSize+codeSize:]))
+		return
+	}
+	var startup pgproto3.StartupMessage
+	_ = startup.Decode(first[lengthSize:]) // the server reports an invalid message
+	l := &link{pool: pooling.Pool{Database: startup.Parameters["database"], Role: startup.Parameters["user"]}}
+	defer b.remove(l)
+	server, err := b.connect(ctx, l, first)
+	if err != nil {
+		b.log.Warn().Err(err).Msg("could not connect to any standby")
+		return
+	}
+	var requests sync.WaitGroup
+	requests.Go(func() {
+		_, _ = io.Copy(server.Conn, bouncer)
+		_ = server.Close()
+	})
+	if err := b.forwardLogin(l, bouncer, server.responses); err == nil {
+		_, _ = io.Copy(bouncer, server.responses)
+	}
+	_ = bouncer.Close()
+	_ = server.Close()
+	requests.Wait()
+}
+
+// connect sends a StartupMessage to the servers in turn, and returns the first connection that is not rejected at once,
+// as it is by a server that is shutting down. The rejection of the last server is left for PgBouncer to read.
+func (b *balancer) connect(ctx context.Context, l *link, startup []byte) (*serverConn, error) {
+	settings, servers := b.candidates(l.pool)
+	var failures error
+	for i, server := range servers {
+		isLast := i == len(servers)-1
+		timeout := attemptTimeout
+		if isLast {
+			timeout = pollTimeout
+		}
+		b.assign(l, server)
+		conn, response, err := settings.begin(ctx, server, startup, timeout)
+		if err != nil {
+			failures = errors.Join(failures, fmt.Errorf("node %s: %w", server.Node, err))
+			continue
+		}
+		if response != 'E' || isLast { // ErrorResponse
+			return conn, nil
+		}
+		_ = conn.Close()
+	}
+	return nil, cmp.Or(failures, errors.New("there is no server"))
+}
+
+// candidates returns the servers, ordered by their connections of a pool, and then by all their connections.
+func (b *balancer) candidates(pool pooling.Pool) (Settings, []pooling.Server) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	ofPool, ofAll := map[string]int{}, map[string]int{}
+	for l := range b.links {
+		ofAll[l.server.Node]++
+		if l.pool == pool {
+			ofPool[l.server.Node]++
+		}
+	}
+	return b.settings, slices.SortedStableFunc(slices.Values(b.servers), func(x, y pooling.Server) int {
+		return cmp.Or(cmp.Compare(ofPool[x.Node], ofPool[y.Node]), cmp.Compare(ofAll[x.Node], ofAll[y.Node]))
+	})
+}
+
+func (b *balancer) assign(l *link, server pooling.Server) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	l.server = server
+	b.links[l] = true
+}
+
+func (b *balancer) remove(l *link) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.links, l)
+}
+
+// forwardLogin forwards the server's messages up to the first ReadyForQuery, and records the key for cancel requests.
+func (b *balancer) forwardLogin(l *link, bouncer io.Writer, server io.Reader) error {
+	const headerSize = 5 // the type and the length
+	for {
+		message, err := readMessage(server, headerSize)
+		if err != nil {
+			return err
+		}
+		if message[0] == 'K' { // BackendKeyData
+			b.mu.Lock()
+			l.key = string(message[headerSize:])
+			b.mu.Unlock()
+		}
+		if _, err := bouncer.Write(message); err != nil {
+			return err
+		}
+		if message[0] == 'Z' { // ReadyForQuery
+			return nil
+		}
+	}
+}
+
+// cancel forwards a CancelRequest to the server of its session, and waits until that has closed the connection. A
+// session that PgBouncer has begun without the balancer is unknown, so its request goes to all servers.
+func (b *balancer) cancel(ctx context.Context, request []byte, key string) {
+	b.mu.Lock()
+	settings, servers := b.settings, b.servers
+	for l := range b.links {
+		if l.key == key {
+			servers = []pooling.Server{l.server}
+		}
+	}
+	b.mu.Unlock()
+	for _, server := range servers {
+		// The protocol has no response, and no way to report a failure.
+		if conn, _, err := settings.begin(ctx, server, request, pollTimeout); err == nil {
+			_ = conn.Close()
+		}
+	}
+}
+
+// readMessage returns a whole message. Its header ends with a length, which includes itself.
+func readMessage(r io.Reader, headerSize int) ([]byte, error) {
+	const lengthSize = 4
+	message := make([]byte, headerSize)
+	if _, err := io.ReadFull(r, message); err != nil {
+		return nil, err
+	}
+	length := binary.BigEndian.Uint32(message[headerSize-lengthSize:])
+	if length < lengthSize || length > maxLoginMessage {
+		return nil, fmt.Errorf("invalid message length %d", length)
+	}
+	message = append(message, make([]byte, length-lengthSize)...)
+	_, err := io.ReadFull(r, message[headerSize:])
+	return message, err
+}
+
+// serverConn is a connection to a server. It must be read through responses.
+type serverConn struct {
+	net.Conn
+	responses *bufio.Reader
+}
+
+// begin connects to a server and sends it the first message. It returns the type of the response, without consuming it.
+func (s Settings) begin(ctx context.Context, server pooling.Server, first []byte, timeout time.Duration) (*serverConn, byte, error) {
+	deadline := time.Now().Add(timeout)
+	dialer := net.Dialer{
+		Deadline:        deadline,
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second, Count: 3},
+		Control:         limitUnacknowledged,
+	}
+	tcp, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(server.Reachable(), strconv.Itoa(server.Port)))
+	if err != nil {
+		return nil, 0, err
+	}
+	_ = tcp.SetDeadline(deadline) // it fails only for a closed connection
+	conn, response, err := s.exchange(tcp, server, first)
+	if err != nil {
+		_ = tcp.Close()
+		return nil, 0, err
+	}
+	_ = tcp.SetDeadline(time.Time{})
+	return conn, response, nil
+}
+
+// exchange is the part of begin that follows the TCP handshake.
+func (s Settings) exchange(tcp net.Conn, server pooling.Server, first []byte) (*serverConn, byte, error) {
+	conn, err := s.negotiateTLS(tcp, server)
+	if err != nil {
+		return nil, 0, err
+	}
+	if _, err := conn.Write(first); err != nil {
+		return nil, 0, err
+	}
+	responses := bufio.NewReader(conn)
+	response, err := responses.Peek(1)
+	if err != nil {
+		return nil, 0, err
+	}
+	return &serverConn{conn, responses}, response[0], nil
+}
+
+// negotiateTLS uses TLS as PgBouncer would, which never does on a Unix socket. With Config.CAFile, it verifies the server.
+func (s Settings) negotiateTLS(tcp net.Conn, server pooling.Server) (net.Conn, error) {
+	config, err := s.configFor(server)
+	if err != nil {
+		return nil, err
+	}
+	request, err := new(pgproto3.SSLRequest).Encode(nil)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := tcp.Write(request); err != nil {
+		return nil, err
+	}
+	// Only one byte is read, so that no unencrypted data can pass for a part of the session.
+	var response [1]byte
+	if _, err := io.ReadFull(tcp, response[:]); err != nil {
+		return nil, err
+	}
+	switch {
+	case response[0] == 'S':
+		return tls.Client(tcp, config.TLSConfig), nil
+	case response[0] == 'N' && s.Config.CAFile == "":
+		return tcp, nil
+	}
+	return nil, errors.New("the server refused TLS")
+}
+
+func limitUnacknowledged(_, _ string, c syscall.RawConn) error {
+	var optionErr error
+	err := c.Control(func(fd uintptr) {
+		optionErr = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(unacknowledgedLimit.Milliseconds()))
+	})
+	return errors.Join(err, optionErr)
+}
