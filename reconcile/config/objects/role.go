@@ -27,6 +27,8 @@ type role struct {
 
 func (r role) objectName() string { return r.Name }
 
+func (r role) hasMD5Password() bool { return strings.HasPrefix(r.Verifier, "md5") }
+
 // dependency counts the objects of one database that refer to an absent role. Database is empty for shared objects.
 type dependency struct {
 	Role, Database string
@@ -127,6 +129,40 @@ func (roles) diff(s *scope) {
 		s.configureRole(want, observed[s.role(want.Name)])
 	}
 	listUndeclared(s.differ, s.Catalog.Roles, known, spec.RolePath)
+	s.warnOfMD5Passwords()
+}
+
+// maxNamed limits the objects that one warning names.
+const maxNamed = 5
+
+// someOf lists up to maxNamed names, and counts the others.
+func someOf(names []string) string {
+	if len(names) <= maxNamed {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamed], ", "), len(names)-maxNamed)
+}
+
+// warnOfMD5Passwords names the roles, declared or not, that the poolers reject because they only use SCRAM.
+func (s *scope) warnOfMD5Passwords() {
+	if !s.Spec.EndpointIsPooled() {
+		return
+	}
+	changes := map[string]bool{} // the roles whose password the plan replaces or drops, by their observed name
+	for _, want := range s.Spec.Roles {
+		changes[s.role(want.Name)] = want.Ensure == spec.Absent || s.StalePasswords[want.Name]
+	}
+	var names []string
+	for _, have := range s.Catalog.Roles {
+		mayUsePoolers := have.Login && !have.Superuser
+		if mayUsePoolers && have.hasMD5Password() && !changes[have.Name] {
+			names = append(names, have.Name)
+		}
+	}
+	if len(names) > 0 {
+		s.warn("pooler: roles whose password is an MD5 hash cannot log in through the poolers: %s; set each password "+
+			"again, in clear text or as a SCRAM verifier", someOf(names))
+	}
 }
 
 // configureRole adds the statements for the password, the parameters and the name of a role.
@@ -142,7 +178,7 @@ func (s *scope) configureRole(want spec.Role, have role) {
 	if name != want.Name {
 		rename := s.statement(PhaseRenames, path, "ALTER ROLE %s RENAME TO %s", ident(name), ident(want.Name))
 		rename.renames = true
-		if strings.HasPrefix(have.Verifier, "md5") && !s.StalePasswords[want.Name] {
+		if have.hasMD5Password() && !s.StalePasswords[want.Name] {
 			rename.Details = []string{"the rename clears the role's MD5 password"}
 		}
 		s.add(rename)
