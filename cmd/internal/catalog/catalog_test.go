@@ -680,3 +680,43 @@ func invalidParameters(t *testing.T, s *server) {
 		t.Errorf("got error %v, problems %q and conflicts %v, want one conflict", err, rest.Problems, rest.Conflicts)
 	}
 }
+
+func TestPlanWarnsOfPublishedTablesWithoutReplicaIdentity(t *testing.T) {
+	s := start(t, "wal_level = logical")
+	s.apply(s.parse(`database "shop" {}`))
+	_, err := s.session("shop").Exec(t.Context(), `
+		CREATE TABLE public.keyless (id int);
+		CREATE TABLE public.keyed (id int PRIMARY KEY);
+		CREATE TABLE public.whole (id int);
+		ALTER TABLE public.whole REPLICA IDENTITY FULL;
+		CREATE UNLOGGED TABLE public.scratch (id int);
+		CREATE TABLE public.parent (id int) PARTITION BY LIST (id);
+		CREATE TABLE public.leaf PARTITION OF public.parent DEFAULT`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	with := func(attributes string) *spec.Cluster {
+		return s.parse("database \"shop\" {\npublication \"p\" {\n" + attributes + "\n}\n}")
+	}
+	named := func(attributes string) string {
+		_, rest, _ := strings.Cut(fmt.Sprint(s.plan(with(attributes)).Warnings), "without a replica identity: ")
+		tables, _, _ := strings.Cut(rest, ";")
+		return tables
+	}
+	const keyless = `tables = ["public.keyless"]`
+	for attributes, want := range map[string]string{
+		keyless: "public.keyless",
+		keyless + "\npublish = [\"insert\"]":        "",
+		`tables = ["public.keyed", "public.whole"]`: "",
+		`tables = ["public.parent"]`:                "public.leaf",
+		`all_tables = true`:                         "public.keyless, public.leaf",
+	} {
+		if got := named(attributes); got != want {
+			t.Errorf("%s: the warning names %q, want %q", attributes, got, want)
+		}
+	}
+	s.apply(with(keyless))
+	if got := named(keyless); got != "" {
+		t.Errorf("a plan without changes warns of %q", got)
+	}
+}

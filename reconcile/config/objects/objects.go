@@ -88,6 +88,7 @@ type contents struct {
 	DefaultACLs  []aclGroup
 	Publications []publication
 	Tables       []tableName // the existing tables that declared publications may refer to
+	Unidentified []unidentifiedTable
 	RoleSettings []roleSetting
 	// Gate has one row while a migration keeps applications out of the database.
 	Gate []struct{ IsCopy bool }

@@ -26,6 +26,27 @@ func (p publication) objectName() string { return p.Name }
 
 type tableName struct{ Schema, Name string }
 
+// unidentifiedTable is a table without a replica identity. PostgreSQL rejects its updates and deletes while a
+// publication has them.
+type unidentifiedTable struct {
+	Schema, Name string
+	// Ancestors are the partitioned tables through which a publication can include it.
+	Ancestors []tableName
+}
+
+// unidentifiedQuery selects the tables that can be published. 16384 is FirstNormalObjectId. A deferrable key is no
+// replica identity.
+//
+// See https://www.postgresql.org/docs/current/logical-replication-publication.html.
+const unidentifiedQuery = `SELECT nspname AS schema, relname AS name,
+		(SELECT json_agg(json_build_object('schema', an.nspname, 'name', a.relname)) FROM pg_partition_ancestors(c.oid)
+			JOIN pg_class a ON a.oid = relid JOIN pg_namespace an ON an.oid = a.relnamespace WHERE relid <> c.oid) AS ancestors
+	FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+	WHERE relkind = 'r' AND relpersistence = 'p' AND c.oid >= 16384 AND nspname <> 'information_schema'
+		AND relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
+			AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident))
+	ORDER BY 1, 2`
+
 func (publications) observe(s *scope) []Query {
 	schemas, filtered := "NULL", "NULL"
 	if s.major() >= 15 {
@@ -41,7 +62,7 @@ func (publications) observe(s *scope) []Query {
 		}
 	}
 	const tables = `SELECT nspname AS schema, relname AS name FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE `
-	return []Query{{
+	queries := []Query{{
 		Into: &s.have.Publications, SQL: `SELECT pubname AS name, puballtables AS alltables, pubviaroot AS viapartitionroot,
 			to_jsonb(p) @> '{"pubgencols": "s"}' AS generatedcolumns,
 			array_remove(ARRAY[CASE WHEN pubinsert THEN 'insert' END, CASE WHEN pubupdate THEN 'update' END,
@@ -51,6 +72,10 @@ func (publications) observe(s *scope) []Query {
 				WHERE prpubid = p.oid AND NOT puballtables) ORDER BY 1, 2) t) AS tables
 		FROM pg_publication p ORDER BY 1`,
 	}, {Into: &s.have.Tables, Args: []any{names}, SQL: tables + `relname = ANY($1::text[]::name[]) AND relkind IN ('r', 'p')`}}
+	if len(s.db.Publications) == 0 {
+		return queries
+	}
+	return append(queries, Query{Into: &s.have.Unidentified, SQL: unidentifiedQuery})
 }
 
 // diff creates, changes and drops the declared publications. mayDrop permits only the drop that was approved with the
@@ -70,7 +95,9 @@ func (publications) diff(s *scope) {
 		case exists && have.AllTables != want.AllTables:
 			s.conflict(path, "all_tables is %t and cannot change; declare a publication with another name", have.AllTables)
 		default:
-			s.diffPublication(path, s.resolve(path, want), have, exists)
+			resolved := s.resolve(path, want)
+			s.warnOfUnidentified(path, resolved, have)
+			s.diffPublication(path, resolved, have, exists)
 		}
 	}
 	listUndeclared(s.differ, s.have.Publications, known, func(name string) string { return s.db.Path("publication", name) })
@@ -95,6 +122,31 @@ func (s *scope) resolve(path string, want spec.Publication) publication {
 		}
 	}
 	return p
+}
+
+// needsIdentity reports whether the publication has the updates or deletes of a table.
+func (p publication) needsIdentity(t unidentifiedTable) bool {
+	if !slices.Contains(p.Publish, "update") && !slices.Contains(p.Publish, "delete") {
+		return false
+	}
+	includes := func(table tableName) bool {
+		return p.AllTables || slices.Contains(p.Schemas, table.Schema) || slices.Contains(p.Tables, table)
+	}
+	return includes(tableName{t.Schema, t.Name}) || slices.ContainsFunc(t.Ancestors, includes)
+}
+
+// warnOfUnidentified names the tables whose updates or deletes begin to fail with a change of a publication.
+func (s *scope) warnOfUnidentified(path string, want, have publication) {
+	var names []string
+	for _, t := range s.have.Unidentified {
+		if want.needsIdentity(t) && !have.needsIdentity(t) {
+			names = append(names, t.Schema+"."+t.Name)
+		}
+	}
+	if len(names) > 0 {
+		s.warn("%s: PostgreSQL will reject the updates and deletes of published tables without a replica identity: %s; "+
+			"give each a primary key first", path, someOf(names))
+	}
 }
 
 // members returns the schemas and tables as ALTER PUBLICATION names them.
