@@ -230,13 +230,13 @@ func (e *editor) editedCopy(written *hclsyntax.Block, path string, have, want *h
 		return "", err
 	}
 	at := written.Range()
-	text := e.files[at.Filename].Text
-	from := commentStart(text, lineStart(text, at.Start.Byte))
+	text, layout := e.files[at.Filename].Text, e.layout(at.Filename)
+	from := commentStart(layout, lineStart(layout, at.Start.Byte))
 	var edits []edit
 	for _, change := range separate.edits[at.Filename] {
 		edits = append(edits, edit{change.from - from, change.to - from, change.text})
 	}
-	return string(applyEdits(text[from:lineEnd(text, at.End.Byte)], edits)), nil
+	return string(applyEdits(text[from:lineEnd(layout, at.End.Byte)], edits)), nil
 }
 
 // haveSameTarget reports whether two encoded grants concern the same role and the same objects.
@@ -340,7 +340,7 @@ func (e *editor) expand(b *hclsyntax.Block) (end int) {
 	name := b.Range().Filename
 	start := b.OpenBraceRange.End.Byte
 	end = b.CloseBraceRange.Start.Byte
-	text := e.files[name].Text
+	text := e.layout(name)
 	afterBrace := bytes.TrimSpace(text[start:lineEnd(text, start)])
 	if isMultiLine := len(afterBrace) == 0 || isComment(afterBrace); isMultiLine {
 		return end
@@ -364,7 +364,7 @@ func (e *editor) appendAttribute(b *hclsyntax.Block, line string) {
 		for _, attr := range b.Body.Attributes {
 			at = max(at, attr.Range().End.Byte)
 		}
-		at = lineEnd(e.files[name].Text, at)
+		at = lineEnd(e.layout(name), at)
 	}
 	e.add(name, edit{at, at, line + "\n"})
 }
@@ -375,7 +375,7 @@ func (e *editor) appendBlock(parents []*hclsyntax.Block, kind, lines string) {
 	for _, parent := range slices.Backward(parents) {
 		if siblings := blocksOfType(parent.Body.Blocks, kind); len(siblings) > 0 {
 			last := siblings[len(siblings)-1].Range()
-			at := lineEnd(e.files[last.Filename].Text, last.End.Byte)
+			at := lineEnd(e.layout(last.Filename), last.End.Byte)
 			e.add(last.Filename, edit{at, at, text})
 			return
 		}
@@ -387,7 +387,7 @@ func (e *editor) appendBlock(parents []*hclsyntax.Block, kind, lines string) {
 // insertBlock adds the lines of a block before the source block next, and before the comment above that.
 func (e *editor) insertBlock(next *hclsyntax.Block, lines string) {
 	at := next.Range()
-	text := e.files[at.Filename].Text
+	text := e.layout(at.Filename)
 	from := commentStart(text, lineStart(text, at.Start.Byte))
 	e.add(at.Filename, edit{from, from, lines + "\n"})
 }
@@ -395,7 +395,7 @@ func (e *editor) insertBlock(next *hclsyntax.Block, lines string) {
 // remove deletes the lines of an attribute or block, the comment above them, and optionally one empty line before.
 func (e *editor) remove(n hclsyntax.Node, withEmptyLine bool) {
 	at := n.Range()
-	text := e.files[at.Filename].Text
+	text := e.layout(at.Filename)
 	from := lineStart(text, at.Start.Byte)
 	if len(bytes.TrimSpace(text[from:at.Start.Byte])) > 0 { // inside a single-line block
 		e.add(at.Filename, edit{at.Start.Byte, at.End.Byte, ""})
@@ -406,6 +406,28 @@ func (e *editor) remove(n hclsyntax.Node, withEmptyLine bool) {
 		from = lineStart(text, from-1)
 	}
 	e.add(at.Filename, edit{from, lineEnd(text, at.End.Byte), ""})
+}
+
+// layout returns the text of a file in which to find lines and comments, with the same offsets. A /* */ comment becomes
+// spaces, so it is within one line. If no code follows it there, it also begins with #, like the other comments.
+func (e *editor) layout(name string) []byte {
+	text := e.files[name].Text
+	if !bytes.Contains(text, []byte("/*")) {
+		return text
+	}
+	layout := bytes.Clone(text)
+	tokens, _ := hclsyntax.LexConfig(text, name, hcl.InitialPos) // the file has been parsed
+	for _, token := range slices.Backward(tokens) {
+		if token.Type != hclsyntax.TokenComment || !bytes.HasPrefix(token.Bytes, []byte("/*")) {
+			continue
+		}
+		from, to := token.Range.Start.Byte, token.Range.End.Byte
+		copy(layout[from:to], bytes.Repeat([]byte(" "), to-from))
+		if rest := bytes.TrimSpace(layout[to:lineEnd(layout, to)]); len(rest) == 0 || isComment(rest) {
+			layout[from] = '#'
+		}
+	}
+	return layout
 }
 
 // commentStart returns the offset of the comment directly above the line that starts at line, or line if there is none.

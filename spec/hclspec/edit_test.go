@@ -193,6 +193,55 @@ cluster "shop" {
 	}
 }
 
+func TestEditRecognizesBlockComments(t *testing.T) {
+	const before = `cluster "shop" {
+  postgres { /* The
+  servers. */
+    version = 15 /* until
+    next year */
+  }
+  node "a" { host = "10.0.0.1" }
+  /* Unused
+  # since May. */
+  role "old" {} /* really
+  unused */
+  /* Stays. */
+  role "app" {
+    member_of = [
+      "pg_monitor", /* for
+      reports */
+      "pg_read_all_data" /* first */,
+    ]
+  }
+}
+`
+	const after = `cluster "shop" {
+  postgres { /* The
+  servers. */
+    version = 15 /* until
+    next year */
+    tls     = "off"
+  }
+  node "a" { host = "10.0.0.1" }
+  /* Stays. */
+  role "app" {
+    member_of = [
+      "pg_read_all_data" /* first */,
+    ]
+  }
+}
+`
+	source := hclspec.Source{Name: "x.hcl", Text: []byte(before)}
+	want := parseSources(t, hclspec.Source{Name: "x.hcl", Text: []byte(after)})
+	edited, err := hclspec.Edit([]hclspec.Source{source}, parseSources(t, source), want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(after, string(edited[0].Text)); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
 func TestEditMatchesGrantsWithoutLabels(t *testing.T) {
 	// source returns a spec with one grant for each letter. An upper-case letter has another privilege.
 	source := func(grants string) hclspec.Source {

@@ -155,15 +155,15 @@ func (e *editor) merged(written hclsyntax.Expression, have, want []element) (str
 // line, it keeps the comments above each element and at the end of its line.
 func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces []piece, isMap bool) (string, error) {
 	whole := literal.Range()
-	text := e.files[whole.Filename].Text
+	text, layout := e.files[whole.Filename].Text, e.layout(whole.Filename)
 	starts := map[hcl.Range]int{}           // where the lines that belong to each element begin
-	head := lineEnd(text, whole.Start.Byte) // the end of the line with the opening bracket
+	head := lineEnd(layout, whole.Start.Byte) // the end of the line with the opening bracket
 	tail := head                            // the end of the line of the last element so far
 	ownLines := true                        // no element shares a line with another or with a bracket
 	for _, el := range written {
 		ownLines = ownLines && tail <= el.at.Start.Byte
 		starts[el.at] = tail
-		tail = lineEnd(text, el.at.End.Byte)
+		tail = lineEnd(layout, el.at.End.Byte)
 	}
 	ownLines = ownLines && tail < whole.End.Byte
 	var parts []string
@@ -178,12 +178,15 @@ func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces
 		}
 		before := ""  // the comments above the element, and its indentation
 		after := "\n" // the rest of its line
+		hasComma := false
 		if p.written != nil {
 			at := p.written.at
+			end := lineEnd(layout, at.End.Byte)
 			before = string(text[starts[at]:at.Start.Byte])
-			after = string(text[at.End.Byte:lineEnd(text, at.End.Byte)])
+			after = string(text[at.End.Byte:end])
+			hasComma = strings.HasPrefix(strings.TrimSpace(string(layout[at.End.Byte:end])), ",")
 		}
-		if !isMap && !strings.HasPrefix(strings.TrimSpace(after), ",") {
+		if !isMap && !hasComma {
 			code += ","
 		}
 		parts = append(parts, before+code+after)
