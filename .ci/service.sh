@@ -243,6 +243,10 @@ check_installation() {
   on c pg_createcluster 15 main >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "Debian's cluster cannot be created"; }
   play_fails 'Require that none starts on the port'
   grep -q 'cluster 15/main uses port 5432' "$work/play" || { show_play; fail "the cluster is not named"; }
+  on c mv /usr/bin/pg_lsclusters /root/pg_lsclusters # as after a removal of the packages without a purge
+  play_fails 'Require that none starts on the port'
+  grep -q 'cluster 15/main uses port 5432' "$work/play" || { show_play; fail "the remaining cluster is not named"; }
+  on c mv /root/pg_lsclusters /usr/bin/pg_lsclusters
   on c sh -c 'echo manual >/etc/postgresql/15/main/start.conf'
   say "the playbook rejected a stopped cluster of Debian that would take the port at the next boot"
 

@@ -9,7 +9,17 @@
   when: ram_installed_version | length == 0
   block:
     - name: List Debian's clusters
-      ansible.builtin.shell: if command -v pg_lsclusters >/dev/null; then pg_lsclusters --no-header --start-conf; fi
+      # A removal of the packages keeps the clusters, which are back with the next installation. Until then there is no
+      # pg_lsclusters, so its first four columns are derived from their files.
+      ansible.builtin.shell: |
+        if command -v pg_lsclusters >/dev/null; then exec pg_lsclusters --no-header --start-conf; fi
+        for file in /etc/postgresql/*/*/postgresql.conf; do
+          [ -f "$file" ] || continue
+          dir=$(dirname "$file")
+          port=$(sed -n 's/^[[:space:]]*port[[:space:]=][^0-9#]*\([0-9][0-9]*\).*/\1/p' "$file" | tail -n 1)
+          start=$(sed -n 's/^[[:space:]]*\([a-z][a-z]*\).*/\1/p' "$dir/start.conf" 2>/dev/null | head -n 1)
+          echo "$(basename "$(dirname "$dir")") $(basename "$dir") ${port:-5432} down,${start:-auto}"
+        done
       register: ram_debian
       check_mode: false
       changed_when: false
