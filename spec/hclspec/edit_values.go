@@ -156,10 +156,10 @@ func (e *editor) merged(written hclsyntax.Expression, have, want []element) (str
 func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces []piece, isMap bool) (string, error) {
 	whole := literal.Range()
 	text, layout := e.files[whole.Filename].Text, e.layout(whole.Filename)
-	starts := map[hcl.Range]int{}           // where the lines that belong to each element begin
+	starts := map[hcl.Range]int{}             // where the lines that belong to each element begin
 	head := lineEnd(layout, whole.Start.Byte) // the end of the line with the opening bracket
-	tail := head                            // the end of the line of the last element so far
-	ownLines := true                        // no element shares a line with another or with a bracket
+	tail := head                              // the end of the line of the last element so far
+	ownLines := true                          // no element shares a line with another or with a bracket
 	for _, el := range written {
 		ownLines = ownLines && tail <= el.at.Start.Byte
 		starts[el.at] = tail

@@ -705,8 +705,8 @@ func TestPlanWarnsOfPublishedTablesWithoutReplicaIdentity(t *testing.T) {
 	}
 	const keyless = `tables = ["public.keyless"]`
 	for attributes, want := range map[string]string{
-		keyless: "public.keyless",
-		keyless + "\npublish = [\"insert\"]":        "",
+		keyless:                              "public.keyless",
+		keyless + "\npublish = [\"insert\"]": "",
 		`tables = ["public.keyed", "public.whole"]`: "",
 		`tables = ["public.parent"]`:                "public.leaf",
 		`all_tables = true`:                         "public.keyless, public.leaf",
