@@ -6,7 +6,8 @@
 #   make sim SEEDS=10000                    make faults
 #   make soak HOURS=6 SEED=7                make soak LAYOUT=three,18 STEPS='backup switchover+loss'
 #   make nightly PART="sim fuzz" SEED=7
-#   make install PREFIX=/usr DESTDIR=/tmp/package VERSION=v1.2.0
+#   make install PREFIX=/usr DESTDIR=/tmp/package
+#   make packages ARCHITECTURES=amd64 APT_KEY=releases@example.org
 
 SHELL       := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -63,12 +64,16 @@ export GORACE      := atexit_sleep_ms=0 $(GORACE)
 override GOFLAGS := -trimpath -buildvcs=false -gcflags=all=-dwarf=false $(or $(GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
 export GOFLAGS
 
+SOURCE_VERSION = $(shell sed -n 's/^[[:space:]]*Version = "\(.*\)"$$/\1/p' cmd/internal/base/buildinfo/buildinfo.go)
+
 # Version stamps depend only on the commit, so that builds are reproducible. safe.directory is needed because the
-# checkout may belong to another user.
-GIT     = git -c safe.directory='*'
-VERSION = $(shell $(GIT) describe --tags --dirty 2>/dev/null || echo dev)
+# checkout may belong to another user. A source archive has no commit, even within another repository, but its files
+# have the commit's time.
+GIT     = git -c safe.directory='*' --git-dir=.git
+VERSION = $(SOURCE_VERSION)
 COMMIT  = $(shell $(GIT) describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
-DATE    = $(shell TZ=UTC $(GIT) show -s --date=format-local:%Y-%m-%dT%H:%M:%SZ --format=%cd 2>/dev/null)
+DATE    = $(shell TZ=UTC $(GIT) show -s --date=format-local:%Y-%m-%dT%H:%M:%SZ --format=%cd 2>/dev/null || \
+            date -u -r go.mod +%Y-%m-%dT%H:%M:%SZ)
 STAMP   = github.com/ramhq/ram/cmd/internal/base/buildinfo
 LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $(STAMP).Date=$(DATE)
 
@@ -91,20 +96,24 @@ build: ## static bin/ramd and bin/ramctrl
 	@go build -v -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl 2>&1 | awk "$$PROGRESS"
 	@echo 'built bin/ramd and bin/ramctrl'
 
-# Debian and RPM sort "~" before everything else, so a release supersedes all earlier development builds.
-PACKAGE_VERSION = $(or $(patsubst v%,%,$(filter v%,$(subst -,.,$(VERSION)))),0~$(subst :,,$(subst -,,$(DATE))).$(subst -,.,$(COMMIT)))
+# Debian and RPM sort "~" before everything else, so a release supersedes all earlier development builds. Those
+# are ordered by their time.
+DEV_BUILD       = .$(subst :,,$(subst -,,$(DATE)))$(addprefix .,$(subst -,.,$(COMMIT)))
+PACKAGE_VERSION = $(subst -,~,$(VERSION:v%=%))$(if $(filter %-dev,$(VERSION)),$(DEV_BUILD))
 ARCHITECTURES   = amd64 arm64
 GORELEASER      = ARCHITECTURES='$(ARCHITECTURES)' PACKAGE_VERSION='$(PACKAGE_VERSION)' DATE='$(DATE)' \
                   RAM_LDFLAGS='$(LDFLAGS)' .ci/goreleaser.sh
 
 .PHONY: packages
-packages: manuals ## deb and rpm packages and archives for $(ARCHITECTURES), in bin/packages
+packages: manuals ## deb and rpm packages, archives and an apt repository for $(ARCHITECTURES), in bin/packages
 	@$(GORELEASER) release --clean --snapshot --skip=sbom,sign,docker
+	@cmd/packages/apt-repository.sh bin/packages
 
 # The release workflow runs this for a tag. It needs Docker, micromamba, GITHUB_TOKEN, the image's name in IMAGE, and the
 # workflow's identity token for the signature.
 .PHONY: release
 release: manuals
+	@[ '$(VERSION)' = '$(SOURCE_VERSION)' ] || { echo 'release: the source has version $(SOURCE_VERSION); see CONTRIBUTING.md' >&2; exit 1; }
 	@$(GORELEASER) release --clean
 
 .PHONY: manuals

@@ -1,8 +1,9 @@
 #!/bin/bash
 # Tests the deb package and examples/ansible on three machines with systemd, SSH and a private network. The playbook
-# installs the cluster of ramctrl init, replaces it with one that follows Git, and upgrades that. The script then restarts,
-# upgrades, reboots and removes ram on the primary's machine. PostgreSQL must keep running except during the reboot and
-# the removal, and a load balancer's connections must never be refused. Both must begin with a switchover.
+# installs the cluster of ramctrl init, and patch.yml reboots its machines. The playbook replaces that cluster with one
+# from an apt repository that follows Git, and upgrades that. The script then restarts, upgrades, reboots and removes ram
+# on the primary's machine. PostgreSQL must keep running except during the reboot and the removal, and a load balancer's
+# connections must never be refused. Both must begin with a switchover.
 #
 #   .ci/service.sh       needs root on Debian with PostgreSQL; gets systemd-container and ansible-core from Debian
 set -euo pipefail
@@ -127,7 +128,24 @@ shut_down() {
   unset "machine[$1]"
 }
 
+# publish DIRECTORY makes its packages the content of the apt repository.
+publish() {
+  XDG_CONFIG_HOME=$work APT_KEY='' cmd/packages/apt-repository.sh "$1" >/dev/null
+  ln -sfn "$(realpath "$1/apt")" "$work/www/apt"
+}
+
+serve_repository() {
+  mkdir "$work/www"
+  nsenter --net="/run/netns/$network" python3 -m http.server --bind 10.0.0.1 --directory "$work/www" 8000 >/dev/null 2>&1 &
+  web_server=$!
+  for name in a b c; do
+    echo 'Acquire::http::Proxy::10.0.0.1 "DIRECT";' >"$work/$name/root/etc/apt/apt.conf.d/99direct"
+  done
+}
+
 clean_up() {
+  [[ -z ${web_server:-} ]] || kill "$web_server" || true
+  [[ -z ${client:-} ]] || kill "$client" || true
   for name in "${!machine[@]}"; do shut_down "$name"; done
   for name in a/root b/root c/root debian .; do umount "$work/$name" 2>/dev/null || true; done
   ip netns del "$network" 2>/dev/null || true
@@ -195,14 +213,14 @@ hang_ramd() {
   return 1
 }
 
-# playbook ARGUMENT... runs the playbook in $project, with as much output as a user might request. The output of the last
-# run is in $work/play, and that of all runs in $work/plays.
+# playbook ARGUMENT... runs playbook.yml or $book in $project, with as much output as a user might request. The output
+# of the last run is in $work/play, and that of all runs in $work/plays.
 playbook() {
   local status=0
   LC_ALL=C.UTF-8 ANSIBLE_HOME=$work/ansible ANSIBLE_PIPELINING=1 ANSIBLE_NOCOLOR=1 ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3 \
     nsenter --net="/run/netns/$network" ansible-playbook -vvv --diff --user deploy --private-key "$work/ssh-key" \
     --ssh-common-args "-F none -o UserKnownHostsFile=$work/known_hosts" "${variables[@]}" "$@" \
-    -i "$project/inventory.yml" "$project/playbook.yml" </dev/null >"$work/play" 2>&1 || status=$?
+    -i "$project/inventory.yml" "$project/${book:-playbook.yml}" </dev/null >"$work/play" 2>&1 || status=$?
   cat "$work/play" >>"$work/plays"
   return "$status"
 }
@@ -302,7 +320,89 @@ check_installation() {
   say "the playbook neither replaced nor regenerated a key"
 }
 
-upgrade() { playbook -i "$work/c-first.yml" -e "ram_package_dir=$work/9002" || { show_play; return 1; }; }
+# patch_machines ARGUMENT... runs patch.yml, and returns its exit status. systemd-nspawn exits when its machine reboots, so
+# this boots the machine again, and appends its name to $rebooted.
+patch_machines() {
+  local name run
+  rebooted=
+  book=patch.yml playbook "$@" &
+  run=$!
+  while kill -0 "$run" 2>/dev/null; do
+    for name in a b c; do
+      ! kill -0 "${machine[$name]}" 2>/dev/null || continue
+      wait "${machine[$name]}" || true
+      rebooted+=$name
+      boot "$name" || fail "machine $name does not boot again"
+      on "$name" systemctl start ssh
+    done
+    sleep 0.2
+  done
+  wait "$run"
+}
+
+# write_pooled inserts rows until $work/stop exists, each in a new session at the first pooler that responds.
+write_pooled() {
+  local uri
+  uri=$(sed -E 's/:5432/:6432/g; s/target_session_attrs=[a-z-]+/target_session_attrs=any/' "$project/secrets/app.uri")
+  [[ $uri == *:6432* ]] || echo "the connection string has no port: $uri"
+  until [[ -e $work/stop ]]; do
+    nsenter --net="/run/netns/$network" psql "$uri" -wqXAt -c 'INSERT INTO t DEFAULT VALUES' || echo "psql has failed"
+    sleep 0.1
+  done
+}
+
+# offer_update installs a package on each machine, and adds its next version to their local source.
+offer_update() {
+  for name in a b c; do
+    on "$name" sh -euc '
+      cd /srv/packages
+      for version in 1 2; do
+        mkdir -p "/root/patch-$version/DEBIAN"
+        printf "Package: security-fix\nVersion: %s\nArchitecture: all\nMaintainer: ram\nDescription: test\n" "$version" \
+          >"/root/patch-$version/DEBIAN/control"
+        dpkg-deb --build "/root/patch-$version" .
+      done
+      dpkg -i security-fix_1_all.deb
+      dpkg-scanpackages . >Packages
+    ' >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the update cannot be prepared"; }
+  done
+}
+
+fix_versions() { each dpkg-query --show --showformat '${Version}\n' security-fix; }
+
+# check_patching expects the primary on machine a, which is the first in the inventory.
+check_patching() {
+  sed -i '/^cluster /a pooler {}' "$project/orders.hcl"
+  play
+  on a ramctrl apply /etc/ram/orders.hcl --auto-approve --allow-destroy >"$work/log" 2>&1 ||
+    { cat "$work/log" >&2; fail "the poolers cannot be added"; }
+  offer_update
+
+  on b systemctl disable -q ramd@orders
+  if patch_machines -e ram_timeout=20 || [[ $rebooted != b || $(fix_versions) != '1 2 1' ]]; then
+    show_play
+    fail "patch.yml did not stop at machine b; it has rebooted '$rebooted', and the versions are $(fix_versions)"
+  fi
+  ! on c ramctrl nodes reserve >"$work/log" || fail "machine c may go down while b is not back"
+  on b systemctl enable -q --now ramd@orders
+  say "patch.yml stopped at the first machine that did not return healthy"
+
+  on c ramctrl nodes reserve --dry-run --wait 2m >"$work/log" || fail "the reservation of b has not ended: $(cat "$work/log")"
+  write_pooled >"$work/client" 2>&1 &
+  client=$!
+  patch_machines || { show_play; fail "patch.yml failed"; }
+  touch "$work/stop"
+  wait "$client"
+  client=
+  [[ $rebooted == bca && $(fix_versions) == '2 2 2' ]] || fail "patch.yml has rebooted '$rebooted'; versions: $(fix_versions)"
+  [[ ! -s $work/client ]] || fail "a pooled client had errors: $(cat "$work/client")"
+  [[ $(as_application 'SELECT count(*) > 0 FROM t') == t ]] || fail "the pooled client has written nothing"
+  on b ramctrl nodes reserve --dry-run --wait 1m >"$work/log" || fail "the last reservation has not ended: $(cat "$work/log")"
+  on a ramctrl switchover --to a --auto-approve >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "machine a does not become the primary again"; }
+  say "patch.yml updated and rebooted all machines, the primary's last, and a pooled client saw no error"
+}
+
+upgrade() { playbook -i "$work/c-first.yml" || { show_play; return 1; }; }
 
 # check_upgrade begins with machine c, a standby, so that the primary does not depend on the ramd that cannot start.
 check_upgrade() {
@@ -310,12 +410,13 @@ check_upgrade() {
   old=$(dpkg-deb --field bin/packages/ram_*.deb Version)
   servers=$(postmasters)
   echo 'ram: { hosts: { 10.0.0.13: null } }' >"$work/c-first.yml"
-  local broken=(-i "$work/c-first.yml" -e "ram_package_dir=$work/9001" -e ram_timeout=10)
+  local broken=(-i "$work/c-first.yml" -e "ram_package_dir=$work/9001" -e ram_apt_url= -e ram_timeout=10)
   play_fails 'Query the new ramd' "${broken[@]}"
   play_fails 'Wait until the cluster is healthy' "${broken[@]}"
   [[ $(package_versions) == "$old $old 9001" ]] || fail "the upgrade went on after a failure: $(package_versions)"
   say "an upgrade to a ramd that cannot start stopped at the first machine, also when it was repeated"
 
+  publish "$work/9002"
   pause=0.2 undisturbed 'an upgrade by the playbook' upgrade
   [[ $(on a ramctrl version | grep -c '^ramd on .*: v9002$') == 3 ]] || fail "not upgraded: $(on a ramctrl version)"
   [[ $(postmasters) == "$servers" ]] || fail "an upgrade has restarted PostgreSQL"
@@ -366,7 +467,8 @@ check_environment() {
   say "a changed environment restarted ramd only before the first revision"
 }
 
-# install_from_git replaces the cluster with the example's, which follows Git. Its keys come from Ansible Vault.
+# install_from_git replaces the cluster with the example's, which follows Git. Its keys come from Ansible Vault, and its
+# package from the apt repository.
 install_from_git() {
   remove_cluster
   project=examples/ansible
@@ -376,6 +478,13 @@ install_from_git() {
     </dev/null >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the keys cannot be encrypted"; }
   export ANSIBLE_VAULT_PASSWORD_FILE=$work/vault
   variables+=(-e '{ram_environment: {RAMD_GIT_URL: "file:///srv/databases", RAMD_GIT_PATH: orders.hcl}}')
+  serve_repository
+  mkdir "$work/current"
+  cp bin/packages/ram_*.deb "$work/current/"
+  publish "$work/current"
+  variables+=(-e ram_apt_url=http://10.0.0.1:8000/apt -e "ram_apt_key=$work/current/apt/ram.asc")
+  play_fails "Fetch the repository's list" -e "ram_apt_key=$PWD/bin/packages/apt/ram.asc"
+  say "the playbook rejected a repository that another key has signed"
   play
 }
 
@@ -401,6 +510,7 @@ main() {
   boot a b c || fail "the machines do not boot"
   for name in a b c; do on "$name" systemctl start ssh || fail "the SSH server does not start"; done
   check_installation
+  check_patching
   check_environment
   install_from_git
   on a ramctrl source wait --commit "$(on a git -C /srv/databases rev-parse HEAD)" --timeout 3m >"$work/log" 2>&1 ||

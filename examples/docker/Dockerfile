@@ -8,9 +8,9 @@
 FROM golang:1.26-trixie AS build
 WORKDIR /src
 COPY . .
-ARG VERSION=dev
+ARG VERSION
 RUN CGO_ENABLED=0 go build -trimpath -buildvcs=false -o / \
-    -ldflags "-s -w -X github.com/ramhq/ram/cmd/internal/base/buildinfo.Version=$VERSION" ./cmd/ramd ./cmd/ramctrl
+    -ldflags "-s -w ${VERSION:+-X github.com/ramhq/ram/cmd/internal/base/buildinfo.Version=$VERSION}" ./cmd/ramd ./cmd/ramctrl
 
 FROM debian:13-slim AS haproxy
 RUN apt-get update \

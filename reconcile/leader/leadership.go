@@ -19,6 +19,7 @@ import (
 	"github.com/ramhq/ram/reconcile/monitor/health"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/review/reservation"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -149,7 +150,8 @@ func (l *leadership) reconcile(ctx context.Context) {
 	progress.DrainedArchives = state.DrainedArchives(rec, obs)
 	progress.Events = append(progress.Events, status.EventsOf(rec, obs)...)
 	// true states that there is a quorum, which a leader has.
-	progress.Alerts = l.conditions.Update(rec, obs, health.Of(rec, obs, plan, true), time.Now())
+	conditions := health.Of(rec, obs, plan, true)
+	progress.Alerts = l.conditions.Update(rec, obs, conditions, time.Now())
 	if led := time.Since(l.began); led < leaderlessPeriod {
 		progress.Events = append(progress.Events, status.Leaderless(rec, obs, led)...)
 	}
@@ -157,6 +159,15 @@ func (l *leadership) reconcile(ctx context.Context) {
 		if err := l.propose(ctx, state.Command{Progress: &progress}); err != nil {
 			l.logError(ctx, "recording the progress of the run", err)
 			return
+		}
+	}
+	// Now that the run has the plan's steps, they exclude a reservation. One that came first outdates the plan.
+	if l.cfg.Store.Record().ReservedNode() != rec.ReservedNode() {
+		return
+	}
+	if end := reservation.End(reservation.Input{Record: rec, Observed: obs, Conditions: conditions}); end != nil {
+		if err := l.propose(ctx, state.Command{EndReservation: end}); err != nil {
+			l.logError(ctx, "ending a reservation", err)
 		}
 	}
 	if err := l.updateJob(ctx, rec, obs, plan); err != nil {

@@ -46,8 +46,8 @@ func (d *restartPlanner) delayConfigure(node string, awaitsReplay bool) {
 func (d *restartPlanner) addAfterClones(s Step) { d.laterRestarts = append(d.laterRestarts, s) }
 
 // scheduleRestart makes a step that stops the server of n wait until the step may begin. ramd stops no server while
-// another server is being restarted, is not healthy or rejects new connections. Nor does it stop a standby while commits
-// would then need another standby that is still catching up.
+// another server is being restarted, is not healthy or rejects new connections, or while another host may go down. Nor
+// does it stop a standby while commits would then need another standby that is still catching up.
 func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	if s.change == nil {
 		s.After = append(s.After, d.restartsBefore(n, *s)...)
@@ -60,6 +60,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	}
 	other := d.anotherRestarting(n.Name)
 	notServing := ""
+	awaitsReservation := false
 	// other becomes the node for which the step waits; empty for none.
 	switch {
 	case n.Name == d.primary.Name && d.lacksOwnAddress(n):
@@ -70,6 +71,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		s.After = append(s.After, d.restartsBefore(n, *s)...)
 		other = cmp.Or(other, d.anotherUnhealthy(n.Name))
 		notServing = d.anotherNotServing(n.Name)
+		awaitsReservation = d.rec.ReservedForOther(n.Name)
 	default:
 		// The server is unhealthy itself and may need this restart to recover. Waiting for other unhealthy servers
 		// could deadlock. So could waiting for another restart, which ends only when that server streams.
@@ -94,6 +96,9 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	case other != "":
 		d.held[other] = append(d.held[other], s.ID)
 		s.WaitingFor = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other)
+		s.change = nil
+	case awaitsReservation:
+		s.WaitingFor = fmt.Sprintf("the reservation of node %s to end, because its host may go down", d.rec.ReservedNode())
 		s.change = nil
 	case notServing != "":
 		s.WaitingFor = nodeToServe(notServing)

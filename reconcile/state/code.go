@@ -101,6 +101,8 @@ const (
 	CodeNodeUnreachable Code = "node_unreachable"
 	// CodeNodeUnhealthy: the node's server is not in its assigned state.
 	CodeNodeUnhealthy Code = "node_unhealthy"
+	// CodeNodeReserved: the host of another node has the permission to go down.
+	CodeNodeReserved Code = "node_reserved"
 	// CodeActionFailed: an action of the node's agent failed, and is retried.
 	CodeActionFailed Code = "action_failed"
 	// CodeActionImpossible: an action failed, and a retry cannot succeed.

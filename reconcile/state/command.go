@@ -47,6 +47,8 @@ type Command struct {
 
 	SetReplication *SetReplication `json:"set_replication,omitempty"`
 	ResetSlot      *ResetSlot      `json:"reset_slot,omitempty"`
+	Reserve        *Reserve        `json:"reserve,omitempty"`
+	EndReservation *EndReservation `json:"end_reservation,omitempty"`
 
 	ChangeTokens *access.Change `json:"change_tokens,omitempty"`
 	Notified     *SetNotified   `json:"notified,omitempty"`

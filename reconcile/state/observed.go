@@ -34,6 +34,8 @@ type Report struct {
 	// supports.
 	Ramd         string `json:"ramd,omitempty"`
 	RecordFormat int    `json:"record_format,omitempty"`
+	// BootID changes with each boot of the node's host; empty if unknown.
+	BootID string `json:"boot_id,omitempty" since:"7"`
 	// ListenAddress is the address on which the reporting ramd listens.
 	ListenAddress RamdAddress `json:"listen_address,omitzero"`
 	// SincePreviousLeader is the time since the node last observed the previous Raft leader; zero if unknown.

@@ -90,6 +90,8 @@ type Record struct {
 	Requests map[string]Request `json:"requests,omitempty"`
 	// StoppedReplication records, by standby, which operator stopped its replication and when.
 	StoppedReplication map[string]Pause `json:"stopped_replication,omitempty"`
+	// Reservation names the node whose host may go down; nil for none.
+	Reservation *Reservation `json:"reservation,omitempty" since:"7"`
 	// Unfit holds the standbys whose hosts are unfit for the databases, each with the reason.
 	Unfit UnfitNodes `json:"unfit,omitempty"`
 	// PasswordFiles has the versions of the files that hold the passwords of roles.

@@ -64,6 +64,10 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.setReplication(cmd.At, cmd.By, *cmd.SetReplication)
 	case cmd.ResetSlot != nil:
 		err = next.resetSlot(cmd.At, cmd.By, *cmd.ResetSlot)
+	case cmd.Reserve != nil:
+		err = next.reserve(cmd.At, *cmd.Reserve)
+	case cmd.EndReservation != nil:
+		err = next.endReservation(cmd.At, *cmd.EndReservation)
 	case cmd.RequestAction != nil:
 		err = next.requestAction(cmd.At, cmd.By, *cmd.RequestAction)
 	case cmd.BeginFailover != nil:
@@ -540,6 +544,9 @@ func (r *Record) removeMember(at time.Time, node, leftovers string) {
 	r.Members = withoutEntry(r.Members, node)
 	r.Assignments = withoutEntry(r.Assignments, node)
 	r.StoppedReplication = withoutEntry(r.StoppedReplication, node)
+	if r.ReservedNode() == node {
+		r.Reservation = nil
+	}
 	r.setRequest(node, Request{})
 	r.addEvent(at, Event{
 		Kind: EventMember, Severity: Info, Node: node,

@@ -53,7 +53,7 @@ var levels = [][]string{
 		"reconcile/review/approval", "reconcile/source/gitsync", "reconcile/monitor/health",
 		"reconcile/review/preview",
 	},
-	11: {"reconcile/monitor/status", "reconcile/sim"},
+	11: {"reconcile/monitor/status", "reconcile/review/reservation", "reconcile/sim"},
 	12: {
 		"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf",
 		"spec/hostfile",

@@ -327,6 +327,15 @@ func (c *Cluster) Stop(names ...string) {
 // Signal sends a signal to the ramd of each node, and waits until they have exited.
 func (c *Cluster) Signal(sig syscall.Signal, names ...string) {
 	c.t.Helper()
+	c.BeginSignal(sig, names...)
+	for _, name := range names {
+		c.AwaitExit(name)
+	}
+}
+
+// BeginSignal is like Signal, but does not wait.
+func (c *Cluster) BeginSignal(sig syscall.Signal, names ...string) {
+	c.t.Helper()
 	for _, name := range names {
 		n := c.nodes[name]
 		if !n.runs() {
@@ -334,9 +343,6 @@ func (c *Cluster) Signal(sig syscall.Signal, names ...string) {
 		}
 		n.exitExpected = true
 		_ = n.cmd.Process.Signal(sig)
-	}
-	for _, name := range names {
-		c.AwaitExit(name)
 	}
 }
 

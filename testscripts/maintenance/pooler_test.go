@@ -86,14 +86,20 @@ func (s *pooledClients) checkResumed(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// checkWrites stops the clients, and checks that none saw an error and that each row is present exactly once.
-func (s *pooledClients) checkWrites(t *testing.T, c *cluster.Cluster) {
+// checkNoFailure stops the clients, and checks that none saw an error.
+func (s *pooledClients) checkNoFailure(t *testing.T) {
 	t.Helper()
 	s.cancel()
 	s.clients.Wait()
 	if len(s.failures) > 0 {
 		t.Errorf("%d clients had an error:\n%s", len(s.failures), strings.Join(s.failures, "\n"))
 	}
+}
+
+// checkWrites calls checkNoFailure, and checks that each row is present exactly once.
+func (s *pooledClients) checkWrites(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	s.checkNoFailure(t)
 	primary := c.AwaitConverged().Primary
 	conn := c.ConnectTo(primary, "shop")
 	rows, err := conn.Query(t.Context(), "SELECT row FROM sales ORDER BY row")

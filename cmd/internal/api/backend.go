@@ -100,6 +100,9 @@ type NodeService interface {
 	RemoveNode(ctx context.Context, r RemoveNodeRequest) (NodesChanged, error)
 	SetReplication(ctx context.Context, stopped bool, r ReplicationRequest) error
 	ResetSlot(ctx context.Context, r ResetSlotRequest) error
+	// Reserve returns no error if the host must not go down; the response has the reasons.
+	Reserve(ctx context.Context, r ReserveRequest) (ReserveResponse, error)
+	EndReservation(ctx context.Context, r EndReservationRequest) error
 	// Clean deletes unused files that a node has retained.
 	Clean(ctx context.Context, r CleanRequest) (CleanResponse, error)
 }

@@ -31,6 +31,8 @@ var requestsBelowAdmin = map[string]string{
 	"/restart":                         "nodes restore full_copy",
 	"/reload":                          "nodes restore full_copy",
 	"/reinit":                          "nodes restore full_copy", // depends on the node's data
+	"/reserve":                         "node for_ns accept_downtime dry_run",
+	"/reserve/end":                     "node",
 	"/pause":                           "reason",
 	"/resume":                          "primary !old_primary_stopped", // depends on whether it begins a failover
 	"/migrations/compare":              "database to skip_comparison accept_schema dry_run",

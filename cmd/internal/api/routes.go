@@ -33,7 +33,7 @@ var Routes = []Route{
 	ResumeSourceRoute.route, ApproveCommitRoute.route,
 
 	RunsRoute.route, RunRoute.route, RestartRoute.route, ReloadRoute.route, ReinitRoute.route, RotateSecretsRoute.route,
-	CleanRoute.route, PauseRoute.route, ResumeRoute.route,
+	CleanRoute.route, ReserveRoute.route, EndReservationRoute.route, PauseRoute.route, ResumeRoute.route,
 
 	TestNotifyRoute.route,
 
@@ -352,6 +352,16 @@ var (
 	CleanRoute = body(NodeService.Clean, Route{
 		Path: "/clean", Role: Admin, ServedBy: Leader, Internal: true,
 		Summary: "Delete unused files that a node has retained.",
+	})
+	ReserveRoute = body(NodeService.Reserve, Route{
+		Path: "/reserve", Role: Operator, ServedBy: Leader, Idempotent: true, Internal: true,
+		Summary: "Check whether the host of a node can go down now, and reserve its turn.",
+		// The leader checks the links, and waits for new observations.
+		wait: preflightTime,
+	})
+	EndReservationRoute = command(NodeService.EndReservation, Route{
+		Path: "/reserve/end", Role: Operator, ServedBy: Leader, Idempotent: true, Internal: true,
+		Summary: "End the reservation of a node.",
 	})
 	PauseRoute = command(PauseService.Pause, Route{
 		Path: "/pause", Role: Operator, ServedBy: Leader, Idempotent: true,

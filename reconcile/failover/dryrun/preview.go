@@ -129,7 +129,8 @@ func (p *previewer) checkCluster() {
 }
 
 // checkKind checks whether the state of the cluster permits the requested kind of change. It also warns of storage
-// faults on the standbys, of role settings under which a failover can lose commits, and of a run in progress.
+// faults on the standbys, of role settings under which a failover can lose commits, of a reserved host, and of a run
+// in progress.
 func (p *previewer) checkKind() {
 	current := p.rec.Failover
 	primary := p.obs.Nodes[p.Primary]
@@ -162,6 +163,9 @@ func (p *previewer) checkKind() {
 				p.warn("%s", o.Describe())
 			}
 		}
+	}
+	if p.rec.ReservedForOther(p.Primary) {
+		p.warn("%s", p.rec.Reservation)
 	}
 	if run := p.rec.Run; run != nil && p.Kind == state.KindSwitchover {
 		p.warn("run %d is in progress and continues under the new primary", run.ID)

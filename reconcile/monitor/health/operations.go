@@ -15,6 +15,7 @@ const notifyFailing state.ConditionCode = "notify_failing"
 // operationRules are mostly states that an operator has requested, and must not forget.
 var operationRules = []rule{
 	{code: "paused", meaning: "Notice: the cluster is paused, and does not fail over.", onCluster: checkPause, beforeSpec: true},
+	{code: "node_reserved", meaning: "Notice: a host may go down, so no other server is restarted.", onCluster: checkReservation},
 	{code: "restore_in_progress", meaning: "Notice: a restore is in progress or held.", onCluster: checkRestore},
 	{code: "upgrade_not_finalized", meaning: "Notice: a standby stays on the old major version.", onCluster: checkUpgrade},
 	{
@@ -35,6 +36,15 @@ func checkPause(c *cluster) List {
 		text += " (" + p.Reason + ")"
 	}
 	return notice(text+": nothing is changed and no failover happens until ramctrl resume", "")
+}
+
+func checkReservation(c *cluster) List {
+	r := c.rec.Reservation
+	if r == nil {
+		return nil
+	}
+	return notice(fmt.Sprintf("%s, as reserved by %s", r, r.By),
+		fmt.Sprintf("if it is not going to reboot, run ramctrl nodes reserve %s --release", r.Node))
 }
 
 // checkRestore describes a restore that is held, has stopped writes, or prepares its copy while the cluster still

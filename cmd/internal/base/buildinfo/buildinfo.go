@@ -1,13 +1,18 @@
 // Package buildinfo identifies the running build of ram.
 //
-// `make build` sets the variables through the linker; a binary built in any other way has the version "dev". The
+// The version is part of the source, so every build has it. `make build` adds the commit through the linker. The
 // variables are never written at run time.
 package buildinfo
 
+import "strings"
+
+// devSuffix ends the version of the commits that precede a release.
+const devSuffix = "-dev"
+
 // Build metadata. Commit and Date are empty if unknown.
 var (
-	// Version is the output of git describe, or "dev".
-	Version = "dev"
+	// Version is that of a release, or that of the next release with devSuffix. The Makefile reads it from this line.
+	Version = "v0.2.0-dev"
 
 	// Commit is the abbreviated Git commit, with "-dirty" appended if the tree had uncommitted changes.
 	Commit string
@@ -16,14 +21,14 @@ var (
 	Date string
 )
 
-// Short returns the version, followed by the commit if the version is "dev": "dev-0123456789ab".
+// Short returns the version, followed by the commit unless it is a release: "v1.2.0-dev+0123456789ab".
 func Short() string { return short(Version, Commit) }
 
 func short(version, commit string) string {
-	if version != "dev" || commit == "" {
+	if !strings.HasSuffix(version, devSuffix) || commit == "" {
 		return version
 	}
-	return version + "-" + commit
+	return version + "+" + commit
 }
 
 // String describes the build in one line, for version commands and startup logs: "v1.2.0 (commit 0123456789ab,

@@ -95,6 +95,9 @@ func (a *App) client(config api.ClientConfig) (*api.Client, error) {
 	return client, nil
 }
 
+// HasAddr reports whether --addr or RAM_ADDR is set. Otherwise a client connects to the local ramd.
+func (a *App) HasAddr() bool { return cmp.Or(a.addr, a.Sys.Env("RAM_ADDR")) != "" }
+
 // addrs returns the addresses of the cluster: those of --addr or RAM_ADDR, else that of the ramd whose directory
 // contains the token file, else that of the only ramd of this user or of the system, and else defaultAddr.
 func (a *App) addrs() []string {

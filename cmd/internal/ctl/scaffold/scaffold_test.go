@@ -262,7 +262,7 @@ func TestAFailureRemovesTheNewFiles(t *testing.T) {
 }
 
 func TestTheWorkflowInstallsTheSameRelease(t *testing.T) {
-	for version, want := range map[string]string{"v1.2.0": "v1.2.0", "v1.2.0-5-g0123abc": "main", "dev": "main"} {
+	for version, want := range map[string]string{"v1.2.0": "v1.2.0", "v1.2.0-5-g0123abc": "main", "v1.2.0-dev": "main"} {
 		files, err := placeholders().commonFiles(version)
 		if err != nil {
 			t.Fatal(err)

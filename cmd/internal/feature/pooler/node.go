@@ -192,6 +192,24 @@ func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (
 	return s.keepRunning(ctx, settings, inst.SystemUser())
 }
 
+// Drain turns new clients away, and waits up to the spec's hold timeout for the transactions of the others. The poolers
+// serve no client afterwards, so Stop must follow. It is not an error if they are not running.
+func (n *Node) Drain(ctx context.Context) error {
+	rec := n.cfg.Record()
+	if rec.Spec == nil || rec.Spec.Pooler == nil {
+		return nil
+	}
+	limit := rec.Spec.Pooler.HoldTimeout.Std()
+	ctx, cancel := context.WithTimeout(ctx, pgbouncer.DisconnectWait+limit+requestTimeout)
+	defer cancel()
+	return n.both(rec.Spec.Pooler, func(s *service) error {
+		if _, err := (pgbouncer.Client{Dir: s.dir}).Drain(ctx, limit); !isNotRunning(err) {
+			return err
+		}
+		return nil
+	})
+}
+
 // Stop stops PgBouncer and its supervisor processes. It is not an error if they are not running.
 func (n *Node) Stop(ctx context.Context) error {
 	return errors.Join(n.writes.stop(ctx), n.reads.stop(ctx))

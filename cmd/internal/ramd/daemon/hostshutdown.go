@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -54,6 +56,28 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 		if err := m.checkpoint(ctx); err != nil {
 			d.log.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
 		}
+	}
+	d.drainPoolers(ctx)
+}
+
+// drainPoolers lets the transactions of this node's pooled clients finish. Like handOver, it gives up without a leader
+// on the primary, while the lease leaves time for a clean shutdown.
+func (d *Daemon) drainPoolers(ctx context.Context) {
+	m := d.membership.Load()
+	if m == nil || m.host == nil { // a witness has no pooler
+		return
+	}
+	if d.record().Primary == d.start.Node.Name {
+		if !d.hasLeader() {
+			return
+		}
+		timeouts := m.timeouts()
+		var stop func()
+		ctx, stop = untilLeaderless(ctx, (timeouts.Lease-timeouts.Detect)/2, d.hasLeader)
+		defer stop()
+	}
+	if err := m.pooler.Drain(ctx); err != nil {
+		d.log.Warn().Err(err).Msg("could not drain the clients of PgBouncer; stopping it anyway")
 	}
 }
 
@@ -137,4 +161,11 @@ func untilLeaderless(
 		}
 	}()
 	return ctx, func() { cancel(nil) }
+}
+
+// readBootID returns the identifier of the host's current boot, or an empty string if it cannot be read. A reservation
+// then ends only on request or when it expires. See boot_id in random(4).
+func readBootID() string {
+	text, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	return strings.TrimSpace(string(text))
 }

@@ -251,10 +251,12 @@ func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 // and a spool, which receives WAL for a standby that is still replaying after a failover. CheckCommand applies the host
 // policy for data nodes (witness is false).
 func (m *membership) openAgent(host hostfile.Host) {
+	bootID := readBootID()
 	cfg := agent.Config{
 		Name: m.start.Node.Name, Incarnation: m.raft.Incarnation(), Version: buildinfo.Short(),
 		Leader: m, Voters: m.voter, Timeouts: m.timeouts, Record: m.store.Record, Interval: reportInterval,
 		AddToReport: func(r *state.Report) {
+			r.BootID = bootID
 			m.addToReport(r)
 			m.sensitive.of(m.store.Record()).RedactReport(r)
 		},

@@ -63,6 +63,15 @@ func (m *methods) ResetSlot(_ context.Context, _ api.ResetSlotRequest) error {
 	return err
 }
 
+func (m *methods) Reserve(_ context.Context, _ api.ReserveRequest) (api.ReserveResponse, error) {
+	return record[api.ReserveResponse](m, "Reserve")
+}
+
+func (m *methods) EndReservation(_ context.Context, _ api.EndReservationRequest) error {
+	_, err := record[struct{}](m, "EndReservation")
+	return err
+}
+
 func (m *methods) AddNode(_ context.Context, _ api.AddNodeRequest) (api.NodesChanged, error) {
 	return record[api.NodesChanged](m, "AddNode")
 }

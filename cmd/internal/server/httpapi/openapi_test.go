@@ -44,7 +44,7 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 
 // topics are the groups of routes in the document, with the first segments of their paths.
 var topics = []struct{ name, about, paths string }{
-	{"cluster", "Status, events and maintenance of the cluster and its nodes.", "status nodes overview preview events runs observed barrier restart reload reinit clean pause resume cluster replication notify sessions logs bug-report"},
+	{"cluster", "Status, events and maintenance of the cluster and its nodes.", "status nodes overview preview events runs observed barrier restart reload reinit clean reserve pause resume cluster replication notify sessions logs bug-report"},
 	{"node", "The ramd that receives the request.", "info stop health node log-level"},
 	{"spec", "The desired state of the cluster, its history and plans.", "spec history drift plan apply"},
 	{"source", "The Git branch that the cluster follows.", "source"},

@@ -22,6 +22,7 @@ type NodeService struct {
 	specs  nodechange.Cluster
 
 	callRemoveKept peer.Func[[]string, bool]
+	callCheckLinks peer.Func[[]state.Link, []state.LinkResult]
 
 	replication sync.Mutex // held by SetReplication
 }

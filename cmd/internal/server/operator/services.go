@@ -101,7 +101,10 @@ func New(c Config) Services {
 	}
 	s.SpecFile = &SpecFileService{store: c.Store, leader: c.Leader, planner: s.Planner, specs: s.Spec}
 	s.Source = &SourceService{store: c.Store, leader: c.Leader, gitSource: c.GitSource, hosts: hosts}
-	s.Nodes = &NodeService{store: c.Store, leader: c.Leader, specs: s.Spec, callRemoveKept: c.Calls.RemoveKept}
+	s.Nodes = &NodeService{
+		store: c.Store, leader: c.Leader, specs: s.Spec, callRemoveKept: c.Calls.RemoveKept,
+		callCheckLinks: c.Calls.CheckLinks,
+	}
 
 	s.Operations = &OperationService{store: c.Store, leader: c.Leader, push: c.Push}
 	s.Secrets = &SecretService{store: c.Store, leader: c.Leader, deriveCA: c.DeriveCA, operations: s.Operations}

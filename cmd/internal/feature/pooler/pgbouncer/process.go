@@ -14,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg/base/clock"
@@ -175,6 +174,8 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 		}
 	case r.Op == opHoldDatabase && r.Database != nil:
 		err = p.holdDatabase(ctx, *r.Database)
+	case r.Op == opDrain:
+		err = p.drain(ctx, r.HoldNS)
 	case r.Op == opResume:
 		p.resumeClients()
 	case r.Op == opClients:

@@ -109,7 +109,7 @@ type Load struct {
 type request struct {
 	Op       string    `json:"op"`
 	Settings *Settings `json:"settings,omitempty"`
-	// HoldNS is the argument of opHold: the time that running transactions have to finish.
+	// HoldNS is the argument of opHold and opDrain: the time that running transactions have to finish.
 	HoldNS time.Duration `json:"hold_ns,omitempty"`
 	// Database is the argument of opHoldDatabase.
 	Database *DatabaseHold `json:"database,omitempty" since:"7"`
@@ -125,6 +125,7 @@ const (
 	opResume       = "resume"
 	opClients      = "clients"
 	opRefresh      = "refresh"
+	opDrain        = "drain"
 	opStop         = "stop"
 )
 
@@ -217,6 +218,11 @@ func (c Client) Refresh(ctx context.Context, r Refresh) (Pools, error) {
 		return Pools{}, ErrNoRefresh
 	}
 	return resp.Pools, err
+}
+
+// Drain prepares a stop, and gives running transactions up to limit to finish. It returns an error if they have not.
+func (c Client) Drain(ctx context.Context, limit time.Duration) (Response, error) {
+	return call(ctx, c.Dir, request{Op: opDrain, HoldNS: limit})
 }
 
 // Stop stops PgBouncer and the supervisor.

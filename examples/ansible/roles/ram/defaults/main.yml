@@ -6,7 +6,13 @@ ram_group: ram
 # The directory on the control node with one package, ram_VERSION_ARCHITECTURE.deb, for each architecture.
 ram_package_dir: "{{ playbook_dir }}"
 
-# Further Debian packages, such as postgresql-17 and pgbouncer. They are installed if missing, and never upgraded.
+# The URL at which a web server has the directory bin/packages/apt. If it is set, it replaces ram_package_dir.
+ram_apt_url: ""
+
+# That repository's public key on the control node, a copy of bin/packages/apt/ram.asc.
+ram_apt_key: "{{ playbook_dir }}/ram.asc"
+
+# Further Debian packages, such as postgresql-17 and pgbouncer. They are installed if missing. Only patch.yml upgrades them.
 ram_other_packages: []
 
 # The spec on the control node, as a single file. It is empty if the cluster is installed from Git.
@@ -47,3 +53,9 @@ ram_rotate_key: false
 
 # The approximate time to wait for the cluster to form or to become healthy, in seconds.
 ram_timeout: 300
+
+# The time that patch.yml waits for a host to reboot, in seconds.
+ram_reboot_timeout: 900
+
+# Whether patch.yml reboots a host although commits stop meanwhile, as with only two data nodes.
+ram_accept_downtime: false

@@ -45,13 +45,11 @@
 - name: Install ram
   when: ram_installed_version | length == 0
   block:
-    - name: Copy the package
+    - name: Provide the package
       ansible.builtin.import_tasks: package.yml
 
     - name: Install the package
-      ansible.builtin.apt:
-        deb: /var/cache/ram.deb
-        update_cache: true
+      ansible.builtin.import_tasks: install.yml
       when: not ansible_check_mode
 
 # The remaining tasks need the package's programs and its service.

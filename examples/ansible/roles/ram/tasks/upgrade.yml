@@ -9,20 +9,13 @@
 - name: Inspect the host
   ansible.builtin.import_tasks: inspect.yml
 
-- name: Compare the versions
+- name: Provide the package
+  ansible.builtin.import_tasks: package.yml
   when: ram_installed_version | length > 0
-  block:
-    - name: Copy the package
-      ansible.builtin.import_tasks: package.yml
-
-    - name: Query the version of the package
-      ansible.builtin.command: dpkg-deb --field /var/cache/ram.deb Version
-      register: ram_version
-      changed_when: false
 
 # With --check, the package was not copied, and only that task shows that it differs.
 - name: Upgrade the host
-  when: not ansible_check_mode and ram_installed_version | length > 0 and ram_installed_version != ram_version.stdout
+  when: not ansible_check_mode and ram_installed_version | length > 0 and ram_installed_version != ram_offered_version
   block:
     - name: Query the service
       ansible.builtin.command: systemctl show --property ActiveState,UnitFileState ramd@{{ ram_cluster }}
@@ -35,8 +28,7 @@
       when: "'ActiveState=active' in ram_service.stdout_lines"
 
     - name: Install the package
-      ansible.builtin.apt:
-        deb: /var/cache/ram.deb
+      ansible.builtin.import_tasks: install.yml
 
     - name: Check the new ramd, unless the host is not set up yet
       when: ram_service.stdout_lines | intersect(['ActiveState=active', 'UnitFileState=enabled']) | length > 0

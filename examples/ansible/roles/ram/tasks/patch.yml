@@ -1,0 +1,57 @@
+# Updates the Debian packages of one host, and reboots it. It fails unless the cluster is healthy again.
+
+- name: Require one host at a time
+  ansible.builtin.assert:
+    that: ansible_play_batch | length == 1
+    quiet: true
+    fail_msg: "Only one host may be down at a time. Add serial: 1 to the play."
+
+- name: Inspect the host
+  ansible.builtin.import_tasks: inspect.yml
+
+- name: Prepare the cluster
+  when: not ansible_check_mode
+  block:
+    - name: Require a healthy cluster before the host is changed
+      ansible.builtin.import_tasks: health.yml
+
+    # The primary may have changed since the hosts were ordered.
+    - name: Find the host's role
+      ansible.builtin.import_tasks: role.yml
+
+    # The shutdown would switch over too, but would continue after a failure. A rejection, as while a standby lags, has
+    # changed nothing and can be retried.
+    - name: Switch over
+      ansible.builtin.command: ramctrl switchover --auto-approve -o json
+      when: ram_is_primary | bool
+      register: ram_switchover
+      until: ram_accept_downtime | bool or ((ram_switchover.stdout or '{}') | from_json).get('outcome') != 'rejected'
+      retries: "{{ ram_timeout | int // 2 }}"
+      delay: 2
+      changed_when: ram_switchover.rc == 0
+      failed_when: ram_switchover.rc != 0 and not ram_accept_downtime | bool
+
+    - name: Reserve the host's turn
+      ansible.builtin.import_tasks: reserve.yml
+
+# This installs new dependencies, such as a kernel, and removes no package.
+- name: Update the packages
+  ansible.builtin.apt:
+    upgrade: safe
+    update_cache: true
+    force_apt_get: true
+
+# The reservation ends by itself when the node is healthy after the reboot.
+- name: Reboot the host
+  when: not ansible_check_mode
+  block:
+    - name: Check again, because another host may have failed during the update
+      ansible.builtin.import_tasks: reserve.yml
+
+    - name: Reboot
+      ansible.builtin.reboot:
+        reboot_command: systemctl reboot
+        reboot_timeout: "{{ ram_reboot_timeout }}"
+
+    - name: Require a healthy cluster before the next host
+      ansible.builtin.import_tasks: health.yml

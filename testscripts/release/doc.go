@@ -1,0 +1,2 @@
+// Package release tests the apt repository that make packages builds.
+package release
