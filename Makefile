@@ -20,7 +20,7 @@ BENCH        = .
 BENCHTIME    = 1s
 AREA         = $(filter-out $(WITHOUT_AREA),versions faults clusters sim packages race stores)
 WITHOUT_AREA =
-PART         = vulnerabilities docs openapi browser service platforms containers fuzz integration sim faults soak
+PART         = vulnerabilities docs openapi browser service handbook platforms containers fuzz integration sim faults soak
 REQUIRE_ALL  =
 NIGHTLY      = $(if $(filter-out .,$(RUN)),1)
 SHARE        = $(shell .ci/select.sh share)
@@ -336,7 +336,7 @@ nightly: ## the checks that are too slow for each commit, or depend on the day (
 	@$(MAKE) --keep-going --jobs 1 $(addprefix nightly-,$(PART)) SEED=$(or $(SEED),$$((RANDOM * 32768 + RANDOM)))
 
 .PHONY: nightly-vulnerabilities nightly-docs nightly-openapi nightly-browser nightly-service nightly-containers nightly-fuzz
-.PHONY: nightly-platforms nightly-integration nightly-sim nightly-faults nightly-soak
+.PHONY: nightly-handbook nightly-platforms nightly-integration nightly-sim nightly-faults nightly-soak
 nightly-vulnerabilities:
 	@go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./cmd/ramd ./cmd/ramctrl
 
@@ -349,6 +349,9 @@ nightly-browser: browser
 
 nightly-service: integration-prerequisites
 	@.ci/service.sh
+
+nightly-handbook: integration-prerequisites
+	@.ci/handbook.sh
 
 nightly-platforms:
 	@.ci/platforms.sh

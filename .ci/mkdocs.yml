@@ -29,59 +29,58 @@ nav:
   - Home: README.md
   - Guides:
       - examples/guides/README.md
+      - examples/guides/handbook.md
+      - examples/guides/on-call.md
+      - examples/guides/guarantees.md
+      - examples/guides/known-issues.md
       - examples/guides/tutorial.md
-      - Set up:
-          - examples/guides/install.md
-          - examples/guides/adopt.md
-          - examples/guides/migration.md
-          - examples/guides/configure.md
-          - examples/guides/roles-and-databases.md
-          - examples/guides/applications.md
-          - examples/guides/authentication.md
-          - examples/guides/access.md
-          - examples/guides/production.md
-      - Git:
-          - examples/guides/gitops.md
-          - examples/guides/pull-requests.md
-          - examples/guides/drift.md
-      - Topology:
-          - examples/guides/nodes.md
-          - examples/guides/witness.md
-          - examples/guides/zones.md
-          - examples/guides/sites.md
-          - examples/guides/slots.md
-      - Backups:
-          - examples/guides/backups.md
-          - examples/guides/extract.md
-          - examples/guides/object-stores.md
-          - examples/guides/manual-restore.md
-      - Operate:
-          - examples/guides/monitor.md
-          - examples/monitoring/README.md
-          - examples/guides/maintenance.md
-          - examples/guides/new-primary.md
-          - examples/guides/upgrade.md
-          - examples/guides/major-upgrade.md
-          - examples/guides/troubleshoot.md
-          - examples/guides/known-issues.md
-          - examples/guides/release.md
+  - Optional features:
+      - examples/guides/adopt.md
+      - examples/guides/migration.md
+      - examples/guides/applications.md
+      - examples/guides/pooling.md
+      - examples/guides/roles-and-databases.md
+      - examples/guides/gitops.md
+      - examples/guides/pull-requests.md
+      - examples/guides/maintenance.md
+      - examples/guides/backups.md
+      - examples/guides/object-stores.md
+      - examples/guides/wal-disk.md
+      - examples/guides/standbys.md
+      - examples/guides/witness.md
+      - examples/guides/zones.md
+      - examples/guides/sites.md
+      - examples/guides/slots.md
+      - examples/guides/sql.md
+      - examples/guides/release.md
   - Examples:
       - examples/README.md
       - examples/ansible/README.md
       - examples/gitops/README.md
+      - examples/monitoring/README.md
       - examples/docker/README.md
   - Reference:
-      - examples/guides/reference.md
-      - examples/guides/commands.md
-      - examples/guides/metrics.md
-      - examples/guides/sql.md
+      - examples/guides/reference/spec.md
+      - examples/guides/reference/commands.md
+      - examples/guides/reference/conditions.md
+      - examples/guides/reference/messages.md
+      - examples/guides/reference/monitoring.md
+      - examples/guides/reference/metrics.md
+      - examples/guides/reference/failures.md
+      - examples/guides/reference/hosts.md
+      - examples/guides/reference/clients.md
+      - examples/guides/reference/access.md
+      - examples/guides/reference/adoptions.md
+      - examples/guides/reference/changes.md
+      - examples/guides/reference/upgrades.md
+      - examples/guides/reference/backups.md
+      - examples/guides/reference/manual-restore.md
+      - examples/guides/reference/glossary.md
       - cmd/internal/api/README.md
       - pg/backup/README.md
       - examples/guides/stability.md
-      - examples/guides/glossary.md
       - CHANGELOG.md
   - Background:
-      - examples/guides/safety.md
       - SECURITY.md
       - BENCHMARKS.md
       - examples/images/compare.md

@@ -53,7 +53,6 @@ prepare_root() {
   ssh-keygen -q -t ed25519 -N '' -f "$work/ssh-key"
   install -m 644 "$work/ssh-key.pub" "$root/home/deploy/.ssh/authorized_keys"
   echo "* $(cat "$root/etc/ssh/ssh_host_ed25519_key.pub")" >"$work/known_hosts"
-  cp "$work"/9002/ram_*.deb "$root/root/ram.deb"
 }
 
 # commit_spec commits the example's spec with a source block to a repository, of which each machine gets a copy.
@@ -87,7 +86,7 @@ make_machines() {
   ip -n "$network" link add bridge type bridge
   ip -n "$network" address add 10.0.0.1/24 dev bridge # for Ansible
   ip -n "$network" link set bridge up
-  for name in a b c; do
+  for name in "${!address[@]}"; do
     mkdir -p "$work/$name"/{root,changed,overlay}
     mount -t overlay overlay -o "lowerdir=$work/base/changed:/,upperdir=$work/$name/changed,workdir=$work/$name/overlay" "$work/$name/root"
     tr -d - </proc/sys/kernel/random/uuid >"$work/$name/root/etc/machine-id"
@@ -147,7 +146,7 @@ clean_up() {
   [[ -z ${web_server:-} ]] || kill "$web_server" || true
   [[ -z ${client:-} ]] || kill "$client" || true
   for name in "${!machine[@]}"; do shut_down "$name"; done
-  for name in a/root b/root c/root debian .; do umount "$work/$name" 2>/dev/null || true; done
+  for name in "$work"/*/root "$root" "$work"; do umount "$name" 2>/dev/null || true; done
   ip netns del "$network" 2>/dev/null || true
   rm -rf --one-file-system "$work"
 }
@@ -488,7 +487,8 @@ install_from_git() {
   play
 }
 
-main() {
+# prepare_host creates the directory $work, installs the missing programs, and builds the package.
+prepare_host() {
   ((EUID == 0)) || fail "only root can boot a machine"
   work=$(mktemp -d)
   root=$work/debian
@@ -498,6 +498,10 @@ main() {
     DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends systemd systemd-container dbus ansible-core >"$work/log" 2>&1 ||
     fail "cannot install systemd and Ansible: $(tail -n1 "$work/log")"
   make --no-print-directory build packages ARCHITECTURES="$(dpkg --print-architecture)"
+}
+
+main() {
+  prepare_host
   make_root
   CGO_ENABLED=0 go build -trimpath -buildvcs=false -o "$work/programs/" \
     -ldflags '-s -w -X github.com/ramhq/ram/cmd/internal/base/buildinfo.Version=v9002' ./cmd/ramd ./cmd/ramctrl
@@ -505,6 +509,7 @@ main() {
   cp /bin/false "$work/programs/ramd"
   repackage 9001
   prepare_root >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the machines cannot be prepared"; }
+  cp "$work"/9002/ram_*.deb "$root/root/ram.deb"
   commit_spec
   make_machines
   boot a b c || fail "the machines do not boot"
@@ -598,4 +603,5 @@ main() {
   say "the removal switched over, shut PostgreSQL down and left the data"
 }
 
-main "$@"
+# handbook.sh uses the same machines, and sources this file for their functions.
+[[ ${BASH_SOURCE[0]} != "$0" ]] || main "$@"

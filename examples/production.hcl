@@ -1,4 +1,4 @@
-# A cluster on three hosts in three zones, with tuning and backups. See also guides/production.md.
+# A cluster on three hosts in three zones, with tuning and backups. See also guides/handbook.md.
 
 cluster "orders" {
   postgres {

@@ -107,7 +107,7 @@ func DescribeIncompatibilities(list []Incompatibility) string {
 	}
 	if slices.ContainsFunc(list, isChanged) {
 		parts = append(parts, "install the collation library of the recorded version or, on a primary that has the new "+
-			"one, rebuild the indexes and refresh the version (see \"Operating system upgrades\" in the upgrade guide)")
+			"one, rebuild the indexes and refresh the version (see \"Operating system upgrades\" in ram's reference)")
 	}
 	return strings.Join(parts, "; ")
 }

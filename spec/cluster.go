@@ -28,7 +28,7 @@ import (
 // The tests of this package and of spec/hclspec fail when a rule is broken or when a new field
 // lacks a grammar entry, an example or a comment, and name the file to edit.
 //
-// The comment of a field is also its entry in examples/guides/reference.md, written for operators.
+// The comment of a field is also its entry in examples/guides/reference/spec.md, written for operators.
 // The reference takes the first paragraph and the lines that begin with "Allowed:" and "Default:".
 // Further paragraphs are for programmers.
 type Cluster struct {

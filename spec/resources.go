@@ -57,7 +57,7 @@ func (c *Cluster) ResourcesOf(n Node) Resources {
 // A change of a rule reconfigures, and may restart, every cluster that has a resources block. It must therefore wait
 // for a higher cluster version.
 //
-// The rules are listed in examples/guides/configure.md. Their sources are the manual and PGTune's mixed workload:
+// examples/guides/reference/changes.md lists the rules. Their sources are the manual and PGTune's mixed workload:
 //
 //   - https://www.postgresql.org/docs/current/runtime-config-resource.html
 //   - https://github.com/le0pard/pgtune

@@ -18,7 +18,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [vulnerabilities, docs, openapi, browser, service, platforms, containers, fuzz, integration, sim, faults, soak]
+        part: [vulnerabilities, docs, openapi, browser, service, handbook, platforms, containers, fuzz, integration, sim, faults, soak]
     # See ci.yml.
     container:
       image: golang:1.26-bookworm

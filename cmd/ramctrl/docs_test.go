@@ -200,7 +200,7 @@ func (p page) commands() [][]string {
 	for _, b := range p.blocks {
 		switch b.language {
 		case "sh", "bash":
-			texts = append(texts, b.text)
+			texts = append(texts, strings.ReplaceAll(b.text, "\\\n", ""))
 		case "console":
 			for line := range strings.Lines(b.text) {
 				if typed, ok := strings.CutPrefix(line, "$ "); ok {
@@ -321,23 +321,27 @@ func TestCheckCallRejects(t *testing.T) {
 	}
 }
 
-// The headings of troubleshoot.md quote messages. Each message must occur in a string literal of the code.
+// The headings of two pages quote messages. Each message must occur in a string literal of the code.
 func TestQuotedMessagesExist(t *testing.T) {
 	output := literals(t)
-	all := pages(t)
-	at := slices.IndexFunc(all, func(p page) bool { return p.path == "examples/guides/troubleshoot.md" })
-	text, err := os.ReadFile(filepath.Join(top, all[at].path))
+	checkQuotations(t, "examples/guides/on-call.md", output)
+	checkQuotations(t, "examples/guides/reference/messages.md", output)
+}
+
+func checkQuotations(t *testing.T, path, output string) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(top, path))
 	if err != nil {
 		t.Fatal(err)
 	}
 	quoted := regexp.MustCompile("(?m)^### `(.+)`$").FindAllStringSubmatch(string(text), -1)
 	if len(quoted) == 0 {
-		t.Fatal("no heading quotes a message")
+		t.Fatalf("no heading of %s quotes a message", path)
 	}
 	for _, q := range quoted {
 		for part := range strings.SplitSeq(q[1], "...") {
 			if !strings.Contains(output, strings.TrimSpace(part)) {
-				t.Errorf("%s quotes %q, which is in no string of the code: update the quotation", all[at].path, part)
+				t.Errorf("%s quotes %q, which is in no string of the code: update the quotation", path, part)
 			}
 		}
 	}

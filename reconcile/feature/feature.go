@@ -42,10 +42,10 @@ type Feature struct {
 	Conditions []Rule
 }
 
-// Rule defines one kind of condition. The status, health checks, events, alerts and both guides follow from it.
+// Rule defines one kind of condition. The status, health checks, events, alerts and the reference follow from it.
 type Rule struct {
 	Code state.ConditionCode
-	// Meaning and Remedy are the condition's rows in the guides to monitoring and to troubleshooting, in Markdown. The
+	// Meaning and Remedy are the condition's entry in examples/guides/reference/conditions.md, in Markdown. The
 	// Meaning of a condition that is never an alert begins with "Notice:".
 	Meaning, Remedy string
 	// Check returns the current conditions, without their Code. It is called only if the cluster state has a spec. It

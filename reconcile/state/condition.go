@@ -2,7 +2,7 @@ package state
 
 import "time"
 
-// ConditionCode is the stable code of a kind of condition. Each has an entry in the troubleshooting guide.
+// ConditionCode is the stable code of a kind of condition. Each has an entry in the reference.
 type ConditionCode string
 
 // Condition is a current problem of the cluster or of one node. Code, Node and Subject identify it.

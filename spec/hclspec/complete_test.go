@@ -48,7 +48,7 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 		missing(generated[path] || inCore[path] == nil, "never differs from its default in the round trip: add it to roundtrip_test.go")
 		missing(shown[path], "has no example: add it to testscripts/spec/valid-whole-language.txtar, or to a "+
 			"new valid-NAME.txtar beside it")
-		missing(comments[f.owner.Name()+"."+f.Name] != "", "has no comment, which is its text in examples/guides/reference.md")
+		missing(comments[f.owner.Name()+"."+f.Name] != "", "has no comment, which is its text in the reference")
 		delete(read, path)
 	}
 	for path := range read {

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-const referencePath = "../../examples/guides/reference.md"
+const referencePath = "../../examples/guides/reference/spec.md"
 
 // The reference is generated from the comments of package spec, the defaults, the reader and the golden case that uses
 // every attribute. Regenerate it with -update.

@@ -63,7 +63,7 @@ var (
 	counted      = conversion{nil, "not needed: the node blocks are counted"}
 	service      = conversion{nil, "not needed: systemd or ramd start --daemonize does it"}
 	raftPort     = conversion{nil, "left out: ports.raft is another protocol's port, 7400 by default"}
-	ownBackups   = conversion{nil, "left out: write a repository and a backup block, see the guide backups.md"}
+	ownBackups   = conversion{nil, "left out: write a repository and a backup block, see the handbook"}
 	maintenance  = conversion{nil, "not needed: see ramctrl pause and ramctrl switchover"}
 	syslog       = conversion{nil, "not needed: ramd writes to standard error, which systemd keeps"}
 	logrotate    = conversion{nil, "not needed: logrotate does it, with SIGHUP for ramd"}

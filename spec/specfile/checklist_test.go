@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// The examples pass those items of guides/production.md that a spec shows. The ones for a single machine are exempt, and
+// The examples pass those items of guides/handbook.md that a spec shows. The ones for a single machine are exempt, and
 // only the complete ones need backups and all settings.
 func TestExamplesPassTheProductionChecklist(t *testing.T) {
 	complete := []string{"production.hcl", "gitops/clusters/production"}

@@ -61,7 +61,7 @@ func exampleRepository(t *testing.T, c *cluster.Cluster, backups, backupKey stri
 	return repo
 }
 
-// TestRebuildDrill follows "Rebuild a lost cluster" in examples/guides/gitops.md.
+// TestRebuildDrill follows "Rebuild a lost cluster" in examples/guides/handbook.md, from a Git source.
 func TestRebuildDrill(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, "")

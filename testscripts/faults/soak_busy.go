@@ -66,7 +66,7 @@ func (s *soak) startLoad() (finish func()) {
 		cancel()
 		running.Wait()
 		if s.round.discarded {
-			return // a restore may start the old primary as a standby first; see examples/guides/applications.md
+			return // a restore may start the old primary as a standby first; see examples/guides/reference/clients.md
 		}
 		for _, client := range clients {
 			s.report("load", client.checkRoute())

@@ -58,9 +58,10 @@ const asPostgres = "setpriv --reuid postgres --regid postgres --clear-groups"
 var manualSteps = regexp.MustCompile(
 	"(?s)```sh\n((?:cd \\$repository|mkdir -p \\$work|cp -r \\$repository|cat > \\$work/data).*?)```")
 
-// restoreManually follows examples/guides/manual-restore.md on the client host, with the moment's latest backup.
+// restoreManually follows examples/guides/reference/manual-restore.md on the client host, with the moment's latest
+// backup.
 func (s *soak) restoreManually(m moment) (rows []int64, err error) {
-	guide, err := os.ReadFile("../../examples/guides/manual-restore.md")
+	guide, err := os.ReadFile("../../examples/guides/reference/manual-restore.md")
 	s.must(err)
 	backups, work := s.remainingBackups(m.history), s.clientFile("restore")
 	defer os.RemoveAll(work)

@@ -174,7 +174,7 @@ func (s *soak) prune(_ string, pick uint64) {
 // its writes would be discarded only if the restore succeeds.
 func (s *soak) restore(_ string, pick uint64) {
 	m, ok := s.pickMoment(pick >> 8)
-	if !ok || s.round.forked || m.version != s.layout.version { // see "After a major upgrade" in backups.md
+	if !ok || s.round.forked || m.version != s.layout.version { // see "After a major upgrade" in reference/backups.md
 		return
 	}
 	s.stopWriting()
@@ -303,7 +303,7 @@ func (s *soak) upgradeMinor(string, uint64) {
 	}
 }
 
-// upgradeMajor upgrades PostgreSQL, after the preparations that examples/guides/major-upgrade.md requires. It
+// upgradeMajor upgrades PostgreSQL, after the preparations that examples/guides/reference/upgrades.md requires. It
 // applies only to the versions of .ci/postgres.sh, which are installed side by side.
 func (s *soak) upgradeMajor(_ string, pick uint64) {
 	next := s.layout

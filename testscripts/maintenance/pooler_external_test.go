@@ -18,7 +18,7 @@ import (
 )
 
 // externalPoolers are external PgBouncers, one per node, managed with the commands from
-// examples/guides/applications.md.
+// examples/guides/reference/clients.md.
 type externalPoolers struct {
 	dir string
 	as  sysuser.User // the PostgreSQL system user
@@ -31,7 +31,7 @@ func newExternalPoolers(t *testing.T) externalPoolers {
 	if o.as, err = sysuser.LookUp(""); err != nil {
 		t.Fatal(err)
 	}
-	guide, err := os.ReadFile("../../examples/guides/applications.md")
+	guide, err := os.ReadFile("../../examples/guides/reference/clients.md")
 	if err != nil {
 		t.Fatal(err)
 	}

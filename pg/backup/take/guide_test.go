@@ -22,7 +22,7 @@ func TestManualRestoreOfAnIncrementalBackup(t *testing.T) {
 			t.Skip(err)
 		}
 	}
-	guide, err := os.ReadFile("../../../examples/guides/manual-restore.md")
+	guide, err := os.ReadFile("../../../examples/guides/reference/manual-restore.md")
 	if err != nil {
 		t.Fatal(err)
 	}

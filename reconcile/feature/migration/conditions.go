@@ -24,12 +24,12 @@ var conditions = []feature.Rule{
 	{
 		Code:    "migration_in_progress",
 		Meaning: "Notice: a database has an `origin` block.",
-		Remedy:  "None. Remove the `origin` block when the [migration](migration.md) is complete.",
+		Remedy:  "None. Remove the `origin` block when the [migration](../migration.md) is complete.",
 		Check:   forMigrations(describeMigration),
 	},
 	{
 		Code:    "migration_failing",
-		Meaning: "A [migration](migration.md) cannot reach its origin, or cannot apply its changes.",
+		Meaning: "A [migration](../migration.md) cannot reach its origin, or cannot apply its changes.",
 		Remedy: "Remove the cause that the message names, and the migration continues. " +
 			"If the apply worker fails, `ramctrl logs` has its error.",
 		Check: forMigrations(checkMigrationProblem), Event: state.EventMigration,
@@ -64,14 +64,14 @@ var conditions = []feature.Rule{
 	{
 		Code:    "migration_schema_changed",
 		Meaning: "The schema of a migrated database has changed, which prevents a cutover.",
-		Remedy:  "See [Changes of the schema](migration.md#changes-of-the-schema).",
+		Remedy:  "See [Changes of the schema](adoptions.md#changes-of-the-schema).",
 		Check:   forMigrations(checkMigrationSchema), Event: state.EventMigration,
 		Delay: feature.RetryDelay, EndDelay: feature.RetryDelay,
 	},
 	{
 		Code:    "migration_differs",
 		Meaning: "The latest comparison of a migrated database has found a difference, or did not finish.",
-		Remedy:  "See [The comparison](migration.md#the-comparison).",
+		Remedy:  "See [The comparison](../migration.md#the-comparison).",
 		Check:   forMigrations(checkComparison), Event: state.EventMigration,
 	},
 	{

@@ -22,7 +22,7 @@ var conditions = []feature.Rule{
 	},
 	{
 		Code: "pooler_stale",
-		Meaning: "New clients of a PgBouncer get [other settings](applications.md#changed-settings) " +
+		Meaning: "New clients of a PgBouncer get [other settings](clients.md#changed-settings) " +
 			"than direct clients. It is a notice if ramd cannot refresh that PgBouncer.",
 		Remedy: "Let the named standby replay, or run `ramctrl nodes reload`. For the notice, send the parent process of " +
 			"each PgBouncer SIGTERM, which disconnects its clients; ramd starts a new one.",
@@ -37,7 +37,7 @@ var conditions = []feature.Rule{
 	{
 		Code:    contention.PoolerClientsWaiting,
 		Meaning: "A client of a PgBouncer has waited 10 s for a server connection.",
-		Remedy:  "[End long transactions](#pooler_clients_waiting), or raise `pool_size`.",
+		Remedy:  "End long transactions, or raise [`pool_size`](clients.md#pool-size).",
 		Check:   contention.WaitingClients, EndDelay: feature.RetryDelay, Planned: feature.PlannedOutage,
 	},
 	{

@@ -12,17 +12,24 @@ const archiveFailing state.ConditionCode = "archive_failing"
 
 var archiveRules = []rule{
 	{
-		code: archiveFailing, meaning: "The primary cannot archive WAL, has kept a file for 3 minutes, or has 2 GB waiting.",
+		code:      archiveFailing,
+		meaning:   "The primary cannot archive WAL, has kept a file for 3 minutes, or has 2 GB waiting.",
+		remedy:    "Check the repository's free space, credentials and network. Archiving catches up automatically.",
 		onCluster: checkArchive, reason: state.CodeArchiveFailing, kind: state.EventArchive,
 		delay: retryDelay, planned: plannedOnPrimary, uncertain: isNotRunning,
 	},
 	{
-		code: "standby_backlog", meaning: "A standby keeps WAL that it does not find in the archive.",
-		onNode: checkStandbyBacklog, reason: state.CodeArchiveFailing, kind: state.EventArchive, delay: retryDelay,
+		code:    "standby_backlog",
+		meaning: "A standby keeps WAL that it does not find in the archive.",
+		remedy:  "Check that the standby's host can read the repository, and has its key.",
+		onNode:  checkStandbyBacklog, reason: state.CodeArchiveFailing, kind: state.EventArchive, delay: retryDelay,
 		planned: plannedTransition,
 	},
 	{
-		code: "destination_failing", meaning: "A further destination of the WAL has failed or lagged for minutes.",
+		code:    "destination_failing",
+		meaning: "A further destination of the WAL has failed or lagged for minutes.",
+		remedy: "Correct the [destination](backups.md#further-destinations-for-wal), which then catches up, or " +
+			"remove it from the spec.",
 		onCluster: checkDestinations, reason: state.CodeArchiveFailing, kind: state.EventArchive, uncertain: isNotRunning,
 	},
 }

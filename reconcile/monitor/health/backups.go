@@ -15,45 +15,68 @@ const BackupUnusable state.ConditionCode = "backup_unusable"
 
 var backupRules = []rule{
 	{
-		code: BackupUnusable, meaning: "A node cannot restore the newest backup of a repository.",
+		code:      BackupUnusable,
+		meaning:   "A node cannot restore the newest backup of a repository.",
+		remedy:    "[Install the correct key](messages.md#no-matching-key), or take a new backup.",
 		onCluster: checkNewestBackups, reason: state.CodeBackupUnusable, kind: state.EventArchive, delay: shortDelay,
 	},
 	{
-		code: "repository_incomplete", meaning: "The cluster [could not be rebuilt](backups.md#incomplete-repositories) " +
-			"from its repository. Before the first backup, it is a notice.",
+		code: "repository_incomplete",
+		meaning: "The cluster [could not be rebuilt](backups.md#incomplete-repositories) from its repository. Before " +
+			"the first backup, it is a notice.",
+		remedy: "Run `ramctrl backup create`. If there was a backup before, find out what deletes files in the " +
+			"repository.",
 		onCluster: checkRebuild, reason: state.CodeBackupUnusable, kind: state.EventArchive, uncertain: isNotRunning,
 	},
 	{
-		code: "backup_failed", meaning: "The latest backup or verification of a schedule has failed.",
+		code:    "backup_failed",
+		meaning: "The latest backup or verification of a schedule has failed.",
+		remedy: "Remove the cause, and run `ramctrl backup create` or `ramctrl backup verify`. The condition ends " +
+			"when the schedule next succeeds.",
 		onCluster: checkFailedJobs, kind: state.EventJob, logged: true,
 	},
 	{
-		code: "backup_unprotected", meaning: "The latest backup of a schedule could not extend object locks or re-encrypt files.",
+		code:      "backup_unprotected",
+		meaning:   "The latest backup of a schedule could not extend object locks or re-encrypt files.",
+		remedy:    "Check the permissions of the repository. The next backup retries.",
 		onCluster: checkBackupUpkeep, kind: state.EventJob,
 	},
 	{
-		code: "backup_delayed", meaning: "A scheduled backup has been unable to begin for five minutes.",
+		code:      "backup_delayed",
+		meaning:   "A scheduled backup has been unable to begin for five minutes.",
+		remedy:    "See [A backup job makes no progress](messages.md#a-backup-job-makes-no-progress).",
 		onCluster: checkDelays, kind: state.EventJob,
 	},
 	{
-		code: "backup_invalid", meaning: "A verification has found that a backup cannot be restored.",
+		code:      "backup_invalid",
+		meaning:   "A verification has found that a backup cannot be restored.",
+		remedy:    "Take and verify a new backup, and then delete the invalid one.",
 		onCluster: eachCatalog(checkInvalidBackups), kind: state.EventJob,
 	},
 	{
-		code: "database_damaged", meaning: "The latest verification has found damage in the database itself.",
+		code:    "database_damaged",
+		meaning: "The latest verification has found damage in the database itself.",
+		remedy: "The running database probably has the same damage. Check it with `pg_amcheck`, and rebuild the " +
+			"affected indexes.",
 		onCluster: eachCatalog(checkDatabaseDamage), kind: state.EventJob,
 	},
 	{
-		code: "backup_unauthenticated", meaning: "A repository has backups that the current keys do not authenticate.",
+		code:      "backup_unauthenticated",
+		meaning:   "A repository has backups that the current keys do not authenticate.",
+		remedy:    "[Install the correct key](messages.md#no-matching-key), or take a new backup.",
 		onCluster: eachCatalog(checkAuthentication), kind: state.EventJob,
 	},
 	{
-		code: "retention_postponed", meaning: "Notice: an operation keeps expired backups from being deleted.",
+		code:      "retention_postponed",
+		meaning:   "Notice: an operation keeps expired backups from being deleted.",
+		remedy:    "Complete or cancel the operation; `ramctrl operation list` shows it.",
 		onCluster: checkRetention,
 	},
 	{
-		code: "job_stalled", meaning: "A restore or a backup job makes no progress.",
-		onNode: checkStalls, kind: state.EventJob, delay: retryDelay,
+		code:    "job_stalled",
+		meaning: "A restore or a backup job makes no progress.",
+		remedy:  "See [A backup job makes no progress](messages.md#a-backup-job-makes-no-progress).",
+		onNode:  checkStalls, kind: state.EventJob, delay: retryDelay,
 	},
 }
 

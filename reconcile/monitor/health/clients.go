@@ -10,7 +10,9 @@ import (
 // clientRules are about the paths by which applications reach the servers.
 var clientRules = []rule{
 	{
-		code: "slow_load_balancer", meaning: "Notice: a [load balancer](#load-balancers) checks too rarely for the primary.",
+		code:      "slow_load_balancer",
+		meaning:   "Notice: a [load balancer](../applications.md#load-balancers) checks too rarely for the primary.",
+		remedy:    "Use the [recommended intervals](../applications.md#load-balancers).",
 		onCluster: checkBalancers,
 	},
 }

@@ -18,13 +18,19 @@ const (
 
 var diskRules = []rule{
 	{
-		code: DiskSpace, meaning: "A disk is [low on space](#disk-space). It is an error once a disk of PostgreSQL is full.",
+		code: DiskSpace,
+		meaning: "A disk is [low on space](monitoring.md#disk-space). It is an error once a disk of PostgreSQL is " +
+			"full.",
+		remedy: "The message lists what uses the space. Drop an unused slot, repair archiving, run `ramctrl nodes " +
+			"clean`, or enlarge the disk. Never delete files in `pg_wal`.",
 		onNode: checkSpace, failsNode: true, title: "is running out of disk space", kind: state.EventDisk,
 		uncertain: isNearlyLow,
 	},
 	{
-		code: SessionTerminated, meaning: "Notice: ramd has terminated a session whose temporary files filled a disk.",
-		onNode: checkTerminations,
+		code:    SessionTerminated,
+		meaning: "Notice: ramd has terminated a session whose temporary files filled a disk.",
+		remedy:  "Correct the statement, or [limit temporary files](monitoring.md#disk-space).",
+		onNode:  checkTerminations,
 	},
 }
 

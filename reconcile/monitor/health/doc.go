@@ -6,7 +6,7 @@
 // notify blocks.
 //
 // Each kind of condition is one rule, in the file of its subject. A problem that only a node can detect arrives in
-// state.Report.Conditions instead. Either needs an entry in the troubleshooting guide.
+// state.Report.Conditions instead. Either needs a meaning and a remedy for the reference.
 //
 // An alert is a condition whose start has been logged as an event; the cluster state keeps it until the condition ends.
 // A notice is a condition with the severity Info. The rule of a condition determines its delays and exemptions.

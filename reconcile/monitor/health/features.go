@@ -17,8 +17,8 @@ func featureRules() (converted []rule) {
 
 func ruleFrom(r feature.Rule) rule {
 	converted := rule{
-		code: r.Code, meaning: r.Meaning, kind: r.Event, reason: r.Reason, delay: r.Delay, endDelay: r.EndDelay,
-		planned: r.Planned,
+		code: r.Code, meaning: r.Meaning, remedy: r.Remedy, kind: r.Event, reason: r.Reason, delay: r.Delay,
+		endDelay: r.EndDelay, planned: r.Planned,
 	}
 	switch {
 	case r.Check != nil:

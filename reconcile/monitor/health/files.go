@@ -12,15 +12,22 @@ import (
 
 var fileRules = []rule{
 	{
-		code: "file_differs", meaning: "A file that the spec names differs between the hosts, or one of them cannot use it.",
+		code:    "file_differs",
+		meaning: "A file that the spec names differs between the hosts, or one of them cannot use it.",
+		remedy: "Copy the right file to every host; no restart is needed. See also [password " +
+			"files](access.md#password-files).",
 		onCluster: checkFiles, delay: longDelay, // an operator copies a file to one host after the other
 	},
 	{
-		code: "password_expiring", meaning: "The `valid_until` of a role is less than ten days away.",
+		code:      "password_expiring",
+		meaning:   "The `valid_until` of a role is less than ten days away.",
+		remedy:    "Apply a later `valid_until`, or `login = false` if the role is no longer used.",
 		onCluster: checkExpiringPasswords,
 	},
 	{
-		code: "password_expired", meaning: "The `valid_until` of a role that can log in has passed.",
+		code:      "password_expired",
+		meaning:   "The `valid_until` of a role that can log in has passed.",
+		remedy:    "Apply a later `valid_until`, or `login = false` if the role is no longer used.",
 		onCluster: checkExpiredPasswords,
 	},
 }

@@ -12,14 +12,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
-var update = flag.Bool("update", false, "rewrite the tables of conditions in the guides")
+var update = flag.Bool("update", false, "rewrite the reference of conditions")
 
-const guides = "../../../examples/guides/"
+const referencePath = "../../../examples/guides/reference/conditions.md"
 
 func readFile(t *testing.T, path string) string {
 	t.Helper()
@@ -30,58 +29,38 @@ func readFile(t *testing.T, path string) string {
 	return string(text)
 }
 
-func TestTheGuideListsTheRules(t *testing.T) {
-	const header = "| code | meaning | alert after |\n|---|---|---|\n"
-	table := header
+// The page is the text of testdata/conditions.md, followed by an entry for each rule.
+func TestTheReferenceHasAnEntryForEachRule(t *testing.T) {
+	want := readFile(t, "testdata/conditions.md")
 	for _, r := range rules {
-		delay := spec.Duration(r.delay).String()
-		switch {
-		case strings.HasPrefix(r.meaning, "Notice:"), r.code == notifyFailing, r.code == "no_spec":
-			delay = "never"
-		case r.planned != unplanned:
-			delay += " *"
+		if r.meaning == "" || r.remedy == "" {
+			t.Errorf("%s needs a meaning and a remedy", r.code)
 		}
-		table += fmt.Sprintf("| `%s` | %s | %s |\n", r.code, r.meaning, delay)
+		want += fmt.Sprintf("\n### `%s`\n\n%s\n\n- **Action:** %s\n- **Alert:** %s\n", r.code, r.meaning, r.remedy, alertText(r))
 	}
-	checkTable(t, "monitor.md", header, table)
-}
-
-func TestTheGuideListsTheRemediesOfFeatures(t *testing.T) {
-	const header = "| code of an optional feature | action |\n|---|---|\n"
-	table := header
-	for _, f := range planner.Features {
-		for _, r := range f.Conditions {
-			if r.Meaning == "" || r.Remedy == "" {
-				t.Errorf("%s needs a Meaning and a Remedy", r.Code)
-			}
-			table += fmt.Sprintf("| `%s` | %s |\n", r.Code, r.Remedy)
-		}
-	}
-	checkTable(t, "troubleshoot.md", header, table)
-}
-
-// checkTable compares a generated table with the one in a guide that has its header, or replaces that.
-func checkTable(t *testing.T, name, header, table string) {
-	t.Helper()
-	guide := readFile(t, guides+name)
-	current := regexp.MustCompile(regexp.QuoteMeta(header) + `(\|.*\n)*`).FindString(guide)
-	if *update && current != "" {
-		if err := os.WriteFile(guides+name, []byte(strings.Replace(guide, current, table, 1)), 0o644); err != nil {
+	if *update {
+		if err := os.WriteFile(referencePath, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
-	} else if diff := cmp.Diff(table, current); diff != "" {
-		t.Errorf("run make golden (-rules +guide):\n%s", diff)
+	}
+	if diff := cmp.Diff(want, readFile(t, referencePath)); diff != "" {
+		t.Errorf("run make golden (-rules +reference):\n%s", diff)
 	}
 }
 
-func TestEveryCodeHasATroubleshootingEntry(t *testing.T) {
-	guide := readFile(t, guides+"troubleshoot.md")
-	for _, r := range rules {
-		entry := regexp.MustCompile("(?m)^\\| [^|]*`" + string(r.code) + "`[^|]* \\| \\S")
-		if !entry.MatchString(guide) {
-			t.Errorf("the table of conditions in troubleshoot.md has no row for %s", r.code)
-		}
+// alertText describes when the condition of a rule becomes an alert.
+func alertText(r rule) string {
+	if strings.HasPrefix(r.meaning, "Notice:") || r.code == notifyFailing || r.code == "no_spec" {
+		return "never"
 	}
+	text := "at once"
+	if r.delay > 0 {
+		text = "after " + spec.Duration(r.delay).String()
+	}
+	if r.planned != unplanned {
+		text += ", or later during planned work"
+	}
+	return text
 }
 
 // The components of a node declare their own codes.

@@ -16,15 +16,21 @@ const KnownDefects state.ConditionCode = "known_defects"
 
 var hostRules = []rule{
 	{
-		code: "dns_failing", meaning: "The lookup of a node's host name fails or is slow.",
+		code:      "dns_failing",
+		meaning:   "The lookup of a node's host name fails or is slow.",
+		remedy:    "Repair the resolver or its records, or add the names to `/etc/hosts`.",
 		onCluster: checkHostNames, beforeSpec: true, delay: retryDelay,
 	},
 	{
-		code: "binaries_outdated", meaning: "Notice: a server runs other binaries than those that are installed.",
+		code:      "binaries_outdated",
+		meaning:   "Notice: a server runs other binaries than those that are installed.",
+		remedy:    "Run `ramctrl upgrade --minor`.",
 		onCluster: func(c *cluster) List { return OutdatedBinaries(c.obs) },
 	},
 	{
-		code: KnownDefects, meaning: "Notice: the running release of PostgreSQL has [known defects](upgrade.md#known-defects).",
+		code:      KnownDefects,
+		meaning:   "Notice: the running release of PostgreSQL has [known defects](upgrades.md#known-defects).",
+		remedy:    "[Install the latest minor release](../handbook.md#patch-the-hosts).",
 		onCluster: func(c *cluster) List { return Defects(c.obs) },
 	},
 }

@@ -16,52 +16,74 @@ const connectionFailing state.ConditionCode = "connection_failing"
 
 var nodeRules = []rule{
 	{
-		code: state.NodeUnreachable, meaning: "The ramd of a member does not report to the Raft leader.",
+		code:    state.NodeUnreachable,
+		meaning: "The ramd of a member does not report to the Raft leader.",
+		remedy: "Start the host or its ramd, or open its ports. If the host is lost for good, [replace " +
+			"it](../handbook.md#replace-a-dead-host).",
 		onCluster: checkReports, beforeSpec: true, failsNode: true,
 		title: "does not respond", kind: state.EventNode, delay: shortDelay,
 	},
 	{
-		code: "node_missing", meaning: "A node of the spec has not joined the cluster.",
+		code:    "node_missing",
+		meaning: "A node of the spec has not joined the cluster.",
+		remedy: "Start ramd on the new host. If it runs, its log shows why it [cannot " +
+			"join](messages.md#ramd-does-not-start).",
 		onCluster: checkMembers, failsNode: true, kind: state.EventNode, delay: 15 * time.Minute,
 	},
 	{
-		code: "manually_promoted", meaning: "A standby was promoted outside ram, and has writes that the primary lacks.",
-		onNode: checkManualPromotion, failsNode: true, kind: state.EventNode, uncertain: isUnsettled,
+		code:    "manually_promoted",
+		meaning: "A standby was promoted outside ram, and has writes that the primary lacks.",
+		remedy:  "[Choose the writes to keep](failures.md#after-a-manual-promotion).",
+		onNode:  checkManualPromotion, failsNode: true, kind: state.EventNode, uncertain: isUnsettled,
 	},
 	{
-		code: NodeUnhealthy, meaning: "PostgreSQL is not running in its role, or a standby or WAL witness receives no WAL.",
-		onNode: checkRole, failsNode: true,
+		code:    NodeUnhealthy,
+		meaning: "PostgreSQL is not running in its role, or a standby or WAL witness receives no WAL.",
+		remedy:  "Look up the message under [Unhealthy nodes](messages.md#unhealthy-nodes).",
+		onNode:  checkRole, failsNode: true,
 		title: "is unhealthy", kind: state.EventNode, delay: shortDelay, planned: plannedTransition, symptom: true,
 		lastsAsNotice: true,
 	},
 	{
 		code:    state.ActionFailing,
 		meaning: "An action of ramd, such as a start or a clone, fails. The first failure is a notice.",
+		remedy:  "Remove the cause that the message gives. ramd retries the action.",
 		onNode:  checkAgent, title: "is stuck", kind: state.EventNode, repeats: true, uncertain: isUnsettled,
 		lastsAsNotice: true,
 	},
 	{
-		code: "process_crashed", meaning: "A process of PostgreSQL has crashed recently, which ended all sessions.",
+		code:    "process_crashed",
+		meaning: "A process of PostgreSQL has crashed recently, which ended all sessions.",
+		remedy: "The server log names the process and its statement. Signal 9 usually means that the host ran out of " +
+			"memory.",
 		onNode: checkCrashes, title: "had a crash of a PostgreSQL process", kind: state.EventNode, repeats: true,
 		uncertain: isNotRunning,
 	},
 	{
-		code: "node_unfit", meaning: "The host of a standby is [unfit](upgrade.md#operating-system-upgrades) for the databases.",
-		onNode: checkFitness, failsNode: true, symptom: true, uncertain: isNotRunning,
+		code:    "node_unfit",
+		meaning: "The host of a standby is [unfit](upgrades.md#operating-system-upgrades) for the databases.",
+		remedy:  "See [Operating system upgrades](upgrades.md#operating-system-upgrades).",
+		onNode:  checkFitness, failsNode: true, symptom: true, uncertain: isNotRunning,
 	},
 	{
-		code: "node_not_ready", meaning: "A node fails [a check](#what-health-proves) of its address, logins, certificate, " +
+		code: "node_not_ready",
+		meaning: "A node fails [a check](monitoring.md#what-health-proves) of its address, logins, certificate, " +
 			"endpoint or WAL summarizer.",
+		remedy: "Look up the message under [Unhealthy nodes](messages.md#unhealthy-nodes).",
 		onNode: checkNeeds, failsNode: true, kind: state.EventNode, delay: shortDelay, planned: plannedTransition,
 	},
 	{
-		code: connectionFailing, meaning: "New connections between two nodes fail, as when a firewall blocks a port.",
-		onNode: checkConnections, failsNode: true, kind: state.EventNode, delay: retryDelay, planned: plannedTransition,
+		code:    connectionFailing,
+		meaning: "New connections between two nodes fail, as when a firewall blocks a port.",
+		remedy:  "[Open the port](messages.md#cannot-connect-to-its) that the message names.",
+		onNode:  checkConnections, failsNode: true, kind: state.EventNode, delay: retryDelay, planned: plannedTransition,
 		endDelay: retryDelay,
 	},
 	{
-		code: "node_unchecked", meaning: "The checks of a node have had no result since it started.",
-		onNode: checkFirstResults, failsNode: true, kind: state.EventNode, delay: longDelay,
+		code:    "node_unchecked",
+		meaning: "The checks of a node have had no result since it started.",
+		remedy:  "Wait a few seconds. If it lasts, check the load of the host, and the log of its ramd.",
+		onNode:  checkFirstResults, failsNode: true, kind: state.EventNode, delay: longDelay,
 	},
 }
 

@@ -14,16 +14,43 @@ const notifyFailing state.ConditionCode = "notify_failing"
 
 // operationRules are mostly states that an operator has requested, and must not forget.
 var operationRules = []rule{
-	{code: "paused", meaning: "Notice: the cluster is paused, and does not fail over.", onCluster: checkPause, beforeSpec: true},
-	{code: "node_reserved", meaning: "Notice: a host may go down, so no other server is restarted.", onCluster: checkReservation},
-	{code: "restore_in_progress", meaning: "Notice: a restore is in progress or held.", onCluster: checkRestore},
-	{code: "upgrade_not_finalized", meaning: "Notice: a standby stays on the old major version.", onCluster: checkUpgrade},
 	{
-		code: "repair_needed", meaning: "A major upgrade may have left [indexes or stored values wrong]" +
-			"(major-upgrade.md#results-that-differ-between-versions).",
+		code:      "node_reserved",
+		meaning:   "Notice: a host may go down, so no other server is restarted.",
+		remedy:    "None. If the host is not going to reboot, run `ramctrl nodes reserve NODE --release`.",
+		onCluster: checkReservation,
+	},
+	{
+		code:      "paused",
+		meaning:   "Notice: the cluster is paused, and does not fail over.",
+		remedy:    "Review `ramctrl plan`, and run `ramctrl resume`.",
+		onCluster: checkPause, beforeSpec: true,
+	},
+	{
+		code:      "restore_in_progress",
+		meaning:   "Notice: a restore is in progress or held.",
+		remedy:    "Complete or cancel the operation; `ramctrl operation list` shows it.",
+		onCluster: checkRestore,
+	},
+	{
+		code:      "upgrade_not_finalized",
+		meaning:   "Notice: a standby stays on the old major version.",
+		remedy:    "When you are satisfied with the new version, run `ramctrl upgrade finalize`.",
+		onCluster: checkUpgrade,
+	},
+	{
+		code: "repair_needed",
+		meaning: "A major upgrade may have left [indexes or stored values " +
+			"wrong](upgrades.md#results-that-differ-between-versions).",
+		remedy:    "[Repair the objects, or acknowledge them](upgrades.md#results-that-differ-between-versions).",
 		onCluster: checkRepairs,
 	},
-	{code: notifyFailing, meaning: "The receiver of a `notify` block does not accept messages."},
+	{
+		code:    notifyFailing,
+		meaning: "The receiver of a `notify` block does not accept messages.",
+		remedy: "`ramctrl tools notify test` shows the receiver's response. The latest events are delivered once it " +
+			"works.",
+	},
 }
 
 func checkPause(c *cluster) List {

@@ -17,25 +17,35 @@ import (
 // outageRules are the conditions under which no client can commit.
 var outageRules = []rule{
 	{
-		code: "no_quorum", meaning: "The node that responds has no contact with a majority of the voters.",
+		code:      "no_quorum",
+		meaning:   "The node that responds has no contact with a majority of the voters.",
+		remedy:    "Start the other hosts, or repair the network. See [NO QUORUM](../on-call.md#no-quorum).",
 		onCluster: checkQuorum, beforeSpec: true, reason: state.CodeNoQuorum,
 		delay: notify.LeaderlessLimit, // without a leader, the voters send the notification
 	},
 	{
-		code: "no_primary", meaning: "No server accepts writes, and no failover has begun.",
+		code:      "no_primary",
+		meaning:   "No server accepts writes, and no failover has begun.",
+		remedy:    "Start the nodes that are down. See [NO PRIMARY](../on-call.md#no-primary).",
 		onCluster: checkPrimary, reason: state.CodeNoPrimary, delay: shortDelay, planned: plannedOutage,
 		uncertain: isNotRunning,
 	},
 	{
-		code: "no_spec", meaning: "No spec has been applied.",
+		code:      "no_spec",
+		meaning:   "No spec has been applied.",
+		remedy:    "Review `ramctrl plan`, and run `ramctrl apply`.",
 		onCluster: checkSpec, beforeSpec: true, reason: state.CodeNoSpec,
 	},
 	{
-		code: "failover_in_progress", meaning: "A failover or switchover has not promoted a standby yet.",
+		code:      "failover_in_progress",
+		meaning:   "A failover or switchover has not promoted a standby yet.",
+		remedy:    "If it lasts, start the nodes that it waits for. See [NO PRIMARY](../on-call.md#no-primary).",
 		onCluster: checkFailover, reason: state.CodeFailoverInProgress, delay: retryDelay, planned: plannedOutage,
 	},
 	{
-		code: "writes_blocked", meaning: "Too few standbys replicate, or a commit has had no confirmation for 10 s.",
+		code:      "writes_blocked",
+		meaning:   "Too few standbys replicate, or a commit has had no confirmation for 10 s.",
+		remedy:    "Start the standbys. See [WRITES WAIT](../on-call.md#writes-wait).",
 		onCluster: checkCommits, reason: state.CodeWritesBlocked, kind: state.EventSync,
 		delay: 5 * time.Second, planned: plannedOutage,
 		uncertain: func(primary node) bool { return isNotRunning(primary) || !primary.rec.Sync.Settled() },

@@ -13,26 +13,36 @@ import (
 
 var replicationRules = []rule{
 	{
-		code: "single_zone", meaning: "Commits are stored in one zone, although the cluster is meant to survive its loss.",
+		code:      "single_zone",
+		meaning:   "Commits are stored in one zone, although the cluster is meant to survive its loss.",
+		remedy:    "Start or add a standby in [another zone](../zones.md#when-only-one-zone-with-data-remains).",
 		onCluster: checkZones, reason: state.CodeSingleZone, kind: state.EventSync, planned: plannedTransition,
 		uncertain: isNotRunning,
 	},
 	{
-		code: "sync_reduced", meaning: "Commits wait for fewer standbys than `sync_standbys`.",
+		code:      "sync_reduced",
+		meaning:   "Commits wait for fewer standbys than `sync_standbys`.",
+		remedy:    "Start or replace the missing standbys. The condition ends when they have caught up.",
 		onCluster: checkSyncSet, kind: state.EventSync, planned: plannedTransition, uncertain: isNotRunning,
 	},
 	{
-		code: "single_copy", meaning: "Commits continue through a WAL witness, but no standby receives them.",
+		code:      "single_copy",
+		meaning:   "Commits continue through a WAL witness, but no standby receives them.",
+		remedy:    "Start or replace the missing standbys. The condition ends when they have caught up.",
 		onCluster: checkCopies, kind: state.EventSync, delay: retryDelay, planned: plannedTransition,
 	},
 	{
-		code: "standby_lagging", meaning: "A standby receives or replays WAL 30 s late, or a synchronous one receives it " +
-			"3 s late or 16 MB behind the others.",
+		code: "standby_lagging",
+		meaning: "A standby receives or replays WAL 30 s late, or a synchronous one receives it 3 s late or 16 MB " +
+			"behind the others.",
+		remedy: "Check its network, disk and queries. See [A standby lags](../on-call.md#a-standby-lags).",
 		onNode: checkLag, title: "lags", delay: longDelay, endDelay: retryDelay, planned: plannedTransition,
 	},
 	{
-		code: "upstream_bypassed", meaning: "A standby cannot stream from its `upstream`, and uses another node.",
-		onNode: checkUpstream, delay: longDelay,
+		code:    "upstream_bypassed",
+		meaning: "A standby cannot stream from its `upstream`, and uses another node.",
+		remedy:  "Check the network between the standby and its `upstream`, and the standby's server log.",
+		onNode:  checkUpstream, delay: longDelay,
 	},
 }
 

@@ -8,29 +8,64 @@ import (
 // reportedRules describe the conditions in state.Report.Conditions. A node reports one only when it has lasted.
 var reportedRules = []rule{
 	{
-		code: state.IsolatedCopy, meaning: "A cluster from a backup [is isolated](backups.md#what-a-copy-disables).",
+		code:    state.IsolatedCopy,
+		meaning: "A cluster from a backup [is isolated](backups.md#what-a-copy-disables).",
+		remedy: "If the original cluster is gone, run `ramctrl backup claim`. Otherwise remove the spec's " +
+			"`archive_command`, endpoint and notifications, or change them and run `ramctrl backup claim " +
+			"--end-isolation`.",
 		title: "is the primary of an isolated copy", kind: state.EventRestore,
 	},
-	{code: state.RepositoryNotShared, meaning: "A node and the primary have different directories at the path of a repository."},
-	{code: state.DatabaseGated, meaning: "Notice: a [migration](migration.md) keeps applications out of a declared database."},
 	{
-		code: state.CopyRestored, meaning: "A restore has returned a database to a time before its cutover, after the " +
-			"[migration had ended](migration.md#end-the-migration). It is closed, and its sequences are outdated.",
+		code:    state.RepositoryNotShared,
+		meaning: "A node and the primary have different directories at the path of a repository.",
+		remedy: "Mount the same file system at that path on every data node, and take a new backup. Or use an " +
+			"[object store](../object-stores.md).",
 	},
 	{
-		code: state.PoolerIgnoresHBA, meaning: "After an upgrade of ram, the poolers [do not enforce `hba` yet]" +
-			"(applications.md#authentication). It is a notice unless that would lock out a recent client.",
+		code:    state.DatabaseGated,
+		meaning: "Notice: a [migration](../migration.md) keeps applications out of a declared database.",
+		remedy: "None. Another cluster has [migrated the database](adoptions.md#bluegreen-major-upgrades), and " +
+			"serves it now.",
 	},
 	{
-		code: state.RamdWarning, meaning: "A task of ramd has failed for 10 s, such as opening a port or the kernel watchdog.",
-		title: "has a warning", kind: state.EventNode,
+		code: state.CopyRestored,
+		meaning: "A restore has returned a database to a time before its cutover, after the [migration had " +
+			"ended](../migration.md#end-the-migration). It is closed, and its sequences are outdated.",
+		remedy: "Set the database's sequences beyond the values in use, and [open " +
+			"it](../migration.md#end-the-migration).",
 	},
 	{
-		code: contention.LockQueue, meaning: "One transaction has blocked other [sessions](#sessions) for 10 s. With fewer " +
-			"than five, it is a notice, until two have waited for a minute.",
+		code: state.PoolerIgnoresHBA,
+		meaning: "After an upgrade of ram, the poolers [do not enforce `hba` yet](clients.md#authentication). It is " +
+			"a notice unless that would lock out a recent client.",
+		remedy: "Add lines to `hba` for the clients that it names, if any. The [next change of the " +
+			"spec](clients.md#authentication) ends the condition, unless it names the supervisor, which you must " +
+			"then replace.",
 	},
-	{code: contention.ConnectionsExhausted, meaning: "A server has had no free connection for 10 s."},
-	{code: contention.ReplayBlocked, meaning: "A query has blocked the replay of a standby for 10 s."},
+	{
+		code:    state.RamdWarning,
+		meaning: "A task of ramd has failed for 10 s, such as opening a port or the kernel watchdog.",
+		remedy:  "Follow the remedy in the message. The log of that ramd has the earlier errors.",
+		title:   "has a warning", kind: state.EventNode,
+	},
+	{
+		code: contention.LockQueue,
+		meaning: "One transaction has blocked other [sessions](monitoring.md#sessions) for 10 s. With fewer than " +
+			"five, it is a notice, until two have waited for a minute.",
+		remedy: "[End the transaction](../on-call.md#the-application-hangs) that blocks the others.",
+	},
+	{
+		code:    contention.ConnectionsExhausted,
+		meaning: "A server has had no free connection for 10 s.",
+		remedy: "Terminate sessions of the client that has the most. Then reduce its pool, add a " +
+			"[pooler](../pooling.md), or raise `max_connections`.",
+	},
+	{
+		code:    contention.ReplayBlocked,
+		meaning: "A query has blocked the replay of a standby for 10 s.",
+		remedy: "Terminate the query, or wait for `max_standby_streaming_delay`. `hot_standby_feedback` prevents " +
+			"most conflicts, but holds back `VACUUM` on the primary.",
+	},
 }
 
 // withEndDelay keeps the alerts of reported conditions open while a ramd that has restarted detects them again.

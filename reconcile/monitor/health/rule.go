@@ -13,8 +13,8 @@ import (
 // condition. A check leaves Code empty; onNode and onServer also leave Node empty.
 type rule struct {
 	code state.ConditionCode
-	// meaning is the rule's row in the table of the monitoring guide.
-	meaning string
+	// meaning and remedy are the rule's entry in examples/guides/reference/conditions.md, in Markdown.
+	meaning, remedy string
 
 	// onCluster runs once, if there is a spec or beforeSpec is set.
 	onCluster  func(c *cluster) List

@@ -17,23 +17,33 @@ const CertificateExpiring state.ConditionCode = "certificate_expiring"
 
 var securityRules = []rule{
 	{
-		code: "certificate_expired", meaning: "A certificate of ramd or PostgreSQL has expired.",
-		onNode: checkExpiry, reason: state.CodeCertificateExpired,
+		code:    "certificate_expired",
+		meaning: "A certificate of ramd or PostgreSQL has expired.",
+		remedy:  "Replace the file; no restart is needed. If ramd issued the certificate, check that host's clock.",
+		onNode:  checkExpiry, reason: state.CodeCertificateExpired,
 	},
 	{
-		code: CertificateExpiring, meaning: "One of your own certificates expires within ten days, or cannot be loaded.",
-		onNode: checkOwnCertificate, delay: retryDelay, uncertain: repeatsExpiry,
+		code:    CertificateExpiring,
+		meaning: "One of your own certificates expires within ten days, or cannot be loaded.",
+		remedy:  "Replace the file; no restart is needed. If ramd issued the certificate, check that host's clock.",
+		onNode:  checkOwnCertificate, delay: retryDelay, uncertain: repeatsExpiry,
 	},
 	{
-		code: "tls_off", meaning: "One node keeps the cluster from encrypting the connections between its servers.",
+		code:      "tls_off",
+		meaning:   "One node keeps the cluster from encrypting the connections between its servers.",
+		remedy:    "[Install a build with OpenSSL](messages.md#connections-between-the-nodes-are-not-encrypted).",
 		onCluster: checkTLS, delay: longDelay,
 	},
 	{
-		code: "cluster_key", meaning: "The hosts have different cluster keys, or a change of the key is incomplete.",
+		code:      "cluster_key",
+		meaning:   "The hosts have different cluster keys, or a change of the key is incomplete.",
+		remedy:    "Give every host the same, complete key file, as the message describes.",
 		onCluster: checkKeys, beforeSpec: true, delay: time.Hour, // an operator copies a new key manually
 	},
 	{
-		code: "password_key", meaning: "A host's cluster key file cannot decrypt the passwords in the spec.",
+		code:      "password_key",
+		meaning:   "A host's cluster key file cannot decrypt the passwords in the spec.",
+		remedy:    "Give every host the same, complete key file, as the message describes.",
 		onCluster: checkPasswordKeys, delay: longDelay,
 	},
 }

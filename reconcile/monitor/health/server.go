@@ -15,59 +15,89 @@ import (
 // serverRules evaluate the periodic checks of a running server. An error also fails the node's own health check.
 var serverRules = []rule{
 	{
-		code: "wraparound", meaning: "A database has used a billion transaction IDs or multixact IDs, and 100 million more " +
-			"than autovacuum's freeze limit. It is an error at two billion.",
+		code: "wraparound",
+		meaning: "A database has used a billion transaction IDs or multixact IDs, and 100 million more than " +
+			"autovacuum's freeze limit. It is an error at two billion.",
+		remedy: "Remove the holder that the message names, and run `VACUUM` in that database. A failover does not " +
+			"help.",
 		onServer: onPrimary(checkWraparound), title: "is approaching wraparound",
 	},
 	{
-		code: "vacuum_held", meaning: "A session, prepared transaction, slot or standby has held back VACUUM for 50 million " +
-			"transactions, or for an hour and 10,000 transactions.",
+		code: "vacuum_held",
+		meaning: "A session, prepared transaction, slot or standby has held back VACUUM for 50 million transactions, " +
+			"or for an hour and 10,000 transactions.",
+		remedy:   "End the transaction, or drop the slot, that the message names.",
 		onServer: checkHorizon, title: "holds back VACUUM",
 	},
 	{
-		code: "wal_retained", meaning: "A slot of the primary retains 16 GB, or a tenth of the disk but at least 1 GB.",
+		code:     "wal_retained",
+		meaning:  "A slot of the primary retains 16 GB, or a tenth of the disk but at least 1 GB.",
+		remedy:   "Start the slot's consumer or standby, or drop the slot.",
 		onServer: onPrimary(checkRetainedWAL), title: "retains much WAL",
 	},
 	{
-		code: "writes_rejected", meaning: "The primary rejects ramd's test transaction, or all sessions are read-only. It is " +
-			"a warning if the spec makes them so.",
+		code: "writes_rejected",
+		meaning: "The primary rejects ramd's test transaction, or all sessions are read-only. It is a warning if the " +
+			"spec makes them so.",
+		remedy: "Undo the setting, or remove the cause of the error. A failover does not help with wraparound or a " +
+			"role setting.",
 		onServer: onPrimary(checkWrites), title: "rejects writes",
 	},
 	{
-		code: "storage_fault", meaning: "A page has a wrong checksum, or a disk is read-only or has no free inodes. An I/O " +
-			"or corruption error in the last hour's log is a warning.",
+		code: "storage_fault",
+		meaning: "A page has a wrong checksum, or a disk is read-only or has no free inodes. An I/O or corruption " +
+			"error in the last hour's log is a warning.",
+		remedy: "Read the kernel log, and run `pg_amcheck` on another node. Switch over if the node is the primary, " +
+			"repair the disk, and run `ramctrl nodes reinit` for it. After a repair in place, run `SELECT " +
+			"pg_stat_reset()` in that database.",
 		onServer: checkStorage, title: "has a storage fault",
 	},
 	{
-		code: "replay_stalled", meaning: "A standby's startup process or `restore_command` has hung for 15 s. One WAL record " +
-			"that takes 5 minutes is a warning.",
+		code: "replay_stalled",
+		meaning: "A standby's startup process or `restore_command` has hung for 15 s. One WAL record that takes 5 " +
+			"minutes is a warning.",
+		remedy:   "[Restart the standby](messages.md#wal-replay-has-made-no-progress).",
 		onServer: checkReplay, title: "does not replay WAL",
 	},
 	{
-		code: "process_stopped", meaning: "A background process, such as the checkpointer, is stopped by a signal.",
+		code:     "process_stopped",
+		meaning:  "A background process, such as the checkpointer, is stopped by a signal.",
+		remedy:   "Run `kill -CONT` with the PID in the message, on that host.",
 		onServer: checkProcesses, title: "has a stopped PostgreSQL process",
 	},
 	{
-		code: "unsafe_setting", meaning: "A [role or database setting](safety.md#role-and-database-settings) can lose data.",
+		code:    "unsafe_setting",
+		meaning: "A [role or database setting](failures.md#role-and-database-settings) can lose data.",
+		remedy: "Remove the setting with the statement in the message, unless [it is " +
+			"deliberate](failures.md#role-and-database-settings).",
 		onServer: onPrimary(checkSettings), title: "has an unsafe role or database setting",
 	},
 	{
-		code: "incompatible_host", meaning: "The host lacks a locale or a library that a database uses, or has another " +
-			"version of a collation. It is an error if indexes use that collation.",
+		code: "incompatible_host",
+		meaning: "The host lacks a locale or a library that a database uses, or has another version of a collation. " +
+			"It is an error if indexes use that collation.",
+		remedy:   "See [Operating system upgrades](upgrades.md#operating-system-upgrades).",
 		onServer: checkHost, title: "does not meet the requirements of its databases", uncertain: lacksDatabaseCheck,
 	},
 	{
-		code: "broken_sequences", meaning: "The primary has unlogged sequences that it cannot read.",
+		code:     "broken_sequences",
+		meaning:  "The primary has unlogged sequences that it cannot read.",
+		remedy:   "[Recreate the sequences](messages.md#has-left-unlogged-sequences-unusable).",
 		onServer: onPrimary(checkSequences), title: "has broken unlogged sequences", uncertain: lacksDatabaseCheck,
 	},
 	{
-		code: "subscription_failing", meaning: "The apply worker of a subscription keeps failing, or the subscription has " +
-			"[stalled](safety.md#subscriptions).",
+		code: "subscription_failing",
+		meaning: "The apply worker of a subscription keeps failing, or the subscription has " +
+			"[stalled](failures.md#subscriptions).",
+		remedy: "The primary's server log has the error. Resolve the conflict, repair the connection, or disable the " +
+			"subscription.",
 		onServer: onPrimary(checkSubscriptions), title: "has a failing subscription",
 	},
 	{
-		code: "checks_failing", meaning: "ramd's checks of the server have failed for a minute. It is a warning if only " +
-			"those of the databases have.",
+		code: "checks_failing",
+		meaning: "ramd's checks of the server have failed for a minute. It is a warning if only those of the " +
+			"databases have.",
+		remedy:   "Terminate the session that locks a shared catalog, or reduce the load on the host.",
 		onServer: checkChecks, title: "cannot check its server",
 	},
 }

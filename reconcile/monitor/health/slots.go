@@ -10,16 +10,23 @@ import (
 
 var slotRules = []rule{
 	{
-		code: "slot_lost", meaning: "The consumer of a logical slot has missed changes, or cannot continue.",
+		code:      "slot_lost",
+		meaning:   "The consumer of a logical slot has missed changes, or cannot continue.",
+		remedy:    "[Reset the slot](../slots.md#when-a-slot-is-lost), and have the consumer copy the data again.",
 		onCluster: checkLostSlots, reason: state.CodeSlotLost, kind: state.EventSlot,
 	},
 	{
-		code: "slot_not_copied", meaning: "A standby has no copy of a logical slot, or cannot advance its copies.",
+		code:    "slot_not_copied",
+		meaning: "A standby has no copy of a logical slot, or cannot advance its copies.",
+		remedy: "`ramctrl plan` shows what the copy waits for. Repair the standby's replication, or raise " +
+			"`max_replication_slots`.",
 		onCluster: checkSlotCopies, delay: 10 * time.Minute, planned: plannedTransition,
 	},
 	{
-		code: "slot_unused", meaning: "A slot that is neither declared nor in use retains WAL on a standby.",
-		onNode: checkUnusedSlots, delay: longDelay, uncertain: isNotRunning,
+		code:    "slot_unused",
+		meaning: "A slot that is neither declared nor in use retains WAL on a standby.",
+		remedy:  "[Drop or declare the slot](messages.md#and-no-client-uses-it).",
+		onNode:  checkUnusedSlots, delay: longDelay, uncertain: isNotRunning,
 	},
 }
 

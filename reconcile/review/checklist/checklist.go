@@ -1,4 +1,4 @@
-// Package checklist checks a spec against those items of examples/guides/production.md that a spec can show. The guide
+// Package checklist checks a spec against those items of examples/guides/handbook.md that a spec can show. The guide
 // names each of them, and a test keeps the two lists equal.
 package checklist
 

@@ -109,7 +109,7 @@ func TestCheck(t *testing.T) {
 }
 
 func TestTheGuideNamesTheSameItems(t *testing.T) {
-	guide, err := os.ReadFile("../../../examples/guides/production.md")
+	guide, err := os.ReadFile("../../../examples/guides/handbook.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,6 +118,6 @@ func TestTheGuideNamesTheSameItems(t *testing.T) {
 		named = append(named, string(found[1]))
 	}
 	if diff := cmp.Diff(named, Items()); diff != "" {
-		t.Errorf("the items differ (-production.md +rules):\n%s", diff)
+		t.Errorf("the items differ (-handbook.md +rules):\n%s", diff)
 	}
 }

@@ -79,8 +79,8 @@ cluster "orders" {
 # dstore_port: left out: ports.raft is another protocol's port, 7400 by default
 # ssl_enabled: not needed: ramd always offers TLS
 # rate_limit_requests_per_minute: api.rate_limit, in requests per second
-# backup_tool: left out: write a repository and a backup block, see the guide backups.md
-# backup_repository: left out: write a repository and a backup block, see the guide backups.md
+# backup_tool: left out: write a repository and a backup block, see the handbook
+# backup_repository: left out: write a repository and a backup block, see the handbook
 # maintenance_mode_enabled: not needed: see ramctrl pause and ramctrl switchover
 # prometheus_enabled: not needed: ramd always serves metrics
 # prometheus_port: ports.metrics of the nodes

@@ -124,7 +124,7 @@ func reference(t *testing.T) string {
 	fmt.Fprintf(&b, "\n### Internal routes\n\nramctrl and the live page use these routes, which may change in any release. "+
 		"In scripts, run ramctrl instead.\n\n| below `%s` | role | |\n|---|---|---|\n%s", api.Prefix, &internal)
 	b.WriteString("\n## Health checks\n\nFor load balancers, without a token, with GET, HEAD or OPTIONS. The status is 200 or 503. The response is a " + w.name(reflect.TypeFor[patroni.Node]()) + ", without an envelope.\n" +
-		"Browsers get the [live page](../../../examples/guides/monitor.md#web-interface) at `/` instead.\n" +
+		"Browsers get the [live page](../../../examples/guides/handbook.md#web-interface) at `/` instead.\n" +
 		"Conditions are `lag=16MB`, the largest allowed lag, `tag_NAME=VALUE`, a tag of the node, and for standbys `replication_state=streaming`.\n\n| path | 200 when | conditions |\n|---|---|---|\n")
 	for _, c := range healthChecks {
 		paths := strings.ReplaceAll(strings.ReplaceAll(c.paths, "{$}", ""), " ", "` `")
