@@ -75,7 +75,7 @@ on_workstation() (
   export XDG_CACHE_HOME=${XDG_CACHE_HOME:-$HOME/.cache}
   export HOME=$work/home TZ=UTC LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3
   export -f ramctrl authorize_deploy_key lose_host erase_hosts check_out_release
-  exec nsenter --net="/run/netns/$network" unshare --mount sh -euc '
+  exec nsenter --net="/run/netns/$network" unshare --mount bash -euc '
     mount --bind "$0/ssh_config" /etc/ssh/ssh_config
     mount --bind "$0/hosts" /etc/hosts
     exec "$@"' "$work" "$@"
