@@ -23,12 +23,16 @@ type Input struct {
 }
 
 // Obstacles returns the reasons why the host of a node must not shut down now, or nil if it can. in.Observed should be
-// the result of a barrier. With acceptDowntime, it is no reason that commits would stop until the host is back.
+// the result of a barrier. With acceptDowntime, it is no reason that commits would stop until the host is back, or that
+// its pooled clients might find no other pooler.
 func Obstacles(in Input, node string, acceptDowntime bool) state.Reasons {
 	if reasons := Conflicts(in.Record, node); len(reasons) > 0 {
 		return reasons
 	}
 	if reasons := otherFailures(in, node); len(reasons) > 0 || acceptDowntime {
+		return reasons
+	}
+	if reasons := poolerObstacles(in, node); len(reasons) > 0 {
 		return reasons
 	}
 	if reasons := commitObstacles(in, node); len(reasons) > 0 {
@@ -77,24 +81,64 @@ func workingOperation(rec *state.Record) (op state.Operation, found bool) {
 // be down at a time, so a change that breaks hosts stops at the first. The node's own health does not matter, because a
 // reboot may be its repair.
 func otherFailures(in Input, node string) (reasons state.Reasons) {
-	rec := in.Record
-	for _, other := range health.Nodes(rec) {
-		// The active site does not depend on a passive one, which may be lost for a long time.
-		isIrrelevant := rec.Passive(other.Name) && !rec.Passive(node)
-		if other.Name == node || isIrrelevant {
-			continue
-		}
-		if healthy, why := in.Conditions.OfNode(other.Name); !healthy {
+	for _, other := range otherNodes(in.Record, node) {
+		if healthy, why := in.Conditions.OfNode(other); !healthy {
 			reasons.Add(state.CodeNodeUnhealthy, "node %s is not healthy, and only one may be down at a time: %s; "+
-				"see ramctrl status", other.Name, why)
+				"see ramctrl status", other, why)
 			continue
 		}
 		// The last report of a host that has just gone down is still recent.
-		if !in.isCurrent(other.Name) {
-			reasons.Add(state.CodeNodeUnreachable, "node %s has not reported its current state: try again", other.Name)
+		if !in.isCurrent(other) {
+			reasons.Add(state.CodeNodeUnreachable, "node %s has not reported its current state: try again", other)
 		}
 	}
 	return reasons
+}
+
+// otherNodes returns the nodes on which the cluster depends while the given one is down.
+func otherNodes(rec *state.Record, node string) (names []string) {
+	for _, other := range health.Nodes(rec) {
+		// The active site does not depend on a passive one, which may be lost for a long time.
+		isIrrelevant := rec.Passive(other.Name) && !rec.Passive(node)
+		if other.Name != node && !isIrrelevant {
+			names = append(names, other.Name)
+		}
+	}
+	return names
+}
+
+// poolerObstacles returns a reason for each other node whose pooler does not work. Such a node counts as healthy, so an
+// update that breaks PgBouncer would otherwise reach all hosts.
+func poolerObstacles(in Input, node string) (reasons state.Reasons) {
+	for _, other := range otherNodes(in.Record, node) {
+		if problem := in.poolerProblem(other); problem != "" {
+			reasons.Add(state.CodeNodeUnhealthy, "applications cannot use the pooler of node %s: %s", other, problem)
+		}
+	}
+	return reasons
+}
+
+// poolerProblem returns the reason why a PgBouncer that ramd should run on the node accepts no clients, or "".
+func (in Input) poolerProblem(node string) string {
+	wanted := in.Record.Spec.Pooler
+	n, isInSpec := in.Record.Spec.Node(node)
+	if wanted == nil || wanted.Hook != nil || !isInSpec || !n.HasData() {
+		return ""
+	}
+	report := in.Observed.Nodes[node].Report
+	poolers := []*state.PoolerReport{report.Pooler}
+	if wanted.ReadPort != 0 {
+		poolers = append(poolers, report.ReadPooler)
+	}
+	for _, p := range poolers {
+		if p == nil {
+			return state.PoolerStarting
+		}
+		if p.Problem != "" {
+			return p.Problem
+		}
+	}
+	return ""
 }
 
 // commitObstacles returns a reason unless commits continue without the node.
@@ -148,9 +192,13 @@ func (in Input) isCurrent(node string) bool {
 
 // Grant returns the command that makes r the reservation. The caller has checked Obstacles.
 func Grant(in Input, r state.Reservation) *state.Reserve {
-	// An earlier report may predate a reboot, which End would mistake for the one that is about to follow.
-	if in.isCurrent(r.Node) {
-		r.BootID = in.Observed.Nodes[r.Node].Report.BootID
+	// The last report of an unreachable node may predate a reboot, which End would mistake for the one that is about to
+	// follow. A renewal is for the same reboot, and often follows a restart of ramd by its package.
+	view := in.Observed.Nodes[r.Node]
+	if view.Reachable {
+		r.BootID = view.Report.BootID
+	} else if earlier := in.Record.Reservation; earlier != nil {
+		r.BootID = earlier.BootID
 	}
 	return &state.Reserve{Reservation: r, Term: in.Record.Term}
 }
@@ -166,7 +214,7 @@ func End(in Input) *state.EndReservation {
 	hasRebooted := r.BootID != "" && bootID != "" && bootID != r.BootID
 	isHealthy, _ := in.Conditions.OfNode(r.Node)
 	switch {
-	case hasRebooted && isHealthy:
+	case hasRebooted && isHealthy && in.poolerProblem(r.Node) == "":
 		return &state.EndReservation{Reservation: *r, Reason: "its host has rebooted, and it is healthy"}
 	case !in.Observed.Now.Before(r.Until):
 		return &state.EndReservation{Reservation: *r, Reason: "it has expired"}

@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/review/reservation"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 var noon = time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -179,6 +180,59 @@ func TestAReservationEndsAfterTheRebootOrWhenItExpires(t *testing.T) {
 		if end := reservation.End(inputOf(rec, rule.after)); (end != nil) != rule.ends {
 			t.Errorf("%s: got %+v", rule.name, end)
 		}
+	}
+}
+
+func TestAReservationKeepsTheBootIDOfANodeWhoseReportIsLate(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	late := w.Observed()
+	changeView(late, "b", func(v *state.NodeView) {
+		v.Report.BootID = "1"
+		v.Barrier = state.Epoch{Leadership: "new", Number: 1}
+	})
+	rec := reconciletest.Apply(t, w.Record, grant(inputOf(w.Record, late), "b"))
+	renewed := reconciletest.Apply(t, rec, grant(inputOf(rec, reconciletest.Observe(t, w, "b silent")), "b"))
+	if rec.Reservation.BootID != "1" || renewed.Reservation.BootID != "1" {
+		t.Errorf("got %q, and after the renewal %q", rec.Reservation.BootID, renewed.Reservation.BootID)
+	}
+}
+
+func TestANodeIsNotBackUntilItsPoolersWork(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	works, fails := &state.PoolerReport{}, &state.PoolerReport{Problem: "its port is in use"}
+	for _, rule := range []struct {
+		name          string
+		pooler        spec.Pooler
+		writes, reads *state.PoolerReport
+		isBack        bool
+	}{
+		{"it works", spec.Pooler{}, works, nil, true},
+		{"it has not started", spec.Pooler{}, nil, nil, false},
+		{"it fails", spec.Pooler{}, fails, nil, false},
+		{"its read port fails", spec.Pooler{ReadPort: 6433}, works, fails, false},
+		{"the operator runs it", spec.Pooler{Hook: &spec.PoolerHook{}}, nil, nil, true},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			in := inputOf(new(*w.Record), w.Observed())
+			in.Record.Spec = new(*w.Record.Spec)
+			in.Record.Spec.Pooler = &rule.pooler
+			for _, node := range []string{"a", "c"} {
+				changeView(in.Observed, node, func(v *state.NodeView) { v.Report.Pooler, v.Report.ReadPooler = works, works })
+			}
+			changeView(in.Observed, "b", func(v *state.NodeView) {
+				v.Report.Pooler, v.Report.ReadPooler, v.Report.BootID = rule.writes, rule.reads, "2"
+			})
+			if got := codesOf(in, "c", false); (got == "") != rule.isBack {
+				t.Errorf("another node got %q", got)
+			}
+			if got := codesOf(in, "b", false) + codesOf(in, "c", true); got != "" {
+				t.Errorf("the node itself, or another with downtime, got %q", got)
+			}
+			in.Record.Reservation = &state.Reservation{Node: "b", BootID: "1", Until: in.Observed.Now.Add(time.Hour)}
+			if end := reservation.End(in); (end != nil) != rule.isBack {
+				t.Errorf("End() = %+v", end)
+			}
+		})
 	}
 }
 

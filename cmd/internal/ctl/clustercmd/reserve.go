@@ -29,10 +29,10 @@ func (a app) reserveCommand() *cobra.Command {
 		Long: `Exit with 0 if the host of a node can shut down or reboot now. Otherwise, list
 the reasons and exit with 1. NODE defaults to the node of the local ramd.
 
-A host can go down if all other nodes are healthy, commits continue without it,
-and no restart or operation is in progress. The primary must be able to switch
-over, which it does when its host shuts down. Before you turn that host off in
-any other way, run "ramctrl switchover".
+A host can go down if all other nodes are healthy, their poolers work, commits
+continue without it, and no restart or operation is in progress. The primary
+must be able to switch over, which it does when its host shuts down. Before you
+turn that host off in any other way, run "ramctrl switchover".
 
 The host then has the cluster's only reservation: no other host gets one, and no
 other healthy server is restarted. The reservation ends when the host has
