@@ -82,7 +82,11 @@ func TestHostsWithPoolersGoDownOneAtATime(t *testing.T) {
 	second := cluster.Except(cluster.ABC, "a", first)[0]
 	c.Part("pooled clients see no error when the host shuts down", func(t *testing.T) {
 		others := startPooledClients(t, c, 1, "a", second)
+		disconnected := commitUntilDisconnected(t, workload.ConnectPooled(t, c, first))
 		shutDownDuringTransaction(t, c, first)
+		if err := <-disconnected; err != nil {
+			t.Errorf("a client of the host's own pooler was interrupted in a transaction: %v", err)
+		}
 		others.checkNoFailure(t)
 	})
 	c.Part("the next host waits for the reservation, and then for the node", func(t *testing.T) {
@@ -93,6 +97,25 @@ func TestHostsWithPoolersGoDownOneAtATime(t *testing.T) {
 		c.Start(first)
 		reserve(c, second)
 	})
+}
+
+// commitUntilDisconnected runs one transaction after another. The channel receives nil when a transaction cannot begin,
+// or the error of one that has begun.
+func commitUntilDisconnected(t *testing.T, conn *pgx.Conn) <-chan error {
+	result := make(chan error, 1)
+	go func() {
+		defer close(result)
+		for {
+			if _, err := conn.Exec(t.Context(), "BEGIN"); err != nil {
+				return
+			}
+			if _, err := conn.Exec(t.Context(), "SELECT pg_sleep(0.05); COMMIT"); err != nil {
+				result <- err
+				return
+			}
+		}
+	}()
+	return result
 }
 
 // shutDownDuringTransaction stops a node as the shutdown of its host does. A transaction that is open on its pooler must

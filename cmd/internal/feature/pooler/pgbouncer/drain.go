@@ -16,8 +16,8 @@ import (
 const (
 	// handshakeWait is the time in which a connection that has already begun appears among PgBouncer's clients.
 	handshakeWait = 200 * time.Millisecond
-	// DisconnectWait is how long a drain lets clients continue, so that those with a short session can complete it. It
-	// ends before a new client sends its SYN for the third time, after 3 s.
+	// DisconnectWait is the age up to which a drain lets a session continue, so that a short one can end by itself.
+	// Waiting for an older one would only make the new clients of an endpoint exceed their connect_timeout.
 	DisconnectWait = 2 * time.Second
 	// disconnectInterval is how often a drain checks whether clients remain.
 	disconnectInterval = 50 * time.Millisecond
@@ -27,7 +27,7 @@ const (
 
 // drain prepares PgBouncer for a stop that interrupts no transaction. New connections get no response, so that they are
 // retried after the stop: at the next holder of the endpoint, or at the next host of the connection string. The
-// remaining clients are paused after DisconnectWait, and their transactions have up to limit to finish.
+// remaining clients are paused within DisconnectWait, and their transactions have up to limit to finish.
 //
 // PgBouncer serves no client afterwards. It is therefore restarted if ramd has not stopped it after stopWait.
 func (p *process) drain(ctx context.Context, limit time.Duration) error {
@@ -45,32 +45,49 @@ func (p *process) drain(ctx context.Context, limit time.Duration) error {
 	p.log.Info().Msg("draining the clients before a stop")
 	clock.Sleep(ctx, handshakeWait)
 	p.mu.Lock()
-	config := p.settings.Config
+	config, held := p.settings.Config, p.hold
 	p.mu.Unlock()
 	clock.PollFor(ctx, DisconnectWait, disconnectInterval, func() bool {
 		clients, err := command(ctx, config, "SHOW CLIENTS")
-		return err == nil && !hasTCPClient(clients)
+		return err == nil && !hasRecentClient(clients)
 	})
 	if config.Pooler.Mode == spec.PoolSessions {
 		return filterErr // a pause would wait until the clients disconnect
 	}
 	pausing, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	// The end of a hold, such as that of the shutdown's own switchover, would also end this pause.
+	if held != nil {
+		select {
+		case <-held.ended:
+		case <-pausing.Done():
+		}
+	}
 	if err := pause(pausing, config); err != nil {
 		return errors.Join(filterErr, fmt.Errorf("wait for the open transactions: %w", err))
 	}
 	return filterErr
 }
 
-// hasTCPClient reports whether the rows of SHOW CLIENTS include a client that is not on the Unix socket, as the
-// supervisor itself is.
-func hasTCPClient(clients []map[string]string) bool {
+// hasRecentClient reports whether the rows of SHOW CLIENTS include a TCP client that is younger than DisconnectWait.
+// The newest client is the console's own, on the Unix socket. It gives the present time in PgBouncer's time zone.
+func hasRecentClient(clients []map[string]string) bool {
+	var now, latest time.Time
 	for _, client := range clients {
-		if client["addr"] != "unix" {
+		// The time is followed by the abbreviation of its zone, which Go cannot parse for every zone.
+		text := client["connect_time"]
+		connected, err := time.Parse(time.DateTime, text[:min(len(text), len(time.DateTime))])
+		if err != nil {
 			return true
 		}
+		if connected.After(now) {
+			now = connected
+		}
+		if client["addr"] != "unix" && connected.After(latest) {
+			latest = connected
+		}
 	}
-	return false
+	return now.Sub(latest) < DisconnectWait
 }
 
 // ignoreNewConnections makes the kernel drop each SYN for the listening TCP sockets of a process. Closing those sockets
