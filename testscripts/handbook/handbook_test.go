@@ -36,8 +36,11 @@ func TestEveryBlockOfTheHandbookCanBeRun(t *testing.T) {
 
 // The limits count words as wc does, including commands and their output.
 func TestTheGuidesAreShort(t *testing.T) {
-	const featureLimit = 2000
-	limits := map[string]int{"handbook.md": 12000, "on-call.md": 3000, "known-issues.md": 3500}
+	const featureLimit = 1000
+	limits := map[string]int{
+		"handbook.md": 12000, "on-call.md": 3000, "guarantees.md": 1500, "known-issues.md": 3500,
+		"adopt.md": 1300, "migration.md": 1300,
+	}
 	paths, err := filepath.Glob(filepath.Join(guides, "*.md"))
 	if err != nil {
 		t.Fatal(err)
