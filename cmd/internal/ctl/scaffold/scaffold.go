@@ -131,7 +131,7 @@ func findPackages(dir string) ([]file, error) {
 		return files, err
 	}
 	if len(files) == 0 {
-		return nil, cli.Usagef("invalid --packages: %s has no file ram_*.deb; download a release's, or run make packages", dir)
+		return nil, cli.Usagef("invalid --packages: %s has no file ram_*.deb; run make packages in ram's checkout", dir)
 	}
 	return files, nil
 }
@@ -218,7 +218,7 @@ func (r result) text(o options, hasPackages bool) string {
 	for _, row := range [][2]string{
 		{o.specFile(), "the spec"},
 		{inventoryFile, "the hosts, for playbook.yml and roles/"},
-		{".github/", "the workflow that plans pull requests"},
+		{".github/", "the workflow that plans pull requests; complete install-ramctrl.sh for it"},
 		{secretsDir + "/", "passwords and keys; Git ignores them, so keep a copy elsewhere"},
 	} {
 		fmt.Fprintf(&text, "  %-*s  %s\n", max(len(inventoryFile), len(o.specFile())), row[0], row[1])
@@ -228,8 +228,8 @@ func (r result) text(o options, hasPackages bool) string {
 		text.WriteString(render.Checklist(o.specFile(), r.Checklist, nil) + "\n")
 	}
 	if !hasPackages {
-		fmt.Fprintf(&text, "No package of ram was found. Download ram_VERSION_ARCHITECTURE.deb from a release to %s/.\n\n",
-			filepath.Join(r.Directory, packagesDir))
+		fmt.Fprintf(&text, "No package of ram was found. Run make packages in ram's checkout, and copy "+
+			"bin/packages/*.deb to %s/.\n\n", filepath.Join(r.Directory, packagesDir))
 	}
 	if o.usesBucket() && len(o.Environment) == 0 {
 		fmt.Fprintf(&text, "Unless the hosts have access to the bucket, put its credentials in %s.\n\n",
