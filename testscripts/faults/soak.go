@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -308,12 +307,6 @@ func (s *soak) operate(args ...string) bool {
 		limit = 20 * time.Second
 	}
 	r := s.CtlFor(limit, args...)
-	// The retention policy begins a prune after a backup. A command that needs the backups is rejected meanwhile; see
-	// "Backups" in examples/guides/known-issues.md.
-	if m := pruneInProgress.FindStringSubmatch(r.String()); m != nil && r.Code > 0 {
-		s.CtlFor(limit, "operation", "follow", m[1])
-		r = s.CtlFor(limit, args...)
-	}
 	err := commandError(args, r)
 	switch {
 	case err == nil:
@@ -346,8 +339,6 @@ func (s *soak) repeatRejected() {
 	s.round.repaired = time.Now()
 	s.settle()
 }
-
-var pruneInProgress = regexp.MustCompile(`operation (\d+) \(prune\) is in progress`)
 
 // await retries attempt until it returns nil. After s.Timeout it fails the test.
 func (s *soak) await(description string, attempt func() error) {

@@ -50,7 +50,9 @@ func (a app) startJob(ctx context.Context, f follow.Flags, begin func(*api.Clien
 	if err != nil {
 		return err
 	}
-	started, err := begin(client)
+	started, err := follow.AfterPruning(ctx, a.App, client, f, func() (api.OperationResponse, error) {
+		return begin(client)
+	})
 	if err != nil {
 		return err
 	}

@@ -119,7 +119,12 @@ func (a app) extract(ctx context.Context, f extractFlags) error {
 	}
 	r, dry := f.request, f.request
 	dry.DryRun = true
-	plan, err := api.ExtractRoute.Call(ctx, client, dry)
+	send := func(r api.ExtractRequest) (api.ExtractResponse, error) {
+		return follow.AfterPruning(ctx, a.App, client, f.Flags, func() (api.ExtractResponse, error) {
+			return api.ExtractRoute.Call(ctx, client, r)
+		})
+	}
+	plan, err := send(dry)
 	if err != nil {
 		return err
 	}
@@ -136,7 +141,7 @@ func (a app) extract(ctx context.Context, f extractFlags) error {
 	r.Repository = plan.Backup.Repository
 	r.Backup = plan.Backup.ID
 	r.Node = plan.Job.Node
-	if plan, err = api.ExtractRoute.Call(ctx, client, r); err != nil {
+	if plan, err = send(r); err != nil {
 		return err
 	}
 	o := follow.Operation{Flags: f.Flags, ID: plan.Job.ID, Job: &plan.Job}

@@ -72,6 +72,48 @@ func backupDone() api.OperationResponse {
 	return a
 }
 
+func TestACommandWaitsForADeletionOfBackups(t *testing.T) {
+	for _, c := range []struct {
+		rule     string
+		conflict state.JobKind
+		args     string
+		call     string
+		requests int
+		want     string
+	}{
+		{"a job is requested again", state.JobPrune, "create", "POST /backup", 2, "the next response"},
+		{"also with --detach", state.JobPrune, "create --detach", "POST /backup", 2, "the next response"},
+		{"so is a restore", state.JobPrune, "restore --to-point p", "POST /backup/restore", 2, "the next response"},
+		{"and an extraction", state.JobPrune, "extract --table t", "POST /backup/extract", 2, "the next response"},
+		{"--timeout limits the wait", state.JobPrune, "create --timeout 10s", "POST /backup", 1, "nothing was started"},
+		{"no other operation is awaited", state.JobVerify, "create", "POST /backup", 1, "operation 12 is in progress"},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f, end := newCluster(t), time.Now().Add(time.Minute)
+				conflicting := func() api.OperationResponse {
+					if time.Now().Before(end) {
+						return job12(c.conflict, running, 1, nil)
+					}
+					return job12(c.conflict, state.OutcomeDone, 60, nil)
+				}
+				f.Always("GET /operations", []state.Operation{conflicting().Operation})
+				f.On("GET /operations/12", func(int, *http.Request) (any, error) { return conflicting(), nil })
+				f.On(c.call, func(int, *http.Request) (any, error) {
+					if conflicting().Operation.InProgress() {
+						return nil, api.Conflictf(state.CodeOperationInProgress, "operation 12 is in progress")
+					}
+					return nil, api.Conflictf(state.CodeConflict, "the next response")
+				})
+				got := ctltest.Operator{Cluster: f}.Run(t.Context(), strings.Fields("backup "+c.args)...)
+				if f.Made(c.call) != c.requests || !strings.Contains(got.Stderr, c.want) {
+					t.Errorf("%d requests: %+v", f.Made(c.call), got)
+				}
+			})
+		})
+	}
+}
+
 func TestBackupCreateShowsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := job12(state.JobBackup, running, 0, nil)

@@ -97,7 +97,12 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	}
 	dry := r
 	dry.DryRun = true
-	plan, err := api.RestoreRoute.Call(ctx, client, dry)
+	send := func(r api.RestoreRequest) (api.RestoreResponse, error) {
+		return follow.AfterPruning(ctx, a.App, client, f.Flags, func() (api.RestoreResponse, error) {
+			return api.RestoreRoute.Call(ctx, client, r)
+		})
+	}
+	plan, err := send(dry)
 	if err != nil {
 		return err
 	}
@@ -112,7 +117,7 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	r.Repository = plan.Backup.Repository
 	r.Backup = plan.Backup.ID
 	r.Node = plan.Node
-	plan, err = api.RestoreRoute.Call(ctx, client, r)
+	plan, err = send(r)
 	if err != nil {
 		return err
 	}

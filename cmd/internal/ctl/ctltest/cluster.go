@@ -97,7 +97,10 @@ func respond(data any, err error) (*http.Response, error) {
 	envelope := api.Envelope{Success: err == nil, Timestamp: time.Now()}
 	status := http.StatusOK
 	var rejected HTTPError
+	var coded *api.Error
 	switch {
+	case errors.As(err, &coded):
+		status, envelope.Code, envelope.Message = coded.Status, coded.Code, coded.Message
 	case errors.As(err, &rejected):
 		status, envelope.Message = rejected.Status, rejected.Message
 	case err != nil:

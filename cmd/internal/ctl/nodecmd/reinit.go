@@ -56,7 +56,9 @@ are compared by content, so damaged blocks are replaced too.`,
 		return a.onNodes(ctx, args, f, nodeAction{
 			begin: func(ctx context.Context, client *api.Client, r api.NodesRequest) (api.RunStarted, error) {
 				r.Restore, r.FullCopy = source, full
-				return api.ReinitRoute.Call(ctx, client, r)
+				return follow.AfterPruning(ctx, a.App, client, f, func() (api.RunStarted, error) {
+					return api.ReinitRoute.Call(ctx, client, r)
+				})
 			},
 			check: func(ctx context.Context, client *api.Client, s status.Status) error {
 				if args[0] == s.Primary {
