@@ -12,6 +12,12 @@ import (
 
 const notifyFailing state.ConditionCode = "notify_failing"
 
+// The conditions that a major upgrade leaves to the operator.
+const (
+	UpgradeNotFinalized state.ConditionCode = "upgrade_not_finalized"
+	RepairNeeded        state.ConditionCode = "repair_needed"
+)
+
 // operationRules are mostly states that an operator has requested, and must not forget.
 var operationRules = []rule{
 	{
@@ -33,13 +39,13 @@ var operationRules = []rule{
 		onCluster: checkRestore,
 	},
 	{
-		code:      "upgrade_not_finalized",
+		code:      UpgradeNotFinalized,
 		meaning:   "Notice: a standby stays on the old major version.",
 		remedy:    "When you are satisfied with the new version, run `ramctrl upgrade finalize`.",
 		onCluster: checkUpgrade,
 	},
 	{
-		code: "repair_needed",
+		code: RepairNeeded,
 		meaning: "A major upgrade may have left [indexes or stored values " +
 			"wrong](upgrades.md#results-that-differ-between-versions).",
 		remedy:    "[Repair the objects, or acknowledge them](upgrades.md#results-that-differ-between-versions).",

@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/monitor/health"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -84,9 +85,26 @@ func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, 
 		for _, left := range result.Leftovers {
 			a.Info("\n%s", left)
 		}
+		reportUpgrade(ctx, a, client, result.Steps)
 		return result.Print(a)
 	}
 	return cmp.Or(result.Print(a), runError(w.run, end))
+}
+
+// reportUpgrade prints what is left for the operator to do, if the steps of a run include a major upgrade.
+func reportUpgrade(ctx context.Context, a *cli.App, client *api.Client, steps []state.RunStep) {
+	if !slices.ContainsFunc(steps, func(s state.RunStep) bool { return s.Kind == state.StepUpgrade }) {
+		return
+	}
+	current, err := api.StatusRoute.Call(ctx, client)
+	if err != nil {
+		// The run has succeeded nevertheless.
+		a.Warn("Check with ramctrl status whether the upgrade needs repairs, or has yet to be finalized.")
+		return
+	}
+	for _, c := range current.Conditions.Select(health.RepairNeeded, health.UpgradeNotFinalized) {
+		a.Info("\n%s.\nNext: %s.", render.Capital(c.Message), c.Remedy)
+	}
 }
 
 // runError returns the error for an unsuccessful outcome, with the next action.

@@ -184,3 +184,23 @@ func TestRunProgressIsRedrawnOnATerminal(t *testing.T) {
 		}
 	})
 }
+
+func TestAMajorUpgradeEndsWithWhatIsLeftToDo(t *testing.T) {
+	for kind, isReported := range map[state.StepKind]bool{state.StepUpgrade: true, state.StepRestart: false} {
+		f, run, after := newCluster(t), ctltest.Run7(state.RunDone, state.StepDone), ctltest.Status()
+		run.Run.Steps[0].Kind = kind
+		after.Conditions = []state.Condition{
+			{Code: "repair_needed", Message: "an index may be wrong", Remedy: "ramctrl upgrade acknowledge"},
+			{Code: "upgrade_not_finalized", Message: "a standby is old", Remedy: "ramctrl upgrade finalize"},
+			{Code: "drift", Message: "it is unrelated"},
+		}
+		f.Always("GET /runs/7", run)
+		f.Always("GET /status", after)
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "apply", "--follow", "7")
+		const want = "\nAn index may be wrong.\nNext: ramctrl upgrade acknowledge.\n\n" +
+			"A standby is old.\nNext: ramctrl upgrade finalize.\n"
+		if got.Code != 0 || strings.HasSuffix(got.Stdout, want) != isReported {
+			t.Errorf("%s: %+v", kind, got)
+		}
+	}
+}
