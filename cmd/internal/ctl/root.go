@@ -69,9 +69,9 @@ func commands(a *cli.App) []*cobra.Command {
 // arrangeHelp lists the commands by task, the daily ones first.
 func arrangeHelp(root *cobra.Command) {
 	for _, group := range []struct{ title, names string }{
-		{"Inspect the cluster:", "status health nodes events logs sessions connect"},
+		{"Inspect the cluster:", "status health events logs sessions connect"},
 		{"Change the spec:", "validate plan apply spec source"},
-		{"Operate the cluster:", "backup switchover failover pause resume upgrade operation secrets"},
+		{"Operate the cluster:", "nodes backup switchover failover pause resume upgrade operation secrets"},
 		{"Create a cluster:", "init dev migration"},
 		{"Other:", "tools version"},
 	} {

@@ -78,6 +78,18 @@ func TestDSNListsAllDataNodes(t *testing.T) {
 	}
 }
 
+func TestDSNWarnsOfADatabaseThatTheSpecDoesNotCreate(t *testing.T) {
+	f, s := newCluster(t), ctltest.Spec()
+	s.Databases = []spec.Database{{Name: "orders"}, {Name: "dropped", Ensure: spec.Absent}}
+	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
+	for name, warns := range map[string]bool{"orders": false, "postgres": false, "order": true, "dropped": true} {
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "dsn", "--dbname", name)
+		if got.Code != 0 || !strings.Contains(got.Stdout, "/"+name+"?") || strings.Contains(got.Stderr, "may not exist") != warns {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}
+
 func TestDSNSpreadsDirectReaders(t *testing.T) {
 	const random = "load_balance_hosts=random"
 	for _, c := range []struct {

@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
 	"github.com/ramhq/ram/spec"
 )
@@ -133,6 +134,9 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 		missing := cmp.Or(resp.Spec.Postgres.TLSCAFile, "ca.crt from a ramd data directory to the directory of admin.token")
 		a.Warn("With this connection string, clients do not verify the server's identity. Copy %s, and run this again.", missing)
 	}
+	if !ensuresDatabase(resp.Spec, f.dbname) {
+		a.Warn("Database %q may not exist, because the spec does not create it. Check --dbname.", f.dbname)
+	}
 	for _, note := range s.notes {
 		a.Warn("%s", note)
 	}
@@ -147,6 +151,12 @@ func (a app) serverCAFile(resp api.SpecResponse) string {
 		return ""
 	}
 	return caFile
+}
+
+// ensuresDatabase reports whether a database exists in every cluster that matches the spec.
+func ensuresDatabase(c *spec.Cluster, name string) bool {
+	creates := func(db spec.Database) bool { return db.Name == name && db.Ensure != spec.Absent }
+	return name == pg.Database || slices.ContainsFunc(c.Databases, creates)
 }
 
 func dataNodes(c *spec.Cluster) []spec.Node {
