@@ -53,6 +53,16 @@ Conditions:
 	}
 }
 
+func TestAPrimaryThatIsBeingReplacedIsShownAsTheOldOne(t *testing.T) {
+	s := status.Status{
+		Cluster: "demo", Revision: 3, Failover: &status.FailoverStatus{Kind: state.KindSwitchover, OldPrimary: "a"},
+		Nodes: []status.NodeStatus{{Name: "a", Role: state.RolePrimary, State: status.NodeRunning}},
+	}
+	if out := Status(s, Style{}); !strings.Contains(out, "NO PRIMARY") || !strings.Contains(out, "a     old primary  running") {
+		t.Error(out)
+	}
+}
+
 func TestRejectedPreflightNamesNoNewPrimary(t *testing.T) {
 	out := Preflight(dryrun.Preview{
 		Kind: state.KindFailover, Term: 5, InProgress: true, Primary: "a",

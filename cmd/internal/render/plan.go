@@ -35,7 +35,10 @@ type planText struct {
 	plan  planner.Plan
 }
 
-func (r *planText) printf(format string, args ...any) { fmt.Fprintf(r.out, format, args...) }
+// printf writes whole lines, and wraps them at the width of the style.
+func (r *planText) printf(format string, args ...any) {
+	r.out.WriteString(wrapLines(fmt.Sprintf(format, args...), r.style.Width))
+}
 
 // body writes the plan without its title.
 func (r *planText) body() {
@@ -232,7 +235,8 @@ func (r *planText) step(lead string, s planner.Step, numbers map[string]int) {
 	}
 }
 
-// sql writes statements as a script, with comments for their database and their consequences.
+// sql writes statements as a script, with comments for their database and their consequences. No line is wrapped,
+// because a break would change a literal or end a comment.
 func (r *planText) sql(pad string, statements []state.ObjectChange) {
 	database := ""
 	for _, s := range statements {
@@ -241,11 +245,11 @@ func (r *planText) sql(pad string, statements []state.ObjectChange) {
 			if database = s.Database; database == "" {
 				place = "in any database"
 			}
-			r.printf("%s%s\n", pad, r.style.Faint("-- "+place))
+			fmt.Fprintf(r.out, "%s%s\n", pad, r.style.Faint("-- "+place))
 		}
-		r.printf("%s%s;\n", pad, oneLine(s.SQL))
+		fmt.Fprintf(r.out, "%s%s;\n", pad, oneLine(s.SQL))
 		for _, line := range s.Details {
-			r.printf("%s%s\n", pad, r.style.Bad("--   "+oneLine(line)))
+			fmt.Fprintf(r.out, "%s%s\n", pad, r.style.Bad("--   "+oneLine(line)))
 		}
 	}
 }

@@ -64,15 +64,15 @@ func Source(r api.SourceResponse, style Style) string {
 	if !s.FetchedAt.IsZero() {
 		line("fetched", style.stamp(s.FetchedAt))
 	}
-	if r.Pending != nil {
-		fmt.Fprintf(&out, "\nNot applied from commit %s:\n", s.HeadInfo.Short())
-		plan := *r.Pending
-		// Omit the flags of ramctrl apply, because a commit needs ramctrl source approve instead.
-		plan.Summary.Destructive = false
-		plan.Summary.OutsideWindow = false
-		out.WriteString(Plan(plan, style))
+	heading := wrapLines(out.String(), style.Width)
+	if r.Pending == nil {
+		return heading
 	}
-	return out.String()
+	plan := *r.Pending
+	// Omit the flags of ramctrl apply, because a commit needs ramctrl source approve instead.
+	plan.Summary.Destructive = false
+	plan.Summary.OutsideWindow = false
+	return fmt.Sprintf("%s\nNot applied from commit %s:\n%s", heading, s.HeadInfo.Short(), Plan(plan, style))
 }
 
 // RevisionDiff formats the difference between two revisions in the notation of a plan.

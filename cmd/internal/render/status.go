@@ -145,7 +145,7 @@ func statusNodes(s status.Status, style Style) string {
 	type node = status.NodeStatus
 	t := table[node]{style: style, indent: "  ", columns: []column[node]{
 		{title: "NODE", cell: func(n node) cell { return plain(n.Name) }},
-		{title: "ROLE", cell: func(n node) cell { return statusRole(n.Role) }},
+		{title: "ROLE", cell: func(n node) cell { return currentRole(n, s.Failover) }},
 		{title: "STATE", cell: statusState},
 		{title: "ADDRESS", cell: func(n node) cell { return plain(address(n.Host, n.Port)) }},
 		{title: "TIMELINE", right: true, cell: func(n node) cell { return plain(timelineText(n.Timeline)) }},
@@ -173,6 +173,15 @@ func nodeNotes(nodes []status.NodeStatus) string {
 		}
 	}
 	return out.String()
+}
+
+// currentRole returns the role of a node's server. failover is nil unless one is in progress.
+func currentRole(n status.NodeStatus, failover *status.FailoverStatus) cell {
+	if n.Role == state.RolePrimary && failover != nil && failover.OldPrimary == n.Name {
+		// Its server has yet to stop, but the cluster has no primary.
+		return plain("old primary")
+	}
+	return statusRole(n.Role)
 }
 
 func statusRole(role state.Role) cell {

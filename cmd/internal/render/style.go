@@ -10,7 +10,7 @@ type Style struct {
 	Zone *time.Location
 	// Now is the current time, used to compute ages. If it is zero, times are shown without an age.
 	Now time.Time
-	// Width is the number of columns that a status must fit; zero for no limit.
+	// Width is the number of columns that a status or a plan must fit; zero for no limit.
 	Width int
 	// Verbose makes a status show the details of conditions, and all columns despite Width.
 	Verbose bool
