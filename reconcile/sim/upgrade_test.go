@@ -267,6 +267,24 @@ func TestUpgradeWaitsForAWindowThatFitsTheRehearsedPause(t *testing.T) {
 	wantVersion(t, w, 18)
 }
 
+func TestUpgradeWaitsForAReservedHost(t *testing.T) {
+	w := runningCluster(t, 1, operationSpec)
+	reserved := state.Reservation{Node: "b", Until: w.Observed().Now.Add(time.Hour)}
+	if err := w.Propose(state.Command{Reserve: &state.Reserve{Reservation: reserved, Term: w.Record.Term}}); err != nil {
+		t.Fatal(err)
+	}
+	accept(t, w, withVersion(t, operationSpec, 18, time.Second))
+	w.Rounds(40)
+	if !inPhase(w, "wait")() {
+		t.Fatalf("the upgrade does not wait\n%s", w.Transcript(50))
+	}
+	if err := w.Propose(state.Command{EndReservation: &state.EndReservation{Reservation: reserved}}); err != nil {
+		t.Fatal(err)
+	}
+	upgradeEnded(t, w)
+	wantVersion(t, w, 18)
+}
+
 func TestAFailoverNeverPromotesTheFallback(t *testing.T) {
 	w := inTrial(t, 1)
 	w.InjectFault(sim.HostDies, "a")

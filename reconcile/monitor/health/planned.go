@@ -24,6 +24,10 @@ const (
 // altogether, because planned work can fail.
 const plannedDelay = 2 * time.Minute
 
+// rebootDelay is the least delay of an alert that the reboot of a reserved host may have caused. A reservation can last
+// much longer, but a host that has not returned by then needs attention.
+const rebootDelay = 15 * time.Minute
+
 // workMemory is how long after its end planned work may still cause a condition to appear.
 const workMemory = 10 * time.Second
 
@@ -105,6 +109,13 @@ func (w *plannedWork) mayCause(rec *state.Record, found state.Condition, now tim
 	// A cascading standby receives no WAL while its upstream is down.
 	cascadeStops := rec.Assignments[node].Cascaded() && now.Before(w.nodes[rec.SenderOf(node)])
 	return now.Before(w.nodes[node]) || cascadeStops
+}
+
+// rebootCauses reports whether a condition is one of a reserved host, and is normal while that goes down or starts. Its
+// effects on the cluster, such as blocked writes, are not.
+func (c *cluster) rebootCauses(found state.Condition) bool {
+	isReserved := found.Node != "" && found.Node == c.rec.ReservedNode()
+	return isReserved && (found.Code == state.NodeUnreachable || ruleOf(found.Code).planned == plannedTransition)
 }
 
 // stopsServer reports whether a step keeps the server of its node from working. The steps of most operations do so only

@@ -99,6 +99,9 @@ func (e *episode) advance(c *cluster, work *plannedWork, found state.Condition, 
 		e.delayedFrom = now
 		return false
 	}
+	if c.rebootCauses(found) {
+		return now.Sub(e.delayedFrom) >= max(r.delay, rebootDelay)
+	}
 	if e.planned {
 		return now.Sub(e.delayedFrom) >= max(r.delay, plannedDelay)
 	}

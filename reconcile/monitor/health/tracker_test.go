@@ -169,6 +169,29 @@ func TestPlannedWorkIsNotifiedOnlyIfItStalls(t *testing.T) {
 	}
 }
 
+func TestTheRebootOfAReservedHostIsNotifiedOnlyIfItStalls(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	for _, c := range []struct {
+		rule, seen string
+		period     time.Duration
+		want       string
+	}{
+		{"the host is down", "b silent", 10 * time.Minute, ""},
+		{"its server has yet to start", "b stopped", 10 * time.Minute, ""},
+		{"it does not return", "b silent", 20 * time.Minute, "error node_unreachable b"},
+		{"its disk is full", "b free 1GB", time.Minute, "error disk_space b"},
+		{"another host is down", "c silent", time.Minute, "error node_unreachable c"},
+		{"commits wait", "b idle; c idle", time.Minute, "error writes_blocked; error node_unhealthy c"},
+	} {
+		rec := *w.Record
+		rec.Reservation = &state.Reservation{Node: "b"}
+		l := leader{t: t, rec: &rec}
+		if got := summarize(l.observe(reconciletest.Observe(t, w, c.seen), c.period)); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.rule, got, c.want)
+		}
+	}
+}
+
 // runWith returns a run whose steps, given as KIND/NODE and separated by spaces, are running.
 func runWith(trigger state.Trigger, steps string) *state.Run {
 	run := &state.Run{ID: 7, Trigger: trigger}

@@ -289,6 +289,8 @@ func (p *planner) awaited() string {
 	switch conflict, locked := errors.AsType[*state.Conflict](rec.AdmitUpdate(*p.Enter(convert))); {
 	case p.Busy, !rec.Sync.Settled(), p.hasRemovedNodes():
 		return "the other changes to be complete"
+	case rec.Reservation != nil: // the conversion needs every node
+		return fmt.Sprintf("the reservation of node %s to end, because its host may go down", rec.ReservedNode())
 	case locked: // a rehearsal could expire again before the locks are free
 		return conflict.Awaited
 	case p.Observed.Postponed.Waits(p.Observed.Now):

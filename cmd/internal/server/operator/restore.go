@@ -188,6 +188,10 @@ func (s *RestoreService) submit(
 		resp.DataLoss += ", including the writes that the cluster accepts while the restore is staged; " +
 			"--stop-writes stops them first"
 	}
+	// A restore may be urgent, so it does not wait for a reserved host.
+	if reserved := s.store.Record().Reservation; reserved != nil {
+		resp.Warnings = append(resp.Warnings, reserved.String())
+	}
 	// This assignment is never committed. It only describes the restore to the node that checks it.
 	a := s.store.Record().Assignments[r.Node]
 	a.Duty, a.Data.Source = state.Primary{}.Duty(), state.RestoreFrom(&r.Source)

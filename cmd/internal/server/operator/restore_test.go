@@ -1,13 +1,17 @@
 package operator
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -140,5 +144,20 @@ func TestARestoreWithoutAnArchiveWarnsOfAnotherToolsBackups(t *testing.T) {
 		if got := strings.Contains(strings.Join(warnings, "\n"), "take a new backup with that tool"); got != want {
 			t.Errorf("with archive_command %q, the warnings are %q", command, warnings)
 		}
+	}
+}
+
+func TestTheDryRunOfARestoreWarnsOfAReservedHost(t *testing.T) {
+	rec := *reconciletest.ConvergedWorld(t, "a b c").Record
+	rec.Reservation = &state.Reservation{Node: "b"}
+	fsm := statestore.NewFSM()
+	fsm.Set(&rec)
+	s := RestoreService{
+		store:            statestore.Store{FSM: fsm},
+		callCheckRestore: func(context.Context, string, state.Assignment) (string, error) { return "", nil },
+	}
+	resp, err := s.submit(t.Context(), state.StateChange{}, restore.Request{Node: "a"}, api.RestoreResponse{}, true)
+	if err != nil || len(resp.Warnings) != 1 || !strings.Contains(resp.Warnings[0], "node b may go down") {
+		t.Errorf("got the warnings %q, and %v", resp.Warnings, err)
 	}
 }
