@@ -41,3 +41,15 @@ func Place(rec *state.Record, obs state.Observed, size pg.Bytes, node string, li
 	}
 	return node, limit, nil
 }
+
+// SpaceWarnings returns a warning for each reachable data node whose disk may be too small for a loaded copy of size
+// bytes. Every node stores the copy, and about as much WAL.
+func SpaceWarnings(rec *state.Record, obs state.Observed, size pg.Bytes) (warnings []string) {
+	for _, n := range rec.DataNodes() {
+		if v := obs.Nodes[n.Name]; v.Reachable && size > v.Report.FreeSpace/2 {
+			warnings = append(warnings, fmt.Sprintf("the copy and its WAL may fill the disk of node %s, which has %s free",
+				n.Name, v.Report.FreeSpace.Human()))
+		}
+	}
+	return warnings
+}

@@ -36,3 +36,16 @@ func TestExtractionPrefersAStandbyWithEnoughSpace(t *testing.T) {
 		}
 	}
 }
+
+func TestTheCopyIsComparedWithTheDiskOfEveryNode(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	obs := w.Observed()
+	for name, free := range map[string]pg.Bytes{"a": pg.TB, "b": 20 * pg.GB, "c": 15 * pg.GB} {
+		view := obs.Nodes[name]
+		view.Report.FreeSpace = free
+		obs.Nodes[name] = view
+	}
+	if got := extraction.SpaceWarnings(w.Record, obs, 10*pg.GB); len(got) != 1 || !strings.Contains(got[0], "node c") {
+		t.Errorf("got %q, want a warning of node c", got)
+	}
+}

@@ -84,9 +84,8 @@ func (s *service) planExtraction(
 	}
 	rec, obs := s.core.Store.Record(), s.core.Leader.Observed() // reading the repository may have taken a while
 	primary := obs.Nodes[rec.Primary].Report
-	if !e.IsDump() && loaded > primary.FreeSpace/2 {
-		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the copy and its WAL may fill the disk of the primary, which has %s free",
-			primary.FreeSpace.Human()))
+	if !e.IsDump() {
+		plan.Warnings = append(plan.Warnings, extraction.SpaceWarnings(rec, obs, loaded)...)
 	}
 	e.Source = state.RestoreSource{
 		Repository: chosen.RepositoryName, Backup: chosen.Entry.ID, Target: r.Target, Timeline: chosen.Timeline,
