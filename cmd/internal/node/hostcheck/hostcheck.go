@@ -78,10 +78,7 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster, features ...F
 		check(ctx, c, &found)
 	}
 	found.tryPasswords(ck, c)
-	if available, err := memory.Read(os.DirFS("/")); err == nil { // otherwise the plan only lacks some warnings
-		found.Memory = available.Limit
-		found.CPUs = runtime.NumCPU()
-	}
+	found.measureHost()
 	checks.Wait()
 	if comparison != nil {
 		found.Objects = new(comparison.FullReport())
@@ -328,4 +325,16 @@ func (ck *Checker) checkRepository(
 		h.Add(repository.CheckWritable(ctx), object, "url", "storage_class", "object_lock")
 	}
 	return h.Findings, keys
+}
+
+// measureHost sets the memory and the processors that this process may use. If they are unknown, the plan only lacks
+// some warnings.
+func (h *Result) measureHost() {
+	available, err := memory.Read(os.DirFS("/"))
+	if err != nil {
+		return
+	}
+	h.Memory = available.Limit
+	// Go's runtime limits GOMAXPROCS to the CPU quota of the control group, rounded up and at least 2.
+	h.CPUs = min(runtime.NumCPU(), runtime.GOMAXPROCS(0))
 }
