@@ -80,7 +80,7 @@ func (s *soak) checkEvents() error {
 }
 
 // isAbortedWork reports whether an event may concern the job or the Git commit of an interrupted command, which a later
-// step has overtaken. A switchover can abort a backup, for example; see "Backups" in examples/guides/known-issues.md.
+// step has overtaken. A switchover can abort a backup, for example; see examples/guides/known-issues.md.
 func (s *soak) isAbortedWork(e state.Event) bool {
 	return s.round.disturbed && (e.Kind == state.EventJob || e.Kind == state.EventSource)
 }
