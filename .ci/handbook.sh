@@ -88,7 +88,7 @@ authorize_deploy_key() { ssh git.example.org sudo tee -a /home/git/.ssh/authoriz
 
 # lose_host ADDRESS cuts the power of the primary's machine, and waits until the cluster has replaced it.
 lose_host() {
-  ssh "$1" sudo systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl poweroff --force --force || return
+  ssh "$1" sudo systemd-run --on-active=1 --timer-property=AccuracySec=1ms poweroff --force --no-sync || return
   until ramctrl status | grep node_unreachable && psql "$(cat secrets/app.uri)" -c 'SELECT'; do sleep 1; done
 }
 

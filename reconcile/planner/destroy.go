@@ -32,7 +32,7 @@ func (d *reviewer) markDestructiveChanges() {
 		case kind == "node" && removed && stepsDeferred:
 			// Otherwise the step that retires the node shows it.
 			if hasData := d.rec.Assignments[name].Data.Generation > 0; hasData {
-				c.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
+				c.Destroys = dataOfNode(name)
 			}
 		case kind == "backup" && !removed:
 			b := d.desired.Backups[slices.IndexFunc(d.desired.Backups, func(b spec.Backup) bool { return b.Name == name })]

@@ -50,7 +50,7 @@ func (d *memberPlanner) planRetire(name string) {
 	}
 	if !view.Reported || view.Report.Data.State == pg.DirCluster {
 		// Without a report, the node must be assumed to have data.
-		s.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
+		s.Destroys = dataOfNode(name)
 	}
 	s.After = append(s.After, d.clonesBeforeRetiring(name)...)
 	switch {
@@ -69,6 +69,12 @@ func (d *memberPlanner) planRetire(name string) {
 			"after %s without a report, the node is removed anyway", name, RemovalTimeout)
 	}
 	d.out.addStep(s)
+}
+
+// dataOfNode describes what the removal of a node destroys. An approval is bound to this text, so it is the same
+// whichever step removes the node, and however long the node has been unreachable.
+func dataOfNode(name string) string {
+	return fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
 }
 
 // clonesBeforeRetiring returns the IDs of the steps that provide new nodes with their data. A healthy standby that was
@@ -123,8 +129,8 @@ func (d *memberPlanner) planLeave(name string) {
 	case d.notAdopted(name):
 		s.Details = []string{fmt.Sprintf("PostgreSQL on node %s was not adopted and is left unchanged", name)}
 	case d.rec.Assignments[name].Role() != "" && removalTimedOut(d.obs.Nodes[name]):
-		s.Destroys = fmt.Sprintf("the data on node %s: when ramd runs there again, it stops PostgreSQL and renames "+
-			"the data directory", name)
+		s.Destroys = dataOfNode(name)
+		s.Details = []string{"when ramd runs there again, it stops PostgreSQL and renames the data directory"}
 	}
 	if d.inSyncSet(name) && len(s.After) == 0 {
 		s.WaitingFor = outOfSyncNames(name)

@@ -1,8 +1,10 @@
 package approval_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
@@ -64,6 +66,23 @@ func TestAClearedLockoutNeedsNoApproval(t *testing.T) {
 		plan := planner.Plan{Effects: []planner.Effect{{Impact: spec.ImpactLockout, Text: "can lock out", Cleared: cleared}}}
 		if got := approval.Effects(w.Record, next, plan); len(got) != want {
 			t.Errorf("cleared = %t: got %q, want %d effects", cleared, got, want)
+		}
+	}
+}
+
+// An approval is bound to the texts of the effects, and a lost node is often replaced within its removal timeout.
+func TestTheRemovalOfALostNodeHasTheSameEffectsAtAnyTime(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	next := reconciletest.MustSpec(t, "a b d")
+	want := approval.Effects(w.Record, next, planner.Diff(next, w.Record, w.Observed()))
+	for _, silence := range []time.Duration{planner.RemovalTimeout / 2, 2 * planner.RemovalTimeout} {
+		obs := w.Observed()
+		lost := obs.Nodes["c"]
+		lost.Reachable = false
+		lost.SinceReport = silence
+		obs.Nodes["c"] = lost
+		if got := approval.Effects(w.Record, next, planner.Diff(next, w.Record, obs)); !slices.Equal(got, want) {
+			t.Errorf("after %s: got %q, want %q", silence, got, want)
 		}
 	}
 }
