@@ -216,6 +216,10 @@ integration-sim:
 .PHONY: integration-caches
 integration-caches: export GOGC := 400
 integration-caches: integration-prerequisites
+	-@for release in $$(tail -n +2 .ci/released/tag); do \
+	  source=$$(mktemp -d); $(GIT) archive "$$release" | tar -x -C "$$source" && \
+	    go -C "$$source" build ./cmd/ramd ./cmd/ramctrl; rm -rf "$$source"; \
+	done
 	-@go test -count=1 -vet=off -timeout 0 ./testscripts/s3server
 	-@.ci/stores.sh >/dev/null
 	-@CGO_ENABLED=1 go list -export -test $(RACE_FLAGS) $(RACE) >/dev/null

@@ -24,18 +24,19 @@ import (
 	"github.com/ramhq/ram/testscripts/workload"
 )
 
-// previousRelease returns the commit or tag of the latest release. RAM_TEST_PREVIOUS overrides it with any Git revision.
-func previousRelease(t *testing.T) string {
+// releases returns the commits or tags of the releases, the latest first. RAM_TEST_PREVIOUS overrides them with any Git
+// revisions.
+func releases(t *testing.T) []string {
 	text, err := os.ReadFile("../../.ci/released/tag")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, revision, _ := strings.Cut(string(text), "\n") // the first line is a comment
-	revision = cmp.Or(os.Getenv("RAM_TEST_PREVIOUS"), strings.TrimSpace(revision))
-	if revision == "" {
+	_, listed, _ := strings.Cut(string(text), "\n") // the first line is a comment
+	revisions := strings.Fields(cmp.Or(os.Getenv("RAM_TEST_PREVIOUS"), listed))
+	if len(revisions) == 0 {
 		t.Fatal(".ci/released/tag names no release")
 	}
-	return revision
+	return revisions
 }
 
 func TestRollingUpgrade(t *testing.T) {
@@ -44,10 +45,12 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	t.Parallel()
 	current := build{"current", cluster.BuildEdited(t, "current")}
-	t.Run("from the previous release", func(t *testing.T) {
-		const version = "released"
-		testRollingUpgrade(t, build{version, cluster.BuildRelease(t, previousRelease(t), version)}, current, newMigration)
-	})
+	for _, revision := range releases(t) {
+		t.Run(fmt.Sprintf("from release %.12s", revision), func(t *testing.T) {
+			const version = "released"
+			testRollingUpgrade(t, build{version, cluster.BuildRelease(t, revision, version)}, current, newMigration)
+		})
+	}
 	t.Run("to the next format", func(t *testing.T) {
 		testenv.OnlyNightly(t)
 		testRollingUpgrade(t, current, build{"next", cluster.BuildNextFormat(t)}, newTeam)
@@ -57,7 +60,7 @@ func TestRollingUpgrade(t *testing.T) {
 // build is a directory with ramd and ramctrl, and their version.
 type build struct{ version, dir string }
 
-// feature is a part of the spec that only the newer build has. A release that has it needs another one here.
+// feature is a part of the spec that needs the newer build's cluster version. A new version needs another one here.
 type feature struct {
 	// name is that of its attribute or block, and format the cluster version that it needs.
 	name   string
@@ -90,6 +93,7 @@ type rollingUpgrade struct {
 	older, newer build
 	installed    map[string]build // by node
 	spec         string
+	versionRises bool // whether the newer build has a higher cluster version
 }
 
 // testRollingUpgrade upgrades a cluster host by host.
@@ -106,8 +110,12 @@ func testRollingUpgrade(t *testing.T, older, newer build, newFeature func(*testi
 	standbys := cluster.Except(cluster.ABC, first.Primary)
 	added := newFeature(t, c)
 	withFeature := strings.Replace(u.spec, "{\n", "{\n"+added.lines, 1)
+	u.versionRises = first.ClusterVersion < added.format
 	rejectsFeature := func(t *testing.T, leader, lacking string) {
 		u.moveLeader(leader)
+		if !u.versionRises {
+			return // both builds have the feature
+		}
 		if r := c.TryApply(withFeature); r.Code != 1 || !cluster.HasLine(r.Stdout+r.Stderr, []string{added.name, "node " + lacking}) {
 			t.Errorf("%s is not rejected with the name of node %s: %s", added.name, lacking, r)
 		}
@@ -236,6 +244,12 @@ func (u *rollingUpgrade) finish(t *testing.T, spec string, added feature) {
 	u.Apply(u.spec)
 
 	standby := cluster.Except(cluster.ABC, u.Primary())[0]
+	if !u.versionRises {
+		// The way back stays open.
+		u.install(t, standby, u.older)
+		u.install(t, standby, u.newer)
+		return
+	}
 	postmaster := u.Postmaster(standby)
 	u.Stop(standby)
 	u.Install(standby, filepath.Join(u.older.dir, "ramd"))
