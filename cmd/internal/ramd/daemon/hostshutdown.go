@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
@@ -163,9 +165,23 @@ func untilLeaderless(
 	return ctx, func() { cancel(nil) }
 }
 
-// readBootID returns the identifier of the host's current boot, or an empty string if it cannot be read. A reservation
-// then ends only on request or when it expires. See boot_id in random(4).
+// readBootID returns an identifier of the host's current boot, or an empty string if it cannot be read. A reservation
+// then ends only on request or when it expires. See boot_id in random(4), and starttime in proc_pid_stat(5).
 func readBootID() string {
-	text, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return strings.TrimSpace(string(text))
+	kernel, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return ""
+	}
+	id := strings.TrimSpace(string(kernel))
+
+	// A host that is a container reboots without its kernel, but gets a new init process.
+	process, err := procfs.NewProc(1)
+	if err != nil {
+		return id
+	}
+	stat, err := process.Stat()
+	if err != nil {
+		return id
+	}
+	return fmt.Sprintf("%s/%d", id, stat.Starttime)
 }
