@@ -120,16 +120,25 @@ const balancerPort = 1
 // connections get the same share of the transactions, so two servers that differ by one get at worst 43 and 57%.
 const connectionsPerServer = 3
 
+// MinPoolSize returns the number of connections to which PgBouncer fills a pool with clients. It is zero unless there are
+// several servers.
+func (c Config) MinPoolSize(servers int) int {
+	if servers < 2 {
+		return 0
+	}
+	return min(connectionsPerServer*servers, c.Pooler.PoolSize)
+}
+
 // Text returns the configuration file for a version of PgBouncer that connects its clients to the given servers,
 // except as routes specifies. There must be at least one server.
 //
 // See https://www.pgbouncer.org/config.html.
 func (c Config) Text(to []Server, routes Routes, v Version) string {
 	cluster := fmt.Sprintf("host=%s port=%d", to[0].Reachable(), to[0].Port)
-	roundRobin, minPoolSize := 0, 0
+	roundRobin := 0
 	if len(to) > 1 {
 		cluster = fmt.Sprintf("host=%s port=%d", quoteValue(c.balancerDir()), balancerPort)
-		roundRobin, minPoolSize = 1, min(connectionsPerServer*len(to), c.Pooler.PoolSize)
+		roundRobin = 1
 	}
 	var text strings.Builder
 	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n%s[pgbouncer]\n", routes.entries(cluster))
@@ -155,7 +164,7 @@ func (c Config) Text(to []Server, routes Routes, v Version) string {
 	set("default_pool_size", c.Pooler.PoolSize)
 	if c.Reads {
 		set("server_round_robin", roundRobin)
-		set("min_pool_size", minPoolSize)
+		set("min_pool_size", c.MinPoolSize(len(to)))
 	}
 	c.setTimeouts(set, v)
 	// Java drivers send extra_float_digits, with a value equivalent to PostgreSQL's default. Some drivers forward

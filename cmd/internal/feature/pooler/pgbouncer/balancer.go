@@ -12,7 +12,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -34,24 +33,16 @@ import (
 //
 // See https://www.postgresql.org/docs/current/protocol-message-formats.html for the messages.
 type balancer struct {
-	log  zerolog.Logger
-	work sync.WaitGroup
+	log    zerolog.Logger
+	work   sync.WaitGroup
+	shares shares
 
-	mu sync.Mutex // guards the following fields, and those of each link
+	mu sync.Mutex // guards the following fields
 	// stop closes the socket and all connections. It is nil until listen has succeeded.
 	stop     context.CancelFunc
 	settings Settings
-	// servers get the new connections.
-	servers []pooling.Server
-	links   map[*link]bool
-}
-
-// link is a connection of PgBouncer that the balancer forwards.
-type link struct {
-	pool   pooling.Pool
-	server pooling.Server
-	// key is the content of the server's BackendKeyData, which a CancelRequest repeats. It is empty during the login.
-	key string
+	// source is the local address of the latest connection to a server; empty before the first.
+	source string
 }
 
 const (
@@ -62,26 +53,41 @@ const (
 	unacknowledgedLimit = 5 * time.Second
 	// maxLoginMessage limits the length of a message before the first ReadyForQuery, in bytes.
 	maxLoginMessage = 1 << 20
+	// bufferSize is the greatest length of a TLS record's content, in bytes.
+	bufferSize = 16 << 10
 	// cancelRequestCode takes the place of the protocol version in a CancelRequest.
 	cancelRequestCode = 80877102
 )
 
 func newBalancer(s Settings, log zerolog.Logger) *balancer {
-	return &balancer{log: log, settings: s, links: map[*link]bool{}}
+	return &balancer{log: log, settings: s, shares: shares{config: s.Config}}
 }
 
-// configure replaces the settings with which new connections verify their server.
+// configure replaces the settings, which determine the size of pools and how new connections verify their server.
 func (b *balancer) configure(s Settings) {
+	b.shares.configure(s.Config)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.settings = s
 }
 
-// use replaces the servers for new connections. Existing connections last until PgBouncer or their server closes them.
-func (b *balancer) use(servers []pooling.Server) {
+func (b *balancer) currentSettings() Settings {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.servers = servers
+	return b.settings
+}
+
+// sourceAddress returns the address from which the balancer connects to the servers, or an empty string if it never has.
+func (b *balancer) sourceAddress() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.source
+}
+
+func (b *balancer) recordSource(conn net.Conn) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.source, _, _ = net.SplitHostPort(conn.LocalAddr().String()) // a TCP address has a port
 }
 
 // listen accepts connections at path until close is called. It does nothing if it has succeeded before.
@@ -141,15 +147,16 @@ func (b *balancer) serve(ctx context.Context, bouncer net.Conn) {
 	var startup pgproto3.StartupMessage
 	_ = startup.Decode(first[lengthSize:]) // the server reports an invalid message
 	l := &link{pool: pooling.Pool{Database: startup.Parameters["database"], Role: startup.Parameters["user"]}}
-	defer b.remove(l)
+	defer b.shares.remove(l)
 	server, err := b.connect(ctx, l, first)
 	if err != nil {
 		b.log.Warn().Err(err).Msg("could not connect to any standby")
 		return
 	}
+	b.recordSource(server)
 	var requests sync.WaitGroup
 	requests.Go(func() {
-		_, _ = io.Copy(server.Conn, bouncer)
+		b.forwardRequests(l, server, bouncer)
 		_ = server.Close()
 	})
 	if err := b.forwardLogin(l, bouncer, server.responses); err == nil {
@@ -163,16 +170,23 @@ func (b *balancer) serve(ctx context.Context, bouncer net.Conn) {
 // connect sends a StartupMessage to the servers in turn, and returns the first connection that is not rejected at once,
 // as it is by a server that is shutting down. The rejection of the last server is left for PgBouncer to read.
 func (b *balancer) connect(ctx context.Context, l *link, startup []byte) (*serverConn, error) {
-	settings, servers := b.candidates(l.pool)
+	var tried []pooling.Server
 	var failures error
-	for i, server := range servers {
-		isLast := i == len(servers)-1
+	for {
+		attempt, abandon := context.WithCancel(ctx)
+		server, untried := b.shares.assign(l, tried, abandon)
+		if untried == 0 {
+			abandon()
+			return nil, cmp.Or(failures, errors.New("there is no server"))
+		}
+		tried = append(tried, server)
+		isLast := untried == 1
 		timeout := attemptTimeout
 		if isLast {
 			timeout = pollTimeout
 		}
-		b.assign(l, server)
-		conn, response, err := settings.begin(ctx, server, startup, timeout)
+		conn, response, err := b.currentSettings().begin(attempt, server, startup, timeout)
+		abandon()
 		if err != nil {
 			failures = errors.Join(failures, fmt.Errorf("node %s: %w", server.Node, err))
 			continue
@@ -182,36 +196,26 @@ func (b *balancer) connect(ctx context.Context, l *link, startup []byte) (*serve
 		}
 		_ = conn.Close()
 	}
-	return nil, cmp.Or(failures, errors.New("there is no server"))
 }
 
-// candidates returns the servers, ordered by their connections of a pool, and then by all their connections.
-func (b *balancer) candidates(pool pooling.Pool) (Settings, []pooling.Server) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	ofPool, ofAll := map[string]int{}, map[string]int{}
-	for l := range b.links {
-		ofAll[l.server.Node]++
-		if l.pool == pool {
-			ofPool[l.server.Node]++
+// terminateMessage ends a session.
+const terminateMessage = "X\x00\x00\x00\x04"
+
+// forwardRequests forwards PgBouncer's data until either connection fails.
+func (b *balancer) forwardRequests(l *link, server io.Writer, bouncer io.Reader) {
+	buffer := make([]byte, bufferSize)
+	for {
+		n, err := bouncer.Read(buffer)
+		if err != nil {
+			return
+		}
+		if string(buffer[:n]) != terminateMessage {
+			b.shares.admit(l)
+		}
+		if _, err := server.Write(buffer[:n]); err != nil {
+			return
 		}
 	}
-	return b.settings, slices.SortedStableFunc(slices.Values(b.servers), func(x, y pooling.Server) int {
-		return cmp.Or(cmp.Compare(ofPool[x.Node], ofPool[y.Node]), cmp.Compare(ofAll[x.Node], ofAll[y.Node]))
-	})
-}
-
-func (b *balancer) assign(l *link, server pooling.Server) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	l.server = server
-	b.links[l] = true
-}
-
-func (b *balancer) remove(l *link) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.links, l)
 }
 
 // forwardLogin forwards the server's messages up to the first ReadyForQuery, and records the key for cancel requests.
@@ -222,10 +226,11 @@ func (b *balancer) forwardLogin(l *link, bouncer io.Writer, server io.Reader) er
 		if err != nil {
 			return err
 		}
-		if message[0] == 'K' { // BackendKeyData
-			b.mu.Lock()
-			l.key = string(message[headerSize:])
-			b.mu.Unlock()
+		switch message[0] {
+		case 'K': // BackendKeyData
+			b.shares.recordKey(l, string(message[headerSize:]))
+		case 'E': // ErrorResponse
+			b.shares.recordRejection(l)
 		}
 		if _, err := bouncer.Write(message); err != nil {
 			return err
@@ -236,18 +241,10 @@ func (b *balancer) forwardLogin(l *link, bouncer io.Writer, server io.Reader) er
 	}
 }
 
-// cancel forwards a CancelRequest to the server of its session, and waits until that has closed the connection. A
-// session that PgBouncer has begun without the balancer is unknown, so its request goes to all servers.
+// cancel forwards a CancelRequest to the server of its session, and waits until that has closed the connection.
 func (b *balancer) cancel(ctx context.Context, request []byte, key string) {
-	b.mu.Lock()
-	settings, servers := b.settings, b.servers
-	for l := range b.links {
-		if l.key == key {
-			servers = []pooling.Server{l.server}
-		}
-	}
-	b.mu.Unlock()
-	for _, server := range servers {
+	settings := b.currentSettings()
+	for _, server := range b.shares.serversFor(key) {
 		// The protocol has no response, and no way to report a failure.
 		if conn, _, err := settings.begin(ctx, server, request, pollTimeout); err == nil {
 			_ = conn.Close()
@@ -278,10 +275,11 @@ type serverConn struct {
 }
 
 // begin connects to a server and sends it the first message. It returns the type of the response, without consuming it.
+// Neither ctx nor the timeout affects the connection afterwards.
 func (s Settings) begin(ctx context.Context, server pooling.Server, first []byte, timeout time.Duration) (*serverConn, byte, error) {
-	deadline := time.Now().Add(timeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	dialer := net.Dialer{
-		Deadline:        deadline,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second, Count: 3},
 		Control:         limitUnacknowledged,
 	}
@@ -289,13 +287,15 @@ func (s Settings) begin(ctx context.Context, server pooling.Server, first []byte
 	if err != nil {
 		return nil, 0, err
 	}
-	_ = tcp.SetDeadline(deadline) // it fails only for a closed connection
+	keepOpen := context.AfterFunc(ctx, func() { _ = tcp.Close() })
 	conn, response, err := s.exchange(tcp, server, first)
+	if !keepOpen() {
+		return nil, 0, ctx.Err()
+	}
 	if err != nil {
 		_ = tcp.Close()
 		return nil, 0, err
 	}
-	_ = tcp.SetDeadline(time.Time{})
 	return conn, response, nil
 }
 
@@ -308,7 +308,7 @@ func (s Settings) exchange(tcp net.Conn, server pooling.Server, first []byte) (*
 	if _, err := conn.Write(first); err != nil {
 		return nil, 0, err
 	}
-	responses := bufio.NewReader(conn)
+	responses := bufio.NewReaderSize(conn, bufferSize)
 	response, err := responses.Peek(1)
 	if err != nil {
 		return nil, 0, err

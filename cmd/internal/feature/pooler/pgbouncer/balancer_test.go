@@ -36,8 +36,11 @@ func TestBalancerUsesOnlyWorkingAndVerifiedServers(t *testing.T) {
 	working := pooling.Server{Node: "a", Host: "127.0.0.1", Port: h.server.Config.Port}
 	other := pooling.Server{Node: "b", Host: "127.0.0.1", Port: pgtest.FreePort(t)}
 
-	b.use([]pooling.Server{other, working})
+	b.shares.use([]pooling.Server{other, working})
 	pgtest.WaitFor(t, "a server that refuses the connection is skipped", func() bool { return logIn() == nil })
+	if got := b.sourceAddress(); got != "127.0.0.1" {
+		t.Errorf("the source address is %q", got)
+	}
 
 	s.Config.CAFile = filepath.Join(s.Config.Dir, "ca.pem")
 	if err := os.WriteFile(s.Config.CAFile, unrelatedCA(t), 0o600); err != nil {

@@ -42,7 +42,11 @@ func (p *process) sampleClients(ctx context.Context) (ClientSample, error) {
 	}
 	sample := ClientSample{Kinds: countClients(clients)}
 	for _, server := range servers {
-		if server["state"] != "new" { // a connection that is being opened may have no address yet
+		switch {
+		case server["state"] == "new": // a connection that is being opened may have no address yet
+		case server["local_addr"] == "unix":
+			sample.SourceAddress = p.balancer.sourceAddress()
+		default:
 			sample.SourceAddress = server["local_addr"]
 		}
 	}

@@ -275,7 +275,10 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 }
 
 // load writes PgBouncer's files for the current settings and target, and reloads it. The caller holds mu.
-func (p *process) load(ctx context.Context) error {
+func (p *process) load(ctx context.Context) error { return p.loadAfterLogins(ctx, 0) }
+
+// loadAfterLogins is like load, but waits up to patience for the logins that the reload would abort.
+func (p *process) loadAfterLogins(ctx context.Context, patience time.Duration) error {
 	err := p.writeFiles()
 	switch {
 	case err != nil, !p.bouncer.running():
@@ -283,7 +286,7 @@ func (p *process) load(ctx context.Context) error {
 		p.log.Info().Msg("restarting PgBouncer, because its version cannot reload TLS settings or certificates")
 		p.bouncer.restart()
 	default:
-		_, err = command(ctx, p.settings.Config, "RELOAD")
+		err = commandAfterLogins(ctx, p.settings.Config, "RELOAD", patience)
 	}
 	p.outdated = err != nil
 	return err

@@ -72,11 +72,11 @@ func (p *process) retargetReaders(ctx context.Context, to []pooling.Server) erro
 			return fmt.Errorf("start the balancer: %w", err)
 		}
 	}
-	p.balancer.use(to)
+	p.balancer.shares.use(to)
 	p.target, p.others = to[0], to[1:]
 	if err := p.moveReaders(ctx, before, to); err != nil {
 		p.target, p.others = before[0], before[1:]
-		p.balancer.use(before)
+		p.balancer.shares.use(before)
 		return err
 	}
 	if slices.Equal(before, to) {
@@ -93,21 +93,17 @@ func (p *process) retargetReaders(ctx context.Context, to []pooling.Server) erro
 // moveReaders makes PgBouncer replace its connections to the servers before with connections to the servers to. The
 // caller holds mu.
 func (p *process) moveReaders(ctx context.Context, before, to []pooling.Server) error {
-	if !p.bouncer.running() {
-		return p.load(ctx)
+	// The change must not cost the clients of a server that works. A direct login to a lost server would not finish, but
+	// the balancer has already redirected its own.
+	patience := loginPatience
+	if len(before) == 1 && (len(to) == 1 || !slices.Contains(to, before[0])) {
+		patience = 0
 	}
-	// The change must not cost the clients of a server that stays. A login to a lost server would not finish.
-	stays := func(s pooling.Server) bool { return slices.Contains(to, s) }
-	if !slices.Equal(before, to) && slices.ContainsFunc(before, stays) {
-		awaitAllLogins(ctx, p.settings.Config)
-	}
-	if err := p.load(ctx); err != nil {
+	if err := p.loadAfterLogins(ctx, patience); err != nil || !p.bouncer.running() {
 		return err
 	}
 	if len(before) == 1 || len(to) == 1 {
 		return nil // PgBouncer replaces its connections if their address has changed
 	}
-	awaitAllLogins(ctx, p.settings.Config)
-	_, err := command(ctx, p.settings.Config, "RECONNECT")
-	return err
+	return commandAfterLogins(ctx, p.settings.Config, "RECONNECT", loginPatience)
 }

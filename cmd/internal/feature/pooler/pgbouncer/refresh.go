@@ -131,6 +131,12 @@ func (p *process) refresh(ctx context.Context, r Refresh) (Pools, error) {
 		p.log.Info().Int("databases", len(outdated)).Msg("refreshed the pools")
 	}
 	f.defaults = defaults
+	if uneven := p.balancer.shares.dueForRebalance(); len(uneven) > 0 {
+		if err := reconnect(ctx, settings.Config, uneven); err != nil {
+			return Pools{}, fmt.Errorf("rebalance the pools: %w", err)
+		}
+		p.log.Info().Int("databases", len(uneven)).Msg("replaced server connections that were unevenly spread")
+	}
 	pools := Pools{Servers: targets, Settings: map[string]string{}, Refreshes: f.refreshes, InUse: list.inUse}
 	for i, server := range targets {
 		digest := sha256.Sum256(fmt.Appendf(nil, "%q", each[i].Settings)) // fmt sorts the keys
@@ -236,17 +242,21 @@ func awaitLogins(ctx context.Context, console *pgconn.PgConn, database string, d
 	return nil
 }
 
-// awaitAllLogins lets the logins in progress finish before a command that would abort them. See reconnect. If the console
-// fails, that command reports it.
-func awaitAllLogins(ctx context.Context, c pooling.Config) {
-	ctx, cancel := context.WithTimeout(ctx, consoleTimeout)
+// commandAfterLogins runs a command that would abort the logins in progress, after it has waited up to patience for
+// them. See reconnect. It uses one session for both, so that hardly any login can begin in between.
+func commandAfterLogins(ctx context.Context, c pooling.Config, text string, patience time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, consoleTimeout+patience)
 	defer cancel()
 	console, err := openConsole(ctx, c)
 	if err != nil {
-		return
+		return err
 	}
 	defer console.Close(ctx)
-	_ = awaitLogins(ctx, console, "", time.Now().Add(loginPatience))
+	if err := awaitLogins(ctx, console, "", time.Now().Add(patience)); err != nil {
+		return err
+	}
+	_, err = queryRows(ctx, console, text)
+	return err
 }
 
 // sessionSetup makes the queries independent of the defaults that they read. It is not sent at the login, which would
