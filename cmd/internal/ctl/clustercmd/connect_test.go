@@ -132,7 +132,7 @@ func TestDSNUsesTheEndpoint(t *testing.T) {
 		{named, nil, []string{"--driver", "lib/pq"}, "host=db.example.org port=5432 "},
 		{named, nil, []string{"--nodes"}, "//10.0.0.11:5432,10.0.0.12:5432/"},
 		{named, nil, []string{"--read-only"}, "//10.0.0.11:5432,10.0.0.12:5432/"},
-		{named, new(spec.NewPooler()), []string{"--pooled"}, "//db.example.org:6432/"},
+		{named, new(spec.NewPooler()), []string{"--pooled"}, "//db.example.org:6432/postgres?connect_timeout=5&"},
 		{named, new(spec.NewPooler()), nil, "//10.0.0.11:5432,10.0.0.12:5432/"}, // the holder may be a standby
 	} {
 		f, s := newCluster(t), ctltest.Spec()

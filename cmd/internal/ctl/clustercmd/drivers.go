@@ -63,7 +63,7 @@ func (e destination) conninfo() pg.Conninfo {
 	}
 	info := pg.Conninfo{
 		"host": strings.Join(e.hosts, ","), "port": strings.Join(ports, ","), "dbname": e.dbname,
-		"connect_timeout": connectTimeout,
+		"connect_timeout": e.connectTimeout(),
 	}
 	if e.pool == "" {
 		info["target_session_attrs"] = sessionAttrs(e.version, e.readOnly)
@@ -159,7 +159,7 @@ func forJDBC(e destination) (connectionString, error) {
 	for i, host := range e.hosts {
 		addresses = append(addresses, net.JoinHostPort(host, strconv.Itoa(e.ports[i])))
 	}
-	query := url.Values{"connectTimeout": {connectTimeout}, "tcpKeepAlive": {"true"}}
+	query := url.Values{"connectTimeout": {e.connectTimeout()}, "tcpKeepAlive": {"true"}}
 	switch {
 	case e.sharesSessions():
 		query.Set("prepareThreshold", "0")

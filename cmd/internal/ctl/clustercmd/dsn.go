@@ -170,8 +170,15 @@ func sharesReads(c *spec.Cluster) bool {
 	return len(nodes) > 2 && !slices.ContainsFunc(nodes, isAvoided)
 }
 
-// connectTimeout is how many seconds a client waits for one host before trying the next. libpq's minimum is 2.
-const connectTimeout = "2"
+// connectTimeout returns how many seconds a client waits for one host. libpq's minimum is 2.
+func (e destination) connectTimeout() string {
+	// A single pooler has no alternative. While it drains for a shutdown, it ignores new connections, which reach the
+	// endpoint's next holder when they are retransmitted after 1 s or 3 s.
+	if e.pool != "" && len(e.hosts) == 1 {
+		return "5"
+	}
+	return "2"
+}
 
 // tcpUserTimeout is how many milliseconds sent data may remain unacknowledged. Without this timeout, a client waits
 // about 15 minutes for a host that has failed. Only libpq implements it.
