@@ -377,6 +377,12 @@ check_patching() {
     { cat "$work/log" >&2; fail "the poolers cannot be added"; }
   offer_update
 
+  on b mv /srv/packages/security-fix_2_all.deb /root/
+  book=patch.yml play_fails 'End the run'
+  on c ramctrl nodes reserve --dry-run --wait 1m >"$work/log" || fail "a failed update has kept the reservation: $(cat "$work/log")"
+  on b mv /root/security-fix_2_all.deb /srv/packages/
+  say "patch.yml stopped at a failed update, and released the machine's turn"
+
   on b systemctl disable -q ramd@orders
   if patch_machines -e ram_timeout=20 || [[ $rebooted != b || $(fix_versions) != '1 2 1' ]]; then
     show_play

@@ -9,6 +9,10 @@
 - name: Inspect the host
   ansible.builtin.import_tasks: inspect.yml
 
+- name: Fetch the lists of packages
+  ansible.builtin.apt:
+    update_cache: true
+
 - name: Prepare the cluster
   when: not ansible_check_mode
   block:
@@ -34,24 +38,42 @@
     - name: Reserve the host's turn
       ansible.builtin.import_tasks: reserve.yml
 
-# This installs new dependencies, such as a kernel, and removes no package.
-- name: Update the packages
-  ansible.builtin.apt:
-    upgrade: safe
-    update_cache: true
-    force_apt_get: true
+- name: Update the host
+  block:
+    # This installs new dependencies, such as a kernel, and removes no package. It keeps modified configuration files.
+    - name: Update the packages
+      ansible.builtin.apt:
+        upgrade: safe
+        force_apt_get: true
 
-# The reservation ends by itself when the node is healthy after the reboot.
+    - name: Check again, because another host may have failed during the update
+      ansible.builtin.import_tasks: reserve.yml
+      when: not ansible_check_mode
+  rescue:
+    # The next run begins with another host, which would have to wait until the reservation expires.
+    - name: Release the host's turn
+      ansible.builtin.command: ramctrl nodes reserve --release
+      changed_when: true
+
+    - name: End the run
+      ansible.builtin.fail:
+        msg: The host was not rebooted, because of the error above. Correct it, and run the playbook again.
+
 - name: Reboot the host
   when: not ansible_check_mode
   block:
-    - name: Check again, because another host may have failed during the update
-      ansible.builtin.import_tasks: reserve.yml
-
     - name: Reboot
       ansible.builtin.reboot:
         reboot_command: systemctl reboot
         reboot_timeout: "{{ ram_reboot_timeout }}"
 
-    - name: Require a healthy cluster before the next host
-      ansible.builtin.import_tasks: health.yml
+    # The reservation ends when the node has reported from the new boot that it is healthy, and that its poolers work.
+    - name: Wait until the node is back, and the cluster is healthy
+      ansible.builtin.command: ramctrl health -o json
+      register: ram_health
+      until: >-
+        ram_health.rc == 0
+        and 'node_reserved' not in (ram_health.stdout | from_json).conditions | default([]) | map(attribute='code')
+      retries: "{{ ram_timeout | int // 2 }}"
+      delay: 2
+      changed_when: false
