@@ -109,6 +109,9 @@ func (s *Staging) prepareBuild(m *Marker) (err error) {
 	if err := s.state.Prepare(); err != nil {
 		return err
 	}
+	if err := s.walLink.recordOrphans(); err != nil {
+		s.dir.Logger.Warn().Err(err).Msg("could not search wal_dir for the WAL of earlier data directories")
+	}
 	earlier, interrupted := s.interruptedClone()
 	resumes := interrupted && m.Cloned && earlier.Generation == m.Generation
 	if resumes {
@@ -168,6 +171,7 @@ func (s *Staging) unlockBuild() {
 // Install writes the configuration and the marker into the new data directory dir, and calls swap, which must move dir
 // to Path. The new directory inherits the certificate and the server log of the old one, and its WAL is in
 // Config.WALDir, or else on the disk to which an operator has linked pg_wal. Install must be called within Change.
+// It returns ErrWALMissing if dir has lost its WAL.
 func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func() error) error {
 	if err := s.conf.writeTo(dir, files); err != nil {
 		return err
@@ -183,6 +187,10 @@ func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func(
 		if err := s.walLink.place(dir, m.Generation); err != nil {
 			return err
 		}
+	}
+	// The disk may have been unmounted since dir was filled. The old directory is then the better one.
+	if err := s.walLink.checkPresent(dir); err != nil {
+		return err
 	}
 	if err := s.dir.WriteMarker(dir, m); err != nil {
 		return err

@@ -81,7 +81,7 @@ func New(c Config) *Dir {
 	d.Certificate = &Certificate{dir: l, state: d.State}
 	d.Log = &ServerLog{dir: l, conf: d.Conf}
 	d.Tablespaces = &Tablespaces{dir: l, state: d.State}
-	d.WALLink = &WALLink{dir: l, state: d.State, tablespaces: d.Tablespaces}
+	d.WALLink = &WALLink{dir: l, state: d.State, tablespaces: d.Tablespaces, wal: d.WAL}
 	d.Kept = &KeptStore{dir: l, state: d.State, control: d.Control, wal: d.WAL, tablespaces: d.Tablespaces}
 	d.Staging = &Staging{
 		dir: l, state: d.State, conf: d.Conf, certificate: d.Certificate, log: d.Log,

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// walMountFile is the state file that maps the Config.WALDir in which the node last created a directory to the mount
+// walMountFile is the state file that maps each Config.WALDir in which the node has created a directory to the mount
 // point of its file system.
 const walMountFile = "wal-mount.json"
 
@@ -35,9 +35,55 @@ func (l *WALLink) newTarget(dir string) (string, error) {
 	}
 	const randomLength = 8 // 40 bits
 	name := l.dir.ownWALPrefix() + strings.ToLower(rand.Text()[:randomLength])
+	return filepath.Join(dir, name), l.recordMount(dir, mountPoint)
+}
+
+// recordMount sets one entry of walMountFile. The others stay, because a spec may return to an earlier wal_dir.
+func (l *WALLink) recordMount(dir, mountPoint string) error {
 	l.recording.Lock()
 	defer l.recording.Unlock()
-	return filepath.Join(dir, name), l.state.Write(walMountFile, map[string]string{dir: mountPoint})
+	mountPoints := map[string]string{}
+	if _, err := l.state.Read(walMountFile, &mountPoints); err != nil {
+		return err
+	}
+	mountPoints[dir] = mountPoint
+	return l.state.Write(walMountFile, mountPoints)
+}
+
+// recordOrphans records as leftovers the node's directories in Config.WALDir to which none of its data directories
+// links, as after the loss of the disk with the data. They are not removed, because they may have the only copy of some
+// commits (S7). The caller must hold changing.
+func (l *WALLink) recordOrphans() error {
+	if l.dir.WALDir == "" {
+		return nil
+	}
+	as := l.dir.User.WithoutRoot()
+	walDirPath, err := Resolve(l.dir.WALDir)
+	if err != nil {
+		return err
+	}
+	// A link precedes its target, so reading the targets first spares those of a concurrent verification or restore.
+	targets, err := as.PathsWithPrefix(filepath.Join(walDirPath, l.dir.ownWALPrefix()))
+	if err != nil {
+		return err
+	}
+	siblings, err := l.dir.User.PathsWithPrefix(l.dir.Path + ".ram-")
+	if err != nil {
+		return err
+	}
+	linked := map[string]bool{}
+	for _, dir := range append(siblings, l.dir.Path) {
+		// Staging and scratch directories have their data directory one level down.
+		for _, dataDir := range []string{dir, filepath.Join(dir, "data")} {
+			for _, name := range []string{walDir, newWAL, oldWAL} {
+				linked[filepath.Base(l.target(dataDir, name))] = true
+			}
+		}
+	}
+	orphans := slices.DeleteFunc(targets, func(path string) bool {
+		return linked[filepath.Base(path)] || strings.HasSuffix(path, reserveSuffix)
+	})
+	return l.tablespaces.updateLeftovers(orphans, nil)
 }
 
 // CheckDir returns an error if dir cannot be Config.WALDir. It accepts an empty string, and changes nothing.

@@ -71,6 +71,7 @@ type WALLink struct {
 	dir         *Location
 	state       *StateDir
 	tablespaces *Tablespaces
+	wal         *WAL
 	// recording is held while walMountFile is written.
 	recording sync.Mutex
 }
@@ -174,7 +175,7 @@ func (l *WALLink) copyAndSwap(ctx context.Context, dir, target string) error {
 	if err := as.WithoutRoot().MakeDir(filepath.Join(replacement, archiveStatus)); err != nil {
 		return err
 	}
-	if err := l.copyTree(ctx, current, replacement); err != nil {
+	if err := l.copyTree(ctx, current, replacement, l.spareSegments(ctx, dir)); err != nil {
 		return err
 	}
 	l.dir.Step("WAL copied") // Step is a hook at which tests kill the process
@@ -348,14 +349,42 @@ func (l *WALLink) moveToSibling(dir, target string) error {
 	return l.copyAndSwap(context.Background(), dir, target)
 }
 
-// copyTree durably copies the WAL in one directory into another.
-func (l *WALLink) copyTree(ctx context.Context, from, to string) error {
+// spareSegments returns the names of the segments that a primary has recycled or preallocated for future WAL. After a
+// clean shutdown they are most of pg_wal, and writes would pause while they are copied. It returns nil unless dir is the
+// node's data directory and is known to be in that state.
+//
+// See https://www.postgresql.org/docs/current/wal-configuration.html.
+func (l *WALLink) spareSegments(ctx context.Context, dir string) map[string]bool {
+	if dir != l.dir.Path {
+		return nil
+	}
+	control, err := l.wal.control.Read(ctx)
+	if err != nil || control.State != "shut down" {
+		return nil
+	}
+	entries, _ := l.dir.User.ReadDir(filepath.Join(dir, walDir)) // the copy reports the error
+	spare := map[string]bool{}
+	for _, entry := range entries {
+		file, err := pg.ParseWALFile(entry.Name())
+		if err != nil || file.Kind != pg.WALSegment {
+			continue
+		}
+		// The header is checked too, because the control file may be older than the WAL, which is on another disk.
+		start := file.StartLSN(int64(control.SegmentSize))
+		spare[entry.Name()] = start > control.Checkpoint && !l.wal.BeginsAt(entry.Name(), start)
+	}
+	return spare
+}
+
+// copyTree durably copies the WAL in one directory into another, except for the entries that omitted names.
+func (l *WALLink) copyTree(ctx context.Context, from, to string, omitted map[string]bool) error {
 	as := l.dir.User.WithoutRoot()
 	entries, err := as.ReadDir(from)
 	if err != nil {
 		return err
 	}
-	for _, entry := range slices.DeleteFunc(entries, isBesideWAL) {
+	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return isBesideWAL(e) || omitted[e.Name()] })
+	for _, entry := range entries {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -370,7 +399,7 @@ func (l *WALLink) copyTree(ctx context.Context, from, to string) error {
 		if err := as.MakeDir(target); err != nil {
 			return err
 		}
-		if err := l.copyTree(ctx, source, target); err != nil {
+		if err := l.copyTree(ctx, source, target, nil); err != nil {
 			return err
 		}
 	}

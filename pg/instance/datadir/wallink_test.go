@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"golang.org/x/sys/unix"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/pgtest"
@@ -32,6 +34,19 @@ func newWALDir(t *testing.T, n *pgtest.Node, name string) string {
 	dir := filepath.Join(n.Dir, name)
 	must(t, n.SystemUser().MakeDir(dir))
 	return dir
+}
+
+// newWithoutRecycledWAL returns a stopped primary of whose pg_wal a move omits no file.
+func newWithoutRecycledWAL(t *testing.T) *pgtest.Node {
+	t.Helper()
+	n := pgtest.NewPrimary(t)
+	data := pgtest.Inspect(t, n)
+	for name := range walFiles(t, n) {
+		if file, err := pg.ParseWALFile(name); err == nil && file.StartLSN(int64(data.SegmentSize)) > data.Checkpoint {
+			must(t, os.Remove(filepath.Join(n.DataDir(), "pg_wal", name)))
+		}
+	}
+	return n
 }
 
 // walFiles returns the digest and the modification time of each file in the node's pg_wal.
@@ -91,7 +106,7 @@ func checkOneCopy(t *testing.T, n *pgtest.Node, want string, dirs ...string) {
 }
 
 func TestMoveOfWALCanBeKilledAtEveryStep(t *testing.T) {
-	n := pgtest.NewPrimary(t)
+	n := newWithoutRecycledWAL(t)
 	first, second := newWALDir(t, n, "first"), newWALDir(t, n, "second")
 	must(t, n.SystemUser().WriteFile(filepath.Join(n.DataDir(), "pg_wal/archive_status/00000002.history.ready"), nil))
 	want := walFiles(t, n)
@@ -122,7 +137,7 @@ func TestMoveOfWALCanBeKilledAtEveryStep(t *testing.T) {
 }
 
 func TestMissingWALDiskStartsNoServerAndLosesNoFile(t *testing.T) {
-	n := pgtest.NewPrimary(t)
+	n := newWithoutRecycledWAL(t)
 	disk, want := newWALDir(t, n, "disk"), walFiles(t, n)
 	moveUntil(t, n, disk, func(step string) bool { return step == "new WAL in place" })
 	must(t, os.Rename(disk, disk+".unmounted"), n.SystemUser().MakeDir(disk))
@@ -161,7 +176,7 @@ func TestWALMovesOnlyToAMountedDiskWithRoom(t *testing.T) {
 	pgtest.WantError(t, move(disk), nil, "of free space")
 	must(t, unix.Unmount(disk, unix.MNT_DETACH))
 	mount("64m")
-	must(t, move(disk), move(""), unix.Unmount(disk, unix.MNT_DETACH))
+	must(t, move(disk), move(newWALDir(t, n, "other")), move(""), unix.Unmount(disk, unix.MNT_DETACH))
 	pgtest.WantError(t, move(disk), nil, "is not mounted")
 	pgtest.WantError(t, move(filepath.Join(disk, "absent")), nil, "cannot write to wal_dir")
 	pgtest.WantError(t, move(filepath.Join(n.DataDir(), "base")), nil, "that a clone replaces")
@@ -194,4 +209,65 @@ func TestInitPutsWALInWALDir(t *testing.T) {
 	pgtest.DieAt(t, pgtest.RamdTask{Config: n.Plain(), Init: &options, DieAt: "old WAL aside"})
 	must(t, n.Init(t.Context(), options))
 	checkOneCopy(t, n, disk, disk)
+}
+
+func TestWALOfALostDataDirectoryIsRetained(t *testing.T) {
+	disk := filepath.Join(testenv.TempDir(t), "wal")
+	n := pgtest.New(t, "a", func(c *instance.Config) { c.WALDir = disk })
+	options := datadir.InitOptions{Generation: 1, Files: pgtest.Files()}
+	must(t, n.SystemUser().MakeDir(disk), n.Init(t.Context(), options))
+	lost := pgtest.Inspect(t, n).WALLink
+	// Neither of these is the node's to list: the first belongs to another node, and the second to a staged restore.
+	ofOtherNode := filepath.Join(disk, "ram-wal.other.b.x")
+	must(t, n.SystemUser().MakeDir(ofOtherNode), n.SystemUser().MakeDir(filepath.Join(ofOtherNode, "archive_status")))
+	must(t, n.Data.Restore.Create(1))
+	must(t, n.SystemUser().MakeDir(filepath.Join(n.Data.Restore.DataDir(), "pg_wal/archive_status")))
+
+	must(t, os.RemoveAll(n.DataDir()), n.Init(t.Context(), options))
+	if kept, err := n.Data.Kept.List(); err != nil || len(kept) != 1 || kept[0].Path != lost {
+		t.Fatalf("the retained files are %+v, %v; want %s", kept, err, lost)
+	}
+	must(t, n.Data.Kept.Remove([]string{lost}), n.Data.Restore.Discard(), os.RemoveAll(ofOtherNode))
+	checkOneCopy(t, n, disk, disk)
+}
+
+func TestDirectoryWithoutItsWALReplacesNoOther(t *testing.T) {
+	disk := filepath.Join(testenv.TempDir(t), "wal")
+	n := pgtest.New(t, "a", func(c *instance.Config) { c.WALDir = disk })
+	must(t, n.SystemUser().MakeDir(disk), n.Init(t.Context(), datadir.InitOptions{Generation: 1, Files: pgtest.Files()}))
+	must(t, n.Data.Restore.Create(1))
+	must(t, os.Remove(datadir.LinkedWAL(n.SystemUser(), n.Data.Restore.DataDir())))
+
+	build := datadir.Build{Marker: &datadir.Marker{Generation: 2}, Files: pgtest.Files()}
+	pgtest.WantError(t, n.Data.Change(func() error { return n.Data.Restore.SwapIn(build) }), datadir.ErrWALMissing)
+	if got := pgtest.Inspect(t, n).Generation; got != 1 {
+		t.Errorf("the data directory has generation %d, want 1", got)
+	}
+}
+
+func TestMoveOmitsOnlyRecycledSegments(t *testing.T) {
+	n := pgtest.NewPrimary(t, "wal_keep_size = 0")
+	controlFile := filepath.Join(n.DataDir(), "global/pg_control")
+	oldControl, err := os.ReadFile(controlFile)
+	must(t, err)
+	n.MustStart(t)
+	for range 3 {
+		n.SQL(t, "SELECT pg_switch_wal() FROM pg_logical_emit_message(false, 'test', '')")
+	}
+	n.MustStop(t) // its checkpoint recycles the earlier segments
+	want := walFiles(t, n)
+	control, err := os.ReadFile(controlFile)
+	must(t, err)
+	// The data may come from a snapshot that is older than the WAL. The segments that have WAL are kept even then.
+	must(t, os.WriteFile(controlFile, oldControl, 0o600), n.Data.WALLink.Move(t.Context(), newWALDir(t, n, "disk")))
+	got := walFiles(t, n)
+	if len(got) == len(want) {
+		t.Fatalf("all files were copied: %v", got)
+	}
+	must(t, os.WriteFile(controlFile, control, 0o600))
+	current := n.MustStart(t).SQL(t, "SELECT pg_walfile_name(pg_current_wal_insert_lsn())")
+	maps.DeleteFunc(want, func(name, _ string) bool { return name[0] == '0' && name > current })
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("the WAL up to %s (-want +got):\n%s", current, diff)
+	}
 }
