@@ -63,6 +63,9 @@ func (d *reviewer) memoryWarnings(n spec.Node, memory pg.Bytes) []string {
 // walDiskSize returns the size of the file system that has the WAL of node n. For a node without a data directory, it
 // returns the free space at that place. Zero means unknown.
 func (d *reviewer) walDiskSize(n spec.Node, host state.HostCheck) pg.Bytes {
+	if !host.Data.HasWALIn(d.desired.WALDirOf(n)) {
+		return 0 // the WAL goes to a disk that has not been measured
+	}
 	for _, f := range d.obs.Nodes[n.Name].Report.FileSystems {
 		if slices.Contains(f.Contents, state.UseWAL) {
 			return f.Size

@@ -45,9 +45,33 @@ func TestWALOnItsOwnDisk(t *testing.T) {
 	base := cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(url))
 	first, onFirst := newWALDir(t, base)
 	second, onSecond := newWALDir(t, base)
+	third, _ := newWALDir(t, base)
 	c := cluster.NewHealthy(t, onFirst)
 	awaitWALIn(c, first)
 
+	c.Part("a change waits while its disk is missing", func(t *testing.T) {
+		moved := onFirst
+		moved.Node = map[string]string{"a": fmt.Sprintf("    wal_dir = %q\n", third)}
+		c.CtlOK("nodes", "reserve", "b") // delays the restart until the host checks have passed
+		c.Apply(moved.String(), "--detach")
+		postmaster := c.Postmaster("a")
+		if err := os.Rename(third, third+".unmounted"); err != nil {
+			t.Fatal(err)
+		}
+		c.Await("the plan names the disk", cluster.Blocked("cannot write to wal_dir", "mount its disk"))
+		c.CtlOK("nodes", "reserve", "b", "--release")
+		c.Write()
+		if c.Postmaster("a") != postmaster {
+			t.Error("the server was stopped")
+		}
+		if err := os.Rename(third+".unmounted", third); err != nil {
+			t.Fatal(err)
+		}
+		c.CheckHealthy()
+		if link, _ := os.Readlink(filepath.Join(c.DataDir("a"), "pg_wal")); filepath.Dir(link) != third {
+			t.Errorf("the WAL is in %s instead of %s", link, third)
+		}
+	})
 	c.Part("a change is a rolling restart", func(t *testing.T) {
 		c.ApplyAndCheckRestarts(onSecond.String(), "b", "c", "a")
 		awaitWALIn(c, second)

@@ -588,10 +588,15 @@ func retire(a state.Assignment, host HostState) Action {
 	if host.Data.NotAdopted(host.Server) {
 		return Action{} // ram has never managed this server
 	}
+	return stopAndRename(host)
+}
+
+// stopAndRename is retire for a data directory that belongs to the node.
+func stopAndRename(host HostState) Action {
 	if host.Server.State != pg.ServerStopped {
 		return Action{Kind: ActStop, Step: state.StepRetire, Reason: "the node was removed from the spec"}
 	}
-	if host.Data.State == pg.DirCluster {
+	if host.Data.State != pg.DirAbsent {
 		return Action{Kind: ActRetireData, Step: state.StepRetire, Reason: "the node was removed from the spec"}
 	}
 	return Action{}

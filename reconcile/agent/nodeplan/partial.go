@@ -24,14 +24,18 @@ func (h HostState) Partial(err error) HostState {
 }
 
 // actOnPartial returns the next action on a host whose data directory cannot be read. The error may be transient and
-// the system identifier is unknown (S6), so only two things are done. An old primary is stopped. A data directory is
-// replaced if its ram.json identifies it as this node's and the leader has assigned a newer generation.
+// the system identifier is unknown (S6), so only two things are done. An old primary is stopped. A data directory that
+// its ram.json identifies as this node's is set aside, if the node is removed or has been assigned a newer generation.
 func actOnPartial(a state.Assignment, host HostState) Action {
 	server := host.Server
 	identified := host.Data.Generation != 0 // by its ram.json
 	// A fence only stops the server, whereas the other actions of a restore give up its directory.
 	if action, _ := restoreCluster(a, host); action.Kind != ActNone && (identified || action.Kind == ActFence) {
 		return action
+	}
+	// A node is often removed because one of its disks has failed. Its directory is only renamed.
+	if a.Role() == state.RoleRetired && identified {
+		return stopAndRename(host)
 	}
 	if a.Role() != state.RoleStandby || a.Release() != nil {
 		// The primary's data is never replaced, and neither is that of a server which ram hands over to another

@@ -30,6 +30,9 @@ func TestActionsOnAnUnreadableDataDirectory(t *testing.T) {
 		{"a standby is stopped for a newer generation", "standby", standby, 1, nodeplan.ActStop},
 		{"an older generation is replaced", "standby", stopped, 1, nodeplan.ActClone},
 		{"nothing is replaced during a failover", "detached", stopped, 1, nodeplan.ActFail},
+		{"a removed node stops its server", "retired", standby, 2, nodeplan.ActStop},
+		{"a removed node renames its directory", "retired", stopped, 2, nodeplan.ActRetireData},
+		{"an unidentified directory is not renamed", "retired", stopped, 0, nodeplan.ActFail},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			a := assigned(state.Role(rule.role))

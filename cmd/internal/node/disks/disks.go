@@ -136,8 +136,9 @@ type diskDir struct {
 func (d *Monitor) diskDirs(as sysuser.User) []diskDir {
 	data := d.server.DataDir()
 	dirs := []diskDir{{state.UseData, data}, {state.UseWAL, d.server.WALDir()}}
-	// A clone writes there before the node has a pg_wal.
-	if walDir := d.server.Address().WALDir; walDir != "" {
+	// A first clone writes to wal_dir. Once there is a pg_wal, only its disk can stop the server.
+	_, err := as.Lstat(d.server.WALDir())
+	if walDir := d.server.Address().WALDir; walDir != "" && err != nil {
 		dirs = append(dirs, diskDir{state.UseWAL, walDir})
 	}
 	tablespaces, _ := datadir.TablespaceLinks(as, data)
@@ -200,12 +201,24 @@ func (d *Monitor) fileSystems() []fileSystem {
 	for i := range list {
 		f := &list[i]
 		f.MinFree = minFree
-		// List the earlier data directories beside the current one, which an operator could delete.
-		if slices.Contains(f.Contents, state.UseData) && f.Free < f.WarnBelow() {
-			f.OldDirectories, _ = filepath.Glob(local.EscapeGlob(d.server.DataDir()) + ".ram-*-*")
+		if f.Free < f.WarnBelow() {
+			f.OldDirectories = d.oldDirectories(*f)
 		}
 	}
 	return list
+}
+
+// oldDirectories returns the earlier data directories that have their data or their WAL on a file system. An operator
+// could delete them.
+func (d *Monitor) oldDirectories(f fileSystem) []string {
+	dirs, _ := filepath.Glob(local.EscapeGlob(d.server.DataDir()) + ".ram-*-*")
+	if slices.Contains(f.Contents, state.UseData) {
+		return dirs
+	}
+	return slices.DeleteFunc(dirs, func(dir string) bool {
+		wal := measure(filepath.Join(dir, "pg_wal"))
+		return !wal.valid || wal.device != f.device
+	})
 }
 
 // measureDir measures a directory. A repository that hangs must not end the protection of PostgreSQL's disks.
