@@ -72,7 +72,7 @@ func (g *Generator) Change(c *spec.Cluster, keep string) *spec.Cluster {
 func (g *Generator) change(c *spec.Cluster, keep string) {
 	i := g.random.IntN(len(c.Nodes))
 	n := &c.Nodes[i]
-	switch g.random.IntN(9) {
+	switch g.random.IntN(10) {
 	case 0, 1, 2:
 		g.parameter(c)
 	case 3:
@@ -91,7 +91,19 @@ func (g *Generator) change(c *spec.Cluster, keep string) {
 		g.replication(c)
 	case 8:
 		g.nodeParameter(n, keep)
+	case 9:
+		g.walDir(c)
 	}
+}
+
+// walDir sets or removes the wal_dir of the cluster or of one node.
+func (g *Generator) walDir(c *spec.Cluster) {
+	dir := []string{"", "/mnt/wal", "/mnt/fast"}[g.random.IntN(3)]
+	if n := &c.Nodes[g.random.IntN(len(c.Nodes))]; n.HasData() && g.random.IntN(3) == 0 {
+		n.WALDir = dir
+		return
+	}
+	c.Postgres.WALDir = dir
 }
 
 func (g *Generator) port(c *spec.Cluster) {

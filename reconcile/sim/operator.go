@@ -166,7 +166,7 @@ func (w *World) changeNodes(o *host) {
 	}
 }
 
-// changeSettings changes parameters, ports, TLS or pg_hba.conf in the spec, or adds a new node.
+// changeSettings changes parameters, ports, wal_dir, TLS or pg_hba.conf in the spec, or adds a new node.
 func (w *World) changeSettings(*host) {
 	h := w.anyLeader()
 	if h == nil {
@@ -176,8 +176,10 @@ func (w *World) changeSettings(*host) {
 	next := copySpec(rec.Spec)
 	g := Generator{random: w.random, nodes: 100 + len(w.hosts)}
 	switch n := w.random.IntN(8); {
-	case n < 4:
+	case n < 3:
 		g.parameter(&next)
+	case n < 4:
+		g.walDir(&next)
 	case n < 5:
 		g.port(&next)
 	case n < 6:

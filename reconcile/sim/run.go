@@ -228,6 +228,10 @@ func (w *World) converged() bool {
 	}
 	for _, n := range rec.Spec.Nodes {
 		h := w.byName[n.Name]
+		awaitsWindow := rec.Run != nil && rec.Run.Window != nil
+		if n.HasData() && !awaitsWindow && !h.disk.dataDirectory().HasWALIn(rec.Spec.WALDirOf(n)) {
+			return false
+		}
 		if !n.HasData() || h == p {
 			continue
 		}

@@ -45,6 +45,8 @@ type soak struct {
 	upgradedRamd bool
 	// resources is the resources block of the spec, or empty if it has none.
 	resources string
+	// walDir is the name of each node's wal_dir on its DataDisk, or empty if the spec has none.
+	walDir string
 	// access is nil except during the step access.
 	access *accessRules
 	// tuned has the blocks of the step settings, and is otherwise empty.
@@ -434,5 +436,6 @@ func (s *soak) wipe(nodes ...string) {
 			}
 		}
 		s.must(os.RemoveAll(s.SpecFile(node)))
+		s.makeWALDirs(node)
 	}
 }

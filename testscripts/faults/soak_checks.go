@@ -240,8 +240,8 @@ func (s *soak) checkProcesses() error {
 	})
 }
 
-// checkDirectories checks that nothing remains beside a data directory and its tablespace once the operator has deleted
-// the kept files.
+// checkDirectories checks that the WAL is in wal_dir, and that nothing remains beside a data directory, its tablespace
+// and its WAL once the operator has deleted the kept files.
 func (s *soak) checkDirectories() error {
 	return s.eventually("directories", func() error {
 		return s.onDataNodes(func(node string) error {
@@ -249,7 +249,11 @@ func (s *soak) checkDirectories() error {
 			if spaces, _ := filepath.Glob(filepath.Join(s.Dir(node), string(DataDisk), "tablespaces/*/PG_*")); len(spaces) > 1 {
 				dirs = append(dirs, spaces...)
 			}
-			if len(dirs) > 0 {
+			otherWAL, err := s.checkWALDir(node)
+			if err != nil {
+				return err
+			}
+			if dirs = append(dirs, otherWAL...); len(dirs) > 0 {
 				return errors.Join(fmt.Errorf("%q remain", dirs), s.run("nodes", "clean", node, "--auto-approve"))
 			}
 			return nil

@@ -202,6 +202,9 @@ func (s *soak) configure() {
 	s.base.Postgres = "rollback_window = \"5s\"\n"
 	s.SetPollInterval(400 * time.Millisecond)
 	s.setSegmentSize()
+	for _, node := range s.hosts {
+		s.makeWALDirs(node)
+	}
 	if s.layout.has("new-pooler") {
 		s.UseNewestPgBouncer()
 	}
@@ -305,6 +308,7 @@ func (s *soak) desiredSpec() cluster.Spec {
 		spec.Cluster += fmt.Sprintf("source \"git\" {\nurl = %q\npath = %q\n}\n", s.git.URL(), cluster.GitSpecDir)
 	}
 	spec.Cluster += s.migrated + s.tuned
+	s.addWALDirs(&spec)
 	s.addAccessRules(&spec)
 	return spec
 }

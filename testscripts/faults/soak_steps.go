@@ -38,6 +38,7 @@ var operatorSteps = []soakStep{
 	{"parameters", 2, "", (*soak).changeParameters},
 	{"settings", 2, "pooler", (*soak).changeSettings},
 	{"resources", 1, "", (*soak).changeResources},
+	{"wal-dir", 2, "", (*soak).changeWALDir},
 	{"access", 2, "", (*soak).changeAccess},
 	{"backup", 5, "", (*soak).backUp},
 	{"backup-burst", 1, "", (*soak).backUpRepeatedly},
