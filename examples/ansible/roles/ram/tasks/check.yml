@@ -10,8 +10,10 @@
     - name: Look up the names
       ansible.builtin.command:
         argv: [getent, ahosts, "{{ item }}"]
-      loop: "{{ lookup('ansible.builtin.file', ram_spec) | regex_findall(ram_host_line) | difference(['localhost']) }}"
+      loop: "{{ ram_spec_text | regex_findall(ram_host_line) | difference(['localhost']) }}"
       vars:
+        # Ansible evaluates the loop before the block's condition.
+        ram_spec_text: "{{ lookup('ansible.builtin.file', ram_spec) if ram_spec else '' }}"
         ram_host_line: '(?m)^[^#/\n]*\bhost\s*=\s*"([\w.-]*[a-zA-Z][\w.-]*)"'
       register: ram_lookups
       check_mode: false
