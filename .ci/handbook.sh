@@ -100,7 +100,7 @@ erase_hosts() {
 }
 
 # check_out_release gives the following builds a higher version.
-check_out_release() { export MAKEFLAGS=VERSION=v9002; }
+check_out_release() { export MAKEFLAGS=VERSION=v1.0.0; }
 
 run_handbook() {
   prepare_host
