@@ -206,8 +206,11 @@ integration-faults: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh); \
 	  RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
 
+# No release of Debian has PostgreSQL 14, which pgx no longer tests.
 integration-versions: integration-prerequisites
 	@RUN='$(filter-out .,$(RUN))' .ci/versions.sh
+	@postgres=$$(.ci/postgres.sh 14.23); [ -z "$$postgres" ] || [ '$(RUN)' != . ] || \
+	  RAM_TEST_BINDIR=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -run '^TestOneVersion$$' ./testscripts/interfaces
 
 integration-sim:
 	@packages=$$(go list $(PURE)); $(RUNTESTS) -strict -after '$(USES_RECORD)' -- $(TESTFLAGS) -run '$(RUN)' -- $$packages

@@ -1,7 +1,8 @@
 #!/bin/bash
 # Installs several major versions of PostgreSQL from conda-forge if necessary, and prints their program directories,
 # separated by colons: the value of RAM_TEST_BINDIRS. Debian's stable release has only one version. Without micromamba,
-# mamba or conda the output is empty, and the tests that need two versions are skipped.
+# mamba or conda the output is empty, and the tests that need two versions are skipped. Arguments such as 14.23
+# select other versions.
 #
 # Tests of major upgrades take both sides from here. No version may have a later release date than a higher one, because
 # a minor release cannot always be upgraded to a release that preceded it.
@@ -9,6 +10,7 @@ set -euo pipefail
 
 versions=(postgresql=15.18 postgresql=17.10 postgresql=18.6)
 [[ ! ${RAM_TEST_NIGHTLY:-} ]] || versions+=(postgresql=13.23) # only as the origin of a migration
+(($# == 0)) || versions=("${@/#/postgresql=}")
 
 # Under root the servers run as another user, who cannot enter root's home directory.
 if ((EUID == 0)); then XDG_CACHE_HOME=/var/cache; fi
