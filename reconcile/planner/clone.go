@@ -159,6 +159,8 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		step.WaitingFor = fmt.Sprintf("node %s to stream", source)
 	case laggard != "":
 		step.WaitingFor = state.StandbyToCatchUp(laggard)
+	case d.rec.ReservedForOther(n.Name) && d.restarts.healthy(n):
+		step.WaitingFor = reservationToEnd(d.rec)
 	default:
 		step.change = d.assignClone(next, current, data)
 	}

@@ -48,7 +48,8 @@ func (d *memberPlanner) planRetire(name string) {
 		Reason:  "it is no longer in the spec",
 		After:   d.syncStepOf(name),
 	}
-	if !view.Reported || view.Report.Data.State == pg.DirCluster {
+	isDamaged := view.Report.Data.State == pg.DirUnknown && view.Report.Data.Generation != 0
+	if !view.Reported || isDamaged || view.Report.Data.State == pg.DirCluster {
 		// Without a report, the node must be assumed to have data.
 		s.Destroys = dataOfNode(name)
 	}

@@ -98,7 +98,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		s.WaitingFor = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other)
 		s.change = nil
 	case awaitsReservation:
-		s.WaitingFor = fmt.Sprintf("the reservation of node %s to end, because its host may go down", d.rec.ReservedNode())
+		s.WaitingFor = reservationToEnd(d.rec)
 		s.change = nil
 	case notServing != "":
 		s.WaitingFor = nodeToServe(notServing)
@@ -269,4 +269,9 @@ func (d *restartPlanner) orderSteps() {
 			}
 		}
 	}
+}
+
+// reservationToEnd is the Step.WaitingFor of a step that would stop a healthy server while another host may go down.
+func reservationToEnd(rec *state.Record) string {
+	return fmt.Sprintf("the reservation of node %s to end, because its host may go down", rec.ReservedNode())
 }

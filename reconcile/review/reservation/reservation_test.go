@@ -236,14 +236,24 @@ func TestANodeIsNotBackUntilItsPoolersWork(t *testing.T) {
 	}
 }
 
-func TestOtherHealthyServersAreNotRestartedDuringAReservation(t *testing.T) {
+func TestOtherHealthyServersAreNotStoppedDuringAReservation(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	reserved := reconciletest.Apply(t, w.Record, grant(inputOf(w.Record, w.Observed()), "b"))
-	for node, want := range map[string]int{"a": 0, "b": 1, "c": 0} {
-		request := &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{node}}
+	for _, c := range []struct {
+		trigger state.Trigger
+		node    string
+		want    int
+	}{
+		{state.TriggerRestart, "a", 0},
+		{state.TriggerRestart, "b", 1},
+		{state.TriggerRestart, "c", 0},
+		{state.TriggerReinit, "b", 1},
+		{state.TriggerReinit, "c", 0},
+	} {
+		request := &state.RequestAction{Trigger: c.trigger, Nodes: []string{c.node}}
 		rec := reconciletest.Apply(t, reserved, state.Command{RequestAction: request})
-		if ready := planner.ReadySteps(planner.Diff(rec.Spec, rec, w.Observed())); len(ready) != want {
-			t.Errorf("the restart of node %s: %d steps are ready, want %d", node, len(ready), want)
+		if ready := planner.ReadySteps(planner.Diff(rec.Spec, rec, w.Observed())); len(ready) != c.want {
+			t.Errorf("%s of node %s: %d steps are ready, want %d", c.trigger, c.node, len(ready), c.want)
 		}
 	}
 }

@@ -23,7 +23,8 @@ func AfterPruning[Response any](
 		}
 		pruning, found := activePruning(ctx, client)
 		if !found {
-			return response, err
+			// Either another operation is in the way, or the deletion has ended since the rejection.
+			return request()
 		}
 		a.Info("Waiting for a deletion of backups. To end it early, run: ramctrl operation cancel %d", pruning.ID)
 		// Even with --detach, the request has to be accepted first.

@@ -177,7 +177,9 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 // retireStep executes the next action of a, the assignment of a removed node. done is set if there is none.
 func (m *Manager) retireStep(ctx context.Context, a state.Assignment) (done bool, err error) {
 	observed, err := m.Observe(ctx, a)
-	if err != nil {
+	// A directory that has lost a disk cannot be read, but its ram.json may still show that it is this node's.
+	isIdentified := observed.Data.Generation != 0
+	if err != nil && !isIdentified {
 		return false, err
 	}
 	isOwnSystem := a.SystemID != 0 && observed.Data.SystemID == a.SystemID
