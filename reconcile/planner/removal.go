@@ -32,6 +32,9 @@ func (d *memberPlanner) planRemovals() {
 			d.planRetire(name)
 		}
 		d.planLeave(name)
+		if d.rec.ReservedForOther(name) {
+			d.out.warn("%s, and the cluster may not tolerate that without node %s", d.rec.Reservation, name)
+		}
 		d.out.warn("the host of node %s keeps the cluster's tokens, passwords and key, which stay valid: when the node has "+
 			"left, replace them with ramctrl secrets rotate, and the key with ramctrl secrets keygen --rotate", name)
 	}

@@ -34,8 +34,19 @@ func (t *Tablespaces) leftovers() (map[string]time.Time, error) {
 	if err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(left, func(tsDir string, _ time.Time) bool { return used[tsDir] || t.isFree(tsDir) })
+	maps.DeleteFunc(left, func(tsDir string, _ time.Time) bool { return containsAny(tsDir, used) || t.isFree(tsDir) })
 	return left, nil
+}
+
+// containsAny reports whether one of dirs is parent or is below it. A wal_dir can be below the earlier target of
+// pg_wal, which an operator must then not be told to delete.
+func containsAny(parent string, dirs map[string]bool) bool {
+	for dir := range dirs {
+		if dir == parent || strings.HasPrefix(dir, parent+string(filepath.Separator)) {
+			return true
+		}
+	}
+	return false
 }
 
 // updateLeftovers adds and removes entries in leftoverFile.

@@ -201,6 +201,17 @@ func TestWALOfAnOperatorsLinkIsNeverRemoved(t *testing.T) {
 	}
 }
 
+func TestADirectoryAboveTheWALIsNotListedAsUnused(t *testing.T) {
+	n := pgtest.NewPrimary(t)
+	link, original := filepath.Join(n.DataDir(), "pg_wal"), filepath.Join(newWALDir(t, n, "old"), "pg_wal")
+	below := filepath.Join(original, "orders")
+	must(t, os.Rename(link, original), os.Symlink(original, link), n.SystemUser().MakeDir(below))
+	must(t, n.Data.WALLink.Move(t.Context(), below))
+	if kept, err := n.Data.Kept.List(); err != nil || len(kept) != 0 {
+		t.Errorf("the retained files are %+v, %v; want none", kept, err)
+	}
+}
+
 func TestInitPutsWALInWALDir(t *testing.T) {
 	disk := filepath.Join(testenv.TempDir(t), "wal")
 	n := pgtest.New(t, "a", func(c *instance.Config) { c.WALDir = disk })

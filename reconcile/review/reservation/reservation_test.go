@@ -257,3 +257,14 @@ func TestOtherHealthyServersAreNotStoppedDuringAReservation(t *testing.T) {
 		}
 	}
 }
+
+func TestTheRemovalOfAnotherNodeWarnsOfAReservation(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	reserved := reconciletest.Apply(t, w.Record, grant(inputOf(w.Record, w.Observed()), "b"))
+	for remaining, want := range map[string]bool{"a b": true, "a c": false} {
+		warnings := planner.Diff(reconciletest.MustSpec(t, remaining), reserved, w.Observed()).Warnings
+		if got := strings.Contains(strings.Join(warnings, "\n"), "node b may go down"); got != want {
+			t.Errorf("nodes %s: got %q", remaining, warnings)
+		}
+	}
+}

@@ -114,6 +114,18 @@ func TestACommandWaitsForADeletionOfBackups(t *testing.T) {
 	}
 }
 
+func TestACommandIsRepeatedIfTheDeletionHasJustEnded(t *testing.T) {
+	f := newCluster(t)
+	f.Always("GET /operations", []state.Operation{job12(state.JobPrune, state.OutcomeDone, 60, nil).Operation})
+	f.On("POST /backup", func(int, *http.Request) (any, error) {
+		return nil, api.Conflictf(state.CodeOperationInProgress, "operation 12 is in progress")
+	})
+	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "backup", "create")
+	if requests := f.Made("POST /backup"); requests != 2 {
+		t.Errorf("%d requests, want 2: %+v", requests, got)
+	}
+}
+
 func TestBackupCreateShowsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := job12(state.JobBackup, running, 0, nil)
@@ -262,7 +274,7 @@ func TestOutcomesOfOtherJobs(t *testing.T) {
 	}{
 		{"a verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "checked 5 pages", 0, "Done after 24s: backup 20261122T030000Z-daily was restored without an error (checked 5 pages).\n", ""},
 		{"a quick check", []string{"verify", "latest", "--quick"}, "POST /backup/verify", state.JobVerify, true, "3 parts", 0, "Done after 24s: the stored data of backup 20261122T030000Z-daily is undamaged (3 parts).\n", ""},
-		{"a failed verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "", 1, "See ramctrl backup show 20261122T030000Z-daily. Take a new backup with: ramctrl backup create", "page 7 is damaged"},
+		{"a failed verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "", 1, "See ramctrl backup show 20261122T030000Z-daily. If the backup is damaged, take a new one with: ramctrl backup create", "page 7 is damaged"},
 		{"a restore point", []string{"point", "daily"}, "POST /backup/point", state.JobRestorePoint, false, "", 0, "Done after 24s: restore point daily is at LSN 0/5000060.\nRestore the cluster to it with: ramctrl backup restore --to-point daily\n", ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

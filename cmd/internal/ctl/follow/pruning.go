@@ -21,11 +21,16 @@ func AfterPruning[Response any](
 		if err == nil || api.CodeOf(err) != state.CodeOperationInProgress {
 			return response, err
 		}
-		pruning, found := activePruning(ctx, client)
-		if !found {
-			// Either another operation is in the way, or the deletion has ended since the rejection.
+		prunings := listPrunings(ctx, client)
+		if len(prunings) == 0 {
+			return response, err
+		}
+		active := slices.IndexFunc(prunings, state.Operation.InProgress)
+		if active < 0 {
+			// The deletion may have ended since the rejection.
 			return request()
 		}
+		pruning := prunings[active]
 		a.Info("Waiting for a deletion of backups. To end it early, run: ramctrl operation cancel %d", pruning.ID)
 		// Even with --detach, the request has to be accepted first.
 		watched := Operation{Flags: Flags{Timeout: f.Timeout}, ID: pruning.ID, Job: pruning.Job}
@@ -35,14 +40,13 @@ func AfterPruning[Response any](
 	}
 }
 
-// activePruning returns a deletion of backups that is in progress. It finds none if the cluster does not respond.
-func activePruning(ctx context.Context, client *api.Client) (op state.Operation, found bool) {
+// listPrunings returns the recent deletions of backups. It returns none if the cluster does not respond.
+func listPrunings(ctx context.Context, client *api.Client) []state.Operation {
 	operations, err := api.OperationsRoute.Call(ctx, client)
-	i := slices.IndexFunc(operations, func(op state.Operation) bool {
-		return op.Kind == state.OperationKind(state.JobPrune) && op.InProgress()
-	})
-	if err != nil || i < 0 {
-		return state.Operation{}, false
+	if err != nil {
+		return nil
 	}
-	return operations[i], true
+	return slices.DeleteFunc(operations, func(op state.Operation) bool {
+		return op.Kind != state.OperationKind(state.JobPrune)
+	})
 }
