@@ -85,10 +85,10 @@ func checkUnusedSlots(n node) (found List) {
 		if slot.Active || slot.HeldBytes == 0 {
 			continue
 		}
-		message := fmt.Sprintf("%s slot %s holds %s of WAL, which will grow until the disk is full, and no client uses it",
+		message := fmt.Sprintf("%s slot %s holds %s of WAL, which keeps growing, and no client uses it",
 			slot.Kind, slot.Name, slot.HeldBytes.Human())
-		remedy := fmt.Sprintf(`drop it with ramctrl connect psql --node %s -- -c "SELECT pg_drop_replication_slot('%s')", `+
-			`or declare it with a slot block in the spec`, n.name, slot.Name)
+		remedy := fmt.Sprintf(`on a host, drop it with ramctrl connect psql --node %s `+
+			`-- -c "SELECT pg_drop_replication_slot('%s')", or declare it with a slot block in the spec`, n.name, slot.Name)
 		found = append(found, warning(message, remedy).about(slot.Name)...)
 	}
 	return found

@@ -112,8 +112,8 @@ func (c *catalog) chooseBackup(
 	if target.RestorePoint != "" {
 		point, ok := rec.FindRestorePoint(target.RestorePoint)
 		if !ok {
-			return reject("no restore point %q was written by ramctrl backup point: for one that was written in SQL "+
-				"give its LSN (--to-lsn)", target.RestorePoint)
+			return reject("no restore point %q was written by ramctrl backup point, or only before a major upgrade: "+
+				"for one that was written in SQL give its LSN (--to-lsn)", target.RestorePoint)
 		}
 		target = state.RecoveryTarget{LSN: point.LSN}
 	}
