@@ -50,6 +50,8 @@ prepare_root() {
     echo "deploy ALL=(ALL) NOPASSWD: ALL" >/etc/sudoers.d/deploy
     mkdir /home/deploy/.ssh
   ' || return
+  # A user's service manager can need 90 seconds to stop in these machines, and the next login would wait for it.
+  sed -i /pam_systemd/d "$root/etc/pam.d/common-session"
   ssh-keygen -q -t ed25519 -N '' -f "$work/ssh-key"
   install -m 644 "$work/ssh-key.pub" "$root/home/deploy/.ssh/authorized_keys"
   echo "* $(cat "$root/etc/ssh/ssh_host_ed25519_key.pub")" >"$work/known_hosts"
