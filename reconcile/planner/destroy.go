@@ -90,3 +90,9 @@ func (d *reviewer) warnOfArchiveGap(before *spec.Cluster) {
 			"its backups can never be recovered to a later time, even if archiving is resumed", before.Archive.Repository)
 	}
 }
+
+// dataOfNode describes what the removal of a node destroys. An approval is bound to this text, so it is the same
+// whichever step removes the node, and however long the node has been unreachable.
+func dataOfNode(name string) string {
+	return fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
+}

@@ -75,12 +75,6 @@ func (d *memberPlanner) planRetire(name string) {
 	d.out.addStep(s)
 }
 
-// dataOfNode describes what the removal of a node destroys. An approval is bound to this text, so it is the same
-// whichever step removes the node, and however long the node has been unreachable.
-func dataOfNode(name string) string {
-	return fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
-}
-
 // clonesBeforeRetiring returns the IDs of the steps that provide new nodes with their data. A healthy standby that was
 // removed keeps running until these steps complete, so that a replacement never reduces the number of copies.
 func (d *memberPlanner) clonesBeforeRetiring(name string) (ids []string) {

@@ -43,6 +43,7 @@ func newRepository(t testing.TB, compression string, encrypted bool) *testReposi
 
 // addKey inserts a new identity before the others.
 func (r *testRepository) addKey() {
+	//lint:ignore SA1019 ram's keys are X25519 keys.
 	identity, err := age.GenerateX25519Identity()
 	must(r.t, err)
 	old, _ := os.ReadFile(r.config.KeyFile)

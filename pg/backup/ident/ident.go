@@ -61,6 +61,7 @@ func split(id string) (at time.Time, name string, ok bool) {
 // GenerateKey returns the content of a new key file in the format of age-keygen: one X25519 identity, with its public
 // key in a comment. Backups encrypted with the key cannot be restored without this file.
 func GenerateKey() (string, error) {
+	//lint:ignore SA1019 ram 0.1.0 and the age of Debian 12 read only X25519 keys.
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return "", err

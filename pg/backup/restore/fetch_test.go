@@ -18,6 +18,7 @@ import (
 )
 
 func TestFetchRestoresAllFiles(t *testing.T) {
+	//lint:ignore SA1019 ram's keys are X25519 keys.
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
@@ -283,6 +284,7 @@ func change(path string, f func([]byte) []byte) error {
 func TestWrongKeyIsReported(t *testing.T) {
 	var keys [2]string
 	for n := range keys {
+		//lint:ignore SA1019 ram's keys are X25519 keys.
 		identity, err := age.GenerateX25519Identity()
 		if err != nil {
 			t.Fatal(err)

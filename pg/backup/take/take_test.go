@@ -31,6 +31,7 @@ func newRepository(t testing.TB, compression string, encrypted bool) (*backup.Re
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	c := backup.Config{URL: "file://" + dir, Compression: compression}
 	if encrypted {
+		//lint:ignore SA1019 ram's keys are X25519 keys.
 		identity, err := age.GenerateX25519Identity()
 		if err != nil {
 			t.Fatal(err)

@@ -20,6 +20,7 @@ import (
 
 // NewKey returns a new private key.
 func NewKey() string {
+	//lint:ignore SA1019 ram 0.1.0 and the age of Debian 12 read only X25519 keys.
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		panic("password: crypto/rand never fails: " + err.Error())
@@ -66,6 +67,7 @@ const padding = 32
 
 // Encrypt encrypts a password for use in a role's password attribute. It returns an error if the public key is invalid.
 func Encrypt(public, password string) (string, error) {
+	//lint:ignore SA1019 ram 0.1.0 and the age of Debian 12 read only X25519 keys.
 	recipient, err := age.ParseX25519Recipient(public)
 	if err != nil {
 		return "", errors.New("the public key is not valid: use the output of ramctrl secrets encrypt --show-key")
