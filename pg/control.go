@@ -57,13 +57,6 @@ func (c ControlData) InRecovery() bool {
 	return c.State == "in archive recovery" || c.State == "shut down in recovery"
 }
 
-// NeedsCrashRecovery reports whether the file is that of a primary that has not shut down cleanly. It is false from a
-// promotion until the next checkpoint, so a server for which it is true has not been a standby since Checkpoint.
-func (c ControlData) NeedsCrashRecovery() bool {
-	unclean := c.State == "in production" || c.State == "shutting down" || c.State == "in crash recovery"
-	return unclean && c.MinRecoveryEnd == 0
-}
-
 // controlFile is the beginning of ControlFileData in src/include/catalog/pg_control.h, as laid out by PostgreSQL 13 to
 // 18 on architectures with 8-byte alignment.
 type controlFile struct {

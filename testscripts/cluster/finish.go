@@ -35,7 +35,7 @@ func (c *Cluster) KillTree(names ...string) {
 }
 
 // WriteUnreplicated suspends the WAL senders of a primary, and writes WAL that no standby receives. The caller must then
-// kill the server. It will need pg_rewind, which ram skips for a primary whose standbys have all its WAL.
+// kill the server.
 func (c *Cluster) WriteUnreplicated(primary string) {
 	c.t.Helper()
 	conn := c.Connect(primary) // commits must not stall for longer than necessary

@@ -159,9 +159,6 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 		// A major upgrade has built this standby with the primary's control file, and it has not been started since.
 		found.ControlState = "shut down in recovery"
 	}
-	if found.WasPrimary() && found.Standby && mark.recoversAsStandby(control) {
-		found.ControlState = rewoundStandby
-	}
 	changedSinceRewind := control.State != mark.RewoundState || control.Checkpoint != mark.RewoundCheckpoint
 	if found.WasPrimary() && changedSinceRewind {
 		found.RewoundForTerm = 0 // the server has run as a primary since the rewind

@@ -28,8 +28,7 @@ type Marker struct {
 	// RewoundForTerm is the term of the primary to which the directory was last rewound.
 	RewoundForTerm uint64 `json:"rewound_for_term,omitempty"`
 	// RewoundState and RewoundCheckpoint are copied from the control file after the rewind.
-	// They no longer match once a server has run on the directory as a primary. The state is rewoundStandby if the
-	// directory will perform its crash recovery as a standby.
+	// They no longer match once a server has run on the directory as a primary.
 	RewoundState      string `json:"rewound_state,omitempty"`
 	RewoundCheckpoint pg.LSN `json:"rewound_checkpoint,omitempty"`
 	// LinkedAt is the checkpoint at which a standby's directory was built in a major upgrade. Until the first start,

@@ -82,9 +82,6 @@ func (r *Rewind) End(ctx context.Context, generation, term uint64, files pg.Conf
 		Cluster: r.dir.Cluster, Node: r.dir.Node, Generation: generation,
 		Tablespaces: tablespaces, RewoundForTerm: term, RewoundState: control.State, RewoundCheckpoint: control.Checkpoint,
 	}
-	if control.NeedsCrashRecovery() {
-		m.RewoundState = rewoundStandby
-	}
 	if err := r.dir.WriteMarker(r.dir.Path, m); err != nil {
 		return err
 	}
@@ -94,16 +91,6 @@ func (r *Rewind) End(ctx context.Context, generation, term uint64, files pg.Conf
 	}
 	r.dir.Logger.Info().Uint64("term", term).Msg("data directory rewound")
 	return r.certificate.removeSaved()
-}
-
-// rewoundStandby is the state of the control file after pg_rewind.
-const rewoundStandby = "in archive recovery"
-
-// recoversAsStandby reports whether a crashed primary has been turned into a standby without pg_rewind, and has yet to
-// replay its own WAL. PostgreSQL changes the control file to a standby's only after that; see ReadRecord in
-// xlogrecovery.c. The server cannot have accepted writes meanwhile, because that takes a checkpoint or a promotion.
-func (m Marker) recoversAsStandby(control pg.ControlData) bool {
-	return m.RewoundState == rewoundStandby && control.NeedsCrashRecovery() && control.Checkpoint == m.RewoundCheckpoint
 }
 
 // ErrRewinding is returned for a data directory whose rewind was interrupted.

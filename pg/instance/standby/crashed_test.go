@@ -1,8 +1,6 @@
 package standby_test
 
 import (
-	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,11 +8,11 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// crashReplicated crashes a at a moment at which b has all of its WAL, and promotes b.
-func crashReplicated(t *testing.T, a, b *pgtest.Node) {
+// crashReplicated crashes a at a moment at which b has all of its WAL, and promotes b. last is a's last statement.
+func crashReplicated(t *testing.T, a, b *pgtest.Node, last string) {
 	t.Helper()
 	pgtest.WaitFor(t, "a crash without WAL that the standby lacks", func() bool {
-		a.SQL(t, "INSERT INTO public.t SELECT generate_series(1000, 2999)")
+		a.SQL(t, last)
 		b.AwaitReplay(t, a)
 		pgtest.Crash(t, a)
 		_, end, err := a.Data.WAL.End(t.Context())
@@ -30,63 +28,42 @@ func crashReplicated(t *testing.T, a, b *pgtest.Node) {
 	failOver(t, a, b, func() {})
 }
 
-// rewindWithoutRecovery rewinds n, and requires that neither a recovery nor pg_rewind runs.
-func rewindWithoutRecovery(t *testing.T, n, to *pgtest.Node) {
-	t.Helper()
-	n.OnStep = func(name string) {
-		if name == "recovering" || name == "rewind recorded" {
-			t.Errorf("the rewind has reached the step %q", name)
-		}
-	}
-	rewind(t, n, to)
-	n.OnStep = nil
-}
-
-func TestCrashedPrimaryThatHasNotDivergedRecoversAsAStandby(t *testing.T) {
-	a, b := pgtest.Pair(t)
-	crashReplicated(t, a, b)
-	if !pgtest.Inspect(t, a).WasPrimary() {
-		t.Fatal("the directory is not a primary's")
-	}
-	rewindWithoutRecovery(t, a, b)
-	// The agent would kill a server that counts as a primary during its recovery.
-	if got := pgtest.Inspect(t, a); got.WasPrimary() {
-		t.Errorf("the directory is %+v, want a standby's", got)
-	}
-	if _, err := os.Stat(filepath.Join(a.DataDir(), "pg_replslot", "ram_b")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("its slot is still there: %v", err)
-	}
-	wantFollows(t, a, b, 1)
-	pgtest.NoLeftovers(t, a)
-}
-
-// In each case, the server has run as a primary since its rewind, although it has a standby.signal.
-func TestCrashedPrimaryThatRunsAgainNeedsAnotherRewind(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
-	for name, run := range map[string]func(*testing.T, *pgtest.Node){
-		"promoted": func(t *testing.T, a *pgtest.Node) {
-			a.Write(t, pgtest.DetachedFiles())
-			a.MustStart(t)
-			pgtest.Promote(t, a)
-		},
-		"started as a primary": func(t *testing.T, a *pgtest.Node) {
-			a.Write(t, pgtest.Files())
-			a.MustStart(t)
-		},
+// A rewrite such as CLUSTER fills its new file before it writes the WAL that reserves the file's number. The next primary
+// can give that number to another table, and replay keeps the file that it finds.
+func TestCrashedPrimaryLosesFilesThatPrecedeTheirWAL(t *testing.T) {
+	for name, last := range map[string]string{
+		"the WAL ends within a segment": "INSERT INTO public.t VALUES (2)",
+		"the WAL ends with a segment":   "SELECT pg_switch_wal()::text",
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := pgtest.Pair(t)
-			crashReplicated(t, a, b)
-			rewindWithoutRecovery(t, a, b)
-			run(t, a)
-			a.SQL(t, "INSERT INTO public.t VALUES (66)")
-			pgtest.Crash(t, a)
-			a.Write(t, pgtest.DetachedFiles())
-			if got := pgtest.Inspect(t, a); !got.WasPrimary() || got.RewoundForTerm != 0 {
-				t.Errorf("the directory is %+v, want a primary's that is not rewound", got)
+			a.SQL(t, "CREATE TABLE public.rewritten AS SELECT generate_series(1, 500) AS n")
+			a.SQL(t, "CHECKPOINT")
+			crashReplicated(t, a, b, last)
+			b.SQL(t, "CREATE TABLE public.empty (n int)")
+			b.SQL(t, "CREATE TABLE public.short AS SELECT 1 AS n")
+
+			fileOf := func(table string) string {
+				return filepath.Join(a.DataDir(), b.SQL(t, "SELECT pg_relation_filepath('public."+table+"')"))
 			}
+			unassigned := filepath.Join(filepath.Dir(fileOf("empty")), "999999")
+			for _, file := range []string{fileOf("empty"), fileOf("short"), unassigned} {
+				if err := a.Programs.User.CopyFile(fileOf("rewritten"), file); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			rewind(t, a, b)
+			wantFollows(t, a, b, 1)
+			for table, want := range map[string]string{"empty": "0", "short": "1", "rewritten": "500"} {
+				if got := a.SQL(t, "SELECT count(*)::text FROM public."+table); got != want {
+					t.Errorf("table %s has %s rows on the former primary, want %s", table, got, want)
+				}
+			}
+			if _, err := os.Lstat(unassigned); err == nil {
+				t.Error("a file remains whose number a later table can get")
+			}
+			pgtest.NoLeftovers(t, a)
 		})
 	}
 }

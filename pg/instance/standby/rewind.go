@@ -36,8 +36,8 @@ type RewindOptions struct {
 var ErrRewindImpossible = errors.New("the data directory cannot be rewound and must be re-cloned")
 
 // Rewind resynchronizes the data directory of a stopped server with a primary from whose timeline it has diverged,
-// using pg_rewind. A crashed server is recovered first, unless the primary has all of its WAL. Afterwards the directory
-// has this node's marker and configuration and a standby.signal, even if no rewind was needed.
+// using pg_rewind. A crashed server is recovered first. Afterwards the directory has this node's marker and
+// configuration and a standby.signal, even if no rewind was needed.
 //
 // It returns ErrRewindImpossible if the caller must clone instead, and datadir.ErrWrongSystem if the primary belongs to
 // another cluster. Any other error may be retried. If pg_rewind is interrupted while copying, no server may be started
@@ -125,11 +125,6 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err != nil {
 		return err
 	}
-	if d.crashedAt(ctx, control, fork) {
-		d.Logger.Info().Stringer("lsn", fork).Msg("pg_rewind is not needed, because the primary has all WAL of this node")
-		// As after pg_rewind, the slots are created or copied again from the primary's.
-		return removeSlots(d.Dir, func(pg.Slot) bool { return true })
-	}
 	if err := d.checkWALSpace(ctx, o); err != nil {
 		return err
 	}
@@ -159,28 +154,12 @@ const maxCheckpointRecord = 256
 // sourceHasAllWAL reports whether the primary left the directory's timeline immediately after the directory's shutdown
 // checkpoint, as in a switchover. There is nothing to rewind in that case. pg_rewind would reach the same conclusion,
 // but rejects servers that have neither data checksums nor wal_log_hints.
+//
+// A crashed directory never qualifies, even if the primary has all of its WAL: it can have files that no WAL describes.
 func sourceHasAllWAL(source rewindSource, control pg.ControlData) bool {
 	switchpoint, isAncestor := source.history.Switchpoint(control.Timeline)
 	followsCheckpoint := switchpoint > control.Checkpoint && switchpoint < control.Checkpoint+maxCheckpointRecord
 	return control.State == "shut down" && isAncestor && followsCheckpoint
-}
-
-// crashedAt reports whether the directory is that of a crashed primary whose WAL ends exactly at fork. PostgreSQL
-// writes WAL before the data that it describes, so such a directory has no change that the primary lacks, and can
-// recover as a standby. A recovery for pg_rewind would be what makes it diverge.
-//
-// WAL that ends earlier does not qualify: a standby has received more, so some of it is lost, and pages may be newer.
-func (d dir) crashedAt(ctx context.Context, control pg.ControlData, fork pg.LSN) bool {
-	if !control.NeedsCrashRecovery() || control.Checkpoint >= fork {
-		return false
-	}
-	// With a label, recovery would not begin at the checkpoint of the control file.
-	if label, err := d.WAL.LabelStart(); err != nil || label != 0 {
-		return false
-	}
-	// If the WAL cannot be read, the recovery reports the reason.
-	timeline, end, err := d.WAL.End(ctx)
-	return err == nil && timeline == control.Timeline && end == fork
 }
 
 // findFork returns the position at which the directory left the primary's history. It returns ErrRewindImpossible if

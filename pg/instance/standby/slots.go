@@ -214,17 +214,14 @@ func UnsyncSlots(d *datadir.Dir) error {
 
 // RemoveTableCopySlots removes the slots that serve the copy of a table (pg.Slot.CopiesTable) from the directory of a
 // stopped server.
-func RemoveTableCopySlots(d *datadir.Dir) error { return removeSlots(d, pg.Slot.CopiesTable) }
-
-// removeSlots removes the slots that are selected by their names from the directory of a stopped server.
-func removeSlots(d *datadir.Dir, selected func(pg.Slot) bool) error {
+func RemoveTableCopySlots(d *datadir.Dir) error {
 	entries, err := d.User.ReadDir(filepath.Join(d.Path, slotsDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // PostgreSQL reports that
 	}
 	for _, e := range entries {
 		isRemoved := strings.HasSuffix(e.Name(), ".tmp") // see RemoveSlot
-		if !isRemoved && selected(pg.Slot{Name: e.Name()}) {
+		if !isRemoved && (pg.Slot{Name: e.Name()}).CopiesTable() {
 			err = errors.Join(err, RemoveSlot(d, e.Name()))
 		}
 	}
