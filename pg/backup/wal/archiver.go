@@ -152,8 +152,9 @@ func recreateDir(as sysuser.User, dir string) error {
 
 // Push archives a file in pg_wal, given by its base name, and returns nil once the file is durable in the repository.
 // Before uploading, it verifies that the file belongs to this system and that its content matches its name. Backup
-// history files, and timeline history files without entries, are accepted but not stored. A standby also accepts files
-// that no backup needs, or that its history has superseded.
+// history files, and timeline history files without entries, are accepted but not stored. So is an invalid or
+// conflicting file that the server's history has superseded. A standby accepts every superseded file, and those that no
+// backup needs.
 //
 // Depending on the node's role, Push may return ErrNotYetArchived, ErrNoRole or ErrStopping. It returns
 // ErrContentMismatch if the repository has a conflicting file, and ErrClosed once Run has stopped. After an error the

@@ -55,7 +55,9 @@ type upload struct{ waiters []chan error }
 
 type uploadResult struct {
 	file string
-	err  error
+	// omitted is set if the file counts as archived although it was not stored.
+	omitted bool
+	err     error
 }
 
 // Run uploads the files requested by Push until ctx is done. While the node's role is Primary, it also uploads all
@@ -130,8 +132,7 @@ func (u *uploader) handleRequest(r pushRequest) {
 func (u *uploader) handleResult(r uploadResult) {
 	finished := u.running[r.file]
 	delete(u.running, r.file)
-	// A history file that only reserves a timeline number is not in the archive, and so cannot be forwarded.
-	if r.err == nil && !u.reserves(r.file) {
+	if r.err == nil && !r.omitted {
 		u.cfg.Forwarder.stored(r.file)
 	}
 	for _, reply := range finished.waiters {
@@ -151,12 +152,6 @@ func (u *uploader) handleResult(r uploadResult) {
 		u.failures, u.backoffUntil = 0, time.Time{}
 		u.mark(r.file)
 	}
-}
-
-// reserves reports whether store has accepted a file without storing it.
-func (u *uploader) reserves(file string) bool {
-	f, err := pg.ParseWALFile(file)
-	return err == nil && u.onlyReserves(f)
 }
 
 // retryDelay returns how long uploads of unrequested files pause after a failure. Another cluster's repository is
@@ -264,6 +259,27 @@ func (u *uploader) start(ctx context.Context, file string, waiters ...chan error
 	go func() {
 		ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 		defer cancel()
-		u.results <- uploadResult{file, u.store(ctx, file, workers)}
+		u.results <- u.storeOrOmit(ctx, file, workers)
 	}()
+}
+
+// storeOrOmit stores a file of a primary. PostgreSQL archives in order, so a rejected file blocks all later ones. It is
+// therefore omitted if recovery along the server's history never reads it.
+//
+// PostgreSQL offers every file that has the name of an old segment. That includes a recycled file which was never
+// written, because its timeline ended just before it; see RemoveNonParentXlogFiles in xlog.c.
+func (a *Archiver) storeOrOmit(ctx context.Context, file string, workers int) uploadResult {
+	if name, err := pg.ParseWALFile(file); err == nil && a.onlyReserves(name) {
+		return uploadResult{file: file, omitted: true}
+	}
+	err := a.store(ctx, file, workers)
+	if _, isRejected := errors.AsType[fileError](err); !isRejected {
+		return uploadResult{file: file, err: err}
+	}
+	local, readErr := readLocalWAL(a.cfg.User, a.cfg.Dir())
+	if readErr != nil || !local.isSuperseded(file) {
+		return uploadResult{file: file, err: err}
+	}
+	a.cfg.Logger.Info().Str("file", file).Msg("did not archive an unusable WAL file outside the server's history")
+	return uploadResult{file: file, omitted: true}
 }
