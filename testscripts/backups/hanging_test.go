@@ -103,13 +103,15 @@ func TestCommitsDoNotDependOnAHangingRepository(t *testing.T) {
 	})
 	c.Part("a standby is promoted, and the others follow it", func(t *testing.T) {
 		old := primary
-		if r := c.StopPostgres(old); r.Code != 0 {
-			t.Fatal(r)
-		}
+		c.BeginSignal(syscall.SIGUSR1, old) // as ramd stop --postgres, which waits for the repository
 		awaitRestoreCommand()
 		c.Until("a failover succeeds", func() bool { return c.Ctl("failover", "--auto-approve").Code == 0 })
 		primary := c.AwaitNewPrimary(old)
 		c.Write()
+		if code := c.AwaitExit(old); code != 0 {
+			t.Errorf("ramd of the old primary exited with code %d", code)
+		}
+		cluster.CheckContains(t, c.Log(old), "could not archive the last WAL")
 		c.Start(old)
 		c.AwaitUpstream(primary, cluster.Except(cluster.ABC, primary)...)
 	})

@@ -172,3 +172,18 @@ func TestAnExternalArchiverGetsThePlaceholdersOfSkippedTimelines(t *testing.T) {
 		})
 	}
 }
+
+func TestFlushIncludesCompleteSegmentsWithoutAStatus(t *testing.T) {
+	b := newTestArchiver(t, Primary)
+	for number := 3; number <= 5; number++ {
+		b.put(t, segmentFile(number), 1)
+	}
+	b.ready(t, segmentFile(2)) // its file is gone
+	b.ready(t, segmentFile(4))
+	if err := b.Flush(t.Context(), time.Minute, func() {}); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff([]string{segmentFile(3), segmentFile(4)}, names(t, b.repo, "wal/")); diff != "" {
+		t.Error(diff)
+	}
+}

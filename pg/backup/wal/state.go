@@ -76,14 +76,37 @@ func (a *Archiver) AwaitBacklog(ctx context.Context) error {
 	return nil
 }
 
-// Flush archives the pending files in place of PostgreSQL's archiver, oldest first, and calls archived after each. The
-// timeout applies to each file. It returns the first error of Push.
+// Flush archives the pending files of a stopped primary in place of PostgreSQL's archiver, oldest first, and calls
+// archived after each. The timeout applies to each file. It returns the first error.
 func (a *Archiver) Flush(ctx context.Context, timeout time.Duration, archived func()) error {
 	ready, err := readyFiles(a.cfg.User, a.cfg.Dir())
+	if err != nil || len(ready) == 0 {
+		return err
+	}
+	if err := a.pushEach(ctx, ready, timeout, archived); err != nil {
+		return err
+	}
+
+	// A server that was promoted just before it stopped may have complete files that are not marked as ready.
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if _, err := a.queueMissingOnce(limited, Primary, 0); err != nil {
+		return err
+	}
+	missing, err := readyFiles(a.cfg.User, a.cfg.Dir())
 	if err != nil {
 		return err
 	}
-	for _, name := range ready {
+	missing = slices.DeleteFunc(missing, func(file string) bool { return slices.Contains(ready, file) })
+	return a.pushEach(ctx, missing, timeout, archived)
+}
+
+// pushEach implements Flush for the given files.
+func (a *Archiver) pushEach(ctx context.Context, files []string, timeout time.Duration, archived func()) error {
+	for _, name := range files {
+		if _, err := a.cfg.User.Lstat(filepath.Join(a.cfg.Dir(), name)); errors.Is(err, fs.ErrNotExist) {
+			continue // PostgreSQL's archiver also skips a status without a file
+		}
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		err := a.Push(limited, name)
 		cancel()

@@ -29,6 +29,8 @@ type Archive struct {
 	observedSystem atomic.Uint64
 	// released is set by Drain, and cleared by Resume.
 	released atomic.Bool
+	// finishing is set by Finish.
+	finishing atomic.Bool
 
 	// service is nil until Run has started one.
 	service atomic.Pointer[walService]
@@ -92,7 +94,7 @@ func (ar *Archive) runWALService(ctx context.Context) error {
 // wakeArchiver wakes PostgreSQL's archiver in the background.
 func (ar *Archive) wakeArchiver() {
 	inst := ar.server.Opened()
-	if inst == nil {
+	if inst == nil || ar.finishing.Load() {
 		return
 	}
 	go func() {
@@ -137,6 +139,8 @@ func (ar *Archive) role() wal.Role {
 		return wal.ExternalPrimary
 	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal
 		return wal.NoRole
+	case ar.finishing.Load():
+		return wal.Primary
 	case stopping, a.Role() == state.RoleRetired, a.Detached():
 		// Archiving must not delay a shutdown. A retired node is leaving the cluster, and a detached one has no
 		// upstream, like a primary that a switchover or failover is replacing.

@@ -283,25 +283,26 @@ func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.A
 
 // StopServer stops PostgreSQL when the operator stops the whole node. A server that has not been adopted yet, or has
 // been released, keeps running. It returns an error if the server cannot be opened or stopped.
-func (m *Manager) StopServer(ctx context.Context) error {
+func (m *Manager) StopServer(ctx context.Context) (stopped bool, _ error) {
 	inst, err := m.Server.Instance(ctx)
 	if errors.As(err, new(local.NotAllowedError)) {
-		return nil
+		return false, nil
 	}
 	if err != nil {
-		return err
+		return false, err
 	}
 	released, known, err := m.releaser.ReadState(inst)
 	if err != nil {
-		return err
+		return false, err
 	}
 	_, isOutside := inst.Sessions.ExternalServer()
 	isReleased := isOutside && known && released.Failed == ""
 	if !inst.Process.IsManaged() || isReleased {
 		m.env.Log.Info().Msg("leaving PostgreSQL running, because ram does not manage it")
-		return nil
+		return false, nil
 	}
-	return m.control.StopWithoutReaders(ctx, inst)
+	err = m.control.StopWithoutReaders(ctx, inst)
+	return err == nil, err
 }
 
 // KillServer kills all processes of PostgreSQL, if there are any. It returns an error if the server cannot be opened or

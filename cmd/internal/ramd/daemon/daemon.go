@@ -325,7 +325,14 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer m.close()
+	stoppedServer := false
+	defer func() {
+		m.close()
+		// This comes last, because a successor waits until this node has released the endpoint and closed Raft.
+		if stoppedServer {
+			d.archiveLastWAL(context.WithoutCancel(ctx), m)
+		}
+	}()
 	d.membership.Store(m)
 	err = m.run(memberCtx)
 	if ctx.Err() == nil { // otherwise ramd is exiting, and m serves the pending requests
@@ -371,7 +378,9 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 			m.host.LeaveUnattended(stopCtx, m.timeouts().Lease) // the shutdown may outlast the lease
 		}
 		m.stopPooler(stopCtx)
-		if stopErr := m.host.StopServer(stopCtx); stopErr != nil {
+		var stopErr error
+		stoppedServer, stopErr = m.host.StopServer(stopCtx)
+		if stopErr != nil {
 			return errors.Join(err, fmt.Errorf("stop PostgreSQL: %w", stopErr))
 		}
 	case liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name):

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/node/archive"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
@@ -60,6 +61,15 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 		}
 	}
 	d.drainPoolers(ctx)
+}
+
+// archiveLastWAL archives the WAL of a primary that has stopped together with ramd. As in PostgreSQL, a failure is only
+// logged.
+func (d *Daemon) archiveLastWAL(ctx context.Context, m *membership) {
+	d.opts.Service.ExtendTimeout(2 * archive.FinalTimeout)
+	if err := m.host.Archive.Finish(ctx); err != nil {
+		d.log.Warn().Err(err).Msg("could not archive the last WAL; keep the data directory until a primary has archived it")
+	}
 }
 
 // drainPoolers lets the transactions of this node's pooled clients finish. Like handOver, it gives up without a leader

@@ -1,0 +1,57 @@
+package archive
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// FinalTimeout limits Finish.
+const FinalTimeout = 30 * time.Second
+
+// Finish archives the WAL that a primary has left when it stopped together with ramd, and sends it to the further
+// destinations. It does nothing on other nodes. Run must have returned, and the server must have exited. After an
+// error, the files remain for the next start.
+//
+// Finish needs no lease, which the last node of a cluster cannot have. No other server writes on this one's timeline, and
+// WAL that a successor lacks is abandoned like any that was archived just before a failover.
+func (ar *Archive) Finish(ctx context.Context) error {
+	rec, previous := ar.env.Record(), ar.service.Load()
+	// In a switchover or failover, the old primary is responsible until there is a new one.
+	isResponsible := ar.latest.Assignment().Role() == state.RolePrimary || liveness.MonitoredNode(rec) == ar.env.Node
+	if !isResponsible || previous == nil || previous.repository() == "" {
+		return nil
+	}
+	ar.finishing.Store(true)
+	service, err := newWALService(ar, previous.user)
+	if err != nil {
+		return err
+	}
+
+	var uploader sync.WaitGroup
+	defer uploader.Wait()
+	ctx, cancel := context.WithTimeout(ctx, FinalTimeout)
+	defer cancel()
+	uploader.Go(func() { _ = service.archiver.Run(ctx) }) // it always returns nil
+
+	if err := service.archiver.Flush(ctx, FinalTimeout, func() {}); err != nil {
+		return err
+	}
+	ar.archiveLog.Info().Msg("the archive has all complete WAL segments of the stopped primary")
+	return drain(ctx, service.forwarder, finalDestinations(rec), service.mayDrain)
+}
+
+// finalDestinations returns the further destinations to which a stopped primary sends its last WAL.
+func finalDestinations(rec *state.Record) []spec.Destination {
+	expectsSuccessor := len(rec.DataNodes()) > 1 && rec.Spec.Failover.Automatic && rec.Pause == nil
+	if !expectsSuccessor && rec.Failover == nil {
+		return rec.Spec.Destinations()
+	}
+	// A successor would run the command for the same files at the same time, which only a repository is known to allow.
+	return slices.DeleteFunc(rec.Spec.Destinations(), func(d spec.Destination) bool { return d.Name == spec.ArchiveCommand })
+}
