@@ -56,8 +56,27 @@ type DataDirectory struct {
 	NextWAL LSN `json:"next_wal,omitempty"`
 	// RestoreWarnings has the warnings of the restore that created the directory, one per line. It is for display only.
 	RestoreWarnings string `json:"restore_warnings,omitempty"`
+	// Restored describes the restore that created the directory, if any. It is for display only.
+	Restored RestoredData `json:"restored,omitzero" since:"8"`
 	// WALLink is the absolute path to which pg_wal links. It is empty if pg_wal is not a symbolic link.
 	WALLink string `json:"wal_link,omitempty" since:"7"`
+}
+
+// RestoredData identifies the result of a restore.
+type RestoredData struct {
+	// Backup is the ID of the backup; empty if it was not recorded.
+	Backup string `json:"backup"`
+	// LastCommit is the time, in UTC, of the last transaction that was replayed. It is zero if none followed the
+	// checkpoint at which replay began or resumed.
+	LastCommit time.Time `json:"last_commit,omitzero"`
+}
+
+// String names the backup and the last commit.
+func (r RestoredData) String() string {
+	if r.LastCommit.IsZero() {
+		return "backup " + r.Backup + ", with no commit since the last checkpoint"
+	}
+	return "backup " + r.Backup + ", with the last commit at " + r.LastCommit.Format(time.RFC3339Nano)
 }
 
 // WALDirPrefix begins the name of each directory that ram creates in a node's wal_dir.

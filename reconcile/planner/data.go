@@ -142,6 +142,9 @@ func (d *dataPlanner) bootstrapEvents(data pg.DataDirectory) (events []state.Eve
 	if d.rec.Isolated() {
 		warnings = append(warnings, state.IsolationReason+"; "+state.IsolationRemedy)
 	}
+	if data.Restored.Backup != "" {
+		warnings = append(warnings, "its data is from "+data.Restored.String())
+	}
 	for line := range strings.Lines(data.RestoreWarnings) {
 		warnings = append(warnings, strings.TrimSpace(line))
 	}

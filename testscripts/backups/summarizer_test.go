@@ -18,14 +18,19 @@ import (
 // awaitMetric waits until a node exports a metric with the given value.
 func awaitMetric(c *cluster.Cluster, node, name, value string) {
 	sample := regexp.MustCompile(`(?m)^` + name + `\{.*\} ` + value + `$`)
-	c.Until("node "+node+" exports "+name+" "+value, func() bool {
+	awaitMetrics(c, node, name+" "+value, sample.Match)
+}
+
+// awaitMetrics waits until a node's metrics satisfy matches.
+func awaitMetrics(c *cluster.Cluster, node, description string, matches func(text []byte) bool) {
+	c.Until("node "+node+" exports "+description, func() bool {
 		response, err := http.Get("http://" + c.Addr(node) + "/metrics")
 		if err != nil {
 			return false
 		}
 		defer response.Body.Close()
 		text, _ := io.ReadAll(response.Body)
-		return sample.Match(text)
+		return matches(text)
 	})
 }
 

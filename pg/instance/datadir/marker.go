@@ -109,6 +109,8 @@ type Recovered struct {
 	Timeline pg.Timeline `json:"timeline"`
 	// Time is the time of the last replayed commit, or zero if there was none.
 	Time time.Time `json:"time,omitzero"`
+	// Backup is the ID of the restored backup. It may be empty.
+	Backup string `json:"backup,omitempty" since:"8"`
 	// Warnings has one line for each property of the restored data that may need an operator's action.
 	Warnings string `json:"warnings,omitempty"`
 }

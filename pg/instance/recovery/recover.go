@@ -54,6 +54,8 @@ type RecoveryOptions struct {
 	// MinTimeline is the lowest number that the new timeline may have. Lower numbers are
 	// reserved (see history.Reserve). Zero sets no limit.
 	MinTimeline pg.Timeline
+	// Backup becomes datadir.Recovered.Backup.
+	Backup string
 	// BackupEnded is the end time of the backup, according to the clock of its server. An earlier target time is
 	// rejected, because PostgreSQL would stop at the first commit after the backup and report success. The zero value
 	// disables this check.

@@ -186,6 +186,7 @@ func (r *Recoverer) recoverPrimary(
 	}); err != nil {
 		return done, err
 	}
+	done.Backup = o.Backup
 	done.Warnings = strings.Join(warnings, "\n")
 	r.dir.Step("recovered") // Step is a hook at which tests kill the process
 	r.dir.Logger.Info().Stringer("target", o.Target).Stringer("lsn", done.LSN).Uint32("timeline", uint32(done.Timeline)).

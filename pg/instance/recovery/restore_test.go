@@ -84,6 +84,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 			restored := pgtest.Inspect(t, b)
 			want := pg.DataDirectory{State: pg.DirCluster, Version: b.Config.Major, SystemID: pgtest.Inspect(t, w.Node).SystemID, Timeline: 2, ControlState: "shut down", Generation: 2}
 			want.SegmentSize = 4 * pg.MB
+			want.Restored.LastCommit = done.Time
 			if diff := cmp.Diff(want, restored, cmpopts.IgnoreFields(pg.DataDirectory{}, "Checkpoint", "StandbyMinimum")); diff != "" {
 				t.Error(diff)
 			}

@@ -266,7 +266,12 @@ func (s Staged) promote(ctx context.Context, o StageOptions, f *stageFile) error
 		_, err = s.r.promoteAtEnd(ctx, server, 0)
 	default:
 		f.Stage, f.Branch.ID = stagePromoted, rand.Text()
+		inspected := f.Reached
 		f.Reached, err = s.r.recoverPrimary(ctx, server, o.RecoveryOptions, o.Copy)
+		if f.Reached.Time.IsZero() {
+			// After an inspection, replay resumes at a restartpoint, which may follow the last commit.
+			f.Reached.Time = inspected.Time
+		}
 	}
 	if err != nil {
 		return err

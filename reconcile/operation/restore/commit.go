@@ -274,6 +274,9 @@ func (p *planner) awaitPrimary() {
 	u := p.Enter(rejoin)
 	u.Message = fmt.Sprintf("the cluster is restored to %s, and node %s is its primary on timeline %d",
 		p.params.Source.Target, node, p.Observed.Nodes[node].Report.Server.Timeline)
+	if restored := p.Observed.Nodes[p.params.Node].Report.Data.Restored; restored.Backup != "" {
+		u.Message += "; its data is from " + restored.String()
+	}
 	u.Event = &state.Event{
 		Kind: state.EventRestore, Severity: state.Info, Node: node,
 		Message: fmt.Sprintf("node %s has been restored and accepts writes", node),

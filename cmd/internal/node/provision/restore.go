@@ -90,6 +90,7 @@ func (pr *Provisioner) restoreBackup(
 		Fetch: pitr.FetchBackup(pr.env, inst, repository, entry, tablespacesFor(inst, a.Data.Generation), pr.basis(inst, a), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
 			Target: target, RestoreCommand: source.RestoreCommand, MinTimeline: minTimeline, BackupEnded: entry.Finished,
+			Backup:  pr.recordedID(entry),
 			AtLeast: pitr.MinRecoveredLSN(target, entry, window), Buffers: pitr.Buffers(&pr.env, entry, window.To),
 			Progress: func(p recovery.RecoveryProgress) {
 				pr.RestoreStalls.Record(p)
@@ -108,6 +109,17 @@ func (pr *Provisioner) restoreBackup(
 	pr.env.Log.Info().Str("backup", entry.ID).Stringer("lsn", recovered.LSN).Uint32("timeline", uint32(recovered.Timeline)).
 		Time("last_commit", recovered.Time).Msg("restored PostgreSQL from a backup")
 	return nil
+}
+
+// backupIDFormat is the first format in which a restored directory records its backup.
+const backupIDFormat = 8
+
+// recordedID returns recovery.RecoveryOptions.Backup, which is empty while an earlier ramd may have to read the result.
+func (pr *Provisioner) recordedID(entry backup.Entry) string {
+	if pr.env.Record().Format < backupIDFormat {
+		return ""
+	}
+	return entry.ID
 }
 
 // findTarget waits for the WAL that an assignment needs, and returns the results of pitr.ResolveTarget.

@@ -60,6 +60,7 @@ func (s *Stager) stage(ctx context.Context, inst *instance.Instance, task state.
 		Operation: task.ID.Operation, Version: task.ID.Version, SystemID: a.SystemID, Fetch: t.fetch, Limits: limitsOf(a),
 		RecoveryOptions: recovery.RecoveryOptions{
 			MinTimeline: task.Timeline, BackupEnded: t.entry.Finished, Progress: s.stalls.Record,
+			Backup: s.pr.recordedID(t.entry),
 		},
 	}
 	switch {
