@@ -11,6 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // storedSnapshot identifies a snapshot directory, whose name has the form term-index-millis.
@@ -75,7 +77,7 @@ func listSnapshots(path string) ([]storedSnapshot, error) {
 	var stored []storedSnapshot
 	for _, entry := range entries {
 		if strings.HasSuffix(entry.Name(), ".tmp") {
-			if err := os.RemoveAll(filepath.Join(path, entry.Name())); err != nil {
+			if err := sysuser.RemoveAll(filepath.Join(path, entry.Name())); err != nil {
 				return nil, err
 			}
 			continue

@@ -15,6 +15,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // ErrNoState indicates that a directory contains no state from which to create a new group.
@@ -312,7 +314,7 @@ func finishRecovery(dir string) error {
 		err = renameAsLost(next, dir)
 	case there.from != "" && there.from == here.id, here.id != "" && there.empty:
 		// The exchange has not begun, so next is an unused new directory.
-		err = os.RemoveAll(next)
+		err = sysuser.RemoveAll(next)
 	default:
 		return fmt.Errorf("an earlier recovery was interrupted, but neither of %s and %s was made from the other; "+
 			"rename the one that does not belong to this node", dir, next)

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // tree is the receiver's directory. Its methods must be called within sysuser.User.Do. read may run concurrently with
@@ -62,7 +64,7 @@ func (t *tree) write(e extent, content []byte) error {
 		}
 		// An interrupted transfer may have left something else under this name.
 		if info, err := stat(path); err == nil && info.Mode().Type() != e.Mode.Type() {
-			if err := os.RemoveAll(path); err != nil {
+			if err := sysuser.RemoveAll(path); err != nil {
 				return err
 			}
 		}
@@ -122,7 +124,7 @@ func (t *tree) prune(dir string) error {
 	for _, entry := range entries {
 		name := filepath.Join(dir, entry.Name())
 		if _, received := t.received[name]; !received {
-			if err := os.RemoveAll(filepath.Join(t.dir, name)); err != nil {
+			if err := sysuser.RemoveAll(filepath.Join(t.dir, name)); err != nil {
 				return err
 			}
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/Masterminds/semver/v3"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -84,7 +85,7 @@ func (m *Mirror) Fetch(ctx context.Context, remote Remote) (head Commit, tag str
 	}
 	commits, err := m.log(ctx, "--max-count=1", ref+"^{commit}")
 	if err != nil {
-		return Commit{}, "", errors.Join(err, os.RemoveAll(m.dir)) // the next fetch starts afresh
+		return Commit{}, "", errors.Join(err, sysuser.RemoveAll(m.dir)) // the next fetch starts afresh
 	}
 	return commits[0], tag, nil
 }
@@ -122,7 +123,7 @@ func (m *Mirror) fetch(ctx context.Context, remote Remote) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(home)
+	defer sysuser.RemoveAll(home)
 	repo := m.with(append(remote.caEnv(home), "HOME="+home, "GIT_SSH_COMMAND="+remote.sshCommand())...)
 	before, _ := m.scan()
 	err = m.limitSize(ctx, cmp.Or(remote.MaxBytes, DefaultMaxBytes), func(ctx context.Context) error {
@@ -170,7 +171,7 @@ func (m *Mirror) limitSize(ctx context.Context, limit int64, fetch func(context.
 		case finished && exceeded:
 			err = fmt.Errorf("%w: its history has more than %d MB; keep the specs in a repository of their own",
 				ErrTooLarge, limit>>20)
-			return errors.Join(err, os.RemoveAll(m.dir))
+			return errors.Join(err, sysuser.RemoveAll(m.dir))
 		case finished:
 			return err
 		}

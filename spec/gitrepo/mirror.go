@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // nobody is the user and group ID under which git runs if this process is root. PostgreSQL's user is unsuitable,
@@ -35,7 +37,7 @@ func OpenMirror(dir string) (*Mirror, error) {
 		return nil, err
 	}
 	m := &Mirror{Repo: *repo, tmp: filepath.Join(filepath.Dir(repo.dir), "tmp")}
-	if err := os.RemoveAll(m.tmp); err != nil {
+	if err := sysuser.RemoveAll(m.tmp); err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(m.tmp, 0o711); err != nil {
@@ -117,7 +119,7 @@ func (m *Mirror) home(files map[string][]byte) (dir string, err error) {
 	}
 	// The directory changes its owner last, so that root never writes to a directory of another user.
 	if err = errors.Join(err, m.chown(dir)); err != nil {
-		return "", errors.Join(err, os.RemoveAll(dir))
+		return "", errors.Join(err, sysuser.RemoveAll(dir))
 	}
 	return dir, nil
 }
@@ -130,7 +132,7 @@ func (r Repo) with(env ...string) *Repo {
 
 // create replaces the repository with an empty one. The object format is "sha1" or "sha256".
 func (m *Mirror) create(ctx context.Context, objectFormat string) error {
-	if err := os.RemoveAll(m.dir); err != nil {
+	if err := sysuser.RemoveAll(m.dir); err != nil {
 		return err
 	}
 	if err := errors.Join(os.Mkdir(m.dir, 0o700), m.chown(m.dir)); err != nil {

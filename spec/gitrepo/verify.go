@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 // ErrBadSignature is returned for a commit without a valid signature by an allowed key.
@@ -42,7 +43,7 @@ func (m *Mirror) Verify(ctx context.Context, commit string, signers []byte) (sig
 	if err != nil {
 		return "", err
 	}
-	defer os.RemoveAll(home)
+	defer sysuser.RemoveAll(home)
 	repo := m.with("GNUPGHOME="+home, "TMPDIR="+home)
 	program, args := "ssh-keygen", []string{"-?"} // only to report that it is not installed
 	if strings.Contains(header, "-----BEGIN PGP ") {

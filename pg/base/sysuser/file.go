@@ -170,31 +170,6 @@ func (u User) Lstat(path string) (fs.FileInfo, error) { return valueAt(u, path, 
 // Remove removes a file or an empty directory.
 func (u User) Remove(path string) error { return u.At(path, os.Remove) }
 
-// RemoveAll removes a file or a directory tree without following links, with the privileges that At chooses. If those do
-// not suffice, and the user owns the parent directory, it makes a second attempt as root. Files of root remain in such a
-// directory if ramd was killed during a restore.
-func (u User) RemoveAll(path string) error {
-	err := u.At(path, os.RemoveAll)
-	if !u.Other || !errors.Is(err, fs.ErrPermission) {
-		return err
-	}
-	var parent *os.Root
-	opened := u.Do(func() (err error) {
-		parent, err = os.OpenRoot(filepath.Dir(path))
-		return err
-	})
-	if opened != nil {
-		return err
-	}
-	defer parent.Close()
-	// The open directory cannot be swapped, and os.Root confines the removal to it. The user owns the directory, and so
-	// could have renamed or replaced the path anyway.
-	if info, statErr := parent.Stat("."); statErr != nil || !u.isOwner(info) {
-		return err
-	}
-	return parent.RemoveAll(filepath.Base(path))
-}
-
 // Owns reports whether path is a directory owned by the user.
 func (u User) Owns(path string) bool {
 	info, err := u.Lstat(path)

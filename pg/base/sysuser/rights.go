@@ -50,7 +50,7 @@ func (u User) Do(fn func() error) error {
 }
 
 // WithoutRoot returns a User for paths that PostgreSQL controls, such as tablespace locations. All its operations use
-// the user's privileges, even in a directory owned by root. The one exception is the second attempt of RemoveAll.
+// the user's privileges, even in a directory owned by root. The one exception is the second attempt of RemoveExcept.
 func (u User) WithoutRoot() User {
 	u.neverRoot = true
 	return u

@@ -51,38 +51,11 @@ func (s *KeptStore) removeAsides(ctx context.Context, keep KeepWAL) error {
 		if err := s.tablespaces.removeAllOf(path); err != nil {
 			return err
 		}
-		if err := s.dir.User.RemoveAll(path); err != nil {
+		if err := s.Discard(path); err != nil {
 			return fmt.Errorf("remove a replaced data directory: %w", err)
 		}
 		s.dir.Logger.Info().Str("path", path).Msg("removed a replaced data directory")
 	}
-	return nil
-}
-
-// RemovePrevious removes this node's previous data directory at path, after the data has moved to Path. It leaves a
-// directory that belongs to another node untouched, and returns ErrRunning if a server is running there.
-func (s *KeptStore) RemovePrevious(path string) error {
-	s.dir.changing.Lock()
-	defer s.dir.changing.Unlock()
-	m, marked, err := ReadMarker(s.dir.User, path)
-	if err != nil || !marked || path == s.dir.Path {
-		return err
-	}
-	if !s.dir.isOwn(m) {
-		s.dir.Logger.Warn().Str("path", path).Msg("kept the previous data directory, which is marked as " +
-			"another node's; remove it manually if it is not needed")
-		return nil
-	}
-	previous := Location{Config: s.dir.Config}
-	previous.Path = path
-	if err := errors.Join(previous.CheckStopped(), s.tablespaces.removeAllOf(path)); err != nil {
-		return err
-	}
-	// A reserve is a file next to the directory that holds disk space for emergencies.
-	if err := errors.Join(freeReserves(s.dir.User, path), s.dir.User.RemoveAll(path)); err != nil {
-		return fmt.Errorf("remove the previous data directory: %w", err)
-	}
-	s.dir.Logger.Info().Str("path", path).Str("now", s.dir.Path).Msg("removed the previous data directory")
 	return nil
 }
 
@@ -101,7 +74,7 @@ func (s *KeptStore) Retire(ctx context.Context, at time.Time, reason string) (st
 	if state == pg.DirForeign {
 		return "", fmt.Errorf("%s %w; move it away yourself", s.dir.Path, ErrForeign)
 	}
-	if err := errors.Join(s.dir.CheckStopped(), s.dir.checkRenamable()); err != nil {
+	if err := errors.Join(s.dir.CheckStopped(), s.dir.CheckRenamable()); err != nil {
 		return "", err
 	}
 	if err := freeReserves(s.dir.User, s.dir.Path); err != nil {

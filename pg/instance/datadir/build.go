@@ -103,7 +103,7 @@ func (s *Staging) prepareBuild(m *Marker) (err error) {
 	if err := s.dir.User.MakeParents(s.dir.Path); err != nil {
 		return fmt.Errorf("create the parent of the data directory: %w; create it manually or change data_dir", err)
 	}
-	if err := s.dir.checkRenamable(); err != nil {
+	if err := s.dir.CheckRenamable(); err != nil {
 		return err
 	}
 	if err := s.state.Prepare(); err != nil {

@@ -116,7 +116,7 @@ var (
 	// ErrRunning is returned when a server runs on a data directory that must not be in use.
 	ErrRunning = errors.New("a server is running on the data directory")
 	// ErrNotReplaceable is returned when the data directory cannot be renamed, and therefore cannot be replaced.
-	ErrNotReplaceable = errors.New("cannot be used as a data directory, which ram must be able to rename")
+	ErrNotReplaceable = errors.New("cannot be renamed, which ram requires to create or replace a data directory")
 )
 
 // Resolve returns an absolute path in which the symbolic links of all existing elements are resolved. A data directory

@@ -133,7 +133,7 @@ func (s *KeptStore) removeEntry(path string) error {
 	if err := s.tablespaces.updateLeftovers(nil, tsDirs); err != nil || !s.isSibling(path) {
 		return err
 	}
-	return s.dir.User.RemoveAll(path)
+	return s.removeDataDir(s.dir.User, path)
 }
 
 // isSibling reports whether path is one of the directories that ram creates next to the data directory, as opposed to a

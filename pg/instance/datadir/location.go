@@ -77,9 +77,9 @@ func (l *Location) CheckStopped() error {
 	return nil
 }
 
-// checkRenamable returns an error if the data directory cannot be renamed, or PostgreSQL's user
-// cannot reach it.
-func (l *Location) checkRenamable() error {
+// CheckRenamable returns ErrNotReplaceable if the data directory cannot be renamed, and another error if
+// PostgreSQL's user cannot reach it.
+func (l *Location) CheckRenamable() error {
 	path, parent := l.Path, filepath.Dir(l.Path)
 	mounted, err := isMountPoint(path)
 	if err != nil {
@@ -113,7 +113,7 @@ func (l *Location) CheckCreatable() error {
 	}
 	// Only an existing parent can be checked for a rename. ramd creates a missing one itself.
 	if parent == filepath.Dir(l.Path) {
-		return l.checkRenamable()
+		return l.CheckRenamable()
 	}
 	return l.User.CheckTraversal(parent)
 }

@@ -23,7 +23,7 @@ func (r *RestoreDir) Operation() (id uint64, exists bool) {
 // It returns ErrNotReplaceable if the node's data directory could not be swapped with it.
 func (r *RestoreDir) Create(operation uint64) error {
 	l := r.staging.dir
-	if err := errors.Join(l.User.MakeParents(l.Path), l.checkRenamable(), r.staging.state.Prepare(), r.Discard()); err != nil {
+	if err := errors.Join(l.User.MakeParents(l.Path), l.CheckRenamable(), r.staging.state.Prepare(), r.Discard()); err != nil {
 		return err
 	}
 	if err := l.User.MakeDir(r.Path()); err != nil {

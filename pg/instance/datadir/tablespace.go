@@ -37,6 +37,10 @@ func (t *Tablespaces) Locator(generation uint64) func(location string) string {
 		return !t.isFree(tsDir) && !t.isInaccessible(tsDir)
 	}
 	return func(location string) string {
+		if _, inside := t.dir.relative(location); inside {
+			// The swap would move the new tablespace aside with the old data directory, which is then removed.
+			location = t.dir.Path + "-" + filepath.Base(location)
+		}
 		tsDir := location
 		for n := 1; n < 100 && inUse(tsDir); n++ {
 			tsDir = fmt.Sprintf("%s%s-%d", t.siblingPrefix(location), t.dir.Node, generation)
@@ -204,7 +208,7 @@ func (t *Tablespaces) clearUnused(tsDirs []string) error {
 	return nil
 }
 
-// removeEntries removes the entries of a tablespace directory whose names match.
+// removeEntries removes the entries of a tablespace directory whose names match, except for parts that are in use.
 func (t *Tablespaces) removeEntries(tsDir string, matches func(name string) bool) error {
 	as := t.dir.User.WithoutRoot()
 	entries, err := as.ReadDir(tsDir)
@@ -215,10 +219,12 @@ func (t *Tablespaces) removeEntries(tsDir string, matches func(name string) bool
 		return err
 	}
 	for _, entry := range entries {
-		if matches(entry.Name()) {
-			if err := as.RemoveAll(filepath.Join(tsDir, entry.Name())); err != nil {
-				return err
-			}
+		if !matches(entry.Name()) {
+			continue
+		}
+		err := as.RemoveExcept(filepath.Join(tsDir, entry.Name()), t.dir.inUse())
+		if err != nil && !errors.Is(err, sysuser.ErrInUse) {
+			return err
 		}
 	}
 	return nil

@@ -172,7 +172,7 @@ func (h *Host) pack(ctx context.Context, r record, head header) error {
 			return err
 		}
 		// The logs of pg_upgrade do not belong in the bundle.
-		if err := os.RemoveAll(filepath.Join(h.newDir(), outputDir)); err != nil {
+		if err := sysuser.RemoveAll(filepath.Join(h.newDir(), outputDir)); err != nil {
 			return err
 		}
 		file, err := h.createBundle()

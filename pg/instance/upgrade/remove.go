@@ -167,7 +167,7 @@ func (h *Host) CleanUp() error {
 			return fmt.Errorf("remove the files of PostgreSQL %d: %w", r.From, err)
 		}
 		h.dir.Step("old tablespaces removed")
-		if err := h.dir.User.RemoveAll(h.oldDir()); err != nil {
+		if err := h.dir.Kept.Discard(h.oldDir()); err != nil {
 			return fmt.Errorf("remove the data directory of PostgreSQL %d: %w", r.From, err)
 		}
 		return h.removeWorkDir()

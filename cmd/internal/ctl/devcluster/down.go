@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -240,11 +241,11 @@ func (d *dev) remove(p *clusterDir) error {
 		if path == statePath(p.dir) {
 			continue
 		}
-		if err := os.RemoveAll(path); err != nil {
+		if err := sysuser.RemoveAll(path); err != nil {
 			return fmt.Errorf("remove the dev cluster's data: %w", err)
 		}
 	}
-	if err := os.RemoveAll(p.dir); err != nil {
+	if err := sysuser.RemoveAll(p.dir); err != nil {
 		return fmt.Errorf("remove the dev directory: %w", err)
 	}
 	if base, err := d.base(); err == nil && filepath.Dir(p.dir) == base {

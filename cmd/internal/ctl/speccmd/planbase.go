@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/reconcile/review/preview"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/spec/gitrepo"
@@ -38,7 +39,7 @@ func (a app) planFromBase(ctx context.Context, f planFlags, args []string) error
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(base.dir)
+	defer sysuser.RemoveAll(base.dir)
 
 	opts := a.specOptions(target, f.specFlags)
 	// With --recursive, each --var goes to all specs, and not all of them need declare it.
@@ -115,7 +116,7 @@ func exportBase(ctx context.Context, target, revision string) (baseTree, error) 
 		return baseTree{}, err
 	}
 	if err := repo.Export(ctx, commit.ID, base.dir); err != nil {
-		return baseTree{}, errors.Join(fmt.Errorf("read %s: %w", revision, err), os.RemoveAll(base.dir))
+		return baseTree{}, errors.Join(fmt.Errorf("read %s: %w", revision, err), sysuser.RemoveAll(base.dir))
 	}
 	return base, nil
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -173,6 +175,7 @@ func (h *Result) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, 
 	}
 	h.FreeSpace = disks.FreeSpace(path)
 	h.checkWALDir(c, n, dir)
+	h.checkReplacement(c, n, dir)
 	if rec := ck.env.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role() == "" {
 		// Not checked after the adoption, although the spec may still list the server as existing.
 		h.checkAdoption(ctx, ck, c, programs.User, dir)
@@ -185,6 +188,34 @@ func (h *Result) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, 
 		address := ck.env.Resolver.Address(n.Host)
 		h.Add(instance.CheckPort(address, n.Ports.Postgres, ck.server.DataDir(), path), node, "ports.postgres", "host")
 		h.checkEndpointPort(c, n, address, ck.server.DataDir())
+	}
+}
+
+// checkReplacement checks that the data directory could be replaced, as by a clone, and that no repository would move
+// with it.
+func (h *Result) checkReplacement(c *spec.Cluster, n spec.Node, dir *datadir.Dir) {
+	node := "node " + n.Name
+	// An adopted server runs, fails over and is rewound in such a directory, so this is only a warning.
+	if err := dir.CheckRenamable(); h.Data.State == pg.DirCluster && errors.Is(err, datadir.ErrNotReplaceable) {
+		h.Warnings = append(h.Warnings, state.HostFinding{
+			Object: node, Attributes: []string{"data_dir"},
+			Text: "its data cannot be re-cloned, restored, upgraded to a new major version, or set aside when the node " +
+				"is removed: " + err.Error() + " (once ram manages the node)",
+		})
+	}
+	for _, r := range c.Repositories {
+		u, err := url.Parse(r.URL)
+		if err != nil || u.Scheme != "file" {
+			continue
+		}
+		// The repository's links are not resolved, because its file system may hang.
+		isIn := func(dir string) bool { return strings.HasPrefix(filepath.Clean(u.Path)+"/", filepath.Clean(dir)+"/") }
+		if isIn(dir.Path) || isIn(h.DataDir) {
+			err := fmt.Errorf("repository %s is in the data directory %s, which a clone replaces; choose a url outside it",
+				r.Name, h.DataDir)
+			h.Add(err, node, "data_dir")
+			h.Add(err, "repository "+r.Name, "url")
+		}
 	}
 }
 

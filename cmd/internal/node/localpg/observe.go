@@ -129,7 +129,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	m.sync.resume(m.control.Applied.Serial())
 	observed.SyncEffectiveLSN = m.sync.syncEffectiveLSN(ctx, inst.Replication.EffectiveSyncNames, observed.Server)
 	observed.StuckRestart = m.control.UpdateStuckRestart(a, observed.Server)
-	observed.HasReplacedDataDir = inst.Data.HasReplaced() || m.data.HasPreviousData(a)
+	observed.HasReplacedDataDir = inst.Data.HasReplaced() || m.data.HasPreviousData(inst, a)
 	observed.AppliedSerial, observed.NoSpace = m.control.Applied.Serial(), m.Disks.Full()
 	m.PrimaryWAL.advanceSlots(ctx, inst, a, observed)
 	rec := m.env.Record()

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"runtime/debug"
+	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/node/archive"
 	"github.com/ramhq/ram/cmd/internal/node/control"
@@ -16,6 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/state"
@@ -86,7 +89,7 @@ func (pr *Provisioner) basis(inst *instance.Instance, a state.Assignment) string
 	switch {
 	case a.Data.FullCopy, a.Restore() != nil && a.Restore().FullCopy:
 		return ""
-	case pr.HasPreviousData(a):
+	case pr.HasPreviousData(inst, a):
 		return pr.previousDataDir(a)
 	}
 	return inst.DataDir()
@@ -136,16 +139,8 @@ func (pr *Provisioner) rewindOptions(a state.Assignment, secrets state.Secrets) 
 }
 
 // HasPreviousData reports whether the previous data directory still exists after this node's data has moved.
-func (pr *Provisioner) HasPreviousData(a state.Assignment) bool {
-	if a.Data.MovedFrom == nil {
-		return false
-	}
-	as, err := pr.server.PostgresUser()
-	if err != nil {
-		return false
-	}
-	found, err := datadir.StateOf(as, pr.previousDataDir(a))
-	return err == nil && found == pg.DirCluster
+func (pr *Provisioner) HasPreviousData(inst *instance.Instance, a state.Assignment) bool {
+	return a.Data.MovedFrom != nil && inst.Data.Kept.IsPrevious(pr.previousDataDir(a))
 }
 
 func (pr *Provisioner) previousDataDir(a state.Assignment) string {
@@ -157,5 +152,26 @@ func (pr *Provisioner) RemovePreviousData(inst *instance.Instance, a state.Assig
 	if a.Data.MovedFrom == nil {
 		return nil
 	}
-	return inst.Data.Kept.RemovePrevious(pr.previousDataDir(a))
+	// The spec's path of the new directory may lead through a link in the previous one.
+	needed := []string{pr.env.DataDirOf(a.Server)}
+	for name, value := range a.Settings {
+		if strings.HasPrefix(name, "ssl_") && filepath.IsAbs(value) {
+			needed = append(needed, value)
+		}
+	}
+	return inst.Data.Kept.RemovePrevious(pr.previousDataDir(a), needed...)
+}
+
+// checkLocation returns an error if no new data directory could be put in the place that server specifies.
+func (pr *Provisioner) checkLocation(server state.Server) error {
+	as, err := pr.server.User()
+	if err != nil {
+		return err
+	}
+	path, err := datadir.Resolve(pr.env.DataDirOf(server))
+	if err != nil {
+		return err
+	}
+	dir := datadir.New(datadir.Config{Path: path, StateDir: pr.env.StateDir, Runner: program.Runner{User: as}})
+	return errors.Join(dir.CheckCreatable(), dir.WALLink.CheckDir(server.WALDir))
 }

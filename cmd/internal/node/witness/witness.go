@@ -15,7 +15,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -23,6 +22,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/walstore"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -37,7 +37,7 @@ func Remove(dataDir string) error {
 }
 
 func removeDir(dir string) error {
-	if err := os.RemoveAll(dir); !errors.Is(err, syscall.EBUSY) {
+	if err := sysuser.RemoveAll(dir); !errors.Is(err, sysuser.ErrInUse) {
 		return err
 	}
 	return nil

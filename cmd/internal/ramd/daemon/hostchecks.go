@@ -99,7 +99,7 @@ func (m *membership) commandUser(host hostfile.Host) func() (sysuser.User, error
 
 // checkRestore handles operator.Calls.CheckRestore.
 func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (blocker string, err error) {
-	if m.host == nil || a.Restore() == nil {
+	if m.host == nil {
 		return "", nil
 	}
 	return m.host.CheckRestore(ctx, a), nil

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -101,7 +102,7 @@ func (r Reader) fetch(ctx context.Context, s spec.Source) (*gitrepo.Mirror, stat
 func (r Reader) temporary() (Reader, func(), error) {
 	tmp, err := os.MkdirTemp("", "ramd-git")
 	r.Dir = filepath.Join(tmp, "git")
-	return r, func() { _ = os.RemoveAll(tmp) }, err
+	return r, func() { _ = sysuser.RemoveAll(tmp) }, err
 }
 
 // tryNext fetches and inspects the source that an accepted candidate would make the cluster follow. It returns an error
@@ -303,7 +304,7 @@ func (r Reader) evaluate(ctx context.Context, mirror *gitrepo.Mirror, commit str
 	if err != nil {
 		return specfile.Loaded{}, err
 	}
-	defer os.RemoveAll(dir)
+	defer sysuser.RemoveAll(dir)
 	if err := mirror.Export(ctx, commit, dir); errors.Is(err, gitrepo.ErrTooLarge) {
 		return specfile.Loaded{}, invalidError{err}
 	} else if err != nil {

@@ -303,11 +303,31 @@ func (s *RunService) checkReclone(
 		if blocker := planner.NoRoomToClone(rec, s.leader.Observed(), node); blocker != "" {
 			return api.Errorf(http.StatusConflict, "%s", blocker)
 		}
-		return nil
+	}
+	if err := s.checkReplaceable(ctx, rec, node); err != nil {
+		return err
 	}
 	a := rec.Assignments[node]
 	a.Data.Source = state.RestoreFrom(source)
 	return s.restore.checkRestore(ctx, a)
+}
+
+// checkReplaceable returns an error if a node could not put a new data directory at the paths in the spec. A node that
+// does not respond passes the check; the clone reports any problem.
+func (s *RunService) checkReplaceable(ctx context.Context, rec *state.Record, node string) error {
+	if !s.leader.Observed().Nodes[node].Reachable {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
+	defer cancel()
+	n, _ := rec.Spec.Node(node)
+	a := rec.Assignments[node]
+	a.Server, a.Data.Source = state.ServerOf(rec.Spec, n), state.DataSource{}
+	if blocker, _ := s.restore.callCheckRestore(ctx, node, a); blocker != "" {
+		return api.Conflictf(state.CodeDataDirUnusable,
+			"node %s cannot be re-cloned, so nothing was changed: %s", node, blocker)
+	}
+	return nil
 }
 
 // nodesFor validates the nodes of a request. An empty list means all data nodes.
