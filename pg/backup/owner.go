@@ -121,6 +121,9 @@ func (r *Repository) foreignError(ctx context.Context, holder, o Owner) error {
 	if related, _ := r.HasSystem(ctx, o.SystemID); related { // an error only makes the advice less specific
 		advice = "both clusters have the same origin: " + advice +
 			", or, if the other cluster no longer exists, run ramctrl backup claim"
+	} else if holder.Cluster == o.Cluster {
+		advice = "this cluster has the same name, but none of that data: to recover it, create a cluster with a " +
+			"bootstrap block that restores from this repository; otherwise " + advice
 	}
 	return fmt.Errorf("repository %s: %w: cluster %q (system identifier %s, cluster identifier %s) claimed it at %s; %s",
 		r.view(0, 0).location, ErrForeign, holder.Cluster, holder.SystemID, holder.ClusterID,

@@ -51,7 +51,7 @@ func Source(r api.SourceResponse, style Style) string {
 	var out strings.Builder
 	s := r.Source
 	line := func(name, text string) { fmt.Fprintf(&out, "  %-10s  %s\n", name, text) }
-	fmt.Fprintf(&out, "Source: %s\n", cmp.Or(oneLine(s.Reason), "the head is applied on all nodes"))
+	fmt.Fprintf(&out, "Source: %s\n", cmp.Or(lineWithBlock(s.Reason), "the head is applied on all nodes"))
 	line("state", sourceState(s.State, style))
 	line("repository", oneLine(fmt.Sprintf("%s, %s, path %s", s.URL, s.Ref, s.Path)))
 	line("current", commitLine(s.CommitInfo))

@@ -70,11 +70,25 @@ func Capital(text string) string {
 	return strings.ToUpper(text[:1]) + text[1:]
 }
 
-// Alerts returns one indented line for each text, without control characters and without a final newline.
+// Alerts returns one indented item for each text, without control characters and without a final newline.
 func Alerts(texts []string) string {
 	lines := make([]string, len(texts))
 	for i, text := range texts {
-		lines[i] = "  ! " + oneLine(text)
+		lines[i] = "  ! " + lineWithBlock(text)
+	}
+	return strings.Join(lines, "\n")
+}
+
+// lineWithBlock is like oneLine, but keeps and indents the lines after a colon and an empty line. They have a block of
+// the spec, whose line breaks are part of its syntax.
+func lineWithBlock(text string) string {
+	sentence, block, hasBlock := strings.Cut(text, ":\n\n")
+	if !hasBlock {
+		return oneLine(text)
+	}
+	lines := []string{oneLine(sentence) + ":", ""}
+	for line := range strings.Lines(block) {
+		lines = append(lines, strings.TrimRight("    "+printable(line), " "))
 	}
 	return strings.Join(lines, "\n")
 }

@@ -354,8 +354,18 @@ func (ck *Checker) checkRepository(
 	case err != nil || owner.ClusterID == ck.env.Repositories.Owner().ClusterID:
 		// The repository has no owner, or belongs to this cluster.
 		h.Add(repository.CheckWritable(ctx), object, "url", "storage_class", "object_lock")
+	case ck.beginsEmpty(c):
+		h.Add(repositories.CheckUnused(ctx, r.Name, repository), object, "url")
 	}
 	return h.Findings, keys
+}
+
+// beginsEmpty reports whether applying c would create the cluster's data with initdb.
+func (ck *Checker) beginsEmpty(c *spec.Cluster) bool {
+	rec := ck.env.Record()
+	// A node that is just joining has no cluster state yet.
+	hasNoData := rec.Formed() && rec.SystemID == 0
+	return hasNoData && state.BootstrapSource(c) == nil && state.ExistingData(c) == nil
 }
 
 // measureHost sets the memory and the processors that this process may use. If they are unknown, the plan only lacks

@@ -13,7 +13,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/pg/instance/upgrade"
@@ -62,7 +61,7 @@ func (m *Manager) execute(
 ) error {
 	switch action.Kind {
 	case nodeplan.ActInit:
-		return inst.Init(ctx, datadir.InitOptions{Generation: a.Data.Generation, Files: m.env.InitialConfig(inst, a)})
+		return m.data.Init(ctx, inst, a)
 	case nodeplan.ActStepDown:
 		// An adopted primary only has to stay stopped, so that a standby can replace it.
 		return m.control.Applied.SetApplied(ctx, inst, a)

@@ -24,7 +24,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Provisioner fills the data directory by a clone, a rewind or a restore, and removes the directory that this replaces.
+// Provisioner fills the data directory by initdb, a clone, a rewind or a restore, and removes the one that it replaces.
 // Except for CheckRestore and RestoreStalls, only the agent's goroutine uses it.
 type Provisioner struct {
 	env               local.Environment

@@ -16,7 +16,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	staging "github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
@@ -40,12 +39,12 @@ func (pr *Provisioner) Restore(
 	}
 	defer repository.Close()
 	if a.Restore().IfExists && a.SystemID == 0 && hasNoBackup(ctx, repository) {
-		if err := pr.checkNoOtherBackups(ctx, a.Restore().Repository); err != nil {
+		if err := pr.Init(ctx, inst, a); err != nil {
 			return err
 		}
 		pr.env.Log.Info().Str("repository", a.Restore().Repository).
-			Msg("the repository has no backup; initializing an empty cluster")
-		return inst.Init(ctx, datadir.InitOptions{Generation: a.Data.Generation, Files: pr.env.InitialConfig(inst, a)})
+			Msg("the repository has no backup; initialized an empty cluster")
+		return nil
 	}
 	entry, source, err := pr.chooseBackup(ctx, repository, a)
 	if err != nil {
@@ -261,30 +260,6 @@ func hasNoBackup(ctx context.Context, repository *backup.Repository) bool {
 		return errors.Is(err, backup.ErrNotFound)
 	}
 	return len(catalog.Backups) == 0
-}
-
-// checkNoOtherBackups returns an error unless the repositories to which the spec writes, other than the named empty one,
-// are known to have no backup either. Such a repository is not chosen automatically: it may lag, and the empty one may
-// only be unmounted.
-func (pr *Provisioner) checkNoOtherBackups(ctx context.Context, empty string) error {
-	c := pr.env.Record().Spec
-	for _, r := range c.Repositories {
-		if r.Name == empty || !c.WritesTo(r.Name) {
-			continue
-		}
-		other, err := pr.env.Repositories.Open(ctx, r.Name)
-		if err != nil {
-			return err
-		}
-		isEmpty := hasNoBackup(ctx, other)
-		other.Close()
-		if !isEmpty {
-			return fmt.Errorf("repository %s has no backup, but repository %s has backups or cannot be read, so no empty "+
-				"cluster was initialized: restore from it with repository = %[2]q in the restore block, or remove the "+
-				"bootstrap block to begin without data", empty, r.Name)
-		}
-	}
-	return nil
 }
 
 // chooseBackup returns the backup that the assignment names, or the newest one from which the target can be reached,
