@@ -22,8 +22,8 @@ const Public = "public"
 // EncryptedPrefix begins an encrypted password. The age ciphertext follows in base64.
 const EncryptedPrefix = "age:"
 
-// Role is a PostgreSQL role. The label is its name. ram keeps its attributes, memberships and parameters identical to
-// those in the block. Removing the block does not change or drop the role.
+// Role is a PostgreSQL role. The label is its name. ram keeps its attributes and memberships identical to those in the
+// block, and manages the parameters that the block names. Removing the block does not change or drop the role.
 type Role struct {
 	Name string `json:"name"`
 	// Ensure is whether the role should exist. "absent" drops it, which requires --allow-destroy.
@@ -155,7 +155,7 @@ type Database struct {
 	RoleSettings []RoleSettings `json:"role_settings,omitempty"`
 }
 
-// RoleSettings is the complete list of one role's parameters in the database. The label is the name of the role.
+// RoleSettings is a list of one role's parameters in the database. The label is the name of the role.
 type RoleSettings struct {
 	Name string `json:"name"`
 	// Parameters are the defaults for the role's sessions in the database, as with ALTER ROLE IN DATABASE SET. They take
@@ -509,6 +509,7 @@ func (g Grant) describe() string {
 
 // PendingObjects returns the paths of the objects that must be applied when the spec changes from before, which may be
 // nil, to after. These are the objects whose declaration changes, and the objects in pending that are still declared.
+// The paths of PendingResets follow.
 //
 // An absent object becomes pending, and is therefore dropped, only through the revision that makes it absent. An
 // operator had to approve that revision. The first revision never drops anything.
@@ -527,7 +528,7 @@ func PendingObjects(before, after *Cluster, pending []string) (paths []string) {
 			paths = append(paths, o.Path)
 		}
 	}
-	return paths
+	return append(paths, PendingResets(before, after, pending)...)
 }
 
 // DeclaresSetting reports whether a role or database block declares a setting, under its current or previous name.

@@ -150,6 +150,19 @@ func (r *Record) NewObjectProgress(report *ObjectReport) *ObjectProgress {
 	return &progress
 }
 
+// resetsFormat is the first format in which Record.PendingObjects always has the paths of spec.PendingResets.
+const resetsFormat = 8
+
+// PendingWithResets returns PendingObjects. In a cluster with an older format, it adds the resets of the current revision,
+// which a leader with ram 0.2 does not record.
+func (r *Record) PendingWithResets() []string {
+	if r.Format >= resetsFormat || len(r.PendingObjects) == 0 {
+		return r.PendingObjects
+	}
+	previous, _ := r.FindRevision(r.Revision - 1)
+	return slices.Concat(r.PendingObjects, spec.PendingResets(previous.Spec, r.Spec, nil))
+}
+
 // stillWaiting returns the paths of WaitingObjects whose blocks are the same in the next spec.
 func (r *Record) stillWaiting(next *spec.Cluster) (paths []string) {
 	if len(r.WaitingObjects) == 0 {

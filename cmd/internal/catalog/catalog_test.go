@@ -201,6 +201,7 @@ func TestObjectsOnARealServer(t *testing.T) {
 	s.part("a hashed password is stored unchanged", hashedPasswords)
 	s.part("grants on named objects", namedGrants)
 	s.part("the parameters of a role in one database", settingsInOneDatabase)
+	s.part("parameters that no block has declared are left alone", undeclaredParameters)
 	s.part("an invalid parameter is a conflict", invalidParameters)
 	s.part("custom parameters converge in any spelling", customParameters)
 	s.part("drops, with objects in other databases", drops)
@@ -359,6 +360,7 @@ func customParameters(_ *testing.T, s *server) {
 	long := strings.Repeat("a", 40) + "." + strings.Repeat("b", 40)
 	s.exec("", `CREATE ROLE tuned; ALTER ROLE tuned SET "app.tenantId" = 1; ALTER ROLE tuned SET "app.Region" = 1;
 		ALTER ROLE tuned SET `+long+` = 1`)
+	s.applyAsPlanned(s.parse(role("tuned", `parameters = { "app.tenantid" = "1", "`+long+`" = "1" }`)))
 	s.applyAsPlanned(s.parse(role("tuned", `parameters = { "app.region" = "2" }`)))
 	s.wantTrue("", "(SELECT rolconfig = '{app.Region=2}' FROM pg_roles WHERE rolname = 'tuned')")
 }
@@ -496,10 +498,11 @@ func waitingDrops(t *testing.T, s *server) {
 }
 
 func acceptedDrift(t *testing.T, s *server) {
-	c := s.parse(role("a1", `password_file = "/a1"`, `parameters = { TimeZone = "UTC" }`) + role("a2") + role("a3") + role("a4") +
+	c := s.parse(role("a1", `password_file = "/a1"`, `parameters = { TimeZone = "UTC", work_mem = "1MB" }`) +
+		role("a2") + role("a3") + role("a4") +
 		database("drifting", `owner = "a1"`, `schema "kept" { owner = "a1" }`, `schema "dropped" {}`,
 			`extension "hstore" { schema = "public" }`,
-			`publication "feed" {}`, `role_settings "a4" {}`,
+			`publication "feed" {}`, `role_settings "a4" { parameters = { work_mem = "1MB" } }`,
 			grant("a2", "database", "connect"), grant("a2", "schema", "usage"), grant("a4", "tables")))
 	s.apply(c)
 	s.exec("drifting", `ALTER ROLE a1 CREATEDB; ALTER ROLE a1 SET work_mem = '9MB'; GRANT a2 TO a1; DROP ROLE a3;
@@ -658,7 +661,7 @@ func namedGrants(t *testing.T, s *server) {
 func settingsInOneDatabase(t *testing.T, s *server) {
 	c := s.parse(role("local") + database("tuned", `role_settings "local" { parameters = { work_mem = "9MB" } }`))
 	s.applyAsPlanned(c)
-	s.exec("", "ALTER ROLE local IN DATABASE tuned SET jit = off")
+	s.exec("", "ALTER ROLE local IN DATABASE tuned SET work_mem = '1MB'")
 	s.applyAsPlanned(c)
 	s.wantTrue("", `(SELECT setconfig = '{work_mem=9MB}' AND datname = 'tuned'
 		FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase WHERE setrole = 'local'::regrole)`)

@@ -20,9 +20,12 @@ func effectsOfFirstBlocks(t *testing.T, s *server) {
 	applied := s.parse("")
 	for blocks, want := range map[string][]string{
 		`role "fb_app" { login = true }`: {
-			"takes a schema out of the search_path of the clients of role fb_app",
 			"takes away from role fb_app: CREATEDB",
 			"revokes or restricts the membership of role fb_app in fb_staff",
+		},
+		role("fb_app", "login = true", "createdb = true", `member_of = ["fb_staff"]`,
+			`parameters = { search_path = "public" }`) + role("fb_staff"): {
+			"takes a schema out of the search_path of the clients of role fb_app",
 		},
 		`role "fb_team" { member_of = ["postgres"] }`: {
 			"lets role fb_team become a superuser", "lets role fb_guest become a superuser",

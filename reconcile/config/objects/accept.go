@@ -3,6 +3,7 @@ package objects
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 
@@ -82,9 +83,11 @@ func ifManaged(declared, observed string) string {
 	return observed
 }
 
-// foundParameters returns the observed parameters. Those that are unchanged keep their declared spelling.
+// foundParameters returns the observed values of the declared parameters. Those that are unchanged keep their
+// declared spelling.
 func foundParameters(declared map[string]string, config []string) map[string]string {
 	found := importSettings(config)
+	maps.DeleteFunc(found, func(name, _ string) bool { return !declares(declared, name) })
 	for key, value := range declared {
 		name := strings.ToLower(key)
 		if have, exists := found[name]; exists && settingValue(name, have) == settingValue(name, value) {

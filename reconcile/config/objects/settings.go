@@ -28,7 +28,18 @@ func parseSettings(config []string, key func(name string) string) map[string]str
 // the observed setconfig. The Trial of a SET lets a host check have PostgreSQL validate the value in a
 // transaction that is rolled back.
 func (s *scope) diffSettings(phase Phase, path, target string, want map[string]string, config []string) {
-	for _, clause := range settingChanges(want, config) {
+	managed := parseSettings(config, func(name string) string { return name })
+	for name := range managed {
+		switch reset := spec.ResetPath(path, name); {
+		case declares(want, name):
+		case s.pending[reset]:
+			s.unfinished[reset] = true
+		default:
+			// The application or a DBA has set it.
+			delete(managed, name)
+		}
+	}
+	for _, clause := range settingChanges(want, managed) {
 		alter := s.statement(phase, path, "ALTER %s %s", target, clause)
 		// The role that a parameter names may not exist until the plan runs.
 		if strings.HasPrefix(clause, "SET ") && !strings.HasPrefix(clause, `SET "role" `) {
@@ -38,11 +49,21 @@ func (s *scope) diffSettings(phase Phase, path, target string, want map[string]s
 	}
 }
 
-// settingChanges returns the SET and RESET clauses that turn a setconfig into the declared parameters. The clauses
-// spell the name of an existing entry as it is stored, because PostgreSQL matches the entries of custom parameters
-// case-sensitively.
-func settingChanges(want map[string]string, config []string) (clauses []string) {
-	have := parseSettings(config, func(name string) string { return name })
+// declares reports whether the parameters of a block have a name, in any spelling.
+func declares(parameters map[string]string, name string) bool {
+	for key := range parameters {
+		if strings.EqualFold(key, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// settingChanges returns the SET and RESET clauses that turn the observed parameters into the declared ones. The
+// clauses spell the name of an existing entry as it is stored, because PostgreSQL matches the entries of custom
+// parameters case-sensitively.
+func settingChanges(want, observed map[string]string) (clauses []string) {
+	have := maps.Clone(observed)
 	stored := slices.Sorted(maps.Keys(have))
 	for _, key := range slices.Sorted(maps.Keys(want)) {
 		lower := strings.ToLower(key)

@@ -292,10 +292,10 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	var done []objects.Statement
 	var err error
 	if task.paused {
-		plan, err = server.Plan(ctx, &c, rec.PendingObjects)
+		plan, err = server.Plan(ctx, &c, rec.PendingWithResets())
 		plan = plan.Hold(rec.WaitingObjects, false)
 	} else {
-		plan, done, err = server.Converge(ctx, &c, rec.PendingObjects)
+		plan, done, err = server.Converge(ctx, &c, rec.PendingWithResets())
 	}
 	o.recordStatements(done)
 	if ctx.Err() != nil {
