@@ -18,7 +18,8 @@ type Drift struct {
 	Where string `json:"where"`
 	Name  string `json:"name"`
 	// Have is the value that was found, and Want the assigned one. Either is empty for a parameter that is not set, or
-	// a line that is absent. If Where is "SQL", Have is "changed" and Want holds the statements that revert the change.
+	// a line that is absent. If Where is "SQL", Have lists the values that differ, or is "dropped" or "changed", and Want
+	// holds the statements that revert the change.
 	Have string `json:"have"`
 	Want string `json:"want"`
 	// Found is set if Where is "SQL" and a block can describe the object as it was found. It is the JSON of that block,

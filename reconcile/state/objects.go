@@ -202,7 +202,8 @@ func (r *Record) recordObjects(at time.Time, p *ObjectProgress) {
 		r.addReverted(e.At, e.Node, []Drift{e.Drift})
 		r.addEvent(at, Event{
 			Kind: EventDrift, Severity: Warning, Node: e.Node,
-			Message: "reverted a manual change of " + e.Drift.Path, Reason: "executed " + e.Drift.Want,
+			Message: "reverted a manual change of " + e.Drift.Path,
+			Reason:  fmt.Sprintf("found: %s; executed %s", e.Drift.Have, e.Drift.Want),
 		})
 	}
 }

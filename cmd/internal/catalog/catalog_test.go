@@ -511,11 +511,15 @@ func acceptedDrift(t *testing.T, s *server) {
 		CREATE TABLE public.one (); CREATE TABLE public.two (); ALTER PUBLICATION feed ADD TABLE public.one;
 		GRANT SELECT ON public.one TO a4; ALTER ROLE a4 IN DATABASE drifting SET work_mem = '7MB'`)
 	accepted, omitted := *c, []string(nil)
+	shown := ""
 	for _, d := range objects.ManualChanges(s.plan(c).Statements) {
+		shown += d.Path + ": " + d.Have + "\n"
 		if !objects.Accept(&accepted, d) {
 			omitted = append(omitted, d.Path)
 		}
 	}
+	contains(t, shown, `role.a1: createdb = true; member_of = ["a2"]; work_mem = 9MB`+"\n", "role.a3: dropped\n",
+		"drifting: connection_limit = 20\n", "schema.kept: owner = a2\n", "role_settings.a4: work_mem = 7MB\n")
 	text := string(hclspec.EncodeObjects(&accepted))
 	contains(t, text, `"/a1"`, "TimeZone", `["one"]`, `"7MB"`)
 	if left := script(s.plan(s.parse(text)).Statements); len(omitted) > 0 || left != "" {

@@ -35,7 +35,9 @@ func (d *differ) addFound(lists ...[]Statement) {
 		}
 		was, _ := json.Marshal(declared)
 		is, _ := json.Marshal(found())
+		have := describeFound(was, is)
 		for _, s := range drifted[path] {
+			s.have = have
 			if len(is) <= maxFound && string(is) != string(was) {
 				s.found = string(is)
 			}

@@ -198,8 +198,8 @@ type Statement struct {
 
 	// disinherits lists the roles that lose inherited privileges through the statement.
 	disinherits []string
-	// found is state.Drift.Found for the object of a statement that reverts drift.
-	found string
+	// found and have are state.Drift.Found and state.Drift.Have for the object of a statement that reverts drift.
+	found, have string
 	// renames is set if the statement gives its object the declared name.
 	renames bool
 	// exclusive is nil unless the statement fails while its database is in use; see Plan.Hold.
@@ -328,8 +328,10 @@ func ManualChanges(statements []Statement) (drift []state.Drift) {
 		if report.Omitted > 0 {
 			sql = append(sql, "/* "+state.Count(report.Omitted, "further statement")+" */")
 		}
+		first := byPath[path][0]
 		drift = append(drift, state.Drift{
-			Path: path, Where: state.InSQL, Name: path, Have: "changed", Want: strings.Join(sql, "; "), Found: byPath[path][0].found,
+			Path: path, Where: state.InSQL, Name: path,
+			Have: cmp.Or(first.have, "changed"), Want: strings.Join(sql, "; "), Found: first.found,
 		})
 	}
 	return drift
