@@ -339,7 +339,8 @@ func (e *execution) postpones(s objects.Statement) bool {
 	// already been reported.
 	i := slices.IndexFunc(s.Needs, func(path string) bool { return e.failedPaths[path] })
 	if i >= 0 && s.Needs[i] != s.Path {
-		e.problems = append(e.problems, fmt.Sprintf("%s: %.200s waits for %s, which may replace its privileges", s.Path, s.SQL, s.Needs[i]))
+		e.problems = append(e.problems, fmt.Sprintf("%s: %.200s waits for %s, which may replace its privileges or ownership",
+			s.Path, s.SQL, s.Needs[i]))
 	}
 	postponed := i >= 0 || e.failedDatabases[spec.DatabasePath(s.Database)]
 	e.failedPaths[s.Path] = e.failedPaths[s.Path] || postponed

@@ -205,6 +205,7 @@ func TestObjectsOnARealServer(t *testing.T) {
 	s.part("an invalid parameter is a conflict", invalidParameters)
 	s.part("custom parameters converge in any spelling", customParameters)
 	s.part("drops, with objects in other databases", drops)
+	s.part("a role is dropped together with its objects", dropsWithOwner)
 	s.part("DROP OWNED keeps an object that is newer than the plan", objectCreatedBeforeDrop)
 	s.part("a new owner keeps its privileges", newOwner)
 	s.part("the owner of a database cannot redirect the session", pinnedSession)

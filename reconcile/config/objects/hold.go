@@ -43,7 +43,12 @@ func (p Plan) inUseWarnings() (warnings []string) {
 func (p Plan) Hold(waiting []string, requested bool) Plan {
 	statements := p.Statements
 	p.Statements = nil
+	heldDrops := map[string]bool{}
 	for _, s := range statements {
+		if slices.ContainsFunc(s.Needs, func(path string) bool { return heldDrops[path] }) {
+			// A role cannot be dropped before the database that depends on it.
+			continue
+		}
 		use := s.exclusive
 		if use == nil {
 			p.Statements = append(p.Statements, s)
@@ -64,6 +69,7 @@ func (p Plan) Hold(waiting []string, requested bool) Plan {
 			p.Statements = append(p.Statements, s)
 			continue
 		}
+		heldDrops[s.Path] = !s.renames
 		p.Held = append(slices.Clip(p.Held), state.ObjectConflict{Path: s.Path, Text: text + ", or revert the change"})
 	}
 	return p

@@ -107,7 +107,8 @@ func Observe(c *spec.Cluster, read Reader) (*Catalog, error) {
 	}
 	for i := range catalog.Dependencies {
 		// The error is ignored: if this database cannot be read, DROP OWNED fails there too.
-		_ = read(catalog.Dependencies[i].Database, catalog.Dependencies[i].observeGrantees())
+		dep := &catalog.Dependencies[i]
+		_ = read(dep.Database, append(dep.observeGrantees(), s.observeOwned(dep)))
 	}
 	var uncreated []spec.Extension
 	for _, db := range c.Databases {

@@ -33,6 +33,8 @@ func (r role) hasMD5Password() bool { return strings.HasPrefix(r.Verifier, "md5"
 type dependency struct {
 	Role, Database string
 	Owned          int
+	// Groups has those that a block may concern. It is empty if the database cannot be read.
+	Groups []ownedGroup
 	// Grantees are the roles to which the role has granted privileges on objects of others.
 	Grantees []struct{ Name string }
 }
@@ -227,25 +229,32 @@ func (s *scope) dropRole(want spec.Role, have role) {
 	path, name := spec.RolePath(want.Name), ident(want.Name)
 	var disown []Statement
 	var details []string
+	var needs []string // the blocks that drop the role's objects, or give them another owner
 	for _, dep := range s.Catalog.Dependencies {
 		dropped := func(db spec.Database) bool {
 			return db.Name == dep.Database && db.Ensure == spec.Absent && s.pending[spec.DatabasePath(db.Name)]
 		}
-		if dep.Role != want.Name || slices.ContainsFunc(s.Spec.Databases, dropped) {
-			// A database that this plan drops is gone before the role is.
+		if dep.Role != want.Name {
 			continue
 		}
+		if slices.ContainsFunc(s.Spec.Databases, dropped) {
+			// A database that this plan drops is gone before the role is.
+			needs = append(needs, spec.DatabasePath(dep.Database))
+			continue
+		}
+		owned, blocks := s.stillOwned(dep)
+		needs = append(needs, blocks...)
 		in := &scope{differ: s.differ, name: dep.Database}
 		where := "in database " + dep.Database
 		if dep.Database == "" {
 			where = "among the databases and tablespaces"
 		}
-		if dep.Owned > 0 && want.ReassignTo == "" {
-			s.obstacle(path, "the role owns %s %s; name their new owner with reassign_to", state.Count(dep.Owned, "object"), where)
+		if owned > 0 && want.ReassignTo == "" {
+			s.obstacle(path, "the role owns %s %s; name their new owner with reassign_to", state.Count(owned, "object"), where)
 			return
 		}
-		if dep.Owned > 0 {
-			details = append(details, fmt.Sprintf("%s receives %s %s", want.ReassignTo, state.Count(dep.Owned, "object"), where))
+		if owned > 0 {
+			details = append(details, fmt.Sprintf("%s receives %s %s", want.ReassignTo, state.Count(owned, "object"), where))
 		}
 		if want.ReassignTo != "" {
 			disown = append(disown, in.statement(PhaseDisown, path, "REASSIGN OWNED BY %s TO %s", name, ident(s.role(want.ReassignTo))))
@@ -271,12 +280,13 @@ func (s *scope) dropRole(want spec.Role, have role) {
 	for _, statement := range disown {
 		// The members lose the role's privileges, so the statement waits for the grants that may replace them.
 		statement.disinherits = members
+		statement.Needs = slices.Clone(needs)
 		statement.LocksTables = true
 		s.add(destructive(statement))
 	}
 	drop := destructive(s.statement(PhaseDropRoles, path, "DROP ROLE %s", name), details...)
 	// It is attempted only if the statements above have succeeded.
-	drop.Needs = []string{path}
+	drop.Needs = append([]string{path}, needs...)
 	drop.disinherits = members
 	s.add(drop)
 }
