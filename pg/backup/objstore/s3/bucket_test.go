@@ -16,6 +16,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -350,6 +351,9 @@ func TestErrorsAreClassified(t *testing.T) {
 		{501, "", objstore.ErrNoConditions},
 		{403, "SignatureDoesNotMatch", objstore.ErrDenied},
 		{400, "RequestTimeout", objstore.ErrTemporary},
+		{409, "OperationAborted", objstore.ErrTemporary},
+		{400, "IncompleteBody", objstore.ErrTemporary},
+		{400, "BadDigest", objstore.ErrTemporary},
 		{502, "", objstore.ErrTemporary},
 		{200, "InternalError", objstore.ErrTemporary},
 	} {
@@ -361,6 +365,21 @@ func TestErrorsAreClassified(t *testing.T) {
 		if !errors.Is(err, test.want) || errors.Is(err, objstore.ErrTemporary) != (test.want == objstore.ErrTemporary) {
 			t.Errorf("%d %s: %v; want %v", test.status, test.code, err, test.want)
 		}
+	}
+}
+
+func TestAnAbortedOperationIsRetried(t *testing.T) {
+	isolate(t, nil)
+	setenv(t, staticKeys)
+	var abort sync.Once
+	b := openWith(t, "region=eu-north-1", func(w http.ResponseWriter, _ *http.Request) {
+		abort.Do(func() {
+			w.WriteHeader(http.StatusConflict)
+			fmt.Fprint(w, "<Error><Code>OperationAborted</Code></Error>")
+		})
+	})
+	if err := b.Put(t.Context(), "x", []byte("content"), objstore.WriteOptions{}); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -24,8 +24,12 @@ var (
 		"NotImplemented":             objstore.ErrNoConditions,
 		"AccessDenied":               objstore.ErrDenied,
 	}
-	temporaryCodes = []string{"InternalError", "ServiceUnavailable", "SlowDown", "RequestTimeout", "Throttling"}
-	expiredCodes   = []string{"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired", "InvalidAccessKeyId"}
+	// The last three report a concurrent request, and a body that was damaged or truncated on its way.
+	temporaryCodes = []string{
+		"InternalError", "ServiceUnavailable", "SlowDown", "RequestTimeout", "Throttling",
+		"OperationAborted", "BadDigest", "IncompleteBody",
+	}
+	expiredCodes = []string{"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired", "InvalidAccessKeyId"}
 )
 
 // classify converts an SDK error to an objstore.Error.

@@ -82,10 +82,11 @@ func (o options) load(ctx context.Context) (aws.Config, error) {
 		config.WithCredentialsCacheOptions(renewEarly),
 		config.WithRetryer(func() aws.Retryer {
 			// Disable the SDK's retry quota. After an outage, it would block retries until many requests had succeeded.
-			return retry.NewStandard(func(r *retry.StandardOptions) {
+			standard := retry.NewStandard(func(r *retry.StandardOptions) {
 				r.MaxAttempts, r.RateLimiter = objstore.Attempts, ratelimit.None
 				r.BaseDelay, r.MaxBackoff = time.Second, 10*time.Second
 			})
+			return retry.AddWithErrorCodes(standard, temporaryCodes...)
 		}))
 	if err != nil || cfg.Region != "" {
 		return cfg, err
