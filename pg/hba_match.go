@@ -92,6 +92,15 @@ func (h HBA) Match(c Client, groups []string) []HBAMatch {
 	return append(matches, HBAMatch{Method: MethodReject})
 }
 
+// MayAdmit reports whether a line may let a role authenticate, from some address and for some database. groups is as for
+// Match. It disregards earlier lines that reject the role.
+func (h HBA) MayAdmit(role string, groups []string) bool {
+	return slices.ContainsFunc(h.rules, func(r hbaRule) bool {
+		namesRole := func(item hbaToken) bool { return r.matchRole(item, Client{Role: role}, groups) != matchesNever }
+		return r.unparsed != "" || r.method != MethodReject && slices.ContainsFunc(r.roles, namesRole)
+	})
+}
+
 // fieldMatch is the result of comparing a client with a field of a line, or with one of its items.
 type fieldMatch int
 

@@ -54,6 +54,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		review.markDestructiveChanges()
 		review.warnOfOverrides()
 		review.warnOfIncompatibleHosts()
+		review.warnOfUnadmittedRoles()
 		review.checkClients()
 	}
 	out.plan.Summary = out.summary()

@@ -2,6 +2,7 @@ package planner
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -44,6 +45,21 @@ func (d *reviewer) checkClients() {
 	}
 	for _, f := range result.Admitted {
 		plan.Effects = append(plan.Effects, admissionEffect(f))
+	}
+}
+
+// warnOfUnadmittedRoles names each login role that hba does not admit, unless that is already so in the current spec.
+func (d *reviewer) warnOfUnadmittedRoles() {
+	if !d.out.isPreview() {
+		return
+	}
+	known := lockout.UnadmittedRoles(d.rec.Spec)
+	for _, name := range lockout.UnadmittedRoles(d.written) {
+		if slices.Contains(known, name) {
+			continue
+		}
+		d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf(
+			"role %s can log in only through the Unix socket, because no line of hba admits it; add one to postgres.hba", name))
 	}
 }
 
