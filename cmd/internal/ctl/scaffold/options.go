@@ -56,7 +56,7 @@ func questions(lookupEnv func(string) (string, bool)) []question {
 	return []question{
 		{flag: "name", text: "`NAME` of the cluster and of its database", example: "orders", set: (*options).setName},
 		{
-			flag: "hosts", text: "`ADDRESSES` or names of three or more Debian hosts",
+			flag: "hosts", text: "`ADDRESSES` or names of the Debian hosts; failover needs three",
 			example: "10.0.0.11,10.0.0.12,10.0.0.13", set: (*options).setHosts,
 		},
 		{
@@ -129,16 +129,16 @@ func (o *options) setName(name string) error {
 	return nil
 }
 
-// minHosts is the smallest cluster that can fail over, and nodeNames limits the largest.
-const (
-	minHosts  = 3
-	nodeNames = "abcdefghijklmnopqrstuvwxyz"
-)
+// nodeNames limits the number of hosts.
+const nodeNames = "abcdefghijklmnopqrstuvwxyz"
 
 func (o *options) setHosts(answer string) error {
 	hosts := splitList(answer)
-	if len(hosts) < minHosts || len(hosts) > len(nodeNames) {
-		return fmt.Errorf("list %d to %d hosts, separated by commas", minHosts, len(nodeNames))
+	if len(hosts) == 0 || len(hosts) > len(nodeNames) {
+		return fmt.Errorf("list one host, or 3 to %d separated by commas", len(nodeNames))
+	}
+	if len(hosts) == 2 {
+		return errors.New("two hosts cannot fail over, because neither is a majority: list one host, or at least three")
 	}
 	for i, host := range hosts {
 		if slices.ContainsFunc(hosts[:i], func(other string) bool { return strings.EqualFold(other, host) }) {

@@ -68,7 +68,7 @@ type result struct {
 	Directory string `json:"directory"`
 	// Files are relative to Directory, and sorted.
 	Files []string `json:"files"`
-	// Checklist has the items of the production checklist that the spec misses, because of the given zones.
+	// Checklist has the items of the production checklist that the spec misses, because of the given hosts and zones.
 	Checklist []checklist.Miss `json:"checklist,omitempty"`
 	// Next are the shell commands that install the cluster and connect to it.
 	Next []string `json:"next"`

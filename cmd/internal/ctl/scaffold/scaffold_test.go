@@ -121,6 +121,17 @@ func TestTooFewZonesAreReported(t *testing.T) {
 	}
 }
 
+func TestOneHostIsAClusterThatMissesTheChecklist(t *testing.T) {
+	dir := t.TempDir()
+	got := operator(t).Run(t.Context(), arguments(dir, "--hosts 10.0.0.11")...)
+	if got.Code != 0 || !strings.Contains(got.Stdout, "orders.hcl misses ") {
+		t.Fatalf("%+v", got)
+	}
+	if nodes := readSpec(t, dir).Nodes; len(nodes) != 1 {
+		t.Errorf("got the nodes %v, want one", nodes)
+	}
+}
+
 func TestSecretsArePrivate(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
 	o := operator(t)
@@ -160,7 +171,7 @@ func TestInvalidValuesWriteNothing(t *testing.T) {
 		"--name ../orders":               "--name: use at most 50 lower-case letters",
 		"--name backup":                  "--name: /etc/ram/backup.key is the backup key",
 		"--name=":                        "--name: a value is required",
-		"--hosts a,b":                    "--hosts: list 3 to 26 hosts",
+		"--hosts a,b":                    "--hosts: two hosts cannot fail over",
 		"--hosts a,b,A":                  "--hosts: A is listed twice",
 		"--hosts a,Localhost,c":          "--hosts: the other hosts cannot reach Localhost",
 		"--hosts 127.0.0.1,b,c":          "--hosts: the other hosts cannot reach 127.0.0.1",
