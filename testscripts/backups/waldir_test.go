@@ -8,7 +8,10 @@ import (
 	"slices"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ramhq/ram/pg/base/sysuser"
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -64,6 +67,11 @@ func TestWALOnItsOwnDisk(t *testing.T) {
 		if c.Postmaster("a") != postmaster {
 			t.Error("the server was stopped")
 		}
+		c.PgCtl("a", "stop", "-W", "-m", "immediate")
+		c.Until("the server starts without the new disk", func() bool {
+			pid := guard.Postmaster(c.DataDir("a"))
+			return pid != 0 && pid != postmaster
+		})
 		if err := os.Rename(third+".unmounted", third); err != nil {
 			t.Fatal(err)
 		}
@@ -107,4 +115,32 @@ func TestWALOnItsOwnDisk(t *testing.T) {
 		c.CheckHealthy()
 		awaitWALIn(c, second)
 	})
+}
+
+// mountWALDisk mounts a tmpfs with the given options on a directory of newWALDir.
+func mountWALDisk(t *testing.T, dir string, flags uintptr, options string) {
+	t.Helper()
+	if err := unix.Mount("ram-test", dir, "tmpfs", flags, options); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
+}
+
+func TestASmallWALDisk(t *testing.T) {
+	cluster.NeedRoot(t)
+	t.Parallel()
+	_, url := cluster.EmptyRepository(t)
+	base := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))
+	dir, s := newWALDir(t, base)
+	mountWALDisk(t, dir, 0, "size=400m,nr_inodes=3")
+	c := cluster.NewHealthy(t, base)
+
+	c.Part("the server starts although the copy of its WAL fails", func(*testing.T) {
+		c.Apply(s.String(), "--detach")
+		c.Await("the plan names the failure", cluster.Blocked("wal_dir", "no space left on device"))
+		c.Write()
+	})
+	mountWALDisk(t, dir, unix.MS_REMOUNT, "nr_inodes=10000")
+	c.CtlOK("nodes", "restart", "a", "--auto-approve")
+	c.CheckHealthy()
 }

@@ -44,6 +44,8 @@ type HostState struct {
 	StuckRestart *state.StuckRestart
 	// NoSpace names the disk that PostgreSQL has filled up. It is empty if there is none.
 	NoSpace string
+	// WALMoveBlocked is set if the WAL is not in the assigned wal_dir, and cannot move there now.
+	WALMoveBlocked bool
 	// ManuallyPromoted is as in state.Report.
 	ManuallyPromoted *pg.DivergedWAL
 	// AdoptionFailed is why the server did not start during its adoption. It is empty if the server started, or if an
@@ -344,8 +346,9 @@ func startServer(a state.Assignment, host HostState) Action {
 			Kind: ActFail, Step: state.StepRewind,
 			Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node",
 		}
-	case state.MustMoveWAL(a, host.Data) && !a.Detached():
-		// A failover does not wait for the copy. The move precedes the next case, because it may be the remedy.
+	case state.MustMoveWAL(a, host.Data) && !a.Detached() && !host.WALMoveBlocked:
+		// A failover does not wait for the copy, and no server waits for a disk that it does not use yet. The move
+		// precedes the next case, because it may be the remedy.
 		return Action{Kind: ActMoveWAL, Step: state.StepStart, Reason: "its WAL is not in the assigned wal_dir"}
 	case a.Duty.Kind == state.DutyFollow && host.NoSpace != "":
 		// PostgreSQL would exit at the first WAL record that needs space, and pg_rewind would leave the data unusable.

@@ -98,6 +98,8 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 		l.Data = pg.DataDirectory{State: pg.DirForeign}
 	case "wal-elsewhere":
 		l.Data.WALLink = "/mnt/wal/ram-wal.orders.a.x"
+	case "move-blocked":
+		l.WALMoveBlocked = true
 	case "wal-linked":
 		l.Data.WALLink = "/mnt/wal/pg_wal"
 	case "other-system":
@@ -245,6 +247,7 @@ func TestNextAction(t *testing.T) {
 		{"write the configuration before the start", "primary", "unwritten stopped", "write"},
 		{"revert drift before the start", "standby", "drift stopped", "write"},
 		{"move the WAL before the start", "primary", "wal-elsewhere stopped", "move-wal"},
+		{"start with WAL that cannot move", "primary", "wal-elsewhere move-blocked stopped", "start"},
 		{"move the WAL off a full disk", "standby", "wal-elsewhere no-space stopped", "move-wal"},
 		{"leave the WAL of a running server to the leader's restart", "standby", "wal-elsewhere", ""},
 		{"a failover does not wait for a move of the WAL", "detached", "wal-elsewhere stopped", "start"},

@@ -83,7 +83,7 @@ func (m *Manager) execute(
 	case nodeplan.ActWrite:
 		return m.control.WriteConfig(ctx, inst, a)
 	case nodeplan.ActMoveWAL:
-		return inst.Data.WALLink.Move(ctx, a.Server.WALDir)
+		return m.walMover.move(ctx, inst, a)
 	case nodeplan.ActStart:
 		// New clients of a primary wait until it is ready.
 		return m.start(ctx, inst, a, true)

@@ -64,6 +64,7 @@ type Manager struct {
 	control  *control.Controller
 	data     *provision.Provisioner
 	releaser *release.Releaser
+	walMover walMover
 
 	// These parts are updated by each observation.
 	latest       *local.Latest

@@ -221,27 +221,11 @@ func (m *Manager) observeFiles(
 	}
 	saved := m.control.Settings.Saved()
 	observed.Rejected, observed.RejectedReload = saved.Rejected.Report(a), saved.RejectedReload.Report(a)
-	if observed.Rejected == nil {
-		observed.Rejected = rejectedWALDir(inst, a, *observed)
-	}
+	m.walMover.observe(inst, a, observed)
 	if a.Adoption() != nil {
 		return promotedPID, adopt.Observe(inst, a, observed)
 	}
 	return promotedPID, nil
-}
-
-// rejectedWALDir returns the reason why the WAL of a running server cannot move to the assigned wal_dir, or nil. The
-// leader then postpones the restart, for which it would hold the primary's clients. Nothing is stored, so the restart
-// follows as soon as the disk is usable.
-func rejectedWALDir(inst *instance.Instance, a state.Assignment, observed nodeplan.HostState) *state.RejectedSettings {
-	isAssigned := a.Serial > 0
-	if !isAssigned || observed.Server.State != pg.ServerRunning || !state.MustMoveWAL(a, observed.Data) {
-		return nil
-	}
-	if err := inst.Data.WALLink.CheckMove(a.Server.WALDir); err != nil {
-		return &state.RejectedSettings{Names: []string{"wal_dir"}, Reason: err.Error()}
-	}
-	return nil
 }
 
 // observeReleased completes the observation of a server that is being released.
