@@ -146,9 +146,9 @@ func (w *rewindWAL) provide(number uint64) (bool, error) {
 	return true, errors.Join(err, restored.Sync(), restored.Close())
 }
 
-// checkWALSpace returns ErrRewindImpossible if the primary's pg_wal cannot fit in place of the directory's. pg_rewind
-// copies it whether the WAL is needed or not, and would destroy the directory when the disk fills up. A clone copies
-// only the WAL from its own checkpoint on.
+// checkWALSpace returns ErrRewindImpossible if the primary's pg_wal cannot fit beside the directory's. pg_rewind copies
+// it whether the WAL is needed or not, removes the old files only afterwards, and would destroy the directory when the
+// disk fills up. A clone copies only the WAL from its own checkpoint on.
 func (d dir) checkWALSpace(ctx context.Context, o RewindOptions) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -158,10 +158,13 @@ func (d dir) checkWALSpace(ctx context.Context, o RewindOptions) error {
 	}
 	defer session.Close(conn)
 	var needed int64
-	if err := conn.QueryRow(ctx, "SELECT coalesce(sum(size), 0)::bigint FROM pg_ls_waldir()").Scan(&needed); err != nil {
+	var names []string
+	// One more segment is for the crash recovery and the checkpoint that precede pg_rewind.
+	const query = "SELECT (sum(size) + max(size))::bigint, array_agg(name) FROM pg_ls_waldir()"
+	if err := conn.QueryRow(ctx, query).Scan(&needed, &names); err != nil {
 		return fmt.Errorf("read the size of the primary's WAL: %w", err)
 	}
-	room, err := d.roomForWAL()
+	room, err := d.roomForWAL(names)
 	if err != nil {
 		return fmt.Errorf("determine the space for WAL: %w", err)
 	}
@@ -172,20 +175,20 @@ func (d dir) checkWALSpace(ctx context.Context, o RewindOptions) error {
 	return nil
 }
 
-// roomForWAL returns the size of the files in pg_wal, plus the free space of their file system.
-func (d dir) roomForWAL() (pg.Bytes, error) {
+// roomForWAL returns the free space on the file system of pg_wal, plus the size of the named files there, which
+// pg_rewind overwrites in place.
+func (d dir) roomForWAL(names []string) (pg.Bytes, error) {
 	path := filepath.Join(d.Path, "pg_wal")
 	var disk unix.Statfs_t
 	if err := d.User.Do(func() error { return unix.Statfs(path, &disk) }); err != nil {
 		return 0, err
 	}
 	room := pg.Bytes(disk.Bavail) * pg.Bytes(disk.Bsize)
-	entries, err := d.User.ReadDir(path)
-	if err != nil {
-		return 0, err
-	}
-	for _, entry := range entries {
-		info, err := d.User.Lstat(filepath.Join(path, entry.Name()))
+	for _, name := range names {
+		info, err := d.User.Lstat(filepath.Join(path, name))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
 		if err != nil {
 			return 0, err
 		}

@@ -128,3 +128,29 @@ func TestRewindDoesNotBeginWithoutSpaceForThePrimarysWAL(t *testing.T) {
 		t.Error("the directory is unusable")
 	}
 }
+
+func TestRewindDoesNotCountTheDivergedWALAsFree(t *testing.T) {
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("integration test that mounts a file system")
+	}
+	// Each server's WAL fits on the disk, but both together do not.
+	fill := func(n *pgtest.Node) {
+		n.SQL(t, "SELECT pg_create_physical_replication_slot('retain', true)")
+		for n.SQL(t, "SELECT (sum(size) < 36 * 1024 * 1024)::int FROM pg_ls_waldir()") == "1" {
+			n.SQL(t, "SELECT pg_create_restore_point('more'), pg_switch_wal()")
+		}
+	}
+	a, b := pgtest.Pair(t)
+	failOver(t, a, b, func() {
+		a.MustStop(t)
+		mountDisk(t, filepath.Join(a.DataDir(), "pg_wal")) // comes first, because its copies are sparse
+		a.MustStart(t)
+		fill(a)
+		a.MustStop(t)
+	})
+	fill(b)
+	pgtest.WantError(t, a.Rewind(t.Context(), rewindOptions(t, a, b)), standby.ErrRewindImpossible, "there is space for only")
+	if pgtest.Inspect(t, a).Rewinding {
+		t.Error("the directory is unusable")
+	}
+}
