@@ -140,7 +140,7 @@ func (d *assigner) collectSlots() {
 }
 
 // slotFillsDisk reports whether the unused slot of a node in a passive site endangers the active site: it retains more
-// WAL than a node that is low on disk space has left. The slot is then dropped, and created again at the current
+// WAL than is free on a nearly full disk for WAL. The slot is then dropped, and created again at the current
 // position. The node later catches up from the archive, or is cloned.
 func (d *assigner) slotFillsDisk(node string) bool {
 	if !d.rec.Passive(node) {
@@ -151,10 +151,11 @@ func (d *assigner) slotFillsDisk(node string) bool {
 	if !found || slot.Active || slot.RestartLSN == 0 {
 		return false
 	}
-	tooSmall := func(f state.FileSystem) bool { return f.Free < slot.RestartLSN.Behind(primary.LSN) }
+	tooSmall := func(f state.FileSystem) bool {
+		return slices.Contains(f.Contents, state.UseWAL) && !f.HasRoom() && f.Free < slot.RestartLSN.Behind(primary.LSN)
+	}
 	return slices.ContainsFunc(d.desired.SiteNodes(d.primary.Site), func(n spec.Node) bool {
-		r := d.obs.Nodes[n.Name].Report
-		return r.LowDiskSpace() && slices.ContainsFunc(r.FileSystems, tooSmall)
+		return slices.ContainsFunc(d.obs.Nodes[n.Name].Report.FileSystems, tooSmall)
 	})
 }
 

@@ -286,7 +286,13 @@ func NoRoomToClone(rec *state.Record, obs state.Observed, node string) string {
 	size := obs.Nodes[rec.Primary].Report.Server.Size
 	free := pg.Bytes(0)
 	known := false
+	inDataDir := min(sizeOnDataDisk(obs.Nodes[rec.Primary].Report), size-usedByTablespaces(obs.Nodes[node].Report))
 	for _, f := range obs.Nodes[node].Report.FileSystems {
+		// Free space on the disk of a tablespace is of no use to the data directory.
+		if slices.Contains(f.Contents, state.UseData) && f.Free < inDataDir {
+			size, free, known = inDataDir, f.Free, true
+			break
+		}
 		if slices.Contains(f.Contents, state.UseData) || slices.Contains(f.Contents, state.UseTablespaces) {
 			free += f.Free
 			known = true

@@ -2,6 +2,7 @@ package planner
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
@@ -111,4 +112,17 @@ func (d *cluster) hasOtherSystem(node string) bool {
 	// The primary creates the new system before the leader can record its identifier.
 	convertedHere := r.Upgrade.Progress != ""
 	return d.rec.Assignments[node].Upgrade().Involves(r.Data.SystemID) || convertedHere
+}
+
+// sizeOnDataDisk returns a lower bound for the part of a server's databases that is on the disk of its data directory.
+func sizeOnDataDisk(r state.Report) pg.Bytes { return max(r.Server.Size-usedByTablespaces(r), 0) }
+
+// usedByTablespaces returns the used space of the disks that have a node's tablespaces, but not its data directory.
+func usedByTablespaces(r state.Report) (used pg.Bytes) {
+	for _, f := range r.FileSystems {
+		if slices.Contains(f.Contents, state.UseTablespaces) && !slices.Contains(f.Contents, state.UseData) {
+			used += f.Size - f.Free
+		}
+	}
+	return used
 }

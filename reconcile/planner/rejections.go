@@ -306,7 +306,7 @@ func (d *reviewer) dataDirRejection(n spec.Node, check state.HostCheck) Blocker 
 	if reason := d.dataDirBlocker(n); !moves && reason != "" {
 		return Blocker{Code: state.CodeDataDirUnusable, Node: n.Name, Rejected: true, AwaitsApply: true, Reason: reason}
 	}
-	size := d.obs.Nodes[d.rec.Primary].Report.Server.Size
+	size := sizeOnDataDisk(d.obs.Nodes[d.rec.Primary].Report)
 	if check.Data.State != pg.DirAbsent || check.FreeSpace == 0 || check.FreeSpace >= size {
 		// Existing data needs no clone, and zero means that the free space is unknown.
 		return Blocker{}

@@ -219,7 +219,7 @@ type Report struct {
 	Rebuild *RebuildProblem `json:"rebuild,omitempty"`
 	// Conditions are the lasting problems that the node has detected itself. No decision reads them.
 	Conditions []Condition `json:"conditions,omitempty" compare:"-"`
-	// FreeSpace is the free space in the file system of the data directory.
+	// FreeSpace is the free space beside the data directory, where verifications and extractions write.
 	FreeSpace pg.Bytes `json:"free_space,omitempty"`
 	// Terminated are the latest sessions that have recently filled a disk, oldest first.
 	Terminated []TerminatedSession `json:"terminated,omitempty"`

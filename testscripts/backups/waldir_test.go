@@ -143,4 +143,27 @@ func TestASmallWALDisk(t *testing.T) {
 	mountWALDisk(t, dir, unix.MS_REMOUNT, "nr_inodes=10000")
 	c.CtlOK("nodes", "restart", "a", "--auto-approve")
 	c.CheckHealthy()
+
+	c.Part("a verification leaves the rest of the disk to the server", func(t *testing.T) {
+		c.BackUp()
+		var disk unix.Statfs_t
+		if err := unix.Statfs(dir, &disk); err != nil {
+			t.Fatal(err)
+		}
+		const left = 60 << 20 // the verification would fit, but the last 75 MB of this disk are for the server
+		filler, err := os.Create(filepath.Join(dir, "filler"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = unix.Fallocate(int(filler.Fd()), 0, 0, int64(disk.Bavail)*disk.Bsize-left)
+		if err := errors.Join(err, filler.Close()); err != nil {
+			t.Fatal(err)
+		}
+		c.CtlFails([]string{dir, "is nearly full"}, "backup", "verify")
+		c.Write()
+		if err := os.Remove(filler.Name()); err != nil {
+			t.Fatal(err)
+		}
+		c.CtlOK("backup", "verify")
+	})
 }

@@ -13,7 +13,8 @@ import (
 // ErrNearlyFull is returned by WhileSpare.
 var ErrNearlyFull = errors.New("free some space")
 
-const spareCheckInterval = 200 * time.Millisecond
+// spareCheckInterval is short, because a recovery writes hundreds of megabytes per second, and a disk for WAL may be small.
+const spareCheckInterval = 20 * time.Millisecond
 
 // WhileSpare calls work, and cancels it before it fills a disk that the node's server uses. It then returns
 // ErrNearlyFull. dirs returns the directories to which work writes.

@@ -107,17 +107,12 @@ func (t *restoreTest) attemptWithWAL(
 		return checked, err
 	}
 	defer source.Close()
-	// The node was chosen for the size of the backup, but a little WAL can copy a whole database.
-	scratch := func() []string { return []string{filepath.Dir(inst.DataDir())} }
-	err = disks.WhileSpare(ctx, scratch, func(ctx context.Context) (err error) {
-		checked, err = t.attempt(ctx, inst, recovery.RecoveryOptions{Target: target, RestoreCommand: source.RestoreCommand})
-		return err
-	})
+	checked, err = t.attempt(ctx, inst, recovery.RecoveryOptions{Target: target, RestoreCommand: source.RestoreCommand})
 	return checked, source.Explain(err)
 }
 
 // attempt restores the backup and recovers it, and records the duration of the phases. Without a target, it then checks
-// pages and indexes.
+// pages and indexes. It returns disks.ErrNearlyFull before it fills a disk.
 func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o recovery.RecoveryOptions) (recovery.Checked, error) {
 	began := map[string]time.Time{}
 	report := t.ofRecovery(t.progress)
@@ -128,9 +123,22 @@ func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o re
 		report(p)
 	}
 	o.Buffers = pitr.Buffers(&t.env, t.entry, o.Target.LSN)
-	checked, err := inst.Recovery.Verify(ctx, recovery.VerifyOptions{
-		SystemID: t.entry.SystemID, RecoveryOptions: o, ReplayOnly: o.Target.LSN != 0,
-		Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, ScratchTablespaces, "", t.progress.In("restoring")),
+	// The node was chosen for the size of the backup, but its WAL may go to another disk, and a little WAL can copy a
+	// whole database.
+	written := []string{filepath.Dir(inst.DataDir())}
+	if inst.Data.WALDir != "" {
+		written = append(written, inst.Data.WALDir)
+	}
+	if o.RestoreCommand != "" {
+		written = append(written, pitr.CacheDir(&t.env, pitr.ScratchService))
+	}
+	var checked recovery.Checked
+	err := disks.WhileSpare(ctx, func() []string { return written }, func(ctx context.Context) (err error) {
+		checked, err = inst.Recovery.Verify(ctx, recovery.VerifyOptions{
+			SystemID: t.entry.SystemID, RecoveryOptions: o, ReplayOnly: o.Target.LSN != 0,
+			Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, ScratchTablespaces, "", t.progress.In("restoring")),
+		})
+		return err
 	})
 	if err != nil {
 		return checked, err

@@ -367,7 +367,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	r.ReceiverError = m.stream.report()
 	m.certificates.AddToReport(r)
 	m.Upgrades.AddToReport(r)
-	r.FreeSpace, r.Kept = disks.FreeSpace(m.Server.DataDir()), m.kept()
+	r.FreeSpace, r.Kept = disks.FreeSpace(filepath.Dir(m.Server.DataDir())), m.kept()
 	if r.Activity != nil {
 		r.Activity.Stall = m.data.RestoreStalls.Stall()
 	}
