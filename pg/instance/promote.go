@@ -37,6 +37,8 @@ const (
 // terminates sessions that block replay. It does nothing if the server is already a primary, and may be repeated after
 // an interruption. If ctx is done first, the error includes the replay position and the wait event. It returns
 // ErrReplayStuck if the startup process hangs; the request for the promotion then remains.
+//
+// A server that archives should have summarize_wal off. It otherwise waits for its summarizer, and exits if that fails.
 func (repl *Replication) Promote(ctx context.Context) error {
 	conn, err := repl.sessions.acquireSession(ctx)
 	if err != nil {
@@ -90,12 +92,6 @@ func (p *promotion) run(ctx context.Context) error {
 	}
 	p.writeSequences(ctx)
 	begin := time.Now()
-	// With summarize_wal and archiving, the promotion would wait until the last segment of the old timeline is
-	// summarized, unless that is marked as archived.
-	marked, err := p.bypassSummarizer(ctx, p.conn)
-	if err != nil {
-		p.logger.Warn().Err(err).Msg("the promotion may wait for the WAL summarizer")
-	}
 	if err := p.trigger(ctx, r); err != nil {
 		return err
 	}
@@ -106,8 +102,7 @@ func (p *promotion) run(ctx context.Context) error {
 		}
 		if done {
 			p.logger.Info().Dur("took", time.Since(begin)).Msg("promoted")
-			// Remove the mark again if the segment has turned out to be complete, and so must be archived.
-			return marked.keepIfIncomplete(p.replayed)
+			return nil
 		}
 		if err := sleep(ctx, promotePoll); err != nil {
 			return fmt.Errorf("the server is still in recovery at %s and its startup process waits for %q: %w", p.replayed, p.event, err)
@@ -175,7 +170,6 @@ func (p *promotion) check(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	if !at.recovery {
-		p.promotionState = at
 		return true, nil
 	}
 	if err := p.checkNotStuck(ctx, at.startupSample); err != nil {

@@ -2,7 +2,6 @@ package instance_test
 
 import (
 	"errors"
-	"os"
 	"path/filepath"
 	"testing"
 
@@ -10,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// The standby misses two failovers within one segment, and catches up from the archive. Without the repair, its
-// summarizer would retain WAL forever.
+// The standby misses two failovers within one segment, and catches up from the archive. It lacks the last segments of both
+// earlier timelines.
 func TestSummarizerCrossesTimelinesFromArchive(t *testing.T) {
 	a := pgtest.StartPrimaryOf(t, 17)
 	b, c := a.StartStandby(t, "b"), a.StartStandby(t, "c")
@@ -26,32 +25,21 @@ func TestSummarizerCrossesTimelinesFromArchive(t *testing.T) {
 	pgtest.Promote(t, b.MustStart(t))
 	b.SQL(t, "SELECT pg_switch_wal()::text")
 
-	c.Write(t, pgtest.DetachedFiles("summarize_wal = on", "restore_command = 'cp "+b.DataDir()+"/pg_wal/%f %p'"))
+	c.Write(t, pgtest.DetachedFiles("wal_keep_size = '64MB'", "restore_command = 'cp "+b.DataDir()+"/pg_wal/%f %p'"))
 	c.MustStart(t)
-	pgtest.WaitFor(t, "summaries of the earlier timelines", func() bool {
-		if err := c.Replication.WakeSummarizer(t.Context()); err != nil && !errors.Is(err, instance.ErrSummarizer) {
-			t.Fatal(err)
-		}
-		return c.SQL(t, "SELECT count(DISTINCT tli)::text FROM pg_available_wal_summaries() WHERE tli < 3") == "2"
-	})
+	pgtest.Promote(t, c)
+	checkSummarizesAfterCheckpoints(t, c)
 }
 
-// PostgreSQL would wait for the summarizer for a minute, and then terminate.
-func TestPromotionDoesNotWaitForAFailingSummarizer(t *testing.T) {
+func TestSummarizerPassesAPartialSegment(t *testing.T) {
 	a := pgtest.StartPrimaryOf(t, 17)
-	b := a.StartStandby(t, "b", "summarize_wal = on", "archive_mode = always", "archive_command = 'true'")
-	summaries := filepath.Join(b.DataDir(), "pg_wal", "summaries")
-	if err := os.Chmod(summaries, 0o500); err != nil {
-		t.Fatal(err)
-	}
-	defer os.Chmod(summaries, 0o700)
+	b := a.StartStandby(t, "b", "archive_mode = always", "archive_command = 'true'", "wal_keep_size = '64MB'")
+	a.SQL(t, "SELECT pg_switch_wal()::text")
 	a.SQL(t, "CREATE TABLE public.t AS SELECT 1 AS n")
 	b.AwaitReplay(t, a)
 	pgtest.Crash(t, a)
 	pgtest.Promote(t, b)
-	pgtest.WaitFor(t, "the summarizer to fail", func() bool {
-		return errors.Is(b.Replication.WakeSummarizer(t.Context()), instance.ErrSummarizer)
-	})
+	checkSummarizesAfterCheckpoints(t, b)
 }
 
 // A segment outlasts later ones if it was not yet archived when a checkpoint removed those. A summarizer that starts
@@ -64,6 +52,9 @@ func TestSummarizerPassesASegmentThatOutlastedLaterOnes(t *testing.T) {
 	b.AwaitReplay(t, a)
 	pgtest.Crash(t, a)
 	pgtest.Promote(t, b)
+	if !isSummarizable(t, b) {
+		t.Error("a complete earlier timeline counts as an obstacle")
+	}
 	// Only the segment with the switchpoint is missing afterwards, so the numbers of the segments have no gap.
 	pgtest.WaitFor(t, "the first segment of the new timeline to be removed", func() bool {
 		summarizeNewSegment(t, b)
@@ -75,8 +66,8 @@ func TestSummarizerPassesASegmentThatOutlastedLaterOnes(t *testing.T) {
 		b.Programs.User.CreateFlag(filepath.Join(wal, "archive_status", segment+".done"))); err != nil {
 		t.Fatal(err)
 	}
-	b.MustStart(t)
-	summarizeNewSegment(t, b)
+	b.Write(t, pgtest.Files())
+	checkSummarizesAfterCheckpoints(t, b.MustStart(t))
 }
 
 // An adopted cluster has such a history after a recovery to before a switchover.
@@ -93,19 +84,40 @@ func TestSummarizerPassesADecreasingSwitchpoint(t *testing.T) {
 	pgtest.WaitFor(t, "the summarizer to fail", func() bool {
 		return errors.Is(b.Replication.WakeSummarizer(t.Context()), instance.ErrSummarizer)
 	})
-	if b.SQL(t, "SELECT count(*) FROM pg_ls_waldir() WHERE name LIKE '00000001%'") == "0" {
-		t.Error("WAL that a slot retains was removed")
-	}
 	b.SQL(t, "SELECT pg_drop_replication_slot('behind')::text")
-	b.SQL(t, "CHECKPOINT")
-	// One repair must not create the segment that another has removed.
-	pgtest.WaitFor(t, "the removal of timeline 1", func() bool {
-		if err := b.Replication.WakeSummarizer(t.Context()); err != nil && !errors.Is(err, instance.ErrSummarizer) {
-			t.Fatal(err)
-		}
-		return b.SQL(t, "SELECT count(*) FROM pg_ls_waldir() WHERE name LIKE '00000001%'") == "0"
+	checkSummarizesAfterCheckpoints(t, b)
+}
+
+func isSummarizable(t *testing.T, n *pgtest.Node) bool {
+	t.Helper()
+	summarizable, err := n.Data.WAL.Summarizable(pgtest.Inspect(t, n).SegmentSize)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return summarizable
+}
+
+// checkSummarizesAfterCheckpoints checks that a primary has an obstacle, which PostgreSQL removes while summarize_wal is
+// off, and that the summarizer then works.
+func checkSummarizesAfterCheckpoints(t *testing.T, n *pgtest.Node) {
+	t.Helper()
+	if isSummarizable(t, n) {
+		t.Fatal("the obstacle was not found")
+	}
+	n.Write(t, pgtest.Files("wal_keep_size = 0", "archive_command = 'true'"))
+	pgtest.WaitFor(t, "the summarizer to exit", func() bool {
+		return n.SQL(t, "SELECT (summarizer_pid IS NULL)::text FROM pg_get_wal_summarizer_state()") == "true"
 	})
-	summarizeNewSegment(t, b)
+	pgtest.WaitFor(t, "the removal of the obstacle", func() bool {
+		n.SQL(t, "SELECT pg_switch_wal()::text")
+		n.SQL(t, "CHECKPOINT")
+		return isSummarizable(t, n)
+	})
+	n.Write(t, pgtest.Files("summarize_wal = on", "wal_keep_size = '64MB'"))
+	pgtest.WaitFor(t, "the summarizer to start", func() bool {
+		return n.SQL(t, "SELECT (summarizer_pid IS NULL)::text FROM pg_get_wal_summarizer_state()") == "false"
+	})
+	summarizeNewSegment(t, n)
 }
 
 // summarizeNewSegment performs a checkpoint in a new segment, and waits until the WAL before it is summarized.
@@ -115,7 +127,7 @@ func summarizeNewSegment(t *testing.T, n *pgtest.Node) {
 	n.SQL(t, "CHECKPOINT")
 	redo := n.SQL(t, "SELECT redo_lsn::text FROM pg_control_checkpoint()")
 	pgtest.WaitFor(t, "the summarizer to reach the checkpoint", func() bool {
-		if err := n.Replication.WakeSummarizer(t.Context()); err != nil && !errors.Is(err, instance.ErrSummarizer) {
+		if err := n.Replication.WakeSummarizer(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		return n.SQL(t, "SELECT (summarized_lsn >= '"+redo+"')::text FROM pg_get_wal_summarizer_state()") == "true"

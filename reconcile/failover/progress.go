@@ -236,8 +236,8 @@ func (r replacement) isBetterPrimary(node string) bool {
 	return len(standbys) >= standbysPerCommit(rec) && 2*votes > len(voters)
 }
 
-// stopsCommits reports whether a primary with an unmet need could not commit. Other needs, such as a working WAL
-// summarizer, are not worth an outage.
+// stopsCommits reports whether a primary with an unmet need could not commit. Other needs, such as the
+// endpoint, are not worth an outage.
 func stopsCommits(u readiness.Unmet) bool {
 	isConnection := u.Peer != ""
 	essential := []readiness.Need{readiness.NeedLogin, readiness.NeedDisk, readiness.NeedCertificate}

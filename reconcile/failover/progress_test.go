@@ -82,7 +82,7 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 			stall, withView("a", func(v *state.NodeView) { v.SinceWALAdvanced = 5 * time.Second }),
 		}, stays},
 		{"the standbys have a lesser problem", "a b c", changes{
-			stall, withView("b c", func(v *state.NodeView) { v.Report.SummarizerFailure = "it has failed" }),
+			stall, withView("b c", func(v *state.NodeView) { v.Report.Endpoint = &state.EndpointReport{Problem: "no device"} }),
 		}, state.KindFailover},
 		{"for less than a lease", "a b c", changes{briefStall}, stays},
 		{"one standby still confirms", "a b c", changes{withStall("b", time.Hour)}, stays},

@@ -209,7 +209,7 @@ type Report struct {
 	// Archive is the state of WAL archiving; nil if the server does not archive. A standby's backlog is the WAL that it
 	// has not yet found in the repository.
 	Archive *ArchiveReport `json:"archive,omitempty" compare:"-"`
-	// SummarizerFailure is set, with the next action, once the WAL summarizer has been failing for 30 s.
+	// SummarizerFailure is set from a failure of the WAL summarizer until it has run for 30 s again.
 	SummarizerFailure string `json:"summarizer_failure,omitempty"`
 	// DrainedArchives has the EndedArchive.Revision of each backlog that this node has sent.
 	DrainedArchives []uint64 `json:"drained_archives,omitempty"`

@@ -1,17 +1,13 @@
 package backups
 
 import (
-	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -35,10 +31,11 @@ func awaitMetrics(c *cluster.Cluster, node, description string, matches func(tex
 }
 
 func TestEveryNodeArchivesAndSummarizes(t *testing.T) {
-	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
-	c := cluster.NewHealthy(t, cluster.ThreeNodes.OnMajor(t, 17).WithBackups(cluster.RepositoryAt(url)))
+	s := cluster.ThreeNodes.OnMajor(t, 17).WithBackups(cluster.RepositoryAt(url))
+	s.Parameters += "summarize_wal = \"true\"\n"
+	c := cluster.NewHealthy(t, s)
 	c.BackUp()
 	releaseWAL := func() {
 		c.Write()
@@ -47,41 +44,54 @@ func TestEveryNodeArchivesAndSummarizes(t *testing.T) {
 			awaitMetric(c, node, "ramd_archive_backlog_files", "0")
 		}
 	}
-	c.Part("every node releases its WAL after switchovers", func(*testing.T) {
+	awaitSummaries := func() {
+		for _, node := range cluster.ABC {
+			written := c.Query(c.Primary(), "SELECT pg_current_wal_lsn()::text")[0]
+			c.Until("node "+node+" summarizes new WAL", func() bool {
+				releaseWAL()
+				c.Exec(c.Primary(), "CHECKPOINT")
+				c.Exec(node, "CHECKPOINT")
+				const query = "SELECT tli::text FROM pg_available_wal_summaries() WHERE end_lsn > $1::text::pg_lsn"
+				return len(c.Query(node, query, written)) > 0
+			})
+		}
+	}
+	setSummariesMode := func(t *testing.T, node string, mode os.FileMode) {
+		if err := os.Chmod(filepath.Join(c.DataDir(node), "pg_wal", "summaries"), mode); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.Part("every node releases and summarizes its WAL after switchovers", func(t *testing.T) {
 		for range 2 {
 			c.CtlOK("switchover", "--auto-approve")
 			c.CheckHealthy()
 			releaseWAL()
 		}
+		c.CtlOK("backup", "verify", c.BackUp("--from", c.Primary()))
+		awaitSummaries()
 	})
-	c.Part("a standby whose summarizer fails is unhealthy, and can still be promoted", func(t *testing.T) {
-		before := c.AwaitConverged()
-		standby := cluster.Except(cluster.ABC, before.Primary)[0]
-		summaries := filepath.Join(c.DataDir(standby), "pg_wal", "summaries")
-		if err := os.Chmod(summaries, 0o500); err != nil {
-			t.Fatal(err)
+	// PostgreSQL would wait for the summarizer for a minute, and then terminate.
+	c.Part("a standby that cannot write summaries is promoted, and turns its summarizer off", func(t *testing.T) {
+		standby := cluster.Except(cluster.ABC, c.Primary())[0]
+		postmaster := c.Postmaster(standby)
+		setSummariesMode(t, standby, 0o500)
+		defer setSummariesMode(t, standby, 0o700)
+		c.CtlOK("switchover", "--to", standby, "--auto-approve")
+		if c.Postmaster(standby) != postmaster {
+			t.Error("the promotion has restarted the server")
 		}
-		c.Write()
-		c.Exec(before.Primary, "CHECKPOINT")
+		c.Until("the earlier timeline is gone", func() bool {
+			releaseWAL()
+			c.Exec(standby, "CHECKPOINT")
+			return len(c.Query(standby, "SELECT DISTINCT left(name, 8) FROM pg_ls_waldir() WHERE name !~ 'history|backup'")) == 1
+		})
+		c.Exec(standby, "CHECKPOINT") // ends a summary
 		awaitMetric(c, standby, "ramd_wal_summarizer_failing", "1")
-		c.Until("health names the summarizer", func() bool {
-			health := c.Health()
-			return health.Code == 1 && cluster.HasLine(health.Stdout+health.Stderr, []string{"node " + standby, "summarizer"})
-		})
-		if r := c.Ctl("switchover", "--to", standby, "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stdout, "summarizer") {
-			t.Fatalf("the switchover was not rejected because of the summarizer: %v", r)
-		}
-		c.CtlOK("switchover", "--to", standby, "--force", "--auto-approve", "--detach")
-		c.Await("node "+standby+" is promoted", func(s status.Status) error {
-			if n := cluster.NodeStatus(s, standby); s.Primary != standby || n.Timeline <= before.Timeline {
-				return fmt.Errorf("node %s is a %s on timeline %d", standby, n.Role, n.Timeline)
-			}
-			return nil
-		})
-		if err := os.Chmod(summaries, 0o700); err != nil {
-			t.Fatal(err)
-		}
+		c.Until("summarize_wal is off", func() bool { return c.Query(standby, "SHOW summarize_wal")[0] == "off" })
 		c.CheckHealthy()
-		releaseWAL()
+	})
+	c.Part("the summarizer resumes after the repair", func(*testing.T) {
+		c.Until("summarize_wal is on", func() bool { return c.Query(c.Primary(), "SHOW summarize_wal")[0] == "on" })
+		awaitSummaries()
 	})
 }

@@ -36,8 +36,7 @@ func completeEarlierTimelines(file, path string) error {
 		if end.Timeline < name.Timeline && end.LSN > header.start && end.LSN < header.start+pg.LSN(header.segmentSize) {
 			// PostgreSQL opens the earlier timeline's file to reread prepared transactions, but never fetches it. The
 			// zero User is that of this process.
-			_, failed := lastsegment.Complete(sysuser.User{}, dir, path, end, header.segmentSize)
-			err = errors.Join(err, failed)
+			err = errors.Join(err, lastsegment.Complete(sysuser.User{}, dir, path, end, header.segmentSize))
 		}
 	}
 	return err

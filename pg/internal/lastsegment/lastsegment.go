@@ -19,21 +19,19 @@ import (
 // the switchpoint from the file at the path from, which is the same segment of a later timeline. size is the segment
 // size in bytes.
 //
-// Complete reports whether it has written the segment. It does nothing if the segment already has that WAL, or if from
-// cannot be read.
-func Complete(as sysuser.User, walDir, from string, end pg.Switchpoint, size int64) (bool, error) {
+// Complete does nothing if the segment already has that WAL, or if from cannot be read.
+func Complete(as sysuser.User, walDir, from string, end pg.Switchpoint, size int64) error {
 	name, length := pg.SegmentName(end.Timeline, uint64(end.LSN)/uint64(size), size), int64(uint64(end.LSN)%uint64(size))
 	want, ok := read(as, from, length)
 	// A segment that was received only in part ends in zeros, and must not replace a longer one.
 	if have, _ := read(as, filepath.Join(walDir, name), length); !ok || bytes.HasPrefix(have, bytes.TrimRight(want, "\x00")) {
-		return false, nil
+		return nil
 	}
 	// The copy must not be archived, and PostgreSQL archives every segment that has no status file.
 	if err := as.WriteFile(filepath.Join(walDir, "archive_status", name+".done"), nil); err != nil {
-		return false, err
+		return err
 	}
-	err := as.WriteFile(filepath.Join(walDir, name), slices.Concat(want, make([]byte, size-length)))
-	return err == nil, err
+	return as.WriteFile(filepath.Join(walDir, name), slices.Concat(want, make([]byte, size-length)))
 }
 
 // read returns the first bytes of a file, or false if they cannot be read.

@@ -27,6 +27,8 @@ type HostState struct {
 	FilesOutdated bool
 	// SlowRetry is as in pgconf.HostValues.
 	SlowRetry bool
+	// SummarizerObstructed is set if the WAL summarizer has failed recently, or lacks a segment.
+	SummarizerObstructed bool
 	// The following fields are as in state.Report.
 	Rejected, RejectedReload *state.RejectedSettings
 

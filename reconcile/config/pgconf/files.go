@@ -51,6 +51,8 @@ type HostValues struct {
 	// SlowRetry is set for a standby that has failed to stream for some time. It then retries at PostgreSQL's default
 	// interval instead of ram's, because each attempt is logged.
 	SlowRetry bool
+	// PausesSummarizer turns summarize_wal off, although the assignment has it on.
+	PausesSummarizer bool
 	// Rejected has the assigned settings with which the server failed to start, or is nil.
 	Rejected *RejectedSettings
 	// RejectedReload has the assigned values that the server has rejected at a reload, or is nil.
@@ -87,13 +89,17 @@ include 'ram.conf'
 )
 
 // Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq
-// or of the server, with other addresses or another retry interval, before a new cluster had its roles, or before a
-// primary was opened. Such files are not drift, but must be written again.
+// or of the server, with other addresses, another retry interval or another state of the summarizer, before a new cluster
+// had its roles, or before a primary was opened. Such files are not drift, but must be written again.
 func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	if have == FilesFor(a, host) {
 		return false
 	}
-	host.Addresses, host.SlowRetry = writtenAddresses(have), writtenSlowRetry(have)
+	entries, _ := pg.ParseConf(have.Managed) // the drift check reports a syntax error
+	written := confValues(entries)
+	host.Addresses = writtenAddresses(have)
+	host.SlowRetry = written[retrySetting] == slowRetry
+	host.PausesSummarizer = written[SummarizeSetting] == "off"
 	// The assignment of a new cluster has no system identifier; see peerAuthLines.
 	asNew := a
 	asNew.SystemID = 0
@@ -107,11 +113,6 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 		}
 	}
 	return false
-}
-
-func writtenSlowRetry(f pg.ConfigFiles) bool {
-	entries, _ := pg.ParseConf(f.Managed) // the drift check reports a syntax error
-	return confValues(entries)[retrySetting] == slowRetry
 }
 
 // FilesFor returns the configuration files for an assignment on a host.
@@ -177,6 +178,9 @@ func setWALSettings(settings map[string]string, a state.Assignment, host HostVal
 	}
 	if host.SlowRetry && a.Duty.Kind == state.DutyFollow && settings[retrySetting] == fastRetry {
 		settings[retrySetting] = slowRetry
+	}
+	if host.PausesSummarizer && Summarizes(a) {
+		settings[SummarizeSetting] = "off"
 	}
 	if a.Delay != 0 {
 		settings[spec.DelayParameter] = fmt.Sprintf("%dms", a.Delay.Std().Milliseconds())
@@ -315,6 +319,11 @@ func RestrictsPlugins(f pg.ConfigFiles) bool {
 func archivesWAL(a state.Assignment) bool {
 	_, external := a.Settings[archiveCommandSetting]
 	return a.Settings[archiveModeSetting] == archiveAlways && !external
+}
+
+// Summarizes reports whether an assignment turns summarize_wal on, in any spelling.
+func Summarizes(a state.Assignment) bool {
+	return pg.Setting{Type: pg.SettingBool}.Normalize(a.Settings[SummarizeSetting]) == "on"
 }
 
 // HasExternalArchiver reports whether a server uses a WAL archiver other than ramd.

@@ -13,7 +13,6 @@
 //	PostgreSQL accepts logins                                                    x
 //	the other nodes accept its certificate                                       x
 //	PostgreSQL's disks have space, and can be written                   x        x
-//	its WAL summarizer works, without which it keeps all WAL                     x
 //	its host can hold the endpoint (with poolers, only to hold it)               x
 //	a witness can store WAL                                             x
 //
@@ -51,7 +50,6 @@ const (
 	NeedCertificate Need = "certificate"
 	NeedDisk        Need = "disk"
 	NeedEndpoint    Need = "endpoint"
-	NeedSummarizer  Need = "wal_summarizer"
 	NeedWALStore    Need = "wal_store"
 )
 
@@ -152,9 +150,6 @@ func ownFaults(c *spec.Cluster, a state.Assignment, view state.NodeView) (unmet 
 			lacks = append(lacks, Serve)
 		}
 		add(NeedEndpoint, "it cannot serve the endpoint: "+e.Problem, lacks...)
-	}
-	if r.SummarizerFailure != "" {
-		add(NeedSummarizer, "it keeps all WAL, because "+r.SummarizerFailure, Serve)
 	}
 	if a.HasWALStore() && view.WALStoreState() == state.StoreFailed {
 		add(NeedWALStore, r.WALStore.Problem, Confirm)

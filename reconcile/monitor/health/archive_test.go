@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover/readiness"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
@@ -67,24 +66,6 @@ func TestAStandbyThatKeepsArchivedWALIsUnhealthy(t *testing.T) {
 		if !strings.Contains(text, step.problem) || step.problem == "" && strings.Contains(text, keeps) {
 			t.Errorf("%s: got %q, want %q", step.rule, text, step.problem)
 		}
-	}
-}
-
-func TestAFailingSummarizerIsUnhealthy(t *testing.T) {
-	w := reconciletest.ConvergedWorld(t, "a b")
-	obs := reconciletest.Observe(t, w, "")
-	v := obs.Nodes["b"]
-	v.Report.SummarizerFailure = "it has failed"
-	obs.Nodes["b"] = v
-	events, _ := eventsOfKind(t, w.Record, obs, state.EventNode)
-	problems := status.Of(w.Record, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true}).Problems()
-	for _, text := range []string{events, strings.Join(problems, "\n")} {
-		if !strings.Contains(text, "node b") || !strings.Contains(text, "it has failed") {
-			t.Errorf("got %q", text)
-		}
-	}
-	if failed, _ := readiness.Of(w.Record, obs).Obstacles("b"); failed == "" {
-		t.Error("a failover would not prefer another node")
 	}
 }
 

@@ -67,8 +67,8 @@ var nodeRules = []rule{
 	},
 	{
 		code: "node_not_ready",
-		meaning: "A node fails [a check](monitoring.md#what-health-proves) of its address, logins, certificate, " +
-			"endpoint or WAL summarizer.",
+		meaning: "A node fails [a check](monitoring.md#what-health-proves) of its address, logins, certificate or " +
+			"endpoint.",
 		remedy: "Look up the message under [Unhealthy nodes](messages.md#unhealthy-nodes).",
 		onNode: checkNeeds, failsNode: true, kind: state.EventNode, delay: shortDelay, planned: plannedTransition,
 	},

@@ -3,11 +3,12 @@ package archive
 import (
 	"context"
 	"errors"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
@@ -18,12 +19,21 @@ import (
 // seconds.
 const summarizerInterval = 5 * time.Second
 
-// Summarizer keeps the WAL summarizer of the local server running.
+// After a failure, the summarizer is turned off for minSummarizerPause. That doubles with each further failure, up to
+// maxSummarizerPause.
+const minSummarizerPause, maxSummarizerPause = 30 * time.Second, time.Hour
+
+// Summarizer determines when the local server must run without its WAL summarizer, which retains all WAL while it fails.
+// Backups compare pages if summaries are missing. It is safe for concurrent use.
 type Summarizer struct {
-	env     local.Environment
-	server  *local.Server
-	latest  *local.Latest
-	failure atomic.Pointer[string] // nil for none
+	env    local.Environment
+	server *local.Server
+	latest *local.Latest
+
+	mu       sync.Mutex // guards the fields below
+	failure  string     // empty for none
+	failures int        // in a row
+	retryAt  time.Time
 }
 
 // NewSummarizer returns a Summarizer. The caller must run Run.
@@ -33,32 +43,54 @@ func NewSummarizer(env local.Environment, server *local.Server, latest *local.La
 
 // Run checks the summarizer until ctx is done, and always returns nil.
 func (s *Summarizer) Run(ctx context.Context) error {
-	// Report only several failures, because a repaired summarizer counts as failed until its next attempt.
-	const failuresBeforeReport = 6
-	for failures := 0; clock.Sleep(ctx, summarizerInterval); {
-		switch err := s.wake(ctx); {
-		case err == nil:
-			failures = 0
-			s.failure.Store(nil)
-		case errors.Is(err, instance.ErrSummarizer):
-			if failures++; failures < failuresBeforeReport {
-				continue
-			}
-			text := err.Error() + "; see PostgreSQL's log, " +
-				`and set summarize_wal = "off" in the spec if the cause cannot be removed`
-			if s.failure.Swap(&text) == nil {
-				s.env.Log.Warn().Err(err).Msg("PostgreSQL cannot summarize WAL, so it retains all WAL")
-			}
-		}
+	for clock.Sleep(ctx, summarizerInterval) {
+		err := s.wake(ctx)
+		s.record(err, time.Now())
 	}
 	return nil
+}
+
+// record begins a pause if the summarizer has failed, and clears the failure once it has kept running after a pause.
+func (s *Summarizer) record(err error, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case now.Before(s.retryAt):
+		// The failed process takes up to ten seconds to exit.
+	case errors.Is(err, instance.ErrSummarizer):
+		pause := backoff.Delay(minSummarizerPause, maxSummarizerPause, s.failures)
+		s.failure, s.retryAt = err.Error(), now.Add(pause)
+		s.failures++
+		s.env.Log.Warn().Err(err).Dur("for", pause).
+			Msg("turning summarize_wal off, which makes a backup slower; see PostgreSQL's log for the cause")
+	case err == nil && now.Sub(s.retryAt) >= minSummarizerPause:
+		s.failure, s.failures = "", 0
+	}
+}
+
+func (s *Summarizer) backsOff(now time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return now.Before(s.retryAt)
+}
+
+// Obstructed returns nodeplan.HostState.SummarizerObstructed.
+func (s *Summarizer) Obstructed(inst *instance.Instance, a state.Assignment, data pg.DataDirectory) bool {
+	if !pgconf.Summarizes(a) || data.SegmentSize == 0 {
+		return false
+	}
+	if s.backsOff(time.Now()) {
+		return true
+	}
+	// A foreseeable failure is avoided, because the process then ignores a shutdown for ten seconds.
+	summarizable, err := inst.Data.WAL.Summarizable(data.SegmentSize)
+	return err != nil || !summarizable
 }
 
 // wake returns nil if the server has no summarizer.
 func (s *Summarizer) wake(ctx context.Context) error {
 	inst := s.server.Opened()
-	if inst == nil || s.latest.Assignment().Settings[pgconf.SummarizeSetting] != "on" ||
-		s.latest.Observation().Server.State != pg.ServerRunning {
+	if inst == nil || !pgconf.Summarizes(s.latest.Assignment()) || s.latest.Observation().Server.State != pg.ServerRunning {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, summarizerInterval)
@@ -66,9 +98,9 @@ func (s *Summarizer) wake(ctx context.Context) error {
 	return inst.Replication.WakeSummarizer(ctx)
 }
 
-// AddToReport adds a lasting failure of the summarizer. It may be called concurrently with Run.
+// AddToReport adds a failure of the summarizer.
 func (s *Summarizer) AddToReport(r *state.Report) {
-	if failure := s.failure.Load(); failure != nil {
-		r.SummarizerFailure = *failure
-	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r.SummarizerFailure = s.failure
 }

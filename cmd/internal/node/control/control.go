@@ -89,6 +89,8 @@ func (c *Controller) ConfigPaths(
 	}
 	// Such a server keeps standby.signal, so that it does not continue the old timeline after a crash.
 	paths.AwaitingPromotion = a.Role() == state.RolePrimary && observed.Data.Standby && !wasPromoted
+	// A promotion waits for the summarizer, and any detached standby may be promoted without another reload.
+	paths.PausesSummarizer = observed.SummarizerObstructed || a.Detached() || paths.AwaitingPromotion
 	paths.Admission = nodeplan.WantedAdmission(a, observed)
 	if _, assigned := a.Settings[pg.OutputPluginsSetting]; assigned {
 		paths.RestrictsPlugins = restrictsPlugins(inst, observed)

@@ -249,7 +249,7 @@ func (r Runner) backupResult(b basebackup.Result) state.JobResult {
 	result.Text = fmt.Sprintf("%s, %s stored as %s (%s)", b.ID, result.Size.Human(), result.Added.Human(),
 		state.DescribeMethod(result.Method))
 	// A fallback needs no explanation if the spec disables WAL summaries.
-	if b.Fallback != "" && r.latest.Assignment().Settings[pgconf.SummarizeSetting] == "on" {
+	if b.Fallback != "" && pgconf.Summarizes(r.latest.Assignment()) {
 		result.Text += "; all pages were read instead of using WAL summaries: " + b.Fallback
 	}
 	return result

@@ -207,6 +207,7 @@ func (m *Manager) observeFiles(
 			return 0, err
 		}
 	}
+	observed.SummarizerObstructed = m.Summarizer.Obstructed(inst, a, observed.Data)
 	observed.WrittenSerial = pgconf.WrittenSerial(observed.Files)
 	if observed.Refusal != "" {
 		// The server's settings cannot be queried.

@@ -128,7 +128,7 @@ func addHost(set Set, r state.Report) {
 			float64(f.Free))
 		disk.Gauge("ramd_disk_min_free_bytes", "The free space below which ramctrl status warns.", float64(f.WarnBelow()))
 	}
-	set.Flag("ramd_wal_summarizer_failing", "1 if the WAL summarizer fails, so that the node keeps all WAL.", r.SummarizerFailure != "")
+	set.Flag("ramd_wal_summarizer_failing", "1 if the WAL summarizer fails, so that backups read all pages.", r.SummarizerFailure != "")
 	if a := r.Archive; a != nil {
 		set.Gauge("ramd_archive_backlog_files", "WAL files waiting to be archived.", float64(a.Backlog))
 		set.Gauge("ramd_archive_backlog_bytes", "Size of the WAL waiting to be archived.", float64(a.Bytes))
