@@ -93,7 +93,7 @@ frontend {{.Cluster}}_write
 
 frontend {{.Cluster}}_read
     bind :{{.ReadPort}}
-    use_backend {{.Cluster}}_standbys if { nbsrv({{.Cluster}}_standbys) gt 0 }
+    use_backend {{.Cluster}}_standbys if { nbsrv({{.Cluster}}_current) gt 0 }
     default_backend {{.Cluster}}_primary
 
 backend {{.Cluster}}_primary
@@ -104,6 +104,19 @@ backend {{.Cluster}}_primary
 
 backend {{.Cluster}}_standbys
     balance leastconn
+    option httpchk OPTIONS /replica
+    # A standby that lags keeps its sessions, but new ones go to a standby that does not.
+    tcp-request content set-var(txn.current) nbsrv({{.Cluster}}_current)
+    acl any_lags nbsrv({{.Cluster}}_standbys),sub(txn.current) gt 0
+{{- range .Nodes}}
+    use-server {{.Name}} if any_lags { srv_is_up({{$.Cluster}}_current/{{.Name}}) }
+{{- end}}
+{{- range .Servers}}
+    {{.}}
+{{- end}}
+
+# This backend only checks the lag, and has no sessions.
+backend {{.Cluster}}_current
     option httpchk OPTIONS /replica?lag=16MB
 {{- range .Servers}}
     {{.}}
@@ -120,8 +133,9 @@ func (p haproxy) configFor(c *spec.Cluster) (string, error) {
 	err := haproxyConfig.Execute(&text, struct {
 		haproxy
 		Cluster    string
+		Nodes      []spec.Node
 		Servers    []string
 		Restricted bool
-	}{p, c.Name, servers, c.API != nil && len(c.API.Allow) > 0})
+	}{p, c.Name, dataNodes(c), servers, c.API != nil && len(c.API.Allow) > 0})
 	return text.String(), err
 }

@@ -7,11 +7,13 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -90,12 +92,6 @@ func TestDockerHAProxyHasTheSameHealthChecks(t *testing.T) {
 
 func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("integration test")
-	}
-	if _, err := exec.LookPath("haproxy"); err != nil {
-		t.Skip("needs haproxy: run .ci/prerequisites.sh --integration as root")
-	}
 	postgres, ramd := listen(t), listen(t)
 	go func() {
 		for {
@@ -128,31 +124,7 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 	s := ctltest.Spec()
 	s.Nodes = s.Nodes[:1]
 	s.Nodes[0].Host, s.Nodes[0].Ports.Postgres, s.Nodes[0].Ports.API = "127.0.0.1", portOf(postgres), portOf(ramd)
-	write, read := listen(t), listen(t)
-	port := portOf(write)
-	config := filepath.Join(t.TempDir(), "haproxy.cfg")
-	text := exampleHAProxy(t, s, "--port", strconv.Itoa(port), "--read-port", strconv.Itoa(portOf(read)))
-	// Raise the timeout, so that a stall of this process does not fail a check. If the setting were missing from the
-	// example, the timeout would be the check interval.
-	text = strings.Replace(text, "timeout check 3s\n", "timeout check 10m\n", 1)
-	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	write.Close()
-	read.Close()
-	var log bytes.Buffer
-	haproxy := exec.Command("haproxy", "-db", "-f", config)
-	haproxy.Stdout, haproxy.Stderr = &log, &log
-	if err := haproxy.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		_ = haproxy.Process.Kill()
-		_ = haproxy.Wait()
-		if t.Failed() {
-			t.Log(log.String())
-		}
-	}()
+	port, _ := startHAProxy(t, s)
 
 	deadline := time.Now().Add(time.Minute)
 	var session net.Conn
@@ -177,6 +149,109 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 	if _, err := session.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the session is still open although ramd's port is closed: %v", err)
 	}
+}
+
+func TestExampleHAProxyKeepsTheSessionsOfALaggingStandby(t *testing.T) {
+	t.Parallel()
+	s := ctltest.Spec()
+	s.Nodes = s.Nodes[:2]
+	var firstLags, firstFails atomic.Bool
+	for i := range s.Nodes {
+		postgres := listen(t)
+		go func() { // sends the index of its node, and then echoes
+			for {
+				conn, err := postgres.Accept()
+				if err != nil {
+					return
+				}
+				go func() {
+					defer conn.Close()
+					_, _ = io.Copy(conn, io.MultiReader(bytes.NewReader([]byte{byte(i)}), conn))
+				}()
+			}
+		}()
+		ramd := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			fails := firstFails.Load() || firstLags.Load() && r.URL.Query().Has("lag")
+			if r.URL.Path != "/replica" || i == 0 && fails {
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+		}))
+		t.Cleanup(ramd.Close)
+		s.Nodes[i].Host, s.Nodes[i].Ports.Postgres, s.Nodes[i].Ports.API = "127.0.0.1", portOf(postgres), portOf(ramd.Listener)
+	}
+	_, port := startHAProxy(t, s)
+	deadline := time.Now().Add(time.Minute)
+	// reach opens sessions until count of them in a row lead to a node, and returns the last. All stay open.
+	reach := func(node byte, count int) (session net.Conn) {
+		for inRow := 0; inRow < count; time.Sleep(50 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatalf("no %d sessions in a row lead to node %d", count, node)
+			}
+			conn, err := net.Dial("tcp", transport.Address("127.0.0.1", port))
+			if err != nil {
+				continue
+			}
+			t.Cleanup(func() { conn.Close() })
+			_ = conn.SetDeadline(deadline)
+			session = conn
+			inRow++
+			got := make([]byte, 1)
+			if _, err := conn.Read(got); err != nil || got[0] != node {
+				inRow = 0
+			}
+		}
+		return session
+	}
+
+	reach(1, 1) // both standbys get sessions
+	reader := reach(0, 1)
+	firstLags.Store(true)
+	reach(1, 10)
+	if !echoes(reader, deadline) {
+		t.Fatal("the session was closed because its standby lags")
+	}
+	firstFails.Store(true)
+	if _, err := reader.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("the session is still open although its standby has failed: %v", err)
+	}
+}
+
+// startHAProxy runs HAProxy with the example for a spec until the test ends, or skips the test. It does not wait for the
+// ports to open.
+func startHAProxy(t *testing.T, s *spec.Cluster) (port, readPort int) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	if _, err := exec.LookPath("haproxy"); err != nil {
+		t.Skip("needs haproxy: run .ci/prerequisites.sh --integration as root")
+	}
+	write, read := listen(t), listen(t)
+	port, readPort = portOf(write), portOf(read)
+	config := filepath.Join(t.TempDir(), "haproxy.cfg")
+	text := exampleHAProxy(t, s, "--port", strconv.Itoa(port), "--read-port", strconv.Itoa(readPort))
+	// Raise the timeout, so that a stall of this process does not fail a check. If the setting were missing from the
+	// example, the timeout would be the check interval.
+	text = strings.Replace(text, "timeout check 3s\n", "timeout check 10m\n", 1)
+	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	write.Close()
+	read.Close()
+	var log bytes.Buffer
+	haproxy := exec.Command("haproxy", "-db", "-f", config)
+	haproxy.Stdout, haproxy.Stderr = &log, &log
+	if err := haproxy.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = haproxy.Process.Kill()
+		_ = haproxy.Wait()
+		if t.Failed() {
+			t.Log(log.String())
+		}
+	})
+	return port, readPort
 }
 
 func listen(t *testing.T) net.Listener {
@@ -211,9 +286,9 @@ func TestExampleHAProxyFollowsTheSpec(t *testing.T) {
 	for text, times := range map[string]int{
 		"    bind :6000\n":                         1,
 		"    bind :6001\n":                         1,
-		"    server a 10.0.0.11:5432 port 8081\n":  2,
-		"    server b [fd00::12]:5432 port 8080\n": 2,
-		"    server ":                              4, // none for the witness
+		"    server a 10.0.0.11:5432 port 8081\n":  3,
+		"    server b [fd00::12]:5432 port 8080\n": 3,
+		"    server ":                              6, // none for the witness
 		"# The api block of the cluster's spec must allow the address of this machine.\n": 1,
 	} {
 		if n := strings.Count(got, text); n != times {
