@@ -45,9 +45,9 @@ var (
 			if driver != "libpq" {
 				return ""
 			}
-			return strings.TrimSpace(d.CtlOK("dsn", "--user", "app"))
+			return strings.TrimSpace(d.CtlOK("dsn", "--user", "app", "--workload", "short"))
 		}),
-		settings: "libpq with the string from `ramctrl connect dsn`, which lists all nodes and sets keepalives and timeouts.",
+		settings: "libpq with the string from `ramctrl connect dsn --workload short`, which lists all nodes.",
 	}
 	patroniKeepalived = &contender{
 		name: "patroni-keepalived", label: "Patroni with keepalived", color: 3, nodes: threeNodes, bridged: true,

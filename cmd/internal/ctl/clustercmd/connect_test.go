@@ -24,11 +24,21 @@ func TestDSNListsAllDataNodes(t *testing.T) {
 		version int
 		want    string
 	}{
-		"read-write":                 {nil, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&target_session_attrs=read-write&tcp_user_timeout=4000\n"},
-		"read-only":                  {[]string{"--read-only"}, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&target_session_attrs=prefer-standby&tcp_user_timeout=4000\n"},
-		"read-only on PostgreSQL 13": {[]string{"--read-only"}, 13, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&target_session_attrs=any&tcp_user_timeout=4000\n"},
-		"through poolers":            {[]string{"--pooled"}, 15, "postgresql://10.0.0.12:6432,10.0.0.11:6432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&tcp_user_timeout=4000\n"},
-		"read-only through poolers":  {[]string{"--pooled", "--read-only"}, 15, "postgresql://10.0.0.12:6433,10.0.0.11:6433/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&tcp_user_timeout=4000\n"},
+		"read-write":                 {nil, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keepalives_count=60&keepalives_idle=1&keepalives_interval=1&target_session_attrs=read-write&tcp_user_timeout=60000\n"},
+		"read-only":                  {[]string{"--read-only"}, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keepalives_count=60&keepalives_idle=1&keepalives_interval=1&target_session_attrs=prefer-standby&tcp_user_timeout=60000\n"},
+		"read-only on PostgreSQL 13": {[]string{"--read-only"}, 13, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keepalives_count=60&keepalives_idle=1&keepalives_interval=1&target_session_attrs=any&tcp_user_timeout=60000\n"},
+		"through poolers":            {[]string{"--pooled"}, 15, "postgresql://10.0.0.12:6432,10.0.0.11:6432/postgres?connect_timeout=2&keepalives_count=60&keepalives_idle=1&keepalives_interval=1&tcp_user_timeout=60000\n"},
+		"read-only through poolers":  {[]string{"--pooled", "--read-only"}, 15, "postgresql://10.0.0.12:6433,10.0.0.11:6433/postgres?connect_timeout=2&keepalives_count=60&keepalives_idle=1&keepalives_interval=1&tcp_user_timeout=60000\n"},
+		"for small statements": {
+			[]string{"--pooled", "--workload", "short"},
+			15,
+			"postgresql://10.0.0.12:6432,10.0.0.11:6432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&tcp_user_timeout=4000\n",
+		},
+		"for bulk work": {
+			[]string{"--pooled", "--workload", "bulk", "--driver", "psycopg"},
+			15,
+			"postgresql://10.0.0.12:6432,10.0.0.11:6432/postgres?connect_timeout=2&keepalives_count=60&keepalives_idle=1&keepalives_interval=1\n",
+		},
 		"for JDBC": {
 			[]string{"--driver", "JDBC", "--user", "a&b"},
 			15,
@@ -44,10 +54,10 @@ func TestDSNListsAllDataNodes(t *testing.T) {
 			13,
 			"postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&keep_alive=1\n",
 		},
-		"through poolers with libpq 16": {
+		"valid for libpq 15 although the servers are newer": {
 			[]string{"--pooled"},
 			16,
-			"postgresql://10.0.0.12:6432,10.0.0.11:6432/postgres?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&load_balance_hosts=random&tcp_user_timeout=4000\n",
+			"postgresql://10.0.0.12:6432,10.0.0.11:6432/postgres?connect_timeout=2&keepalives_count=60&keepalives_idle=1&keepalives_interval=1&tcp_user_timeout=60000\n",
 		},
 		"for JDBC through poolers": {
 			[]string{"--driver", "jdbc", "--pooled"},
@@ -57,7 +67,7 @@ func TestDSNListsAllDataNodes(t *testing.T) {
 		"as a given user": {
 			[]string{"--user", "a b", "--dbname", "orders"},
 			15,
-			"postgresql://a%20b@10.0.0.11:5432,10.0.0.12:5432/orders?connect_timeout=2&keepalives_count=3&keepalives_idle=1&keepalives_interval=1&target_session_attrs=read-write&tcp_user_timeout=4000\n",
+			"postgresql://a%20b@10.0.0.11:5432,10.0.0.12:5432/orders?connect_timeout=2&keepalives_count=60&keepalives_idle=1&keepalives_interval=1&target_session_attrs=read-write&tcp_user_timeout=60000\n",
 		},
 	}
 	for name, c := range cases {
@@ -99,10 +109,10 @@ func TestDSNSpreadsDirectReaders(t *testing.T) {
 		option string
 		want   bool
 	}{
-		{"libpq chooses a standby at random", func(*spec.Node) {}, "libpq", random, true},
+		{"lib/pq chooses a standby at random", func(*spec.Node) {}, "lib/pq", random, true},
 		{"so does JDBC", func(*spec.Node) {}, "jdbc", "loadBalanceHosts=true", true},
-		{"a delayed standby gets no share", func(n *spec.Node) { n.Delay = spec.Duration(time.Hour) }, "libpq", random, false},
-		{"nor does another site", func(n *spec.Node) { n.Site = "far" }, "libpq", random, false},
+		{"a delayed standby gets no share", func(n *spec.Node) { n.Delay = spec.Duration(time.Hour) }, "lib/pq", random, false},
+		{"nor does another site", func(n *spec.Node) { n.Site = "far" }, "lib/pq", random, false},
 	} {
 		f, s := newCluster(t), ctltest.Spec()
 		s.Postgres.Version, s.Endpoint = 16, &spec.Endpoint{Address: "10.0.0.10"}
@@ -163,7 +173,7 @@ func TestApplicationsAreSpreadOverThePoolers(t *testing.T) {
 
 func TestDSNLimitsTheWaitForALostHostOrNamesTheSetting(t *testing.T) {
 	for name, format := range drivers {
-		s, err := format(destination{hosts: []string{"a"}, ports: []int{5432}})
+		s, err := format(destination{hosts: []string{"a"}, ports: []int{5432}, workload: workloads["general"]})
 		limited := strings.Contains(s.text, "tcp_user_timeout") && strings.Contains(s.text, "keepalives_idle")
 		if err != nil || limited == strings.Contains(strings.Join(s.notes, ""), "If a host is lost") {
 			t.Errorf("%s: %+v, %v", name, s, err)

@@ -32,6 +32,8 @@ type destination struct {
 	caFile string
 	// user is empty for the client's default.
 	user, dbname string
+	// workload applies to the drivers that use libpq. No other has such limits in its string.
+	workload workload
 }
 
 // connectionString is a driver's form of a destination.
@@ -80,11 +82,11 @@ func (e destination) conninfo() pg.Conninfo {
 // libpq returns the parameters for libpq itself.
 func (e destination) libpq() pg.Conninfo {
 	info := e.conninfo()
-	info["tcp_user_timeout"] = tcpUserTimeout
-	info["keepalives_idle"], info["keepalives_interval"], info["keepalives_count"] = keepaliveInterval, keepaliveInterval, "3"
-	if e.spreads() && e.version >= 16 { // as in sessionAttrs, clients are assumed to have the cluster's version
-		info["load_balance_hosts"] = "random"
+	if e.workload.userTimeout != "" {
+		info["tcp_user_timeout"] = e.workload.userTimeout
 	}
+	info["keepalives_idle"], info["keepalives_interval"] = keepaliveInterval, keepaliveInterval
+	info["keepalives_count"] = e.workload.keepalives
 	return info
 }
 
@@ -101,12 +103,20 @@ func (e destination) timeoutNotes(advice string) []string {
 	return []string{"If a host is lost, this driver can wait for it for 15 minutes or longer. " + advice}
 }
 
-func forLibpq(e destination) (connectionString, error) {
-	return connectionString{text: e.libpq().URI()}, nil
+// libpqString returns the string for the drivers that use libpq.
+func (e destination) libpqString() connectionString {
+	s := connectionString{text: e.libpq().URI(), notes: []string{e.workload.note}}
+	if e.spreads() {
+		// An older libpq rejects the whole string, and the version of the servers does not imply that of a client.
+		s.notes = append(s.notes, "With libpq 16 or later, append &load_balance_hosts=random to spread the connections.")
+	}
+	return s
 }
 
+func forLibpq(e destination) (connectionString, error) { return e.libpqString(), nil }
+
 func forPsycopg(e destination) (connectionString, error) {
-	s := connectionString{text: e.libpq().URI()}
+	s := e.libpqString()
 	if e.readOnly && e.pool == "" {
 		s.notes = append(s.notes, "psycopg 3 before 3.2.6 may connect to the primary although a standby is available.")
 	}
@@ -146,7 +156,8 @@ func forLibPQ(e destination) (connectionString, error) {
 	if e.spreads() {
 		info["load_balance_hosts"] = "random"
 	}
-	notes := e.timeoutNotes("Give its Connector a Dialer that sets KeepAliveConfig and TCP_USER_TIMEOUT.")
+	notes := e.timeoutNotes("Give its Connector a Dialer that sets KeepAliveConfig and, except for bulk work, " +
+		"TCP_USER_TIMEOUT.")
 	if !e.readOnly {
 		notes = append(notes, "In a failover, lib/pq may repeat a statement that was committed. Write in explicit transactions.")
 	}

@@ -24,6 +24,7 @@ type dsnFlags struct {
 	pooled, nodes bool
 	user, dbname  string
 	driver        string
+	workload      string
 }
 
 func (a app) dsnCommand() *cobra.Command {
@@ -52,11 +53,14 @@ standby if one is available.
 
 The string remains valid after a failover. Clients detect a clean shutdown
 immediately, but detect an unresponsive host only by a timeout. The string sets
-the keepalives and timeouts that the driver has.`,
+the keepalives and timeouts that the driver has. libpq's timeout also ends a
+COPY or a large statement that a busy server does not read for so long, so
+--workload chooses it: 60 s for general, 4 s for short, and none for bulk.`,
 		Example: `  psql "$(ramctrl connect dsn --user app --dbname orders)"
   ramctrl connect dsn --driver jdbc --user app --dbname orders
   ramctrl connect dsn --pooled --user app --dbname orders
   ramctrl connect dsn --pooled --read-only --user app --dbname orders
+  ramctrl connect dsn --workload bulk --user app --dbname orders
   ramctrl connect dsn --read-only`,
 		Args: cobra.NoArgs,
 	}
@@ -68,6 +72,7 @@ the keepalives and timeouts that the driver has.`,
 	cmd.Flags().StringVar(&f.user, "role", "", "`ROLE` to connect as; the same as --user")
 	cmd.Flags().StringVar(&f.dbname, "database", "postgres", "`NAME` of the database; the same as --dbname")
 	cmd.Flags().StringVar(&f.driver, "driver", "libpq", "`NAME` of the client's driver")
+	cmd.Flags().StringVar(&f.workload, "workload", "general", "`KIND` of work: general, short or bulk")
 	_ = cmd.RegisterFlagCompletionFunc("driver", cobra.FixedCompletions(driverNames(), cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
 		return a.dsn(ctx, client, f)
@@ -90,6 +95,10 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	format, known := drivers[strings.ToLower(f.driver)]
 	if !known {
 		return cli.Usagef("--driver %q is unknown: use one of %s", f.driver, strings.Join(driverNames(), ", "))
+	}
+	work, known := workloads[f.workload]
+	if !known {
+		return cli.Usagef("--workload %q is unknown: use general, short or bulk", f.workload)
 	}
 	resp, err := names.Applied(ctx, client)
 	if err != nil {
@@ -123,6 +132,7 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 			a.Warn("This string lists the nodes, because the endpoint leads to the poolers. Add --pooled to use it.")
 		}
 	}
+	e.workload = work
 	e.user = f.user
 	e.dbname = f.dbname
 	e.caFile = a.serverCAFile(resp)
@@ -180,9 +190,33 @@ func (e destination) connectTimeout() string {
 	return "2"
 }
 
-// tcpUserTimeout is how many milliseconds sent data may remain unacknowledged. Without this timeout, a client waits
-// about 15 minutes for a host that has failed. Only libpq implements it.
-const tcpUserTimeout = "4000"
+// workload has the limits with which libpq detects a lost host.
+type workload struct {
+	// userTimeout is how many milliseconds data may remain unacknowledged; empty for the kernel's 15 minutes. It also
+	// expires if a live server does not read, as when a COPY waits for a lock. See TCP_USER_TIMEOUT in tcp(7).
+	userTimeout string
+	// keepalives is the number of lost keepalives that end a connection. On Linux, a userTimeout replaces it.
+	keepalives string
+	// note explains the choice.
+	note string
+}
+
+// workloads holds the limits for each value of --workload.
+var workloads = map[string]workload{
+	"general": {
+		userTimeout: "60000", keepalives: "60",
+		note: "This string waits 60 s for a server that is lost or does not read: use --workload short (4 s) for " +
+			"small statements, or --workload bulk (no limit) for COPY and restores.",
+	},
+	"short": {
+		userTimeout: "4000", keepalives: "3",
+		note: "This string detects a lost server after 4 s, but also ends a COPY or a large batch that waits so long.",
+	},
+	"bulk": {
+		keepalives: "60",
+		note:       "This string never ends a connection to a live server, but can wait for a lost one for 15 minutes.",
+	},
+}
 
 // keepaliveInterval is the number of seconds before and between keepalives. A client that waits for a result sends
 // nothing else, and by default sends the first one after two hours.
@@ -220,8 +254,8 @@ func (e *destination) useEndpoint(c *spec.Cluster) {
 	e.resets = c.Endpoint.HasAddress() && len(c.Endpoint.SiteAddresses) == 0
 }
 
-// sessionAttrs returns the value of target_session_attrs. It assumes that clients have the cluster's version: libpq
-// supports prefer-standby since version 14.
+// sessionAttrs returns the value of target_session_attrs. libpq supports prefer-standby since version 14, which
+// only the clients of an older cluster are assumed to lack.
 //
 // See https://www.postgresql.org/docs/current/libpq-connect.html.
 func sessionAttrs(version int, readOnly bool) string {
