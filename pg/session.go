@@ -54,6 +54,9 @@ func SessionSettings(major int) map[string]string {
 		"log_duration":                  "off",
 		"log_disconnections":            "off",
 		"auto_explain.log_min_duration": "-1",
+		// They would also lead the statistics of statements.
+		"pg_stat_statements.track":   "none",
+		"pg_stat_monitor.pgsm_track": "none",
 	}
 	if major >= 14 {
 		settings["idle_session_timeout"] = "0"
