@@ -16,7 +16,9 @@ LANGUAGE c VOLATILE STRICT PARALLEL RESTRICTED AS '$libdir/dblink', 'dblink_reco
 CREATE FUNCTION pgraft.ask(command text) RETURNS jsonb
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  sockets text := replace(btrim(current_setting('unix_socket_directories'), '"'), '""', '"');
+  -- ramd's directory is the first item of the list, and may be quoted.
+  item text := substring(current_setting('unix_socket_directories') FROM '^("(?:[^"]|"")*"|[^,]*)');
+  sockets text := replace(btrim(item, '"'), '""', '"');
   backslash text := chr(92);
   quote text := chr(39);
   host text;
