@@ -63,6 +63,7 @@ nav:
       - examples/guides/reference/spec.md
       - examples/guides/reference/commands.md
       - examples/guides/reference/conditions.md
+      - examples/guides/reference/differences.md
       - examples/guides/reference/messages.md
       - examples/guides/reference/monitoring.md
       - examples/guides/reference/metrics.md

@@ -58,6 +58,9 @@ type DataDirectory struct {
 	RestoreWarnings string `json:"restore_warnings,omitempty"`
 	// Restored describes the restore that created the directory, if any. It is for display only.
 	Restored RestoredData `json:"restored,omitzero" since:"8"`
+	// OldDefaults is set if the directory was restored for a configuration with PlainDefaultsSetting, from a backup
+	// without it.
+	OldDefaults bool `json:"old_defaults,omitempty" since:"8"`
 	// WALLink is the absolute path to which pg_wal links. It is empty if pg_wal is not a symbolic link.
 	WALLink string `json:"wal_link,omitempty" since:"7"`
 }

@@ -383,3 +383,32 @@ func TestAdditionalSocketDirs(t *testing.T) {
 		t.Errorf("ramd does not find the server at its socket: %s", got)
 	}
 }
+
+func TestSocketOfAnotherServerIsNotTaken(t *testing.T) {
+	n := pgtest.NewPrimary(t)
+	dir := filepath.Join(n.Dir, "sockets")
+	if n.CanCreateSocket(dir) {
+		t.Error("a missing directory is usable")
+	}
+	if err := n.SystemUser().MakeDir(dir); err != nil {
+		t.Fatal(err)
+	}
+	const unusedPID = 1 << 23 // above the kernel's limit
+	for _, c := range []struct {
+		holder, dataDir string
+		pid             int
+		want            bool
+	}{
+		{"another server", "/other", os.Getpid(), false},
+		{"a server that has exited", "/other", unusedPID, true},
+		{"this server before a reboot", n.DataDir(), os.Getpid(), true},
+	} {
+		lock := strconv.Itoa(c.pid) + "\n" + c.dataDir + "\n1\n5432\n" + dir + "\n"
+		if err := n.SystemUser().WriteFile(filepath.Join(dir, filepath.Base(n.ServerSocket())+".lock"), []byte(lock)); err != nil {
+			t.Fatal(err)
+		}
+		if got := n.CanCreateSocket(dir); got != c.want {
+			t.Errorf("with the lock file of %s, CanCreateSocket returns %t, want %t", c.holder, got, c.want)
+		}
+	}
+}

@@ -275,7 +275,11 @@ func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 		if d.preview {
 			poolers = d.rec.PoolerAdmissionWith(d.hbaFor)
 		}
-		d.hba[phase] = state.Intern(pgconf.HBAFor(d.hbaFor, phase, poolers), d.rec.Assignments[d.rec.Primary].HBA)
+		lines := pgconf.HBAFor(d.hbaFor, phase, poolers)
+		if d.hasPlainDefaults() {
+			lines = append(lines, pgconf.PlainHBA()...)
+		}
+		d.hba[phase] = state.Intern(lines, d.rec.Assignments[d.rec.Primary].HBA)
 	}
 	a.TLS = phase
 	a.HBA = d.hba[phase]

@@ -26,13 +26,31 @@ func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
 	}
 	pgconf.KeepCronDatabase(settings, d.rec.Assignments[d.rec.Primary].Settings, d.libraries)
 	pgconf.SetLoginTimeout(settings)
+	if d.hasPlainDefaults() {
+		pgconf.SetPlainDefaults(settings, c.Postgres.Version)
+	}
+	if d.rec.Format < state.PlainDefaultsFormat {
+		pgconf.KeepUserTimeout(settings)
+	}
 	pgconf.SetForPgraft(settings, c, n)
 	if c.NeedsLogicalDecoding() || len(d.rec.Slots.Lasting()) > 0 {
 		// The spec requires logical slots, or a client has created one.
-		// one.
 		pgconf.SetForConsumers(settings, c.Postgres.Version, n)
 	}
 	return settings
+}
+
+// hasPlainDefaults returns state.Record.PlainDefaults or, for a cluster without data, the value that it will get.
+func (d *cluster) hasPlainDefaults() bool {
+	if d.rec.SystemID != 0 {
+		return d.rec.PlainDefaults
+	}
+	if first := d.rec.Assignments[d.rec.Primary]; first.Role() == state.RolePrimary {
+		// The data is being created. Only a restored directory shows which defaults its backup had.
+		return first.HasPlainDefaults() && !d.obs.Nodes[d.rec.Primary].Report.Data.OldDefaults
+	}
+	// The spec of an adoption has the servers' own values.
+	return d.rec.Format >= state.PlainDefaultsFormat && state.ExistingData(d.desired) == nil
 }
 
 // awaitsSlots reports whether a node's lower wal_level must be withheld until all logical slots have been dropped.

@@ -133,7 +133,7 @@ func TestPoolersOfAnEarlierReleaseBeginToEnforceHBAWithAPlan(t *testing.T) {
 	}
 
 	accept := func(format int, c *spec.Cluster) state.PoolerAdmission {
-		current := rec
+		current, _ := state.InFormat(rec, format)
 		current.Format = format
 		accepted, err := state.Transition(&current, state.Command{AcceptSpec: &state.AcceptSpec{Spec: c, Base: rec.Revision}})
 		if err != nil {

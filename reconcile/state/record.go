@@ -61,6 +61,10 @@ type Record struct {
 	// SystemID is PostgreSQL's system identifier. It is zero until the first node has been
 	// initialized.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
+	// PlainDefaults is set if the servers have the settings, the Unix socket and the local access of a plain server, unless
+	// the spec overrides them. It is decided together with the first SystemID, and never changes: applications may depend
+	// on the earlier behavior. It is unset if the data was adopted, or was first created before PlainDefaultsFormat.
+	PlainDefaults bool `json:"plain_defaults,omitempty" since:"8"`
 	// Primary is the primary of Term. It is empty before the first primary, and during a failover.
 	Primary string `json:"primary,omitempty"`
 	Term    uint64 `json:"term"`

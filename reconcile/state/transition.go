@@ -355,6 +355,7 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 			// A cluster that was created from a backup stays isolated from the original's archive_command, endpoint and
 			// notifications until an operator confirms it.
 			r.UnconfirmedCopy = r.Isolated() && change.SourceRepository != ""
+			r.PlainDefaults = r.Assignments[r.Primary].HasPlainDefaults()
 		}
 		r.setSystemID(change.SystemID)
 		r.SourceRepository = change.SourceRepository

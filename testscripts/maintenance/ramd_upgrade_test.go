@@ -106,6 +106,10 @@ func testRollingUpgrade(t *testing.T, older, newer build, newFeature func(*testi
 	oldBackup := c.BackUp()
 	c.CtlOK("backup", "point", "before-upgrade")
 	c.ArchiveWAL()
+	defaults := c.Query(first.Primary, defaultsQuery)[0]
+	c.Part("a new cluster from a backup of the older version keeps its defaults", func(t *testing.T) {
+		checkDefaults(t, restoreElsewhere(t, cluster.EncryptedRepository(url, key)), defaults)
+	})
 	writer := workload.StartWriter(t, c, cluster.ABC...)
 	standbys := cluster.Except(cluster.ABC, first.Primary)
 	added := newFeature(t, c)
@@ -155,6 +159,7 @@ func testRollingUpgrade(t *testing.T, older, newer build, newFeature func(*testi
 		writer.CheckLedger(t, c, cluster.ABC...)
 		c.CheckHealthy()
 	})
+	c.Part("the cluster keeps its defaults", func(t *testing.T) { checkDefaults(t, c, defaults) })
 	c.Part("a backup of the older version is restored", func(*testing.T) {
 		c.CtlOK("backup", "verify", oldBackup)
 		c.Restore("--backup", oldBackup, "--to-point", "before-upgrade")
@@ -237,6 +242,7 @@ func (u *rollingUpgrade) finish(t *testing.T, spec string, added feature) {
 		}
 	}
 	u.awaitVersions(added.format)
+	u.AwaitConverged() // the new version may reload the servers
 	u.Apply(spec)
 	if added.check != nil {
 		added.check()

@@ -33,7 +33,7 @@ func (d *Dir) Init(ctx context.Context, o InitOptions) error {
 			return err
 		}
 		return d.Staging.Replace(Build{Marker: &m, Files: o.Files, Fill: func(dir string) error {
-			err := d.initdb(ctx, dir, cmp.Or(o.Locale, "C.UTF-8"))
+			err := d.initdb(ctx, dir, cmp.Or(o.Locale, pg.Locale))
 			if o.Locale == "" && err != nil && strings.Contains(err.Error(), "invalid locale") {
 				return d.initdb(ctx, dir, "C")
 			}

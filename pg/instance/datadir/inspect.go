@@ -119,6 +119,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	if mark.Restored != nil {
 		found.RestoreWarnings = mark.Restored.Warnings
 		found.Restored = pg.RestoredData{Backup: mark.Restored.Backup, LastCommit: mark.Restored.Time}
+		found.OldDefaults = mark.Restored.OldDefaults
 	}
 	// Only the node's data directory is ever rewound, not a staged one.
 	if dir == d.Path {

@@ -113,6 +113,8 @@ type Recovered struct {
 	Backup string `json:"backup,omitempty" since:"8"`
 	// Warnings has one line for each property of the restored data that may need an operator's action.
 	Warnings string `json:"warnings,omitempty"`
+	// OldDefaults is as in pg.DataDirectory.
+	OldDefaults bool `json:"old_defaults,omitempty" since:"8"`
 }
 
 // CheckOwn returns an error if the working directory dir exists and was not created for this node. A directory that is

@@ -158,10 +158,14 @@ func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, 
 		r: r, dir: data, aux: filepath.Dir(data), name: "restore", port: r.tempPort(restorePort), progress: o.Progress,
 		own: &o.Files,
 	}
-	var err error
+	backedUp, _, err := r.dir.User.ReadFile(filepath.Join(data, datadir.ManagedConf))
+	if err != nil {
+		return err
+	}
 	if *done, err = r.recoverPrimary(ctx, server, o.RecoveryOptions, o.Copy); err != nil {
 		return err
 	}
+	done.OldDefaults = pg.HasPlainDefaults(o.Files.Managed) && !pg.HasPlainDefaults(string(backedUp))
 	report(o.Progress, RecoveryProgress{Phase: PhaseFlush})
 	return r.flushTree(data)
 }

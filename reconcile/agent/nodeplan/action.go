@@ -338,6 +338,9 @@ func startServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActStepDown, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
 	case stepsDown:
 		return Action{}
+	case a.SystemID == 0 && a.HasPlainDefaults() && host.Data.OldDefaults:
+		// No client of the restored cluster may see other defaults than its backup had. The leader corrects the assignment.
+		return Action{}
 	// A new cluster, which has no system identifier yet, needs no permit, because it cannot fail over.
 	case a.Role() == state.RolePrimary && !host.mayStart(a) && a.SystemID != 0:
 		// The server may already have been started as a primary with this permit. Only the leader decides whether it may

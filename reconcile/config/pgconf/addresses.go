@@ -54,11 +54,18 @@ func ReachableAt(listens, wanted string) string {
 // have the same list: PostgreSQL compares it with its command line on each reload, and reports a pending restart if
 // they differ. If the server does not start with the assigned settings, the list is the one with which it last started.
 func SocketDirs(a state.Assignment, host HostValues) []string {
-	named := a.Settings[SocketDirsSetting]
+	dirs, _ := namedSocketDirs(a, host)
+	return host.usable(pg.SplitList(dirs))
+}
+
+// namedSocketDirs returns the spec's unix_socket_directories for the next start, and whether that parameter is set.
+func namedSocketDirs(a state.Assignment, host HostValues) (dirs string, named bool) {
+	settings := a.Settings
 	if host.Rejected.AppliesTo(a) && host.Rejected.Kept != nil {
-		named = host.Rejected.Kept[SocketDirsSetting]
+		settings = host.Rejected.Kept
 	}
-	return host.usable(pg.SplitList(named))
+	dirs, named = settings[SocketDirsSetting]
+	return dirs, named
 }
 
 func (h HostValues) usable(dirs []string) []string {

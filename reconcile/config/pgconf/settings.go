@@ -68,11 +68,11 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 		// A connection to a partitioned node closes within seconds, which frees its slot for the next connection.
 		"wal_receiver_timeout": "10s",
 		"wal_sender_timeout":   "10s",
-		// The session of a client whose host is lost closes soon, instead of holding its locks for hours.
+		// The session of a client whose host is lost closes soon, instead of holding its locks for hours. There is no
+		// tcp_user_timeout, because the kernel applies it to a live client that reads slowly too.
 		"tcp_keepalives_idle":     "10",
 		"tcp_keepalives_interval": "5",
 		"tcp_keepalives_count":    "3",
-		"tcp_user_timeout":        "20000",
 	}
 	if c.Archive != nil {
 		s[archiveModeSetting] = archiveAlways

@@ -7,7 +7,9 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // KnownDefects is a running release of PostgreSQL that has known defects. Its subject is the release, and its detail has
@@ -33,6 +35,23 @@ var hostRules = []rule{
 		remedy:    "[Install the latest minor release](../handbook.md#patch-the-hosts).",
 		onCluster: func(c *cluster) List { return Defects(c.obs) },
 	},
+	{
+		code:      "old_defaults",
+		meaning:   "Notice: the cluster lacks the text search configuration that initdb chooses.",
+		remedy:    "[Set it in the spec](differences.md#older-and-adopted-clusters), to either value.",
+		onCluster: checkDefaults,
+	},
+}
+
+// checkDefaults reports a cluster without the plain defaults, until its spec chooses a text search configuration.
+func checkDefaults(c *cluster) List {
+	isUndecided := func(n spec.Node) bool { return n.HasData() && c.rec.Spec.Parameter(n, pgconf.TextSearchSetting) == "" }
+	if c.rec.SystemID == 0 || c.rec.PlainDefaults || !slices.ContainsFunc(c.rec.Spec.Nodes, isUndecided) {
+		return nil
+	}
+	return notice("text search does not stem words by default, unlike on a server from initdb or in a new cluster",
+		`set default_text_search_config in parameters: "pg_catalog.simple" changes nothing, and "pg_catalog.english" `+
+			"requires computing stored tsvector values again")
 }
 
 // checkHostNames returns one warning for the names that have no address from an earlier lookup, and one for those that

@@ -154,6 +154,9 @@ func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) st
 		a.Server.BinDir = system.BinDir
 		a.Settings = p.settingsOn(system, n)
 		a.HBA = pgconf.HBAFor(system.Spec(p.Written), a.TLS, p.Record.PoolerAdmission)
+		if p.Record.PlainDefaults {
+			a.HBA = append(a.HBA, pgconf.PlainHBA()...)
+		}
 		a.Duty = state.Duty{}
 		a.Grant.Timeline = 0
 		a.Grant.PromoteLSN = 0

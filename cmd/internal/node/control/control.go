@@ -221,11 +221,12 @@ func (c *Controller) Start(
 	if previous, _, err := adopt.ReadOriginal(inst); err == nil && previous.PIDFile != "" {
 		options.Args["external_pid_file"] = previous.PIDFile
 	}
-	start := func() (err error) {
+	startWith := func(defaultDirs []string) (err error) {
 		options.SocketDirs, err = c.chooseSockets(ctx, inst, a)
 		if err != nil {
 			return err
 		}
+		options.SocketDirs = append(options.SocketDirs, defaultDirs...)
 		if a.Role() == state.RolePrimary {
 			if holdsClients {
 				options.Hold = c.Clients.hold(ctx) // may perform a DNS lookup
@@ -239,6 +240,7 @@ func (c *Controller) Start(
 		}
 		return inst.Process.Start(ctx, options)
 	}
+	start := func() error { return c.startWithDefaultSocket(ctx, inst, a, startWith) }
 	if a.Role() == state.RolePrimary {
 		if _, err = c.lease.RemainingFor(a.Term); err != nil {
 			return err

@@ -146,6 +146,35 @@ func (c *Controller) chooseSockets(ctx context.Context, inst *instance.Instance,
 	return pgconf.SocketDirs(a, host), inst.Data.Conf.Write(pgconf.FilesFor(a, host))
 }
 
+// startWithDefaultSocket calls start with those of PostgreSQL's default socket directories that the server should and
+// can use. The spec does not request them, so they never keep the server from starting.
+func (c *Controller) startWithDefaultSocket(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, start func(defaultDirs []string) error,
+) error {
+	if !pgconf.WantsDefaultSocket(a, pgconf.HostValues{Rejected: c.Settings.Saved().Rejected}) {
+		return start(nil)
+	}
+	dirs, err := inst.DefaultSocketDirs(ctx)
+	if err != nil {
+		c.env.Log.Info().Err(err).Msg("could not determine PostgreSQL's default socket directory")
+		return start(nil)
+	}
+	unavailable := func(dir string) bool {
+		if inst.CanCreateSocket(dir) {
+			return false
+		}
+		c.env.Log.Info().Str("directory", dir).
+			Msg("PostgreSQL gets no socket in its default directory, which is not writable or has that of another server")
+		return true
+	}
+	dirs = slices.DeleteFunc(dirs, unavailable)
+	err = start(dirs)
+	if failedStart(err) != nil && slices.ContainsFunc(dirs, unavailable) {
+		return start(nil) // another server has started at the same time
+	}
+	return err
+}
+
 // dryRunTimeout limits the dry run before a restart. After a timeout the restart itself tests the settings.
 const dryRunTimeout = 10 * time.Second
 

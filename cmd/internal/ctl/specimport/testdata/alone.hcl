@@ -19,7 +19,6 @@ cluster "orders-db" {
       tcp_keepalives_count        = 0                     # PostgreSQL's default; ram's default is 3
       tcp_keepalives_idle         = 0                     # PostgreSQL's default; ram's default is 10
       tcp_keepalives_interval     = 0                     # PostgreSQL's default; ram's default is 5
-      tcp_user_timeout            = 0                     # PostgreSQL's default; ram's default is 20000
       unix_socket_directories     = "/var/run/postgresql" # a.yml:34
       wal_buffers                 = -1                    # PostgreSQL's default; ram's default is 16MB
       wal_receiver_timeout        = "1min"                # PostgreSQL's default; ram's default is 10s
