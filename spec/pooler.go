@@ -16,8 +16,8 @@ type Pooler struct {
 	//
 	// Allowed: 1 to 65535
 	Port int `json:"port"`
-	// ReadPort is an additional port on every node for read-only clients. It spreads them over the usable standbys, or
-	// routes them to the primary if there is none. Without an endpoint, it prefers the local standby, and then its zone.
+	// ReadPort is an additional port on every node for read-only clients. It routes them to one usable standby, or to
+	// the primary if there is none. It prefers the local standby, and then its zone.
 	//
 	// Allowed: 1 to 65535
 	//

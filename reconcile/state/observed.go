@@ -270,7 +270,7 @@ type PoolerReport struct {
 	// Version is the PgBouncer version, and Server the node to which it connects its clients.
 	Version string `json:"version,omitempty"`
 	Server  string `json:"server,omitempty"`
-	// OtherServers are the standbys that share the clients of read_port with Server.
+	// OtherServers is ignored. Only ram 0.2 reports it, whose read_port could use several standbys.
 	OtherServers []string `json:"other_servers,omitempty" since:"7"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`

@@ -52,7 +52,7 @@ func poolerServer(p pooler) cell {
 	if p.Problem != "" {
 		return cell{text: "not usable", ink: red}
 	}
-	return plain(strings.Join(append([]string{dash(p.Server)}, p.OtherServers...), ", "))
+	return plain(dash(p.Server))
 }
 
 func poolerWait(p pooler) cell {

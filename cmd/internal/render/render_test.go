@@ -52,7 +52,7 @@ func TestStatusShowsAScheduledSwitchover(t *testing.T) {
 
 func TestStatusShowsPoolers(t *testing.T) {
 	s := status.Status{Cluster: "demo", Nodes: []status.NodeStatus{
-		{Name: "a", Pooler: &state.PoolerReport{Server: "a", Clients: 12, Connections: 3}, ReadPooler: &state.PoolerReport{Server: "b", OtherServers: []string{"c"}, Clients: 3}},
+		{Name: "a", Pooler: &state.PoolerReport{Server: "a", Clients: 12, Connections: 3}, ReadPooler: &state.PoolerReport{Server: "b", Clients: 3}},
 		{Name: "b", Pooler: &state.PoolerReport{Server: "a", Clients: 21, Waiting: 1, LongestWait: 2345 * time.Millisecond, Connections: 20}, ReadPooler: &state.PoolerReport{Problem: "port 6433 is in use"}},
 		{Name: "w"},
 	}}
@@ -61,7 +61,7 @@ func TestStatusShowsPoolers(t *testing.T) {
   POOLER        CONNECTED TO  CLIENTS  WAITING  LONGEST WAIT  SERVER CONNECTIONS
   a             a                  12        0             -                   3
   b             a                  21        1          2.3s                  20
-  a, read_port  b, c                3        0             -                   0
+  a, read_port  b                   3        0             -                   0
   b, read_port  not usable          -        -             -                   -
 `
 	if !strings.Contains(out, want) {

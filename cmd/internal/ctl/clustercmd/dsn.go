@@ -127,6 +127,9 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 		// The endpoint leads either to a pooler or to the primary, and is used if that is what was requested. A pooler
 		// also serves reads, on its read port, but the primary's endpoint never leads to a standby.
 		if f.pooled == c.EndpointIsPooled() && (f.pooled || !f.readOnly) {
+			if f.readOnly && sharesReads(c) {
+				a.Warn("All readers of the endpoint use one standby. Add --nodes to spread them over the poolers.")
+			}
 			e.useEndpoint(c)
 		} else if !f.pooled && c.EndpointIsPooled() {
 			a.Warn("This string lists the nodes, because the endpoint leads to the poolers. Add --pooled to use it.")

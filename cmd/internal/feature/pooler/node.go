@@ -180,9 +180,6 @@ func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (
 	if s.reads {
 		settings = forReaders(settings, rec, n.cfg.Node, s.dir)
 	}
-	if !n.spreadsReaders(rec) {
-		settings.Readers.Ranks = nil
-	}
 	problems := n.addMigrations(&settings, rec, s.roles)
 	if !s.reads {
 		n.cfg.Warnings.Update(n.cfg.Logger, problems, "the pooler cannot read a file or password for a migrated database",

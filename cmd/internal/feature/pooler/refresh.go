@@ -212,7 +212,7 @@ func refreshFor(rec *state.Record) pgbouncer.Refresh {
 // difference: the role may have lost its access, or reached its connection limit.
 func (c *poolChecker) compare(ctx context.Context, rec *state.Record, s *service, pools pgbouncer.Pools) string {
 	settings := s.settings.Load()
-	if settings == nil {
+	if settings == nil || len(pools.Servers) == 0 {
 		return ""
 	}
 	compared := map[pooling.Pool]bool{}
@@ -227,11 +227,11 @@ func (c *poolChecker) compare(ctx context.Context, rec *state.Record, s *service
 			continue
 		}
 		compared[pool] = true
-		difference, err := settings.Compare(ctx, pools.Servers, pool, password)
+		difference, err := settings.Compare(ctx, pools.Servers[0], pool, password)
 		if err != nil && known {
 			// The database's settings can be compared nevertheless.
 			ofLogin := pooling.Pool{Database: pool.Database, Role: state.PoolerRole}
-			difference, err = settings.Compare(ctx, pools.Servers, ofLogin, settings.Password)
+			difference, err = settings.Compare(ctx, pools.Servers[0], ofLogin, settings.Password)
 		}
 		if err != nil {
 			c.cfg.Logger.Debug().Err(err).Str("database", pool.Database).Str("role", pool.Role).

@@ -56,7 +56,7 @@ func (s *service) recordStatus(rec *state.Record, status pgbouncer.Status, err e
 	report := state.PoolerReport{
 		Problem: status.Problem, Port: p.Port, Version: status.Version, Server: status.Server, Held: status.Held,
 		Clients: status.Clients, Waiting: status.Waiting, LongestWait: status.LongestWait, Connections: status.Connections,
-		Revision: rec.Revision, OtherServers: status.OtherServers,
+		Revision: rec.Revision,
 	}
 	if s.reads {
 		report.Port = p.ReadPort

@@ -124,17 +124,6 @@ func forReaders(s pgbouncer.Settings, rec *state.Record, node, dir string) pgbou
 	return s
 }
 
-// ranksFormat is the first format with pooling.Readers.Ranks.
-const ranksFormat = 7
-
-// spreadsReaders reports whether the supervisor may be sent pooling.Readers.Ranks. One that has outlived an upgrade of
-// ramd would report them as an unknown field.
-func (n *Node) spreadsReaders(rec *state.Record) bool {
-	pools := n.pools.Load()
-	isOutdated := pools != nil && pools.State == state.PoolsUnsupported
-	return rec.Format >= ranksFormat && !isOutdated
-}
-
 func inDir(dir, path string) string {
 	if filepath.IsAbs(path) {
 		return path

@@ -105,41 +105,12 @@ func (c Config) File() string { return path.Join(c.Dir, "pgbouncer.ini") }
 // preparedStatements is how many prepared statements PgBouncer keeps for each connection to PostgreSQL.
 const preparedStatements = 200
 
-// BalancerSocket returns the Unix socket through which PgBouncer reaches its servers while it has several.
-func (c Config) BalancerSocket() string {
-	return path.Join(c.balancerDir(), fmt.Sprintf(".s.PGSQL.%d", balancerPort))
-}
-
-// balancerDir has a short name, because the length of a socket's path is limited.
-func (c Config) balancerDir() string { return path.Join(c.Dir, "to") }
-
-// balancerPort only determines the name of BalancerSocket.
-const balancerPort = 1
-
-// connectionsPerServer is the least number of connections that a pool with clients has to each of several servers. All
-// connections get the same share of the transactions, so two servers that differ by one get at worst 43 and 57%.
-const connectionsPerServer = 3
-
-// MinPoolSize returns the number of connections to which PgBouncer fills a pool with clients. It is zero unless there are
-// several servers.
-func (c Config) MinPoolSize(servers int) int {
-	if servers < 2 {
-		return 0
-	}
-	return min(connectionsPerServer*servers, c.Pooler.PoolSize)
-}
-
-// Text returns the configuration file for a version of PgBouncer that connects its clients to the given servers,
-// except as routes specifies. There must be at least one server.
+// Text returns the configuration file for a version of PgBouncer that connects its clients to the given server,
+// except as routes specifies.
 //
 // See https://www.pgbouncer.org/config.html.
-func (c Config) Text(to []Server, routes Routes, v Version) string {
-	cluster := fmt.Sprintf("host=%s port=%d", to[0].Reachable(), to[0].Port)
-	roundRobin := 0
-	if len(to) > 1 {
-		cluster = fmt.Sprintf("host=%s port=%d", quoteValue(c.balancerDir()), balancerPort)
-		roundRobin = 1
-	}
+func (c Config) Text(to Server, routes Routes, v Version) string {
+	cluster := fmt.Sprintf("host=%s port=%d", to.Reachable(), to.Port)
 	var text strings.Builder
 	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n%s[pgbouncer]\n", routes.entries(cluster))
 	set := func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) }
@@ -162,10 +133,6 @@ func (c Config) Text(to []Server, routes Routes, v Version) string {
 	set("pool_mode", string(c.Pooler.Mode))
 	set("max_client_conn", c.Pooler.MaxClientConn)
 	set("default_pool_size", c.Pooler.PoolSize)
-	if c.Reads {
-		set("server_round_robin", roundRobin)
-		set("min_pool_size", c.MinPoolSize(len(to)))
-	}
 	c.setTimeouts(set, v)
 	// Java drivers send extra_float_digits, with a value equivalent to PostgreSQL's default. Some drivers forward
 	// tcp_user_timeout, from ramctrl connect dsn, instead of using it themselves.

@@ -81,7 +81,7 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		text := c.Text([]pooling.Server{to}, nil, v)
+		text := c.Text(to, nil, v)
 		if strings.Contains(text, prepared) != want {
 			t.Errorf("%q: %s", version, text)
 		}
@@ -96,7 +96,7 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 		}
 	}
 	c.Reads = true
-	if text := c.Text([]pooling.Server{to}, nil, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "tcp_user_timeout = 5000\n") {
+	if text := c.Text(to, nil, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "tcp_user_timeout = 5000\n") {
 		t.Errorf("the read port lacks its shorter TCP timeout:\n%s", text)
 	}
 	if _, err := pooling.ParseVersion("bash: pgbouncer: command not found"); err == nil {
@@ -120,7 +120,7 @@ func TestPoolersRequireTLSWhenPostgreSQLDoes(t *testing.T) {
 		}
 	}
 	c := pooling.Config{Pooler: spec.NewPooler(), Certificate: "/c", Key: "/k", RequireTLS: true}
-	if text := c.Text([]pooling.Server{{}}, nil, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "client_tls_sslmode = require\n") {
+	if text := c.Text(pooling.Server{}, nil, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "client_tls_sslmode = require\n") {
 		t.Error(text)
 	}
 }

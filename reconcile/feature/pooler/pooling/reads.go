@@ -13,18 +13,17 @@ import (
 type Readers struct {
 	// Standbys lists the eligible nodes in order of preference.
 	Standbys []string `json:"standbys"`
-	// Ranks has a number for each of Standbys that does not decrease in that order. The first usable standby shares the
-	// readers with the usable ones of its rank. If Ranks is nil, it has all of them.
+	// Ranks is ignored. Only a ramd of version 0.2 sends it. Without it, a supervisor of that version uses one standby.
 	Ranks map[string]int `json:"ranks,omitempty" since:"7"`
 	// MaxLag is the maximum replay lag of a usable standby.
 	MaxLag pg.Bytes `json:"max_lag"`
 }
 
-// NewReaders returns the Readers for a node's pooler. With an endpoint, one pooler has all clients, so all standbys
-// have the same rank. Otherwise the local server is preferred, so that clients depend on no additional host; then come
-// the nodes in the same zone, and then the others. Each node starts with its successor in the spec.
+// NewReaders returns the Readers for a node's pooler. The local server is preferred, so that clients depend on no
+// additional host; then come the nodes in the same zone, and then the others. Each node starts with its successor in
+// the spec.
 func NewReaders(c *spec.Cluster, node string) Readers {
-	r := Readers{MaxLag: c.Pooler.ReadLag(), Ranks: map[string]int{}}
+	r := Readers{MaxLag: c.Pooler.ReadLag()}
 	own := max(0, slices.IndexFunc(c.Nodes, func(n spec.Node) bool { return n.Name == node }))
 	order := slices.Concat(c.Nodes[own:], c.Nodes[:own])
 	order = slices.DeleteFunc(order, func(n spec.Node) bool { return n.Site != c.Nodes[own].Site || !ServesReads(c, n) })
@@ -40,10 +39,6 @@ func NewReaders(c *spec.Cluster, node string) Readers {
 	slices.SortStableFunc(order, func(a, b spec.Node) int { return cmp.Compare(distance(a), distance(b)) })
 	for _, n := range order {
 		r.Standbys = append(r.Standbys, n.Name)
-		r.Ranks[n.Name] = distance(n)
-		if c.Endpoint != nil {
-			r.Ranks[n.Name] = 0
-		}
 	}
 	return r
 }
@@ -69,10 +64,10 @@ func delayed(c *spec.Cluster, n spec.Node) bool {
 // max_lag alone would allow stale reads for days. It is twice the default of max_standby_streaming_delay.
 const maxStall = time.Minute
 
-// Servers returns the servers for read-only clients: the best standbys that are not too far behind, or else the primary.
-// While there is no primary, clients leave a current server only if it is unusable and another standby is usable.
-// Neither current nor the result is empty. The caller must already have passed seen to p.Add.
-func (r Readers) Servers(seen []Observation, p Progress, current []Server) []Server {
+// Server returns the server for read-only clients: the first standby that is not too far behind, or else the primary.
+// While there is no primary, clients leave their current server only if it is unusable and another standby is usable.
+// The caller must already have passed seen to p.Add.
+func (r Readers) Server(seen []Observation, p Progress, current Server) Server {
 	byNode := map[string]Observation{}
 	for _, s := range seen {
 		byNode[s.Node] = s
@@ -83,27 +78,19 @@ func (r Readers) Servers(seen []Observation, p Progress, current []Server) []Ser
 		s := byNode[node]
 		lag := s.LSN.Behind(written)
 		stalled := lag != 0 && p.stalledFor(node) >= maxStall
-		inUse := slices.ContainsFunc(current, func(c Server) bool { return c.Node == node })
+		inUse := node == current.Node
 		return s.isStandby() && r.permits(lag, inUse) && !stalled
 	}
-	kept := slices.DeleteFunc(slices.Clone(current), func(s Server) bool { return !usable(s.Node) })
-	if !found && len(kept) > 0 {
-		return kept
+	if !found && usable(current.Node) {
+		return current
 	}
-	var best []Server
 	for _, node := range r.Standbys {
-		if usable(node) && (len(best) == 0 || r.share(best[0].Node, node)) {
-			best = append(best, byNode[node].Server)
+		if usable(node) {
+			return byNode[node].Server
 		}
 	}
-	if len(best) == 0 {
-		return []Server{Fallback(seen, current[0])}
-	}
-	return best
+	return Fallback(seen, current)
 }
-
-// share reports whether two standbys share the readers if both are usable.
-func (r Readers) share(a, b string) bool { return r.Ranks != nil && r.Ranks[a] == r.Ranks[b] }
 
 // permits reports whether a lag is acceptable. To avoid flapping, a standby that clients are not using yet may have
 // only half of MaxLag.

@@ -45,62 +45,6 @@ func progressing(seen []pooling.Observation, now time.Time) (p pooling.Progress)
 	return p
 }
 
-// servers returns the servers for node names that are separated by spaces. nodesOf is its inverse.
-func servers(nodes string) (list []pooling.Server) {
-	for node := range strings.FieldsSeq(nodes) {
-		list = append(list, pooling.Server{Node: node})
-	}
-	return list
-}
-
-func nodesOf(list []pooling.Server) string {
-	var nodes []string
-	for _, s := range list {
-		nodes = append(nodes, s.Node)
-	}
-	return strings.Join(nodes, " ")
-}
-
-func TestStandbysShareReaders(t *testing.T) {
-	const current = "a primary 30, b standby 30, c standby 30"
-	for _, c := range []struct {
-		rule                        string
-		hasEndpoint                 bool
-		zones                       string // a letter for each node
-		pooler, current, seen, want string
-	}{
-		{"the primary's pooler uses both standbys", false, "xxx", "a", "a", current, "b c"},
-		{"a standby's pooler uses the local server", false, "xxx", "b", "a", current, "b"},
-		{"the pooler's zone is preferred", false, "xyx", "a", "a", current, "c"},
-		{"other zones share the readers", false, "xyz", "a", "a", current, "b c"},
-		{"an endpoint on a standby uses both standbys", true, "xxx", "c", "c", current, "c b"},
-		{"an endpoint uses all zones", true, "xyx", "a", "a", current, "c b"},
-		{"a lagging standby gets none", true, "xxx", "a", "b c", "a primary 30, b standby 13, c standby 30", "c"},
-		{"each standby may use all of max_lag", true, "xxx", "a", "b c", "a primary 30, b standby 14, c standby 14", "b c"},
-		{"a standby returns at half of max_lag", true, "xxx", "a", "b", "a primary 30, b standby 21, c standby 21", "b"},
-		{"a lost standby gets none", true, "xxx", "a", "b c", "a primary 30, b standby 30, c -", "b"},
-		{"both stay while there is no primary", true, "xxx", "a", "b c", "a -, b standby 30, c standby 30", "b c"},
-		{"a promoted standby gets none", true, "xxx", "a", "b c", "a -, b primary 30, c standby 30", "c"},
-		{"the primary replaces both", true, "xxx", "a", "b c", "a primary 30, b -, c -", "a"},
-	} {
-		desired := spec.NewCluster("demo")
-		desired.Pooler = new(spec.NewPooler())
-		if c.hasEndpoint {
-			desired.Endpoint = &spec.Endpoint{Names: []string{"db"}}
-		}
-		for i, zone := range c.zones {
-			n := spec.NewNode(string(rune('a'+i)), i+1)
-			n.Zone = string(zone)
-			desired.Nodes = append(desired.Nodes, n)
-		}
-		seen := parsePositions(t, c.seen)
-		chosen := pooling.NewReaders(desired, c.pooler).Servers(seen, progressing(seen, time.Now()), servers(c.current))
-		if got := nodesOf(chosen); got != c.want {
-			t.Errorf("%s: got %s, want %s", c.rule, got, c.want)
-		}
-	}
-}
-
 func TestReadersAreRoutedToAUsableServer(t *testing.T) {
 	r := pooling.Readers{Standbys: []string{"b", "c", "a"}, MaxLag: 16 * pg.MB}
 	const before = "a primary 30, b standby 12, c standby 12"
@@ -125,7 +69,7 @@ func TestReadersAreRoutedToAUsableServer(t *testing.T) {
 		seen := parsePositions(t, c.seen)
 		p := progressing(parsePositions(t, before), now)
 		p.Add(seen, now)
-		if got := nodesOf(r.Servers(seen, p, servers(c.current))); got != c.want {
+		if got := r.Server(seen, p, pooling.Server{Node: c.current}).Node; got != c.want {
 			t.Errorf("%s: got %s, want %s", c.rule, got, c.want)
 		}
 	}
@@ -134,7 +78,7 @@ func TestReadersAreRoutedToAUsableServer(t *testing.T) {
 func TestClientsLeaveAStandbyThatReplaysNothing(t *testing.T) {
 	r := pooling.Readers{Standbys: []string{"b"}, MaxLag: 16 * pg.MB}
 	var p pooling.Progress
-	at, began := servers("a"), time.Now()
+	at, began := pooling.Server{Node: "a"}, time.Now()
 	for _, step := range []struct {
 		rule    string
 		seconds int
@@ -159,8 +103,8 @@ func TestClientsLeaveAStandbyThatReplaysNothing(t *testing.T) {
 	} {
 		now, seen := began.Add(time.Duration(step.seconds)*time.Second), parsePositions(t, step.seen)
 		p.Add(seen, now)
-		if at = r.Servers(seen, p, at); nodesOf(at) != step.want {
-			t.Fatalf("%s: clients read from %s", step.rule, nodesOf(at))
+		if at = r.Server(seen, p, at); at.Node != step.want {
+			t.Fatalf("%s: clients read from %s", step.rule, at.Node)
 		}
 	}
 }
@@ -171,7 +115,7 @@ func TestABusyPrimaryDoesNotMakeStandbysLag(t *testing.T) {
 	seen[0].LSN += pg.LSN(pg.GB)
 	p := progressing(seen, time.Now())
 	r := pooling.Readers{Standbys: []string{"b"}, MaxLag: pg.MB}
-	if got := nodesOf(r.Servers(seen, p, servers("b"))); got != "b" {
+	if got := r.Server(seen, p, pooling.Server{Node: "b"}).Node; got != "b" {
 		t.Errorf("clients read from %s", got)
 	}
 }

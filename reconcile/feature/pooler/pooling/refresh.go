@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 )
 
 // Pool identifies the server connections that PgBouncer shares among the clients of one role and database.
@@ -24,30 +23,6 @@ type Defaults struct {
 	// Logins identifies the database and the role of each pool, which change if one is dropped and created again. The
 	// value is empty if the role cannot connect to the database.
 	Logins map[Pool]string
-}
-
-// Combine returns the Defaults of pools that have connections to several servers, which replay a change at different
-// times. The result changes when the first of them has a change, and again when the last one has it.
-func Combine(servers []Defaults) Defaults {
-	distinct := func(value func(Defaults) string) string {
-		var values []string
-		for _, d := range servers {
-			values = append(values, value(d))
-		}
-		slices.Sort(values)
-		return strings.Join(slices.Compact(values), ",")
-	}
-	all := Defaults{Settings: map[Pool]string{}, Logins: map[Pool]string{}}
-	all.Server = distinct(func(d Defaults) string { return d.Server })
-	for _, server := range servers {
-		for key := range server.Settings {
-			all.Settings[key] = distinct(func(d Defaults) string { return d.Settings[key] })
-		}
-		for pool := range server.Logins {
-			all.Logins[pool] = distinct(func(d Defaults) string { return d.Logins[pool] })
-		}
-	}
-	return all
 }
 
 // Outdated returns the sorted databases with a pool that may have kept something of before that d lacks. The zero

@@ -89,25 +89,3 @@ func TestAPlanNamesWhatConnectedClientsKeep(t *testing.T) {
 		}
 	}
 }
-
-func TestPoolsAreRefreshedUntilTheLastServerHasAChange(t *testing.T) {
-	pool := pooling.Pool{Database: "shop", Role: "app"}
-	old, changed := pooling.Defaults{}, pooling.Defaults{Settings: map[pooling.Pool]string{pool: "new"}}
-	before := pooling.Combine([]pooling.Defaults{old})
-	for _, step := range []struct {
-		rule     string
-		servers  []pooling.Defaults
-		outdated bool
-	}{
-		{"an equal server joins", []pooling.Defaults{old, old}, false},
-		{"the first server has the change", []pooling.Defaults{changed, old}, true},
-		{"the last server has the change", []pooling.Defaults{changed, changed}, true},
-		{"an equal server leaves", []pooling.Defaults{changed}, false},
-	} {
-		now := pooling.Combine(step.servers)
-		if got := now.Outdated(before, []pooling.Pool{pool}); (len(got) > 0) != step.outdated {
-			t.Errorf("%s: the outdated databases are %q", step.rule, got)
-		}
-		before = now
-	}
-}

@@ -42,11 +42,7 @@ func (p *process) sampleClients(ctx context.Context) (ClientSample, error) {
 	}
 	sample := ClientSample{Kinds: countClients(clients)}
 	for _, server := range servers {
-		switch {
-		case server["state"] == "new": // a connection that is being opened may have no address yet
-		case server["local_addr"] == "unix":
-			sample.SourceAddress = p.balancer.sourceAddress()
-		default:
+		if server["state"] != "new" { // a connection that is being opened may have no address yet
 			sample.SourceAddress = server["local_addr"]
 		}
 	}

@@ -59,7 +59,7 @@ func (p *process) holdClients(ctx context.Context, limit time.Duration) (idle bo
 		requestedAt = time.Now()
 		p.mu.Lock()
 	}
-	readsFromStandby := p.target.Node != p.settings.Primary || len(p.others) > 0
+	readsFromStandby := p.target.Node != p.settings.Primary
 	if p.settings.Config.Reads && readsFromStandby {
 		p.mu.Unlock()
 		return true, nil

@@ -29,15 +29,12 @@ type process struct {
 	// revoked is the random password of the roles in the users file that may no longer log in.
 	revoked   string
 	refresher refresher
-	balancer  *balancer
 
 	mu       sync.Mutex // guards the following fields
 	settings Settings
 	version  pooling.Version
 	// target is the server to which PgBouncer connects its clients.
 	target pooling.Server
-	// others are the standbys that share the clients with target. If there are any, PgBouncer connects to the balancer.
-	others []pooling.Server
 	// routes and passwords are those in the files of the current PgBouncer. See migration.go.
 	routes    pooling.Routes
 	passwords pooling.Passwords
@@ -57,7 +54,7 @@ type process struct {
 	// goroutine.
 	stopFollowing context.CancelFunc
 	awaited       awaited
-	// With Config.Reads, the goroutine that stopFollowing stops selects the standbys instead. watched holds the settings
+	// With Config.Reads, the goroutine that stopFollowing stops selects the standby instead. watched holds the settings
 	// that the goroutine uses, and progress holds the replay progress that it has observed.
 	watched  Settings
 	progress pooling.Progress
@@ -76,8 +73,6 @@ type awaited struct {
 func newProcess(s Settings, logs io.Writer, log zerolog.Logger) *process {
 	p := &process{bouncer: &bouncer{log: log, logs: logs, started: make(chan struct{}, 1)}, log: log, settings: s}
 	p.revoked = rand.Text()
-	p.refresher.sessions = map[pooling.Server]*serverSession{}
-	p.balancer = newBalancer(s, log)
 	p.routes = pooling.Routes{}
 	p.databaseHolds = map[string]*databaseHold{}
 	if s.Hook != nil {
@@ -101,7 +96,6 @@ func (p *process) close() {
 	}
 	p.mu.Unlock()
 	p.background.Wait()
-	p.balancer.close()
 }
 
 // commandLine writes PgBouncer's files and returns its command line. It reads the version again, because the
@@ -132,7 +126,7 @@ func (p *process) writeFiles() error {
 		p.writeCABundle(),
 		replaceFile(c.UsersFile(), pooling.Users(p.settings.Password, p.passwords)),
 		replaceFile(c.HBAFile(), c.HBA),
-		replaceFile(c.File(), c.Text(p.targets(), p.routes, p.version)),
+		replaceFile(c.File(), c.Text(p.target, p.routes, p.version)),
 	)
 }
 
@@ -198,9 +192,6 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 func (p *process) status(ctx context.Context) Status {
 	p.mu.Lock()
 	s := Status{Server: p.target.Node, Held: p.hold != nil, Hook: p.hook != nil}
-	for _, server := range p.others {
-		s.OtherServers = append(s.OtherServers, server.Node)
-	}
 	s.Roles = slices.Sorted(maps.Keys(p.passwords))
 	config, version := p.settings.Config, p.version
 	p.mu.Unlock()
@@ -233,7 +224,6 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 		return nil // ramd sees the mismatch in the status and starts a new process
 	}
 	p.settings = s
-	p.balancer.configure(s)
 	if p.hook != nil {
 		p.outdated = p.outdated || !reflect.DeepEqual(before.Hook, s.Hook)
 		if p.hold == nil {
@@ -247,8 +237,8 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 	}
 	settingsChanged := before.Config != s.Config || before.Password != s.Password
 	p.outdated = p.outdated || settingsChanged || p.certificate != identify(s.Config)
-	// The current server may have a new address. Those of the balancer are updated by followStandbys.
-	if moved, ok := s.server(p.target.Node); ok && moved != p.target && p.hold == nil && len(p.others) == 0 {
+	// The current server may have a new address.
+	if moved, ok := s.server(p.target.Node); ok && moved != p.target && p.hold == nil {
 		p.target, p.outdated = moved, true
 	}
 	if p.hold == nil {
@@ -338,9 +328,6 @@ func (p *process) followPrimary(ctx context.Context) {
 	})
 }
 
-// targets returns all servers to which PgBouncer connects its clients. The caller holds mu.
-func (p *process) targets() []pooling.Server { return append([]pooling.Server{p.target}, p.others...) }
-
 // routesTo reports whether clients are already routed to a server.
 func (p *process) routesTo(to pooling.Server) bool {
 	return to == p.target && (p.hook == nil || !p.outdated)
@@ -363,12 +350,15 @@ func (p *process) connectTo(ctx context.Context, to pooling.Server) error {
 
 // retarget is like connectTo, but the caller holds mu and a hold does not prevent it.
 func (p *process) retarget(ctx context.Context, to pooling.Server) error {
-	if p.settings.Config.Reads {
-		return p.retargetReaders(ctx, []pooling.Server{to})
+	// The previous server of readers may still work, so its logins and transactions may finish.
+	keepsPrevious := p.settings.Config.Reads
+	var patience time.Duration
+	if keepsPrevious {
+		patience = loginPatience
 	}
 	before := p.target
 	p.target = to
-	if err := p.load(ctx); err != nil {
+	if err := p.loadAfterLogins(ctx, patience); err != nil {
 		p.target = before
 		return err
 	}
@@ -376,6 +366,9 @@ func (p *process) retarget(ctx context.Context, to pooling.Server) error {
 		return nil
 	}
 	p.log.Info().Str("server", to.Node).Msg("routing clients to another server")
+	if keepsPrevious {
+		return nil
+	}
 	if err := p.dropReplaced(ctx); err != nil {
 		p.log.Warn().Err(err).Msg("could not close the connections to the old primary; if its host is lost, " +
 			"their transactions fail after 20 s")

@@ -32,7 +32,7 @@ type Settings struct {
 	// ExtendHold extends the current hold, if any, to at least this long from now; zero changes nothing. ramd sends it
 	// repeatedly during a major upgrade, which takes longer than the timeout of a hold.
 	ExtendHold time.Duration `json:"extend_hold_ns,omitempty"`
-	// Readers selects the servers for clients if Config.Reads is set.
+	// Readers selects the server for clients if Config.Reads is set.
 	Readers pooling.Readers `json:"readers,omitzero"`
 	// Password is the password of state.PoolerRole.
 	Password string `json:"password"`
@@ -76,7 +76,7 @@ type Status struct {
 	Problem string `json:"problem,omitempty"`
 	// Server is the node to which clients are connected.
 	Server string `json:"server,omitempty"`
-	// OtherServers are the standbys that share the clients with Server.
+	// OtherServers is ignored. A supervisor of ram 0.2 sends it until it has moved its readers to one standby.
 	OtherServers []string `json:"other_servers,omitempty" since:"7"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`

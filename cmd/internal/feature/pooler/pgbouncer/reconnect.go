@@ -25,9 +25,6 @@ func (p *process) reconnectWhenAvailable(ctx context.Context, load Load) {
 	if p.hook != nil || p.hold != nil {
 		return
 	}
-	if len(p.others) > 0 { // the balancer notices a refusal
-		return
-	}
 	p.awaitsReconnect = true
 	settings, server := p.settings, p.target
 	p.background.Go(func() {
@@ -56,5 +53,5 @@ func (p *process) reconnectWhenAvailable(ctx context.Context, load Load) {
 func (p *process) awaits(server pooling.Server) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.target == server && len(p.others) == 0 && p.hold == nil
+	return p.target == server && p.hold == nil
 }

@@ -34,7 +34,7 @@ type Refresh struct {
 // Pools describes PgBouncer's pools after a Refresh. It is zero if a server cannot be read and no application has a
 // pool.
 type Pools struct {
-	// Servers are the servers of the pools.
+	// Servers has the server of the pools. Only a supervisor of ram 0.2 can have several.
 	Servers []pooling.Server `json:"servers"`
 	// Settings identifies the settings of roles and databases on each of them, by node.
 	Settings map[string]string `json:"settings"`
@@ -54,8 +54,8 @@ const (
 // refresher is the state of process.refresh.
 type refresher struct {
 	mu sync.Mutex // held during a refresh, and locked before process.mu
-	// sessions has the open connections to the servers of the pools.
-	sessions map[pooling.Server]*serverSession
+	// session is the connection to the server of the pools, or nil.
+	session *serverSession
 	// defaults are those that no pool predates. They are zero if unknown.
 	defaults pooling.Defaults
 	// handled has the latest Request and Configuration.
@@ -66,7 +66,8 @@ type refresher struct {
 
 // serverSession is the connection through which a refresher reads the defaults of one server.
 type serverSession struct {
-	conn *pgconn.PgConn
+	server pooling.Server
+	conn   *pgconn.PgConn
 	// parameters is the result of parametersQuery, as of the state loaded; see defaultsQuery.
 	parameters, loaded string
 }
@@ -85,7 +86,7 @@ func (p *process) keepRefreshed(ctx context.Context) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.closeSessionsExcept(nil)
+	f.closeSession()
 }
 
 // refresh makes the outdated pools discard what they have cached. No client is disconnected, and a server connection
@@ -97,7 +98,7 @@ func (p *process) refresh(ctx context.Context, r Refresh) (Pools, error) {
 	f.triedAt = time.Now()
 	p.mu.Lock()
 	settings := p.settings
-	targets := p.targets()
+	target := p.target
 	isHeld := p.hold != nil || len(p.databaseHolds) > 0
 	p.mu.Unlock()
 	if isHeld {
@@ -106,23 +107,22 @@ func (p *process) refresh(ctx context.Context, r Refresh) (Pools, error) {
 	f.accept(r)
 
 	// The order matters: a pool that is created after the list has connected after the defaults were read.
-	each, readErr := f.readAllDefaults(ctx, settings, targets)
+	defaults, readErr := f.readDefaults(ctx, settings, target)
 	list, err := p.listPools(ctx, settings)
 	if err != nil {
 		return Pools{}, err
 	}
 	if readErr == nil {
-		readErr = f.addLogins(ctx, each, targets, list.local)
+		defaults.Logins, readErr = readLogins(ctx, f.session.conn, list.local)
 	}
 	switch {
 	case readErr != nil && !list.hasApplications:
 		return Pools{}, nil // as in a new cluster, which lacks state.PoolerRole
 	case readErr != nil:
 		// New server connections might fail too, so the present ones are kept.
-		return Pools{}, readErr
+		return Pools{}, fmt.Errorf("read the settings of node %s: %w", target.Node, readErr)
 	}
 
-	defaults := pooling.Combine(each)
 	if outdated := defaults.Outdated(f.defaults, list.all); len(outdated) > 0 {
 		if err := reconnect(ctx, settings.Config, outdated); err != nil {
 			return Pools{}, fmt.Errorf("refresh the pools: %w", err)
@@ -131,18 +131,11 @@ func (p *process) refresh(ctx context.Context, r Refresh) (Pools, error) {
 		p.log.Info().Int("databases", len(outdated)).Msg("refreshed the pools")
 	}
 	f.defaults = defaults
-	if uneven := p.balancer.shares.dueForRebalance(); len(uneven) > 0 {
-		if err := reconnect(ctx, settings.Config, uneven); err != nil {
-			return Pools{}, fmt.Errorf("rebalance the pools: %w", err)
-		}
-		p.log.Info().Int("databases", len(uneven)).Msg("replaced server connections that were unevenly spread")
-	}
-	pools := Pools{Servers: targets, Settings: map[string]string{}, Refreshes: f.refreshes, InUse: list.inUse}
-	for i, server := range targets {
-		digest := sha256.Sum256(fmt.Appendf(nil, "%q", each[i].Settings)) // fmt sorts the keys
-		pools.Settings[server.Node] = fmt.Sprintf("%x", digest)
-	}
-	return pools, nil
+	digest := sha256.Sum256(fmt.Appendf(nil, "%q", defaults.Settings)) // fmt sorts the keys
+	return Pools{
+		Servers: []pooling.Server{target}, Settings: map[string]string{target.Node: fmt.Sprintf("%x", digest)},
+		Refreshes: f.refreshes, InUse: list.inUse,
+	}, nil
 }
 
 // accept outdates all pools if r has a new reason. That lasts until a refresh has succeeded.
@@ -278,42 +271,27 @@ SELECT true AS is_server, '' AS database, '' AS role, pg_conf_load_time()::text 
 UNION ALL SELECT false, coalesce(datname::text, ''), coalesce(rolname::text, ''), encode(sha256(textsend(setconfig::text)), 'hex')
   FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase LEFT JOIN pg_roles r ON r.oid = setrole`
 
-// readAllDefaults returns the defaults of each server, without Logins.
-func (f *refresher) readAllDefaults(ctx context.Context, s Settings, servers []pooling.Server) ([]pooling.Defaults, error) {
-	f.closeSessionsExcept(servers)
-	var each []pooling.Defaults
-	for _, server := range servers {
-		defaults, err := f.readDefaults(ctx, s, server)
-		if err != nil {
-			return nil, fmt.Errorf("read the settings of node %s: %w", server.Node, err)
-		}
-		each = append(each, defaults)
-	}
-	return each, nil
-}
-
 // readDefaults returns the defaults of a server, without Logins.
 func (f *refresher) readDefaults(ctx context.Context, s Settings, server pooling.Server) (pooling.Defaults, error) {
 	ctx, cancel := context.WithTimeout(ctx, consoleTimeout)
 	defer cancel()
-	if session := f.sessions[server]; session != nil {
-		if defaults, err := session.queryDefaults(ctx); err == nil {
+	if f.session != nil && f.session.server == server {
+		if defaults, err := f.session.queryDefaults(ctx); err == nil {
 			return defaults, nil
 		}
 		// The server may have been restarted since the session was last used.
 	}
-	f.closeSession(server)
+	f.closeSession()
 	conn, err := s.logIn(ctx, server, pooling.Pool{Database: pg.Database, Role: state.PoolerRole}, s.Password)
 	if err != nil {
 		return pooling.Defaults{}, err
 	}
-	session := &serverSession{conn: conn}
-	f.sessions[server] = session
+	f.session = &serverSession{server: server, conn: conn}
 	if _, err := queryRows(ctx, conn, sessionSetup); err != nil {
-		f.closeSession(server)
+		f.closeSession()
 		return pooling.Defaults{}, err
 	}
-	return session.queryDefaults(ctx)
+	return f.session.queryDefaults(ctx)
 }
 
 func (s *serverSession) queryDefaults(ctx context.Context) (pooling.Defaults, error) {
@@ -349,18 +327,6 @@ SELECT CASE WHEN datallowconn AND datconnlimit NOT IN (0, -2) AND rolcanlogin AN
   LEFT JOIN pg_database d ON datname = pool ->> 'database' LEFT JOIN pg_roles r ON rolname = pool ->> 'role'
   ORDER BY position`
 
-// addLogins completes the result of readAllDefaults.
-func (f *refresher) addLogins(ctx context.Context, each []pooling.Defaults, servers []pooling.Server, pools []pooling.Pool) error {
-	for i, server := range servers {
-		logins, err := readLogins(ctx, f.sessions[server].conn, pools)
-		if err != nil {
-			return fmt.Errorf("read the settings of node %s: %w", server.Node, err)
-		}
-		each[i].Logins = logins
-	}
-	return nil
-}
-
 // readLogins returns pooling.Defaults.Logins.
 func readLogins(ctx context.Context, session *pgconn.PgConn, pools []pooling.Pool) (map[pooling.Pool]string, error) {
 	if len(pools) == 0 {
@@ -380,18 +346,10 @@ func readLogins(ctx context.Context, session *pgconn.PgConn, pools []pooling.Poo
 	return logins, result.Err
 }
 
-func (f *refresher) closeSessionsExcept(servers []pooling.Server) {
-	for server := range f.sessions {
-		if !slices.Contains(servers, server) {
-			f.closeSession(server)
-		}
-	}
-}
-
-func (f *refresher) closeSession(server pooling.Server) {
-	if session := f.sessions[server]; session != nil {
-		_ = session.conn.Conn().Close() // skip the Terminate message, which could block on a lost host
-		delete(f.sessions, server)
+func (f *refresher) closeSession() {
+	if f.session != nil {
+		_ = f.session.conn.Conn().Close() // skip the Terminate message, which could block on a lost host
+		f.session = nil
 	}
 }
 
@@ -418,17 +376,13 @@ func logInWith(ctx context.Context, config *pgconn.Config, pool pooling.Pool, pa
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-// Compare logs in to a pool through PgBouncer's Unix socket, and directly to the pool's servers. It runs no statement.
-// It returns a pooling.Difference if the pool differs from all of them, or an error if a login fails.
-func (s Settings) Compare(ctx context.Context, servers []pooling.Server, pool pooling.Pool, password string) (string, error) {
-	// The direct logins are first, because PgBouncer would keep retrying one that the server rejects.
-	var direct []map[string]string
-	for _, server := range servers {
-		parameters, err := announced(s.logIn(ctx, server, pool, password))
-		if err != nil {
-			return "", err
-		}
-		direct = append(direct, parameters)
+// Compare logs in to a pool through PgBouncer's Unix socket, and directly to the pool's server. It runs no statement.
+// It returns their pooling.Difference, or an error if a login fails.
+func (s Settings) Compare(ctx context.Context, server pooling.Server, pool pooling.Pool, password string) (string, error) {
+	// The direct login is first, because PgBouncer would keep retrying one that the server rejects.
+	direct, err := announced(s.logIn(ctx, server, pool, password))
+	if err != nil {
+		return "", err
 	}
 	config, err := socketConfig(s.Config)
 	if err != nil {
@@ -438,14 +392,7 @@ func (s Settings) Compare(ctx context.Context, servers []pooling.Server, pool po
 	if err != nil {
 		return "", err
 	}
-	// A pool announces the parameters of one of its servers, which can differ, as during a minor upgrade.
-	difference := ""
-	for _, parameters := range direct {
-		if difference = pooling.Difference(pool, parameters, pooled); difference == "" {
-			break
-		}
-	}
-	return difference, nil
+	return pooling.Difference(pool, direct, pooled), nil
 }
 
 // announced takes the results of a login. It returns the parameters that the server has announced, by lower-case name,
