@@ -341,13 +341,15 @@ patch_machines() {
   wait "$run"
 }
 
-# write_pooled inserts rows until $work/stop exists, each in a new session at the first pooler that responds.
+# write_pooled inserts rows until $work/stop exists, each in a new session at the first pooler that responds. It
+# retries once, because a pooler whose host shuts down disconnects the clients that it has just accepted.
 write_pooled() {
   local uri
   uri=$(sed -E 's/:5432/:6432/g; s/target_session_attrs=[a-z-]+/target_session_attrs=any/' "$project/secrets/app.uri")
   [[ $uri == *:6432* ]] || echo "the connection string has no port: $uri"
+  local insert=(nsenter --net="/run/netns/$network" psql "$uri" -wqXAt -c 'INSERT INTO t DEFAULT VALUES')
   until [[ -e $work/stop ]]; do
-    nsenter --net="/run/netns/$network" psql "$uri" -wqXAt -c 'INSERT INTO t DEFAULT VALUES' || echo "psql has failed"
+    "${insert[@]}" 2>/dev/null || "${insert[@]}" || echo "psql has failed"
     sleep 0.1
   done
 }
@@ -406,7 +408,7 @@ check_patching() {
   [[ $(as_application 'SELECT count(*) > 0 FROM t') == t ]] || fail "the pooled client has written nothing"
   on b ramctrl nodes reserve --dry-run --wait 1m >"$work/log" || fail "the last reservation has not ended: $(cat "$work/log")"
   on a ramctrl switchover --to a --auto-approve >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "machine a does not become the primary again"; }
-  say "patch.yml updated and rebooted all machines, the primary's last, and a pooled client saw no error"
+  say "patch.yml updated and rebooted all machines, the primary's last, and a pooled client kept writing"
 }
 
 upgrade() { playbook -i "$work/c-first.yml" || { show_play; return 1; }; }

@@ -20,8 +20,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// primaryLostUnderPoolers kills the primary while clients write through poolers. Only transactions that were running on
-// it may fail.
+// primaryLostUnderPoolers kills the primary while clients write through poolers. Idle clients must be unaffected, and
+// the others must continue on the new primary.
 func primaryLostUnderPoolers(c *Cluster) {
 	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
@@ -37,20 +37,21 @@ func primaryLostUnderPoolers(c *Cluster) {
 	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'; CREATE TABLE sales (client int, row int); GRANT INSERT ON sales TO clerk")
 	c.Part("a transaction on a lost host fails when there is a new primary", func(*testing.T) { dropsLostPrimary(c) })
 	for _, f := range []struct {
-		rule   string
-		short  bool // it runs for each commit
-		inject func(primary string)
+		rule    string
+		short   bool // it runs for each commit
+		refuses bool // the host refuses connections afterwards
+		inject  func(primary string)
 	}{
-		{"postmaster killed", true, c.KillPostmaster},
-		{"host lost", false, func(p string) { c.Net.Cut(p); c.KillHost(p) }},
-		{"host cut off", false, func(p string) { c.Net.Cut(p) }},
+		{"postmaster killed", true, true, c.KillPostmaster},
+		{"host lost", false, false, func(p string) { c.Net.Cut(p); c.KillHost(p) }},
+		{"host cut off", false, false, func(p string) { c.Net.Cut(p) }},
 	} {
 		c.Part(f.rule, func(t *testing.T) {
 			if !f.short {
 				testenv.Nightly(t)
 			}
 			for range repetitions() {
-				injectUnderPoolers(c, f.inject)
+				injectUnderPoolers(c, f.inject, f.refuses)
 			}
 		})
 	}
@@ -115,7 +116,7 @@ func repetitions() int {
 	return 1
 }
 
-func injectUnderPoolers(c *Cluster, inject func(primary string)) {
+func injectUnderPoolers(c *Cluster, inject func(primary string), refuses bool) {
 	c.T().Helper()
 	old := c.awaitStablePrimary()
 	s := c.startPooledClients(c.Others(old)...)
@@ -132,7 +133,7 @@ func injectUnderPoolers(c *Cluster, inject func(primary string)) {
 	}
 	c.Repair()
 	s.stop()
-	s.check(took, c.awaitGrant(before).At)
+	s.check(took, c.awaitGrant(before).At, refuses)
 	c.AwaitConverged()
 }
 
@@ -299,8 +300,9 @@ func (s *pooledClients) awaitWrites() {
 //
 // granted is the time at which the new primary was chosen. After PgBouncer loads the address of that primary, it
 // rejects clients until its first login there succeeds (see cmd/internal/feature/pooler/pgbouncer/DESIGN.md). The
-// number of these rejections depends only on the speed of the machine, so they are not counted.
-func (s *pooledClients) check(failover time.Duration, granted time.Time) {
+// number of these rejections depends only on the speed of the machine, so they are not counted. If the old
+// primary refuses connections, the rejections begin with its crash.
+func (s *pooledClients) check(failover time.Duration, granted time.Time, refuses bool) {
 	t := s.c.T()
 	t.Helper()
 	s.clients.Wait()
@@ -317,7 +319,7 @@ func (s *pooledClients) check(failover time.Duration, granted time.Time) {
 		}
 		t.Logf("client %d at the pooler of node %s, %s to %s: %v", a.client, a.node, timeOfDay(a.began), timeOfDay(a.ended), a.err)
 		if strings.Contains(a.err.Error(), "login has been failing") {
-			if a.ended.After(granted) && a.began.Before(recovered[a.node]) {
+			if (refuses || a.ended.After(granted)) && a.began.Before(recovered[a.node]) {
 				continue
 			}
 			rejected++

@@ -119,7 +119,7 @@ func commitUntilDisconnected(t *testing.T, conn *pgx.Conn) <-chan error {
 }
 
 // shutDownDuringTransaction stops a node as the shutdown of its host does. A transaction that is open on its pooler must
-// commit, and a client that connects meanwhile must continue with the next host of its connection string.
+// commit, and a client that connects afterwards must continue with the next host of its connection string.
 func shutDownDuringTransaction(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	tx, err := workload.ConnectPooled(t, c, node).Begin(t.Context())
@@ -132,19 +132,13 @@ func shutDownDuringTransaction(t *testing.T, c *cluster.Cluster, node string) {
 	c.BeginSignal(syscall.SIGPWR, node)
 	c.Until("the pooler drains its clients", func() bool { return countInPoolerLogs(c, "draining the clients", node) > 0 })
 
-	connected := make(chan error, 1)
-	uri := fmt.Sprintf("postgres://app:secret@%s:6432,%s:6432/shop?default_query_exec_mode=exec", c.Host(node), c.Host("a"))
-	var late *pgx.Conn
-	go func() {
-		var err error
-		late, err = pgx.Connect(t.Context(), uri)
-		connected <- err
-	}()
 	if err := tx.Commit(t.Context()); err != nil {
 		t.Errorf("the open transaction has failed: %v", err)
 	}
 	c.AwaitExit(node)
-	if err := <-connected; err != nil {
+	uri := fmt.Sprintf("postgres://app:secret@%s:6432,%s:6432/shop?default_query_exec_mode=exec", c.Host(node), c.Host("a"))
+	late, err := pgx.Connect(t.Context(), uri)
+	if err != nil {
 		t.Fatalf("the new client has failed: %v", err)
 	}
 	defer late.Close(t.Context())

@@ -185,8 +185,8 @@ func sharesReads(c *spec.Cluster) bool {
 
 // connectTimeout returns how many seconds a client waits for one host. libpq's minimum is 2.
 func (e destination) connectTimeout() string {
-	// A single pooler has no alternative. While it drains for a shutdown, it ignores new connections, which reach the
-	// endpoint's next holder when they are retransmitted after 1 s or 3 s.
+	// A single pooler has no alternative. A login may have to wait there during a switchover, or be retransmitted to
+	// the endpoint's next holder.
 	if e.pool != "" && len(e.hosts) == 1 {
 		return "5"
 	}

@@ -203,22 +203,39 @@ func TestPortConflictIsReportedAndRetried(t *testing.T) {
 	})
 }
 
-func TestClientsWaitWhilePostgreSQLIsDown(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("this needs the capability NET_ADMIN")
-	}
+// Without a hold, PgBouncer rejects new transactions from its first refused login until one succeeds.
+func TestClientsAreServedAfterAnUnplannedRestart(t *testing.T) {
 	h := newHost(t)
-	first, second := h.mustConnect(h.pooler.Port), h.mustConnect(h.pooler.Port)
-	h.wantCompleted(h.query(first))
+	waiting, idle := h.mustConnect(h.pooler.Port), h.mustConnect(h.pooler.Port)
+	h.wantCompleted(h.query(waiting))
 	h.server.MustStop(t)
-	queries := []<-chan error{h.query(first)}
-	time.Sleep(100 * time.Millisecond) // by now PgBouncer's connection would be refused, and it would reject the next client
-	queries = append(queries, h.query(second))
-	h.wantBlocked(queries[1])
+	pgtest.WaitFor(t, "PgBouncer has lost its connections", func() bool {
+		resp, err := (pgbouncer.Client{Dir: h.node.writes.dir}).Status(t.Context())
+		return err == nil && resp.Status.Connections == 0
+	})
+	query := h.query(waiting)
+	h.wantBlocked(query)
 	h.server.MustStart(t)
-	for _, query := range queries {
-		h.wantCompleted(query)
-	}
+	h.wantCompleted(query)
+	h.wantCompleted(h.query(idle))
+
+	t.Run("a drain waits for an open transaction, and lets no other one begin", func(t *testing.T) {
+		tx, err := waiting.Begin(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		drained := make(chan error, 1)
+		go func() { drained <- h.node.Drain(t.Context()) }()
+		h.wantBlocked(drained)
+		if err := tx.Commit(t.Context()); err != nil {
+			t.Error(err)
+		}
+		h.wantCompleted(drained)
+		query := h.query(idle)
+		h.wantBlocked(query)
+		idle.PgConn().Conn().Close()
+		<-query
+	})
 }
 
 // The path of ramd's directory may be as long as PostgreSQL's socket path allows. See instance.CheckStateDir.

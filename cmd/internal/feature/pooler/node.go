@@ -189,7 +189,7 @@ func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (
 	return s.keepRunning(ctx, settings, inst.SystemUser())
 }
 
-// Drain turns new clients away, and waits up to the spec's hold timeout for the transactions of the others. The poolers
+// Drain pauses the clients, and waits up to the spec's hold timeout for their open transactions. The poolers
 // serve no client afterwards, so Stop must follow. It is not an error if they are not running.
 func (n *Node) Drain(ctx context.Context) error {
 	rec := n.cfg.Record()
@@ -197,7 +197,7 @@ func (n *Node) Drain(ctx context.Context) error {
 		return nil
 	}
 	limit := rec.Spec.Pooler.HoldTimeout.Std()
-	ctx, cancel := context.WithTimeout(ctx, pgbouncer.DisconnectWait+limit+requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, limit+requestTimeout)
 	defer cancel()
 	return n.both(rec.Spec.Pooler, func(s *service) error {
 		if _, err := (pgbouncer.Client{Dir: s.dir}).Drain(ctx, limit); !isNotRunning(err) {

@@ -162,9 +162,6 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 	cmd.Stdout = outWriter
 	cmd.Stderr = logs
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: as.Credential()}
-	if settings.Hook == nil {
-		cmd.SysProcAttr.AmbientCaps = pgbouncer.FilterCapability() // see pgbouncer/sockets.go
-	}
 	err = cmd.Start()
 	outWriter.Close()
 	if err != nil {

@@ -13,8 +13,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
@@ -23,7 +21,6 @@ import (
 
 // bouncer is the PgBouncer child process.
 type bouncer struct {
-	log  zerolog.Logger
 	logs io.Writer // for PgBouncer's own messages
 	// started receives a value when PgBouncer has been started. It has a buffer of one.
 	started chan struct{}
@@ -54,12 +51,6 @@ const (
 // PgBouncer could hold clients forever.
 func (b *bouncer) run(ctx context.Context, command func(context.Context) ([]string, error)) {
 	runtime.LockOSThread()
-	if intercepted, err := interceptSockets(b.log); err != nil {
-		b.log.Info().Err(err).Msg(noSocketFilterMessage)
-	} else {
-		defer intercepted.close()
-		go intercepted.serve()
-	}
 	for retry := 0; ctx.Err() == nil; retry++ {
 		began := time.Now()
 		if err := b.runOnce(ctx, command); err != nil {

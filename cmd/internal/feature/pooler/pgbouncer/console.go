@@ -129,7 +129,6 @@ func sum(pools []map[string]string, rejected *rejections) (all Load) {
 		} else {
 			all.LongestWait = max(all.LongestWait, wait)
 		}
-		all.loggingIn += number("sv_login")
 		for column := range pool {
 			if strings.HasPrefix(column, "sv_") { // each connection is in one state; later versions add states
 				all.Connections += number(column)

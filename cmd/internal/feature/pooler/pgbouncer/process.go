@@ -56,11 +56,9 @@ type process struct {
 	awaited       awaited
 	// With Config.Reads, the goroutine that stopFollowing stops selects the standby instead. watched holds the settings
 	// that the goroutine uses, and progress holds the replay progress that it has observed.
-	watched  Settings
-	progress pooling.Progress
-	// awaitsReconnect is set while reconnectWhenAvailable waits for a server.
-	awaitsReconnect bool
-	background      sync.WaitGroup
+	watched    Settings
+	progress   pooling.Progress
+	background sync.WaitGroup
 }
 
 // awaited is a new primary to which clients will be routed, with the parameters for checking that it accepts writes.
@@ -71,7 +69,7 @@ type awaited struct {
 }
 
 func newProcess(s Settings, logs io.Writer, log zerolog.Logger) *process {
-	p := &process{bouncer: &bouncer{log: log, logs: logs, started: make(chan struct{}, 1)}, log: log, settings: s}
+	p := &process{bouncer: &bouncer{logs: logs, started: make(chan struct{}, 1)}, log: log, settings: s}
 	p.revoked = rand.Text()
 	p.routes = pooling.Routes{}
 	p.databaseHolds = map[string]*databaseHold{}
@@ -185,7 +183,6 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 		resp.Error = err.Error()
 	}
 	resp.Status = p.status(ctx)
-	p.reconnectWhenAvailable(ctx, resp.Status.Load)
 	return resp
 }
 

@@ -99,8 +99,6 @@ type Load struct {
 	Rejection string `json:"rejection,omitempty" since:"7"`
 	// Connections is the number of connections to PostgreSQL.
 	Connections int `json:"connections,omitempty"`
-	// loggingIn is the number of connections to PostgreSQL that are still logging in.
-	loggingIn int
 }
 
 // request is one line that ramd writes to the socket. The supervisor responds with one line and closes the connection.
