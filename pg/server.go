@@ -319,9 +319,6 @@ type WALSender struct {
 	ReplayLSN   LSN    `json:"replay_lsn,omitempty"`
 	// ReplayLag is the time that the standby took to replay the most recent WAL. It is zero if there was no recent WAL.
 	ReplayLag time.Duration `json:"replay_lag_ns,omitempty"`
-	// ClientAddr is the IP address from which the client has connected; empty for a Unix socket. It is not reported to
-	// other nodes.
-	ClientAddr string `json:"-"`
 }
 
 // ConfirmedBy reports whether a node has caught up with the server's WAL sender, and has confirmed WAL to it.

@@ -210,21 +210,6 @@ func (c *Client) Delegate(ctx context.Context, d Delegation, login Login) (left 
 	return status.Lease.Left, nil
 }
 
-// Hold makes new clients wait during an imminent restart. The port stays open until the guard of the next server claims
-// it or the hold expires. Hold returns ErrUnknownOp if the guard is too old. After any error, connections are refused
-// while the server is down.
-func (c *Client) Hold(ctx context.Context, h Hold) error {
-	_, err := c.call(ctx, request{Op: opHold, Hold: &h, SentNS: int64(clock.SinceBoot())})
-	return err
-}
-
-// HoldAfterCrash makes new clients wait, as Hold does, if the server exits unexpectedly. This is appropriate only if no
-// other node could become the primary. A nil h cancels the request. It returns the same errors as Hold.
-func (c *Client) HoldAfterCrash(ctx context.Context, h *Hold) error {
-	_, err := c.call(ctx, request{Op: opCrash, Hold: h})
-	return err
-}
-
 // PostmasterExited returns a channel that is closed when the postmaster has exited or the guard is lost. Other server
 // processes may run until Done is closed.
 func (c *Client) PostmasterExited() <-chan struct{} { return c.postmasterGone }

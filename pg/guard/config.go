@@ -51,8 +51,7 @@ type Config struct {
 	// guard hangs or dies while the server holds a lease. If the device cannot be opened, the guard only logs a
 	// warning.
 	Watchdog string `json:"watchdog,omitempty"`
-	// Hold makes new clients wait until the server accepts connections. If Hold is nil, PostgreSQL rejects clients
-	// during startup as usual.
+	// Hold is ignored.
 	Hold *Hold `json:"hold,omitempty"`
 	// SpawnedNS is the time of the call of Spawn, on CLOCK_BOOTTIME. Spawn sets it.
 	SpawnedNS int64 `json:"spawned_ns,omitempty"`

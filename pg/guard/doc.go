@@ -19,5 +19,5 @@
 //
 // The package works only on Linux: it needs parent-death signals, child subreapers and /proc. See DESIGN.md.
 //
-// A standby has no lease. A hold makes new clients wait during a restart, instead of refusing them.
+// A standby has no lease.
 package guard

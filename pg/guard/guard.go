@@ -2,7 +2,6 @@ package guard
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -43,14 +42,6 @@ type guard struct {
 	idleListeners []int
 	// watchdog is fed while the lease is valid.
 	watchdog *watchdog
-	// hold keeps new clients waiting. It is nil unless the server restarts.
-	hold *hold
-	// crashHold is the hold to start if the server exits unexpectedly. spare holds duplicates of the postmaster's
-	// listening sockets for that hold, because they cannot be duplicated after a crash.
-	crashHold *Hold
-	spare     []int
-	// holdDecided is set by decideHold.
-	holdDecided bool
 
 	state     State
 	requested string
@@ -84,15 +75,6 @@ func (g *guard) start() error {
 		}
 		g.watchdog.open()
 	}
-	if cfg.Hold != nil {
-		// The hold is shortened by the time since Spawn. It lasts only for this startup, so it does not keep the port
-		// open if the postmaster exits.
-		g.hold = newHold(cfg.Hold.since(time.Duration(cfg.SpawnedNS)), false)
-	}
-	// The guard of the previous server may still keep the port open for waiting clients.
-	if err := ReleasePort(context.Background(), cfg.Socket); err != nil {
-		g.logger.Warn().Err(err).Msg("PostgreSQL's port may still be in use")
-	}
 	startedCh := make(chan started, 1)
 	g.started = time.Now()
 	go g.server.run(cfg, startedCh)
@@ -103,13 +85,6 @@ func (g *guard) start() error {
 	}
 	g.pid = first.pid
 	g.logger.Info().Int("postmaster", g.pid).Str("data_dir", cfg.DataDir).Msg("postmaster started")
-	if cfg.Hold != nil {
-		go func(h *hold) {
-			if err := h.coverUntilReady(g.pid, cfg.DataDir); err != nil && g.server.exit() == nil {
-				g.logger.Info().Err(err).Msg("clients are refused while PostgreSQL starts, because the guard cannot copy its sockets")
-			}
-		}(g.hold)
-	}
 	return nil
 }
 
@@ -124,13 +99,12 @@ func (g *guard) loop(signals <-chan os.Signal) {
 	for {
 		select {
 		case <-g.server.gone:
-			g.finish(signals)
+			g.finish()
 			return
 		case <-orphaned:
 			// A failover can begin now, while the remaining processes are being killed.
 			orphaned = nil
 			g.closeIdleListeners()
-			g.decideHold()
 			g.control.broadcast(message{Version: Protocol, Event: eventClearing, Status: g.snapshot()})
 		case <-g.lease.expired:
 			g.fence()
@@ -144,7 +118,6 @@ func (g *guard) loop(signals <-chan os.Signal) {
 			g.feedWatchdog()
 		case sig := <-signals:
 			g.fence()
-			g.hold.end()
 			g.logger.Info().Stringer("signal", sig).Msg("the guard received a signal; stopping PostgreSQL")
 			if g.stop(Fast, g.cfg.StopTimeout) != nil {
 				_ = g.kill(opKill)
@@ -233,10 +206,6 @@ func (g *guard) execute(r request) message {
 		err = g.renew(r, Suspend)
 	case opDelegate:
 		err = g.delegate(r)
-	case opHold:
-		err = g.holdClients(r)
-	case opCrash:
-		err = g.holdAfterCrash(r.Hold)
 	default:
 		err = &Error{CodeUnknownOp, fmt.Sprintf("operation %q is unknown to this guard (protocol %d, ramd %s)", r.Op,
 			Protocol, g.cfg.Version)}
@@ -355,8 +324,7 @@ func (g *guard) snapshot() *Status {
 
 // finish is called when all server processes have exited. ramd may start the next server as soon as it receives
 // eventEnded. finish therefore writes the exit record and releases the socket and the lock before it sends that event.
-// The port may stay open for the next server.
-func (g *guard) finish(signals <-chan os.Signal) {
+func (g *guard) finish() {
 	g.confirmer.stop()
 	g.closeIdleListeners()
 	status := g.snapshot()
@@ -372,20 +340,11 @@ func (g *guard) finish(signals <-chan os.Signal) {
 	if err := removeLocksOf(g.cfg.User, g.cfg.DataDir, status.Exit.PID); err != nil {
 		g.logger.Warn().Err(err).Msg("could not remove PostgreSQL's lock file; the next start removes it")
 	}
-	g.decideHold() // the loop may have seen server.gone before postmasterGone
-	keeper, err := keepPort(g.hold, g.cfg.Socket)
-	if err != nil {
-		g.logger.Warn().Err(err).Msg("could not keep PostgreSQL's port open; clients are refused until it runs again")
-	}
 	g.watchdog.close()
 	g.control.stopListening()
 	g.lock.Close()
 	g.control.broadcast(message{Version: Protocol, Event: eventEnded, Status: status})
 	g.control.close()
-	// The process remains only to keep the port open, until the next guard requests it or the hold expires.
-	if keeper != nil {
-		keeper.run(signals)
-	}
 }
 
 func writeExit(path string, e Exit) error {

@@ -96,8 +96,6 @@ const (
 	opStop   = "stop"
 	opKill   = "kill"
 	opRenew  = "renew"
-	opHold   = "hold"
-	opCrash  = "hold_after_crash"
 
 	opRenewSuspendable = "renew_suspendable"
 	opDelegate         = "delegate"
@@ -120,7 +118,7 @@ type request struct {
 	Term   uint64 `json:"term,omitempty"`
 	TTLMS  int64  `json:"ttl_ms,omitempty"`
 	SentNS int64  `json:"sent_ns,omitempty"`
-	// Hold is the argument of opHold and opCrash.
+	// Hold is ignored.
 	Hold *Hold `json:"hold,omitempty"`
 	// Login is an argument of opDelegate.
 	Login *Login `json:"login,omitempty" since:"7"`
@@ -154,7 +152,6 @@ const (
 	CodeStaleTerm = "stale_term"
 	CodeLate      = "late"
 	CodeTimer     = "timer"
-	CodeHold      = "hold"
 
 	CodeNotDelegable = "not_delegable"
 )

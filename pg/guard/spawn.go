@@ -28,8 +28,7 @@ func Spawn(ctx context.Context, command []string, cfg Config) (*Client, error) {
 	if len(command) == 0 {
 		return nil, errors.New("guard: no command to start it with")
 	}
-	// The initial lease and hold are counted from now, because the guard may wait seconds for a previous server to
-	// exit.
+	// The initial lease is counted from now, because the guard may wait seconds for a previous server to exit.
 	cfg.SpawnedNS = int64(clock.SinceBoot())
 	startup, err := launch(ctx, command, cfg)
 	if err != nil {

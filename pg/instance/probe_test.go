@@ -45,7 +45,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 			State: pg.ServerRunning, Guarded: true, Timeline: 1, LSN: end, Settings: settings, PendingRestart: []string{},
 			Defaults: pg.DefaultStandbyMinimum(a.Config.Major),
 			Senders: []pg.WALSender{{
-				Application: "b", ClientAddr: "127.0.0.1", State: "streaming", SyncState: "async",
+				Application: "b", State: "streaming", SyncState: "async",
 				SentLSN: end, FlushLSN: end, ReplayLSN: end,
 			}},
 			Slots: []pg.Slot{{Name: "ram_b", Active: true, WALStatus: "reserved"}},

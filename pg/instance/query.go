@@ -61,7 +61,7 @@ FROM pg_stat_activity WHERE backend_type = 'startup' AND (SELECT pg_is_in_recove
 
 	sendersQuery = `
 SELECT application_name, coalesce(state, ''), coalesce(sync_state, ''), sent_lsn, flush_lsn, replay_lsn,
-  coalesce(extract(epoch FROM replay_lag), 0)::float8, coalesce(host(client_addr), '')
+  coalesce(extract(epoch FROM replay_lag), 0)::float8
 FROM pg_stat_replication ORDER BY application_name, pid`
 
 	// The columns two_phase and failover were added in PostgreSQL 14 and 17. A logical slot is listed as soon as its
@@ -220,7 +220,7 @@ func isBlocked(pid int) bool {
 
 func scanSender(row pgx.CollectableRow) (s pg.WALSender, err error) {
 	var lag float64 // in seconds
-	err = row.Scan(&s.Application, &s.State, &s.SyncState, &s.SentLSN, &s.FlushLSN, &s.ReplayLSN, &lag, &s.ClientAddr)
+	err = row.Scan(&s.Application, &s.State, &s.SyncState, &s.SentLSN, &s.FlushLSN, &s.ReplayLSN, &lag)
 	s.ReplayLag = time.Duration(lag * float64(time.Second))
 	return s, err
 }

@@ -39,8 +39,6 @@ type StartOptions struct {
 	// ReturnOnWALWait makes Start return ErrStillStarting as soon as the server is waiting for WAL, which may never
 	// become available, or for a snapshot; see pg.Server.AwaitsSnapshot.
 	ReturnOnWALWait bool
-	// Hold makes new connections wait until the server accepts them. If it is nil, they are refused.
-	Hold *guard.Hold
 	// Watchdog is the kernel watchdog, such as /dev/watchdog, that the guard uses while there
 	// is a lease. It may be empty.
 	Watchdog string
@@ -123,11 +121,8 @@ func (p *Process) checkStartable(ctx context.Context) error {
 	if err := p.dir.State.Prepare(); err != nil {
 		return err
 	}
-	// A guard may itself be keeping the port open, so that clients wait for this start.
-	if err := CheckPort(p.cfg.address(), p.cfg.Port); err != nil && !KeepsPort(p.cfg.StateDir) {
-		return err
-	}
-	return nil
+	guard.ReleasePort(ctx, p.guardSocket())
+	return CheckPort(p.cfg.address(), p.cfg.Port)
 }
 
 // guardConfig returns the guard's configuration, including the postmaster's command line. For a server without a
@@ -157,7 +152,7 @@ func (p *Process) guardConfig(o StartOptions) guard.Config {
 		Env:     p.dir.Environment("PGDATA=" + p.cfg.DataDir),
 		DataDir: p.cfg.DataDir, ServerSockets: sockets, User: p.dir.User,
 		Socket: p.guardSocket(), ExitFile: p.exitFile(), ServerLog: p.LogFile(), GuardLog: p.guardLog(),
-		Lease: o.Lease, Term: o.Term, Watchdog: o.Watchdog, Hold: o.Hold,
+		Lease: o.Lease, Term: o.Term, Watchdog: o.Watchdog,
 	}
 }
 

@@ -47,7 +47,6 @@ func TestFaultsWithoutFailover(t *testing.T) {
 		{"a commit without its standby is not acknowledged", commitWithoutStandby},
 		{"ramd of the primary replaced: its PostgreSQL keeps running", ramdReplaced},
 		{"ramd of the primary frozen for longer than detect: its PostgreSQL keeps running", ramdFrozen},
-		{"the primary restarts: new clients wait", restartInPlace},
 		{"the host of a standby is lost: its readers move to another server", readersLoseTheirHost},
 		{"all hosts lose power", allHostsLosePower},
 	} {

@@ -15,7 +15,7 @@ import (
 )
 
 // BenchmarkRestartAgainstSwitchover alternately measures how long commits pause during a restart of the primary and
-// during a switchover. It reports the medians and their ratio. The client is not held, as in BenchmarkRestartPrimary.
+// during a switchover. It reports the medians and their ratio.
 func BenchmarkRestartAgainstSwitchover(b *testing.B) {
 	const rounds = 9
 	for b.Loop() {

@@ -9,10 +9,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/monitor/status"
@@ -305,5 +308,16 @@ func TestClusterRejectsUnreadableState(t *testing.T) {
 	c.Start("a")
 	c.Apply("")
 	c.CheckHealthy()
-	c.Part("after a crash of the only server, new clients wait", func(t *testing.T) { crashOfOnlyServer(t, c) })
+	c.Part("the only server is restarted after a crash", func(t *testing.T) {
+		crashed := c.Postmaster("a")
+		config := c.Connect("a").Config()
+		if err := syscall.Kill(crashed, syscall.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
+		c.Until("another postmaster serves a client", func() bool {
+			conn, err := pgx.ConnectConfig(t.Context(), config)
+			return err == nil && conn.Close(t.Context()) == nil && c.Postmaster("a") != crashed
+		})
+		c.CheckHealthy()
+	})
 }

@@ -37,8 +37,8 @@ type Host interface {
 	WriteSecretFiles(a state.Assignment) error
 	// WriteConfig writes the configuration files of a stopped server.
 	WriteConfig(a state.Assignment) error
-	// Start starts the server under the guard. If holdsClients is set, new clients of a primary wait until it is ready.
-	Start(ctx context.Context, a state.Assignment, holdsClients bool) error
+	// Start starts the server under the guard.
+	Start(ctx context.Context, a state.Assignment) error
 }
 
 // Server is a server that is being adopted. Only the agent's goroutine may use it.
@@ -64,8 +64,7 @@ func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan
 	case nodeplan.ActWrite:
 		return s.rollBackIfStopped(ctx, a, ordinary())
 	case nodeplan.ActStart:
-		// New clients of a primary wait until it is ready.
-		return s.start(ctx, a, true)
+		return s.start(ctx, a)
 	case nodeplan.ActStop:
 		return withoutManager(s.Instance, replacesPrimary(a), ordinary)
 	case nodeplan.ActPromote:
@@ -213,21 +212,21 @@ func (s Server) restart(ctx context.Context, a state.Assignment) error {
 	if err := s.Host.WriteConfig(a); err != nil {
 		return s.rollBackIfStopped(ctx, a, err)
 	}
-	return s.start(ctx, a, false) // clients are not held: they have been refused since the stop, and retry immediately
+	return s.start(ctx, a)
 }
 
 // start starts the server. If that fails during the adoption, it rolls back to the previous configuration. Once an
 // adopted primary has started, its manager is terminated.
-func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool) error {
+func (s Server) start(ctx context.Context, a state.Assignment) error {
 	if !replacesPrimary(a) {
-		return s.rollBackIfStopped(ctx, a, s.Host.Start(ctx, a, holdsClients))
+		return s.rollBackIfStopped(ctx, a, s.Host.Start(ctx, a))
 	}
 	defer resumeManager(s.Instance)
 	err := suspendManager(s.Instance) // the previous ramd may have been killed before it suspended the manager
 	if err != nil {
 		return s.rollBackIfStopped(ctx, a, err)
 	}
-	if err := s.Host.Start(ctx, a, holdsClients); err != nil {
+	if err := s.Host.Start(ctx, a); err != nil {
 		return s.rollBackIfStopped(ctx, a, err)
 	}
 	return s.stopManager(ctx)

@@ -94,10 +94,3 @@ func (s *AppliedSerials) Serial() uint64 {
 	defer s.mu.Unlock()
 	return s.appliedSerial
 }
-
-// PID returns the PID of the postmaster in the latest complete observation, or zero.
-func (s *AppliedSerials) PID() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.serverPID
-}

@@ -34,7 +34,6 @@ const (
 // goroutine calls it.
 type Controller struct {
 	// Observations update these parts directly. They are never nil.
-	Clients  *ClientHolder
 	Settings *StartSettingsStore
 	Applied  *AppliedSerials
 
@@ -62,7 +61,7 @@ func New(env local.Environment, c Config) *Controller {
 	return &Controller{
 		env: env, latest: c.Latest, lease: c.Lease, passwords: c.Passwords, certificates: c.Certificates,
 		watchdog: c.Watchdog,
-		Clients:  &ClientHolder{env: env}, Settings: &StartSettingsStore{env: env}, Applied: &AppliedSerials{env: env},
+		Settings: &StartSettingsStore{env: env}, Applied: &AppliedSerials{env: env},
 	}
 }
 
@@ -197,13 +196,10 @@ func (c *Controller) Detach(ctx context.Context, inst *instance.Instance, a stat
 	return nil
 }
 
-// Start starts the server. If holdsClients is set, new clients of a primary wait until it accepts connections. A client
-// that connects too early is then delayed by a second, until TCP retransmits its SYN. A primary starts only with a
-// lease. If the server rejects its configuration, Start retries with the values that last worked, and without manual
-// changes. The error matches agent.ErrImpossible if a standby must be cloned.
-func (c *Controller) Start(
-	ctx context.Context, inst *instance.Instance, a state.Assignment, holdsClients bool,
-) (err error) {
+// Start starts the server. A primary starts only with a lease. If the server rejects its configuration, Start retries
+// with the values that last worked, and without manual changes. The error matches agent.ErrImpossible if a standby must
+// be cloned.
+func (c *Controller) Start(ctx context.Context, inst *instance.Instance, a state.Assignment) (err error) {
 	if err = c.WriteSecretFiles(inst, a); err != nil {
 		return err
 	}
@@ -228,9 +224,6 @@ func (c *Controller) Start(
 		}
 		options.SocketDirs = append(options.SocketDirs, defaultDirs...)
 		if a.Role() == state.RolePrimary {
-			if holdsClients {
-				options.Hold = c.Clients.hold(ctx) // may perform a DNS lookup
-			}
 			// Read the lease just before the start, because the preceding steps have used part of it.
 			options.Lease, err = c.lease.RemainingFor(a.Term)
 			if err != nil {

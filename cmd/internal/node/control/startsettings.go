@@ -190,7 +190,6 @@ func (c *Controller) StopToRestart(ctx context.Context, inst *instance.Instance,
 		if a.Role() != state.RolePrimary {
 			return c.StopWithoutReaders(ctx, inst)
 		}
-		c.Clients.holdClients(ctx, inst)
 		return inst.Process.Stop(agent.Committed(ctx), guard.Fast, StopTimeout)
 	}
 	c.env.Log.Error().Str("reason", reason).

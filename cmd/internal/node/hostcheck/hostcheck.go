@@ -183,12 +183,9 @@ func (h *Result) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, 
 	if h.Data.State == pg.DirAbsent {
 		h.Add(dir.CheckCreatable(), node, "data_dir")
 	}
-	// During a restart, the server's guard keeps the port open, which would appear as a conflict.
-	if !instance.KeepsPort(ck.env.StateDir) {
-		address := ck.env.Resolver.Address(n.Host)
-		h.Add(instance.CheckPort(address, n.Ports.Postgres, ck.server.DataDir(), path), node, "ports.postgres", "host")
-		h.checkEndpointPort(c, n, address, ck.server.DataDir())
-	}
+	address := ck.env.Resolver.Address(n.Host)
+	h.Add(instance.CheckPort(address, n.Ports.Postgres, ck.server.DataDir(), path), node, "ports.postgres", "host")
+	h.checkEndpointPort(c, n, address, ck.server.DataDir())
 }
 
 // checkReplacement checks that the data directory could be replaced, as by a clone, and that no repository would move

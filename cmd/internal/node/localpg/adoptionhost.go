@@ -43,6 +43,6 @@ func (h adoptionHost) WriteConfig(a state.Assignment) error {
 	return h.inst.Data.Conf.Write(pgconf.FilesFor(a, h.m.control.ConfigPaths(h.inst, a, observed)))
 }
 
-func (h adoptionHost) Start(ctx context.Context, a state.Assignment, holdsClients bool) error {
-	return h.m.start(ctx, h.inst, a, holdsClients)
+func (h adoptionHost) Start(ctx context.Context, a state.Assignment) error {
+	return h.m.start(ctx, h.inst, a)
 }

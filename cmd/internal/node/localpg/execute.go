@@ -31,13 +31,6 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	if err != nil {
 		return err
 	}
-	// The guard may still hold the port for a restart of the primary. Refused clients try the other nodes.
-	if a.Role() != state.RolePrimary {
-		if err := inst.Clients.AdmitClients(ctx); err != nil {
-			m.env.Log.Warn().Err(err).
-				Msg("clients may wait for PostgreSQL on this node, although it is no longer the primary")
-		}
-	}
 	switch action.Kind {
 	case nodeplan.ActStop, nodeplan.ActShutDown, nodeplan.ActKill, nodeplan.ActKillStuck, nodeplan.ActAbandon:
 		// While this is set, WAL archiving does not delay the shutdown.
@@ -85,8 +78,7 @@ func (m *Manager) execute(
 	case nodeplan.ActMoveWAL:
 		return m.walMover.move(ctx, inst, a)
 	case nodeplan.ActStart:
-		// New clients of a primary wait until it is ready.
-		return m.start(ctx, inst, a, true)
+		return m.start(ctx, inst, a)
 	case nodeplan.ActStop:
 		if action.Step == state.StepRestart {
 			return m.control.StopToRestart(ctx, inst, a)
@@ -142,7 +134,7 @@ func reportCheckpoints(ctx context.Context, inst *instance.Instance, progress fu
 }
 
 // start starts the server for its assignment, whatever the origin of its data directory.
-func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.Assignment, holdsClients bool) error {
+func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	if a.Duty.Kind == state.DutyFollow && m.latest.Observation().Data.WasPrimary() {
 		// Their owners start again on the new primary, and would never drop them here.
 		if err := standby.RemoveTableCopySlots(inst.Data); err != nil {
@@ -152,7 +144,7 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 	// A standby loads the copies of the primary's logical slots only when it starts.
 	m.SlotCopies.Install(inst, a)
 	// RecordStart returns the error, and stores it if it is that of a newly upgraded data directory.
-	return upgrade.New(inst.Data).RecordStart(m.control.Start(ctx, inst, a, holdsClients))
+	return upgrade.New(inst.Data).RecordStart(m.control.Start(ctx, inst, a))
 }
 
 // restore restores the data directory from a backup, and tracks whether that stalls.

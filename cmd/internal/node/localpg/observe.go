@@ -45,7 +45,6 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 		go m.serverAvailable(m.env.Lifetime)
 	}
 	m.latest.SetObservation(observed)
-	m.control.Clients.RecordSenderAddrs(observed.Server.Senders)
 	m.Server.Watch(observed.Server)
 	m.warnAboutServer()
 	return observed, err

@@ -18,7 +18,6 @@ func (m *Manager) RenewLease(ctx context.Context, lease liveness.Lease) error {
 	if !sent {
 		return err
 	}
-	m.control.Clients.PrepareCrash(ctx, inst, m.control.Applied.PID())
 	m.observeIfResumed()
 	return nil
 }

@@ -239,8 +239,7 @@ func (rl *Releaser) rollBack(
 	if err := inst.Data.Conf.Write(pgconf.FilesFor(a, rl.env.FixedConfigPaths(inst))); err != nil {
 		return err
 	}
-	// The guard does not hold new clients during this start.
-	return rl.control.Start(ctx, inst, a, false)
+	return rl.control.Start(ctx, inst, a)
 }
 
 // removeOthers removes unused configuration files from the data directory. The user's own files are kept. Content that

@@ -2,52 +2,26 @@ package instance
 
 import (
 	"context"
-	"path/filepath"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/ramhq/ram/pg/guard"
 )
 
-// Clients holds and drains client connections around planned interruptions. The guard can keep the server's port open
-// during a restart, so that new connections wait instead of being refused.
+// Clients drains and ends client connections around planned interruptions.
 type Clients struct {
 	*installation
 	process  *Process
 	sessions *Sessions
 }
 
-// Before a restart, newly connected clients have shortestGrace to log in, and open transactions have up to longestGrace
-// to finish.
 const (
-	shortestGrace = 50 * time.Millisecond
-	longestGrace  = 300 * time.Millisecond
+	// transactionGrace is how long the open transactions of readers may take to finish before a stop.
+	transactionGrace = 250 * time.Millisecond
 	// readersGrace is how long poolers may take to redirect read-only clients to another server. A server that does not
 	// respond within poolerQueryTimeout is assumed to have no poolers.
 	readersGrace       = 2 * time.Second
 	poolerQueryTimeout = time.Second
 )
-
-// HoldClients prepares for an imminent restart: it makes new connections wait and gives short transactions time to
-// finish. Set StartOptions.Hold to keep clients waiting until the server accepts connections again.
-//
-// It returns guard.ErrNoGuard if the server has no guard. After any error, new connections are refused during the
-// restart.
-func (c *Clients) HoldClients(ctx context.Context, h guard.Hold) error {
-	client := c.process.runningGuard()
-	if client == nil {
-		return guard.ErrNoGuard
-	}
-	if err := client.Hold(ctx, h); err != nil {
-		return err
-	}
-	if err := sleep(ctx, shortestGrace); err != nil {
-		return err
-	}
-	c.awaitTransactions(ctx)
-	return nil
-}
 
 // DrainReaders makes poolers redirect their read-only clients to other servers before this server stops, and gives
 // short transactions time to finish. It does nothing on a primary.
@@ -74,7 +48,7 @@ func (c *Clients) DrainReaders(ctx context.Context, poolerRole string) error {
 
 // awaitTransactions waits briefly until no client is in a transaction.
 func (c *Clients) awaitTransactions(ctx context.Context) {
-	c.await(ctx, longestGrace-shortestGrace, `SELECT NOT EXISTS (SELECT FROM pg_stat_activity
+	c.await(ctx, transactionGrace, `SELECT NOT EXISTS (SELECT FROM pg_stat_activity
 		WHERE backend_type = 'client backend' AND state <> 'idle' AND pid <> pg_backend_pid())`)
 }
 
@@ -90,7 +64,7 @@ func (c *Clients) await(ctx context.Context, limit time.Duration, query string, 
 			if err != nil || done {
 				return err
 			}
-			if err := sleep(ctx, holdPoll); err != nil {
+			if err := sleep(ctx, awaitInterval); err != nil {
 				return err
 			}
 		}
@@ -114,26 +88,5 @@ func (c *Clients) TransactionStarts(ctx context.Context, pids []int) (map[int]ti
 	return starts, err
 }
 
-// holdPoll is the polling interval of await.
-const holdPoll = 10 * time.Millisecond
-
-// HoldClientsAfterCrash makes new connections wait if the server exits unexpectedly. If h is nil, they are refused. It
-// returns guard.ErrNoGuard if the server has no guard.
-func (c *Clients) HoldClientsAfterCrash(ctx context.Context, h *guard.Hold) error {
-	client := c.process.runningGuard()
-	if client == nil {
-		return guard.ErrNoGuard
-	}
-	return client.HoldAfterCrash(ctx, h)
-}
-
-// AdmitClients undoes HoldClients on the port of a stopped server: connections are refused from then on, so that
-// clients try other nodes.
-func (c *Clients) AdmitClients(ctx context.Context) error {
-	return guard.ReleasePort(ctx, c.guardSocket())
-}
-
-// KeepsPort reports whether a guard is keeping the port of a restarting server open. stateDir is Config.StateDir.
-func KeepsPort(stateDir string) bool {
-	return guard.KeepsPort(filepath.Join(stateDir, guardSocketName))
-}
+// awaitInterval is the polling interval of await.
+const awaitInterval = 10 * time.Millisecond
