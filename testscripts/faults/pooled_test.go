@@ -82,7 +82,7 @@ func dropsLostPrimary(c *Cluster) {
 	}
 	select {
 	case <-failed:
-	case <-time.After(5 * time.Second): // only for the delivery of the error; the TCP timeout is 20 s
+	case <-time.After(5 * time.Second): // only for the delivery of the error; keepalives take 25 s
 		c.T().Error("the client still waits for the old primary")
 	}
 	c.Repair()

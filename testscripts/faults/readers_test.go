@@ -13,7 +13,7 @@ import (
 )
 
 // readersLoseTheirHost partitions a standby to which the primary's pooler routes readers. Every reader must continue
-// elsewhere during the partition instead of hanging.
+// elsewhere during the partition instead of hanging, which needs the supervisor to end the transactions there.
 func readersLoseTheirHost(c *Cluster) {
 	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {

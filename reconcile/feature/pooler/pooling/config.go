@@ -133,7 +133,7 @@ func (c Config) Text(to Server, routes Routes, v Version) string {
 	set("pool_mode", string(c.Pooler.Mode))
 	set("max_client_conn", c.Pooler.MaxClientConn)
 	set("default_pool_size", c.Pooler.PoolSize)
-	c.setTimeouts(set, v)
+	c.setTimeouts(set)
 	// Java drivers send extra_float_digits, with a value equivalent to PostgreSQL's default. Some drivers forward
 	// tcp_user_timeout, from ramctrl connect dsn, instead of using it themselves.
 	set("ignore_startup_parameters", "extra_float_digits,tcp_user_timeout")
@@ -147,7 +147,7 @@ func (c Config) Text(to Server, routes Routes, v Version) string {
 	return text.String()
 }
 
-func (c Config) setTimeouts(set func(name string, value any), v Version) {
+func (c Config) setTimeouts(set func(name string, value any)) {
 	seconds := func(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
 	// PgBouncer treats a login that a planned change interrupts as failed. By default it would retry after 15 s, and
 	// reject all clients until then.
@@ -160,18 +160,16 @@ func (c Config) setTimeouts(set func(name string, value any), v Version) {
 	set("client_login_timeout", seconds(max(20*time.Second+2*c.Pooler.HoldTimeout.Std(), c.LongWait)))
 	// A lost host does not respond. Readers can switch to another server immediately. Writers may have no new primary
 	// yet, and after a timeout PgBouncer rejects clients that could have waited for one.
-	connect, idle, interval, unacknowledgedMS := 15, 10, 5, 20000
+	connect := 15
 	if c.Reads {
-		connect, idle, interval, unacknowledgedMS = 2, 2, 1, 5000
+		connect = 2
 	}
 	set("server_connect_timeout", connect)
-	set("tcp_keepidle", idle)
-	set("tcp_keepintvl", interval)
+	// Only keepalives detect a lost peer. tcp_user_timeout would also disconnect a live one that does not read, such as a
+	// slow client, or a server whose COPY waits for a lock.
+	set("tcp_keepidle", 10)
+	set("tcp_keepintvl", 5)
 	set("tcp_keepcnt", 3)
-	if v.AtLeast(1, 13) {
-		// TCP sends no keepalives while data is unacknowledged, and by default retransmits it for 15 minutes.
-		set("tcp_user_timeout", unacknowledgedMS)
-	}
 }
 
 // TLSText returns the lines of Text that concern TLS.

@@ -87,7 +87,7 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 		}
 		for _, line := range []string{
 			"* = host=10.0.0.2 port=5433 auth_user=ram_pooler\n", "listen_port = 6432\n", "server_tls_sslmode = verify-full\n",
-			"client_tls_sslmode = allow\n", "client_tls_ca_file = /ca\n", "tcp_user_timeout = 20000\n",
+			"client_tls_sslmode = allow\n", "client_tls_ca_file = /ca\n", "tcp_keepidle = 10\n",
 			"server_login_retry = 0.1\n",
 		} {
 			if !strings.Contains(text, line) {
@@ -96,8 +96,8 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 		}
 	}
 	c.Reads = true
-	if text := c.Text(to, nil, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "tcp_user_timeout = 5000\n") {
-		t.Errorf("the read port lacks its shorter TCP timeout:\n%s", text)
+	if text := c.Text(to, nil, pooling.Version{Major: 1, Minor: 18}); strings.Contains(text, "tcp_user_timeout =") {
+		t.Errorf("the read port would disconnect a slow reader:\n%s", text)
 	}
 	if _, err := pooling.ParseVersion("bash: pgbouncer: command not found"); err == nil {
 		t.Error("an error message was parsed as a version")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 	"strconv"
 	"unsafe"
 
@@ -26,26 +27,65 @@ func connectionIn(row map[string]string) connection {
 	return connection{uint16(localPort), netip.AddrPortFrom(address.Unmap(), uint16(port))}
 }
 
-// dropReplaced ends the transactions that PgBouncer still has on its previous server, so that they fail at once. After a
-// reload, PgBouncer itself closes such a connection only when its transaction has ended, which on a lost host takes until
-// a TCP timeout. Its command KILL would also disconnect idle clients. The caller holds mu.
-func (p *process) dropReplaced(ctx context.Context) error {
-	pid, _ := p.bouncer.state()
-	if pid == 0 {
-		return nil
+// replacedServers returns the rows of SHOW SERVERS for the connections that PgBouncer closes after their transaction. On
+// a lost host, that can take 15 minutes. The caller holds mu.
+func (p *process) replacedServers(ctx context.Context) (replaced []map[string]string, err error) {
+	if !p.bouncer.running() {
+		return nil, nil
 	}
 	servers, err := command(ctx, p.settings.Config, "SHOW SERVERS")
-	replaced := map[connection]bool{}
-	linked := map[string]bool{}
 	for _, server := range servers {
 		// With TLS, a reload can mark every connection, including those to an origin.
 		if server["close_needed"] == "1" && !p.routes[server["database"]].ToOrigin() {
-			replaced[connectionIn(server)] = true
-			linked[server["link"]] = true
+			replaced = append(replaced, server)
 		}
 	}
-	if len(replaced) == 0 {
+	return replaced, err
+}
+
+// dropReplaced ends the transactions that PgBouncer still has on a previous server, so that they fail at once. It
+// considers the servers whose address satisfies isGone. The caller holds mu.
+func (p *process) dropReplaced(ctx context.Context, isGone func(netip.AddrPort) bool) error {
+	servers, err := p.replacedServers(ctx)
+	servers = slices.DeleteFunc(servers, func(row map[string]string) bool { return !isGone(connectionIn(row).peer) })
+	if len(servers) == 0 {
 		return err
+	}
+	err = p.resetConnections(ctx, servers)
+	// In a planned change, the server has closed its connections, and the clients that wait must stay connected.
+	if err == nil || p.hold != nil {
+		return err
+	}
+	p.log.Warn().Err(err).Msg("could not close single connections to the previous server; " +
+		"disconnecting all clients of their databases")
+	return p.killDatabases(ctx, servers)
+}
+
+// killDatabases disconnects all clients, including idle ones, of the databases with a transaction in rows of SHOW
+// SERVERS. The caller holds mu.
+func (p *process) killDatabases(ctx context.Context, servers []map[string]string) (err error) {
+	databases := map[string]bool{}
+	for _, server := range servers {
+		if server["link"] != "" {
+			databases[server["database"]] = true
+		}
+	}
+	ctx = context.WithoutCancel(ctx) // KILL pauses the database, so RESUME must follow
+	for database := range databases {
+		err = errors.Join(err, killDatabase(ctx, p.settings.Config, database))
+		p.resumeOrRestart(ctx, func() error { return resumeDatabase(ctx, p.settings.Config, database) })
+	}
+	return err
+}
+
+// resetConnections ends the connections in rows of SHOW SERVERS, and those of their clients. The caller holds mu.
+func (p *process) resetConnections(ctx context.Context, servers []map[string]string) error {
+	pid, _ := p.bouncer.state()
+	replaced := map[connection]bool{}
+	linked := map[string]bool{}
+	for _, server := range servers {
+		replaced[connectionIn(server)] = true
+		linked[server["link"]] = true
 	}
 
 	// PgBouncer would send the clients a fatal error and close their connections. lib/pq takes either as proof that

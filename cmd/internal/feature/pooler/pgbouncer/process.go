@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/netip"
 	"os"
 	"reflect"
 	"slices"
@@ -56,9 +57,11 @@ type process struct {
 	awaited       awaited
 	// With Config.Reads, the goroutine that stopFollowing stops selects the standby instead. watched holds the settings
 	// that the goroutine uses, and progress holds the replay progress that it has observed.
-	watched    Settings
-	progress   pooling.Progress
-	background sync.WaitGroup
+	watched  Settings
+	progress pooling.Progress
+	// hasReplaced is set while readers may have transactions on a previous server.
+	hasReplaced bool
+	background  sync.WaitGroup
 }
 
 // awaited is a new primary to which clients will be routed, with the parameters for checking that it accepts writes.
@@ -364,11 +367,12 @@ func (p *process) retarget(ctx context.Context, to pooling.Server) error {
 	}
 	p.log.Info().Str("server", to.Node).Msg("routing clients to another server")
 	if keepsPrevious {
+		p.hasReplaced = p.bouncer.running()
 		return nil
 	}
-	if err := p.dropReplaced(ctx); err != nil {
+	if err := p.dropReplaced(ctx, func(netip.AddrPort) bool { return true }); err != nil {
 		p.log.Warn().Err(err).Msg("could not close the connections to the old primary; if its host is lost, " +
-			"their transactions fail after 20 s")
+			"their transactions fail only after a TCP timeout")
 	}
 	return nil
 }

@@ -2,6 +2,8 @@ package pgbouncer
 
 import (
 	"io"
+	"net"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -65,4 +67,20 @@ func TestDrainReadersWaitsForRerouting(t *testing.T) {
 		<-left
 	}
 	pgtest.WaitFor(t, "clients read from the primary", func() bool { return readAt("a") })
+}
+
+// TestFaultsWithoutFailover has the case of a host that is lost.
+func TestTheHostOfASlowOrStoppedServerIsNotLost(t *testing.T) {
+	server, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := netip.MustParseAddrPort(server.Addr().String())
+	if isHostLost(t.Context(), address) {
+		t.Error("the host of a server that accepts no connection counts as lost")
+	}
+	server.Close()
+	if isHostLost(t.Context(), address) {
+		t.Error("the host of a stopped server counts as lost")
+	}
 }

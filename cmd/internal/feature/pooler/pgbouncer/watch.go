@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"sync"
@@ -61,6 +63,8 @@ type watch struct {
 
 	mu   sync.Mutex
 	seen map[string]pooling.Observation // by node; only servers that have been polled
+	// connected has the addresses of the servers to which the watch has a session.
+	connected map[netip.AddrPort]bool
 }
 
 // watchServers starts polling each server. The caller must close the watch.
@@ -71,7 +75,10 @@ func watchServers(ctx context.Context, s Settings, pace pace, servers ...pooling
 }
 
 func newWatch(pace pace) *watch {
-	return &watch{pace: pace, changed: make(chan struct{}, 1), seen: map[string]pooling.Observation{}}
+	return &watch{
+		pace: pace, changed: make(chan struct{}, 1),
+		seen: map[string]pooling.Observation{}, connected: map[netip.AddrPort]bool{},
+	}
 }
 
 func (w *watch) start(ctx context.Context, s Settings, servers []pooling.Server) {
@@ -100,6 +107,20 @@ func (w *watch) observation(node string) pooling.Observation {
 	return w.seen[node]
 }
 
+// isConnected reports whether the watch has a session to the server at an address. It ends one that does not respond.
+func (w *watch) isConnected(address netip.AddrPort) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.connected[address]
+}
+
+func (w *watch) setConnected(conn net.Conn, connected bool) {
+	address, _ := netip.ParseAddrPort(conn.RemoteAddr().String()) // a TCP address is valid
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.connected[address] = connected
+}
+
 func (w *watch) set(s pooling.Observation) {
 	w.mu.Lock()
 	before := w.seen[s.Node]
@@ -122,6 +143,9 @@ func (w *watch) poll(ctx context.Context, s Settings, server pooling.Server) {
 	rerouted := false // readers were just routed away from the server, because it closed the session
 	for ctx.Err() == nil {
 		conn, err := s.connect(ctx, server)
+		if err == nil {
+			w.setConnected(conn.Conn(), true)
+		}
 		if rerouted && err == nil {
 			err = w.pause(ctx, conn, readerAvoidPeriod) // the new session signals to the server that it may stop
 			rerouted = err != nil
@@ -135,6 +159,7 @@ func (w *watch) poll(ctx context.Context, s Settings, server pooling.Server) {
 			}
 		}
 		if conn != nil {
+			w.setConnected(conn.Conn(), false)
 			_ = conn.Conn().Close() // skip the Terminate message, which could block on a lost host
 		}
 		if ctx.Err() != nil {
