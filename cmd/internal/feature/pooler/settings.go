@@ -22,6 +22,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
+// clientTLSFormat is the first format with pooling.Config.ClientTLS.
+const clientTLSFormat = 8
+
 // settings returns the settings of the pooler that routes clients to the primary.
 func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.Instance) (pgbouncer.Settings, error) {
 	own, poolerSpec := rec.Assignments[n.cfg.Node], *rec.Spec.Pooler
@@ -64,6 +67,10 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 	if own.TLS >= state.TLSOffered {
 		s.Config.RequireTLS = pooling.RequiresTLS(rec.Spec.Postgres.HBA)
 		s.Config.Certificate, s.Config.Key = inst.CertificateFile(), inst.CertificateFile()
+		// An earlier supervisor reports these as unknown. That warning must not stop a rolling upgrade.
+		if rec.Format >= clientTLSFormat {
+			s.Config.ClientTLS = pooling.NewClientTLS(own.Settings)
+		}
 		if own.TLSCAFile != "" {
 			s.Config.Certificate = inDir(inst.DataDir(), own.Settings["ssl_cert_file"])
 			s.Config.Key = inDir(inst.DataDir(), own.Settings["ssl_key_file"])

@@ -58,6 +58,8 @@ type Config struct {
 	Key         string `json:"key,omitempty"`
 	// RequireTLS rejects clients without TLS. See RequiresTLS.
 	RequireTLS bool `json:"require_tls,omitempty"`
+	// ClientTLS applies if there is a Certificate.
+	ClientTLS ClientTLS `json:"client_tls,omitzero" since:"8"`
 	// CAFile is the file with the CAs that verify the servers. If it is empty, servers are not verified.
 	CAFile string `json:"ca_file,omitempty"`
 	// HBA is the content of HBAFile. If it is empty, every client with the password of a role is admitted.
@@ -140,6 +142,7 @@ func (c Config) Text(to Server, routes Routes, v Version) string {
 	for _, name := range []string{"log_connections", "log_disconnections", "log_stats"} {
 		set(name, 0)
 	}
+	c.ClientTLS.write(set, v)
 	if v.KeepsPreparedStatements() && c.Pooler.Mode == spec.PoolTransactions {
 		set("max_prepared_statements", preparedStatements)
 	}
@@ -172,7 +175,7 @@ func (c Config) setTimeouts(set func(name string, value any)) {
 	set("tcp_keepcnt", 3)
 }
 
-// TLSText returns the lines of Text that concern TLS.
+// TLSText returns the lines of Text that concern TLS, except those of ClientTLS.
 func (c Config) TLSText(routes Routes) string {
 	var text strings.Builder
 	c.setTLS(func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) }, routes)

@@ -47,6 +47,9 @@ type process struct {
 	certificate string
 	// startedTLS is the result of identifyTLS when PgBouncer was started.
 	startedTLS string
+	// loadedTLS is the value of Config.ClientTLS that PgBouncer has loaded. It replaces rejectedTLS, unless that is nil.
+	loadedTLS   pooling.ClientTLS
+	rejectedTLS *pooling.ClientTLS
 	// outdated is set until PgBouncer has reloaded its files, or external poolers have been notified of target. restart
 	// is set if PgBouncer must be restarted to load the files.
 	outdated, restart bool
@@ -115,6 +118,7 @@ func (p *process) commandLine(ctx context.Context) ([]string, error) {
 	}
 	p.outdated, p.restart = false, false
 	p.startedTLS = p.identifyTLS()
+	p.loadedTLS = p.clientTLS()
 	return []string{p.settings.Binary, p.settings.Config.File()}, nil
 }
 
@@ -123,6 +127,7 @@ func (p *process) commandLine(ctx context.Context) ([]string, error) {
 func (p *process) writeFiles() error {
 	p.certificate = identify(p.settings.Config)
 	c := p.settings.Config
+	c.ClientTLS = p.clientTLS()
 	return errors.Join(
 		p.writeCABundle(),
 		replaceFile(c.UsersFile(), pooling.Users(p.settings.Password, p.passwords)),
@@ -151,7 +156,7 @@ func identify(c pooling.Config) (text string) {
 
 // identifyTLS returns a fingerprint of the TLS settings and certificates in the files. The caller holds mu.
 func (p *process) identifyTLS() string {
-	return p.settings.Config.TLSText(p.routes) + p.certificate + p.routes.CAs()
+	return p.settings.Config.TLSText(p.routes) + fmt.Sprint(p.clientTLS()) + p.certificate + p.routes.CAs()
 }
 
 // execute runs a request from ramd.
@@ -276,7 +281,7 @@ func (p *process) loadAfterLogins(ctx context.Context, patience time.Duration) e
 		p.log.Info().Msg("restarting PgBouncer, because its version cannot reload TLS settings or certificates")
 		p.bouncer.restart()
 	default:
-		err = commandAfterLogins(ctx, p.settings.Config, "RELOAD", patience)
+		err = p.reloadOrKeepTLS(ctx, patience)
 	}
 	p.outdated = err != nil
 	return err
