@@ -48,7 +48,6 @@ RUNS         = 3
 SCALE        = 10
 BACKUP_SCALE = 70
 BUSY_SCALE   = 40
-ORIGIN_MB    = 5120
 EARLIER      =
 DURATION     = 10s
 LASTING      = 1m
@@ -295,7 +294,7 @@ compare: build ## measure ram, Patroni and pgBackRest, and write tables and char
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestCompare$$' ./testscripts/compare -args \
 	  -out '$(abspath $(OUT))' -rows '$(value ROWS)' -contenders '$(value CONTENDERS)' -runs $(RUNS) \
 	  -scale $(SCALE) -backup-scale $(BACKUP_SCALE) -busy-scale $(BUSY_SCALE) -duration $(DURATION) \
-	  -origin-mb $(ORIGIN_MB) -lasting $(LASTING) -earlier '$(abspath $(EARLIER))'
+	  -lasting $(LASTING) -earlier '$(abspath $(EARLIER))'
 
 .PHONY: sim
 sim: ## simulate failover and reconciliation with SEEDS random fault schedules, beginning with SEED

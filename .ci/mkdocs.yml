@@ -99,7 +99,6 @@ nav:
           - reconcile/operation/adopt/DESIGN.md
           - reconcile/operation/majorupgrade/DESIGN.md
           - reconcile/operation/tlsrollout/DESIGN.md
-          - reconcile/feature/migration/DESIGN.md
           - reconcile/sim/DESIGN.md
       - Daemon:
           - cmd/DESIGN.md
@@ -114,4 +113,3 @@ nav:
           - pg/walstore/DESIGN.md
           - pg/instance/upgrade/DESIGN.md
           - pg/instance/hotset/DESIGN.md
-          - pg/logical/DESIGN.md

@@ -9,7 +9,6 @@
 set -euo pipefail
 
 versions=(postgresql=15.18 postgresql=17.10 postgresql=18.6)
-[[ ! ${RAM_TEST_NIGHTLY:-} ]] || versions+=(postgresql=13.23) # only as the origin of a migration
 (($# == 0)) || versions=("${@/#/postgresql=}")
 
 # Under root the servers run as another user, who cannot enter root's home directory.

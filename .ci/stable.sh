@@ -10,9 +10,6 @@ export LC_ALL=C
 
 readonly document=cmd/internal/server/httpapi/openapi.json released=.ci/released
 
-# The names that belong to experimental features, which stability.md lists. Their routes and fields are internal.
-readonly experimental='^[a-z-]+ (ramd_)?(migration|cutover|database_gated)'
-
 # values LABEL PATTERN PATH... prints LABEL with each Go string that follows PATTERN.
 values() {
   grep -rhoP --include='*.go' --exclude='*_test.go' "$2"'[^"]+(?=")' "${@:3}" | sed "s/^/$1 /"
@@ -51,7 +48,7 @@ check)
   ;;
 freeze)
   cp "$document" "$released/openapi.json"
-  names | grep -Ev "$experimental" | sort -u >"$released/names.txt"
+  names | sort -u >"$released/names.txt"
   ;;
 *)
   echo 'usage: stable.sh check | freeze' >&2

@@ -146,7 +146,8 @@ type Database struct {
 	// Parameters are the defaults for sessions in the database, as with ALTER DATABASE SET.
 	Parameters map[string]string `json:"parameters,omitempty"`
 
-	Origin *Origin `json:"origin,omitempty" since:"7"`
+	// Origin is set only in specs that ram 0.2 has written.
+	Origin *Origin `json:"origin,omitempty" since:"7" spec:"removed"`
 
 	Schemas      []Schema       `json:"schemas,omitempty"`
 	Extensions   []Extension    `json:"extensions,omitempty"`

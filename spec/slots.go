@@ -61,7 +61,7 @@ func (c *Cluster) validateSlots(p *problems) {
 				"slot %q has a plugin and no database", s.Name)
 		}
 	}
-	if c.NeedsLogicalDecoding() && c.versionUsable() {
+	if c.HasLogicalSlots() && c.versionUsable() {
 		c.validateSlotParameters(p, "postgres.parameters", c.Postgres.Parameters)
 		for i, at := range c.nodePaths() {
 			c.validateSlotParameters(p, at+".parameters", c.Nodes[i].Parameters)
@@ -84,7 +84,3 @@ func (c *Cluster) validateSlotParameters(p *problems, at string, parameters map[
 		}
 	}
 }
-
-// NeedsLogicalDecoding reports whether the spec requires logical slots in the cluster: it declares one, or the origin of
-// a migrated database subscribes to the cluster for the way back.
-func (c *Cluster) NeedsLogicalDecoding() bool { return c.HasLogicalSlots() || c.ReversesMigrations() }

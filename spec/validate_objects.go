@@ -288,7 +288,9 @@ func (v objectRules) database(at string, d Database) {
 	case d.Name == pg.Database && d.ConnectionLimit != nil:
 		v.errorf(at+".connection_limit", "remove it", "the roles of ram must be able to connect to database postgres")
 	}
-	v.origin(at, d)
+	if d.Origin != nil {
+		v.errorf(at+".origin", OriginRemedy, OriginRemoved)
+	}
 	if d.Ensure == Absent {
 		if i := slices.IndexFunc(v.c.Slots, func(s Slot) bool { return s.Database == d.Name }); i >= 0 {
 			v.errorf(at+".ensure", "remove the slot block too", "slot %q needs database %q", v.c.Slots[i].Name, d.Name)

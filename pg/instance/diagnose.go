@@ -64,21 +64,18 @@ ORDER BY (setrole = 0 AND setdatabase = 0 OR rolname = ANY($3::name[])) IS TRUE 
   array_position($1::text[], lower(name)), scope, name
 LIMIT 50`
 
-	// A migration has its own protection against failovers, and its own conditions.
-	notOfMigration = `NOT starts_with(subname, '` + pg.MigrationPrefix + `')`
-
 	// The workers of a subscription ignore the server's synchronous_commit, and use off by default.
 	subscriptionsQuery = `
 SELECT '', datname, 'ALTER SUBSCRIPTION ' || quote_ident(subname), 'synchronous_commit', subsynccommit, true
 FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
-WHERE lower(subsynccommit) NOT IN ('on', 'true', 'remote_apply') AND ` + notOfMigration + ` ORDER BY 2, 3 LIMIT 10`
+WHERE lower(subsynccommit) NOT IN ('on', 'true', 'remote_apply') ORDER BY 2, 3 LIMIT 10`
 
 	// Only a primary runs apply workers. A parallel apply worker is younger than its leader.
 	applyWorkersQuery = `
 SELECT format('%I in database %I', s.subname, datname), coalesce((SELECT pid FROM pg_stat_subscription w
   JOIN pg_stat_activity USING (pid) WHERE w.subid = s.oid AND relid IS NULL ORDER BY backend_start LIMIT 1), 0)
 FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid
-WHERE subenabled AND NOT pg_is_in_recovery() AND ` + notOfMigration + ` ORDER BY 1`
+WHERE subenabled AND NOT pg_is_in_recovery() ORDER BY 1`
 
 	// The snapshot of a lazy VACUUM does not hold back the horizon. The xmin of a session may merely reflect an old
 	// transaction of another session, so at equal ages the holder of the transaction ID ranks first. Likewise, feedback

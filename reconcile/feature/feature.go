@@ -1,4 +1,4 @@
-// Package feature defines how the core reaches the decisions of optional features, such as migrations.
+// Package feature defines how the core reaches the decisions of optional features, such as the pooler.
 //
 // Each subpackage has the decisions of one feature, and exports its hooks as a variable Feature. planner.Features lists
 // them, and no other part of the core may import such a package, except for the direct calls that the layering test
@@ -11,33 +11,11 @@ package feature
 import (
 	"time"
 
-	"github.com/ramhq/ram/reconcile/operation"
-	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Feature has the hooks of one feature. Any of them may be nil, and all functions are pure.
+// Feature has the hooks of one feature. All functions are pure.
 type Feature struct {
-	// Impacts declare what a change of each of the feature's attributes can do.
-	Impacts []impact.AnyTable
-
-	// Reject returns the blockers and warnings that reject a spec which has not been accepted yet. It runs before any
-	// step is planned, so Input.Primary and Input.Planner are not set.
-	Reject func(operation.Input) operation.Result
-	// Plan is the feature's pass of the planner. It runs after the steps of servers and operations have been planned,
-	// and not during a failover or while an operation suspends planning. Result.Change is ignored; see Advance.
-	Plan func(operation.Input) operation.Result
-	// Operations are the feature's kinds of operation. They are planned after those of the core.
-	Operations []*operation.Kind
-	// Advance returns the changes of the cluster state that follow from the reports, and need no step. It is not called
-	// in a pause.
-	Advance func(*state.Record, state.Observed) []state.StateChange
-
-	// Steps are the kinds of the feature's steps. StepOutcome is called for such a step once it has left the plan, and
-	// reports whether it has succeeded, or why it has failed. Both results are zero while neither is known.
-	Steps       []state.StepKind
-	StepOutcome func(state.RunStep, *state.Record, state.Observed) (succeeded bool, failure string)
-
 	// Conditions are the feature's rules of health, in the order of display.
 	Conditions []Rule
 }
@@ -55,8 +33,6 @@ type Rule struct {
 	// no spec.
 	CheckNode func(rec *state.Record, node string, r state.Report) []state.Condition
 
-	// Event is the kind of the events. The default is state.EventHealth.
-	Event state.EventKind
 	// Reason is the code under which the API's health checks list an error. The default is state.CodeNodeUnhealthy.
 	Reason state.Code
 	// Delay is how long the condition lasts before it becomes an alert, and EndDelay how long it is absent before the

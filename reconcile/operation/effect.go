@@ -23,7 +23,6 @@ const (
 	RestoresPrimary              // the data is replaced from a backup
 	UpgradesPrimary              // the pause of a major upgrade
 	PromotesFallback             // Effect.Node replaces an upgraded primary
-	CutsOver                     // the applications of a migrated database change sides
 )
 
 // Effect is the effect of a step on clients. Maintenance windows and approvals depend on its Disruption, and never on
@@ -70,8 +69,6 @@ func (e Effect) Describe(c *spec.Cluster) string {
 		return "writes stop until the restored server accepts them"
 	case UpgradesPrimary:
 		return "writes pause until the new version runs"
-	case CutsOver:
-		return "the sessions of the database end, and writes wait until the other side has all changes"
 	case PromotesFallback:
 		return fmt.Sprintf("writes stop until node %s is promoted", e.Node)
 	}

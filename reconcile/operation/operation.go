@@ -12,10 +12,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
-	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -101,8 +99,6 @@ type Result struct {
 	// Blocked lists problems that need an operator.
 	Blocked  []Blocker
 	Warnings []string
-	// Effects are the harmful consequences of a preview that the two specs alone do not show.
-	Effects []impact.Effect
 	// Change is committed without a step, typically to enter the next phase. It has an Operation, and no assignments.
 	Change *state.StateChange
 }
@@ -116,10 +112,6 @@ type Step struct {
 	Effect          Effect
 	Details, After  []string
 	WaitingFor      string
-	Bytes           pg.Bytes
-	// Elective makes a disruptive step of a feature's pass wait for a maintenance window. For the step of an operation,
-	// state.Phase.Elective decides instead.
-	Elective bool
 	// Settings lists the settings of Node that the step changes, unless the difference between the specs shows them.
 	Settings []pgconf.ChangedSetting
 	// Change begins the step. It is nil while an agent works on the step, or while the step waits.
@@ -128,10 +120,8 @@ type Step struct {
 
 // Blocker is a problem that needs an operator. The fields are those of planner.Blocker.
 type Blocker struct {
-	// Code is state.CodeOperationBlocked if it is empty.
-	Code                 state.Code
-	Node, Object, Reason string
-	Rejected             bool
+	Node, Reason string
+	Rejected     bool
 	// Repeats is the condition of Node that states the same problem, if there is one.
 	Repeats state.ConditionCode
 }
@@ -147,11 +137,6 @@ func (r *Result) Block(node, format string, args ...any) {
 // BlockOnProblem appends the blocker for an action that fails on a node.
 func (r *Result) BlockOnProblem(node string, p *state.Problem) {
 	r.Blocked = append(r.Blocked, Blocker{Node: node, Reason: "node " + node + ": " + p.Text, Repeats: state.ActionFailing})
-}
-
-// Warn appends a warning.
-func (r *Result) Warn(format string, args ...any) {
-	r.Warnings = append(r.Warnings, fmt.Sprintf(format, args...))
 }
 
 // Update sets the change that is committed without a step. A nil update is ignored.

@@ -180,24 +180,21 @@ func (d *builder) stepOf(s operation.Step) Step {
 	return Step{
 		ID: s.ID, Kind: s.Kind, Node: s.Node, From: s.From, Summary: s.Summary, Reason: s.Reason,
 		Details: s.Details, After: d.planned(s.After...), WaitingFor: s.WaitingFor,
-		Bytes: s.Bytes, change: s.Change, effect: s.Effect, elective: s.Elective,
+		change: s.Change, effect: s.Effect,
 	}
 }
 
-// addFindings adds the blockers, warnings and effects of an operation or a feature.
+// addFindings adds the blockers and warnings of an operation.
 func (d *builder) addFindings(r operation.Result) {
 	for _, b := range r.Blocked {
 		d.plan.Blocked = append(d.plan.Blocked, blockerOf(b))
 	}
 	d.plan.Warnings = append(d.plan.Warnings, r.Warnings...)
-	for _, e := range r.Effects {
-		d.addEffect(effectOf(e))
-	}
 }
 
 func blockerOf(b operation.Blocker) Blocker {
 	return Blocker{
-		Code: cmp.Or(b.Code, state.CodeOperationBlocked), Node: b.Node, Object: b.Object, Reason: b.Reason,
+		Code: state.CodeOperationBlocked, Node: b.Node, Reason: b.Reason,
 		Rejected: b.Rejected, Repeats: NodeProblem{Code: b.Repeats},
 	}
 }

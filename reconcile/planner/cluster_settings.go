@@ -33,7 +33,7 @@ func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
 		pgconf.KeepUserTimeout(settings)
 	}
 	pgconf.SetForPgraft(settings, c, n)
-	if c.NeedsLogicalDecoding() || len(d.rec.Slots.Lasting()) > 0 {
+	if c.HasLogicalSlots() || len(d.rec.Slots.Lasting()) > 0 {
 		// The spec requires logical slots, or a client has created one.
 		pgconf.SetForConsumers(settings, c.Postgres.Version, n)
 	}

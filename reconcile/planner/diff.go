@@ -3,7 +3,6 @@ package planner
 import (
 	"slices"
 
-	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/tlsrollout"
 	"github.com/ramhq/ram/reconcile/state"
@@ -25,7 +24,6 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	rejected := append(Rejections(rec, desired), review.hostRejections()...)
 	rejected = slices.Concat(rejected, formatRejections(rec, desired, obs), review.releaseRejections(), out.refusedObjects())
 	rejected = append(rejected, review.backlogRejections()...)
-	rejected = append(rejected, review.featureRejections()...)
 	// Steps are planned for the major version that runs. Only the upgrade itself uses the version in the spec.
 	c.setDesired(rec.RunningSpec(desired))
 	if out.isPreview() {
@@ -114,42 +112,7 @@ func planSteps(c *cluster, out *builder) {
 	out.planSlotCopies()
 	members.planRemovals()
 	operations.planOperations(func(activeOperation) bool { return true })
-	planFeatures(out, targets.operationInput())
 	out.planPrune()
-}
-
-// planFeatures runs the passes of the optional features.
-func planFeatures(out *builder, in operation.Input) {
-	for _, f := range Features {
-		if f.Plan == nil {
-			continue
-		}
-		r := f.Plan(in)
-		for _, s := range r.Steps {
-			out.addStep(out.stepOf(s))
-		}
-		out.addFindings(r)
-	}
-}
-
-// featureRejections returns the reasons for which the optional features reject a new spec, and adds their warnings.
-func (d *reviewer) featureRejections() (rejected []Blocker) {
-	if !d.out.isPreview() {
-		return nil
-	}
-	in := operation.Input{Spec: d.desired, Written: d.written, Record: d.rec, Observed: d.obs, Preview: true}
-	for _, f := range Features {
-		if f.Reject == nil {
-			continue
-		}
-		r := f.Reject(in)
-		for _, b := range r.Blocked {
-			b.Rejected = true
-			rejected = append(rejected, blockerOf(b))
-		}
-		d.out.plan.Warnings = append(d.out.plan.Warnings, r.Warnings...)
-	}
-	return rejected
 }
 
 // releaseRejections rejects a new spec that releases the servers from ram's management when that is not possible, and

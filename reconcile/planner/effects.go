@@ -16,7 +16,7 @@ func (d *reviewer) addDeclaredEffects() {
 		return
 	}
 	catalog := d.obs.HostChecks[d.rec.Primary].Logins
-	for _, e := range impact.OfCatalog(d.rec.Spec, d.written, catalog, FeatureImpacts()...) {
+	for _, e := range impact.OfCatalog(d.rec.Spec, d.written, catalog) {
 		// Without a server there are neither clients nor data. Weaker rules will still apply to both.
 		if d.hasServers() || e.Impact == spec.ImpactWeaken {
 			d.out.addEffect(effectOf(e))

@@ -18,10 +18,10 @@ import (
 )
 
 // OperationKinds lists every kind of operation except jobs, in planning order. It must not be modified.
-var OperationKinds = append([]*operation.Kind{
+var OperationKinds = []*operation.Kind{
 	&restore.Kind, &release.Kind, &adopt.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind, &majorupgrade.Kind,
 	&switchover.Kind, &switchover.ScheduledKind, &switchover.FailoverKind,
-}, featureOperations()...)
+}
 
 // CancelOperation returns the change that cancels an operation. It returns an error if the operation has ended, follows
 // from the spec, or cannot be canceled in its current phase.

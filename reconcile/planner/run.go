@@ -1,7 +1,6 @@
 package planner
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -70,9 +69,6 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		return state.Progress{Operations: slices.DeleteFunc(slices.Clone(p.operationChanges), advances)}
 	}
 	progress := state.Progress{AwaitApply: newlyAwaitingApply(rec, obs, p), Operations: p.operationChanges}
-	if changes := featureChanges(rec, obs); len(changes) > 0 {
-		progress.Operations = slices.Concat(progress.Operations, changes)
-	}
 	progress.Objects = rec.NewObjectProgress(obs.Nodes[rec.Primary].Report.Objects)
 	// While a restore suspends planning, the absence of another step from the plan means nothing.
 	suspended := restore.SuspendsPlanning(rec)
@@ -118,8 +114,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			continue
 		}
 		clone, replaced := replacingClone(k, p)
-		_, featureFailure := featureStepOutcome(k, rec, obs)
-		switch failure := cmp.Or(majorupgrade.StepFailure(k.ID, rec, obs), featureFailure); {
+		switch failure := majorupgrade.StepFailure(k.ID, rec, obs); {
 		case !begun && k.State != state.StepPending: // it has already ended
 		case failure != "":
 			incomplete[k.ID] = failure
@@ -220,16 +215,12 @@ func needsNoCommand(kind state.StepKind) bool {
 		state.StepFailover, state.StepRewind:
 		return true
 	}
-	return featureOfStep(kind) != nil
+	return false
 }
 
 // outcomeSeen reports whether the latest observation shows the outcome of a step. A step's absence from the plan is not
 // enough: the node may have become unreachable, or a failover may have intervened.
 func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
-	if featureOfStep(s.Kind) != nil {
-		succeeded, _ := featureStepOutcome(s, rec, obs)
-		return succeeded
-	}
 	view, assigned := obs.Nodes[s.Node], rec.Assignments[s.Node]
 	data := view.Report.Data
 	// The node has the data directory that it was assigned; the generation increases with each new one.

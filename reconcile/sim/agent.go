@@ -23,7 +23,6 @@ func (w *World) runRamd(h *host) {
 	}
 	h.silence(r) // notices a new primary
 	h.requestLease()
-	h.runMigrator()
 	if w.chance(50) {
 		h.runAgent()
 	}
@@ -95,7 +94,6 @@ func (h *host) report() state.Report {
 	h.reportWALStore(&r)
 	h.reportTransfer(&r)
 	h.keepSlotCopy(&r)
-	h.reportMigration(&r)
 	rec := h.appliedRecord()
 	writable := observed.Server.State == pg.ServerRunning && !observed.Server.Recovery
 	if rec.Primary == h.name && writable && rec.Spec.HasObjects() {

@@ -70,7 +70,6 @@ func (w *World) acknowledge(h *host, at int) {
 		}
 	}
 	w.acks.all = append(w.acks.all, a)
-	w.migration.noteAck(a.id)
 	w.core.noteAck(h, at)
 }
 

@@ -94,7 +94,7 @@ func guardFaults() []faultKind {
 // OnlyFaults restricts Run to the given faults.
 func (w *World) OnlyFaults(only ...Fault) {
 	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults(), rollbackFaults(), storeFaults(),
-		migrationFaults(), linkFaults())
+		linkFaults())
 	w.enabledFaults = selectFaults(kinds, only...)
 }
 
@@ -121,7 +121,7 @@ func (w *World) randomFault(kinds []faultKind) faultKind {
 // if the fault is unknown.
 func (w *World) InjectFault(f Fault, name string) {
 	kinds := slices.Concat(faults(), partialFaults(), manualChanges(), replayFaults(), storageFaults(), rollbackFaults(), storeFaults(),
-		migrationFaults(), linkFaults())
+		linkFaults())
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.fault == f })
 	if i < 0 {
 		panic(fmt.Sprintf("sim: there is no fault %q", f))
@@ -304,9 +304,6 @@ func (w *World) fillDisk(h *host) {
 func (w *World) RepairFaults() {
 	w.logf("all faults are repaired")
 	w.repairNet()
-	if w.migration != nil {
-		w.migration.unreachable = false
-	}
 	for _, h := range w.hosts {
 		w.repairHost(h)
 	}

@@ -39,9 +39,4 @@ type Mutation struct {
 	StartWithGap bool
 	// CountTwice gives it two connections under one name.
 	CountTwice bool
-
-	// IgnoreFencingToken makes both sides of a migration accept work with any token.
-	IgnoreFencingToken bool
-	// KeepWorkingSlot makes a new primary subscribe at the position that its predecessor has confirmed.
-	KeepWorkingSlot bool
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
-	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
@@ -90,22 +89,6 @@ func operationCases() map[state.OperationKind]operationCase {
 			func(w *sim.World) bool {
 				return w.Unmanaged() == 0 && w.Record.SystemID == 999 && (w.KeptAllWrites() || w.Failovers() > 0)
 			},
-		},
-		migration.Name: {
-			func(t *testing.T, w *sim.World) {
-				accept(t, w, parse(t, operationSpec))
-				converge(t, w)
-				if err := errors.Join(w.AcceptOrigin(sim.NewOrigin("")), w.Recover(convergeTicks)); err != nil {
-					t.Fatal(err)
-				}
-				err := w.Operate(func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
-					return migration.Start(rec, migration.Params{Database: sim.MigratedDatabase, To: spec.SideCluster})
-				})
-				if err != nil {
-					t.Fatal(err)
-				}
-			},
-			func(w *sim.World) bool { return slices.Equal(w.OpenSides(), []spec.Side{spec.SideCluster}) },
 		},
 		tlsrollout.Name: {
 			impliedBy(func(c *spec.Cluster) { c.Postgres.TLS = spec.TLSOff }),
@@ -211,7 +194,7 @@ func TestEveryOperationSurvivesFaults(t *testing.T) {
 				switch op := ended(t, w, kind); {
 				case op.Outcome == state.OutcomeCanceled && seed%3 == 0:
 				case op.Outcome != state.OutcomeDone && kind.NeverSuspended && kind != &restore.Kind:
-					// faults may make a switchover, a failover or a cutover fail
+					// faults may make a switchover or a failover fail
 				case op.Outcome != state.OutcomeDone || !c.reached(w):
 					t.Errorf("%+v\n%s", op, w.Transcript(150))
 				}

@@ -13,7 +13,6 @@ import (
 // ramd is the in-memory state of a daemon.
 type ramd struct {
 	stagedSlot stagedSlot
-	migrator   migrator
 
 	stopped bool
 	started time.Duration

@@ -72,7 +72,6 @@ func (w *World) step() {
 		}
 		w.check()
 	}
-	w.runMigration()
 	w.checkServers()
 	w.runElections()
 }

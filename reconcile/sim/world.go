@@ -48,11 +48,10 @@ type World struct {
 	// lossy has the percentage of packets that are lost between two hosts, under both orders of their names.
 	lossy map[[2]string]int
 
-	core      *core           // nil unless RequireCommits runs
-	consumer  *consumer       // nil unless StartConsumer was called
-	migration *migrationModel // nil unless AcceptOrigin was called
-	git       *gitRemote      // nil unless FollowGit was called
-	rise      *formatRise     // nil unless AllowRamdUpgrades was called
+	core     *core       // nil unless RequireCommits runs
+	consumer *consumer   // nil unless StartConsumer was called
+	git      *gitRemote  // nil unless FollowGit was called
+	rise     *formatRise // nil unless AllowRamdUpgrades was called
 
 	records      []*state.Record // records[i] is the cluster state after i commands
 	raftTerm     uint64          // distinct from the primary's term

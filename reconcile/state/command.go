@@ -157,8 +157,6 @@ type StateChange struct {
 	ReserveTimeline pg.Timeline `json:"reserve_timeline,omitempty"`
 	// Upgrade changes the major upgrade. It is applied before Reset.
 	Upgrade *SetUpgrade `json:"upgrade,omitempty"`
-	// Migration changes one of Record.Migrations.
-	Migration *MigrationChange `json:"migration,omitempty"`
 	// NextSecrets begins a rotation of the secrets.
 	NextSecrets *Secrets `json:"next_secrets,omitempty"`
 	// SecretsVersion is the version of the secrets that all nodes have loaded during a rotation. It advances the
@@ -213,7 +211,7 @@ type Progress struct {
 	Alerts Alerts `json:"alerts,omitempty"`
 	// Incomplete holds RunStep.Incomplete, by step ID, for the dropped steps that were still needed.
 	Incomplete map[string]string `json:"incomplete,omitempty"`
-	// Operations are the state changes that operations and migrations make outside any step.
+	// Operations are the state changes that operations make outside any step.
 	Operations []StateChange `json:"operations,omitempty"`
 	// AwaitApply are nodes to add to Record.AwaitingApply.
 	AwaitApply []string `json:"await_apply,omitempty"`

@@ -37,8 +37,6 @@ type HostCheck struct {
 	ObjectsError string `json:"objects_error,omitempty"`
 	// Logins is the effect of the spec on the catalogs that decide a login. It is set together with Objects.
 	Logins *LoginChange `json:"logins,omitempty"`
-	// Migrations has the origins that the spec adds or removes. Only one node checks them.
-	Migrations []MigrationCheck `json:"migrations,omitempty" since:"7"`
 	// Clients are the node's recent clients; nil on a witness, and before the first spec.
 	Clients *SeenClients `json:"clients,omitempty"`
 	// Unchecked is the reason why the host was not checked; empty if it was.

@@ -210,10 +210,9 @@ func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays
 	declared := slices.ContainsFunc(rec.Spec.Slots, func(d spec.Slot) bool { return d.Name == s.Name })
 	s.Declared = s.Declared || declared
 	removedFromSpec := s.Declared && !declared
-	ofMigration := strings.HasPrefix(s.Name, pg.MigrationSlotPrefix) // its migration detects the loss, and has its own remedy
 	// A slot that exists after its drop was applied is a new one, which a client has created.
 	dropApplied := view.HasApplied(assigned) && slices.Contains(assigned.DropSlots, s.Name)
-	lossNeedsNoReport := s.State == SlotResetting || removedFromSpec || ofMigration
+	lossNeedsNoReport := s.State == SlotResetting || removedFromSpec
 	switch {
 	case !found && lossNeedsNoReport:
 		return s, false
@@ -240,7 +239,7 @@ func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays
 	}
 	s.SlotDefinition = slot.Definition()
 	s.Term = rec.Term
-	isMeantToLast := s.Declared || s.Failover || ofMigration
+	isMeantToLast := s.Declared || s.Failover
 	// The clock of a new leader may be behind that of the previous one.
 	hasLasted := obs.Now.Sub(time.Unix(s.NewSince, 0)).Abs() >= lastingSlotAge
 	if isMeantToLast || hasLasted {

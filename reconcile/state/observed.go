@@ -102,8 +102,6 @@ type Report struct {
 	SuperuserRole string `json:"superuser_role,omitempty"`
 	// Objects is the latest comparison of the SQL objects with the spec; nil except on a primary whose spec declares some.
 	Objects *ObjectReport `json:"objects,omitempty"`
-	// Migrations is the primary's progress with each of Record.Migrations.
-	Migrations []MigrationReport `json:"migrations,omitempty" since:"7"`
 	// TLSVerified is set if the certificate of the running server has been verified as this node's.
 	TLSVerified bool `json:"tls_verified,omitempty"`
 	// CertificateProblem describes a current or imminent problem with an operator-supplied certificate on this node;

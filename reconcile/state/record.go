@@ -115,7 +115,7 @@ type Record struct {
 	// Repairs are the objects that major upgrades may have left wrong, oldest first.
 	Repairs []Repair `json:"repairs,omitempty" since:"7"`
 
-	// Migrations are the databases that are being migrated in from an origin, oldest first.
+	// Migrations is written only by ram 0.2; see CheckRemovedFeatures.
 	Migrations []Migration `json:"migrations,omitempty" since:"7"`
 
 	// MinGeneration is the lowest valid generation of a data directory. A directory with a lower generation predates

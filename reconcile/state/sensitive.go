@@ -194,12 +194,6 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		})
 		return j
 	})
-	r.Migrations = mapped(r.Migrations, func(m MigrationReport) MigrationReport {
-		m.Reason = redact(m.Reason)
-		m.Problem = redact(m.Problem)
-		m.Comparison.Problem = redact(m.Comparison.Problem)
-		return m
-	})
 	r.Staging = edited(r.Staging, func(p *StagingReport) { p.Error, p.Warnings = redact(p.Error), redact(p.Warnings) })
 	r.Rebuild = edited(r.Rebuild, func(p *RebuildProblem) { p.Reason = redact(p.Reason) })
 	r.UnusableBackups = maps.Clone(r.UnusableBackups)

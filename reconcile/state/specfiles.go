@@ -81,10 +81,6 @@ func addDataNodeFiles(c *spec.Cluster, n spec.Node, add func(name string, kind F
 			add(r.PasswordFile, PasswordOfRole, "password_file of role "+r.Name)
 		}
 	}
-	for _, db := range c.MigratedDatabases() {
-		add(db.Origin.PasswordFile, SecretFile, "password_file of the origin of database "+db.Name)
-		add(db.Origin.CAFile, PublicFile, "ca_file of the origin of database "+db.Name)
-	}
 	for _, r := range c.Repositories {
 		if r.Encryption != nil && c.WritesTo(r.Name) {
 			add(r.Encryption.KeyFile, SecretFile, "key_file of repository "+r.Name)

@@ -165,9 +165,6 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	if err := r.acceptVersion(cmd.Spec); err != nil {
 		return err
 	}
-	if reason := r.MigrationRejection(cmd.Spec); reason != "" {
-		return fmt.Errorf("%w: %s", ErrStale, reason)
-	}
 	// Rollout has the maintenance windows that apply until this spec is fully applied.
 	r.Rollout = r.RolloutOf(cmd.Spec, cmd.Immediate)
 	digest := cmd.Spec.Digest()
@@ -182,7 +179,6 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		before := r.Spec
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
 		r.WaitingObjects = r.stillWaiting(cmd.Spec)
-		r.Migrations = r.MigrationsWith(cmd.Spec, r.Revision)
 		r.PoolerAdmission = r.PoolerAdmissionWith(cmd.Spec)
 		r.Spec = cmd.Spec
 		r.PendingObjects = spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
@@ -289,12 +285,6 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 			return err
 		}
 	}
-	// A new operation replaces the one of its kind. A cutover that was replaced could leave its database gated.
-	if u := change.Operation; change.Migration != nil && u != nil && u.ID == 0 {
-		if other := r.ActiveOperation(u.Kind); other != nil {
-			return fmt.Errorf("%w: %s has started meanwhile", ErrStale, other.Title())
-		}
-	}
 	// If the operation enters a phase that forbids failovers, begin its failover first, while that is still permitted.
 	if u := change.Operation; change.BeginFailover != nil && u != nil && u.Phase.Locks.Excludes(ToFailOver) {
 		if err := r.beginFailover(at, by, *change.BeginFailover); err != nil {
@@ -322,9 +312,6 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 		if err := r.beginFailover(at, cmp.Or(change.BeginFailover.Failover.By, by), *change.BeginFailover); err != nil {
 			return err
 		}
-	}
-	if err := r.changeMigration(at, change.Migration); err != nil {
-		return err
 	}
 	if err := r.setUpgrade(change.Upgrade); err != nil {
 		return err

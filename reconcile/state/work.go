@@ -43,11 +43,6 @@ func (r Report) Work(rec *Record) (work []Work) {
 	if s := r.Staging; s != nil && s.Activity != nil {
 		inBackground(*s.Activity, s.ID.Operation)
 	}
-	for _, m := range r.Migrations {
-		if step := m.step(rec); step != "" {
-			inBackground(Activity{Step: step, Done: m.Done, Total: m.Total}, 0)
-		}
-	}
 	// A standby follows the primary's hot blocks at all times. That is work only while a switchover waits for it.
 	if r.Cache != nil && rec.Run.isRunning(StepPrewarm.ID(r.Node)) {
 		inBackground(Activity{Step: StepPrewarm, Done: r.Cache.Cached, Total: r.Cache.Hot}, 0)

@@ -11,15 +11,8 @@ import (
 
 func TestWorkOfAReport(t *testing.T) {
 	rec := &Record{
-		Term: 2,
-		Run:  &Run{Steps: []RunStep{{ID: "prewarm/b", State: StepRunning}}},
-		Migrations: []Migration{
-			{ID: "copies", Stage: MigrationCopy},
-			{ID: "compares", Stage: MigrationCompare},
-			{ID: "follows", Stage: MigrationFollow},
-		},
+		Run: &Run{Steps: []RunStep{{ID: "prewarm/b", State: StepRunning}}},
 	}
-	migrating := func(m MigrationReport) Report { return Report{Migrations: []MigrationReport{m}} }
 	background := func(a Activity, operation uint64) []Work {
 		return []Work{{Activity: a, Effect: WorkInBackground, Operation: operation}}
 	}
@@ -47,18 +40,6 @@ func TestWorkOfAReport(t *testing.T) {
 		},
 		{rule: "a staged copy waits", report: Report{Staging: &StagingReport{State: StagingDone}}},
 		{"a job", Report{Jobs: []JobReport{{ID: 8, Stall: stall}}}, background(Activity{Stall: stall}, 8), false, true},
-		{
-			"the copy of a migration", migrating(MigrationReport{ID: "copies", Term: 2, Done: 1, Total: 2}),
-			background(Activity{Step: StepCopy, Done: 1, Total: 2}, 0), false, true,
-		},
-		{
-			"the comparison of a migration", migrating(MigrationReport{ID: "compares", Term: 2}),
-			background(Activity{Step: StepCutover}, 0), false, true,
-		},
-		{rule: "a migration follows without end", report: migrating(MigrationReport{ID: "follows", Term: 2})},
-		{rule: "a copy has ended", report: migrating(MigrationReport{ID: "copies", Term: 2, Result: MigrationDone})},
-		{rule: "a copy fails", report: migrating(MigrationReport{ID: "copies", Term: 2, Problem: "refused"})},
-		{rule: "a copy of an earlier term", report: migrating(MigrationReport{ID: "copies", Term: 1})},
 		{
 			"a switchover waits for the cache",
 			Report{Node: "b", Cache: &CacheReport{Hot: 2, Cached: 1}},

@@ -193,6 +193,10 @@ func (b *block) unknownBlock(inner *hclsyntax.Block) (intended string) {
 		b.r.errorAt(inner.TypeRange, fmt.Sprintf("write %s = ...", inner.Type), "%q is an attribute, not a block", inner.Type)
 		return inner.Type
 	}
+	if inner.Type == "origin" && strings.HasPrefix(b.path, "database") {
+		b.r.errorAt(inner.TypeRange, spec.OriginRemedy, spec.OriginRemoved)
+		return ""
+	}
 	// Try the terms of other tools first, such as "replicas" for node, and then misspellings.
 	intended = blockSynonyms[strings.TrimSuffix(inner.Type, "s")]
 	if !slices.Contains(b.knownBlocks, intended) {

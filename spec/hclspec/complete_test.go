@@ -12,7 +12,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
@@ -32,7 +31,6 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 		maps.Copy(shown, inExample)
 	}
 	generated := generatedAttributes(t)
-	inCore := impact.Declarations()
 	comments := specComments(t)
 	for _, f := range specFields() {
 		path := f.path()
@@ -44,8 +42,7 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 		missing(f.attribute != "", "has no JSON name, which is also its name in the spec language")
 		missing(read[path], "is not in the grammar: add it to language.go")
 		missing(written[path], "is not written by Encode")
-		// The example of a feature takes the place of random values; see TestValidExamplesSurviveWritingAndReading.
-		missing(generated[path] || inCore[path] == nil, "never differs from its default in the round trip: add it to roundtrip_test.go")
+		missing(generated[path], "never differs from its default in the round trip: add it to roundtrip_test.go")
 		missing(shown[path], "has no example: add it to testscripts/spec/valid-whole-language.txtar, or to a "+
 			"new valid-NAME.txtar beside it")
 		missing(comments[f.owner.Name()+"."+f.Name] != "", "has no comment, which is its text in the reference")

@@ -42,7 +42,7 @@ func fieldsOf(owner reflect.Type, block string, labelled bool) []field {
 			inner = inner.Elem()
 		}
 		switch {
-		case f.Name == "Name" && labelled, f.Tag.Get("spec") == "derived":
+		case f.Name == "Name" && labelled, f.Tag.Get("spec") == "derived", isRemoved(f):
 		case inner.Kind() == reflect.Struct && !isText(inner):
 			all = append(all, fieldsOf(inner, join(block, name), false)...)
 		case inner.Kind() == reflect.Slice && inner.Elem().Kind() == reflect.Struct:
@@ -59,6 +59,9 @@ func fieldsOf(owner reflect.Type, block string, labelled bool) []field {
 func blockName(t reflect.Type) string {
 	return strings.ToLower(regexp.MustCompile(`([a-z])([A-Z])`).ReplaceAllString(t.Name(), "${1}_$2"))
 }
+
+// isRemoved reports whether a field remains only for the specs that an earlier release has stored.
+func isRemoved(f reflect.StructField) bool { return f.Tag.Get("spec") == "removed" }
 
 func isText(t reflect.Type) bool { return t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) }
 
@@ -99,7 +102,9 @@ func addMissingBlocks(v reflect.Value) {
 		addMissingBlocks(v.Index(0))
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
-			addMissingBlocks(v.Field(i))
+			if !isRemoved(v.Type().Field(i)) {
+				addMissingBlocks(v.Field(i))
+			}
 		}
 	}
 }

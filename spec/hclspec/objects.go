@@ -55,29 +55,11 @@ func databaseMembers(d *spec.Database) []member {
 		attr("tablespace", &d.Tablespace),
 		attr("connection_limit", &d.ConnectionLimit),
 		sessionParameters(&d.Parameters),
-		optional("origin", &d.Origin, spec.Origin{}, originMembers),
 		labeled("schema", &d.Schemas, spec.Schema{}, schemaMembers),
 		labeled("extension", &d.Extensions, spec.Extension{}, extensionMembers),
 		repeated("grant", &d.Grants, grantMembers),
 		labeled("publication", &d.Publications, spec.Publication{}, publicationMembers),
 		labeled("role_settings", &d.RoleSettings, spec.RoleSettings{}, roleSettingsMembers),
-	}
-}
-
-func originMembers(o *spec.Origin) []member {
-	return []member{
-		attr("host", &o.Host).required(`host = "orders.example.com"`),
-		attr("port", &o.Port),
-		attr("database", &o.Database),
-		attr("user", &o.User).required(`user = "migrator"`),
-		attr("password", &o.Password),
-		attr("password_file", &o.PasswordFile),
-		attr("ca_file", &o.CAFile).required(`ca_file = "/etc/ram/origin-ca.pem"`),
-		attr("serve_from", &o.ServeFrom),
-		attr("reverse", &o.Reverse),
-		attr("max_retained_wal", &o.MaxRetainedWAL),
-		attr("cutover_timeout", &o.CutoverTimeout),
-		nameList("leave_behind", &o.LeaveBehind),
 	}
 }
 

@@ -30,9 +30,7 @@ var decisions = map[decision]string{
 		source.url source.ssh_key_file source.known_hosts_file source.token_file source.ca_file
 		postgres.bin_dir postgres.parameters node.parameters
 		pooler.hook.hold pooler.hook.resume endpoint.command repository.url
-		notify.url notify.url_file notify.token_file notify.command
-		database.origin.host database.origin.database database.origin.user database.origin.password
-		database.origin.password_file database.origin.ca_file`,
+		notify.url notify.url_file notify.token_file notify.command`,
 	// The hosts use it only locally.
 	{isReference: true, isWithheld: true}: `
 		source.webhook_secret_file postgres.user postgres.tls_ca_file node.host node.data_dir
@@ -59,7 +57,6 @@ var decisions = map[decision]string{
 		role.ensure role.renamed_from role.reassign_to role.valid_until role.password role.member_of
 		database.ensure database.renamed_from database.owner database.encoding database.locale database.lc_collate
 		database.lc_ctype database.icu_locale database.builtin_locale database.tablespace
-		database.origin.serve_from database.origin.leave_behind
 		database.schema.ensure database.schema.renamed_from database.schema.owner
 		database.extension.ensure database.extension.version database.extension.schema
 		database.grant.role database.grant.on database.grant.schema database.grant.objects database.grant.privileges
@@ -100,9 +97,6 @@ func decisionFor(t *testing.T, path string) (observed decision) {
 		c := defaultCluster()
 		c.Postgres.Version = 17
 		c.Nodes[0].Host = "10.0.0.1"
-		if path == "role.password_file" {
-			c.Pooler = nil // it would send the password to the origin
-		}
 		return c
 	}
 	current, next := cluster(), cluster()

@@ -14,7 +14,6 @@ import (
 	"github.com/hashicorp/hcl/v2"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
@@ -44,7 +43,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 }
 
 func TestEveryAttributeDeclaresItsImpact(t *testing.T) {
-	declared := impact.Declarations(planner.FeatureImpacts()...)
+	declared := impact.Declarations()
 	for _, f := range specFields() {
 		isHarmless := slices.Contains(declared[f.path()], impact.Declaration{Impact: spec.ImpactNone})
 		switch count := len(declared[f.path()]); {
@@ -66,7 +65,7 @@ func TestEveryAttributeDeclaresItsImpact(t *testing.T) {
 
 // impacts describes what a change of an attribute or block can do. It returns "" if nothing is declared.
 func impacts(path string) string {
-	declared := impact.Declarations(planner.FeatureImpacts()...)[path]
+	declared := impact.Declarations()[path]
 	var parts []string
 	for _, class := range []struct {
 		impact spec.Impact

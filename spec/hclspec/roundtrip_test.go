@@ -111,9 +111,6 @@ func (d generator) cluster() *spec.Cluster {
 	}
 	c.Protect = pick(d, []string{}, []string{"data"}, []string{"data", "backups"})
 	c.ReleaseTo = pick(d, "", spec.ReleaseToService)
-	if c.ReleaseTo == "" && d.chance() { // a cluster cannot be released during a migration
-		d.migration(c)
-	}
 	d.backups(c)
 	if len(c.Slots) == 0 && d.chance() {
 		late := spec.NewNode("late", 1000)
@@ -354,19 +351,4 @@ func (d generator) objects(c *spec.Cluster) {
 		app, {Name: "readers", Password: "age:YWdlLWVuY3J5cHRpb24ub3JnL3Yx"}, {Name: "gone", Ensure: spec.Absent, ReassignTo: "readers"},
 	}
 	c.Databases = []spec.Database{db}
-}
-
-// migration adds a database with an origin.
-func (d generator) migration(c *spec.Cluster) {
-	origin := &spec.Origin{
-		Host: "db.example.com", Port: 5433, Database: "shop", User: "migrator", CAFile: "/etc/ram/origin-ca.pem",
-		ServeFrom: spec.SideCluster, Reverse: new(false), MaxRetainedWAL: 5 * pg.GB, CutoverTimeout: spec.Duration(time.Minute),
-		LeaveBehind: []string{"large objects"},
-	}
-	if d.chance() {
-		origin.Password = "age:YWdlLWVuY3J5cHRpb24ub3JnL3Yx"
-	} else {
-		origin.PasswordFile = "/etc/ram/migrator.password"
-	}
-	c.Databases = append(c.Databases, spec.Database{Name: "migrated", Origin: origin})
 }

@@ -33,7 +33,6 @@ var directCalls = map[[2]string]string{
 
 	{"reconcile/review/impact/postgres.go", "pooler"}: "the pooler requires TLS if hba does",
 	{"reconcile/review/impact/routes.go", "pooler"}:   "a change of hba also changes whom the pooler admits",
-	{"reconcile/review/lockout/login.go", "pooler"}:   "one rule covers every route of a login",
 	{"reconcile/review/lockout/pooler.go", "pooler"}:  "one rule covers every route of a login",
 }
 
@@ -66,15 +65,15 @@ func TestLayeringRulesOfFeatures(t *testing.T) {
 		from, to string
 		want     bool
 	}{
-		{"reconcile/planner/features.go", "reconcile/feature/migration", true},
-		{"reconcile/planner/diff.go", "reconcile/feature/migration", false},
+		{"reconcile/planner/features.go", "reconcile/feature/endpoint", true},
+		{"reconcile/planner/diff.go", "reconcile/feature/endpoint", false},
 		{"reconcile/planner/diff.go", "reconcile/feature", true},
 		{"cmd/internal/ramd/daemon/open.go", "cmd/internal/feature/prewarm", false},
-		{"cmd/internal/feature/feature.go", "reconcile/feature/migration", false},
-		{"cmd/internal/feature/migration/worker.go", "reconcile/feature/migration", true},
-		{"cmd/internal/feature/prewarm/warmer.go", "reconcile/feature/migration", false},
-		{"cmd/internal/ctl/migrationcmd/migration.go", "reconcile/feature/migration", true},
-		{"reconcile/sim/migration.go", "reconcile/feature/migration", true},
+		{"cmd/internal/feature/feature.go", "reconcile/feature/endpoint", false},
+		{"cmd/internal/feature/endpoint/tenure.go", "reconcile/feature/endpoint", true},
+		{"cmd/internal/feature/prewarm/warmer.go", "reconcile/feature/endpoint", false},
+		{"cmd/internal/ctl/clustercmd/status.go", "reconcile/feature/endpoint", true},
+		{"reconcile/sim/endpoint.go", "reconcile/feature/endpoint", true},
 	} {
 		if got := mayImportFeature(c.from, c.to); got != c.want {
 			t.Errorf("%s may import %s: got %t, want %t", c.from, c.to, got, c.want)

@@ -30,7 +30,6 @@ var ownConnections = map[string]string{
 	"cmd/internal/feature/endpoint":         "a raw socket, which resets the connections to a lost host; the session check",
 	"pg/backup/wal":                         "passes WAL from and to PostgreSQL's commands over a Unix socket",
 	"pg/backup/take":                        "uses PostgreSQL's replication protocol, which has its own encryption (sslmode)",
-	"pg/logical":                            "sets TCP options for PostgreSQL's protocol, which has its own encryption",
 
 	"pg/backup/objstore":       "object stores",
 	"pg/backup/objstore/s3":    "object stores: validates endpoints",

@@ -59,7 +59,7 @@ var levels = [][]string{
 		"spec/hostfile",
 	},
 	13: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
-	14: {"pg/instance", "pg/logical", "pg/pgraft"},
+	14: {"pg/instance", "pg/pgraft"},
 	15: {"reconcile/agent", "reconcile/leader"},
 	16: {"cmd/internal/base/..."},
 	17: {"cmd/internal/api", "cmd/internal/catalog"},

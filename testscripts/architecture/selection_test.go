@@ -120,7 +120,7 @@ commit README.md
 		{"a lone commit is numbered by its hash", "echo $(($($0 share) - 0x$(git rev-parse HEAD | cut -c1-8)))", "0"},
 		{"there is no repository", "rm -r .git; $0 share; $0 features", ""},
 		{"a lone commit has no base", "$0 features", ""},
-		{"the parent is the default base", "commit x/endpoint/a.go; commit pg/logical/a.go; $0 features", "migration"},
+		{"the parent is the default base", "commit x/endpoint/a.go; commit pg/hotset/a.go; $0 features", "prewarm"},
 		{"a base covers several commits", "commit x/endpoint/a.go; commit x/pooler/a.go; $0 features HEAD~2", "pooler endpoint"},
 		{"an unknown base is ignored", "commit x/endpoint/a.go; $0 features 0000000", "endpoint"},
 		{

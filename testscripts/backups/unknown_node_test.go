@@ -43,8 +43,7 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 		}
 		fields := described.RequestBody.Value.Content["application/json"].Schema.Value.Properties
 		for name, field := range fields {
-			namesSide := name == "to" && strings.HasPrefix(described.Path, "/api/v1/migrations/")
-			if !slices.Contains(nodeFields, name) || namesSide {
+			if !slices.Contains(nodeFields, name) {
 				continue
 			}
 			body := map[string]any{name: nobody}

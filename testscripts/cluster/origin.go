@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -14,10 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-
-	"github.com/jackc/pgx/v5"
-
-	"github.com/ramhq/ram/pg"
 )
 
 // The roles and the database of an Origin.
@@ -27,7 +22,7 @@ const (
 	// AppPassword is the password of the role app, which owns the database shop.
 	AppPassword = "app's password"
 	// MigratorPassword is that of the role migrator.
-	MigratorPassword = `the migrator's: pass\word`
+	MigratorPassword = "migrator-password"
 )
 
 // Origin is a plain PostgreSQL server that resembles a managed service. It requires TLS and passwords, and its role
@@ -41,9 +36,9 @@ type Origin struct {
 	CAFile, PasswordFile, AppPasswordFile string
 }
 
-// StartOrigin creates and starts an origin on a host of its own, with the programs in binDir. settings are further lines
-// of postgresql.conf. It is stopped when the test ends.
-func (c *Cluster) StartOrigin(name, binDir string, settings ...string) *Origin {
+// StartOrigin creates and starts an origin on a host of its own, with the programs in binDir. It is stopped when the
+// test ends.
+func (c *Cluster) StartOrigin(name, binDir string) *Origin {
 	c.t.Helper()
 	dir := c.Dir(name)
 	o := &Origin{
@@ -56,17 +51,16 @@ func (c *Cluster) StartOrigin(name, binDir string, settings ...string) *Origin {
 	c.must(os.WriteFile(o.PasswordFile, []byte(MigratorPassword+"\n"), 0o600))
 	c.must(os.WriteFile(o.AppPasswordFile, []byte(AppPassword+"\n"), 0o600))
 	c.Prepend(name, "pg_hba.conf", "hostssl all all all scram-sha-256\nhost all,replication all all reject\n")
-	c.Append(name, "postgresql.conf", strings.Join(append([]string{
+	c.Append(name, "postgresql.conf", strings.Join([]string{
 		"ssl = on", "wal_level = logical", "password_encryption = 'scram-sha-256'", "shared_buffers = 16MB",
-		"max_prepared_transactions = 5", "listen_addresses = '" + c.Host(name) + "'",
+		"listen_addresses = '" + c.Host(name) + "'",
 		"unix_socket_directories = '" + c.unmanagedDir(name) + "'",
-	}, settings...), "\n")+"\n")
+	}, "\n")+"\n")
 	o.Start()
 	c.t.Cleanup(func() { o.Stop() })
 	o.AdminIn("postgres",
 		"CREATE ROLE app LOGIN PASSWORD $$"+AppPassword+"$$",
 		"CREATE ROLE migrator LOGIN REPLICATION PASSWORD $$"+MigratorPassword+"$$ IN ROLE app, pg_signal_backend",
-		"DO $$ BEGIN GRANT pg_create_subscription TO migrator; EXCEPTION WHEN undefined_object THEN END $$",
 		"CREATE DATABASE shop OWNER app")
 	return o
 }
@@ -145,13 +139,13 @@ func (o *Origin) Admin(statements ...string) string {
 	return o.AdminIn("shop", statements...)
 }
 
-// App is like Admin, but runs the statements as the role app. No gate stops it.
+// App is like Admin, but runs the statements as the role app.
 func (o *Origin) App(statements ...string) string {
 	o.c.t.Helper()
 	return o.Admin(append([]string{"SET SESSION AUTHORIZATION app"}, statements...)...)
 }
 
-// Block returns the origin block for it, with further attributes.
+// Block returns the origin block of ram 0.2 for it, with further attributes.
 func (o *Origin) Block(attributes ...string) string {
 	return fmt.Sprintf("origin {\nhost = %q\nuser = \"migrator\"\npassword_file = %q\nca_file = %q\n%s\n}\n",
 		o.Host(), o.PasswordFile, o.CAFile, strings.Join(attributes, "\n"))
@@ -161,29 +155,4 @@ func (o *Origin) Block(attributes ...string) string {
 func (o *Origin) Blocks(contents string) string {
 	return fmt.Sprintf("role \"app\" {\nlogin = true\npassword_file = %q\n}\ndatabase \"shop\" {\nowner = \"app\"\n%s}\n",
 		o.AppPasswordFile, contents)
-}
-
-// Footprint describes everything on the origin that a migration could change, other than the rows.
-func (o *Origin) Footprint() string {
-	o.c.t.Helper()
-	return o.Admin(`SELECT 'slot ' || slot_name FROM pg_replication_slots
-		UNION ALL SELECT 'publication ' || pubname FROM pg_publication
-		UNION ALL SELECT 'subscription ' || subname FROM pg_subscription
-		UNION ALL SELECT 'replication origin ' || roname FROM pg_replication_origin
-		UNION ALL SELECT 'schema ' || nspname FROM pg_namespace WHERE nspname !~ '^pg_'
-		UNION ALL SELECT 'role ' || rolname FROM pg_roles WHERE rolname !~ '^pg_'
-		UNION ALL SELECT 'setting ' || unnest(setconfig) FROM pg_db_role_setting
-		UNION ALL SELECT format('%s to %s', privilege_type, grantee::regrole)
-			FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE datname = 'shop'
-		ORDER BY 1`)
-}
-
-// ConnectShop connects to the database shop at an address as the role app. The connection uses no prepared statements,
-// because PgBouncer before 1.21 does not support them.
-func ConnectShop(ctx context.Context, host string, port int) (*pgx.Conn, error) {
-	conninfo := pg.NodeConninfo(host, port, "app")
-	conninfo["dbname"] = "shop"
-	conninfo["password"] = AppPassword
-	conninfo["default_query_exec_mode"] = "simple_protocol"
-	return pgx.Connect(ctx, conninfo.String())
 }

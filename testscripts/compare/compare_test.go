@@ -27,7 +27,6 @@ func TestMain(m *testing.M) {
 	flag.IntVar(&options.Scale, "scale", 1, "pgbench's scale factor for clusters")
 	flag.IntVar(&options.BackupScale, "backup-scale", 1, "pgbench's scale factor for archiving and recovery")
 	flag.IntVar(&options.BusyScale, "busy-scale", 1, "pgbench's scale factor on busy hosts")
-	flag.IntVar(&options.OriginMB, "origin-mb", 200, "size of the database that a migration copies")
 	flag.StringVar(&options.Earlier, "earlier", "", "directory of an earlier build of ramd and ramctrl")
 	flag.DurationVar(&options.Duration, "duration", time.Second, "duration of the load before a fault")
 	flag.DurationVar(&options.Lasting, "lasting", time.Minute, "duration of a fault that is not repaired")
@@ -69,7 +68,7 @@ func TestPublishedReportIsCurrent(t *testing.T) {
 
 func TestScheduleAlternatesTheSelectedContenders(t *testing.T) {
 	o := Options{
-		Rows: "^host|backup-full", Contenders: "ram|fastest", Runs: 2, Scale: 1, BackupScale: 1, BusyScale: 1, OriginMB: 1,
+		Rows: "^host|backup-full", Contenders: "ram|fastest", Runs: 2, Scale: 1, BackupScale: 1, BusyScale: 1,
 		Duration: time.Second, Lasting: time.Minute,
 	}
 	turns, err := schedule(o)
@@ -158,7 +157,7 @@ func TestLostWritesAreCounted(t *testing.T) {
 func TestThroughputHasMoreRuns(t *testing.T) {
 	for runs, want := range map[int]int{1: 1, 3: throughputRuns, 20: 20} {
 		o := Options{
-			Rows: "^throughput$", Contenders: "^ram$", Runs: runs, Scale: 1, BackupScale: 1, BusyScale: 1, OriginMB: 1,
+			Rows: "^throughput$", Contenders: "^ram$", Runs: runs, Scale: 1, BackupScale: 1, BusyScale: 1,
 			Duration: time.Second, Lasting: time.Minute,
 		}
 		if turns, err := schedule(o); err != nil || len(turns) != want {

@@ -129,7 +129,7 @@ var contenders = []*contender{
 	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramPooled, earlierPooled, patroniAddress,
 	ramBackup, earlierBackup, pgBackRest, baseBackup, ramSmall, ramLarge, ramStaged, earlierStaged,
 	ramRecovery, earlierRecovery, pgBackRestRecovery, baseBackupRecovery, ramRemote, pgBackRestRemote,
-	ramBusy, earlierBusy, patroniBusy, ramMigration, earlierMigration,
+	ramBusy, earlierBusy, patroniBusy,
 }
 
 // The keys of a sample.
@@ -234,8 +234,4 @@ var sections = []section{
 	scalingSection,
 	stagedSection,
 	recoverySection,
-	cutoverSection,
-	upgradeSection,
-	copySection,
-	applySection,
 }

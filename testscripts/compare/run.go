@@ -25,8 +25,6 @@ type Options struct {
 	Scale, BackupScale int
 	// BusyScale is the scale factor on busy hosts.
 	BusyScale int
-	// OriginMB is the size of the database that a migration copies, with its indexes.
-	OriginMB int
 	// Earlier is the directory of an earlier build of ramd and ramctrl. If it is empty, that contender is omitted.
 	Earlier string
 	// Duration is the time for which pgbench runs before a fault. Throughput is measured for twice as long.
@@ -57,7 +55,7 @@ type turn struct {
 // schedule returns the turns of all runs. Every second run has the reverse order, so that a gradual change in the
 // machine's speed favors no contender. It returns an error if the options are invalid or select nothing.
 func schedule(o Options) ([]turn, error) {
-	if min(o.Runs, o.Scale, o.BackupScale, o.BusyScale, o.OriginMB) < 1 || o.Duration < time.Second {
+	if min(o.Runs, o.Scale, o.BackupScale, o.BusyScale) < 1 || o.Duration < time.Second {
 		return nil, errors.New("set RUNS, SCALE, BACKUP_SCALE, BUSY_SCALE and ORIGIN_MB to 1 or more, and DURATION to 1s or more")
 	}
 	if o.Lasting <= settlingTime {

@@ -51,8 +51,6 @@ type soak struct {
 	access *accessRules
 	// tuned has the blocks of the step settings, and is otherwise empty.
 	tuned string
-	// migrated has the blocks of the step migration, and is otherwise empty.
-	migrated string
 
 	writer   *Writer   // nil between rounds
 	consumer *consumer // nil unless its check is selected

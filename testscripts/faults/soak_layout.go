@@ -307,7 +307,7 @@ func (s *soak) desiredSpec() cluster.Spec {
 	if s.git != nil {
 		spec.Cluster += fmt.Sprintf("source \"git\" {\nurl = %q\npath = %q\n}\n", s.git.URL(), cluster.GitSpecDir)
 	}
-	spec.Cluster += s.migrated + s.tuned
+	spec.Cluster += s.tuned
 	s.addWALDirs(&spec)
 	s.addAccessRules(&spec)
 	return spec

@@ -60,7 +60,6 @@ var faultSteps = append([]soakStep{
 	{"storm", 24, "", (*soak).storm},
 	{"lasting", 24, "", (*soak).lastingFault},
 	{"power-cut", 24, "busy", (*soak).powerCut},
-	{"migration", 8, "", (*soak).migrate},
 	{"long-outage", 8, "", (*soak).longOutage},
 	{"firewall", 6, "", (*soak).blockPort},
 	{"repository-absent", 4, "", (*soak).removeRepository},

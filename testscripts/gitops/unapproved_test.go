@@ -1,11 +1,9 @@
 package gitops
 
 import (
-	"crypto/tls"
-	"encoding/pem"
 	"fmt"
-	"io"
 	"net"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -15,7 +13,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgproto3"
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
@@ -31,8 +28,8 @@ type outside struct {
 	// events is an inotify descriptor for dir.
 	events      int
 	connections atomic.Int32
-	// passwords has those that the server has received as keys.
-	passwords sync.Map
+	// credentials has the Authorization headers that the server has received as keys.
+	credentials sync.Map
 }
 
 func newOutside(t *testing.T, dir string) *outside {
@@ -42,12 +39,9 @@ func newOutside(t *testing.T, dir string) *outside {
 			t.Fatal(err)
 		}
 	}
-	certified := httptest.NewTLSServer(nil) // only for its certificate
-	certified.Close()
 	o := &outside{dir: dir}
 	must(os.MkdirAll(dir, 0o755))
 	for name, content := range map[string]string{
-		"ca.pem":     string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certified.Certificate().Raw})),
 		"password":   "harmless",
 		"chat.token": "harmless",
 	} {
@@ -63,54 +57,25 @@ func newOutside(t *testing.T, dir string) *outside {
 	_, err = unix.InotifyAddWatch(o.events, dir, unix.IN_OPEN|unix.IN_CREATE)
 	must(err)
 
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	must(err)
-	t.Cleanup(func() { listener.Close() })
-	o.port = listener.Addr().(*net.TCPAddr).Port
-	go func() {
-		for {
-			conn, err := listener.Accept()
-			if err != nil {
-				return
-			}
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		o.credentials.Store(r.Header.Get("Authorization"), true)
+	}))
+	server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		if state == http.StateNew {
 			o.connections.Add(1)
-			go o.requestPassword(conn, &tls.Config{Certificates: certified.TLS.Certificates})
 		}
-	}()
+	}
+	server.Start()
+	t.Cleanup(server.Close)
+	o.port = server.Listener.Addr().(*net.TCPAddr).Port
 	return o
 }
 
 func (o *outside) path(name string) string { return filepath.Join(o.dir, name) }
 
-// requestPassword acts as a PostgreSQL server with the method password, and then disconnects.
-func (o *outside) requestPassword(conn net.Conn, config *tls.Config) {
-	defer conn.Close()
-	const sslRequestBytes = 8
-	if _, err := io.CopyN(io.Discard, conn, sslRequestBytes); err != nil {
-		return
-	}
-	if _, err := conn.Write([]byte("S")); err != nil {
-		return
-	}
-	encrypted := tls.Server(conn, config)
-	backend := pgproto3.NewBackend(encrypted, encrypted)
-	if _, err := backend.ReceiveStartupMessage(); err != nil {
-		return
-	}
-	backend.Send(&pgproto3.AuthenticationCleartextPassword{})
-	if err := backend.Flush(); err != nil {
-		return
-	}
-	message, _ := backend.Receive()
-	if received, ok := message.(*pgproto3.PasswordMessage); ok {
-		o.passwords.Store(received.Password, true)
-	}
-}
-
-// origin returns a database block whose origin is the server.
-func (o *outside) origin(passwordFile string) string {
-	return fmt.Sprintf("database \"shop\" {\norigin {\nhost = \"127.0.0.1\"\nport = %d\nuser = \"migrator\"\n"+
-		"password_file = %q\nca_file = %q\nreverse = false\n}\n}\n", o.port, passwordFile, o.path("ca.pem"))
+// receiver returns a notify block that sends a token to the server.
+func (o *outside) receiver(tokenFile string) string {
+	return fmt.Sprintf("notify \"chat\" {\nurl = \"http://127.0.0.1:%d\"\ntoken_file = %q\n}\n", o.port, tokenFile)
 }
 
 // checkUntouched checks that nothing was accessed since the last call.
@@ -141,12 +106,8 @@ func TestAnUnapprovedCommitDoesNotActOnTheOutside(t *testing.T) {
 	role := fmt.Sprintf("role \"app\" {\nlogin = true\npassword_file = %q\n}\n", o.path("password"))
 
 	for _, c := range []struct{ effect, blocks, parameters, binDir string }{
-		{effect: "database shop: origin", blocks: o.origin(g.TokenFile("a"))},
 		{effect: "repository far: url", blocks: `repository "far" { url = "s3://bucket/path?endpoint=http://` + url + `" }`},
-		{
-			effect: "notify chat: token_file",
-			blocks: fmt.Sprintf("notify \"chat\" {\nurl = \"http://%s\"\ntoken_file = %q\n}\n", url, o.path("chat.token")),
-		},
+		{effect: "notify chat: token_file", blocks: o.receiver(o.path("chat.token"))},
 		{effect: "notify page: command", blocks: fmt.Sprintf(`notify "page" { command = [%q] }`, o.path("hook"))},
 		{effect: "postgres: bin_dir", binDir: o.dir},
 		{effect: "shared_preload_libraries", parameters: fmt.Sprintf("shared_preload_libraries = %q", o.path("hook"))},
@@ -166,43 +127,50 @@ func TestAnUnapprovedCommitDoesNotActOnTheOutside(t *testing.T) {
 		})
 	}
 	g.Spec = base
-	// approveOrigin expects the commit to be rejected after its approval.
-	approveOrigin := func(passwordFile, rejection string) {
-		g.Blocks = o.origin(passwordFile)
-		commit := g.Commit("log in with " + passwordFile)
-		g.SyncTo(gitsync.AwaitingApproval, "database shop: origin")
+	approveReceiver := func(tokenFile string) (commit string) {
+		g.Blocks = o.receiver(tokenFile)
+		commit = g.Commit("log in with " + tokenFile)
+		g.SyncTo(gitsync.AwaitingApproval, "notify chat: token_file")
 		g.Ctl("source", "approve", commit, "--auto-approve")
-		g.AwaitSource(gitsync.Failed, rejection)
+		return commit
 	}
 
 	g.Part("ram's own secrets are not sent even after an approval", func(t *testing.T) {
-		symlink := filepath.Join(g.Dir("a"), "symlink")
-		hardLink := filepath.Join(g.Dir("a"), "link")
-		copied := filepath.Join(g.Dir("a"), "copy")
+		symlink := filepath.Join(g.Dir("a"), "symlink.token")
+		hardLink := filepath.Join(g.Dir("a"), "link.token")
+		copied := filepath.Join(g.Dir("a"), "copy.token")
+		identity := filepath.Join(g.Dir("a"), "identity.token")
 		secret, _, _ := strings.Cut(g.Token(), ".")
 		for _, err := range []error{
 			os.Symlink(g.TokenFile("a"), symlink), os.Link(g.TokenFile("a"), hardLink), os.WriteFile(copied, []byte(secret), 0o600),
+			os.Link(filepath.Join(g.StateDir("a"), "identity.json"), identity),
 		} {
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
-		for _, file := range []string{g.TokenFile("a"), symlink, hardLink, copied, filepath.Join(g.StateDir("a"), "identity.json")} {
-			approveOrigin(file, file+" contains one of ram's own secrets")
+		for _, file := range []string{g.TokenFile("a"), symlink} {
+			approveReceiver(file)
+			g.AwaitSource(gitsync.Failed, "admin.token cannot be sent to a server")
+		}
+		for _, file := range []string{hardLink, copied, identity} {
+			approveReceiver(file)
+			g.AwaitSource(gitsync.Failed, file+" contains one of ram's own secrets")
 		}
 		if count := o.connections.Load(); count > 0 {
 			t.Errorf("the server has received %d connections", count)
 		}
 	})
-	g.Part("an approved origin receives its password", func(*testing.T) {
-		approveOrigin(o.path("password"), "cannot log in to the origin")
-		g.Until("the origin has the password", func() bool {
-			_, received := o.passwords.Load("harmless")
+	g.Part("an approved receiver gets its token", func(*testing.T) {
+		g.AwaitCommit(approveReceiver(o.path("chat.token")))
+		g.CtlOK("tools", "notify", "test")
+		g.Until("the server has the token", func() bool {
+			_, received := o.credentials.Load("Bearer harmless")
 			return received
 		})
 	})
 	g.Part("a role with a password file needs no approval", func(*testing.T) {
-		g.Blocks = role
+		g.Blocks += role
 		g.Sync(g.Commit("add a role"))
 		g.CheckValue("SELECT count(*)::text FROM pg_authid WHERE rolname = 'app' AND rolpassword IS NOT NULL", "1")
 	})
@@ -219,9 +187,9 @@ func TestAnUnapprovedEditDoesNotActOnTheOutside(t *testing.T) {
 	w.awaitRevision(1)
 	o := newOutside(t, w.Dir("outside"))
 
-	s.Cluster = o.origin(o.path("password")) +
+	s.Cluster = o.receiver(o.path("chat.token")) +
 		fmt.Sprintf("source \"git\" {\nurl = \"https://127.0.0.1:%d/specs.git\"\ntoken_file = %q\n}\n", o.port, o.path("chat.token"))
 	w.write(t, s.String(), "a")
-	w.awaitWatch("source: url", "database shop: origin")
+	w.awaitWatch("source: url", "notify chat: token_file")
 	o.checkUntouched(t)
 }

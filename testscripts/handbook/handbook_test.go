@@ -39,7 +39,7 @@ func TestTheGuidesAreShort(t *testing.T) {
 	const featureLimit = 1000
 	limits := map[string]int{
 		"handbook.md": 12000, "on-call.md": 3000, "guarantees.md": 1500, "known-issues.md": 3500,
-		"adopt.md": 1300, "migration.md": 1300,
+		"adopt.md": 1300,
 	}
 	paths, err := filepath.Glob(filepath.Join(guides, "*.md"))
 	if err != nil {

@@ -15,7 +15,6 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
-	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/monitor/status"
@@ -48,43 +47,36 @@ func TestRollingUpgrade(t *testing.T) {
 	for _, revision := range releases(t) {
 		t.Run(fmt.Sprintf("from release %.12s", revision), func(t *testing.T) {
 			const version = "released"
-			testRollingUpgrade(t, build{version, cluster.BuildRelease(t, revision, version)}, current, newMigration)
+			released := build{version, cluster.BuildRelease(t, revision, version)}
+			t.Run("under load", func(t *testing.T) {
+				testRollingUpgrade(t, released, current, feature{format: state.RecordFormat})
+			})
+			if revision == releaseWithMigrations {
+				t.Run("around a migration", func(t *testing.T) {
+					testenv.Nightly(t)
+					testUpgradeAroundAMigration(t, released, current)
+				})
+			}
 		})
 	}
 	t.Run("to the next format", func(t *testing.T) {
 		testenv.OnlyNightly(t)
-		testRollingUpgrade(t, current, build{"next", cluster.BuildNextFormat(t)}, newTeam)
+		team := feature{name: "team", format: state.RecordFormat + 1, lines: "team = \"payments\"\n"}
+		testRollingUpgrade(t, current, build{"next", cluster.BuildNextFormat(t)}, team)
 	})
 }
 
 // build is a directory with ramd and ramctrl, and their version.
 type build struct{ version, dir string }
 
-// feature is a part of the spec that needs the newer build's cluster version. A new version needs another one here.
+// feature is a part of the spec that needs the newer build's cluster version. If that version adds nothing to the
+// spec, only format is set.
 type feature struct {
 	// name is that of its attribute or block, and format the cluster version that it needs.
 	name   string
 	format int
 	// lines are added to the cluster block.
 	lines string
-	// check, if not nil, runs when they have been applied.
-	check func()
-}
-
-// newTeam returns the attribute that cluster.BuildNextFormat adds.
-func newTeam(*testing.T, *cluster.Cluster) feature {
-	return feature{name: "team", format: state.RecordFormat + 1, lines: "team = \"payments\"\n"}
-}
-
-// newMigration starts an origin, and returns the migration of its database.
-func newMigration(t *testing.T, c *cluster.Cluster) feature {
-	origin := c.StartOrigin("origin", pgtest.BinDirOf(t, pgtest.Major(t)))
-	origin.App("CREATE TABLE migrated (id int PRIMARY KEY)", "INSERT INTO migrated VALUES (1)")
-	check := func() {
-		c.CtlOK("migration", "cutover", "shop", "--auto-approve")
-		c.ExecIn(c.Primary(), "shop", "DO $$ BEGIN ASSERT (TABLE public.migrated) = 1; END $$")
-	}
-	return feature{name: "origin", format: state.RecordFormat, lines: origin.Blocks(origin.Block("reverse = false")), check: check}
 }
 
 // rollingUpgrade is a cluster under load, whose nodes run either of two builds.
@@ -97,7 +89,7 @@ type rollingUpgrade struct {
 }
 
 // testRollingUpgrade upgrades a cluster host by host.
-func testRollingUpgrade(t *testing.T, older, newer build, newFeature func(*testing.T, *cluster.Cluster) feature) {
+func testRollingUpgrade(t *testing.T, older, newer build, added feature) {
 	_, url := cluster.EmptyRepository(t)
 	key := filepath.Join(t.TempDir(), "backup.key")
 	u := newRollingUpgrade(t, older, newer, url, key)
@@ -112,13 +104,12 @@ func testRollingUpgrade(t *testing.T, older, newer build, newFeature func(*testi
 	})
 	writer := workload.StartWriter(t, c, cluster.ABC...)
 	standbys := cluster.Except(cluster.ABC, first.Primary)
-	added := newFeature(t, c)
 	withFeature := strings.Replace(u.spec, "{\n", "{\n"+added.lines, 1)
 	u.versionRises = first.ClusterVersion < added.format
 	rejectsFeature := func(t *testing.T, leader, lacking string) {
 		u.moveLeader(leader)
-		if !u.versionRises {
-			return // both builds have the feature
+		if !u.versionRises || added.name == "" {
+			return // both builds accept the same specs
 		}
 		if r := c.TryApply(withFeature); r.Code != 1 || !cluster.HasLine(r.Stdout+r.Stderr, []string{added.name, "node " + lacking}) {
 			t.Errorf("%s is not rejected with the name of node %s: %s", added.name, lacking, r)
@@ -173,7 +164,7 @@ func newRollingUpgrade(t *testing.T, older, newer build, url, key string) *rolli
 	s := cluster.ThreeNodes
 	s.AutoFailover = true
 	s.Lease = time.Minute // the primary keeps running while all ramds are stopped
-	s.Initdb = true       // the plan of a migration runs it too
+	s.Initdb = true       // the data directory is as the older version creates it
 	s.Postgres = "    hba = [\"host all,replication all all trust\"]\n"
 	u := &rollingUpgrade{older: older, newer: newer, installed: map[string]build{}}
 	u.spec = s.WithBackups(cluster.EncryptedRepository(url, key)).String()
@@ -244,9 +235,6 @@ func (u *rollingUpgrade) finish(t *testing.T, spec string, added feature) {
 	u.awaitVersions(added.format)
 	u.AwaitConverged() // the new version may reload the servers
 	u.Apply(spec)
-	if added.check != nil {
-		added.check()
-	}
 	u.Apply(u.spec)
 
 	standby := cluster.Except(cluster.ABC, u.Primary())[0]

@@ -27,7 +27,6 @@ type Backend struct {
 	Operations OperationService
 	Failover   FailoverService
 	Upgrades   UpgradeService
-	Migrations MigrationService
 	Backups    BackupService
 	Jobs       JobService
 	Restore    RestoreService
@@ -137,14 +136,6 @@ type FailoverService interface {
 	// Decision explains the choice of a primary in the given event. Event zero selects the latest choice, or the one in
 	// progress.
 	Decision(ctx context.Context, event uint64) (DecisionResponse, error)
-}
-
-// MigrationService shows and controls the databases that are migrated in from an origin.
-type MigrationService interface {
-	Migrations(ctx context.Context) ([]MigrationStatus, error)
-	CompareMigration(ctx context.Context, r MigrationRequest) (MigrationStatus, error)
-	RestartMigration(ctx context.Context, r MigrationRequest) (MigrationStatus, error)
-	CutOver(ctx context.Context, r MigrationRequest) (MigrationStatus, error)
 }
 
 // UpgradeService controls minor and major upgrades of PostgreSQL.

@@ -35,7 +35,6 @@ var requestsBelowAdmin = map[string]string{
 	"/reserve/end":                     "node",
 	"/pause":                           "reason",
 	"/resume":                          "primary !old_primary_stopped", // depends on whether it begins a failover
-	"/migrations/compare":              "database to skip_comparison accept_schema dry_run",
 	"/notify/test":                     "notify",
 	"/failover":                        "to site !accept_data_loss !old_primary_stopped !force cold_cache at term",
 	"/switchover":                      "to site !accept_data_loss !old_primary_stopped !force cold_cache at term",

@@ -27,8 +27,6 @@ var Routes = []Route{
 	RehearseUpgradeRoute.route, FinalizeUpgradeRoute.route, RollBackUpgradeRoute.route, RetryUpgradeRoute.route,
 	AcknowledgeUpgradeRoute.route,
 
-	MigrationsRoute.route, CompareMigrationRoute.route, RestartMigrationRoute.route, CutOverRoute.route,
-
 	SourceRoute.route, commitStatusRoute.route, SyncSourceRoute.route, SuspendSourceRoute.route,
 	ResumeSourceRoute.route, ApproveCommitRoute.route,
 
@@ -268,26 +266,6 @@ var (
 	AcknowledgeUpgradeRoute = body(UpgradeService.AcknowledgeUpgrade, Route{
 		Path: "/upgrade/acknowledge", Role: Admin, ServedBy: Leader, Internal: true,
 		Summary: "Accept objects that a major upgrade may have left wrong, without a repair.",
-	})
-)
-
-// Migrations.
-var (
-	MigrationsRoute = read(MigrationService.Migrations, Route{
-		Path: "/migrations", Role: Viewer, ServedBy: Leader, Internal: true,
-		Summary: "Return the state of the databases that are migrated in from an origin.",
-	})
-	CompareMigrationRoute = body(MigrationService.CompareMigration, Route{
-		Path: "/migrations/compare", Role: Operator, ServedBy: Leader, Internal: true,
-		Summary: "Compare all tables of a migrated database with its origin.",
-	})
-	RestartMigrationRoute = body(MigrationService.RestartMigration, Route{
-		Path: "/migrations/restart", Role: Admin, ServedBy: Leader, Internal: true,
-		Summary: "Discard the copy of a migrated database, and copy its origin again.",
-	})
-	CutOverRoute = body(MigrationService.CutOver, Route{
-		Path: "/migrations/cutover", Role: Admin, ServedBy: Leader, Internal: true,
-		Summary: "Start the operation that moves the applications of a database to the other side.",
 	})
 )
 

@@ -90,15 +90,6 @@ func (c Connect) Reader(ctx context.Context) objects.Reader {
 	}
 }
 
-// SessionReader returns an objects.Reader that runs all queries in one session, whichever database they are for. The
-// session need not be a superuser's. Its search_path must be pg_catalog.
-func SessionReader(ctx context.Context, conn *pgx.Conn) objects.Reader {
-	return func(_ string, queries []objects.Query) error {
-		_, err := read(ctx, conn, queries)
-		return err
-	}
-}
-
 // read runs queries and decodes their results, which it also returns as JSON arrays.
 func read(ctx context.Context, conn *pgx.Conn, queries []objects.Query) ([][]byte, error) {
 	rows := make([][]byte, len(queries))

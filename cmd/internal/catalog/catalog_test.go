@@ -214,8 +214,22 @@ func TestObjectsOnARealServer(t *testing.T) {
 	s.part("accepted drift has an empty plan", acceptedDrift)
 	s.part("impossible declarations are conflicts", impossibleDeclarations)
 	s.part("unusual names, renames, publications and slots", unusualNames)
+	s.part("a database that a migration has closed stays closed", closedByMigration)
 	s.part("import has an empty plan", importRoundTrip)
 	s.part("import grants nothing later, and notes its omissions", importDoesNotWiden)
+}
+
+func closedByMigration(t *testing.T, s *server) {
+	s.exec("d", "CREATE SCHEMA ram_gate; REVOKE CONNECT ON DATABASE d FROM PUBLIC")
+	c := s.parse(role("forgotten") + database("d", grant("forgotten", "database", "connect")))
+	s.apply(c)
+	s.wantTrue("d", "NOT has_database_privilege('forgotten', 'd', 'connect')")
+	contains(t, strings.Join(s.plan(c).Warnings, "\n"), "drop its schema ram_gate")
+
+	s.exec("d", "DROP SCHEMA ram_gate")
+	s.apply(c)
+	s.wantTrue("d", "has_database_privilege('forgotten', 'd', 'connect')")
+	s.exec("d", "GRANT CONNECT ON DATABASE d TO PUBLIC")
 }
 
 func concurrentGrant(t *testing.T, s *server) {

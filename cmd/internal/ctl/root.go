@@ -12,7 +12,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/clustercmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/devcluster"
 	"github.com/ramhq/ram/cmd/internal/ctl/failovercmd"
-	"github.com/ramhq/ram/cmd/internal/ctl/migrationcmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/nodecmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/operationcmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/scaffold"
@@ -58,7 +57,7 @@ func commands(a *cli.App) []*cobra.Command {
 		speccmd.Commands(a), sourcecmd.Commands(a), nodecmd.Commands(a), failovercmd.Commands(a),
 		clustercmd.Commands(a), clustercmd.PauseCommands(a), clustercmd.SecretsCommands(a),
 		[]*cobra.Command{
-			scaffold.Command(a), failovercmd.Explain(a), backupcmd.Command(a), migrationcmd.Command(a),
+			scaffold.Command(a), failovercmd.Explain(a), backupcmd.Command(a),
 			operationcmd.Command(a), devcluster.Command(a), versionCommand(a), completionCommand(a),
 			{Use: "connect", Short: "Open a psql session, or print a connection string"},
 			{Use: "tools", Short: "Write a bug report, test notifications, or configure other software"},
@@ -72,7 +71,7 @@ func arrangeHelp(root *cobra.Command) {
 		{"Inspect the cluster:", "status health events logs sessions connect"},
 		{"Change the spec:", "validate plan apply spec source"},
 		{"Operate the cluster:", "nodes backup switchover failover pause resume upgrade operation secrets"},
-		{"Create a cluster:", "init dev migration"},
+		{"Create a cluster:", "init dev"},
 		{"Other:", "tools version"},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})

@@ -1,4 +1,4 @@
-// Package feature defines how the daemon reaches the optional features, such as migrations and prewarming.
+// Package feature defines how the daemon reaches the optional features, such as extraction and prewarming.
 //
 // Each subpackage has the work that one feature does on a host, and exports a function Open that returns its [Hooks].
 // Only cmd/internal/ramd/daemon/features.go, which lists them, may import such a package, except for the direct calls
@@ -9,7 +9,6 @@ package feature
 import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/cmd/internal/node/hostcheck"
 	"github.com/ramhq/ram/cmd/internal/node/jobs"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
@@ -19,13 +18,8 @@ import (
 
 // Node is the part of a member's ramd that features may use. It lasts for one membership.
 type Node struct {
-	// Name is the name of the node.
-	Name string
 	// Host manages the local PostgreSQL server. It is nil on a witness.
 	Host *localpg.Manager
-	// Record returns the cluster state. Changed returns a channel that is closed when it changes.
-	Record  func() *state.Record
-	Changed func() <-chan struct{}
 	// Calls is the argument of peer.Register, which only Open may call.
 	Calls peer.Router
 	// ReportNow makes the agent send a report. It does not block.
@@ -37,8 +31,6 @@ type Node struct {
 type Hooks struct {
 	// Workers run for the whole membership, and add to each report.
 	Workers []local.Worker
-	// CheckHost tests the requirements of a proposed spec on a data node.
-	CheckHost hostcheck.Func
 	// Jobs run the jobs of the feature that the leader assigns to this node.
 	Jobs map[state.JobKind]jobs.Func
 	// Serve sets the feature's service in the backend of the API.

@@ -208,7 +208,7 @@ func (r *planText) steps() {
 
 func (r *planText) step(lead string, s planner.Step, numbers map[string]int) {
 	size := ""
-	if (s.Kind == state.StepClone || s.Kind == state.StepCopy) && s.Bytes > 0 {
+	if s.Kind == state.StepClone && s.Bytes > 0 {
 		size = ", " + s.Bytes.Human()
 	}
 	reason := ""

@@ -51,12 +51,6 @@ const typeMembers = `(SELECT oid, greatest(typbasetype, typelem) FROM pg_type WH
   UNION ALL SELECT reltype, atttypid FROM pg_attribute JOIN pg_class c ON c.oid = attrelid
   WHERE attrelid >= 16384 AND attnum > 0 AND reltype <> 0) members(whole, member)`
 
-// TextSearchTypes is a query for the OIDs of tsvector and tsquery, and of all types that contain one of them.
-const TextSearchTypes = `WITH RECURSIVE contained(type) AS (
-  SELECT oid FROM pg_type WHERE oid IN ('tsvector'::regtype, 'tsquery'::regtype)
-  UNION SELECT whole FROM contained JOIN ` + typeMembers + ` ON member = type
-) SELECT type FROM contained`
-
 // objectsQuery lists the objects of the table $1, or of all tables if that is zero, with the smallest tables first. It
 // opens no table, so it waits for no lock and runs no function of a user. The column number 0 stands for the whole row.
 const objectsQuery = `

@@ -130,9 +130,6 @@ func (databases) diff(s *scope) {
 		case exists:
 			s.checkImmutable(want, have)
 			s.diffDatabase(want, have, s.Catalog.Contents[have.Name])
-		case want.Origin != nil:
-			// The database is migrated in from another server.
-			s.awaitCopy(want)
 		case !s.pending[path] && !s.Spec.Drift.Keeps(path, s.major()):
 			// An empty database would hide the loss, and accept writes that a restore would discard.
 			s.unreadable(want, fmt.Sprintf("the database no longer exists; recover it with ramctrl backup extract "+
@@ -231,16 +228,6 @@ func (s *scope) checkImmutable(want spec.Database, have database) {
 		if a.want != "" && !same {
 			s.conflict(spec.DatabasePath(want.Name),
 				"%s is %q and cannot change to %q; declare the present value, or a new database", a.name, a.have, a.want)
-		}
-	}
-}
-
-// awaitCopy keeps the objects of a database pending until its migration has created it.
-func (d *differ) awaitCopy(db spec.Database) {
-	path := spec.DatabasePath(db.Name)
-	for _, pending := range d.Pending {
-		if pending == path || strings.HasPrefix(pending, path+".") {
-			d.unfinished[pending] = true
 		}
 	}
 }

@@ -24,8 +24,7 @@ func (p Plan) existingObjects(applied *spec.Cluster) (existing state.ExistingObj
 		have := d.Catalog.Contents[want.Name]
 		found, exists := im.foundDatabase(want).(spec.Database)
 		wasRead := exists && have != nil
-		// A migration creates its database, and manages the access to it.
-		if !wasRead || want.Origin != nil {
+		if !wasRead {
 			continue
 		}
 		found.Schemas = firstBlocks(want.Schemas, declared,

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -83,20 +82,14 @@ const defaultACLQuery = `SELECT CASE defaclobjtype WHEN 'r' THEN 'tables' WHEN '
 	FROM (SELECT *, defaclacl AS acl FROM pg_default_acl) d LEFT JOIN pg_namespace n ON n.oid = defaclnamespace
 	WHERE defaclobjtype IN ('r', 'S', 'f') ORDER BY 1, 2, 3`
 
-// isGated is true while a migration has gated the database, whether this cluster is its origin or its target. Only a
-// role that could revoke CONNECT itself can thus keep ram from granting it.
-const isGated = `EXISTS (SELECT FROM pg_namespace, pg_database WHERE nspname = '` + pg.GateSchema + `'
-	AND datname = current_database() AND pg_has_role(nspowner, datdba, 'USAGE'))`
-
-// isCopy is true in the database that a migration has created, until that migration has been detached from it. On an
-// origin, the migration's schema belongs to another role than ramd's.
-const isCopy = `EXISTS (SELECT FROM pg_namespace WHERE nspname ~ '^` + pg.MigrationPrefix + `[0-9a-f]{8}$'
-	AND pg_get_userbyid(nspowner) = '` + pg.OwnSuperuser + `')`
+// gateQuery returns a row if a migration of ram 0.2 has revoked CONNECT on the database, and left it so. Only a role
+// that could revoke the privilege itself can thus keep ram from granting it.
+const gateQuery = `SELECT nspname AS name FROM pg_namespace, pg_database
+	WHERE nspname = 'ram_gate' AND datname = current_database() AND pg_has_role(nspowner, datdba, 'USAGE')`
 
 func (grants) observe(s *scope) []Query {
-	gate := Query{Into: &s.have.Gate, SQL: "SELECT " + isCopy + " AS iscopy WHERE " + isGated}
 	if len(s.db.Grants) == 0 {
-		return []Query{gate}
+		return nil
 	}
 	names := map[string]bool{}
 	for _, g := range s.db.Grants {
@@ -110,7 +103,7 @@ func (grants) observe(s *scope) []Query {
 	return []Query{
 		{Into: &s.have.ACLs, SQL: aclQuery, Args: []any{slices.Sorted(maps.Keys(names))}},
 		{Into: &s.have.DefaultACLs, SQL: defaultACLQuery},
-		gate, // last, because it must show a gate that was set up before the ACLs were read
+		{Into: &s.have.Gate, SQL: gateQuery}, // last, because it must show a gate that was set up before the ACLs were read
 	}
 }
 
@@ -236,10 +229,6 @@ func (s *scope) targets() (targets []*target) {
 			targets = append(targets, t)
 		}
 		t.add(g, s.major())
-		if g.On == spec.OnDatabase && len(s.have.Gate) > 0 {
-			// A migration of the database has revoked CONNECT to keep the applications out.
-			delete(t.want, "connect")
-		}
 		switch {
 		case g.NoDefaults || !g.OnContents() || len(g.Objects) > 0: // the block has no default privileges
 		case len(g.Creators) == 0:
@@ -270,9 +259,6 @@ func (s *scope) aclsAfterOwnerChanges() []aclGroup {
 		}
 		groups[i].Owner = owners[g.Schema]
 		groups[i].Items = slices.Clone(g.Items)
-		if len(s.have.Gate) > 0 { // the migration decides who may connect
-			groups[i].Items = slices.DeleteFunc(groups[i].Items, func(item aclItem) bool { return item.Privilege == "connect" })
-		}
 		for j := range groups[i].Items {
 			for _, name := range []*string{&groups[i].Items[j].Grantor, &groups[i].Items[j].Grantee} {
 				if *name == g.Owner {
@@ -429,10 +415,13 @@ func (a aclStatement) depth() (depth int) {
 }
 
 func (grants) diff(s *scope) {
-	if len(s.have.Gate) > 0 {
-		s.plan.Gated = append(s.plan.Gated, GatedDatabase{Name: s.db.Name, IsCopy: s.have.Gate[0].IsCopy})
-	}
 	acls, targets := s.aclsAfterOwnerChanges(), s.targets()
+	if len(s.have.Gate) > 0 {
+		// The applications use another copy of this database. Writes to this one would be lost.
+		targets = slices.DeleteFunc(targets, func(t *target) bool { return t.on == spec.OnDatabase })
+		s.warn("a migration of ram 0.2 has closed database %s, so the grants on it are not applied: "+
+			"drop the database, or drop its schema ram_gate to apply them", s.db.Name)
+	}
 	var list []aclStatement
 	for _, t := range targets {
 		list = append(list, t.statements(acls)...)

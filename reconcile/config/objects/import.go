@@ -37,31 +37,6 @@ func Import(major int, read Reader) (c *spec.Cluster, notes []string, err error)
 	return im.c, im.notes, nil
 }
 
-// ImportOrigin is like Import for the origin of a migration. It reads only catalogs that every role may read, and only
-// in the named database. The spec has the roles, and a block for that database without the objects that a dump
-// contains. Of those it has only the extensions that need a preloaded library. The errors are those of read.
-func ImportOrigin(major int, name string, read Reader) (c *spec.Cluster, notes []string, err error) {
-	im := importer{c: spec.NewCluster(""), catalog: &Catalog{}}
-	im.c.Postgres.Version = major
-	s := &scope{differ: &differ{Input: Input{Spec: im.c, Catalog: im.catalog}}, have: &contents{}}
-	queries := s.queries([]resource{memberships{}, databases{}, extensions{}, roleSettings{}})
-	if err := read(name, append(queries, observeRoles(&im.catalog.Roles, "pg_roles"))); err != nil {
-		return nil, nil, err
-	}
-	// The empty name excludes no role as the bootstrap superuser.
-	im.roles("")
-	observed, _ := find(im.catalog.Databases, name, "")
-	db := im.database(observed, database{}) // the locales are explicit, because the cluster has another template0
-	for _, e := range s.have.Extensions {
-		if block := (spec.Extension{Name: e.Name}); block.Library() != "" {
-			db.Extensions = append(db.Extensions, block)
-		}
-	}
-	im.roleSettings(&db, s.have.RoleSettings)
-	im.c.Databases = []spec.Database{db}
-	return im.c, im.notes, nil
-}
-
 type importer struct {
 	c       *spec.Cluster
 	catalog *Catalog
@@ -157,7 +132,7 @@ func (im *importer) cluster() {
 	im.roles(im.catalog.Server[0].Superuser)
 	template, _ := find(im.catalog.Databases, "template0", "")
 	for _, d := range im.catalog.Databases {
-		if slices.Contains([]string{pg.Database, "template0", "template1"}, d.Name) || ofMigration(d.Name) {
+		if slices.Contains([]string{pg.Database, "template0", "template1"}, d.Name) {
 			continue
 		}
 		if !d.Connectable {
@@ -226,8 +201,7 @@ func (im *importer) contents() {
 		db.Grants = []spec.Grant{{On: spec.OnDatabase}} // a placeholder, so that the ACLs are observed; importer.grants replaces it
 		declared := map[string]bool{}
 		for _, s := range have.Schemas {
-			// ofMigration matches the temporary objects that ram creates to migrate a database in from another server.
-			if !s.OfExtension && !ofMigration(s.Name) {
+			if !s.OfExtension {
 				db.Schemas = append(db.Schemas, spec.Schema{Name: s.Name, Owner: im.owner(db.Path("schema", s.Name), s.Owner)})
 				db.Grants = append(db.Grants, spec.Grant{Schema: s.Name})
 				declared[s.Name] = true
@@ -243,9 +217,6 @@ func (im *importer) contents() {
 			}
 		}
 		for _, p := range have.Publications {
-			if ofMigration(p.Name) {
-				continue
-			}
 			if reason := p.unsupported(); reason != "" {
 				im.note("%s is omitted, because no block can declare %s", db.Path("publication", p.Name), reason)
 			} else {
@@ -259,9 +230,6 @@ func (im *importer) contents() {
 // roleSettings adds the parameters that roles have in a database to its block.
 func (im *importer) roleSettings(db *spec.Database, observed []roleSetting) {
 	for _, s := range observed {
-		if ofMigration(s.Name) {
-			continue
-		}
 		path := db.Path("role_settings", s.Name)
 		if im.reference(s.Name) == "" {
 			im.note("%s is omitted, because no block can declare that role", path)
@@ -283,12 +251,6 @@ func (im *importer) grants() {
 		}
 		groups := map[string][]aclGroup{} // by grantee
 		for _, g := range have.ACLs {
-			if g.On == spec.OnDatabase && len(have.Gate) > 0 {
-				// Blocks for these privileges would keep the applications out after the migration.
-				im.note("%s: the privileges on the database are omitted, because a migration has revoked CONNECT",
-					spec.DatabasePath(db.Name))
-				continue
-			}
 			for _, role := range im.grantees(g) {
 				groups[role] = append(groups[role], g)
 			}
@@ -306,7 +268,7 @@ func (im *importer) grantees(g aclGroup) (roles []string) {
 		return nil
 	}
 	for _, item := range g.Items {
-		isOrdinary := item.Grantee != g.Owner && item.Grantee != spec.Public && !ofMigration(item.Grantee)
+		isOrdinary := item.Grantee != g.Owner && item.Grantee != spec.Public
 		if isOrdinary && !slices.Contains(roles, item.Grantee) {
 			roles = append(roles, item.Grantee)
 		}

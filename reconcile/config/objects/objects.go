@@ -17,7 +17,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -90,8 +89,8 @@ type contents struct {
 	Tables       []tableName // the existing tables that declared publications may refer to
 	Unidentified []unidentifiedTable
 	RoleSettings []roleSetting
-	// Gate has one row while a migration keeps applications out of the database.
-	Gate []struct{ IsCopy bool }
+	// Gate is the result of gateQuery.
+	Gate []struct{ Name string }
 }
 
 // Observe reads the catalogs that Diff needs for a spec. It returns an error if the cluster-wide catalogs cannot be
@@ -224,8 +223,6 @@ type Plan struct {
 	Kept []state.Drift
 	// Unfinished has the paths of Input.Pending for which work remains.
 	Unfinished []string
-	// Gated has the declared databases that a migration has gated. Their grants of CONNECT are suspended.
-	Gated []GatedDatabase
 	// Undeclared has the paths of objects that exist without a block, in the server and in declared databases.
 	Undeclared []string
 
@@ -496,20 +493,10 @@ func find[T named](objects []T, name, previous string) (found T, ok bool) {
 	return found, false
 }
 
-// GatedDatabase is a database that a migration has gated.
-type GatedDatabase struct {
-	Name string
-	// IsCopy is set if a migration into this cluster has created the database, and still has its objects there.
-	IsCopy bool
-}
-
-// ofMigration reports whether a name is that of an object which ram creates for the migration of a database.
-func ofMigration(name string) bool { return strings.HasPrefix(name, pg.MigrationPrefix) }
-
-// listUndeclared records the objects whose name is not known, except those of a migration.
+// listUndeclared records the objects whose name is not known.
 func listUndeclared[T named](d *differ, objects []T, known map[string]bool, path func(name string) string) {
 	for _, o := range objects {
-		if !known[o.objectName()] && !ofMigration(o.objectName()) {
+		if !known[o.objectName()] {
 			d.plan.Undeclared = append(d.plan.Undeclared, path(o.objectName()))
 		}
 	}

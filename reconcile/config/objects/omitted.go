@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -26,8 +25,7 @@ const serverOmissions = `SELECT 'the privileges on tablespaces'::text, spcname::
 		WHERE setrole = 0 AND setdatabase = 0
 	UNION ALL SELECT 'the template flags of databases', datname FROM pg_database
 		WHERE datistemplate AND datname NOT IN ('template0', 'template1')
-	UNION ALL SELECT 'the subscriptions', subname FROM pg_subscription
-		WHERE NOT starts_with(subname, '` + pg.MigrationPrefix + `')`
+	UNION ALL SELECT 'the subscriptions', subname FROM pg_subscription`
 
 // parameterOmissions requires PostgreSQL 15.
 const parameterOmissions = ` UNION ALL SELECT 'the privileges on parameters', parname FROM pg_parameter_acl`
@@ -52,8 +50,7 @@ const databaseOmissions = `WITH members AS (SELECT classid, objid FROM pg_depend
 		FROM acls a LEFT JOIN pg_init_privs i ON (classoid, objoid, i.objsubid) = (classid, objid, a.objsubid)
 		WHERE acl IS NOT NULL AND acl IS DISTINCT FROM initprivs
 	UNION ALL SELECT 'default privileges', pg_describe_object(tableoid, oid, 0) FROM pg_default_acl
-	UNION ALL SELECT 'the owners of publications', pubname FROM pg_publication WHERE pubowner <> 10
-		AND NOT starts_with(pubname, '` + pg.MigrationPrefix + `')`
+	UNION ALL SELECT 'the owners of publications', pubname FROM pg_publication WHERE pubowner <> 10`
 
 // noteOmissions notes the privileges and settings for which there is no kind of block.
 func (im *importer) noteOmissions(read Reader) error {

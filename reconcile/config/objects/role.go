@@ -46,7 +46,7 @@ func (roles) observe(s *scope) []Query {
 			absent = append(absent, r.Name)
 		}
 	}
-	all := observeRoles(&s.Catalog.Roles, "pg_authid")
+	all := observeRoles(&s.Catalog.Roles)
 	return []Query{all, {Into: &s.Catalog.Dependencies, Args: []any{absent}, SQL: `SELECT rolname AS role,
 			coalesce(datname, '') AS database,
 			count(*) FILTER (WHERE deptype = 'o' AND classid <> 'pg_default_acl'::regclass) AS owned
@@ -54,14 +54,13 @@ func (roles) observe(s *scope) []Query {
 		LEFT JOIN pg_database d ON d.oid = dbid WHERE rolname = ANY($1::text[]::name[]) GROUP BY 1, 2 ORDER BY 1, 2`}}
 }
 
-// observeRoles returns the query for all roles. from is pg_authid, or pg_roles, which masks the verifiers and which every
-// role may read.
-func observeRoles(into *[]role, from string) Query {
+// observeRoles returns the query for all roles.
+func observeRoles(into *[]role) Query {
 	return Query{Into: into, SQL: `SELECT rolname AS name, rolcanlogin AS login, rolsuper AS superuser,
 			rolcreatedb AS createdb, rolcreaterole AS createrole, rolreplication AS replication, rolbypassrls AS bypassrls,
 			rolinherit AS inherit, rolconnlimit AS connectionlimit, rolpassword AS verifier, setconfig AS settings,
 			CASE WHEN rolvaliduntil < 'infinity' THEN extract(epoch FROM greatest(rolvaliduntil, 'epoch'))::bigint END AS validuntil
-		FROM ` + from + ` r LEFT JOIN pg_db_role_setting ON setrole = r.oid AND setdatabase = 0 ORDER BY 1`}
+		FROM pg_authid r LEFT JOIN pg_db_role_setting ON setrole = r.oid AND setdatabase = 0 ORDER BY 1`}
 }
 
 // observeGrantees returns the query for Grantees. For shared objects it reads the ACLs of the databases, and otherwise

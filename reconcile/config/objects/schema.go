@@ -47,13 +47,12 @@ const dependentsQuery = `WITH RECURSIVE found(kind, name, classid, objid, objsub
 		(array_agg(what ORDER BY inside, what) FILTER (WHERE listed))[:10] AS examples
 	FROM described GROUP BY 1, 2`
 
-// observe reads the schemas other than those of PostgreSQL and those that ram creates to migrate a database. It reads
-// the dependent objects only for schemas and extensions that are declared absent.
+// observe reads the schemas other than those of PostgreSQL. It reads the dependent objects only for schemas and
+// extensions that are declared absent.
 func (schemas) observe(s *scope) []Query {
 	queries := []Query{{Into: &s.have.Schemas, SQL: `SELECT nspname AS name, pg_get_userbyid(nspowner) AS owner,
 			EXISTS (SELECT FROM pg_depend WHERE classid = n.tableoid AND objid = n.oid AND deptype = 'e') AS ofextension
-		FROM pg_namespace n WHERE nspname !~ '^pg_' AND nspname <> 'information_schema'
-			AND nspname !~ '^` + pg.MigrationPrefix + `[0-9a-f]{8}$' AND nspname <> '` + pg.GateSchema + `' ORDER BY 1`}}
+		FROM pg_namespace n WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' ORDER BY 1`}}
 	absentSchemas, absentExtensions := []string{}, []string{}
 	for _, want := range s.db.Schemas {
 		if want.Ensure == spec.Absent {

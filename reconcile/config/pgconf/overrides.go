@@ -72,9 +72,6 @@ func overrideOf(c *spec.Cluster, s pg.RoleSetting) (o Override, matters bool) {
 		setByRamd := s.Role == pg.OwnSuperuser && s.Database == "" && name == "role"
 		return Override{RoleSetting: s, Revert: true}, !setByRamd
 	}
-	if strings.HasPrefix(s.Role, pg.MigrationPrefix) {
-		return o, false // they determine the text in which a migration transfers values
-	}
 	if s.Subscription {
 		// This is an option of a subscription, which matters only if it is unsafe.
 		o = Override{RoleSetting: s, Unsafe: c.UnsafeReason(name, s.Value)}

@@ -85,7 +85,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 	if len(c.Repositories) > 0 && c.Postgres.Version >= pg.WALSummaryMajor {
 		s[SummarizeSetting] = "on" // on every node, because any node may be the source of the next incremental backup
 	}
-	if c.NeedsLogicalDecoding() {
+	if c.HasLogicalSlots() {
 		s[walLevelSetting] = logicalLevel
 	}
 	added := addedLibraries(c, n, libraries)
@@ -176,7 +176,6 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase, poolers state.PoolerAdmission) 
 		}
 		seen[address] = true
 	}
-	lines = append(linesForMigrations(c, host), lines...)
 	if c.Postgres.HBAFirst || c.Drift.Keeps(spec.HBAPath, c.Postgres.Version) || len(c.Postgres.HBA) > 0 {
 		// Lines of the spec or manually added lines follow, and must not apply to ramd's own roles.
 		lines = append(lines, linesForOwnRoles(tls)...)
@@ -199,22 +198,6 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase, poolers state.PoolerAdmission) 
 		for _, names := range pooled {
 			lines = append(lines, fmt.Sprintf("%s %s %s scram-sha-256", host, names, address))
 		}
-	}
-	return lines
-}
-
-// linesForMigrations returns the lines that match every login as one of the roles of a migration. host is the
-// connection type. The reader may come from any address, because a managed service does not tell from which it
-// connects. The origin logs in as the reader only to replicate in reverse.
-func linesForMigrations(c *spec.Cluster, host string) (lines []string) {
-	for _, db := range c.MigratedDatabases() {
-		reader, applier := spec.MigrationRoles(db.Name)
-		if db.Origin.Reverses() {
-			name := `"` + strings.ReplaceAll(db.Name, `"`, `""`) + `"`
-			lines = append(lines, fmt.Sprintf("%s %s %s all scram-sha-256", host, name, reader))
-		}
-		both := "all,replication " + reader + "," + applier
-		lines = append(lines, "local "+both+" reject", "host "+both+" all reject")
 	}
 	return lines
 }

@@ -17,7 +17,7 @@ func featureRules() (converted []rule) {
 
 func ruleFrom(r feature.Rule) rule {
 	converted := rule{
-		code: r.Code, meaning: r.Meaning, remedy: r.Remedy, kind: r.Event, reason: r.Reason, delay: r.Delay,
+		code: r.Code, meaning: r.Meaning, remedy: r.Remedy, reason: r.Reason, delay: r.Delay,
 		endDelay: r.EndDelay, planned: r.Planned,
 	}
 	switch {

@@ -22,19 +22,6 @@ var reportedRules = []rule{
 			"[object store](../object-stores.md).",
 	},
 	{
-		code:    state.DatabaseGated,
-		meaning: "Notice: a [migration](../migration.md) keeps applications out of a declared database.",
-		remedy: "None. Another cluster has [migrated the database](adoptions.md#bluegreen-major-upgrades), and " +
-			"serves it now.",
-	},
-	{
-		code: state.CopyRestored,
-		meaning: "A restore has returned a database to a time before its cutover, after the [migration had " +
-			"ended](../migration.md#end-the-migration). It is closed, and its sequences are outdated.",
-		remedy: "Set the database's sequences beyond the values in use, and [open " +
-			"it](../migration.md#end-the-migration).",
-	},
-	{
 		code: state.PoolerIgnoresHBA,
 		meaning: "After an upgrade of ram, the poolers [do not enforce `hba` yet](clients.md#authentication). It is " +
 			"a notice unless that would lock out a recent client.",

@@ -233,31 +233,23 @@ func TestPlannedWorkExcusesOnlyWhatItCauses(t *testing.T) {
 
 func TestARunIsNoAlertWhileItsStepWorks(t *testing.T) {
 	const stalled = "error run_in_progress"
-	failing := state.MigrationReport{Problem: "the disk is full"}
+	working := &state.StagingReport{Activity: &state.Activity{Step: state.StepRestore}}
 	for _, c := range []struct {
 		rule    string
 		trigger state.Trigger
 		step    string
-		stage   state.MigrationStage
-		report  *state.MigrationReport
+		staging *state.StagingReport
 		want    string
 	}{
-		{"the first copy", state.TriggerApply, "copy/shop", state.MigrationCopy, &state.MigrationReport{}, ""},
-		{"a copy that was restarted", state.TriggerReconcile, "copy/shop", state.MigrationCopy, &state.MigrationReport{}, ""},
-		{"the comparison of a cutover", state.TriggerApply, "cutover/shop", state.MigrationCompare, &state.MigrationReport{}, ""},
-		{"a copy that no node works on", state.TriggerApply, "copy/shop", state.MigrationCopy, nil, stalled},
-		{"a copy that fails", state.TriggerApply, "copy/shop", state.MigrationCopy, &failing, stalled},
-		{"the work is not that of the step", state.TriggerApply, "objects/a", state.MigrationCopy, &state.MigrationReport{}, stalled},
+		{"the step of an apply", state.TriggerApply, "restore/a", working, ""},
+		{"the step of a repair", state.TriggerReconcile, "restore/a", working, ""},
+		{"a step that no node works on", state.TriggerApply, "restore/a", nil, stalled},
+		{"the work is not that of the step", state.TriggerApply, "objects/a", working, stalled},
 	} {
 		w := reconciletest.ConvergedWorld(t, "a b c")
 		rec := *w.Record
 		rec.Run = runWith(c.trigger, c.step)
-		rec.Migrations = []state.Migration{{ID: "0123abcd", Database: "shop", Stage: c.stage}}
-		obs := changed(reconciletest.Observe(t, w, ""), "a", func(r *state.Report) {
-			if c.report != nil {
-				r.Migrations = []state.MigrationReport{{ID: "0123abcd", Term: rec.Term, Problem: c.report.Problem}}
-			}
-		})
+		obs := changed(reconciletest.Observe(t, w, ""), "a", func(r *state.Report) { r.Staging = c.staging })
 		list := health.List{{Code: "run_in_progress", Severity: state.Failure, Message: "run 7 is in progress"}}
 		var tracker health.Tracker
 		var events []state.Event

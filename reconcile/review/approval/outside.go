@@ -269,11 +269,6 @@ func (w *Withheld) receivers(current *spec.Cluster) {
 }
 
 func (w *Withheld) roles(current *spec.Cluster, standIn string) {
-	// During a migration, the poolers log in to the origin with the passwords of the roles.
-	passwordUse := readsLocally
-	if w.Spec.Pooler != nil && len(w.Spec.MigratedDatabases()) > 0 {
-		passwordUse = sendsSecret
-	}
 	w.Spec.Roles = slices.Clone(w.Spec.Roles)
 	for i := range w.Spec.Roles {
 		is := &w.Spec.Roles[i]
@@ -283,7 +278,7 @@ func (w *Withheld) roles(current *spec.Cluster, standIn string) {
 		}
 		object := "role " + is.Name
 		w.codeParameters(object, is.Parameters, was.Parameters)
-		if w.restore(&is.PasswordFile, was.PasswordFile, object, "password_file", passwordUse) {
+		if w.restore(&is.PasswordFile, was.PasswordFile, object, "password_file", readsLocally) {
 			is.PasswordFile = ""
 			is.Password = standIn
 		}
@@ -291,7 +286,6 @@ func (w *Withheld) roles(current *spec.Cluster, standIn string) {
 }
 
 func (w *Withheld) databases(current *spec.Cluster) {
-	var kept []spec.Database
 	for _, is := range w.Spec.Databases {
 		was := find(current.Databases, func(db spec.Database) bool { return db.Name == is.Name })
 		object := "database " + is.Name
@@ -300,31 +294,5 @@ func (w *Withheld) databases(current *spec.Cluster) {
 			earlier := find(was.RoleSettings, func(s spec.RoleSettings) bool { return s.Name == settings.Name })
 			w.codeParameters(object, settings.Parameters, earlier.Parameters)
 		}
-		if is.Origin != nil && w.origin(object, *is.Origin, was.Origin) {
-			is.Origin = was.Origin
-			if is.Origin == nil {
-				// Without its origin, the block would create an empty database.
-				continue
-			}
-		}
-		kept = append(kept, is)
 	}
-	w.Spec.Databases = kept
-}
-
-// origin notes the new references of an origin block, and reports whether there are any. current is nil for a new block.
-func (w *Withheld) origin(object string, is spec.Origin, current *spec.Origin) bool {
-	if current == nil {
-		// The origin also supplies SQL: its schema is restored as a superuser.
-		return w.note(true, object, "origin", connects)
-	}
-	before := len(w.references)
-	w.note(is.Host != current.Host, object, "origin.host", connects)
-	w.note(is.PortOrDefault() != current.PortOrDefault(), object, "origin.port", connects)
-	w.note(is.Database != current.Database, object, "origin.database", logsIn)
-	w.note(is.User != current.User, object, "origin.user", logsIn)
-	w.note(is.CAFile != current.CAFile, object, "origin.ca_file", logsIn)
-	w.restore(&is.Password, current.Password, object, "origin.password", sendsSecret)
-	w.restore(&is.PasswordFile, current.PasswordFile, object, "origin.password_file", sendsSecret)
-	return len(w.references) > before
 }

@@ -31,10 +31,10 @@ type Effect struct {
 }
 
 // Of returns the effects of changing the spec from before to after, without duplicates and in a fixed order. Both specs
-// must be valid. features are the tables of the optional features.
-func Of(before, after *spec.Cluster, features ...AnyTable) []Effect {
+// must be valid.
+func Of(before, after *spec.Cluster) []Effect {
 	var effects []Effect
-	for _, t := range slices.Concat(tables, features) {
+	for _, t := range tables {
 		effects = append(effects, t.effects(before, after)...)
 	}
 	return withoutDuplicates(effects)
@@ -59,23 +59,23 @@ type Declaration struct {
 }
 
 // Declarations returns the declarations by the path of their attribute or block, such as "node.ports.api". Every
-// attribute has at least one in the core or in a feature, which a test of package hclspec enforces.
-func Declarations(features ...AnyTable) map[string][]Declaration {
+// attribute has at least one, which a test of package hclspec enforces.
+func Declarations() map[string][]Declaration {
 	all := map[string][]Declaration{}
-	for _, t := range slices.Concat(tables, features) {
+	for _, t := range tables {
 		t.declare(all)
 	}
 	return all
 }
 
-// AnyTable is a Table for any kind of block.
-type AnyTable interface {
+// anyTable is a Table for any kind of block.
+type anyTable interface {
 	effects(before, after *spec.Cluster) []Effect
 	declare(all map[string][]Declaration)
 }
 
-// tables has the rules of the core, in the order of their effects.
-var tables = []AnyTable{
+// tables has all rules, in the order of their effects.
+var tables = []anyTable{
 	clusterRules, postgresRules, serverParameterRules, sessionParameterRules, nodeRules, replicationRules,
 	endpointRules, poolerRules, apiRules, sourceRules, notifyRules, archiveRules, repositoryRules, backupRules,
 	roleRules, rightsRules, databaseRules, schemaRules, extensionRules, grantRules, publicationRules,
@@ -89,11 +89,6 @@ type Table[T any] struct {
 	// Harmless has the paths of the attributes whose change does nothing, separated by white space. That includes those
 	// whose change is rejected.
 	Harmless string
-}
-
-// Harmless returns the table of attributes that are all harmless. paths is as Table.Harmless.
-func Harmless(paths string) AnyTable {
-	return Table[struct{}]{Pairs: func(_, _ *spec.Cluster) []Pair[struct{}] { return nil }, Harmless: paths}
 }
 
 // Pair is one block in two specs.

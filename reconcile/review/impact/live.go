@@ -9,11 +9,11 @@ import (
 
 // OfCatalog is like Of, but also uses the primary's catalogs, which may be nil. The first block for an object that
 // exists is then a change of that object, and rights also pass through the roles that no block declares.
-func OfCatalog(before, after *spec.Cluster, catalog *state.LoginChange, features ...AnyTable) []Effect {
+func OfCatalog(before, after *spec.Cluster, catalog *state.LoginChange) []Effect {
 	if catalog == nil {
-		return Of(before, after, features...)
+		return Of(before, after)
 	}
-	effects := Of(withExisting(before, catalog.Existing), after, features...)
+	effects := Of(withExisting(before, catalog.Existing), after)
 	if catalog.After == nil {
 		return effects
 	}

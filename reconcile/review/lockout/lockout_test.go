@@ -109,14 +109,6 @@ func tlsWasOff(w *world) { w.before.Postgres.TLS = spec.TLSOff }
 func upgraded(w *world) { w.poolers = state.AdmitAny }
 func format6(w *world)  { w.format = 6 }
 
-// migrating makes the database a gated copy.
-func migrating(w *world) {
-	w.before.Databases = []spec.Database{{Name: "orders", Origin: &spec.Origin{}}}
-	w.after.Databases = w.before.Databases
-	w.obs.HostChecks["a"].Logins.Before.Databases["orders"] = state.DatabaseRights{}
-	w.rights.Databases["orders"] = state.DatabaseRights{}
-}
-
 // peak sets the most sessions that node b has had.
 func peak(sessions int) edit {
 	return func(w *world) {
@@ -233,12 +225,6 @@ func TestVerdicts(t *testing.T) {
 			[]edit{peak(9), func(w *world) { w.after.Databases = []spec.Database{{Name: "orders", ConnectionLimit: new(5)}} }},
 			"may: limit of the database",
 		},
-
-		"a migration alone":               {[]edit{pooled, migrating}, ""},
-		"a migration and another port":    {[]edit{pooled, migrating, func(w *world) { w.after.Pooler.Port++ }}, "locks: port"},
-		"a migration and another hba":     {[]edit{pooled, migrating, hba(open, other)}, "locks: at the pooler"},
-		"a migration and no LOGIN":        {[]edit{pooled, migrating, noLogin}, "locks: LOGIN"},
-		"a direct client of a gated copy": {[]edit{migrating, noLogin}, ""},
 
 		"a pooler checks the client's address": {[]edit{pooled, hba(open, other)}, "locks: at the pooler"},
 		"a pooler of format 6 does not":        {[]edit{pooled, upgraded, format6, hba(open, other)}, ""},

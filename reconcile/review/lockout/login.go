@@ -8,9 +8,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
-	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 // verdict is what a change means for a client's next login, from the best to the worst.
@@ -66,7 +64,7 @@ func (c change) login(kind state.ClientKind) outcome {
 		return outcome{}
 	}
 	client := kind.Client
-	found := worst(c.after.denial(c.inCatalog(kind)), c.exceedsLimit(kind))
+	found := worst(c.after.denial(kind), c.exceedsLimit(kind))
 	if kind.Route != "" {
 		return worst(found, c.reachPooler(kind), c.throughPooler(kind), c.password(client.Role))
 	}
@@ -81,7 +79,7 @@ func (c change) login(kind state.ClientKind) outcome {
 // either.
 func (c change) admission(kind state.ClientKind) verdict {
 	s, client := c.before, kind.Client
-	if s.denial(c.inCatalog(kind)).verdict == lockedOut {
+	if s.denial(kind).verdict == lockedOut {
 		return lockedOut
 	}
 	if kind.Route == "" {
@@ -91,9 +89,6 @@ func (c change) admission(kind state.ClientKind) verdict {
 		return lockedOut
 	}
 	atPooler := s.pooler().admission(client, c.now)
-	if c.mayReachOrigin(kind) {
-		return atPooler
-	}
 	return max(atPooler, s.admission(c.relayed(s, client), c.now))
 }
 
@@ -128,21 +123,6 @@ func (c change) readmission(seen state.SeenClient) outcome {
 	return found
 }
 
-// mayReachOrigin reports whether the poolers may route a client to the origin of a migrated database.
-func (c change) mayReachOrigin(kind state.ClientKind) bool {
-	_, isMigrated := c.before.spec.MigratedDatabase(kind.Client.Database)
-	return isMigrated && kind.Route != ""
-}
-
-// inCatalog returns a kind of client as far as the cluster's catalogs decide its login. While the origin serves a
-// database, its copy is gated or does not exist yet, and pooled clients need no access to that.
-func (c change) inCatalog(kind state.ClientKind) state.ClientKind {
-	if c.mayReachOrigin(kind) && c.before.denial(kind).verdict == lockedOut {
-		kind.Client.Database = ""
-	}
-	return kind
-}
-
 // throughPooler checks the authentication of a client at the pooler, and that of the pooler's connection.
 func (c change) throughPooler(kind state.ClientKind) outcome {
 	poolers := change{before: c.before.pooler(), after: c.after.pooler()}
@@ -154,16 +134,7 @@ func (c change) throughPooler(kind state.ClientKind) outcome {
 	if relay.verdict != unaffected {
 		relay.reason += ", for the pooler's connection"
 	}
-	var origin outcome
-	losesRoute := mayRoute(c.before.spec, kind.Client.Role) && !mayRoute(c.after.spec, kind.Client.Role)
-	if c.mayReachOrigin(kind) && losesRoute {
-		origin = outcome{unknown, "role " + kind.Client.Role, "the poolers can no longer log in to the origin with its role"}
-	}
-	return worst(first, relay, origin)
-}
-
-func mayRoute(c *spec.Cluster, role string) bool {
-	return slices.ContainsFunc(c.Roles, func(r spec.Role) bool { return r.Name == role && pooling.MayRoute(c, r) })
+	return worst(first, relay)
 }
 
 // relayed returns the connection that a pooler makes to a server for one of its clients.

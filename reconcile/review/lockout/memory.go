@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -25,7 +24,7 @@ func SampleOf(activity pg.Activity) Sample {
 	own := pgconf.OwnRoles()
 	for _, b := range activity.Backends {
 		isSession := b.Type == pg.BackendClient || b.Type == pg.BackendWALSender
-		isOwn := slices.Contains(own, b.User) || strings.HasPrefix(b.User, pg.MigrationPrefix)
+		isOwn := slices.Contains(own, b.User)
 		// A session has no user until it is authenticated.
 		if !isSession || b.User == "" || isOwn {
 			continue

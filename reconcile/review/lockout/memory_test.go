@@ -24,7 +24,6 @@ func TestSampleHasOnlyTheSessionsOfClients(t *testing.T) {
 		{Type: pg.BackendWALSender, User: "barman", Client: "10.0.3.8", Encryption: pg.EncryptionTLS},
 		{Type: pg.BackendWALSender, User: state.ReplicationRole, Client: "10.0.0.2"},
 		{Type: pg.BackendClient, User: pg.OwnSuperuser, Database: "postgres"},
-		{Type: pg.BackendWALSender, User: pg.MigrationPrefix + "0a1b2c3d_reader", Database: "orders", Client: "10.0.4.1"},
 		{Type: pg.BackendClient, Client: "10.9.9.9"},
 		{Type: "parallel worker", User: "app", Database: "orders"},
 	}})

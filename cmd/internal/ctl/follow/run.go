@@ -193,11 +193,10 @@ func isStuck(resp api.RunResponse) bool {
 // statementFails reports whether a step executes SQL that the primary retries after an error. Such errors are blockers,
 // and not among the problems of nodes.
 func statementFails(s state.RunStep, blocked []planner.Blocker) bool {
-	runsSQL := slices.Contains([]state.StepKind{state.StepObjects, state.StepSlots, state.StepCopy, state.StepCutover}, s.Kind)
+	runsSQL := s.Kind == state.StepObjects || s.Kind == state.StepSlots
 	return runsSQL && slices.ContainsFunc(blocked, func(b planner.Blocker) bool {
 		failed := b.Code == state.CodeActionFailed || b.Code == state.CodeUnsupportedChange
-		cutoverBlocked := b.Code == state.CodeOperationBlocked && s.Kind == state.StepCutover
-		return b.Node == s.Node && (failed || cutoverBlocked)
+		return b.Node == s.Node && failed
 	})
 }
 

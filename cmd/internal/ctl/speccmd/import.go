@@ -15,9 +15,9 @@ import (
 )
 
 type importFlags struct {
-	name, dynamic      string
-	version            int
-	objects, migration bool
+	name, dynamic string
+	version       int
+	objects       bool
 }
 
 func (a app) importCommand() *cobra.Command {
@@ -47,17 +47,10 @@ spec's hba attribute. Use - as FILE to read standard input.
 
 With --objects, ramctrl instead prints the role and database blocks of one
 server, with its schemas, extensions, grants and publications. Add them to the
-cluster block. The blocks grant nothing new, and notes name what they omit.
-
-With --migration, ramctrl prints the spec of a new cluster into which ram migrates the
-database of CONNINFO, for example from a managed service. The user need not be a
-superuser. The spec has the roles and parameters that the application needs,
-without those of the provider. Replace its placeholders, and add the passwords.
-Migrations are experimental.`,
+cluster block. The blocks grant nothing new, and notes name what they omit.`,
 		Example: `  ramctrl spec import "host=10.0.0.11 user=postgres" > orders.hcl
   ramctrl spec import postgresql://postgres@10.0.0.11,10.0.0.12/ --name orders
   ramctrl spec import --objects "host=10.0.0.11 user=postgres"
-  ramctrl spec import --migration "host=db.example.com user=migrator dbname=orders" > orders.hcl
   ramctrl spec import /etc/patroni/config.yml > orders.hcl
   ramctrl spec import a/config.yml b/config.yml --dynamic show-config.yml
   ramctrl spec import /etc/ramd.conf > orders.hcl`,
@@ -76,14 +69,7 @@ Migrations are experimental.`,
 	cmd.Flags().StringVar(&f.dynamic, "dynamic", "", "`FILE` with the output of patronictl show-config (default: query Patroni)")
 	cmd.Flags().IntVar(&f.version, "postgres-version", 0, "PostgreSQL major `VERSION`, if the files do not specify it")
 	cmd.Flags().BoolVar(&f.objects, "objects", false, "print the role and database blocks of a server")
-	cmd.Flags().BoolVar(&f.migration, "migration", false, "print the spec of a new cluster that migrates a database in")
-	cmd.MarkFlagsMutuallyExclusive("migration", "objects")
-	cmd.MarkFlagsMutuallyExclusive("migration", "dynamic")
-	cmd.MarkFlagsMutuallyExclusive("migration", "postgres-version")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		if f.migration {
-			return a.importMigration(ctx, args[0], f.name)
-		}
 		if f.objects {
 			return a.importObjects(ctx, args[0])
 		}
@@ -97,17 +83,6 @@ Migrations are experimental.`,
 		return a.showDraft(draft)
 	})
 	return cmd
-}
-
-func (a app) importMigration(ctx context.Context, conninfo, name string) error {
-	if !specimport.IsConninfo(conninfo) {
-		return cli.Usagef("import --migration takes a connection string, such as \"host=db.example.com user=migrator dbname=orders\"")
-	}
-	draft, err := specimport.ForMigration(ctx, conninfo, name)
-	if err != nil {
-		return err
-	}
-	return a.showDraft(draft)
 }
 
 // objectsOutput is the JSON output of import --objects.

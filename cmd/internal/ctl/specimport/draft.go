@@ -233,8 +233,7 @@ func (d *draftBuilder) addReplication() {
 		"in this spec.", strconv.Quote(names.value), names.source, state.Count(r.SyncStandbys, "standby")))
 }
 
-// addSlots adds the replication slots of external consumers. ram creates the slots of standbys and of migrations
-// itself.
+// addSlots adds the replication slots of external consumers. ram creates the slots of standbys itself.
 func (d *draftBuilder) addSlots() {
 	if d.primary.standby && d.replication == nil { // with Patroni, the slots come from its configuration
 		return
@@ -250,7 +249,7 @@ func (d *draftBuilder) addSlots() {
 		}
 	}
 	for _, s := range d.primary.slots {
-		if slices.Contains(standbySlots, s.name) || strings.HasPrefix(s.name, pg.MigrationSlotPrefix) {
+		if slices.Contains(standbySlots, s.name) {
 			continue
 		}
 		if s.neverUsed {

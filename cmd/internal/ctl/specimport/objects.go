@@ -33,8 +33,7 @@ func Objects(ctx context.Context, conninfo string) (blocks []byte, notes []strin
 	var version []struct{ Major int }
 	// The empty name selects the database of the connection string.
 	if err := read("", []objects.Query{{Into: &version, SQL: "SELECT current_setting('server_version_num')::int / 10000 AS major"}}); err != nil {
-		return nil, nil, fmt.Errorf("%w; name a running server and a superuser, such as \"host=10.0.0.11 user=postgres\" (%s)",
-			err, migrationHint)
+		return nil, nil, fmt.Errorf("%w; name a running server and a superuser, such as \"host=10.0.0.11 user=postgres\"", err)
 	}
 	c, notes, err := objects.Import(version[0].Major, read)
 	if err != nil {

@@ -86,8 +86,8 @@ func readServer(ctx context.Context, conn *pgx.Conn) (*server, error) {
 	case err != nil:
 		return nil, err
 	case !isSuperuser:
-		return nil, fmt.Errorf("role %s is not a superuser, and cannot read the configuration (%s): "+
-			"connect as one, such as user=postgres", role, migrationHint)
+		return nil, fmt.Errorf("role %s is not a superuser, and cannot read the configuration: "+
+			"connect as one, such as user=postgres", role)
 	}
 	for _, read := range []func(context.Context, *pgx.Conn) error{s.readSettings, s.readHBA, s.readReceivers, s.readSlots, s.readHost} {
 		if err := read(ctx, conn); err != nil {

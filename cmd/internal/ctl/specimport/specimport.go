@@ -1,6 +1,6 @@
 // Package specimport generates a spec from an existing PostgreSQL cluster, so that ram can adopt it. It reads the
 // running servers or Patroni's configuration files. Applying the spec changes no server setting except cluster_name and
-// wal_log_hints. ForMigration instead generates the spec of a new cluster, into which ram migrates a database.
+// wal_log_hints.
 package specimport
 
 import (

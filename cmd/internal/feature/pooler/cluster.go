@@ -7,7 +7,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/cmd/internal/feature/pooler/pgbouncer"
 	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -24,13 +23,11 @@ type ClusterConfig struct {
 	Logger zerolog.Logger
 }
 
-// Cluster controls the poolers of all nodes, which hold their clients during a planned change of the primary or a
-// cutover.
+// Cluster controls the poolers of all nodes, which hold their clients during a planned change of the primary.
 type Cluster struct {
-	cfg            ClusterConfig
-	startsOn       peer.Func[[]int, map[int]time.Time]
-	holdOn         peer.Func[bool, HoldResponse]
-	holdDatabaseOn peer.Func[pgbouncer.DatabaseHold, struct{}]
+	cfg      ClusterConfig
+	startsOn peer.Func[[]int, map[int]time.Time]
+	holdOn   peer.Func[bool, HoldResponse]
 }
 
 // NewCluster registers the calls between the members, and returns the Cluster that makes them.
@@ -38,7 +35,6 @@ func NewCluster(cfg ClusterConfig) *Cluster {
 	p := &Cluster{cfg: cfg}
 	p.startsOn = peer.Register(cfg.Calls, "transactions", p.transactionStarts)
 	p.holdOn = peer.Register(cfg.Calls, "hold-clients", p.holdClients)
-	p.holdDatabaseOn = peer.Register(cfg.Calls, "hold-database", p.holdDatabase)
 	return p
 }
 
@@ -147,35 +143,4 @@ func (p *Cluster) holdClients(ctx context.Context, hold bool) (HoldResponse, err
 		return HoldResponse{open}, err
 	}
 	return HoldResponse{}, local.Resume(ctx)
-}
-
-// holdResponseTimeout is how long after its wait for transactions a node may take to respond to holdDatabase.
-const holdResponseTimeout = 250 * time.Millisecond
-
-// HoldDatabase makes the poolers of the given nodes hold the clients of a migration in state.MigrationGate. It returns
-// when their transactions have finished, or after the wait of CutoverHold. Each pooler resumes its clients when
-// the cluster state shows the end of the cutover. Failures are only logged, because the gate stops the other clients.
-func (p *Cluster) HoldDatabase(ctx context.Context, m state.Migration, nodes []string) {
-	c := p.cfg.Record().Spec
-	if c == nil || c.Pooler == nil {
-		return
-	}
-	hold := CutoverHold(*c.Pooler, m)
-	ctx, cancel := context.WithTimeout(ctx, hold.Wait+holdResponseTimeout)
-	defer cancel()
-	for _, result := range p.holdDatabaseOn.OnEach(ctx, nodes, hold) {
-		if result.Err != nil {
-			p.cfg.Logger.Warn().Err(result.Err).Str("pooler", result.Node).Str("database", m.Database).
-				Msg("a pooler has not held all clients for a cutover, and they may notice it")
-		}
-	}
-}
-
-// holdDatabase holds the clients of one database in this node's pooler.
-func (p *Cluster) holdDatabase(ctx context.Context, hold pgbouncer.DatabaseHold) (struct{}, error) {
-	local := p.cfg.Local()
-	if local == nil {
-		return struct{}{}, nil
-	}
-	return struct{}{}, local.HoldDatabase(ctx, hold)
 }

@@ -180,11 +180,6 @@ func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (
 	if s.reads {
 		settings = forReaders(settings, rec, n.cfg.Node, s.dir)
 	}
-	problems := n.addMigrations(&settings, rec, s.roles)
-	if !s.reads {
-		n.cfg.Warnings.Update(n.cfg.Logger, problems, "the pooler cannot read a file or password for a migrated database",
-			"correct it on this node; the pooler uses the previous value, if it has one")
-	}
 	s.settings.Store(&settings)
 	return s.keepRunning(ctx, settings, inst.SystemUser())
 }

@@ -108,7 +108,7 @@ func newHost(t *testing.T) *host {
 	}
 	h.node = NewNode(Config{
 		Node: "a", DataDir: h.server.Config.StateDir, Command: []string{program, poolerCommand},
-		RolePassword: plainPassword,
+		RolePassword: func(r spec.Role) (string, error) { return r.Password, nil },
 		Record:       h.rec.Load, Changed: func() <-chan struct{} { return nil },
 		Instance: func(context.Context) (*instance.Instance, error) { return h.server.Instance, nil }, Logger: zerolog.New(&h.log),
 	})

@@ -31,7 +31,6 @@ type service struct {
 	dir, logFile string
 	logged       string    // the most recently logged problem; only Node.keep uses it
 	sampledAt    time.Time // of the latest periodic sample of the clients; only Node.keep uses it
-	roles        []string  // the latest pgbouncer.Status.Roles; only Node.keep uses it
 
 	// report is the state of PgBouncer, or nil if the spec does not enable it.
 	report atomic.Pointer[state.PoolerReport]
@@ -101,9 +100,6 @@ func (s *service) warnOfVersion(err error) {
 // keepRunning starts the process if necessary, and sends it the settings.
 func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, as sysuser.User) (pgbouncer.Status, error) {
 	resp, err := (pgbouncer.Client{Dir: s.dir}).Apply(ctx, settings)
-	if err == nil {
-		s.roles = resp.Status.Roles
-	}
 	switch hook := settings.Hook != nil; {
 	case err == nil && resp.Status.Hook != hook:
 		return pgbouncer.Status{Problem: state.PoolerStarting}, s.stop(ctx) // the next call starts the right kind of process

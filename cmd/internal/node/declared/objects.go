@@ -57,8 +57,6 @@ type Objects struct {
 	report         *state.ObjectReport
 	kept           []state.Drift
 	reverted       []state.RevertedDrift
-	// gated is objects.Plan.Gated of the latest comparison, without the databases that had a migration then.
-	gated []objects.GatedDatabase
 	// unrecorded is the restore point that was written but is not yet in the cluster state, or nil.
 	unrecorded *state.RestorePoint
 }
@@ -73,32 +71,9 @@ func (o *Objects) AddToReport(r *state.Report) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	r.Objects, r.KeptDrift = o.report, slices.Concat(r.KeptDrift, o.kept)
-	for _, database := range o.gated {
-		// A migration can leave its database closed after it has ended.
-		r.Conditions = append(r.Conditions, gateCondition(database))
-	}
 	if o.unrecorded != nil {
 		report := *cmp.Or(o.report, &state.ObjectReport{})
 		report.RestorePoint, r.Objects = o.unrecorded, &report
-	}
-}
-
-// gateCondition describes a gated database for which this cluster has no migration.
-func gateCondition(database objects.GatedDatabase) state.Condition {
-	// The end of a migration removes its objects from the copy, so only a restore can have brought them back.
-	if database.IsCopy {
-		return state.Condition{
-			Code: state.CopyRestored, Subject: database.Name, Severity: state.Failure,
-			Message: fmt.Sprintf("database %s is as it was before its cutover: applications cannot connect to it, "+
-				"and its sequences are outdated", database.Name),
-			Remedy: "set its sequences beyond the values in use, and then run the statements in the comment on its schema " +
-				pg.GateSchema,
-		}
-	}
-	return state.Condition{
-		Code: state.DatabaseGated, Subject: database.Name, Severity: state.Info,
-		Message: fmt.Sprintf("a migration has gated database %s, so applications cannot connect to it", database.Name),
-		Remedy:  `drop it with ensure = "absent" when the migration has ended`,
 	}
 }
 
@@ -119,9 +94,6 @@ type objectTask struct {
 	// A change to run or missingSlots does not cancel a comparison in progress.
 	run          uint64
 	missingSlots int
-	// migrationSerials changes when a migration has created, gated or opened a database. It cancels no comparison
-	// either.
-	migrationSerials uint64
 }
 
 func (t objectTask) continues(other objectTask) bool {
@@ -171,9 +143,6 @@ func (o *Objects) task() (objectTask, *state.Record) {
 		return objectTask{}, rec
 	}
 	task := objectTask{revision: rec.Revision, paused: rec.Pause != nil, pid: server.PID, run: rec.LastRun}
-	for _, m := range rec.Migrations {
-		task.migrationSerials += m.Serial
-	}
 	// converge creates slots only after the agent has applied the assignment.
 	if observed.AppliedSerial >= a.Serial {
 		task.missingSlots = len(a.SlotsToCreate(server, rec.Slots))
@@ -198,7 +167,7 @@ func (o *Objects) Run(ctx context.Context) error {
 		if task == (objectTask{}) {
 			last = task
 			o.catalogs.Reset()
-			o.setReport(rec, nil, objects.Plan{})
+			o.setReport(nil, objects.Plan{})
 			continue
 		}
 		// A changed password file, or another current version of it, makes a comparison due at once.
@@ -221,8 +190,8 @@ func (o *Objects) Run(ctx context.Context) error {
 	return nil
 }
 
-// setReport stores the result of a comparison that has begun with the cluster state rec.
-func (o *Objects) setReport(rec *state.Record, r *state.ObjectReport, plan objects.Plan) {
+// setReport stores the result of a comparison.
+func (o *Objects) setReport(r *state.ObjectReport, plan objects.Plan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if r != nil {
@@ -230,11 +199,6 @@ func (o *Objects) setReport(rec *state.Record, r *state.ObjectReport, plan objec
 	}
 	o.report = r
 	o.kept = plan.Kept
-	// A migration may end before the next comparison, and its copy must not then be taken for a restored one.
-	o.gated = slices.DeleteFunc(slices.Clone(plan.Gated), func(database objects.GatedDatabase) bool {
-		_, isMigrated := rec.MigrationOf(database.Name)
-		return isMigrated
-	})
 }
 
 // passwordFileStamps returns a string that changes whenever a password file or its current version changes.
@@ -314,7 +278,7 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	report.Drift = objects.ManualChanges(plan.Statements)
 	report.Drift = report.Drift[:min(len(report.Drift), reportedChanges)]
 	report.Waiting = waiting
-	o.setReport(rec, &report, plan)
+	o.setReport(&report, plan)
 	if len(plan.Problems)+len(plan.Conflicts)+len(plan.Held)+len(done) > 0 {
 		return min(objectRetry, c.Drift.CheckInterval())
 	}

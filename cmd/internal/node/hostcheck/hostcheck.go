@@ -60,8 +60,7 @@ func New(env local.Environment, c Config) *Checker {
 
 // CheckHost tests the spec's requirements on this host: the system user, PostgreSQL's binaries, the location of the
 // data directory, the port, the files that the spec names, and access to the repositories. It makes no lasting changes.
-// The checks of features follow that of the server.
-func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster, features ...Func) state.HostCheck {
+func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostCheck {
 	n, known := c.Node(ck.env.Node)
 	if !known || !n.HasData() {
 		return state.HostCheck{}
@@ -76,9 +75,6 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster, features ...F
 	var objectsErr error
 	checks.Go(func() { comparison, objectsErr = ck.objects.Plan(ctx, c) })
 	found.checkServer(ctx, ck, c, n)
-	for _, check := range features {
-		check(ctx, c, &found)
-	}
 	found.tryPasswords(ck, c)
 	found.measureHost()
 	checks.Wait()
@@ -102,13 +98,7 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster, features ...F
 // Result builds a state.HostCheck.
 type Result struct {
 	state.HostCheck
-	// Programs are those of the spec's version of PostgreSQL. It is nil if the host lacks or forbids them.
-	Programs *program.Runner
 }
-
-// Func adds the findings of a feature about a proposed spec. It must make no lasting changes. The spec may be
-// unapproved, and then lacks the values that approval.Withhold removes.
-type Func func(ctx context.Context, c *spec.Cluster, found *Result)
 
 // Add records a non-nil error as a finding about attributes of an object.
 func (h *Result) Add(err error, object string, attributes ...string) {
@@ -142,7 +132,6 @@ func (h *Result) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, 
 		h.tryExtensions(ctx, c, n, programs)
 		h.checkPlugins(ctx, c, n, programs)
 		h.checkUpgrade(ctx, ck, c)
-		h.Programs = new(programs)
 	}
 	h.Add(checkFiles(c, n, programs.User), "postgres", fileAttributes()...)
 	if caCerts := c.Postgres.TLSCAFile; caCerts != "" && c.ManagesTLS() {

@@ -5,10 +5,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/feature"
 	"github.com/ramhq/ram/cmd/internal/feature/endpoint"
 	"github.com/ramhq/ram/cmd/internal/feature/extraction"
-	"github.com/ramhq/ram/cmd/internal/feature/migration"
 	"github.com/ramhq/ram/cmd/internal/feature/pooler"
 	"github.com/ramhq/ram/cmd/internal/feature/prewarm"
-	"github.com/ramhq/ram/cmd/internal/node/hostcheck"
 )
 
 // clientPaths are the features through which applications reach the servers. The daemon calls them directly, because
@@ -21,14 +19,10 @@ type clientPaths struct {
 }
 
 // openFeatures opens the optional features. This is the only list of them on a host, and other files of ramd import one
-// only as the layering test permits. The features check a host, and add to a report, in this order.
+// only as the layering test permits. The features add to a report in this order.
 func (m *membership) openFeatures() []feature.Hooks {
-	n := feature.Node{
-		Name: m.start.Node.Name, Host: m.host, Record: m.store.Record, Changed: m.store.Changed, Calls: m.router(),
-		ReportNow: func() { m.agent.ReportNow() },
-	}
+	n := feature.Node{Host: m.host, Calls: m.router(), ReportNow: func() { m.agent.ReportNow() }}
 	return []feature.Hooks{
-		migration.Open(n, m.poolers.HoldDatabase),
 		prewarm.Open(n),
 		extraction.Open(n),
 	}
@@ -42,16 +36,6 @@ func (m *membership) handleFeatureJobs() {
 	for _, f := range m.features {
 		m.host.Jobs.Handle(f.Jobs)
 	}
-}
-
-// featureChecks returns the host checks of the features.
-func (m *membership) featureChecks() (checks []hostcheck.Func) {
-	for _, f := range m.features {
-		if f.CheckHost != nil {
-			checks = append(checks, f.CheckHost)
-		}
-	}
-	return checks
 }
 
 // serveFeatures adds the services of the features to the backend of the API.

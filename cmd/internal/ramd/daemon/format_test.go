@@ -17,13 +17,11 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/feature/extraction"
 	"github.com/ramhq/ram/cmd/internal/feature/pooler"
-	"github.com/ramhq/ram/cmd/internal/feature/pooler/pgbouncer"
 	"github.com/ramhq/ram/cmd/internal/feature/prewarm"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
-	"github.com/ramhq/ram/reconcile/feature/migration"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
@@ -43,7 +41,6 @@ type formatTypes struct {
 		MinorUpgrade minorupgrade.Params `json:"minor-upgrade"`
 		Switchover   switchover.Params   `json:"switchover"`
 		Restore      restore.Params      `json:"restore"`
-		Cutover      migration.Params    `json:"cutover,omitzero" since:"7"`
 	} `json:"params"`
 
 	Identity   peer.Identity                                         `json:"identity"`
@@ -62,9 +59,8 @@ type formatTypes struct {
 	HotBlocks  peer.Func[prewarm.Request, prewarm.Response]          `json:"hot-blocks"`
 	Requests   requestCalls                                          `json:"requests"`
 
-	HoldDatabase peer.Func[pgbouncer.DatabaseHold, struct{}] `json:"hold-database" since:"7"`
-	FindMarker   peer.Func[markerRequest, bool]              `json:"find-marker" since:"7"`
-	Samples      peer.Func[time.Time, []status.Sample]       `json:"samples" since:"7"`
+	FindMarker peer.Func[markerRequest, bool]        `json:"find-marker" since:"7"`
+	Samples    peer.Func[time.Time, []status.Sample] `json:"samples" since:"7"`
 }
 
 // requestCalls are the calls that the requests of operators make.
@@ -74,6 +70,17 @@ type requestCalls struct {
 }
 
 type extractionCalls = extraction.Calls
+
+// removedFields are the prefixes of released fields that this version lacks. No field of the cluster state may be among
+// them, because the Raft log is replayed.
+var removedFields = []string{
+	// These are used only during a migration, with which ramd does not run.
+	"hold-database(", "params.cutover.", "report(request).migrations[]", "requests.CheckHost(response).migrations[]",
+}
+
+func isRemoved(line string) bool {
+	return slices.ContainsFunc(removedFields, func(prefix string) bool { return strings.HasPrefix(line, prefix) })
+}
 
 // The list of a released format never changes. To add a field, see "Changing a format" in CONTRIBUTING.md.
 func TestFormatsOnlyGrow(t *testing.T) {
@@ -89,7 +96,8 @@ func TestFormatsOnlyGrow(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(strings.Split(string(frozen), "\n"), strings.Split(l.text.String(), "\n")); diff != "" {
+		want := slices.DeleteFunc(strings.Split(string(frozen), "\n"), isRemoved)
+		if diff := cmp.Diff(want, strings.Split(l.text.String(), "\n")); diff != "" {
 			t.Errorf("%s: a ramd with this format rejects other fields. Give a new field the tag since with an unreleased "+
 				"format, and keep the old ones (-frozen +now):\n%s", path, diff)
 		}

@@ -22,8 +22,11 @@ import (
 // checkHost handles operator.Calls.CheckHost. It reports the parts of the proposed spec c that cannot work on this
 // host.
 func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check state.HostCheck, err error) {
+	if err := rejectRemovedFeatures(c); err != nil {
+		return check, err
+	}
 	if m.host != nil {
-		check = m.host.Checker.CheckHost(ctx, c, m.featureChecks()...)
+		check = m.host.Checker.CheckHost(ctx, c)
 		check.Findings = append(check.Findings, m.pooler.CheckHook(c)...)
 		check.Findings = append(check.Findings, m.endpoint.CheckSpec(c)...)
 		check.Findings = append(check.Findings, m.checkSharing(ctx, c)...)

@@ -69,6 +69,9 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	if err := m.openRaft(fsm, dialer, d.instruments.ObserveCommit); err != nil {
 		return nil, err
 	}
+	if err := state.CheckRemovedFeatures(m.store.Record()); err != nil {
+		return nil, errors.Join(err, m.raft.Close())
+	}
 	m.joiner = &joiner{
 		key: key, credentials: d.credentials, joining: d.joining,
 		start: d.start, raft: m.raft, store: m.store, client: m.client, identity: m.identity, log: d.log, nonce: peer.NewSecret(),

@@ -12,6 +12,7 @@ func (m *membership) listWorkers() []local.Worker {
 	if m.host != nil {
 		workers = append(workers, m.host.Workers()...)
 		workers = append(workers, local.Loop(m.watchSharing), m.prover, m.pooler, m.endpoint)
+		workers = append(workers, local.Loop(m.watchRemovedFeatures))
 	}
 	for _, f := range m.features {
 		workers = append(workers, f.Workers...)

@@ -20,7 +20,7 @@ func (m *methods) backend() api.Backend {
 	return api.Backend{
 		Status: m, Events: m, Page: m, Spec: m, History: m, Source: m, Nodes: m, Runs: m, Pause: m, Operations: m,
 		Failover: m, Upgrades: m, Backups: m, Jobs: m, Restore: m, Extract: m, Tokens: m, Secrets: m, Logs: m,
-		Notify: m, Sessions: m, Daemon: m, Health: m, Migrations: m,
+		Notify: m, Sessions: m, Daemon: m, Health: m,
 	}
 }
 
@@ -122,22 +122,6 @@ func (m *methods) Operation(_ context.Context, _ uint64) (api.OperationResponse,
 
 func (m *methods) CancelOperation(_ context.Context, _ api.CancelOperationRequest) (state.Operation, error) {
 	return record[state.Operation](m, "CancelOperation")
-}
-
-func (m *methods) Migrations(context.Context) ([]api.MigrationStatus, error) {
-	return record[[]api.MigrationStatus](m, "Migrations")
-}
-
-func (m *methods) CompareMigration(context.Context, api.MigrationRequest) (api.MigrationStatus, error) {
-	return record[api.MigrationStatus](m, "CompareMigration")
-}
-
-func (m *methods) RestartMigration(context.Context, api.MigrationRequest) (api.MigrationStatus, error) {
-	return record[api.MigrationStatus](m, "RestartMigration")
-}
-
-func (m *methods) CutOver(context.Context, api.MigrationRequest) (api.MigrationStatus, error) {
-	return record[api.MigrationStatus](m, "CutOver")
 }
 
 func (m *methods) RehearseUpgrade(context.Context, api.RehearseRequest) (api.RehearseResponse, error) {

@@ -49,7 +49,7 @@ var topics = []struct{ name, about, paths string }{
 	{"spec", "The desired state of the cluster, its history and plans.", "spec history drift plan apply"},
 	{"source", "The Git branch that the cluster follows.", "source"},
 	{"failover", "Failover and switchover.", "preflight failover switchover takeover decisions"},
-	{"operation", "Multi-step operations, such as restores and upgrades.", "operations upgrade migrations"},
+	{"operation", "Multi-step operations, such as restores and upgrades.", "operations upgrade"},
 	{"backup", "Backups and restores.", "backup backups"},
 	{"access", "Tokens, passwords and the audit log.", "tokens audit credentials secrets"},
 	{"health checks", "For load balancers and monitoring. They need no token.", ""},

@@ -2,7 +2,6 @@ package operator
 
 import (
 	"context"
-	"errors"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
@@ -17,43 +16,12 @@ type Core struct {
 	Store  statestore.Store
 	Leader Observer
 
-	operations *OperationService
-	jobs       *JobService
-	catalog    *catalog
+	jobs    *JobService
+	catalog *catalog
 }
 
 // Conflict returns err as an API error with status 409, and with the code of the *state.Conflict that it wraps, if any.
 func Conflict(err error) error { return conflict(err) }
-
-// RequestedBy returns by, or else the name of the request's token.
-func RequestedBy(ctx context.Context, by string) string { return requestedBy(ctx, by) }
-
-// changeAttempts is how often Change decides. The cluster state may change between a decision and its commit.
-const changeAttempts = 3
-
-// Change commits the change that decide returns for the current cluster state, unless dryRun is set. It returns the
-// resulting state, or an API error. An error of decide is a conflict.
-func (c Core) Change(
-	ctx context.Context, by string, dryRun bool, decide func(*state.Record) (state.StateChange, error),
-) (*state.Record, error) {
-	if !c.Leader.ReadyToDecide() {
-		return nil, errNewLeader
-	}
-	for attempt := 1; ; attempt++ {
-		rec := c.Store.Record()
-		change, err := decide(rec)
-		if err != nil {
-			return nil, conflict(err)
-		}
-		if dryRun {
-			return rec, nil
-		}
-		rec, err = c.operations.operate(ctx, by, change)
-		if !errors.Is(err, state.ErrStale) || attempt == changeAttempts {
-			return rec, err
-		}
-	}
-}
 
 // CheckJob returns an API error if no job can start now, or if node is neither empty nor a node of the cluster.
 func CheckJob(rec *state.Record, node string) error {

@@ -120,7 +120,7 @@ func New(c Config) Services {
 		store: c.Store, repositories: c.Repositories, catalog: catalog, callCheckClaim: c.Calls.CheckClaim,
 	}
 	s.Jobs = &JobService{store: c.Store, leader: c.Leader, repositories: c.Repositories, catalog: catalog}
-	s.Core = Core{Store: c.Store, Leader: c.Leader, operations: s.Operations, jobs: s.Jobs, catalog: catalog}
+	s.Core = Core{Store: c.Store, Leader: c.Leader, jobs: s.Jobs, catalog: catalog}
 	s.Restore = &RestoreService{
 		store: c.Store, leader: c.Leader, repositories: c.Repositories, catalog: catalog, operations: s.Operations,
 		callCheckRestore: c.Calls.CheckRestore, callSwitchWAL: c.Calls.SwitchWAL,

@@ -3,9 +3,7 @@ package pooling
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -40,7 +38,7 @@ func (s Server) Reachable() string { return cmp.Or(s.Address, s.Host) }
 
 // Config is the configuration of one PgBouncer process.
 type Config struct {
-	// LongWait is how long logins and queries may wait during a major upgrade or a long cutover, and otherwise zero.
+	// LongWait is how long logins and queries may wait during a major upgrade, and otherwise zero.
 	LongWait time.Duration `json:"long_wait_ns,omitempty"`
 	// Host is the name or address that PgBouncer listens on. Addresses are the last IP addresses of such a name,
 	// separated by commas. With them, PgBouncer does not wait for the resolver when it starts.
@@ -92,11 +90,8 @@ func ParseVersion(text string) (v Version, err error) {
 	return v, nil
 }
 
-// UsersFile returns the file with the password of state.PoolerRole, and with Passwords.
+// UsersFile returns the file with the password of state.PoolerRole.
 func (c Config) UsersFile() string { return path.Join(c.Dir, "pgbouncer.users") }
-
-// CABundleFile returns the file with the content of CAFile and Routes.CAs. PgBouncer has one file for all servers.
-func (c Config) CABundleFile() string { return path.Join(c.Dir, "pgbouncer-ca.pem") }
 
 // HBAFile returns the file with the rules that admit clients.
 func (c Config) HBAFile() string { return path.Join(c.Dir, "pgbouncer.hba") }
@@ -107,14 +102,14 @@ func (c Config) File() string { return path.Join(c.Dir, "pgbouncer.ini") }
 // preparedStatements is how many prepared statements PgBouncer keeps for each connection to PostgreSQL.
 const preparedStatements = 200
 
-// Text returns the configuration file for a version of PgBouncer that connects its clients to the given server,
-// except as routes specifies.
+// Text returns the configuration file for a version of PgBouncer that connects its clients to the given server.
 //
 // See https://www.pgbouncer.org/config.html.
-func (c Config) Text(to Server, routes Routes, v Version) string {
+func (c Config) Text(to Server, v Version) string {
 	cluster := fmt.Sprintf("host=%s port=%d", to.Reachable(), to.Port)
 	var text strings.Builder
-	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n%s[pgbouncer]\n", routes.entries(cluster))
+	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n* = %s auth_user=%s\n[pgbouncer]\n",
+		cluster, state.PoolerRole)
 	set := func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) }
 	listens := cmp.Or(c.Addresses, c.Host)
 	if c.AllAddresses {
@@ -146,7 +141,7 @@ func (c Config) Text(to Server, routes Routes, v Version) string {
 	if v.KeepsPreparedStatements() && c.Pooler.Mode == spec.PoolTransactions {
 		set("max_prepared_statements", preparedStatements)
 	}
-	c.setTLS(set, routes)
+	c.setTLS(set)
 	return text.String()
 }
 
@@ -176,13 +171,13 @@ func (c Config) setTimeouts(set func(name string, value any)) {
 }
 
 // TLSText returns the lines of Text that concern TLS, except those of ClientTLS.
-func (c Config) TLSText(routes Routes) string {
+func (c Config) TLSText() string {
 	var text strings.Builder
-	c.setTLS(func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) }, routes)
+	c.setTLS(func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) })
 	return text.String()
 }
 
-func (c Config) setTLS(set func(name string, value any), routes Routes) {
+func (c Config) setTLS(set func(name string, value any)) {
 	if c.Certificate != "" {
 		mode := "allow"
 		if c.RequireTLS {
@@ -200,11 +195,7 @@ func (c Config) setTLS(set func(name string, value any), routes Routes) {
 		return
 	}
 	set("server_tls_sslmode", "verify-full")
-	if routes.CAs() == "" {
-		set("server_tls_ca_file", c.CAFile)
-	} else {
-		set("server_tls_ca_file", c.CABundleFile())
-	}
+	set("server_tls_ca_file", c.CAFile)
 }
 
 // RequiresTLS reports whether lines of pg_hba.conf admit remote clients only with TLS. PostgreSQL cannot enforce that
@@ -229,13 +220,10 @@ func RequiresTLS(hba []string) bool {
 }
 
 // Users returns the content of UsersFile. password is that of state.PoolerRole.
-func Users(password string, others Passwords) string {
-	text := Quote(state.PoolerRole) + " " + Quote(password) + "\n"
-	for _, role := range slices.Sorted(maps.Keys(others)) {
-		text += Quote(role) + " " + Quote(others[role]) + "\n"
-	}
-	return text
-}
+func Users(password string) string { return Quote(state.PoolerRole) + " " + Quote(password) + "\n" }
+
+// Quote returns a name or password in the syntax of PgBouncer's users file and console.
+func Quote(text string) string { return `"` + strings.ReplaceAll(text, `"`, `""`) + `"` }
 
 // NeedsRestart reports whether a change of configuration requires a restart of PgBouncer, which disconnects its
 // clients.

@@ -9,8 +9,4 @@
 //
 // That process probes all servers itself, so a pooler can resume without the leader and without the local ramd. If no
 // primary appears, the hold times out.
-//
-// While the origin of a migration serves its database, the poolers route the clients of that database there. They hold
-// those clients during the cutover, in which neither side may admit applications. The serial of a migration increases
-// with each of its stages.
 package pooling

@@ -3,7 +3,6 @@ package pooling
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -38,12 +37,6 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 	old, next := ownPooler(before), ownPooler(after)
 	if tooMany := connectionLimitWarning(after); tooMany != "" && tooMany != connectionLimitWarning(before) {
 		warnings = append(warnings, tooMany)
-	}
-	known := migrationWarnings(before)
-	for _, warning := range migrationWarnings(after) {
-		if !slices.Contains(known, warning) {
-			warnings = append(warnings, warning)
-		}
 	}
 	if next == nil || old != nil && old.Mode == next.Mode {
 		return warnings

@@ -81,7 +81,7 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		text := c.Text(to, nil, v)
+		text := c.Text(to, v)
 		if strings.Contains(text, prepared) != want {
 			t.Errorf("%q: %s", version, text)
 		}
@@ -96,7 +96,7 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 		}
 	}
 	c.Reads = true
-	if text := c.Text(to, nil, pooling.Version{Major: 1, Minor: 18}); strings.Contains(text, "tcp_user_timeout =") {
+	if text := c.Text(to, pooling.Version{Major: 1, Minor: 18}); strings.Contains(text, "tcp_user_timeout =") {
 		t.Errorf("the read port would disconnect a slow reader:\n%s", text)
 	}
 	if _, err := pooling.ParseVersion("bash: pgbouncer: command not found"); err == nil {
@@ -120,7 +120,7 @@ func TestPoolersRequireTLSWhenPostgreSQLDoes(t *testing.T) {
 		}
 	}
 	c := pooling.Config{Pooler: spec.NewPooler(), Certificate: "/c", Key: "/k", RequireTLS: true}
-	if text := c.Text(pooling.Server{}, nil, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "client_tls_sslmode = require\n") {
+	if text := c.Text(pooling.Server{}, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "client_tls_sslmode = require\n") {
 		t.Error(text)
 	}
 }

@@ -66,11 +66,6 @@ func queryRows(ctx context.Context, conn *pgconn.PgConn, text string) ([]map[str
 // pause makes PgBouncer hold its clients. It returns when all transactions have finished or ctx is done. PgBouncer
 // never responds to PAUSE if clients are resumed before the transactions have finished.
 func pause(ctx context.Context, c pooling.Config) error {
-	return ignoreServerError(runPause(ctx, c, "PAUSE"))
-}
-
-// runPause is like pause for any form of the command, and also returns PgBouncer's error response.
-func runPause(ctx context.Context, c pooling.Config, text string) error {
 	conn, err := openConsole(ctx, c)
 	if err != nil {
 		return err
@@ -78,8 +73,8 @@ func runPause(ctx context.Context, c pooling.Config, text string) error {
 	defer conn.Conn().Close()
 	defer context.AfterFunc(ctx, func() { conn.Conn().Close() })()
 	// Canceling the context would send PgBouncer a cancel request, which ends every hold.
-	_, err = conn.Exec(context.WithoutCancel(ctx), text).ReadAll()
-	return err
+	_, err = conn.Exec(context.WithoutCancel(ctx), "PAUSE").ReadAll()
+	return ignoreServerError(err)
 }
 
 // resume resumes clients. It is not an error if they are not held, as after a restart of PgBouncer.

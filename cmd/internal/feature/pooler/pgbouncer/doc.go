@@ -6,5 +6,5 @@
 // DESIGN.md gives the rationale.
 //
 // With a hook, the poolers are external, and the operator's commands hold and resume their clients. A lookup is
-// PgBouncer's auth_query. The zero pooling.Route leads to the cluster, without lookups.
+// PgBouncer's auth_query.
 package pgbouncer

@@ -35,8 +35,7 @@ func (p *process) replacedServers(ctx context.Context) (replaced []map[string]st
 	}
 	servers, err := command(ctx, p.settings.Config, "SHOW SERVERS")
 	for _, server := range servers {
-		// With TLS, a reload can mark every connection, including those to an origin.
-		if server["close_needed"] == "1" && !p.routes[server["database"]].ToOrigin() {
+		if server["close_needed"] == "1" {
 			replaced = append(replaced, server)
 		}
 	}

@@ -3,15 +3,12 @@ package pgbouncer
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/netip"
 	"os"
 	"reflect"
-	"slices"
 	"sync"
 	"time"
 
@@ -24,11 +21,9 @@ import (
 
 // process is the state of the process that runs PgBouncer. Its methods may be called concurrently.
 type process struct {
-	bouncer *bouncer // does not run if there is a hook
-	hook    *hook    // nil if ramd runs the pooler
-	log     zerolog.Logger
-	// revoked is the random password of the roles in the users file that may no longer log in.
-	revoked   string
+	bouncer   *bouncer // does not run if there is a hook
+	hook      *hook    // nil if ramd runs the pooler
+	log       zerolog.Logger
 	refresher refresher
 
 	mu       sync.Mutex // guards the following fields
@@ -36,13 +31,6 @@ type process struct {
 	version  pooling.Version
 	// target is the server to which PgBouncer connects its clients.
 	target pooling.Server
-	// routes and passwords are those in the files of the current PgBouncer. See migration.go.
-	routes    pooling.Routes
-	passwords pooling.Passwords
-	// clusterCAs is the content of Config.CAFile when it was last read.
-	clusterCAs string
-	// databaseHolds has the holds of cutovers, by database.
-	databaseHolds map[string]*databaseHold
 	// certificate identifies the version of the certificate files that PgBouncer has loaded.
 	certificate string
 	// startedTLS is the result of identifyTLS when PgBouncer was started.
@@ -76,9 +64,6 @@ type awaited struct {
 
 func newProcess(s Settings, logs io.Writer, log zerolog.Logger) *process {
 	p := &process{bouncer: &bouncer{logs: logs, started: make(chan struct{}, 1)}, log: log, settings: s}
-	p.revoked = rand.Text()
-	p.routes = pooling.Routes{}
-	p.databaseHolds = map[string]*databaseHold{}
 	if s.Hook != nil {
 		p.hook = &hook{node: s.Node, log: log}
 		p.outdated = true // a previous process may have left clients held
@@ -95,9 +80,6 @@ func (p *process) close() {
 	if p.stopFollowing != nil {
 		p.stopFollowing()
 	}
-	for _, h := range p.databaseHolds {
-		h.end()
-	}
 	p.mu.Unlock()
 	p.background.Wait()
 }
@@ -112,7 +94,6 @@ func (p *process) commandLine(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	p.version = version
-	p.resetRoutes()
 	if err := p.writeFiles(); err != nil {
 		return nil, err
 	}
@@ -129,10 +110,9 @@ func (p *process) writeFiles() error {
 	c := p.settings.Config
 	c.ClientTLS = p.clientTLS()
 	return errors.Join(
-		p.writeCABundle(),
-		replaceFile(c.UsersFile(), pooling.Users(p.settings.Password, p.passwords)),
+		replaceFile(c.UsersFile(), pooling.Users(p.settings.Password)),
 		replaceFile(c.HBAFile(), c.HBA),
-		replaceFile(c.File(), c.Text(p.target, p.routes, p.version)),
+		replaceFile(c.File(), c.Text(p.target, p.version)),
 	)
 }
 
@@ -156,7 +136,7 @@ func identify(c pooling.Config) (text string) {
 
 // identifyTLS returns a fingerprint of the TLS settings and certificates in the files. The caller holds mu.
 func (p *process) identifyTLS() string {
-	return p.settings.Config.TLSText(p.routes) + fmt.Sprint(p.clientTLS()) + p.certificate + p.routes.CAs()
+	return p.settings.Config.TLSText() + fmt.Sprint(p.clientTLS()) + p.certificate
 }
 
 // execute runs a request from ramd.
@@ -172,8 +152,6 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 		if err == nil && !resp.Idle && p.hook == nil {
 			resp.Open = p.openTransactions(ctx)
 		}
-	case r.Op == opHoldDatabase && r.Database != nil:
-		err = p.holdDatabase(ctx, *r.Database)
 	case r.Op == opDrain:
 		err = p.drain(ctx, r.HoldNS)
 	case r.Op == opResume:
@@ -197,7 +175,6 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 func (p *process) status(ctx context.Context) Status {
 	p.mu.Lock()
 	s := Status{Server: p.target.Node, Held: p.hold != nil, Hook: p.hook != nil}
-	s.Roles = slices.Sorted(maps.Keys(p.passwords))
 	config, version := p.settings.Config, p.version
 	p.mu.Unlock()
 	if s.Hook {
@@ -236,7 +213,6 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 		}
 		return nil
 	}
-	p.endFinishedHolds()
 	if pooling.NeedsRestart(before.Config, s.Config) || before.Binary != s.Binary {
 		p.restart = true
 	}
@@ -266,7 +242,10 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 		p.bouncer.restart()
 		return nil
 	}
-	return p.reload(ctx)
+	if !p.outdated {
+		return nil
+	}
+	return p.load(ctx)
 }
 
 // load writes PgBouncer's files for the current settings and target, and reloads it. The caller holds mu.

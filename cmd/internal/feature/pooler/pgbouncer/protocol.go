@@ -36,20 +36,6 @@ type Settings struct {
 	Readers pooling.Readers `json:"readers,omitzero"`
 	// Password is the password of state.PoolerRole.
 	Password string `json:"password"`
-	// Migrations are the databases that are routed to whichever side of their migration serves them.
-	Migrations []pooling.Migration `json:"migrations,omitempty" since:"7"`
-	// Passwords has the current passwords of the roles that may log in to an origin, or of Status.Roles if there is no
-	// migration. See pooling.Passwords.Next.
-	Passwords pooling.Passwords `json:"passwords,omitzero" since:"7"`
-}
-
-// DatabaseHold is a request to hold the clients of one database.
-type DatabaseHold struct {
-	Cutover pooling.Cutover `json:"cutover"`
-	// Wait is the time that running transactions have to finish.
-	Wait time.Duration `json:"wait_ns"`
-	// Timeout is when clients are resumed if no settings have ended the hold.
-	Timeout time.Duration `json:"timeout_ns"`
 }
 
 func (s Settings) server(node string) (pooling.Server, bool) {
@@ -80,8 +66,6 @@ type Status struct {
 	OtherServers []string `json:"other_servers,omitempty" since:"7"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`
-	// Roles are the roles in the users file. PgBouncer needs their passwords until it is restarted.
-	Roles []string `json:"roles,omitempty" since:"7"`
 	// Ignored describes a field of the request or the response that its receiver does not support; empty if there is
 	// none.
 	Ignored string `json:"ignored,omitempty"`
@@ -109,22 +93,19 @@ type request struct {
 	Settings *Settings `json:"settings,omitempty"`
 	// HoldNS is the argument of opHold and opDrain: the time that running transactions have to finish.
 	HoldNS time.Duration `json:"hold_ns,omitempty"`
-	// Database is the argument of opHoldDatabase.
-	Database *DatabaseHold `json:"database,omitempty" since:"7"`
 	// Refresh is the argument of opRefresh.
 	Refresh *Refresh `json:"refresh,omitempty" since:"7"`
 }
 
 const (
-	opStatus       = "status"
-	opSettings     = "settings"
-	opHold         = "hold"
-	opHoldDatabase = "hold-database"
-	opResume       = "resume"
-	opClients      = "clients"
-	opRefresh      = "refresh"
-	opDrain        = "drain"
-	opStop         = "stop"
+	opStatus   = "status"
+	opSettings = "settings"
+	opHold     = "hold"
+	opResume   = "resume"
+	opClients  = "clients"
+	opRefresh  = "refresh"
+	opDrain    = "drain"
+	opStop     = "stop"
 )
 
 // Response is the supervisor's reply to a request.
@@ -188,12 +169,6 @@ func (c Client) Apply(ctx context.Context, s Settings) (Response, error) {
 // Hold makes clients wait, and gives running transactions up to limit to finish. Response.Idle reports whether they have.
 func (c Client) Hold(ctx context.Context, limit time.Duration) (Response, error) {
 	return call(ctx, c.Dir, request{Op: opHold, HoldNS: limit})
-}
-
-// HoldDatabase makes the clients of one database wait. It returns an error if their transactions do not finish in time;
-// the clients are held regardless.
-func (c Client) HoldDatabase(ctx context.Context, hold DatabaseHold) (Response, error) {
-	return call(ctx, c.Dir, request{Op: opHoldDatabase, Database: &hold})
 }
 
 // Resume ends the hold that Hold has begun.

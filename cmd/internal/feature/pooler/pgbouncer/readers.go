@@ -15,9 +15,7 @@ import (
 // followStandbys polls all servers continuously and routes clients to the one selected for reads. The caller holds mu.
 func (p *process) followStandbys(ctx context.Context) {
 	settings := p.settings
-	settings.Primary = ""     // determined by polling
-	settings.Migrations = nil // they do not affect the choice of a server
-	settings.Passwords = nil
+	settings.Primary = "" // determined by polling
 	if p.stopFollowing != nil {
 		// A goroutine is already polling. It is replaced only if its settings have changed.
 		if reflect.DeepEqual(settings, p.watched) {

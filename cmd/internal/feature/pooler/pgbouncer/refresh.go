@@ -99,7 +99,7 @@ func (p *process) refresh(ctx context.Context, r Refresh) (Pools, error) {
 	p.mu.Lock()
 	settings := p.settings
 	target := p.target
-	isHeld := p.hold != nil || len(p.databaseHolds) > 0
+	isHeld := p.hold != nil
 	p.mu.Unlock()
 	if isHeld {
 		return Pools{}, errHeld
@@ -113,10 +113,10 @@ func (p *process) refresh(ctx context.Context, r Refresh) (Pools, error) {
 		return Pools{}, err
 	}
 	if readErr == nil {
-		defaults.Logins, readErr = readLogins(ctx, f.session.conn, list.local)
+		defaults.Logins, readErr = readLogins(ctx, f.session.conn, list.applications)
 	}
 	switch {
-	case readErr != nil && !list.hasApplications:
+	case readErr != nil && len(list.applications) == 0:
 		return Pools{}, nil // as in a new cluster, which lacks state.PoolerRole
 	case readErr != nil:
 		// New server connections might fail too, so the present ones are kept.
@@ -153,10 +153,8 @@ func (f *refresher) accept(r Refresh) {
 // poolList has PgBouncer's pools, except that of its console.
 type poolList struct {
 	all []pooling.Pool
-	// hasApplications is set if there is a pool other than those for lookups.
-	hasApplications bool
-	// local are the pools of applications, except in migrated databases. inUse is Pools.InUse.
-	local, inUse []pooling.Pool
+	// applications are the pools other than those for lookups. inUse is Pools.InUse.
+	applications, inUse []pooling.Pool
 }
 
 func (p *process) listPools(ctx context.Context, s Settings) (list poolList, err error) {
@@ -176,12 +174,7 @@ func (p *process) listPools(ctx context.Context, s Settings) (list poolList, err
 		if pool.Role == state.PoolerRole {
 			continue
 		}
-		list.hasApplications = true
-		// A migrated database may be served by its origin, and is closed in the cluster then.
-		if slices.ContainsFunc(s.Migrations, func(m pooling.Migration) bool { return m.Database == pool.Database }) {
-			continue
-		}
-		list.local = append(list.local, pool)
+		list.applications = append(list.applications, pool)
 		load := sum([]map[string]string{row}, &p.bouncer.rejections)
 		if load.Clients+load.Connections > 0 && len(list.inUse) < maxInUse {
 			list.inUse = append(list.inUse, pool)

@@ -1,0 +1,36 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// rejectRemovedFeatures returns an error if a proposed spec uses a feature that this version lacks. A leader of this
+// version rejects such a spec itself, but one of ram 0.2 does so only if the check of a host fails.
+func rejectRemovedFeatures(c *spec.Cluster) error {
+	for _, db := range c.Databases {
+		if db.Origin != nil {
+			return fmt.Errorf("database %s: %s: %s", db.Name, spec.OriginRemoved, spec.OriginRemedy)
+		}
+	}
+	return nil
+}
+
+// watchRemovedFeatures returns an error, which stops ramd, if the cluster has begun to use a removed feature while this
+// data node was unreachable. It returns nil when ctx is done.
+func (m *membership) watchRemovedFeatures(ctx context.Context) error {
+	for clock.Sleep(ctx, reportInterval) {
+		// A new node replays the whole log, which may contain a migration that has ended.
+		if !m.host.CatchUp.Done() {
+			continue
+		}
+		if err := state.CheckRemovedFeatures(m.store.Record()); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,85 @@
+package maintenance
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// releaseWithMigrations is the commit of 0.2.0, the only release that has migrations.
+const releaseWithMigrations = "78efa3731139a6d589ea7c0ec6811fe7d1a39dd6"
+
+// testUpgradeAroundAMigration upgrades a host before, during and after a migration. ramctrl is the older one.
+func testUpgradeAroundAMigration(t *testing.T, older, newer build) {
+	_, url := cluster.EmptyRepository(t)
+	s := cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(url))
+	s.Lease = time.Minute // the primary keeps running while its ramd is replaced
+	s.Initdb = true       // the plan of a migration runs it too
+	c := cluster.New(t, s.String())
+	c.UsePrograms(older.dir)
+	c.Start(cluster.ABC...)
+	c.Apply("")
+	c.CheckHealthy()
+	origin := c.StartOrigin("origin", pgtest.BinDirOf(t, pgtest.Major(t)))
+	origin.App("CREATE TABLE migrated (id int PRIMARY KEY)", "INSERT INTO migrated VALUES (1)")
+	migrating, migrated := s, s
+	migrating.Cluster += origin.Blocks(origin.Block("reverse = false"))
+	migrated.Cluster += origin.Blocks("")
+	standbys := cluster.Except(cluster.ABC, c.Primary())
+	upgraded, newRamd := standbys[0], filepath.Join(newer.dir, "ramd")
+	checkRejected := func(t *testing.T, r cluster.Result) {
+		t.Helper()
+		if r.Code == 0 {
+			t.Errorf("the spec was accepted: %s", r)
+		}
+		cluster.CheckContains(t, r.Stdout+r.Stderr, spec.OriginRemoved)
+	}
+
+	c.Part("an older leader begins no migration once a host is upgraded", func(t *testing.T) {
+		c.Upgrade(upgraded, newRamd)
+		c.AwaitLeaderOffPrimary()
+		c.MoveLeader(standbys[1])
+		c.AwaitConverged()
+		checkRejected(t, c.TryApply(migrating.String()))
+		c.Upgrade(upgraded, "")
+	})
+	c.Apply(migrating.String())
+	revision := c.AwaitConverged().Revision
+	c.CtlOK("migration", "cutover", "shop", "--auto-approve")
+	backup := c.BackUp()
+	started := c.StartedAt(cluster.ABC...)
+	c.Part("ramd does not start during a migration", func(t *testing.T) {
+		c.Stop(upgraded)
+		c.Install(upgraded, newRamd)
+		c.Start(upgraded)
+		if c.AwaitExit(upgraded) == 0 {
+			t.Error("ramd has exited without an error")
+		}
+		cluster.CheckContains(t, c.Log(upgraded), "database shop is being migrated", "install ram 0.2 on this host again")
+		c.Install(upgraded, "")
+		c.Start(upgraded)
+		c.AwaitConverged()
+	})
+	c.Part("the cluster is upgraded after the migration", func(t *testing.T) {
+		c.Apply(migrated.String())
+		for _, node := range cluster.ABC {
+			c.Upgrade(node, newRamd)
+		}
+		c.CheckHealthy()
+		c.ExecIn(c.Primary(), "shop", "DO $$ BEGIN ASSERT (TABLE public.migrated) = 1; END $$")
+		if restarted := cluster.Restarted(started, c.StartedAt(cluster.ABC...)); len(restarted) > 0 {
+			t.Errorf("PostgreSQL was restarted on %q", restarted)
+		}
+	})
+	c.Part("the history and the backup remain usable", func(t *testing.T) {
+		cluster.CheckContains(t, c.CtlOK("operation", "list"), "cutover")
+		cluster.CheckContains(t, c.CtlOK("spec", "history", fmt.Sprint(revision)), "origin {")
+		checkRejected(t, c.Ctl("spec", "rollback", fmt.Sprint(revision), "--auto-approve"))
+		c.CtlOK("backup", "verify", backup)
+	})
+}
