@@ -63,7 +63,7 @@ WHERE relkind = 'i' AND relpersistence <> 't'
   AND ($1::oid = ANY (indcollation::oid[]) OR concat(indexprs, indpred) LIKE '%:inputcollid ' || $1::oid || ' %')
 ORDER BY 1`
 
-	// The only function in pg_toast is that of prewarming, which a host can do without.
+	// The only function in pg_toast is the one with which ram 0.2 prewarms, and a host can do without it.
 	librariesQuery = `
 SELECT DISTINCT probin FROM pg_proc
 WHERE prolang = (SELECT oid FROM pg_language WHERE lanname = 'c') AND pronamespace <> 'pg_toast'::regnamespace ORDER BY 1`

@@ -62,6 +62,9 @@ func (r ramCluster) spec(blocks string) string {
 	for _, node := range r.Others(r.absent...) {
 		fmt.Fprintf(&b, "node %q {\nhost = %q\n%s\n}\n", node, r.Host(node), r.nodeLines[node])
 	}
+	if r.contender.busy {
+		b.WriteString("database \"postgres\" {\nextension \"pg_prewarm\" {}\n}\n")
+	}
 	return b.String() + blocks + "}\n"
 }
 

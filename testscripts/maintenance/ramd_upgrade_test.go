@@ -51,10 +51,10 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Run("under load", func(t *testing.T) {
 				testRollingUpgrade(t, released, current, feature{format: state.RecordFormat})
 			})
-			if revision == releaseWithMigrations {
-				t.Run("around a migration", func(t *testing.T) {
+			if revision == release02 {
+				t.Run("with removed features", func(t *testing.T) {
 					testenv.Nightly(t)
-					testUpgradeAroundAMigration(t, released, current)
+					testRemovedFeatures(t, released, current)
 				})
 			}
 		})

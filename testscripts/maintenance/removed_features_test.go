@@ -11,11 +11,11 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// releaseWithMigrations is the commit of 0.2.0, the only release that has migrations.
-const releaseWithMigrations = "78efa3731139a6d589ea7c0ec6811fe7d1a39dd6"
+// release02 is the commit of 0.2.0, the only release with migrations and with a hidden function for prewarming.
+const release02 = "78efa3731139a6d589ea7c0ec6811fe7d1a39dd6"
 
-// testUpgradeAroundAMigration upgrades a host before, during and after a migration. ramctrl is the older one.
-func testUpgradeAroundAMigration(t *testing.T, older, newer build) {
+// testRemovedFeatures upgrades a host before, during and after a migration. ramctrl is the older one.
+func testRemovedFeatures(t *testing.T, older, newer build) {
 	_, url := cluster.EmptyRepository(t)
 	s := cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(url))
 	s.Lease = time.Minute // the primary keeps running while its ramd is replaced
@@ -65,6 +65,14 @@ func testUpgradeAroundAMigration(t *testing.T, older, newer build) {
 		c.Start(upgraded)
 		c.AwaitConverged()
 	})
+	hasHiddenFunction := func() bool {
+		return len(c.Query(c.Primary(), "SELECT proname::text FROM pg_proc WHERE proname = 'ram_prewarm'")) > 0
+	}
+	c.Exec(c.Primary(), cluster.CreateBlocks("hot", 8000)) // small databases are not prewarmed
+	c.Until("the older version has created its function", func() bool {
+		c.Exec(c.Primary(), cluster.ReadBlocks("hot", 3000))
+		return hasHiddenFunction()
+	})
 	c.Part("the cluster is upgraded after the migration", func(t *testing.T) {
 		c.Apply(migrated.String())
 		for _, node := range cluster.ABC {
@@ -76,6 +84,7 @@ func testUpgradeAroundAMigration(t *testing.T, older, newer build) {
 			t.Errorf("PostgreSQL was restarted on %q", restarted)
 		}
 	})
+	c.Until("the hidden function is gone", func() bool { return !hasHiddenFunction() })
 	c.Part("the history and the backup remain usable", func(t *testing.T) {
 		cluster.CheckContains(t, c.CtlOK("operation", "list"), "cutover")
 		cluster.CheckContains(t, c.CtlOK("spec", "history", fmt.Sprint(revision)), "origin {")

@@ -19,6 +19,7 @@ func TestSuccessorIsWarm(t *testing.T) {
 		"b": fmt.Sprintf("data_dir = %q", dataDir),
 		"c": "priority = 0",
 	}}
+	s.Cluster = "database \"postgres\" {\nextension \"pg_prewarm\" {}\n}\n"
 	c := cluster.New(t, s.String())
 	c.SetDataDir("b", dataDir)
 	c.Start(cluster.ABC...)
@@ -42,7 +43,6 @@ func TestSuccessorIsWarm(t *testing.T) {
 		return onB.Query(`SELECT (count(*) > 512)::text FROM public.pg_buffercache
 			WHERE relfilenode = pg_relation_filenode($1::text)`, "public."+table)[0] == "true"
 	}
-	const functions = "SELECT count(*)::text FROM pg_proc WHERE proname = 'ram_prewarm'"
 	read := func(table string) {
 		for range 3 { // until the other table has left shared buffers
 			c.Exec("a", cluster.ReadBlocks(table, 3000))
@@ -83,10 +83,8 @@ func TestSuccessorIsWarm(t *testing.T) {
 			}
 		}
 		c.Await("the old primary follows the hot blocks", prewarms(true))
-		c.CheckValue(functions, "1")
 		c.Apply(strings.Replace(s.String(), "failover {", "failover {\nprewarm = false", 1))
 		c.Await("it has stopped", prewarms(false))
-		c.Until("the function is gone", func() bool { return c.Query("b", functions)[0] == "0" })
 		if output := c.CtlOK("switchover", "--to", "a", "--auto-approve"); strings.Contains(output, "warming") {
 			t.Errorf("the switchover has waited for the cache:\n%s", output)
 		}

@@ -3,7 +3,6 @@ package hotset
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"regexp"
@@ -14,13 +13,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
 const (
-	// batchBlocks is the number of blocks that one statement copies from the page cache, in about a millisecond. Replay
-	// may have to wait for the statement's lock and its snapshot.
+	// batchBlocks is the number of blocks that one request copies from the page cache, in about a millisecond. Replay
+	// may have to wait for its lock and its snapshot.
 	batchBlocks = 128
 	// batchAttempts limits the attempts at a batch that times out. Each continues where the previous one has stopped.
 	batchAttempts = 3
@@ -28,21 +26,12 @@ const (
 	minDatabaseSize = 1 << 20
 	// firstUserNode is the lowest file node that initdb does not assign.
 	firstUserNode = 16384
-	// A function that the primary has just declared is awaited for declarationWait.
-	declarationWait = 2 * time.Second
-	declarationPoll = 100 * time.Millisecond
 
 	sqlStateCanceled = "57014" // by statement_timeout
 )
 
 // fillSettings make a statement give way to replay. Such errors are expected, so the server does not log them.
 const fillSettings = "SET log_min_messages = panic; SET lock_timeout = '5ms'; SET statement_timeout = '100ms'"
-
-// fillQuery loads ranges of blocks. It must not select from the relation: the planner evaluates parts of index
-// expressions, and would so run the code of the relation's owner as a superuser.
-const fillQuery = `
-SELECT sum(pg_toast.ram_prewarm(relation, 'buffer', 'main', first, last))
-FROM pg_filenode_relation($1, $2) relation, unnest($3::int8[], $4::int8[]) ranges (first, last)`
 
 // poolQuery takes two kinds of sessions for monitoring: those of members of pg_monitor, and those in the database
 // postgres, unless that is among the hot databases $1.
@@ -52,8 +41,7 @@ SELECT pg_size_bytes(current_setting('shared_buffers')), buffers_alloc * current
     WHERE backend_type = 'client backend' AND NOT starts_with(application_name, 'ramd')
       AND (state <> 'idle' OR state_change > now() - interval '5 minutes')
       AND (datname <> 'postgres' OR datid = ANY ($1::oid[]))
-      AND usesysid NOT IN (SELECT member FROM pg_auth_members WHERE roleid = 'pg_monitor'::regrole)),
-  ` + hasLibrary + `
+      AND usesysid NOT IN (SELECT member FROM pg_auth_members WHERE roleid = 'pg_monitor'::regrole))
 FROM pg_stat_bgwriter`
 
 // Pool describes the shared buffers of a standby.
@@ -64,8 +52,6 @@ type Pool struct {
 	Allocated pg.Bytes
 	// HasReaders is set if a connected client has been active within five minutes. ramd and monitoring do not count.
 	HasReaders bool
-	// HasLibrary is set if pg_prewarm is installed.
-	HasLibrary bool
 }
 
 // Pool returns the state of the shared buffers into which a set is to be loaded, or an error if the query fails.
@@ -76,7 +62,7 @@ func (s Server) Pool(ctx context.Context, set Set) (Pool, error) {
 	}
 	defer session.Close(conn)
 	var p Pool
-	err = conn.QueryRow(ctx, poolQuery, set.Databases()).Scan(&p.Size, &p.Allocated, &p.HasReaders, &p.HasLibrary)
+	err = conn.QueryRow(ctx, poolQuery, set.Databases()).Scan(&p.Size, &p.Allocated, &p.HasReaders)
 	return p, err
 }
 
@@ -115,12 +101,12 @@ func (s Set) Databases() []uint32 {
 	return oids
 }
 
-// Fill loads the most important capacity bytes of Comparison.Ready into the shared buffers of a standby. It calls pace
-// after each statement, with a Read that has no size, and stops if that returns an error.
+// Fill loads the most important capacity bytes of Comparison.Ready into the shared buffers of a standby, in the named
+// databases only. It calls pace after each batch, with a Read that has no size, and stops if that returns an error.
 //
-// It skips what it cannot load at once, such as a locked relation or a database without Declare's function, and then
-// returns the first such error.
-func (s Server) Fill(ctx context.Context, ready Set, capacity pg.Bytes, pace func(Read) error) error {
+// It skips what it cannot load at once, such as a locked relation or a database without Extension, and then returns
+// the first such error.
+func (s Server) Fill(ctx context.Context, ready Set, names []string, capacity pg.Bytes, pace func(Read) error) error {
 	oids := ready.Databases()
 	if len(oids) == 0 {
 		return nil
@@ -131,7 +117,7 @@ func (s Server) Fill(ctx context.Context, ready Set, capacity pg.Bytes, pace fun
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	f := filler{Server: s, declaredBy: time.Now().Add(declarationWait), pace: func(read Read) {
+	f := filler{Server: s, pace: func(read Read) {
 		if err := pace(read); err != nil {
 			stop(err)
 		}
@@ -139,6 +125,9 @@ func (s Server) Fill(ctx context.Context, ready Set, capacity pg.Bytes, pace fun
 	parts := partsByDatabase(ready, capacity)
 	var firstErr error
 	for _, db := range databases {
+		if !slices.Contains(names, db.Name) {
+			continue
+		}
 		err := f.fillDatabase(ctx, db.Name, parts[db.OID])
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -173,7 +162,7 @@ func partsByDatabase(set Set, capacity pg.Bytes) map[uint32][]part {
 	return parts
 }
 
-// batch is the ranges of blocks for one statement. Both ends are inclusive.
+// batch is the ranges of blocks for one request. Both ends are inclusive.
 type batch struct{ firsts, lasts []int64 }
 
 // batches divides a part into batches, and numbers the blocks within the relation instead of the segment.
@@ -200,8 +189,7 @@ func (p part) batches(segmentBlocks int64) iter.Seq[batch] {
 // filler is the state of one call of Server.Fill.
 type filler struct {
 	Server
-	pace       func(Read)
-	declaredBy time.Time // the end of declarationWait, which all databases share
+	pace func(Read)
 }
 
 func (f filler) fillDatabase(ctx context.Context, database string, parts []part) error {
@@ -213,17 +201,18 @@ func (f filler) fillDatabase(ctx context.Context, database string, parts []part)
 		return err
 	}
 	defer session.Close(conn)
-	if _, err := conn.Exec(ctx, fillSettings); err != nil {
-		return err
+	var function uint32
+	var segmentBlocks int64
+	if err := conn.QueryRow(ctx, functionQuery).Scan(&function, &segmentBlocks); err != nil {
+		return fmt.Errorf("find the extension %s: %w", Extension, err)
 	}
-	segmentBlocks, err := f.awaitFunction(ctx, conn)
-	if err != nil {
+	if _, err := conn.Exec(ctx, fillSettings); err != nil {
 		return err
 	}
 	var firstErr error
 	for _, p := range parts {
 		for b := range p.batches(segmentBlocks) {
-			err := f.fillBatch(ctx, conn, p.segment, b)
+			err := f.fillBatch(ctx, conn, function, p.segment, b)
 			if conn.IsClosed() || ctx.Err() != nil {
 				return cmp.Or(err, ctx.Err())
 			}
@@ -237,29 +226,24 @@ func (f filler) fillDatabase(ctx context.Context, database string, parts []part)
 	return firstErr
 }
 
-// awaitFunction waits until the declaration of the function has been replayed. It returns the size of a segment.
-func (f filler) awaitFunction(ctx context.Context, conn *pgx.Conn) (segmentBlocks int64, err error) {
-	const query = "SELECT blocks_per_segment FROM pg_control_init() WHERE " + isDeclared
-	for {
-		err := conn.QueryRow(ctx, query).Scan(&segmentBlocks)
-		if err == nil {
-			return segmentBlocks, nil
-		}
-		mayAppear := errors.Is(err, pgx.ErrNoRows) || session.HasCode(err, sqlStateCanceled)
-		if !mayAppear || time.Now().After(f.declaredBy) || !clock.Sleep(ctx, declarationPoll) {
-			return 0, fmt.Errorf("find the function ram_prewarm: %w", err)
-		}
-	}
-}
-
-func (f filler) fillBatch(ctx context.Context, conn *pgx.Conn, s segment, b batch) (err error) {
+func (f filler) fillBatch(ctx context.Context, conn *pgx.Conn, function uint32, s segment, b batch) (err error) {
 	for range batchAttempts {
 		began := time.Now()
-		_, err = conn.Exec(ctx, fillQuery, s.tablespace, s.node, b.firsts, b.lasts)
+		err = loadBatch(ctx, conn, function, s, b)
 		f.pace(Read{Took: time.Since(began)})
 		if !session.HasCode(err, sqlStateCanceled) {
 			break
 		}
 	}
 	return err
+}
+
+// loadBatch makes one attempt at a batch. It does nothing if no relation has the file any longer.
+func loadBatch(ctx context.Context, conn *pgx.Conn, function uint32, s segment, b batch) error {
+	var relation *uint32
+	err := conn.QueryRow(ctx, "SELECT pg_filenode_relation($1, $2)::oid", s.tablespace, s.node).Scan(&relation)
+	if err != nil || relation == nil {
+		return err
+	}
+	return prewarm(ctx, conn.PgConn(), function, *relation, b)
 }

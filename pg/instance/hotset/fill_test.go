@@ -4,27 +4,24 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/hotset"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
 // shopSchema has two tables of 300 blocks, an index whose expression fails if a superuser's session evaluates it, and
-// settings that affect new functions.
+// an event trigger that rejects DDL.
 const shopSchema = `
 CREATE EXTENSION pg_buffercache SCHEMA public;
+CREATE SCHEMA tools;
+CREATE EXTENSION pg_prewarm SCHEMA tools;
 CREATE TABLE public.locked WITH (fillfactor = 10) AS SELECT n, repeat('x', 700) FROM generate_series(1, 300) n;
 CREATE TABLE public.t WITH (fillfactor = 10) AS TABLE public.locked;
 CREATE FUNCTION public.trap() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN
@@ -32,9 +29,6 @@ CREATE FUNCTION public.trap() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN
 CREATE INDEX i ON public.t ((n + public.trap()));
 SET enable_seqscan = off;
 SELECT count(*) FROM public.t WHERE n + public.trap() > 0;
-CREATE ROLE app;
-GRANT SELECT ON public.t TO app;
-ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO app;
 CREATE FUNCTION public.deny() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'no DDL'; END$$;
 CREATE EVENT TRIGGER deny ON ddl_command_start EXECUTE FUNCTION public.deny()`
 
@@ -58,19 +52,6 @@ func number(t *testing.T, conn *pgx.Conn, query string) (n int) {
 		t.Fatal(err)
 	}
 	return n
-}
-
-func dump(t *testing.T, n *pgtest.Node, major int) string {
-	t.Helper()
-	c := n.Session()
-	cmd := exec.Command(filepath.Join(pgtest.BinDirOf(t, major), "pg_dump"), "--schema-only",
-		"--host", c.SocketDir, "--port", strconv.Itoa(c.Port), "--username", pg.Superuser, "shop")
-	cmd.Env = []string{"PGPASSWORD=" + c.Password}
-	output, err := cmd.CombinedOutput()
-	if err != nil {
-		t.Fatalf("pg_dump: %v\n%s", err, output)
-	}
-	return regexp.MustCompile(`(?m)^\\(un)?restrict .*`).ReplaceAllString(string(output), "") // they have a random key
 }
 
 func TestFillSharedBuffersOfAStandby(t *testing.T) {
@@ -112,23 +93,11 @@ func testFill(t *testing.T, major int) {
 		t.Fatal(err)
 	}
 
-	before := dump(t, a, major)
-	for range 2 {
-		if err := primary.Declare(ctx, hot.Databases()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Run("the function is invisible to dumps, upgrades and users", func(t *testing.T) {
-		if diff := cmp.Diff(before, dump(t, a, major)); diff != "" {
-			t.Errorf("the dump has changed:\n%s", diff)
-		}
-		// See get_loadable_libraries in pg_upgrade's function.c.
-		if number(t, onA, "SELECT count(*) FROM pg_proc WHERE probin ~ 'prewarm' AND oid >= 16384") > 0 {
-			t.Error("pg_upgrade requires the library")
-		}
-		const mayExecute = "SELECT has_function_privilege('app', oid, 'EXECUTE')::int FROM pg_proc WHERE probin ~ 'prewarm'"
-		if number(t, onA, mayExecute) > 0 {
-			t.Error("an ordinary role may execute it")
+	shop := []string{"shop"}
+	t.Run("other databases are left alone", func(t *testing.T) {
+		err := standby.Fill(ctx, found.Ready, []string{"other"}, unlimited, proceed)
+		if got := buffered("public.t"); err != nil || got > 0 {
+			t.Errorf("%d blocks are buffered, error %v", got, err)
 		}
 	})
 	t.Run("a locked table is skipped without a line in the log", func(t *testing.T) {
@@ -140,7 +109,7 @@ func testFill(t *testing.T, major int) {
 		}
 		// A loaded host may exceed the statement timeout.
 		pgtest.WaitFor(t, "the other table and its index", func() bool {
-			if standby.Fill(ctx, found.Ready, unlimited, proceed) == nil {
+			if standby.Fill(ctx, found.Ready, shop, unlimited, proceed) == nil {
 				t.Fatal("Fill has not reported the locked table")
 			}
 			return buffered("public.t") >= 300 && buffered("public.i") == 2 // a bulk insert may add empty blocks
@@ -156,7 +125,7 @@ func testFill(t *testing.T, major int) {
 				t.Fatal(err)
 			}
 			pool, err := standby.Pool(ctx, found.Ready)
-			if err != nil || pool.HasReaders != (name == "psql") || !pool.HasLibrary || pool.Size != 128<<20 {
+			if err != nil || pool.HasReaders != (name == "psql") || pool.Size != 128<<20 {
 				t.Errorf("with a session of %s: %+v, error %v", name, pool, err)
 			}
 		}
@@ -166,23 +135,40 @@ func testFill(t *testing.T, major int) {
 			t.Errorf("with a member of pg_monitor: %+v, error %v", pool, err)
 		}
 	})
-	t.Run("the function can be dropped and declared again", func(t *testing.T) {
-		if err := primary.Undeclare(ctx); err != nil {
+	t.Run("a function that takes the name of pg_prewarm is not called", func(t *testing.T) {
+		replace := sync.OnceFunc(func() {
+			connect(t, a, `SET session_replication_role = replica; ALTER SCHEMA tools RENAME TO moved; CREATE SCHEMA tools;
+				CREATE FUNCTION tools.pg_prewarm(regclass, text, text, int8, int8) RETURNS int8 LANGUAGE sql
+				AS 'SELECT public.trap()::int8'`)
+			b.AwaitReplay(t, a)
+		})
+		pgtest.WaitFor(t, "a complete pass", func() bool {
+			err := standby.Fill(ctx, found.Ready, shop, unlimited, func(hotset.Read) error {
+				replace()
+				return nil
+			})
+			if err != nil && strings.Contains(err.Error(), "code of a user") {
+				t.Fatal(err)
+			}
+			return err == nil
+		})
+	})
+	t.Run("the hidden function of ram 0.2 is dropped", func(t *testing.T) {
+		connect(t, a, `SET session_replication_role = replica;
+			CREATE FUNCTION pg_toast.ram_prewarm(regclass, text, text, int8, int8) RETURNS int8 LANGUAGE c
+			AS '$libdir/pg_prewarm', 'pg_prewarm'`)
+		if err := primary.DropHiddenFunction(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if number(t, onA, "SELECT count(*) FROM pg_proc WHERE probin ~ 'prewarm'") > 0 {
+		if number(t, onA, "SELECT count(*) FROM pg_proc WHERE proname = 'ram_prewarm'") > 0 {
 			t.Error("it still exists")
 		}
-		if err := primary.Declare(ctx, hot.Databases()); err != nil {
-			t.Fatal(err)
-		}
-		b.AwaitReplay(t, a)
 	})
 	t.Run("replay continues between two statements", func(t *testing.T) {
 		conflicts := []string{"BEGIN; LOCK public.t, public.locked; COMMIT", "TRUNCATE public.t, public.locked"}
 		done := errors.New("done")
 		pgtest.WaitFor(t, "the conflicting statements", func() bool {
-			err := standby.Fill(ctx, found.Ready, unlimited, func(hotset.Read) error {
+			err := standby.Fill(ctx, found.Ready, shop, unlimited, func(hotset.Read) error {
 				if len(conflicts) == 0 {
 					return done
 				}
@@ -198,7 +184,7 @@ func testFill(t *testing.T, major int) {
 		session.Close(onA)
 		pgtest.WaitFor(t, "a statement", func() bool {
 			began := false
-			err := standby.Fill(ctx, found.Ready, unlimited, func(hotset.Read) error {
+			err := standby.Fill(ctx, found.Ready, shop, unlimited, func(hotset.Read) error {
 				began = true
 				a.SQL(t, "DROP DATABASE IF EXISTS shop WITH (FORCE)")
 				b.AwaitReplay(t, a)

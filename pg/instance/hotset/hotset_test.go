@@ -124,6 +124,16 @@ func TestWithoutContribModulesThePageCacheIsCopied(t *testing.T) {
 	f.checkLoad(t, set, unlimited, 100)
 }
 
+func TestAnInstalledBufferCacheIsUsedUnlessAUserControlsIt(t *testing.T) {
+	f := newFixture(t, pgtest.Major(t), "32MB")
+	if set := f.sample(t, "CREATE ROLE app; CREATE EXTENSION pg_buffercache SCHEMA public"); len(set.Databases()) == 0 {
+		t.Error("the sample has no buffered blocks")
+	}
+	if set := f.sample(t, "ALTER SCHEMA public OWNER TO app"); len(set.Databases()) > 0 {
+		t.Error("a superuser has read a view that an ordinary role can replace")
+	}
+}
+
 func TestLoadingStopsOnRequestAndSkipsDroppedTables(t *testing.T) {
 	f := newFixture(t, pgtest.Major(t), "32MB")
 	set, stop := f.sample(t, ""), errors.New("stop")

@@ -25,27 +25,35 @@ const (
 	globalTablespace  = 1664
 )
 
+// layoutQuery treats pg_buffercache as unavailable if an ordinary role owns its schema. That role could replace the view
+// with one that runs its code as a superuser.
 const layoutQuery = `
 SELECT database_block_size, blocks_per_segment,
   format('PG_%s_%s', current_setting('server_version_num')::int / 10000, catalog_version_no),
   (SELECT setting::int FROM pg_settings WHERE name = 'shared_buffers'),
-  EXISTS (SELECT FROM pg_available_extensions() WHERE name = 'pg_buffercache')
+  EXISTS (SELECT FROM pg_available_extensions() WHERE name = 'pg_buffercache') AND NOT EXISTS (
+    SELECT FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace, pg_roles r
+    WHERE extname = 'pg_buffercache' AND NOT rolsuper AND rolname <> 'pg_database_owner'
+      AND pg_has_role(r.oid, nspowner, 'MEMBER'))
 FROM pg_control_init(), pg_control_system()`
 
-// declareBuffers declares the function of pg_buffercache. Its transaction is always rolled back, so no other session,
-// dump or pg_upgrade ever sees it. The setting keeps event triggers from firing.
+// createBufferCache installs pg_buffercache unless the database has it. Its transaction is always rolled back, so no
+// other session, dump or pg_upgrade ever sees it. session_replication_role keeps event triggers from firing, and
+// work_mem keeps the view's rows, about 1 % of the size of shared buffers, out of a temporary file.
 //
 // See https://www.postgresql.org/docs/current/pgbuffercache.html.
-const declareBuffers = `
+const createBufferCache = `
 SET LOCAL session_replication_role = replica;
-CREATE FUNCTION pg_catalog.ram_buffers(OUT id int4, OUT node oid, OUT space oid, OUT db oid, OUT fork int2,
-  OUT block int8, OUT dirty bool, OUT usage int2, OUT pins int4)
-RETURNS SETOF record LANGUAGE c AS '$libdir/pg_buffercache', 'pg_buffercache_pages'`
+SET LOCAL work_mem = '1GB';
+CREATE SCHEMA ram_buffer_sample;
+CREATE EXTENSION IF NOT EXISTS pg_buffercache SCHEMA ram_buffer_sample`
 
-// buffersQuery calls the function in a select list. In FROM, its result would be copied to a temporary file.
+// schemaQuery returns the quoted name of the schema, which is the argument of buffersQuery.
+const schemaQuery = "SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'pg_buffercache'"
+
 const buffersQuery = `
-SELECT (b).space, (b).db, (b).node, (b).fork, (b).block FROM (SELECT pg_catalog.ram_buffers() AS b) buffers
-WHERE (b).fork <= 2`
+SELECT reltablespace, reldatabase, relfilenode, relforknumber, relblocknumber FROM %s.pg_buffercache
+WHERE relforknumber <= 2`
 
 // forkSuffixes is indexed by the fork number.
 var forkSuffixes = [...]string{"", "_fsm", "_vm"}
@@ -119,7 +127,11 @@ func bufferedFiles(ctx context.Context, conn *pgx.Conn, l layout) ([]File, error
 		return nil, err
 	}
 	defer tx.Rollback(ctx)
-	if _, err := tx.Exec(ctx, declareBuffers); err != nil {
+	if _, err := tx.Exec(ctx, createBufferCache); err != nil {
+		return nil, err
+	}
+	var schema string
+	if err := tx.QueryRow(ctx, schemaQuery).Scan(&schema); err != nil {
 		return nil, err
 	}
 	var (
@@ -128,7 +140,7 @@ func bufferedFiles(ctx context.Context, conn *pgx.Conn, l layout) ([]File, error
 		block int64
 	)
 	indexes := map[segment]int{}
-	rows, _ := tx.Query(ctx, buffersQuery)
+	rows, _ := tx.Query(ctx, fmt.Sprintf(buffersQuery, schema))
 	_, err = pgx.ForEachRow(rows, []any{&s.tablespace, &s.database, &s.node, &s.fork, &block}, func() error {
 		s.number = block / int64(l.segmentBlocks)
 		i, known := indexes[s]

@@ -2,27 +2,31 @@ package prewarm
 
 import (
 	"context"
-	"errors"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/pg/instance/hotset"
-	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
-const (
-	// buffersFormat is the first format whose nodes all ignore the function of hotset.Server.Declare. Earlier ones report
-	// its library as missing on a host without the contrib modules.
-	buffersFormat = 7
-	// A pass is repeated once 1/tolerableEviction of shared buffers may have been evicted.
-	tolerableEviction = 20
-)
+// A pass is repeated once 1/tolerableEviction of shared buffers may have been evicted.
+const tolerableEviction = 20
 
-// fillsBuffers reports whether the standbys load hot blocks into their shared buffers too.
-func fillsBuffers(rec *state.Record) bool {
-	isManaged := rec.Spec != nil && rec.Spec.ReleaseTo == ""
-	return isManaged && rec.Format >= buffersFormat && rec.Spec.Failover.Prewarms()
+// filledDatabases returns the databases whose hot blocks the standbys load into their shared buffers too: those that
+// declare hotset.Extension.
+func filledDatabases(c *spec.Cluster) (names []string) {
+	if c == nil || c.ReleaseTo != "" || !c.Failover.Prewarms() {
+		return nil
+	}
+	isPrewarm := func(e spec.Extension) bool { return e.Name == hotset.Extension && e.Ensure != spec.Absent }
+	for _, db := range c.Databases {
+		if slices.ContainsFunc(db.Extensions, isPrewarm) {
+			names = append(names, db.Name)
+		}
+	}
+	return names
 }
 
 // buffers decides when a standby makes a pass, which loads all hot blocks into its shared buffers. The zero value means
@@ -30,6 +34,8 @@ func fillsBuffers(rec *state.Record) bool {
 type buffers struct {
 	// pid and crashes identify the server's shared memory.
 	pid, crashes int
+	// databases is the result of filledDatabases.
+	databases []string
 	// set is the blocks of the latest pass, and allocated is hotset.Pool.Allocated from before it. In a full pool, a pass
 	// evicts some of its own blocks, and so causes another.
 	set        hotset.Set
@@ -43,10 +49,10 @@ type buffers struct {
 	settledAt pg.LSN
 }
 
-// observe forgets the passes if the server has lost its shared memory.
-func (b *buffers) observe(server pg.Server) {
-	if b.pid != server.PID || b.crashes != server.Crashes {
-		*b = buffers{pid: server.PID, crashes: server.Crashes}
+// observe forgets the passes if the server has lost its shared memory, or other databases are to be filled.
+func (b *buffers) observe(server pg.Server, databases []string) {
+	if b.pid != server.PID || b.crashes != server.Crashes || !slices.Equal(b.databases, databases) {
+		*b = buffers{pid: server.PID, crashes: server.Crashes, databases: databases}
 	}
 }
 
@@ -96,9 +102,9 @@ func (b *buffers) beginPass(d demand, pool hotset.Pool) bool {
 // fill makes a pass if one is due. ready is hotset.Comparison.Ready, and memoryLimit is memory.Available.Limit.
 func (f *follower) fill(ctx context.Context, ready hotset.Set, memoryLimit pg.Bytes) error {
 	observed := f.cfg.Latest.Observation().Server
-	f.buffers.observe(observed)
+	f.buffers.observe(observed, filledDatabases(f.env.Record().Spec))
 	d := demand{ready: ready, replayed: observed.ReplayLSN, urgent: f.task.switchover != 0, now: time.Now()}
-	isPossible := observed.State == pg.ServerRunning && fillsBuffers(f.env.Record())
+	isPossible := observed.State == pg.ServerRunning && len(f.buffers.databases) > 0
 	if !isPossible || !f.buffers.mayNeedPass(d) || len(ready.Databases()) == 0 {
 		return nil
 	}
@@ -115,13 +121,10 @@ func (f *follower) fill(ctx context.Context, ready hotset.Set, memoryLimit pg.By
 }
 
 func (f *follower) pass(ctx context.Context, d demand, pool hotset.Pool, memoryLimit pg.Bytes) error {
-	if !pool.HasLibrary {
-		return errors.New("pg_prewarm is not installed")
-	}
 	// Replay needs some buffers. Unused ones take no memory yet, so a small host may not be able to back all of them.
 	capacity := min(pool.Size-pool.Size/tolerableEviction, memoryLimit/2)
 	pace := pacer{urgent: d.urgent}
-	err := serverOf(f.cfg.Server.Opened()).Fill(ctx, d.ready, capacity, func(read hotset.Read) error {
+	err := serverOf(f.cfg.Server.Opened()).Fill(ctx, d.ready, f.buffers.databases, capacity, func(read hotset.Read) error {
 		if f.replayIsBehind() {
 			return errReplay
 		}

@@ -21,6 +21,7 @@ func TestWhenSharedBuffersAreFilled(t *testing.T) {
 		hot, allocated  int // in megabytes, of a pool of 1,000
 		replayed        pg.LSN
 		pid             int
+		databases       []string
 		readers, urgent bool
 		want            string
 	}
@@ -37,6 +38,9 @@ func TestWhenSharedBuffersAreFilled(t *testing.T) {
 		"replay that evicts":               {{hot: 500, allocated: 2600, replayed: 2, want: fills}},
 		"a reset of the statistics":        {{hot: 500, allocated: 1, replayed: 2, want: fills}},
 		"a restart":                        {{hot: 500, allocated: 2510, replayed: 1, pid: 1, want: fills}},
+		"a database declares the extension": {
+			{hot: 500, allocated: 2510, replayed: 1, databases: []string{"shop"}, want: fills},
+		},
 		"readers keep their buffers until they leave": {
 			{hot: 600, allocated: 2510, replayed: 1, readers: true, want: examines},
 			{hot: 600, allocated: 2510, replayed: 1, want: fills},
@@ -61,7 +65,7 @@ func TestWhenSharedBuffersAreFilled(t *testing.T) {
 		now := time.Now()
 		for i, s := range slices.Concat(filled, steps) {
 			now = now.Add(30 * time.Second)
-			b.observe(pg.Server{PID: s.pid})
+			b.observe(pg.Server{PID: s.pid}, s.databases)
 			d := demand{ready: megabytes(s.hot), replayed: s.replayed, urgent: s.urgent, now: now}
 			pool := hotset.Pool{Size: 1000 << 20, Allocated: pg.Bytes(s.allocated) << 20, HasReaders: s.readers}
 			got := examines

@@ -20,7 +20,7 @@ func Open(n feature.Node) feature.Hooks {
 	source := NewSource(n.Host.Env(), n.Host.Server, n.Host.Latest())
 	respond := func(_ context.Context, r Request) (Response, error) { return source.Respond(r) }
 	warmer := NewWarmer(n.Host.Env(), Config{
-		Server: n.Host.Server, Latest: n.Host.Latest(), Source: source, ReportNow: n.ReportNow,
+		Server: n.Host.Server, Latest: n.Host.Latest(), ReportNow: n.ReportNow,
 		Fetch: peer.Register(n.Calls, "hot-blocks", respond),
 	})
 	return feature.Hooks{Workers: []local.Worker{warmer}}

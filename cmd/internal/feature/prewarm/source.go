@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -54,10 +53,8 @@ type Source struct {
 	server *local.Server
 	latest *local.Latest
 
-	mu   sync.Mutex // guards the fields below, and is held while a sample is taken
+	mu   sync.Mutex // guards last, and is held while a sample is taken
 	last sample
-	// declared has the OIDs of the databases that have the function with which the standbys fill their shared buffers.
-	declared []uint32
 }
 
 // sample is the result of one attempt to find the hot blocks.
@@ -137,35 +134,7 @@ func (s *Source) refresh(ctx context.Context, inst *instance.Instance, switchove
 		s.last.slowdown = min(2*last.slowdown, stableFactor)
 	}
 	s.env.Log.Debug().Err(err).Stringer("size", set.Size()).Msg("sampled the hot blocks")
-	if required {
-		s.declared = nil // the server may have been restored, or an operator may have dropped the function
-	}
-	s.declare(ctx, inst, set)
 	return err
-}
-
-// declare prepares the databases of a set for hotset.Server.Fill. After a failure, the standbys still load their page
-// caches, and the next sample causes another attempt.
-func (s *Source) declare(ctx context.Context, inst *instance.Instance, set hotset.Set) {
-	if !fillsBuffers(s.env.Record()) {
-		return
-	}
-	databases := slices.DeleteFunc(set.Databases(), func(oid uint32) bool { return slices.Contains(s.declared, oid) })
-	if err := serverOf(inst).Declare(ctx, databases); err != nil {
-		s.env.Log.Debug().Err(err).Msg("could not declare the function for prewarming")
-		return
-	}
-	s.declared = append(s.declared, databases...)
-}
-
-// undeclare removes the function from all databases. It makes one attempt, because the function does no harm.
-func (s *Source) undeclare(ctx context.Context) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.last = sample{} // so that the next request causes a declaration
-	if err := serverOf(s.server.Opened()).Undeclare(ctx); err != nil {
-		s.env.Log.Debug().Err(err).Msg("could not drop the function for prewarming")
-	}
 }
 
 func takeSample(ctx context.Context, inst *instance.Instance) (hotset.Set, error) {

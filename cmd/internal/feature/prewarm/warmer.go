@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/memory"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/hotset"
 	"github.com/ramhq/ram/reconcile/agent/nodeplan"
@@ -34,8 +35,6 @@ var (
 type Config struct {
 	Server *local.Server
 	Latest *local.Latest
-	// Source is that of the local server.
-	Source *Source
 	// Fetch calls Source.Respond on a node.
 	Fetch func(ctx context.Context, node string, r Request) (Response, error)
 	// ReportNow makes the agent send a report. It must not block.
@@ -63,15 +62,15 @@ func (w *Warmer) AddToReport(r *state.Report) { r.Cache = w.report.Load() }
 type task struct {
 	primary    string
 	switchover uint64 // as in Request
-	// cleanUp is set instead of the other fields on a primary whose databases no longer need the function for prewarming.
-	cleanUp bool
+	// cleanUpPID is set instead of the other fields on a primary. It is the process ID of the postmaster.
+	cleanUpPID int
 }
 
 func (w *Warmer) task() task {
 	rec := w.env.Record()
 	server := w.cfg.Latest.Observation().Server
-	if w.env.CatchUp.Done() && needsCleanUp(rec, w.cfg.Latest.Assignment(), server) {
-		return task{cleanUp: true}
+	if w.env.CatchUp.Done() && mayCleanUp(rec, w.cfg.Latest.Assignment(), server) {
+		return task{cleanUpPID: server.PID}
 	}
 	waiting := switchover.AwaitingCache(rec, w.env.Node)
 	if !switchover.Prewarms(rec, w.env.Node, server, waiting != 0) {
@@ -80,18 +79,28 @@ func (w *Warmer) task() task {
 	return task{primary: rec.Primary, switchover: waiting}
 }
 
-// needsCleanUp reports whether a server is a primary on which prewarming may have been in use, and has ended.
-func needsCleanUp(rec *state.Record, a state.Assignment, server pg.Server) bool {
-	hasEnded := rec.Format >= buffersFormat && rec.Spec != nil && !fillsBuffers(rec)
-	mayWrite := rec.Pause == nil && nodeplan.InService(a) && runsAsPrimary(a, server)
-	return hasEnded && mayWrite && state.WorthPrewarming(server)
+// mayCleanUp reports whether a server is a primary that ramd may change.
+func mayCleanUp(rec *state.Record, a state.Assignment, server pg.Server) bool {
+	return rec.Pause == nil && nodeplan.InService(a) && runsAsPrimary(a, server)
+}
+
+// cleanUp drops the function that ram 0.2 may have left in the databases, and retries until ctx is done. The first
+// attempt waits too, because a new primary has more urgent work.
+func (w *Warmer) cleanUp(ctx context.Context) {
+	for failures := 0; clock.Sleep(ctx, backoff.Delay(minInterval, time.Hour, failures)); failures++ {
+		err := serverOf(w.cfg.Server.Opened()).DropHiddenFunction(ctx)
+		if err == nil {
+			return
+		}
+		w.env.Log.Debug().Err(err).Msg("could not drop the prewarming function of ram 0.2; retrying")
+	}
 }
 
 // Run keeps the cache warm until ctx is done. It always returns nil.
 func (w *Warmer) Run(ctx context.Context) error {
 	local.RunTasks(ctx, poll, w.task, func(ctx context.Context, t task) {
-		if t.cleanUp {
-			w.cfg.Source.undeclare(ctx)
+		if t.cleanUpPID != 0 {
+			w.cleanUp(ctx)
 			return
 		}
 		defer w.report.Store(nil)
