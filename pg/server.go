@@ -387,7 +387,7 @@ type ExistingServer struct {
 	SavedDir string   `json:"saved_dir,omitempty"`
 	// Unarchived is the number of WAL segments that archive_command has yet to archive.
 	Unarchived int `json:"unarchived,omitempty"`
-	// Manager names the paused cluster manager of the server, such as "Patroni (process 7)"; empty if there is none.
+	// Manager is sent only by ram 0.2 and earlier, which adopt a server beside its paused Patroni or repmgrd.
 	Manager string `json:"manager,omitempty"`
 	// Application is the name of a standby in pg_stat_replication.
 	Application string `json:"application,omitempty"`

@@ -245,7 +245,7 @@ type Ports struct {
 	// Allowed: 1 to 65535
 	Metrics int `json:"metrics"`
 	// Health is an additional HTTP port, for load balancers that still probe Patroni's port (usually 8008) after ram
-	// has adopted the cluster. ramd listens on it as soon as Patroni exits.
+	// has adopted the cluster.
 	//
 	// Allowed: 1 to 65535
 	//

@@ -1,10 +1,10 @@
 package adoption
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -46,44 +46,27 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		}
 	})
 	patroni.Pause("a")
+	names := watchSyncNames(t, c, "a")
+	patroni.ControlProxy("disable health primary/a")
+	for _, name := range three.Nodes { // the primary is the first
+		stopAsAdvised(t, c, spec, patroni.PID(name))
+		c.Until("Patroni on node "+name+" has exited", func() bool { return !patroni.Runs(name) })
+	}
 	checkImported(t, c, imported, []string{"synchronous_standby_names"}, `node "a" {`, `node "b" {`, `node "c" {`,
 		"health = 8008", `on_standby_loss = "degrade"`)
 	if strings.Contains(imported, "slot ") {
 		t.Error("a slot of Patroni was imported as a slot block")
 	}
-	if plan := c.CtlOK("plan", c.SpecFile("a")); !strings.Contains(plan, "leaves Patroni (process ") {
-		t.Errorf("the plan does not describe what happens to Patroni:\n%s", plan)
-	}
-	checks := patroni.WatchHealth(map[string]string{"a": "/primary", "b": "/replica", "c": "/replica"})
-	names := watchSyncNames(t, c, "a")
 	c.Apply(spec)
 	c.CheckHealthy()
+	for name, path := range map[string]string{"a": "/primary", "b": "/replica", "c": "/replica"} {
+		c.Until("ramd on node "+name+" serves Patroni's health checks", func() bool { return patroni.Healthy(name, path) })
+	}
+	patroni.ControlProxy("enable health primary/a")
 	writer.End()
 	names.end(t)
-	restarted, err := cluster.Column[time.Time](c, "a", "SELECT pg_postmaster_start_time()")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, h := range checks() {
-		path := cmp.Or(map[string]string{"a": "/primary"}[name], "/replica")
-		c.Until("ramd on node "+name+" serves Patroni's health checks", func() bool {
-			return patroni.Healthy(name, path)
-		})
-		t.Logf("health checks on port 8008 of node %s: %+v", name, *h)
-		if h.Outages > 2 { // the restart of its server, and the handover of the port
-			t.Errorf("health checks of node %s failed in %d periods", name, h.Outages)
-		}
-		// ramd takes over Patroni's port only once the primary is adopted. If Patroni stopped listening earlier, health
-		// checks would fail until all nodes had been restarted.
-		if !h.FirstRefused.IsZero() && h.FirstRefused.Before(restarted[0]) {
-			t.Errorf("Patroni on node %s stopped listening before the primary was restarted at %s", name, restarted[0])
-		}
-	}
 	writer.CheckPause(t)
 	writer.CheckLedger(t, c, three.Nodes...)
-	for _, name := range three.Nodes {
-		c.Until("Patroni on node "+name+" has exited", func() bool { return !patroni.Runs(name) })
-	}
 	if config := patroni.Ctl("a", "show-config"); !strings.Contains(config, "pause: true") {
 		t.Errorf("Patroni is no longer paused, and would act if it were started:\n%s", config)
 	}
@@ -135,6 +118,19 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		writer.End()
 		writer.CheckReleasedLedger(t, c, three.Nodes...)
 	})
+}
+
+// stopAsAdvised checks that a running Patroni or repmgrd blocks the adoption, and runs the command that the plan prints.
+func stopAsAdvised(t *testing.T, c *cluster.Cluster, spec string, pid int) {
+	t.Helper()
+	command := fmt.Sprint("kill ", pid)
+	r := c.TryApply(spec)
+	if r.Code != 1 || !strings.Contains(strings.Join(strings.Fields(r.Stdout), " "), "run "+command+", and plan again") {
+		t.Fatalf("apply does not advise %q: %s", command, r)
+	}
+	if out, err := exec.Command("sh", "-c", command).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", command, err, out)
+	}
 }
 
 // settingChange matches a plan line that changes a setting.

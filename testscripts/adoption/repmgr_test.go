@@ -2,8 +2,6 @@ package adoption
 
 import (
 	"fmt"
-	"os/exec"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -28,36 +26,17 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 	c.AwaitUnmanaged()
 	writer := workload.StartWriter(t, c, "a", "b")
 
-	c.Part("a repmgrd that is not paused blocks the adoption", func(t *testing.T) {
-		r := c.TryApply(spec)
-		advice := regexp.MustCompile(`repmgrd \(process ` + fmt.Sprint(repmgr.PID("a")) +
-			`\).*: run (runuser .* service pause), and plan again`)
-		pause := advice.FindStringSubmatch(strings.Join(strings.Fields(r.Stdout), " "))
-		if r.Code != 1 || pause == nil {
-			t.Fatalf("apply: %s", r)
-		}
-		if out, err := exec.Command("sh", "-c", pause[1]).CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", pause[1], err, out)
-		}
-	})
+	for _, name := range []string{"a", "b"} {
+		stopAsAdvised(t, c, spec, repmgr.PID(name))
+		c.Until("repmgrd on node "+name+" has exited", func() bool { return !repmgr.Runs(name) })
+	}
 	checkImported(t, c, imported, nil, `node "a" {`, `node "b" {`, `shared_preload_libraries = "repmgr"`,
 		"Keep the repmgr packages installed")
-	plan := c.CtlOK("plan", c.SpecFile("a"))
-	if !strings.Contains(plan, fmt.Sprintf("leaves repmgrd (process %d) paused", repmgr.PID("b"))) {
-		t.Errorf("the plan does not describe what happens to repmgrd:\n%s", plan)
-	}
 	c.Apply(spec)
 	c.CheckHealthy()
 	writer.End()
 	writer.CheckPause(t)
 	writer.CheckLedger(t, c, "a", "b")
-	for _, name := range []string{"a", "b"} {
-		c.Until("repmgrd on node "+name+" has exited", func() bool { return !repmgr.Runs(name) })
-	}
-	// After its server restarts, repmgrd behaves as if it were not paused until it has reconnected.
-	if log := repmgr.Log("b"); !strings.Contains(log, `reconnected to node "b"`) {
-		t.Errorf("the primary was restarted before the repmgrd of its restarted standby was paused again:\n%s", log)
-	}
 	awaitSlotsDropped(c, "a", "repmgr")
 	c.Part("ram fails over", func(t *testing.T) {
 		c.KillTree("a") // without concurrent writes, because replication is still asynchronous

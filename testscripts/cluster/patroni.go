@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -11,10 +12,8 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
@@ -116,10 +115,11 @@ func (p *Patroni) startMember(node string) {
 	p.processes[node] = p.start(node, "patroni", p.File(node))
 }
 
-// proxyConfig is the HAProxy configuration from Patroni's documentation. Its argument is the bind address. The
-// documentation has "fall 3", which closes all sessions if the adoption of the primary takes 6 s, as on a busy machine.
+// proxyConfig is the HAProxy configuration from Patroni's documentation. Its arguments are the path of its
+// control socket and the bind address.
 const proxyConfig = `global
   maxconn 100
+  stats socket %s level admin
 defaults
   mode tcp
   retries 2
@@ -131,7 +131,7 @@ listen primary
   bind %s
   option httpchk GET /primary
   http-check expect status 200
-  default-server inter 3s fall 7 rise 2 on-marked-down shutdown-sessions
+  default-server inter 3s fall 3 rise 2 on-marked-down shutdown-sessions
 `
 
 // StartProxy starts an HAProxy that routes clients to the primary, using health checks on Patroni's port. It returns
@@ -139,7 +139,7 @@ listen primary
 func (p *Patroni) StartProxy(nodes ...string) (host, port string) {
 	p.c.t.Helper()
 	host, port = p.c.Host("proxy"), "5000"
-	text := fmt.Sprintf(proxyConfig, host+":"+port)
+	text := fmt.Sprintf(proxyConfig, p.proxySocket(), host+":"+port)
 	for _, node := range nodes {
 		text += fmt.Sprintf("  server %s %s:5432 check port 8008\n", node, p.c.Host(node))
 	}
@@ -151,6 +151,21 @@ func (p *Patroni) StartProxy(nodes ...string) (host, port string) {
 		return strings.Count(string(log), "is DOWN") == len(nodes)-1
 	})
 	return host, port
+}
+
+func (p *Patroni) proxySocket() string { return filepath.Join(p.dir, "haproxy.sock") }
+
+// ControlProxy sends HAProxy a command that has no output.
+func (p *Patroni) ControlProxy(command string) {
+	p.c.t.Helper()
+	conn, err := net.Dial("unix", p.proxySocket())
+	p.c.must(err)
+	defer conn.Close()
+	_, err = fmt.Fprintln(conn, command)
+	p.c.must(err)
+	if response, err := io.ReadAll(conn); err != nil || strings.TrimSpace(string(response)) != "" {
+		p.c.t.Fatalf("%s: %s, error %v", command, response, err)
+	}
 }
 
 // File returns the path of a member's configuration file.
@@ -202,53 +217,6 @@ func (p *Patroni) check(node, path string) (int, error) {
 	return response.StatusCode, nil
 }
 
-// HealthHistory summarizes the health checks on Patroni's port of one node.
-type HealthHistory struct {
-	// Outages counts the periods of consecutive failed checks. Longest is the longest time without a successful check.
-	Outages int
-	Longest time.Duration
-	// FirstRefused is the end of the first check that found no listener; zero if there was none.
-	FirstRefused time.Time
-}
-
-// WatchHealth polls a path on Patroni's port of each node, as load balancers do. Calling end stops the polling and
-// returns the results by node.
-func (p *Patroni) WatchHealth(paths map[string]string) (end func() map[string]*HealthHistory) {
-	var watching sync.WaitGroup
-	histories, stop := map[string]*HealthHistory{}, make(chan struct{})
-	for node, path := range paths {
-		h := &HealthHistory{}
-		histories[node] = h
-		watching.Go(func() {
-			for good, failing := time.Now(), false; ; {
-				code, err := p.check(node, path)
-				if errors.Is(err, syscall.ECONNREFUSED) && h.FirstRefused.IsZero() {
-					h.FirstRefused = time.Now()
-				}
-				h.Longest = max(h.Longest, time.Since(good))
-				if code == http.StatusOK {
-					good = time.Now()
-				} else if !failing {
-					h.Outages++
-				}
-				failing = code != http.StatusOK
-				select {
-				case <-time.After(20 * time.Millisecond):
-				case <-stop:
-					return
-				}
-			}
-		})
-	}
-	end = sync.OnceValue(func() map[string]*HealthHistory {
-		close(stop)
-		watching.Wait()
-		return histories
-	})
-	p.c.t.Cleanup(func() { end() })
-	return end
-}
-
 // Ctl runs patronictl and returns its output.
 func (p *Patroni) Ctl(node string, args ...string) string {
 	p.c.t.Helper()
@@ -294,6 +262,9 @@ func (p *Patroni) Pause(node string) {
 func (p *Patroni) Runs(node string) bool {
 	return syscall.Kill(p.processes[node].Process.Pid, 0) == nil
 }
+
+// PID returns the process ID of a node's Patroni.
+func (p *Patroni) PID(node string) int { return p.processes[node].Process.Pid }
 
 // printedCommand matches a host and a command in the output of "ramctrl spec release --to patroni".
 var printedCommand = regexp.MustCompile(`(?m)^   on (\S+):  (.+)$`)

@@ -14,7 +14,7 @@ import (
 type Repmgr struct {
 	c *Cluster
 	// dir contains the configuration files and logs. It is outside the node directories, so killing a node does not
-	// kill repmgrd; ramd has to stop it.
+	// kill repmgrd.
 	dir     string
 	daemons map[string]*exec.Cmd
 }

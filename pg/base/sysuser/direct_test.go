@@ -51,8 +51,6 @@ var direct = map[string]string{
 	"pg/instance/datadir/unreplicated.go":                "within User.Do",
 	"pg/instance/datadir/wallink.go copyWithTime":        "within User.Do",
 	"pg/instance/datadir/wallink.go resolveLink":         "within User.Do",
-	"pg/instance/outside/repmgrd.go disableInDebian":     "/etc/default",
-	"pg/instance/outside/repmgrd.go pauseCommand":        "/proc",
 	"pg/instance/outside/repmgrd.go readRepmgrdDefaults": "/etc/default",
 	"pg/instance/outside/server.go ReadCommand":          "/proc",
 	"pg/instance/diagnose.go NewLoggedFault":             "ramd's directory",

@@ -30,7 +30,7 @@ func Blockers(ctx context.Context, as sysuser.User, s Server, dataDir string, se
 	manager, unknown := findManager(as, dataDir)
 	switch {
 	case manager.PID != 0:
-		add(manager.blocker())
+		add(manager.blocker(showUnit(ctx, manager.Unit), readRepmgrdDefaults()))
 	case unknown.PID != 0 && (unknown.Name != repmgrd || preloadsRepmgr(settings)):
 		// repmgrd cannot manage a server that does not preload its library.
 		add(fmt.Sprintf("%s may manage this server, and ramd cannot read its configuration: pause it, "+
@@ -51,7 +51,7 @@ func Blockers(ctx context.Context, as sysuser.User, s Server, dataDir string, se
 				"start PostgreSQL with pg_ctl, and plan again", p.name, p.pid))
 		}
 	}
-	// The manager's own service is no blocker, because it acts on the server only through the manager.
+	// The manager's own service is stopped with the manager.
 	if unit := unitOf(s.PID); unit != "" && unit != manager.Unit {
 		add(unitBlocker(unit, showUnit(ctx, unit)))
 	}
@@ -148,9 +148,12 @@ func systemctl(ctx context.Context, args ...string) (output string, err error) {
 	return string(out), err
 }
 
-// showUnit returns the relevant properties of a unit, or nil if systemctl fails.
+// showUnit returns the relevant properties of a unit, or nil if its name is empty or systemctl fails.
 func showUnit(ctx context.Context, unit string) map[string]string {
-	text, err := systemctl(ctx, "show", "--property=ExecStop,Restart,UnitFileState", unit)
+	if unit == "" {
+		return nil
+	}
+	text, err := systemctl(ctx, "show", "--property=ActiveState,ExecStop,KillMode,MainPID,Restart,UnitFileState", unit)
 	if err != nil {
 		return nil
 	}
@@ -171,6 +174,8 @@ func unitBlocker(unit string, properties map[string]string) string {
 	case properties["UnitFileState"] == "enabled":
 		return fmt.Sprintf("the service %s would start the server again at the next boot, outside of ram: "+
 			"run systemctl disable %[1]s, and plan again", unit)
+	case properties["ActiveState"] == "inactive":
+		return "" // the server has outlived its service, as after a stop of Patroni
 	case properties["ExecStop"] != "" || restarts:
 		file := dropIn(unit)
 		return fmt.Sprintf(`the service %s would stop or start the server while ram restarts it: `+

@@ -37,10 +37,7 @@ func findPatroni(as sysuser.User, dataDir string) (found, unknown Manager) {
 				Pause bool `json:"pause"`
 			}
 			_ = json.Unmarshal(text, &dynamic) // a malformed file counts as not paused
-			return Manager{
-				Name: patroni, PID: p.pid, Unit: unitOf(p.pid), Paused: dynamic.Pause,
-				pauseCommand: "patronictl pause --wait",
-			}, Manager{}
+			return Manager{Name: patroni, PID: p.pid, Unit: unitOf(p.pid), Paused: dynamic.Pause}, Manager{}
 		}
 	}
 	return Manager{}, unknown

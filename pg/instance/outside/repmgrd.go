@@ -1,22 +1,17 @@
 package outside
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
@@ -42,20 +37,10 @@ func findRepmgrd(as sysuser.User, dataDir string) (found, unknown Manager) {
 		case isSameDir(as, managed, dataDir):
 			m.Unit = unitOf(p.pid)
 			m.ConfigFile = file
-			m.Database = databaseIn(conf["conninfo"])
-			m.Paused = isRepmgrdPaused(as, dataDir, conf["node_id"])
-			m.pauseCommand = pauseCommand(as, p.pid, file)
 			return m, Manager{}
 		}
 	}
 	return Manager{}, unknown
-}
-
-// pauseCommand returns the command that pauses repmgrd on all nodes. The repmgr program is installed next to repmgrd,
-// and refuses to run as root.
-func pauseCommand(as sysuser.User, pid int, file string) string {
-	program, _ := os.Readlink(filepath.Join("/proc", strconv.Itoa(pid), "exe"))
-	return fmt.Sprintf("runuser -u %s -- %s -f %s service pause", as.Name, filepath.Join(filepath.Dir(program), "repmgr"), file)
 }
 
 // configOfRepmgrd returns the configuration file on the command line of a repmgrd process, or else the default one.
@@ -111,49 +96,6 @@ func readRepmgrConf(as sysuser.User, file string) map[string]string {
 	return pg.EffectiveConf(entries)
 }
 
-func databaseIn(conninfo string) string {
-	info, _ := pg.ParseConninfo(conninfo)
-	return cmp.Or(info["dbname"], info["user"], pg.Database)
-}
-
-// isRepmgrdPaused reports whether the server's state file records that its repmgrd is paused. The node ID is compared
-// too, because clones inherit the file.
-func isRepmgrdPaused(as sysuser.User, dataDir, nodeID string) bool {
-	text, _, err := as.ReadFile(filepath.Join(dataDir, "pg_stat", "repmgrd_state.txt"))
-	return err == nil && strings.TrimRight(string(text), "\x00\n") == nodeID+":1"
-}
-
-const (
-	reconnectTimeout      = 20 * time.Second
-	reconnectPollInterval = 50 * time.Millisecond
-)
-
-// AwaitPaused waits until a paused repmgrd has reconnected after the restart of a standby. Until then, repmgrd behaves
-// as if it were not paused, and would promote the standby if the primary did not respond (see
-// findings/paused-repmgrd-promotes.sh). It returns an error after 20 seconds, and does nothing for other managers.
-func (m Manager) AwaitPaused(ctx context.Context, connect func(ctx context.Context, database string) (*pgx.Conn, error)) error {
-	if m.Name != repmgrd || !m.Paused {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, reconnectTimeout)
-	defer cancel()
-	conn, err := connect(ctx, m.Database)
-	if err != nil {
-		return fmt.Errorf("connect to the database of repmgr: %w", err)
-	}
-	defer conn.Close(context.WithoutCancel(ctx))
-	ended := clock.Poll(ctx, reconnectPollInterval, func() bool {
-		var paused bool
-		err = conn.QueryRow(ctx, "SELECT coalesce(repmgr.repmgrd_is_paused(), false)").Scan(&paused)
-		return err != nil || paused
-	})
-	if !ended {
-		return fmt.Errorf("%s has not yet detected that PostgreSQL was restarted, "+
-			"and might promote this standby: see its log, or stop it", m)
-	}
-	return err
-}
-
 // repmgrdDefaults is the file that controls whether Debian's init script starts repmgrd.
 const repmgrdDefaults = "/etc/default/repmgrd"
 
@@ -162,7 +104,7 @@ func readRepmgrdDefaults() string {
 	return string(text)
 }
 
-var startsRepmgrd = regexp.MustCompile(`(?m)^(\s*REPMGRD_ENABLED=)["']?[Yy].*$`)
+var startsRepmgrd = regexp.MustCompile(`(?m)^\s*REPMGRD_ENABLED=["']?[Yy]`)
 
 // startedByDebian returns the configuration file with which Debian's init script starts repmgrd, given the content of
 // repmgrdDefaults. It returns an empty string if repmgrd is disabled.
@@ -179,18 +121,6 @@ func startedByDebian(text string) (configFile string) {
 }
 
 const disableRepmgrd = "sed -i 's/^REPMGRD_ENABLED=.*/REPMGRD_ENABLED=no/' " + repmgrdDefaults
-
-// disableInDebian keeps Debian's init script from starting repmgrd with a configuration file.
-func disableInDebian(configFile string) error {
-	text := readRepmgrdDefaults()
-	if configFile == "" || startedByDebian(text) != configFile {
-		return nil
-	}
-	if err := os.WriteFile(repmgrdDefaults, []byte(startsRepmgrd.ReplaceAllString(text, "${1}no")), 0o644); err != nil {
-		return fmt.Errorf("repmgrd would start again at the next boot: run %s (%w)", disableRepmgrd, err)
-	}
-	return nil
-}
 
 // preloadsRepmgr reports whether a server preloads the repmgr library, without which repmgrd exits.
 func preloadsRepmgr(found pg.ExistingServer) bool {

@@ -2,7 +2,6 @@ package outside
 
 import (
 	"errors"
-	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -11,7 +10,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg/base/sysuser"
-	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
 func TestMakeAbsolute(t *testing.T) {
@@ -61,24 +59,5 @@ func TestServerThatExitsDuringStartupIsNotReady(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-func TestPatroniServiceIsDisabledOrReported(t *testing.T) {
-	for messages, want := range map[string]string{
-		"Failed to disable unit: Connection timed out":                           "run systemctl disable patroni.service",
-		"Failed to disable unit: Unit file patroni.service does not exist.":      "",
-		"Failed to mask unit: File /etc/systemd/system/x.service already exists": "",
-	} {
-		dir := t.TempDir()
-		if err := testenv.WriteProgram(filepath.Join(dir, "systemctl"), []byte("#!/bin/sh\necho '"+messages+"'\nexit 1\n")); err != nil {
-			t.Fatal(err)
-		}
-		t.Setenv("PATH", dir)
-		err := Manager{Name: patroni, Unit: "patroni.service"}.Disable(t.Context())
-		if want == "" && err != nil ||
-			want != "" && (err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), messages)) {
-			t.Errorf("systemctl printed %q: %v", messages, err)
-		}
 	}
 }

@@ -58,16 +58,11 @@ type HostState struct {
 	// Unarchived is set if a primary that steps down for a standby stopped before archiving all its WAL. No other
 	// server would archive that WAL.
 	Unarchived bool
-	// Manager is set while the Patroni or repmgrd that previously managed the server is running.
-	Manager bool
 	// ReleasedTo is as in state.Report. ReleaseFailed is why the server did not start without ram; it is empty if an
 	// operator has requested a retry.
 	ReleasedTo, ReleaseFailed string
 	// ReleasePrepared is set once ramd has determined how the server starts without ram.
 	ReleasePrepared bool
-	// ManagerReturns is set if the Patroni or repmgrd that previously managed the server has exited, but may start
-	// again at the next boot.
-	ManagerReturns bool
 	// HasReplacedDataDir is set while a data directory that a clone replaced is still on disk.
 	HasReplacedDataDir bool
 	// Upgrade is as in state.Report.
@@ -92,7 +87,6 @@ const (
 	ActAdopt          ActionKind = "adopt"           // restart an externally started server with ramd's configuration
 	ActRollBack       ActionKind = "roll-back"       // roll back a failed adoption
 	ActStepDown       ActionKind = "step-down"       // leave an adopted primary stopped, so that a standby is promoted
-	ActStopManager    ActionKind = "stop-manager"    // stop the Patroni or repmgrd that managed the server
 	ActRelease        ActionKind = "release"         // restart the server without a guard, and stop managing it
 	ActClone          ActionKind = "clone"           // copy the upstream's data directory
 	ActUsePreseeded   ActionKind = "use-preseeded"   // accept a pre-seeded data directory
@@ -449,10 +443,6 @@ func stopConflicting(a state.Assignment, host HostState) Action {
 	case !host.Server.Guarded:
 		// Nothing would enforce its lease.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
-	case host.Manager && !a.KeepsOriginalUpstream() && !hasFailoverWork(a, host):
-		// From now on the standbys connect with ram's application names, which would make Patroni disable synchronous
-		// replication.
-		return Action{Kind: ActStopManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
 	case a.Duty.Follow.Rewind && host.Data.RewoundForTerm != a.Term:
 		return Action{
 			Kind: ActStop, Step: state.StepRewind,
@@ -467,11 +457,6 @@ func stopConflicting(a state.Assignment, host HostState) Action {
 		}
 	}
 	return Action{}
-}
-
-// hasFailoverWork reports whether a failover, or the first commits after it, may be waiting for the node.
-func hasFailoverWork(a state.Assignment, host HostState) bool {
-	return a.Detached() || awaitsPromotion(a, host) || connectsToNext(a, host)
 }
 
 // maintainServer returns the next action for a running server that has applied its assignment.
@@ -491,17 +476,7 @@ func maintainServer(a state.Assignment, host HostState) Action {
 			Reason: "the new data directory works, so the old one is no longer needed",
 		}
 	}
-	if action := dropUndeclared(a, host); action.Kind != ActNone {
-		return action
-	}
-	// As in stopConflicting, this waits while the standby uses its original upstream, and during a failover.
-	if host.ManagerReturns && !a.KeepsOriginalUpstream() && !a.Detached() {
-		return Action{
-			Kind: ActStopManager, Step: state.StepAdopt,
-			Reason: "the server's previous manager has exited, but may start again at the next boot",
-		}
-	}
-	return Action{}
+	return dropUndeclared(a, host)
 }
 
 // adjustUnqueryable returns the next action for a running server that rejects ramd's queries. The usual cause is the
@@ -537,12 +512,6 @@ func restartsStuck(a state.Assignment, host HostState) bool {
 	restarts := restartIsDue(a, host) // a shutdown would hang
 	mustReplay := a.FinishesReplay() && host.Server.Replaying()
 	return detaches || restarts || mustReplay || awaitsPromotion(a, host)
-}
-
-// connectsToNext reports whether a standby has yet to be configured for the new primary. Commits may be waiting for
-// that standby.
-func connectsToNext(a state.Assignment, host HostState) bool {
-	return a.Role() == state.RoleStandby && host.mustWrite(a) && !host.Server.Receiver.Streaming()
 }
 
 // awaitsPromotion reports whether the server has to be promoted.

@@ -114,8 +114,6 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 		l.Unarchived = true
 	case "rolled-back":
 		l.AdoptionFailed, l.RolledBack = "no memory", true
-	case "manager-exited":
-		l.ManagerReturns = true
 	case "older-generation":
 		l.Data.Generation = 1
 	case "stopped", "starting", "stopping", "hung":

@@ -361,10 +361,6 @@ func describe(c *spec.Cluster, obs state.Observed, a state.Assignment) ([]string
 		lines = append(lines, fmt.Sprintf("first waits until archive_command has archived %s",
 			state.Count(found.Unarchived, "WAL segment")))
 	}
-	if found.Manager != "" {
-		lines = append(lines, fmt.Sprintf("leaves %s paused until all servers are adopted; "+
-			"then stops it, and prevents it from starting at boot", found.Manager))
-	}
 	if a.Role() == state.RolePrimary {
 		lines = append(lines, "adds the roles "+pg.OwnSuperuser+" and "+state.ReplicationRole)
 	}

@@ -128,7 +128,7 @@ func (f *found) addRepmgr() {
 	if len(f.repmgr) > 0 && f.servers[0].preloadsRepmgr() {
 		f.remarks = append(f.remarks,
 			"repmgr manages these servers. Before you apply this spec, pause it: ramctrl plan has the command. "+
-				"ram stops repmgrd, and drops its replication slots.",
+				"Stop repmgrd; ram drops its replication slots.",
 			"Keep the repmgr packages installed while shared_preload_libraries includes it: without them, PostgreSQL does not start.")
 	}
 }

@@ -1,9 +1,5 @@
 // Package adopt is the host side of an adoption (reconcile/operation/adopt). It restarts a server that ram did not
-// start, under the guard and with ram's configuration, and restores the previous configuration if that fails. It also
-// stops the Patroni or repmgrd that managed the server.
-//
-// The manager is the paused Patroni or repmgrd that ran the server before ram. Its process is suspended while the
-// primary is restarted, because Patroni would otherwise overwrite the new configuration.
+// start, under the guard and with ram's configuration, and restores the previous configuration if that fails.
 package adopt
 
 import (
@@ -56,21 +52,10 @@ func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan
 		return s.adopt(ctx, a)
 	case nodeplan.ActRollBack:
 		return s.rollBack(ctx)
-	case nodeplan.ActStopManager:
-		return s.stopManager(ctx)
-	case nodeplan.ActStepDown:
-		// The primary stays stopped so that a standby replaces it, and no start will resume the manager.
-		resumeManager(s.Instance)
 	case nodeplan.ActWrite:
 		return s.rollBackIfStopped(ctx, a, ordinary())
 	case nodeplan.ActStart:
 		return s.start(ctx, a)
-	case nodeplan.ActStop:
-		return withoutManager(s.Instance, replacesPrimary(a), ordinary)
-	case nodeplan.ActPromote:
-		// Patroni could otherwise overwrite the new primary's configuration and disable synchronous replication.
-		runs, _ := observeManager(s.Instance)
-		return withoutManager(s.Instance, runs, ordinary)
 	}
 	return ordinary()
 }
@@ -99,8 +84,7 @@ type Original struct {
 	Failed     string `json:"failed,omitempty"`
 	RolledBack bool   `json:"rolled_back,omitempty"`
 	Run        uint64 `json:"run,omitempty"`
-	// Manager is the paused Patroni or repmgrd that managed the server. ManagerStopped is set once it has been stopped
-	// permanently.
+	// Manager and ManagerStopped were written only by ram 0.2 and earlier.
 	Manager        *outside.Manager `json:"manager,omitempty"`
 	ManagerStopped bool             `json:"manager_stopped,omitempty"`
 }
@@ -122,7 +106,6 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 		return err
 	}
 	observed.AdoptionFailed, observed.RolledBack = original.failureFor(*a.Adoption())
-	observed.Manager, observed.ManagerReturns = observeManager(inst)
 	// A primary that is to be replaced by a standby starts again if it has WAL that no other server would archive.
 	if a.StepsDown() && observed.Server.State == pg.ServerStopped {
 		unarchived, err := inst.Data.WAL.Unarchived()
@@ -200,13 +183,11 @@ const stopTimeout = time.Minute
 
 // restart restarts a server with ramd's configuration for the first time.
 func (s Server) restart(ctx context.Context, a state.Assignment) error {
-	stop := func() error { return s.Instance.Process.Stop(ctx, guard.Fast, stopTimeout) }
-	if err := withoutManager(s.Instance, replacesPrimary(a), stop); err != nil {
+	if err := s.Instance.Process.Stop(ctx, guard.Fast, stopTimeout); err != nil {
 		return err
 	}
 	if a.StepsDown() {
 		// Such a primary stays stopped, so that a standby can replace it.
-		resumeManager(s.Instance)
 		return nil // the next step depends on the WAL that the server left unarchived
 	}
 	if err := s.Host.WriteConfig(a); err != nil {
@@ -215,26 +196,9 @@ func (s Server) restart(ctx context.Context, a state.Assignment) error {
 	return s.start(ctx, a)
 }
 
-// start starts the server. If that fails during the adoption, it rolls back to the previous configuration. Once an
-// adopted primary has started, its manager is terminated.
+// start starts the server. If that fails during the adoption, it rolls back to the previous configuration.
 func (s Server) start(ctx context.Context, a state.Assignment) error {
-	if !replacesPrimary(a) {
-		return s.rollBackIfStopped(ctx, a, s.Host.Start(ctx, a))
-	}
-	defer resumeManager(s.Instance)
-	err := suspendManager(s.Instance) // the previous ramd may have been killed before it suspended the manager
-	if err != nil {
-		return s.rollBackIfStopped(ctx, a, err)
-	}
-	if err := s.Host.Start(ctx, a); err != nil {
-		return s.rollBackIfStopped(ctx, a, err)
-	}
-	return s.stopManager(ctx)
-}
-
-// replacesPrimary reports whether a adopts the primary of an existing cluster that ram does not manage yet.
-func replacesPrimary(a state.Assignment) bool {
-	return a.BeingAdopted() && a.Role() == state.RolePrimary
+	return s.rollBackIfStopped(ctx, a, s.Host.Start(ctx, a))
 }
 
 // checkRole returns an error if the server was promoted or demoted since the agent observed it, which may be a minute
@@ -284,9 +248,6 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (origina
 		original.StartedBy = debian
 	} else if before, _, err := ReadOriginal(s.Instance); err == nil && !before.RolledBack {
 		original.StartedBy = before.StartedBy // ramd was killed after it had disabled the start at boot
-	}
-	if manager, manages := outside.FindManager(s.Instance.SystemUser(), s.Instance.DataDir()); manages {
-		original.Manager = &manager
 	}
 	if a.Role() == state.RoleStandby {
 		original.Conninfo = outside.ConninfoWithName(found.Setting("primary_conninfo"), found.Setting("cluster_name"))
@@ -340,7 +301,6 @@ func (s Server) rollBack(ctx context.Context) error {
 	if err := original.StartedBy.Enable(s.Instance.SystemUser()); err != nil {
 		original.Failed += fmt.Sprintf("; the host will not start PostgreSQL at the next boot (%v): set start.conf to auto", err)
 	}
-	resumeManager(s.Instance)
 	if _, err := original.Server.AwaitReady(ctx, s.Instance.SystemUser(), s.Instance.DataDir(),
 		s.Instance.Sessions.ExternalServer, rollbackTimeout); err != nil {
 		return fmt.Errorf("with its previous configuration: %w", err)
@@ -351,19 +311,13 @@ func (s Server) rollBack(ctx context.Context) error {
 
 // Confirm records that a server runs as assigned, after which its adoption is never rolled back. Confirm must succeed
 // before the assignment is reported to the leader as applied, because another node can then become the primary.
-func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+func Confirm(inst *instance.Instance, a state.Assignment) error {
 	if a.Adoption() == nil {
 		return nil
 	}
 	original, known, err := ReadOriginal(inst)
 	if err != nil || !known || original.Adopted {
 		return err
-	}
-	// Until repmgrd has reconnected to the restarted standby, it ignores the pause and could promote that standby.
-	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs && a.Role() == state.RoleStandby {
-		if err := manager.AwaitPaused(ctx, inst.Sessions.ConnectTo); err != nil {
-			return err
-		}
 	}
 	original.Adopted = true
 	return inst.Data.State.Write(OriginalFile, original)

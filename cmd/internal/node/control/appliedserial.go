@@ -1,7 +1,6 @@
 package control
 
 import (
-	"context"
 	"path/filepath"
 	"sync"
 
@@ -43,8 +42,8 @@ func (s *AppliedSerials) appliedSerialFile() string {
 }
 
 // SetApplied marks the assignment as applied, which is then reported to the leader. This makes an adoption final.
-func (s *AppliedSerials) SetApplied(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	if err := adopt.Confirm(ctx, inst, a); err != nil {
+func (s *AppliedSerials) SetApplied(inst *instance.Instance, a state.Assignment) error {
+	if err := adopt.Confirm(inst, a); err != nil {
 		return err
 	}
 	s.setAppliedSerial(a)

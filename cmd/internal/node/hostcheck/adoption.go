@@ -56,9 +56,6 @@ func (h *Result) checkAdoption(ctx context.Context, ck *Checker, c *spec.Cluster
 		found.Unarchived, err = dir.WAL.Unarchived()
 	}
 	h.Add(err, object, attribute)
-	if manager, manages := outside.FindManager(as, dir.Path); manages {
-		found.Manager = manager.String()
-	}
 	// Without the logging collector, the adoption moves the server's log to ramd's directory.
 	if server.ReadCommand(dir.Path, found.Setting("config_file")) == nil && found.Setting("logging_collector") != "on" {
 		found.Log, found.NextLog = server.Log, instance.LogFileIn(ck.env.StateDir)

@@ -57,7 +57,7 @@ func (m *Manager) execute(
 		return m.data.Init(ctx, inst, a)
 	case nodeplan.ActStepDown:
 		// An adopted primary only has to stay stopped, so that a standby can replace it.
-		return m.control.Applied.SetApplied(ctx, inst, a)
+		return m.control.Applied.SetApplied(inst, a)
 	case nodeplan.ActRelease:
 		return m.releaser.Release(ctx, inst, a)
 	case nodeplan.ActClone:
@@ -269,7 +269,7 @@ func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.A
 	if err := m.control.CheckConfig(ctx, inst, a); err != nil {
 		return err
 	}
-	return m.control.Applied.SetApplied(ctx, inst, a)
+	return m.control.Applied.SetApplied(inst, a)
 }
 
 // StopServer stops PostgreSQL when the operator stops the whole node. A server that has not been adopted yet, or has

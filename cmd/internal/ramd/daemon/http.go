@@ -68,7 +68,7 @@ func (d *Daemon) requestRules(ctx context.Context) spec.API {
 // clientRules is like requestRules but does not wait.
 func (d *Daemon) clientRules() spec.API { return cmp.Or(d.record().Spec, d.start.Spec).ClientRules() }
 
-// healthPortInterval is how often ramd tries to listen on ports.health while Patroni holds that port. The interval is
+// healthPortInterval is how often ramd checks whether it can listen on ports.health. The interval is
 // short because load balancers react to an outage of a few seconds.
 const healthPortInterval = 100 * time.Millisecond
 
