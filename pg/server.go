@@ -51,8 +51,7 @@ type DataDirectory struct {
 	// Copied is set if the directory was not created by this node's ramd: its ram.json is missing or belongs to another
 	// node.
 	Copied bool `json:"copied,omitempty"`
-	// NextWAL is the start of the first WAL segment that a copied directory needs from another server. It is zero while
-	// a primary is running on it.
+	// NextWAL is unused. It remains because ram 0.2 reports it.
 	NextWAL LSN `json:"next_wal,omitempty"`
 	// RestoreWarnings has the warnings of the restore that created the directory, one per line. It is for display only.
 	RestoreWarnings string `json:"restore_warnings,omitempty"`

@@ -22,8 +22,3 @@ func (i *Instance) Clone(ctx context.Context, o standby.CloneOptions) error {
 func (i *Instance) Rewind(ctx context.Context, o standby.RewindOptions) error {
 	return standby.Rewind(ctx, i.dir, o)
 }
-
-// UsePreseeded turns a pre-seeded data directory into this node's standby; see standby.UsePreseeded.
-func (i *Instance) UsePreseeded(ctx context.Context, o standby.RewindOptions) error {
-	return standby.UsePreseeded(ctx, i.dir, o)
-}

@@ -96,7 +96,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	candidate := newCandidate(rec, n, report)
 	hasClusterData := report.Data.State == pg.DirCluster && report.Data.SystemID == rec.SystemID && !report.Data.Rewinding
 	outdated := rec.PredatesRestore(report.Data) || rec.OnOldVersion(n.Name)
-	usable := hasClusterData && !outdated && !isPreseeded(report)
+	usable := hasClusterData && !outdated && !isCopied(report)
 	unreported := AwaitingFirstReport(rec, obs, n.Name) && !rec.OnOldVersion(n.Name)
 	works := view.Reachable && usable && report.Problem == nil
 	// The failover waits for reachable nodes, so a node counts until it has had time to report to a new leader.
@@ -126,8 +126,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		candidate.NotPromisedReason = "its ramd does not respond"
 	case rec.PredatesRestore(report.Data):
 		candidate.NotPromisedReason = state.DataPredateRestore
-	case isPreseeded(report):
-		candidate.NotPromisedReason = "it has a pre-seeded data directory that it has not used yet"
+	case isCopied(report):
+		candidate.NotPromisedReason = "its data directory is a copy that ramd did not create"
 	case !usable:
 		candidate.NotPromisedReason = "it has no usable data directory"
 	case report.Server.State == pg.ServerRunning && !report.Server.Recovery:
@@ -189,13 +189,13 @@ func needsRewind(rec *state.Record, view state.NodeView) bool {
 	data := view.Report.Data
 	stopped := view.Reachable && view.Report.Server.State == pg.ServerStopped
 	hasClusterData := data.State == pg.DirCluster && data.SystemID == rec.SystemID
-	// A pre-seeded copy of a primary only has that primary's control file.
+	// A copy of a primary only has that primary's control file.
 	ranAsPrimary := data.WasPrimary() && !data.Copied
 	return stopped && hasClusterData && (ranAsPrimary || data.Rewinding)
 }
 
-// isPreseeded reports whether a node's data directory has been replaced with a pre-seeded one, which may lack writes
+// isCopied reports whether a node's data directory has been replaced with a copied one, which may lack writes
 // that the node has acknowledged.
-func isPreseeded(r state.Report) bool {
+func isCopied(r state.Report) bool {
 	return r.Data.Copied && !r.Data.Rewinding && r.Server.State == pg.ServerStopped
 }

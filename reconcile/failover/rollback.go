@@ -168,7 +168,7 @@ func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.
 	case assigned.Data.Spooled():
 		// Its ramd has received WAL that PostgreSQL has yet to replay.
 		return spoolPosition(view, assigned)
-	case !hasOurData, report.Data.Rewinding, report.Data.WasPrimary(), isPreseeded(report):
+	case !hasOurData, report.Data.Rewinding, report.Data.WasPrimary(), isCopied(report):
 		return state.Position{}, positionFinal
 	case server.State == pg.ServerStopped && awaitsRepair:
 		return state.Position{}, positionFinal // it starts only after the primary

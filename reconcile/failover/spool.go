@@ -120,7 +120,7 @@ func cannotReplaySpool(a state.Assignment, r state.Report) bool {
 	switch {
 	case r.Problem != nil && r.Server.State != pg.ServerRunning, r.NotStreamingFor > spoolTimeout:
 		return true
-	case r.Data.State != pg.DirCluster, r.Data.Generation < a.Data.Generation, r.Data.WasPrimary(), isPreseeded(r):
+	case r.Data.State != pg.DirCluster, r.Data.Generation < a.Data.Generation, r.Data.WasPrimary(), isCopied(r):
 		return true
 	}
 	// The agent restarts a stuck standby only once, which StuckRestart records.

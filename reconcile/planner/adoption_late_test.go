@@ -63,22 +63,20 @@ func TestLateStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	}
 }
 
-// A base backup from before the adoption has no generation, like the directory of a standby that awaits its adoption.
-func TestPreseededDataOnAnAdoptedStandby(t *testing.T) {
+// A copy from before the adoption has no generation, like the directory of a standby that awaits its adoption.
+func TestCopiedDataOnAnAdoptedStandby(t *testing.T) {
 	for name, test := range map[string]struct {
-		backupLabel bool
-		server      pg.Server
-		want        string
+		server pg.Server
+		want   string
 	}{
-		"a base backup is started":          {true, pg.Server{State: pg.ServerStopped}, "start/b"},
-		"an unusable copy is replaced":      {false, pg.Server{State: pg.ServerStopped}, "clone/b"},
-		"a replicating server is restarted": {false, externalView("b").Report.Server, "adopt/b"},
+		"an unusable copy is replaced":      {pg.Server{State: pg.ServerStopped}, "clone/b"},
+		"a replicating server is restarted": {externalView("b").Report.Server, "adopt/b"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newAdoption(t)
 			c.settle()
 			b := c.obs.Nodes["b"]
-			b.Report.Data.Generation, b.Report.Data.Copied, b.Report.Data.BackupLabel = 0, true, test.backupLabel
+			b.Report.Data.Generation, b.Report.Data.Copied = 0, true
 			b.Report.Server = test.server
 			c.obs.Nodes["b"] = b
 			if began := c.runLeader(); !slices.Contains(began, test.want) {

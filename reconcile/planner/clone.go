@@ -32,9 +32,6 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 		// It runs a standby that was created without ram, and is restarted on its own data.
 		d.planLateAdoption(n)
 		return
-	case current.Role() == "" && view.Report.Data.State == pg.DirCluster:
-		d.planPreseeded(n, view, current)
-		return
 	}
 	if reason := wrongData(n, view, d.rec.SystemID); reason != "" {
 		d.out.block(state.CodeDataDirUnusable, n.Name, "%s", reason)
@@ -45,12 +42,8 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 			n.Name, state.DescribeManualPromotion(n.Name, d.primary.Name, *written, d.rec.Pause != nil))
 		return
 	}
-	if d.isPreseeded(n, view, current) {
-		if reason := d.preseedBlocker(view.Report.Data); reason != "" {
-			d.planClone(n, view, current, "its pre-seeded data directory cannot be used: "+reason)
-			return
-		}
-		d.planPreseeded(n, view, current)
+	if d.isCopied(n, view, current) {
+		d.planCopied(n, view, current)
 		return
 	}
 	if reason := d.cloneReason(n, view, current); reason != "" {
@@ -125,9 +118,9 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	step.After = d.out.planned(state.StepJoin.ID(n.Name), state.StepInit.ID(d.primary.Name),
 		state.StepAdopt.ID(d.primary.Name), state.StepStart.ID(d.primary.Name))
 	data := view.Report.Data
-	if !d.isMember(n.Name) && (d.rec.SystemID != 0 || state.ExistingData(d.desired) != nil) {
-		step.Details = []string{fmt.Sprintf("if node %s already has a running standby or a pre-seeded data directory "+
-			"when it joins, ram uses that instead", n.Name)}
+	if !d.isMember(n.Name) && state.ExistingData(d.desired) != nil {
+		step.Details = []string{fmt.Sprintf("if node %s already has a running standby when it joins, "+
+			"ram adopts that instead", n.Name)}
 	}
 	// Moving the data directory of a working standby is not a repair, so the move is scheduled like a restart.
 	moves := current.Role() == state.RoleStandby && current.Server.DataDir != n.DataDir && d.restarts.healthy(n)
@@ -213,7 +206,7 @@ func (d *dataPlanner) cloneAssignments(
 	next.Server.WALDir = target.Server.WALDir
 	next.Data.Origin = state.Provenance{}
 	if d.obs.Nodes[n.Name].Report.Data.Copied {
-		next.Data.Replaces = state.ReplacesPreseeded
+		next.Data.Replaces = state.ReplacesCopied
 	}
 	return next, target
 }
@@ -222,9 +215,9 @@ func (d *dataPlanner) cloneAssignments(
 // generation, and thus resumes, unless its source has changed or a restore has made that generation obsolete.
 func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirectory) *state.StateChange {
 	a.Serial = d.nextSerial(a.Node)
-	// The generation of a pre-seeded directory is another node's, and shows nothing about a clone.
-	newlyPreseeded := data.Copied && current.Data.Replaces == state.ReplacesOwn
-	complete := current.Data.Generation <= data.Generation || newlyPreseeded
+	// The generation of a copied directory is another node's, and shows nothing about a clone.
+	newlyCopied := data.Copied && current.Data.Replaces == state.ReplacesOwn
+	complete := current.Data.Generation <= data.Generation || newlyCopied
 	predatesRestore := current.Data.Generation < d.rec.MinGeneration
 	if complete || cloneSourceChanged(d.rec.Requests[a.Node], current) || predatesRestore {
 		a.Data.Generation = max(current.Data.Generation, data.Generation, d.rec.MinGeneration) + 1
@@ -250,7 +243,7 @@ func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current s
 		a.Data.FullCopy = request.FullCopy
 	}
 	// Until the clone is in place, a failover uses the old data directory, which keeps its state. It never uses a
-	// pre-seeded one.
+	// copied one.
 	if view.Report.Data.Copied {
 		a.Data.State = state.DataComplete
 	}

@@ -16,7 +16,7 @@ func hasNoData(rec *state.Record, node string) bool {
 }
 
 // dataDirBlocker returns why a node's data directory cannot be created at its path (S6), with the remedy. It is empty if the
-// path is free or holds usable data.
+// path is free or holds a standby that can be adopted.
 func (d *cluster) dataDirBlocker(n spec.Node) string {
 	data := d.obs.Nodes[n.Name].Report.Data
 	if data.State == "" || data.State == pg.DirAbsent {
@@ -30,49 +30,21 @@ func (d *cluster) dataDirBlocker(n spec.Node) string {
 	if d.rec.SystemID == 0 || data.SystemID != d.rec.SystemID {
 		return foreignData(n, d.obs.Nodes[n.Name].Report)
 	}
-	switch reason := d.preseedBlocker(data); {
-	case reason == "", adopt.IsExternalStandby(d.desired, d.rec, d.obs, n.Name):
-		// It can be used as a pre-seeded directory, or belongs to a replicating standby that is adopted in place.
-	case reason == noMarker && state.ExistingData(d.desired) != nil:
+	switch {
+	case adopt.IsExternalStandby(d.desired, d.rec, d.obs, n.Name):
+		return "" // it replicates, and is adopted in place
+	case lacksMarker(data) && state.ExistingData(d.desired) != nil:
 		return fmt.Sprintf("%s on node %s belongs to a standby that ramd did not create and that is not replicating "+
 			"from this cluster: to have it adopted without cloning, start it as before, with the spec's host and "+
 			"port of node %s in primary_conninfo; or move it away, and run ramctrl apply",
 			state.DataDirName(n), n.Name, d.rec.Primary)
-	default:
-		return fmt.Sprintf("%s on node %s holds a copy of this cluster's data that ramd did not create and cannot "+
-			"use, because %s: move it away, and run ramctrl apply", state.DataDirName(n), n.Name, reason)
 	}
-	return ""
+	return fmt.Sprintf("%s on node %s holds a copy of this cluster's data that ramd did not create, and ram no "+
+		"longer uses such copies: move it away, and run ramctrl apply", state.DataDirName(n), n.Name)
 }
 
-// noMarker is the blocker for a directory that was neither created by ramd nor copied from a server that ramd manages.
-const noMarker = "it has neither ram.json nor backup_label, so it may be incomplete"
-
-// preseedBlocker returns why a node cannot replicate with a pre-seeded data directory, or an empty string. Such a
-// directory is never rewound, because it may have writes that its owner needs. If it was copied from a primary, the
-// agent checks for such writes.
-func (d *cluster) preseedBlocker(data pg.DataDirectory) string {
-	primary := d.obs.Nodes[d.rec.Primary].Report.Server
-	switch {
-	case data.Version != d.major():
-		return fmt.Sprintf("it was created by PostgreSQL %d", data.Version)
-	case primary.Timeline != 0 && data.Timeline > primary.Timeline:
-		return fmt.Sprintf("it is on timeline %d, which is not in the primary's history", data.Timeline)
-	case data.Timeline < primary.Timeline && primary.SwitchPoint != 0 && data.Checkpoint > primary.SwitchPoint:
-		return fmt.Sprintf("its latest checkpoint is at %s on timeline %d, which the primary left at %s",
-			data.Checkpoint, data.Timeline, primary.SwitchPoint)
-	case d.rec.PredatesRestore(data):
-		return state.DataPredateRestore
-	case data.Generation == 0 && !data.BackupLabel:
-		return noMarker
-	case data.Rewinding:
-		// pg_rewind was interrupted.
-		return "it is not complete"
-	case data.NextWAL != 0 && data.NextWAL < primary.OldestWAL && d.desired.Archive == nil:
-		return fmt.Sprintf("primary %s has removed the WAL from %s to %s, which it needs", d.rec.Primary, data.NextWAL, primary.OldestWAL)
-	}
-	return ""
-}
+// lacksMarker reports whether a directory has no ram.json, and is not a base backup either.
+func lacksMarker(data pg.DataDirectory) bool { return data.Generation == 0 && !data.BackupLabel }
 
 // foreignData returns the blocker for a data directory that ramd did not create and must not touch (S6).
 func foreignData(n spec.Node, r state.Report) string {

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// dataPlanner determines the source of each node's data: initdb, a restore, a clone or a pre-seeded directory. Nodes
+// dataPlanner determines the source of each node's data: initdb, a restore or a clone. Nodes
 // that already have usable data are passed on to serverPlanner.
 type dataPlanner struct {
 	*cluster

@@ -32,7 +32,7 @@
 //     Assignment.Restart.
 //   - A preview is the plan for a spec that has not been accepted yet. A host check tests such a spec on a node; the
 //     leader's periodic plans have no host checks.
-//   - A pre-seeded data directory (Data.Copied) is a copy of the cluster's data that this node's ramd did not create.
+//   - A copied data directory (Data.Copied) is a copy of the cluster's data that this node's ramd did not create.
 //     The agent replaces it only if the assignment has Data.Replaces or a backup to restore, whatever the generation.
 //   - Sync.Current is the sync set that is known to be in effect, and Sync.Target the newest assigned one; the state is
 //     settled when no other set applies.

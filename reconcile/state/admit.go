@@ -25,7 +25,7 @@ var (
 	FailingOver = Claim{Name: "without a primary in a failover", Locks: Locks{Exclusive: LockTerm}}
 	Released    = Claim{Name: "released", Locks: Locks{Exclusive: LockManagement}, Owner: ReleaseOperation}
 	// Rebuilding is held for each standby that needs a backup or its WAL, from the request until it has caught up. That
-	// includes every standby in DataCatchingUp, such as one that was pre-seeded or had damaged WAL.
+	// includes every standby in DataCatchingUp, such as one that was adopted late or had damaged WAL.
 	Rebuilding = Claim{Name: "rebuilding a standby", Locks: Locks{Shared: LockBackups}}
 )
 

@@ -38,7 +38,7 @@ const (
 	// DataComplete has all of those commits.
 	DataComplete DataState = ""
 	// DataCatchingUp may lack some, so the node's promise counts towards no sync set (S2). It is the state of a standby
-	// that was restored from a backup, pre-seeded or adopted late, or had damaged WAL, until it has caught up with the
+	// that was restored from a backup or adopted late, or had damaged WAL, until it has caught up with the
 	// primary.
 	DataCatchingUp DataState = "catching-up"
 	// DataSpooled has them only together with the node's spool, from which PostgreSQL streams. The node gives no promise.
@@ -55,12 +55,18 @@ func (d Data) CatchingUp() bool { return d.State == DataCatchingUp }
 type Replaced string
 
 const (
-	// ReplacesOwn replaces only a directory that this node's ramd has used. An agent cannot determine whether a
-	// pre-seeded one (DataDirectory.Copied) is meant to be used, so it waits for the leader's decision.
+	// ReplacesOwn replaces only a directory that this node's ramd has used. A copied one (DataDirectory.Copied) may
+	// have writes that an operator needs, so the agent waits for the leader's decision.
 	ReplacesOwn Replaced = ""
-	// ReplacesPreseeded also replaces a pre-seeded directory.
-	ReplacesPreseeded Replaced = "pre-seeded"
+	// ReplacesCopied also replaces a copied directory, which is then kept under another name.
+	ReplacesCopied Replaced = "pre-seeded"
 )
+
+// DescribeCopiedData returns the problem of a standby whose data directory was replaced by a copy, with the remedy.
+func DescribeCopiedData(node string) string {
+	return "its data directory is a copy that ramd did not create, and ram no longer uses such copies: run ramctrl " +
+		"nodes reinit " + node + ", which keeps it under another name, and reuses its blocks with --from backup"
+}
 
 func (d Data) validate(duty DutyKind) error {
 	switch d.State {
@@ -72,7 +78,7 @@ func (d Data) validate(duty DutyKind) error {
 	default:
 		return fmt.Errorf("unknown data state %q", d.State)
 	}
-	if d.Replaces != ReplacesOwn && d.Replaces != ReplacesPreseeded {
+	if d.Replaces != ReplacesOwn && d.Replaces != ReplacesCopied {
 		return fmt.Errorf("unknown kind of replaced directory %q", d.Replaces)
 	}
 	return errors.Join(d.Source.validate(duty), d.Origin.validate())

@@ -15,7 +15,7 @@ const (
 	// ProvenanceCreated is a directory that ram creates, from Data.Source.
 	ProvenanceCreated ProvenanceKind = ""
 	// ProvenanceAdopted is the directory of a server that was created outside ram. The state outlasts the adoption, and
-	// ends when a clone, a pre-seeded copy, a restore or a major upgrade replaces the directory.
+	// ends when a clone, a restore or a major upgrade replaces the directory.
 	ProvenanceAdopted ProvenanceKind = "adopted"
 )
 

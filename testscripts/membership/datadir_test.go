@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -67,38 +66,34 @@ func TestNoInitdbWhereAnExistingServerWas(t *testing.T) {
 	})
 }
 
-func TestPreseededStandbyIsUsed(t *testing.T) {
+func TestCopiedDirectoryIsNotUsed(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes)
 	c.Write()
-	c.CloneManually("a", "d")
-	c.Mark("d")
-	c.PgCtl("d", "start", "-w", "-l", filepath.Join(c.DataDir("d"), "manual.log"), "-o",
-		"-c listen_addresses="+c.Host("d")+" -c unix_socket_directories="+c.DataDir("d"))
-	c.Apply(cluster.ThreeNodes.With("d").String(), "--detach")
-	c.Start("d")
-	c.Await("node d runs", cluster.NodeInState("d", status.NodeRunning))
-	c.CheckHealthy()
-	c.CheckMark("d")
-	c.Part("a snapshot that replaces a node's data is used too", func(t *testing.T) {
-		c.CtlOK("pause")
-		c.StopPostgres("d")
-		moveAway(t, c, "d")
-		// The comparison needs the WAL since the snapshot's checkpoint, so that must be within the WAL that d's slot keeps.
-		c.Exec("a", "CHECKPOINT")
-		c.Snapshot("a", "d")
-		c.Mark("d")
-		c.Start("d")
-		var plan string
-		c.Until("the plan shows the pre-seeded directory", func() bool {
-			plan = c.Ctl("plan", c.SpecFile("d")).Stdout
-			return strings.Contains(plan, "start PostgreSQL on node d with its pre-seeded data directory") &&
-				strings.Contains(plan, "ramd first compares its WAL with that of node a")
-		})
-		t.Log(plan)
-		c.CtlOK("resume")
+	c.Part("a snapshot that replaces a node's data is kept, and replaced on request", func(t *testing.T) {
+		c.StopPostgres("c")
+		moveAway(t, c, "c")
+		c.Snapshot("a", "c")
+		c.Mark("c")
+		c.Start("c")
+		c.Await("the blocker is reported", cluster.Blocked("node c", "no longer uses such copies", "nodes reinit c"))
+		c.CheckMark("c")
+		c.CtlOK("reinit", "c", "--auto-approve")
 		c.CheckHealthy()
-		c.CheckMark("d")
+		if kept, _ := filepath.Glob(c.DataDir("c") + ".ram-removed-*"); len(kept) != 1 {
+			t.Errorf("the copy is kept in %q, want one directory", kept)
+		}
+	})
+	c.Part("a base backup blocks a new node", func(t *testing.T) {
+		c.CloneManually("a", "d")
+		four := cluster.ThreeNodes.With("d").String()
+		c.Apply(four, "--detach")
+		c.Start("d")
+		c.Await("the blocker is reported", cluster.Blocked("node d", "no longer uses such copies", "move it away"))
+		moveAway(t, c, "d")
+		c.Await("the path is free", cluster.Blocked("node d", "it is now free"))
+		c.Apply(four)
+		c.CheckHealthy()
 	})
 }

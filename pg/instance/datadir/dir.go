@@ -62,7 +62,6 @@ type Dir struct {
 	Staging     *Staging
 	Restore     *RestoreDir
 	Rewind      *Rewind
-	Preseeded   *Preseeded
 	Adoption    *Adoption
 }
 
@@ -90,7 +89,6 @@ func New(c Config) *Dir {
 	d.Restore = &RestoreDir{*d.Staging}
 	d.Restore.staging.suffix = restoreSuffix
 	d.Rewind = &Rewind{dir: l, state: d.State, control: d.Control, conf: d.Conf, certificate: d.Certificate}
-	d.Preseeded = &Preseeded{dir: l, conf: d.Conf, tablespaces: d.Tablespaces}
 	d.Adoption = &Adoption{dir: l, state: d.State}
 	return d
 }

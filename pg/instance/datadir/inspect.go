@@ -14,7 +14,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/strictjson"
 	"github.com/ramhq/ram/pg/base/sysuser"
-	"github.com/ramhq/ram/pg/guard"
 )
 
 // Inspect describes the data directory. It modifies nothing, except that it first finishes a swap if ramd was killed
@@ -110,7 +109,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	found.Copied = !d.isOwn(mark)
 	found.WALLink = d.WALLink.target(dir, walDir)
 	// No decision may rest on a directory without its WAL: a rewind would fail, and a clone would replace it. In a
-	// copy, the link is the source's, which Preseeded.Check rejects.
+	// copy, the link is the source's.
 	if dir == d.Path && !found.Copied {
 		if err := d.WALLink.CheckPresent(); err != nil {
 			return pg.DataDirectory{}, err
@@ -165,11 +164,5 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	if found.WasPrimary() && changedSinceRewind {
 		found.RewoundForTerm = 0 // the server has run as a primary since the rewind
 	}
-	// A directory that an operator has copied here can follow the primary only if the WAL from NextWAL on is still
-	// available. That position is not determined while a primary is running on the directory.
-	isCopiedDataDir := found.Copied && dir == d.Path
-	if isCopiedDataDir && (found.Standby || guard.Postmaster(dir) == 0) {
-		found.NextWAL, err = d.WAL.streamingStart(control, found.BackupLabel)
-	}
-	return found, err
+	return found, nil
 }

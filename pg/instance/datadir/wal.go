@@ -123,38 +123,6 @@ func (w *WAL) LabelStart() (pg.LSN, error) {
 	return pg.ParseLSN(string(match[1]))
 }
 
-// streamingStart returns the start of the segment from which a standby would begin streaming. That is the last of the
-// contiguous segments in pg_wal, which the standby requests again because it may be incomplete. hasLabel is set if
-// backup_label exists.
-func (w *WAL) streamingStart(control pg.ControlData, hasLabel bool) (pg.LSN, error) {
-	at := control.CheckpointRedo
-	if hasLabel {
-		var err error
-		if at, err = w.LabelStart(); err != nil {
-			return 0, err
-		}
-	}
-	entries, err := w.dir.User.ReadDir(filepath.Join(w.dir.Path, "pg_wal"))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return 0, err
-	}
-	size := int64(control.SegmentSize)
-	segments := map[pg.LSN]string{}
-	for _, entry := range entries {
-		if file, err := pg.ParseWALFile(entry.Name()); err == nil && file.Kind == pg.WALSegment {
-			segments[file.StartLSN(size)] = entry.Name()
-		}
-	}
-	at -= at % pg.LSN(size)
-	for {
-		name, exists := segments[at+pg.LSN(size)]
-		if !exists || !w.BeginsAt(name, at+pg.LSN(size)) {
-			return at, nil
-		}
-		at += pg.LSN(size)
-	}
-}
-
 // BeginsAt reports whether the first page of a segment has the address at. PostgreSQL recycles old segments under
 // future names, so the name alone is not sufficient.
 func (w *WAL) BeginsAt(name string, at pg.LSN) bool {

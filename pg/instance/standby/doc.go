@@ -1,3 +1,2 @@
-// Package standby prepares data directories to follow a primary, by cloning, rewinding with
-// pg_rewind, or validating a pre-seeded directory.
+// Package standby prepares data directories to follow a primary, with pg_basebackup or pg_rewind.
 package standby

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
-// RewindOptions are the options of Rewind and UsePreseeded.
+// RewindOptions are the options of Rewind.
 type RewindOptions struct {
 	// Source has the host and port of the primary, and any other libpq option except the password. The role and
 	// database are chosen automatically; see session.LoginCache.
@@ -268,9 +268,9 @@ func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.
 	if control.InRecovery() {
 		return nil
 	}
-	// checkFollows compares the directory's WAL with the primary's. It returns ErrPreseededUnusable if they differ, or
+	// checkFollows compares the directory's WAL with the primary's. It returns errCannotFollow if they differ, or
 	// if the WAL to compare is missing.
-	if err := d.checkFollows(ctx, o, control); !errors.Is(err, ErrPreseededUnusable) {
+	if err := d.checkFollows(ctx, o, control); !errors.Is(err, errCannotFollow) {
 		return err // nil for a clone of the primary that was killed during its first start
 	}
 	return fmt.Errorf("%w: it has diverged WAL on the primary's timeline %d", ErrRewindImpossible, source.timeline)

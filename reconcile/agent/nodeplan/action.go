@@ -89,7 +89,6 @@ const (
 	ActStepDown       ActionKind = "step-down"       // leave an adopted primary stopped, so that a standby is promoted
 	ActRelease        ActionKind = "release"         // restart the server without a guard, and stop managing it
 	ActClone          ActionKind = "clone"           // copy the upstream's data directory
-	ActUsePreseeded   ActionKind = "use-preseeded"   // accept a pre-seeded data directory
 	ActRestore        ActionKind = "restore"         // restore the data directory from a backup
 	ActActivate       ActionKind = "activate"        // replace the data directory with the staged copy of a restore
 	ActFence          ActionKind = "fence"           // shut a primary down for a restore, and archive its last WAL
@@ -163,16 +162,16 @@ func NextAction(a state.Assignment, host HostState) Action {
 		return Action{} // it does not take part in a failover
 	}
 	if late && !a.Data.CatchingUp() {
-		return Action{} // the adopted directory was replaced, so the leader decides; see usePreseeded
+		return Action{} // the adopted directory was replaced, so the leader decides; see leaveCopied
 	}
 	if late || a.BeingAdopted() {
 		if action, begun := adopt(a, host); !begun {
 			return action
 		}
 	}
-	// A pre-seeded directory is a copy of the cluster's data that an operator has put there.
-	if isPreseeded(a, host) {
-		return usePreseeded(a)
+	// A copied directory is a copy of the cluster's data that an operator has put there.
+	if isCopied(a, host) {
+		return leaveCopied(a)
 	}
 	if action := provideData(a, host); action.Kind != ActNone {
 		return action

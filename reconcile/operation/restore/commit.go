@@ -115,7 +115,7 @@ func (p *planner) commitNode(a *state.Assignment, generation uint64) {
 		// The previous primary returns to the ordinary task, which is empty unless a major upgrade is in progress.
 		a.Task = p.Record.UpgradeTask()
 	}
-	// A pre-seeded data directory is the operator's choice for this node, and is not replaced.
+	// Only a clone replaces a copied data directory, because it keeps that directory.
 	usesStagedCopy := p.isStaged(a.Node) && !data.Copied
 	if isPrimary || usesStagedCopy {
 		source := state.DataSource{Kind: state.FromStaged, Staged: p.Operation.ID, Branch: p.params.Branch}

@@ -30,7 +30,7 @@ func (h *Result) checkAdoption(ctx context.Context, ck *Checker, c *spec.Cluster
 	case runs && server.SocketDir == dir.State.SocketDir(), !runs && h.Data.Generation > 0:
 		return // already adopted
 	case !runs && h.Data.BackupLabel && ck.env.Record().SystemID != 0:
-		return // a base backup for a new standby
+		return // a copied directory, which the plan reports
 	case !runs:
 		h.Add(fmt.Errorf("PostgreSQL does not run on %s: start it as you did before, "+
 			"because ram adopts only running servers", dir.Path), object, attribute)

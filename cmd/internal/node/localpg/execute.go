@@ -62,8 +62,6 @@ func (m *Manager) execute(
 		return m.releaser.Release(ctx, inst, a)
 	case nodeplan.ActClone:
 		return m.data.Clone(ctx, inst, a, progress)
-	case nodeplan.ActUsePreseeded:
-		return m.data.UsePreseeded(ctx, inst, a)
 	case nodeplan.ActRestore:
 		return m.restore(ctx, inst, a, progress)
 	case nodeplan.ActFence:

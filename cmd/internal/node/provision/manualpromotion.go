@@ -96,14 +96,14 @@ func (pr *Provisioner) retainReason(a state.Assignment) (reason string, diverged
 	observed := pr.latest.Observation()
 	diverged = observed.ManuallyPromoted
 	unreadable := observed.Failure != ""   // the directory may have writes that no other node has
-	halfRewound := observed.Data.Rewinding // the directory has the primary's ram.json, so it resembles a pre-seeded standby
+	halfRewound := observed.Data.Rewinding // the directory has the primary's ram.json, so it resembles a copied one
 	switch {
 	case diverged != nil:
 		reason = "it was promoted manually, and then replaced by a new clone"
 	case unreadable:
 		reason = "it could not be read, and was replaced by a new clone"
-	case a.Data.Replaces == state.ReplacesPreseeded && !halfRewound:
-		reason = "it was pre-seeded, and was replaced by a new clone"
+	case a.Data.Replaces == state.ReplacesCopied && !halfRewound:
+		reason = "it was not created by ramd, and was replaced by a new clone"
 	case a.Data.KeepOldCopy:
 		reason = "the cluster was restored from a backup"
 	}

@@ -106,7 +106,9 @@ func (pr *Provisioner) Rewind(
 	}
 	restoreWAL, disableRestore := pr.archive.EnableRestoreCommand()
 	defer disableRestore()
-	o := pr.rewindOptions(a, secrets)
+	o := standby.RewindOptions{
+		Source: pr.env.PrimaryConninfo(a), Password: secrets.Superuser, Generation: a.Data.Generation, Term: a.Term,
+	}
 	// With a reason, the WAL that the rewind discards is saved, because it may have acknowledged commits.
 	o.KeepWAL = pr.keepWALReason(ctx, a)
 	o.RestoreWAL = restoreWAL
@@ -116,26 +118,6 @@ func (pr *Provisioner) Rewind(
 		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
 	}
 	return err
-}
-
-// UsePreseeded turns a pre-seeded data directory into this node's standby.
-func (pr *Provisioner) UsePreseeded(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	secrets, ok := pr.passwords.Secrets()
-	if !ok {
-		return roles.ErrNoSecrets
-	}
-	if err := pr.control.WriteSecretFiles(inst, a); err != nil {
-		return err
-	}
-	err := inst.UsePreseeded(ctx, pr.rewindOptions(a, secrets))
-	if errors.Is(err, standby.ErrPreseededUnusable) {
-		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
-	}
-	return err
-}
-
-func (pr *Provisioner) rewindOptions(a state.Assignment, secrets state.Secrets) standby.RewindOptions {
-	return standby.RewindOptions{Source: pr.env.PrimaryConninfo(a), Password: secrets.Superuser, Generation: a.Data.Generation, Term: a.Term}
 }
 
 // HasPreviousData reports whether the previous data directory still exists after this node's data has moved.

@@ -7,22 +7,23 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The agent's actions on a pre-seeded data directory.
-func TestPreseededData(t *testing.T) {
+// The agent's actions on a copied data directory.
+func TestCopiedData(t *testing.T) {
 	catchingUp := func(a *state.Assignment) { a.Data.State = state.DataCatchingUp }
+	rejected := "fail: " + state.DescribeCopiedData(assigned(state.RoleStandby).Node)
 	for _, rule := range []struct {
 		name, role, host string
 		change           func(*state.Assignment)
 		act              string
 	}{
-		{"no action until the leader has recorded that the copy may lack commits", "standby", "stopped", func(*state.Assignment) {}, ""},
-		{"use the copy afterwards", "standby", "stopped", catchingUp, "use-preseeded"},
-		{"use the copy regardless of its generation", "standby", "older-generation stopped", catchingUp, "use-preseeded"},
-		{"use a copy of a primary without rewinding or starting it", "standby", "was-primary stopped", catchingUp, "use-preseeded"},
+		{"the copy is not started", "standby", "stopped", func(*state.Assignment) {}, ""},
+		{"reject the copy if an older leader assigns it", "standby", "stopped", catchingUp, rejected},
+		{"reject the copy regardless of its generation", "standby", "older-generation stopped", catchingUp, rejected},
+		{"reject a copy of a primary without rewinding or starting it", "standby", "was-primary stopped", catchingUp, rejected},
 		{"stop a server that was started manually on the copy", "standby", "unguarded", catchingUp, "stop"},
 		{"no action during a failover", "detached", "stopped", catchingUp, ""},
 		{"no action on a copy of a primary during a failover", "detached", "was-primary stopped", catchingUp, ""},
-		{"replace the copy as assigned", "standby", "older-generation stopped", func(a *state.Assignment) { a.Data.Replaces = state.ReplacesPreseeded }, "clone"},
+		{"replace the copy as assigned", "standby", "older-generation stopped", func(a *state.Assignment) { a.Data.Replaces = state.ReplacesCopied }, "clone"},
 		{"replace the copy from a backup", "restored-standby", "older-generation stopped", catchingUp, "restore"},
 		{"leave a copy of another cluster untouched", "standby", "other-system stopped", catchingUp, "fail: the data directory belongs to another PostgreSQL cluster (system identifier 8, this cluster has 7): move it away"},
 	} {

@@ -16,50 +16,10 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// ErrPreseededUnusable is returned for a pre-seeded data directory that cannot become a standby of the primary.
-var ErrPreseededUnusable = errors.New("the pre-seeded data directory cannot be used")
+// errCannotFollow is returned for a directory whose WAL is not known to be part of the primary's.
+var errCannotFollow = errors.New("the data directory cannot follow the primary")
 
-// UsePreseeded turns a pre-seeded data directory, one that was not created by ramd, into this node's standby.
-// PostgreSQL itself checks whether a base backup or a copy of a standby can follow the primary. However, a copy of a
-// primary, such as a disk snapshot, diverges if a server is started on it, and PostgreSQL would not detect that.
-// UsePreseeded therefore compares the WAL of such a copy with the primary's.
-//
-// It returns ErrPreseededUnusable if a retry would fail too. The directory is unchanged in that case.
-func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
-	return d.Change(func() error {
-		if err := errors.Join(d.CheckStopped(), d.State.Prepare()); err != nil {
-			return err
-		}
-		lock, err := datadir.Lock(d.User, d.Path) // a guard takes the same lock, so no server can start meanwhile
-		if err != nil {
-			return err
-		}
-		defer lock.Close()
-		found, err := d.Read(ctx)
-		if err != nil {
-			return err
-		}
-		if err := d.Preseeded.Check(); err != nil {
-			return fmt.Errorf("%w: %w", ErrPreseededUnusable, err)
-		}
-		control, err := d.Control.Read(ctx)
-		if err != nil {
-			return err
-		}
-		// The copy of a primary is recorded as rewound for the current term, a number that increases with each change
-		// of primary. Other copies need no such record.
-		term := uint64(0)
-		if found.WasPrimary() {
-			term = o.Term
-			if err := (dir{d}).checkFollows(ctx, o, control); err != nil {
-				return err
-			}
-		}
-		return d.Preseeded.Use(o.Generation, term, control)
-	})
-}
-
-// checkFollows returns ErrPreseededUnusable if a directory on which a primary ran has WAL that the current primary
+// checkFollows returns errCannotFollow if a directory on which a primary ran has WAL that the current primary
 // lacks. Unlike a rewind it requests no checkpoint, which could remove the WAL that it compares.
 func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.ControlData) error {
 	limited, cancel := context.WithTimeout(ctx, time.Minute)
@@ -82,7 +42,7 @@ func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.Contr
 	}
 	if !source.history.Contains(control.Timeline, end) {
 		return fmt.Errorf("%w: it has WAL up to %s on timeline %d, which the primary left at an earlier position",
-			ErrPreseededUnusable, end, control.Timeline)
+			errCannotFollow, end, control.Timeline)
 	}
 	return d.compareWAL(ctx, conn, control, source.history, end)
 }
@@ -96,7 +56,7 @@ func (d dir) endOfWAL(ctx context.Context, control pg.ControlData) (pg.LSN, erro
 	// To is the start of the last valid record, or zero if there is none.
 	if dump.To < control.Checkpoint {
 		return 0, fmt.Errorf("%w: it lacks the WAL of its latest checkpoint at %s, from which it would have to recover",
-			ErrPreseededUnusable, control.Checkpoint)
+			errCannotFollow, control.Checkpoint)
 	}
 	var length [4]byte // xl_tot_len, which never crosses a page
 	if err := d.readWAL(control, dump.To, length[:]); err != nil {
@@ -137,13 +97,13 @@ func (d dir) compareWAL(ctx context.Context, conn *pgx.Conn, control pg.ControlD
 			int64(next-at)).Scan(&sum)
 		if session.HasCode(err, undefinedFile) {
 			return fmt.Errorf("%w: it cannot be checked for divergence, because the primary lacks the WAL from %s on",
-				ErrPreseededUnusable, at)
+				errCannotFollow, at)
 		}
 		if err != nil {
 			return fmt.Errorf("read WAL of the primary: %w", err)
 		}
 		if sha256.Sum256(own) != [sha256.Size]byte(sum) {
-			return fmt.Errorf("%w: it has WAL that the primary lacks, because a server was started on it", ErrPreseededUnusable)
+			return fmt.Errorf("%w: it has WAL that the primary lacks, because a server was started on it", errCannotFollow)
 		}
 		at = next
 	}

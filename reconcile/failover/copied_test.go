@@ -11,7 +11,7 @@ import (
 
 // While b was down, its data directory was replaced with a clone of the old primary. The clone may lack commits that b
 // has acknowledged.
-func TestAPreseededStandbyDoesNotPromise(t *testing.T) {
+func TestACopiedStandbyDoesNotPromise(t *testing.T) {
 	s := newCluster(t, "a b c", "a silent 1m")
 	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", failover.Consent{})})
 	s.runAgents()
@@ -29,7 +29,7 @@ func TestAPreseededStandbyDoesNotPromise(t *testing.T) {
 }
 
 // The old primary's data directory was replaced with a clone of b. The next primary may still need the WAL that a had.
-func TestAPreseededDirectoryIsNotTheOldPrimarysData(t *testing.T) {
+func TestACopiedDirectoryIsNotTheOldPrimarysData(t *testing.T) {
 	s := newCluster(t, "a b c", "")
 	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", failover.Consent{})})
 	s.runAgents()

@@ -1,0 +1,23 @@
+package nodeplan
+
+import (
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// isCopied reports whether a standby has a copied data directory that the leader has not decided to replace.
+func isCopied(a state.Assignment, host HostState) bool {
+	unusedCopy := host.Data.Copied && !host.Data.Rewinding && host.Server.State == pg.ServerStopped
+	replaced := a.Restore() != nil || a.Data.Replaces != state.ReplacesOwn
+	return a.Role() == state.RoleStandby && unusedCopy && !replaced
+}
+
+// leaveCopied returns the next action for a copied data directory. The directory may lack commits that this node has
+// acknowledged, or have writes of its own, so it is neither started nor rewound. The leader reports it.
+func leaveCopied(a state.Assignment) Action {
+	if !a.Data.CatchingUp() || a.Detached() {
+		return Action{}
+	}
+	// With this state, a leader of ram 0.2 waits for the node to start the directory.
+	return Action{Kind: ActFail, Step: state.StepStart, Reason: state.DescribeCopiedData(a.Node)}
+}
