@@ -196,7 +196,7 @@ type Node struct {
 	//
 	// Default: 15% of the disk, but at most "20GB"
 	MinFreeSpace pg.Bytes `json:"min_free_space,omitempty"`
-	// Workers is the number of chunks that the node compresses concurrently for a backup or a clone, and the number of
+	// Workers is the number of chunks that the node compresses concurrently for a backup, and the number of
 	// concurrent uploads for a backup and downloads for a restore or a verification. Raise it for a distant object
 	// store. Each worker needs up to 20 MB of memory.
 	//
@@ -306,7 +306,30 @@ type Replication struct {
 	// DropUndeclaredSlots drops inactive replication slots on standbys if no slot block declares them. A previous
 	// primary often has such slots, which retain WAL until the disk is full. If false, ramctrl status warns about them.
 	DropUndeclaredSlots bool `json:"drop_undeclared_slots,omitempty"`
+	// CloneFrom is the source of a new standby, and of one that cannot be rewound or catch up. With "server", it is
+	// copied from its upstream by pg_basebackup. Use "backup" for a large database: the latest backup in the archive's
+	// repository is restored, if there is one, which reuses existing blocks and continues after an interruption.
+	//
+	// Allowed: "server", "backup"
+	//
+	// Default: "server"
+	CloneFrom CloneSource `json:"clone_from,omitempty" since:"8"`
+	// CloneMaxRate is the maximum amount of data that each clone from a server transfers per second, apart from WAL.
+	//
+	// Allowed: "32kB" to "1GB"
+	//
+	// Default: no limit
+	CloneMaxRate pg.Bytes `json:"clone_max_rate,omitempty" since:"8"`
 }
+
+// CloneSource is a value of Replication.CloneFrom. Empty means CloneFromServer.
+type CloneSource string
+
+// The sources of a clone.
+const (
+	CloneFromServer CloneSource = "server"
+	CloneFromBackup CloneSource = "backup"
+)
 
 // Failover controls failure detection and the automatic promotion of a standby.
 type Failover struct {

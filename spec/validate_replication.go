@@ -21,6 +21,22 @@ func (c *Cluster) validateReplication(p *problems) {
 	}
 	c.validateSyncStandbys(p)
 	c.validateSurvive(p)
+	c.validateClones(p)
+}
+
+func (c *Cluster) validateClones(p *problems) {
+	r := c.Replication
+	if !slices.Contains([]CloneSource{"", CloneFromServer, CloneFromBackup}, r.CloneFrom) {
+		p.errorf("replication.clone_from", `write "server" or "backup"`, "%q is not a value of clone_from", r.CloneFrom)
+	}
+	if r.CloneFrom == CloneFromBackup && c.Archive == nil {
+		p.errorf("replication.clone_from", "add an archive block, or remove clone_from",
+			"a clone from a backup needs archived WAL")
+	}
+	if r.CloneMaxRate != 0 && (r.CloneMaxRate < minRate || r.CloneMaxRate > maxRate) {
+		p.errorf("replication.clone_max_rate", "leave it out for no limit",
+			"clone_max_rate %s cannot be used: PostgreSQL accepts %s to %s per second", r.CloneMaxRate, minRate, maxRate)
+	}
 }
 
 func (c *Cluster) validateSyncStandbys(p *problems) {

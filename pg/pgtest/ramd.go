@@ -103,7 +103,6 @@ func fakeRamd() int {
 	ctx := context.Background()
 	switch {
 	case e.Clone != nil:
-		e.Clone.Connect = Relay(*e.Clone)
 		err = i.Clone(ctx, *e.Clone)
 	case e.Rewind != nil:
 		err = i.Rewind(ctx, *e.Rewind)

@@ -3,18 +3,12 @@ package pgtest
 import (
 	"context"
 	"fmt"
-	"io"
-	"net"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backup/take"
-	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/history"
@@ -96,26 +90,11 @@ func StandbyFiles(upstream *Node, slot string) pg.ConfigFiles {
 // CloneOptions returns the options that clone a node from a primary as generation 2.
 func CloneOptions(t *testing.T, from *Node) standby.CloneOptions {
 	t.Helper()
-	o := standby.CloneOptions{
+	return standby.CloneOptions{
 		Generation: 2, SystemID: Inspect(t, from).SystemID,
 		Source:   pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(from.Config.Port), "user": Replicator},
 		Password: ReplicatorPassword, Slot: "ram_b", Files: StandbyFiles(from, "ram_b"),
-	}
-	o.Connect = Relay(o)
-	return o
-}
-
-// Relay returns a Connect function for o, which serves the clone in this process instead of the source's ramd.
-func Relay(o standby.CloneOptions) func(context.Context, delta.Request) (io.ReadWriteCloser, error) {
-	return func(ctx context.Context, r delta.Request) (io.ReadWriteCloser, error) {
-		// Like another node, the relay learns of a cancellation from the stream. With the receiver's context it could
-		// close the stream first, and the receiver would report a lost connection.
-		ctx = context.WithoutCancel(ctx)
-		near, far := net.Pipe()
-		go func() { // the receiver gets the error too
-			_ = take.Relay(ctx, far, take.RelayOptions{Request: r, Source: o.Source, Password: o.Password, Logger: zerolog.Nop()})
-		}()
-		return near, nil
+		SuperuserPassword: from.Config.SuperuserPassword,
 	}
 }
 

@@ -107,6 +107,10 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 // planClone plans to clone a standby, followed by a restart if some of its settings must be withheld until later.
 func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.Assignment, reason string) {
 	source := d.cloneUpstream(n)
+	backup := d.backupToClone(n, view, current)
+	if backup != nil {
+		source = d.primary.Name // as for a backup that an operator has requested
+	}
 	awaitsUpstream := source != d.primary.Name && !d.canFeed(source, n.Name)
 	step := Step{
 		ID: state.StepClone.ID(n.Name), Kind: state.StepClone, Node: n.Name,
@@ -130,6 +134,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		step.After = append(step.After, d.cloneSteps[len(d.cloneSteps)-MaxClones])
 	}
 	next, target := d.cloneAssignments(n, current, source)
+	next.Data.Source = state.RestoreFrom(backup)
 	d.setCloneSource(n, view, current, &next, &step)
 	// The clone stops the node's server, after which commits could have to wait for a standby that lags.
 	laggard := d.obs.LaggardWithout(d.rec, n.Name)
@@ -150,6 +155,8 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		// The agent is carrying out this clone.
 	case awaitsUpstream:
 		step.WaitingFor = fmt.Sprintf("node %s to stream", source)
+	case d.rec.AdmitRebuild(backup) != nil:
+		step.WaitingFor = "the deletion of expired backups"
 	case laggard != "":
 		step.WaitingFor = state.StandbyToCatchUp(laggard)
 	case d.rec.ReservedForOther(n.Name) && d.restarts.healthy(n):
@@ -189,6 +196,29 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	}
 }
 
+// backupToClone returns the backup from which replication.clone_from creates a standby. It returns nil if the standby is
+// cloned from a server, or if a request or a clone in progress determines the source.
+func (d *dataPlanner) backupToClone(n spec.Node, view state.NodeView, current state.Assignment) *state.RestoreSource {
+	data := view.Report.Data
+	switch {
+	case d.desired.Replication.CloneFrom != spec.CloneFromBackup, d.desired.Archive == nil:
+		return nil
+	case d.rec.Requests[n.Name].Reinit, current.Data.Generation > data.Generation:
+		return nil
+	case current.Data.CatchingUp():
+		return nil // its data may be from this backup, and the archive did not lead it to the primary
+	case d.rec.SystemID == 0, d.rec.Upgrade != nil, d.rec.PredatesRestore(data):
+		return nil // the archive may not have the primary's history yet
+	}
+	repository := d.desired.Archive.Repository
+	newest, found := d.rec.Catalogs[repository].Newest()
+	if !found || newest.Standalone || newest.UnsupportedFormat || newest.DatabaseDamage != "" {
+		return nil
+	}
+	// The ID lets an interrupted clone continue even if another backup has been taken since.
+	return &state.RestoreSource{Repository: repository, Backup: newest.ID}
+}
+
 // cloneAssignments returns the next assignment of a standby that is to be cloned, and its target assignment.
 func (d *dataPlanner) cloneAssignments(
 	n spec.Node, current state.Assignment, source string,
@@ -212,7 +242,7 @@ func (d *dataPlanner) cloneAssignments(
 }
 
 // assignClone returns the change that gives a standby the assignment a for a clone. A clone in progress keeps its
-// generation, and thus resumes, unless its source has changed or a restore has made that generation obsolete.
+// generation, unless its source has changed or a restore has made that generation obsolete.
 func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirectory) *state.StateChange {
 	a.Serial = d.nextSerial(a.Node)
 	// The generation of a copied directory is another node's, and shows nothing about a clone.
@@ -228,7 +258,7 @@ func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirec
 	return operation.Assign(a)
 }
 
-// setCloneSource sets the source of a clone: the primary or, if an operator requested it, a backup. It modifies the
+// setCloneSource applies the source of a clone that is in progress or that an operator has requested. It modifies the
 // next assignment a, and the description of the step s.
 func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current state.Assignment, a *state.Assignment, s *Step) {
 	// A restore of the cluster may require that the directory from before it is kept, until that has been replaced.

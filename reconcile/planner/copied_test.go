@@ -56,8 +56,12 @@ func TestCopiedDataIsReplacedOnlyOnRequest(t *testing.T) {
 			b.Report.Server = pg.Server{State: pg.ServerStopped}
 			obs.Nodes["b"] = b
 			p := planner.Diff(w.Record.Spec, w.Record, obs)
-			if strings.Contains(stepsOf(p), "/b") || !blocks(p, "ramctrl nodes reinit b") {
-				t.Errorf("got steps %q and blockers %v, want only a blocker for b", stepsOf(p), p.Blocked)
+			advised := slices.ContainsFunc(p.Blocked, func(b planner.Blocker) bool {
+				return strings.Contains(b.Reason, "ramctrl nodes reinit b")
+			})
+			changed := slices.ContainsFunc(p.Steps, func(s planner.Step) bool { return s.Node == "b" })
+			if changed || !advised {
+				t.Errorf("got steps %+v and blockers %v, want only a blocker for b", p.Steps, p.Blocked)
 			}
 			rec := reconciletest.Apply(t, w.Record, state.Command{
 				RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"b"}},

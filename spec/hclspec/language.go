@@ -159,6 +159,8 @@ func replicationMembers(r *spec.Replication) []member {
 		attr("on_standby_loss", &r.OnStandbyLoss),
 		attr("max_lag", &r.MaxLag),
 		attr("drop_undeclared_slots", &r.DropUndeclaredSlots),
+		attr("clone_from", &r.CloneFrom),
+		attr("clone_max_rate", &r.CloneMaxRate),
 	}
 }
 

@@ -53,6 +53,8 @@ func (d generator) cluster() *spec.Cluster {
 	c.Replication.Survive = pick(d, "", spec.SurviveNode)
 	c.Replication.MaxLag = pick(d, 0, 1, 16*pg.MB, 3*pg.GB)
 	c.Replication.DropUndeclaredSlots = d.chance()
+	c.Replication.CloneFrom = pick(d, "", spec.CloneFromServer)
+	c.Replication.CloneMaxRate = pick(d, 0, 50*pg.MB)
 	if d.chance() {
 		c.Slots = []spec.Slot{{Name: "barman"}, {Name: "debezium_1", Plugin: "pgoutput", Database: "app"}}
 	}

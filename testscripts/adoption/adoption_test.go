@@ -137,11 +137,8 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c.Apply(first)
 	c.CheckHealthy()
 
-	c.Snapshot("a", "c") // the copy has no standby.signal, and has the postmaster.pid of a running server
 	c.Write()
-	for _, name := range []string{"b", "c"} {
-		c.Mark(name)
-	}
+	c.Mark("b")
 	c.SetSpec(both)
 	c.WriteSpec("a", both)
 	c.Part("the server is untouched when its node is removed again", func(t *testing.T) {
@@ -177,6 +174,5 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 		t.Errorf("%d nodes with the primary %s, want 3 nodes with the primary a", len(s.Nodes), s.Primary)
 	}
 	c.CheckMark("b")
-	c.CheckMark("c")
 	awaitSlotsDropped(c, "a", "manual")
 }

@@ -55,7 +55,7 @@ var levels = [][]string{
 	},
 	11: {"reconcile/monitor/status", "reconcile/review/reservation", "reconcile/sim"},
 	12: {
-		"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/walstore", "pg/backup", "spec/ramdconf",
+		"spec/hclspec", "raftstore", "pg/guard", "pg/walstore", "pg/backup", "spec/ramdconf",
 		"spec/hostfile",
 	},
 	13: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/workload"
 )
 
 // If a setting such as max_prepared_transactions was lowered after a backup, a standby cloned from that backup needs
@@ -77,4 +78,46 @@ func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
 		move(".lost", "")
 		c.CheckHealthy()
 	})
+}
+
+func TestNewNodeIsClonedFromABackupAndResumes(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	dir, url := cluster.EmptyRepository(t)
+	one := cluster.Spec{Nodes: []string{"a"}, Cluster: "replication {\nmode = \"async\"\nclone_from = \"backup\"\n}\n"}
+	c := cluster.NewHealthy(t, one.WithBackups(cluster.RepositoryAt(url)).WithFailover())
+	workload.CreateAccounts(c, "a", 2)
+	location := newTablespace(t, c, "a")
+	c.BackUp()
+	c.Exec("a", "DELETE FROM accounts WHERE id % 2 = 0")
+	packs, _ := filepath.Glob(filepath.Join(dir, "data", "*", "*.pack.*"))
+	if len(packs) == 0 {
+		t.Fatal("the backup has no packs")
+	}
+	lost := packs[len(packs)-1]
+	if err := os.Rename(lost, lost+".lost"); err != nil {
+		t.Fatal(err)
+	}
+	c.Apply(one.With("b").WithBackups(cluster.RepositoryAt(url)).String(), "--detach")
+	c.Start("b")
+	c.AwaitLog("b", "resuming an interrupted clone")
+	c.KillTree("b")
+	// The open file keeps its inode from being used again.
+	file := c.Query("a", "SELECT pg_relation_filepath('accounts')")[0] // tablespaces are fetched first
+	partial, err := os.Open(filepath.Join(c.DataDir("b")+".ram-new", "data", file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer partial.Close()
+	if err := os.Rename(lost+".lost", lost); err != nil {
+		t.Fatal(err)
+	}
+	c.Start("b")
+	c.CheckHealthy()
+	checkSameContents(t, c)
+	checkTablespaceDirs(t, location, 2)
+	before, _ := partial.Stat()
+	if after, err := os.Stat(filepath.Join(c.DataDir("b"), file)); err != nil || !os.SameFile(before, after) {
+		t.Errorf("the clone did not continue with the files of the first attempt: %v", err)
+	}
 }

@@ -3,8 +3,6 @@ package backups
 import (
 	"os"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -51,16 +49,10 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 		c.CheckHealthy()
 		checkSameContents(t, c)
 	})
-	c.Part("a second clone reuses the existing data", func(t *testing.T) {
-		c.CtlOK("reinit", "b", "--full", "--auto-approve")
-		c.CheckHealthy()
-		_, full := lastClone(c, "b")
+	c.Part("a second clone replaces the first", func(t *testing.T) {
 		c.CtlOK("reinit", "b", "--auto-approve")
 		c.CheckHealthy()
 		checkSameContents(t, c)
-		if size, reusing := lastClone(c, "b"); full > size/2 || reusing > full/2 {
-			t.Errorf("of %.0f bytes, %.0f were transferred with --full and %.0f without", size, full, reusing)
-		}
 	})
 	c.Part("a superuser in SQL is not root", superuserIsNotRoot(c))
 	c.Part("a backup is verified", func(t *testing.T) {
@@ -102,17 +94,4 @@ func checkTablespaceDirs(t *testing.T, location string, want int) {
 	if err != nil || len(dirs) != want {
 		t.Errorf("tablespaces are in %q, want %d", dirs, want)
 	}
-}
-
-var cloneSizes = regexp.MustCompile(`"size":(\d+),"transferred":(\d+)`)
-
-// lastClone returns the total file size of a node's latest clone, and the number of bytes transferred for it.
-func lastClone(c *cluster.Cluster, node string) (size, transferred float64) {
-	all := cloneSizes.FindAllStringSubmatch(c.Log(node), -1)
-	if len(all) == 0 {
-		c.T().Fatalf("node %s has not logged a clone", node)
-	}
-	size, _ = strconv.ParseFloat(all[len(all)-1][1], 64)
-	transferred, _ = strconv.ParseFloat(all[len(all)-1][2], 64)
-	return size, transferred
 }

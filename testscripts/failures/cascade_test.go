@@ -20,7 +20,8 @@ func TestCascadingStandby(t *testing.T) {
 	checkClones := func(t *testing.T, want int) {
 		t.Helper()
 		c.CheckHealthy()
-		sent, received := strings.Count(c.Log("c"), "sent a clone"), strings.Count(c.Log("d"), "received a clone")
+		sent := strings.Count(c.Log("d"), `"source":"`+c.Host("c")+`","compressed"`)
+		received := strings.Count(c.Log("d"), "received a clone")
 		if sent != want || received != want {
 			t.Errorf("c has sent %d clones and d has received %d, want %d", sent, received, want)
 		}

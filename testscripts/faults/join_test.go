@@ -30,7 +30,6 @@ func TestFaultsFailoverWhileANewNodeClones(t *testing.T) {
 			c.Start(threeNodes.Nodes...)
 			c.Apply("")
 			primary := c.awaitStablePrimary()
-			// The table does not compress, so that the clone is limited by the network.
 			c.execOn(primary, "CREATE TABLE noise AS SELECT (SELECT string_agg(sha512((i || '-' || j)::bytea), '') "+
 				"FROM generate_series(1, 16) AS j) FROM generate_series(1, 50000) AS i")
 			watch := c.Watch(Pace{})

@@ -72,7 +72,7 @@ func (c *Cluster) timesLogged(text string, nodes []string) (n int) {
 	return n
 }
 
-func (c *Cluster) clonesSent() int { return c.timesLogged("sent a clone", c.names) }
+func (c *Cluster) clonesReceived() int { return c.timesLogged("received a clone", c.names) }
 
 // writerIn starts a writer that can reach only one site.
 func (c *Cluster) writerIn(site string) *Writer {
@@ -107,7 +107,7 @@ func wanIsCut(c *Cluster) {
 
 func sitesSwapTwice(c *Cluster) {
 	c.T().Helper()
-	watch, clones := c.Watch(sitePace), c.clonesSent()
+	watch, clones := c.Watch(sitePace), c.clonesReceived()
 	for _, site := range []string{"west", "east"} {
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.T().Log(c.CtlOK("switchover", "--site", site, "--auto-approve"))
@@ -116,7 +116,7 @@ func sitesSwapTwice(c *Cluster) {
 		c.checkBackupFrom(site)
 	}
 	watch.Check()
-	if n := c.clonesSent() - clones; n != 0 {
+	if n := c.clonesReceived() - clones; n != 0 {
 		c.T().Errorf("%d nodes were cloned", n)
 	}
 }
@@ -180,7 +180,7 @@ func (c *Cluster) checkAfterTakeover(site, oldPrimary string, old, current *Ledg
 // the takeover in the repository.
 func takeoverFromRunningSite(c *Cluster) {
 	c.T().Helper()
-	current, old, clones := c.writerIn("west"), c.writerIn("east"), c.clonesSent()
+	current, old, clones := c.writerIn("west"), c.writerIn("east"), c.clonesReceived()
 	replicated := c.awaitReplicated(old, "d")
 	backup, oldPrimary := c.BackUp(), cluster.Except(siteNodes["east"], c.Primary())[0]
 	c.Net.Split(siteNodes["east"], siteNodes["west"])
@@ -202,7 +202,7 @@ func takeoverFromRunningSite(c *Cluster) {
 		c.T().Error("the old site has accepted a write after it detected the takeover")
 	}
 	c.checkAfterTakeover("west", oldPrimary, old.Stop(), current.Stop(), replicated)
-	if n := c.clonesSent() - clones; n != 0 {
+	if n := c.clonesReceived() - clones; n != 0 {
 		c.T().Errorf("%d nodes were cloned instead of rewound\n%s", n, c.Dump())
 	}
 	if c.timesLogged(diverged, siteNodes["west"]) != before {

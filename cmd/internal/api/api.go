@@ -134,7 +134,7 @@ type NodesRequest struct {
 	Nodes []string `json:"nodes,omitempty"`
 	// Restore makes a reinit restore a backup instead of cloning the primary.
 	Restore *state.RestoreSource `json:"restore,omitempty" api:"internal"`
-	// FullCopy makes a reinit transfer all blocks, including those that are already in the node's data directory.
+	// FullCopy makes a reinit from a backup download all blocks, including those in the node's data directory.
 	FullCopy bool   `json:"full_copy,omitempty"`
 	By       string `json:"by,omitempty"`
 }

@@ -18,10 +18,10 @@ import (
 const compareBlocks = 128
 
 // reuseBasis copies the matching blocks from Options.Basis into the files of the batch, and returns the requests for
-// the remaining blocks.
+// the blocks that neither the basis nor an interrupted fetch has provided.
 func (f *fileFetcher) reuseBasis(ctx context.Context) ([]blocks.Request, error) {
 	requests := f.batch.requests
-	if f.options.Basis == "" {
+	if f.options.Basis == "" && !f.targets.dataDir.resumed {
 		return requests, nil
 	}
 	group, ctx := errgroup.WithContext(ctx)
@@ -47,23 +47,22 @@ func (f *fileFetcher) reuseBasis(ctx context.Context) ([]blocks.Request, error) 
 }
 
 // reuseFile copies from Options.Basis the blocks of a file that have the same digest there as in the backup. It returns
-// the numbers of the other blocks, or nil if the basis does not have the file. Blocks that cannot be read count as
-// different.
+// the numbers of the blocks that are still missing, or nil if there is no file to compare. Blocks of the basis that
+// cannot be read count as different.
 func (f *fileFetcher) reuseFile(
 	ctx context.Context, file blocks.File, to *countedFile, buffer []byte,
 ) ([]uint32, error) {
-	var old *os.File
-	path := filepath.Join(f.options.Basis, file.Path)
-	err := f.options.User.Do(func() (err error) {
-		// The basis is untrusted: it is opened as PostgreSQL's user, and the file may be a link or a named pipe.
-		old, err = os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
-		return err
-	})
-	if err != nil {
+	old := f.openInBasis(file.Path)
+	if old != nil {
+		defer old.Close()
+	} else if to.resumedFile() == nil {
 		return nil, nil
 	}
-	defer old.Close()
 	digests, err := f.from.Digests(ctx, file)
+	if err != nil {
+		return nil, err
+	}
+	kept, err := to.keepFetched(ctx, digests)
 	if err != nil {
 		return nil, err
 	}
@@ -71,17 +70,23 @@ func (f *fileFetcher) reuseFile(
 	for first := 0; first < len(digests); first += compareBlocks {
 		offset := int64(first) * blocks.Size
 		content := buffer[:min(int64(len(buffer)), file.Size-offset)]
-		read, _ := old.ReadAt(content, offset)
+		read := 0
+		if old != nil {
+			read, _ = old.ReadAt(content, offset)
+		}
 		run := 0 // the beginning of the matching blocks that have not been copied
 		for at := 0; at < len(content); at += blocks.Size {
 			end, number := min(at+blocks.Size, len(content)), first+at/blocks.Size
-			if end <= read && blocks.Sum(content[at:end]) == digests[number] {
+			if !kept[number] && end <= read && blocks.Sum(content[at:end]) == digests[number] {
 				continue
 			}
 			if err := to.copyFrom(reflinkFile{old}, content[run:at], offset+int64(run)); err != nil {
 				return nil, err
 			}
-			missing, run = append(missing, uint32(number)), end
+			run = end
+			if !kept[number] {
+				missing = append(missing, uint32(number))
+			}
 		}
 		if err := to.copyFrom(reflinkFile{old}, content[run:], offset+int64(run)); err != nil {
 			return nil, err
@@ -91,6 +96,19 @@ func (f *fileFetcher) reuseFile(
 		}
 	}
 	return missing, nil
+}
+
+// openInBasis opens a file of Options.Basis. It returns nil if there is no basis, or the file cannot be opened.
+func (f *fileFetcher) openInBasis(name string) (old *os.File) {
+	if f.options.Basis == "" {
+		return nil
+	}
+	_ = f.options.User.Do(func() (err error) {
+		// The basis is untrusted: it is opened as PostgreSQL's user, and the file may be a link or a named pipe.
+		old, err = os.OpenFile(filepath.Join(f.options.Basis, name), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+		return err
+	})
+	return old
 }
 
 // basisFile is a file of Options.Basis. A server may be writing to it.

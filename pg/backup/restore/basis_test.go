@@ -51,6 +51,31 @@ func testBasis(t *testing.T, r *backup.Repository, repository string, e backup.E
 	if err != nil {
 		t.Fatal(err)
 	}
+	// resume fetches into an existing result of fetch, and checks the files.
+	resume := func(t *testing.T, dir, basis string) {
+		t.Helper()
+		err := Fetch(t.Context(), Options{Repository: r, Entry: e, Dir: dir, Basis: basis, Resume: true})
+		if err != nil || !maps.Equal(hashFiles(t, filepath.Dir(dir)), want) {
+			t.Error("the resumed files differ:", err)
+		}
+	}
+	t.Run("a resumed fetch repairs whatever a power failure has left", func(t *testing.T) {
+		dir, _, err := fetch("")
+		segments, _ := filepath.Glob(filepath.Join(dir, "pg_wal", "0*"))
+		if err != nil || len(segments) == 0 {
+			t.Fatal(segments, err)
+		}
+		for _, basis := range []string{"", basis} {
+			err := errors.Join(
+				change(filepath.Join(dir, table), func(b []byte) []byte { b[100] ^= 1; return b[:len(b)-10_000] }),
+				change(segments[0], func(b []byte) []byte { b[len(b)-1] ^= 1; return b }), // in a block of zeros
+				os.RemoveAll(filepath.Join(dir, "global")))
+			if err != nil {
+				t.Fatal(err)
+			}
+			resume(t, dir, basis)
+		}
+	})
 	t.Run("matching blocks are not downloaded", func(t *testing.T) {
 		list, err := r.Packs(t.Context(), e)
 		if err != nil {
@@ -66,6 +91,15 @@ func testBasis(t *testing.T, r *backup.Repository, repository string, e backup.E
 		if _, got, err := fetch(basis); err != nil || !maps.Equal(got, want) {
 			t.Error("the files differ:", err)
 		}
+		// The files that are written last are never kept, so they come from a basis that has nothing else.
+		last := tempDir(t)
+		for _, name := range writtenLast {
+			to := filepath.Join(last, name)
+			if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o700), os.Rename(filepath.Join(basis, name), to)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		resume(t, basis, last)
 	})
 	t.Run("damaged, missing and extra data is neither used nor modified", func(t *testing.T) {
 		err := errors.Join(

@@ -29,6 +29,9 @@ type Options struct {
 	// Dir becomes the data directory. It must be empty or absent, and its parent must exist. As an exception, it may
 	// have pg_wal as a link to an empty directory, which then receives the WAL.
 	Dir string
+	// Resume allows Dir to have the files of an interrupted call for the same backup, but no others. Its tablespaces
+	// keep their locations. The files are compared with the backup, so they need not have been flushed.
+	Resume bool
 	// Tablespace returns the new location of a tablespace: an absolute path outside Dir that is empty or absent. If
 	// Tablespace is nil, the original locations are used.
 	Tablespace func(backup.Tablespace) string
@@ -68,7 +71,7 @@ var ErrNoSpace = errors.New("not enough free space")
 // the digests of its blocks. When Fetch returns nil, all files are durable.
 //
 // PG_VERSION and the control file are written last, so PostgreSQL rejects a directory left by a failed or canceled
-// call. The caller must remove such a directory.
+// call. The caller must remove such a directory, or continue with Options.Resume.
 //
 // The error may wrap backup.ErrDamaged (with the name of the object or file), backup.ErrKey, backup.ErrUnauthenticated,
 // backup.ErrFormat, backup.ErrNotFound, backup.ErrUnavailable or ErrNoSpace.

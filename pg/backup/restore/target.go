@@ -35,6 +35,7 @@ type target struct {
 	user      sysuser.User // the owner
 	isDataDir bool         // false for a tablespace
 	needed    int64        // bytes
+	resumed   bool         // it may have the files of an interrupted fetch
 
 	mu      sync.Mutex
 	created map[string]bool       // directories below root
@@ -56,20 +57,18 @@ const walOID = 1
 func openTargets(o Options, needed map[uint32]int64) (*targets, error) {
 	t := &targets{byOID: make(map[uint32]*target)}
 	t.dataDir = &target{path: o.Dir, user: o.User, isDataDir: true}
+	t.dataDir.resumed = o.resumes()
 	t.byOID[0] = t.dataDir
 	for _, tablespace := range o.Entry.Tablespaces {
-		location := tablespace.Location
-		if o.Tablespace != nil {
-			location = o.Tablespace(tablespace)
-		}
+		location, resumed := o.placeTablespace(tablespace)
 		// The location may come from the untrusted catalog, so its files are not written with root's privileges.
-		t.byOID[tablespace.OID] = &target{path: location, user: o.User.WithoutRoot()}
+		t.byOID[tablespace.OID] = &target{path: location, user: o.User.WithoutRoot(), resumed: resumed}
 	}
 	if o.linkedWAL != "" {
 		t.byOID[walOID] = &target{path: o.linkedWAL, user: o.User.WithoutRoot()}
 	}
 	for oid, size := range needed {
-		t.byOID[oid].needed = size
+		t.byOID[oid].needed = size - t.byOID[oid].fetchedSize()
 	}
 	if err := errors.Join(t.checkPaths(), t.checkEmpty()); err != nil {
 		return nil, err
@@ -137,6 +136,9 @@ func describeTarget(oid uint32) string {
 
 func (t *targets) checkEmpty() error {
 	for oid, d := range t.byOID {
+		if d.resumed {
+			continue
+		}
 		entries, err := d.user.ReadDir(d.path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
 			return err
@@ -175,7 +177,7 @@ func (d *target) open() (err error) {
 // createLinks creates the data directory's links to the tablespaces.
 func (t *targets) createLinks() error {
 	for oid, d := range t.byOID {
-		if !isTablespace(oid) {
+		if !isTablespace(oid) || d.resumed {
 			continue
 		}
 		if err := t.dataDir.makeDir("pg_tblspc"); err != nil {
@@ -203,7 +205,8 @@ func (d *target) makeDirs(name string) error {
 	if err := d.makeDirs(filepath.Dir(name)); err != nil {
 		return err
 	}
-	if err := d.user.Do(func() error { return d.root.Mkdir(name, 0o700) }); err != nil {
+	err := d.user.Do(func() error { return d.root.Mkdir(name, 0o700) })
+	if err != nil && !d.isFromEarlierFetch(err) {
 		return err
 	}
 	d.created[name] = true
@@ -219,8 +222,8 @@ type targetFile interface {
 	io.Closer
 }
 
-// create creates a file that has the size of content, and consists of zeros. The files of writtenLast are held in
-// memory until finish writes them. So is an omitted file, which is only verified.
+// create creates a file that has the size of content, and consists of zeros unless it is resumed. The files of
+// writtenLast are held in memory until finish writes them. So is an omitted file, which is only verified.
 func (d *target) create(name string, content blocks.File) (targetFile, error) {
 	size := content.Size
 	if err := d.makeDir(filepath.Dir(name)); err != nil {
@@ -265,15 +268,19 @@ func (d *target) leaveOut(name string, size int64, choice Choice) error {
 }
 
 func (d *target) createFile(name string) (*diskFile, error) {
-	var f *os.File
+	f := &diskFile{}
 	err := d.user.Do(func() (err error) {
-		f, err = d.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		f.File, err = d.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if d.isFromEarlierFetch(err) {
+			f.resumed = true
+			f.File, err = d.root.OpenFile(name, os.O_RDWR, 0)
+		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &diskFile{File: f}, nil
+	return f, nil
 }
 
 // memoryFile is a file that is discarded or written to disk later.
@@ -290,6 +297,7 @@ func (memoryFile) Close() error { return nil }
 type diskFile struct {
 	*os.File
 	pending pendingRanges
+	resumed bool // an interrupted fetch has created it
 }
 
 const writeBackInterval = 4 << 20 // bytes

@@ -12,6 +12,9 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
+// dataCorrupted is an SQLSTATE; see https://www.postgresql.org/docs/current/errcodes-appendix.html.
+const dataCorrupted = "XX001"
+
 // errTimelineChanged is returned when the server's timeline changes during the backup.
 var errTimelineChanged = errors.New("the server's timeline changed during the backup (failover or promotion)")
 

@@ -225,3 +225,6 @@ func (o Options) deleteFailed(ctx context.Context) {
 		o.Logger.Warn().Err(err).Msg("could not delete the objects of a failed base backup; ram deletes them later")
 	}
 }
+
+// isLinked reports whether a tablespace is outside the data directory. In-place tablespaces have relative locations.
+func (t tablespace) isLinked() bool { return strings.HasPrefix(t.location, "/") }

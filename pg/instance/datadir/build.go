@@ -23,10 +23,11 @@ import (
 type Build struct {
 	// Marker identifies the owner of the directory. Fill may modify it.
 	Marker *Marker
-	// Fill writes the data into the directory dir. The directory is empty, unless Marker.Cloned is set and a clone of
-	// the same generation was interrupted. In that case dir has the possibly incomplete files of that clone, except
-	// pg_wal.
+	// Fill writes the data into the directory dir. The directory is empty, unless the Fill of a clone with the same
+	// generation and Backup was interrupted. In that case dir has its possibly incomplete files, except pg_wal.
 	Fill func(dir string) error
+	// Backup is the ID of the backup that Fill fetches for a clone. If it is empty, the build is never resumed.
+	Backup string
 	// Files is the configuration. It replaces any configuration files written by Fill.
 	Files pg.ConfigFiles
 	// Retain is the reason for keeping the replaced directory permanently, as Retire does. If Retain is empty, the
@@ -64,6 +65,9 @@ func (s *Staging) buildDir() string { return s.dir.Path + s.suffix }
 
 func (s *Staging) buildData() string { return filepath.Join(s.buildDir(), "data") }
 
+// backupFile contains Build.Backup while the build can be resumed. An older ramd would reject it as part of the marker.
+func (s *Staging) backupFile() string { return filepath.Join(s.buildDir(), "backup-id") }
+
 // Replace builds a new data directory next to the old one and then swaps the two. The old one is kept until
 // RemoveReplaced, or permanently if b.Retain is set. Replace must be called within Change.
 //
@@ -71,11 +75,15 @@ func (s *Staging) buildData() string { return filepath.Join(s.buildDir(), "data"
 // renamed, and ErrBuilding if another process is building a new directory.
 func (s *Staging) Replace(b Build) error {
 	defer s.unlockBuild()
-	if err := s.prepareBuild(b.Marker); err != nil {
+	if err := s.prepareBuild(b.Marker, b.Backup); err != nil {
 		return err
 	}
 	s.dir.Step("building") // Step is a hook at which tests kill the process
 	if err := b.Fill(s.buildData()); err != nil {
+		return err
+	}
+	// From now on, the directory has files that are not the backup's.
+	if err := RemoveDurably(s.dir.User, s.backupFile()); err != nil {
 		return err
 	}
 	return s.Install(s.buildData(), *b.Marker, b.Files, func() error { return s.swapIn(b) })
@@ -92,7 +100,7 @@ func (s *Staging) DiscardFailed() error {
 
 // prepareBuild checks that the data directory can be replaced. It then creates an empty buildData, unless it resumes an
 // interrupted clone. The caller must hold changing.
-func (s *Staging) prepareBuild(m *Marker) (err error) {
+func (s *Staging) prepareBuild(m *Marker, backup string) (err error) {
 	// An earlier call may have been killed between its two renames.
 	if err := s.finishSwap(); err != nil {
 		return err
@@ -112,11 +120,8 @@ func (s *Staging) prepareBuild(m *Marker) (err error) {
 	if err := s.walLink.recordOrphans(); err != nil {
 		s.dir.Logger.Warn().Err(err).Msg("could not search wal_dir for the WAL of earlier data directories")
 	}
-	earlier, interrupted := s.interruptedClone()
-	resumes := interrupted && m.Cloned && earlier.Generation == m.Generation
-	if resumes {
-		m.Tablespaces = earlier.Tablespaces
-		return s.resumeBuild(*m)
+	if s.canResume(m.Generation, backup) {
+		return s.resumeBuild()
 	}
 	if err := s.DiscardFailed(); err != nil {
 		return err
@@ -133,6 +138,11 @@ func (s *Staging) prepareBuild(m *Marker) (err error) {
 		return err
 	}
 	s.dir.Step("new directory marked")
+	if backup != "" {
+		if err := s.dir.User.WriteFile(s.backupFile(), []byte(backup)); err != nil {
+			return err
+		}
+	}
 	return s.dir.User.MakeDir(s.buildData())
 }
 
@@ -142,24 +152,34 @@ func (s *Staging) interruptedClone() (Marker, bool) {
 	return m, err == nil && m.Cloned && s.dir.isOwn(m)
 }
 
-// resumeBuild reuses the files of an interrupted clone. It first replaces the marker, which may show the build as
-// complete.
-func (s *Staging) resumeBuild(m Marker) (err error) {
+// canResume reports whether buildDir has an interrupted clone of a generation from a backup.
+func (s *Staging) canResume(generation uint64, backup string) bool {
+	earlier, interrupted := s.interruptedClone()
+	if !interrupted || earlier.Complete || earlier.Generation != generation {
+		return false
+	}
+	id, exists, err := s.dir.User.ReadFile(s.backupFile())
+	return err == nil && exists && backup != "" && string(id) == backup
+}
+
+// resumeBuild reuses the files of an interrupted clone.
+func (s *Staging) resumeBuild() (err error) {
 	s.buildLock, err = Lock(s.dir.User, s.buildDir())
 	if err != nil {
 		return err
 	}
-	if err := s.dir.WriteMarker(s.buildDir(), m); err != nil {
-		return err
-	}
 	s.dir.Logger.Info().Str("path", s.buildData()).Msg("resuming an interrupted clone")
-	// The WAL belongs to another base backup.
+	// The WAL is fetched again, because wal_dir may have changed.
 	return errors.Join(s.dir.User.MakeDir(s.buildData()), s.walLink.Discard(s.buildData()))
 }
 
 // LinkWAL creates pg_wal as a link into Config.WALDir, if that is set, so that no WAL is written to the disk of the
 // data directory. Build.Fill may call it before it writes any WAL. It returns the errors of WALLink.CheckDir.
 func (s *Staging) LinkWAL() error { return s.walLink.Create(s.buildData()) }
+
+// NewWALDir replaces LinkWAL for a program that creates the link and its target itself. It returns an unused path in
+// Config.WALDir, or an empty string if that is not set.
+func (s *Staging) NewWALDir() (string, error) { return s.walLink.newTarget(s.dir.WALDir) }
 
 func (s *Staging) unlockBuild() {
 	if s.buildLock != nil {
@@ -221,6 +241,9 @@ func (s *Staging) discardBuild() error {
 	if err := s.dir.CheckOwn(s.buildDir()); err != nil {
 		return err
 	}
+	if err := RemoveIfExists(s.dir.User, s.backupFile()); err != nil {
+		return err
+	}
 	s.dir.Step("removing leftovers")
 	var err error
 	removed := clock.PollFor(context.Background(), time.Second, 50*time.Millisecond, func() bool {
@@ -260,50 +283,26 @@ func (s *Staging) killOrphans() {
 	}
 }
 
-// LinkTablespaces creates the tablespace directories of a clone and the symlinks to them. locations maps OIDs to the
-// directories on the source. A resumed clone keeps its existing directories. LinkTablespaces must be called by
-// Build.Fill with Build.Marker, whose Tablespaces it updates.
-func (s *Staging) LinkTablespaces(m *Marker, locations map[uint32]string) error {
-	linkDir := filepath.Join(s.buildData(), "pg_tblspc")
-	earlier, err := TablespaceLinks(s.dir.User, s.buildData())
-	if err != nil {
-		return err
-	}
-	// A resumed clone keeps each link of its earlier attempt that the source still needs. The other directories of that
-	// attempt are abandoned.
-	links, abandoned := map[string]string{}, slices.Clone(m.Tablespaces)
-	for oid := range locations {
-		if i := slices.Index(abandoned, earlier[fmt.Sprint(oid)]); i >= 0 {
-			links[fmt.Sprint(oid)] = abandoned[i]
-			abandoned = slices.Delete(abandoned, i, i+1)
-		}
-	}
-	if err := s.tablespaces.clearUnused(abandoned); err != nil {
-		return err
-	}
+// PlaceTablespaces creates an empty directory for each tablespace of a clone, and returns them by their locations on
+// the source. It must be called by Build.Fill with Build.Marker, whose Tablespaces it sets.
+func (s *Staging) PlaceTablespaces(m *Marker, locations []string) (map[string]string, error) {
 	// locate returns the source's location, or a new sibling of it if that location is in use on this host.
 	locate := s.tablespaces.Locator(m.Generation)
-	for _, oid := range slices.Sorted(maps.Keys(locations)) {
-		if name := fmt.Sprint(oid); links[name] == "" {
-			links[name] = locate(locations[oid])
-		}
+	places := map[string]string{}
+	for _, location := range locations {
+		places[location] = locate(location)
 	}
-	m.Tablespaces = slices.Sorted(maps.Values(links))
+	m.Tablespaces = slices.Sorted(maps.Values(places))
 	// The marker lists the directories before they are filled, so that they can be cleared after an interruption.
-	if err := errors.Join(s.dir.WriteMarker(s.buildDir(), *m), s.dir.User.MakeDir(linkDir)); err != nil {
-		return err
+	if err := s.dir.WriteMarker(s.buildDir(), *m); err != nil {
+		return nil, err
 	}
-	for name, tsDir := range links {
+	for _, tsDir := range m.Tablespaces {
 		if err := s.tablespaces.Make(tsDir); err != nil {
-			return err
-		}
-		if link := filepath.Join(linkDir, name); earlier[name] != tsDir {
-			if err := errors.Join(s.dir.User.RemoveAll(link), s.dir.User.Symlink(tsDir, link)); err != nil {
-				return err
-			}
+			return nil, err
 		}
 	}
-	return nil
+	return places, nil
 }
 
 // clearTablespaces removes the tablespace files of an interrupted clone or restore, from directories that were empty

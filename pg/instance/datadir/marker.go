@@ -39,7 +39,7 @@ type Marker struct {
 	Restored *Recovered `json:"restored,omitempty"`
 	// StagedFor is the restore of the cluster for which the directory was staged; zero for none.
 	StagedFor uint64 `json:"staged_for,omitempty"`
-	// Cloned is set for a clone of another server. An interrupted build of a clone is resumed.
+	// Cloned is set for a standby that was created from another server or from a backup.
 	Cloned bool `json:"cloned,omitempty"`
 	// Tablespaces lists the external directories that a clone populates. They were empty beforehand.
 	Tablespaces []string `json:"tablespaces,omitempty"`

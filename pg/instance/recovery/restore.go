@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
@@ -35,7 +36,8 @@ func New(dir *datadir.Dir, login func() session.Config) *Recoverer {
 }
 
 // FetchFunc copies the files of a base backup, including backup_label, into the directory dir. That is empty, except
-// that pg_wal may be a link to an empty directory. The files must belong to PostgreSQL's system user.
+// that pg_wal may be a link to an empty directory. The files must belong to PostgreSQL's system user. See also
+// RestoreOptions.Resumable.
 type FetchFunc = func(ctx context.Context, dir string) error
 
 // RestoreOptions specify the backup to restore and the recovery target.
@@ -51,6 +53,9 @@ type RestoreOptions struct {
 	// Standby skips the recovery: the server recovers when it starts, and then follows the primary configured in Files.
 	// All RecoveryOptions except Progress are ignored.
 	Standby bool
+	// Resumable is the ID of the backup if Fetch can continue with the files of an interrupted call for that backup.
+	// Those files are then kept after most errors. It requires Standby, because a recovery modifies the files.
+	Resumable string
 	// Copy is set if the backup belongs to another cluster, which may still be running. Subscriptions and scheduled jobs
 	// are then disabled. The result's Warnings list them, and what could not be disabled.
 	Copy bool
@@ -91,14 +96,25 @@ func (r *Recoverer) replace(ctx context.Context, o RestoreOptions) (datadir.Reco
 		return current.recovered, err
 	}
 	m := datadir.Marker{Cluster: r.dir.Cluster, Node: r.dir.Node, Generation: o.Generation, Restored: &datadir.Recovered{}}
+	m.Cloned = o.Standby
 	filled := false
-	err = r.dir.Staging.Replace(datadir.Build{Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged, Fill: func(data string) error {
-		if err := r.restore(ctx, data, o, current.system, m.Restored); err != nil {
-			return errors.Join(fmt.Errorf("restore: %w", err), r.dir.Staging.DiscardFailed())
+	fill := func(data string) error {
+		err := r.restore(ctx, data, o, current.system, m.Restored)
+		if err == nil {
+			filled = true
+			return nil
 		}
-		filled = true
-		return nil
-	}})
+		err = fmt.Errorf("restore: %w", err)
+		// A failover may need the space of a full disk, and a failed write can leave data that only the cache has.
+		diskFailed := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EIO)
+		if o.Resumable != "" && !diskFailed {
+			return err
+		}
+		return errors.Join(err, r.dir.Staging.DiscardFailed())
+	}
+	err = r.dir.Staging.Replace(datadir.Build{
+		Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged, Fill: fill, Backup: o.Resumable,
+	})
 	if !filled {
 		return datadir.Recovered{}, err
 	}

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"syscall"
+	"path/filepath"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
@@ -26,16 +24,16 @@ type CloneOptions struct {
 	// Source has the host, port and user of the source server, and any other libpq option except the password.
 	Source   pg.Conninfo
 	Password string
-	// Connect sends a request to the ramd on the source host, and returns the stream that carries the base backup; see
-	// take.Relay.
-	Connect func(context.Context, delta.Request) (io.ReadWriteCloser, error) `json:"-"`
-	// Basis is an older data directory of this node, usually the one to be replaced. Blocks that this directory already
-	// contains are not transferred. The directory is never modified, and may be damaged or absent. Empty means none.
-	Basis string
+	// SuperuserPassword is for the session in which the source is prepared and its tablespaces are listed.
+	SuperuserPassword string
+	// Primary has the connection parameters of the primary if the source is a standby, and is nil otherwise.
+	Primary pg.Conninfo
+	// Compress makes the source compress its files, if both installations support that. WAL is never compressed.
+	Compress bool
 	// Slot is an existing physical replication slot on the source, which retains WAL until the clone starts streaming.
 	// It may be empty.
 	Slot string
-	// MaxRate limits the rate at which the source reads its files, in bytes per second. Zero means no limit.
+	// MaxRate limits the transfer of files in bytes per second, from 32kB to 1GB. Zero means no limit.
 	MaxRate pg.Bytes
 	// Files replace the configuration files of the source. Standby should be set in them.
 	Files pg.ConfigFiles
@@ -48,7 +46,7 @@ type CloneOptions struct {
 }
 
 // Clone replaces the data directory with a clone of another server. The old directory is not modified, and is kept
-// until datadir.Dir.RemoveReplaced. After a failure or a kill, the next call for the same generation resumes.
+// until datadir.Dir.RemoveReplaced. After a failure or a kill, the next call begins again.
 //
 // The system identifier is checked before anything is transferred, and again before the clone is swapped in; a mismatch
 // returns datadir.ErrWrongSystem. Clone returns datadir.ErrForeign if the path is neither empty nor a data directory,
@@ -65,21 +63,16 @@ func (d dir) clone(ctx context.Context, o CloneOptions) error {
 	if err := d.checkSource(ctx, o); err != nil {
 		return err
 	}
+	source, err := d.prepareSource(ctx, o)
+	if err != nil {
+		// pg_basebackup needs no session, and rejects the location of a tablespace if that is not empty.
+		d.Logger.Warn().Err(err).Msg("could not prepare the source of the clone")
+	}
 	m := datadir.Marker{Cluster: d.Cluster, Node: d.Node, Generation: o.Generation, Cloned: true}
 	fill := func(data string) error {
-		err := d.receive(ctx, data, &m, o)
-		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-			err = errors.Join(err, d.Staging.DiscardFailed()) // a failover may need the space to start the old directory
-		}
-		if err != nil {
-			return fmt.Errorf("clone from %s: %w", o.Source.Redacted(), err)
-		}
-		copied, err := d.Describe(ctx, data)
-		if err != nil {
-			return err
-		}
-		if copied.SystemID != o.SystemID {
-			return datadir.WrongSystem("the new clone", copied.SystemID, o.SystemID)
+		if err := d.receive(ctx, data, &m, source, o); err != nil {
+			// A failover may need the space to start the old directory.
+			return errors.Join(fmt.Errorf("clone from %s: %w", o.Source.Redacted(), err), d.Staging.DiscardFailed())
 		}
 		return nil
 	}
@@ -88,42 +81,41 @@ func (d dir) clone(ctx context.Context, o CloneOptions) error {
 	})
 }
 
-// receive fills the directory data with a base backup of the source.
-func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, o CloneOptions) error {
-	if err := d.Staging.LinkWAL(); err != nil {
-		return err
-	}
-	stream, err := o.Connect(ctx, delta.Request{SystemID: o.SystemID, Slot: o.Slot, MaxRate: o.MaxRate})
+// receive fills the empty directory data with a durable base backup of the source.
+func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, source cloneSource, o CloneOptions) error {
+	walDir, err := d.Staging.NewWALDir()
 	if err != nil {
 		return err
 	}
-	var systems *datadir.FileSystems
-	defer func() {
-		if systems != nil {
-			systems.Close()
-		}
-	}()
-	stats, err := delta.Receive(ctx, stream, delta.Options{
-		Dir: data, Basis: o.Basis, User: d.User, Progress: o.Progress,
-		Prepare: func(h delta.Header) (err error) {
-			if err = d.Staging.LinkTablespaces(m, h.Tablespaces); err != nil {
-				return err
-			}
-			systems, err = datadir.OpenFileSystems(d.User, data)
+	tablespaces, err := d.Staging.PlaceTablespaces(m, source.tablespaces)
+	if err != nil {
+		return err
+	}
+	backup := baseBackup{
+		data: data, walDir: walDir, tablespaces: tablespaces,
+		compress: o.Compress && source.hasZstd && d.hasZstd(ctx),
+	}
+	if err := d.runBaseBackup(ctx, backup, o); err != nil {
+		return err
+	}
+	if walDir != "" {
+		// pg_basebackup flushes the directory that it has created, but not the entry in its parent.
+		if err := d.User.WithoutRoot().SyncDir(filepath.Dir(walDir)); err != nil {
 			return err
-		},
-		// If Flush returns false, Receive flushes each file instead of the whole file systems.
-		Flush: func() (bool, error) {
-			if !systems.PreferSyncfs(o.Files) {
-				return false, nil
-			}
-			return true, systems.Flush()
-		},
-	})
+		}
+	}
+	copied, err := d.Describe(ctx, data)
+	if errors.Is(err, pg.ErrControlDamaged) {
+		// See pg.DefectTornControlFile. The advice in err is for a directory that is in use.
+		return errors.New("the server sent a copy of global/pg_control with a wrong checksum; " +
+			"check its storage if this recurs")
+	}
 	if err != nil {
 		return err
 	}
-	d.Logger.Info().Int64("size", int64(stats.Size)).Int64("transferred", int64(stats.Transferred)).
-		Msg("received a clone")
+	if copied.SystemID != o.SystemID {
+		return datadir.WrongSystem("the new clone", copied.SystemID, o.SystemID)
+	}
+	d.Logger.Info().Str("source", o.Source["host"]).Bool("compressed", backup.compress).Msg("received a clone")
 	return nil
 }

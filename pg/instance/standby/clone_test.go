@@ -137,7 +137,7 @@ func TestCloneErrors(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := pgtest.CloneOptions(t, a)
 		o.Slot = "missing"
-		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "stream WAL", `replication slot "missing" does not exist`)
+		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "pg_basebackup", `replication slot "missing" does not exist`)
 		if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
 			t.Errorf("after the failure the directory is %s, want absent", got)
 		}
@@ -158,7 +158,7 @@ func TestCanceledCloneReleasesItsSource(t *testing.T) {
 	defer cancel()
 	o := slowly(pgtest.CloneOptions(t, a))
 	o.Progress = func(done, total pg.Bytes) {
-		if total < 10*pg.MB || done == 0 || done > total {
+		if total < 10*pg.MB || done > total {
 			t.Errorf("progress is %s of %s, want part of at least 10MB", done, total)
 		}
 		cancel()
@@ -167,7 +167,11 @@ func TestCanceledCloneReleasesItsSource(t *testing.T) {
 	pgtest.WaitFor(t, "the WAL senders to exit", func() bool {
 		return a.SQL(t, "SELECT count(*)::text FROM pg_stat_replication") == "0"
 	})
-	t.Run("its files are removed if they are not needed", func(t *testing.T) {
+	if left, _ := filepath.Glob(b.DataDir() + "*"); len(left) != 0 {
+		t.Errorf("leftover files: %q", left)
+	}
+	t.Run("the files of a killed clone are removed if they are not needed", func(t *testing.T) {
+		pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Clone: &o, DieAt: "building"})
 		if !b.Data.HasReplaced() {
 			t.Error("there is nothing to remove")
 		}
@@ -306,6 +310,7 @@ func TestBuildOfAnotherProcessIsNotRemoved(t *testing.T) {
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
+		_, _ = b.Data.Inspect(context.Background()) // kills the WAL receiver of pg_basebackup
 	})
 	awaitFiles(t, b)
 	pgtest.Kill(t, cmd.Process.Pid, syscall.SIGSTOP)

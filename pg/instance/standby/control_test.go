@@ -1,28 +1,12 @@
 package standby_test
 
 import (
-	"context"
-	"io"
 	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/pg/pgtest"
 )
-
-// tearingStream keeps the control file of the source torn while a clone is received.
-type tearingStream struct {
-	io.ReadWriteCloser
-	source *pgtest.Node
-}
-
-func (s tearingStream) Read(p []byte) (int, error) {
-	if err := s.source.TearControlFile(); err != nil {
-		return 0, err
-	}
-	return s.ReadWriteCloser.Read(p)
-}
 
 func TestCloneRejectsTornControlFile(t *testing.T) {
 	if testing.Short() {
@@ -31,10 +15,12 @@ func TestCloneRejectsTornControlFile(t *testing.T) {
 	a := pgtest.StartPrimaryOf(t, 17) // the pinned release has pg.DefectTornControlFile
 	b, o := pgtest.New(t, "b", pgtest.WithVersion(t, 17)), pgtest.CloneOptions(t, a)
 	a.SQL(t, "SELECT pg_create_physical_replication_slot('"+o.Slot+"', true)::text")
-	connect := o.Connect
-	o.Connect = func(ctx context.Context, r delta.Request) (io.ReadWriteCloser, error) {
-		stream, err := connect(ctx, r)
-		return tearingStream{stream, a}, err
+	// The server sends the control file last, long after the first report of progress.
+	o.MaxRate = 4 * pg.MB
+	o.Progress = func(_, _ pg.Bytes) {
+		if err := a.TearControlFile(); err != nil {
+			t.Error(err)
+		}
 	}
 	pgtest.WantError(t, b.Clone(t.Context(), o), nil, "the server sent a copy of global/pg_control with a wrong checksum")
 	a.SQL(t, "CHECKPOINT")

@@ -99,9 +99,7 @@ func TestCloneAndRewindSurviveAPowerFailure(t *testing.T) {
 	if err := a.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
 		t.Fatal(err)
 	}
-	// Without the setting, the method would depend on the host.
 	b, o := pgtest.New(t, "b"), pgtest.CloneOptions(t, a.Node)
-	o.Files.Managed += datadir.SyncMethodSetting + " = syncfs\n"
 	if err := b.SystemUser().MakeDir(location + ".ram-b-2"); err != nil {
 		t.Fatal(err)
 	}
@@ -120,6 +118,7 @@ func TestCloneAndRewindSurviveAPowerFailure(t *testing.T) {
 	})
 	b.SQL(t, "CHECKPOINT")
 	rewound := mountDisk(t, location)
+	// Without the setting, the method would depend on the host.
 	a.Write(t, pgtest.Files(datadir.SyncMethodSetting+" = syncfs"))
 	rewind(t, a.Node, b)
 	rewound.checkSurvivesPowerFailure(t)

@@ -93,8 +93,7 @@ func TestCloneWritesWALOnlyToWALDir(t *testing.T) {
 			t.Error("the WAL was first written to the disk of the data directory")
 		}
 	}
-	// The second clone has the first as its basis.
-	for _, step := range []string{"WAL linked", "new directory built"} {
+	for _, step := range []string{"building", "new directory built"} {
 		o.Generation++
 		pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Clone: &o, DieAt: step})
 		if err := errors.Join(b.Clone(t.Context(), o), b.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{})); err != nil {
@@ -104,7 +103,6 @@ func TestCloneWritesWALOnlyToWALDir(t *testing.T) {
 		if diff := cmp.Diff([]string{pgtest.Inspect(t, b).WALLink}, found); diff != "" {
 			t.Errorf("after a kill at %q, wal_dir has (-want +got):\n%s", step, diff)
 		}
-		o.Basis = b.DataDir()
 	}
 	if used, err := b.Data.Tablespaces.AnyInUse(); used || err != nil {
 		t.Errorf("the WAL counts as a tablespace: %t, %v", used, err)

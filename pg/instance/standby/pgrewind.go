@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -18,12 +17,8 @@ import (
 // pg_rewind fails before modifying anything, both steps are undone. If it fails later, the error is
 // ErrRewindImpossible.
 func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFiles, wal *rewindWAL) error {
-	passfile := filepath.Join(d.State.SocketDir(), "rewind-password")
-	line, err := pg.PassfileEntry{Password: o.Password}.Line()
+	passfile, err := d.writePassfile("rewind-password", o.Password)
 	if err != nil {
-		return errors.Join(err, d.cancelRewind(files))
-	}
-	if err := d.User.WriteFile(passfile, []byte(line)); err != nil {
 		return errors.Join(err, d.cancelRewind(files))
 	}
 	defer d.User.Remove(passfile)
@@ -103,7 +98,7 @@ var cannotRewind = regexp.MustCompile(`could not find common ancestor|could not 
 	`could not read WAL record|could not open file ".*pg_wal/|data checksums|clusters are from different systems|` +
 	`clusters are not compatible|is of different type in source and target|is not a (?:regular file|directory|symbolic link)$`)
 
-// progressLine matches the progress lines that pg_rewind prints about once a second:
+// progressLine matches the progress lines that pg_rewind and pg_basebackup print about once a second:
 //
 //	23455/30000 kB (78%) copied
 var progressLine = regexp.MustCompile(`^\s*(\d+)/(\d+) kB \(\d+%\)`)

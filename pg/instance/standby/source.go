@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/session"
 )
@@ -45,6 +46,51 @@ func (d dir) checkSource(ctx context.Context, o CloneOptions) error {
 		return datadir.WrongSystem("the server at "+o.Source["host"]+":"+o.Source["port"], id, o.SystemID)
 	}
 	return nil
+}
+
+// cloneSource has the properties of a source that determine the options of pg_basebackup.
+type cloneSource struct {
+	// tablespaces are the locations outside the data directory.
+	tablespaces []string
+	hasZstd     bool
+}
+
+// slotTimeout is how long a clone waits for an interrupted clone or a stopped standby to release the slot.
+const slotTimeout = time.Minute
+
+// prepareSource describes the source, and waits until a base backup of it can begin. With an error, it returns the
+// properties that it could read.
+func (d dir) prepareSource(ctx context.Context, o CloneOptions) (source cloneSource, err error) {
+	login := RewindOptions{Source: maps.Clone(o.Source), Password: o.SuperuserPassword}
+	login.Source["application_name"] = cloneApplication
+	conn, err := login.connect(ctx, d.Major)
+	if err != nil {
+		return source, err
+	}
+	defer session.Close(conn)
+	limited, cancel := context.WithTimeout(ctx, 2*slotTimeout)
+	defer cancel()
+	// In-place tablespaces have relative locations.
+	err = conn.QueryRow(limited, `SELECT
+		ARRAY(SELECT l FROM pg_tablespace, pg_tablespace_location(oid) AS l WHERE l LIKE '/%' ORDER BY oid),
+		EXISTS (SELECT FROM pg_settings WHERE name = 'wal_compression' AND 'zstd' = ANY (enumvals))`,
+	).Scan(&source.tablespaces, &source.hasZstd)
+	if err != nil {
+		return source, fmt.Errorf("list the tablespaces: %w", err)
+	}
+	// If the slot stays in use, pg_basebackup reports that.
+	clock.PollFor(limited, slotTimeout, 250*time.Millisecond, func() bool {
+		const query = "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active)"
+		var inUse bool
+		err = conn.QueryRow(limited, query, o.Slot).Scan(&inUse)
+		return err != nil || !inUse
+	})
+	if err != nil || o.Primary == nil {
+		return source, err
+	}
+	return source, AwaitRestartpoint(ctx, conn, 0, func(ctx context.Context) error {
+		return CheckpointPrimary(ctx, d.Major, o.Primary, o.SuperuserPassword)
+	})
 }
 
 // AcceptsPassword reports whether a server accepts a replication connection with the given password. It returns an

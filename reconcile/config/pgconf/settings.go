@@ -143,7 +143,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase, poolers state.PoolerAdmission) 
 	host := "host"
 	if tls >= state.TLSRequired {
 		host = "hostssl"
-		// for backups and clones, which need no TLS on their own host
+		// for backups, which need no TLS on their own host
 		lines = append(lines, "local replication "+state.ReplicationRole+" scram-sha-256")
 	}
 	var addresses, witnesses []string

@@ -146,7 +146,8 @@ var replicationRules = Table[spec.Replication]{
 		},
 		{Paths: "replication.drop_undeclared_slots", Impact: spec.ImpactDestroy, When: "turned on"},
 	},
-	Harmless: "failover.detect failover.lease failover.restart_timeout failover.prewarm",
+	Harmless: `failover.detect failover.lease failover.restart_timeout failover.prewarm
+		replication.clone_from replication.clone_max_rate`,
 }
 
 // The approval of a commit depends on the previous revision. Weakening its rules must therefore need an approval too;

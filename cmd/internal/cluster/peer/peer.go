@@ -42,7 +42,7 @@ const (
 	PathUpgradeBundle = "/internal/v1/upgrade-bundle"
 	// PathStagedWAL takes state.StagedBranch, and is a stream with the WAL of a staged restore.
 	PathStagedWAL = "/internal/v1/staged-wal"
-	// PathClone takes delta.Request, and is a stream for delta.Receive.
+	// PathClone is called only by ram 0.2 and earlier, and returns an error with the remedy.
 	PathClone = "/internal/v1/clone"
 	// PathStoredWAL is a stream on which a witness serves its WAL with the replication protocol.
 	PathStoredWAL = "/internal/v1/stored-wal"

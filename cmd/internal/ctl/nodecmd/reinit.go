@@ -35,17 +35,18 @@ func (a app) reinitCommand() *cobra.Command {
 load on the primary. The old data directory is kept until the new standby is
 streaming. The primary cannot be reinitialized.
 
-Only the blocks that differ from the old data directory are transferred. They
-are compared by content, so damaged blocks are replaced too.`,
+A clone of the primary transfers all data with pg_basebackup. From a backup, only
+the blocks that differ from the old data directory are downloaded, including
+damaged ones, and an interrupted download continues.`,
 		Example: `  ramctrl nodes reinit b
-  ramctrl nodes reinit b --full
   ramctrl nodes reinit b --from backup
+  ramctrl nodes reinit b --from backup --full
   ramctrl nodes reinit b --from backup:20261122T030000Z-daily`,
 		Args: cli.OneArg,
 	}
 	f.Add(cmd)
 	cmd.Flags().StringVar(&from, "from", sourcePrimary, "`SOURCE` to clone from: primary, backup (the latest) or backup:ID")
-	cmd.Flags().BoolVar(&full, "full", false, "transfer all blocks, without reading the old data directory")
+	cmd.Flags().BoolVar(&full, "full", false, "download all blocks of a backup, without reading the old data directory")
 	names.AddRepositoryFlag(a.App, cmd, &repository)
 	names.CompleteFlag(a.App, cmd, "from", reinitSources)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {

@@ -26,7 +26,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/slotcopy"
 	"github.com/ramhq/ram/cmd/internal/node/tablestats"
 	"github.com/ramhq/ram/cmd/internal/node/upgrades"
-	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -102,9 +101,7 @@ type Config struct {
 	Record func() *state.Record
 	// Resolver resolves the host names of nodes.
 	Resolver *transport.Resolver
-	// RequestClone opens the stream on which another node serves a clone; see Manager.ServeClone.
-	RequestClone func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
-	Logger       zerolog.Logger
+	Logger   zerolog.Logger
 	// Warnings receives the lasting problems that no field of a report describes.
 	Warnings *logs.Warnings
 	// FetchBundle opens the stream on which another node calls Upgrades.ServeBundle. The stream ends when ctx is done.
@@ -171,7 +168,7 @@ func New(c Config) *Manager {
 	})
 	m.data = provision.New(env, provision.Config{
 		Server: m.Server, Latest: m.latest, Passwords: m.passwords, Control: m.control,
-		Archive: m.Archive, RequestClone: c.RequestClone,
+		Archive: m.Archive,
 	})
 	m.Stager = provision.NewStager(m.data, provision.StagerConfig{
 		RecordChanged: c.RecordChanged, FetchWAL: c.FetchStagedWAL, ReportNow: c.ReportNow,

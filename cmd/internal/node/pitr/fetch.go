@@ -17,6 +17,7 @@ import (
 type TablespaceMapper func(dataDir string) func(backup.Tablespace) string
 
 // FetchBackup returns a function that writes the files of a backup into a directory. basis is as in restore.Options.
+// The directory may have the files of an interrupted call for the same backup.
 func FetchBackup(
 	env local.Environment, inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces TablespaceMapper,
 	basis string, progress func(done, total pg.Bytes),
@@ -25,7 +26,7 @@ func FetchBackup(
 		return restore.Fetch(ctx, restore.Options{
 			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir),
 			MakeTablespace: tablespaceMaker(inst, e.Version), Basis: basis, Progress: progress, Logger: env.Log,
-			Workers: env.Workers(),
+			Workers: env.Workers(), Resume: true,
 		})
 	}
 }

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"path/filepath"
-	"runtime/debug"
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/node/archive"
@@ -15,7 +13,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/cmd/internal/node/roles"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
@@ -33,7 +30,6 @@ type Provisioner struct {
 	passwords         *roles.PasswordKeeper
 	control           *control.Controller
 	archive           *archive.Archive
-	requestClone      func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
 	lastFailedRestore failedRestore
 
 	// RestoreStalls detects a stall of Restore, whose caller records the progress of the fetch and the end.
@@ -47,15 +43,13 @@ type Config struct {
 	Passwords *roles.PasswordKeeper
 	Control   *control.Controller
 	Archive   *archive.Archive
-	// RequestClone opens the stream on which another node serves a clone.
-	RequestClone func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
 }
 
 // New returns the Provisioner of the local data directory.
 func New(env local.Environment, c Config) *Provisioner {
 	return &Provisioner{
 		env: env, server: c.Server, latest: c.Latest, passwords: c.Passwords, control: c.Control,
-		archive: c.Archive, requestClone: c.RequestClone,
+		archive: c.Archive,
 	}
 }
 
@@ -70,21 +64,28 @@ func (pr *Provisioner) Clone(
 	if err := pr.control.WriteSecretFiles(inst, a); err != nil {
 		return err
 	}
-	defer debug.FreeOSMemory() // a clone needs more memory than ramd needs otherwise
 	// With a reason, the replaced data directory is kept permanently. diverged is the WAL that only it has.
 	retain, diverged := pr.retainReason(a)
-	return inst.Clone(ctx, standby.CloneOptions{
+	o := standby.CloneOptions{
 		Generation: a.Data.Generation, SystemID: a.SystemID,
-		Source:   pr.env.UpstreamConninfo(a, state.ReplicationRole),
-		Password: secrets.Replication, Slot: a.Upstream().Slot, Files: pr.env.InitialConfig(inst, a), Progress: progress,
-		Retain: retain, Diverged: diverged, Basis: pr.basis(inst, a),
-		Connect: func(ctx context.Context, r delta.Request) (io.ReadWriteCloser, error) {
-			return pr.requestClone(ctx, a.Upstream().Node, r)
-		},
-	})
+		Source: pr.env.UpstreamConninfo(a, state.ReplicationRole), Slot: a.Upstream().Slot,
+		Password: secrets.Replication, SuperuserPassword: secrets.Superuser,
+		Files: pr.env.InitialConfig(inst, a), Progress: progress, Retain: retain, Diverged: diverged,
+	}
+	if a.Cascaded() {
+		o.Primary = pr.env.PrimaryConninfo(a)
+	}
+	if c := pr.env.Record().Spec; c != nil {
+		o.MaxRate = c.Replication.CloneMaxRate
+		// Within a site, compression on one processor of the source would be slower than the network.
+		own, _ := c.Node(a.Node)
+		upstream, _ := c.Node(a.Upstream().Node)
+		o.Compress = own.Site != upstream.Site
+	}
+	return inst.Clone(ctx, o)
 }
 
-// basis returns the directory whose blocks a clone or restore reuses, or an empty string.
+// basis returns the directory whose blocks the restore of a backup reuses, or an empty string.
 func (pr *Provisioner) basis(inst *instance.Instance, a state.Assignment) string {
 	switch {
 	case a.Data.FullCopy, a.Restore() != nil && a.Restore().FullCopy:

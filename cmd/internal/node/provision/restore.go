@@ -83,9 +83,13 @@ func (pr *Provisioner) restoreBackup(
 	defer source.Close()
 	// With a reason, the replaced data directory is kept permanently. diverged is the WAL that only it has.
 	retain, diverged := pr.retainReason(a)
+	resumable := ""
+	if a.Role() == state.RoleStandby {
+		resumable = entry.ID
+	}
 	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
 		Generation: a.Data.Generation, SystemID: a.SystemID, Standby: a.Role() == state.RoleStandby,
-		Files: pr.env.InitialConfig(inst, a), Retain: retain, Diverged: diverged, Copy: isCopy,
+		Files: pr.env.InitialConfig(inst, a), Retain: retain, Diverged: diverged, Copy: isCopy, Resumable: resumable,
 		Fetch: pitr.FetchBackup(pr.env, inst, repository, entry, tablespacesFor(inst, a.Data.Generation), pr.basis(inst, a), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
 			Target: target, RestoreCommand: source.RestoreCommand, MinTimeline: minTimeline, BackupEnded: entry.Finished,

@@ -67,7 +67,7 @@ func (m *membership) handleCalls() {
 	peer.Handle(s, peer.PathProbe, m.voter.probe)
 	peer.Handle(s, peer.PathRevokeLeases, m.voter.revokeLeases)
 	peer.HandleStream(s, peer.PathStagedWAL, m.acceptStagedWAL)
-	peer.HandleStream(s, peer.PathClone, m.acceptClone)
+	peer.HandleStream(s, peer.PathClone, rejectClone)
 	peer.HandleStream(s, peer.PathStoredWAL, m.acceptFetchWAL)
 	peer.HandleStream(s, peer.PathUpgradeBundle, m.acceptBundle)
 }

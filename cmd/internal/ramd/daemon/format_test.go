@@ -19,7 +19,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/feature/pooler"
 	"github.com/ramhq/ram/cmd/internal/feature/prewarm"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
-	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/monitor/status"
@@ -55,7 +54,7 @@ type formatTypes struct {
 	Hold       peer.Func[bool, pooler.HoldResponse]                  `json:"hold"`
 	Checkpoint peer.Func[struct{}, checkpointResponse]               `json:"checkpoint"`
 	StagedWAL  peer.Func[state.StagedBranch, struct{}]               `json:"staged-wal"`
-	Clone      peer.Func[delta.Request, struct{}]                    `json:"clone"`
+	Clone      peer.Func[cloneRequest, struct{}]                     `json:"clone"`
 	HotBlocks  peer.Func[prewarm.Request, prewarm.Response]          `json:"hot-blocks"`
 	Requests   requestCalls                                          `json:"requests"`
 

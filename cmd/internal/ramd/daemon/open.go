@@ -278,7 +278,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
 			RecordChanged: m.store.Changed, FetchStagedWAL: m.fetchStagedWAL,
 			FetchBundle: m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
-			Record: m.store.Record, RequestClone: m.requestClone, Resolver: m.resolver,
+			Record: m.store.Record, Resolver: m.resolver,
 			LoginRejected: m.checkOtherLogins, ServerAvailable: m.announceServer,
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,
 		})

@@ -8,28 +8,23 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/pg/delta"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 var errWitness = api.Errorf(http.StatusConflict, "this node is a witness and has no data")
 
-// requestClone opens the stream on which another node serves a clone of its server.
-func (m *membership) requestClone(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error) {
-	stream, err := m.client.OpenStream(ctx, ramdOf(m.store.Record().Members[node]), peer.PathClone, r)
-	if err != nil {
-		return nil, fmt.Errorf("request the files from ramd on node %s: %w", node, err)
-	}
-	return stream, nil
+// cloneRequest is the request with which ram 0.2 and earlier begin a clone.
+type cloneRequest struct {
+	SystemID pg.SystemID `json:"system_id"`
+	Slot     string      `json:"slot,omitempty"`
+	MaxRate  pg.Bytes    `json:"max_rate,omitempty"`
 }
 
-// acceptClone handles PathClone.
-func (m *membership) acceptClone(ctx context.Context, r delta.Request) (peer.StreamFunc, error) {
-	if m.host == nil {
-		return nil, errWitness
-	}
-	node := peer.CallerOf(ctx).Node
-	return func(ctx context.Context, stream io.ReadWriteCloser) { m.host.ServeClone(ctx, stream, node, r) }, nil
+// rejectClone handles PathClone. The caller reports the error as its problem, and keeps its data directory.
+func rejectClone(ctx context.Context, _ cloneRequest) (peer.StreamFunc, error) {
+	return nil, api.Errorf(http.StatusConflict, "this version of ram no longer sends clones to older ones: "+
+		"upgrade ram on node %s, or run ramctrl nodes reinit %[1]s --from backup", peer.CallerOf(ctx).Node)
 }
 
 // fetchBundle opens the stream on which another node sends the bundle of a major upgrade.

@@ -1,65 +1,38 @@
 package standby_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strconv"
-	"sync/atomic"
+	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/delta"
+	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// countedStream counts the bytes in both directions.
-type countedStream struct {
-	io.ReadWriteCloser
-	bytes *atomic.Int64
-}
-
-func (s countedStream) Read(p []byte) (int, error) {
-	n, err := s.ReadWriteCloser.Read(p)
-	s.bytes.Add(int64(n))
-	return n, err
-}
-
-func (s countedStream) Write(p []byte) (int, error) {
-	s.bytes.Add(int64(len(p)))
-	return s.ReadWriteCloser.Write(p)
-}
-
-// reclone clones a node as its next generation, and returns the transferred bytes.
-func reclone(t *testing.T, n, from *pgtest.Node, change ...func(*standby.CloneOptions)) pg.Bytes {
+// reclone clones a node as its next generation.
+func reclone(t *testing.T, n, from *pgtest.Node, change ...func(*standby.CloneOptions)) {
 	t.Helper()
 	o := recloneOptions(t, n, from)
-	var bytes atomic.Int64
-	relay := o.Connect
-	o.Connect = func(ctx context.Context, r delta.Request) (io.ReadWriteCloser, error) {
-		stream, err := relay(ctx, r)
-		return countedStream{stream, &bytes}, err
-	}
 	for _, f := range change {
 		f(&o)
 	}
 	if err := errors.Join(n.Clone(t.Context(), o), n.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{})); err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("transferred %s", pg.Bytes(bytes.Load()).Human())
-	return pg.Bytes(bytes.Load())
 }
 
 func recloneOptions(t *testing.T, n, from *pgtest.Node) standby.CloneOptions {
 	o := pgtest.CloneOptions(t, from)
-	o.Generation, o.Basis = pgtest.Inspect(t, n).Generation+1, n.DataDir()
+	o.Generation = pgtest.Inspect(t, n).Generation + 1
 	return o
 }
 
@@ -70,10 +43,9 @@ func runBlock(t *testing.T, n *pgtest.Node, statements string) {
 }
 
 // randomSize is the size of the random data in each of the tables of loadRandom.
-const randomSize = 8 * pg.MB
+const randomSize = 2 * pg.MB
 
-// loadRandom creates tables of incompressible data. Each row is inserted by a separate statement and has hint bits set,
-// so that every page differs from its copy on a standby.
+// loadRandom creates tables of incompressible data.
 func loadRandom(t *testing.T, n *pgtest.Node) {
 	t.Helper()
 	const rows = randomSize / 256
@@ -140,62 +112,37 @@ func flipBit(t *testing.T, n *pgtest.Node, file string, page int) {
 	}
 }
 
-func TestCloneReusesExistingBlocks(t *testing.T) {
+func TestCloneEqualsItsSource(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
 	primary := pgtest.NewArchivedPrimary(t)
 	a, b := primary.Node, pgtest.New(t, "b")
 	primary.WithTablespace(t, "first")
-	a.SQL(t, "ALTER SYSTEM SET autovacuum = off") // it would add to the transferred bytes at random
-	a.SQL(t, "SELECT pg_reload_conf()")
 	if err := a.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
 		t.Fatal(err)
 	}
 	runBlock(t, a, "CREATE TABLE public.t (n int); CREATE EXTENSION amcheck SCHEMA public")
-	if empty := reclone(t, b, a); empty > 8*pg.MB {
-		t.Errorf("an empty cluster of over 20 MB needs %s", empty.Human())
-	}
-	follow(t, b, a)
 	loadRandom(t, a)
-	a.SQL(t, "CHECKPOINT") // without a new checkpoint record, a standby does not write its buffers when it stops
-	catchUp(t, b, a)
-	b.MustStop(t)
 	file := a.SQL(t, "SELECT pg_relation_filepath('public.spaced')")
-	// wantSmall fails if much more than the block hashes and a few pages was transferred.
-	wantSmall := func(t *testing.T, transferred pg.Bytes) {
-		t.Helper()
-		if transferred > randomSize/8 {
-			t.Errorf("transferred %s, want at most an eighth of a table", transferred.Human())
-		}
-	}
-	t.Run("a standby that is behind and has a damaged page", func(t *testing.T) {
-		a.SQL(t, "UPDATE public.plain SET v = public.noise(id::text) WHERE id % 3000 = 0")
-		flipBit(t, b, file, 7)
-		wantSmall(t, reclone(t, b, a))
-		wantEqual(t, b, a)
-	})
-	t.Run("without a basis, while WAL is written", func(t *testing.T) {
+	t.Run("while WAL is written", func(t *testing.T) {
 		conn, err := a.Session().Connect(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close(t.Context())
 		const write = "UPDATE public.plain SET v = public.noise(md5(v)) WHERE id % 50 = 0; SELECT pg_switch_wal()"
-		transferred := reclone(t, b, a, func(o *standby.CloneOptions) {
-			o.Basis, o.MaxRate = "", 32*pg.MB
+		reclone(t, b, a, func(o *standby.CloneOptions) {
+			o.MaxRate = 32 * pg.MB
 			o.Progress = func(_, _ pg.Bytes) {
 				if _, err := conn.Exec(t.Context(), write); err != nil {
 					t.Error(err)
 				}
 			}
 		})
-		if transferred < 2*randomSize {
-			t.Errorf("transferred only %s, want at least the size of both tables", transferred.Human())
-		}
 		wantEqual(t, b, a)
 	})
-	t.Run("a clone that is killed resumes", func(t *testing.T) { resumesAfterKill(t, b, a, file) })
+	t.Run("a clone that is killed begins again", func(t *testing.T) { repeatsAfterKill(t, b, a) })
 	t.Run("a former primary that has diverged", func(t *testing.T) {
 		follow(t, b, a)
 		failOver(t, a, b, func() {
@@ -204,9 +151,7 @@ func TestCloneReusesExistingBlocks(t *testing.T) {
 			pgtest.Crash(t, a)
 		})
 		runBlock(t, b, "DELETE FROM public.plain WHERE id % 2000 = 2; CREATE TABLE public.won AS SELECT 2 AS n")
-		if transferred := reclone(t, a, b); transferred > randomSize/2 {
-			t.Errorf("transferred %s, want at most half of a table", transferred.Human())
-		}
+		reclone(t, a, b)
 		wantEqual(t, a, b)
 		follow(t, a, b)
 		pgtest.Promote(t, a)
@@ -220,42 +165,87 @@ func TestCloneReusesExistingBlocks(t *testing.T) {
 		flipBit(t, b, file, 7)
 		b.MustStart(t)
 		o := recloneOptions(t, a, b)
-		pgtest.WantError(t, a.Clone(t.Context(), o), nil, "checksum verification failure", "switch over")
+		pgtest.WantError(t, a.Clone(t.Context(), o), nil, "checksum verification fail", "switch over")
 		if got := pgtest.Inspect(t, a).Generation; got != o.Generation-1 {
 			t.Errorf("generation %d is in place, want the previous one", got)
 		}
 	})
 }
 
-// resumesAfterKill kills a clone without a basis after it has written file, which is in the tablespace.
-func resumesAfterKill(t *testing.T, n, from *pgtest.Node, file string) {
-	from.SQL(t, "CREATE TABLE public.dropped TABLESPACE first AS SELECT 1 AS n")
-	dropped := from.SQL(t, "SELECT pg_relation_filepath('public.dropped')")
-	size, _ := strconv.ParseInt(from.SQL(t, "SELECT pg_relation_size('public.spaced')::text"), 10, 64)
-	// The server sends tablespaces first. DieAt keeps the process from finishing, even if the signal below arrives
-	// late.
-	o := recloneOptions(t, n, from)
-	o.Basis, o.MaxRate = "", 8*pg.MB
+// repeatsAfterKill kills ramd while pg_basebackup streams WAL, in a child process that survives and holds the slot.
+func repeatsAfterKill(t *testing.T, n, from *pgtest.Node) {
+	o := slowly(recloneOptions(t, n, from))
 	cmd := pgtest.StartRamd(t, pgtest.RamdTask{Config: n.Plain(), Clone: &o, DieAt: "new directory built"})
-	pgtest.WaitFor(t, "the files of the tablespace", func() bool {
-		info, err := os.Stat(filepath.Join(n.BuildData(), file))
-		_, droppedErr := os.Stat(filepath.Join(n.BuildData(), dropped))
-		return err == nil && info.Size() == size && droppedErr == nil
-	})
+	awaitFiles(t, n) // the server sends tablespaces first
+	if lines := baseBackupCommands(n); lines == "" || strings.Contains(lines, "streams") {
+		t.Errorf("want pg_basebackup without a password in its arguments, got %q", lines)
+	}
 	_ = cmd.Process.Signal(syscall.SIGKILL)
 	_ = cmd.Wait()
 	if got := pgtest.Inspect(t, n).Generation; got != o.Generation-1 {
 		t.Errorf("generation %d is in place, want the previous one", got)
 	}
-	runBlock(t, from, "DROP TABLE public.dropped; UPDATE public.spaced SET v = public.noise(md5(v)) WHERE id % 3000 = 0")
-	from.SQL(t, "CHECKPOINT")
-	withoutBasis := func(o *standby.CloneOptions) { o.Basis = "" }
-	resumed := reclone(t, n, from, withoutBasis)
-	if _, err := os.Stat(filepath.Join(n.DataDir(), dropped)); err == nil {
-		t.Error("the clone has the file of a dropped table")
-	}
+	pgtest.WaitFor(t, "pg_basebackup to exit", func() bool { return baseBackupCommands(n) == "" })
+	reclone(t, n, from)
 	wantEqual(t, n, from)
-	if whole := reclone(t, n, from, withoutBasis); resumed > whole-randomSize*9/10 {
-		t.Errorf("the resumed clone transferred %s and a full clone %s, want about one table less", resumed.Human(), whole.Human())
+}
+
+// baseBackupCommands returns the command lines of the processes of pg_basebackup that write to a node.
+func baseBackupCommands(n *pgtest.Node) (lines string) {
+	files, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+	for _, file := range files {
+		line, _ := os.ReadFile(file)
+		if strings.Contains(string(line), "pg_basebackup\x00--pgdata\x00"+n.BuildData()) {
+			lines += string(line)
+		}
+	}
+	return lines
+}
+
+func TestCloneWithAllOptionsOnEveryVersion(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	for major := pg.OldestKnownMajor; major <= pg.NewestKnownMajor; major++ {
+		t.Run(strconv.Itoa(major), func(t *testing.T) {
+			a := pgtest.StartPrimaryOf(t, major)
+			location, walDir := filepath.Join(a.Dir, "a=b c"), filepath.Join(a.Dir, "wal")
+			as := a.SystemUser()
+			err := errors.Join(as.MakeDir(location), as.MakeDir(walDir), a.Slots.CreateSlot(t.Context(), "ram_b"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			a.SQL(t, "CREATE TABLESPACE first LOCATION '"+location+"'")
+			a.SQL(t, "CREATE TABLE public.t TABLESPACE first AS SELECT 1 AS n")
+			b := pgtest.New(t, "b", pgtest.WithVersion(t, major), func(c *instance.Config) { c.WALDir = walDir })
+			o := pgtest.CloneOptions(t, a)
+			o.Compress, o.MaxRate = true, pg.GB
+			var copied pg.Bytes
+			o.Progress = func(done, _ pg.Bytes) { copied = done }
+			a.Write(t, pgtest.Files("log_replication_commands = on"))
+			pgtest.WaitFor(t, "the reload", func() bool { return a.SQL(t, "SHOW log_replication_commands") == "on" })
+			if err := b.Clone(t.Context(), o); err != nil {
+				t.Fatal(err)
+			}
+			log, _ := os.ReadFile(a.LogFile())
+			hasZstd := strings.Contains(a.SQL(t, "SELECT setting FROM pg_config WHERE name = 'LIBS'"), "-lzstd")
+			if got := strings.Contains(string(log), "COMPRESSION 'zstd'"); got != hasZstd {
+				t.Errorf("compressed: %t, want %t", got, hasZstd)
+			}
+			t.Log("compressed:", hasZstd)
+			if !strings.Contains(string(log), "MAX_RATE 1048576") {
+				t.Errorf("the source has received no rate limit:\n%s", log)
+			}
+			if copied < 10*pg.MB {
+				t.Errorf("the progress ends at %s, want the size of the files", copied)
+			}
+			if found := pgtest.Inspect(t, b); !found.HasWALIn(walDir) {
+				t.Errorf("pg_wal links to %q, want a directory in %s", found.WALLink, walDir)
+			}
+			follow(t, b, a)
+			if got := b.SQL(t, "SELECT count(*)::text FROM public.t"); got != "2" {
+				t.Errorf("the clone has %s rows, want 2", got)
+			}
+		})
 	}
 }
