@@ -29,6 +29,9 @@ const (
 	promotePoll = 10 * time.Millisecond
 	// promoteGrace is how long a promotion may stall before possible blockers are removed.
 	promoteGrace = 100 * time.Millisecond
+	// unexplainedGrace is how long it may wait for an unknown reason before clients are terminated. That is the last resort
+	// before ErrReplayStuck, which would end their sessions too.
+	unexplainedGrace = 2 * time.Second
 
 	sqlStateNotInRecovery = "55000" // object_not_in_prerequisite_state
 )
@@ -183,7 +186,7 @@ func (p *promotion) check(ctx context.Context) (done bool, err error) {
 		return false, nil
 	}
 	p.progressedAt = time.Now()
-	return false, p.unblock(ctx, at.eventType)
+	return false, p.unblock(ctx)
 }
 
 // promotionState is the progress of a promotion.
@@ -203,11 +206,12 @@ func readPromotionState(ctx context.Context, conn *pgx.Conn) (p promotionState, 
 }
 
 // unblock is called when a promotion has made no progress for promoteGrace. It terminates the client sessions if they
-// may be the cause, resumes a paused replay, and repeats the request. eventType is the type of the wait event of the
-// startup process.
-func (p *promotion) unblock(ctx context.Context, eventType string) error {
-	// Clients are not the cause of a wait for the disk or for restore_command.
-	if eventType != "IO" && p.event != "RestoreCommand" {
+// are the cause, resumes a paused replay, and repeats the request.
+func (p *promotion) unblock(ctx context.Context) error {
+	// A startup process that waits for the CPU, a disk or a checkpoint is only slow.
+	wait, lasted := p.replayWait(ctx, p.startupSample)
+	isUnexplained := wait == pg.ReplayWaitHung && lasted >= unexplainedGrace
+	if p.blocked() || isUnexplained {
 		if err := p.terminateClients(ctx, p.conn, "they blocked the promotion"); err != nil {
 			return err
 		}

@@ -75,6 +75,22 @@ func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 	}
 }
 
+func TestSlowPromotionKeepsReaders(t *testing.T) {
+	_, b := pgtest.Pair(t, "recovery_end_command = 'sleep 1'")
+	reader, err := b.Session().Connect(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close(context.Background())
+	if _, err := reader.Exec(t.Context(), "SET application_name = 'a client'; BEGIN; SELECT FROM public.t"); err != nil {
+		t.Fatal(err)
+	}
+	pgtest.Promote(t, b)
+	if _, err := reader.Exec(t.Context(), "SELECT FROM public.t; COMMIT"); err != nil {
+		t.Errorf("the reader's transaction has ended: %v", err)
+	}
+}
+
 // blockBarrier makes the startup process of b wait for a process that does not respond, as each promotion does on
 // PostgreSQL 19.
 func blockBarrier(t *testing.T, a, b *pgtest.Node) {

@@ -62,7 +62,8 @@ func (s startupSample) wait(state string, major int) pg.ReplayWait {
 		return pg.ReplayWaitRestore
 	case "CheckpointStart", "CheckpointDone", "RegisterSyncRequest", "WalSummaryReady", "RecoveryEndCommand":
 		return pg.ReplayWaitBusy
-	case "ControlFile", "BufferIO", "BufferIo", "BufferContent": // held by another process during its disk I/O
+	case "ControlFile", "BufferIO", "BufferIo", "BufferContent", "WALWrite", "TwoPhaseState", "RelationMapping":
+		// Another process holds these during its disk I/O.
 		return pg.ReplayWaitBusy
 	}
 	return pg.ReplayWaitHung
