@@ -269,16 +269,16 @@ func (mon *Monitor) NewLoggedFault() string {
 }
 
 // collectorLog returns the current file of the logging collector, or an empty string if there is none.
-func (mon *Monitor) collectorLog() string {
+func (in *installation) collectorLog() string {
 	// This file has lines such as "stderr log/postgresql.log". Every destination receives every message, so the first is
 	// sufficient.
-	list, _, _ := mon.dir.User.ReadFile(filepath.Join(mon.cfg.DataDir, "current_logfiles"))
+	list, _, _ := in.dir.User.ReadFile(filepath.Join(in.cfg.DataDir, "current_logfiles"))
 	first, _, _ := strings.Cut(string(list), "\n")
 	_, path, _ := strings.Cut(first, " ")
 	if path == "" || filepath.IsAbs(path) {
 		return path
 	}
-	return filepath.Join(mon.cfg.DataDir, path)
+	return filepath.Join(in.cfg.DataDir, path)
 }
 
 // maxCollectorLogs limits the result of CollectorLogs.

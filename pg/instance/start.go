@@ -14,10 +14,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/pg/instance/standby"
 )
 
@@ -75,8 +73,7 @@ func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	}
 	// An interrupted rewind or clone may have left the server's log directory next to the data directory.
 	p.dir.Log.Restore()
-	// The zero User is ramd's own. startError reads only the part of the log after this offset.
-	logged := serverlog.Size(sysuser.User{}, p.LogFile())
+	logged := p.logEnds()
 	if o.Lease > 0 {
 		// The preparation counts against the lease. Zero would start the server without one.
 		o.Lease = max(1, o.Lease-time.Since(begin))
@@ -85,7 +82,7 @@ func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	if errors.Is(err, guard.ErrNoGuard) {
 		// The server exited before the guard could be reached.
 		if _, exitErr := guard.ReadExit(p.exitFile()); exitErr == nil {
-			return p.startError(logged)
+			return p.startError(ctx, logged)
 		}
 	}
 	if err != nil {
@@ -162,8 +159,8 @@ var ErrStillStarting = errors.New("PostgreSQL does not accept connections yet")
 
 // awaitReady waits until postmaster.pid shows that the server accepts connections. It returns ErrStillStarting if ctx
 // is done, or if returnOnWALWait is set and the server waits for WAL or for a snapshot. If the server exits, it
-// returns a *StartError from the log after the offset logged.
-func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged int64, returnOnWALWait bool) error {
+// returns a *StartError with the messages after logged.
+func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged logEnds, returnOnWALWait bool) error {
 	wait := walWait{scannedAt: time.Now()}
 	tick := time.NewTicker(startPollInterval)
 	defer tick.Stop()
@@ -187,7 +184,7 @@ func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged i
 		select {
 		case <-tick.C:
 		case <-client.Done():
-			return p.startError(logged)
+			return p.startError(ctx, logged)
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w; startup continues; see %s", ErrStillStarting, ctx.Err(), p.LogFile())
 		}
@@ -229,17 +226,6 @@ func (e *StartError) Error() string {
 
 // Unwrap returns Reason.
 func (e *StartError) Unwrap() error { return e.Reason }
-
-// startError builds a StartError from the messages that the server has logged since it was started. since is the size
-// of the log at that time, in bytes.
-func (p *Process) startError(since int64) error {
-	e := &StartError{Log: p.LogFile()}
-	e.Exit, _ = guard.ReadExit(p.exitFile())
-	lines := serverlog.Read(sysuser.User{}, p.LogFile(), since)
-	e.Lines = serverlog.ErrorLines(lines)
-	e.Parameter, e.Reason = serverlog.Diagnose(strings.Join(lines, "\n"))
-	return e
-}
 
 // dropConflictSlot removes pg.ConflictSlot from the directory of a stopped standby. A previous primary still has it, and
 // its frozen xmin would reach the new primary as standby feedback. PostgreSQL creates the slot again after a promotion.

@@ -20,6 +20,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
 func TestStartErrorReportsCause(t *testing.T) {
@@ -46,21 +47,11 @@ func TestStartErrorReportsCause(t *testing.T) {
 				t.Fatal(err)
 			}
 		}, reason: serverlog.ErrConfiguration, message: "pg_hba.conf"},
-		"syntax error":                           {settings: []string{"this is not it"}, reason: serverlog.ErrConfiguration, message: "syntax error"},
-		"an address that the host does not have": {settings: []string{"listen_addresses = '192.0.2.1'"}, reason: serverlog.ErrPortInUse, message: "could not"},
-		"too much memory":                        {settings: []string{"shared_buffers = '8000GB'"}, reason: serverlog.ErrMemory},
-		"world-writable data directory":          {prepare: func(t *testing.T, n *pgtest.Node) { chmod(t, n.DataDir(), 0o777) }, reason: serverlog.ErrPermissions, message: "0750"},
-		"a history that forks before the end of the data": {prepare: func(t *testing.T, n *pgtest.Node) {
-			f := pgtest.Files()
-			f.Standby = true
-			user, path := n.Programs.User, history.Path(n.DataDir(), 2)
-			// Without a segment on timeline 2, Start would remove the history file.
-			segment := filepath.Join(filepath.Dir(path), "0000000200000000000000F0")
-			if err := errors.Join(n.Data.Conf.Write(f), user.WriteFile(path, []byte("1\t0/100\tnone\n")),
-				user.WriteFile(segment, nil)); err != nil {
-				t.Fatal(err)
-			}
-		}, reason: serverlog.ErrHistory, message: "not a child"},
+		"syntax error":                                    {settings: []string{"this is not it"}, reason: serverlog.ErrConfiguration, message: "syntax error"},
+		"an address that the host does not have":          {settings: []string{"listen_addresses = '192.0.2.1'"}, reason: serverlog.ErrPortInUse, message: "could not"},
+		"too much memory":                                 {settings: []string{"shared_buffers = '8000GB'"}, reason: serverlog.ErrMemory},
+		"world-writable data directory":                   {prepare: func(t *testing.T, n *pgtest.Node) { chmod(t, n.DataDir(), 0o777) }, reason: serverlog.ErrPermissions, message: "0750"},
+		"a history that forks before the end of the data": {prepare: forkedHistory(), reason: serverlog.ErrHistory, message: "not a child"},
 		"lock file of another postmaster": {prepare: func(t *testing.T, n *pgtest.Node) {
 			// The lock file names a running process that is not a server.
 			lock := n.ServerSocket() + ".lock"
@@ -89,6 +80,73 @@ func TestStartErrorReportsCause(t *testing.T) {
 			}
 		})
 	}
+}
+
+// forkedHistory returns a function that makes a node a standby whose latest timeline forks before the end of its data.
+func forkedHistory(settings ...string) func(*testing.T, *pgtest.Node) {
+	return func(t *testing.T, n *pgtest.Node) {
+		f := pgtest.Files(settings...)
+		f.Standby = true
+		user, path := n.Programs.User, history.Path(n.DataDir(), 2)
+		// Without a segment on timeline 2, Start would remove the history file.
+		segment := filepath.Join(filepath.Dir(path), "0000000200000000000000F0")
+		if err := errors.Join(n.Data.Conf.Write(f), user.WriteFile(path, []byte("1\t0/100\tnone\n")),
+			user.WriteFile(segment, nil)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestStartErrorHasItsCauseWhereverTheServerLogs(t *testing.T) {
+	const collector = "logging_collector = on"
+	for name, test := range map[string]struct {
+		settings []string
+		readable bool
+	}{
+		"collector": {[]string{collector, "log_filename = 'same.log'"}, true},
+		"csvlog":    {[]string{collector, "log_destination = csvlog"}, true},
+		"nowhere":   {[]string{"log_min_messages = panic"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := pgtest.NewPrimary(t)
+			forkedHistory(test.settings...)(t, n)
+			pgtest.WantError(t, n.Process.Start(t.Context(), instance.StartOptions{}), serverlog.ErrHistory)
+
+			// Without that history, another failure must not lead to a clone.
+			f := pgtest.Files(test.settings...)
+			f.Standby = true
+			f.HBA = "local all nonsense\n"
+			if err := errors.Join(n.Data.Conf.Write(f), os.Remove(history.Path(n.DataDir(), 2))); err != nil {
+				t.Fatal(err)
+			}
+			err := n.Process.Start(t.Context(), instance.StartOptions{})
+			if err == nil || errors.Is(err, serverlog.ErrHistory) || strings.Contains(err.Error(), "not a child") {
+				t.Errorf("got %v, want a failure without the earlier cause", err)
+			}
+			if test.readable {
+				pgtest.WantError(t, err, serverlog.ErrConfiguration, "pg_hba.conf", filepath.Join(n.DataDir(), "log"))
+			}
+		})
+	}
+}
+
+func TestStartErrorHasItsCauseInAnotherLanguage(t *testing.T) {
+	// The name of a locale selects the translation, so a copy of any locale suffices.
+	locales := testenv.TempDir(t)
+	if err := os.CopyFS(filepath.Join(locales, "de_DE.utf8"), os.DirFS("/usr/lib/locale/C.utf8")); err != nil {
+		t.Skipf("no locale to copy: %v", err)
+	}
+	const german = "lc_messages = 'de_DE.utf8'"
+	n := pgtest.NewPrimary(t, german, "work_mem = 'much'")
+	n.Config.Env = append(n.Config.Env, "LOCPATH="+locales)
+	n.Instance = pgtest.Open(t, n.Config)
+	err := n.Process.Start(t.Context(), instance.StartOptions{})
+	t.Log(err)
+	pgtest.WantError(t, err, serverlog.ErrConfiguration, "(parameter work_mem)")
+	forkedHistory(german)(t, n)
+	err = n.Process.Start(t.Context(), instance.StartOptions{})
+	t.Log(err)
+	pgtest.WantError(t, err, serverlog.ErrHistory)
 }
 
 func chmod(t *testing.T, path string, mode os.FileMode) {

@@ -58,9 +58,10 @@ func TestRejectedReloadAndRestarts(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
 	s := cluster.ThreeNodes.OnMajor(t, 18)
-	s.Postgres, s.Parameters = withOAuth, withValidator
+	const collector = "logging_collector = true\n"
+	s.Postgres, s.Parameters = withOAuth, collector+withValidator
 	c := cluster.NewHealthy(t, s)
-	s.Parameters = ""
+	s.Parameters = collector
 
 	c.Part("a removed parameter makes an unchanged line invalid, also for a node that is down", func(t *testing.T) {
 		c.StopPostgres("c")
@@ -95,6 +96,23 @@ func TestRejectedReloadAndRestarts(t *testing.T) {
 			t.Errorf("pg_hba.conf should have lost only the invalid line:\n%s", text)
 		}
 	})
+}
+
+// A log in another language shows the cause of a failed start no better than this one.
+func TestRejectedHBAIsRevertedWithoutALog(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	s := cluster.ThreeNodes.OnMajor(t, 18)
+	const silent = "log_min_messages = \"panic\"\n"
+	s.Postgres, s.Parameters = withOAuth, silent+withValidator
+	c := cluster.NewHealthy(t, s)
+	s.Parameters = silent
+	c.StopPostgres("c")
+	c.Apply(s.String(), "--detach")
+	checkRejected(t, c, []string{"a", "b"}, oauthLine)
+	c.Start("c")
+	checkRejected(t, c, []string{"c"}, "PostgreSQL did not start")
+	c.AwaitUpstream("a", "b", "c")
 }
 
 // checkRejected waits until the status shows that each of nodes has rejected its configuration, for a reason that

@@ -24,17 +24,23 @@ func ReceiverError(lines []string) string {
 			continue
 		}
 		severity := line[m[2]:m[3]]
-		text := line[m[1]:]
+		text := messageAt(line, m[1])
 		if severity != "FATAL" || !receiverError.MatchString(text) {
 			continue
-		}
-		if line[m[1]-1] == '"' { // csvlog or jsonlog
-			text = quotedText.FindString(text)
-			text, _, _ = strings.Cut(strings.NewReplacer(`""`, `"`, `\"`, `"`).Replace(text), `\n`)
 		}
 		return strings.ToValidUTF8(text[:min(len(text), maxReasonBytes)], "")
 	}
 	return ""
+}
+
+// messageAt returns the first line of the message that begins at an offset, which is the end of a match of messageStart.
+func messageAt(line string, offset int) string {
+	text := line[offset:]
+	if line[offset-1] == '"' { // csvlog or jsonlog
+		text = quotedText.FindString(text)
+		text, _, _ = strings.Cut(strings.NewReplacer(`""`, `"`, `\"`, `"`).Replace(text), `\n`)
+	}
+	return text
 }
 
 // quotedText matches the content of a CSV or JSON string, after its opening quote.

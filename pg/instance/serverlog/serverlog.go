@@ -49,6 +49,28 @@ func Size(as sysuser.User, path string) int64 {
 	return info.Size()
 }
 
+// versionString is part of the first message that a postmaster sends to its logging collector. It is not translated.
+var versionString = regexp.MustCompile(`PostgreSQL \d.*, compiled by `)
+
+// SinceLastStart returns the messages of the last postmaster in the lines of a collector's log, converted to the stderr
+// format. It returns nil if the lines show no start.
+func SinceLastStart(lines []string) (messages []string) {
+	started := false
+	for _, line := range lines {
+		if versionString.MatchString(line) {
+			started = true
+			messages = nil
+		}
+		if m := messageStart.FindStringSubmatchIndex(line); m != nil {
+			line = line[m[2]:m[3]] + ":  " + messageAt(line, m[1])
+		}
+		if started {
+			messages = append(messages, line)
+		}
+	}
+	return messages
+}
+
 // severity finds the part of a line after log_line_prefix.
 var severity = regexp.MustCompile(`\b(PANIC|FATAL|ERROR|LOG|WARNING|HINT|DETAIL|CONTEXT):\s+(.*)$`)
 

@@ -45,7 +45,7 @@ func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) erro
 		"--single", "-D", d.Path,
 		// Override the settings that would disturb the recovery.
 		"-c", "synchronous_standby_names=", "-c", "archive_cleanup_command=", "-c", "recovery_end_command=",
-		"-c", "log_destination=stderr", "-c", "log_min_messages=warning",
+		"-c", "log_destination=stderr", "-c", "log_min_messages=warning", "-c", "lc_messages=C",
 		// The checkpoints at the end would otherwise recycle the WAL since the last common checkpoint, which pg_rewind reads.
 		"-c", "wal_keep_size=" + strconv.Itoa(math.MaxInt32),
 	}

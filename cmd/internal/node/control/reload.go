@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
@@ -110,31 +109,60 @@ func (st *StartSettingsStore) retryRejectedReload(a state.Assignment, server pg.
 
 // startOrRevertReloadable calls start. If the server rejects a line that a reload would have applied, for example
 // because it was down during the rollout, start is called again with the last working values.
+//
+// Only a start can check the authentication files, and its log may not show the result. They therefore count as the cause
+// if the server starts without their change.
 func (c *Controller) startOrRevertReloadable(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error,
 ) error {
 	failure := start()
-	startErr := failedStart(failure)
-	if startErr == nil || !errors.Is(startErr.Reason, serverlog.ErrConfiguration) {
+	if c.suspectedReload(a, failure) != nil && failedStart(failure).Reason == nil {
+		failure = start() // the postmaster may have been killed
+	}
+	suspected := c.suspectedReload(a, failure)
+	if suspected == nil {
 		return failure
 	}
+	writeWithout := func(rejected *pgconf.RejectedReload) error {
+		s := c.Settings.Saved()
+		s.RejectedReload = rejected
+		c.Settings.save(s)
+		return c.WriteConfig(ctx, inst, a)
+	}
+	before := c.Settings.Saved().RejectedReload
+	c.env.Log.Error().Err(failure).Msg("PostgreSQL does not start; starting it with the configuration that last worked")
+	if err := writeWithout(suspected); err != nil {
+		return errors.Join(failure, err)
+	}
+	err := start()
+	isUnproven := err != nil && !errors.Is(err, instance.ErrStillStarting) && failedStart(failure).Parameter == ""
+	if isUnproven {
+		return errors.Join(err, writeWithout(before))
+	}
+	return err
+}
+
+// suspectedReload returns the rejection that may repair a failed start, or nil if there is none. It adds the parameter that
+// the error names, or else the authentication files.
+func (c *Controller) suspectedReload(a state.Assignment, failure error) *pgconf.RejectedReload {
+	startErr := failedStart(failure)
+	if startErr == nil {
+		return nil
+	}
+	if hasOtherCause := startErr.Reason != nil && !errors.Is(startErr.Reason, serverlog.ErrConfiguration); hasOtherCause {
+		return nil
+	}
 	cause := pg.ConfigError{Parameter: strings.ToLower(startErr.Parameter)}
-	if slices.ContainsFunc(startErr.Lines, func(line string) bool { return strings.Contains(line, pg.HBAFile) }) {
+	if cause.Parameter == "" {
 		cause.File = pg.HBAFile
 	}
 	s := c.Settings.Saved()
-	before := s.RejectedReload
-	s.RejectedReload = before.With(a, s.LastLoaded, []pg.ConfigError{cause}, failure.Error())
+	suspected := s.RejectedReload.With(a, s.LastLoaded, []pg.ConfigError{cause}, failure.Error())
 	// A retry is pointless if nothing new was rejected, or if no different value is known to work.
-	if s.RejectedReload == before || len(s.RejectedReload.Report(a).Names) == 0 {
-		return failure
+	if suspected == s.RejectedReload || len(suspected.Report(a).Names) == 0 {
+		return nil
 	}
-	c.env.Log.Error().Err(failure).Msg("PostgreSQL rejects a part of its configuration; starting it with the values that last worked")
-	c.Settings.save(s)
-	if err := c.WriteConfig(ctx, inst, a); err != nil {
-		return errors.Join(failure, err)
-	}
-	return start()
+	return suspected
 }
 
 // save is setStartSettings for a change that must take effect even if the disk is full.
