@@ -188,7 +188,12 @@ func stallLimit(rec *state.Record, obs state.Observed) (limit time.Duration, isL
 	if len(rec.Sync.Previous) > 0 {
 		return 0, false // no commit has completed in this term, so the cause has followed the primary
 	}
-	isRejected := func(name string) bool { return obs.Nodes[name].Report.ReceiverError != "" }
+	// A standby is rejected if it reaches the primary's port, but gets no stream.
+	isRejected := func(name string) bool {
+		view := obs.Nodes[name]
+		reachesPort := view.Reachable && view.Report.PathTo(rec.Primary, state.ServiceReplication) == state.PathGood
+		return reachesPort && view.Report.NotStreamingFor > 0
+	}
 	if slices.ContainsFunc(rec.Sync.Target().Members, isRejected) {
 		return rejectedLeases * lease, true
 	}

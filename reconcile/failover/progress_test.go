@@ -54,7 +54,7 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 	blocked := withPaths("b c", "a", state.PathBlocked)
 	briefStall := withStall("b c", 2*time.Second)
 	stall := withStall("b c", 5*time.Second)
-	rejected := withView("b c", func(v *state.NodeView) { v.Report.ReceiverError = "password authentication failed" })
+	rejected := withView("b c", func(v *state.NodeView) { v.Report.NotStreamingFor = 5 * time.Second })
 	quiet := withView("a", func(v *state.NodeView) { v.QuietFor = 5 * time.Second })
 	for _, c := range []struct {
 		rule, spec string
