@@ -85,7 +85,8 @@ func shellOptions(settings map[string]string) string {
 
 const (
 	pollInterval = 5 * time.Millisecond
-	// shutdownTimeout is how long a leftover private server may take to shut down before it is killed.
+	// shutdownTimeout is how long a leftover private server may take to shut down. It is then killed once its checkpoint
+	// has made no progress for as long.
 	shutdownTimeout = time.Minute
 )
 
@@ -112,7 +113,7 @@ func (h *Host) lock(ctx context.Context) (*os.File, error) {
 			switch port := guard.Port(dir); {
 			case port != 0 && port != h.port: // the node's own server
 			case time.Now().After(deadline):
-				_ = guard.KillLeftovers(ctx, dir) // it fails only when ctx is done
+				_ = guard.StopUnguarded(ctx, dir, guard.Fast, shutdownTimeout) // it fails only when ctx is done
 			case port != 0:
 				guard.Signal(dir, guard.Postmaster(dir), syscall.SIGINT)
 			}

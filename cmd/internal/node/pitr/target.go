@@ -15,11 +15,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// archiveTimeout is how long a restore waits for the old primary to archive its last WAL.
+// archiveTimeout is how long a restore waits for the old primary to archive more of its last WAL.
 const archiveTimeout = time.Minute
 
 // AwaitArchivedWAL waits until the repository has the WAL that the primary had written when the restore was requested.
-// After archiveTimeout the restore continues with the available WAL.
+// After archiveTimeout without progress, the restore continues with the available WAL.
 func AwaitArchivedWAL(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource,
 ) error {
@@ -35,16 +35,21 @@ func awaitWindow(ctx context.Context, source state.RestoreSource, find func() (w
 	if source.ArchivedUpTo == 0 {
 		return nil
 	}
-	var err error
-	ended := clock.PollFor(ctx, archiveTimeout, 500*time.Millisecond, func() bool {
-		var window wal.RecoveryWindow
-		window, err = find()
-		return err != nil || window.To >= source.ArchivedUpTo
-	})
-	if !ended {
-		return ctx.Err() // nil after the timeout
+	var reached pg.LSN
+	for advancedAt := time.Now(); time.Since(advancedAt) < archiveTimeout; {
+		window, err := find()
+		if err != nil || window.To >= source.ArchivedUpTo {
+			return err
+		}
+		if window.To > reached {
+			reached = window.To
+			advancedAt = time.Now()
+		}
+		if !clock.Sleep(ctx, 500*time.Millisecond) {
+			return ctx.Err()
+		}
 	}
-	return err
+	return nil
 }
 
 // ResolveTarget returns the target for PostgreSQL and the range of WAL that is available for it. The timeline is the
