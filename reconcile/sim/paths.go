@@ -17,6 +17,8 @@ type pathProbes struct {
 	pending []pendingProbe
 	// changes counts the changes of the quality of a path.
 	changes int
+	// sampleDue is when the meter next gets the host's retransmissions.
+	sampleDue time.Duration
 }
 
 // pendingProbe is a probe whose result is known to the host at a later time on its clock.
@@ -45,6 +47,11 @@ func (h *host) probePaths() {
 		}
 		return hasEnded
 	})
+	if now >= p.sampleDue {
+		h.sampleSegments()
+		p.sampleDue = now + time.Second
+		p.due = now
+	}
 	if now < p.due {
 		return
 	}
@@ -58,6 +65,25 @@ func (h *host) probePaths() {
 		}
 		p.pending = append(p.pending, probe)
 	}
+}
+
+// sampleSegments passes a second of established connections to the meter. It has a few segments on each path that carries
+// commits.
+func (h *host) sampleSegments() {
+	const segments = 5
+	var sent, retransmitted float64
+	for _, path := range readiness.Paths(h.ramd.paths.rec, h.name) {
+		if !path.CarriesCommits && h.name != h.ramd.paths.rec.Primary {
+			continue
+		}
+		for range segments {
+			sent++
+			if h.losesProbe(path.Link) {
+				retransmitted++
+			}
+		}
+	}
+	h.ramd.paths.meter.RecordSegments(h.now(), sent, retransmitted)
 }
 
 // losesProbe decides whether a probe gets no response. The kernel responds even if the host's processes are suspended.

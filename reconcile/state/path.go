@@ -23,6 +23,10 @@ const (
 	PathRefused PathQuality = "refused"
 )
 
+// PathProbeInterval is the longest time between two probes of a path that carries commits or is not good. PathBlocked and
+// PathRefused can outlast their cause by that time.
+const PathProbeInterval = 10 * time.Second
+
 // Poor reports whether the path has a lasting fault.
 func (q PathQuality) Poor() bool { return q == PathLossy || q == PathBlocked }
 
@@ -55,13 +59,17 @@ func (r Report) poorPaths() (count int) {
 // Saturated reports whether a load may be why the node's paths are poor. It would follow a service to another node.
 func (v NodeView) Saturated() bool { return v.Reachable && v.Report.Saturated }
 
-// resolveRefusals returns paths without PathRefused, which is PathBlocked if the service has run for longer than the
-// verdict can be outdated, and otherwise no fault of the path.
-func (rs *Reports) resolveRefusals(rec *Record, paths []PathResult, now time.Time) (resolved []PathResult) {
+// resolvePaths allows for verdicts that may be outdated. PathRefused becomes PathBlocked if the service has run for
+// longer than that, and is otherwise no fault of the path. PathBlocked is only PathSuspect if a load has just ended.
+func (rs *Reports) resolvePaths(rec *Record, paths []PathResult, now time.Time) (resolved []PathResult) {
 	for _, p := range paths {
-		if p.Quality == PathRefused {
-			target := rs.of(rec.Members[p.To])
-			if target == nil || !target.hasServed(p.Service, 3*rec.Timeouts().Detect, now) {
+		target := rs.of(rec.Members[p.To])
+		loadHasEnded := target != nil && !target.latest.Saturated && now.Sub(target.saturatedAt) < PathProbeInterval
+		switch {
+		case p.Quality == PathBlocked && loadHasEnded:
+			p.Quality = PathSuspect
+		case p.Quality == PathRefused:
+			if target == nil || !target.hasServed(p.Service, PathProbeInterval+3*rec.Timeouts().Detect, now) {
 				continue
 			}
 			p.Quality = PathBlocked

@@ -29,7 +29,7 @@ func viewsAfter(t *testing.T, seconds int, edit func(second int, r *state.Report
 
 func TestARefusalIsAFaultOnlyIfTheServerHasRunForAWhile(t *testing.T) {
 	link := state.Link{To: "a", Service: state.ServiceReplication}
-	for startsAt, want := range map[int]state.PathQuality{0: state.PathBlocked, 19: state.PathGood, 20: state.PathGood} {
+	for startsAt, want := range map[int]state.PathQuality{0: state.PathBlocked, 10: state.PathGood, 20: state.PathGood} {
 		views := viewsAfter(t, 20, func(second int, r *state.Report) {
 			if r.Node != "a" {
 				r.Paths = []state.PathResult{{Link: link, Quality: state.PathRefused}}
@@ -39,6 +39,22 @@ func TestARefusalIsAFaultOnlyIfTheServerHasRunForAWhile(t *testing.T) {
 		})
 		if got := views["b"].Report.PathTo(link.To, link.Service); got != want {
 			t.Errorf("the server starts in second %d: got %q, want %q", startsAt, got, want)
+		}
+	}
+}
+
+func TestAPathThatALoadHasBlockedNeedsANewProbe(t *testing.T) {
+	link := state.Link{To: "a", Service: state.ServiceReplication}
+	for endsAt, want := range map[int]state.PathQuality{5: state.PathBlocked, 15: state.PathSuspect} {
+		views := viewsAfter(t, 20, func(second int, r *state.Report) {
+			if r.Node == "a" {
+				r.Saturated = second < endsAt
+			} else {
+				r.Paths = []state.PathResult{{Link: link, Quality: state.PathBlocked}}
+			}
+		})
+		if got := views["b"].Report.PathTo(link.To, link.Service); got != want {
+			t.Errorf("the load ends in second %d: got %q, want %q", endsAt, got, want)
 		}
 	}
 }

@@ -39,6 +39,8 @@ type nodeReports struct {
 	awaitingSince time.Time
 	// serverIdleAt and poolerIdleAt are the last reports after which PostgreSQL and the pooler may not have listened.
 	serverIdleAt, poolerIdleAt time.Time
+	// saturatedAt is the last report with Saturated; zero if none.
+	saturatedAt time.Time
 	// otherSlotAt is the last report in which the server streamed from another host without ram's slot; zero if none.
 	otherSlotAt time.Time
 	// catchUpLSN is NodeView.CatchUpLSN, from a report of the node catchUpWith.
@@ -130,6 +132,9 @@ func (n *nodeReports) add(r Report, at time.Time) {
 	if r.Pooler == nil || r.Pooler.Problem != "" || n.latest.Pooler == nil || r.Pooler.Port != n.latest.Pooler.Port {
 		n.poolerIdleAt = at
 	}
+	if r.Saturated {
+		n.saturatedAt = at
+	}
 	mustReconnect := restarted || r.Serial != n.latest.Serial || r.poorPaths() < n.latest.poorPaths()
 	if mustReconnect || !n.latest.awaitsWAL() || !r.awaitsWAL() {
 		n.awaitingSince = at
@@ -167,7 +172,7 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 		if rs.hasReported(m) {
 			view = rs.Latest(name, now)
 		}
-		view.Report.Paths = rs.resolveRefusals(rec, view.Report.Paths, now)
+		view.Report.Paths = rs.resolvePaths(rec, view.Report.Paths, now)
 		// The time before the primary ran, or accepted writes, does not count against a standby.
 		if primaryRuns {
 			view.NotSentWALFor = min(now.Sub(primary.runningSince), now.Sub(rs.lastSentTo(rec, m)))

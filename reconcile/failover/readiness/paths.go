@@ -58,8 +58,9 @@ func Paths(rec *state.Record, node string) (paths []Path) {
 }
 
 const (
-	// fastProbesPerDetect is the rate of the probes of a path that loses some of them.
-	fastProbesPerDetect = 20
+	// minRun is the least number of probes that make a path blocked. Two may span a long time only because this process
+	// was suspended.
+	minRun = 3
 	// lossWindow and cleanPeriod are multiples of failover.detect. Losses are counted within lossWindow, and are
 	// forgotten after cleanPeriod without one.
 	lossWindow  = 10
@@ -87,9 +88,8 @@ type Probe struct {
 	RoundTrip time.Duration
 }
 
-// Meter decides when the paths of one node are probed, and derives their quality from the results. While all is well,
-// it probes only the paths that carry commits, once per failover.detect. When one of those loses a probe, it probes all
-// paths at the same rate, so that the leader can compare them.
+// Meter decides when the paths of one node are probed, and derives their quality from the results. See pace for the rate
+// of the probes.
 //
 // All times are readings of one monotonic clock (S5). The zero Meter has no paths. It is not safe for concurrent use.
 type Meter struct {
@@ -97,6 +97,13 @@ type Meter struct {
 	paths    []*measuredPath
 	// virtualPoorAt is when the virtual address was last poor on a previous holder, or has lost a probe soon after that.
 	virtualPoorAt time.Time
+	// roundAt is the time of the last regular probes. All paths have them together, so that the end of a fault shows on
+	// all of them at once.
+	roundAt time.Time
+	// retransmittedAt is when this host last retransmitted a segment. heavy has the latest samples of RecordSegments,
+	// newest first; see heavyShare.
+	retransmittedAt time.Time
+	heavy           [keptSamples]bool
 }
 
 // measuredPath is a path with its recent probes.
@@ -108,6 +115,10 @@ type measuredPath struct {
 	quality  state.PathQuality
 	// timelyAt is when the last probe that was not lost was sent, and poorAt the last one that left the path poor.
 	timelyAt, poorAt time.Time
+	// lossAt is when the latest run of lost probes began, and previousLossAt the run before it.
+	lossAt, previousLossAt time.Time
+	// replenishedAt is when the path has all its spare probes again.
+	replenishedAt time.Time
 }
 
 // SetPaths replaces the paths and the timeouts. A path keeps its history unless its address has changed.
@@ -143,43 +154,6 @@ func (m *Meter) find(p Path) *measuredPath {
 // Timeout returns the time after which a probe without a response is lost.
 func (m *Meter) Timeout() time.Duration { return max(m.timeouts.Detect/2, 3*minLateness) }
 
-// TakeDue returns the paths to probe now, and the time until the next one is due. That time is zero if none will be,
-// unless the paths or their quality change. A new path is due at once, which determines its usual round trip.
-func (m *Meter) TakeDue(now time.Time) (due []Path, wait time.Duration) {
-	var shared time.Duration // the interval of all paths while one that carries commits is not good
-	for _, p := range m.paths {
-		if p.CarriesCommits && p.quality != state.PathGood {
-			shared = shorter(shared, m.intervalOf(p))
-		}
-	}
-	for _, p := range m.paths {
-		interval := shorter(shared, m.intervalOf(p))
-		// A path that is nearly due is probed early, so that the process wakes once for all of them.
-		elapsed := interval > 0 && now.Sub(p.lastSent) >= interval/2
-		if elapsed || p.lastSent.IsZero() {
-			due = append(due, p.Path)
-			p.lastSent = now
-		}
-		if interval > 0 {
-			wait = shorter(wait, interval-now.Sub(p.lastSent))
-		}
-	}
-	return due, wait
-}
-
-// intervalOf returns the time between the probes that a path needs for itself, or zero if it needs none.
-func (m *Meter) intervalOf(p *measuredPath) time.Duration {
-	responds := slices.ContainsFunc(p.probes, func(probe Probe) bool { return !probe.Lost })
-	switch {
-	case p.quality != state.PathGood && p.quality != state.PathRefused && responds:
-		return m.timeouts.Detect / fastProbesPerDetect
-	case p.quality != state.PathGood, p.CarriesCommits, p.lastSent.Sub(p.poorAt) < probation:
-		// A host that is down needs only enough probes to notice its return.
-		return m.timeouts.Detect
-	}
-	return 0
-}
-
 // shorter returns the shorter of two intervals, of which zero stands for none.
 func shorter(a, b time.Duration) time.Duration {
 	if a == 0 || b == 0 {
@@ -210,7 +184,11 @@ func (m *Meter) Record(path Path, probe Probe) (changed bool) {
 	}
 	i, _ := slices.BinarySearchFunc(p.probes, probe.Sent, func(q Probe, sent time.Time) int { return q.Sent.Compare(sent) })
 	p.probes = slices.Insert(p.probes, i, probe)
-	p.probes = sentWithin(p.probes, max(lossWindow*m.timeouts.Detect, 2*m.blockedAfter()))
+	if beginsRun := probe.Lost && (i == 0 || !p.probes[i-1].Lost); beginsRun {
+		p.previousLossAt = p.lossAt
+		p.lossAt = probe.Sent
+	}
+	p.probes = sentWithin(p.probes, max(lossWindow*m.timeouts.Detect, 2*m.blockedAfter(), minRun*state.PathProbeInterval))
 
 	before := p.quality
 	p.quality = m.qualityOf(p.probes, before)
@@ -268,8 +246,7 @@ func (m *Meter) endsWith(probes []Probe, matches func(Probe) bool) bool {
 	for i := len(probes) - 1; i >= 0 && matches(probes[i]); i-- {
 		run = probes[i:]
 	}
-	// Two probes may span a long time only because this process was suspended.
-	return len(run) > 2 && run[len(run)-1].Sent.Sub(run[0].Sent) >= m.blockedAfter()
+	return len(run) >= minRun && run[len(run)-1].Sent.Sub(run[0].Sent) >= m.blockedAfter()
 }
 
 // sentWithin returns the probes that were sent at most the given time before the last one.

@@ -22,13 +22,29 @@ type measurement struct {
 	probes    map[string]int      // by node
 }
 
-// measure runs a Meter. network returns the round trip of a probe of the primary at a time, or zero if it is lost.
+// measure runs a Meter. network returns the round trip to the primary at a time, or zero if a packet is lost. It applies
+// to probes, and to ten segments a second on established connections.
 func measure(duration time.Duration, network func(at time.Duration) time.Duration) measurement {
+	return measureApart(duration, network, network)
+}
+
+// measureApart is like measure, but established connections have their own network.
+func measureApart(duration time.Duration, network, established func(at time.Duration) time.Duration) measurement {
 	var meter readiness.Meter
 	meter.SetPaths([]readiness.Path{toPrimary, toStandby}, state.Timeouts{Detect: time.Second, Lease: 5 * time.Second})
 	m := measurement{probes: map[string]int{}}
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	for at := time.Duration(0); at < duration; {
+	for at := time.Duration(0); at < duration; at += 50 * time.Millisecond {
+		if at%time.Second == 0 {
+			const segments = 10
+			lost := 0.0
+			for i := range time.Duration(segments) {
+				if established(at-i*time.Second/segments) == 0 {
+					lost++
+				}
+			}
+			meter.RecordSegments(start.Add(at), segments, lost)
+		}
 		due, _ := meter.TakeDue(start.Add(at))
 		for _, p := range due {
 			m.probes[p.To]++
@@ -43,14 +59,12 @@ func measure(duration time.Duration, network func(at time.Duration) time.Duratio
 		if quality.Poor() && m.poorAt == 0 {
 			m.poorAt = at
 		}
-		_, wait := meter.TakeDue(start.Add(at))
-		at += wait
 	}
 	return m
 }
 
-// faultAt is when the faults of these tests begin.
-const faultAt = 10 * time.Second
+// faultAt is when the faults of these tests begin, which is just after a regular probe.
+const faultAt = 11 * time.Second
 
 // losing returns a network that loses a share of its packets for a time. A probe needs two packets.
 func losing(seed uint64, share float64, duration time.Duration) func(time.Duration) time.Duration {
@@ -66,8 +80,29 @@ func losing(seed uint64, share float64, duration time.Duration) func(time.Durati
 
 func TestOnlyThePathToThePrimaryIsProbedWhileAllIsWell(t *testing.T) {
 	m := measure(time.Minute, losing(1, 0, 0))
-	if m.probes["a"] != 60 || m.probes["c"] != 1 {
-		t.Errorf("got probes %v in a minute, want 60 of the primary and 1 of the standby", m.probes)
+	if m.probes["a"] != 6 || m.probes["c"] != 1 {
+		t.Errorf("got probes %v in a minute, want 6 of the primary and 1 of the standby", m.probes)
+	}
+}
+
+func TestProbesStayBelowTheLimitOfAFirewall(t *testing.T) {
+	sound := losing(1, 0, 0)
+	for name, c := range map[string]struct {
+		probes, established func(time.Duration) time.Duration
+	}{
+		"the host is down":               {losing(1, 1, time.Hour), losing(1, 1, time.Hour)},
+		"it returns":                     {losing(1, 1, 25*time.Second), losing(1, 1, 25*time.Second)},
+		"it stalls once":                 {losing(1, 1, time.Second), losing(1, 1, time.Second)},
+		"other clients use up the limit": {losing(1, 0.3, time.Hour), sound},
+		"other connections retransmit":   {sound, losing(1, 0.005, time.Hour)},
+	} {
+		for duration, limit := range map[time.Duration]int{time.Minute: 22, 10 * time.Minute: 130} {
+			for node, got := range measureApart(duration, c.probes, c.established).probes {
+				if got > limit {
+					t.Errorf("%s: got %d probes of node %s in %s, want at most %d", name, got, node, duration, limit)
+				}
+			}
+		}
 	}
 }
 
@@ -80,7 +115,7 @@ func TestLastingLossMakesAPathPoor(t *testing.T) {
 			if m.poorAt == 0 {
 				t.Errorf("loss %g, seed %d: the path was only %q for %s", share, seed, m.qualities, within)
 			}
-			if m.probes["c"] < 20 {
+			if m.probes["c"] < 4 || m.probes["c"] < m.probes["a"]/2 {
 				t.Errorf("loss %g, seed %d: the other path had only %d probes to compare with", share, seed, m.probes["c"])
 			}
 		}
@@ -89,7 +124,7 @@ func TestLastingLossMakesAPathPoor(t *testing.T) {
 
 func TestAPathIsGoodAgainAfterItsFault(t *testing.T) {
 	for _, share := range []float64{0.2, 1} {
-		m := measure(faultAt+time.Minute+5*time.Second, losing(1, share, time.Minute))
+		m := measure(faultAt+time.Minute+state.PathProbeInterval, losing(1, share, time.Minute))
 		if m.poorAt == 0 || m.qualities[len(m.qualities)-1] != state.PathGood {
 			t.Errorf("loss %g: the path was %q", share, m.qualities)
 		}
@@ -114,7 +149,7 @@ func TestStallsAndRareLossesDoNotMakeAPathPoor(t *testing.T) {
 }
 
 func TestANewDelayMakesAPathPoor(t *testing.T) {
-	m := measure(faultAt+5*time.Second, func(at time.Duration) time.Duration {
+	m := measure(faultAt+state.PathProbeInterval+5*time.Second, func(at time.Duration) time.Duration {
 		if at >= faultAt {
 			return 200 * time.Millisecond
 		}

@@ -15,8 +15,12 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// trafficInterval is the least time between two samples of the host's traffic.
-const trafficInterval = 2 * time.Second
+const (
+	// trafficInterval is the least time between two samples of the host's traffic.
+	trafficInterval = 2 * time.Second
+	// segmentInterval is the time between two samples of its retransmissions.
+	segmentInterval = time.Second
+)
 
 // PathConfig configures a PathMonitor. All fields are required.
 type PathConfig struct {
@@ -58,6 +62,9 @@ func (m *PathMonitor) Run(ctx context.Context) error {
 	var probes sync.WaitGroup
 	defer probes.Wait()
 	var sampledAt time.Time
+	segments := m.sampleSegments(segmentCounts{})
+	tick := time.NewTicker(segmentInterval)
+	defer tick.Stop()
 	for {
 		changed := m.cfg.Changed()
 		rec := m.cfg.Record()
@@ -73,14 +80,13 @@ func (m *PathMonitor) Run(ctx context.Context) error {
 			sampledAt = time.Now()
 			m.sampleTraffic()
 		}
-		if wait == 0 {
-			wait = trafficInterval
-		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
 		case <-m.wake:
+		case <-tick.C:
+			segments = m.sampleSegments(segments)
 		case <-time.After(wait):
 		}
 	}
@@ -105,8 +111,20 @@ func (m *PathMonitor) probe(ctx context.Context, path readiness.Path, timeout ti
 		return
 	}
 	m.cfg.OnChange()
+	m.signal() // the rate of the probes depends on the quality
+}
+
+// Retry makes Run probe the failing paths to a node immediately.
+func (m *PathMonitor) Retry(node string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.meter.Retry(node)
+	m.signal()
+}
+
+func (m *PathMonitor) signal() {
 	select {
-	case m.wake <- struct{}{}: // the rate of the probes depends on the quality
+	case m.wake <- struct{}{}:
 	default:
 	}
 }
@@ -117,6 +135,33 @@ func wasNotSent(err error) bool {
 	lacksFiles := errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 	lacksPorts := errors.Is(err, syscall.EADDRNOTAVAIL)
 	return unresolved || lacksFiles || lacksPorts
+}
+
+// segmentCounts are the TCP counters of a network namespace. The zero value is unknown.
+type segmentCounts struct{ sent, retransmitted float64 }
+
+// sampleSegments records how the counters of this process's network namespace have changed, and returns them. If they
+// cannot be read, it records nothing.
+//
+// See https://docs.kernel.org/networking/snmp_counter.html.
+func (m *PathMonitor) sampleSegments(previous segmentCounts) segmentCounts {
+	self, err := procfs.NewProc(os.Getpid())
+	if err != nil {
+		return previous
+	}
+	snmp, _ := self.Snmp()
+	stats, _ := self.Netstat()
+	if snmp.OutSegs == nil || snmp.RetransSegs == nil || stats.TCPSynRetrans == nil {
+		return previous
+	}
+	// Requests for new connections do not count, because a firewall may have dropped them.
+	now := segmentCounts{sent: *snmp.OutSegs, retransmitted: *snmp.RetransSegs - *stats.TCPSynRetrans}
+	if previous != (segmentCounts{}) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.meter.RecordSegments(time.Now(), now.sent-previous.sent, now.retransmitted-previous.retransmitted)
+	}
+	return now
 }
 
 // sampleTraffic records the counters of this process's network namespace. If they cannot be read, the host does not count

@@ -98,6 +98,7 @@ func (m *membership) announceServer(ctx context.Context) {
 
 func (m *membership) retryLinks(_ context.Context, to string) (struct{}, error) {
 	m.links.Retry(to)
+	m.paths.Retry(to)
 	return struct{}{}, nil
 }
 
