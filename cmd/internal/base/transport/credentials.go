@@ -32,6 +32,8 @@ type Credentials struct {
 	files     func() CertificateFiles
 	fromFiles loadedCertificate
 
+	refusals refusals
+
 	mu    sync.Mutex // guards known
 	known []issuer   // one per secret; the elements are immutable
 }
@@ -171,7 +173,18 @@ func (c *Credentials) verify(issuers []issuer, certs []*x509.Certificate) (m Mem
 
 // DialMember connects to the ramd of a node and authenticates it before any data is sent: while a ramd is stopped, any
 // user of its host can listen on its port. A failed handshake returns an *AuthenticationError.
+//
+// While an address keeps refusing connections, DialMember mostly returns that error without an attempt; see Streak.
 func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Conn, error) {
+	if err := c.refusals.current(node, addr); err != nil {
+		return nil, err
+	}
+	conn, err := c.dialMember(ctx, addr, node)
+	c.refusals.record(node, addr, err)
+	return conn, err
+}
+
+func (c *Credentials) dialMember(ctx context.Context, addr, node string) (net.Conn, error) {
 	issuers, err := c.issuers()
 	if err != nil {
 		return nil, err
@@ -290,6 +303,7 @@ func (c *Credentials) serverConfig(verified func(m Member, ca string)) (*tls.Con
 			if err != nil {
 				return err
 			}
+			c.refusals.forget(m.Node)
 			verified(m, ca)
 			return nil
 		},

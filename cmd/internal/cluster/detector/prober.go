@@ -20,6 +20,11 @@ type Prober struct {
 	mu      sync.Mutex // guards the fields below, and those of the probe
 	closed  bool
 	current *probe // the running probe, or nil
+	// last is the latest probe that the server has answered or refused, and streak the series of those with its result.
+	// requestedAt is when a result was last requested.
+	last        *probe
+	streak      transport.Streak
+	requestedAt time.Time
 }
 
 // AwaitFunc is like AwaitPostgres, for one host:port.
@@ -60,6 +65,11 @@ func (p *Prober) Probe(ctx context.Context, address string, timeout time.Duratio
 	if current == nil {
 		return false
 	}
+	select {
+	case <-current.done:
+		return current.responded
+	default:
+	}
 	var notBefore time.Time
 	if time.Since(p.failureTime(current)) > timeout {
 		// The result is requested late, probably because the whole network has stalled and has just returned. The
@@ -91,11 +101,23 @@ func (p *Prober) failureTime(of *probe) time.Time {
 func (p *Prober) StartProbe(address string, timeout time.Duration) { p.start(address, timeout) }
 
 // start returns the running probe of the server, after starting one if necessary. It returns nil after Close.
+//
+// Heartbeats are missing for as long as the primary's ramd is down. To spare a firewall's limit on new connections, start
+// then returns the last probe while its streak holds.
 func (p *Prober) start(address string, timeout time.Duration) *probe {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return nil
+	}
+	// A pause of the requests shows that a heartbeat has arrived, so this silence may have another cause.
+	continues := p.last != nil && p.last.address == address && time.Since(p.requestedAt) <= timeout/2
+	p.requestedAt = time.Now()
+	if !continues {
+		p.streak = transport.Streak{}
+	}
+	if p.streak.Holds() {
+		return p.last
 	}
 	// This covers the longest call of Probe.
 	lifetime := 2*timeout + timeout/4
@@ -145,12 +167,21 @@ func (p *Prober) finish(ended *probe, responded bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	ended.cancel()
-	ended.unused.Stop()
+	wasAwaited := ended.unused.Stop()
 	ended.responded = responded
 	close(ended.done)
-	if p.current == ended {
-		p.current = nil
+	if p.current != ended {
+		return
 	}
+	p.current = nil
+	if !wasAwaited {
+		return // it was canceled, and has no result
+	}
+	if p.last != nil && p.last.responded != responded {
+		p.streak = transport.Streak{}
+	}
+	p.last = ended
+	p.streak.Extend()
 }
 
 // encryptionRequest is a GSSENCRequest. The postmaster forks, and its child responds with one byte. This shows that the

@@ -128,3 +128,28 @@ func TestCloseCancelsProbes(t *testing.T) {
 		}
 	})
 }
+
+func TestALongSilenceOfRamdCausesFewConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var connections atomic.Int32
+		var refuses atomic.Bool
+		p := NewProber(func(context.Context, string, func()) bool {
+			connections.Add(1)
+			return !refuses.Load()
+		})
+		defer p.Close()
+		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(timeout / 4) {
+			if responded, _ := timedProbe(p); !responded {
+				t.Fatalf("no response after %s", time.Since(began))
+			}
+		}
+		if got := connections.Load(); got > 15 {
+			t.Errorf("got %d connections in a minute, want at most 15", got)
+		}
+		time.Sleep(timeout / 2) // heartbeats arrive
+		refuses.Store(true)
+		if responded, _ := timedProbe(p); responded {
+			t.Error("the next silence has used an earlier response")
+		}
+	})
+}

@@ -18,10 +18,10 @@ const (
 	// Interval is the time between two checks of a link that works.
 	Interval = time.Minute
 	// A failed link is retried after retryDelay. After fastRetries failures in a row, slowRetryDelay applies, because
-	// the other end may log each attempt.
+	// the other end may log each attempt, and a firewall may limit new connections.
 	retryDelay     = 2 * time.Second
 	slowRetryDelay = 10 * time.Second
-	fastRetries    = 30
+	fastRetries    = 3
 	// settleDelay is the time from a change of either end to the next check. The change has usually been applied by
 	// then, and a failover does not compete with the checks for the CPU.
 	settleDelay = 2 * time.Second

@@ -66,6 +66,7 @@ func TestChecker(t *testing.T) {
 		broken.Store(true)
 		c.CheckNow(t.Context(), []state.Link{link})
 		expect("CheckNow is conclusive", 0, 2, "refused")
+		expect("a lasting failure is retried slowly", time.Minute, 7, "refused")
 		broken.Store(false)
 		c.Retry("b")
 		expect("a node that has started is checked at once", 0, 1, "")
