@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
@@ -32,6 +33,8 @@ type Monitor struct {
 	requirements atomic.Pointer[requirementsByDatabase]
 	// probeSession is the idle session of WriteProbe, or nil.
 	probeSession atomic.Pointer[probeSession]
+	// flushes has the write of FlushDisks that is in progress.
+	flushes singleflight.Group
 }
 
 // cachedSession caches one session with the server and the results of slow queries. Its fields are guarded by busy.

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
@@ -106,4 +108,36 @@ func (mon *Monitor) closeProbeSession() {
 	if kept := mon.probeSession.Swap(nil); kept != nil {
 		session.Close(kept.conn)
 	}
+}
+
+// flushFile is the name of the files of FlushDisks. Base backups and pg_rewind omit files with this prefix.
+const flushFile = "pgsql_tmp.ram"
+
+// FlushDisks writes, flushes and removes a small file in the data directory and in pg_wal. It needs no response from the
+// server, and so tells a stalled disk from a server that hangs. If ctx is done first, the write continues, and later calls
+// wait for it. It returns guard.ErrNotRunning without a postmaster, because the directory may then be about to be replaced.
+func (mon *Monitor) FlushDisks(ctx context.Context) error {
+	done := mon.flushes.DoChan(flushFile, func() (any, error) { return nil, mon.flushDisks() })
+	select {
+	case result := <-done:
+		return result.Err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (mon *Monitor) flushDisks() error {
+	if guard.Postmaster(mon.cfg.DataDir) == 0 {
+		return guard.ErrNotRunning
+	}
+	for _, dir := range []string{"pg_wal", "."} {
+		path := filepath.Join(mon.cfg.DataDir, dir, flushFile)
+		if err := mon.dir.User.WriteFile(path, []byte("\n")); err != nil {
+			return err
+		}
+		if err := mon.dir.User.Remove(path); err != nil {
+			return err
+		}
+	}
+	return nil
 }

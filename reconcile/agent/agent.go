@@ -98,6 +98,8 @@ type Config struct {
 	// FollowWAL carries out the part of an assignment in which ramd itself receives or relays WAL. ctx is done when the
 	// assignment is replaced. It may be nil.
 	FollowWAL func(ctx context.Context, a state.Assignment)
+	// FlushDisks performs a test write to the server's disks, and returns when ctx is done at the latest. It may be nil.
+	FlushDisks func(ctx context.Context) error
 	// AddToReport adds further information about the host to a report. It may be nil.
 	AddToReport func(*state.Report)
 	// ExpireChecks makes the next Host.Observe repeat the checks whose results it otherwise reuses. It is called for each
@@ -181,6 +183,7 @@ type Agent struct {
 	leaseMu sync.Mutex
 	lease   liveness.Lease
 
+	disks          liveness.DiskWatch
 	latestTimeouts latestTimeouts
 	clock          activeClock
 	background     sync.WaitGroup // requests to voters, jobs, and watchServer

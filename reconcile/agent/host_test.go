@@ -42,6 +42,8 @@ type host struct {
 	errs      map[nodeplan.ActionKind]error
 	blocking  map[nodeplan.ActionKind]bool
 	durations map[nodeplan.ActionKind]time.Duration
+	// flushDisks is agent.Config.FlushDisks.
+	flushDisks func(context.Context) error
 	// noLease makes all voters but one reject the lease.
 	noLease bool
 	// leaseEnd is when the lease expires. expired is set if that happened during an action.
@@ -228,7 +230,8 @@ func run(t *testing.T, h *host, l *leader, test func(a *agent.Agent)) {
 		h.exited = make(chan struct{}, 1) // it must be created inside the synctest bubble
 		a := agent.New(agent.Config{
 			Name: "b", Incarnation: "1", Host: h, Voters: voters{h}, Timeouts: h.timeouts, Leader: l,
-			Record: func() *state.Record { return &state.Record{} }, Logger: zerolog.Nop(), Interval: time.Second,
+			FlushDisks: h.flushDisks,
+			Record:     func() *state.Record { return &state.Record{} }, Logger: zerolog.Nop(), Interval: time.Second,
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)

@@ -96,7 +96,7 @@ func (a *Agent) isPrimary() bool {
 }
 
 // renewLease sends one heartbeat and passes the new expiry time to the Host. It withholds the renewal while PostgreSQL
-// is unresponsive, so that the lease of such a primary expires.
+// is unresponsive, so that the lease of such a primary expires, unless it waits for its disks.
 func (a *Agent) renewLease(ctx context.Context) {
 	a.mu.Lock()
 	term, granted := nodeplan.LeaseTerm(a.assignment, a.rejected)
@@ -106,7 +106,11 @@ func (a *Agent) renewLease(ctx context.Context) {
 	if !granted {
 		return // the assignment has just changed
 	}
-	hangs := unresponsive > a.timeouts().Lease
+	if unresponsive > 0 {
+		a.testDisks(ctx)
+	}
+	lease := a.timeouts().Lease
+	hangs := unresponsive > lease && !a.disks.Stalled(time.Now(), lease)
 	var guardErr error
 	if needed && !hangs {
 		guardErr = a.delegateLease(ctx, term)
@@ -124,6 +128,17 @@ func (a *Agent) renewLease(ctx context.Context) {
 		a.cfg.Logger.Debug().Err(guardErr).Uint64("term", term).
 			Msg("could not pass the lease to the guard; retrying at the next heartbeat")
 	}
+}
+
+// testDisks times a write to the server's disks, if one is due. It returns immediately.
+func (a *Agent) testDisks(ctx context.Context) {
+	if a.cfg.FlushDisks == nil || !a.disks.Begin(time.Now()) {
+		return
+	}
+	a.background.Go(func() {
+		_ = a.cfg.FlushDisks(ctx) // a disk that returns an error has not stalled
+		a.disks.End(time.Now(), a.timeouts().Lease)
+	})
 }
 
 // passLease passes a lease that the voters have granted to the Host.

@@ -18,6 +18,7 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 			a.beginProbe()
 			probeCtx, cancel := context.WithTimeout(ctx, max(a.timeouts().Lease, time.Second))
 			err := a.cfg.Host.Probe(probeCtx)
+			timedOut := errors.Is(probeCtx.Err(), context.DeadlineExceeded)
 			cancel()
 			hangs := err != nil && !errors.Is(err, ErrNoConnection)
 			if err == nil {
@@ -29,6 +30,9 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 			}
 			// A failed connection is no evidence of a hang, so it also ends the time without a response.
 			a.recordProbe(!hangs)
+			if timedOut && ctx.Err() == nil {
+				continue // during a pause, a server that has recovered would still count as unresponsive
+			}
 		} else {
 			// There is no primary that could be unresponsive.
 			a.recordProbe(true)

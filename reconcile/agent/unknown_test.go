@@ -1,12 +1,15 @@
 package agent_test
 
 import (
+	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
@@ -252,6 +255,45 @@ func TestAnObservationKeepsTheStampWithWhichItBegan(t *testing.T) {
 		synctest.Wait() // no time passes, and the host is unchanged
 		if r := l.lastReport(); r.Serial != 2 || r.Epoch != next.Epoch || r.PendingSerial != 0 {
 			t.Errorf("the leader has serial %d, epoch %v, pending serial %d", r.Serial, r.Epoch, r.PendingSerial)
+		}
+	})
+}
+
+func TestAnUnresponsivePrimaryKeepsItsLeaseOnlyWhileItsDisksStall(t *testing.T) {
+	assigned := primary(1)
+	assigned.Grant.StartPermit = 1
+	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: assigned}}
+	h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1}
+	h.probeErr = errors.New("timeout")
+	var recovered atomic.Bool
+	h.flushDisks = func(ctx context.Context) error {
+		clock.Poll(ctx, 100*time.Millisecond, recovered.Load)
+		return nil
+	}
+	hasLease := func() bool {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		return h.leaseEnd.After(time.Now())
+	}
+	run(t, h, l, func(*agent.Agent) {
+		wait(time.Second)
+		h.mu.Lock()
+		h.state.Server.PID = 1 // only a known postmaster gets a lease
+		h.mu.Unlock()
+		for second := range 120 {
+			wait(time.Second)
+			if !hasLease() {
+				t.Fatalf("the lease has expired in second %d of the stall", second)
+			}
+		}
+		recovered.Store(true)
+		wait(timeouts().Lease * 3 / 2)
+		if !hasLease() {
+			t.Error("the server had no time to respond after the stall")
+		}
+		wait(timeouts().Lease)
+		if hasLease() {
+			t.Error("a server that hangs on working disks keeps its lease")
 		}
 	})
 }

@@ -112,6 +112,15 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	if next := replaceAdoptedPrimary(rec, obs); next != (NextAction{}) {
 		return next
 	}
+	sendsHeartbeats := obs.Primary.SinceContact <= rec.Spec.Failover.Detect.Std()
+	if obs.Primary.StandbyDisksStalled && sendsHeartbeats && !dead {
+		// A failover could not complete before the disks return, and would then kill a primary that works again.
+		next := NextAction{ProbePrimary: liveness.ShouldProbe(rec, obs)}
+		if failure != "" {
+			next.WaitingFor = failure + "; the disks of the standbys have stalled too: check the storage of the hosts"
+		}
+		return next
+	}
 	if failure == "" {
 		next := replaceRunningPrimary(rec, obs)
 		next.ProbePrimary = liveness.ShouldProbe(rec, obs)

@@ -185,3 +185,23 @@ func TestAStaleObservationIsNoEvidenceButTheAgentsTimersAre(t *testing.T) {
 		})
 	}
 }
+
+func TestAStallOfAllDisksDelaysOnlyTheFailoverFromALivePrimary(t *testing.T) {
+	for _, c := range []struct {
+		rule, seen string
+		health     state.PrimaryHealth
+		begins     bool
+	}{
+		{"only the primary stalls", "", state.PrimaryHealth{}, true},
+		{"all disks stall", "", state.PrimaryHealth{StandbyDisksStalled: true}, false},
+		{"its server exits meanwhile", "a stopped", state.PrimaryHealth{StandbyDisksStalled: true}, true},
+		{"its host is lost", "", state.PrimaryHealth{StandbyDisksStalled: true, SinceContact: time.Minute}, true},
+	} {
+		s := newCluster(t, "a b c", c.seen)
+		withView("a", func(v *state.NodeView) { v.Report.UnresponsiveFor = time.Minute })(s)
+		s.obs.Primary = c.health
+		if next := failover.Decide(s.rec, s.obs); (next.Begin != nil) != c.begins {
+			t.Errorf("%s: got %+v, want a failover: %t", c.rule, next, c.begins)
+		}
+	}
+}

@@ -52,6 +52,9 @@ type Config struct {
 	// Push sends a new assignment to its node immediately. It must not block. If the push fails, the node receives the
 	// assignment in the response to its next report.
 	Push func(node string, a state.Assignment)
+	// FlushDisks performs a test write to the disks of a data node, and returns when ctx is done at the latest. It may be
+	// nil.
+	FlushDisks func(ctx context.Context, node string) error
 	// PushEpoch sends the epoch of a barrier to a node immediately. It must not block. If it is nil or fails, the node
 	// receives the epoch in the response to its next report.
 	PushEpoch func(node string, epoch state.Epoch)

@@ -66,7 +66,7 @@ const leaderlessPeriod = 10 * time.Second
 func (l *Leader) Run(ctx context.Context) error {
 	began := time.Now()
 	o := &observer{
-		id: rand.Text(), peers: l.cfg.Peers, changed: make(chan struct{}, 1),
+		id: rand.Text(), peers: l.cfg.Peers, changed: make(chan struct{}, 1), slow: make(chan struct{}, 1),
 		reports: state.Reports{Since: began, UnreachableAfter: l.cfg.UnreachableAfter},
 	}
 	l.observer.Store(o)
@@ -80,6 +80,9 @@ func (l *Leader) Run(ctx context.Context) error {
 		Leader: l, limiter: newLimiter(maxStepDelay), restarts: newLimiter(maxRestartDelay), observer: o, began: began,
 	}
 	defer lead.calls.Wait()
+	if l.cfg.FlushDisks != nil {
+		o.calls.Go(func() { l.watchDisks(ctx, o) })
+	}
 	ticker := time.NewTicker(l.cfg.Interval)
 	defer ticker.Stop()
 	for planToo := true; ; {

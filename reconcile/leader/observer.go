@@ -37,6 +37,9 @@ type observer struct {
 	// id and epoch are the fields of the latest state.Epoch.
 	id    string
 	epoch atomic.Uint64
+	// slow receives a value for a report whose server is slow to respond, and disks has the resulting tests; see watchDisks.
+	slow  chan struct{}
+	disks liveness.DiskWatch
 
 	mu      sync.Mutex // guards the fields below
 	reports state.Reports
@@ -61,6 +64,12 @@ func (o *observer) add(r state.Report, at time.Time) {
 	before := o.reports.Latest(r.Node, at)
 	o.reports.Add(r, at)
 	o.mu.Unlock()
+	if isSlow(r) {
+		select {
+		case o.slow <- struct{}{}:
+		default:
+		}
+	}
 	if !before.Reachable || state.Significant(before.Report, r) {
 		o.wake()
 	}
@@ -78,6 +87,7 @@ func (o *observer) observed(rec *state.Record) (obs state.Observed) {
 		obs.Primary = o.monitor.Health(rec, now, sinceContact, lsn)
 		o.mu.Unlock()
 	}
+	obs.Primary.StandbyDisksStalled = o.disks.Stalled(now, rec.Timeouts().Lease)
 	return obs
 }
 

@@ -405,3 +405,12 @@ func (m *Manager) Probe(ctx context.Context) error {
 	}
 	return fmt.Errorf("%w: %w", agent.ErrNoConnection, err)
 }
+
+// FlushDisks is instance.Monitor.FlushDisks. It returns an error if no server has been opened.
+func (m *Manager) FlushDisks(ctx context.Context) error {
+	inst := m.Server.Opened()
+	if inst == nil {
+		return errors.New("this node has no server yet")
+	}
+	return inst.Monitor.FlushDisks(ctx)
+}

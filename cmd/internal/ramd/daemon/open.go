@@ -120,6 +120,7 @@ func (m *membership) openLeader(ctx context.Context) {
 	m.leader.Leader = leader.New(leader.Config{
 		Name: name, Store: m.store, Group: statestore.NewGroup(m.raft), Logger: m.logs.Component(logs.Leader),
 		PrepareShutdown: newCheckpointer(m).prepareShutdown,
+		FlushDisks:      m.diskFlusher(),
 		PushEpoch:       m.epochPusher(ctx),
 		Push:            m.pusher(ctx), Peers: m.voter, Poolers: m.poolers, UnreachableAfter: reportTimeout, Interval: reportInterval,
 	})
@@ -147,6 +148,20 @@ func (m *membership) epochPusher(ctx context.Context) func(node string, epoch st
 			defer cancel()
 			_, _ = enterEpoch(ctx, node, epoch) // the response to the node's next report has the epoch too
 		})
+	}
+}
+
+// diskFlusher returns leader.Config.FlushDisks.
+func (m *membership) diskFlusher() func(ctx context.Context, node string) error {
+	flush := remote(m, "flush-disks", func(ctx context.Context, _ struct{}) (struct{}, error) {
+		if m.host == nil {
+			return struct{}{}, errors.New("this ramd was started as a witness")
+		}
+		return struct{}{}, m.host.FlushDisks(ctx)
+	})
+	return func(ctx context.Context, node string) error {
+		_, err := flush(ctx, node, struct{}{})
+		return err
 	}
 }
 
@@ -283,6 +298,7 @@ func (m *membership) openAgent(host hostfile.Host) {
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,
 		})
 		cfg.Host, cfg.JobRunner = m.host, m.host.Jobs
+		cfg.FlushDisks = m.host.FlushDisks
 		cfg.ExpireChecks = m.host.ExpireChecks
 		m.spool = witness.NewSpool(store, witness.Relay{Instance: m.host.Server.Instance, Dial: m.fetchWAL, Logger: cfg.Logger})
 		cfg.FollowWAL = m.spool.Follow
