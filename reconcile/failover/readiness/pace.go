@@ -40,8 +40,8 @@ const (
 	lastingSamples = 3
 )
 
-// RecordSegments records how many segments the established TCP connections of this host have sent and retransmitted since
-// the previous call. It must be called about once a second.
+// RecordSegments records how many segments the established TCP connections of this host have sent since the previous call,
+// and how many needed a retransmission in either direction. It must be called about once a second.
 func (m *Meter) RecordSegments(now time.Time, sent, retransmitted float64) {
 	if retransmitted > 0 {
 		m.retransmittedAt = now

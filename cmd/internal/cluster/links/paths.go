@@ -151,11 +151,13 @@ func (m *PathMonitor) sampleSegments(previous segmentCounts) segmentCounts {
 	}
 	snmp, _ := self.Snmp()
 	stats, _ := self.Netstat()
-	if snmp.OutSegs == nil || snmp.RetransSegs == nil || stats.TCPSynRetrans == nil {
+	if snmp.OutSegs == nil || snmp.RetransSegs == nil || stats.TCPSynRetrans == nil || stats.TCPOFOQueue == nil {
 		return previous
 	}
 	// Requests for new connections do not count, because a firewall may have dropped them.
 	now := segmentCounts{sent: *snmp.OutSegs, retransmitted: *snmp.RetransSegs - *stats.TCPSynRetrans}
+	// A segment that arrives out of order shows that the other end must retransmit.
+	now.retransmitted += *stats.TCPOFOQueue
 	if previous != (segmentCounts{}) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
