@@ -32,7 +32,7 @@ const (
 	fastProbesPerDetect = 20
 	// A sample is heavy if the host has retransmitted heavyShare of its segments. It loses packets if lossySamples of the
 	// latest keptSamples are heavy. A peer that is down causes fewer, because TCP backs off.
-	heavyShare                = 0.03
+	heavyShare                = 0.005
 	lossySamples, keptSamples = 10, 20
 	// One stall is no reason for paceFast. That needs a second loss within repeatedWithin, or lastingSamples heavy ones in
 	// a row.
