@@ -64,7 +64,7 @@ cluster "orders" {
   failover {
     automatic = true
     detect    = "1s" # the primary is suspected after being unreachable for this long
-    lease     = "5s" # an isolated primary stops within this time
+    lease     = "5s" # an isolated primary is out of service after this time
   }
 
   # Credentials come from the environment or from the platform, never from the spec.

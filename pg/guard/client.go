@@ -162,7 +162,7 @@ func (c *Client) KillTree(ctx context.Context) error {
 }
 
 // Renew extends the lease: the server may run as the primary of term for ttl from the time of this call. A server
-// without a lease acquires one, a suspended server is resumed, and a delegation ends. The guard kills the server when
+// without a lease acquires one, and a delegation ends. The guard kills the server when
 // the lease expires. It may reject the renewal with ErrStaleTerm, ErrLate or ErrEnded, or with ErrUnknownOp if it
 // predates leases. After any other error it is unknown whether the lease was renewed.
 func (c *Client) Renew(ctx context.Context, term uint64, ttl time.Duration) error {
@@ -170,14 +170,21 @@ func (c *Client) Renew(ctx context.Context, term uint64, ttl time.Duration) erro
 	return err
 }
 
-// RenewSuspendable is like Renew, but the guard suspends the server when the lease expires. A guard that is too old for
-// that gets an ordinary renewal.
-func (c *Client) RenewSuspendable(ctx context.Context, term uint64, ttl time.Duration) error {
-	r := request{Op: opRenewSuspendable, Term: term, TTLMS: ttl.Milliseconds(), SentNS: int64(clock.SinceBoot())}
-	_, err := c.call(ctx, r)
-	if errors.Is(err, ErrUnknownOp) {
-		r.Op = opRenew
+// RenewWith is like Renew, but with a policy. An older guard gets the part of the policy that it supports, and so fences
+// the server earlier.
+func (c *Client) RenewWith(ctx context.Context, term uint64, ttl time.Duration, policy Policy) (err error) {
+	if !policy.Delegable {
+		return c.Renew(ctx, term, ttl)
+	}
+	r := request{
+		Term: term, TTLMS: ttl.Milliseconds(), SentNS: int64(clock.SinceBoot()), TimeoutMS: policy.Grace.Milliseconds(),
+	}
+	for _, op := range []string{opRenewWithGrace, opRenewDelegable, opRenew} {
+		r.Op = op
 		_, err = c.call(ctx, r)
+		if !errors.Is(err, ErrUnknownOp) {
+			break
+		}
 	}
 	return err
 }

@@ -4,7 +4,9 @@ import (
 	"encoding/json"
 	"net"
 	"path/filepath"
+	"slices"
 	"testing"
+	"time"
 )
 
 // A response that was sent before the event may arrive after it.
@@ -73,6 +75,48 @@ func TestStopSucceedsIfTheGuardExitsBeforeItResponds(t *testing.T) {
 		}
 		if err := stop(c); err != nil {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestAnOlderGuardGetsTheRenewalThatItSupports(t *testing.T) {
+	// The first operation of each version is the one to use.
+	for version, supported := range map[string][]string{"0.1": {"renew"}, "0.2": {"renew_suspendable", "renew"}} {
+		socket := filepath.Join(t.TempDir(), "guard.sock")
+		listener, err := net.Listen("unix", socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer listener.Close()
+		executed := make(chan request, len(supported))
+		go func() {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			defer conn.Close()
+			in, out := json.NewDecoder(conn), json.NewEncoder(conn)
+			_ = out.Encode(message{Event: eventHello, Status: &Status{State: Running}})
+			for r := (request{}); in.Decode(&r) == nil; {
+				response := message{ID: r.ID, Status: &Status{State: Running}}
+				if slices.Contains(supported, r.Op) {
+					executed <- r
+				} else {
+					response.Error = &Error{Code: CodeUnknownOp}
+				}
+				_ = out.Encode(response)
+			}
+		}()
+		c, err := Connect(t.Context(), socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if err := c.RenewWith(t.Context(), 1, time.Second, Policy{Delegable: true, Grace: time.Hour}); err != nil {
+			t.Fatalf("version %s: %v", version, err)
+		}
+		if got := <-executed; got.Op != supported[0] || got.TTLMS != 1000 || len(executed) > 0 {
+			t.Errorf("version %s: got %+v, want only %s for a second", version, got, supported[0])
 		}
 	}
 }

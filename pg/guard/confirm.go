@@ -25,8 +25,14 @@ type Login struct {
 	Database  string `json:"database"`
 	// Settings are the parameters of the session. They must include synchronous_commit = local.
 	Settings map[string]string `json:"settings,omitempty"`
-	// Successors is zero if they are unknown. Those of an earlier request then remain.
+	// Successors is ignored.
 	Successors Successors `json:"successors,omitzero"`
+}
+
+// Successors is sent by a ramd of version 0.2. It is decoded only so that it is not reported as an unknown field.
+type Successors struct {
+	Servers  []pg.Conninfo `json:"servers,omitempty"`
+	Password string        `json:"password,omitempty"`
 }
 
 func (l Login) connect(ctx context.Context) (*pgx.Conn, error) {
@@ -51,25 +57,12 @@ type confirmer struct {
 	login  atomic.Pointer[Login] // never nil
 	ttl    time.Duration
 	logger zerolog.Logger
-	// awaited is the write that the standbys have yet to confirm, or nil.
-	awaited atomic.Pointer[write]
-	// latest is the last write, unless its commit needed no standby; or nil. Only run uses it.
-	latest *write
 	// confirmed receives the time before each confirmed write, on CLOCK_BOOTTIME.
 	confirmed chan time.Duration
-	// backend is the process ID of the session, or zero.
-	backend atomic.Uint32
-	cancel  context.CancelFunc
-	// validUntil is when confirmations cease to renew the lease, on CLOCK_BOOTTIME; zero for never. The session stays
-	// open afterwards, because a suspended server would accept no other. Only the guard's loop uses validUntil.
+	cancel    context.CancelFunc
+	// validUntil is when confirmations cease to renew the lease, on CLOCK_BOOTTIME; zero for never. Only the guard's
+	// loop uses it.
 	validUntil time.Duration
-}
-
-// write is a WAL record of a confirmer.
-type write struct {
-	began    time.Duration // on CLOCK_BOOTTIME
-	system   int64         // PostgreSQL shows the identifier as a signed number in SQL
-	timeline pg.Timeline
 }
 
 // startConfirmer returns a confirmer that runs until stop is called. ttl is the duration of the leases that it renews.
@@ -78,11 +71,10 @@ func startConfirmer(login Login, ttl time.Duration, logger zerolog.Logger) *conf
 	c := &confirmer{ttl: ttl, logger: logger, confirmed: make(chan time.Duration), cancel: cancel}
 	c.login.Store(&login)
 	go c.run(ctx)
-	go c.watchSuccessors(ctx)
 	return c
 }
 
-// stop accepts a nil receiver, as do confirmations and usesBackend.
+// stop accepts a nil receiver, as does confirmations.
 func (c *confirmer) stop() {
 	if c != nil {
 		c.cancel()
@@ -96,16 +88,9 @@ func (c *confirmer) confirmations() <-chan time.Duration {
 	return c.confirmed
 }
 
-func (c *confirmer) usesBackend(pid int) bool { return c != nil && int(c.backend.Load()) == pid }
-
-// update replaces the login for future connections. A ramd that has just started may know neither the password nor the
-// successors.
+// update replaces the login for future connections. A ramd that has just started may not have the password.
 func (c *confirmer) update(login Login) {
-	previous := c.login.Load()
-	login.Password = cmp.Or(login.Password, previous.Password)
-	if len(login.Successors.Servers) == 0 {
-		login.Successors = previous.Successors
-	}
+	login.Password = cmp.Or(login.Password, c.login.Load().Password)
 	c.login.Store(&login)
 }
 
@@ -123,8 +108,6 @@ func (c *confirmer) run(ctx context.Context) {
 	logged := ""
 	for {
 		err := c.runSession(ctx)
-		// The server may be in crash recovery. Without renewals it would be suspended before it accepts another session.
-		c.awaited.Store(c.latest)
 		if !clock.Sleep(ctx, c.pollInterval()) {
 			return
 		}
@@ -142,12 +125,9 @@ func (c *confirmer) runSession(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	c.awaited.Store(nil) // a write that hangs renews nothing
-	c.backend.Store(conn.PgConn().PID())
-	defer c.backend.Store(0)
 	for {
 		began := clock.SinceBoot() // before the write (S5)
-		if err := c.awaitConfirmedWrite(ctx, conn, began); err != nil {
+		if err := c.awaitConfirmedWrite(ctx, conn); err != nil {
 			return err
 		}
 		c.report(ctx, began)
@@ -159,17 +139,12 @@ func (c *confirmer) runSession(ctx context.Context) error {
 
 // awaitConfirmedWrite writes a WAL record, and waits until as many synchronous standbys have flushed it as a commit
 // needs. A synchronous commit would prove less, because it also returns if it is canceled or no standby is required.
-func (c *confirmer) awaitConfirmedWrite(ctx context.Context, conn *pgx.Conn, began time.Duration) error {
+func (c *confirmer) awaitConfirmedWrite(ctx context.Context, conn *pgx.Conn) error {
 	var written string
-	w := write{began: began}
-	// The name of a WAL segment begins with its timeline.
-	err := conn.QueryRow(ctx, `SELECT lsn::text, system_identifier,
-		('x' || left(pg_walfile_name(lsn), 8))::bit(32)::bigint
-		FROM pg_logical_emit_message(true, 'ram', '') lsn, pg_control_system()`).Scan(&written, &w.system, &w.timeline)
+	err := conn.QueryRow(ctx, `SELECT pg_logical_emit_message(true, 'ram', '')::text`).Scan(&written)
 	if err != nil {
 		return fmt.Errorf("write a WAL record: %w", err)
 	}
-	defer c.awaited.Store(nil)
 	for clock.Sleep(ctx, c.pollInterval()) {
 		var setting string
 		var flushed []string
@@ -183,12 +158,8 @@ func (c *confirmer) awaitConfirmedWrite(ctx context.Context, conn *pgx.Conn, beg
 			return err
 		}
 		if set.K == 0 {
-			c.awaited.Store(nil)
-			c.latest = nil
 			continue // only the voters may renew the lease of a server that commits alone (S3)
 		}
-		c.awaited.Store(&w)
-		c.latest = &w
 		members := slices.DeleteFunc(flushed, func(name string) bool { return !slices.Contains(set.Members, name) })
 		if len(members) >= set.K {
 			return nil
@@ -203,7 +174,7 @@ func (g *guard) delegate(r request) *Error {
 	switch {
 	case g.hasEnded():
 		return &Error{CodeEnded, "the server has exited or is being killed"}
-	case r.Term != g.lease.term || g.lease.onExpiry != Suspend:
+	case r.Term != g.lease.term || !g.lease.policy.Delegable:
 		return &Error{CodeNotDelegable, fmt.Sprintf("the standbys may not renew a lease of term %d", r.Term)}
 	case r.Login == nil || ttl <= 0:
 		return &Error{CodeNotDelegable, "the request has no login or no duration"}
@@ -227,8 +198,8 @@ func (g *guard) renewConfirmed(began time.Duration) {
 	if lapsed || g.hasEnded() || began+c.ttl <= g.lease.until {
 		return
 	}
-	if late := g.lease.renew(clock.SinceBoot(), g.lease.term, c.ttl, began); late != nil {
+	if late := g.lease.renew(clock.SinceBoot(), g.lease.term, c.ttl, began, g.lease.policy); late != nil {
 		return // the next write follows immediately
 	}
-	g.resume()
+	g.endDoubt()
 }

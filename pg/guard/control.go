@@ -148,18 +148,6 @@ func (s *controlServer) stopListening() {
 	})
 }
 
-// isReachable reports whether a client is connected or could connect.
-func (s *controlServer) isReachable() bool {
-	s.mu.Lock()
-	connected := len(s.conns) > 0
-	s.mu.Unlock()
-	if connected {
-		return true
-	}
-	_, err := os.Lstat(s.path)
-	return !errors.Is(err, os.ErrNotExist)
-}
-
 // broadcast sends a message to all connections concurrently, so that a client that is not reading delays no other.
 func (s *controlServer) broadcast(m message) {
 	s.mu.Lock()

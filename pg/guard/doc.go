@@ -11,9 +11,9 @@
 //  2. After each confirmation it calls instance.Process.Renew, which calls Client.Renew.
 //  3. The guard receives the renewal and moves the expiry of the lease (guard.renew).
 //  4. If the lease expires before the next renewal, guard.fence kills the whole server. If every commit waits for
-//     standbys, it suspends the server instead: no client is served until the lease is renewed.
+//     standbys, the server first gets a grace period, and then a fast shutdown (Policy).
 //
-// A partitioned host gets no confirmation, so its primary is fenced when the current lease expires, even if ramd has
+// A partitioned host gets no confirmation, so its primary is fenced within that time, even if ramd has
 // stopped or was killed. While the voters are silent or ramd is stopped, ramd delegates the renewals to the guard, which
 // makes them for as long as the synchronous standbys confirm its writes (Client.Delegate).
 //

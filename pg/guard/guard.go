@@ -36,11 +36,11 @@ type guard struct {
 	lease   *lease
 	// confirmer renews the lease in place of ramd. It is nil from a renewal by ramd until the next opDelegate.
 	confirmer *confirmer
-	// suspendAgain fires when a suspension has to be applied again. idleListeners are duplicates of the postmaster's
-	// listening sockets, which refuse connections while state is Suspended.
-	suspendAgain  <-chan time.Time
-	idleListeners []int
-	// watchdog is fed while the lease is valid.
+	// inDoubt is set while the lease has expired, and the server runs in its grace period.
+	inDoubt bool
+	// stopsForLease is set once the guard has begun the shutdown at the end of the grace period.
+	stopsForLease bool
+	// watchdog is fed until the lease and its grace period have ended.
 	watchdog *watchdog
 
 	state     State
@@ -70,7 +70,8 @@ func (g *guard) start() error {
 		return err
 	}
 	if cfg.Lease != 0 {
-		if late := g.lease.renew(clock.SinceBoot(), cfg.Term, cfg.Lease, time.Duration(cfg.SpawnedNS)); late != nil {
+		late := g.lease.renew(clock.SinceBoot(), cfg.Term, cfg.Lease, time.Duration(cfg.SpawnedNS), Policy{})
+		if late != nil {
 			return fmt.Errorf("the lease expired before the server could be started: %w", late)
 		}
 		g.watchdog.open()
@@ -104,11 +105,8 @@ func (g *guard) loop(signals <-chan os.Signal) {
 		case <-orphaned:
 			// A failover can begin now, while the remaining processes are being killed.
 			orphaned = nil
-			g.closeIdleListeners()
 			g.control.broadcast(message{Version: Protocol, Event: eventClearing, Status: g.snapshot()})
 		case <-g.lease.expired:
-			g.fence()
-		case <-g.suspendAgain:
 			g.fence()
 		case began := <-g.confirmer.confirmations():
 			g.fence()
@@ -141,50 +139,63 @@ func (g *guard) loop(signals <-chan os.Signal) {
 	}
 }
 
-// fence suspends or kills the server if its lease has expired.
+// fence ensures that the server commits nothing after its lease and the grace period. The lease's timer triggers the
+// kill, and the watchdog's ticker the earlier steps.
 func (g *guard) fence() {
-	if g.commitsEnded {
-		// A kill would prevent no write (S3), and would turn a clean shutdown into a crash.
+	now := clock.SinceBoot()
+	if g.state == Killing || g.server.exit() != nil || !g.lease.expiredAt(now) {
 		return
 	}
-	if g.hasEnded() || !g.lease.expiredAt(clock.SinceBoot()) {
-		return
+	switch {
+	case g.commitsEnded && !g.stopsForLease:
+		// A kill would prevent no write (S3), and would turn a requested shutdown into a crash.
+	case now >= g.lease.deadline():
+		g.logger.Warn().Uint64("term", g.lease.term).Msg("the lease has expired")
+		_ = g.kill(endedByLease)
+	case now >= g.lease.shutdownAt() && g.state == Running:
+		g.logger.Warn().Uint64("term", g.lease.term).Msg("the lease has expired, and its grace period is ending")
+		g.stopsForLease = true
+		_ = g.stop(Fast, 0) // the kill at the deadline also covers a failure
+	case !g.inDoubt:
+		g.inDoubt = true
+		g.logger.Warn().Uint64("term", g.lease.term).Dur("grace", g.lease.policy.Grace).
+			Msg("the lease has expired; PostgreSQL shuts down unless it is renewed within the grace period")
 	}
-	if g.lease.onExpiry == Suspend {
-		err := g.suspend()
-		if err == nil {
-			return
-		}
-		g.logger.Error().Err(err).Msg("could not suspend PostgreSQL")
-	}
-	g.logger.Warn().Uint64("term", g.lease.term).Msg("the lease has expired")
-	_ = g.kill(endedByLease)
 }
 
-// hasEnded reports whether the postmaster has exited or is being killed.
-func (g *guard) hasEnded() bool { return g.state == Killing || g.server.exit() != nil }
+// hasEnded reports whether it is too late for a renewal.
+func (g *guard) hasEnded() bool {
+	return g.stopsForLease || g.state == Killing || g.server.exit() != nil
+}
 
-// renew replaces the lease and resumes a suspended server, unless the server is being killed.
-func (g *guard) renew(r request, onExpiry Expiry) *Error {
+// endDoubt is called after each renewal.
+func (g *guard) endDoubt() {
+	if g.inDoubt {
+		g.inDoubt = false
+		g.logger.Info().Uint64("term", g.lease.term).Msg("the lease was renewed within its grace period")
+	}
+}
+
+// renew replaces the lease, unless the server is already being fenced.
+func (g *guard) renew(r request, policy Policy) *Error {
 	if g.hasEnded() {
 		return &Error{CodeEnded, "the server has exited or is being killed"}
 	}
-	err := g.lease.renew(clock.SinceBoot(), r.Term, time.Duration(r.TTLMS)*time.Millisecond, time.Duration(r.SentNS))
-	if err != nil {
+	ttl := time.Duration(r.TTLMS) * time.Millisecond
+	if err := g.lease.renew(clock.SinceBoot(), r.Term, ttl, time.Duration(r.SentNS), policy); err != nil {
 		return err
 	}
-	g.lease.onExpiry = onExpiry
 	// ramd may next load a configuration under which the standbys prove nothing (S3).
 	g.confirmer.stop()
 	g.confirmer = nil
 	g.watchdog.open()
-	g.resume()
+	g.endDoubt()
 	return nil
 }
 
-// feedWatchdog postpones the reset of the machine, unless the server is being killed or could commit without a lease.
+// feedWatchdog postpones the reset of the machine, unless the server is being killed or could commit after its deadline.
 func (g *guard) feedWatchdog() {
-	mayRun := g.commitsEnded || g.lease.heldAt(clock.SinceBoot()) || g.lease.onExpiry == Suspend
+	mayRun := g.commitsEnded || clock.SinceBoot() < g.lease.deadline()
 	if g.state != Killing && mayRun {
 		g.watchdog.feed()
 	}
@@ -201,9 +212,11 @@ func (g *guard) execute(r request) message {
 	case opKill:
 		err = signalError(g.kill(opKill))
 	case opRenew:
-		err = g.renew(r, Kill)
-	case opRenewSuspendable:
-		err = g.renew(r, Suspend)
+		err = g.renew(r, Policy{})
+	case opRenewDelegable:
+		err = g.renew(r, Policy{Delegable: true})
+	case opRenewWithGrace:
+		err = g.renew(r, Policy{Delegable: true, Grace: time.Duration(r.TimeoutMS) * time.Millisecond})
 	case opDelegate:
 		err = g.delegate(r)
 	default:
@@ -230,7 +243,6 @@ func (g *guard) stop(mode Mode, timeout time.Duration) *Error {
 	if err := g.server.signal(sig); err != nil {
 		return signalError(err)
 	}
-	g.resume() // the postmaster handles the signal before it accepts a connection
 	// A kill in progress is not turned back into a shutdown.
 	if g.state == Running || g.state == Stopping {
 		g.state, g.requested = Stopping, string(mode)
@@ -326,7 +338,6 @@ func (g *guard) snapshot() *Status {
 // eventEnded. finish therefore writes the exit record and releases the socket and the lock before it sends that event.
 func (g *guard) finish() {
 	g.confirmer.stop()
-	g.closeIdleListeners()
 	status := g.snapshot()
 	status.State = Ended
 	g.logger.Info().Stringer("exit", status.Exit).Str("requested", g.requested).

@@ -9,29 +9,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Expiry is what the guard does when a lease expires.
-type Expiry int
-
-const (
-	// Kill kills all processes of the server.
-	Kill Expiry = iota
-	// Suspend ends all sessions and admits no new ones, until the lease is renewed. A commit in progress may still be
-	// acknowledged, so Suspend is safe only while every commit waits for standbys.
-	Suspend
-)
+// Policy relaxes a lease, which is safe only while every commit waits for standbys. With the zero Policy, only ramd
+// renews the lease, and the server is killed at its expiry.
+type Policy struct {
+	// Delegable permits a Delegation.
+	Delegable bool
+	// Grace is the time after the expiry by which the server has stopped. It is ignored unless Delegable is set.
+	Grace time.Duration
+}
 
 // lease is the permission for the server to run until a certain time. The time is measured on CLOCK_BOOTTIME, which,
 // unlike Go's CLOCK_MONOTONIC, advances while the machine is suspended.
 //
-// Invariant: the until field is changed only by renew. After the lease has expired, renew is called only if onExpiry is
-// Suspend. Only the guard's loop uses the fields, except that watchTimer reads from alarm and sends on expired.
+// Invariant: the until field is changed only by renew. After the lease has expired, renew is called only before
+// shutdownAt. Only the guard's loop uses the fields, except that watchTimer reads from alarm and sends on expired.
 type lease struct {
 	term  uint64
 	until time.Duration // on CLOCK_BOOTTIME; zero if there is no lease
 	alarm *os.File      // a timerfd
-	// onExpiry is from ramd's latest renewal.
-	onExpiry Expiry
-	// expired receives a value from watchTimer when the lease may have expired.
+	// policy is from ramd's latest renewal.
+	policy Policy
+	// expired receives a value from watchTimer when the deadline may have passed.
 	expired chan struct{}
 }
 
@@ -61,8 +59,11 @@ func (l *lease) watchTimer() {
 
 func (l *lease) close() { l.alarm.Close() }
 
-// heldAt reports whether there is an unexpired lease.
-func (l *lease) heldAt(now time.Duration) bool { return l.until > now }
+// deadline returns the time at which the server is killed, or zero if there is no lease.
+func (l *lease) deadline() time.Duration { return l.until + l.policy.Grace }
+
+// shutdownAt returns the time at which a fast shutdown begins. It has the last fifth of the grace period.
+func (l *lease) shutdownAt() time.Duration { return l.deadline() - l.policy.Grace/5 }
 
 // expiredAt reports whether there was a lease and it has expired.
 func (l *lease) expiredAt(now time.Duration) bool { return l.until != 0 && l.until <= now }
@@ -78,7 +79,7 @@ func (l *lease) left(now time.Duration) *Lease {
 // renew sets the expiry to ttl after sentAt, the time at which ramd sent the request (on CLOCK_BOOTTIME). If sentAt is
 // zero or in the future, the current time is used. The latest request wins, even if it shortens the lease. term is the
 // number of the primary's tenure, which increases with each change of primary.
-func (l *lease) renew(now time.Duration, term uint64, ttl, sentAt time.Duration) *Error {
+func (l *lease) renew(now time.Duration, term uint64, ttl, sentAt time.Duration, policy Policy) *Error {
 	if term < l.term {
 		return &Error{CodeStaleTerm, fmt.Sprintf("the lease belongs to term %d and cannot be renewed for the earlier "+
 			"term %d", l.term, term)}
@@ -91,10 +92,11 @@ func (l *lease) renew(now time.Duration, term uint64, ttl, sentAt time.Duration)
 	if ttl <= 0 || until <= now {
 		return &Error{CodeLate, fmt.Sprintf("a renewal for %s arrived %s after it was sent", ttl, now-sentAt)}
 	}
-	if err := l.setAlarm(until); err != nil { // the current lease is unchanged
+	if err := l.setAlarm(until + policy.Grace); err != nil { // the current lease is unchanged
 		return &Error{CodeTimer, "set the lease's timer: " + err.Error()}
 	}
 	l.term, l.until = term, until
+	l.policy = policy
 	return nil
 }
 

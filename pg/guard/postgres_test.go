@@ -1,7 +1,6 @@
 package guard
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -103,9 +102,8 @@ func asPostgres(t *testing.T, name string, args ...string) {
 
 // testServer is a data directory with everything that a guard needs.
 type testServer struct {
-	cfg  Config
-	dir  string
-	port int // 5432 if it is zero
+	cfg Config
+	dir string
 }
 
 // newTestServer prepares a data directory. At the end of the test its server is killed.
@@ -174,7 +172,7 @@ func (w *testServer) connect(t *testing.T) *pgx.Conn {
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for {
-		conn, err := pgx.Connect(ctx, fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", filepath.Join(w.dir, "run"), cmp.Or(w.port, 5432)))
+		conn, err := pgx.Connect(ctx, fmt.Sprintf("host=%s port=5432 user=postgres dbname=postgres", filepath.Join(w.dir, "run")))
 		if err == nil {
 			t.Cleanup(func() { conn.Close(context.Background()) })
 			return conn

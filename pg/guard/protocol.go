@@ -26,7 +26,7 @@ type State string
 
 const (
 	Running        State = "running"   // the postmaster is running
-	Suspended      State = "suspended" // the lease has expired, and the server has no clients; see Suspend
+	Suspended      State = "suspended" // a guard of version 0.2 has stopped the postmaster until the next renewal
 	Stopping       State = "stopping"  // the postmaster is shutting down
 	Killing        State = "killing"   // all processes of the server are being killed
 	KillingOrphans State = "clearing"  // the postmaster has exited; its orphans are being killed
@@ -97,8 +97,9 @@ const (
 	opKill   = "kill"
 	opRenew  = "renew"
 
-	opRenewSuspendable = "renew_suspendable"
-	opDelegate         = "delegate"
+	opRenewDelegable = "renew_suspendable" // the name is from version 0.2
+	opRenewWithGrace = "renew_with_grace"
+	opDelegate       = "delegate"
 )
 
 // endedByLease is the value of Exit.Requested if the lease expired.
@@ -111,7 +112,7 @@ type request struct {
 	Op      string `json:"op"`
 	Mode    Mode   `json:"mode,omitempty"`
 	// TimeoutMS is the time in milliseconds after which a shutdown is escalated to an immediate one, or a
-	// delegation ends. Zero means no timeout.
+	// delegation ends. Zero means no timeout. For opRenewWithGrace, it is the grace period.
 	TimeoutMS int64 `json:"timeout_ms,omitempty"`
 	// Term and TTLMS are the arguments of the renewals and of opDelegate. SentNS is the time at which the request was
 	// sent, on CLOCK_BOOTTIME. If it is zero, the lease starts on receipt.
@@ -129,7 +130,6 @@ type request struct {
 // Events that a guard sends to every connection.
 const (
 	eventHello    = "hello"    // the first line of a connection
-	eventState    = "state"    // the server was suspended or resumed
 	eventClearing = "clearing" // the postmaster has exited; its orphans are being killed
 	eventEnded    = "ended"    // the exit event: all server processes have exited
 )
@@ -167,7 +167,7 @@ var (
 	ErrStaleTerm = errors.New("the lease belongs to a later term")
 	// ErrLate is returned for a renewal that had expired when it arrived. The lease is unchanged.
 	ErrLate = errors.New("the renewal arrived too late")
-	// ErrNotDelegable is returned for a delegation unless the lease has its term and was last renewed with Suspend.
+	// ErrNotDelegable is returned for a delegation unless the lease has its term and its Policy permits one.
 	ErrNotDelegable = errors.New("the standbys may not renew the lease")
 )
 

@@ -119,3 +119,23 @@ func killAll(pids []int) {
 		_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited already
 	}
 }
+
+var (
+	// standbyTitle matches the WAL senders of ram's own replication role.
+	standbyTitle = regexp.MustCompile(`^postgres: (?:\S+: )?walsender ram_replication `)
+	// subscriberTitle matches the workers of subscriptions, which confirm changes to their publishers.
+	subscriberTitle = regexp.MustCompile(`^postgres: (?:\S+: )?logical replication [a-z ]*worker`)
+)
+
+// clientProcesses returns those children of a postmaster that may serve anyone but the cluster's standbys. It modifies
+// its argument.
+func clientProcesses(children []int) []int {
+	return slices.DeleteFunc(children, func(pid int) bool {
+		if stat, exists := readStat(pid); !exists || stat.state == 'Z' {
+			return true // it has exited
+		}
+		title := titleOf(pid)
+		servesClient := mayBeSession(title) && !standbyTitle.MatchString(title)
+		return !servesClient && !subscriberTitle.MatchString(title)
+	})
+}

@@ -247,19 +247,27 @@ func (p *Process) Reload() error {
 // Renew extends the server's lease, allowing it to run as the primary of term for ttl from the time of the call. It
 // returns guard.ErrNotRunning if the server has no guard; see guard.Client.Renew for other errors. A term is a number
 // that increases with each change of primary.
-func (p *Process) Renew(ctx context.Context, term uint64, ttl time.Duration, onExpiry guard.Expiry) error {
+func (p *Process) Renew(ctx context.Context, term uint64, ttl time.Duration, policy guard.Policy) error {
 	client := p.runningGuard()
 	if client == nil {
 		return fmt.Errorf("renew the lease: %w %s under a guard", guard.ErrNotRunning, p.cfg.DataDir)
 	}
-	if onExpiry == guard.Suspend {
-		return client.RenewSuspendable(ctx, term, ttl)
-	}
-	return client.Renew(ctx, term, ttl)
+	return client.RenewWith(ctx, term, ttl, policy)
 }
 
-// Suspended reports whether the guard has suspended the server, whose lease has expired. Such a server responds to no
-// new session.
+// LeaseExpired reports whether the server has a lease that has expired, or that its guard does not confirm before ctx
+// is done.
+func (p *Process) LeaseExpired(ctx context.Context) bool {
+	client := p.runningGuard()
+	if client == nil || client.Last().Lease == nil {
+		return false
+	}
+	status, err := client.Status(ctx)
+	return err != nil || status.Lease.Left == 0
+}
+
+// Suspended reports whether a guard of version 0.2 has suspended the server, whose lease has expired. Such a server
+// responds to no new session. That guard runs until PostgreSQL restarts, so it can outlive an upgrade by months.
 func (p *Process) Suspended(ctx context.Context) bool {
 	client := p.runningGuard()
 	if client == nil || client.Last().State != guard.Suspended {

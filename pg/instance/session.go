@@ -77,9 +77,7 @@ func (ss *Sessions) RunningSettings(ctx context.Context) ([]pg.RunningSetting, e
 
 // DelegateLease lets the guard renew the lease with a session of its own, and returns the time for which the lease is
 // valid now. It returns guard.ErrNotRunning if the server has no guard; see guard.Client.Delegate for other errors.
-func (ss *Sessions) DelegateLease(
-	ctx context.Context, d guard.Delegation, successors guard.Successors,
-) (left time.Duration, err error) {
+func (ss *Sessions) DelegateLease(ctx context.Context, d guard.Delegation) (left time.Duration, err error) {
 	client := ss.process.runningGuard()
 	if client == nil {
 		return 0, fmt.Errorf("delegate the lease: %w %s under a guard", guard.ErrNotRunning, ss.cfg.DataDir)
@@ -88,7 +86,7 @@ func (ss *Sessions) DelegateLease(
 	settings["application_name"] = "ramd"
 	return client.Delegate(ctx, d, guard.Login{
 		SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Role: pg.OwnSuperuser, Password: ss.superuserPassword(),
-		Database: pg.Database, Settings: settings, Successors: successors,
+		Database: pg.Database, Settings: settings,
 	})
 }
 

@@ -113,7 +113,7 @@ func TestSlowShutdownCheckpointOutlastsItsTimeoutAndTheLease(t *testing.T) {
 	a.SQL(t, "CREATE TABLE public.wide (filler char(900)) WITH (fillfactor = 10, autovacuum_enabled = off)")
 	a.SQL(t, "INSERT INTO public.wide SELECT '' FROM generate_series(1, 50000)")
 	checkpointer := stopProcess(t, a, "checkpointer")
-	if err := a.Process.Renew(t.Context(), 1, limit, guard.Kill); err != nil {
+	if err := a.Process.Renew(t.Context(), 1, limit, guard.Policy{}); err != nil {
 		t.Fatal(err)
 	}
 	stopped := make(chan error, 1)

@@ -26,7 +26,7 @@ const loggedLoginInterval = 30 * time.Second
 // suspensionPoll is how often a probe without a response checks whether the server is suspended.
 const suspensionPoll = 100 * time.Millisecond
 
-// ErrSuspended is returned by WriteProbe for a server that cannot respond, because the guard has suspended it.
+// ErrSuspended is returned by WriteProbe for a server that cannot respond, because an old guard has suspended it.
 var ErrSuspended = errors.New("PostgreSQL is suspended, because its lease has expired")
 
 // probeSession is a session of WriteProbe.

@@ -104,7 +104,7 @@ func TestWriteProbe(t *testing.T) {
 
 func TestLeasedServer(t *testing.T) {
 	n := pgtest.NewPrimary(t)
-	pgtest.WantError(t, n.Process.Renew(t.Context(), 1, time.Minute, guard.Kill), guard.ErrNotRunning)
+	pgtest.WantError(t, n.Process.Renew(t.Context(), 1, time.Minute, guard.Policy{}), guard.ErrNotRunning)
 	if got, is := n.Process.Lease(); is {
 		t.Errorf("a stopped server has the lease %+v", got)
 	}
@@ -120,9 +120,9 @@ func TestLeasedServer(t *testing.T) {
 	if _, promoted, err := n.History.LastStart(); promoted != n.Guard().Last().PID || err != nil {
 		t.Errorf("the running server was not recorded: %d, %v", promoted, err)
 	}
-	pgtest.WantError(t, n.Process.Renew(t.Context(), 2, time.Minute, guard.Kill), guard.ErrStaleTerm)
+	pgtest.WantError(t, n.Process.Renew(t.Context(), 2, time.Minute, guard.Policy{}), guard.ErrStaleTerm)
 	pgtest.WaitFor(t, "a short renewal that arrives in time", func() bool {
-		err := n.Process.Renew(t.Context(), 4, 200*time.Millisecond, guard.Kill)
+		err := n.Process.Renew(t.Context(), 4, 200*time.Millisecond, guard.Policy{})
 		if err != nil && !errors.Is(err, guard.ErrLate) {
 			t.Fatal(err)
 		}

@@ -27,7 +27,7 @@ type Host interface {
 	Exited() <-chan struct{}
 	// RenewLease replaces the lease of the server, and ends a delegation. It may be called at any time.
 	RenewLease(ctx context.Context, lease liveness.Lease) error
-	// DelegateLease lets the synchronous standbys renew a suspendable lease of a term. Both the delegation and each
+	// DelegateLease lets the synchronous standbys renew a delegable lease of a term. Both the delegation and each
 	// renewal last for the given duration. It may be called at any time.
 	DelegateLease(ctx context.Context, term uint64, duration time.Duration) error
 	// Probe opens a new session and performs a write. An error means that the server did not respond; it is
@@ -179,7 +179,7 @@ type Agent struct {
 	requeues int
 
 	// leaseMu guards lease, the latest one from the voters. It is held while that is passed to the Host, so that a
-	// suspendable lease never overtakes a later one that is not. mu may be acquired after it.
+	// delegable lease never overtakes a later one that is not. mu may be acquired after it.
 	leaseMu sync.Mutex
 	lease   liveness.Lease
 

@@ -120,7 +120,7 @@ func (a *Agent) renewLease(ctx context.Context) {
 	switch {
 	case err != nil || !needed:
 	case hangs:
-		guardErr = a.forbidSuspension(ctx)
+		guardErr = a.withdrawGrace(ctx)
 	default:
 		guardErr = a.passLease(ctx, term, until)
 	}
@@ -149,13 +149,12 @@ func (a *Agent) passLease(ctx context.Context, term uint64, until time.Time) err
 	a.mu.Lock()
 	assignment := a.assignment
 	a.mu.Unlock()
-	suspendable := liveness.Suspendable(rec, term, assignment, a.lease)
-	a.lease = liveness.Lease{Term: term, Until: until, Suspendable: suspendable}
+	a.lease = liveness.NextLease(rec, assignment, a.lease, term, until)
 	return a.cfg.Host.RenewLease(ctx, a.lease)
 }
 
 // delegateLease lets the standbys renew the lease while the voters do not. The delegation must be repeated, so that a
-// primary whose ramd hangs or is killed is still suspended, and then replaced.
+// primary whose ramd hangs or is killed is still shut down, and then replaced.
 func (a *Agent) delegateLease(ctx context.Context, term uint64) error {
 	duration := a.timeouts().Lease
 	a.leaseMu.Lock()
@@ -167,15 +166,15 @@ func (a *Agent) delegateLease(ctx context.Context, term uint64) error {
 	return a.cfg.Host.DelegateLease(ctx, term, duration)
 }
 
-// forbidSuspension makes the guard kill the server when its current lease expires. If no standby replaces a server that
+// withdrawGrace makes the guard kill the server when its current lease expires. If no standby replaces a server that
 // hangs, only a restart can repair it.
-func (a *Agent) forbidSuspension(ctx context.Context) error {
+func (a *Agent) withdrawGrace(ctx context.Context) error {
 	a.leaseMu.Lock()
 	defer a.leaseMu.Unlock()
-	if !a.lease.Suspendable || !time.Now().Before(a.lease.Until) {
+	if !a.lease.Delegable || !time.Now().Before(a.lease.Until) {
 		return nil
 	}
-	a.lease.Suspendable = false
+	a.lease = liveness.Lease{Term: a.lease.Term, Until: a.lease.Until}
 	return a.cfg.Host.RenewLease(ctx, a.lease)
 }
 

@@ -20,7 +20,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	}
 	old.Dead = confirmedDead(rec, obs)
 	// The wait counts from when a majority of the voters stopped renewing the lease.
-	old.LeaseExpired = obs.Primary.LeasesRevokedFor > liveness.LeaseExpiryWait(rec.LongestLease())
+	old.LeaseExpired = obs.Primary.LeasesRevokedFor > liveness.RevocationWait(rec)
 	old.RestartedBefore = liveness.RestartedInTerm(rec, rec.Term-1)
 	switch {
 	case isBranching(rec, obs):

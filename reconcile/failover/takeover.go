@@ -38,7 +38,7 @@ func (c *chooser) chooseInTakeover() {
 		c.wait("node %s must rejoin the cluster and report the end of its WAL; to continue without it, name another "+
 			"node with ramctrl failover --to", c.in.Target)
 	case c.rule.Fence() != nil:
-		c.wait("node %s has the duration of a lease to detect the takeover, in case it is reachable", old.Node)
+		c.wait("the lease of node %s and its grace period must expire first, in case it still runs", old.Node)
 	case c.expectsPromises():
 		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
 	default:

@@ -5,7 +5,6 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/agent/nodeplan"
-	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -171,9 +170,7 @@ func (h *host) runAgent() (acted bool) {
 	}
 	if action.Kind == nodeplan.ActWrite && nodeplan.NeedsLease(r.assignment, r.observed, action) {
 		// In place of the request that agent.Agent sends, the latest lease from the voters is passed to the guard again.
-		latest := r.lease
-		latest.suspendable = liveness.Suspendable(h.appliedRecord(), latest.term, r.assignment, h.latestLease())
-		h.extendLeaseTo(latest)
+		h.passLease(r.lease.term, r.lease.until)
 	}
 	if problem := h.begin(r.assignment, action); problem != "" {
 		r.failure.Add(action, state.CodeActionFailed, problem)

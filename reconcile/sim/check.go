@@ -177,7 +177,7 @@ func (w *World) check() {
 	rec := w.Record
 	w.checkLeases(rec)
 	writesUnderLease := func(h *host) bool {
-		return h.server.writable() && h.guard != nil && h.guard.lease.until > h.clock()
+		return h.server.writable() && h.guard != nil && h.guard.mayServeAt(h.clock())
 	}
 	for i, h := range w.hosts {
 		if !writesUnderLease(h) {
@@ -208,7 +208,7 @@ func (w *World) checkLeases(rec *state.Record) {
 			continue
 		}
 		commitsAlone := h.server.writable() && !h.server.syncDefined
-		if commitsAlone && g.lease.until > h.clock() && g.lease.term < rec.Term {
+		if commitsAlone && g.mayServeAt(h.clock()) && g.lease.term < rec.Term {
 			w.violation("S1: %s holds a lease of term %d, and %s was granted term %d", h.name, g.lease.term, rec.Primary, rec.Term)
 		}
 	}

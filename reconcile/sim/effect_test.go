@@ -40,18 +40,19 @@ type effect struct {
 	// Events is the number of earlier events. It reveals a replay that has diverged.
 	Events int
 
-	Node        string                 `json:",omitzero"`
-	Voter       bool                   `json:",omitzero"`
-	Term        uint64                 `json:",omitzero"`
-	Lease       time.Duration          `json:",omitzero"`
-	Suspendable bool                   `json:",omitzero"`
-	Timeouts    state.Timeouts         `json:",omitzero"`
-	Retention   pg.WALRetention        `json:",omitzero"`
-	Request     *liveness.LeaseRequest `json:",omitzero"`
-	Report      *state.Report          `json:",omitzero"`
-	Command     *state.Command         `json:",omitzero"`
-	Assignment  *state.Assignment      `json:",omitzero"`
-	Action      *nodeplan.Action       `json:",omitzero"`
+	Node       string                 `json:",omitzero"`
+	Voter      bool                   `json:",omitzero"`
+	Term       uint64                 `json:",omitzero"`
+	Lease      time.Duration          `json:",omitzero"`
+	Grace      time.Duration          `json:",omitzero"`
+	Delegable  bool                   `json:",omitzero"`
+	Timeouts   state.Timeouts         `json:",omitzero"`
+	Retention  pg.WALRetention        `json:",omitzero"`
+	Request    *liveness.LeaseRequest `json:",omitzero"`
+	Report     *state.Report          `json:",omitzero"`
+	Command    *state.Command         `json:",omitzero"`
+	Assignment *state.Assignment      `json:",omitzero"`
+	Action     *nodeplan.Action       `json:",omitzero"`
 }
 
 // effectResult is the World's response to an effect.
@@ -98,7 +99,7 @@ func (w *World) apply(e effect) (r effectResult) {
 	case effectGrantLease:
 		r.reply = h.grantLease(*e.Request)
 	case effectRenewLease:
-		h.extendLeaseTo(lease{e.Term, h.clock() + e.Lease, e.Suspendable})
+		h.extendLeaseTo(lease{e.Term, h.clock() + e.Lease, e.Delegable, e.Grace})
 	case effectDelegate:
 		h.delegateLease(e.Term, e.Lease, h.clock()+e.Lease)
 	case effectRevokeLeases:

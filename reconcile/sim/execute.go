@@ -130,7 +130,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 }
 
 func (h *host) executeStart(a state.Assignment) {
-	h.guard = &guard{}
+	h.guard = &guard{suspends: h.olderRamd}
 	if a.Role() == state.RolePrimary {
 		h.usedStartPermit, h.guard.lease = a.Serial, h.ramd.lease
 	}

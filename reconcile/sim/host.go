@@ -75,9 +75,14 @@ type host struct {
 type guard struct {
 	stopped bool
 	lease   lease
+	// suspends is set for a guard of version 0.2, which suspends the server instead of giving it a grace period.
+	suspends bool
 	// delegation is nil unless the standbys may renew the lease.
 	delegation *delegation
 }
+
+// mayServeAt reports whether the guard has a lease that is valid or in its grace period.
+func (g *guard) mayServeAt(now time.Duration) bool { return now-g.lease.until < g.lease.grace }
 
 // endless is the expiry time of a lease or a delegation without a limit.
 const endless = time.Duration(math.MaxInt64)
@@ -141,7 +146,8 @@ func (h *host) failoverSpec() spec.Failover {
 	return h.w.first.Failover
 }
 
-// runGuard suspends or kills the server if its lease has expired, and kills the orphans of a dead postmaster.
+// runGuard enforces the lease, and kills the orphans of a dead postmaster. It models the worst case of a grace period,
+// in which the shutdown has no effect before the kill.
 func (h *host) runGuard() {
 	g := h.guard
 	if g == nil || g.stopped || !h.isRunning() || h.server == nil {
@@ -149,8 +155,8 @@ func (h *host) runGuard() {
 	}
 	h.confirmLease()
 	expired := g.lease.until != 0 && h.clock() >= g.lease.until
-	h.setSuspended(expired && g.lease.suspendable)
-	if expired && !g.lease.suspendable {
+	h.setSuspended(expired && g.lease.delegable && g.suspends)
+	if expired && !h.server.suspended && !g.mayServeAt(h.clock()) {
 		h.w.logf("%s: the lease of term %d has expired, and the guard kills the server", h.name, g.lease.term)
 		h.terminateServer()
 		return

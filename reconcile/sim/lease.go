@@ -7,7 +7,6 @@ import (
 
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 // extendLease stores a lease, measured from the time of the request, and passes it to the guard if the terms match.
@@ -16,15 +15,22 @@ func (h *host) extendLease(term uint64, requestedAt time.Duration) {
 	if h.w.mutation.LeaseFromReply {
 		from = h.clock()
 	}
-	r := h.ramd
-	suspendable := liveness.Suspendable(h.appliedRecord(), term, r.assignment, h.latestLease())
-	h.extendLeaseTo(lease{term, from + r.timeouts.Add(h.appliedRecord().Timeouts(), h.now()).Lease, suspendable})
+	h.passLease(term, from+h.ramd.timeouts.Add(h.appliedRecord().Timeouts(), h.now()).Lease)
+}
+
+// passLease is like extendLease, but takes the expiry.
+func (h *host) passLease(term uint64, until time.Duration) {
+	next := liveness.NextLease(h.appliedRecord(), h.ramd.assignment, h.latestLease(), term, time.Unix(0, int64(until)))
+	if h.w.mutation.AlwaysGrace {
+		next.Grace = liveness.GracePeriod
+	}
+	h.extendLeaseTo(lease{term, until, next.Delegable, next.Grace})
 }
 
 // latestLease returns the agent's latest lease from the voters.
 func (h *host) latestLease() liveness.Lease {
 	l := h.ramd.lease
-	return liveness.Lease{Term: l.term, Until: time.Unix(0, int64(l.until)), Suspendable: l.suspendable}
+	return liveness.Lease{Term: l.term, Until: time.Unix(0, int64(l.until)), Delegable: l.delegable}
 }
 
 // extendLeaseTo is like extendLease, but takes the complete lease.
@@ -34,7 +40,8 @@ func (h *host) extendLeaseTo(next lease) {
 	if next.term > l.term {
 		*l = next
 	} else if next.term == l.term {
-		l.until, l.suspendable = max(l.until, next.until), next.suspendable
+		next.until = max(l.until, next.until)
+		*l = next
 	}
 	// The guard rejects a renewal that has expired on its way.
 	if g := h.guard; g != nil && !g.stopped && g.lease.term == l.term && h.clock() < l.until {
@@ -51,16 +58,12 @@ type delegation struct {
 	began   time.Duration
 	// successor is the node that had been promoted in place of this one at that time, or empty.
 	successor string
-	// candidates are the nodes that could be promoted, according to ramd. checked is when the guard last
-	// requested their timelines.
-	candidates []spec.Node
-	checked    time.Duration
 }
 
-// delegateLease begins or prolongs a delegation, if the guard's lease is suspendable and of the given term.
+// delegateLease begins or prolongs a delegation, if the guard's lease is delegable and of the given term.
 func (h *host) delegateLease(term uint64, duration, until time.Duration) {
 	g := h.guard
-	if g == nil || g.stopped || g.lease.term != term || !g.lease.suspendable {
+	if g == nil || g.stopped || g.lease.term != term || !g.lease.delegable {
 		return
 	}
 	if g.delegation == nil {
@@ -70,9 +73,6 @@ func (h *host) delegateLease(term uint64, duration, until time.Duration) {
 		g.delegation = &delegation{duration: duration}
 	}
 	g.delegation.until = until
-	if rec := h.appliedRecord(); h.ramd.assignment.Serial != 0 && rec.Spec != nil {
-		g.delegation.candidates = liveness.PossibleSuccessors(rec, h.name)
-	}
 }
 
 // leaveUnattended lets a primary run without ramd, as localpg.Manager.LeaveUnattended does.
@@ -80,9 +80,9 @@ func (h *host) leaveUnattended() {
 	h.w.logf("%s: PostgreSQL keeps running without ramd", h.name)
 	g, l := h.guard, h.ramd.lease
 	if h.clock() < l.until {
-		g.lease = lease{l.term, max(l.until, g.lease.until), true}
+		g.lease = lease{l.term, max(l.until, g.lease.until), true, l.grace}
 	}
-	if len(h.appliedRecord().Members) == 1 || !g.lease.suspendable {
+	if len(h.appliedRecord().Members) == 1 || !g.lease.delegable {
 		g.lease, g.delegation = lease{term: l.term, until: endless}, nil
 		return
 	}
@@ -109,11 +109,7 @@ func (h *host) confirmLease() {
 			confirming[x.application] = true
 		}
 	}
-	if set.K == 0 {
-		return
-	}
-	if len(confirming) < set.K {
-		h.checkCandidates()
+	if set.K == 0 || len(confirming) < set.K {
 		return
 	}
 	d.written = 0
@@ -123,23 +119,6 @@ func (h *host) confirmLease() {
 	if d.began <= d.until {
 		g.lease.until = max(g.lease.until, d.began+d.duration)
 	}
-}
-
-// checkCandidates renews the lease of a primary whose standbys are overdue, if no possible successor has been promoted.
-func (h *host) checkCandidates() {
-	d, now := h.guard.delegation, h.clock()
-	if now-max(d.began, d.checked) < d.duration/5 || now > d.until || len(d.candidates) == 0 {
-		return
-	}
-	d.checked = now
-	for _, n := range d.candidates {
-		other := h.w.byName[n.Name]
-		responds := other != nil && other.server != nil && other.server.listens() && h.w.connected(h.name, n.Name)
-		if !responds || other.disk.systemID != h.disk.systemID || other.disk.timeline() > h.disk.timeline() {
-			return
-		}
-	}
-	h.guard.lease.until = max(h.guard.lease.until, now+d.duration)
 }
 
 // successorOf returns the primary if it accepts writes in a later term than h, and a quorum of promises has fenced h.
@@ -154,7 +133,7 @@ func (w *World) successorOf(h *host) string {
 	return primary.name
 }
 
-// setSuspended suspends or resumes the server.
+// setSuspended suspends or resumes the server, as a guard of version 0.2 does.
 func (h *host) setSuspended(suspended bool) {
 	s := h.server
 	if s.suspended == suspended {

@@ -266,7 +266,10 @@ func (l localHost) RenewLease(ctx context.Context, next liveness.Lease) error {
 	err := l.lock(ctx)
 	defer l.mu.Unlock()
 	if err == nil {
-		l.do(effect{Kind: effectRenewLease, Term: next.Term, Lease: time.Until(next.Until), Suspendable: next.Suspendable})
+		l.do(effect{
+			Kind: effectRenewLease, Term: next.Term, Lease: time.Until(next.Until),
+			Delegable: next.Delegable, Grace: next.Grace,
+		})
 	}
 	return err
 }

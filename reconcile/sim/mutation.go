@@ -28,6 +28,8 @@ type Mutation struct {
 	ReportStoppedEarly bool
 	// LeaseFromReply measures a lease from the time of the reply.
 	LeaseFromReply bool
+	// AlwaysGrace gives a grace period even to a primary that commits alone.
+	AlwaysGrace bool
 	// GrantAnyTerm makes voters grant leases for any term.
 	GrantAnyTerm bool
 

@@ -95,7 +95,7 @@ var mutations = []struct {
 	{"a witness's WAL is ignored", sim.Mutation{Observed: witnessHasNoWAL}, "a b w(wal)", "S2"},
 	{"the leader does not wait for promises", sim.Mutation{Observed: allPromised}, "a b c d e; k=2", "S2"},
 	{"received WAL counts as replayed", sim.Mutation{Observed: receivedCountsAsReplayed}, "a b c", "S2"},
-	{"a node without data counts as a standby", sim.Mutation{Observed: lostDataCounts}, "a b c d", "S2"},
+	{"a node without data counts as a standby", sim.Mutation{Observed: lostDataCounts}, "a b c d; k=2", "S2"},
 	{"one promise is enough", sim.Mutation{Record: func(r *state.Record) {
 		r.Sync.Current.K = max(r.Sync.Current.K, len(r.Sync.Current.Members)*min(1, r.Sync.Current.K))
 	}}, "a b c d", "S2"},
@@ -126,6 +126,7 @@ var mutations = []struct {
 	{"a server is reported as stopped while it has processes", sim.Mutation{ReportStoppedEarly: true}, "a b c; async", ""},
 	{"an agent follows a push before a leader has replied", sim.Mutation{TrustPushes: true}, "a b c", "S4"},
 	{"a lease counts from the reply", sim.Mutation{LeaseFromReply: true}, "a b c; async", "S5"},
+	{"a primary that commits alone has a grace period", sim.Mutation{AlwaysGrace: true}, "a b c; async", "S1"},
 	{"voters grant leases of earlier terms", sim.Mutation{GrantAnyTerm: true}, "a b c; async", ""},
 	{"the leader does not wait for the lease to expire", sim.Mutation{Observed: func(_ *state.Record, obs *state.Observed) {
 		obs.Primary.LeasesRevokedFor = 1 << 40

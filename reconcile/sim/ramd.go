@@ -58,9 +58,11 @@ type ramd struct {
 
 // lease is the permission to run as the primary of a term until a time on the host's clock.
 type lease struct {
-	term        uint64
-	until       time.Duration
-	suspendable bool // as in liveness.Lease
+	term  uint64
+	until time.Duration
+	// delegable and grace are as in liveness.Lease.
+	delegable bool
+	grace     time.Duration
 }
 
 // observedSync is an agent's observation of the sync set that its primary runs with.

@@ -39,7 +39,7 @@ func advanceRestore(t *testing.T, w *sim.World, reached func(state.Operation) bo
 		if op != nil && reached(*op) {
 			return
 		}
-		if err := w.Run(1, 0); err != nil || op == nil || ticks == 3000 {
+		if err := w.Run(1, 0); err != nil || op == nil || ticks == 6000 {
 			t.Fatalf("the restore is %+v: %v\n%s", op, err, w.Transcript(100))
 		}
 	}
@@ -121,6 +121,20 @@ func TestARestoreKeepsTheDataOfAllStandbysIfThePrimaryIsLost(t *testing.T) {
 		if kept != lost || (warning != "") != lost {
 			t.Errorf("primary lost: %t; node c has KeepOldCopy = %t, and the warning is %q", lost, kept, warning)
 		}
+	}
+}
+
+func TestARestoredPrimaryStartsOnlyAfterTheGracePeriodOfThePreviousOne(t *testing.T) {
+	w := restoring(t, 1, restore.Request{Source: backupEnd, Node: "b"})
+	advanceRestore(t, w, restorePhase("stop-writes"))
+	w.InjectFault(sim.RamdDies, "a")
+	advanceRestore(t, w, restorePhase("activate"))
+	if !w.RunsServer("a") {
+		t.Fatalf("the previous primary had no grace period\n%s", w.Transcript(50))
+	}
+	advanceRestore(t, w, restorePhase("start-primary"))
+	if w.RunsServer("a") {
+		t.Fatalf("the previous primary still runs\n%s", w.Transcript(50))
 	}
 }
 

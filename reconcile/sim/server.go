@@ -17,7 +17,7 @@ type server struct {
 	postmaster   bool   // the postmaster is alive
 	release      int    // the minor release that it runs
 	hung         bool   // it accepts connections but responds to no query; backends may continue
-	suspended    bool   // the guard has ended its sessions, and it accepts no connections; its standbys keep streaming
+	suspended    bool   // it has no sessions and accepts none, but its standbys keep streaming; see guard.suspends
 	follows      uint64 // the term of the primary whose settings the standby was started with; zero for none
 	startedAt    time.Duration
 	mayLag       bool // it was out of contact when the primary's settings may have been raised; see noteLost

@@ -142,7 +142,7 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 			if s.Raft.Leader != survivor || s.Primary != survivor || len(s.Raft.Voters) != 1 {
 				return errors.New("not yet")
 			}
-			return cluster.NodeInState(survivor, status.NodeRunning)(s) // it may have been suspended
+			return cluster.NodeInState(survivor, status.NodeRunning)(s)
 		})
 		if diff := cmp.Diff(before, c.Query(survivor, "SELECT count(*)::text FROM ledger")); diff != "" {
 			t.Errorf("rows (-before +after):\n%s", diff)

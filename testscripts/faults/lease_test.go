@@ -3,6 +3,8 @@ package faults
 import (
 	"context"
 	"errors"
+	"net/http"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -30,6 +32,10 @@ func TestFaultsExpiredLease(t *testing.T) {
 		})
 	})
 	c.Part("a replaced primary whose ramd was stopped ceases to serve reads", func(*testing.T) { endsStaleReads(c) })
+	c.Part("there is no grace period if a role commits without standbys", func(t *testing.T) {
+		testenv.Nightly(t)
+		fencesLocalCommits(c)
+	})
 }
 
 // outlastLease waits until every lease that the voters have granted so far has expired.
@@ -67,26 +73,30 @@ func servesWithoutQuorum(c *Cluster) {
 		c.T().Fatalf("a commit without a quorum: %v\n%s", err, c.Dump())
 	}
 
-	// The standbys lose their connections, and a suspended primary accepts no new ones.
-	postmaster := c.Postmaster(primary)
+	// The standbys lose their connections, so the primary is in doubt until they have reconnected.
+	balancer := c.newClient("balancer", 201)
+	defer balancer.Close()
+	balancer.await(c, primary, "8080/primary", http.StatusOK)
 	c.Net.Cut(c.Others(primary)...)
-	c.Until("the primary is suspended", func() bool { return runIn(conn, "SELECT 1") != nil })
+	balancer.await(c, primary, "8080/primary", http.StatusServiceUnavailable)
+	for _, path := range []string{"8080/health", "8080/readiness", "8080/read-only"} {
+		balancer.want(c, primary, path, http.StatusServiceUnavailable)
+	}
 	for _, standby := range c.Others(primary) {
 		c.HostOf(standby).Signal(syscall.SIGTERM, "walreceiver")
 	}
 	c.Net.Heal()
-	c.Until("the primary accepts a session", func() bool {
-		conn, err = c.sessionOn(config, primary)
-		return err == nil
-	})
-	if err := runIn(conn, commit); err != nil || c.Postmaster(primary) != postmaster {
-		c.T().Fatalf("a commit of the same server after a stall without a quorum: %v\n%s", err, c.Dump())
+	balancer.await(c, primary, "8080/primary", http.StatusOK)
+	if err := runIn(conn, commit); err != nil {
+		c.T().Fatalf("a commit of the same session after a stall without a quorum: %v\n%s", err, c.Dump())
 	}
 
-	// The next ramd has no assignment, because no leader responds.
+	// The delegation and the lease end before the next ramd starts. It has no assignment, because no leader responds.
 	c.Kill9(primary)
-	c.Start(primary)
+	time.Sleep(c.timing.Lease)
 	c.outlastLease()
+	c.Start(primary)
+	c.AwaitRenewal(primary, c.timing.Lease/2)
 	if err := runIn(conn, commit); err != nil {
 		c.T().Fatalf("a commit after ramd has restarted without a quorum: %v\n%s", err, c.Dump())
 	}
@@ -158,6 +168,26 @@ func endsStaleReads(c *Cluster) {
 		}
 		return errors.Is(err, syscall.ECONNREFUSED)
 	})
+	c.Repair()
+	c.CheckRecovered()
+}
+
+func fencesLocalCommits(c *Cluster) {
+	c.T().Helper()
+	old := c.awaitStablePrimary()
+	conn, err := c.sessionOn(c.Superuser(), old)
+	c.must(err)
+	defer closeNow(conn.PgConn())
+	c.must(runIn(conn, "CREATE ROLE hasty; ALTER ROLE hasty SET synchronous_commit = local"))
+	c.Until("ramd reports the setting", func() bool { return strings.Contains(c.Ctl("status").Stdout, "hasty") })
+	c.AwaitRenewal(old, 0)
+
+	c.Net.Split([]string{old}, c.Others(old))
+	c.outlastLease()
+	if runIn(conn, "SELECT 1") == nil {
+		c.T().Errorf("the isolated primary outlasts its lease\n%s", c.Dump())
+	}
+	c.AwaitNewPrimary(old)
 	c.Repair()
 	c.CheckRecovered()
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Operation is a client's read or write of a register. A read also modifies a row, so that its commit waits for
-// standbys. A plain read could be stale, because a replaced primary serves reads until its lease expires.
+// standbys. A plain read could be stale, because a replaced primary serves reads until it shuts down.
 type Operation struct {
 	Client   int
 	Write    bool

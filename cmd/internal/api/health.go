@@ -70,7 +70,8 @@ type Health struct {
 	// Tags are the node's tags in the spec.
 	Tags map[string]string `json:"tags,omitempty"`
 	// Reason explains why the node is unhealthy although PostgreSQL is running. It reports a full disk, names a
-	// critical condition, or is "logins_rejected" or "closed". In the last two cases, Running is false.
+	// critical condition, or is "logins_rejected", "closed" or "lease_expired". In the last three cases, Running is
+	// false.
 	Reason string `json:"reason,omitempty"`
 }
 

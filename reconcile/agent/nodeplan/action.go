@@ -38,7 +38,8 @@ type HostState struct {
 	ColdStartID      string
 	WALEnd           *state.Position
 	SyncEffectiveLSN pg.LSN
-	// Suspended is set while the guard keeps a primary without a lease from serving. The server is then unresponsive.
+	// Suspended is set while a guard of version 0.2 keeps a primary without a lease from serving. The server is then
+	// unresponsive.
 	Suspended bool
 	// Promoting is set if promotion was requested and the server is still in recovery.
 	Promoting bool

@@ -2,6 +2,7 @@ package liveness
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -102,6 +103,29 @@ func CampaignDelayOf(voters []string, own, leader string, detect time.Duration) 
 // for clock drift between hosts.
 func LeaseExpiryWait(lease time.Duration) time.Duration { return lease + lease/20 }
 
+// GracePeriod is how long a primary may outlast its lease while every commit waits for standbys. It lets the server
+// survive a stall, at the cost of stale reads if it has been replaced. Leaders rely on this value, so a longer one needs
+// a new cluster version.
+const GracePeriod = 25 * time.Second
+
+// graceFormat is the first cluster version in which every leader allows for GracePeriod.
+const graceFormat = 8
+
+// ShutdownWait returns how long to wait until a primary whose lease is no longer renewed has certainly stopped.
+func ShutdownWait(rec *state.Record) time.Duration {
+	return LeaseExpiryWait(rec.LongestLease() + GracePeriod)
+}
+
+// RevocationWait returns how long the failover in progress waits for the old primary's lease, once the voters have
+// revoked it. In its grace period a primary commits only with standbys, so their promises fence it. The grace period
+// therefore counts only if an operator's confirmation takes the place of these promises (S1).
+func RevocationWait(rec *state.Record) time.Duration {
+	if rec.Failover.OldPrimaryStopped {
+		return ShutdownWait(rec)
+	}
+	return LeaseExpiryWait(rec.LongestLease())
+}
+
 // TimeoutTracker holds the timeouts of the highest revision that an agent's process has seen. The leader sends them with
 // every assignment, so a primary does not return to a longer lease when its copy of the cluster state lags, as after a
 // restart. The zero TimeoutTracker has seen none. It is not safe for concurrent use.
@@ -164,39 +188,53 @@ type Lease struct {
 	Term uint64
 	// Until is compared on the monotonic clock.
 	Until time.Time
-	// Suspendable is set if no safety rule depends on the expiry. The guard then suspends the server instead of killing
-	// it, and the synchronous standbys may renew the lease in place of the voters.
-	Suspendable bool
+	// Delegable is set if the synchronous standbys may renew the lease in place of the voters.
+	Delegable bool
+	// Grace is how long the server may run after Until. It is zero unless Delegable is set.
+	Grace time.Duration
 }
 
-// Suspendable returns Lease.Suspendable for the next lease of a term. rec is the node's own cluster state, a is its
+// NextLease returns the lease that results from a grant of the voters. rec is the node's own cluster state, a is its
 // latest assignment, and previous is its latest lease.
-func Suspendable(rec *state.Record, term uint64, a state.Assignment, previous Lease) bool {
-	wasSuspendable := previous.Term == term && previous.Suspendable
+func NextLease(rec *state.Record, a state.Assignment, previous Lease, term uint64, until time.Time) Lease {
+	next := Lease{Term: term, Until: until, Delegable: isDelegable(rec, term, a, previous)}
+	if next.Delegable && rec.Format >= graceFormat {
+		next.Grace = GracePeriod
+	}
+	return next
+}
+
+// BypassesStandbys reports whether a role, a database or a subscription commits without the synchronous standbys. A
+// replaced primary would keep acknowledging these commits, so it must get no grace period.
+func BypassesStandbys(rec *state.Record, settings []pg.RoleSetting) bool {
+	if rec.Spec == nil || len(rec.Members) == 1 {
+		return false
+	}
+	const name = "synchronous_commit"
+	return slices.ContainsFunc(settings, func(s pg.RoleSetting) bool {
+		return strings.EqualFold(s.Name, name) && rec.Spec.UnsafeReason(name, s.Value) != ""
+	})
+}
+
+// isDelegable returns Lease.Delegable for NextLease.
+func isDelegable(rec *state.Record, term uint64, a state.Assignment, previous Lease) bool {
+	wasDelegable := previous.Term == term && previous.Delegable
 	switch {
 	case a.Term != term:
 		// A switchover has begun since the request, and its shutdown may outlast the lease.
-		return wasSuspendable
+		return wasDelegable
 	case rec.Term == term && rec.Assignments[a.Node].Serial >= a.Serial:
 		return MayRunWithoutLease(rec, a.Node)
 	}
 	// The cluster state and the assignment are of different ages. The assignment can end the permission, but cannot give
 	// it, because it does not show the other sync sets that a failover takes into account.
-	return wasSuspendable && a.Settings[pgconf.SyncNamesSetting] != ""
+	return wasDelegable && a.Settings[pgconf.SyncNamesSetting] != ""
 }
 
 // ShouldDelegate reports whether the standbys should renew a lease of the given duration, because the voters have not
 // done so for a third of it. That is longer than HeartbeatInterval, and leaves time for a confirmation.
 func (l Lease) ShouldDelegate(now time.Time, duration time.Duration) bool {
-	return l.Suspendable && l.Until.Sub(now) < duration*2/3
-}
-
-// PossibleSuccessors returns the nodes that a failover could promote in place of a primary. rec must have a spec.
-func PossibleSuccessors(rec *state.Record, primary string) []spec.Node {
-	return slices.DeleteFunc(slices.Clone(rec.DataNodes()), func(n spec.Node) bool {
-		_, inSpec := rec.Spec.Node(n.Name) // a removed node is promoted if it has the most WAL
-		return n.Name == primary || inSpec && !rec.Topology().MayPromote(n)
-	})
+	return l.Delegable && l.Until.Sub(now) < duration*2/3
 }
 
 // HandsOverAtShutdown reports whether a node requests a switchover before its host shuts down. Without automatic

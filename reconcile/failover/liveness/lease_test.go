@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -80,9 +81,9 @@ func TestAnAgentNeverReturnsToTheLeaseOfAnEarlierRevision(t *testing.T) {
 	}
 }
 
-func TestALeaseIsSuspendableOnlyWhileEveryCommitWaitsForStandbys(t *testing.T) {
+func TestALeaseIsDelegableOnlyWhileEveryCommitWaitsForStandbys(t *testing.T) {
 	waits, alone := state.SyncSet{K: 1, Members: []string{"b"}}, state.SyncSet{}
-	suspendable := liveness.Lease{Term: 2, Suspendable: true}
+	delegable := liveness.Lease{Term: 2, Delegable: true}
 	for _, test := range []struct {
 		rule         string
 		set          state.SyncSet // in the cluster state, which has term 2 and serial 5
@@ -92,12 +93,12 @@ func TestALeaseIsSuspendableOnlyWhileEveryCommitWaitsForStandbys(t *testing.T) {
 		want         bool
 	}{
 		{"commits wait", waits, 2, 5, "ANY 1 (b)", liveness.Lease{}, true},
-		{"commits do not wait", alone, 2, 5, "", suspendable, false},
-		{"a lagging state keeps the permission", waits, 2, 6, "ANY 1 (c)", suspendable, true},
+		{"commits do not wait", alone, 2, 5, "", delegable, false},
+		{"a lagging state keeps the permission", waits, 2, 6, "ANY 1 (c)", delegable, true},
 		{"a lagging state does not give it", waits, 2, 6, "ANY 1 (c)", liveness.Lease{Term: 2}, false},
-		{"nor does the lease of another term", waits, 2, 6, "ANY 1 (c)", liveness.Lease{Term: 1, Suspendable: true}, false},
-		{"a later assignment ends it", waits, 2, 6, "", suspendable, false},
-		{"a switchover keeps it", waits, 3, 6, "", suspendable, true},
+		{"nor does the lease of another term", waits, 2, 6, "ANY 1 (c)", liveness.Lease{Term: 1, Delegable: true}, false},
+		{"a later assignment ends it", waits, 2, 6, "", delegable, false},
+		{"a switchover keeps it", waits, 3, 6, "", delegable, true},
 	} {
 		rec := &state.Record{
 			Spec: spec.NewCluster("demo"), Term: 2, Primary: "a", Sync: state.SyncState{Current: test.set},
@@ -105,8 +106,32 @@ func TestALeaseIsSuspendableOnlyWhileEveryCommitWaitsForStandbys(t *testing.T) {
 		}
 		a := state.Assignment{Node: "a", Term: test.term, Serial: test.serial}
 		a.Settings = map[string]string{"synchronous_standby_names": test.names}
-		if got := liveness.Suspendable(rec, 2, a, test.previous); got != test.want {
-			t.Errorf("%s: got %t, want %t", test.rule, got, test.want)
+		for format, graceIfDelegable := range map[int]time.Duration{7: 0, 8: 25 * time.Second} {
+			rec.Format = format
+			want := liveness.Lease{Term: 2, Delegable: test.want}
+			if test.want {
+				want.Grace = graceIfDelegable
+			}
+			if got := liveness.NextLease(rec, a, test.previous, 2, time.Time{}); got != want {
+				t.Errorf("%s, cluster version %d: got %+v, want %+v", test.rule, format, got, want)
+			}
+		}
+	}
+}
+
+func TestOnlyALowerSynchronousCommitBypassesTheStandbys(t *testing.T) {
+	rec := &state.Record{Spec: spec.NewCluster("demo")}
+	rec.Spec.Postgres.Version = 17
+	rec.Spec.Replication.SyncStandbys = 1
+	for setting, want := range map[pg.RoleSetting]bool{
+		{Name: "synchronous_commit", Value: "local", Role: "app"}:        true,
+		{Name: "synchronous_commit", Value: "false", Database: "app"}:    true,
+		{Name: "synchronous_commit", Value: "off", Subscription: true}:   true,
+		{Name: "synchronous_commit", Value: "remote_apply", Role: "app"}: false,
+		{Name: "jit", Value: "off", Role: "app"}:                         false,
+	} {
+		if got := liveness.BypassesStandbys(rec, []pg.RoleSetting{setting}); got != want {
+			t.Errorf("%+v: got %t, want %t", setting, got, want)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/failover/promotion"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/state"
@@ -154,12 +155,12 @@ func (p *planner) fence() state.FenceEvidence {
 	return state.FenceEvidence{Input: failover.GatherInput(p.Record, p.Observed), ConfirmedStopped: p.params.PrimaryStopped}
 }
 
-// primaryLost reports whether the primary of the new system has been unreachable for longer than its lease, and the
-// standbys that are reachable have disconnected from it.
+// primaryLost reports whether the primary of the new system has been unreachable for longer than its lease and the
+// grace period, and the standbys that are reachable have disconnected from it.
 func (p *planner) primaryLost() bool {
 	in := p.fence().Input
 	connected := slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Reachable && !n.Promised })
-	leaseOver := p.Observed.Primary.FailoverFor > 2*p.Record.LongestLease()
+	leaseOver := p.Observed.Primary.FailoverFor > p.Record.LongestLease()+liveness.ShutdownWait(p.Record)
 	return p.lost(in.OldPrimary.Node) && leaseOver && !connected
 }
 

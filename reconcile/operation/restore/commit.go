@@ -202,7 +202,7 @@ func (p *planner) planActivation() {
 func (p *planner) previousMayWrite() bool {
 	previous := p.params.Unfenced
 	return previous != "" && !hasStoppedWriting(p.Record, p.Observed, previous) &&
-		p.inPhaseFor() < liveness.LeaseExpiryWait(p.Record.LongestLease())
+		p.inPhaseFor() < liveness.ShutdownWait(p.Record)
 }
 
 // start returns the change that begins the term of the restored primary. A standby that has not swapped stays without

@@ -132,8 +132,8 @@ func next(in operation.Input) (r operation.Result) {
 			rec.Term)))
 	case rec.Failover != nil:
 		limit := stalledAfter
-		if rec.Failover.Site != "" {
-			limit += liveness.LeaseExpiryWait(rec.Spec.Failover.Lease.Std()) // every takeover waits that long
+		if rec.Failover.Site != "" || rec.Failover.OldPrimaryStopped {
+			limit += liveness.RevocationWait(rec) // this wait needs no operator
 		} else if rec.Failover.Kind == state.KindSwitchover && rec.Passive(rec.Failover.Target) {
 			limit = failover.SwapTimeout
 		}

@@ -18,8 +18,12 @@ import (
 // or kind, expires earlier, or adds at least a tenth to the remaining time.
 func worthReplacing(known, newer liveness.Lease) bool {
 	gain := newer.Until.Sub(known.Until)
-	sameKind := newer.Term == known.Term && newer.Suspendable == known.Suspendable
+	sameKind := newer.Term == known.Term && policyOf(newer) == policyOf(known)
 	return !sameKind || gain < 0 || gain >= time.Until(known.Until)/10
+}
+
+func policyOf(l liveness.Lease) guard.Policy {
+	return guard.Policy{Delegable: l.Delegable, Grace: l.Grace}
 }
 
 // Lease holds the primary's lease and passes it to the guard. It is safe for concurrent use.
@@ -54,11 +58,7 @@ func (l *Lease) Renew(ctx context.Context, inst *instance.Instance, renewed live
 	if exit == guardExit && !worthReplacing(guardLease, renewed) {
 		return false, nil
 	}
-	onExpiry := guard.Kill
-	if renewed.Suspendable {
-		onExpiry = guard.Suspend
-	}
-	err = inst.Process.Renew(ctx, renewed.Term, time.Until(renewed.Until), onExpiry)
+	err = inst.Process.Renew(ctx, renewed.Term, time.Until(renewed.Until), policyOf(renewed))
 	if errors.Is(err, guard.ErrNotRunning) {
 		return false, nil // a server that starts later begins with confirmedLease
 	}
@@ -71,16 +71,14 @@ func (l *Lease) Renew(ctx context.Context, inst *instance.Instance, renewed live
 	return true, nil
 }
 
-// Delegate lets the synchronous standbys renew a suspendable lease for the given duration, and stores what they have
+// Delegate lets the synchronous standbys renew a delegable lease for the given duration, and stores what they have
 // confirmed so far. inst may be nil. It returns the errors of instance.Sessions.DelegateLease.
-func (l *Lease) Delegate(
-	ctx context.Context, inst *instance.Instance, term uint64, duration time.Duration, successors guard.Successors,
-) error {
+func (l *Lease) Delegate(ctx context.Context, inst *instance.Instance, term uint64, duration time.Duration) error {
 	if inst == nil {
 		return nil
 	}
 	requested := time.Now()
-	left, err := inst.Sessions.DelegateLease(ctx, guard.Delegation{Term: term, TTL: duration, For: duration}, successors)
+	left, err := inst.Sessions.DelegateLease(ctx, guard.Delegation{Term: term, TTL: duration, For: duration})
 	if err != nil {
 		return err
 	}
@@ -98,6 +96,17 @@ func (l *Lease) Holds(term uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.confirmedLease.Term == term && time.Now().Before(l.confirmedLease.Until)
+}
+
+// InDoubt reports whether the server runs although its lease has expired. inst may be nil.
+func (l *Lease) InDoubt(ctx context.Context, inst *instance.Instance) bool {
+	if inst == nil || l.Remaining() > 0 {
+		return false
+	}
+	// Only the guard has the lease of an earlier ramd, and the latest renewal by the standbys.
+	ctx, cancel := context.WithTimeout(ctx, guardTimeout)
+	defer cancel()
+	return inst.Process.LeaseExpired(ctx)
 }
 
 // Expiry returns when the confirmed lease expires, or the zero time if it is not for term.
@@ -135,15 +144,13 @@ const (
 	// restartGrace is added to the first lease after an endless one. If all ramds were stopped, they need time to find
 	// each other.
 	restartGrace = 15 * time.Second
-	// guardTimeout is how long a ramd that exits waits for the guard.
+	// guardTimeout is how long a health check, or a ramd that exits, waits for the guard.
 	guardTimeout = time.Second
 )
 
 // LeaveToStandbys lets the synchronous standbys renew the lease of a primary, each time for the given duration, until the
 // next ramd does so. Every commit must wait for them. inst may be nil. A failure is only logged.
-func (l *Lease) LeaveToStandbys(
-	ctx context.Context, inst *instance.Instance, duration time.Duration, successors guard.Successors,
-) {
+func (l *Lease) LeaveToStandbys(ctx context.Context, inst *instance.Instance, duration time.Duration) {
 	l.mu.Lock()
 	current := l.confirmedLease
 	l.mu.Unlock()
@@ -152,9 +159,10 @@ func (l *Lease) LeaveToStandbys(
 	}
 	ctx, cancel := context.WithTimeout(ctx, guardTimeout)
 	defer cancel()
-	// A server that has just started has no suspendable lease yet. The guard rejects an expired one.
-	_ = inst.Process.Renew(ctx, current.Term, time.Until(current.Until), guard.Suspend)
-	_, err := inst.Sessions.DelegateLease(ctx, guard.Delegation{Term: current.Term, TTL: duration}, successors)
+	// A server that has just started has no delegable lease yet. The guard rejects an expired one.
+	current.Delegable = true
+	_ = inst.Process.Renew(ctx, current.Term, time.Until(current.Until), policyOf(current))
+	_, err := inst.Sessions.DelegateLease(ctx, guard.Delegation{Term: current.Term, TTL: duration})
 	if errors.Is(err, guard.ErrUnknownOp) || errors.Is(err, guard.ErrNotDelegable) {
 		// The guard is of an earlier version, or an earlier ramd has given it an endless lease.
 		l.Lift(ctx, inst)
@@ -174,7 +182,7 @@ func (l *Lease) Lift(ctx context.Context, inst *instance.Instance) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, guardTimeout)
 	defer cancel()
-	l.logUnattended(inst.Process.Renew(ctx, term, endlessLease, guard.Kill))
+	l.logUnattended(inst.Process.Renew(ctx, term, endlessLease, guard.Policy{}))
 }
 
 func (l *Lease) logUnattended(err error) {
@@ -185,7 +193,7 @@ func (l *Lease) logUnattended(err error) {
 }
 
 // restoreLease takes over the lease that an earlier ramd has left with the guard, without first contacting the voters,
-// because this ramd may never reach a majority of them. The standbys may renew a suspendable lease, and an endless one
+// because this ramd may never reach a majority of them. The standbys may renew a delegable lease, and an endless one
 // is made to expire. restoreLease must return before Renew is called for inst, or it could replace a granted lease.
 func (l *Lease) restoreLease(ctx context.Context, inst *instance.Instance) error {
 	current, ok := inst.Process.Lease()
@@ -197,11 +205,10 @@ func (l *Lease) restoreLease(ctx context.Context, inst *instance.Instance) error
 	l.guardLease = liveness.Lease{}
 	l.mu.Unlock()
 	if current.Left >= endlessLease/2 {
-		return inst.Process.Renew(ctx, current.Term, l.leaseDuration+restartGrace, guard.Kill)
+		return inst.Process.Renew(ctx, current.Term, l.leaseDuration+restartGrace, guard.Policy{})
 	}
-	// The cluster state may be outdated, so it does not show the successors.
 	delegation := guard.Delegation{Term: current.Term, TTL: l.leaseDuration}
-	_, err := inst.Sessions.DelegateLease(ctx, delegation, guard.Successors{})
+	_, err := inst.Sessions.DelegateLease(ctx, delegation)
 	if errors.Is(err, guard.ErrUnknownOp) || errors.Is(err, guard.ErrNotDelegable) {
 		return nil // only the voters can renew it
 	}

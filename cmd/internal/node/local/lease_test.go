@@ -20,7 +20,8 @@ func TestOnlySignificantLeaseChangesAreSentToTheGuard(t *testing.T) {
 			{"one heartbeat later", liveness.Lease{Term: 3, Until: known.Until.Add(250 * time.Millisecond)}, false},
 			{"a second later", liveness.Lease{Term: 3, Until: known.Until.Add(time.Second)}, true},
 			{"another term", liveness.Lease{Term: 4, Until: known.Until.Add(250 * time.Millisecond)}, true},
-			{"another kind", liveness.Lease{Term: 3, Until: known.Until, Suspendable: true}, true},
+			{"another kind", liveness.Lease{Term: 3, Until: known.Until, Delegable: true}, true},
+			{"another grace period", liveness.Lease{Term: 3, Until: known.Until, Grace: time.Second}, true},
 			{"a shorter lease", liveness.Lease{Term: 3, Until: known.Until.Add(-time.Millisecond)}, true},
 		} {
 			if got := worthReplacing(known, test.newer); got != test.want {

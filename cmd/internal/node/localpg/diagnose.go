@@ -205,15 +205,22 @@ func (dg *diagnoser) report(server pg.Server) (_ *pg.Diagnostics, pending bool) 
 	return &d, false
 }
 
-// overrides returns the role settings from the latest check that are relevant to the spec c.
-func (dg *diagnoser) overrides(c *spec.Cluster) []pgconf.Override {
+// roleSettings returns the role settings from the latest check, or nil. The result must not be modified.
+func (dg *diagnoser) roleSettings() []pg.RoleSetting {
 	dg.mu.Lock()
-	latest := dg.diagnostics.latest
-	dg.mu.Unlock()
-	if c == nil || latest == nil {
+	defer dg.mu.Unlock()
+	if dg.diagnostics.latest == nil {
 		return nil
 	}
-	return pgconf.Overrides(c, latest.RoleSettings)
+	return dg.diagnostics.latest.RoleSettings
+}
+
+// overrides returns the role settings from the latest check that are relevant to the spec c.
+func (dg *diagnoser) overrides(c *spec.Cluster) []pgconf.Override {
+	if c == nil {
+		return nil
+	}
+	return pgconf.Overrides(c, dg.roleSettings())
 }
 
 // addOverrideDrift adds the role settings that are drift to the observation of a primary. An override is a value from

@@ -4,17 +4,16 @@ import (
 	"context"
 	"time"
 
-	"github.com/ramhq/ram/pg/guard"
-	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 // RenewLease implements agent.Host. The guard receives a duration, which is computed just before sending because the
 // call may have been delayed.
 func (m *Manager) RenewLease(ctx context.Context, lease liveness.Lease) error {
-	inst := m.Server.Opened()
-	sent, err := m.Lease.Renew(ctx, inst, lease)
+	if lease.Grace > 0 && liveness.BypassesStandbys(m.env.Record(), m.diagnoser.roleSettings()) {
+		lease.Grace = 0
+	}
+	sent, err := m.Lease.Renew(ctx, m.Server.Opened(), lease)
 	if !sent {
 		return err
 	}
@@ -24,15 +23,15 @@ func (m *Manager) RenewLease(ctx context.Context, lease liveness.Lease) error {
 
 // DelegateLease implements agent.Host.
 func (m *Manager) DelegateLease(ctx context.Context, term uint64, duration time.Duration) error {
-	if err := m.Lease.Delegate(ctx, m.Server.Opened(), term, duration, m.successors()); err != nil {
+	if err := m.Lease.Delegate(ctx, m.Server.Opened(), term, duration); err != nil {
 		return err
 	}
 	m.observeIfResumed()
 	return nil
 }
 
-// observeIfResumed wakes the agent if the server was suspended and has a lease again, because health checks fail until
-// the next observation.
+// observeIfResumed wakes the agent if a guard of version 0.2 had suspended the server and has a lease again, because
+// health checks fail until the next observation.
 func (m *Manager) observeIfResumed() {
 	if m.latest.Observation().Suspended && m.Lease.Remaining() > 0 {
 		m.Server.SignalExited()
@@ -47,22 +46,8 @@ func (m *Manager) LeaveUnattended(ctx context.Context, duration time.Duration) {
 		m.Lease.Lift(ctx, m.Server.Opened())
 		return
 	}
-	m.Lease.LeaveToStandbys(ctx, m.Server.Opened(), duration, m.successors())
+	m.Lease.LeaveToStandbys(ctx, m.Server.Opened(), duration)
 }
 
-// successors returns the connections to the servers that could replace the local primary.
-func (m *Manager) successors() guard.Successors {
-	rec := m.env.Record()
-	secrets, _ := m.passwords.Secrets()
-	successors := guard.Successors{Password: secrets.Replication}
-	for _, n := range liveness.PossibleSuccessors(rec, m.env.Node) {
-		assigned, hasServer := rec.Assignments[n.Name]
-		if !hasServer {
-			continue
-		}
-		server := &state.Upstream{Host: assigned.Server.Host, Port: assigned.Server.Port}
-		info := pgconf.ConninfoTo(server, rec.Assignments[m.env.Node], state.ReplicationRole, m.env.CAFile(), nil)
-		successors.Servers = append(successors.Servers, info)
-	}
-	return successors
-}
+// InDoubt reports whether a local primary runs in the grace period of its lease, and so may have been replaced.
+func (m *Manager) InDoubt() bool { return m.Lease.InDoubt(m.env.Lifetime, m.Server.Opened()) }

@@ -384,7 +384,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 			return errors.Join(err, fmt.Errorf("stop PostgreSQL: %w", stopErr))
 		}
 	case liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name):
-		// The primary keeps running without ramd. Its guard would otherwise suspend it when the lease expires.
+		// The primary keeps running without ramd. Its guard would otherwise stop it after the lease expires.
 		m.host.LeaveUnattended(context.WithoutCancel(ctx), m.timeouts().Lease)
 	}
 	return err

@@ -210,6 +210,9 @@ func (b localBackend) localState() httpapi.LocalState {
 	if r.LoginFailure != nil { // no new client can use it
 		h.Running, h.Reason = false, "logins_rejected"
 	}
+	if h.Role == state.RolePrimary && m.host.InDoubt() { // another node may have been promoted
+		h.Running, h.Reason = false, "lease_expired"
+	}
 	return h
 }
 
