@@ -76,6 +76,7 @@ nav:
       - examples/guides/reference/upgrades.md
       - examples/guides/reference/backups.md
       - examples/guides/reference/manual-restore.md
+      - examples/guides/reference/internals.md
       - examples/guides/reference/glossary.md
       - cmd/internal/api/README.md
       - pg/backup/README.md

@@ -45,7 +45,9 @@ func TestArchitectureNamesExist(t *testing.T) {
 		}
 		return true
 	}
-	for _, document := range []string{"ARCHITECTURE.md", "CONTRIBUTING.md", "findings/README.md"} {
+	for _, document := range []string{
+		"ARCHITECTURE.md", "CONTRIBUTING.md", "findings/README.md", "examples/guides/reference/internals.md",
+	} {
 		page, err := os.ReadFile(filepath.Join("../..", document))
 		if err != nil {
 			t.Fatal(err)
