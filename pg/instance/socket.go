@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -35,7 +34,7 @@ func (in *installation) CanCreateSocket(dir string) bool {
 		return false
 	}
 	path := filepath.Join(dir, ".s.PGSQL."+strconv.Itoa(in.cfg.Port)+".lock")
-	info, err := os.Lstat(path)
+	info, err := in.dir.User.Lstat(path)
 	if err != nil {
 		return errors.Is(err, fs.ErrNotExist)
 	}
