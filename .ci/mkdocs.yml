@@ -103,8 +103,8 @@ nav:
           - reconcile/sim/DESIGN.md
       - Daemon:
           - cmd/DESIGN.md
-          - cmd/internal/feature/endpoint/DESIGN.md
-          - cmd/internal/feature/pooler/pgbouncer/DESIGN.md
+          - cmd/internal/routing/endpoint/DESIGN.md
+          - cmd/internal/routing/pooler/pgbouncer/DESIGN.md
           - raftstore/DESIGN.md
           - spec/DESIGN.md
       - PostgreSQL:

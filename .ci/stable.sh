@@ -21,7 +21,7 @@ names() {
   values role '\bRole += "\K' reconcile/state
   values node-state '\bNodeState += "\K' reconcile/monitor/status
   values condition '\bConditionCode += "\K' reconcile cmd
-  values condition '\b[cC]ode: +"\K' reconcile/monitor/health reconcile/feature
+  values condition '\b[cC]ode: +"\K' reconcile/monitor/health
   values event '\b(EventKind|Severity|Topic) += "\K' reconcile/state
   values operation '\b(OperationKind|JobKind) += "\K' reconcile
   values run-state '\bRunState += "\K' reconcile/state

@@ -3,7 +3,7 @@ package operation
 import (
 	"fmt"
 
-	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
+	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

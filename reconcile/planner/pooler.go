@@ -4,8 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/reconcile/feature/pooler"
-	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
+	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -14,7 +13,7 @@ func (d *builder) blockOnPools() {
 	if d.isPreview() || len(d.plan.Steps) > 0 {
 		return
 	}
-	for _, b := range pooler.Blockers(d.rec, d.obs) {
+	for _, b := range poolBlockers(d.rec, d.obs) {
 		d.block(state.CodeActionFailed, b.Node, "%s", b.Reason)
 	}
 }
@@ -25,7 +24,7 @@ func (d *reviewer) warnOfPooler() {
 		return
 	}
 	warnings := pooling.Warnings(d.rec.Spec, d.desired, d.withoutPreparedStatements())
-	d.out.plan.Warnings = append(d.out.plan.Warnings, slices.Concat(warnings, pooler.HBAWarnings(d.rec, d.written))...)
+	d.out.plan.Warnings = append(d.out.plan.Warnings, slices.Concat(warnings, poolerHBAWarnings(d.rec, d.written))...)
 }
 
 // withoutPreparedStatements returns the nodes whose PgBouncer is too old to support prepared statements in transaction
@@ -58,5 +57,5 @@ func (d *reviewer) warnOfKeptValues() {
 		return compared == nil || slices.ContainsFunc(compared.Changes, creates)
 	}
 	kept := pooling.KeptValues(d.rec.Spec, d.written, isNew)
-	d.out.plan.Warnings = append(d.out.plan.Warnings, slices.Concat(kept, pooler.UpgradeWarnings(d.rec.Spec, d.written, d.obs))...)
+	d.out.plan.Warnings = append(d.out.plan.Warnings, slices.Concat(kept, poolerUpgradeWarnings(d.rec.Spec, d.written, d.obs))...)
 }

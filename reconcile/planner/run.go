@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/feature/pooler"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
@@ -140,7 +139,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			}
 		}
 	}
-	progress.Finish = finished && !pooler.DelaysFinish(rec, obs, progress)
+	progress.Finish = finished && !poolsDelayFinish(rec, obs, progress)
 	if progress.Empty() {
 		return state.Progress{}
 	}

@@ -24,10 +24,10 @@ var ownConnections = map[string]string{
 	"pg/instance":                           "checks that PostgreSQL's own port is free",
 	"pg/guard":                              "controls the guard over a Unix socket; uses PostgreSQL's protocol",
 	"cmd/internal/server/console":           "the Unix socket of the SQL console",
-	"cmd/internal/feature/pooler/pgbouncer": "the Unix socket of the process that runs PgBouncer",
+	"cmd/internal/routing/pooler/pgbouncer": "the Unix socket of the process that runs PgBouncer",
 	"cmd/internal/ramd/systemd":             "systemd's notification socket",
 	"pg/base/socket":                        "Unix sockets of the local programs",
-	"cmd/internal/feature/endpoint":         "a raw socket, which resets the connections to a lost host; the session check",
+	"cmd/internal/routing/endpoint":         "a raw socket, which resets the connections to a lost host; the session check",
 	"pg/backup/wal":                         "passes WAL from and to PostgreSQL's commands over a Unix socket",
 	"pg/backup/take":                        "uses PostgreSQL's replication protocol, which has its own encryption (sslmode)",
 

@@ -27,7 +27,7 @@ var levels = [][]string{
 	0: {
 		"pg", "pg/base/backoff", "pg/base/clock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson",
 		"pg/backup/objstore",
-		"reconcile/config", "reconcile/monitor", "reconcile/review", "reconcile/source", // only documentation
+		"reconcile/config", "reconcile/monitor", "reconcile/review", "reconcile/routing", "reconcile/source", // only documentation
 	},
 	1: {
 		"spec", "reconcile/state/access", "reconcile/failover/promotion", "pg/base/flock", "pg/base/socket",
@@ -36,8 +36,8 @@ var levels = [][]string{
 	},
 	2: {"reconcile/state", "examples"},
 	3: {
-		"reconcile/failover/readiness", "reconcile/config/pgconf", "reconcile/feature/pooler/pooling",
-		"reconcile/monitor/contention",
+		"reconcile/failover/readiness", "reconcile/config/pgconf", "reconcile/routing/pooling",
+		"reconcile/routing/endpoint", "reconcile/monitor/contention",
 	},
 	4: {"reconcile/failover/liveness", "reconcile/failover/wording", "reconcile/review/lockout"},
 	5: {
@@ -45,9 +45,9 @@ var levels = [][]string{
 		"reconcile/monitor/notify",
 		"reconcile/config/objects",
 	},
-	6: {"reconcile/review/impact", "reconcile/failover/dryrun", "reconcile/failover/survival"},
+	6: {"reconcile/review/impact", "reconcile/failover/dryrun", "reconcile/failover/survival", "reconcile/backups/extraction"},
 	7: {"reconcile/operation", "reconcile/review/checklist"},
-	8: {"reconcile/operation/...", "reconcile/feature", "reconcile/feature/..."},
+	8: {"reconcile/operation/..."},
 	9: {"reconcile/planner"},
 	10: {
 		"reconcile/review/approval", "reconcile/source/gitsync", "reconcile/monitor/health",
@@ -62,9 +62,9 @@ var levels = [][]string{
 	14: {"pg/instance", "pg/pgraft"},
 	15: {"reconcile/agent", "reconcile/leader"},
 	16: {"cmd/internal/base/..."},
-	17: {"cmd/internal/api", "cmd/internal/catalog"},
+	17: {"cmd/internal/api", "cmd/internal/catalog", "cmd/internal/routing/pooler/pgbouncer"},
 	18: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
-	19: {"cmd/internal/server/...", "cmd/internal/feature", "cmd/internal/feature/..."},
+	19: {"cmd/internal/server/...", "cmd/internal/feature", "cmd/internal/feature/...", "cmd/internal/routing/..."},
 	20: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
 	21: {"cmd/internal/ramd", "cmd/internal/ctl"},
 	22: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
@@ -94,10 +94,6 @@ var sameLevel = map[string]bool{
 	"cmd/internal/node/... -> cmd/internal/node/...": true,
 	// The protocols share one backend.
 	"cmd/internal/server/... -> cmd/internal/server/...": true,
-	// A feature implements the hooks.
-	"reconcile/feature/... -> reconcile/feature": true,
-	// A feature may have subpackages; mayImportFeature keeps the features apart.
-	"cmd/internal/feature/... -> cmd/internal/feature/...": true,
 	// A feature implements the hooks.
 	"cmd/internal/feature/... -> cmd/internal/feature": true,
 	// The service of a feature builds on operator.Core.

@@ -17,7 +17,7 @@ var plannerParts = [][]string{
 	{"doc", "plan", "fingerprint"},
 	{"changes", "derived", "revert", "waitingrenames", "objectchanges", "revisions"},
 	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings", "cluster_tree", "cluster_witness"},
-	{"features"},
+	{"pools"},
 	{"run"},
 	{"builder", "window"},
 	{"assignment"},

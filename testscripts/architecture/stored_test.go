@@ -27,6 +27,7 @@ var update = flag.Bool("update", false, "write the list of stored fields of a fo
 var storingPackages = []string{
 	"./pg/backup/...", "./pg/guard", "./pg/instance/...", "./pg/walstore", "./raftstore",
 	"./cmd/internal/base/...", "./cmd/internal/feature/...", "./cmd/internal/node/...", "./cmd/internal/ramd/...",
+	"./cmd/internal/routing/...",
 }
 
 // encoders are the functions that encode an argument as JSON, with the index of that argument.
@@ -40,11 +41,11 @@ var encoders = map[string]int{
 // removedFields are the prefixes of released fields that this version lacks.
 var removedFields = []string{
 	// These served migrations. ramd and the pooler's supervisor ignore and report each other's unknown fields.
-	"cmd/internal/feature/pooler/pgbouncer.DatabaseHold ",
-	"cmd/internal/feature/pooler/pgbouncer.Settings migrations ",
-	"cmd/internal/feature/pooler/pgbouncer.Settings passwords ",
-	"cmd/internal/feature/pooler/pgbouncer.Status roles ",
-	"cmd/internal/feature/pooler/pgbouncer.request database ",
+	"cmd/internal/routing/pooler/pgbouncer.DatabaseHold ",
+	"cmd/internal/routing/pooler/pgbouncer.Settings migrations ",
+	"cmd/internal/routing/pooler/pgbouncer.Settings passwords ",
+	"cmd/internal/routing/pooler/pgbouncer.Status roles ",
+	"cmd/internal/routing/pooler/pgbouncer.request database ",
 }
 
 func isRemoved(line string) bool {

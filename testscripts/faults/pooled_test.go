@@ -299,7 +299,7 @@ func (s *pooledClients) awaitWrites() {
 // timed out.
 //
 // granted is the time at which the new primary was chosen. After PgBouncer loads the address of that primary, it
-// rejects clients until its first login there succeeds (see cmd/internal/feature/pooler/pgbouncer/DESIGN.md). The
+// rejects clients until its first login there succeeds (see cmd/internal/routing/pooler/pgbouncer/DESIGN.md). The
 // number of these rejections depends only on the speed of the machine, so they are not counted. If the old
 // primary refuses connections, the rejections begin with its crash.
 func (s *pooledClients) check(failover time.Duration, granted time.Time, refuses bool) {

@@ -1,9 +1,7 @@
 // Package feature defines how the daemon reaches the optional features, such as extraction and prewarming.
 //
 // Each subpackage has the work that one feature does on a host, and exports a function Open that returns its [Hooks].
-// Only cmd/internal/ramd/daemon/features.go, which lists them, may import such a package, except for the direct calls
-// that the layering test lists with their reasons. The decisions of a feature are in the package of the same name below
-// reconcile/feature.
+// Only cmd/internal/ramd/daemon/features.go, which lists them, may import such a package.
 package feature
 
 import (

@@ -19,9 +19,9 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
 	"github.com/ramhq/ram/cmd/internal/cluster/detector"
-	"github.com/ramhq/ram/cmd/internal/feature/endpoint"
-	"github.com/ramhq/ram/cmd/internal/feature/pooler/pgbouncer"
 	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
+	"github.com/ramhq/ram/cmd/internal/routing/endpoint"
+	"github.com/ramhq/ram/cmd/internal/routing/pooler/pgbouncer"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/spec/specfile"
 )

@@ -5,19 +5,26 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/feature"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The ways in which planned work can cause a condition.
+// plannedEffect is the way in which planned work can cause a condition.
+type plannedEffect int
+
 const (
-	unplanned         = feature.Unplanned
-	plannedOutage     = feature.PlannedOutage
-	plannedTransition = feature.PlannedTransition
-	plannedOnPrimary  = feature.PlannedOnPrimary
-	plannedProgress   = feature.PlannedProgress
+	// unplanned is for a condition that planned work does not cause.
+	unplanned plannedEffect = iota
+	// plannedOutage is an effect on clients. Only work that stops writes causes it.
+	plannedOutage
+	// plannedTransition is a state through which a node passes during work on it, or the cluster during work on any
+	// node.
+	plannedTransition
+	// plannedOnPrimary is a state of the cluster that only work on the primary prolongs.
+	plannedOnPrimary
+	// plannedProgress is the work itself, even if it runs in the background.
+	plannedProgress
 )
 
 // plannedDelay is the least delay of an alert that planned work may have caused. The alert is not suppressed
@@ -205,7 +212,7 @@ func (c *cluster) hasLostNode() bool {
 // hasLongWork reports whether work that stops service, and whose duration grows with the data, justifies a condition. A
 // restore that has stopped writes and work on the primary's server justify any condition. Work on other nodes does not
 // justify an outage. node is empty for a condition of the whole cluster.
-func (c *cluster) hasLongWork(effect feature.PlannedEffect, node string) bool {
+func (c *cluster) hasLongWork(effect plannedEffect, node string) bool {
 	if _, stopped := restore.StopsWrites(c.rec); stopped || c.isBusy(c.rec.Primary) {
 		return true
 	}

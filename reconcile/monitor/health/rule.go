@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/feature"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -40,7 +39,7 @@ type rule struct {
 	// lastsAsNotice is set if an alert stays when its condition becomes a notice.
 	lastsAsNotice bool
 	// planned is set if planned work can cause the condition.
-	planned feature.PlannedEffect
+	planned plannedEffect
 	// symptom is set if the condition is no alert while another error explains it.
 	symptom bool
 	// repeats is set if each new message is logged, because it has another cause.
@@ -52,16 +51,19 @@ type rule struct {
 	uncertain func(n node) bool
 }
 
-// The delays of alerts.
+// The usual delays of alerts.
 const (
-	shortDelay = feature.ShortDelay
-	retryDelay = feature.RetryDelay
-	longDelay  = feature.LongDelay
+	// shortDelay exceeds the time that a restart of ramd or of an idle server takes.
+	shortDelay = 10 * time.Second
+	// retryDelay is for a failure that is retried or checked again after some seconds.
+	retryDelay = 30 * time.Second
+	// longDelay is for a state that load or a rollout across the hosts causes briefly.
+	longDelay = 2 * time.Minute
 )
 
 // rules has all rules, in the order of display within each severity. planRules depend on the results of the others.
 var rules = slices.Concat(outageRules, nodeRules, diskRules, serverRules, withEndDelay(reportedRules), replicationRules,
-	slotRules, featureRules(), clientRules, archiveRules, backupRules, securityRules, hostRules, operationRules,
+	slotRules, routingRules, clientRules, archiveRules, backupRules, securityRules, hostRules, operationRules,
 	sourceRules, fileRules, planRules)
 
 // ruleOf returns the rule of a code. A node with a later version of ramd may report a code that has none.

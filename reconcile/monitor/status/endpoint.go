@@ -1,7 +1,7 @@
 package status
 
 import (
-	"github.com/ramhq/ram/reconcile/feature/endpoint"
+	"github.com/ramhq/ram/reconcile/routing/endpoint"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -5,10 +5,10 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/backups"
-	"github.com/ramhq/ram/reconcile/feature/pooler/pooling"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/spec"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/reconcile/feature/extraction"
+	"github.com/ramhq/ram/reconcile/backups/extraction"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
-	"github.com/ramhq/ram/cmd/internal/feature/endpoint"
+	"github.com/ramhq/ram/cmd/internal/routing/endpoint"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hostfile"

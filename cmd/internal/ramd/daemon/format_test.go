@@ -16,8 +16,8 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/feature/extraction"
-	"github.com/ramhq/ram/cmd/internal/feature/pooler"
 	"github.com/ramhq/ram/cmd/internal/feature/prewarm"
+	"github.com/ramhq/ram/cmd/internal/routing/pooler"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover/liveness"

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
-	"github.com/ramhq/ram/cmd/internal/feature/pooler"
+	"github.com/ramhq/ram/cmd/internal/routing/pooler"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/hostfile"
 )
