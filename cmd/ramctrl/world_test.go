@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/planner"
-	"github.com/ramhq/ram/reconcile/review/preview"
+	"github.com/ramhq/ram/reconcile/planner/preview"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/specfile"

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/base/backoff"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

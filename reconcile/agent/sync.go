@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/reconcile/failover/promotion"
 	"github.com/ramhq/ram/reconcile/failover/wording"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
 // ChoosePrimary chooses the new primary of a failover or switchover, among the nodes that promotion.Verify admits.

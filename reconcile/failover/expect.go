@@ -5,9 +5,9 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
-	"github.com/ramhq/ram/reconcile/failover/promotion"
 	"github.com/ramhq/ram/reconcile/failover/wording"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
 // MaxSwitchoverLag is the maximum lag of a switchover target. Clients wait until the target has caught up.

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/reconcile/failover/promotion"
 	"github.com/ramhq/ram/reconcile/failover/wording"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
 // chooseByPromises ranks the nodes when synchronous replication was active. The best standby comes first if it has every

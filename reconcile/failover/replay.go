@@ -3,8 +3,8 @@ package failover
 import (
 	"fmt"
 
-	"github.com/ramhq/ram/reconcile/failover/promotion"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
 // awaitReplay postpones the choice of a standby until it has replayed its WAL. A standby that was stuck may never

@@ -7,8 +7,8 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
-	"github.com/ramhq/ram/reconcile/failover/promotion"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
 // checkWAL determines whether the stopped primary, or the old primary of a failover, still has all WAL that it wrote. It

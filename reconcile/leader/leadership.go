@@ -19,7 +19,7 @@ import (
 	"github.com/ramhq/ram/reconcile/monitor/health"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
-	"github.com/ramhq/ram/reconcile/review/reservation"
+	"github.com/ramhq/ram/reconcile/reservation"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

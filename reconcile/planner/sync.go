@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/failover"
-	"github.com/ramhq/ram/reconcile/failover/promotion"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 	"github.com/ramhq/ram/spec"
 )
 

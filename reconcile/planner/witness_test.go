@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/planner"
-	"github.com/ramhq/ram/reconcile/review/preview"
+	"github.com/ramhq/ram/reconcile/planner/preview"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/spec"
 )

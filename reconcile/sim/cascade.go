@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/spec"
 )
 

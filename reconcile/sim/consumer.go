@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 )
 
 // partialFaults returns the faults that leave a server or its agent partially working.

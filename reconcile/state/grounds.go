@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover/promotion"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
 // The grounds of a GrantPrimary.

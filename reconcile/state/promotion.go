@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover/promotion"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 	"github.com/ramhq/ram/spec"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover/promotion"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 	"github.com/ramhq/ram/spec"
 )
 

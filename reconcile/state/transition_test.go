@@ -8,9 +8,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover/promotion"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
 func change(c state.StateChange) state.Command {

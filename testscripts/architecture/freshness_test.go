@@ -17,7 +17,7 @@ import (
 // stampUsers are the files and directories that create, store or compare the serials and the epoch of a report.
 var stampUsers = []string{
 	"reconcile/state/freshness.go", "reconcile/state/reports.go",
-	"reconcile/agent/nodeplan/agent.go", "reconcile/review/preview/model.go", "reconcile/sim/",
+	"reconcile/nodeplan/agent.go", "reconcile/planner/preview/model.go", "reconcile/sim/",
 }
 
 func TestLayeringDecisionsDoNotCompareTheSerialsOfReports(t *testing.T) {

@@ -30,7 +30,7 @@ var levels = [][]string{
 		"reconcile/config", "reconcile/monitor", "reconcile/review", "reconcile/routing", "reconcile/source", // only documentation
 	},
 	1: {
-		"spec", "reconcile/state/access", "reconcile/failover/promotion", "pg/base/flock", "pg/base/socket",
+		"spec", "reconcile/state/access", "reconcile/state/promotion", "pg/base/flock", "pg/base/socket",
 		"pg/internal/...",
 		"pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},
@@ -41,49 +41,44 @@ var levels = [][]string{
 	},
 	4: {"reconcile/failover/liveness", "reconcile/failover/wording", "reconcile/review/lockout"},
 	5: {
-		"reconcile/backups", "reconcile/failover", "reconcile/source/filechange", "reconcile/agent/nodeplan",
+		"reconcile/backups", "reconcile/failover", "reconcile/source/filechange", "reconcile/nodeplan",
 		"reconcile/monitor/notify",
 		"reconcile/config/objects",
 	},
-	6: {"reconcile/review/impact", "reconcile/failover/dryrun", "reconcile/failover/survival", "reconcile/backups/extraction"},
-	7: {"reconcile/operation", "reconcile/review/checklist"},
-	8: {"reconcile/operation/..."},
-	9: {"reconcile/planner"},
-	10: {
-		"reconcile/review/approval", "reconcile/source/gitsync", "reconcile/monitor/health",
-		"reconcile/review/preview",
-	},
-	11: {"reconcile/monitor/status", "reconcile/review/reservation", "reconcile/sim"},
-	12: {
+	6:  {"reconcile/review/impact", "reconcile/failover/dryrun", "reconcile/failover/survival", "reconcile/backups/extraction"},
+	7:  {"reconcile/operation", "reconcile/review/checklist"},
+	8:  {"reconcile/operation/..."},
+	9:  {"reconcile/planner"},
+	10: {"reconcile/planner/preview", "reconcile/monitor/health"},
+	11: {"reconcile/source/approval"},
+	12: {"reconcile/source/gitsync"},
+	13: {"reconcile/monitor/status", "reconcile/reservation", "reconcile/sim"},
+	14: {
 		"spec/hclspec", "raftstore", "pg/guard", "pg/walstore", "pg/backup", "spec/ramdconf",
 		"spec/hostfile",
 	},
-	13: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
-	14: {"pg/instance", "pg/pgraft"},
-	15: {"reconcile/agent", "reconcile/leader"},
-	16: {"cmd/internal/base/..."},
-	17: {"cmd/internal/api", "cmd/internal/catalog", "cmd/internal/routing/pooler/pgbouncer"},
-	18: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
-	19: {"cmd/internal/server/...", "cmd/internal/feature", "cmd/internal/feature/...", "cmd/internal/routing/..."},
-	20: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
-	21: {"cmd/internal/ramd", "cmd/internal/ctl"},
-	22: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
+	15: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
+	16: {"pg/instance", "pg/pgraft"},
+	17: {"reconcile/agent", "reconcile/leader"},
+	18: {"cmd/internal/base/..."},
+	19: {"cmd/internal/api", "cmd/internal/catalog", "cmd/internal/routing/pooler/pgbouncer"},
+	20: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
+	21: {"cmd/internal/server/...", "cmd/internal/feature", "cmd/internal/feature/...", "cmd/internal/routing/..."},
+	22: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
+	23: {"cmd/internal/ramd", "cmd/internal/ctl"},
+	24: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
 }
 
 // Packages of the levels from firstIO to lastIO access files, processes and the network. The control loops, on the
 // level loops, must not import those packages. They declare interfaces with the methods that they need.
 const (
-	firstIO = 12
-	lastIO  = 14
-	loops   = 15
+	firstIO = 14
+	lastIO  = 16
+	loops   = 17
 )
 
 // sameLevel lists the permitted imports within one level.
 var sameLevel = map[string]bool{
-	// Git and watched files share the rule.
-	"reconcile/source/gitsync -> reconcile/review/approval": true,
-	// An approval covers the steps that a healthy cluster would need.
-	"reconcile/review/approval -> reconcile/review/preview": true,
 	// Recovery and cloning build on the data directory and the programs; Go forbids the cycles.
 	"pg/instance/... -> pg/instance/...": true,
 	// Taking and restoring read and write the archive; Go forbids the cycles.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/survival"
+	"github.com/ramhq/ram/reconcile/planner/preview"
 	"github.com/ramhq/ram/reconcile/reconciletest"
-	"github.com/ramhq/ram/reconcile/review/preview"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

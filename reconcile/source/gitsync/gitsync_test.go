@@ -13,8 +13,8 @@ import (
 
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
-	"github.com/ramhq/ram/reconcile/review/approval"
 	"github.com/ramhq/ram/reconcile/sim"
+	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"

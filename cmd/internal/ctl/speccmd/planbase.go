@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/pg/base/sysuser"
-	"github.com/ramhq/ram/reconcile/review/preview"
+	"github.com/ramhq/ram/reconcile/planner/preview"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/spec/gitrepo"
 	"github.com/ramhq/ram/spec/specfile"

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/hotset"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
 )

@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/base/clock"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

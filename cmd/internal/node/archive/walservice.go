@@ -21,8 +21,8 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/base/sysuser"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

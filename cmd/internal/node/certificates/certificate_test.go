@@ -14,8 +14,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

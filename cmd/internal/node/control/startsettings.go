@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/reconcile/agent"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

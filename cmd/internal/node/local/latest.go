@@ -3,7 +3,7 @@ package local
 import (
 	"sync"
 
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/pg/instance/upgrade"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

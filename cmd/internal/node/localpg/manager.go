@@ -26,7 +26,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/slotcopy"
 	"github.com/ramhq/ram/cmd/internal/node/tablestats"
 	"github.com/ramhq/ram/cmd/internal/node/upgrades"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hostfile"

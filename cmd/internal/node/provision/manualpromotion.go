@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

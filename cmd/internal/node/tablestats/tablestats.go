@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance/recount"
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 )
 
 const (

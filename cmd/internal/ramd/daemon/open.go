@@ -32,7 +32,7 @@ import (
 	"github.com/ramhq/ram/reconcile/leader"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
-	"github.com/ramhq/ram/reconcile/review/approval"
+	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hostfile"

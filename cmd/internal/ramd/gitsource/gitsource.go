@@ -16,7 +16,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/planner"
-	"github.com/ramhq/ram/reconcile/review/approval"
+	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
-	"github.com/ramhq/ram/reconcile/review/approval"
+	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/failover/readiness"
 	"github.com/ramhq/ram/reconcile/monitor/health"
-	"github.com/ramhq/ram/reconcile/review/reservation"
+	"github.com/ramhq/ram/reconcile/reservation"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile/planner"
-	"github.com/ramhq/ram/reconcile/review/approval"
+	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/source/filechange"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
-	"github.com/ramhq/ram/reconcile/review/approval"
+	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/spec"
 )
 

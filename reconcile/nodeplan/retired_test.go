@@ -3,7 +3,7 @@ package nodeplan_test
 import (
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/agent/nodeplan"
+	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/planner"
-	"github.com/ramhq/ram/reconcile/review/preview"
+	"github.com/ramhq/ram/reconcile/planner/preview"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
-	"github.com/ramhq/ram/reconcile/review/preview"
+	"github.com/ramhq/ram/reconcile/planner/preview"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"

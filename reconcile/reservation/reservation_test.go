@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
-	"github.com/ramhq/ram/reconcile/review/reservation"
+	"github.com/ramhq/ram/reconcile/reservation"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
