@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/review/impact"
+	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/routing/pooler/pgbouncer"
-	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
