@@ -62,7 +62,8 @@ func objectChanges(rec *state.Record, after *spec.Cluster, revision uint64) (cha
 		changes = append(changes, c)
 	}
 	for _, o := range before.Objects() {
-		if !declared[o.Path] && !o.Absent && !superseded(o, renaming) {
+		// This includes an absent block. An empty plan would not be applied, so a drop that still waits would go ahead.
+		if !declared[o.Path] && !superseded(o, renaming) {
 			changes = append(changes, unmanaged(o))
 		}
 	}

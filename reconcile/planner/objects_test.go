@@ -85,6 +85,16 @@ func TestAnApprovedDropDoesNotMoveToARenamedDatabase(t *testing.T) {
 	}
 }
 
+func TestRemovingAnAbsentBlockWithdrawsItsDrop(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec, applied := *w.Record, *w.Record.Spec
+	applied.Databases = []spec.Database{{Name: "orders", Ensure: spec.Absent}}
+	rec.Spec, rec.PendingObjects = &applied, []string{"database.orders"}
+	if plan := planner.Diff(w.Record.Spec, &rec, w.Observed()); plan.Empty() || plan.Summary.Destructive {
+		t.Errorf("got the changes %+v, want one that destroys nothing", plan.Changes)
+	}
+}
+
 func TestObjectsCannotShareAPath(t *testing.T) {
 	c := *reconciletest.ConvergedWorld(t, "a b").Record.Spec
 	c.Databases = []spec.Database{{Name: "d", Schemas: []spec.Schema{{Name: "s"}}}, {Name: "d.schema.s", Ensure: spec.Absent}}

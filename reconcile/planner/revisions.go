@@ -1,8 +1,6 @@
 package planner
 
 import (
-	"slices"
-
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -30,9 +28,8 @@ func RevisionChanges(from, to state.Revision) (changes, inputs []Change) {
 	return changes, inputs
 }
 
-// allChanges returns the changes that a plan lists for two specs, and two kinds of differences that a plan omits:
-// release_to, and the removal of a block that is declared absent. The result describes the specs and not the effects of
-// applying one, so Change.Destroys is empty. The result is never nil.
+// allChanges returns the changes that a plan lists for two specs, and that of release_to, which a plan omits. The result
+// describes the specs and not the effects of applying one, so Change.Destroys is empty. The result is never nil.
 func allChanges(before, after *spec.Cluster) []Change {
 	changes := append([]Change{}, specChanges(before, after)...)
 	if before == nil {
@@ -51,12 +48,6 @@ func allChanges(before, after *spec.Cluster) []Change {
 			c.Attributes = []Attribute{{Action: ActionUpdate, Name: "ensure", Old: spec.Present, New: spec.Absent}}
 		}
 		changes = append(changes, c)
-	}
-	declared := after.Objects()
-	for _, o := range before.Objects() {
-		if o.Absent && !slices.ContainsFunc(declared, func(d spec.Object) bool { return d.Path == o.Path }) {
-			changes = append(changes, unmanaged(o))
-		}
 	}
 	return changes
 }
