@@ -45,6 +45,9 @@ var (
 	ErrNoRole = errors.New("the role of this node in the cluster is not confirmed at the moment; PostgreSQL will try again")
 	// ErrContentMismatch is returned if the repository has a file with the same name but different content.
 	ErrContentMismatch = errors.New("the repository has a file with this name and different content")
+	// ErrNotReady is returned by PushBatch for a file that the node's own server is not waiting to archive.
+	ErrNotReady = errors.New("the server that ramd manages has not marked this file as ready; " +
+		"if this server is a copy of it, restart the copy with archive_mode = off")
 	// ErrClosed is returned once Run has stopped.
 	ErrClosed = errors.New("ramd is shutting down; PostgreSQL will try again")
 )

@@ -47,7 +47,7 @@ func TestPushAcceptsAStoredSegmentOnlyWithTheSameContent(t *testing.T) {
 	}
 	b.put(t, segmentFile(3), 2)
 	err := b.Push(t.Context(), segmentFile(3))
-	wantError(t, err, ErrContentMismatch, "move wal/", "out of the repository")
+	wantError(t, err, ErrContentMismatch, "move wal/", ".zst out of the repository")
 	if s := b.State(); s.Error != err.Error() || s.ErrorSince.IsZero() {
 		t.Errorf("State() = %+v, want the error of Push and its time", s)
 	}

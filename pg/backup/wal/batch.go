@@ -2,6 +2,8 @@ package wal
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"path/filepath"
 	"time"
 )
@@ -9,7 +11,12 @@ import (
 // PushBatch is like Push, and serves archive_command. While the server fills segments quickly, it delays a success by
 // up to ArchiverConfig.Batch. The files that become durable meanwhile get markers, so PostgreSQL starts one client for
 // all of them. No upload waits for the end of a batch, and an error is never delayed.
+//
+// It returns ErrNotReady unless the server has marked the file as ready for archiving.
 func (a *Archiver) PushBatch(ctx context.Context, file string) error {
+	if err := a.checkReady(file); err != nil {
+		return err
+	}
 	previous := a.lastReply.Load()
 	frequent := previous != nil && time.Since(*previous) < a.cfg.Batch
 	if err := a.Push(ctx, file); err != nil {
@@ -23,6 +30,24 @@ func (a *Archiver) PushBatch(ctx context.Context, file string) error {
 	}
 	a.lastReply.Store(new(time.Now()))
 	return nil
+}
+
+// checkReady returns an error unless the server has marked a file as ready. A request does not prove that: a copy of the
+// data directory inherits archive_command, and requests names that this server is still writing or has yet to write.
+func (a *Archiver) checkReady(file string) error {
+	_, err := a.cfg.User.Lstat(filepath.Join(statusDir(a.cfg.Dir()), file+readySuffix))
+	switch {
+	case err == nil:
+		return nil
+	case a.cfg.Role() == Stopping:
+		// PostgreSQL would retry after any other error, which delays the shutdown.
+		return ErrStopping
+	case errors.Is(err, fs.ErrNotExist):
+		// This server's archiving has not failed, so State does not report it.
+		return ErrNotReady
+	}
+	a.recordPush(file, err)
+	return err
 }
 
 // isFilled reports whether a file in pg_wal is a segment with WAL in its last page. Any other file results from a

@@ -88,6 +88,20 @@ func TestBatchArchivesFilledSegmentsWithoutRequests(t *testing.T) {
 	}
 }
 
+func TestRequestsForFilesThatAreNotReadyAreRejected(t *testing.T) {
+	const history = "00000002.history"
+	for role, want := range map[Role]error{Primary: ErrNotReady, Standby: ErrNotReady, Stopping: ErrStopping} {
+		b := newTestArchiver(t, role)
+		b.put(t, segmentFile(1), 1)
+		for _, file := range []string{segmentFile(1), segmentFile(1) + ".partial", segmentFile(2), history} {
+			wantError(t, b.pushBatch(t, file), want)
+		}
+		if stored := names(t, b.repo, "wal/"); len(stored) > 0 || b.State().Error != "" {
+			t.Errorf("role %d has stored %q and reports %q, want neither", role, stored, b.State().Error)
+		}
+	}
+}
+
 func TestBatchEndsAfterItsTime(t *testing.T) {
 	b := newTestArchiver(t, Primary)
 	for n := 1; n <= 2; n++ {
@@ -101,6 +115,7 @@ func TestBatchEndsAfterItsTime(t *testing.T) {
 func TestBatchDelaysNeitherASwitchNorAnError(t *testing.T) {
 	b := newBusyArchiver(t)
 	b.put(t, segmentFile(2), 1)
+	b.ready(t, segmentFile(2))
 	if err := b.pushBatch(t, segmentFile(2)); err != nil {
 		t.Errorf("a switched segment: %v", err)
 	}

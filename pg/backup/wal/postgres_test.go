@@ -68,6 +68,41 @@ func TestPostgreSQLCountsEachSegmentOfABatch(t *testing.T) {
 	s.signal(t, syscall.SIGINT)
 }
 
+func TestACopyOfTheServerCannotArchiveItsUnfinishedSegment(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	t.Parallel()
+	s := newServer(t)
+	d := newDaemon(t, s, newRepository(t, s.systemID(t)), Primary)
+	s.start(t, d.archiving(t)...)
+	copied := newEmptyServer(t)
+	copied.run(t, "pg_basebackup", "-h", s.dir, "-p", "5432", "-U", "postgres", "-c", "fast", "-N", "-D", copied.data())
+	s.sql(t, "CREATE TABLE early ()")
+	unfinished := s.sql(t, "SELECT pg_walfile_name(pg_current_wal_lsn())")
+
+	// This removes the last segment of the backup, which the copy would request first.
+	copied.start(t, "archive_mode=off")
+	copied.signal(t, syscall.SIGINT)
+	copied.start(t, d.archiving(t)...)
+	copied.switchWAL(t, 1)
+	requested := fmt.Sprintf("SELECT count(*)::text FROM pg_stat_archiver "+
+		"WHERE '%s' IN (last_archived_wal, last_failed_wal)", unfinished)
+	waitFor(t, "the copy's request", func() bool { return copied.sql(t, requested) == "1" })
+	if slices.Contains(names(t, d.repo, "wal/"), unfinished) {
+		t.Fatalf("%s was archived while the server was writing it", unfinished)
+	}
+	if !strings.Contains(copied.log(), ErrNotReady.Error()) {
+		t.Error("the copy's log lacks the remedy")
+	}
+
+	s.switchWAL(t, 1)
+	waitFor(t, "the server's request", func() bool { return s.sql(t, requested) == "1" })
+	if failed := s.sql(t, "SELECT failed_count::text FROM pg_stat_archiver"); failed != "0" {
+		t.Errorf("pg_stat_archiver has %s failures, want none", failed)
+	}
+}
+
 func TestPostgreSQLRunsWithoutRepositoryAndWithoutRamd(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")

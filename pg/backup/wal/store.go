@@ -224,6 +224,10 @@ func compare(ctx context.Context, r *backup.Repository, object string, f *os.Fil
 		}
 	}
 	if !same {
+		// The operator needs the name with its extensions. An error only makes the remedy less exact.
+		if found, err := r.Stat(ctx, object); err == nil {
+			object = found.Stored
+		}
 		return fileError{fmt.Errorf("%w: another server archives to this repository, or this server was restored without ram; "+
 			"find out which content is correct, and if it is this server's, move %s out of the repository", ErrContentMismatch, object)}
 	}
