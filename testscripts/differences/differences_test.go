@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -42,6 +43,10 @@ func TestEveryDifferenceFromAPlainServerHasAReason(t *testing.T) {
 				}
 				found[name] = d
 			}
+			// The owner of a database can restore its own dump.
+			db, dump := declared.Databases[0], filepath.Join(c.Dir("plain"), "dump")
+			primary.run(t, "pg_dump", "--role", db.Owner, "-Fc", "-f", dump, db.Name)
+			primary.run(t, "pg_restore", "--role", db.Owner, "--single-transaction", "-d", db.Name, dump)
 			compared++
 		})
 	}

@@ -124,6 +124,11 @@ func (s *scope) createExtension(want spec.Extension, waiting map[string]bool) {
 	}
 	waiting[want.Name] = create.AfterRestart
 	s.add(create)
+	if want.Name == "pg_prewarm" {
+		// A spec declares it for ram's sake, so it should not break the application's dumps. They would include the
+		// comment, which only a superuser can restore.
+		s.add(s.statement(PhaseContents, path, "COMMENT ON EXTENSION %s IS NULL", ident(want.Name)))
+	}
 }
 
 // alterExtension adds the statements that change the version and schema of an extension. If PostgreSQL would reject a

@@ -130,6 +130,9 @@ func TestOneHostIsAClusterThatMissesTheChecklist(t *testing.T) {
 	if nodes := readSpec(t, dir).Nodes; len(nodes) != 1 {
 		t.Errorf("got the nodes %v, want one", nodes)
 	}
+	if extensions := readSpec(t, dir).Databases[0].Extensions; len(extensions) > 0 {
+		t.Errorf("got the extensions %v, want none without standbys", extensions)
+	}
 }
 
 func TestSecretsArePrivate(t *testing.T) {
