@@ -124,7 +124,7 @@ func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment
 		change := &state.StateChange{SystemID: data.SystemID}
 		if source != nil && data.Timeline > 1 { // with if_exists, initdb may have created the data
 			change.SourceRepository = source.Repository
-			change.Events = d.bootstrapEvents(data)
+			change.Events = d.bootstrapEvents(data, source.Repository)
 		}
 		return change
 	}
@@ -132,12 +132,16 @@ func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment
 }
 
 // bootstrapEvents returns a warning for each way in which a cluster that was created from a backup differs from the
-// original one.
-func (d *dataPlanner) bootstrapEvents(data pg.DataDirectory) (events []state.Event) {
+// original one. repository is that of the backup.
+func (d *dataPlanner) bootstrapEvents(data pg.DataDirectory, repository string) (events []state.Event) {
 	warnings := []string{"a backup contains no API tokens; copy the new admin.token, and create the tokens of " +
 		"pipelines and other clients again with ramctrl secrets token create"}
 	if d.rec.Secrets.CA == (state.DerivedCA{}) {
 		warnings = append(warnings, "the hosts have no cluster key, so the CA is new; give clients the new ca.crt")
+	}
+	if d.rec.Spec.WritesTo(repository) {
+		warnings = append(warnings, "it stores no WAL and no backup in repository "+repository+
+			", which belongs to the original cluster; if that is gone, run ramctrl backup claim")
 	}
 	if d.rec.Isolated() {
 		warnings = append(warnings, state.IsolationReason+"; "+state.IsolationRemedy)

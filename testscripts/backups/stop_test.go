@@ -72,6 +72,7 @@ func TestARebuildAfterACleanStopHasTheLastCommit(t *testing.T) {
 	r := rebuilt.Apply("")
 	rebuilt.CheckValue("SELECT string_agg(name, ', ') FROM marks", "kept, late, last")
 	checkNamesRestoredData(t, r.Stdout+r.Stderr, `\d{8}T\d{6}Z-nightly`, last, stopped)
+	cluster.CheckContains(t, r.String(), "which belongs to the original cluster", "ramctrl backup claim")
 }
 
 func TestTheArchiveKeepsUpWithStopsAndChangesOfThePrimary(t *testing.T) {

@@ -59,6 +59,11 @@ func statusBackupLines(s *status.BackupStatus, style Style) (lines []namedLine) 
 }
 
 func lastBackup(s *status.BackupStatus, style Style) string {
+	archivingFails := s.Archive != nil && s.Archive.Failure != ""
+	if s.Last == nil && archivingFails {
+		// A backup would fail too. The line of the archive has the remedy, such as the claim after a rebuild.
+		return style.Notice("none yet") + ": resolve the failure of the archive first"
+	}
 	if s.Last == nil {
 		return style.Notice("none yet") + ": ramctrl backup create"
 	}

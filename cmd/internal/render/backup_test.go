@@ -182,6 +182,11 @@ func TestStatusOfBackups(t *testing.T) {
 	}{
 		"no repository": {nil, ""},
 		"nothing yet":   {&status.BackupStatus{}, "\nBackups\n  last        none yet: ramctrl backup create\n"},
+		"before a claim": {
+			&status.BackupStatus{Archive: &state.ArchiveReport{Failure: "run ramctrl backup claim", Failing: time.Minute}},
+			"\nBackups\n  last        none yet: resolve the failure of the archive first\n" +
+				"  archive     no WAL is waiting; failing for 1m: run ramctrl backup claim\n",
+		},
 		"never verified": {
 			&status.BackupStatus{Last: &last},
 			"\nBackups\n  last        20261122T115930Z-daily, 2h ago, 1.2 GB, stored as 400 MB (3.0 : 1)\n  verified    never: ramctrl backup verify\n",

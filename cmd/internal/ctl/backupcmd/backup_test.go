@@ -69,6 +69,16 @@ func TestWithoutARepositoryTheHintIsToAddOne(t *testing.T) {
 	}
 }
 
+func TestBeforeTheFirstApplyBackupsMayExist(t *testing.T) {
+	f := newCluster(t)
+	f.Always("GET /backups", []api.BackupInfo{})
+	f.Always("GET /spec", api.SpecResponse{Spec: ctltest.Spec()})
+	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "backup", "list")
+	if got.Code != 0 || !strings.Contains(got.Stdout, "no repository was read") {
+		t.Errorf("backup list: %+v", got)
+	}
+}
+
 func TestBackupShow(t *testing.T) {
 	f := newCluster(t)
 	detail := api.BackupDetail{BackupInfo: twoBackups()[1], Objects: []api.BackupObject{{Name: "part-00001.tar.zst", SHA256: "ab12"}}}

@@ -39,20 +39,25 @@ func (a app) backups(ctx context.Context, client *api.Client, repository string)
 	slices.SortStableFunc(list, func(a, b api.BackupInfo) int { return a.Finished.Compare(b.Finished) })
 	out := cli.List("backups", list)
 	if len(list) == 0 {
-		return a.Show(out, noBackups+firstBackupHint(ctx, client))
+		return a.Show(out, explainNoBackups(ctx, client))
 	}
 	return a.Show(out, render.Backups(list, a.Style()))
 }
 
-const noBackups = "There are no backups yet. "
-
-// firstBackupHint returns a line with the next step towards a backup. If the spec cannot be fetched, it assumes that
-// there is a repository.
-func firstBackupHint(ctx context.Context, client *api.Client) string {
-	if current, err := api.SpecRoute.Call(ctx, client); err == nil && (current.Spec == nil || len(current.Spec.Repositories) == 0) {
-		return "To take backups, add a repository and an archive block to the spec, and apply it.\n"
+// explainNoBackups returns a line with the reason for an empty list, and the next step. If the spec cannot be fetched,
+// it assumes that there is a repository.
+func explainNoBackups(ctx context.Context, client *api.Client) string {
+	const noBackups = "There are no backups yet. "
+	current, err := api.SpecRoute.Call(ctx, client)
+	switch {
+	case err != nil:
+	case current.Revision == 0:
+		return "No spec has been applied yet, so no repository was read. " +
+			"To restore an existing backup, apply a spec with a bootstrap block.\n"
+	case current.Spec == nil || len(current.Spec.Repositories) == 0:
+		return noBackups + "To take backups, add a repository and an archive block to the spec, and apply it.\n"
 	}
-	return "Take a backup with: ramctrl backup create\n"
+	return noBackups + "Take a backup with: ramctrl backup create\n"
 }
 
 func (a app) showCommand() *cobra.Command {

@@ -121,7 +121,7 @@ func (a app) retention(ctx context.Context, client *api.Client, r api.RetentionR
 	}
 	out := cli.List("backups", list)
 	if len(list) == 0 {
-		return a.Show(out, noBackups+firstBackupHint(ctx, client))
+		return a.Show(out, explainNoBackups(ctx, client))
 	}
 	text := render.Retention(list, a.Style())
 	// Reasons are the rules that keep a backup. r.Keep has the attributes that the flags override.
