@@ -30,7 +30,7 @@ func (d *memberPlanner) planMembers() {
 				Summary: fmt.Sprintf("node %s joins the cluster", n.Name),
 				Reason:  "it is in the spec and not a member yet",
 				WaitingFor: fmt.Sprintf("ramd on host %s to join once this spec is applied (start it there: "+
-					"ramd start --node %s)", n.Host, n.Name) + d.addressConflict(n),
+					"ramd start --node %s --spec FILE)", n.Host, n.Name) + d.addressConflict(n),
 			})
 		}
 	}

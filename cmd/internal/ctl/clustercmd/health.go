@@ -74,8 +74,8 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 	case a.JSON():
 		err = a.PrintJSON(out)
 	case out.Healthy:
-		a.Info("Cluster %s is healthy: primary %s, %d nodes, revision %d.", status.Cluster, status.Primary,
-			len(status.Nodes), status.Revision)
+		a.Info("Cluster %s is healthy: primary %s, %s, revision %d.", status.Cluster, status.Primary,
+			state.Count(len(status.Nodes), "node"), status.Revision)
 	default:
 		a.Info("Cluster %s is not healthy:\n%s", status.Cluster, render.Alerts(status.Causes().Errors().Texts()))
 	}
