@@ -40,6 +40,21 @@ func checkArchived(t *testing.T, repository, segment string) {
 	}
 }
 
+// checkArchiverDidNotRetry checks that the last shutdown of a server did not wait for retries of archive_command.
+func checkArchiverDidNotRetry(t *testing.T, c *cluster.Cluster, node string) {
+	t.Helper()
+	log, err := os.ReadFile(filepath.Join(c.Dir(node), "state", "postgresql.log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	shutdowns := strings.Split(string(log), "received fast shutdown request")
+	last := shutdowns[len(shutdowns)-1]
+	cluster.CheckContains(t, last, "database system is shut down")
+	if strings.Contains(last, "failed too many times") {
+		t.Errorf("the archiver has delayed the shutdown:\n%s", last)
+	}
+}
+
 func TestARebuildAfterACleanStopHasTheLastCommit(t *testing.T) {
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
@@ -63,6 +78,7 @@ func TestARebuildAfterACleanStopHasTheLastCommit(t *testing.T) {
 	}
 	stopped := time.Now()
 	checkArchived(t, offsite, segment)
+	checkArchiverDidNotRetry(t, c, "a")
 	if _, err := os.Lstat(filepath.Join(c.DataDir("a"), "sent-"+segment)); err != nil {
 		t.Error("archive_command has not received the last segment:", err)
 	}

@@ -2,14 +2,40 @@ package archive
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
+
+// RejectRequests responds to PostgreSQL's commands with wal.ErrStopping until stop is called. It is for a shutdown after
+// Run has returned: without a response, PostgreSQL's archiver retries for several seconds, which delays a successor.
+func (ar *Archive) RejectRequests(ctx context.Context, user sysuser.User) (stop func()) {
+	service, err := wal.Listen(wal.ServiceConfig{
+		Socket: filepath.Join(ar.env.RunDir(), local.WALSocket), User: user, Logger: ar.archiveLog,
+		Push:  func(context.Context, string) error { return wal.ErrStopping },
+		Fetch: func(context.Context, string) (*os.File, error) { return nil, wal.ErrClosed },
+	})
+	if err != nil {
+		ar.archiveLog.Debug().Err(err).Msg("the archiver of PostgreSQL may delay the shutdown")
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var server sync.WaitGroup
+	server.Go(func() { _ = service.Serve(ctx) }) // it always returns nil
+	return func() {
+		cancel()
+		server.Wait()
+	}
+}
 
 // FinalTimeout limits Finish.
 const FinalTimeout = 30 * time.Second

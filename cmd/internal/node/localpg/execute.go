@@ -290,6 +290,8 @@ func (m *Manager) StopServer(ctx context.Context) (stopped bool, _ error) {
 		m.env.Log.Info().Msg("leaving PostgreSQL running, because ram does not manage it")
 		return false, nil
 	}
+	stopRejecting := m.Archive.RejectRequests(ctx, inst.SystemUser())
+	defer stopRejecting()
 	err = m.control.StopWithoutReaders(ctx, inst)
 	return err == nil, err
 }
