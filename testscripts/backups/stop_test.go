@@ -43,7 +43,7 @@ func checkArchived(t *testing.T, repository, segment string) {
 // checkArchiverDidNotRetry checks that the last shutdown of a server did not wait for retries of archive_command.
 func checkArchiverDidNotRetry(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
-	log, err := os.ReadFile(filepath.Join(c.Dir(node), "state", "postgresql.log"))
+	log, err := os.ReadFile(filepath.Join(c.StateDir(node), "postgresql.log"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,9 +55,19 @@ func checkArchiverDidNotRetry(t *testing.T, c *cluster.Cluster, node string) {
 	}
 }
 
+// checkStopWarns stops a node and its server, and checks that the command warns of unarchived commits.
+func checkStopWarns(t *testing.T, c *cluster.Cluster, node, cause string) {
+	t.Helper()
+	r := c.StopPostgres(node)
+	if r.Code != 0 {
+		t.Fatal(r)
+	}
+	cluster.CheckContains(t, r.Stderr, "may lack the last commits", "start the cluster", cause)
+}
+
 func TestARebuildAfterACleanStopHasTheLastCommit(t *testing.T) {
 	t.Parallel()
-	_, url := cluster.EmptyRepository(t)
+	dir, url := cluster.EmptyRepository(t)
 	offsite, offsiteURL := cluster.EmptyRepository(t)
 	s := cluster.OneNode.WithBackups(cluster.RepositoryAt(url) + fmt.Sprintf("repository \"offsite\" { url = %q }\n", offsiteURL))
 	s.Cluster = strings.Replace(s.Cluster, "archive {", "archive {\n  copy_to = [\"offsite\"]", 1)
@@ -71,9 +81,21 @@ func TestARebuildAfterACleanStopHasTheLastCommit(t *testing.T) {
 	checkNamesRestoredData(t, output, backup, kept, discarded)
 	c.AwaitConverged()
 
+	unarchived := commitInNewSegment(t, c, "unarchived")
+	if err := os.Rename(dir, dir+".away"); err != nil {
+		t.Fatal(err)
+	}
+	checkStopWarns(t, c, "a", dir)
+	if err := os.Rename(dir+".away", dir); err != nil {
+		t.Fatal(err)
+	}
+	c.Start("a")
+	c.CheckHealthy()
+
 	segment := commitInNewSegment(t, c, "late")
+	checkArchived(t, dir, unarchived)
 	last := mark(t, c, "a", "last")
-	if r := c.StopPostgres("a"); r.Code != 0 {
+	if r := c.StopPostgres("a"); r.Code != 0 || r.Stderr != "" {
 		t.Fatal(r)
 	}
 	stopped := time.Now()
@@ -86,7 +108,7 @@ func TestARebuildAfterACleanStopHasTheLastCommit(t *testing.T) {
 	rebuilt := cluster.New(t, rebuiltFrom(url, "").String())
 	rebuilt.Start("a")
 	r := rebuilt.Apply("")
-	rebuilt.CheckValue("SELECT string_agg(name, ', ') FROM marks", "kept, late, last")
+	rebuilt.CheckValue("SELECT string_agg(name, ', ') FROM marks", "kept, unarchived, late, last")
 	checkNamesRestoredData(t, r.Stdout+r.Stderr, `\d{8}T\d{6}Z-nightly`, last, stopped)
 	cluster.CheckContains(t, r.String(), "which belongs to the original cluster", "ramctrl backup claim")
 }
@@ -122,13 +144,30 @@ func TestTheArchiveKeepsUpWithStopsAndChangesOfThePrimary(t *testing.T) {
 		c.Start(cluster.ABC...)
 		c.CheckHealthy()
 	})
-	c.Part("the primary stops last, without a lease", func(t *testing.T) {
-		segment, primary := commitInNewSegment(t, c, "last"), c.Primary()
+	stopStandbys := func(primary string) {
 		c.Signal(syscall.SIGUSR1, cluster.Except(cluster.ABC, primary)...)
 		awaitMetrics(c, primary, "no lease", func(text []byte) bool {
 			return !strings.Contains(string(text), "ramd_lease_remaining_seconds")
 		})
-		if r := c.StopPostgres(primary); r.Code != 0 {
+	}
+	c.Part("the primary is killed before it stops", func(t *testing.T) {
+		primary := c.Primary()
+		postmaster := c.Postmaster(primary)
+		if postmaster == 0 {
+			t.Fatal("the primary is not running")
+		}
+		stopStandbys(primary)
+		if err := syscall.Kill(postmaster, syscall.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
+		checkStopWarns(t, c, primary, "did not shut down cleanly")
+		c.Start(cluster.ABC...)
+		c.CheckHealthy()
+	})
+	c.Part("the primary stops last, without a lease", func(t *testing.T) {
+		segment, primary := commitInNewSegment(t, c, "last"), c.Primary()
+		stopStandbys(primary)
+		if r := c.StopPostgres(primary); r.Code != 0 || r.Stderr != "" {
 			t.Fatal(r)
 		}
 		checkArchived(t, dir, segment)

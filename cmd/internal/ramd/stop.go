@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/spec"
 )
@@ -37,13 +38,20 @@ only ramd that runs in the default directory (/var/lib/ram/CLUSTER/NODE as root)
   ramd stop --data-dir /srv/ram --postgres`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, r, err := l.find()
+			dir, r, err := l.find()
 			if err != nil {
 				return err
 			}
 			postgres, err := l.stop(cmd.Context(), r.PID, f)
 			if err != nil {
 				return err
+			}
+			warning, err := daemon.StopWarning(dir)
+			if err != nil {
+				warning = fmt.Sprintf("could not read the result of the shutdown: %s; see ramd's log", err)
+			}
+			if warning != "" {
+				fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
 			}
 			return l.print(cmd.OutOrStdout(), processOutput{Node: r.Node, Cluster: r.Cluster, Postgres: postgres},
 				"ramd of node %s has stopped; %s", r.Node, postgres)

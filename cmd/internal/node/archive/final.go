@@ -1,7 +1,10 @@
 package archive
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,7 +12,9 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/pg/backup/objstore"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/state"
@@ -40,9 +45,12 @@ func (ar *Archive) RejectRequests(ctx context.Context, user sysuser.User) (stop 
 // FinalTimeout limits Finish.
 const FinalTimeout = 30 * time.Second
 
+// finalAttempts is how often Finish tries after errors that are not known to be transient, such as a missing directory.
+const finalAttempts = 5
+
 // Finish archives the WAL that a primary has left when it stopped together with ramd, and sends it to the further
 // destinations. It does nothing on other nodes. Run must have returned, and the server must have exited. After an
-// error, the files remain for the next start.
+// error, the files remain for the next start. It is also an error if the server did not shut down cleanly.
 //
 // Finish needs no lease, which the last node of a cluster cannot have. No other server writes on this one's timeline, and
 // WAL that a successor lacks is abandoned like any that was archived just before a failover.
@@ -65,11 +73,61 @@ func (ar *Archive) Finish(ctx context.Context) error {
 	defer cancel()
 	uploader.Go(func() { _ = service.archiver.Run(ctx) }) // it always returns nil
 
-	if err := service.archiver.Flush(ctx, FinalTimeout, func() {}); err != nil {
+	incomplete := ar.checkCleanShutdown(ctx) // the complete segments are archived in any case
+	if errors.Is(incomplete, errNoData) {
+		return nil
+	}
+	flush := func() error { return service.archiver.Flush(ctx, FinalTimeout, func() {}) }
+	if err := retryFinal(ctx, flush); err != nil {
+		return errors.Join(incomplete, err)
+	}
+	if incomplete == nil {
+		ar.archiveLog.Info().Msg("the archive has all commits of the stopped primary")
+	}
+	forward := func() error { return drain(ctx, service.forwarder, finalDestinations(rec), service.mayDrain) }
+	return errors.Join(incomplete, retryFinal(ctx, forward))
+}
+
+// errNoData is the result of checkCleanShutdown for a first primary that was never initialized or restored.
+var errNoData = errors.New("the cluster has no data yet")
+
+// checkCleanShutdown returns an error unless the server has shut down cleanly as a primary, which completes its last
+// segment. An incomplete one must not be archived, because the server continues it after crash recovery.
+func (ar *Archive) checkCleanShutdown(ctx context.Context) error {
+	inst, err := ar.server.Instance(ctx)
+	if err != nil {
 		return err
 	}
-	ar.archiveLog.Info().Msg("the archive has all complete WAL segments of the stopped primary")
-	return drain(ctx, service.forwarder, finalDestinations(rec), service.mayDrain)
+	control, err := inst.Data.Control.Read(ctx)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && ar.env.Record().SystemID == 0:
+		return errNoData
+	case err != nil:
+		return err
+	case control.State != "shut down":
+		return errors.New("the primary did not shut down cleanly, so its last WAL segment is incomplete")
+	}
+	return nil
+}
+
+// retryFinal calls attempt once a second until it succeeds or ctx is done. After finalAttempts, it continues only during
+// an outage of an object store. It returns the last error that the end of ctx has not caused, if there is one.
+func retryFinal(ctx context.Context, attempt func() error) error {
+	var previous error
+	for attempts := 1; ; attempts++ {
+		err := attempt()
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return cmp.Or(previous, err)
+		}
+		mayRetry := attempts < finalAttempts || errors.Is(err, objstore.ErrTemporary)
+		if !mayRetry || !clock.Sleep(ctx, time.Second) {
+			return err
+		}
+		previous = err
+	}
 }
 
 // finalDestinations returns the further destinations to which a stopped primary sends its last WAL.

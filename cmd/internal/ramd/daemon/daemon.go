@@ -156,6 +156,7 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 	d.setUpCredentials()
 	d.limits = clients.NewLimits(d.requestRules)
 	d.logStart()
+	d.setStopWarning("")
 	defer func() { d.log.Info().Err(err).Msg("ramd has stopped") }()
 	defer context.AfterFunc(ctx, func() {
 		defer cancel()
@@ -381,6 +382,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 		var stopErr error
 		stoppedServer, stopErr = m.host.StopServer(stopCtx)
 		if stopErr != nil {
+			d.setStopWarning("could not stop PostgreSQL; check whether it still runs.\nCause: " + stopErr.Error())
 			return errors.Join(err, fmt.Errorf("stop PostgreSQL: %w", stopErr))
 		}
 	case liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name):

@@ -64,11 +64,14 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 }
 
 // archiveLastWAL archives the WAL of a primary that has stopped together with ramd. As in PostgreSQL, a failure is only
-// logged.
+// a warning.
 func (d *Daemon) archiveLastWAL(ctx context.Context, m *membership) {
 	d.opts.Service.ExtendTimeout(2 * archive.FinalTimeout)
 	if err := m.host.Archive.Finish(ctx); err != nil {
 		d.log.Warn().Err(err).Msg("could not archive the last WAL; keep the data directory until a primary has archived it")
+		d.setStopWarning("the archive, or a copy of it, may lack the last commits. Keep this node's data directory.\n" +
+			"Unless another node takes over, remove the cause and start the cluster. " +
+			"To stop it again, run ramctrl pause and begin with the primary.\nCause: " + err.Error())
 	}
 }
 
