@@ -27,6 +27,8 @@ const tempDir = ".ram-tmp"
 type directory struct {
 	path  string
 	sweep sync.Once // removes stale temporary files before the first write
+	// mayLackOwner makes root accept a directory without ram.json. It is only for HasContent.
+	mayLackOwner bool
 }
 
 func (d *directory) close() error { return nil }
@@ -34,7 +36,12 @@ func (d *directory) close() error { return nil }
 // root opens the directory. It returns errNoOwnerFile if ram.json is missing, because the directory is then probably
 // the mount point of an unmounted file system. The directory is reopened for each operation, because the file system
 // can be remounted at any time.
-func (d *directory) root() (*os.Root, error) { return d.rootWith(ownerObject) }
+func (d *directory) root() (*os.Root, error) {
+	if d.mayLackOwner {
+		return d.rootWith(".")
+	}
+	return d.rootWith(ownerObject)
+}
 
 // rootWith opens the directory. It returns errNoOwnerFile unless the named file is in it.
 func (d *directory) rootWith(name string) (*os.Root, error) {

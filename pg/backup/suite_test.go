@@ -141,6 +141,7 @@ func testRepository(t *testing.T, newRepository func(t *testing.T) Config) {
 		{"names cannot lead out of the repository", testNames},
 		{"a backup is in the catalog from Publish to DeleteBackup", testCatalog},
 		{"each system has its own backups and WAL", testSystems},
+		{"backups and WAL are detected without ram.json", testHasContent},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			t.Parallel()
@@ -346,5 +347,31 @@ func testNames(t *testing.T, c Config) {
 	}
 	if _, err := r.List(t.Context(), "../"); err == nil {
 		t.Error("List of ../ is accepted")
+	}
+}
+
+func testHasContent(t *testing.T, c Config) {
+	r := repository(t, c)
+	for name, want := range map[string]bool{
+		"backups/x.json": true, "data/x/1.pack": true, historyObject: true, "system-2/" + historyObject: true,
+		"notes": false, "system-test/" + historyObject: false,
+	} {
+		stored := r.putRaw(t.Context(), name, false, []byte("x"))
+		if err := errors.Join(stored, r.store.remove(t.Context(), ownerObject)); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := r.HasContent(t.Context()); got != want || err != nil {
+			t.Errorf("with %s: got %t, %v, want %t", name, got, err, want)
+		}
+		claimed(t, c)
+		if err := r.store.remove(t.Context(), name); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestAMissingDirectoryHasNoContent(t *testing.T) {
+	if got, err := repository(t, missingDirectory(t)).HasContent(t.Context()); got || err != nil {
+		t.Errorf("got %t, %v, want false", got, err)
 	}
 }

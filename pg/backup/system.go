@@ -15,11 +15,14 @@ import (
 // systemsPrefix holds one record for each later system, so that the systems can be found without listing their objects.
 const systemsPrefix = "systems/"
 
+// laterSystemPrefix begins the name of the directory with the objects of a later system.
+const laterSystemPrefix = "system-"
+
 // maxSystems limits the result of Systems. Anyone with write access could create any number of records.
 const maxSystems = 100
 
 func systemRecordName(id pg.SystemID) string { return systemsPrefix + id.String() + ".json" }
-func systemPrefix(id pg.SystemID) string     { return "system-" + id.String() + "/" }
+func systemPrefix(id pg.SystemID) string     { return laterSystemPrefix + id.String() + "/" }
 
 // isOwnership reports whether name is ram.json, or the record of a later system or of a successor. These records are at
 // the top level of the repository and have no MAC.

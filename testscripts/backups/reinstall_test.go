@@ -51,6 +51,26 @@ func TestAReinstallationDoesNotBeginEmpty(t *testing.T) {
 	cluster.WriteFile(t, filepath.Join(claimed, "ram.json"), ownerOf(t, dir))
 	rejected(cluster.OneNode.WithBackups(cluster.RepositoryAt(claimedURL)), "has no backup to restore")
 
+	partial, partialURL := cluster.EmptyRepository(t)
+	if err := os.CopyFS(filepath.Join(partial, "backups"), os.DirFS(filepath.Join(dir, "backups"))); err != nil {
+		t.Fatal(err)
+	}
+	const incomplete = "has backups or WAL but no ram.json"
+	rejected(cluster.OneNode.WithBackups(cluster.RepositoryAt(partialURL)), incomplete)
+	t.Run("if_exists does not take an incomplete copy for an empty repository", func(t *testing.T) {
+		reader := cluster.OneNode
+		reader.Cluster += cluster.RepositoryAt(partialURL) +
+			"bootstrap {\nrestore {\nrepository = \"main\"\nif_exists = true\n}\n}\n"
+		c := cluster.New(t, reader.String())
+		c.Start("a")
+		c.AwaitUnmanaged()
+		c.Apply("", "--detach")
+		c.Await("the restore is blocked", cluster.Blocked(incomplete))
+		if _, err := os.Stat(c.DataDir("a")); err == nil {
+			t.Error("the cluster was initialized")
+		}
+	})
+
 	c.Part("a repository that is only read may belong to another cluster", func(*testing.T) {
 		reader := cluster.OneNode
 		reader.Cluster += cluster.RepositoryAt(url)

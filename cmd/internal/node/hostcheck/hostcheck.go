@@ -339,7 +339,11 @@ func (ck *Checker) checkRepository(
 		h.Add(err, object, "url", "encryption.key_file")
 	case err != nil || owner.ClusterID == ck.env.Repositories.Owner().ClusterID:
 		// The repository has no owner, or belongs to this cluster.
-		h.Add(repository.CheckWritable(ctx), object, "url", "storage_class", "object_lock")
+		writeErr := repository.CheckWritable(ctx)
+		h.Add(writeErr, object, "url", "storage_class", "object_lock")
+		if hasNoOwner := err != nil; hasNoOwner && writeErr == nil && ck.beginsEmpty(c) {
+			h.Add(repositories.CheckUnused(ctx, r.Name, repository), object, "url")
+		}
 	case ck.beginsEmpty(c):
 		h.Add(repositories.CheckUnused(ctx, r.Name, repository), object, "url")
 	}

@@ -38,7 +38,13 @@ func (pr *Provisioner) Restore(
 		return err
 	}
 	defer repository.Close()
-	if a.Restore().IfExists && a.SystemID == 0 && hasNoBackup(ctx, repository) {
+	beginsEmpty := false
+	if a.Restore().IfExists && a.SystemID == 0 {
+		if beginsEmpty, err = hasNoBackup(ctx, a.Restore().Repository, repository); err != nil {
+			return err
+		}
+	}
+	if beginsEmpty {
 		if err := pr.Init(ctx, inst, a); err != nil {
 			return err
 		}
@@ -254,16 +260,19 @@ func (pr *Provisioner) openSource(ctx context.Context, a state.Assignment) (*bac
 	return source, err
 }
 
-// hasNoBackup reports whether a repository is known to have no backup, not even a damaged one. A directory that no
-// cluster has claimed cannot be listed, and counts as empty. On any other error hasNoBackup returns false, so that the
-// restore reports the error.
-func hasNoBackup(ctx context.Context, repository *backup.Repository) bool {
+// hasNoBackup reports whether the named repository has no backup, not even a damaged one. It returns an error if that
+// is unknown.
+func hasNoBackup(ctx context.Context, name string, repository *backup.Repository) (bool, error) {
+	if _, err := repository.Owner(ctx); errors.Is(err, backup.ErrNotFound) {
+		// Without an owner, there is no catalog.
+		err := repositories.CheckUnused(ctx, name, repository)
+		return err == nil, err
+	}
 	catalog, err := repositories.CatalogOf(ctx, repository)
 	if err != nil {
-		_, err = repository.Owner(ctx)
-		return errors.Is(err, backup.ErrNotFound)
+		return false, err
 	}
-	return len(catalog.Backups) == 0
+	return len(catalog.Backups) == 0, nil
 }
 
 // chooseBackup returns the backup that the assignment names, or the newest one from which the target can be reached,
