@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/serverlog"
 )
@@ -135,20 +135,13 @@ func (p *Process) linkForeignFiles(dir string) error {
 	return nil
 }
 
-// serverFiles are the entries of a data directory that PostgreSQL itself creates.
-var serverFiles = []string{
-	"base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots",
-	"pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", "pg_wal", "pg_xact", "PG_VERSION", "backup_label", "tablespace_map",
-	"backup_manifest", "current_logfiles",
-}
-
 func isServerFile(name string) bool {
 	for _, prefix := range []string{"postmaster.", "postgresql.", "ram."} {
 		if strings.HasPrefix(name, prefix) {
 			return true
 		}
 	}
-	return slices.Contains(serverFiles, name) || strings.HasSuffix(name, ".signal")
+	return datadir.IsServerState(name) || strings.HasSuffix(name, ".signal")
 }
 
 // checkHugePages returns ErrWouldNotStart if the server requires huge pages and the kernel has too few in total. needed

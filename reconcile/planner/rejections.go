@@ -357,6 +357,10 @@ func (d *reviewer) addWarnings() {
 		if old, had := was[n.Name]; had && old.Ports.Metrics != n.Ports.Metrics {
 			d.out.warn("ports.metrics of node %s takes effect after ramd on that node is restarted with this spec", n.Name)
 		}
+		if old, had := was[n.Name]; had && old.DataDir != n.DataDir && !hasNoData(d.rec, n.Name) {
+			d.out.warn("PostgreSQL's files in %s on node %s are deleted, with their tablespaces and WAL, once the "+
+				"clone in the new location works; other files stay there", state.DataDirName(old), n.Name)
+		}
 	}
 }
 

@@ -422,3 +422,16 @@ func TestBlockersHaveCodes(t *testing.T) {
 		}
 	}
 }
+
+func TestThePlanOfAMoveStatesTheDeletion(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a(dir=/old) b(dir=/old) c")
+	for i, name := range []string{"a", "b"} { // the primary has no step for its clone yet
+		next := *w.Record.Spec
+		next.Nodes = slices.Clone(next.Nodes)
+		next.Nodes[i].DataDir = "/old/data"
+		got := strings.Join(planner.Diff(&next, w.Record, w.Observed()).Warnings, "\n")
+		if want := "files in /old on node " + name + " are deleted"; !strings.Contains(got, want) {
+			t.Errorf("got the warnings %q, want %q", got, want)
+		}
+	}
+}

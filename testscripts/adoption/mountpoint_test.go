@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -38,14 +39,16 @@ func TestAnAdoptedMountPointMovesIntoItself(t *testing.T) {
 			t.Error("the standby was stopped")
 		}
 	})
-	c.Part("the advised data_dir replaces the old files", func(*testing.T) {
+	c.Part("the advised data_dir replaces the old files", func(t *testing.T) {
+		dump := filepath.Join(disk, "root.sql")
+		cluster.WriteFile(t, dump, "SELECT 1")
 		s.Node = map[string]string{"b": fmt.Sprintf("data_dir = %q", inside)}
 		c.Apply(existing(c, s, "a"))
 		c.SetDataDir("b", inside)
-		c.Until("the mount point has only the new directory", func() bool {
+		c.Until("the mount point has only the new directory and the dump", func() bool {
 			all, _ := filepath.Glob(disk + "/*")
 			current, _ := filepath.Glob(inside + "*")
-			return len(all) == len(current)
+			return slices.Equal(all, append(current, dump))
 		})
 		c.ReadData("b", "PG_VERSION")
 		c.CheckHealthy()

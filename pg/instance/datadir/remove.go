@@ -75,8 +75,9 @@ func (s *KeptStore) IsPrevious(path string) bool {
 }
 
 // RemovePrevious removes this node's previous data directory at path, after the data has moved to Path. Path, the needed
-// paths and whatever else is in use may be inside it, and stay there. RemovePrevious does nothing unless IsPrevious is
-// true, and returns ErrRunning if a server is running on the directory.
+// paths and whatever else is in use may be inside it, and stay there. So do its entries that belong to neither
+// PostgreSQL nor ram. RemovePrevious does nothing unless IsPrevious is true, and returns ErrRunning if a server is
+// running on the directory.
 func (s *KeptStore) RemovePrevious(path string, needed ...string) error {
 	s.dir.changing.Lock()
 	defer s.dir.changing.Unlock()
@@ -100,8 +101,12 @@ func (s *KeptStore) RemovePrevious(path string, needed ...string) error {
 	if err := errors.Join(s.tablespaces.removeAllOf(dir), freeReserves(as, dir)); err != nil {
 		return err
 	}
-	// lost+found belongs to the file system, if the directory is a mount point.
-	needed = append(slices.Clone(needed), filepath.Join(dir, "lost+found"))
+	// The clone came from another host, so these may be the only copy (S7).
+	foreign, err := foreignEntries(as, dir)
+	if err != nil {
+		return fmt.Errorf("list the previous data directory: %w", err)
+	}
+	needed = slices.Concat(needed, foreign)
 	// The marker is removed last, so that an interrupted removal continues (S9).
 	err = s.removeDataDir(as, dir, append(needed, filepath.Join(dir, MarkerFile))...)
 	if errors.Is(err, sysuser.ErrInUse) {
