@@ -462,6 +462,9 @@ func stopConflicting(a state.Assignment, host HostState) Action {
 // maintainServer returns the next action for a running server that has applied its assignment.
 func maintainServer(a state.Assignment, host HostState) Action {
 	restartsForDamage := a.Data.CatchingUp() && a.Upstream() != nil && host.Server.StuckAtDamage()
+	// A WAL receiver briefly reports streaming even if the WAL that it requests is gone. A standby from a backup may
+	// never get further, and until it has caught up, its old directory may have commits that it lacks (S7).
+	replicates := host.Server.Receiver.Streaming() && !a.Data.CatchingUp()
 	switch {
 	// A promotion or the primary's commits wait for its replay, so pauses and conflicting sessions must end.
 	case a.FinishesReplay() && host.Server.Replaying():
@@ -470,7 +473,7 @@ func maintainServer(a state.Assignment, host HostState) Action {
 		// After the restart the server no longer reports how much WAL it had acknowledged, so the leader must set
 		// DataCatchingUp first.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
-	case host.HasReplacedDataDir && (a.Role() == state.RolePrimary || host.Server.Receiver.Streaming()):
+	case host.HasReplacedDataDir && (a.Role() == state.RolePrimary || replicates):
 		return Action{
 			Kind: ActDeleteReplaced, Step: state.StepClone,
 			Reason: "the new data directory works, so the old one is no longer needed",

@@ -462,3 +462,11 @@ func TestAPrimaryNeedsTheVotersBeforeItCommitsAlone(t *testing.T) {
 		}
 	}
 }
+
+func TestAReplacedDirectoryIsKeptUntilTheStandbyHasCaughtUp(t *testing.T) {
+	a, host := assigned(state.RoleStandby), hostWith(t, state.RoleStandby, "replaced-dir")
+	a.Data.State = state.DataCatchingUp
+	if got := actionLine(nodeplan.NextAction(a, host)); got != "" {
+		t.Errorf("got %q, want no action", got)
+	}
+}

@@ -79,6 +79,7 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 		checkSameContents(t, c)
 	})
 	c.Part("replaced directories are deleted on request", func(t *testing.T) {
+		c.Until("the old data directory of b is gone", func() bool { return len(c.SetAsideDirs("b")) == 0 })
 		checkTablespaceDirs(t, location, 3) // one per node, plus the directory that the restore replaced on a
 		cleanNode(t, c, "a")
 		checkTablespaceDirs(t, location, 2)
