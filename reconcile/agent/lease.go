@@ -137,7 +137,7 @@ func (a *Agent) testDisks(ctx context.Context) {
 	}
 	a.background.Go(func() {
 		_ = a.cfg.FlushDisks(ctx) // a disk that returns an error has not stalled
-		a.disks.End(time.Now(), a.timeouts().Lease)
+		a.disks.End(time.Now(), a.timeouts().Lease, ctx.Err() == nil)
 	})
 }
 

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -10,6 +11,9 @@ import (
 
 // diskTestLimit is the time after which a test of the disks is repeated, because its connections may have been lost.
 const diskTestLimit = 30 * time.Second
+
+// diskTestFormat is the first format in which every node performs test writes.
+const diskTestFormat = 8
 
 // isSlow reports whether a node's server has stopped responding to its agent.
 func isSlow(r state.Report) bool { return r.UnresponsiveFor > 0 || r.UnknownFor > 0 }
@@ -24,17 +28,20 @@ func (l *Leader) watchDisks(ctx context.Context, o *observer) {
 		case <-o.slow:
 		}
 		rec := l.cfg.Store.Record()
+		if rec.Format < diskTestFormat {
+			continue // the only standby with working disks may be one that cannot show that
+		}
 		obs := o.observed(rec)
 		if isSlow(obs.Nodes[rec.Primary].Report) && o.disks.Begin(time.Now()) {
-			l.flushAnyStandby(ctx, rec, obs)
-			o.disks.End(time.Now(), rec.Timeouts().Lease)
+			completed := l.flushAnyStandby(ctx, rec, obs)
+			o.disks.End(time.Now(), rec.Timeouts().Lease, completed)
 		}
 	}
 }
 
-// flushAnyStandby returns when a promotable standby has completed a test write, or all have failed. An older ramd rejects
-// the request, which shows no stall.
-func (l *Leader) flushAnyStandby(ctx context.Context, rec *state.Record, obs state.Observed) {
+// flushAnyStandby returns when a promotable standby has completed a test write, or all have failed. It returns false if it
+// has timed out.
+func (l *Leader) flushAnyStandby(ctx context.Context, rec *state.Record, obs state.Observed) bool {
 	ctx, cancel := context.WithTimeout(ctx, max(diskTestLimit, rec.Timeouts().Lease))
 	defer cancel()
 	var writes sync.WaitGroup
@@ -49,4 +56,5 @@ func (l *Leader) flushAnyStandby(ctx context.Context, rec *state.Record, obs sta
 		})
 	}
 	writes.Wait()
+	return !errors.Is(ctx.Err(), context.DeadlineExceeded)
 }

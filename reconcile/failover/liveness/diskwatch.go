@@ -8,6 +8,10 @@ import (
 // flushInterval is the least time between two test writes of a DiskWatch.
 const flushInterval = time.Second
 
+// maxSlowWrites is the number of consecutive overdue writes after which disks that complete them count as slow, and no longer
+// as stalled. They would otherwise postpone the replacement of a hung primary forever.
+const maxSlowWrites = 3
+
 // DiskWatch times test writes to disks while the primary does not respond. A restart cannot help a server that waits for
 // its disk, and a failover cannot help if the disks of the standbys have stalled too.
 //
@@ -17,6 +21,8 @@ type DiskWatch struct {
 	pending bool
 	// began is when the latest write began, and recovered when the latest one that had stalled ended.
 	began, recovered time.Time
+	// slowWrites counts the consecutive overdue writes that were completed.
+	slowWrites int
 }
 
 // Begin reports whether a write is due. If so, the caller must perform it, and then call End.
@@ -31,11 +37,20 @@ func (w *DiskWatch) Begin(now time.Time) bool {
 	return true
 }
 
-// End records that the write has ended, whatever its result.
-func (w *DiskWatch) End(now time.Time, lease time.Duration) {
+// End records that the write has ended, whatever its result. completed is false if the caller has stopped waiting for it.
+func (w *DiskWatch) End(now time.Time, lease time.Duration, completed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.isOverdue(now, lease) {
+	overdue := w.isOverdue(now, lease)
+	switch {
+	case !overdue || !completed:
+		w.slowWrites = 0
+	case w.followsStall(lease):
+		w.slowWrites++
+	default:
+		w.slowWrites = 1
+	}
+	if overdue {
 		w.recovered = now
 	}
 	w.pending = false
@@ -46,9 +61,15 @@ func (w *DiskWatch) End(now time.Time, lease time.Duration) {
 func (w *DiskWatch) Stalled(now time.Time, lease time.Duration) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.slowWrites >= maxSlowWrites && w.followsStall(lease) {
+		return false
+	}
 	return w.isOverdue(now, lease) || now.Sub(w.recovered) < lease
 }
 
 func (w *DiskWatch) isOverdue(now time.Time, lease time.Duration) bool {
 	return w.pending && now.Sub(w.began) >= lease/2
 }
+
+// followsStall reports whether the latest write began no later than a lease after the end of an overdue one.
+func (w *DiskWatch) followsStall(lease time.Duration) bool { return w.began.Sub(w.recovered) <= lease }
