@@ -340,8 +340,8 @@ type Failover struct {
 	//
 	// Allowed: "100ms" or more
 	Detect Duration `json:"detect"`
-	// Lease is the time within which a primary stops itself if it is partitioned from the other nodes. A typical value
-	// is three to five times Detect.
+	// Lease is the time within which a primary stops itself if it is partitioned from the other nodes. While every commit
+	// waits for standbys, a grace period follows. A typical value is three to five times Detect.
 	//
 	// Allowed: "500ms" or more, and longer than Detect
 	Lease Duration `json:"lease"`
