@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/openapi"
@@ -52,6 +53,9 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 			}
 			if fields["level"] != nil {
 				body["level"] = "info"
+			}
+			if fields["for_ns"] != nil {
+				body["for_ns"] = time.Minute
 			}
 			rejects(described, "", body)
 		}
