@@ -122,10 +122,18 @@ func (s *server) reap() {
 			s.cleared++
 		}
 	}
-	if s.pid == 0 {
-		// The log collector touches no data, and has until killRest to write the last messages.
-		killAll(slices.DeleteFunc(childrenOf(os.Getpid()), isLogCollector))
+	if s.pid != 0 {
+		return
 	}
+	// The log collector touches no data, and has until killRest to write the last messages.
+	orphans := childrenOf(os.Getpid())
+	leftOneChild := s.status.Exited() && s.cleared == 0 && len(orphans) == 1
+	if leftOneChild && !hasOwnTitle(orphans[0]) {
+		// The collector is the first child, and a start can fail before it has set its title. A server that admits
+		// sessions has further children.
+		return
+	}
+	killAll(slices.DeleteFunc(orphans, isLogCollector))
 }
 
 // killRest kills all remaining processes, including the logging collector, and repeats until there are none.

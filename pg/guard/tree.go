@@ -92,6 +92,9 @@ func isLogCollector(pid int) bool {
 	return found && (rest == "logger" || strings.HasSuffix(rest, ": logger"))
 }
 
+// hasOwnTitle reports whether a child of the postmaster has replaced the command line that it has inherited.
+func hasOwnTitle(pid int) bool { return strings.HasPrefix(titleOf(pid), "postgres: ") }
+
 // titleOf returns the title of a process, or an empty string if it has exited.
 func titleOf(pid int) string {
 	title, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
