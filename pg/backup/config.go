@@ -36,6 +36,9 @@ type Config struct {
 	AsOf time.Time
 	// Segments, if not nil, keeps the listings of Repository.Segments beyond Close.
 	Segments *SegmentCache
+	// Headers, if not nil, speeds up many small reads from encrypted packs. Later damage to the cached parts goes
+	// unnoticed.
+	Headers *HeaderCache
 }
 
 // location is a parsed Config.URL.

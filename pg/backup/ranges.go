@@ -143,7 +143,8 @@ func (s *rangeReader) decrypt() (io.ReaderAt, error) {
 		return s, err
 	}
 	s.limit = ageHeaderRead
-	compressed, size, err := age.DecryptReaderAt(s, s.object.Size, identity)
+	stored := &headerReader{rangeReader: s, cached: s.r.headers.get(s.object), recorded: map[Frame][]byte{}}
+	compressed, size, err := age.DecryptReaderAt(stored, s.object.Size, identity)
 	if err != nil {
 		// keyError is nil unless the key or the MAC is at fault. After a failed request, that would be misleading.
 		if keyErr := s.r.keyError(s.object.Object, err); keyErr != nil && s.err == nil {
@@ -151,6 +152,11 @@ func (s *rangeReader) decrypt() (io.ReaderAt, error) {
 		}
 		return nil, s.explain(err)
 	}
+	// Only authenticated bytes are cached, so that a faulty response does not outlast its request.
+	if stored.cached == nil {
+		s.r.headers.put(s.object, stored.recorded)
+	}
+	stored.recorded = nil
 	// The header is what remains of the stored size without the content and the tag of each chunk.
 	s.header = s.object.Size - size - (size+ageChunk-1)/ageChunk*ageTag
 	return compressed, nil

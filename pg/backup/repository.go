@@ -41,6 +41,7 @@ type Repository struct {
 	large sync.Mutex
 
 	segments *SegmentCache
+	headers  *HeaderCache
 	decoders decoders
 }
 
@@ -74,6 +75,7 @@ func Open(_ context.Context, c Config) (*Repository, error) {
 	}
 	r := &Repository{location: l.String(), store: s, codec: codec, ext: codec.ext, key: key, allowUnauthenticated: c.AllowUnauthenticated}
 	r.segments = cmp.Or(c.Segments, new(SegmentCache))
+	r.headers = c.Headers
 	if key.recipient != nil {
 		r.ext += ageExt
 	}
