@@ -48,6 +48,7 @@ nfpms:
     recommends:
       - postgresql
       - logrotate
+      - fuse3 # for opening a backup without root
     suggests:
       - pgbouncer # for clusters with poolers; Debian's package starts a PgBouncer that other clusters do not need
       - gnupg # for commits with OpenPGP signatures
@@ -105,6 +106,7 @@ nfpms:
         recommends:
           - postgresql-server
           - logrotate
+          - fuse3
 
 archives:
   - builds_info: &reproducible { owner: root, group: root, mtime: "{{ .Env.DATE }}" }

@@ -209,7 +209,8 @@ integration-faults: integration-prerequisites
 integration-versions: integration-prerequisites
 	@RUN='$(filter-out .,$(RUN))' .ci/versions.sh
 	@postgres=$$(.ci/postgres.sh 14.23); [ -z "$$postgres" ] || [ '$(RUN)' != . ] || \
-	  RAM_TEST_BINDIR=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -run '^TestOneVersion$$' ./testscripts/interfaces
+	  RAM_TEST_BINDIR=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
+	    -run '^(TestOneVersion|TestOpenEqualsRestore)$$' ./testscripts/interfaces ./testscripts/opening
 
 integration-sim:
 	@packages=$$(go list $(PURE)); $(RUNTESTS) -strict -after '$(USES_RECORD)' -- $(TESTFLAGS) -run '$(RUN)' -- $$packages

@@ -44,6 +44,7 @@ nav:
       - examples/guides/pull-requests.md
       - examples/guides/maintenance.md
       - examples/guides/backups.md
+      - examples/guides/open.md
       - examples/guides/object-stores.md
       - examples/guides/wal-disk.md
       - examples/guides/standbys.md

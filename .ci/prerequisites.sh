@@ -19,7 +19,7 @@ if [[ ${1:-} == --integration ]]; then
     [prometheus]=prometheus [jq]=jq [zstd]=zstd [lz4]=lz4 [ip]=iproute2 [git]=git [gcc]=build-essential
     [gpg]=gnupg [ssh-keygen]=openssh-client [strace]=strace [age]=age [python3]=python3
     [javac]=default-jdk-headless [pgbackrest]=pgbackrest [mkfs.ext4]=e2fsprogs [nft]=nftables
-    [prometheus-alertmanager]=prometheus-alertmanager [apt-ftparchive]=apt-utils
+    [prometheus-alertmanager]=prometheus-alertmanager [apt-ftparchive]=apt-utils [fusermount3]=fuse3
   )
 elif [[ ${1:-} == --compare ]]; then
   others=(

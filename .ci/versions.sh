@@ -1,7 +1,7 @@
 #!/bin/bash
-# Runs TestOneVersion on the oldest and the newest supported PostgreSQL, alongside the installed version that all other
-# tests use. With RAM_TEST_NIGHTLY=1 it runs more tests, and upgrades a cluster from 18 to 19. It fails if a version
-# cannot be installed.
+# Runs TestOneVersion and TestOpenEqualsRestore on the oldest and the newest supported PostgreSQL, alongside the installed
+# version that all other tests use. With RAM_TEST_NIGHTLY=1 it runs more tests, and upgrades a cluster from 18 to 19. It
+# fails if a version cannot be installed.
 #
 # Each version comes from the Debian release that ships it. Its packages are unpacked into a directory, which is cached
 # for a week. The tests run in a chroot of that directory, with their own network, PID and IPC namespaces.
@@ -16,7 +16,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source .ci/debian.sh
 
 readonly nightly='|TestMajorUpgradeFrom18To19$|TestFailoverWithStuckStandby$|TestRestoreAroundStatements|RetainedDeadTuples|ForTwentyRounds'
-readonly run=${RUN:-TestOneVersion\$${RAM_TEST_NIGHTLY:+$nightly}}
+readonly run=${RUN:-TestOneVersion\$|TestOpenEqualsRestore\$${RAM_TEST_NIGHTLY:+$nightly}}
 readonly download_timeout=600 # seconds, for one version
 readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test${RAM_SOAK_HOURS:+/soak}
 

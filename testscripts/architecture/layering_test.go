@@ -106,7 +106,7 @@ var nodeLevels = [][]string{
 	{"adopt", "logfiles", "memory", "repositories", "witness"},
 	{"basebackup", "local"},
 	{"archive", "backupcheck", "certificates", "declared", "disks", "nodetest", "pitr", "roles"},
-	{"control", "jobs", "slotcopy", "tablestats"},
+	{"control", "jobs", "opening", "slotcopy", "tablestats"},
 	{"provision", "release", "upgrades"},
 	{"hostcheck"},
 	{"localpg"},

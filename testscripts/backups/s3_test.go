@@ -35,6 +35,12 @@ func TestBackupInAnObjectStore(t *testing.T) {
 	if r := detail.Range; r == nil || r.Gap != "" || r.Timeline <= detail.Timeline {
 		t.Errorf("recovery range %+v of a backup of timeline %d", r, detail.Timeline)
 	}
+	// On a node, ramd open finds the repository, its credentials, and a backup that precedes the restore point.
+	c.CtlOK("backup", "point", "opened")
+	c.BackUp()
+	opened := c.CtlOK("backup", "open", "--data-dir", c.StateDir("a"), "--to-point", "opened", "--",
+		"psql", "-XAtc", "SELECT 'has accounts' FROM accounts LIMIT 1")
+	cluster.CheckContains(t, opened, "has accounts")
 	checkNoLeak(t, c, s3server.SecretKey)
 }
 

@@ -1,7 +1,7 @@
 // Package ramd implements ramd's command line: flags, environment variables and output. "ramd start" runs package
 // daemon; stop, status, info and log-level act on a running ramd; recover creates a new cluster from one remaining
-// node. The package also provides the internal commands that ramd and PostgreSQL run, such as "ramd guard" and "ramd
-// wal".
+// node; open runs a program on a backup. The package also provides the internal commands that ramd and PostgreSQL run,
+// such as "ramd guard" and "ramd wal".
 package ramd
 
 import (
@@ -19,6 +19,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
 	"github.com/ramhq/ram/cmd/internal/cluster/detector"
+	"github.com/ramhq/ram/cmd/internal/node/opening"
 	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
 	"github.com/ramhq/ram/cmd/internal/routing/endpoint"
 	"github.com/ramhq/ram/cmd/internal/routing/pooler/pgbouncer"
@@ -61,6 +62,13 @@ func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 	if len(args) > 0 && args[0] == walCommand {
 		return runWAL(args[1:], stderr)
 	}
+	if len(args) == 1 && args[0] == opening.ChildCommand {
+		if err := opening.ChildMain(stdin, stdout); err != nil {
+			fmt.Fprintln(stderr, err)
+			return exitError
+		}
+		return exitDone
+	}
 	root := Command()
 	root.SetArgs(args)
 	root.SetIn(stdin)
@@ -69,6 +77,9 @@ func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 	err := root.ExecuteContext(context.Background())
 	if err == nil {
 		return exitDone
+	}
+	if status, ok := errors.AsType[exitStatus](err); ok {
+		return int(status)
 	}
 	if errors.Is(err, errUnhealthy) {
 		// ramd health has already printed the problems.
@@ -129,7 +140,7 @@ Exit codes: 0 success, 1 error, 2 usage error, 3 ramd is not running on this hos
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return errUsage{err} })
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return setFromEnvironment(cmd) }
 	root.AddCommand(startCommand(), stopCommand(), restartCommand(), statusCommand(), healthCommand(), infoCommand(),
-		configCommand(), logLevelCommand(), recoverCommand(), versionCommand())
+		configCommand(), logLevelCommand(), recoverCommand(), openCommand(), versionCommand())
 	return root
 }
 

@@ -49,6 +49,8 @@ type Options struct {
 	// Basis is the path of an older data directory, or empty. Blocks that have the same content and position there are
 	// copied instead of downloaded. The directory is only read, and may be damaged, absent or in use by a server.
 	Basis string
+	// NoFlush omits the flush of the file systems, which also waits for the writes of all other processes.
+	NoFlush bool
 	// Workers is the number of concurrent downloads. Zero means twice the number of processors, from 4 to 32.
 	Workers int
 	// Progress, if not nil, is called with the bytes written so far and the total, every 200 ms and once at the end. It
@@ -68,7 +70,7 @@ func defaultWorkers() int { return min(max(2*runtime.GOMAXPROCS(0), 4), 32) }
 var ErrNoSpace = errors.New("not enough free space")
 
 // Fetch creates a data directory from a backup. Every file must match the size and CRC-32C that the backup lists, or
-// the digests of its blocks. When Fetch returns nil, all files are durable.
+// the digests of its blocks. When Fetch returns nil, all files are durable, unless Options.NoFlush is set.
 //
 // PG_VERSION and the control file are written last, so PostgreSQL rejects a directory left by a failed or canceled
 // call. The caller must remove such a directory, or continue with Options.Resume.

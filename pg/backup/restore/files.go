@@ -124,7 +124,12 @@ func fetchFiles(ctx context.Context, o Options) error {
 	if err != nil {
 		return targets.explainNoSpace(err)
 	}
-	return targets.explainNoSpace(targets.finish(ctx))
+	if !o.NoFlush {
+		if err := targets.flush(ctx); err != nil {
+			return targets.explainNoSpace(err)
+		}
+	}
+	return targets.explainNoSpace(targets.finish())
 }
 
 // neededSpace returns the bytes that are written to each tablespace. It reads the map, so a wrong key or a damaged map

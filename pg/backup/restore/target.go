@@ -393,9 +393,8 @@ func (f *diskFile) awaitWriteBack(offset int64) error {
 	return nil
 }
 
-// finish makes all files durable, and then writes pg_control and PG_VERSION. Until these two exist, PostgreSQL rejects
-// the data directory.
-func (t *targets) finish(ctx context.Context) error {
+// flush makes all files durable.
+func (t *targets) flush(ctx context.Context) error {
 	for _, d := range t.byOID {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -404,6 +403,11 @@ func (t *targets) finish(ctx context.Context) error {
 			return fmt.Errorf("flush %s to disk: %w", d.path, err)
 		}
 	}
+	return nil
+}
+
+// finish writes pg_control and PG_VERSION. Until these two exist, PostgreSQL rejects the data directory.
+func (t *targets) finish() error {
 	for _, name := range writtenLast {
 		content := t.dataDir.last[name]
 		if content == nil {

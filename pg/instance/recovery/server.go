@@ -41,6 +41,8 @@ type tempServer struct {
 	segmentSize pg.Bytes        // of WAL; set by deriveSettings
 	// afterRecovery, if not nil, is called with the running server after its first promotion.
 	afterRecovery func(context.Context, *tempServer) error
+	// logIsTemporary is set if the log file is removed before an operator could read it.
+	logIsTemporary bool
 
 	// The following fields are set by start.
 	process    *private.Server
@@ -165,13 +167,17 @@ func (s *tempServer) prepare(ctx context.Context) error {
 // failure returns an error that explains why the server exited unexpectedly. exit is nil after a clean shutdown.
 func (s *tempServer) failure(exit error) error {
 	messages := serverlog.ErrorLines(s.log.lines)
+	seeLog := "; see " + s.logFile()
+	if s.logIsTemporary {
+		seeLog = ""
+	}
 	if len(messages) == 0 && exit == nil {
-		return fmt.Errorf("the temporary server was stopped by another process; see %s", s.logFile())
+		return fmt.Errorf("the temporary server was stopped by another process%s", seeLog)
 	}
 	if len(messages) == 0 {
-		return fmt.Errorf("the temporary server exited: %w; see %s", exit, s.logFile())
+		return fmt.Errorf("the temporary server exited: %w%s", exit, seeLog)
 	}
-	err := fmt.Errorf("the temporary server exited: %s; see %s", strings.Join(messages, "; "), s.logFile())
+	err := fmt.Errorf("the temporary server exited: %s%s", strings.Join(messages, "; "), seeLog)
 	if s.log.contains("invalid page in block") || s.log.contains("page verification failed") {
 		err = fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}

@@ -112,14 +112,14 @@ func (s *scratchDir) restore(
 		return recovered, err
 	}
 	s.r.dir.Step("recovered")
-	return recovered, s.abortPrepared()
+	return recovered, server.abortPrepared()
 }
 
 // abortPrepared aborts the prepared transactions of the cleanly stopped server. They had not committed at the target,
 // and would hold their locks forever. It removes their state files, because ROLLBACK PREPARED needs a session in each
 // one's database, which a lock on a catalog can prevent.
-func (s *scratchDir) abortPrepared() error {
-	dir := filepath.Join(s.data(), "pg_twophase")
+func (s *tempServer) abortPrepared() error {
+	dir := filepath.Join(s.dir, "pg_twophase")
 	files, err := s.r.dir.User.ReadDir(dir)
 	for _, file := range files {
 		err = errors.Join(err, s.r.dir.User.Remove(filepath.Join(dir, file.Name())))

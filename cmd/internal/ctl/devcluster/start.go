@@ -28,8 +28,8 @@ type started struct {
 	err    error
 }
 
-// findRamd returns the path of the ramd binary next to ramctrl, or else the first one in PATH.
-func findRamd(ramctrl, path string) (string, error) {
+// FindRamd returns the path of the ramd binary next to ramctrl, or else the first one in PATH.
+func FindRamd(ramctrl, path string) (string, error) {
 	if real, err := filepath.EvalSymlinks(ramctrl); err == nil {
 		ramctrl = real
 	}

@@ -34,13 +34,13 @@ func TestFindRamd(t *testing.T) {
 		{"entries that are not executable are skipped", "alone/ramctrl", at("plain") + ":" + at("folder") + ":" + at("path"), "path/ramd"},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
-			got, err := findRamd(at(test.ramctrl), test.path)
+			got, err := FindRamd(at(test.ramctrl), test.path)
 			if err != nil || got != at(test.want) {
 				t.Errorf("got %s, %v; want %s", got, err, at(test.want))
 			}
 		})
 	}
-	_, err := findRamd(at("alone", "ramctrl"), ".:relative:"+at("plain"))
+	_, err := FindRamd(at("alone", "ramctrl"), ".:relative:"+at("plain"))
 	if err == nil || !strings.Contains(err.Error(), at("alone")) || !strings.Contains(err.Error(), "make build") {
 		t.Errorf("no ramd anywhere: %v", err)
 	}

@@ -59,7 +59,7 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	if err != nil {
 		return err
 	}
-	program, err := findRamd(self, d.Sys.Env("PATH"))
+	program, err := FindRamd(self, d.Sys.Env("PATH"))
 	if err != nil {
 		return err
 	}

@@ -15,11 +15,18 @@ const maxBuffers = 16 * pg.GB
 
 // Buffers returns recovery.RecoveryOptions.Buffers for the recovery of a backup that ends at or before a position.
 func Buffers(env *local.Environment, e backup.Entry, end pg.LSN) func() pg.Bytes {
-	return func() pg.Bytes {
-		available, _ := memory.Read(os.DirFS("/")) // zero selects the smallest size
-		replayed := pg.Bytes(max(end, e.StopLSN) - e.StartLSN)
-		return buffersFor(replayed, available.Spare, ownBuffers(env.Record(), env.Node))
-	}
+	return func() pg.Bytes { return spareBuffers(ownBuffers(env.Record(), env.Node), e, end) }
+}
+
+// BuffersBeside is like Buffers, but needs no node. settings are those of the host's own server, or nil.
+func BuffersBeside(settings map[string]string, e backup.Entry, end pg.LSN) pg.Bytes {
+	return spareBuffers(buffersIn(settings, e.Version), e, end)
+}
+
+func spareBuffers(own pg.Bytes, e backup.Entry, end pg.LSN) pg.Bytes {
+	available, _ := memory.Read(os.DirFS("/")) // zero selects the smallest size
+	replayed := pg.Bytes(max(end, e.StopLSN) - e.StartLSN)
+	return buffersFor(replayed, available.Spare, own)
 }
 
 // buffersFor returns the shared_buffers for the replay of an amount of WAL. own is the setting of the server that runs
@@ -41,7 +48,11 @@ func ownBuffers(rec *state.Record, node string) pg.Bytes {
 		return 0
 	}
 	a := rec.Assignments[node]
-	setting, _ := pg.LookupSetting("shared_buffers", a.Server.Version)
-	size, _ := pg.ParseBytes(setting.Normalize(a.Settings["shared_buffers"]))
+	return buffersIn(a.Settings, a.Server.Version)
+}
+
+func buffersIn(settings map[string]string, major int) pg.Bytes {
+	setting, _ := pg.LookupSetting("shared_buffers", major)
+	size, _ := pg.ParseBytes(setting.Normalize(settings["shared_buffers"]))
 	return size
 }

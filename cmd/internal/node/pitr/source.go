@@ -58,34 +58,41 @@ func NewSource(
 ) (*Source, error) {
 	from := env.Repositories
 	from.System = system
-	socket := filepath.Join(env.RunDir(), name+".sock")
 	user, err := server.PostgresUser()
 	if err != nil {
 		return nil, err
 	}
-	cache := CacheDir(env, name)
-	fetcher, err := wal.NewFetcher(wal.FetcherConfig{
+	archive := wal.FetcherConfig{
 		Open:     func(ctx context.Context) (*backup.Repository, error) { return from.Open(ctx, repository) },
-		CacheDir: cache, User: user, Shared: true, Logger: env.Log,
-	})
+		CacheDir: CacheDir(env, name), User: user, Logger: env.Log,
+	}
+	return Serve(ctx, archive, env.Executable(), filepath.Join(env.RunDir(), name+".sock"), needed)
+}
+
+// Serve is like NewSource, but needs no node. ramd is the path of that program.
+func Serve(
+	ctx context.Context, archive wal.FetcherConfig, ramd, socket string, needed func(pg.WALFile) bool,
+) (*Source, error) {
+	archive.Shared = true
+	fetcher, err := wal.NewFetcher(archive)
 	if err != nil {
 		return nil, err
 	}
-	s := &Source{RestoreCommand: wal.RecoveryCommand(env.Executable(), socket, cache), done: make(chan struct{})}
+	s := &Source{RestoreCommand: wal.RecoveryCommand(ramd, socket, archive.CacheDir), done: make(chan struct{})}
 	fetch := func(ctx context.Context, name string) (*os.File, error) {
 		file, err := fetcher.Open(ctx, name)
 		if !errors.Is(err, backup.ErrUnauthenticated) && !errors.Is(err, backup.ErrKey) && !errors.Is(err, backup.ErrDamaged) {
 			return file, err
 		}
 		if segment, _ := pg.ParseWALFile(name); segment.Kind == pg.WALSegment && !needed(segment) {
-			env.Log.Warn().Err(err).Msg("skipping an unusable archive file that the recovery does not need")
+			archive.Logger.Warn().Err(err).Msg("skipping an unusable archive file that the recovery does not need")
 			return nil, wal.ErrNotFound
 		}
 		s.fetchErr.Store(&err)
 		return nil, err
 	}
 	service, err := wal.Listen(wal.ServiceConfig{
-		Socket: socket, User: user, Fetch: fetch, Logger: env.Log,
+		Socket: socket, User: archive.User, Fetch: fetch, Logger: archive.Logger,
 		Push: func(context.Context, string) error { return wal.ErrNoRole },
 	})
 	if err != nil {
@@ -98,7 +105,7 @@ func NewSource(
 		group.Go(func() error { return service.Serve(ctx) })
 		group.Go(func() error { return fetcher.Run(ctx) })
 		if err := group.Wait(); err != nil {
-			env.Log.Warn().Err(err).Msg("stopped serving WAL from the repository; the recovery may fail")
+			archive.Logger.Warn().Err(err).Msg("stopped serving WAL from the repository; the recovery may fail")
 		}
 	}()
 	return s, nil

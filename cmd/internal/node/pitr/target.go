@@ -60,6 +60,20 @@ func ResolveTarget(
 	ctx context.Context, env *local.Environment, repository *backup.Repository, entry backup.Entry,
 	source state.RestoreSource,
 ) (recovery.Target, wal.RecoveryWindow, error) {
+	point, _ := env.Record().FindRestorePoint(source.Target.RestorePoint)
+	source.PointLSN = cmp.Or(source.PointLSN, point.LSN)
+	target, window, err := FindTarget(ctx, repository, entry, source)
+	if err == nil && !source.Target.Immediate {
+		env.Log.Info().Stringer("to", window.To).Uint32("timeline", uint32(window.Timeline)).
+			Msg("found the end of the WAL in the repository")
+	}
+	return target, window, err
+}
+
+// FindTarget is like ResolveTarget, but needs no node, and so does not look up a restore point.
+func FindTarget(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource,
+) (recovery.Target, wal.RecoveryWindow, error) {
 	target := targetOf(source.Target)
 	if source.Target.Immediate {
 		// The backup contains all WAL up to its own end.
@@ -69,9 +83,9 @@ func ResolveTarget(
 	if err != nil {
 		return target, window, fmt.Errorf("find the end of the WAL in the repository: %w", err)
 	}
-	if point, known := env.Record().FindRestorePoint(source.Target.RestorePoint); known || source.PointLSN != 0 {
+	if source.PointLSN != 0 {
 		// Given the name, PostgreSQL would stop at the first restore point of that name.
-		target = recovery.Target{Kind: recovery.TargetLSN, LSN: cmp.Or(source.PointLSN, point.LSN)}
+		target = recovery.Target{Kind: recovery.TargetLSN, LSN: source.PointLSN}
 	}
 	goal := wal.Target{LSN: source.Target.LSN, Time: source.Target.Time}
 	// PostgreSQL would also replay the first records of a statement that commits after the target, and those of DROP
@@ -81,8 +95,6 @@ func ResolveTarget(
 		return target, window, err
 	}
 	target.Timeline = window.Timeline
-	env.Log.Info().Stringer("to", window.To).Uint32("timeline", uint32(window.Timeline)).
-		Msg("found the end of the WAL in the repository")
 	return target, window, nil
 }
 

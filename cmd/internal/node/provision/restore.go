@@ -280,33 +280,23 @@ func hasNoBackup(ctx context.Context, name string, repository *backup.Repository
 func (pr *Provisioner) chooseBackup(
 	ctx context.Context, repository *backup.Repository, a state.Assignment,
 ) (entry backup.Entry, source state.RestoreSource, err error) {
+	source = *a.Restore()
+	if a.SystemID == 0 {
+		entry, source, err = repositories.ChooseForCopy(ctx, repository, pr.env.Record(), source)
+		return entry, source, cmp.Or(err, checkSuitable(entry, a))
+	}
 	entries, err := repository.Backups(ctx)
 	if err != nil {
 		return entry, source, err
 	}
-	var target state.RecoveryTarget // for an existing cluster, the leader has already chosen the branch
-	if a.SystemID == 0 {
-		target = a.Restore().Target
-	}
-	// The branch is the timeline history that leads to the target. A named backup without a time or a restore point can
-	// be restored even if that cannot be read.
-	branch, err := repositories.BranchOf(ctx, repository, entries, pr.env.Record(), target)
-	needsBranch := target.IsMoment() || !repositories.IsBackupID(a.Restore().Backup)
-	if err != nil && needsBranch {
+	// For an existing cluster, the leader has already chosen the timeline. A named backup can be restored even if the
+	// history of the latest one cannot be read.
+	history, err := wal.ReadClusterHistory(ctx, repository, 0)
+	if err != nil && !repositories.IsBackupID(source.Backup) {
 		return entry, source, err
 	}
-	if a.SystemID == 0 {
-		// The latest backup does not count as standalone if a later timeline continues it.
-		entries = repositories.ContinueLatest(entries, branch.ClusterHistory)
-	}
-	named, _ := repositories.FindBackup(entries, a.Restore().Backup, branch.ClusterHistory)
-	entry, err = repositories.ChooseBackup(entries, a.Restore().Backup, sourceFor(a, named).Target, branch.ClusterHistory)
-	if err != nil {
-		return entry, source, err
-	}
-	source = sourceFor(a, entry)
-	source.Timeline = cmp.Or(source.Timeline, branch.Abandoned)
-	return entry, source, cmp.Or(branch.CheckBackup(entry, target), checkSuitable(entry, a))
+	entry, err = repositories.ChooseBackup(entries, source.Backup, source.Target, history)
+	return entry, source, cmp.Or(err, checkSuitable(entry, a))
 }
 
 // checkSuitable returns an error if an assignment must not be restored from a backup.
@@ -323,16 +313,6 @@ func checkSuitable(entry backup.Entry, a state.Assignment) error {
 			entry.ID, entry.Version, a.Server.Version, entry.Version)
 	}
 	return nil
-}
-
-// sourceFor returns the restore source of an assignment for a backup. A new cluster without a target is restored as far
-// as possible. With a standalone backup, recovery can only reach the end of the backup.
-func sourceFor(a state.Assignment, e backup.Entry) state.RestoreSource {
-	source := *a.Restore()
-	if a.SystemID == 0 && e.Retention.Standalone && source.Target == (state.RecoveryTarget{}) {
-		source.Target.Immediate = true
-	}
-	return source
 }
 
 // restoreAttempt identifies a restore. If its target was not in the repository's WAL, repeating it would fetch the

@@ -91,6 +91,39 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 	return backup.Entry{}, fmt.Errorf("no backup leads to %s: %s", target, explanation)
 }
 
+// ChooseForCopy returns the backup from which a new cluster or another copy is restored, and the source with its
+// timeline. A copy without a target is restored as far as possible, which for a standalone backup is its end. The errors
+// are those of ChooseBackup, BranchOf and Branch.CheckBackup.
+func ChooseForCopy(
+	ctx context.Context, r *backup.Repository, rec *state.Record, source state.RestoreSource,
+) (backup.Entry, state.RestoreSource, error) {
+	entries, err := r.Backups(ctx)
+	if err != nil {
+		return backup.Entry{}, source, err
+	}
+	// A named backup without a time or a restore point can be restored even if the timelines cannot be read.
+	branch, err := BranchOf(ctx, r, entries, rec, source.Target)
+	needsBranch := source.Target.IsMoment() || !IsBackupID(source.Backup)
+	if err != nil && needsBranch {
+		return backup.Entry{}, source, err
+	}
+	entries = ContinueLatest(entries, branch.ClusterHistory)
+	named, _ := FindBackup(entries, source.Backup, branch.ClusterHistory)
+	if named.Retention.Standalone && source.Target == (state.RecoveryTarget{}) {
+		source.Target.Immediate = true
+	}
+	position := source.Target
+	if source.PointLSN != 0 {
+		position = state.RecoveryTarget{LSN: source.PointLSN}
+	}
+	entry, err := ChooseBackup(entries, source.Backup, position, branch.ClusterHistory)
+	if timelineIsChosen := source.Timeline != 0; err != nil || timelineIsChosen {
+		return entry, source, err
+	}
+	source.Timeline = branch.Abandoned
+	return entry, source, branch.CheckBackup(entry, source.Target)
+}
+
 // Branch is the part of a repository's tree of timelines that contains a recovery target.
 type Branch struct {
 	wal.ClusterHistory

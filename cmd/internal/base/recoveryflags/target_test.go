@@ -1,4 +1,4 @@
-package backupcmd
+package recoveryflags
 
 import (
 	"strings"
@@ -14,7 +14,7 @@ func TestTargetTime(t *testing.T) {
 		"2026-11-22 14:05:00.123 CET":   "2026-11-22T13:05:00.123Z",
 		"yesterday":                     `--to-time "yesterday" is not a time`,
 	} {
-		target, err := (&targetFlags{time: text}).target(zone)
+		target, err := (&Target{time: text}).Parse(zone)
 		got := target.Time.Format(time.RFC3339Nano)
 		if err != nil {
 			got = err.Error()

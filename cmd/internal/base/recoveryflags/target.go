@@ -1,32 +1,34 @@
-package backupcmd
+// Package recoveryflags defines the flags that select a backup and a recovery target, which ramctrl and ramd share.
+package recoveryflags
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// targetFlags specify the recovery target.
-type targetFlags struct {
+// Target has the flags that specify the recovery target.
+type Target struct {
 	time, lsn, point string
 	end              bool
 }
 
-func (f *targetFlags) add(cmd *cobra.Command) {
+// Add defines the flags on a command.
+func (f *Target) Add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.time, "to-time", "", "restore to `TIME`, a PostgreSQL timestamp (local time unless it has a zone)")
 	cmd.Flags().StringVar(&f.lsn, "to-lsn", "", "restore to `LSN`, such as 0/5000060")
 	cmd.Flags().StringVar(&f.point, "to-point", "", "restore to the restore point `NAME`")
 	cmd.Flags().BoolVar(&f.end, "to-backup-end", false, "stop recovery at the end of the backup")
 }
 
-// target parses the flags. If none is set, the target is the end of the archived WAL.
-func (f *targetFlags) target(zone *time.Location) (state.RecoveryTarget, error) {
+// Parse parses the flags. If none is set, the target is the end of the archived WAL.
+func (f *Target) Parse(zone *time.Location) (state.RecoveryTarget, error) {
 	var t state.RecoveryTarget
 	var given []string
 	for _, flag := range []struct {
@@ -38,23 +40,23 @@ func (f *targetFlags) target(zone *time.Location) (state.RecoveryTarget, error) 
 		}
 	}
 	if len(given) > 1 {
-		return t, cli.Usagef("%s cannot be combined: specify only one", strings.Join(given, " and "))
+		return t, fmt.Errorf("%s cannot be combined: specify only one", strings.Join(given, " and "))
 	}
 	var err error
 	if f.time != "" {
 		t.Time, err = pg.ParseTimestamp(f.time, cmp.Or(zone, time.UTC))
 		if err != nil {
-			return t, cli.Usagef("--to-time %s", err)
+			return t, fmt.Errorf("--to-time %w", err)
 		}
 	}
 	if f.lsn != "" {
 		t.LSN, err = pg.ParseLSN(f.lsn)
 		if err != nil || t.LSN == 0 {
-			return t, cli.Usagef("--to-lsn %q is not of the form 0/16B3748", f.lsn)
+			return t, fmt.Errorf("--to-lsn %q is not of the form 0/16B3748", f.lsn)
 		}
 	}
 	if len(f.point) > maxPointName {
-		return t, cli.Usagef("--to-point: a restore point name must be at most %d bytes", maxPointName)
+		return t, fmt.Errorf("--to-point: a restore point name must be at most %d bytes", maxPointName)
 	}
 	t.RestorePoint, t.Immediate = f.point, f.end
 	return t, nil

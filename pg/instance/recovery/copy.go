@@ -1,0 +1,136 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"regexp"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
+)
+
+// CopyOptions specify the recovery of a Copy.
+type CopyOptions struct {
+	// Fetch must place tablespaces in directories that no other server uses.
+	Fetch FetchFunc
+	RecoveryOptions
+	// NodeSettings are private.Recovery.Own. Settings count as such too, and all of them apply after the recovery.
+	NodeSettings, Settings map[string]string
+}
+
+// Copy is a recovered backup that belongs to no cluster, with its running temporary server. It is not safe for
+// concurrent use.
+type Copy struct {
+	Recovered datadir.Recovered
+	server    *tempServer
+	settings  map[string]string // CopyOptions.Settings
+}
+
+// StartCopy recovers a backup in the Recoverer's own data directory, which must be empty, and starts a server on the
+// Recoverer's own socket. That server is isolated as in Verify, and has no prepared transactions. The caller must call
+// Kill, and remove the directory.
+//
+// StartCopy returns a *TargetError if the available WAL does not contain the target, and ErrNewTablespace.
+func (r *Recoverer) StartCopy(ctx context.Context, o CopyOptions) (*Copy, error) {
+	if err := o.check(); err != nil {
+		return nil, err
+	}
+	if err := r.fetch(ctx, r.dir.Path, o.Fetch); err != nil {
+		return nil, err
+	}
+	if err := datadir.AllowTablespaces(r.dir.User, r.dir.Path, false); err != nil {
+		return nil, err
+	}
+	own := map[string]string{}
+	maps.Copy(own, o.NodeSettings)
+	maps.Copy(own, o.Settings)
+	own["dynamic_shared_memory_type"] = "mmap" // a killed server then leaves nothing in /dev/shm
+	s := &tempServer{
+		r: r, dir: r.dir.Path, aux: r.dir.State.SocketDir(), port: r.login().Port, progress: o.Progress,
+		name: "server", logIsTemporary: true, own: &pg.ConfigFiles{Managed: pg.RenderConf("", own)},
+	}
+	report(o.Progress, RecoveryProgress{Phase: PhaseRecover})
+	recovered, err := r.recoverTo(ctx, s, o.RecoveryOptions)
+	if err != nil && (tablespaceDenied.MatchString(err.Error()) || tablespaceMissing.MatchString(err.Error())) {
+		return nil, fmt.Errorf("%w; %w, and its replay would write to the original location; "+
+			"choose a later backup or an earlier target, or restore the backup as a new cluster", err, ErrNewTablespace)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := s.abortPrepared(); err != nil {
+		return nil, err
+	}
+	recovered.Backup = o.Backup
+	s.progress = nil
+	maps.Copy(s.settings, o.Settings)
+	if err := s.start(ctx); err != nil {
+		return nil, fmt.Errorf("start the recovered server: %w", err)
+	}
+	return &Copy{Recovered: recovered, server: s, settings: o.Settings}, nil
+}
+
+// tablespaceMissing matches PostgreSQL's messages if the location of a new tablespace is unusable on this host.
+var tablespaceMissing = regexp.MustCompile(`directory "/.*" does not exist|could not set permissions on directory`)
+
+// Connect opens a superuser session, in a default database if database is empty. Triggers do not fire in it. The caller
+// must close it.
+func (c *Copy) Connect(ctx context.Context, database string) (*pgx.Conn, error) {
+	return c.server.session(ctx, database)
+}
+
+// Reconfigure restarts the server with additional settings.
+func (c *Copy) Reconfigure(ctx context.Context, settings map[string]string) error {
+	if err := c.server.stop(ctx); err != nil {
+		return err
+	}
+	maps.Copy(c.server.settings, settings)
+	return c.server.start(ctx)
+}
+
+// Kill kills the server, if it is running.
+func (c *Copy) Kill() { c.server.process.Kill() }
+
+// Isolate disables subscriptions and scheduled jobs as RestoreOptions.Copy does, and returns the warnings.
+func (c *Copy) Isolate(ctx context.Context) (warnings []string, err error) {
+	return c.server.review(ctx, true)
+}
+
+// Release shuts the server down, and leaves a durable data directory that pg_ctl can start. The configuration of the
+// backup is replaced, because it would archive to the original cluster. Only PostgreSQL's system user can log in, as
+// the given role or as the role with its own name.
+func (c *Copy) Release(ctx context.Context, superuser string) error {
+	s, as := c.server, c.server.r.dir.User
+	if err := s.stop(ctx); err != nil {
+		return err
+	}
+	needed := s.sources
+	needed.Own = nil
+	settings := needed.Settings()
+	for name := range settings {
+		settings[name] = s.settings[name] // the recovery may have raised it
+	}
+	settings["min_wal_size"] = max(80*pg.MB, 2*s.segmentSize).String()
+	settings["max_wal_size"] = max(pg.GB, 2*s.segmentSize).String()
+	maps.Copy(settings, c.settings)
+	ident := fmt.Sprintf("owner %[1]q %[1]q\nowner %[1]q %[2]q\n", as.Name, superuser)
+	in := func(name string) string { return filepath.Join(s.dir, name) }
+	err := errors.Join(
+		as.WriteFile(in("postgresql.conf"), []byte(pg.RenderConf("the settings that this copy needs", settings))),
+		as.WriteFile(in(pg.HBAFile), []byte("local all all peer map=owner\n")),
+		as.WriteFile(in(pg.IdentFile), []byte(ident)),
+		datadir.AllowTablespaces(as, s.dir, true),
+	)
+	for _, name := range []string{datadir.ManagedConf, datadir.MarkerFile, "postmaster.opts"} {
+		err = errors.Join(err, datadir.RemoveIfExists(as, in(name)))
+	}
+	if err != nil {
+		return err
+	}
+	return s.r.flushTree(s.dir)
+}
