@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/testscripts/s3server"
 )
@@ -66,10 +67,15 @@ repo1-s3-key-secret=%s
 `
 
 func deployPgBackRestRemote(d *deployment) string {
-	store, caFile := d.startDistantStore()
+	return deployPgBackRestWith(d, d.pgBackRestStore(storeLatency))
+}
+
+// pgBackRestStore starts a distant store, and returns the options for it.
+func (d *deployment) pgBackRestStore(latency time.Duration) string {
+	store, caFile := d.startDistantStore(latency)
 	port := strings.TrimPrefix(store.Endpoint, "https://127.0.0.1:")
 	options := fmt.Sprintf(pgBackRestS3, port, caFile, s3server.Bucket, s3server.AccessKey, s3server.SecretKey)
-	return deployPgBackRestWith(d, options+d.asynchronous(8))
+	return options + d.asynchronous(8)
 }
 
 // deployPgBackRestWith adds lines to the section [global] of pgBackRestConfig.

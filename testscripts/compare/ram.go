@@ -42,12 +42,17 @@ func archiveBlocks(url string) string {
 func deployRamRemote(d *deployment) string {
 	r := ramCluster{d}
 	d.backups = r
-	store, caFile := d.startDistantStore()
+	return r.form(archiveBlocks(d.ramStore(storeLatency)))
+}
+
+// ramStore starts a distant store, gives ramd its credentials, and returns the URL of a repository.
+func (d *deployment) ramStore(latency time.Duration) string {
+	store, caFile := d.startDistantStore(latency)
 	for name, value := range s3server.Env() {
 		d.Setenv(name, value)
 	}
 	d.Setenv("AWS_CA_BUNDLE", caFile)
-	return r.form(archiveBlocks(store.URL("main")))
+	return store.URL("main")
 }
 
 // spec returns the cluster's spec with additional blocks.

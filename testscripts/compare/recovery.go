@@ -91,8 +91,8 @@ var recoverySection = section{
 // storeLatency is the delay of each request to the distant store.
 const storeLatency = 50 * time.Millisecond
 
-// startDistantStore returns an S3 server that the node reaches with storeLatency, and the file with its CA.
-func (d *deployment) startDistantStore() (store s3server.Server, caFile string) {
+// startDistantStore returns an S3 server that the node reaches with a latency, and the file with its CA.
+func (d *deployment) startDistantStore(latency time.Duration) (store s3server.Server, caFile string) {
 	store = s3server.Start(d.T())
 	target, err := url.Parse(store.Endpoint)
 	d.must(err)
@@ -100,7 +100,7 @@ func (d *deployment) startDistantStore() (store s3server.Server, caFile string) 
 	proxy.Transport = &http.Transport{MaxIdleConnsPerHost: 64, DisableCompression: true}
 	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) }
 	delayed := func(w http.ResponseWriter, r *http.Request) {
-		time.Sleep(storeLatency)
+		time.Sleep(latency)
 		proxy.ServeHTTP(w, r)
 	}
 	// On the node's own loopback interface, the switch in user space does not limit the bandwidth.

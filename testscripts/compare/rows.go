@@ -129,6 +129,7 @@ var contenders = []*contender{
 	ramWitness, ramEndpoint, ramPooler, ramDSN, patroniKeepalived, ramPooled, earlierPooled, patroniAddress,
 	ramBackup, earlierBackup, pgBackRest, baseBackup, ramSmall, ramLarge, ramStaged, earlierStaged,
 	ramRecovery, earlierRecovery, pgBackRestRecovery, baseBackupRecovery, ramRemote, pgBackRestRemote,
+	ramOpenSmall, ramOpen, pgBackRestOpen, ramOpenRemote, pgBackRestOpenRemote,
 	ramBusy, earlierBusy, patroniBusy,
 }
 
@@ -234,4 +235,5 @@ var sections = []section{
 	scalingSection,
 	stagedSection,
 	recoverySection,
+	openingSection,
 }
