@@ -18,9 +18,11 @@ const (
 	chunkSize = 1 << 20
 	// maxReadAhead is the number of chunks that are downloaded ahead of a sequential reader. It hides 30 ms of latency
 	// at 500 MB/s.
-	maxReadAhead = 16
+	maxReadAhead = 20
+	// readAheadStep is the number of those chunks that share a download.
+	readAheadStep = 4
 	// maxDownloads limits the concurrent downloads, and so the memory. Each reads up to packsPerDownload packs at once.
-	maxDownloads, packsPerDownload = 20, 3
+	maxDownloads, packsPerDownload = 10, 6
 	// packsPerCatalogs replaces packsPerDownload for catalogs, which are scattered over all packs.
 	packsPerCatalogs = 16
 	// minCacheSize keeps chunks from being evicted before their reader has reached them.
@@ -136,7 +138,7 @@ func (c *cache) open(downloaded *chunk) (*os.File, error) {
 	if c.chunks[downloaded.chunkID] != downloaded {
 		return nil, errEvicted
 	}
-	return c.fs.open(downloaded.path, os.O_RDONLY)
+	return c.fs.open(downloaded.path)
 }
 
 // request returns a chunk, and starts the downloads of it and of those that will probably be read next. isOwn reports
@@ -163,13 +165,23 @@ func (c *cache) request(id chunkID) (found *chunk, isOwn bool) {
 		// The kernel's concurrent requests for a sequential reader arrive in any order.
 	case s.last + 1:
 		s.last, s.ahead = id.number, min(2*s.ahead+1, maxReadAhead)
-		for n := range s.ahead {
-			c.start(packsPerDownload, chunkID{s, id.number + 1 + n})
-		}
+		c.readAhead(s)
 	default:
 		s.last, s.ahead = id.number, 0
 	}
 	return c.chunks[id], isOwn
+}
+
+// readAhead starts the downloads of the whole steps within the read-ahead of a file. The caller holds c.mu.
+func (c *cache) readAhead(s *source) {
+	var step []chunkID
+	for number := s.last + 1; number <= s.last+s.ahead; number++ {
+		step = append(step, chunkID{s, number})
+		if number%readAheadStep == 0 {
+			c.start(packsPerDownload, step...)
+			step = nil
+		}
+	}
 }
 
 // start begins one download of the chunks that exist and are not yet in the cache. The caller holds c.mu.
@@ -191,7 +203,7 @@ func (c *cache) download(chunks []*chunk, workers int) error {
 	defer func() { <-c.slots }()
 	var requests []blocks.Request
 	for _, next := range chunks {
-		to, err := c.fs.open(next.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL)
+		to, err := c.fs.create(next.path)
 		if err != nil {
 			return err
 		}

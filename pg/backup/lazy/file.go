@@ -179,11 +179,11 @@ func (f *file) truncate(size int64) error {
 func (f *file) change(apply func(overlay *os.File) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	path, flags := f.overlay, os.O_WRONLY
+	path, open := f.overlay, f.fs.open
 	if path == "" {
-		path, flags = f.fs.newPath(), os.O_WRONLY|os.O_CREATE|os.O_EXCL
+		path, open = f.fs.newPath(), f.fs.create
 	}
-	overlay, err := f.fs.open(path, flags)
+	overlay, err := open(path)
 	if err != nil {
 		return err
 	}
@@ -228,7 +228,7 @@ func (f *file) readOverlay(p []byte, offset int64) error {
 	if f.overlay == "" {
 		return nil
 	}
-	overlay, err := f.fs.open(f.overlay, os.O_RDONLY)
+	overlay, err := f.fs.open(f.overlay)
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/blocks"
+	"github.com/ramhq/ram/pg/base/sysuser"
 )
 
 func must(t *testing.T, err error) {
@@ -156,5 +157,14 @@ func TestDamageFailsOnlyTheReadsThatNeedIt(t *testing.T) {
 		if got, _ := read(t, f, 0, len(want)); !bytes.Equal(got, want) {
 			t.Errorf("%s: the content differs after the repair", name)
 		}
+	}
+}
+
+func TestRootDoesNotOpenTheFilesOfOthers(t *testing.T) {
+	m := &FS{options: Options{Dir: t.TempDir(), User: sysuser.User{UID: uint32(os.Geteuid()) + 1, Other: true}}}
+	path := m.newPath()
+	must(t, os.WriteFile(path, nil, 0o600))
+	if _, err := m.open(path); !errors.Is(err, os.ErrPermission) {
+		t.Errorf("open returns %v, want a permission error", err)
 	}
 }

@@ -164,13 +164,27 @@ func (m *FS) newPath() string {
 	return filepath.Join(m.options.Dir, strconv.FormatUint(m.serial.Add(1), 10))
 }
 
-// open opens a chunk or an overlay. The user can replace these files, so root's privileges are not used.
-func (m *FS) open(path string, flags int) (f *os.File, err error) {
+// create creates a chunk or an overlay. The user can redirect its path, so root's privileges are not used.
+func (m *FS) create(path string) (f *os.File, err error) {
 	err = m.options.User.Do(func() (err error) {
-		f, err = os.OpenFile(path, flags, 0o600)
+		f, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		return err
 	})
 	return f, err
+}
+
+// open opens a file that create has made. It checks the owner instead of changing the identity, which would take longer
+// than the read or write itself.
+func (m *FS) open(path string) (*os.File, error) {
+	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW|unix.O_NOCTTY|unix.O_NONBLOCK, 0)
+	if err != nil || !m.options.User.Other {
+		return f, err
+	}
+	if info, err := f.Stat(); err != nil || info.Sys().(*syscall.Stat_t).Uid != m.options.User.UID {
+		f.Close()
+		return nil, &os.PathError{Op: "open", Path: path, Err: os.ErrPermission}
+	}
+	return f, nil
 }
 
 // errno reports the error of an operation, which may be nil, and returns the result for the kernel.
