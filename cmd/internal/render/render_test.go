@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -174,6 +175,32 @@ func TestARunIsShownAsAnErrorOnlyIfItHasStalled(t *testing.T) {
 			t.Errorf("stalled: %t; the page shows %v", stalled, onPage)
 		}
 	}
+}
+
+func TestThePageStatesALossAndTheRemainingRedundancy(t *testing.T) {
+	now := time.Unix(1000, 0)
+	s := status.Status{
+		Revision: 1, Run: 17, Primary: "b", Raft: status.RaftStatus{HasQuorum: true},
+		Nodes: []status.NodeStatus{
+			{Name: "a", State: status.NodeUnreachable}, {Name: "b", Healthy: true}, {Name: "c", Healthy: true},
+		},
+		Survival: survival.Table{{Kind: survival.DomainNode, Name: "b"}},
+	}
+	check := func(want string) {
+		t.Helper()
+		if got := Overview(s, planner.Plan{}, Style{Now: now}).Verdict; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	check("node a is unreachable: 2 of 3 nodes are healthy, and commits would continue after the loss of another")
+	s.RecentFailover = &status.RecentFailover{At: now.Add(-5 * time.Minute), OldPrimary: "a"}
+	s.Survival[0].Outcome.Commits = survival.CommitsStop
+	check("failover from node a 5m ago: 2 of 3 nodes are healthy, and commits would stop after the loss of node b")
+	s.WritesWait = "no standby"
+	check("WRITES WAIT: no standby")
+	s.WritesWait = ""
+	s.Nodes[0].Healthy = true
+	check("run 17 in progress")
 }
 
 func TestTheHeadingPointsToErrors(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
@@ -135,6 +136,38 @@ func statusVerdict(s status.Status, style Style) string {
 		return style.Bad(notHealthy)
 	}
 	return style.Bad("not converged: see below, and ramctrl plan")
+}
+
+// pageVerdict is statusVerdict, unless the cluster works without one of its nodes. It then states the loss and the
+// remaining redundancy, for which ramctrl status has the survival table.
+func pageVerdict(s status.Status, style Style) string {
+	loss := ""
+	working := 0
+	for _, n := range s.Nodes {
+		switch last := s.RecentFailover; {
+		case n.Healthy:
+			working++
+		case n.Name == s.Primary:
+			return statusVerdict(s, style)
+		case last != nil && last.OldPrimary == n.Name:
+			loss = fmt.Sprintf("failover from node %s %s", n.Name, style.ago(last.At))
+		case n.State == status.NodeUnreachable:
+			loss = cmp.Or(loss, "node "+n.Name+" is unreachable")
+		}
+	}
+	// There is a survival table only with a quorum and a working primary.
+	hasWorseNews := len(s.Survival) == 0 || s.Failover != nil || s.NoPrimary != "" || s.WritesWait != "" || s.Paused
+	if loss == "" || hasWorseNews {
+		return statusVerdict(s, style)
+	}
+	fatal := slices.DeleteFunc(slices.Clone(s.Survival), func(row survival.Row) bool {
+		return row.Kind != survival.DomainNode || row.Outcome.Commits != survival.CommitsStop
+	})
+	redundancy := "commits would continue after the loss of another"
+	if len(fatal) > 0 {
+		redundancy = "commits would stop after the loss of " + fatal.Domains()
+	}
+	return style.Bad(fmt.Sprintf("%s: %d of %d nodes are healthy, and %s", loss, working, len(s.Nodes), redundancy))
 }
 
 func hasFullDisk(s status.Status, of func(status.NodeStatus) bool) bool {
@@ -269,7 +302,7 @@ func list(out *strings.Builder, head string, lines []string) {
 
 // Overview returns the content of the web page for a status and the pending plan, worded as in [Status] and [Plan].
 func Overview(s status.Status, p planner.Plan, style Style) api.Overview {
-	o := api.Overview{Status: s, Verdict: statusVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
+	o := api.Overview{Status: s, Verdict: pageVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
 	o.Status.Conditions = s.Causes().WithoutAdvancingRun()
 	for _, n := range s.Nodes {
 		state := statusState(n)
