@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/ramhq/ram/pg"
@@ -81,11 +82,15 @@ const (
 	requestedWaiters = 1000
 )
 
-// SampleActivity returns the server's processes without their statements, using the cached session. Only the 100
+// SampleActivity returns the server's processes with their statements, using the cached session. Only the 100
 // processes that have waited longest have BlockedBy. It returns an error if it cannot connect or a query fails.
 func (mon *Monitor) SampleActivity(ctx context.Context) (activity pg.Activity, err error) {
 	err = mon.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
-		activity, err = readActivity(ctx, conn, sampledWaiters, false)
+		activity, err = readActivity(ctx, conn, sampledWaiters, true)
+		if errors.As(err, new(*pgconn.PgError)) {
+			// A statement in a database with another encoding may not be convertible.
+			activity, err = readActivity(ctx, conn, sampledWaiters, false)
+		}
 		return err
 	})
 	return activity, err

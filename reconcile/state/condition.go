@@ -17,7 +17,7 @@ type Condition struct {
 	Severity Severity `json:"severity"`
 	// Since is when the condition was first observed; omitted if that is unknown.
 	Since time.Time `json:"since,omitzero"`
-	// Message describes the problem and its cause. It is stored in events, so it never has the text of a statement.
+	// Message describes the problem and its cause. It is stored in events, so it never has the literals of a statement.
 	Message string `json:"message"`
 	// Remedy is the next action. It is omitted if Message ends with it, or if none is needed.
 	Remedy string `json:"remedy,omitempty"`

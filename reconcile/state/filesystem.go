@@ -40,6 +40,19 @@ type FileSystem struct {
 	Unreplicated pg.UnreplicatedSpace `json:"unreplicated,omitzero"`
 }
 
+// DiskSpeed is the time that a file system of PostgreSQL takes to write and flush one page.
+type DiskSpeed struct {
+	// Path is a directory on it, and Contents is as in FileSystem.
+	Path     string    `json:"path"`
+	Contents []DiskUse `json:"contents"`
+	// Latest is the latest measurement. Sustained is the shortest of the last three, or zero if there are fewer.
+	Latest    time.Duration `json:"latest_ns"`
+	Sustained time.Duration `json:"sustained_ns,omitempty"`
+}
+
+// SlowFlush is the time for a flush from which any disk is slow. A rotating disk needs about half of it.
+const SlowFlush = 20 * time.Millisecond
+
 // TerminatedSession is a session that ramd has terminated because its temporary files filled a disk.
 type TerminatedSession struct {
 	pg.TemporaryUser

@@ -223,6 +223,8 @@ type Report struct {
 	Terminated []TerminatedSession `json:"terminated,omitempty"`
 	// FileSystems are the file systems that the node uses.
 	FileSystems []FileSystem `json:"file_systems,omitempty"`
+	// DiskSpeeds is empty while the server is idle. No decision reads it.
+	DiskSpeeds []DiskSpeed `json:"disk_speeds,omitempty" compare:"-" since:"8"`
 }
 
 // UnresolvedHost is a host name that a node cannot resolve.

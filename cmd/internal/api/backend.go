@@ -210,6 +210,8 @@ type LogService interface {
 type SessionService interface {
 	// Sessions returns the sessions of one node, or of all data nodes if node is empty.
 	Sessions(ctx context.Context, node string) (SessionsResponse, error)
+	// RecentWork summarizes their sessions since a time.
+	RecentWork(ctx context.Context, node string, since time.Time) (WorkResponse, error)
 	// SignalSession fails with status 409 if the signal is unsafe or useless.
 	SignalSession(ctx context.Context, node string, s pg.BackendSignal) error
 }

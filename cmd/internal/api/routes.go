@@ -17,7 +17,8 @@ var Routes = []Route{
 	ReplicationRoute.route, StopReplicationRoute.route, StartReplicationRoute.route, ResetSlotRoute.route,
 	RamdHealthRoute.route, NodeHealthRoute.route, StopRoute.route,
 
-	sessionsRoute.route, cancelStatementRoute.route, terminateSessionRoute.route, logsRoute.route, BugReportRoute.route,
+	sessionsRoute.route, recentWorkRoute.route, cancelStatementRoute.route, terminateSessionRoute.route,
+	logsRoute.route, BugReportRoute.route,
 
 	SpecRoute.route, HistoryRoute.route, RevisionRoute.route, revisionDiffRoute.route, PlanRoute.route,
 	ApplyRoute.route, ObservedRoute.route, TokensRoute.route, CreateTokenRoute.route, RotateTokenRoute.route,
@@ -138,6 +139,11 @@ var (
 		Path: "/sessions", Role: Viewer, ServedBy: ThisNode, Internal: true,
 		Query:   []string{"node"},
 		Summary: "List the sessions of all nodes, with their statements for the role admin.",
+	})
+	recentWorkRoute = query(recentWork, Route{
+		Path: "/sessions/history", Role: Viewer, ServedBy: ThisNode, Internal: true,
+		Query:   []string{"since", "node"},
+		Summary: "List the top statements and wait events of the past, without literals.",
 	})
 	cancelStatementRoute = rawBody[SignalRequest](signalSession(false), Route{
 		Path: "/sessions/{node}/{pid}/cancel", Role: Operator, ServedBy: ThisNode, Internal: true,

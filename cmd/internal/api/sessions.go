@@ -8,12 +8,21 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/monitor/contention"
 )
 
 // SessionsResponse holds the processes of the PostgreSQL servers. It has their statements only for the role admin.
 type SessionsResponse struct {
 	Nodes map[string]pg.Activity `json:"nodes"`
 	// Missing maps each data node whose sessions could not be read to the reason.
+	Missing map[string]string `json:"missing,omitempty"`
+}
+
+// WorkResponse summarizes the past sessions of the PostgreSQL servers. Its statements have no literals.
+type WorkResponse struct {
+	// Nodes has the periods in which each node had active sessions, oldest first.
+	Nodes map[string][]contention.Work `json:"nodes"`
+	// Missing is as in SessionsResponse.
 	Missing map[string]string `json:"missing,omitempty"`
 }
 
@@ -28,6 +37,14 @@ type SignalRequest struct {
 
 func sessions(s SessionService, r *http.Request) (SessionsResponse, error) {
 	return s.Sessions(r.Context(), r.URL.Query().Get("node"))
+}
+
+func recentWork(s SessionService, r *http.Request) (WorkResponse, error) {
+	since, err := queryTime(r.URL.Query(), "since")
+	if err != nil {
+		return WorkResponse{}, err
+	}
+	return s.RecentWork(r.Context(), r.URL.Query().Get("node"), since)
 }
 
 func signalSession(terminate bool) func(SessionService, *http.Request) (struct{}, error) {
@@ -49,6 +66,11 @@ func signalSession(terminate bool) func(SessionService, *http.Request) (struct{}
 // Sessions returns the sessions of one node, or of all data nodes if node is empty.
 func (c *Client) Sessions(ctx context.Context, node string) (SessionsResponse, error) {
 	return sessionsRoute.call(ctx, c, url.Values{"node": {node}})
+}
+
+// RecentWork summarizes the sessions since a time, of one node or of all data nodes if node is empty.
+func (c *Client) RecentWork(ctx context.Context, node string, since time.Time) (WorkResponse, error) {
+	return recentWorkRoute.call(ctx, c, url.Values{"node": {node}, "since": {since.UTC().Format(time.RFC3339)}})
 }
 
 // CancelStatement cancels the current statement of a session. It fails with status 409 if that is unsafe or useless.

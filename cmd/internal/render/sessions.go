@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/monitor/contention"
 )
 
 // SessionOptions selects how Sessions formats a server's sessions.
@@ -63,6 +64,28 @@ func Session(a pg.Activity, b pg.Backend, style Style) string {
 	t := sessionTree{activity: a, style: style}
 	t.write(b, 0)
 	return t.out.String()
+}
+
+// RecentWork formats the past sessions of a node, with a line for each period.
+func RecentWork(node string, periods []contention.Work, style Style) string {
+	heading := style.Bold("Node " + node)
+	if len(periods) == 0 {
+		return heading + "  no active session in any sample\n"
+	}
+	type work = contention.Work
+	t := table[work]{style: style, indent: "  ", columns: []column[work]{
+		{title: "FROM", cell: func(w work) cell { return plain(style.stamp(w.At)) }},
+		{title: "MOST ACTIVE", cell: func(w work) cell {
+			if w.Overloaded {
+				return cell{text: fmt.Sprint(w.Sessions, ", overloaded"), ink: red}
+			}
+			return plain(fmt.Sprint(w.Sessions))
+		}},
+		{title: "TOP WAIT", cell: func(w work) cell { return plain(oneLine(w.Wait)) }},
+		{title: "DATABASE", cell: func(w work) cell { return plain(oneLine(w.Database)) }},
+		{title: "TOP STATEMENT", cell: func(w work) cell { return plain(oneLine(w.Statement)) }},
+	}}
+	return heading + "\n" + t.format(periods)
 }
 
 type sessionTree struct {

@@ -1,5 +1,5 @@
 // Package contention derives the conditions in which a server works, but its clients or its replay wait for other
-// sessions. Each names the responsible session, but never its statement. No decision reads them.
+// sessions. Each names the responsible session, or a statement without its literals. No decision reads them.
 package contention
 
 import (
@@ -17,6 +17,7 @@ import (
 const (
 	LockQueue            state.ConditionCode = "lock_queue"
 	ConnectionsExhausted state.ConditionCode = "connections_exhausted"
+	Overloaded           state.ConditionCode = "overloaded"
 	ReplayBlocked        state.ConditionCode = "replay_blocked"
 	PoolerClientsWaiting state.ConditionCode = "pooler_clients_waiting"
 )
@@ -40,6 +41,9 @@ type Sample struct {
 	Node     string
 	Server   pg.Server
 	Activity pg.Activity
+	// Commits is pg.Load.Commits, and CPUs the number of processors for the server.
+	Commits int64
+	CPUs    int
 	// At is a reading of the node's monotonic clock.
 	At time.Time
 }

@@ -27,6 +27,15 @@ var diskRules = []rule{
 		uncertain: isNearlyLow,
 	},
 	{
+		code: "slow_disk",
+		meaning: "A disk of PostgreSQL has needed 20 ms for a flush in three measurements, or 10 ms while another " +
+			"node is four times as fast. ramd measures every 10 s while WAL is written. It is an error on the primary, " +
+			"and on a standby for which commits must wait.",
+		remedy: "Run the switchover that the message advises, if any; ram does not move the primary itself. Repair " +
+			"the disk, raise its limits, or end the work that saturates it.",
+		onNode: checkDiskSpeed, kind: state.EventDisk, delay: retryDelay, endDelay: retryDelay,
+	},
+	{
 		code:    SessionTerminated,
 		meaning: "Notice: ramd has terminated a session whose temporary files filled a disk.",
 		remedy:  "Correct the statement, or [limit temporary files](monitoring.md#disk-space).",

@@ -48,6 +48,14 @@ var reportedRules = []rule{
 			"[pooler](../pooling.md), or raise `max_connections`.",
 	},
 	{
+		code: contention.Overloaded,
+		meaning: "For 40 s of the last minute, a server has had more active sessions than processors, and a slow " +
+			"statement for each processor: one that has run for 10 ms, or for 500 ms if it waits for a lock. It is " +
+			"an error if the rate of transactions has fallen to a tenth.",
+		remedy: "Run `EXPLAIN` for the statement in the message, and look for a missing index or old statistics. " +
+			"Otherwise reduce the load, or enlarge the hosts. `ramctrl sessions --since 1h` shows when it began.",
+	},
+	{
 		code:    contention.ReplayBlocked,
 		meaning: "A query has blocked the replay of a standby for 10 s.",
 		remedy: "Terminate the query, or wait for `max_standby_streaming_delay`. `hot_standby_feedback` prevents " +

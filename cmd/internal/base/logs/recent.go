@@ -38,7 +38,7 @@ func (l *Log) KeepRecent(path string) (stop func()) {
 		for {
 			select {
 			case line := <-l.recent:
-				appendRecent(path, line)
+				AppendRecent(path, line)
 			case <-stopping:
 				if len(l.recent) == 0 {
 					return
@@ -55,8 +55,9 @@ func (l *Log) KeepRecent(path string) (stop func()) {
 	}
 }
 
-// appendRecent ignores errors: standard error has the line, and logging them would produce more lines.
-func appendRecent(path string, line []byte) {
+// AppendRecent appends a line to a file, which it first renames to path + ".1" if it is full. It ignores errors, because
+// logging them would produce more lines.
+func AppendRecent(path string, line []byte) {
 	if info, err := os.Lstat(path); err == nil && info.Size()+int64(len(line)) > maxRecentSize {
 		_ = os.Rename(path, path+".1")
 	}

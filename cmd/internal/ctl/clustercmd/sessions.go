@@ -20,6 +20,7 @@ import (
 
 func (a app) sessionsCommand() *cobra.Command {
 	var node string
+	var since days
 	var options render.SessionOptions
 	cmd := &cobra.Command{
 		Use:   "sessions",
@@ -28,15 +29,25 @@ func (a app) sessionsCommand() *cobra.Command {
 the one that blocks it. Only the admin role sees the statements, because they can
 contain secrets. With -o json, the output has every process of each server.
 
+With --since, it shows the top statement and wait event of each past period,
+without literals. Each node samples its active sessions every ten seconds, and
+keeps about a day of samples or more, also across restarts and failovers.
+
 The command needs neither a quorum nor a free connection. Nodes that cannot be
 read produce a warning, and the exit code is 1 if no node can.`,
 		Example: `  ramctrl sessions
   ramctrl sessions --node b --all
+  ramctrl sessions --since 1h
   ramctrl sessions terminate a 4711`,
 	}
 	cmd.Flags().StringVar(&node, "node", "", "show only the sessions of this `NODE`")
 	cmd.Flags().BoolVar(&options.All, "all", false, "also show idle sessions, ramd's own, and all members of long queues")
+	cmd.Flags().Var(&since, "since", "summarize the sessions of the last `TIME`, such as 1h")
+	cmd.MarkFlagsMutuallyExclusive("all", "since")
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, _ []string) error {
+		if since > 0 {
+			return a.showRecentWork(ctx, client, node, time.Now().Add(-time.Duration(since)))
+		}
 		resp, err := client.Sessions(ctx, node)
 		if err != nil {
 			return err
@@ -57,17 +68,46 @@ func (a app) showSessions(resp api.SessionsResponse, options render.SessionOptio
 	if a.Sys.InteractiveOut && a.Sys.Size != nil {
 		options.Width, _ = a.Sys.Size()
 	}
-	for _, node := range slices.Sorted(maps.Keys(resp.Missing)) {
-		a.Warn("Warning: could not read the sessions of node %s: %s", node, resp.Missing[node])
-	}
-	if len(resp.Nodes) == 0 {
-		return errors.New("no server has returned its sessions: see ramctrl status")
+	if err := a.reportMissing(resp.Missing, len(resp.Nodes)); err != nil {
+		return err
 	}
 	var trees []string
 	for _, node := range slices.Sorted(maps.Keys(resp.Nodes)) {
 		trees = append(trees, render.Sessions(node, resp.Nodes[node], options, a.Style()))
 	}
 	return a.Show(sessionsOutput{cli.OutputFormat, resp}, strings.Join(trees, "\n"))
+}
+
+// reportMissing warns of the nodes that could not be read. It returns an error if no node was read.
+func (a app) reportMissing(missing map[string]string, read int) error {
+	for _, node := range slices.Sorted(maps.Keys(missing)) {
+		a.Warn("Warning: could not read the sessions of node %s: %s", node, missing[node])
+	}
+	if read == 0 {
+		return errors.New("no server has returned its sessions: see ramctrl status")
+	}
+	return nil
+}
+
+// workOutput is the JSON output of sessions --since.
+type workOutput struct {
+	Format int `json:"format"`
+	api.WorkResponse
+}
+
+func (a app) showRecentWork(ctx context.Context, client *api.Client, node string, since time.Time) error {
+	resp, err := client.RecentWork(ctx, node, since)
+	if err != nil {
+		return err
+	}
+	if err := a.reportMissing(resp.Missing, len(resp.Nodes)); err != nil {
+		return err
+	}
+	var tables []string
+	for _, node := range slices.Sorted(maps.Keys(resp.Nodes)) {
+		tables = append(tables, render.RecentWork(node, resp.Nodes[node], a.Style()))
+	}
+	return a.Show(workOutput{cli.OutputFormat, resp}, strings.Join(tables, "\n"))
 }
 
 func (a app) cancelStatementCommand() *cobra.Command {

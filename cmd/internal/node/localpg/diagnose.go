@@ -1,8 +1,10 @@
 package localpg
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -46,8 +48,9 @@ type diagnostics struct {
 	loggedFault string
 	loggedAt    time.Time
 	generation  uint64
-	// waits and conditions are from the latest sample of the sessions. conditions is never modified.
+	// waits, load and conditions are from the latest sample of the sessions. conditions is never modified.
 	waits      contention.History
+	load       contention.Load
 	conditions []state.Condition
 	sampledAt  time.Time
 }
@@ -56,6 +59,7 @@ type diagnostics struct {
 type diagnoser struct {
 	log     zerolog.Logger
 	clients clientMemory
+	work    workLog
 	// expired makes the next check due at once.
 	expired atomic.Bool
 
@@ -93,10 +97,12 @@ func (dg *diagnoser) diagnose(
 	yields := d.latest == nil && observed.AppliedSerial < a.Serial && now.Sub(d.succeededAt) < shortInterval
 	if !yields && !now.Before(d.due) {
 		d.readLog(inst, observed.Data.Generation, now)
-		sample := contention.Sample{Node: a.Node, Server: server, At: now}
+		node, _ := c.Node(a.Node)
+		cpus := cmp.Or(c.ResourcesOf(node).CPUs, runtime.NumCPU())
+		sample := contention.Sample{Node: a.Node, Server: server, CPUs: cpus, At: now}
 		if err := d.check(ctx, inst, c, now); err != nil {
 			dg.log.Debug().Err(err).Msg("could not check the local PostgreSQL; retrying")
-		} else if err := d.checkSessions(ctx, inst, sample, &dg.clients); err != nil {
+		} else if err := d.checkSessions(ctx, inst, sample, &dg.clients, &dg.work); err != nil {
 			dg.log.Debug().Err(err).Msg("could not check the sessions; retrying")
 		}
 	}
@@ -154,9 +160,10 @@ func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spe
 	return err
 }
 
-// checkSessions completes a sample with the server's sessions, derives their conditions, and adds them to clients.
+// checkSessions completes a sample with the server's sessions, derives their conditions, and adds them to clients and
+// to history. It must follow a successful check.
 func (d *diagnostics) checkSessions(
-	ctx context.Context, inst *instance.Instance, sample contention.Sample, clients *clientMemory,
+	ctx context.Context, inst *instance.Instance, sample contention.Sample, clients *clientMemory, history *workLog,
 ) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
 	defer cancel()
@@ -165,6 +172,11 @@ func (d *diagnostics) checkSessions(
 		return err
 	}
 	d.waits, d.conditions = d.waits.Next(sample)
+	sample.Commits = d.latest.Load.Commits
+	var work contention.Work
+	d.load, work = d.load.Next(sample)
+	d.conditions = append(d.conditions, d.load.Conditions()...)
+	history.add(work)
 	d.sampledAt = sample.At
 	clients.add(lockout.SampleOf(sample.Activity))
 	return nil
@@ -172,6 +184,7 @@ func (d *diagnostics) checkSessions(
 
 func (d *diagnostics) forgetSessions() {
 	d.waits = contention.History{}
+	d.load = contention.Load{}
 	d.conditions = nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"io"
+	"path/filepath"
 
 	"github.com/rs/zerolog"
 
@@ -64,6 +65,8 @@ type Manager struct {
 	data     *provision.Provisioner
 	releaser *release.Releaser
 	walMover walMover
+
+	flushTimer *disks.FlushTimer
 
 	// These parts are updated by each observation.
 	latest       *local.Latest
@@ -138,7 +141,7 @@ func New(c Config) *Manager {
 		coldStart:  nodeplan.NewColdStart(rand.Text()),
 		passwords:  roles.NewPasswordKeeper(env),
 		needs:      roles.NewNeedsChecker(env.Log),
-		diagnoser:  diagnoser{log: env.Log},
+		diagnoser:  diagnoser{log: env.Log, work: workLog{path: filepath.Join(c.DataDir, workLogFile)}},
 		promotions: provision.NewPromotionWatcher(env.Log),
 		sync:       syncWatcher{log: env.Log},
 		listens:    listenWatcher{resolver: transport.OpenResolver(c.Logger, "")},
@@ -156,6 +159,7 @@ func New(c Config) *Manager {
 	m.Backups = backupcheck.New(env, m.Server, m.latest)
 	m.Summarizer = archive.NewSummarizer(env, m.Server, m.latest)
 	m.Disks = disks.NewMonitor(env, m.Server)
+	m.flushTimer = disks.NewFlushTimer(m.Disks, m.latest)
 	m.Scratch = jobs.NewScratch(env, m.Server)
 	m.Objects = declared.New(env, m.Server, m.latest, policy)
 	m.SlotCopies = slotcopy.New(env, slotcopy.Config{
@@ -193,7 +197,7 @@ func New(c Config) *Manager {
 func (m *Manager) Workers() []local.Worker {
 	return []local.Worker{
 		m.Objects, m.Disks, m.Backups, m.Databases, m.Archive, m.Summarizer, m.Stager, m.SlotCopies,
-		local.Loop(m.Scratch.Run), local.Loop(m.TableStats.Run),
+		m.flushTimer, local.Loop(m.Scratch.Run), local.Loop(m.TableStats.Run),
 	}
 }
 

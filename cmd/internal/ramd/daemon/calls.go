@@ -44,6 +44,7 @@ func (m *membership) operatorCalls() operator.Calls {
 		CurrentReport: remote(m, "current-report", m.currentReport),
 		ReadLogs:      remote(m, "logs", m.readLogs),
 		ReadSessions:  remote(m, "sessions", m.readSessions),
+		RecentWork:    remote(m, "recent-work", m.recentWork),
 		SignalSession: remote(m, "signal-session", m.signalSession),
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/logfiles"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/monitor/contention"
 )
 
 // recentLogFile is the name of the copy of ramd's log in ramd's directory.
@@ -26,6 +27,16 @@ func (m *membership) readSessions(ctx context.Context, withStatements bool) (pg.
 	return inst.Monitor.Activity(ctx, withStatements)
 }
 
+var errWitnessHasNoServer = errors.New("a witness has no PostgreSQL server")
+
+// recentWork handles operator.Calls.RecentWork.
+func (m *membership) recentWork(_ context.Context, since time.Time) ([]contention.Work, error) {
+	if m.host == nil {
+		return nil, errWitnessHasNoServer
+	}
+	return m.host.RecentWork(since)
+}
+
 // signalSession handles operator.Calls.SignalSession.
 func (m *membership) signalSession(ctx context.Context, s pg.BackendSignal) (rejection string, err error) {
 	inst, err := m.openedInstance()
@@ -37,7 +48,7 @@ func (m *membership) signalSession(ctx context.Context, s pg.BackendSignal) (rej
 
 func (m *membership) openedInstance() (*instance.Instance, error) {
 	if m.host == nil {
-		return nil, errors.New("a witness has no PostgreSQL server")
+		return nil, errWitnessHasNoServer
 	}
 	inst := m.host.Server.Opened()
 	if inst == nil {

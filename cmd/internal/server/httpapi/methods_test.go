@@ -288,6 +288,10 @@ func (m *methods) BugReport(context.Context) (api.BugReport, error) {
 	return record[api.BugReport](m, "BugReport")
 }
 
+func (m *methods) RecentWork(context.Context, string, time.Time) (api.WorkResponse, error) {
+	return record[api.WorkResponse](m, "RecentWork")
+}
+
 func (m *methods) Sessions(context.Context, string) (api.SessionsResponse, error) {
 	return record[api.SessionsResponse](m, "Sessions")
 }

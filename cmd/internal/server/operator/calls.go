@@ -1,9 +1,12 @@
 package operator
 
 import (
+	"time"
+
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/monitor/contention"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -40,6 +43,8 @@ type Calls struct {
 	ReadLogs peer.Func[api.LogsRequest, api.LogsResponse]
 	// ReadSessions returns the processes of the node's server, with their statements if the argument is true.
 	ReadSessions peer.Func[bool, pg.Activity]
+	// RecentWork summarizes the sessions of the node's server since a time.
+	RecentWork peer.Func[time.Time, []contention.Work] `since:"8"`
 	// SignalSession cancels a statement, or terminates a session.
 	SignalSession peer.Func[pg.BackendSignal, string]
 }

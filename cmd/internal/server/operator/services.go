@@ -92,6 +92,7 @@ func New(c Config) Services {
 	}
 	s.Sessions = &SessionService{
 		store: c.Store, callReadSessions: c.Calls.ReadSessions, callSignalSession: c.Calls.SignalSession,
+		callRecentWork: c.Calls.RecentWork,
 	}
 	s.Notify = &NotifyService{store: c.Store, notifier: c.Notifier, raft: c.Raft}
 	s.Pause = &PauseService{store: c.Store, leader: c.Leader, push: c.Push, pushPause: c.PushPause}

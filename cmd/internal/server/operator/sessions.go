@@ -4,11 +4,14 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/monitor/contention"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // SessionService lists and ends the sessions of the PostgreSQL servers. It does not require a leader.
@@ -16,21 +19,16 @@ type SessionService struct {
 	store statestore.Store
 
 	callReadSessions  peer.Func[bool, pg.Activity]
+	callRecentWork    peer.Func[time.Time, []contention.Work]
 	callSignalSession peer.Func[pg.BackendSignal, string]
 }
 
 // Sessions implements api.SessionService.
 func (s *SessionService) Sessions(ctx context.Context, node string) (api.SessionsResponse, error) {
 	rec := s.store.Record()
-	nodes, err := selectMembers(rec, node)
+	nodes, err := selectServers(rec, node)
 	if err != nil {
 		return api.SessionsResponse{}, err
-	}
-	if node == "" && rec.Spec != nil {
-		nodes = slices.DeleteFunc(nodes, func(name string) bool {
-			n, known := rec.Spec.Node(name)
-			return known && !n.HasData()
-		})
 	}
 	withStatements := api.HolderIn(ctx).Role.Includes(api.Admin)
 	ctx, cancel := context.WithTimeout(ctx, ramdTimeout)
@@ -48,6 +46,45 @@ func (s *SessionService) Sessions(ctx context.Context, node string) (api.Session
 		resp.Nodes[result.Node] = result.Value
 	}
 	return resp, nil
+}
+
+// recentWorkFormat is the first format of the cluster state in which the members handle Calls.RecentWork.
+const recentWorkFormat = 8
+
+// RecentWork implements api.SessionService.
+func (s *SessionService) RecentWork(ctx context.Context, node string, since time.Time) (api.WorkResponse, error) {
+	rec := s.store.Record()
+	if rec.Format < recentWorkFormat {
+		return api.WorkResponse{}, api.Errorf(http.StatusConflict,
+			"past sessions need cluster version %d: upgrade ramd on all hosts", recentWorkFormat)
+	}
+	nodes, err := selectServers(rec, node)
+	if err != nil {
+		return api.WorkResponse{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, ramdTimeout)
+	defer cancel()
+	resp := api.WorkResponse{Nodes: map[string][]contention.Work{}, Missing: map[string]string{}}
+	for _, result := range s.callRecentWork.OnEach(ctx, nodes, since) {
+		if result.Err != nil {
+			resp.Missing[result.Node] = describeCallError(result.Err)
+			continue
+		}
+		resp.Nodes[result.Node] = append([]contention.Work{}, result.Value...) // never null in JSON
+	}
+	return resp, nil
+}
+
+// selectServers is like selectMembers, but omits the witnesses if node is empty.
+func selectServers(rec *state.Record, node string) ([]string, error) {
+	nodes, err := selectMembers(rec, node)
+	if node == "" && rec.Spec != nil {
+		nodes = slices.DeleteFunc(nodes, func(name string) bool {
+			n, known := rec.Spec.Node(name)
+			return known && !n.HasData()
+		})
+	}
+	return nodes, err
 }
 
 // SignalSession implements api.SessionService.
