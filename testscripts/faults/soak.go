@@ -119,7 +119,7 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 	s.repository, _ = cluster.EmptyRepository(t)
 	base := l.nodes()
 	s.Cluster, s.hosts = newCluster(t, base, l.timing(), l.has("endpoint")), base.Nodes
-	if l.has("busy") {
+	if l.has("volumes") {
 		s.MountVolumes()
 		s.useDataDisks()
 	} else {

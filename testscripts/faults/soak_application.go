@@ -33,6 +33,7 @@ var applicationSteps = []soakStep{
 		s.round.pending = append(s.round.pending, s.startConsumer)
 	}},
 	{"destination-away", 4, "", (*soak).removeDestination},
+	{"healthy-load", 0, "", (*soak).runHealthyLoad}, // only on request, because its number is its duration
 }
 
 // tryOnPrimary runs statements once, and reports whether they have succeeded. They may fail in a disturbed round.

@@ -69,8 +69,9 @@ var layoutOptions = []string{
 // productionOptions lists the options that need more than the packages of one Debian release:
 //   - busy gives the hosts throttled volumes, a large database, a load from real drivers, and the default failover
 //     timing;
+//   - volumes gives them only the volumes;
 //   - new-pooler makes the option pooler use the newest PgBouncer.
-var productionOptions = []string{"busy", "new-pooler"}
+var productionOptions = []string{"busy", "volumes", "new-pooler"}
 
 // recommendedOptions are the parts that the guides recommend. Every layout also has an archive and a consumer.
 var recommendedOptions = []string{"endpoint", "pooler", "git", "slot"}
@@ -124,7 +125,10 @@ func (l layout) String() string {
 	return strings.Join(append([]string{l.shape, strconv.Itoa(l.version)}, l.options...), ",")
 }
 
-func (l layout) has(option string) bool { return slices.Contains(l.options, option) }
+func (l layout) has(option string) bool {
+	implied := option == "volumes" && l.has("busy")
+	return implied || slices.Contains(l.options, option)
+}
 
 // permits reports whether a step can run on the layout.
 func (l layout) permits(step soakStep) bool {

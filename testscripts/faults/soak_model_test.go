@@ -23,7 +23,8 @@ func TestSoakIsReplayedFromItsText(t *testing.T) {
 			used[step.name] = true
 		}
 	}
-	if all := slices.Concat(applicationSteps, operatorSteps, faultSteps); len(used) != len(all) {
+	onRequest := func(step soakStep) bool { return step.weight == 0 }
+	if all := slices.DeleteFunc(slices.Concat(applicationSteps, operatorSteps, faultSteps), onRequest); len(used) != len(all) {
 		t.Errorf("100 seeds use %d different names, but there are %d steps", len(used), len(all))
 	}
 }

@@ -60,6 +60,8 @@ var faultSteps = append([]soakStep{
 	{"storm", 24, "", (*soak).storm},
 	{"lasting", 24, "", (*soak).lastingFault},
 	{"power-cut", 24, "busy", (*soak).powerCut},
+	{"slow-disk", 12, "volumes", (*soak).slowDownDisks},
+	{"memory-limit", 4, "", (*soak).exhaustMemory},
 	{"long-outage", 8, "", (*soak).longOutage},
 	{"firewall", 6, "", (*soak).blockPort},
 	{"repository-absent", 4, "", (*soak).removeRepository},

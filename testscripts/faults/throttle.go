@@ -39,7 +39,7 @@ type throttle struct {
 func newThrottle(device string) (*throttle, error) {
 	t := &throttle{device: device}
 	if _, err := os.Stat(blkioRoot); err == nil {
-		return t, t.setBlkioLimits(requestsPerSecond, bytesPerSecond)
+		return t, t.limit(requestsPerSecond)
 	}
 	// The memory controller tracks the owners of dirty pages.
 	if err := os.WriteFile(cgroupRoot+"/cgroup.subtree_control", []byte("+io +memory"), 0); err != nil {
@@ -54,8 +54,16 @@ func newThrottle(device string) (*throttle, error) {
 	if err != nil {
 		return nil, err
 	}
-	limits := fmt.Sprintf("%s riops=%d wiops=%[2]d rbps=%d wbps=%[3]d", device, requestsPerSecond, bytesPerSecond)
-	return t, os.WriteFile(filepath.Join(dir, "io.max"), []byte(limits), 0)
+	return t, t.limit(requestsPerSecond)
+}
+
+// limit sets the number of requests per second.
+func (t *throttle) limit(requests int) error {
+	if t.cgroup == nil {
+		return t.setBlkioLimits(requests, bytesPerSecond)
+	}
+	limits := fmt.Sprintf("%s riops=%d wiops=%[2]d rbps=%d wbps=%[3]d", t.device, requests, bytesPerSecond)
+	return os.WriteFile(filepath.Join(t.cgroup.Name(), "io.max"), []byte(limits), 0)
 }
 
 // setBlkioLimits sets the device's limits per second with cgroup v1. Zero removes a limit.
