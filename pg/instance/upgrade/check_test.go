@@ -43,7 +43,8 @@ func TestProblemsAreFoundBeforeTheUpgrade(t *testing.T) {
 	t.Run("the rehearsal finds a problem that the checks of pg_upgrade miss", func(t *testing.T) {
 		exec(t, n, "CREATE VIEW public.checkpoints AS SELECT checkpoints_timed FROM pg_stat_bgwriter")
 		_, err := rehearse()
-		wantText(t, []string{fmt.Sprint(err)}, "checkpoints_timed does not exist")
+		wantText(t, []string{fmt.Sprint(err)}, "checkpoints_timed does not exist",
+			`VIEW "public.checkpoints" in database "postgres"`)
 		wantFiles(t, n, "data")
 	})
 

@@ -260,14 +260,26 @@ func (h *Host) explain(output string) string {
 	return strings.Join(strings.Fields(strings.Join(lines, " ")), " ")
 }
 
-// details returns the first lines of a list of incompatible objects, or the error messages in a log. It omits the
-// statements in a log, because they may contain passwords (S8).
+// details returns the first lines of a list of incompatible objects, or the error messages in a log. An error of
+// pg_restore gets the database and the object from the lines before it. details omits the statements in a log, because
+// they may contain passwords (S8).
 func details(path string) (found []string) {
 	text, _ := os.ReadFile(path)
+	var database, object string
 	for line := range strings.Lines(string(text)) {
+		line = strings.TrimSpace(line)
+		if name, ok := strings.CutPrefix(line, "pg_restore: connecting to new database "); ok {
+			database = " in database " + name
+		}
+		if name, ok := strings.CutPrefix(line, "pg_restore: creating "); ok {
+			object = name
+		}
+		if message, ok := strings.CutPrefix(line, "pg_restore: error: could not execute query: "); ok {
+			line = fmt.Sprintf("could not create %s%s: %s", object, database, message)
+		}
 		isError := strings.Contains(line, "ERROR:  ") || strings.Contains(line, "FATAL:  ") || strings.Contains(line, "HINT:  ")
 		if len(found) < maxDetails && (isError || filepath.Ext(path) == ".txt") {
-			found = append(found, strings.TrimSpace(line)+";")
+			found = append(found, line+";")
 		}
 	}
 	return found
