@@ -19,6 +19,8 @@ type Suspect struct {
 	TableOID  uint32 `json:"table_oid,omitempty"`
 	IndexOID  uint32 `json:"index_oid,omitempty"`
 	IndexFile uint32 `json:"index_file,omitempty"`
+	// Exclusion is set for the index of an exclusion constraint, which PostgreSQL cannot rebuild concurrently.
+	Exclusion bool `json:"exclusion,omitempty" since:"8"`
 	// Input is one of the columns from which a generated column is computed; empty if there is none.
 	Input string `json:"input,omitempty"`
 	// Detail is the evidence for the verdict. It contains no data from the table.
@@ -31,7 +33,7 @@ type Suspect struct {
 type SuspectKind string
 
 const (
-	// SuspectIndex is an index with an expression or a predicate, or one that stores trigrams.
+	// SuspectIndex is an index with an expression, a predicate, or an operator class that is not known to be safe.
 	SuspectIndex SuspectKind = "index"
 	// SuspectGenerated is a stored generated column.
 	SuspectGenerated SuspectKind = "generated column"
@@ -39,7 +41,8 @@ const (
 	SuspectCheck SuspectKind = "check constraint"
 	// SuspectDomain is a column whose type is a domain with a check constraint.
 	SuspectDomain SuspectKind = "domain column"
-	// SuspectPartition is a partition whose bounds apply to an expression, or depend on a collation.
+	// SuspectPartition is a partition whose bounds apply to an expression, or depend on a collation or on an
+	// operator class that is not known to be safe.
 	SuspectPartition SuspectKind = "partition"
 	// SuspectTextSearch is an ordinary column of the type tsvector or tsquery.
 	SuspectTextSearch SuspectKind = "text search column"
@@ -55,7 +58,7 @@ const (
 	Differs Verdict = "differs"
 	// Unchecked means that some rows were not compared. The others, if any, had equal results.
 	Unchecked Verdict = "unchecked"
-	// Uncheckable means that the database does not record how the data was computed.
+	// Uncheckable means that no query can repeat the computation of the data.
 	Uncheckable Verdict = "uncheckable"
 )
 
@@ -81,6 +84,8 @@ func (s Suspect) String() string {
 		return fmt.Sprintf("%s %s is wrong under the new version (%s)", s.Kind, s.Path(), s.Detail)
 	case s.Verdict == Unchecked:
 		return fmt.Sprintf("%s %s has not passed the check under the new version (%s)", s.Kind, s.Path(), s.Detail)
+	case s.Kind == SuspectIndex:
+		return fmt.Sprintf("%s %s cannot be checked (%s)", s.Kind, s.Path(), s.Detail)
 	}
 	return fmt.Sprintf("%s %s cannot be checked, and searches miss its rows if the new version stems a word differently",
 		s.Kind, s.Path())
@@ -92,6 +97,9 @@ func (s Suspect) Remedy() string {
 	switch s.Kind {
 	case SuspectIndex:
 		action = fmt.Sprintf("run REINDEX INDEX CONCURRENTLY %s in database %s", s.Name, s.Database)
+		if s.Exclusion {
+			action = fmt.Sprintf("run REINDEX INDEX %s in database %s, which blocks its table", s.Name, s.Database)
+		}
 	case SuspectGenerated:
 		// SET column = DEFAULT would keep the stored value.
 		action = fmt.Sprintf("run UPDATE ONLY %s SET %s = %[2]s in database %s", s.Table, s.Input, s.Database)

@@ -25,10 +25,13 @@ func (r Repair) ID() string {
 	return fmt.Sprintf("%d %s %s", r.Attempt, r.Object.Kind, r.Object.Path())
 }
 
-// IsAutomatic reports whether the primary makes the repair itself. It rebuilds only the indexes that are known to be
-// wrong. A change of rows would fire triggers and reach logical consumers, so that is left to the operator.
+// IsAutomatic reports whether the primary makes the repair itself. It rebuilds the indexes that are wrong or cannot be
+// checked, unless that would block their tables. It leaves an index to the operator if its check has failed or timed
+// out, because a rebuild would probably fail or take long too. So it does with changes of rows, which would fire
+// triggers and reach logical consumers.
 func (r Repair) IsAutomatic() bool {
-	return r.Object.Kind == pg.SuspectIndex && r.Object.Verdict == pg.Differs
+	needsRebuild := r.Object.Verdict == pg.Differs || r.Object.Verdict == pg.Uncheckable
+	return r.Object.Kind == pg.SuspectIndex && needsRebuild && !r.Object.Exclusion
 }
 
 // RepairReport is a primary's latest result for a Repair.

@@ -299,6 +299,16 @@ func TestMajorUpgradeFrom18To19(t *testing.T) {
 	if r := u.TryApply(rejected.String()); r.Code != 1 || !strings.Contains(r.Stdout+r.Stderr, "rejects the value of standard_conforming_strings") {
 		t.Fatalf("the spec must be rejected: %s", r)
 	}
+	// PostgreSQL 19 rejects an offset before the first label.
+	u.Exec(u.Primary(), `DO $$ BEGIN
+		CREATE EXTENSION ltree SCHEMA public;
+		CREATE TABLE public.places AS SELECT 'top'::public.ltree AS path;
+		CREATE INDEX tails ON public.places (public.subpath(path, -2));
+		END $$`)
+	if r := u.TryApply(on19.String()); r.Code != 1 || !strings.Contains(r.String(), "index postgres.public.tails rejects") {
+		t.Fatalf("the spec must be rejected: %s", r)
+	}
+	u.Exec(u.Primary(), "DROP TABLE public.places")
 	u.upgrade(t, on19)
 	u.failOver(t, on19)
 }

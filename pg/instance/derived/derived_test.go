@@ -3,6 +3,7 @@ package derived_test
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -42,6 +43,9 @@ CREATE INDEX predicate ON s.docs (price) WHERE s.shift(id) = 70;
 CREATE INDEX excluded ON s.docs (s.shift(id), (1 / (id - 70))) WHERE id <> 70;
 CREATE INDEX whole_row ON s.docs (s.whole(docs));
 CREATE UNIQUE INDEX collides ON s.docs (s.shift(id));
+CREATE UNIQUE INDEX stays_unique ON s.docs (s.shift(id), price);
+CREATE UNIQUE INDEX with_nulls ON s.docs (s.shift(id), nullif(price, price));
+CREATE UNIQUE INDEX joins ON s.docs ((id / 2)) WHERE s.shift(id) = 71;
 CREATE INDEX guarded ON s.docs ((id + s.guard()));
 CREATE DOMAIN s.fixed AS int CHECK (s.shift(VALUE) = VALUE + s.guard());
 CREATE TYPE s.pair AS (n s.fixed, query tsquery);
@@ -79,15 +83,41 @@ func setUp(t *testing.T, n *pgtest.Node, statements string) {
 	}
 }
 
-// compare returns the suspects by their path within the schema.
-func compare(t *testing.T, from, to *pgtest.Node, limit time.Duration) map[string]pg.Suspect {
+func findings(t *testing.T, from, to *pgtest.Node, limit time.Duration) derived.Findings {
 	t.Helper()
-	suspects, err := derived.Compare(t.Context(), connect(t, from), connect(t, to), time.Now().Add(limit))
+	found, err := derived.Compare(t.Context(), connect(t, from), connect(t, to), time.Now().Add(limit))
 	if err != nil {
 		t.Fatal(err)
 	}
+	return found
+}
+
+var problemPattern = regexp.MustCompile(`^under the new version, (.+) postgres\.s\.(\S+) rejects .* \((ctid .*)\): change`)
+
+// wantFindings compares the suspects and the problems, by their path within the schema.
+func wantFindings(t *testing.T, found derived.Findings, want map[string]string) {
+	t.Helper()
+	got := map[string]string{}
+	for _, s := range found.Suspects {
+		got[strings.TrimPrefix(s.Path(), "postgres.s.")] += fmt.Sprintf("%s %s: %s", s.Kind, s.Verdict, s.Detail)
+	}
+	for _, text := range found.Problems {
+		m := problemPattern.FindStringSubmatch(text)
+		if m == nil {
+			t.Fatalf("the problem does not name its database, object and row: %s", text)
+		}
+		got[m[2]] += m[1] + " rejects " + m[3]
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
+	}
+}
+
+// compare returns the suspects by their path within the schema.
+func compare(t *testing.T, from, to *pgtest.Node, limit time.Duration) map[string]pg.Suspect {
+	t.Helper()
 	byPath := map[string]pg.Suspect{}
-	for _, s := range suspects {
+	for _, s := range findings(t, from, to, limit).Suspects {
 		byPath[strings.TrimPrefix(s.Path(), "postgres.s.")] = s
 	}
 	return byPath
@@ -101,26 +131,23 @@ func TestResultsThatDifferAreFoundAndRepaired(t *testing.T) {
 	suspects := compare(t, from, to, time.Hour)
 
 	t.Run("exactly the affected objects are named", func(t *testing.T) {
-		got := map[string]string{}
-		for path, s := range suspects {
-			got[path] = fmt.Sprintf("%s %s: %s", s.Kind, s.Verdict, s.Detail)
-		}
-		want := map[string]string{
+		wantFindings(t, findings(t, from, to, time.Hour), map[string]string{
 			"stems":        "index differs: 3 of 300 rows differ",
 			"predicate":    "index differs: 1 of 300 rows differ",
 			"whole_row":    "index differs: 1 of 300 rows differ",
-			"collides":     "index differs: 1 of 300 rows differ",
+			"stays_unique": "index differs: 1 of 300 rows differ",
+			"with_nulls":   "index differs: 1 of 300 rows differ",
+			"collides":     "index rejects ctid (0,71): duplicate key",
+			"joins":        "index rejects ctid (0,71): duplicate key",
+			"trigrams":     "index uncheckable: operator class not known to be safe: gin_trgm_ops",
 			"of_view":      "index differs: 1 of 1 rows differ",
 			"docs.words":   "generated column differs: 3 of 300 rows differ",
-			"docs.same":    "check constraint differs: 1 of 300 rows differ",
-			"typed.bad":    "domain column differs: it rejects a row: SQLSTATE 23514",
-			"leaf":         "partition differs: 1 of 70 rows differ",
+			"docs.same":    "check constraint rejects ctid (0,70): violated constraint",
+			"typed.bad":    "domain column rejects ctid (0,1): SQLSTATE 23514",
+			"leaf":         "partition rejects ctid (0,70): violated constraint",
 			"docs.manual":  "text search column uncheckable: ",
 			"typed.nested": "text search column uncheckable: ",
-		}
-		if diff := cmp.Diff(want, got); diff != "" {
-			t.Error(diff)
-		}
+		})
 		if suspects["stems"].RepairTime <= 0 || suspects["docs.words"].RepairTime <= 0 {
 			t.Errorf("the time of a repair is missing: %+v", suspects)
 		}
@@ -171,15 +198,17 @@ func TestResultsThatDifferAreFoundAndRepaired(t *testing.T) {
 	})
 
 	t.Run("an error leaves only its own object unchecked", func(t *testing.T) {
-		setUp(t, to, `DROP INDEX s.trigrams; CREATE OR REPLACE FUNCTION s.whole(d s.docs) RETURNS int IMMUTABLE
-			LANGUAGE plpgsql AS 'BEGIN RETURN missing(); END'`)
+		setUp(t, to, `DROP INDEX s.guarded; CREATE OR REPLACE FUNCTION s.whole(d s.docs) RETURNS int IMMUTABLE
+			LANGUAGE plpgsql AS 'BEGIN RAISE out_of_memory; END'`)
 		found := compare(t, from, to, time.Hour)
-		got := []pg.Verdict{found["whole_row"].Verdict, found["trigrams"].Verdict, found["stems"].Verdict, found["unstemmed"].Verdict}
+		got := []pg.Verdict{found["whole_row"].Verdict, found["guarded"].Verdict, found["stems"].Verdict, found["unstemmed"].Verdict}
 		if diff := cmp.Diff([]pg.Verdict{pg.Unchecked, pg.Unchecked, pg.Differs, ""}, got); diff != "" {
 			t.Error(diff)
 		}
 	})
 
+	// A rejected row is left for a repair only if the comparison has not reached it.
+	suspects = compare(t, from, to, 0)
 	// The old server now stands for the upgraded one: its function changes, and its data stays.
 	setUp(t, from, `CREATE OR REPLACE FUNCTION s.shift(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql
 		AS 'BEGIN RETURN n + (n = 70)::int; END'`)

@@ -13,7 +13,7 @@ import (
 
 // Verify checks on the upgraded primary whether a suspect is in order. It returns nil if the object is gone, if it is
 // an index that was rebuilt, or if every row agrees with it. Otherwise the error describes the obstacle without quoting
-// a row. The suspect must not be pg.Uncheckable.
+// a row. Only an index may be pg.Uncheckable.
 func Verify(ctx context.Context, conn *pgx.Conn, s pg.Suspect) error {
 	if s.Kind == pg.SuspectIndex {
 		return verifyIndex(ctx, conn, s)
@@ -42,16 +42,20 @@ func verifyRows(ctx context.Context, s *scan, o object) error {
 	if err != nil {
 		return err
 	}
+	own, err := databaseSettings(ctx, s.conn)
+	if err != nil {
+		return err
+	}
 	for !s.done {
 		rows, err := s.next(ctx)
 		if err != nil || len(rows[0]) == 0 {
 			return err
 		}
-		results, err := s.evaluate(ctx, query, s.inputsOf(o, rows))
+		results, err := s.evaluate(ctx, query, s.inputsOf(o, rows), own)
 		if err != nil {
 			return err
 		}
-		if i := slices.IndexFunc(results, func(result string) bool { return result != "true" }); i >= 0 {
+		if i := slices.IndexFunc(results, func(result string) bool { return result != agrees }); i >= 0 {
 			return fmt.Errorf("the row with ctid %s is wrong", *rows[0][i])
 		}
 	}
@@ -76,9 +80,9 @@ func verifyIndex(ctx context.Context, conn *pgx.Conn, s pg.Suspect) error {
 
 // VerifyFirst is the first Verify of a suspect on the upgraded primary. An index that has been replaced since the
 // rehearsal may have been built by the old version, for example by a refresh of its materialized view. VerifyFirst
-// therefore rebuilds it.
+// therefore rebuilds it, unless that would block its table.
 func VerifyFirst(ctx context.Context, conn *pgx.Conn, s pg.Suspect) error {
-	if err := Verify(ctx, conn, s); err != nil || s.Kind != pg.SuspectIndex {
+	if err := Verify(ctx, conn, s); err != nil || s.Kind != pg.SuspectIndex || s.Exclusion {
 		return err
 	}
 	return Rebuild(ctx, conn, s)
@@ -99,10 +103,14 @@ WHERE o.oid = $1::text::regclass AND NOT copy.indisvalid
 
 // Rebuild rebuilds an index on the upgraded primary without blocking writes. PostgreSQL runs its functions as the
 // table's owner. Rebuild does nothing if the index is gone, and may be repeated after an interruption. Its error does
-// not quote a row.
+// not quote a row. The session keeps the settings of the database, with which the index is built.
 func Rebuild(ctx context.Context, conn *pgx.Conn, s pg.Suspect) error {
+	own, err := databaseSettings(ctx, conn)
+	if err != nil {
+		return err
+	}
 	// The caller records the repair, so a failover must not lose it.
-	if _, err := conn.Exec(ctx, "SET synchronous_commit = on"); err != nil {
+	if err := append(own, "synchronous_commit=on").apply(ctx, conn); err != nil {
 		return err
 	}
 	names, err := column(ctx, conn, indexQuery, s.TableOID, s.IndexOID, s.Name)

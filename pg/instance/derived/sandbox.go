@@ -30,10 +30,10 @@ type sandbox struct {
 	conn *pgx.Conn
 }
 
-// The settings make the text form of every value the same on both servers. With synchronize_seqscans off, a scan begins
-// at the first block, so that its position shows its progress.
+// With synchronize_seqscans off, a scan begins at the first block, so that its position shows its progress.
+// checkReadsNoTable needs track_counts.
 const sandboxSetup = "BEGIN;" + sandboxLimits + `
-SET LOCAL TimeZone = 'UTC'; SET LOCAL lc_monetary = 'C'; SET LOCAL synchronize_seqscans = off;
+SET LOCAL track_counts = on; SET LOCAL synchronize_seqscans = off;
 SET LOCAL session_replication_role = replica; SET LOCAL client_min_messages = error;
 CREATE FUNCTION pg_temp.as_owner(query text, batch text[], OUT result text[]) SECURITY DEFINER LANGUAGE plpgsql AS $$
 BEGIN
@@ -65,14 +65,43 @@ func withSandbox(ctx context.Context, conn *pgx.Conn, owner, setup string, fn fu
 // batch has some rows of a table by column, in their text form. The first column has their positions (ctid).
 type batch [][]*string
 
-// evaluate runs a query that returns one array of text, with rows as its parameter, and undoes its effects. The sandbox
-// remains usable after PostgreSQL has rejected the query.
-func (s *sandbox) evaluate(ctx context.Context, query string, rows batch) (results []string, err error) {
-	err = s.conn.QueryRow(ctx, "SELECT pg_temp.as_owner($1, $2)", unprepared, query, [][]*string(rows)).Scan(&results)
-	if _, err := s.conn.Exec(ctx, "ROLLBACK TO clean"); err != nil {
+// first returns the first n rows.
+func (b batch) first(n int) (rows batch) {
+	for _, values := range b {
+		rows = append(rows, values[:n])
+	}
+	return rows
+}
+
+// evaluate runs a query that returns one array of text, with rows as its parameter and with additional settings, and
+// undoes its effects. The sandbox remains usable after PostgreSQL has rejected the query.
+func (s *sandbox) evaluate(ctx context.Context, query string, rows batch, with settings) (results []string, err error) {
+	defer func() {
+		_, rollbackErr := s.conn.Exec(ctx, "ROLLBACK TO clean")
+		err = errors.Join(err, rollbackErr)
+	}()
+	if err := with.apply(ctx, s.conn); err != nil {
 		return nil, err
 	}
+	err = s.conn.QueryRow(ctx, "SELECT pg_temp.as_owner($1, $2)", unprepared, query, [][]*string(rows)).Scan(&results)
 	return results, err
+}
+
+// checkReadsNoTable returns an error if a query reads a table or an index other than the catalogs. Its result on the new
+// server would then prove nothing, because that server has no rows.
+func (s *sandbox) checkReadsNoTable(ctx context.Context, query string, rows batch, with settings) error {
+	const countReads = `SELECT sum(pg_stat_get_xact_numscans(oid) + pg_stat_get_xact_blocks_fetched(oid))::text
+		FROM pg_class WHERE oid >= 16384`
+	before, err := column(ctx, s.conn, countReads)
+	if err != nil {
+		return err
+	}
+	_, _ = s.evaluate(ctx, query, rows, with) // the reads of a query that fails count too
+	after, err := column(ctx, s.conn, countReads)
+	if err == nil && !slices.Equal(before, after) {
+		return errors.New("it reads a table, whose rows the rehearsal lacks")
+	}
+	return err
 }
 
 // scan reads some columns of one table, in one snapshot.

@@ -40,6 +40,23 @@ func TestProblemsAreFoundBeforeTheUpgrade(t *testing.T) {
 		wantText(t, []string{fmt.Sprint(err)}, want...)
 	})
 
+	t.Run("the copy has the settings of ALTER SYSTEM, and its lack of rows is no problem", func(t *testing.T) {
+		exec(t, n, "ALTER SYSTEM SET timezone = 'Asia/Kolkata'")
+		n.MustStop(t)
+		exec(t, n.MustStart(t), "CREATE TABLE public.codes (n int PRIMARY KEY)", "INSERT INTO public.codes VALUES (1)",
+			"CREATE FUNCTION public.known(int) RETURNS bool LANGUAGE sql AS 'SELECT $1 IN (TABLE public.codes)'",
+			`CREATE TABLE public.paid (at timestamptz CHECK (extract(hour FROM at AT TIME ZONE 'IST') = 22),
+				code int CHECK (public.known(code)), source oid GENERATED ALWAYS AS (tableoid) STORED)`,
+			"INSERT INTO public.paid VALUES ('2020-01-01 20:00+00', 1)")
+		r, err := rehearse()
+		must(t, err)
+		if len(r.Problems) != 1 || len(r.Suspects) != 1 {
+			t.Fatalf("got %+v, want one problem and one suspect", r.Findings)
+		}
+		wantText(t, r.Problems, "postgres.public.paid.paid_at_check rejects")
+		wantText(t, []string{r.Suspects[0].String()}, "paid_code_check", "it reads a table")
+	})
+
 	t.Run("the rehearsal finds a problem that the checks of pg_upgrade miss", func(t *testing.T) {
 		exec(t, n, "CREATE VIEW public.checkpoints AS SELECT checkpoints_timed FROM pg_stat_bgwriter")
 		_, err := rehearse()

@@ -19,6 +19,7 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/derived"
+	"github.com/ramhq/ram/pg/instance/private"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
@@ -28,11 +29,9 @@ type Rehearsal struct {
 	// copy accepted connections with the new version. The part after pg_upgrade is counted twice, because a standby
 	// must then write the same files and start.
 	Pause time.Duration
-	// Warnings describe differences between the versions that need attention. Each ends with the action to take.
-	Warnings []string
-	// Suspects are the objects that may be wrong after the upgrade, and the warnings of pg_upgrade. Those that are known
-	// to be wrong come first.
-	Suspects []pg.Suspect
+	// Findings also has the differences between the installations among its warnings, and the warnings of pg_upgrade
+	// among its suspects. The suspects that are known to be wrong come first.
+	derived.Findings
 }
 
 func (h *Host) rehearsalDir() string { return h.dir.Path + ".ram-rehearsal" }
@@ -96,13 +95,13 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 			return err
 		}
 		progress("comparing the results of both versions on the rows")
-		r.Suspects, err = compareResults(ctx, to, connect, upgraded)
+		r.Findings, err = compareResults(ctx, to, connect, upgraded)
 		return err
 	})
 	if err != nil {
 		return Rehearsal{}, fmt.Errorf("run the upgraded copy of the schema: %w", err)
 	}
-	r.Warnings = before.compare(after, to.Settings)
+	r.Warnings = append(before.compare(after, to.Settings), r.Warnings...)
 	r.Suspects = slices.Concat(clone.warnings, r.Suspects)
 	order := []pg.Verdict{pg.Differs, pg.Unchecked, pg.Uncheckable}
 	slices.SortStableFunc(r.Suspects, func(a, b pg.Suspect) int {
@@ -116,7 +115,7 @@ const compareTime = 2 * time.Minute
 
 // compareResults returns the objects of the primary that have not passed derived.Compare with the upgraded copy. One
 // database gets at most half of the remaining time, unless it is the last.
-func compareResults(ctx context.Context, to Target, primary, upgraded Connector) (suspects []pg.Suspect, err error) {
+func compareResults(ctx context.Context, to Target, primary, upgraded Connector) (all derived.Findings, err error) {
 	var databases []string
 	err = inSession(ctx, primary, "", func(conn *pgx.Conn) (err error) {
 		databases, err = column(ctx, conn, `SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2
@@ -124,43 +123,45 @@ func compareResults(ctx context.Context, to Target, primary, upgraded Connector)
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return all, err
 	}
 	end := time.Now().Add(compareTime)
 	for i, database := range databases {
 		deadline := time.Now().Add(time.Until(end) / time.Duration(min(2, len(databases)-i)))
 		found, err := compareDatabase(ctx, to, primary, upgraded, database, deadline)
 		if ctx.Err() != nil {
-			return nil, ctx.Err()
+			return all, ctx.Err()
 		}
 		if err != nil {
 			// It may have been created after the copy, or one of its functions may end the session.
-			found = []pg.Suspect{{
+			found.Suspects = append(found.Suspects, pg.Suspect{
 				Kind: pg.SuspectNote, Verdict: pg.Uncheckable, Name: database,
 				Detail: fmt.Sprintf("the results of both versions could not be compared in this database (%v)", err),
-			}}
+			})
 		}
-		suspects = append(suspects, found...)
+		all.Problems = append(all.Problems, found.Problems...)
+		all.Warnings = append(all.Warnings, found.Warnings...)
+		all.Suspects = append(all.Suspects, found.Suspects...)
 	}
-	return suspects, nil
+	return all, nil
 }
 
 func compareDatabase(
 	ctx context.Context, to Target, primary, upgraded Connector, database string, deadline time.Time,
-) ([]pg.Suspect, error) {
+) (derived.Findings, error) {
 	oldConn, err := primary(ctx, database)
 	if err != nil {
-		return nil, err
+		return derived.Findings{}, err
 	}
 	defer session.Close(oldConn)
 	newConn, err := upgraded(ctx, database)
 	if err != nil {
-		return nil, err
+		return derived.Findings{}, err
 	}
 	defer session.Close(newConn)
 	// Finish will update the extensions, which can change their functions. It also reports the updates that fail.
 	if _, err := updateExtensions(ctx, newConn, func(name string) bool { return to.Pins(database, name) }); err != nil {
-		return nil, err
+		return derived.Findings{}, err
 	}
 	// Compare checks the deadline only between batches, and a user's function can catch the timeout of its statement.
 	ctx, cancel := context.WithTimeout(ctx, max(0, time.Until(deadline))+time.Minute)
@@ -175,7 +176,14 @@ func (h *Host) configureAsReal(clone *Host, to Target) (map[string]string, error
 	if err != nil {
 		return nil, err
 	}
+	files, err := h.dir.Conf.Read()
+	if err != nil {
+		return nil, err
+	}
 	settings := h.supported(to)
+	// The upgrade keeps the values of ALTER SYSTEM, and some of them change the results of functions.
+	altered, _ := private.Configured(pg.ConfigFiles{Auto: files.Auto}) // configured has returned any syntax error
+	maps.Copy(settings, altered)
 	// The host determines these. A relative path refers to the real data directory.
 	for name, standard := range map[string]string{
 		"ssl": "", "ssl_cert_file": "server.crt", "ssl_key_file": "server.key", "ssl_ca_file": "", "ssl_crl_file": "",

@@ -57,6 +57,16 @@ func addSuspects(check *state.UpgradeCheck, suspects []pg.Suspect, format int) {
 	}
 }
 
+// abridge returns the first findings of a rehearsal, followed by the number of the others. It logs those.
+func (u *Upgrader) abridge(findings []string) []string {
+	if len(findings) <= maxSuspectWarnings {
+		return findings
+	}
+	first, others := findings[:maxSuspectWarnings], findings[maxSuspectWarnings:]
+	u.env.Log.Info().Strs("findings", others).Msg("the rehearsal of the upgrade has further findings")
+	return append(slices.Clone(first), fmt.Sprintf("%d more are in the log of the primary's ramd", len(others)))
+}
+
 // repairer works on state.Record.Repairs while the node is the primary. Each pass rebuilds or verifies all of them.
 type repairer struct {
 	mu sync.Mutex // guards the fields below
@@ -111,7 +121,8 @@ func (u *Upgrader) repairAll(ctx context.Context, inst *instance.Instance, repai
 		r.mu.Unlock()
 		isDone := examined && earlier == ""
 		wasAcknowledged := !slices.Contains(u.env.Record().Repairs, repair)
-		if isDone || wasAcknowledged || repair.Object.Verdict == pg.Uncheckable {
+		isVerifiable := repair.Object.Kind == pg.SuspectIndex || repair.Object.Verdict != pg.Uncheckable
+		if isDone || wasAcknowledged || !isVerifiable {
 			continue
 		}
 		// A rebuild that PostgreSQL has rejected would be rejected again, and may take hours.

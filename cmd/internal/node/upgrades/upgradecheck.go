@@ -255,7 +255,12 @@ func (u *Upgrader) runCheck(
 		if err != nil {
 			return found, fmt.Errorf("the rehearsal on a copy of the schema failed: %w; correct that and try again", err)
 		}
-		found.Pause, found.Warnings = rehearsal.Pause, append(found.Warnings, rehearsal.Warnings...)
+		found.Warnings = append(found.Warnings, u.abridge(rehearsal.Warnings)...)
+		if len(rehearsal.Problems) > 0 {
+			found.Problems = u.abridge(rehearsal.Problems)
+			return found, nil
+		}
+		found.Pause = rehearsal.Pause
 		addSuspects(&found, rehearsal.Suspects, u.env.Record().Format)
 		for _, s := range rehearsal.Suspects {
 			u.env.Log.Info().Stringer("finding", s).Str("remedy", s.Remedy()).Msg("an object may need a repair after the upgrade")
@@ -291,6 +296,9 @@ func (u *Upgrader) target(ctx context.Context, c *spec.Cluster) (*instance.Insta
 	libraries := spec.ExtensionLibraries(rec.Spec, c, rec.Libraries, rec.PendingObjects)
 	hba := pgconf.HBAFor(c, u.latest.Assignment().TLS, u.env.Record().PoolerAdmissionWith(c))
 	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n, libraries...), HBA: hba}
+	if rec.PlainDefaults {
+		pgconf.SetPlainDefaults(to.Settings, c.Postgres.Version)
+	}
 	to.Databases = c.Databases
 	for _, slot := range rec.Slots.Protected() {
 		to.Slots = append(to.Slots, slot.Name)
