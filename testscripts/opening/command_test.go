@@ -66,16 +66,16 @@ func TestOpenCommand(t *testing.T) {
 	o.part("the store fails", survivesStore)
 	o.part("a user without root and with a read-only repository", func(o *origin) {
 		cluster.NeedPrograms(o.t, "fusermount3")
-		o.output(exec.Command("chown", "-R", "nobody", o.path("repository"), o.path("key")))
+		o.output(exec.Command("chown", "-R", "postgres", o.path("repository"), o.path("key")))
 		// The first run is killed, and the second one must unmount its file system.
-		const killFirst = `setpriv --reuid=65534 --regid=65534 --clear-groups "$@" -c '\! kill -9 $(cut -d" " -f4 /proc/$PPID/stat)' \
+		const killFirst = `setpriv --reuid=postgres --regid=postgres --clear-groups "$@" -c '\! kill -9 $(cut -d" " -f4 /proc/$PPID/stat)' \
 			>/dev/null || grep -c "$TMPDIR.* fuse.ram" /proc/mounts`
 		mounted := psql(countOrders, `\! grep fuse.ram /proc/mounts`)
-		o.checkFails(o.asNobody("666", killFirst, o.open(mounted)), 0, allOrders, "user_id=65534")
-		o.checkFails(o.asNobody("600", "", o.open(psql(countOrders))), 0, allOrders, "FUSE is not available")
-		o.checkFails(o.asNobody("600", `mount -t tmpfs -o size=20m tmpfs "$TMPDIR"`, o.open()), 1, "free some space")
+		o.checkFails(o.withoutRoot("666", killFirst, o.open(mounted)), 0, allOrders, fmt.Sprint("user_id=", o.user.UID))
+		o.checkFails(o.withoutRoot("600", "", o.open(psql(countOrders))), 0, allOrders, "FUSE is not available")
+		o.checkFails(o.withoutRoot("600", `mount -t tmpfs -o size=20m tmpfs "$TMPDIR"`, o.open()), 1, "free some space")
 		fill := psql("CREATE TABLE large AS SELECT repeat('x', 1000) FROM generate_series(1, 1e9)")
-		o.checkFails(o.asNobody("666", `mount -t tmpfs -o size=60m tmpfs "$TMPDIR"`, o.open(fill)), 1, "nearly full")
+		o.checkFails(o.withoutRoot("666", `mount -t tmpfs -o size=60m tmpfs "$TMPDIR"`, o.open(fill)), 1, "nearly full")
 		o.output(exec.Command("chown", "-R", "root", o.path("repository"), o.path("key")))
 	})
 	o.part("replay does not use the location of a new tablespace", func(o *origin) {
@@ -90,15 +90,16 @@ func TestOpenCommand(t *testing.T) {
 	})
 }
 
-// asNobody wraps a command in a mount namespace, in which /dev/fuse has a mode and the repository is read-only. setup
-// is a further shell command for root.
-func (o *origin) asNobody(mode, setup string, cmd *exec.Cmd) *exec.Cmd {
+// withoutRoot wraps a command in a mount namespace, in which /dev/fuse has a mode and the repository is read-only. setup
+// is a further shell command for root. The command runs as postgres, because the ramds of concurrent tests delete no
+// tablespace while the host has a server whose files they cannot read.
+func (o *origin) withoutRoot(mode, setup string, cmd *exec.Cmd) *exec.Cmd {
 	script := fmt.Sprintf(`mount -t tmpfs -o dev tmpfs %[1]s
 		mknod -m %[2]s %[1]s/fuse c 10 229
 		mount --bind %[1]s/fuse /dev/fuse
 		mount --bind -o ro %[3]s %[3]s
 		%[4]s
-		exec setpriv --reuid=65534 --regid=65534 --clear-groups "$@"`, o.path("pg"), mode, o.path("repository"), setup)
+		exec setpriv --reuid=postgres --regid=postgres --clear-groups "$@"`, o.path("pg"), mode, o.path("repository"), setup)
 	wrapped := exec.Command("unshare", append(flags("--mount", "sh", "-ec", script, "-"), cmd.Args...)...)
 	wrapped.Dir, wrapped.Env = cmd.Dir, cmd.Env
 	return wrapped
