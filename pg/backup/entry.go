@@ -157,3 +157,8 @@ func (e Entry) DatabaseError() string {
 	}
 	return ""
 }
+
+// HasDamagedObjects reports whether objects of the backup are known to be damaged or missing.
+func (e Entry) HasDamagedObjects() bool {
+	return e.Verification != nil && e.Verification.Fault == FaultObjects
+}

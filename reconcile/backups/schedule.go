@@ -115,15 +115,24 @@ func due(rec *state.Record, b spec.Backup, kind state.JobKind, cron, name string
 	return 0, time.Time{}
 }
 
-// The values of Job.By for a backup that an operation has made necessary.
+// The values of Job.By for a backup that an operation or damage has made necessary.
 const (
 	ByUpgrade = "upgrade" // a major upgrade or its rollback
 	ByRestore = "restore"
+	ByDamage  = "damage"
 )
 
-// replacementCause returns the operation after which the backups in a catalog no longer lead to the present, as a value
-// of Job.By, or an empty string. since is the end of a restore, and zero for an upgrade.
-func replacementCause(rec *state.Record, catalog []state.CatalogBackup) (by string, since time.Time) {
+// IsReplacement reports whether ram began a backup because the earlier ones no longer lead to the present. Such a backup
+// need not belong to a schedule.
+func IsReplacement(job *state.Job) bool {
+	return job.By == ByUpgrade || job.By == ByRestore || job.By == ByDamage
+}
+
+// replacementCause returns the reason why the backups in a repository no longer lead to the present, as a value of Job.By,
+// or an empty string. since is the end of a restore or the discovery of damage, and zero for an upgrade.
+func replacementCause(rec *state.Record, repository string) (by string, since time.Time) {
+	catalog := rec.Catalogs[repository].Backups
+	survey := rec.Surveys[repository]
 	var newest state.CatalogBackup
 	for _, b := range catalog {
 		if !b.Unauthenticated {
@@ -135,17 +144,19 @@ func replacementCause(rec *state.Record, catalog []state.CatalogBackup) (by stri
 	case newest.OtherSystem:
 		// It has another system identifier than the cluster.
 		return ByUpgrade, time.Time{}
+	case survey.NeedsBackup && rec.IsCurrentSurvey(repository, survey):
+		return ByDamage, survey.NeededSince
 	case len(restores) > 0 && len(catalog) > 0 && !slices.ContainsFunc(catalog, continued):
 		return ByRestore, restores[len(restores)-1].Restored
 	}
 	return "", time.Time{}
 }
 
-// dueReplacement returns a backup job if a major upgrade, its rollback or a restore has left a repository without a
-// backup that leads to the present. A failed job is retried indefinitely, but a canceled one is not. The backup has the
+// dueReplacement returns a backup job if a major upgrade, its rollback, a restore or damage has left a repository without
+// a backup that leads to the present. A failed job is retried indefinitely, but a canceled one is not. The backup has the
 // attributes of the repository's first backup block, if any.
 func dueReplacement(rec *state.Record, obs state.Observed, repository string) *state.BeginJob {
-	by, since := replacementCause(rec, rec.Catalogs[repository].Backups)
+	by, since := replacementCause(rec, repository)
 	if by == "" {
 		return nil
 	}
@@ -153,6 +164,11 @@ func dueReplacement(rec *state.Record, obs state.Observed, repository string) *s
 	last, ok := lastBackupJob(rec, repository)
 	attemptedSince := ok && last.Job.SystemID == rec.SystemID && !last.Started.Before(since)
 	if attemptedSince {
+		// The repository may damage the new backup too. Further ones would then only fill it.
+		wasFutile := by == ByDamage && last.Outcome == state.OutcomeDone && last.Job.Attempt < maxAttempts
+		if wasFutile {
+			last.Outcome = state.OutcomeFailed
+		}
 		if !mayRetry(last, obs.Now) {
 			return nil
 		}
@@ -172,6 +188,8 @@ func dueReplacement(rec *state.Record, obs state.Observed, repository string) *s
 	return &state.BeginJob{Job: state.Job{
 		Kind: state.JobBackup, Name: block.Name, Repository: repository, MaxRate: block.MaxRate,
 		Node: node, Note: note, Attempt: attempt, By: by,
+		// The cause of the damage may also have affected blocks that no verification has read since.
+		Full: by == ByDamage,
 	}}
 }
 

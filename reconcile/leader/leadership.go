@@ -199,8 +199,12 @@ func (l *leadership) reconcile(ctx context.Context) {
 	}
 }
 
-// updateJob records the result of a backup job, begins a job that is due, or stops one that delays a scheduled backup.
+// updateJob records the damage in a repository or the result of a backup job, begins a job that is due, or stops one that
+// delays a scheduled backup.
 func (l *leadership) updateJob(ctx context.Context, rec *state.Record, obs state.Observed, plan planner.Plan) error {
+	if survey := backups.NextSurvey(rec, obs); survey != nil {
+		return l.propose(ctx, state.Command{RecordSurvey: survey})
+	}
 	begin, end := backups.NextJob(rec, obs)
 	switch {
 	case end != nil:

@@ -49,6 +49,8 @@ func (r *Record) forgetRepositories(next *spec.Cluster) {
 	}
 	r.Catalogs = maps.Clone(r.Catalogs)
 	maps.DeleteFunc(r.Catalogs, func(name string, _ Catalog) bool { return gone(name) })
+	r.Surveys = maps.Clone(r.Surveys)
+	maps.DeleteFunc(r.Surveys, func(name string, _ Survey) bool { return gone(name) })
 	if gone(r.SourceRepository) {
 		r.SourceRepository = ""
 	}

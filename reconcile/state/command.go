@@ -36,6 +36,8 @@ type Command struct {
 	BeginJob *BeginJob `json:"begin_job,omitempty"`
 	EndJob   *EndJob   `json:"end_job,omitempty"`
 
+	RecordSurvey *RecordSurvey `json:"record_survey,omitempty"`
+
 	// EndIsolation confirms that a cluster from a backup may act on the outside; see Record.Isolated.
 	EndIsolation bool `json:"end_isolation,omitempty"`
 	// AcknowledgeRepairs are the IDs of the elements of Record.Repairs that an operator accepts as they are.

@@ -61,6 +61,8 @@ type Job struct {
 	KeepUntil time.Time `json:"keep_until,omitzero"`
 	// Quick is set for a verification that only compares the checksums of the stored objects.
 	Quick bool `json:"quick,omitempty"`
+	// All is set for a verification that also reads every retained object of the repository.
+	All bool `json:"all,omitempty" since:"8"`
 	// Extraction is set only for JobExtract.
 	Extraction *Extraction `json:"extraction,omitempty"`
 	Node       string      `json:"node"`
@@ -99,6 +101,10 @@ type JobResult struct {
 	Warning string `json:"warning,omitempty"`
 	// Catalog lists the contents of the repository after the job; nil if they were not read.
 	Catalog *Catalog `json:"catalog,omitempty"`
+	// Survey has the damage in the repository after a verification; nil if it is unknown.
+	Survey *Survey `json:"survey,omitempty" since:"8"`
+	// ReadAll is set if a verification has read every retained object.
+	ReadAll bool `json:"read_all,omitempty" since:"8"`
 }
 
 // JobReport is a node's report on one of its jobs.
@@ -202,6 +208,10 @@ func (r *Record) endJob(at time.Time, cmd EndJob) error {
 	job.Result.Catalog = nil
 	if c := cmd.Result.Catalog; c != nil {
 		r.setCatalog(job.Repository, *c)
+	}
+	job.Result.Survey = nil
+	if s := cmd.Result.Survey; s != nil {
+		r.setSurvey(at, job.Repository, *s)
 	}
 	if job.Kind == JobRestorePoint && cmd.Outcome == OutcomeDone {
 		point := RestorePoint{

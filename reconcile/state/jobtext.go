@@ -36,6 +36,9 @@ func (j Job) Summary() string {
 	if j.Quick {
 		title += " (quick)"
 	}
+	if j.All {
+		title += " (all)"
+	}
 	if j.Full {
 		title += " (full)"
 	}

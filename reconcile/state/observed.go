@@ -215,6 +215,8 @@ type Report struct {
 	UnusableBackups map[string]UnusableBackup `json:"unusable_backups,omitempty"`
 	// Rebuild is the result of the primary's latest check of the repository; nil if it found no problem.
 	Rebuild *RebuildProblem `json:"rebuild,omitempty"`
+	// Surveys has the primary's latest survey of each repository that it could list, by repository name.
+	Surveys map[string]Survey `json:"surveys,omitempty" since:"8" compare:"-"`
 	// Conditions are the lasting problems that the node has detected itself. No decision reads them.
 	Conditions []Condition `json:"conditions,omitempty" compare:"-"`
 	// FreeSpace is the free space beside the data directory, where verifications and extractions write.

@@ -138,6 +138,8 @@ type Record struct {
 	EndedArchives []EndedArchive `json:"ended_archives,omitempty"`
 	// Catalogs lists the contents of each repository, by repository name.
 	Catalogs map[string]Catalog `json:"catalogs,omitempty"`
+	// Surveys has the latest survey of each repository that is damaged, by repository name.
+	Surveys map[string]Survey `json:"surveys,omitempty" since:"8"`
 
 	// Run is the run that is in progress; nil for none.
 	Run *Run `json:"run,omitempty"`

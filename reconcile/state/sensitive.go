@@ -186,6 +186,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		j.Error = redact(j.Error)
 		j.Result.Text = redact(j.Result.Text)
 		j.Result.Warning = redact(j.Result.Warning)
+		j.Result.Survey = edited(j.Result.Survey, func(s *Survey) { *s = s.redacted(redact) })
 		j.Result.Catalog = edited(j.Result.Catalog, func(c *Catalog) {
 			c.Backups = mapped(c.Backups, func(b CatalogBackup) CatalogBackup {
 				b.Invalid, b.DatabaseDamage = redact(b.Invalid), redact(b.DatabaseDamage)
@@ -196,6 +197,10 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	})
 	r.Staging = edited(r.Staging, func(p *StagingReport) { p.Error, p.Warnings = redact(p.Error), redact(p.Warnings) })
 	r.Rebuild = edited(r.Rebuild, func(p *RebuildProblem) { p.Reason = redact(p.Reason) })
+	r.Surveys = maps.Clone(r.Surveys)
+	for name, survey := range r.Surveys {
+		r.Surveys[name] = survey.redacted(redact)
+	}
 	r.UnusableBackups = maps.Clone(r.UnusableBackups)
 	for id, b := range r.UnusableBackups {
 		b.Reason = redact(b.Reason)

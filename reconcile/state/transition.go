@@ -84,6 +84,8 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		err = next.beginJob(cmd.At, *cmd.BeginJob)
 	case cmd.EndJob != nil:
 		err = next.endJob(cmd.At, *cmd.EndJob)
+	case cmd.RecordSurvey != nil:
+		err = next.recordSurvey(cmd.At, *cmd.RecordSurvey)
 	case cmd.EndIsolation:
 		next.endIsolation(cmd.At, cmd.By)
 	case len(cmd.AcknowledgeRepairs) > 0:

@@ -165,6 +165,7 @@ func TestRepositoryFailures(t *testing.T) {
 		if i < 0 {
 			t.Fatalf("backup %s shares nothing with %s: %v", child, parent, objects)
 		}
+		c.CtlOK("pause") // or ram might take the next backup itself
 		if err := os.Remove(filepath.Join(dir, objects[i].Name)); err != nil {
 			t.Fatal(err)
 		}
@@ -174,6 +175,7 @@ func TestRepositoryFailures(t *testing.T) {
 			t.Errorf("the parent has Invalid = %q", detail.Invalid)
 		}
 		next := c.BackUp("--name", "next")
+		c.CtlOK("resume")
 		c.CtlOK("backup", "delete", parent, child, "--auto-approve")
 		c.CtlOK("backup", "verify", next, "--quick")
 		c.CtlOK("backup", "delete", next, "--auto-approve")

@@ -75,6 +75,7 @@ func TestAGapInTheArchiveMustBeAccepted(t *testing.T) {
 	}
 	c.ArchiveWAL()
 	gap := segments[1]
+	c.CtlOK("pause") // or ram would end the gap with a backup
 	c.Exec("a", "CHECKPOINT")
 	if err := os.RemoveAll(filepath.Join(c.DataDir("a"), "pg_wal", gap)); err != nil { // or the primary archives it again
 		t.Fatal(err)
@@ -99,8 +100,11 @@ func TestAGapInTheArchiveMustBeAccepted(t *testing.T) {
 	})
 	c.Part("status and health", func(*testing.T) { awaitUnhealthy(c, "could not be rebuilt", gap) })
 	c.Part("a restore", func(*testing.T) {
-		c.CtlFails([]string{"nothing was changed", "--accept-gap " + gap}, "backup", "restore", "--auto-approve")
-		c.Restore("--accept-gap", gap)
+		c.CtlOK("resume")
+		awaitBackupCount(c, 2)
+		c.CtlFails([]string{"nothing was changed", "--accept-gap " + gap}, "backup", "restore", "--backup", lost,
+			"--auto-approve")
+		c.Restore("--backup", lost, "--accept-gap", gap)
 		c.CheckValue("SELECT string_agg(name, ', ') FROM marks", "before the gap")
 		c.Until("the cluster is healthy again", func() bool { return c.Ctl("health").Code == 0 })
 	})
@@ -119,6 +123,7 @@ func TestAGapInTheArchiveMustBeAccepted(t *testing.T) {
 		}
 	})
 	c.Part("a missing pack is reported too", func(t *testing.T) {
+		c.CtlOK("pause")
 		removeFromRepository(t, dir, backupOf(c, lost).Objects[1].Name)
 		c.CtlOK("backup", "keep", lost, "--until", "2999-01-01") // any job causes another check
 		awaitUnhealthy(c, "could not be rebuilt", lost, "missing")

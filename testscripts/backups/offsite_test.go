@@ -91,6 +91,7 @@ func TestTheSecondRepositoryReplacesTheFirst(t *testing.T) {
 	outside := newOutside(t)
 	heir := newEmptyCluster(t, outside.addTo(withEmptyMain("offsite")))
 	c.Part("a gap in it is reported", func(t *testing.T) {
+		c.CtlOK("pause") // or ram would end the gap with a backup
 		removeFromRepository(t, object(segments[1]))
 		c.CtlFails([]string{id + " is intact", "lacks WAL file " + segments[1]}, "backup", "verify", "--repository", "offsite")
 		awaitUnhealthy(c, "could not be rebuilt from repository offsite", segments[1])

@@ -152,6 +152,7 @@ type UpgradeService interface {
 type BackupService interface {
 	Backups(ctx context.Context, repository string) ([]BackupInfo, error)
 	Backup(ctx context.Context, repository, id string) (BackupDetail, error)
+	Restorable(ctx context.Context, repository string) (Restorable, error)
 	Retention(ctx context.Context, r RetentionRequest) ([]RetainedBackup, error)
 	ClaimRepository(ctx context.Context, r ClaimRepositoryRequest) (ClaimRepositoryResponse, error)
 }

@@ -33,6 +33,8 @@ type VerifyBackupRequest struct {
 	Backup string `json:"backup"`
 	// Quick compares the stored objects with their checksums and restores nothing.
 	Quick bool `json:"quick,omitempty"`
+	// All also reads every backup and WAL file that the repository retains.
+	All bool `json:"all,omitempty"`
 	// Node is where the backup is restored. If it is empty, ram chooses a node.
 	Node string `json:"node,omitempty"`
 	By   string `json:"by,omitempty"`
@@ -135,11 +137,26 @@ type RecoveryRange struct {
 	// last WAL file was archived.
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"`
-	// Gap is the first missing WAL file, if later ones are in the repository.
+	// Gap is the missing or damaged WAL file at which the range ends.
 	Gap string `json:"gap,omitempty"`
 	// UntilNow is set if everything up to the present can be restored: the primary archives the rest
 	// of its WAL when it is stopped for the restore.
 	UntilNow bool `json:"until_now,omitempty"`
+}
+
+// Restorable describes what can be restored from repositories.
+type Restorable struct {
+	Periods []Period       `json:"periods"`
+	Damage  []state.Damage `json:"damage"`
+}
+
+// Period is a range that can be restored without a gap. A target time must precede Until, the last archived commit,
+// unless UntilNow is set.
+type Period struct {
+	RecoveryRange
+	Repository string `json:"repository"`
+	// Backup is the ID of the backup with which the period begins.
+	Backup string `json:"backup"`
 }
 
 // ClaimRepositoryRequest claims a repository for this cluster.

@@ -273,3 +273,7 @@ func backups(s BackupService, r *http.Request) ([]BackupInfo, error) {
 func backup(s BackupService, r *http.Request) (BackupDetail, error) {
 	return s.Backup(r.Context(), r.URL.Query().Get("repository"), r.PathValue("id"))
 }
+
+func restorable(s BackupService, r *http.Request) (Restorable, error) {
+	return s.Restorable(r.Context(), r.URL.Query().Get("repository"))
+}

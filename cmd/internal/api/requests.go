@@ -119,6 +119,11 @@ func (c *Client) Backups(ctx context.Context, repository string) ([]BackupInfo, 
 	return backupsRoute.call(ctx, c, url.Values{"repository": {repository}})
 }
 
+// Restorable returns the periods that can be restored from a repository. An empty name means all repositories.
+func (c *Client) Restorable(ctx context.Context, repository string) (Restorable, error) {
+	return restorableRoute.call(ctx, c, url.Values{"repository": {repository}})
+}
+
 // Backup returns one backup in detail. The id may be "latest".
 func (c *Client) Backup(ctx context.Context, repository, id string) (BackupDetail, error) {
 	return backupRoute.call(ctx, c, url.Values{"repository": {repository}}, url.PathEscape(id))

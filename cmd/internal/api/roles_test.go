@@ -40,7 +40,7 @@ var requestsBelowAdmin = map[string]string{
 	"/switchover":                      "to site !accept_data_loss !old_primary_stopped !force cold_cache at term",
 	"/switchover/cancel":               "",
 	"/backup":                          "schedule repository from name full backup_name node_id",
-	"/backup/verify":                   "repository backup quick node",
+	"/backup/verify":                   "repository backup quick all node",
 	"/backup/point":                    "name",
 }
 

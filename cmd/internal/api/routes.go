@@ -39,7 +39,8 @@ var Routes = []Route{
 	preflightRoute.route, failoverRoute.route, switchoverRoute.route, CancelSwitchoverRoute.route, TakeOverRoute.route,
 	decisionRoute.route,
 
-	backupsRoute.route, backupRoute.route, CreateBackupRoute.route, VerifyBackupRoute.route, DeleteBackupsRoute.route,
+	backupsRoute.route, backupRoute.route, restorableRoute.route,
+	CreateBackupRoute.route, VerifyBackupRoute.route, DeleteBackupsRoute.route,
 	KeepBackupRoute.route, RetentionRoute.route, RestorePointRoute.route, RestoreRoute.route, RetargetRestoreRoute.route,
 	CommitRestoreRoute.route, ExtractRoute.route, DeleteDumpRoute.route, ClaimRepositoryRoute.route, dumpRoute.route,
 }
@@ -411,6 +412,13 @@ var (
 		Query:   []string{"repository"},
 		Summary: "Return one backup with its recovery range.",
 		// The server lists the WAL since the backup, as for a restore.
+		wait: time.Minute,
+	})
+	restorableRoute = query(restorable, Route{
+		Path: "/backup/restorable", Role: Viewer, ServedBy: Leader, Internal: true,
+		Query:   []string{"repository"},
+		Summary: "List the periods that can be restored, and the damage that limits them.",
+		// The server lists the whole archive.
 		wait: time.Minute,
 	})
 	CreateBackupRoute = body(JobService.CreateBackup, Route{

@@ -36,6 +36,37 @@ func Backups(list []api.BackupInfo, style Style) string {
 	return table[backup]{style: style, columns: columns}.format(list)
 }
 
+// Restorable formats the periods that can be restored, and the damage that limits them.
+func Restorable(r api.Restorable, style Style) string {
+	var out strings.Builder
+	out.WriteString("\nRestorable\n")
+	if len(r.Periods) == 0 {
+		out.WriteString("  " + style.Bad("nothing") + "\n")
+	}
+	for _, p := range r.Periods {
+		text := "only the end of backup " + p.Backup
+		// Times are shown in whole seconds, which must lie within the period.
+		since := p.Since.Add(time.Second - 1).Truncate(time.Second)
+		if p.UntilNow {
+			text = "from " + style.stamp(since) + " to the present"
+		} else if p.Until.After(since) {
+			text = "from " + style.stamp(since) + " to " + style.stamp(p.Until)
+		}
+		fmt.Fprintf(&out, "  %s, on timeline %s%s", text, timelineText(p.Timeline), in(p.Repository))
+		if p.Gap != "" {
+			out.WriteString("; " + style.Bad("then a gap at WAL file "+oneLine(p.Gap)))
+		}
+		out.WriteString("\n")
+	}
+	if len(r.Damage) > 0 {
+		out.WriteString("\nDamage\n")
+	}
+	for _, d := range r.Damage {
+		out.WriteString("  " + style.Bad(oneLine(d.Reason)) + "\n")
+	}
+	return out.String()
+}
+
 func backupNote(b api.BackupInfo) cell {
 	switch {
 	case b.Unauthenticated:
@@ -207,7 +238,7 @@ func reachLines(r *api.RecoveryRange, style Style) []namedLine {
 	}
 	lines := []namedLine{{"restorable", RecoveryRange(*r, style)}}
 	if r.Gap != "" {
-		gap := "not to a later time, because WAL file " + oneLine(r.Gap) + " is missing, although later ones exist"
+		gap := "not to a later time, because WAL file " + oneLine(r.Gap) + " is missing or damaged"
 		lines = append(lines, namedLine{"", style.Bad(gap)})
 	}
 	return lines

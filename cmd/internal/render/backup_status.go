@@ -23,7 +23,7 @@ func statusBackups(out *strings.Builder, s *status.BackupStatus, style Style) {
 func statusBackupLines(s *status.BackupStatus, style Style) (lines []namedLine) {
 	line := func(name, text string) { lines = append(lines, namedLine{name, text}) }
 	line("last", lastBackup(s, style))
-	if s.Last != nil {
+	if s.Last != nil || len(s.Damage) > 0 {
 		line("verified", lastVerified(s, style))
 	}
 	if s.RecoveryTime > 0 {
@@ -73,6 +73,12 @@ func lastBackup(s *status.BackupStatus, style Style) string {
 }
 
 func lastVerified(s *status.BackupStatus, style Style) string {
+	if len(s.Damage) > 0 {
+		return style.Bad("DAMAGED") + ": ramctrl backup list shows what can be restored"
+	}
+	if !s.VerificationFailed.IsZero() {
+		return style.Bad("FAILED "+style.ago(s.VerificationFailed)) + ": ramctrl operation list"
+	}
 	if s.LastVerified.IsZero() {
 		return style.Notice("never") + ": ramctrl backup verify"
 	}

@@ -85,7 +85,7 @@ func TestBackupShowsVerificationAndRestorableTimes(t *testing.T) {
   added       400 MB, a full backup
   verified    2026-11-22 13:00:00 (1h ago): restored on c to 0/5000100 in 12s, 153600 page checksums verified, 41 indexes verified
   restorable  from 2026-11-22 12:00:00 (0/5000100) to about 2026-11-22 13:40:00 (0/7000000), timeline 3
-              not to a later time, because WAL file 000000030000000000000009 is missing, although later ones exist
+              not to a later time, because WAL file 000000030000000000000009 is missing or damaged
 
   OBJECT                                                   SIZE  IN REPO  SHA-256
   backups/20261122T115930Z-daily/part-00001.tar.zst.age  1.2 GB   400 MB  ab12

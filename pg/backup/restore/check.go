@@ -2,6 +2,7 @@ package restore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -73,20 +74,37 @@ func CheckKey(ctx context.Context, r *backup.Repository, id string) error {
 	return err
 }
 
-// CheckListed verifies that the repository lists all packs of a backup with their original sizes. It reads none of
-// them. It returns backup.ErrDamaged for the first that differs, and otherwise the errors of the repository.
-func CheckListed(ctx context.Context, r *backup.Repository, e backup.Entry) error {
-	list, err := r.Packs(ctx, e)
-	if err != nil {
-		return fmt.Errorf("backup %s: %w", e.ID, err)
+// MarkIncomplete gives a failed Verification to each of the entries whose objects the repository does not list with their
+// original sizes. It neither reads those objects nor stores the result. It returns an error if the repository is
+// unavailable.
+func MarkIncomplete(ctx context.Context, r *backup.Repository, entries []backup.Entry) error {
+	if len(entries) == 0 {
+		return nil
 	}
-	inventory, err := r.Inventory(ctx)
-	if err != nil {
-		return err
+	sizes := map[string]int64{}
+	for _, prefix := range []string{"backups/", "data/"} {
+		objects, err := r.List(ctx, prefix)
+		if err != nil {
+			return err
+		}
+		for _, o := range objects {
+			sizes[o.Stored] = o.Size
+		}
 	}
-	for _, p := range list.Packs {
-		if !inventory.Complete(p) {
-			return fmt.Errorf("backup %s is %w: pack %s is missing or incomplete", e.ID, backup.ErrDamaged, p.Name())
+	for i, e := range entries {
+		if e.PackCount == 0 || e.Unauthenticated || e.RestoreError() != "" {
+			continue
+		}
+		objects, err := r.BackupObjects(ctx, e)
+		for _, o := range objects {
+			if sizes[o.Object] != o.Size {
+				err = fmt.Errorf("object %s: %w: it is missing or incomplete", o.Object, backup.ErrDamaged)
+			}
+		}
+		if errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrUnauthenticated) {
+			entries[i].Verification = &backup.Verification{Fault: backup.FaultObjects, Error: err.Error()}
+		} else if err != nil && !errors.Is(err, backup.ErrFormat) {
+			return err
 		}
 	}
 	return nil

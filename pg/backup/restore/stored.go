@@ -85,7 +85,9 @@ func checkStored(
 		return err
 	}
 	objects, err := r.BackupObjects(ctx, e)
-	if err != nil {
+	if errors.Is(err, backup.ErrDamaged) {
+		return &DamageError{First: err} // no other backup shares the list of packs
+	} else if err != nil {
 		return err
 	}
 	var total int64
@@ -100,7 +102,7 @@ func checkStored(
 	group.SetLimit(workers)
 	for i, object := range objects {
 		group.Go(func() error {
-			err := checkObject(ctx, r, object, &done)
+			err := CheckObject(ctx, r, object, func(n int) { done.Add(int64(n)) })
 			// Damage does not stop the check, so that all damaged objects are reported.
 			if errors.Is(err, backup.ErrDamaged) {
 				faults[i], err = err, nil
@@ -123,8 +125,9 @@ func checkStored(
 	return damage
 }
 
-func checkObject(ctx context.Context, r *backup.Repository, expected backup.Stored, done *atomic.Int64) error {
-	found, err := r.Describe(ctx, expected.Object, func(n int) { done.Add(int64(n)) })
+// CheckObject returns backup.ErrDamaged if an object is missing or modified. progress is as in backup.Repository.Describe.
+func CheckObject(ctx context.Context, r *backup.Repository, expected backup.Stored, progress func(n int)) error {
+	found, err := r.Describe(ctx, expected.Object, progress)
 	switch {
 	case errors.Is(err, backup.ErrNotFound):
 		return fmt.Errorf("%w: %w", backup.ErrDamaged, err)

@@ -116,3 +116,25 @@ func localHistory(as sysuser.User, dir string, t pg.Timeline) (pg.TimelineHistor
 	}
 	return pg.ParseTimelineHistory(t, text)
 }
+
+// RepairHistory stores a history file from dir, the pg_wal of a server in this cluster, unless the repository has a
+// readable one. It does nothing for any other kind of file, or if the server lacks that history.
+func RepairHistory(ctx context.Context, r *backup.Repository, as sysuser.User, dir, file string) error {
+	name, err := pg.ParseWALFile(file)
+	if err != nil || name.Kind != pg.TimelineHistoryFile {
+		return nil
+	}
+	f, err := as.OpenRegular(filepath.Join(dir, file))
+	if err != nil {
+		return nil
+	}
+	text, err := historyText(file, f)
+	if _, known, _ := ParseClusterHistory(name.Timeline, text); err != nil || !known {
+		return err
+	}
+	if _, err := readHistory(ctx, r, historyPrefix+file); !IsUnusable(err) {
+		return err
+	}
+	_, err = r.Write(ctx, historyPrefix+file, []byte(text), backup.CreateOptions{})
+	return err
+}

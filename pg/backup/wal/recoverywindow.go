@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -26,6 +27,8 @@ type RecoveryWindow struct {
 	// Gaps are the missing files after To, in order: segments that are followed by existing ones or by the start of
 	// Timeline, and the history file of a later timeline that has segments.
 	Gaps []Gap
+	// damage, if not nil, is the reason why the first gap is one although the repository has that segment.
+	damage error
 
 	// The segments with the numbers first to end-1 are reachable.
 	listing    listing
@@ -100,8 +103,12 @@ func (w RecoveryWindow) CheckGaps(accepted string) error {
 	if !w.Until.IsZero() {
 		since = "about " + w.Until.UTC().Format(time.RFC3339)
 	}
-	return fmt.Errorf("the archive has a gap: it lacks WAL file %s, so recovery would end at LSN %s and lose all "+
-		"commits after %s; put the missing WAL back into the repository", w.Gaps[0], w.To, since)
+	cause := "it lacks WAL file " + w.Gaps[0].String()
+	if w.damage != nil {
+		cause = w.damage.Error()
+	}
+	return fmt.Errorf("the archive has a gap: %s, so recovery would end at LSN %s and lose all "+
+		"commits after %s; put the missing WAL back into the repository", cause, w.To, since)
 }
 
 // FirstMissing returns the name of the file that would extend the window.
@@ -122,7 +129,7 @@ const gapTimeout = 10 * time.Second
 func AwaitUploads(
 	ctx context.Context, r *backup.Repository, e backup.Entry, w RecoveryWindow, accepted string,
 ) (_ RecoveryWindow, err error) {
-	if w.CheckGaps(accepted) == nil {
+	if w.CheckGaps(accepted) == nil || w.damage != nil {
 		return w, nil
 	}
 	last := w.Gaps[len(w.Gaps)-1].Last
@@ -132,6 +139,9 @@ func AwaitUploads(
 		}
 		if w, err = FindRecoveryWindow(ctx, r, e); err != nil {
 			return w, err
+		}
+		if w.damage != nil {
+			break
 		}
 		if len(w.Gaps) == 0 || w.Gaps[0].First > last { // along a history, names sort in the order of recovery
 			w.Gaps = nil
@@ -156,10 +166,59 @@ func FindRecoveryWindowOn(ctx context.Context, r *backup.Repository, e backup.En
 			"because its catalog entry is damaged", e.ID)
 	}
 	window, err := readRecoveryWindow(ctx, r, e, t)
+	if err == nil {
+		err = window.endAtDamage(ctx, r, e.SystemID)
+	}
 	if err != nil {
 		return RecoveryWindow{}, fmt.Errorf("recovery window of backup %s: %w", e.ID, err)
 	}
 	return window, nil
+}
+
+// endAtDamage ends the window at the first segment that a verification has found damaged. It reads that segment again,
+// because no cluster may be left to verify a repair.
+func (w *RecoveryWindow) endAtDamage(ctx context.Context, r *backup.Repository, id pg.SystemID) error {
+	audit, err := r.Audit(ctx)
+	if err != nil {
+		return err
+	}
+	for _, number := range w.damagedSegments(audit) {
+		file := w.listing.file(number)
+		if err := checkStoredSegment(ctx, r, file, id); IsUnusable(err) {
+			w.endBefore(number, file)
+			w.damage = err
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// damagedSegments returns the sorted numbers of the segments in the window that an audit lists.
+func (w RecoveryWindow) damagedSegments(audit backup.Audit) (numbers []uint64) {
+	for file := range audit.Damaged {
+		f, _ := pg.ParseWALFile(file)
+		if n := f.Number(w.listing.size); n >= w.first && n < w.end && w.listing.file(n) == file {
+			numbers = append(numbers, n)
+		}
+	}
+	slices.Sort(numbers)
+	return numbers
+}
+
+// endBefore ends the window before the segment with a number. gap is the file that causes this, or empty.
+func (w *RecoveryWindow) endBefore(number uint64, gap string) {
+	w.end = number
+	w.To, w.Until = w.From, time.Time{}
+	if w.first < w.end {
+		last := w.listing.segment(w.end - 1)
+		w.To, w.Until = last.end, last.at
+	}
+	w.Gaps = nil
+	if gap != "" {
+		w.Gaps = []Gap{{gap, gap}}
+	}
 }
 
 // maxForged limits the number of forged segments that are skipped at the end of the archive.

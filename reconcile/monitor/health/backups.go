@@ -13,6 +13,9 @@ import (
 // BackupUnusable is a repository whose newest backup cannot be restored. Its subject is the repository.
 const BackupUnusable state.ConditionCode = "backup_unusable"
 
+// backupInvalid is known damage in a repository. It can last for weeks, and explains no other condition.
+const backupInvalid state.ConditionCode = "backup_invalid"
+
 var backupRules = []rule{
 	{
 		code:      BackupUnusable,
@@ -30,9 +33,9 @@ var backupRules = []rule{
 	},
 	{
 		code:    "backup_failed",
-		meaning: "The latest backup or verification of a schedule has failed.",
+		meaning: "The latest backup or verification of a schedule, or the latest verification on request, has failed.",
 		remedy: "Remove the cause, and run `ramctrl backup create` or `ramctrl backup verify`. The condition ends " +
-			"when the schedule next succeeds.",
+			"when that job next succeeds.",
 		onCluster: checkFailedJobs, kind: state.EventJob, logged: true,
 	},
 	{
@@ -48,10 +51,12 @@ var backupRules = []rule{
 		onCluster: checkDelays, kind: state.EventJob,
 	},
 	{
-		code:      "backup_invalid",
-		meaning:   "A verification has found that a backup cannot be restored.",
-		remedy:    "Take and verify a new backup, and then delete the invalid one.",
-		onCluster: eachCatalog(checkInvalidBackups), kind: state.EventJob,
+		code: backupInvalid,
+		meaning: "A retained backup or WAL file is [missing or damaged](backups.md#incomplete-repositories), so some " +
+			"moments may not be restorable. A new backup does not end the condition.",
+		remedy: "See `ramctrl backup list`. Put the object back and run `ramctrl backup verify --all`, or delete the " +
+			"backups that need it, or let them expire.",
+		onCluster: checkDamage, reason: state.CodeBackupUnusable, kind: state.EventJob,
 	},
 	{
 		code:    "database_damaged",
@@ -140,7 +145,8 @@ func lastScheduled(rec *state.Record, kind state.JobKind, block string) state.Op
 }
 
 // checkFailedJobs reports each schedule whose latest backup or verification has failed. If there is none, it also
-// reports a failure of the backup that follows an upgrade or a restore.
+// reports a failure of the backup that follows an upgrade, a restore or damage. A verification on request counts until
+// the next one.
 func checkFailedJobs(c *cluster) (found List) {
 	check := func(subject string, o state.Operation) {
 		if o.Outcome == state.OutcomeFailed {
@@ -154,11 +160,13 @@ func checkFailedJobs(c *cluster) (found List) {
 			check("verify "+b.Name, lastScheduled(c.rec, state.JobVerify, b.Name))
 		}
 	}
-	// The backup after an upgrade or a restore need not belong to a schedule.
 	last, ok := c.rec.LastJobOf(func(o state.Operation) bool { return o.Job.Kind == state.JobBackup })
-	isReplacement := ok && (last.Job.By == backups.ByUpgrade || last.Job.By == backups.ByRestore)
-	if isReplacement && len(found) == 0 {
+	if ok && backups.IsReplacement(last.Job) && len(found) == 0 {
 		check("", last)
+	}
+	if last, failed := backups.FailedVerification(c.rec); failed && last.Job.Schedule == "" {
+		found = append(found, warning("the latest verification failed: "+last.Message,
+			"remove the cause, and run ramctrl backup verify").about("verify")...)
 	}
 	return found
 }
@@ -189,12 +197,23 @@ func eachCatalog(check func(repository string, list []state.CatalogBackup) List)
 	}
 }
 
-func checkInvalidBackups(_ string, list []state.CatalogBackup) (found List) {
-	for _, b := range list {
-		if b.Invalid != "" && !b.Unauthenticated {
-			found = append(found, warning("backup "+b.ID+" cannot be restored: "+b.Invalid,
-				"repair it and verify it again, or delete it once a newer backup has been verified")...)
+// checkDamage reports each damaged repository once, with its gravest damage.
+func checkDamage(c *cluster) (found List) {
+	for _, r := range c.rec.Spec.Repositories {
+		damage := backups.DamageOf(c.rec, r.Name)
+		if len(damage) == 0 {
+			continue
 		}
+		severity, gravest := state.Warning, damage[0]
+		if i := slices.IndexFunc(damage, func(d state.Damage) bool { return !d.Minor }); i >= 0 {
+			severity, gravest = state.Failure, damage[i]
+		}
+		message := fmt.Sprintf("repository %s is damaged: %s", r.Name, gravest.Reason)
+		if len(damage) > 1 {
+			message += fmt.Sprintf(" (and %d more)", len(damage)-1)
+		}
+		found = append(found, condition(severity, message, "see ramctrl backup list; repair it and run ramctrl backup "+
+			"verify --all, or delete the backups that need it").about(r.Name)...)
 	}
 	return found
 }

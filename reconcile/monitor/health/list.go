@@ -44,6 +44,11 @@ func (l List) Errors() List {
 	return l.filter(func(c state.Condition) bool { return c.Severity == state.Failure })
 }
 
+// possibleCauses returns the errors that can explain another condition.
+func (l List) possibleCauses() List {
+	return l.Errors().filter(func(c state.Condition) bool { return c.Code != backupInvalid })
+}
+
 // Warnings returns the other conditions, except for the known defects, which almost every release has.
 func (l List) Warnings() List {
 	return l.filter(func(c state.Condition) bool { return c.Severity != state.Failure && c.Code != KnownDefects })

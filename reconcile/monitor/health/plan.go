@@ -90,7 +90,7 @@ var planRules = []rule{
 		meaning:   "The cluster differs from its spec for no other known reason.",
 		remedy:    "`ramctrl plan` shows the remaining steps, and what each waits for.",
 		onCluster: checkConvergence, reason: state.CodeNotConverged, delay: longDelay,
-		uncertain: func(n node) bool { return len(n.found.Errors()) > 0 }, // any other error replaces it
+		uncertain: func(n node) bool { return len(n.found.possibleCauses()) > 0 }, // any other error replaces it
 	},
 }
 
@@ -196,7 +196,7 @@ func checkRun(c *cluster) List {
 }
 
 func checkConvergence(c *cluster) List {
-	if c.isIdle() || len(c.found.Errors()) > 0 {
+	if c.isIdle() || len(c.found.possibleCauses()) > 0 {
 		return nil
 	}
 	return failure("the cluster does not match its spec", "see ramctrl plan")

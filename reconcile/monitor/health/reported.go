@@ -22,6 +22,12 @@ var reportedRules = []rule{
 			"[object store](../object-stores.md).",
 	},
 	{
+		code:    state.WALUnread,
+		meaning: "A node with a nearly full disk has released WAL without reading it back from the archive.",
+		remedy:  "Free some space, and run `ramctrl backup verify --all`.",
+		kind:    state.EventArchive,
+	},
+	{
 		code: state.PoolerIgnoresHBA,
 		meaning: "After an upgrade of ram, the poolers [do not enforce `hba` yet](clients.md#authentication). It is " +
 			"a notice unless that would lock out a recent client.",

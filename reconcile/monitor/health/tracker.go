@@ -113,7 +113,7 @@ func (e *episode) advance(c *cluster, work *plannedWork, found state.Condition, 
 func (l List) explains(symptom state.Condition, since time.Time) bool {
 	// Earlier refers to the order of the list, which is that of the rules. The symptom itself is in the list too.
 	isEarlier := true
-	for _, other := range l.Errors() {
+	for _, other := range l.possibleCauses() {
 		if other.ID() == symptom.ID() {
 			isEarlier = false
 		}

@@ -16,6 +16,10 @@ type BackupStatus struct {
 	Last         *state.CatalogBackup `json:"last,omitempty"`
 	LastVerified time.Time            `json:"last_verified,omitzero"`
 	Count        int                  `json:"count"`
+	// VerificationFailed is the end of the latest verification, scheduled or not, if it failed; otherwise zero.
+	VerificationFailed time.Time `json:"verification_failed,omitzero"`
+	// Damage lists the known damage in all repositories.
+	Damage []state.Damage `json:"damage,omitempty"`
 	// RecoveryTime estimates the duration of a restore to the present; zero until a backup has been verified.
 	RecoveryTime time.Duration `json:"recovery_time_ns,omitempty"`
 	// Next lists the next run of each schedule, in the order of the spec.
@@ -55,6 +59,7 @@ func backupStatus(rec *state.Record, obs state.Observed, conditions health.List)
 	}
 	s := &BackupStatus{Archive: obs.Nodes[rec.Primary].Report.Archive}
 	for _, r := range rec.Spec.Repositories {
+		s.Damage = append(s.Damage, backups.DamageOf(rec, r.Name)...)
 		for _, b := range rec.Catalogs[r.Name].Backups {
 			s.Count++
 			if b.Useful() && (s.Last == nil || b.Finished.After(s.Last.Finished)) {
@@ -75,18 +80,21 @@ func backupStatus(rec *state.Record, obs state.Observed, conditions health.List)
 		// Another tool also receives the WAL. ram's backups cannot replace that tool while they have a problem.
 		s.Coverage = new(backups.CoverageOf(rec.Spec, rec.Catalogs[rec.Spec.Archive.Repository].Backups, obs.Now))
 		unusable := conditions.Select(health.BackupUnusable).Errors()
-		hasProblem := s.Rebuild != nil || len(unusable) > 0 || state.ArchiveProblem(s.Archive) != ""
+		hasProblem := s.Rebuild != nil || len(s.Damage) > 0 || len(unusable) > 0 || state.ArchiveProblem(s.Archive) != ""
 		if s.Coverage.Missing == "" && hasProblem {
 			s.Coverage.Missing = "the backups or the archive have a problem: see ramctrl health"
 		}
 	}
-	s.RecoveryTime = backups.RecoveryTimeToPresent(rec, obs)
+	if s.Rebuild == nil || s.Rebuild.NoBackup || s.Rebuild.Copy != "" {
+		s.RecoveryTime = backups.RecoveryTimeToPresent(rec, obs)
+	}
+	if last, failed := backups.FailedVerification(rec); failed {
+		s.VerificationFailed = last.Finished
+	}
 	s.Next = upcoming(rec, obs.Now)
 	scheduled := func(o state.Operation) bool {
 		job := o.Job
-		// The backup after an upgrade or a restore starts automatically too, but need not belong to a schedule.
-		isReplacement := job.By == backups.ByUpgrade || job.By == backups.ByRestore
-		return isReplacement || (job.Schedule != "" && job.Kind != state.JobPrune)
+		return backups.IsReplacement(job) || (job.Schedule != "" && job.Kind != state.JobPrune)
 	}
 	if last, ok := rec.LastJobOf(scheduled); ok && last.Outcome == state.OutcomeFailed {
 		s.Failed = &last

@@ -59,6 +59,19 @@ func TestBackupList(t *testing.T) {
 	}
 }
 
+func TestBackupListShowsOnlyWholeSecondsThatCanBeRestored(t *testing.T) {
+	f := newCluster(t)
+	f.Always("GET /backups", twoBackups())
+	since := time.Date(2027, 1, 1, 2, 0, 0, 5e8, time.UTC)
+	f.Always("GET /backup/restorable", api.Restorable{Periods: []api.Period{
+		{RecoveryRange: api.RecoveryRange{Since: since, Until: since.Add(time.Minute), Timeline: 1, Gap: "X"}},
+	}})
+	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "backup", "list")
+	if !strings.Contains(got.Stdout, ":00:01 to ") || !strings.Contains(got.Stdout, ":01:00, on timeline 1; then a gap") {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestWithoutARepositoryTheHintIsToAddOne(t *testing.T) {
 	f := newCluster(t)
 	f.Always("GET /backups", []api.BackupInfo{})

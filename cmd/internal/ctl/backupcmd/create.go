@@ -78,6 +78,10 @@ With --quick, only the checksums of the stored data and the backup's map of file
 are verified. This detects corruption in the repository, but does not prove that
 the backup can be restored.
 
+With --all, every backup and WAL file that the repository retains is read too,
+and any damage fails the verification. Scheduled verifications read them in
+turns.
+
 Ctrl-C stops the progress display but does not cancel the job. The exit code is
 1 if verification fails.`,
 		Example: `  ramctrl backup verify
@@ -87,6 +91,7 @@ Ctrl-C stops the progress display but does not cancel the job. The exit code is
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, names.BackupIDsOrLatest),
 	}
 	f.Add(cmd)
+	cmd.Flags().BoolVar(&r.All, "all", false, "also read everything that the repository retains")
 	cmd.Flags().BoolVar(&r.Quick, "quick", false, "only verify the stored data, without restoring it")
 	cmd.Flags().StringVar(&r.Node, "node", "", "`NODE` to restore on (default: any with enough space, preferably a standby)")
 	names.AddRepositoryFlag(a.App, cmd, &r.Repository)

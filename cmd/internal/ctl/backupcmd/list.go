@@ -19,7 +19,11 @@ func (a app) listCommand() *cobra.Command {
 		Short: "List backups",
 		Long: `List the backups in all repositories, oldest first. VERIFIED shows when a backup
 was last restored successfully. A backup that cannot be restored is marked as
-broken, with the reason.`,
+broken, with the reason.
+
+The periods to which the cluster can be restored follow, with any known damage.
+Missing files are always shown, and damaged ones once a verification has read
+them.`,
 		Example: `  ramctrl backup list
   ramctrl backup list -o json | jq -r '.backups[-1].id'`,
 		Args: cobra.NoArgs,
@@ -41,7 +45,16 @@ func (a app) backups(ctx context.Context, client *api.Client, repository string)
 	if len(list) == 0 {
 		return a.Show(out, explainNoBackups(ctx, client))
 	}
-	return a.Show(out, render.Backups(list, a.Style()))
+	text := render.Backups(list, a.Style())
+	restorable, err := client.Restorable(ctx, repository)
+	if err != nil {
+		// An older ramd lacks the route, and the list is useful without it.
+		a.Warn("Warning: the restorable periods are unknown: %v", err)
+		return a.Show(out, text)
+	}
+	out["periods"] = restorable.Periods
+	out["damage"] = restorable.Damage
+	return a.Show(out, text+render.Restorable(restorable, a.Style()))
 }
 
 // explainNoBackups returns a line with the reason for an empty list, and the next step. If the spec cannot be fetched,

@@ -108,6 +108,6 @@ func (a *App) Show(v any, text string) error {
 
 // List returns the JSON document of a command that prints one list: an object with the format, and with items under
 // key. A nil list is encoded as [].
-func List[T any](key string, items []T) any {
+func List[T any](key string, items []T) map[string]any {
 	return map[string]any{"format": OutputFormat, key: append([]T{}, items...)}
 }

@@ -1,7 +1,6 @@
 package backupcheck
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +43,7 @@ type Checker struct {
 	mu              sync.Mutex // guards the fields below
 	unusableBackups map[string]state.UnusableBackup
 	rebuildProblem  *state.RebuildProblem
+	surveys         map[string]state.Survey
 }
 
 // New returns a Checker, which has no results until Run runs.
@@ -53,23 +53,14 @@ func New(env local.Environment, server *local.Server, latest *local.Latest) *Che
 
 // Run checks, until ctx is done, that this node can still read the newest backup in each repository. A changed key
 // would otherwise go unnoticed until a restore. It reads a few kilobytes after each change and every hour. It also
-// runs checkRebuild and checkCopies. It always returns nil.
+// runs surveyAll. It always returns nil.
 func (b *Checker) Run(ctx context.Context) error {
 	// The cluster state may be outdated just after ramd has started.
 	b.env.CatchUp.Wait(ctx)
 	tried := map[string]backupCheck{}
-	var rebuild rebuildCheck
-	copies := map[string]rebuildCheck{}
+	results := map[string]surveyed{}
 	for clock.Sleep(ctx, pollInterval) {
-		rebuild = b.checkRebuild(ctx, rebuild)
-		problem := rebuild.problem
-		// Only one problem is reported. That of a copy takes precedence only over the wait for the first backup.
-		if problem == nil || problem.NoBackup {
-			problem = cmp.Or(b.checkCopies(ctx, copies), problem)
-		}
-		b.mu.Lock()
-		b.rebuildProblem = problem
-		b.mu.Unlock()
+		b.surveyAll(ctx, results)
 		rec := b.env.Record()
 		if rec.Spec == nil || rec.LockedBy(state.LockCatalog) != nil {
 			continue // a job may add or delete backups
@@ -98,6 +89,7 @@ func (b *Checker) AddToReport(r *state.Report) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r.UnusableBackups, r.Rebuild = b.unusableBackups, b.rebuildProblem
+	r.Surveys = b.surveys
 	// A cluster that was created from a backup suspends its archive_command, endpoint and notifications until an
 	// operator ends that isolation.
 	if rec := b.env.Record(); rec.UnconfirmedCopy && rec.Primary == b.env.Node && state.ActsOnOutside(rec.Spec) {

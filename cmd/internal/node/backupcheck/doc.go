@@ -1,3 +1,3 @@
-// Package backupcheck periodically checks that this node can read the newest backups and, on the primary, that the
-// cluster could be rebuilt from its archive. Unlike a verification job, it restores nothing.
+// Package backupcheck periodically checks that this node can read the newest backups and, on the primary, surveys
+// what can be restored from each repository. Unlike a verification job, it restores nothing.
 package backupcheck

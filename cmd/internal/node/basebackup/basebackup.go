@@ -29,6 +29,8 @@ type Request struct {
 	Server *instance.Instance
 	// Primary is the address of the primary if the server is a standby, and otherwise nil.
 	Primary pg.Conninfo
+	// Earliest is the lowest position at which the backup of a standby may begin. It may be zero.
+	Earliest pg.LSN
 	// Name is the last part of the backup's ID.
 	Name string
 	// Existing lists the backups in the repository, oldest first.
@@ -82,9 +84,8 @@ const checkpointTimeout = time.Minute
 func (r *Request) prepare(ctx context.Context) (fallback string, err error) {
 	server := r.Server.Replication
 	if r.Primary != nil {
-		// A standby's backup begins at its last restartpoint, which must be on the current timeline. Zero requires no
-		// minimum position.
-		if err := server.AwaitRestartpoint(ctx, r.Primary, 0); err != nil {
+		// A standby's backup begins at its last restartpoint, which must be on the current timeline.
+		if err := server.AwaitRestartpoint(ctx, r.Primary, r.Earliest); err != nil {
 			return "", err
 		}
 	}

@@ -189,6 +189,11 @@ func (r Runner) backUp(ctx context.Context, job state.Job, progress Progress) (s
 	if err := wal.AuthenticateHistories(ctx, repository, user, r.server.WALDir()); err != nil {
 		return result, fmt.Errorf("timeline history files in the repository: %w", err)
 	}
+	for _, d := range r.env.Record().Surveys[job.Repository].Damage {
+		if err := wal.RepairHistory(ctx, repository, user, r.server.WALDir(), d.Object); err != nil {
+			return result, fmt.Errorf("store %s again: %w", d.Object, err)
+		}
+	}
 	entry, exists := backupOfJob(backups, r.env.Repositories.Owner().ClusterID, job)
 	taken := basebackup.Result{Entry: entry}
 	if !exists {
@@ -294,6 +299,10 @@ func (r Runner) takeBackup(
 	}
 	if a := r.latest.Assignment(); a.Role() == state.RoleStandby && a.Upstream() != nil {
 		request.Primary = r.env.PrimaryConninfo(a)
+	}
+	if rec.Surveys[job.Repository].NeedsBackup {
+		// The backup of an idle standby could otherwise end within the damaged WAL.
+		request.Earliest = r.latest.Observation().Server.LSN
 	}
 	return request.Take(ctx)
 }

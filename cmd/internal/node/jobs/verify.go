@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 )
 
 // verify restores a backup into a temporary directory and checks the result. A quick job only reads the stored files.
+// It then reads other objects as the job requests, and reports all damage in the repository.
 func (r Runner) verify(ctx context.Context, job state.Job, progress Progress) (state.JobResult, error) {
 	result := state.JobResult{Backup: job.Backup}
 	open := r.env.Repositories.OpenForWriting
@@ -32,13 +34,37 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress Progress) (s
 	if repository, err = repositories.Locate(ctx, repository, job.Backup); err != nil {
 		return result, err
 	}
-	entry, err := repository.Backup(ctx, job.Backup)
-	if err != nil {
-		return result, err
+	entry, fault := repository.Backup(ctx, job.Backup)
+	switch {
+	case fault != nil:
+	case job.Quick:
+		result, fault = r.checkStored(ctx, repository, entry, progress)
+	default:
+		result, fault = r.testRestore(ctx, job, repository, entry, progress)
 	}
-	if job.Quick {
-		return r.checkStored(ctx, repository, entry, progress)
+	if ctx.Err() != nil || errors.Is(fault, backup.ErrUnavailable) {
+		return result, cmp.Or(fault, ctx.Err())
 	}
+	var suspect pg.LSN
+	if errors.Is(fault, errArchive) {
+		suspect = entry.StopLSN
+	}
+	unread := r.readRetained(ctx, job, repository, suspect, &result, progress)
+	if unread != nil {
+		ctx = backup.WithoutRetry(ctx) // an outage has already been awaited
+	}
+	damage := r.addSurvey(ctx, job, repository, &result)
+	return result, cmp.Or(fault, unread, damage)
+}
+
+// errArchive marks the failure of a verification that is no fault of the backup.
+var errArchive = errors.New("its recovery with the archived WAL fails")
+
+// testRestore restores a backup, checks it, and stores the result unless that is inconclusive.
+func (r Runner) testRestore(
+	ctx context.Context, job state.Job, repository *backup.Repository, entry backup.Entry, progress Progress,
+) (state.JobResult, error) {
+	result := state.JobResult{Backup: entry.ID}
 	started := time.Now()
 	test := restoreTest{Runner: r, repository: repository, name: job.Repository, entry: entry, progress: progress}
 	checked, err := test.run(ctx)
@@ -59,6 +85,11 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress Progress) (s
 	if ctx.Err() != nil || hostFailed {
 		// The attempt shows nothing about the backup, so no result is stored.
 		return result, err
+	}
+	if err == nil && test.walErr != nil {
+		// The verification has not passed, so no success is stored.
+		return result, fmt.Errorf("backup %s is intact, but %w: %w; a new backup does not need that WAL", entry.ID,
+			errArchive, test.walErr)
 	}
 	if errors.Is(err, backup.ErrDamaged) {
 		// The restore stopped at the first damaged object. Find all of them, because other backups may share them.
@@ -81,14 +112,7 @@ func (r Runner) verify(ctx context.Context, job state.Job, progress Progress) (s
 	if fault == backup.FaultDatabase {
 		err = fmt.Errorf("%w. The backup can be restored; %s", err, state.RepairDatabase)
 	}
-	if err != nil {
-		return result, err
-	}
-	if test.walErr != nil {
-		return result, fmt.Errorf("backup %s is intact, but its recovery with the archived WAL fails: %w; "+
-			"a new backup does not need that WAL", entry.ID, test.walErr)
-	}
-	return result, nil
+	return result, err
 }
 
 // compareWithServer compares a sample of an incremental backup with this node's data, and returns the sample's size in
@@ -164,12 +188,7 @@ func (r Runner) saveVerification(
 	if fault != nil {
 		v.Error = fault.Error()
 	}
-	if err := repository.SaveVerification(ctx, result.Backup, v); err != nil {
-		return result, errors.Join(fault, err)
-	}
-	catalog, err := repositories.CatalogOf(ctx, repository)
-	result.Catalog = catalog
-	return result, errors.Join(fault, err)
+	return result, errors.Join(fault, repository.SaveVerification(ctx, result.Backup, v))
 }
 
 // isBackupFault reports whether an error is caused by the backup rather than by the host that restores it.

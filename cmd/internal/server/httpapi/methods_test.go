@@ -218,6 +218,10 @@ func (m *methods) KeepBackup(_ context.Context, _ api.KeepBackupRequest) (api.Op
 	return record[api.OperationResponse](m, "KeepBackup")
 }
 
+func (m *methods) Restorable(_ context.Context, _ string) (api.Restorable, error) {
+	return record[api.Restorable](m, "Restorable")
+}
+
 func (m *methods) Retention(_ context.Context, _ api.RetentionRequest) ([]api.RetainedBackup, error) {
 	return record[[]api.RetainedBackup](m, "Retention")
 }

@@ -31,15 +31,8 @@ type BackupService struct {
 
 // Backups implements api.BackupService. If name is empty, it lists the backups in all repositories of the spec.
 func (s *BackupService) Backups(ctx context.Context, name string) ([]api.BackupInfo, error) {
-	names := []string{name}
-	if c := s.store.Record().Spec; name == "" {
-		names = nil
-		for _, r := range cmp.Or(c, &spec.Cluster{}).Repositories {
-			names = append(names, r.Name)
-		}
-	}
 	list := []api.BackupInfo{}
-	for _, name := range names {
+	for _, name := range s.repositoryNames(name) {
 		found, err := s.backupsIn(ctx, name)
 		if err != nil {
 			return nil, err
@@ -48,6 +41,17 @@ func (s *BackupService) Backups(ctx context.Context, name string) ([]api.BackupI
 	}
 	slices.SortStableFunc(list, func(a, b api.BackupInfo) int { return a.Started.Compare(b.Started) })
 	return list, nil
+}
+
+// repositoryNames returns name, or the names of all repositories if it is empty.
+func (s *BackupService) repositoryNames(name string) (names []string) {
+	if name != "" {
+		return []string{name}
+	}
+	for _, r := range cmp.Or(s.store.Record().Spec, &spec.Cluster{}).Repositories {
+		names = append(names, r.Name)
+	}
+	return names
 }
 
 func (s *BackupService) backupsIn(ctx context.Context, name string) ([]api.BackupInfo, error) {
@@ -105,7 +109,7 @@ func (s *BackupService) Backup(ctx context.Context, name, id string) (api.Backup
 		detail.Range = recoveryRange(entry, window)
 		// The range extends to the present if its WAL has no gap, leads to the cluster's current timeline, and the
 		// primary can archive the rest.
-		isUnbroken := err == nil && detail.Range.Gap == ""
+		isUnbroken := err == nil && detail.Invalid == "" && detail.Range.Gap == ""
 		leadsToPrimary := entry.SystemID == rec.SystemID && history.ReachableFrom(entry.Timeline, entry.StopLSN)
 		if isUnbroken && leadsToPrimary {
 			detail.Range.UntilNow = archives && archiveProblem(archive, window, entry.SegmentSize) == ""

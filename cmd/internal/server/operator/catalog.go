@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -107,6 +108,9 @@ func (c *catalog) chooseBackup(
 	entries, err := c.repositories.Backups(ctx, repository.name, repository.Repository)
 	if err != nil {
 		return chosenBackup{}, err
+	}
+	if err := restore.MarkIncomplete(ctx, repository.Repository, entries); err != nil {
+		return chosenBackup{}, unavailable(err)
 	}
 	target := r.Target
 	if target.RestorePoint != "" {

@@ -159,7 +159,7 @@ func (s *JobService) verifyBackup(ctx context.Context, r api.VerifyBackupRequest
 	}
 	job := state.Job{
 		Kind: state.JobVerify, Repository: repository.name, Backup: entry.ID, Name: entry.Name,
-		Quick: r.Quick, Node: r.Node, By: r.By, Attempt: 1,
+		Quick: r.Quick, All: r.All, Node: r.Node, By: r.By, Attempt: 1,
 	}
 	if job.Node == "" {
 		job.Node, err = backups.VerifyNode(rec, obs, repositories.CatalogEntry(entry, wal.ClusterHistory{}))

@@ -345,7 +345,7 @@ type chosenBackup struct {
 // checkComplete returns an error if objects that a restore needs are known to be missing. An extraction does not need
 // this check, because it may not read them, and stops no server.
 func (c *chosenBackup) checkComplete(r api.RestoreRequest) error {
-	if v := c.entry.Verification; v != nil && v.Fault == backup.FaultObjects {
+	if v := c.entry.Verification; c.entry.HasDamagedObjects() {
 		return api.Conflictf(state.CodeBackupUnusable, "backup %s is damaged, so nothing was changed: %s. Repair it and "+
 			"run ramctrl backup verify %[1]s, or recover its intact tables with ramctrl backup extract", c.entry.ID, v.Error)
 	}
@@ -489,7 +489,7 @@ func unreachable(t state.RecoveryTarget, window *api.RecoveryRange, now time.Tim
 			window.From, window.Since.UTC().Format(time.RFC3339))
 	}
 	if window.Gap != "" {
-		possible += fmt.Sprintf("; WAL file %s is missing after that", window.Gap)
+		possible += fmt.Sprintf("; WAL file %s is missing or damaged after that", window.Gap)
 	}
 	switch {
 	case t.Time.After(now):

@@ -1,0 +1,107 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/audit"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// The budget of a scheduled verification for the objects that it does not restore. Object stores charge for downloads, and
+// no backup can begin meanwhile.
+const (
+	turnBytes = 100 * pg.GB
+	turnTime  = 30 * time.Minute
+)
+
+// readRetained reads the objects of all systems that a verification job selects, and adds that to its result. If suspect
+// is not zero, that includes the WAL which a test restore replays from there.
+func (r Runner) readRetained(
+	ctx context.Context, job state.Job, repository *backup.Repository, suspect pg.LSN, result *state.JobResult,
+	progress Progress,
+) error {
+	o := audit.Options{All: job.All, Node: r.env.Node, Workers: max(r.env.Workers(), 4)}
+	o.Progress = func(done pg.Bytes) { progress("reading retained objects", done, 0) }
+	if job.Schedule != "" {
+		o.Bytes = turnBytes
+		o.Time = turnTime
+	}
+	if suspect != 0 {
+		o.SuspectFrom = suspect
+		o.SuspectTo = suspect + pg.LSN(maxReplay)
+	}
+	systems, err := repository.Systems(ctx)
+	if err != nil {
+		return err
+	}
+	var total audit.Result
+	for _, system := range systems {
+		found, err := audit.Run(ctx, system, o)
+		if err != nil {
+			return fmt.Errorf("the retained objects were not all read: %w", err)
+		}
+		total.Read += found.Read
+		total.Retained += found.Retained
+		total.KeyError = cmp.Or(total.KeyError, found.KeyError)
+	}
+	if !job.All && job.Schedule == "" {
+		return nil
+	}
+	result.Text += fmt.Sprintf("; read %s of the %s that the repository retains", total.Read.Human(), total.Retained.Human())
+	result.ReadAll = total.Read == total.Retained && r.env.Record().Format >= state.SurveyFormat
+	if total.KeyError != nil {
+		return fmt.Errorf("some of the retained WAL was not checked: %w", total.KeyError)
+	}
+	return nil
+}
+
+// addSurvey adds the state of the repository to the result of a verification, so that the cluster state has the damage when
+// the job ends. If the job has read everything, any damage is an error.
+func (r Runner) addSurvey(
+	ctx context.Context, job state.Job, repository *backup.Repository, result *state.JobResult,
+) (err error) {
+	if !repository.ReadOnly() {
+		if result.Catalog, err = repositories.CatalogOf(ctx, repository); err != nil {
+			return err
+		}
+	}
+	known := r.env.Record().Surveys[job.Repository].Damage
+	found, err := r.env.Repositories.Survey(ctx, job.Repository, repository, wal.Expected{})
+	if err != nil {
+		return err
+	}
+	damage := found.Damage
+	deadline := time.Now().Add(repositories.UploadWait)
+	for repositories.HasNewGap(damage, known) && time.Now().Before(deadline) {
+		if !clock.Sleep(ctx, time.Second) {
+			return ctx.Err()
+		}
+		if found, err = r.env.Repositories.Survey(ctx, job.Repository, repository, wal.Expected{}); err != nil {
+			return err
+		}
+		damage = slices.DeleteFunc(damage, func(d state.Damage) bool { return !slices.Contains(found.Damage, d) })
+	}
+	if !repository.ReadOnly() {
+		// Only the primary's survey requests a backup, because it alone distinguishes a gap from a long backlog.
+		result.Survey = &state.Survey{Damage: damage}
+	}
+	if len(damage) == 0 {
+		return nil
+	}
+	err = fmt.Errorf("repository %s is damaged: %s; ramctrl backup list shows what can be restored", job.Repository,
+		damage[0].Reason)
+	if job.All {
+		return err
+	}
+	result.Warning = err.Error()
+	return nil
+}

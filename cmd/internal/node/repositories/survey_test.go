@@ -1,0 +1,252 @@
+package repositories_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/audit"
+	"github.com/ramhq/ram/pg/backup/ident"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// shelf is an encrypted repository with the segments 1 to 9. Segment n has a commit in minute n, and timeline 2 begins in
+// segment 5. The backups a, b and c end in the segments 2, 4 and 7; a and b share a pack.
+type shelf struct {
+	t    *testing.T
+	dir  string
+	rec  *state.Record
+	set  repositories.Set
+	r    *backup.Repository
+	last uint64 // the last segment that the primary has archived
+}
+
+func minute(n int) time.Time { return time.Date(2027, 1, 1, 0, n, 0, 0, time.UTC) }
+
+func newShelf(t *testing.T) *shelf {
+	s := &shelf{t: t, dir: t.TempDir(), last: 9}
+	block := spec.NewRepository("main")
+	block.URL = "file://" + s.dir
+	block.Encryption = &spec.Encryption{KeyFile: s.newKey()}
+	s.rec = &state.Record{ClusterID: "c1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{block}}}
+	s.set = repositories.New(func() *state.Record { return s.rec }, t.TempDir())
+	var err error
+	s.r, err = s.set.OpenForWriting(t.Context(), "main")
+	s.must(err)
+	t.Cleanup(func() { s.r.Close() })
+	s.write("wal/history/00000002.history", []byte("1\t0/580000\tno recovery target specified\n"))
+	for n := 1; n <= 9; n++ {
+		s.archive(s.r, pg.Timeline(1+n/5), n)
+	}
+	var pack backup.Pack
+	for i, n := range []int{2, 4, 7} {
+		id, _ := ident.NewID(minute(n), "abc"[i:i+1])
+		if name := backup.NewPackName(id, 1); n != 4 {
+			pack = backup.Pack{Data: s.write(name+backup.PackSuffix, nil), Index: s.write(name+backup.IndexSuffix, nil)}
+		}
+		s.must(s.r.SavePacks(t.Context(), id, backup.PackList{Packs: []backup.Pack{pack}}))
+		s.must(s.r.Publish(t.Context(), backup.Entry{
+			ID: id, SystemID: 7, Timeline: pg.Timeline(1 + n/5), StartLSN: pg.LSN(n<<20 + 40), StopLSN: pg.LSN(n<<20 + 40),
+			SegmentSize: 1 << 20, Started: minute(n), Finished: minute(n), PackCount: 1, Map: s.write(backup.MapName(id), nil),
+		}))
+	}
+	s.updateCatalog()
+	return s
+}
+
+func (s *shelf) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *shelf) newKey() string {
+	key, err := ident.GenerateKey()
+	path := filepath.Join(s.t.TempDir(), "key")
+	s.must(errors.Join(err, os.WriteFile(path, []byte(key), 0o600)))
+	return path
+}
+
+func (s *shelf) updateCatalog() {
+	catalog, err := repositories.CatalogOf(s.t.Context(), s.r)
+	s.must(err)
+	s.rec.Catalogs = map[string]state.Catalog{"main": *catalog}
+}
+
+func (s *shelf) write(name string, content []byte) backup.Stored {
+	stored, err := s.r.Write(s.t.Context(), name, content, backup.CreateOptions{})
+	s.must(err)
+	return stored
+}
+
+func (s *shelf) archive(r *backup.Repository, t pg.Timeline, n int) {
+	file := pg.SegmentName(t, uint64(n), 1<<20)
+	name, _ := backup.WALName(file)
+	_, err := r.Write(s.t.Context(), name, pgtest.Segment(file, 7, minute(n).Add(time.Second)), backup.CreateOptions{})
+	s.must(err)
+}
+
+// damage changes the first object that matches a pattern. If change returns nil, the object is removed.
+func (s *shelf) damage(pattern string, change func([]byte) []byte) (repair func()) {
+	paths, _ := filepath.Glob(filepath.Join(s.dir, pattern))
+	original, err := os.ReadFile(paths[0])
+	s.must(errors.Join(err, os.Remove(paths[0])))
+	if changed := change([]byte(string(original))); changed != nil {
+		s.must(os.WriteFile(paths[0], changed, 0o600))
+	}
+	return func() { s.must(os.WriteFile(paths[0], original, 0o600)) }
+}
+
+func flipLast(b []byte) []byte { b[len(b)-1] ^= 1; return b }
+
+var damages = map[string]func([]byte) []byte{
+	"missing":   func([]byte) []byte { return nil },
+	"truncated": func(b []byte) []byte { return b[:len(b)-9] },
+	"header":    func(b []byte) []byte { b[40] ^= 0x20; return b }, // usually looks like another key
+	"last byte": flipLast,
+}
+
+func (s *shelf) audit(o audit.Options) audit.Result {
+	o.Workers, o.Progress = 1, func(pg.Bytes) {}
+	result, err := audit.Run(s.t.Context(), s.r, o)
+	s.must(err)
+	return result
+}
+
+// want compares the minutes of each period, and a word for each finding, with those of the primary's survey.
+func (s *shelf) want(want string) {
+	s.t.Helper()
+	isSent := func(file string) bool { return file <= pg.SegmentName(2, s.last, 1<<20) }
+	found, err := s.set.Survey(s.t.Context(), "main", s.r, wal.Expected{Timeline: 2, IsSent: isSent})
+	s.must(err)
+	s.rec.Surveys = map[string]state.Survey{"main": found.Survey}
+	var words []string
+	for system, archive := range found.Archives {
+		periods, err := archive.Periods(s.t.Context(), system)
+		s.must(err)
+		for _, p := range periods {
+			words = append(words, fmt.Sprint(p.Backup.Finished.Minute(), "-", p.Until.Minute()))
+		}
+	}
+	for _, d := range found.Damage {
+		if d.Minor {
+			words = append(words, "minor")
+		} else {
+			words = append(words, "damage")
+		}
+	}
+	if found.NeedsBackup {
+		words = append(words, "backup")
+	}
+	if got := strings.Join(words, " "); got != want {
+		s.t.Errorf("got %q, want %q: %+v", got, want, found.Damage)
+	}
+}
+
+func TestDamageLastsUntilTheObjectReadsCorrectly(t *testing.T) {
+	for pattern, want := range map[string]string{
+		"wal/*/*/*01.*":           "2-9",
+		"wal/*/*/*03.*":           "2-2 4-9 damage",
+		"wal/*/*/*05.*":           "2-4 7-9 damage",
+		"wal/*/*/*08.*":           "2-7 damage backup",
+		"wal/*/*/*09.*":           "2-8 damage backup",
+		"data/*-a/*.pack.*":       "7-9 damage damage",
+		"backups/*-a/map.*":       "4-9 damage",
+		"backups/*-a/packs.json":  "4-9 damage",
+		"backups/*-a/backup.json": "4-9 damage",
+	} {
+		for name, change := range damages {
+			t.Run(pattern+" "+name, func(t *testing.T) {
+				s := newShelf(t)
+				repair := s.damage(pattern, change)
+				s.audit(audit.Options{All: true})
+				s.want(want)
+				s.audit(audit.Options{})
+				s.want(want)
+				repair()
+				s.audit(audit.Options{All: true})
+				s.want("2-9")
+			})
+		}
+	}
+}
+
+func TestAHistoryFileIsNeededToCrossTimelines(t *testing.T) {
+	s := newShelf(t)
+	s.damage("wal/history/*", flipLast)
+	s.want("7-7 2-2 4-4 damage backup")
+	s.damage("wal/history/*", damages["missing"])
+	s.want("7-9 2-4 damage backup")
+}
+
+func TestAnAbandonedTimelineHasItsOwnPeriod(t *testing.T) {
+	s := newShelf(t)
+	s.archive(s.r, 1, 5)
+	s.want("2-9") // its commit precedes the switchpoint
+	s.archive(s.r, 1, 6)
+	s.archive(s.r, 1, 7)
+	s.want("2-9 2-7")
+	s.damage("wal/00000001/*/*07.*", flipLast)
+	s.audit(audit.Options{All: true})
+	s.want("2-9 2-6 minor")
+}
+
+func TestDamageEndsWithTheLastBackupThatNeedsTheObject(t *testing.T) {
+	s := newShelf(t)
+	s.damage("wal/*/*/*03.*", flipLast)
+	s.audit(audit.Options{All: true})
+	id := s.rec.Catalogs["main"].Backups[0].ID
+	s.must(s.r.DeleteBackup(t.Context(), id))
+	s.want("4-9 damage") // no job has deleted it
+	s.updateCatalog()
+	s.want("4-9 minor")
+	s.rec.Operations = []state.Operation{{Job: &state.Job{Repository: "main", Delete: []string{id}}}}
+	s.want("4-9")
+}
+
+func TestTurnsReadEverythingAlthoughTheArchiveGrowsFaster(t *testing.T) {
+	s := newShelf(t)
+	s.damage("backups/*-a/map.*", flipLast) // the last object of a pass
+	const objects = 8 + 4 + 3
+	for turn := range objects {
+		s.want(fmt.Sprint("2-", 9+2*turn))
+		s.audit(audit.Options{Bytes: 1, Time: time.Hour})
+		s.archive(s.r, 2, 10+2*turn)
+		s.archive(s.r, 2, 11+2*turn)
+		s.last += 2
+	}
+	s.want("4-39 damage")
+}
+
+func TestWhatCannotBeReadIsNeitherDamagedNorIntact(t *testing.T) {
+	s := newShelf(t)
+	other, err := backup.Open(t.Context(), backup.Config{URL: "file://" + s.dir, KeyFile: s.newKey()})
+	s.must(err)
+	defer other.Close()
+	s.archive(other, 2, 6)
+	s.archive(other, 2, 7)
+	s.damage("wal/*/*/*03.*", flipLast)
+	if got := s.audit(audit.Options{All: true}); !errors.Is(got.KeyError, backup.ErrKey) || got.Read >= got.Retained {
+		t.Errorf("with two segments of another key: %+v", got)
+	}
+	s.want("2-2 4-9 damage")
+
+	unmount := func(pg.Bytes) { _ = os.Rename(s.dir, s.dir+".away") }
+	_, err = audit.Run(t.Context(), s.r, audit.Options{All: true, Workers: 1, Progress: unmount})
+	if !errors.Is(err, backup.ErrUnavailable) {
+		t.Errorf("during an outage: %v", err)
+	}
+	s.must(os.Rename(s.dir+".away", s.dir))
+	s.want("2-2 4-9 damage")
+}

@@ -1,0 +1,51 @@
+package backups
+
+import (
+	"slices"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// NextSurvey returns a survey that the primary reports and the cluster state lacks, or nil. Known damage thus stays while
+// there is no current survey, as after a failover or during an outage of the repository.
+func NextSurvey(rec *state.Record, obs state.Observed) *state.RecordSurvey {
+	if rec.Spec == nil || rec.Format < state.SurveyFormat {
+		return nil
+	}
+	for _, r := range rec.Spec.Repositories {
+		found, reported := obs.Nodes[rec.Primary].Report.Surveys[r.Name]
+		if !reported || !rec.IsCurrentSurvey(r.Name, found) {
+			continue
+		}
+		known := rec.Surveys[r.Name]
+		if !slices.Equal(found.Damage, known.Damage) || found.NeedsBackup != known.NeedsBackup {
+			return &state.RecordSurvey{Repository: r.Name, Survey: found}
+		}
+		if found.NeedsBackup && !rec.IsCurrentSurvey(r.Name, known) {
+			// The latest job has not ended the gap.
+			return &state.RecordSurvey{Repository: r.Name, Survey: found}
+		}
+	}
+	return nil
+}
+
+// DamageOf returns the known damage in a repository.
+func DamageOf(rec *state.Record, repository string) []state.Damage {
+	all := slices.Clone(rec.Surveys[repository].Damage)
+	// A cluster has no surveys before state.SurveyFormat.
+	for _, b := range rec.Catalogs[repository].Backups {
+		surveyed := slices.ContainsFunc(all, func(d state.Damage) bool { return d.Object == b.ID })
+		if d, ok := b.Damage(); ok && !surveyed {
+			all = append(all, d)
+		}
+	}
+	return all
+}
+
+// FailedVerification returns the latest verification that was not canceled, and reports whether it has failed.
+func FailedVerification(rec *state.Record) (last state.Operation, failed bool) {
+	last, _ = rec.LastJobOf(func(o state.Operation) bool {
+		return o.Job.Kind == state.JobVerify && o.Outcome != state.OutcomeCanceled
+	})
+	return last, last.Outcome == state.OutcomeFailed
+}

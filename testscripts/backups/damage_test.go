@@ -1,0 +1,108 @@
+package backups
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// awaitBackupCount waits until the repository has n backups, and no job runs.
+func awaitBackupCount(c *cluster.Cluster, n int) {
+	c.Until("ram has taken a backup", func() bool {
+		s, _ := c.Status()
+		return s.Backups != nil && s.Backups.Count == n && len(s.Backups.Running) == 0
+	})
+}
+
+func awaitHealth(c *cluster.Cluster) {
+	c.Until("ramctrl health succeeds", func() bool { return c.Health().Code == 0 })
+}
+
+func TestDamagedWALIsALastingFact(t *testing.T) {
+	t.Parallel()
+	dir, url := cluster.EmptyRepository(t)
+	c := cluster.NewHealthy(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(url)))
+	first := c.BackUp()
+	want, before := betweenMarks(t, c)
+	c.Exec("a", "SELECT pg_logical_emit_message(false, 'spans segments', repeat('x', 34 << 20))")
+	c.ArchiveWAL()
+	inGap := mark(t, c, "a", "in the gap").Format(time.RFC3339Nano)
+	segment := c.Query("a", "SELECT pg_walfile_name(pg_switch_wal())")[0]
+	mark(t, c, "a", "after the gap")
+	c.ArchiveWAL()
+	c.CtlOK("backup", "verify", "--quick", "--all")
+	object := filepath.Join(dir, "wal", segment[:8], segment[:16], segment+".zst")
+	flipBit(t, object)
+
+	checkReported := func(t *testing.T) {
+		if r := c.Health(); r.Code != 1 || !cluster.HasLine(r.Stdout+r.Stderr, []string{"main is damaged", segment}) {
+			t.Errorf("ramctrl health: %s", r)
+		}
+		if text := c.CtlOK("status"); !cluster.HasLine(text, []string{"verified", "DAMAGED"}) {
+			t.Errorf("ramctrl status:\n%s", text)
+		}
+	}
+	c.CtlFails([]string{segment, "damaged"}, "backup", "verify")
+	c.Part("a failed verification counts", checkReported)
+	c.Part("a backup ends the gap, but not the damage", func(t *testing.T) {
+		awaitBackupCount(c, 2)
+		c.CtlOK("backup", "verify", "--quick")
+		checkReported(t)
+		list := c.CtlOK("backup", "list")
+		t.Log(list)
+		cluster.CheckContains(t, list, "then a gap at WAL file "+segment, "to the present")
+		if text := c.CtlOK("backup", "show", first); strings.Contains(text, "to the present") {
+			t.Errorf("ramctrl backup show:\n%s", text)
+		}
+		c.CtlFails([]string{"cannot be reached", segment}, "backup", "restore", "--to-time", inGap, "--auto-approve")
+	})
+	c.Part("nor does a restart during an outage", func(t *testing.T) {
+		withoutRepository(t, dir, func() {
+			c.Kill9("a")
+			c.Start("a")
+			c.AwaitConverged()
+			checkReported(t)
+		})
+	})
+	c.Part("a repair does", func(t *testing.T) {
+		flipBit(t, object)
+		c.CtlOK("backup", "verify", "--quick")
+		awaitHealth(c)
+	})
+	c.Part("older WAL is read on request, and the time before the damage can be restored", func(t *testing.T) {
+		flipBit(t, object)
+		c.CtlFails([]string{segment, "damaged"}, "backup", "verify", "--quick", "--all")
+		checkReported(t)
+		c.Restore("--to-time", before)
+		checkContents(t, c, want)
+	})
+}
+
+func TestADamagedHistoryIsStoredAgainAndUnreadWALIsReported(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	dir, url := cluster.EmptyRepository(t)
+	c := cluster.NewHealthy(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(url)))
+	first := c.BackUp()
+	c.Restore()
+	mark(t, c, "a", "on the second timeline")
+	c.ArchiveWAL()
+	histories, _ := filepath.Glob(filepath.Join(dir, "wal/history/*.history.zst"))
+	flipBit(t, histories[0])
+
+	c.Kill9("a")
+	if err := os.WriteFile(filepath.Join(c.StateDir("a"), "wal-unread"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.Start("a")
+	awaitBackupCount(c, 2)
+	awaitHealth(c)
+	cluster.CheckContains(t, c.CtlOK("status"), "wal_unread")
+	c.CtlOK("backup", "verify", first, "--all")
+	c.Until("the WAL counts as read", func() bool { return !strings.Contains(c.CtlOK("status"), "wal_unread") })
+}
