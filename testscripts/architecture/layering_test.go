@@ -105,7 +105,8 @@ var sameLevel = map[string]bool{
 var nodeLevels = [][]string{
 	{"adopt", "logfiles", "memory", "repositories", "witness"},
 	{"basebackup", "local"},
-	{"archive", "backupcheck", "certificates", "declared", "disks", "nodetest", "pitr", "roles"},
+	{"disks"},
+	{"archive", "backupcheck", "certificates", "declared", "nodetest", "pitr", "roles"},
 	{"control", "jobs", "opening", "slotcopy", "tablestats"},
 	{"provision", "release", "upgrades"},
 	{"hostcheck"},

@@ -26,7 +26,7 @@ const (
 	NoRole Role = iota
 	// Primary uploads files. It is normally the role of the PostgreSQL primary.
 	Primary
-	// Standby confirms that the primary has archived files. It uploads only segments that the primary has skipped.
+	// Standby reads back the files that the primary has archived. It uploads only those that are damaged or were skipped.
 	Standby
 	// Stopping means that the server is shutting down, which PostgreSQL's archiver must not delay.
 	Stopping
@@ -72,6 +72,13 @@ type ArchiverConfig struct {
 	Wake func()
 	// Forwarder, if not nil, sends the files that a primary has stored to further destinations.
 	Forwarder *Forwarder
+	// StandbyReadsBack reports whether a standby also has the files, and reads them back from the repository before it
+	// releases them. Otherwise, or if it is nil, a primary does so itself.
+	StandbyReadsBack func() bool
+	// ShortOfSpace, if not nil, reports whether pg_wal is nearly full. A stored file that cannot be read back promptly is
+	// then released nevertheless, after a call of Unread.
+	ShortOfSpace func() bool
+	Unread       func(file string, cause error)
 	// Wait is how long a standby waits for the primary before Push returns ErrNotYetArchived. Zero means five seconds.
 	Wait time.Duration
 	// Batch is the longest time by which PushBatch delays a success. Zero means one second.
@@ -93,6 +100,8 @@ type Archiver struct {
 	requested   atomic.Bool      // set by the first Push, which shows that archive_mode is not off
 	awake       atomic.Bool      // set if the last Push succeeded, or Wake was called since
 	offer       placeholderOffer // only queueMissing uses it
+	// uploaded has the names of the files that this Archiver has stored, and has yet to read back.
+	uploaded sync.Map
 	// lastReply is the time of the last success of PushBatch, or nil.
 	lastReply atomic.Pointer[time.Time]
 

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/base/backoff"
 	"github.com/ramhq/ram/pg/base/clock"
 )
@@ -45,7 +44,7 @@ type confirmation struct {
 }
 
 // startConfirmation compares the whole backlog with the repository in the background, if a request or a scan is due.
-// One listing thus confirms up to a directory of segments, however distant the store is.
+// One listing thus finds up to a directory of segments, however distant the store is.
 func (u *uploader) startConfirmation(ctx context.Context) {
 	now := time.Now()
 	if u.confirming {
@@ -104,8 +103,8 @@ func (u *uploader) handleConfirmation(c confirmation) {
 	}
 }
 
-// release returns the files that a standby need not keep: those in the repository, and those that no recovery along its
-// history reads, which the primary may never archive. It can return files together with an error.
+// release returns the files that a standby need not keep: those that it has read back, and those that no recovery along
+// its history reads, which the primary may never archive. It can return files together with an error.
 //
 // If overdue is set, release also looks for files that have expired, and stores the segments that the primary has
 // skipped. A segment counts as skipped if a later one is released, by this call or, like newest, by an earlier one.
@@ -123,7 +122,11 @@ func (a *Archiver) release(ctx context.Context, files []string, overdue bool, ne
 	var skipped []string
 	err = a.repository.use(ctx, func(r *cachedRepository) error {
 		stored, missing, err := findStored(ctx, r, files)
-		if released = append(released, stored...); err != nil || !overdue {
+		if err != nil {
+			return err
+		}
+		intact, err := a.readBack(ctx, r, stored)
+		if released = append(released, intact...); err != nil || !overdue {
 			return err
 		}
 		expired, missing, err := findExpired(ctx, r, missing)
@@ -135,7 +138,7 @@ func (a *Archiver) release(ctx context.Context, files []string, overdue bool, ne
 		}
 		skipped, _ = partition(missing, func(file string) bool { return isSegment(file) && file < newest })
 		// WAL of a diverged standby must not enter the archive.
-		if len(skipped) > 0 && !a.sharesTimeline(ctx, r, newest) {
+		if len(skipped) > 0 && a.compareTimeline(ctx, r, newest) != nil {
 			skipped = nil
 		}
 		return err
@@ -150,21 +153,20 @@ func (a *Archiver) release(ctx context.Context, files []string, overdue bool, ne
 	return released, err
 }
 
-// sharesTimeline reports whether the timeline of a segment has the same history in pg_wal and in the repository. A
+// compareTimeline returns nil if the timeline of a segment has the same history in pg_wal and in the repository. A
 // standby that was promoted manually can have its own timeline with the number of the cluster's.
-func (a *Archiver) sharesTimeline(ctx context.Context, r *cachedRepository, segment string) bool {
+func (a *Archiver) compareTimeline(ctx context.Context, r *cachedRepository, segment string) error {
 	name, _ := pg.ParseWALFile(segment)
 	if name.Timeline == 1 {
 		// The first timeline has no history file.
-		return true
+		return nil
 	}
 	f, err := a.cfg.User.OpenRegular(filepath.Join(a.cfg.Dir(), name.Timeline.HistoryFileName()))
 	if err != nil {
-		return false
+		return err
 	}
 	defer f.Close()
-	object, err := backup.WALName(name.Timeline.HistoryFileName())
-	return err == nil && compare(ctx, r.Repository, object, f) == nil
+	return compare(ctx, r.Repository, historyPrefix+name.Timeline.HistoryFileName(), f)
 }
 
 func isSegment(file string) bool {

@@ -74,7 +74,10 @@ func TestStandbyKeepsUpWithThePrimaryOnADistantStore(t *testing.T) {
 		_, open := newDistantBucket(t)
 		took := map[Role]time.Duration{}
 		for _, role := range []Role{Primary, Standby} {
-			a := newTestArchiver(t, role, func(c *ArchiverConfig) { c.Open = open })
+			a := newTestArchiver(t, role, func(c *ArchiverConfig) {
+				c.Open = open
+				c.StandbyReadsBack = func() bool { return true }
+			})
 			for n := range files {
 				a.put(t, segmentFile(n+1), 1)
 				a.ready(t, segmentFile(n+1))

@@ -6,7 +6,7 @@
 //
 // The backlog consists of the files with a .ready status. A marker is a file by which archive_command succeeds without
 // starting ramd. A batch is a delay of one reply, during which the following files get markers. A standby does not
-// normally upload WAL. It releases a file, that is, reports it to PostgreSQL as archived, once the repository has the
+// normally upload WAL. It releases a file, that is, reports it to PostgreSQL as archived, once it has read back the
 // primary's copy, or no recovery needs the file. A released file thus need not be in the repository.
 //
 // A destination is a further repository or an archive_command to which the archive's files are forwarded. Its position

@@ -46,20 +46,40 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 				return err
 			}
 		}
-		err := a.create(ctx, r, object, f, backup.CreateOptions{IfAbsent: true, Workers: workers})
-		if errors.Is(err, backup.ErrExists) {
-			err = checkExisting(ctx, r, name, file, object, f)
-			if errors.Is(err, errNotAuthentic) || errors.Is(err, backup.ErrDamaged) {
-				a.cfg.Logger.Warn().Str("file", file).Err(err).
-					Msg("replacing an unusable WAL file in the repository; a copy of it is kept in refused/")
-				err = a.replace(ctx, r, object, f, workers)
-			}
-		}
+		uploaded, err := a.upload(ctx, r, name, file, object, f, workers)
 		if err != nil {
 			return err
 		}
+		isLastCopy := a.cfg.StandbyReadsBack == nil || !a.cfg.StandbyReadsBack()
+		if uploaded && isLastCopy {
+			if _, err := a.readBack(ctx, r, []string{file}); err != nil {
+				a.uploaded.Store(file, true)
+				return err
+			}
+		}
+		a.uploaded.Delete(file)
 		return r.checkOwner(ctx) // confirms that the repository was still mounted when the file was written
 	})
+}
+
+// upload stores a file. It reports false if it has instead read an existing object, and accepted it.
+func (a *Archiver) upload(
+	ctx context.Context, r *cachedRepository, name pg.WALFile, file, object string, f *os.File, workers int,
+) (uploaded bool, err error) {
+	err = a.create(ctx, r, object, f, backup.CreateOptions{IfAbsent: true, Workers: workers})
+	if !errors.Is(err, backup.ErrExists) {
+		return true, err
+	}
+	if _, isOwn := a.uploaded.Load(file); isOwn {
+		return true, nil
+	}
+	err = checkExisting(ctx, r, name, file, object, f)
+	if !errors.Is(err, errNotAuthentic) && !errors.Is(err, backup.ErrDamaged) {
+		return false, err
+	}
+	a.cfg.Logger.Warn().Str("file", file).Err(err).
+		Msg("replacing an unusable WAL file in the repository; a copy of it is kept in refused/")
+	return true, a.replace(ctx, r, object, f, workers)
 }
 
 // onlyReserves reports whether a file in pg_wal is a history file without entries, which reserves a skipped timeline.
@@ -162,7 +182,7 @@ func (a *Archiver) replace(ctx context.Context, r *cachedRepository, object stri
 	if err := r.checkOwner(ctx); err != nil {
 		return err
 	}
-	if err := r.Quarantine(ctx, object); err != nil {
+	if err := r.Quarantine(ctx, object); err != nil && !errors.Is(err, backup.ErrNotFound) {
 		return err
 	}
 	return a.create(ctx, r, object, f, backup.CreateOptions{Workers: workers})

@@ -47,6 +47,8 @@ func TestThrottleLimitsMemoryAndFollowsTheBottleneck(t *testing.T) {
 // distantBucket is an object store in memory whose requests take 50 ms each way. Use it with synctest.
 type distantBucket struct {
 	objstore.Bucket // the other methods are not used
+	// truncates, if not nil, reports whether the bucket silently stores only half of an object.
+	truncates func(key string) bool
 
 	mu                sync.Mutex
 	objects           map[string][]byte
@@ -94,6 +96,9 @@ func (b *distantBucket) locked(f func()) {
 
 func (b *distantBucket) Put(_ context.Context, key string, content []byte, _ objstore.WriteOptions) error {
 	b.locked(func() { b.puts++; b.highestPuts = max(b.highestPuts, b.puts) })
+	if b.truncates != nil && b.truncates(key) {
+		content = content[:len(content)/2]
+	}
 	b.request(func() { b.objects[key] = bytes.Clone(content) })
 	b.locked(func() { b.puts-- })
 	return nil
@@ -126,7 +131,10 @@ func TestArchiverAdaptsToHighLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const files = 60
 		bucket, open := newDistantBucket(t)
-		a := newTestArchiver(t, Primary, func(c *ArchiverConfig) { c.Open = open })
+		a := newTestArchiver(t, Primary, func(c *ArchiverConfig) {
+			c.Open = open
+			c.StandbyReadsBack = func() bool { return true }
+		})
 		for n := range files {
 			a.put(t, segmentFile(n+1), 1)
 			a.ready(t, segmentFile(n+1))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"os"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +32,8 @@ type Archive struct {
 	released atomic.Bool
 	// finishing is set by Finish.
 	finishing atomic.Bool
+	// unreadAt is the last time at which WAL was released without having been read back, or nil.
+	unreadAt atomic.Pointer[time.Time]
 
 	// service is nil until Run has started one.
 	service atomic.Pointer[walService]
@@ -49,6 +52,9 @@ func New(
 // Run moves WAL between PostgreSQL and the repository until ctx is done, and then returns nil. It retries until it
 // can create the directory for its socket, which requires PostgreSQL's system user to exist.
 func (ar *Archive) Run(ctx context.Context) error {
+	if info, err := os.Stat(ar.unreadFile()); err == nil {
+		ar.unreadAt.Store(new(info.ModTime()))
+	}
 	for ctx.Err() == nil {
 		err := ar.runWALService(ctx)
 		if ctx.Err() != nil {
@@ -158,6 +164,7 @@ func (ar *Archive) role() wal.Role {
 
 // AddToReport adds the state of archiving, if the WAL service has started. r must already describe the server.
 func (ar *Archive) AddToReport(r *state.Report) {
+	ar.reportUnread(r)
 	if service := ar.service.Load(); service != nil {
 		r.Archive = service.report(r)
 		r.DrainedArchives = service.drainedArchives()

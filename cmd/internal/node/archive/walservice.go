@@ -70,6 +70,7 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 		Open: s.openForWriting, Forwarder: s.forwarder,
 		Dir: ar.server.WALDir, Role: s.role, MarkerDir: filepath.Join(ar.env.RunDir(), local.ArchivedMarkers),
 		User: user, Logger: log, Wake: ar.wakeArchiver,
+		StandbyReadsBack: ar.standbyReadsBack, ShortOfSpace: ar.shortOfSpace, Unread: ar.recordUnread,
 	})
 	if err != nil {
 		return nil, err

@@ -250,6 +250,12 @@ func FreeSpace(dir string) pg.Bytes { return spaceNear(dir).Free }
 // SpareSpace is like FreeSpace, but returns state.FileSystem.Spare.
 func SpareSpace(dir string) pg.Bytes { return spaceNear(dir).Spare() }
 
+// LacksRoom reports whether the file system of dir is known to have too little free space to run a primary.
+func LacksRoom(dir string) bool {
+	f := spaceNear(dir)
+	return f.Size > 0 && !f.HasRoom()
+}
+
 func spaceNear(dir string) state.FileSystem {
 	for ; ; dir = filepath.Dir(dir) {
 		if f, err := spaceAt(dir); err == nil || dir == filepath.Dir(dir) {
