@@ -28,14 +28,15 @@ type soakCheck struct {
 
 // soakChecks lists the checks in the order in which they run.
 var soakChecks = []soakCheck{
-	{"commands", false, nil}, // see operate
-	{"survival", false, nil}, // see inflictLoss
-	{"safety", false, nil},   // see storm
-	{"lasting", false, nil},  // see lastingFault
-	{"lists", false, nil},    // see storm and lastingFault
-	{"load", false, nil},     // see startLoad
-	{"lockouts", false, nil}, // see changeAccess
-	{"settings", false, nil}, // see changeSettings
+	{"commands", false, nil},   // see operate
+	{"survival", false, nil},   // see inflictLoss
+	{"safety", false, nil},     // see storm
+	{"lasting", false, nil},    // see lastingFault
+	{"lists", false, nil},      // see storm and lastingFault
+	{"load", false, nil},       // see startLoad
+	{"lockouts", false, nil},   // see changeAccess
+	{"settings", false, nil},   // see changeSettings
+	{"restorable", false, nil}, // see damageRepository
 	{"planned", false, (*soak).endPlanned},
 	{"events", false, (*soak).checkEvents},
 	{"outage", false, (*soak).checkOutage},

@@ -37,6 +37,9 @@ func (s *soak) checkRestore() error {
 	if err != nil {
 		return fmt.Errorf("the moment %s after the backups %v: %w", m.target(), s.remainingBackups(m.history), err)
 	}
+	if !s.isListed(m) {
+		return fmt.Errorf("the moment %s was restored, but is not in the listed periods %+v", m.target(), s.periods())
+	}
 	return nil
 }
 

@@ -64,6 +64,7 @@ var faultSteps = append([]soakStep{
 	{"memory-limit", 4, "", (*soak).exhaustMemory},
 	{"long-outage", 8, "", (*soak).longOutage},
 	{"firewall", 6, "", (*soak).blockPort},
+	{"repository-damage", 6, "", (*soak).damageRepository},
 	{"repository-absent", 4, "", (*soak).removeRepository},
 }, stepsOfKinds()...)
 

@@ -81,6 +81,17 @@ func TestFaultsRepositoryIsAbsentAfterARebuild(t *testing.T) {
 	soakRun{name: "fixed", layout: layout{shape: "three", version: 15}, checks: checkNames()}.play(t, rounds)
 }
 
+func TestFaultsDamageInTheRepository(t *testing.T) {
+	testenv.Nightly(t)
+	Need(t)
+	rounds, err := parseSoakRounds("switchover@5+repository-damage@10 repository-damage@13 repository-damage@5")
+	if err != nil {
+		t.Fatal(err)
+	}
+	checks := []string{"restorable", "restore", "archive", "health", "notifications"}
+	soakRun{name: "fixed", layout: layout{shape: "three", version: 15}, checks: checks}.play(t, rounds)
+}
+
 // soakRun holds the settings for one cluster of a soak.
 type soakRun struct {
 	name   string
