@@ -73,7 +73,9 @@ func (l Load) saturated() []loadSample {
 // isWorking reports whether an application waits for the server, and not by its own choice.
 func isWorking(b pg.Backend) bool {
 	waitsByChoice := b.WaitType == "Client" || b.WaitEvent == "PgSleep" || b.WaitEvent == "advisory"
-	return b.State == "active" && !waitsByChoice && !b.OfRamd()
+	// OfRamd would miss the session that ramd has opened on a new primary before its own role existed.
+	isOwn := b.OfRamd() || b.Application == "ramd"
+	return b.State == "active" && !waitsByChoice && !isOwn
 }
 
 // isSaturatedBy reports whether there are more working sessions than processors, and a slow statement for each processor.

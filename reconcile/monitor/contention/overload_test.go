@@ -99,3 +99,11 @@ func TestOrdinaryWorkDoesNotHideAnOverload(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestTheSamplingSessionIsNoWork(t *testing.T) {
+	own := pg.Backend{Type: pg.BackendClient, State: "active", User: "postgres", Application: "ramd"}
+	_, work := Load{}.Next(Sample{At: time.Unix(1000, 0), Activity: pg.Activity{Backends: []pg.Backend{own}}})
+	if work.Sessions != 0 {
+		t.Errorf("an idle server has the work %+v", work)
+	}
+}
