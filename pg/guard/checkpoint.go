@@ -33,6 +33,22 @@ func UntilStalled(ctx context.Context, postmaster int, timeout time.Duration) (_
 	return ctx, func() { cancel(nil) }
 }
 
+// AwaitStuckShutdown returns true once a fast shutdown has made no progress for timeout, and false when ctx is done. The
+// work of the checkpointer counts only after the last session has exited, because it belongs to an ordinary checkpoint
+// until then.
+func AwaitStuckShutdown(ctx context.Context, as sysuser.User, dataDir string, timeout time.Duration) bool {
+	watch, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timer := time.AfterFunc(timeout, cancel)
+	defer timer.Stop()
+	postmaster := Postmaster(dataDir)
+	if clock.Poll(watch, sampleInterval, func() bool { return hasEndedSessions(as, dataDir, postmaster) }) {
+		timer.Reset(timeout)
+		WatchCheckpointer(watch, postmaster, func() { timer.Reset(timeout) })
+	}
+	return ctx.Err() == nil
+}
+
 // WatchCheckpointer calls advanced whenever the checkpointer of a postmaster has made progress, at most ten times a
 // second. It returns when ctx is done. A checkpointer that cannot be inspected never advances.
 //

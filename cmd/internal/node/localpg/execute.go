@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/instance/standby"
 	"github.com/ramhq/ram/pg/instance/upgrade"
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -292,8 +293,25 @@ func (m *Manager) StopServer(ctx context.Context) (stopped bool, _ error) {
 	}
 	stopRejecting := m.Archive.RejectRequests(ctx, inst.SystemUser())
 	defer stopRejecting()
+	// A successor waits until the server has exited, and has every acknowledged write.
+	if rec := m.env.Record(); liveness.HandsOverAtShutdown(rec, m.env.Node) && liveness.MayRunWithoutLease(rec, m.env.Node) {
+		watch, cancel := context.WithCancel(ctx)
+		defer cancel()
+		go m.killIfStuck(watch, inst, rec.Timeouts().Lease)
+	}
 	err = m.control.StopWithoutReaders(ctx, inst)
 	return err == nil, err
+}
+
+// killIfStuck kills a server whose shutdown makes no progress for limit, unless ctx is done first.
+func (m *Manager) killIfStuck(ctx context.Context, inst *instance.Instance, limit time.Duration) {
+	if !guard.AwaitStuckShutdown(ctx, inst.SystemUser(), m.Server.DataDir(), limit) {
+		return
+	}
+	m.env.Log.Warn().Msg("the shutdown of PostgreSQL makes no progress; killing it, so that a standby can be promoted")
+	if err := inst.Process.KillTree(ctx); err != nil && ctx.Err() == nil {
+		m.env.Log.Warn().Err(err).Msg("could not kill PostgreSQL")
+	}
 }
 
 // KillServer kills all processes of PostgreSQL, if there are any. It returns an error if the server cannot be opened or
