@@ -66,3 +66,6 @@ func BlocksReplay(eventType, event string) bool {
 func ReplayWaitOf(eventType, event, state string, major int) pg.ReplayWait {
 	return startupSample{eventType: eventType, event: event}.wait(state, major)
 }
+
+// AgeWrites makes the last activity that WriteProbe has seen old enough for an idle server.
+func (i *Instance) AgeWrites() { i.Monitor.writeActivity.Load().activeAt = time.Now().Add(-idleAfter) }

@@ -33,6 +33,8 @@ type Monitor struct {
 	requirements atomic.Pointer[requirementsByDatabase]
 	// probeSession is the idle session of WriteProbe, or nil.
 	probeSession atomic.Pointer[probeSession]
+	// writeActivity is nil unless the latest WriteProbe has succeeded.
+	writeActivity atomic.Pointer[writeActivity]
 	// flushes has the write of FlushDisks that is in progress.
 	flushes singleflight.Group
 }

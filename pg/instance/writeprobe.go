@@ -9,19 +9,40 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
+// writeProbeQuery commits a message on a primary if $1 is set or the server is active. It is active if a transaction has
+// begun to write since the counter was $2, if one still does, or if a standby is missing: the leader then needs WAL in
+// order to see whether commits are confirmed.
+//
 // The session has synchronous_commit = local. From PostgreSQL 18 on, log_connections is a list or a Boolean.
 const writeProbeQuery = `
-SELECT CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_logical_emit_message(true, 'ram', '') END,
-  lower(current_setting('log_connections')) NOT IN ('', 'off', 'false', 'no', '0')`
+SELECT CASE WHEN NOT pg_is_in_recovery() AND ($1 OR active) THEN pg_logical_emit_message(true, 'ram', '') END IS NOT NULL,
+  active, counter, lower(current_setting('log_connections')) NOT IN ('', 'off', 'false', 'no', '0')
+FROM (SELECT age('3'::xid) AS counter, age('3'::xid) <> $2
+  OR EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE backend_xid IS NOT NULL)
+  OR EXISTS (SELECT FROM pg_get_replication_slots() WHERE NOT active AND starts_with(slot_name, $3)) AS active
+  OFFSET 0) s`
 
-// loggedLoginInterval is the time between the logins of WriteProbe if the server logs them. A session cannot disable
-// log_connections for itself, because PostgreSQL applies its options after the authentication.
-const loggedLoginInterval = 30 * time.Second
+const (
+	// loginInterval is the time between the logins of WriteProbe. loggedLoginInterval applies if the server logs them. A
+	// session cannot disable log_connections for itself, because PostgreSQL applies its options after the authentication.
+	loginInterval, loggedLoginInterval = 7 * time.Second, 30 * time.Second
+	// idleAfter is how long WriteProbe keeps committing after the last activity. Recovery to a time needs a later commit.
+	idleAfter = time.Minute
+)
+
+// writeActivity is the result of a successful WriteProbe.
+type writeActivity struct {
+	postmaster int
+	// counter is that of writeProbeQuery, including the probe's own transaction.
+	counter  int32
+	activeAt time.Time
+}
 
 // suspensionPoll is how often a probe without a response checks whether the server is suspended.
 const suspensionPoll = 100 * time.Millisecond
@@ -33,13 +54,17 @@ var ErrSuspended = errors.New("PostgreSQL is suspended, because its lease has ex
 type probeSession struct {
 	conn   *pgx.Conn
 	opened time.Time
+	// lifetime is how long after that time it is reused.
+	lifetime time.Duration
 }
 
 // WriteProbe opens a new session and, on a primary, commits a WAL record that must be flushed to the local disk. It
 // does not wait for standbys. If the server or its disk hangs, WriteProbe returns an error when ctx is done. It shares
 // no session or lock with Probe, so neither delays the other.
 //
-// With log_connections, it reuses its session for 30 seconds, unless a probe fails or the postmaster may be hung.
+// An idle primary gets no commit, so that its archive does not grow.
+//
+// It reuses its session for some seconds, unless a probe fails or the postmaster may be hung.
 // It returns ErrSuspended if the guard suspends the server before the probe has succeeded.
 func (mon *Monitor) WriteProbe(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -81,7 +106,7 @@ func (mon *Monitor) takeProbeSession() *probeSession {
 	pid, _ := mon.process.postmaster()
 	stat, err := processStat(pid)
 	postmasterSleeps := err == nil && stat.State == "S"
-	if postmasterSleeps && time.Since(kept.opened) < loggedLoginInterval {
+	if postmasterSleeps && time.Since(kept.opened) < kept.lifetime {
 		return kept
 	}
 	session.Close(kept.conn)
@@ -90,18 +115,43 @@ func (mon *Monitor) takeProbeSession() *probeSession {
 
 // writeIn runs one probe, and then keeps or closes its session.
 func (mon *Monitor) writeIn(ctx context.Context, s *probeSession) error {
-	var logsLogins bool
-	if err := s.conn.QueryRow(ctx, writeProbeQuery, pgx.QueryExecModeExec).Scan(nil, &logsLogins); err != nil {
+	// A probe that fails leaves no result, so the next one commits.
+	last := mon.writeActivity.Swap(nil)
+	if pid, _ := mon.process.postmaster(); last == nil || last.postmaster != pid {
+		last = &writeActivity{postmaster: pid, activeAt: time.Now()}
+	}
+	var committed, active, logsLogins bool
+	row := s.conn.QueryRow(ctx, writeProbeQuery, pgx.QueryExecModeExec,
+		time.Since(last.activeAt) < idleAfter, last.counter, pg.SlotPrefix)
+	if err := row.Scan(&committed, &active, &last.counter, &logsLogins); err != nil {
 		session.Close(s.conn)
 		return fmt.Errorf("write probe: %w", err)
 	}
-	// The session is kept only to spare the log, and only if its role and database permit that. A concurrent probe may
-	// have stored its own.
-	keep := logsLogins && mon.sessions.loginCache.IsReusable(s.conn)
+	if committed {
+		last.counter++
+	}
+	if active {
+		last.activeAt = time.Now()
+	}
+	mon.writeActivity.Store(last)
+	s.lifetime = loginInterval
+	if logsLogins {
+		s.lifetime = loggedLoginInterval
+	}
+	// The session is kept only if its role and database permit that. A concurrent probe may have stored its own.
+	keep := mon.sessions.loginCache.IsReusable(s.conn)
 	if !keep || !mon.probeSession.CompareAndSwap(nil, s) {
 		session.Close(s.conn)
 	}
 	return nil
+}
+
+// Commit commits a WAL record on a primary, even an idle one. It does not wait for standbys.
+func (mon *Monitor) Commit(ctx context.Context) error {
+	return mon.sessions.withSession(ctx, func(conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, "SELECT pg_logical_emit_message(true, 'ram', '')")
+		return err
+	})
 }
 
 func (mon *Monitor) closeProbeSession() {

@@ -35,6 +35,22 @@ func TestWriteProbe(t *testing.T) {
 			}
 		})
 	}
+	t.Run("commits on an idle server only after a client has", func(t *testing.T) {
+		commits := func() bool {
+			const counter = "SELECT age('3'::xid)::text"
+			before := a.SQL(t, counter)
+			a.AgeWrites()
+			if err := writeProbe(t, a, 2*time.Minute); err != nil {
+				t.Fatal(err)
+			}
+			return a.SQL(t, counter) != before
+		}
+		pgtest.WaitFor(t, "a probe without a commit", func() bool { return !commits() })
+		a.SQL(t, "SELECT txid_current()::text")
+		if !commits() {
+			t.Error("the probe has not committed")
+		}
+	})
 	t.Run("does not wait for a standby", func(t *testing.T) {
 		a.Write(t, pgtest.Files("synchronous_standby_names = 'nobody'"))
 		pgtest.WaitFor(t, "the setting", func() bool {

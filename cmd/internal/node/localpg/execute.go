@@ -213,7 +213,7 @@ func (m *Manager) fence(ctx context.Context, inst *instance.Instance, progress f
 func (m *Manager) commitBeforeRestore(ctx context.Context, inst *instance.Instance) {
 	ctx, cancel := context.WithTimeout(ctx, finalCommitTimeout)
 	defer cancel()
-	if err := inst.Monitor.WriteProbe(ctx); err != nil {
+	if err := inst.Monitor.Commit(ctx); err != nil {
 		m.env.Log.Debug().Err(err).
 			Msg("could not commit a last transaction before the restore; recovery to a time shortly before now may " +
 				"not find its target")
