@@ -143,3 +143,7 @@ func (s RoleSetting) Global() bool { return s.Role == "" && s.Database == "" }
 
 // String returns the SQL statement that creates the setting, except that the value is not quoted.
 func (s RoleSetting) String() string { return fmt.Sprintf("%s SET %s = %s", s.Scope, s.Name, s.Value) }
+
+// CannotFork describes the only error that the postmaster itself sends to a new client. It has the format of protocol
+// version 2, so drivers cannot decode it.
+const CannotFork = "the server cannot start a process (see the host's limits on processes and memory)"

@@ -53,20 +53,6 @@ func TestAPrimaryThatCannotBeObserved(t *testing.T) {
 	}
 }
 
-func TestAPrimaryThatRejectsLogins(t *testing.T) {
-	const replaced = "begin: PostgreSQL on node a has rejected every login for 5s: could not open shared memory segment"
-	for _, rule := range []struct{ name, seen, want string }{
-		{"stays for a lease", "a rejects-logins 2500ms", ""},
-		{"is then replaced", "a rejects-logins 5s", replaced},
-		{"is replaced if one standby accepts logins", "a rejects-logins 5s; b rejects-logins 1s", replaced},
-		{"stays if none does", "a rejects-logins 5s; b rejects-logins 1s; c rejects-logins 1s", ""},
-	} {
-		if got := firstDecision(t, "a b c", rule.seen, func(*state.Report) {}); got != rule.want {
-			t.Errorf("%s: got %q, want %q", rule.name, got, rule.want)
-		}
-	}
-}
-
 func TestUnmetNeedsDoNotPreventAFailover(t *testing.T) {
 	for _, seen := range []string{"b unchecked; c unchecked", "b cannot-reach c raft; c cannot-reach b replication"} {
 		got := firstDecision(t, "a b c", "a stopped; "+seen, func(*state.Report) {})

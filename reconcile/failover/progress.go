@@ -31,7 +31,11 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	}
 	// A load slows the confirmations down, but does not stop them.
 	causedByLoad := primary.Saturated() && stalledFor < rec.Spec.Failover.Detect.Std()
-	if reason := poorPaths(rec, obs, rec.Primary); reason != "" && !causedByLoad {
+	reason, fault := poorPaths(rec, obs, rec.Primary)
+	// A restart has its own limit, and may have removed the cause.
+	restarts := primary.NewlyWritable || primary.Report.Activity != nil && liveness.Restarts(rec, obs)
+	isExcused := causedByLoad && !fault.Rejected() || restarts && fault.Error != ""
+	if reason != "" && !isExcused {
 		r := replacement{rec: rec, obs: obs, reason: reason}
 		if r.lastWALCanArrive(unconfirmedFor) {
 			return r.switchOver()
@@ -45,7 +49,7 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	if !isLimited || stalledFor < limit {
 		return NextAction{}
 	}
-	reason := fmt.Sprintf("too few standbys have confirmed the commits of node %s for %s", rec.Primary, spec.Duration(limit))
+	reason = fmt.Sprintf("too few standbys have confirmed the commits of node %s for %s", rec.Primary, spec.Duration(limit))
 	return replacement{rec: rec, obs: obs, reason: reason, awaitedFor: limit}.failOver()
 }
 
@@ -146,11 +150,33 @@ func commitsUnconfirmedFor(rec *state.Record, obs state.Observed) time.Duration 
 }
 
 // poorPaths describes the paths to a primary if too few standbys have a usable one, and otherwise returns an empty
-// string.
-func poorPaths(rec *state.Record, obs state.Observed, primary string) string {
-	from := obs.PoorlyReached(primary, state.ServiceReplication)
+// string. fault is one of them that has an error of the server, if any.
+func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason string, fault state.PathResult) {
+	var from, witnesses []string
+	for _, n := range rec.Spec.Nodes {
+		path := obs.Nodes[n.Name].Report.Path(state.Link{To: primary, Service: state.ServiceReplication})
+		switch {
+		case !obs.Nodes[n.Name].Reachable:
+		case path.Quality.Poor():
+			from = append(from, n.Name)
+			if path.Error != "" {
+				fault = path
+			}
+		case !n.HasData():
+			witnesses = append(witnesses, n.Name)
+		}
+	}
 	if len(from) == 0 {
-		return ""
+		return "", fault
+	}
+	// A witness does not log in, and has too few probes for a rate of loss. It can only contradict a fault of the network.
+	for _, name := range witnesses {
+		if fault.Rejected() || obs.Nodes[name].Report.PathTo(primary, state.ServiceReplication) == state.PathSuspect {
+			from = append(from, name)
+		}
+	}
+	if len(from) < 2 {
+		return "", fault // one node cannot tell at which end the fault is
 	}
 	topology := rec.Topology()
 	usable := slices.DeleteFunc(topology.Confirmers(primary), func(name string) bool {
@@ -160,10 +186,13 @@ func poorPaths(rec *state.Record, obs state.Observed, primary string) string {
 		usable = topology.SpanningMembers(primary, usable) // the others may not confirm commits alone
 	}
 	if len(usable) >= max(standbysPerCommit(rec), 1) {
-		return ""
+		return "", fault
+	}
+	if fault.Error != "" {
+		return fmt.Sprintf("new clients cannot use PostgreSQL on node %s: %s", primary, fault.Error), fault
 	}
 	return fmt.Sprintf("the network loses or delays packets between nodes %s and PostgreSQL on node %s",
-		strings.Join(from, ", "), primary)
+		strings.Join(from, ", "), primary), fault
 }
 
 // standbysPerCommit returns the number of standbys without which commits wait.
@@ -206,7 +235,9 @@ func stallLimit(rec *state.Record, obs state.Observed) (limit time.Duration, isL
 func (r replacement) isBetterPrimary(node string) bool {
 	rec, obs := r.rec, r.obs
 	isStandby := node != "" && node != rec.Primary
-	if !isStandby || rec.Unfit.Has(node) || !r.awaitsWAL(node) {
+	// The cause may be in the spec or in the WAL, and there may be no other data node to show that.
+	passesOwnCheck := obs.Nodes[node].Report.PathTo(node, state.ServiceReplication) == state.PathGood
+	if !isStandby || !passesOwnCheck || rec.Unfit.Has(node) || !r.awaitsWAL(node) {
 		return false
 	}
 	isPeer := func(name string) bool {
@@ -289,7 +320,8 @@ func switchesOverPoorPaths(rec *state.Record, obs state.Observed) bool {
 	if !withinSite || !rec.Spec.Failover.Automatic || !state.Synchronous(rec.Sync.All()) {
 		return false
 	}
-	return poorPaths(rec, obs, f.OldPrimary) != ""
+	reason, _ := poorPaths(rec, obs, f.OldPrimary)
+	return reason != ""
 }
 
 // abandonSwitchover turns a switchover over poor paths into a failover if it takes too long, or would restart the old

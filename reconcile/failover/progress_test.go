@@ -29,6 +29,14 @@ func withPaths(from, to string, quality state.PathQuality) func(*cluster) {
 	}
 }
 
+// withFailedLogins makes the logins of some nodes to the PostgreSQL of another fail.
+func withFailedLogins(from, to, reason string) func(*cluster) {
+	return withView(from, func(v *state.NodeView) {
+		link := state.Link{To: to, Service: state.ServiceReplication}
+		v.Report.Paths = append(v.Report.Paths, state.PathResult{Link: link, Quality: state.PathBlocked, Error: reason})
+	})
+}
+
 // withStall makes standbys that could have received WAL confirm none for a time.
 func withStall(standbys string, duration time.Duration) func(*cluster) {
 	return func(s *cluster) {
@@ -52,6 +60,9 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 	type changes = []func(*cluster)
 	lossy := withPaths("b c", "a", state.PathLossy)
 	blocked := withPaths("b c", "a", state.PathBlocked)
+	const noMemory = "out of memory"
+	noLogins := withFailedLogins("b c", "a", noMemory)
+	busy := withView("a", func(v *state.NodeView) { v.Report.Saturated = true })
 	briefStall := withStall("b c", 2*time.Second)
 	stall := withStall("b c", 5*time.Second)
 	rejected := withView("b c", func(v *state.NodeView) { v.Report.NotStreamingFor = 5 * time.Second })
@@ -76,6 +87,25 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 		}, stays},
 		{"automatic is false", "a b c", changes{blocked, stall, withoutAutomaticFailover}, stays},
 		{"the cluster is paused", "a b c", changes{blocked, stall, func(s *cluster) { reconciletest.PauseRecord(s.rec) }}, stays},
+
+		{"new clients are rejected", "a b c", changes{noLogins}, state.KindSwitchover},
+		{"while open sessions are busy", "a b c", changes{noLogins, busy}, state.KindSwitchover},
+		{"a storm of connections delays logins", "a b c", changes{withFailedLogins("b c", "a", state.LoginHangs), busy}, stays},
+		{"only one node is rejected", "a b c", changes{withFailedLogins("b", "a", noMemory)}, stays},
+		{"the standbys reject clients too", "a b c", changes{
+			noLogins, withPaths("b", "c", state.PathSuspect), withPaths("c", "b", state.PathSuspect),
+		}, stays},
+		{"the server has been restarted since", "a b c", changes{
+			noLogins, withView("a", func(v *state.NodeView) { v.NewlyWritable = true }),
+		}, stays},
+		{"a witness cannot log in", "a b w(wal)", changes{withFailedLogins("b", "a", noMemory)}, state.KindSwitchover},
+		{"the only standby fails its own check", "a b w(wal)", changes{
+			withFailedLogins("b", "a", noMemory), withPaths("b", "b", state.PathSuspect),
+		}, stays},
+		{"a witness contradicts a loss", "a b w(wal)", changes{withPaths("b", "a", state.PathLossy)}, stays},
+		{"a witness has lost a probe too", "a b w(wal)", changes{
+			withPaths("b", "a", state.PathLossy), withPaths("w", "a", state.PathSuspect),
+		}, state.KindSwitchover},
 
 		{"commits stall for an unknown cause", "a b c", changes{stall}, state.KindFailover},
 		{"the primary's agent only repeats an observation", "a b c", changes{
@@ -113,6 +143,7 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			s := newCluster(t, c.spec, "")
+			s.edit("a", func(v *state.NodeView) { v.NewlyWritable = false })
 			for _, change := range c.changes {
 				change(s)
 			}

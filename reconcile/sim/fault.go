@@ -320,6 +320,7 @@ func (w *World) repairNet() {
 // repairHost repairs the faults of a host, but not those of its links.
 func (w *World) repairHost(h *host) {
 	h.up, h.stopped, h.slow, h.slowReplay, h.diskFull = true, false, false, false, false
+	h.cannotFork = false
 	w.repairProbes(h)
 	h.repairReplay()
 	w.repairStorage(h)

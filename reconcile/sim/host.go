@@ -31,6 +31,7 @@ type host struct {
 	replayHangsAgain bool // the startup process of a standby hangs after each start
 	diskFull         bool // ramd cannot store a start permit, so no primary can start
 	probeFault       probeFault
+	cannotFork       bool
 	ioErrors         bool   // I/O in its data directory fails intermittently
 	slowStart        bool   // PostgreSQL takes up to 15 s to start
 	loggedFault      string // as in pg.Diagnostics

@@ -44,6 +44,7 @@ func lastingFaults() []faultKind {
 	for i := range lasting {
 		lasting[i].weight = 1
 	}
+	lasting = append(lasting, faultKind{"PostgreSQL cannot fork", 2, (*World).limitProcesses})
 	return append(lasting, linkFaults()...)
 }
 
@@ -211,7 +212,7 @@ func (c *core) reaches(h *host) bool {
 
 // noteAck counts a commit if it was prompt, and if a client beside the core has a good link to its server. c may be nil.
 func (c *core) noteAck(h *host, at int) {
-	if c == nil || h.w.now-h.disk.wal[at-1].at > promptCommit {
+	if c == nil || h.cannotFork || h.w.now-h.disk.wal[at-1].at > promptCommit {
 		return
 	}
 	hasGoodLink := func(name string) bool {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -17,13 +18,14 @@ type pathProbes struct {
 	pending []pendingProbe
 	// changes counts the changes of the quality of a path.
 	changes int
-	// sampleDue is when the meter next gets the host's retransmissions.
-	sampleDue time.Duration
+	results []state.PathResult
+	// arrivals has the time at which the response to each pending exchange arrives, unless the path is cut.
+	arrivals map[state.Link]time.Duration
 }
 
 // pendingProbe is a probe whose result is known to the host at a later time on its clock.
 type pendingProbe struct {
-	path   readiness.Path
+	check  readiness.Check
 	result readiness.Probe
 	endsAt time.Duration
 }
@@ -41,57 +43,58 @@ func (h *host) probePaths() {
 	}
 	p.pending = slices.DeleteFunc(p.pending, func(probe pendingProbe) bool {
 		hasEnded := probe.endsAt <= now
-		if hasEnded && p.meter.Record(probe.path, probe.result) {
-			p.changes++
+		if hasEnded {
+			probe.result.Ended = h.now()
+			p.meter.Record(probe.check, probe.result)
 			p.due = now
 		}
 		return hasEnded
 	})
-	if now >= p.sampleDue {
-		h.sampleSegments()
-		p.sampleDue = now + time.Second
-		p.due = now
-	}
 	if now < p.due {
 		return
 	}
-	paths, wait := p.meter.TakeDue(h.now())
+	checks, wait := p.meter.TakeDue(h.now())
 	p.due = now + wait
-	for _, path := range paths {
-		probe := pendingProbe{path: path, result: readiness.Probe{Sent: h.now()}, endsAt: now}
-		if h.losesProbe(path.Link) {
-			probe.result.Lost = true
-			probe.endsAt += p.meter.Timeout()
-		}
-		p.pending = append(p.pending, probe)
+	for _, check := range checks {
+		result, took := h.perform(check)
+		result.Sent = h.now()
+		p.pending = append(p.pending, pendingProbe{check, result, now + took})
+	}
+	if results := p.meter.Results(); !slices.Equal(results, p.results) {
+		p.results = results
+		p.changes++
 	}
 }
 
-// sampleSegments passes a second of established connections to the meter. It has a few segments on each path that carries
-// commits.
-func (h *host) sampleSegments() {
-	const segments = 5
-	var sent, retransmitted float64
-	for _, path := range readiness.Paths(h.ramd.paths.rec, h.name) {
-		if !path.CarriesCommits && h.name != h.ramd.paths.rec.Primary {
-			continue
-		}
-		for range segments {
-			sent++
-			if h.losesProbe(path.Link) {
-				retransmitted++
-			}
-		}
+// perform returns the result of a check, and its duration. The kernel responds even if the host's processes are suspended.
+func (h *host) perform(c readiness.Check) (_ readiness.Probe, took time.Duration) {
+	w, p, target := h.w, &h.ramd.paths, h.w.byName[c.To]
+	cut := w.blocked[[2]string{h.name, c.To}] || w.blocked[[2]string{c.To, h.name}]
+	if target != h && cut || !target.up || w.firewalled[connection{h.name, c.To, c.Service}] {
+		return readiness.Probe{Outcome: readiness.Lost}, c.Timeout
 	}
-	h.ramd.paths.meter.RecordSegments(h.now(), sent, retransmitted)
+	took = w.lossDelay(h.name, c.To, w.random) + w.lossDelay(c.To, h.name, w.random)
+	if arrival, isPending := p.arrivals[c.Link]; isPending && !c.Connects {
+		took = max(arrival-h.clock(), tick)
+	}
+	switch {
+	case took > c.Timeout && !c.Connects:
+		if p.arrivals == nil {
+			p.arrivals = map[state.Link]time.Duration{}
+		}
+		p.arrivals[c.Link] = h.clock() + took
+		return readiness.Probe{Outcome: readiness.Lost}, c.Timeout
+	case took > c.Timeout, took > 0 && !c.LogsIn:
+		return readiness.Probe{Outcome: readiness.Lost}, c.Timeout
+	case c.Connects && c.LogsIn && target.cannotFork:
+		return readiness.Probe{Outcome: readiness.Failed, Error: pg.CannotFork}, took
+	}
+	delete(p.arrivals, c.Link)
+	return readiness.Probe{Outcome: readiness.Answered, Retransmitted: took > 0}, took
 }
 
-// losesProbe decides whether a probe gets no response. The kernel responds even if the host's processes are suspended.
-func (h *host) losesProbe(l state.Link) bool {
-	w := h.w
-	cut := w.blocked[[2]string{h.name, l.To}] || w.blocked[[2]string{l.To, h.name}]
-	if cut || !w.byName[l.To].up || w.firewalled[connection{h.name, l.To, l.Service}] {
-		return true
-	}
-	return w.lossDelay(h.name, l.To, w.random)+w.lossDelay(l.To, h.name, w.random) > 0
+// limitProcesses makes the server of a host reject new clients. Its replication continues.
+func (w *World) limitProcesses(h *host) {
+	w.logf("FAULT %s: PostgreSQL cannot fork for new clients", h.name)
+	h.cannotFork = true
 }

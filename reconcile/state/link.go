@@ -32,7 +32,7 @@ type LinkResult struct {
 }
 
 // LoginFailure is an error with which a server has rejected at least two logins in a row, and which is neither about
-// the credentials nor about a temporary lack of resources. Open sessions may still work.
+// the credentials nor about used-up connections. Open sessions may still work.
 type LoginFailure struct {
 	Error string `json:"error"`
 	// For is the time from the first to the latest of these logins.

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// PathQuality is how well the network carries packets between a node and one port of another. It does not depend on the
-// load of the process behind the port.
+// PathQuality is how well a client on one node can use a port of another.
 type PathQuality string
 
 const (
@@ -16,14 +15,14 @@ const (
 	PathSuspect PathQuality = "suspect"
 	// PathLossy keeps losing or delaying some probes.
 	PathLossy PathQuality = "lossy"
-	// PathBlocked has lost or delayed every probe for longer than a stall lasts.
+	// PathBlocked has failed every probe for longer than a stall lasts.
 	PathBlocked PathQuality = "blocked"
 	// PathRefused has refused every probe for as long. That is a fault only if the service runs, so the leader's view has
 	// PathBlocked or PathGood instead.
 	PathRefused PathQuality = "refused"
 )
 
-// PathProbeInterval is the longest time between two probes of a path that carries commits or is not good. PathBlocked and
+// PathProbeInterval is the longest time between two probes of a path that is not good. PathBlocked and
 // PathRefused can outlast their cause by that time.
 const PathProbeInterval = 10 * time.Second
 
@@ -34,16 +33,28 @@ func (q PathQuality) Poor() bool { return q == PathLossy || q == PathBlocked }
 type PathResult struct {
 	Link
 	Quality PathQuality `json:"quality"`
+	// Error is set if the cause of PathBlocked is the server, and not the network.
+	Error string `json:"error,omitempty" since:"8"`
 }
+
+// LoginHangs is the PathResult.Error of a server that accepts connections, but does not respond.
+const LoginHangs = "the login gets no response"
+
+// Rejected reports whether the server has responded with an error. Neither the network nor its traffic explains that.
+func (p PathResult) Rejected() bool { return p.Error != "" && p.Error != LoginHangs }
 
 // PathTo returns the quality of the path from the reporting node to a service of another. A path that the node does not
 // measure counts as good.
 func (r Report) PathTo(node string, service Service) PathQuality {
-	link := Link{To: node, Service: service}
+	return r.Path(Link{To: node, Service: service}).Quality
+}
+
+// Path is like PathTo, but returns the whole result.
+func (r Report) Path(link Link) PathResult {
 	if i := slices.IndexFunc(r.Paths, func(p PathResult) bool { return p.Link == link }); i >= 0 {
-		return r.Paths[i].Quality
+		return r.Paths[i]
 	}
-	return PathGood
+	return PathResult{Link: link}
 }
 
 // poorPaths returns the number of the node's paths that are poor.
@@ -61,12 +72,14 @@ func (v NodeView) Saturated() bool { return v.Reachable && v.Report.Saturated }
 
 // resolvePaths allows for verdicts that may be outdated. PathRefused becomes PathBlocked if the service has run for
 // longer than that, and is otherwise no fault of the path. PathBlocked is only PathSuspect if a load has just ended.
-func (rs *Reports) resolvePaths(rec *Record, paths []PathResult, now time.Time) (resolved []PathResult) {
-	for _, p := range paths {
+func (rs *Reports) resolvePaths(rec *Record, view NodeView, now time.Time) (resolved []PathResult) {
+	for _, p := range view.Report.Paths {
 		target := rs.of(rec.Members[p.To])
 		loadHasEnded := target != nil && !target.latest.Saturated && now.Sub(target.saturatedAt) < PathProbeInterval
+		// A past load does not explain why a standby has stopped confirming WAL.
+		isStalled := p.To == rec.Primary && view.Report.Server.Recovery && view.UnconfirmedFor >= rec.Timeouts().Detect
 		switch {
-		case p.Quality == PathBlocked && loadHasEnded:
+		case p.Quality == PathBlocked && loadHasEnded && !p.Rejected() && !isStalled:
 			p.Quality = PathSuspect
 		case p.Quality == PathRefused:
 			if target == nil || !target.hasServed(p.Service, PathProbeInterval+3*rec.Timeouts().Detect, now) {

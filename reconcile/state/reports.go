@@ -172,7 +172,6 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 		if rs.hasReported(m) {
 			view = rs.Latest(name, now)
 		}
-		view.Report.Paths = rs.resolvePaths(rec, view.Report.Paths, now)
 		// The time before the primary ran, or accepted writes, does not count against a standby.
 		if primaryRuns {
 			view.NotSentWALFor = min(now.Sub(primary.runningSince), now.Sub(rs.lastSentTo(rec, m)))
@@ -181,6 +180,7 @@ func (rs *Reports) Nodes(rec *Record, now time.Time) map[string]NodeView {
 			confirmedAt := rs.confirmed[pg.ApplicationName(name)].at
 			view.UnconfirmedFor = max(0, min(primary.at.Sub(primary.writableSince), primary.at.Sub(confirmedAt)))
 		}
+		view.Report.Paths = rs.resolvePaths(rec, view, now)
 		if primaryWritable && name == rec.Primary {
 			end := primary.latest.Server.LSN
 			view.SinceWALAdvanced = rs.written.ageAfter(end-min(end, 1), primary.at)

@@ -22,7 +22,7 @@ func rejectedLogins(t *testing.T, c *cluster.Cluster) {
 		defer resp.Body.Close()
 		return resp.StatusCode == http.StatusServiceUnavailable
 	})
-	c.AwaitEvent(seq, "PostgreSQL on node "+old+" has rejected every login")
+	c.AwaitEvent(seq, "new clients cannot use PostgreSQL on node "+old)
 	c.AwaitNewPrimary(old)
 	c.CheckHealthy()
 }

@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -26,6 +27,19 @@ func TestFaultsThatLast(t *testing.T) {
 				c.T().Fatalf("node %s does not have two WAL senders\n%s", primary, c.Dump())
 			}
 		}},
+		{"the postmaster cannot fork", false, func(primary string) { c.must(c.limitProcesses(primary)) }},
+		{"new sessions get no memory", true, func(primary string) { c.must(c.limitPostmaster(primary, "--data", 1)) }},
+		{"the postmaster has no file descriptors", true, func(primary string) {
+			c.must(c.limitPostmaster(primary, "--nofile", 3))
+		}},
+		{"ramd stops PostgreSQL, which has a stuck backend", true, func(primary string) {
+			c.must(syscall.Kill(int(c.Connect(primary).PgConn().PID()), syscall.SIGSTOP))
+			c.stopRamd(primary, "--postgres")
+			c.AwaitLog(primary, "the shutdown of PostgreSQL makes no progress")
+		}},
+		{"the network drops large responses", true, func(primary string) {
+			c.Net.Drop(Drop{Host: primary, Direction: Outbound, LongerThan: 1400})
+		}},
 		{"a firewall drops new connections to PostgreSQL", true, func(primary string) {
 			c.Net.BlockPort(primary, PostgresPort)
 		}},
@@ -42,6 +56,22 @@ func TestFaultsThatLast(t *testing.T) {
 			replacedWhileFaultLasts(c, p.inject)
 		})
 	}
+	c.Part("no server can fork, so health fails and the primary stays", func(t *testing.T) {
+		testenv.Nightly(t)
+		primary := c.awaitStablePrimary()
+		before := c.LastEvent()
+		for _, node := range append(c.Others(primary), primary) {
+			c.must(c.limitProcesses(node))
+		}
+		c.AwaitHealthFailure("cannot start a process")
+		time.Sleep(2 * c.timing.Lease) // the duration of the fault
+		if out := c.Ctl("health").String(); strings.Contains(out, "firewall") || strings.Contains(out, "body length") {
+			t.Errorf("health names a wrong cause: %s", out)
+		}
+		c.Repair() // in reverse order, so that no standby works before the primary does
+		c.AwaitConverged()
+		c.checkNewPrimaries(before, 0)
+	})
 }
 
 // replacedWhileFaultLasts checks that a fault of the primary causes exactly one change of primary, and loses nothing.
@@ -80,7 +110,7 @@ func TestFaultsPacketLoss(t *testing.T) {
 	c.Part("a firewall drops only the virtual address", func(*testing.T) {
 		holder := c.awaitHolder()
 		c.awaitStablePrimary()
-		time.Sleep(2 * c.timing.Detect) // the other nodes probe the address once in that time
+		time.Sleep(state.PathProbeInterval) // the other nodes probe the address once in that time
 		before := c.LastEvent()
 		c.Net.Drop(Drop{Host: holder, Destination: VirtualAddress})
 		c.awaitHolder(holder)

@@ -212,6 +212,33 @@ func (c *Cluster) blockFile(node, path string) error {
 	return err
 }
 
+// limitProcesses keeps the postmaster of a node from forking. Open sessions and replication continue.
+func (c *Cluster) limitProcesses(node string) error { return c.limitPostmaster(node, "--nproc", 1) }
+
+// limitPostmaster lowers a soft limit, which the new children of a postmaster inherit. resource is an option of prlimit(1).
+func (c *Cluster) limitPostmaster(node, resource string, limit int) error {
+	pid := fmt.Sprint(c.Postmaster(node))
+	var owner unix.Stat_t
+	if err := unix.Stat(c.DataDir(node), &owner); err != nil {
+		return err
+	}
+	prlimit := func(args ...string) ([]byte, error) {
+		cmd := exec.Command("prlimit", append(args, "--pid", pid)...)
+		// In a container, root may lack the right to change the limits of other users.
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
+		return cmd.Output()
+	}
+	previous, err := prlimit(resource, "--noheadings", "--output=SOFT")
+	if err != nil {
+		return err
+	}
+	c.repairs = append(c.repairs, func() {
+		_, _ = prlimit(fmt.Sprintf("%s=%s:", resource, bytes.TrimSpace(previous))) // the postmaster may have exited
+	})
+	_, err = prlimit(fmt.Sprintf("%s=%d:", resource, limit))
+	return err
+}
+
 // failInspection prevents ramd from reading a node's data directory. A running PostgreSQL is not affected.
 func (c *Cluster) failInspection(node string) error { return c.blockFile(node, "PG_VERSION") }
 

@@ -17,8 +17,7 @@ var disruptiveSettings = []string{
 	"default_transaction_isolation = 'serializable'", "default_transaction_read_only = 'on'",
 	"default_transaction_deferrable = 'on'",
 	"statement_timeout = '1ms'", "lock_timeout = '1ms'", "idle_in_transaction_session_timeout = '1ms'",
-	"search_path = 'nowhere'", "row_security = 'off'", "session_preload_libraries = 'nowhere'",
-	"local_preload_libraries = 'nowhere'",
+	"search_path = 'nowhere'", "row_security = 'off'",
 	"DateStyle = 'German'", "IntervalStyle = 'sql_standard'", "bytea_output = 'escape'", "extra_float_digits = '-15'",
 	"standard_conforming_strings = 'off'", "transform_null_equals = 'on'", "quote_all_identifiers = 'on'",
 	"exit_on_error = 'on'",
@@ -54,6 +53,18 @@ func TestGlobalSettingsDoNotAffectRamd(t *testing.T) {
 		c.TerminateRamdSessions(cluster.ABC...)
 		c.CtlOK("switchover", "--to", "a", "--auto-approve")
 		c.CheckHealthy()
+	})
+	c.Part("a missing library fails health, moves nothing, and can be removed", func(t *testing.T) {
+		spec.Parameters = "session_preload_libraries = \"nowhere\"\nlocal_preload_libraries = \"nowhere\""
+		c.Apply(spec.WithFailover().String())
+		c.TerminateRamdSessions(cluster.ABC...)
+		c.AwaitHealthFailure(`rejects every login: could not access file "nowhere"`)
+		spec.Parameters = ""
+		c.Apply(spec.WithFailover().String())
+		c.CheckHealthy()
+		if primary := c.Primary(); primary != "a" {
+			t.Errorf("node %s is the primary, want a", primary)
+		}
 	})
 	c.Part("ramd's statements are not in the log", func(t *testing.T) {
 		for _, node := range cluster.ABC {

@@ -7,10 +7,12 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/sysuser"
@@ -199,4 +201,29 @@ func Close(conn *pgx.Conn) {
 func HasCode(err error, codes ...string) bool {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && slices.Contains(codes, pgErr.Code)
+}
+
+// passingCodes are the prefixes of SQLSTATEs that do not show a broken server: protocol errors, credentials, a missing
+// or closed database, conflicts and locks, used-up connections, and a startup or shutdown.
+var passingCodes = []string{"08", "28", "3D", "40", "53300", "55", "57"}
+
+// LoginFault returns PostgreSQL's message if it has rejected a login for a reason that applies to every client, such as a
+// missing file or a lack of memory. Otherwise it returns an empty string.
+func LoginFault(err error) string {
+	const insufficientPrivilege = "42501" // of the role, or of the server for one of its files
+	rejected, fromServer := errors.AsType[*pgconn.PgError](err)
+	hasCode := func(prefix string) bool { return strings.HasPrefix(rejected.Code, prefix) }
+	switch {
+	case !errors.As(err, new(*pgconn.ConnectError)):
+	case errors.As(err, new(*pgproto3.ExceededMaxBodyLenErr)):
+		return pg.CannotFork
+	case !fromServer, slices.ContainsFunc(passingCodes, hasCode):
+	case rejected.Message == "out of shared memory":
+		// Transactions have filled the lock table.
+	case rejected.Code == insufficientPrivilege && !strings.HasPrefix(rejected.Message, "could not "):
+		// Only a message that begins with "could not" is about a file. Any other concerns one role.
+	default:
+		return rejected.Message
+	}
+	return ""
 }

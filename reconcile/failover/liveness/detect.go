@@ -2,11 +2,9 @@ package liveness
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/failover/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -30,7 +28,6 @@ const MaxStartAttempts = 3
 //	the chosen standby cannot replay up to Grant.PromoteLSN          none
 //	PostgreSQL recovers from the crash of one of its processes       see crashFailure
 //	new sessions get no response                                     failover.lease     5s
-//	logins fail with a permanent error, but not on a standby         failover.lease     5s
 //	the agent cannot determine the state of PostgreSQL               failover.lease     5s
 //	PostgreSQL is still starting (only with an active sync quorum)   failover.lease     5s
 //	no heartbeat, and no other node can reach the primary            failover.detect    1s
@@ -83,9 +80,6 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 		return crash, false
 	case received && !restarting && report.UnresponsiveFor >= limits.Lease.Std():
 		return fmt.Sprintf("PostgreSQL on node %s has not responded for %s", name, limits.Lease), false
-	case received && !restarting && rejectsLogins(rec, obs):
-		return fmt.Sprintf("PostgreSQL on node %s has rejected every login for %s: %s",
-			name, limits.Lease, report.LoginFailure.Error), false
 	case slowStart && state.Synchronous(rec.Sync.All()) && !RestartedInTerm(rec, rec.Term):
 		// Without a quorum, a failover could lose writes. And if one has just chosen this node again, another would
 		// probably only interrupt its recovery.
@@ -104,38 +98,6 @@ func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead 
 		return fmt.Sprintf("no heartbeat from node %s since it was chosen, and its PostgreSQL has not been promoted", name), false
 	}
 	return "", false
-}
-
-// rejectsLogins reports whether the primary has rejected every login for a lease, and a promotable standby with current
-// data accepts them. Otherwise the cause may be in the spec or in the WAL, and a failover would only end the open
-// sessions.
-func rejectsLogins(rec *state.Record, obs state.Observed) bool {
-	if f := obs.Nodes[rec.Primary].Report.LoginFailure; f == nil || f.For < rec.Spec.Failover.Lease.Std() {
-		return false
-	}
-	ready := readiness.Of(rec, obs)
-	isLogin := func(u readiness.Unmet) bool { return u.Need == readiness.NeedLogin }
-	return slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool {
-		return rec.Topology().MayPromote(n) && replaysPromptly(rec, obs, n.Name) && !slices.ContainsFunc(ready[n.Name], isLogin)
-	})
-}
-
-// replaysPromptly reports whether a standby streams, and has replayed all of the primary's WAL or is at most a quarter of
-// a lease behind. Logins are checked every half lease, so its last check then followed the replay of any cause that is a
-// lease old. Under write load the lag in bytes is never zero.
-func replaysPromptly(rec *state.Record, obs state.Observed, node string) bool {
-	view := obs.Nodes[node]
-	primary := obs.Nodes[rec.Primary].Report.Server
-	if !view.StreamingFrom(rec.Assignments[node].Upstream()) {
-		return false
-	}
-	isRecent := func(s pg.WALSender) bool {
-		return s.Application == pg.ApplicationName(node) && s.ReplayLag > 0 && s.ReplayLag <= rec.Spec.Failover.Lease.Std()/4
-	}
-	standby := view.Report.Server
-	caughtUp := state.ReplayLag(node, standby, primary) == 0
-	closeBehind := !standby.ReplayPaused && slices.ContainsFunc(primary.Senders, isRecent)
-	return caughtUp || closeBehind
 }
 
 // Restarts reports whether the primary's agent is stopping, starting or promoting its server, or has yet to report on

@@ -121,7 +121,7 @@ func Unproven(rec *state.Record, obs state.Observed) map[string][]state.Link {
 // pathErrors describes the qualities at which a link counts as failed, even if a connection can be established.
 var pathErrors = map[state.PathQuality]string{
 	state.PathLossy:   "the network loses or delays many packets",
-	state.PathBlocked: "the network drops, rejects or delays all packets",
+	state.PathBlocked: "the network drops or rejects all packets, or the large ones (MTU)",
 }
 
 // resultsOf returns the error of each link that a node has checked.

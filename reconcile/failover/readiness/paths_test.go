@@ -11,48 +11,67 @@ import (
 )
 
 var (
-	toPrimary = readiness.Path{Link: state.Link{To: "a", Service: state.ServiceReplication}, Host: "a", CarriesCommits: true}
-	toStandby = readiness.Path{Link: state.Link{To: "c", Service: state.ServiceReplication}, Host: "c"}
+	toPrimary = readiness.Path{
+		Link: state.Link{To: "a", Service: state.ServiceReplication}, Host: "a", CarriesCommits: true, LogsIn: true,
+	}
+	toStandby = readiness.Path{Link: state.Link{To: "c", Service: state.ServiceReplication}, Host: "c", LogsIn: true}
 )
 
 // measurement is the history of a Meter with default timeouts, whose path to the standby is sound.
 type measurement struct {
 	qualities []state.PathQuality // of the path to the primary, without repetitions
 	poorAt    time.Duration       // when that path first was poor
-	probes    map[string]int      // by node
+	probes    map[string]int      // new connections, by node
 }
 
-// measure runs a Meter. network returns the round trip to the primary at a time, or zero if a packet is lost. It applies
-// to probes, and to ten segments a second on established connections.
+// measure runs a Meter. network returns the round trip to the primary at a time, or zero if a packet is lost.
 func measure(duration time.Duration, network func(at time.Duration) time.Duration) measurement {
 	return measureApart(duration, network, network)
 }
 
 // measureApart is like measure, but established connections have their own network.
 func measureApart(duration time.Duration, network, established func(at time.Duration) time.Duration) measurement {
+	return measureProbes(duration, func(c readiness.Check, at time.Duration) (readiness.Probe, time.Duration) {
+		send := established
+		if c.Connects {
+			send = network
+		}
+		const retransmissionTimeout = 200 * time.Millisecond
+		for waited := time.Duration(0); waited < c.Timeout; waited = 2*waited + retransmissionTimeout {
+			if took := send(at + waited); took > 0 {
+				return readiness.Probe{Outcome: readiness.Answered, RoundTrip: took, Retransmitted: waited > 0}, waited + took
+			}
+		}
+		return readiness.Probe{Outcome: readiness.Lost}, c.Timeout
+	})
+}
+
+// prober returns the result and the duration of a check of the primary.
+type prober func(c readiness.Check, at time.Duration) (readiness.Probe, time.Duration)
+
+func measureProbes(duration time.Duration, perform prober) measurement {
 	var meter readiness.Meter
 	meter.SetPaths([]readiness.Path{toPrimary, toStandby}, state.Timeouts{Detect: time.Second, Lease: 5 * time.Second})
 	m := measurement{probes: map[string]int{}}
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	for at := time.Duration(0); at < duration; at += 50 * time.Millisecond {
-		if at%time.Second == 0 {
-			const segments = 10
-			lost := 0.0
-			for i := range time.Duration(segments) {
-				if established(at-i*time.Second/segments) == 0 {
-					lost++
-				}
-			}
-			meter.RecordSegments(start.Add(at), segments, lost)
-		}
+	const step = 50 * time.Millisecond
+	ending := map[time.Duration][]func(){}
+	for at := time.Duration(0); at < duration; at += step {
 		due, _ := meter.TakeDue(start.Add(at))
-		for _, p := range due {
-			m.probes[p.To]++
-			roundTrip := time.Millisecond
-			if p == toPrimary {
-				roundTrip = network(at)
+		for _, c := range due {
+			if c.Connects {
+				m.probes[c.To]++
 			}
-			meter.Record(p, readiness.Probe{Sent: start.Add(at), Lost: roundTrip == 0, RoundTrip: roundTrip})
+			probe, took := readiness.Probe{Outcome: readiness.Answered}, time.Millisecond
+			if c.Path == toPrimary {
+				probe, took = perform(c, at)
+			}
+			probe.Sent, probe.Ended = start.Add(at), start.Add(at+took)
+			end := at + took.Truncate(step)
+			ending[end] = append(ending[end], func() { meter.Record(c, probe) })
+		}
+		for _, record := range ending[at] {
+			record()
 		}
 		quality := state.Report{Paths: meter.Results()}.PathTo("a", state.ServiceReplication)
 		m.qualities = slices.Compact(append(m.qualities, quality))
@@ -63,7 +82,7 @@ func measureApart(duration time.Duration, network, established func(at time.Dura
 	return m
 }
 
-// faultAt is when the faults of these tests begin, which is just after a regular probe.
+// faultAt is when the faults of these tests begin.
 const faultAt = 11 * time.Second
 
 // losing returns a network that loses a share of its packets for a time. A probe needs two packets.
@@ -80,8 +99,8 @@ func losing(seed uint64, share float64, duration time.Duration) func(time.Durati
 
 func TestOnlyThePathToThePrimaryIsProbedWhileAllIsWell(t *testing.T) {
 	m := measure(time.Minute, losing(1, 0, 0))
-	if m.probes["a"] != 6 || m.probes["c"] != 1 {
-		t.Errorf("got probes %v in a minute, want 6 of the primary and 1 of the standby", m.probes)
+	if m.probes["a"] != 8 || m.probes["c"] != 0 {
+		t.Errorf("got probes %v in a minute, want 8 of the primary and none of the standby", m.probes)
 	}
 }
 
@@ -91,6 +110,7 @@ func TestProbesStayBelowTheLimitOfAFirewall(t *testing.T) {
 		probes, established func(time.Duration) time.Duration
 	}{
 		"the host is down":               {losing(1, 1, time.Hour), losing(1, 1, time.Hour)},
+		"it keeps losing packets":        {losing(1, 0.5, time.Hour), losing(1, 0.5, time.Hour)},
 		"it returns":                     {losing(1, 1, 25*time.Second), losing(1, 1, 25*time.Second)},
 		"it stalls once":                 {losing(1, 1, time.Second), losing(1, 1, time.Second)},
 		"other clients use up the limit": {losing(1, 0.3, time.Hour), sound},
@@ -115,8 +135,8 @@ func TestLastingLossMakesAPathPoor(t *testing.T) {
 			if m.poorAt == 0 {
 				t.Errorf("loss %g, seed %d: the path was only %q for %s", share, seed, m.qualities, within)
 			}
-			if m.probes["c"] < 4 || m.probes["c"] < m.probes["a"]/2 {
-				t.Errorf("loss %g, seed %d: the other path had only %d probes to compare with", share, seed, m.probes["c"])
+			if m.probes["c"] == 0 {
+				t.Errorf("loss %g, seed %d: the other path was not checked", share, seed)
 			}
 		}
 	}
@@ -172,6 +192,44 @@ func TestADelayBecomesNormalAfterAnHour(t *testing.T) {
 	}
 }
 
+func TestLoadAndReorderingLeaveAPathGood(t *testing.T) {
+	for name, c := range map[string]struct {
+		probe readiness.Probe
+		took  time.Duration
+	}{
+		"a slow server":     {readiness.Probe{Outcome: readiness.Answered}, 400 * time.Millisecond},
+		"a stuck session":   {readiness.Probe{Outcome: readiness.Skipped}, 500 * time.Millisecond},
+		"reordered packets": {readiness.Probe{Outcome: readiness.Answered, Retransmitted: true}, time.Millisecond},
+	} {
+		m := measureProbes(time.Minute, func(readiness.Check, time.Duration) (readiness.Probe, time.Duration) {
+			return c.probe, c.took
+		})
+		if !slices.Equal(m.qualities, []state.PathQuality{state.PathGood}) {
+			t.Errorf("%s: the path was %q", name, m.qualities)
+		}
+	}
+}
+
+func TestFailingLoginsMakeAPathPoorAlthoughItsSessionWorks(t *testing.T) {
+	m := measureProbes(time.Minute, func(c readiness.Check, at time.Duration) (readiness.Probe, time.Duration) {
+		if c.Connects && at > 0 {
+			return readiness.Probe{Outcome: readiness.Failed, Error: "out of memory"}, time.Millisecond
+		}
+		return readiness.Probe{Outcome: readiness.Answered}, time.Millisecond
+	})
+	if m.poorAt == 0 || m.poorAt > 11*time.Second || m.probes["a"] > 10 {
+		t.Errorf("poor after %s, with %d connections; want at most 11s and 10", m.poorAt, m.probes["a"])
+	}
+}
+
+func handshake(meter *readiness.Meter, path readiness.Path, at time.Time, isLost bool) {
+	probe := readiness.Probe{Outcome: readiness.Answered, Sent: at, Ended: at}
+	if isLost {
+		probe.Outcome = readiness.Lost
+	}
+	meter.Record(readiness.Check{Path: path, Connects: true}, probe)
+}
+
 func TestTheVirtualAddressCountsOnceItHasAcceptedAProbe(t *testing.T) {
 	link := state.Link{To: "a", Service: state.ServicePooler}
 	own := readiness.Path{Link: link, Host: "a", CarriesCommits: true}
@@ -181,8 +239,8 @@ func TestTheVirtualAddressCountsOnceItHasAcceptedAProbe(t *testing.T) {
 		meter.SetPaths([]readiness.Path{own, virtual}, state.Timeouts{Detect: time.Second, Lease: 5 * time.Second})
 		start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 		for at := time.Duration(0); at < 2*faultAt; at += time.Second {
-			meter.Record(own, readiness.Probe{Sent: start.Add(at)})
-			meter.Record(virtual, readiness.Probe{Sent: start.Add(at), Lost: at >= blockedFrom})
+			handshake(&meter, own, start.Add(at), false)
+			handshake(&meter, virtual, start.Add(at), at >= blockedFrom)
 		}
 		if got := (state.Report{Paths: meter.Results()}).PathTo("a", state.ServicePooler); got != want {
 			t.Errorf("with the address blocked from %s on, the path is %q, want %q", blockedFrom, got, want)
@@ -200,7 +258,7 @@ func TestAFaultThatFollowsTheVirtualAddressMovesItOnce(t *testing.T) {
 		const interval = 100 * time.Millisecond
 		for i := range duration / interval {
 			now = now.Add(interval)
-			meter.Record(path, readiness.Probe{Sent: now, Lost: isLossy && i%2 == 1})
+			handshake(&meter, path, now, isLossy && i%2 == 1)
 		}
 		return state.Report{Paths: meter.Results()}.PathTo(holder, state.ServicePooler).Poor()
 	}

@@ -27,6 +27,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -210,6 +211,7 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 	for _, c := range failed {
 		port := ports[c.Service]
 		need := Need(c.Service)
+		path := obs.Nodes[c.from].Report.Path(c.Link)
 		switch {
 		case c.Service == state.ServiceLogin:
 			// This link is a node's login to its own server. If the server rejects all logins, ownFaults has reported
@@ -217,9 +219,14 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 			if obs.Nodes[c.from].Report.LoginFailure == nil {
 				r.add(c.from, Unmet{Need: need, Lacks: port.incoming, Message: "its ramd cannot open a new session: " + c.Error})
 			}
+		case path.Rejected(), c.Error == pg.CannotFork:
+			r.add(c.To, Unmet{Need: NeedLogin, Lacks: port.incoming, Message: describeLogin(c.To, cmp.Or(path.Error, c.Error))})
+		case path.Error != "":
+			r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(
+				"node %s reaches its %s, but %s; %s", c.from, port.name, path.Error, hangRemedy)})
 		case isReached[end{c.To, c.Service}] && !connects[end{c.from, c.Service}]:
 			lacks := port.outgoing
-			if obs.Nodes[c.from].Report.PathTo(c.To, c.Service) == state.PathLossy {
+			if path.Quality == state.PathLossy {
 				// Unlike a firewall's rule, a loss of packets affects the connections that the node accepts too.
 				lacks = slices.Concat(lacks, port.incoming)
 			}
@@ -265,12 +272,13 @@ func (r Result) add(node string, u Unmet) { r[node] = append(r[node], u) }
 // One of these ends the message about a failed connection, after a semicolon.
 const (
 	blockedRemedy = "check the firewalls, and host and ports in the spec"
+	hangRemedy    = "check the load and the log of the server, and the MTU of the network"
 	refusedRemedy = "check that the node is running, and listens on the host and ports in the spec"
 )
 
 // CauseAndRemedy returns the two parts of the message about a failed connection. The remedy is empty for other messages.
 func (u Unmet) CauseAndRemedy() (cause, remedy string) {
-	for _, remedy := range []string{blockedRemedy, refusedRemedy} {
+	for _, remedy := range []string{blockedRemedy, hangRemedy, refusedRemedy} {
 		if cause, found := strings.CutSuffix(u.Message, "; "+remedy); found {
 			return cause, remedy
 		}

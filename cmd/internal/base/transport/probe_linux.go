@@ -27,20 +27,25 @@ func RoundTrip(ctx context.Context, addrs []string) (time.Duration, error) {
 		return 0, err
 	}
 	defer conn.Close()
-	raw, err := conn.(*net.TCPConn).SyscallConn()
+	info, err := TCPInfo(conn)
 	if err != nil {
-		return 0, err
-	}
-	var info *unix.TCPInfo
-	var infoErr error
-	err = raw.Control(func(fd uintptr) { info, infoErr = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })
-	if err := errors.Join(err, infoErr); err != nil {
 		return 0, err
 	}
 	if info.Total_retrans > 0 {
 		return 0, ErrRetransmitted
 	}
 	return time.Duration(info.Rtt) * time.Microsecond, nil
+}
+
+// TCPInfo returns the kernel's statistics of an open connection from Dial. See TCP_INFO in tcp(7).
+func TCPInfo(conn net.Conn) (info *unix.TCPInfo, err error) {
+	raw, err := conn.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+	var infoErr error
+	err = raw.Control(func(fd uintptr) { info, infoErr = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })
+	return info, errors.Join(err, infoErr)
 }
 
 // leaveHalfOpen makes a socket delay its acknowledgment of the handshake, and send a reset when it is closed. See

@@ -1,6 +1,6 @@
 // Package links checks, with new connections, the links that a node needs now or after a failover; see package
 // readiness. Established connections prove nothing about them: they outlive firewall rules, listeners and certificates.
-// It also measures the quality of the network paths that carry commits.
+// It also checks continuously that a client on this node could use the primary; see PathMonitor.
 package links
 
 import (

@@ -1,26 +1,25 @@
 package links
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/prometheus/procfs"
 
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/reconcile/failover/readiness"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-const (
-	// trafficInterval is the least time between two samples of the host's traffic.
-	trafficInterval = 2 * time.Second
-	// segmentInterval is the time between two samples of its retransmissions.
-	segmentInterval = time.Second
-)
+// trafficInterval is the least time between two samples of the host's traffic.
+const trafficInterval = 2 * time.Second
 
 // PathConfig configures a PathMonitor. All fields are required.
 type PathConfig struct {
@@ -28,13 +27,15 @@ type PathConfig struct {
 	// Record returns the cluster state, and Changed a channel that is closed at its next change.
 	Record  func() *state.Record
 	Changed func() <-chan struct{}
-	// RoundTrip is like transport.RoundTrip. It is called concurrently.
-	RoundTrip func(ctx context.Context, host string, port int) (time.Duration, error)
+	// Addresses returns at least one address (host:port) for a port of a host. It is called concurrently.
+	Addresses func(host string, port int) []string
+	// CAFile verifies the certificates that ram issues.
+	CAFile string
 	// OnChange is called when the quality of a path changes. It must not block.
 	OnChange func()
 }
 
-// PathMonitor sends the probes that a readiness.Meter requests. It is safe for concurrent use.
+// PathMonitor performs the checks that a readiness.Meter requests. It is safe for concurrent use.
 type PathMonitor struct {
 	cfg  PathConfig
 	wake chan struct{} // capacity 1
@@ -42,11 +43,13 @@ type PathMonitor struct {
 	mu      sync.Mutex // guards the fields below
 	meter   readiness.Meter
 	traffic readiness.Traffic
+	// clients has the session of the latest login on each path.
+	clients map[state.Link]*client
 }
 
 // NewPathMonitor returns a PathMonitor for which all paths are good until Run has probed them.
 func NewPathMonitor(cfg PathConfig) *PathMonitor {
-	return &PathMonitor{cfg: cfg, wake: make(chan struct{}, 1)}
+	return &PathMonitor{cfg: cfg, wake: make(chan struct{}, 1), clients: map[state.Link]*client{}}
 }
 
 // AddToReport sets Report.Paths and Report.Saturated.
@@ -57,64 +60,93 @@ func (m *PathMonitor) AddToReport(r *state.Report) {
 	r.Saturated = m.traffic.Saturated(time.Now(), m.cfg.Record().Timeouts().Detect)
 }
 
-// Run probes each path when it is due. It returns nil when ctx is done.
+// Run begins each check when it is due. It returns nil when ctx is done.
 func (m *PathMonitor) Run(ctx context.Context) error {
-	var probes sync.WaitGroup
-	defer probes.Wait()
+	defer m.closeClients(func(readiness.Path) bool { return false })
+	var checks sync.WaitGroup
+	defer checks.Wait()
 	var sampledAt time.Time
-	segments := m.sampleSegments(segmentCounts{})
-	tick := time.NewTicker(segmentInterval)
-	defer tick.Stop()
+	var reported []state.PathResult
 	for {
 		changed := m.cfg.Changed()
 		rec := m.cfg.Record()
 		m.mu.Lock()
 		m.meter.SetPaths(readiness.Paths(rec, m.cfg.Node), rec.Timeouts())
 		due, wait := m.meter.TakeDue(time.Now())
-		timeout := m.meter.Timeout()
+		results := m.meter.Results()
 		m.mu.Unlock()
-		for _, path := range due {
-			probes.Go(func() { m.probe(ctx, path, timeout) })
+		m.closeClients(m.meter.Watches)
+		for _, check := range due {
+			checks.Go(func() { m.perform(ctx, rec, check) })
 		}
-		if time.Since(sampledAt) >= trafficInterval {
-			sampledAt = time.Now()
-			m.sampleTraffic()
+		if !slices.Equal(results, reported) {
+			reported = results
+			m.cfg.OnChange()
+		}
+		// Only the traffic of a node that serves clients affects a decision.
+		if rec.Primary == m.cfg.Node || rec.Endpoint.Node == m.cfg.Node {
+			if time.Since(sampledAt) >= trafficInterval {
+				sampledAt = time.Now()
+				m.sampleTraffic()
+			}
+			wait = min(wait, trafficInterval)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
 		case <-m.wake:
-		case <-tick.C:
-			segments = m.sampleSegments(segments)
 		case <-time.After(wait):
 		}
 	}
 }
 
-// probe sends one probe, and records its result.
-func (m *PathMonitor) probe(ctx context.Context, path readiness.Path, timeout time.Duration) {
-	sent := time.Now()
-	limited, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	roundTrip, err := m.cfg.RoundTrip(limited, path.Host, path.Port)
-	if ctx.Err() != nil || wasNotSent(err) {
-		return
-	}
-	// A refusal has crossed the network in both directions.
-	refused := errors.Is(err, syscall.ECONNREFUSED)
-	result := readiness.Probe{Sent: sent, Lost: err != nil && !refused, Refused: refused, RoundTrip: roundTrip}
+// closeClients closes the sessions of the paths that are not needed. It holds mu while it calls isNeeded.
+func (m *PathMonitor) closeClients(isNeeded func(readiness.Path) bool) {
 	m.mu.Lock()
-	changed := m.meter.Record(path, result)
-	m.mu.Unlock()
-	if !changed {
-		return
+	defer m.mu.Unlock()
+	for link, c := range m.clients {
+		if !isNeeded(c.path) {
+			c.close()
+			delete(m.clients, link)
+		}
 	}
-	m.cfg.OnChange()
-	m.signal() // the rate of the probes depends on the quality
 }
 
-// Retry makes Run probe the failing paths to a node immediately.
+// perform performs one check, and records its result.
+func (m *PathMonitor) perform(ctx context.Context, rec *state.Record, check readiness.Check) {
+	ctx, cancel := context.WithTimeout(ctx, check.Timeout)
+	defer cancel()
+	m.mu.Lock()
+	kept := m.clients[check.Link]
+	m.mu.Unlock()
+
+	sent := time.Now()
+	var probe readiness.Probe
+	var opened *client
+	switch {
+	case !check.Connects:
+		probe = kept.exchange(ctx)
+	case check.LogsIn:
+		opened, probe = m.logIn(ctx, rec, check.Path, kept)
+	default:
+		roundTrip, err := transport.RoundTrip(ctx, m.cfg.Addresses(check.Host, check.Port))
+		probe = readiness.Probe{Outcome: outcomeOfDial(err), RoundTrip: roundTrip}
+	}
+	probe.Sent = cmp.Or(probe.Sent, sent)
+	probe.Ended = time.Now()
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if opened != nil {
+		kept.close()
+		m.clients[check.Link] = opened
+	}
+	m.meter.Record(check, probe)
+	m.signal()
+}
+
+// Retry makes Run connect to a node immediately, if it watches its paths.
 func (m *PathMonitor) Retry(node string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -129,41 +161,20 @@ func (m *PathMonitor) signal() {
 	}
 }
 
-// wasNotSent reports whether a probe has failed for a reason that is unrelated to its path.
-func wasNotSent(err error) bool {
+// outcomeOfDial classifies the result of an attempt to connect.
+func outcomeOfDial(err error) readiness.Outcome {
 	_, unresolved := errors.AsType[*net.DNSError](err)
 	lacksFiles := errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 	lacksPorts := errors.Is(err, syscall.EADDRNOTAVAIL)
-	return unresolved || lacksFiles || lacksPorts
-}
-
-// segmentCounts are the TCP counters of a network namespace. The zero value is unknown.
-type segmentCounts struct{ sent, retransmitted float64 }
-
-// sampleSegments records how the counters of this process's network namespace have changed, and returns them. If they
-// cannot be read, it records nothing.
-//
-// See https://docs.kernel.org/networking/snmp_counter.html.
-func (m *PathMonitor) sampleSegments(previous segmentCounts) segmentCounts {
-	self, err := procfs.NewProc(os.Getpid())
-	if err != nil {
-		return previous
+	switch {
+	case err == nil:
+		return readiness.Answered
+	case unresolved, lacksFiles, lacksPorts:
+		return readiness.Skipped // nothing was sent
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return readiness.Refused
 	}
-	snmp, _ := self.Snmp()
-	stats, _ := self.Netstat()
-	if snmp.OutSegs == nil || snmp.RetransSegs == nil || stats.TCPSynRetrans == nil || stats.TCPOFOQueue == nil {
-		return previous
-	}
-	// Requests for new connections do not count, because a firewall may have dropped them.
-	now := segmentCounts{sent: *snmp.OutSegs, retransmitted: *snmp.RetransSegs - *stats.TCPSynRetrans}
-	// A segment that arrives out of order shows that the other end must retransmit.
-	now.retransmitted += *stats.TCPOFOQueue
-	if previous != (segmentCounts{}) {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.meter.RecordSegments(time.Now(), now.sent-previous.sent, now.retransmitted-previous.retransmitted)
-	}
-	return now
+	return readiness.Lost
 }
 
 // sampleTraffic records the counters of this process's network namespace. If they cannot be read, the host does not count

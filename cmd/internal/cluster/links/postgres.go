@@ -1,6 +1,7 @@
 package links
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -27,13 +28,7 @@ const maxResponse = 4 << 10
 //
 // See https://www.postgresql.org/docs/current/protocol-flow.html#PROTOCOL-FLOW-START-UP.
 func BeginReplication(ctx context.Context, info pg.Conninfo, addrs []string) error {
-	// pgconn derives the TLS configuration as libpq does. It would also read libpq's environment variables.
-	params := pg.Conninfo{"host": info["host"], "user": info["user"], "password": "unset", "sslmode": "prefer", "sslrootcert": ""}
-	required := info["sslmode"] != ""
-	if required {
-		params["sslmode"], params["sslrootcert"] = info["sslmode"], info["sslrootcert"]
-	}
-	config, err := pgconn.ParseConfig(params.String())
+	config, err := configOf(info)
 	if err != nil {
 		return err
 	}
@@ -44,7 +39,7 @@ func BeginReplication(ctx context.Context, info pg.Conninfo, addrs []string) err
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
 	authenticate := func() error {
-		conn, err := startTLS(raw, config.TLSConfig, required)
+		conn, err := startTLS(raw, config.TLSConfig, info["sslmode"] != "")
 		if err != nil {
 			return err
 		}
@@ -56,6 +51,14 @@ func BeginReplication(ctx context.Context, info pg.Conninfo, addrs []string) err
 		return fmt.Errorf("%s does not respond", raw.RemoteAddr())
 	}
 	return err
+}
+
+// configOf returns the role and the TLS configuration that libpq derives from info, without its environment variables.
+func configOf(info pg.Conninfo) (*pgconn.Config, error) {
+	return pgconn.ParseConfig(pg.Conninfo{
+		"host": info["host"], "user": info["user"], "password": "unset", "target_session_attrs": "any",
+		"sslmode": cmp.Or(info["sslmode"], "prefer"), "sslrootcert": info["sslrootcert"], "connect_timeout": "0",
+	}.String())
 }
 
 // startTLS returns the encrypted connection, or conn if the server has no TLS and that is not required.
@@ -73,8 +76,10 @@ func startTLS(conn net.Conn, config *tls.Config, required bool) (net.Conn, error
 	case response[0] == 'S':
 		encrypted := tls.Client(conn, config)
 		return encrypted, encrypted.Handshake()
+	case response[0] == 'E':
+		return nil, errors.New(pg.CannotFork)
 	case response[0] != 'N':
-		return nil, errors.New("the server cannot start a process, or is not PostgreSQL")
+		return nil, errors.New("the server is not PostgreSQL")
 	case required:
 		return nil, errors.New("the server does not offer TLS")
 	}

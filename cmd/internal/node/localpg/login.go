@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -30,7 +29,10 @@ func (m *Manager) CheckLogin(ctx context.Context) error {
 		session.Close(conn)
 	}
 	m.logins.record(pid, err, time.Now())
-	if errors.As(err, new(*pgconn.PgError)) && permanentLoginError(err) == "" {
+	if fault := session.LoginFault(err); fault != "" {
+		return errors.New(fault)
+	}
+	if errors.As(err, new(*pgconn.PgError)) {
 		return nil
 	}
 	return err
@@ -58,28 +60,6 @@ func (m *Manager) CheckClients(ctx context.Context) error {
 	return nil
 }
 
-// passingClasses are the classes of SQLSTATEs that do not show a broken server: protocol errors, credentials, a missing
-// or closed database, conflicts and locks, exhausted resources such as connections, and a startup or shutdown.
-//
-// See https://www.postgresql.org/docs/current/errcodes-appendix.html.
-var passingClasses = []string{"08", "28", "3D", "40", "53", "55", "57"}
-
-// permanentLoginError returns PostgreSQL's message if it has rejected a login for a reason that applies to every client
-// and does not pass, such as a missing file or shared memory segment. Otherwise it returns an empty string.
-func permanentLoginError(err error) string {
-	const insufficientPrivilege = "42501" // of the role, or of the server for one of its files
-	rejected, fromServer := errors.AsType[*pgconn.PgError](err)
-	switch {
-	case !fromServer, !errors.As(err, new(*pgconn.ConnectError)), len(rejected.Code) < 2:
-	case slices.Contains(passingClasses, rejected.Code[:2]):
-	case rejected.Code == insufficientPrivilege && !strings.HasPrefix(rejected.Message, "could not "):
-		// Only a message that begins with "could not" is about a file. Any other concerns one role.
-	default:
-		return rejected.Message
-	}
-	return ""
-}
-
 // loginHistory tracks the logins that a server has rejected in a row. The zero value has none. It is safe for concurrent
 // use.
 type loginHistory struct {
@@ -90,17 +70,16 @@ type loginHistory struct {
 	first, last time.Time
 }
 
-// record stores the result of a login, and reports whether that is a permanent error.
-func (h *loginHistory) record(pid int, err error, now time.Time) (rejected bool) {
+// record stores the result of a login.
+func (h *loginHistory) record(pid int, err error, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.message == "" || h.pid != pid {
 		h.first = now
 	}
 	h.pid = pid
-	h.message = permanentLoginError(err)
+	h.message = session.LoginFault(err)
 	h.last = now
-	return h.message != ""
 }
 
 // report returns state.Report.LoginFailure.

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/session"
 )
 
 // loginError returns the error of a login that the server rejects.
@@ -42,16 +43,19 @@ func TestPermanentLoginErrors(t *testing.T) {
 		{"58P01", `could not open shared memory segment "/PostgreSQL.1": No such file or directory`, true},
 		{"42501", `could not open file "global/pg_filenode.map": Permission denied`, true},
 		{"XX001", "invalid page in block 0 of relation global/1260", true},
+		{"53200", "out of memory", true},
+		{"53200", "out of shared memory", false},
+		{"53000", `could not open file "base/5/1259": Too many open files`, true},
 		{"53300", "sorry, too many clients already", false},
 		{"28P01", `password authentication failed for user "ramd"`, false},
 		{"42501", `permission denied to set parameter "session_preload_libraries"`, false},
 		{"57P03", "the database system is shutting down", false},
 	} {
-		if got := permanentLoginError(loginError(t, rule.code, rule.message)); (got != "") != rule.permanent {
+		if got := session.LoginFault(loginError(t, rule.code, rule.message)); (got != "") != rule.permanent {
 			t.Errorf("%+v: got %q", rule, got)
 		}
 	}
-	if got := permanentLoginError(&pgconn.PgError{Code: "XX000", Message: "a statement has failed"}); got != "" {
+	if got := session.LoginFault(&pgconn.PgError{Code: "XX000", Message: "a statement has failed"}); got != "" {
 		t.Errorf("an error after the login: got %q", got)
 	}
 }

@@ -82,8 +82,8 @@ type Manager struct {
 	listens      listenWatcher
 	stream       streamWatcher
 
-	logins                         loginHistory
-	loginRejected, serverAvailable func(context.Context)
+	logins          loginHistory
+	serverAvailable func(context.Context)
 }
 
 // Config is the argument of New. All fields but Watchdog and Env are required.
@@ -114,8 +114,6 @@ type Config struct {
 	FetchStagedWAL func(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error)
 	// ReportNow makes the agent send a report. It must not block.
 	ReportNow func()
-	// LoginRejected is called in a goroutine after each probe of a primary that rejects the login for a permanent reason.
-	LoginRejected func(context.Context)
 	// ServerAvailable is called in a goroutine when a server is observed to run, and the previous observation was not.
 	ServerAvailable func(context.Context)
 	// ArchiveLogger is for the archiving and restoring of WAL.
@@ -146,7 +144,7 @@ func New(c Config) *Manager {
 		sync:       syncWatcher{log: env.Log},
 		listens:    listenWatcher{resolver: transport.OpenResolver(c.Logger, "")},
 
-		loginRejected: c.LoginRejected, serverAvailable: c.ServerAvailable,
+		serverAvailable: c.ServerAvailable,
 	}
 	policy := local.NewPolicy(env, c.Host)
 	m.Server = local.NewServer(env, local.ServerConfig{

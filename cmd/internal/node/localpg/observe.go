@@ -394,9 +394,7 @@ func (m *Manager) Probe(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", agent.ErrNoConnection, err)
 	}
 	m.diagnoser.recordWriteProbe(err)
-	if m.logins.record(pid, err, time.Now()) {
-		go m.loginRejected(m.env.Lifetime) // the next probe must not wait for other nodes
-	}
+	m.logins.record(pid, err, time.Now())
 	switch {
 	case ctx.Err() != nil:
 		return err

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/rs/zerolog"
 
@@ -109,16 +108,15 @@ func (m *membership) awaitPostgres(ctx context.Context, addr string, connected f
 	return detector.AwaitPostgres(ctx, m.resolver.Expand(ctx, addr), connected)
 }
 
-// roundTrip is transport.RoundTrip for the last known addresses of a host. It is called too often for a lookup.
-func (m *membership) roundTrip(ctx context.Context, host string, port int) (time.Duration, error) {
-	var addrs []string
+// knownAddresses implements links.PathConfig.Addresses without a lookup, whose delay would count against the path.
+func (m *membership) knownAddresses(host string, port int) (addrs []string) {
 	for _, ip := range m.resolver.Known()[host] {
 		addrs = append(addrs, transport.Address(ip.String(), port))
 	}
 	if len(addrs) == 0 {
 		addrs = []string{transport.Address(host, port)}
 	}
-	return transport.RoundTrip(ctx, addrs)
+	return addrs
 }
 
 // postgresResponds is detector.PostgresResponds for any address of the server's host.

@@ -72,22 +72,6 @@ func (m *membership) checkLinks(ctx context.Context, wanted []state.Link) ([]sta
 	}
 }
 
-// checkOtherLogins makes the other data nodes check their logins, while this primary rejects all of its own. If the
-// cause has been replicated to them, a failover would not help.
-func (m *membership) checkOtherLogins(ctx context.Context) {
-	var others []string
-	for name, a := range m.store.Record().Assignments {
-		if a.Role() == state.RoleStandby {
-			others = append(others, name)
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
-	defer cancel()
-	peer.FanOut(others, func(node string) ([]state.LinkResult, error) {
-		return m.checkLinksOn(ctx, node, []state.Link{{To: node, Service: state.ServiceLogin}})
-	})
-}
-
 // announceServer makes all members repeat their failed checks of this node, whose server has just become available. A
 // failover may be waiting for it, and would otherwise prefer another node.
 func (m *membership) announceServer(ctx context.Context) {

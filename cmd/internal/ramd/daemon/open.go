@@ -91,7 +91,8 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		OnChange: func() { m.agent.ReportNow() },
 	})
 	m.paths = links.NewPathMonitor(links.PathConfig{
-		Node: d.start.Node.Name, Record: m.store.Record, Changed: m.store.Changed, RoundTrip: m.roundTrip,
+		Node: d.start.Node.Name, Record: m.store.Record, Changed: m.store.Changed,
+		Addresses: m.knownAddresses, CAFile: filepath.Join(m.dataDir, transport.CABundleFile),
 		OnChange: func() { m.agent.ReportNow() },
 	})
 	m.prover = m.newProver()
@@ -294,8 +295,8 @@ func (m *membership) openAgent(host hostfile.Host) {
 			RecordChanged: m.store.Changed, FetchStagedWAL: m.fetchStagedWAL,
 			FetchBundle: m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
 			Record: m.store.Record, Resolver: m.resolver,
-			LoginRejected: m.checkOtherLogins, ServerAvailable: m.announceServer,
-			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,
+			ServerAvailable: m.announceServer,
+			Logger:          m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive), Warnings: m.warnings,
 		})
 		cfg.Host, cfg.JobRunner = m.host, m.host.Jobs
 		cfg.FlushDisks = m.host.FlushDisks

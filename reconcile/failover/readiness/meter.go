@@ -1,0 +1,361 @@
+package readiness
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// The times between new connections, of which a firewall may admit only 30 a minute. A path gets 8, and about 20 at most.
+const (
+	connectInterval = 7500 * time.Millisecond
+	loggedInterval  = 30 * time.Second
+	// shortInterval applies while no session measures the path.
+	shortInterval = 3 * time.Second
+)
+
+const (
+	// minRun is the least number of probes that make a path blocked, or good again. Two may span a long time only because
+	// this process was suspended.
+	minRun = 3
+	// cleanPeriod is the multiple of failover.detect for which a delay keeps a path under suspicion. Meanwhile it gets
+	// fastExchanges per failover.detect, instead of one.
+	cleanPeriod, fastExchanges = 3, 20
+	// A path is lossy if the network has disturbed lossyAt of the last lossWindow responses, as a loss of 3% of the
+	// packets does. A stall disturbs only one. The path stays lossy down to lossyUntil.
+	lossWindow, lossyAt, lossyUntil = 40, 6, 2
+	// minLateness is the least delay, beyond a path's fastest round trip, that counts.
+	minLateness = 100 * time.Millisecond
+	// newRouteAfter is the time after which a path that always responds late is taken to have a new usual round trip.
+	newRouteAfter = time.Hour
+	// probation is how long the virtual address must work before a fault can move it a second time.
+	probation = 10 * time.Minute
+)
+
+// Check is a probe that is due.
+type Check struct {
+	Path
+	// Connects is set for a new connection. Otherwise it is an exchange in the session of the last one.
+	Connects bool
+	// Timeout limits the wait for the response. The next Check resumes an exchange that has had none.
+	Timeout time.Duration
+}
+
+// Outcome is how a Check has ended.
+type Outcome int
+
+const (
+	// Skipped shows nothing about the path, as when there is no session, or its process is slow.
+	Skipped Outcome = iota
+	// Answered includes the rejection of a login for a reason such as used-up connections.
+	Answered
+	// Lost is a request or a response that the network has not delivered in time.
+	Lost
+	// Refused is a connection that the host has refused.
+	Refused
+	// Failed is a new client that has reached the server, but could not use it.
+	Failed
+	// Closed is a session that has ended.
+	Closed
+)
+
+// Probe is the result of a Check.
+type Probe struct {
+	Outcome Outcome
+	// Error is the reason for Failed.
+	Error       string
+	Sent, Ended time.Time
+	// Logged is set for a login that the server has logged.
+	Logged bool
+	// Retransmitted and RoundTrip come from the kernel, and so do not depend on the load of either host. RoundTrip is zero
+	// if it is unknown.
+	Retransmitted bool
+	RoundTrip     time.Duration
+}
+
+// Meter decides when the paths of one node are checked, and derives their quality from the results. It always watches the
+// paths that carry commits or are not good. While one is both, it watches all, so that the leader can compare them.
+//
+// All times are readings of one monotonic clock (S5). The zero Meter has no paths. It is not safe for concurrent use.
+type Meter struct {
+	timeouts state.Timeouts
+	paths    []*measuredPath
+	// virtualPoorAt is when the virtual address was last poor on a previous holder, or has lost a probe soon after that.
+	virtualPoorAt time.Time
+}
+
+// measuredPath is a path with its recent probes.
+type measuredPath struct {
+	Path
+	connections, exchanges series
+	watched                bool
+	// unproven is set until a path that is watched for comparison has its first result. If a fault ends on all servers at
+	// once, the primary's verdict may be the last to change, so it is also set for the first login that works again.
+	unproven bool
+	// closed is set from the end of its session until the next attempt to connect.
+	closed bool
+	// disturbed holds, for the latest responses, whether the network has delayed them.
+	disturbed []bool
+	lossy     bool
+	fastest   time.Duration // the shortest round trip so far; zero if none is known
+	// timelyAt and lateAt are the ends of the last probes without and with a delay, and poorAt that of the last one which
+	// left the path poor.
+	timelyAt, lateAt, poorAt time.Time
+}
+
+// series is the state of either kind of Check on one path.
+type series struct {
+	running bool
+	sentAt  time.Time
+	last    Probe
+	// failures is the number of the latest probes that have failed, of which the first was sent at failingSince.
+	failures     int
+	failingSince time.Time
+}
+
+func (s *series) add(probe Probe) {
+	// A refusal may only mean that the server is stopped, so it does not add up with other failures.
+	continues := s.failures > 0 && (probe.Outcome == Refused) == (s.last.Outcome == Refused)
+	switch {
+	case !slices.Contains([]Outcome{Lost, Refused, Failed}, probe.Outcome):
+		s.failures = 0
+	case continues:
+		s.failures++
+	default:
+		s.failures = 1
+		s.failingSince = probe.Sent
+	}
+	s.last = probe
+}
+
+// keepsFailing reports whether all probes of a series have failed for blockedAfter.
+func (m *Meter) keepsFailing(s series) bool {
+	return s.failures >= minRun && s.last.Ended.Sub(s.failingSince) >= m.blockedAfter()
+}
+
+// blockedAfter leaves time for a failover within two leases, and exceeds any stall that the heartbeats tolerate.
+func (m *Meter) blockedAfter() time.Duration { return max(m.timeouts.Lease*3/5, 2*m.timeouts.Detect) }
+
+// SetPaths replaces the paths and the timeouts. A path keeps its history unless its address has changed.
+func (m *Meter) SetPaths(paths []Path, timeouts state.Timeouts) {
+	measured := make([]*measuredPath, len(paths))
+	for i, p := range paths {
+		measured[i] = m.find(p)
+		if measured[i] == nil {
+			measured[i] = &measuredPath{}
+		}
+		measured[i].Path = p
+	}
+	for _, p := range m.paths {
+		isRemoved := !slices.Contains(measured, p)
+		if p.Virtual && isRemoved && p.poorAt.After(m.virtualPoorAt) {
+			m.virtualPoorAt = p.poorAt
+		}
+	}
+	m.paths = measured
+	m.timeouts = timeouts
+}
+
+// find returns the path with the same link and address, or nil.
+func (m *Meter) find(p Path) *measuredPath {
+	for _, known := range m.paths {
+		if known.Link == p.Link && known.Host == p.Host && known.Port == p.Port {
+			return known
+		}
+	}
+	return nil
+}
+
+// Watches reports whether the session of a path is still needed.
+func (m *Meter) Watches(path Path) bool {
+	p := m.find(path)
+	return p != nil && p.watched
+}
+
+// Retry makes a new connection to a node due at once, if its paths are watched.
+func (m *Meter) Retry(node string) {
+	for _, p := range m.paths {
+		if p.To == node {
+			p.connections.sentAt = time.Time{}
+		}
+	}
+}
+
+// TakeDue returns the checks to begin now, each of which must be passed to Record. It must be called again after wait, and
+// after each call of SetPaths, Retry or Record.
+func (m *Meter) TakeDue(now time.Time) (due []Check, wait time.Duration) {
+	wait = connectInterval
+	schedule := func(s *series, interval time.Duration, check Check) {
+		switch elapsed := now.Sub(s.sentAt); {
+		case s.running:
+		case elapsed < interval:
+			wait = min(wait, interval-elapsed)
+		default:
+			s.running = true
+			s.sentAt = now
+			due = append(due, check)
+		}
+	}
+	isFaulty := func(p *measuredPath) bool { return m.qualityOf(p) != state.PathGood }
+	compares := slices.ContainsFunc(m.paths, func(p *measuredPath) bool { return p.CarriesCommits && isFaulty(p) })
+	timeout := max(m.timeouts.Detect/2, 3*minLateness)
+	for _, p := range m.paths {
+		if !p.watched {
+			p.unproven = compares && !p.CarriesCommits
+			p.closed = true
+		}
+		p.watched = p.CarriesCommits || compares || isFaulty(p)
+		if !p.watched {
+			continue
+		}
+		if !p.LogsIn {
+			schedule(&p.connections, m.connectIntervalOf(p), Check{p.Path, true, timeout})
+			continue
+		}
+		// A login depends on the load, and so gets as long as the primary's own test commit.
+		schedule(&p.connections, m.connectIntervalOf(p), Check{p.Path, true, m.timeouts.Lease})
+		interval := m.timeouts.Detect
+		if m.wasLate(p, now) {
+			interval /= fastExchanges
+		}
+		schedule(&p.exchanges, interval, Check{p.Path, false, timeout})
+	}
+	return due, wait
+}
+
+func (m *Meter) wasLate(p *measuredPath, now time.Time) bool {
+	return now.Sub(p.lateAt) < cleanPeriod*m.timeouts.Detect
+}
+
+func (m *Meter) connectIntervalOf(p *measuredPath) time.Duration {
+	isOfWitness := !p.LogsIn && p.Service == state.ServiceReplication
+	switch {
+	case m.keepsFailing(p.connections):
+		return connectInterval // a host that is down needs only enough attempts to notice its return
+	case isOfWitness, p.closed:
+		return shortInterval
+	case p.connections.failures > 0:
+		// The margin ensures that minRun attempts span blockedAfter.
+		return min(max(m.blockedAfter(), shortInterval)/(minRun-1)+minLateness, connectInterval)
+	case p.connections.last.Logged && p.exchanges.failures == 0:
+		return loggedInterval
+	}
+	return connectInterval
+}
+
+// Record adds the result of a check. It ignores a path that SetPaths has removed.
+func (m *Meter) Record(check Check, probe Probe) {
+	p := m.find(check.Path)
+	if p == nil {
+		return
+	}
+	s := &p.exchanges
+	if check.Connects {
+		s = &p.connections
+		primaryFails := func(q *measuredPath) bool { return q != p && q.CarriesCommits && q.connections.failures > 0 }
+		p.unproven = s.failures > 0 && s.last.Outcome != Refused && slices.ContainsFunc(m.paths, primaryFails)
+		p.closed = false
+	}
+	s.running = false
+	if p.Virtual && m.mayFollowAddress(p, probe) {
+		return
+	}
+	switch {
+	case probe.Outcome == Closed:
+		p.closed = true
+	case probe.Outcome == Answered, probe.Outcome == Refused: // a refusal has crossed the network in both directions
+		// The end of an outage is no sign of a lossy path.
+		wasLost := s.last.Outcome == Lost && !m.keepsFailing(*s)
+		m.addResponse(p, probe, wasLost)
+	case probe.Outcome == Lost && !check.Connects:
+		p.lateAt = probe.Ended
+	}
+	s.add(probe)
+	if m.qualityOf(p).Poor() {
+		p.poorAt = probe.Ended
+	}
+}
+
+// addResponse judges the network by a response. That takes both a delay, which load causes too, and evidence from the
+// kernel, which a harmless reordering of packets causes too. wasLost is set if the previous probe had no response.
+func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) {
+	isFastest := p.fastest == 0 || probe.RoundTrip > 0 && probe.RoundTrip < p.fastest
+	if isFastest || probe.Ended.Sub(p.timelyAt) >= newRouteAfter {
+		p.fastest = probe.RoundTrip
+	}
+	limit := p.fastest + max(m.timeouts.Detect/10, minLateness)
+	isLate := wasLost || probe.Ended.Sub(probe.Sent) > p.fastest+minLateness // less than a retransmission timeout
+	if isLate {
+		p.lateAt = probe.Ended
+	}
+	if probe.RoundTrip <= limit {
+		p.timelyAt = probe.Ended
+	}
+	wasLate := m.wasLate(p, probe.Ended)
+	isDisturbed := wasLost || isLate && probe.RoundTrip > limit || wasLate && probe.Retransmitted
+	p.disturbed = latest(append(p.disturbed, isDisturbed), lossWindow)
+	if !wasLate && !slices.Contains(latest(p.disturbed, minRun), true) {
+		p.disturbed = nil
+	}
+	count := 0
+	for _, is := range p.disturbed {
+		if is {
+			count++
+		}
+	}
+	// At a high rate of loss, each response takes long.
+	isMostlyDisturbed := count > minRun && 2*count >= len(p.disturbed)
+	p.lossy = count >= lossyAt || isMostlyDisturbed || p.lossy && count >= lossyUntil
+}
+
+func latest(responses []bool, n int) []bool { return responses[max(0, len(responses)-n):] }
+
+// mayFollowAddress reports whether a probe of the virtual address must be ignored, because its fault may follow the address
+// to any holder. A firewall may admit only applications to it, so it counts once it has accepted a probe. After it was poor
+// on another holder, it counts once it has lost no probe for the time of a probation.
+func (m *Meter) mayFollowAddress(p *measuredPath, probe Probe) bool {
+	failed := probe.Outcome != Answered
+	onProbation := probe.Sent.Sub(m.virtualPoorAt) < probation
+	if onProbation && failed {
+		m.virtualPoorAt = probe.Sent
+	}
+	hasNeverWorked := p.timelyAt.IsZero()
+	return onProbation || failed && hasNeverWorked
+}
+
+func (m *Meter) qualityOf(p *measuredPath) state.PathQuality {
+	isRefused := p.connections.last.Outcome == Refused
+	hasFailed := p.exchanges.failures > 0 || p.connections.failures > 0 && !isRefused // the server may be restarting
+	switch {
+	case isRefused && m.keepsFailing(p.connections):
+		return state.PathRefused
+	case m.keepsFailing(p.connections), m.keepsFailing(p.exchanges):
+		return state.PathBlocked
+	case p.lossy:
+		return state.PathLossy
+	case p.unproven, hasFailed, slices.Contains(p.disturbed, true):
+		return state.PathSuspect
+	}
+	return state.PathGood
+}
+
+// Results returns state.Report.Paths. A link with two paths has the quality of the first that is poor or refused, and is
+// otherwise suspect if either is.
+func (m *Meter) Results() (results []state.PathResult) {
+	for _, p := range m.paths {
+		result := state.PathResult{Link: p.Link, Quality: m.qualityOf(p)}
+		if m.keepsFailing(p.connections) {
+			result.Error = p.connections.last.Error
+		}
+		i := slices.IndexFunc(results, func(r state.PathResult) bool { return r.Link == p.Link })
+		switch {
+		case result.Quality == state.PathGood:
+		case i < 0:
+			results = append(results, result)
+		case results[i].Quality == state.PathSuspect:
+			results[i] = result
+		}
+	}
+	return results
+}
