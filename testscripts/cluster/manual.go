@@ -278,6 +278,16 @@ func (c *Cluster) AwaitEvent(seq uint64, parts ...string) state.Event {
 	return found
 }
 
+// StartCopy starts a copy of a data directory without ram and without a TCP port. It returns the server's log, and an
+// error if the server has exited.
+func (c *Cluster) StartCopy(name string) (log string, _ error) {
+	c.t.Helper()
+	_ = os.Remove(filepath.Join(c.DataDir(name), "postmaster.pid")) // only a snapshot has it
+	err := c.asOwner(name, "pg_ctl", "start", "-D", c.DataDir(name), "-l", filepath.Join(c.DataDir(name), "copy.log"),
+		"-o", "-c listen_addresses= -c archive_mode=off -k "+c.DataDir(name)).Run()
+	return c.ReadData(name, "copy.log"), err
+}
+
 // CloneManually clones one node's data directory to another with pg_basebackup, bypassing ram.
 func (c *Cluster) CloneManually(from, to string) {
 	c.t.Helper()

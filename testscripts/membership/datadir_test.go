@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -50,6 +51,25 @@ func TestNoInitdbWhereAnExistingServerWas(t *testing.T) {
 		}
 		c.Apply("")
 		c.CheckHealthy()
+	})
+	c.Part("a manual copy of a standby starts only without that standby's name and slot", func(t *testing.T) {
+		for name, copyTo := range map[string]func(from, to string){"cp": c.Snapshot, "backup": c.CloneManually} {
+			copyTo("b", name)
+			log, err := c.StartCopy(name)
+			if err == nil {
+				c.PgCtl(name, "stop", "-m", "immediate")
+				t.Fatalf("the copy by %s has started:\n%s", name, log)
+			}
+			cluster.CheckContains(t, log, "delete the primary_ lines from its ram.conf")
+			edited := regexp.MustCompile(`(?m)^primary_.*`).ReplaceAllString(c.ReadData(name, "ram.conf"), "")
+			if err := os.WriteFile(filepath.Join(c.DataDir(name), "ram.conf"), []byte(edited), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if log, err := c.StartCopy(name); err != nil {
+				t.Fatalf("the edited copy by %s: %v\n%s", name, err, log)
+			}
+			c.PgCtl(name, "stop", "-m", "immediate")
+		}
 	})
 	c.Part("a joining node with an occupied directory gets no data until the next apply", func(t *testing.T) {
 		c.InitForeign("d")

@@ -32,6 +32,10 @@ type HostValues struct {
 	PeerAuthUsers []string
 	// ArchiveCommand and RestoreCommand are the values of archive_command and restore_command, which call ramd.
 	ArchiveCommand, RestoreCommand string
+	// DataDir is the path of the data directory, by which copyCheck recognizes a copy. AddsCopyCheck enables that check
+	// in a cluster without the plain defaults. It is set once no ram 0.2 can return, which would report it as drift.
+	DataDir       string
+	AddsCopyCheck bool
 	// SocketDir is the socket directory that ramd uses. UnusableSocketDirs are the spec's directories in which
 	// PostgreSQL could not create a socket at its last start.
 	SocketDir          string
@@ -90,7 +94,7 @@ include 'ram.conf'
 
 // Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq
 // or of the server, with other addresses, another retry interval or another state of the summarizer, before a new cluster
-// had its roles, or before a primary was opened. Such files are not drift, but must be written again.
+// had its roles, before a primary was opened, or before copyCheck. Such files are not drift, but must be written again.
 func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	if have == FilesFor(a, host) {
 		return false
@@ -100,6 +104,7 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	host.Addresses = writtenAddresses(have)
 	host.SlowRetry = written[retrySetting] == slowRetry
 	host.PausesSummarizer = written[SummarizeSetting] == "off"
+	host.AddsCopyCheck = strings.HasPrefix(written[restoreCommandSetting], copyCheckPrefix)
 	// The assignment of a new cluster has no system identifier; see peerAuthLines.
 	asNew := a
 	asNew.SystemID = 0
@@ -171,11 +176,12 @@ func managedSettings(a state.Assignment, host HostValues) map[string]string {
 // setWALSettings sets where the server archives and obtains WAL, and how it replays that WAL.
 func setWALSettings(settings map[string]string, a state.Assignment, host HostValues) {
 	if archivesWAL(a) {
-		settings[archiveCommandSetting], settings["restore_command"] = host.ArchiveCommand, host.RestoreCommand
+		settings[archiveCommandSetting], settings[restoreCommandSetting] = host.ArchiveCommand, host.RestoreCommand
 		if settings[forwardsSetting] != "" {
 			settings[archiveCommandSetting] += forwardsComment
 		}
 	}
+	addCopyCheck(settings, a, host)
 	if host.SlowRetry && a.Duty.Kind == state.DutyFollow && settings[retrySetting] == fastRetry {
 		settings[retrySetting] = slowRetry
 	}

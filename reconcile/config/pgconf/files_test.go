@@ -179,3 +179,16 @@ func TestApplyDelayIsSuspendedWhileReplayMustFinish(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUpgradeAddsTheCopyCheckWithoutDriftOrARestart(t *testing.T) {
+	for version, isAdded := range map[int]bool{13: false, 14: true} {
+		a := standbyAssignment()
+		a.Server.Version = version
+		old := pgconf.FilesFor(a, pgconf.HostValues{DataDir: "/data"})
+		host := pgconf.HostValues{DataDir: "/data", AddsCopyCheck: true}
+		drift, _ := pgconf.FindDrift(a, host, old)
+		if got := pgconf.Outdated(a, host, old); got != isAdded || len(drift) > 0 {
+			t.Errorf("version %d: outdated is %t with the drift %v, want %t and none", version, got, drift, isAdded)
+		}
+	}
+}

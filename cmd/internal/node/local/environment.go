@@ -81,6 +81,8 @@ func (env *Environment) CAFile() string {
 func (env *Environment) FixedConfigPaths(inst *instance.Instance) pgconf.HostValues {
 	socket := filepath.Join(env.RunDir(), WALSocket)
 	return pgconf.HostValues{
+		DataDir:        inst.DataDir(),
+		AddsCopyCheck:  env.Record().Format >= state.PlainDefaultsFormat,
 		SocketDir:      inst.SocketDir(),
 		Passfile:       inst.PasswordFile(),
 		Certificate:    inst.CertificateFile(),
