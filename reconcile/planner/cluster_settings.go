@@ -30,7 +30,7 @@ func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
 		pgconf.SetPlainDefaults(settings, c.Postgres.Version)
 	}
 	if d.rec.Format < state.PlainDefaultsFormat {
-		pgconf.KeepUserTimeout(settings)
+		pgconf.KeepOldTimeouts(settings)
 	}
 	pgconf.SetForPgraft(settings, c, n)
 	if c.HasLogicalSlots() || len(d.rec.Slots.Lasting()) > 0 {

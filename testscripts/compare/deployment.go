@@ -71,6 +71,7 @@ func serverSettings(parameters map[string]string) map[string]string {
 	for _, name := range []string{pgconf.ListenSetting, pgconf.PortSetting, "cluster_name"} {
 		delete(settings, name)
 	}
+	settings["wal_sender_timeout"] = settings["wal_receiver_timeout"] // ram's standbys request it for their connections
 	return settings
 }
 

@@ -20,6 +20,7 @@ func checkDefaults(t *testing.T, c *cluster.Cluster, want string) {
 	}
 	c.CheckValue(defaultsQuery, want)
 	c.CheckValue("SHOW tcp_user_timeout", "0")
+	c.CheckValue("SHOW wal_sender_timeout", "1min")
 }
 
 // restoreElsewhere creates a cluster with the current ramd from the block of the repository "main".

@@ -297,6 +297,7 @@ func replicationConninfo(from *state.Upstream, a state.Assignment, host HostValu
 	}
 	// These timeouts detect a lost upstream within seconds. With the defaults of TCP, that can take two hours.
 	info["connect_timeout"], info["tcp_user_timeout"] = "5", "10000"
+	SetSenderTimeout(info, a.Settings)
 	return info.String()
 }
 

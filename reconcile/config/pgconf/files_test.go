@@ -192,3 +192,14 @@ func TestAnUpgradeAddsTheCopyCheckWithoutDriftOrARestart(t *testing.T) {
 		}
 	}
 }
+
+func TestAStandbyRequestsASenderTimeoutUnlessTheSpecHasOne(t *testing.T) {
+	a := standbyAssignment()
+	if conf := pgconf.FilesFor(a, pgconf.HostValues{}).Managed; !strings.Contains(conf, "-c wal_sender_timeout=10s") {
+		t.Errorf("the connection has no timeout:\n%s", conf)
+	}
+	a.Settings["wal_sender_timeout"] = "5min"
+	if conf := pgconf.FilesFor(a, pgconf.HostValues{}).Managed; strings.Contains(conf, "-c wal_sender_timeout") {
+		t.Errorf("the connection overrides the spec:\n%s", conf)
+	}
+}

@@ -56,11 +56,12 @@ func WantsDefaultSocket(a state.Assignment, host HostValues) bool {
 	return !isAlias || a.Server.Port != spec.NewNode("", 0).Ports.Postgres
 }
 
-// KeepUserTimeout sets the tcp_user_timeout of ram 0.2 unless the spec has another. While a leader may still have that
-// version, each change of the leader would otherwise reconfigure all servers.
-func KeepUserTimeout(settings map[string]string) {
-	const name = "tcp_user_timeout"
-	if _, chosen := settings[name]; !chosen {
-		settings[name] = "20000"
+// KeepOldTimeouts sets the timeouts of ram 0.2 unless the spec has others. While a leader may still have that version,
+// each change of the leader would otherwise reconfigure all servers.
+func KeepOldTimeouts(settings map[string]string) {
+	for name, value := range map[string]string{"tcp_user_timeout": "20000", senderTimeoutSetting: replicationTimeout} {
+		if _, chosen := settings[name]; !chosen {
+			settings[name] = value
+		}
 	}
 }

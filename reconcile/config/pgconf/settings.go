@@ -65,9 +65,8 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 		"wal_buffers": "16MB",
 		// The retry interval of a standby that is waiting for WAL or being promoted. The default is 5 s.
 		retrySetting: fastRetry,
-		// A connection to a partitioned node closes within seconds, which frees its slot for the next connection.
-		"wal_receiver_timeout": "10s",
-		"wal_sender_timeout":   "10s",
+		// SetSenderTimeout applies the same limit to the other end.
+		"wal_receiver_timeout": replicationTimeout,
 		// The session of a client whose host is lost closes soon, instead of holding its locks for hours. There is no
 		// tcp_user_timeout, because the kernel applies it to a live client that reads slowly too.
 		"tcp_keepalives_idle":     "10",
@@ -111,6 +110,19 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 	s[PortSetting] = strconv.Itoa(n.Ports.Postgres)
 	s["cluster_name"] = c.Name
 	return s
+}
+
+// replicationTimeout closes the connection to a partitioned node, which frees its slot for the next connection.
+const replicationTimeout = "10s"
+
+const senderTimeoutSetting = "wal_sender_timeout"
+
+// SetSenderTimeout gives a node's own replication connection a short wal_sender_timeout, unless the settings of its
+// server have one. Other replication clients may be slow, and keep PostgreSQL's default.
+func SetSenderTimeout(info pg.Conninfo, settings map[string]string) {
+	if _, chosen := settings[senderTimeoutSetting]; !chosen {
+		info["options"] = "-c " + senderTimeoutSetting + "=" + replicationTimeout
+	}
 }
 
 // SetLoginTimeout sets authentication_timeout unless the spec does. An unauthenticated client occupies a connection

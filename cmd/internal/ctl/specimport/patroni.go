@@ -238,8 +238,8 @@ var sharedOnly = []string{
 func defaults(major int) map[string]string {
 	values := map[string]string{
 		"wal_buffers": "-1", "wal_retrieve_retry_interval": "5s", "wal_receiver_timeout": "60s",
-		"wal_sender_timeout": "60s", "authentication_timeout": "60s",
-		"tcp_keepalives_idle": "0", "tcp_keepalives_interval": "0", "tcp_keepalives_count": "0",
+		"authentication_timeout": "60s",
+		"tcp_keepalives_idle":    "0", "tcp_keepalives_interval": "0", "tcp_keepalives_count": "0",
 		"password_encryption": "scram-sha-256",
 		"max_connections":     "100", "max_locks_per_transaction": "64", "max_worker_processes": "8", "max_prepared_transactions": "0",
 		"wal_level": "replica", "track_commit_timestamp": "off", "max_wal_senders": "10", "max_replication_slots": "10",

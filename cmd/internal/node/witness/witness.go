@@ -201,6 +201,8 @@ func (c Config) source(a state.Assignment) walstore.Source {
 	duty := a.Receive()
 	info := pgconf.UpstreamConninfo(a, state.ReplicationRole, filepath.Join(c.DataDir, transport.CABundleFile), nil)
 	info["application_name"] = pg.ApplicationName(a.Node)
+	// A witness has no settings of its own.
+	pgconf.SetSenderTimeout(info, c.Record().Assignments[duty.Upstream.Node].Settings)
 	return walstore.Source{
 		Conninfo: info, Password: c.Record().Secrets.Replication, Slot: duty.Upstream.Slot,
 		SystemID: a.SystemID, Timeline: duty.Timeline, Generation: duty.Generation, Limit: duty.Limit,

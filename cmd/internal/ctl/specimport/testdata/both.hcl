@@ -25,7 +25,6 @@ cluster "orders-db" {
       wal_buffers                 = -1                                           # PostgreSQL's default; ram's default is 16MB
       wal_receiver_timeout        = "1min"                                       # PostgreSQL's default; ram's default is 10s
       wal_retrieve_retry_interval = "5s"                                         # PostgreSQL's default; ram's default is 100ms
-      wal_sender_timeout          = "1min"                                       # PostgreSQL's default; ram's default is 10s
       work_mem                    = "8MB"                                        # a.yml:36
     }
 
