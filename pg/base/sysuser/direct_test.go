@@ -39,6 +39,7 @@ var direct = map[string]string{
 	"pg/instance/datadir/location.go CheckCreatable":     "only checks whether a file exists",
 	"pg/instance/datadir/flush.go OpenFileSystems":       "within User.Do",
 	"pg/instance/datadir/flush.go countFiles":            "within User.Do",
+	"pg/instance/datadir/foreign.go":                     "within User.Do",
 	"pg/instance/datadir/kept.go Size":                   "within User.Do",
 	"pg/instance/datadir/writeback.go":                   "within User.Do",
 	"pg/instance/datadir/remove.go IsPrevious":           "compares inode numbers",

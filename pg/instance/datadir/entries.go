@@ -25,7 +25,10 @@ func IsServerState(name string) bool {
 // because an operator may well call a file pg_dump.sql or postgresql.tar.
 func isManaged(name string) bool {
 	name = strings.TrimSuffix(name, sysuser.TempSuffix)
-	written := []string{mainFile, AutoConf, hbaFile, identFile, ManagedConf, MarkerFile, newWAL, oldWAL}
+	written := []string{
+		mainFile, AutoConf, hbaFile, identFile, ManagedConf, MarkerFile, newWAL, oldWAL,
+		"autoprewarm.blocks", "autoprewarm.blocks.tmp", "pg_upgrade_output.d", "pg_upgrade_notes.txt",
+	}
 	return IsServerState(name) || slices.Contains(written, name)
 }
 

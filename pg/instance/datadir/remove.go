@@ -41,9 +41,13 @@ func (s *KeptStore) removeDataDir(as sysuser.User, path string, needed ...string
 }
 
 // Discard removes a former data directory next to Path, without its tablespaces. If it contains something that must be
-// kept, such as a repository or a mount point, that remainder becomes an entry of List.
+// kept, such as an operator's files or a mount point, that remainder becomes an entry of List.
 func (s *KeptStore) Discard(path string) error {
-	if err := s.removeDataDir(s.dir.User, path); !errors.Is(err, sysuser.ErrInUse) {
+	unique, err := s.uniqueEntries(path)
+	if err != nil {
+		return err
+	}
+	if err := s.removeDataDir(s.dir.User, path, unique...); !errors.Is(err, sysuser.ErrInUse) {
 		return err
 	}
 	now := time.Now()
@@ -51,7 +55,7 @@ func (s *KeptStore) Discard(path string) error {
 	if err != nil {
 		return err
 	}
-	const reason = "a replaced data directory contained a mount point, a repository or another server's files"
+	const reason = "the data directory was replaced or rewound, and these files in it were not the server's"
 	m := Marker{Cluster: s.dir.Cluster, Node: s.dir.Node, Removed: removedText(now, reason)}
 	if err := s.dir.WriteMarker(path, m); err != nil {
 		return err

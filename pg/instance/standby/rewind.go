@@ -145,7 +145,16 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err := d.Certificate.Remove(files); err != nil {
 		return errors.Join(err, d.cancelRewind(files))
 	}
-	return d.runRewind(ctx, o, files, wal)
+	saved, err := d.Kept.SaveForeign(source.entries)
+	if err != nil {
+		// A clone keeps those files without reading or copying them.
+		return errors.Join(fmt.Errorf("%w: %w", ErrRewindImpossible, err), d.cancelRewind(files))
+	}
+	err = d.runRewind(ctx, o, files, wal)
+	if err := d.Kept.Discard(saved); err != nil {
+		d.Logger.Warn().Err(err).Str("path", saved).Msg("could not sort the saved files; retrying once the standby works")
+	}
+	return err
 }
 
 // maxCheckpointRecord is an upper bound on the length of a checkpoint record in bytes, including all headers.

@@ -23,6 +23,7 @@ type rewindSource struct {
 	// historyFile is the content of the timeline's history file, which is empty for timeline 1.
 	historyFile string
 	history     pg.TimelineHistory
+	entries     []string // the names in the top level of its data directory
 }
 
 // conninfo returns Source with default timeouts and ramd's session settings. The source has the same major version as
@@ -124,8 +125,9 @@ func queryRewindSource(ctx context.Context, conn *pgx.Conn) (source rewindSource
 	err = conn.QueryRow(ctx, `SELECT s.r, (SELECT system_identifier FROM pg_control_system()),
 		(SELECT timeline_id FROM pg_control_checkpoint()),
 		CASE WHEN s.r THEN 0 ELSE ('x' || substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8))::bit(32)::int END,
-		CASE WHEN s.r THEN 0 ELSE (pg_current_wal_flush_lsn() - '0/0')::bigint END
-		FROM (SELECT pg_is_in_recovery() AS r OFFSET 0) s`).Scan(&recovery, &id, &inControl, &inWAL, &flushed)
+		CASE WHEN s.r THEN 0 ELSE (pg_current_wal_flush_lsn() - '0/0')::bigint END, ARRAY(SELECT pg_ls_dir('.'))
+		FROM (SELECT pg_is_in_recovery() AS r OFFSET 0) s`).
+		Scan(&recovery, &id, &inControl, &inWAL, &flushed, &source.entries)
 	if err != nil {
 		return source, false, fmt.Errorf("read the timeline of the primary: %w", err)
 	}
