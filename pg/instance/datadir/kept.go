@@ -39,27 +39,13 @@ type KeptStore struct {
 // tablespaces, oldest first, followed by the directories that await RemoveReplaced. Sizes are not set; see Size.
 func (s *KeptStore) List() ([]pg.KeptFiles, error) {
 	var kept []pg.KeptFiles
-	for _, kind := range []string{removedData, keptWAL} {
-		paths, err := s.dir.User.PathsWithPrefix(s.dir.Path + kind)
-		if err != nil {
+	for _, dir := range append(s.previousPaths(), s.dir.Path) {
+		beside, err := s.listBeside(dir)
+		// The disk of a previous path may have been removed.
+		if err != nil && dir == s.dir.Path {
 			return nil, err
 		}
-		for _, path := range paths {
-			// This is the staging directory of AddWAL, whose name has the same prefix.
-			if path == s.unfinishedWAL() {
-				continue
-			}
-			mark, _, err := ReadMarker(s.dir.User, path)
-			if err != nil {
-				return nil, err
-			}
-			k := pg.KeptFiles{Path: path, WAL: mark.Diverged, Reason: "it was replaced"}
-			if at, reason, ok := strings.Cut(mark.Removed, ": "); ok {
-				k.Reason = reason
-				k.At, _ = time.Parse(time.RFC3339, at)
-			}
-			kept = append(kept, k)
-		}
+		kept = append(kept, beside...)
 	}
 	left, err := s.tablespaces.leftovers()
 	if err != nil {
@@ -78,6 +64,55 @@ func (s *KeptStore) List() ([]pg.KeptFiles, error) {
 		kept = append(kept, pg.KeptFiles{Path: path, Reason: "it was replaced by a new clone", Temporary: true})
 	}
 	return kept, err
+}
+
+// listBeside returns the retired data directories and the diverged WAL next to a current or previous data directory.
+func (s *KeptStore) listBeside(dir string) ([]pg.KeptFiles, error) {
+	var kept []pg.KeptFiles
+	for _, kind := range []string{removedData, keptWAL} {
+		paths, err := s.dir.User.PathsWithPrefix(dir + kind)
+		if err != nil {
+			return nil, err
+		}
+		for _, path := range paths {
+			// This is the staging directory of AddWAL, whose name has the same prefix.
+			if path == s.unfinishedWAL() {
+				continue
+			}
+			mark, _, err := ReadMarker(s.dir.User, path)
+			if err != nil {
+				return nil, err
+			}
+			if dir != s.dir.Path && !s.dir.isOwn(mark) {
+				continue // another node has used the path since
+			}
+			k := pg.KeptFiles{Path: path, WAL: mark.Diverged, Reason: "it was replaced"}
+			if at, reason, ok := strings.Cut(mark.Removed, ": "); ok {
+				k.Reason = reason
+				k.At, _ = time.Parse(time.RFC3339, at)
+			}
+			kept = append(kept, k)
+		}
+	}
+	return kept, nil
+}
+
+// previousFile is the state file that lists the node's earlier data directories next to which it has retained files.
+const previousFile = "previous-data-dirs.json"
+
+// previousPaths returns the entries of previousFile other than Path.
+func (s *KeptStore) previousPaths() (paths []string) {
+	_, _ = s.state.Read(previousFile, &paths) // after an error, the files only remain unlisted
+	return slices.DeleteFunc(paths, func(path string) bool { return path == s.dir.Path })
+}
+
+// recordPrevious makes List include the files next to a previous data directory.
+func (s *KeptStore) recordPrevious(dir string) error {
+	known := s.previousPaths()
+	if kept, err := s.listBeside(dir); err != nil || len(kept) == 0 || slices.Contains(known, dir) {
+		return err
+	}
+	return s.state.Write(previousFile, append(known, dir))
 }
 
 // Remove removes the given entries of List at an operator's request, including the tablespaces of data directories.
@@ -136,9 +171,12 @@ func (s *KeptStore) removeEntry(path string) error {
 	return s.removeDataDir(s.dir.User, path)
 }
 
-// isSibling reports whether path is one of the directories that ram creates next to the data directory, as opposed to a
+// isSibling reports whether path is one of the directories that ram creates next to a data directory, as opposed to a
 // tablespace.
-func (s *KeptStore) isSibling(path string) bool { return strings.HasPrefix(path, s.dir.Path+".ram-") }
+func (s *KeptStore) isSibling(path string) bool {
+	isBeside := func(dir string) bool { return strings.HasPrefix(path, dir+".ram-") }
+	return isBeside(s.dir.Path) || slices.ContainsFunc(s.previousPaths(), isBeside)
+}
 
 // externalDirsOf returns the tablespace and WAL directories of an entry of List. For a leftover tablespace, it returns
 // path itself.

@@ -102,7 +102,7 @@ func (s *KeptStore) RemovePrevious(path string, needed ...string) error {
 		return err
 	}
 	// A reserve is a file next to the directory that holds disk space for emergencies.
-	if err := errors.Join(s.tablespaces.removeAllOf(dir), freeReserves(as, dir)); err != nil {
+	if err := errors.Join(s.recordPrevious(dir), s.tablespaces.removeAllOf(dir), freeReserves(as, dir)); err != nil {
 		return err
 	}
 	// The clone came from another host, so these may be the only copy (S7).

@@ -152,3 +152,16 @@ func TestANewTablespaceIsNotInTheDirectoryThatItsCloneReplaces(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestDataRetainedBesideAPreviousDirectoryCanBeCleaned(t *testing.T) {
+	files := tree{t, t.TempDir()}
+	const own, foreign = "first.ram-removed-1", "first.ram-removed-2"
+	files.write("first/ram.json", own+"/ram.json", own+"/base/1/1259", foreign+"/PG_VERSION",
+		"second/PG_VERSION", "second/global/pg_control")
+	d := files.open("second")
+	files.must(d.Kept.RemovePrevious(files.path("first")))
+	files.must(d.Kept.Remove([]string{files.path(own), files.path(foreign)}))
+	if files.has(own) || !files.has(foreign) {
+		t.Errorf("the node's data remains: %t, and the other: %t; want only the other", files.has(own), files.has(foreign))
+	}
+}
