@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/source/gitsync"
@@ -41,6 +42,16 @@ func TestAReinstallationDoesNotBeginEmpty(t *testing.T) {
 	block := regexp.MustCompile(`(?s)bootstrap \{.*?\}\s+\}\n`).FindString(rejected(s, hasBackups))
 	rejected(cluster.OneNode.WithBackups(cluster.EncryptedRepository(url, newKey(t, c))), hasBackups)
 	rejected(cluster.OneNode.WithBackups(cluster.RepositoryAt(url)), hasBackups)
+
+	c.Part("the plan warns if the repository may not be mounted", func(t *testing.T) {
+		_, mountPoint := cluster.EmptyRepository(t)
+		for _, bootstrap := range []string{"", "bootstrap {\nrestore {\nrepository = \"main\"\nif_exists = true\n}\n}\n"} {
+			unmounted := cluster.OneNode.WithBackups(cluster.RepositoryAt(mountPoint))
+			unmounted.Cluster += bootstrap
+			plan := strings.Join(strings.Fields(c.Ctl("plan", c.ApplyFile(unmounted.String())).Stdout), " ")
+			cluster.CheckContains(t, plan, "found no existing repository", "creates an empty database")
+		}
+	})
 
 	release := cluster.HangRepository(t, dir)
 	defer release()

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -65,7 +64,7 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 	if !known || !n.HasData() {
 		return state.HostCheck{}
 	}
-	repositories, keys := make([][]state.HostFinding, len(c.Repositories)), make([][]string, len(c.Repositories))
+	repositories, keys := make([]Result, len(c.Repositories)), make([][]string, len(c.Repositories))
 	var checks sync.WaitGroup
 	for i, r := range c.Repositories {
 		checks.Go(func() { repositories[i], keys[i] = ck.checkRepository(ctx, c, r) })
@@ -85,9 +84,10 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 	if objectsErr != nil {
 		found.ObjectsError = objectsErr.Error()
 	}
-	found.Findings = append(found.Findings, slices.Concat(repositories...)...)
 	found.Keys = map[string][]string{}
 	for i, r := range c.Repositories {
+		found.Findings = append(found.Findings, repositories[i].Findings...)
+		found.Warnings = append(found.Warnings, repositories[i].Warnings...)
 		if len(keys[i]) > 0 {
 			found.Keys[r.Name] = keys[i]
 		}
@@ -309,27 +309,32 @@ func checkFiles(c *spec.Cluster, n spec.Node, as sysuser.User) error {
 
 // checkRepository reads the key file of a repository, and tests writing to the repository unless it belongs to another
 // cluster. keys is the repository's entry in HostCheck.Keys.
-func (ck *Checker) checkRepository(
-	ctx context.Context, c *spec.Cluster, r spec.Repository,
-) (findings []state.HostFinding, keys []string) {
+func (ck *Checker) checkRepository(ctx context.Context, c *spec.Cluster, r spec.Repository) (h Result, keys []string) {
 	ctx, cancel := context.WithTimeoutCause(ctx, repositoryCheckTimeout, fmt.Errorf("timed out after %s", repositoryCheckTimeout))
 	defer cancel()
-	var h Result
 	object := "repository " + r.Name
 	config := repositories.ConfigOf(r)
 	if err := hostfile.CheckRegular(config.KeyFile); err != nil {
 		h.Add(err, object, "encryption.key_file")
-		return h.Findings, nil
+		return h, nil
 	}
 	repository, err := backup.Open(ctx, config)
 	if err != nil {
 		h.Add(fmt.Errorf("repository %s: %w", r.Name, err), object, "url", "encryption.key_file")
-		return h.Findings, nil
+		return h, nil
 	}
 	defer repository.Close()
 	keys = repository.KeyFingerprints()
+	if ck.beginsEmptyWithout(c, r.Name) && repositories.CheckUnused(ctx, r.Name, repository) == nil {
+		// An empty mount point or a wrong prefix cannot be distinguished from a new repository.
+		h.Warnings = append(h.Warnings, state.HostFinding{
+			Object: object, Attributes: []string{"url"},
+			Text: fmt.Sprintf("found no existing repository at the url of %s, so this creates an empty database: if "+
+				"you are reinstalling a cluster, first mount its repository or correct the url", r.Name),
+		})
+	}
 	if !c.WritesTo(r.Name) { // a repository that is only used for restores may be read-only
-		return h.Findings, keys
+		return h, keys
 	}
 	switch owner, err := repository.Owner(ctx); {
 	case errors.Is(err, backup.ErrNotFound) && ck.policy.Host.CheckRepository(r) != nil:
@@ -347,15 +352,26 @@ func (ck *Checker) checkRepository(
 	case ck.beginsEmpty(c):
 		h.Add(repositories.CheckUnused(ctx, r.Name, repository), object, "url")
 	}
-	return h.Findings, keys
+	return h, keys
+}
+
+// isNew reports whether the cluster has no data yet. A node that is just joining has no cluster state to show that.
+func (ck *Checker) isNew() bool {
+	rec := ck.env.Record()
+	return rec.Formed() && rec.SystemID == 0
 }
 
 // beginsEmpty reports whether applying c would create the cluster's data with initdb.
 func (ck *Checker) beginsEmpty(c *spec.Cluster) bool {
-	rec := ck.env.Record()
-	// A node that is just joining has no cluster state yet.
-	hasNoData := rec.Formed() && rec.SystemID == 0
-	return hasNoData && state.BootstrapSource(c) == nil && state.ExistingData(c) == nil
+	return ck.isNew() && state.BootstrapSource(c) == nil && state.ExistingData(c) == nil
+}
+
+// beginsEmptyWithout reports whether the absence of the named repository lets c create the cluster's data with initdb.
+func (ck *Checker) beginsEmptyWithout(c *spec.Cluster, repository string) bool {
+	if source := state.BootstrapSource(c); source != nil {
+		return ck.isNew() && source.IfExists && source.Repository == repository
+	}
+	return ck.beginsEmpty(c) && c.WritesTo(repository)
 }
 
 // measureHost sets the memory and the processors that this process may use. If they are unknown, the plan only lacks

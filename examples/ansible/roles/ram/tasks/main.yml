@@ -192,7 +192,14 @@
     - name: Apply the first revision
       ansible.builtin.command: ramctrl apply /etc/ram/{{ ram_cluster }}.hcl --auto-approve
       when: ram_apply | bool and ram_spec | length > 0 and (ram_status.stdout | from_json).revision == 0
+      register: ram_first_apply
       changed_when: true
+
+    # Its warnings reveal a reinstallation whose repository is not mounted.
+    - name: Show the first plan
+      ansible.builtin.debug:
+        var: ram_first_apply.stdout_lines
+      when: ram_first_apply is not skipped
 
     - name: Wait until the cluster is healthy
       ansible.builtin.import_tasks: health.yml
