@@ -348,7 +348,11 @@ func verifyNodeExcept(rec *state.Record, obs state.Observed, b state.CatalogBack
 	var list []candidate
 	for _, n := range rec.Spec.SiteNodes(rec.ActiveSite) {
 		v := obs.Nodes[n.Name]
-		if !n.HasData() || !v.Reachable || v.Report.FreeSpace < neededSpace(b.Size) {
+		onDataDisk := b.Size
+		if rec.Spec.WALDirOf(n) != "" {
+			onDataDisk -= pg.Bytes(b.StopLSN - b.StartLSN) // the node checks the disk of the WAL itself
+		}
+		if !n.HasData() || !v.Reachable || v.Report.FreeSpace < neededSpace(onDataDisk) {
 			continue
 		}
 		c := candidate{n.Name, 0, v.Report.FreeSpace}

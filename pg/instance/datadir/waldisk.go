@@ -117,6 +117,18 @@ func (l *WALLink) CheckDir(dir string) error {
 		dir, mountPoints[dir], filepath.Join(l.dir.StateDir, walMountFile))
 }
 
+// minCloneWAL is the least space that a clone needs for its WAL: two segments of PostgreSQL's default size. The rest
+// depends on the writes during the clone.
+const minCloneWAL = 32 * pg.MB
+
+// CheckClone is like CheckDir, but also returns an error if dir has no room for the WAL of a new data directory.
+func (l *WALLink) CheckClone(dir string) error {
+	if err := l.CheckDir(dir); err != nil || dir == "" {
+		return err
+	}
+	return l.checkRoom(dir, minCloneWAL)
+}
+
 // CheckMove returns an error if Move would fail because of CheckDir, or for lack of space. It returns nil if the WAL is
 // in to already. It changes nothing, and the server may be running.
 func (l *WALLink) CheckMove(to string) error {
@@ -130,7 +142,6 @@ func (l *WALLink) CheckMove(to string) error {
 		to = l.dir.Path
 	}
 	var needed pg.Bytes
-	var disk unix.Statfs_t
 	err := l.dir.User.Do(func() error {
 		entries, err := l.dir.User.ReadDir(filepath.Join(l.dir.Path, walDir))
 		if err != nil {
@@ -141,10 +152,19 @@ func (l *WALLink) CheckMove(to string) error {
 				needed += pg.Bytes(info.Size())
 			}
 		}
-		return unix.Statfs(to, &disk)
+		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("measure the WAL: %w", err)
+	}
+	return l.checkRoom(to, needed)
+}
+
+// checkRoom returns an error unless the file system of the directory to has the free space that some WAL needs.
+func (l *WALLink) checkRoom(to string, needed pg.Bytes) error {
+	var disk unix.Statfs_t
+	if err := l.dir.User.Do(func() error { return unix.Statfs(to, &disk) }); err != nil {
+		return fmt.Errorf("measure the free space in %s: %w", to, err)
 	}
 	if free := pg.Bytes(disk.Bavail) * pg.Bytes(disk.Bsize); free < needed {
 		return fmt.Errorf("the WAL needs %s, and %s has %s of free space; free some, or change wal_dir",

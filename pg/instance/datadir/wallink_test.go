@@ -174,6 +174,7 @@ func TestWALMovesOnlyToAMountedDiskWithRoom(t *testing.T) {
 	move := func(to string) error { return n.Data.WALLink.Move(t.Context(), to) }
 	mount("1m")
 	pgtest.WantError(t, move(disk), nil, "of free space")
+	pgtest.WantError(t, n.Data.WALLink.CheckClone(disk), nil, "of free space")
 	must(t, unix.Unmount(disk, unix.MNT_DETACH))
 	mount("64m")
 	must(t, move(disk), move(newWALDir(t, n, "other")), move(""), unix.Unmount(disk, unix.MNT_DETACH))

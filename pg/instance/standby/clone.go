@@ -83,6 +83,9 @@ func (d dir) clone(ctx context.Context, o CloneOptions) error {
 
 // receive fills the empty directory data with a durable base backup of the source.
 func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, source cloneSource, o CloneOptions) error {
+	if err := d.WALLink.CheckClone(d.WALDir); err != nil {
+		return err
+	}
 	walDir, err := d.Staging.NewWALDir()
 	if err != nil {
 		return err

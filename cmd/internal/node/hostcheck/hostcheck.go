@@ -212,6 +212,9 @@ func (h *Result) checkWALDir(c *spec.Cluster, n spec.Node, dir *datadir.Dir) {
 	if err == nil && h.Data.State == pg.DirCluster {
 		err = dir.WALLink.CheckMove(walDir)
 	}
+	if err == nil && h.Data.State == pg.DirAbsent {
+		err = dir.WALLink.CheckClone(walDir)
+	}
 	h.Add(err, "node "+n.Name, "wal_dir")
 	if n.WALDir == "" {
 		h.Add(err, "postgres", "wal_dir")

@@ -156,5 +156,5 @@ func (pr *Provisioner) checkLocation(server state.Server) error {
 		return err
 	}
 	dir := datadir.New(datadir.Config{Path: path, StateDir: pr.env.StateDir, Runner: program.Runner{User: as}})
-	return errors.Join(dir.CheckCreatable(), dir.WALLink.CheckDir(server.WALDir))
+	return errors.Join(dir.CheckCreatable(), dir.WALLink.CheckClone(server.WALDir))
 }

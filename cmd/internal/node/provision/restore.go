@@ -373,7 +373,7 @@ func (pr *Provisioner) checkRestore(ctx context.Context, a state.Assignment) err
 	// target of that restore.
 	_, staged := staging.Uncommitted(pr.env.Record())
 	movesTarget := staged && a.Role() == state.RolePrimary // the copy already occupies its space
-	if err := checkSpace(entry, pr.env.DataDirOf(a.Server)); err != nil && !movesTarget {
+	if err := checkSpace(entry, pr.env.DataDirOf(a.Server), a.Server.WALDir); err != nil && !movesTarget {
 		return err
 	}
 	if a.Role() == state.RoleStandby {
@@ -382,11 +382,19 @@ func (pr *Provisioner) checkRestore(ctx context.Context, a state.Assignment) err
 	return pr.checkTablespaces(ctx, repository, entry, *a.Restore())
 }
 
-// checkSpace returns disks.ErrNearlyFull if a backup does not fit beside the data directory dir.
-func checkSpace(entry backup.Entry, dir string) error {
-	if needed, free := restore.DataDirSize(entry), disks.SpareSpace(dir); needed > free {
-		return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are available: %w",
-			entry.ID, needed.Human(), dir, free.Human(), disks.ErrNearlyFull)
+// checkSpace returns disks.ErrNearlyFull if a backup does not fit beside the data directory dir, or its WAL not in
+// walDir, which may be empty. The fetch checks their sum if they share a file system.
+func checkSpace(entry backup.Entry, dir, walDir string) error {
+	check := func(needed pg.Bytes, dir string) error {
+		if free := disks.SpareSpace(dir); needed > free {
+			return fmt.Errorf("backup %s needs %s beside the present data in %s, and %s are available: %w",
+				entry.ID, needed.Human(), dir, free.Human(), disks.ErrNearlyFull)
+		}
+		return nil
 	}
-	return nil
+	if walDir == "" {
+		return check(restore.DataDirSize(entry), dir)
+	}
+	walSize := pg.Bytes(entry.StopLSN - entry.StartLSN)
+	return errors.Join(check(restore.DataDirSize(entry)-walSize, dir), check(walSize, walDir))
 }

@@ -102,7 +102,7 @@ func limitsOf(a state.Assignment) map[string]int64 {
 
 func (t *stagingAttempt) fetch(ctx context.Context, dir string) error {
 	pr := t.stager.pr
-	if err := checkSpace(t.entry, t.inst.DataDir()); err != nil {
+	if err := checkSpace(t.entry, t.inst.DataDir(), t.inst.Data.WALDir); err != nil {
 		return err
 	}
 	basis := pr.basis(t.inst, t.assignment)
