@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -52,6 +53,10 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 			return !copied && !isInformation
 		},
 	})
+	// The end of the output may be lost, or worded differently. pg_rewind writes this file whenever it has rewound.
+	if _, err := d.User.Lstat(filepath.Join(d.Path, "backup_label")); err == nil {
+		begun = true
+	}
 	if err == nil && syncfs {
 		err = d.flushRewound(systems)
 	}
