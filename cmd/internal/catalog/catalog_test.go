@@ -415,7 +415,7 @@ func drops(t *testing.T, s *server) {
 		return nil
 	}
 	contains(t, script(s.plan(c).Statements), "friend loses the privileges", "heir receives 1 object", "the database has ",
-		"view public.outside", "table old.t", `DROP EXTENSION "citext" ["no dependent objects"]`)
+		": view public.outside", "table old.t", `DROP EXTENSION "citext" ["no dependent objects"]`)
 	s.apply(c)
 	s.wantTrue("undeclared", "to_regrole('leaver') IS NULL", "has_table_privilege('heir', 'public.owned', 'select')",
 		"NOT EXISTS (SELECT FROM pg_database WHERE datname = 'doomed')")

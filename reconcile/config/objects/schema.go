@@ -30,7 +30,7 @@ type dependents struct {
 }
 
 // dependentsQuery follows pg_depend from the schemas in $1 and the extensions in $2. It lists the objects that DROP
-// would report, and sums the sizes of all dependent objects.
+// would report, and sums the sizes of all dependent objects. A view replaces the rule that implements it.
 const dependentsQuery = `WITH RECURSIVE found(kind, name, classid, objid, objsubid, listed) AS (
 		SELECT * FROM (SELECT 'schema', nspname, tableoid, oid, 0, false FROM pg_namespace WHERE nspname = ANY($1::text[]::name[])
 			UNION ALL SELECT 'extension', extname, tableoid, oid, 0, false FROM pg_extension WHERE extname = ANY($2::text[]::name[])) roots
@@ -38,11 +38,15 @@ const dependentsQuery = `WITH RECURSIVE found(kind, name, classid, objid, objsub
 				SELECT FROM pg_depend own WHERE (own.classid, own.objid) = (d.classid, d.objid) AND own.deptype <> 'n'
 				AND own.classid <> 'pg_rewrite'::regclass))
 			FROM found f JOIN pg_depend d ON (d.refclassid, d.refobjid) = (f.classid, f.objid) AND f.objsubid IN (0, d.refobjsubid)
+	), owners AS (
+		SELECT kind, name, CASE WHEN r.oid IS NULL THEN classid ELSE 'pg_class'::regclass::oid END AS classid,
+			coalesce(r.ev_class, objid) AS objid, objsubid, listed
+		FROM found LEFT JOIN pg_rewrite r ON (r.tableoid, r.oid) = (classid, objid) AND r.rulename = '_RETURN'
 	), described AS (
 		SELECT kind, name, bool_or(listed) AS listed, pg_describe_object(classid, objid, objsubid) AS what,
 			(pg_identify_object(classid, objid, objsubid)).schema IS NOT DISTINCT FROM quote_ident(name) AS inside,
 			CASE WHEN classid = 'pg_class'::regclass AND objsubid = 0 THEN pg_relation_size(objid) END AS size
-		FROM found GROUP BY kind, name, classid, objid, objsubid)
+		FROM owners GROUP BY kind, name, classid, objid, objsubid)
 	SELECT kind, name, coalesce(sum(size), 0)::bigint AS size, count(*) FILTER (WHERE listed) AS count,
 		(array_agg(what ORDER BY inside, what) FILTER (WHERE listed))[:10] AS examples
 	FROM described GROUP BY 1, 2`
