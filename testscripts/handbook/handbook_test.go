@@ -164,10 +164,10 @@ $ ramctrl health
 healthy
 ~~~
 `
-	if _, err := runText(t, runner{patience: time.Hour}, page); err != nil {
+	if _, err := runText(t, runner{retryTimeout: time.Hour}, page); err != nil {
 		t.Error(err)
 	}
-	_, err := runText(t, runner{patience: time.Hour}, strings.Replace(page, "$ ramctrl health", "$ ramctrl switchover", 1))
+	_, err := runText(t, runner{retryTimeout: time.Hour}, strings.Replace(page, "$ ramctrl health", "$ ramctrl switchover", 1))
 	if err == nil {
 		t.Error("a command that changes the cluster was repeated")
 	}

@@ -42,7 +42,7 @@ func main() {
 		os.Exit(1)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	r := runner{update: *update, home: home, patience: 2 * time.Minute, settleTime: 10 * time.Second, log: os.Stdout}
+	r := runner{update: *update, home: home, retryTimeout: 2 * time.Minute, settleTime: 10 * time.Second, log: os.Stdout}
 	err = r.runPage(ctx, flag.Arg(0))
 	stop()
 	if err != nil {
@@ -60,8 +60,8 @@ const shownHome = "/home/ann"
 type runner struct {
 	update bool
 	home   string // the shell's home directory
-	// patience is how long a read-only command is repeated.
-	patience time.Duration
+	// retryTimeout is how long a read-only command is repeated.
+	retryTimeout time.Duration
 	// settleTime is how long an update waits for the old output of such a command, before it records the current one.
 	settleTime time.Duration
 	log        io.Writer
@@ -118,7 +118,7 @@ func (r runner) compare(sh *shell, s *step) error {
 		if err == nil && normalize(output) == normalize(s.output) {
 			return nil
 		}
-		limit := r.patience
+		limit := r.retryTimeout
 		if r.update && err == nil {
 			limit = r.settleTime
 		}

@@ -98,9 +98,9 @@ func (h *hostChecker) checkMembers(ctx context.Context, c, checked *spec.Cluster
 // errUnreachable ends a check on a node that is lost. Such a node must not prevent changes.
 var errUnreachable = errors.New("its ramd does not respond")
 
-// checkRetry is the pause after a failed call of a check, and checkPatience the time after the first failure in which
+// checkRetry is the pause after a failed call of a check, and checkRetryTimeout the time after the first failure in which
 // another call may begin.
-const checkRetry, checkPatience = 500 * time.Millisecond, 15 * time.Second
+const checkRetry, checkRetryTimeout = 500 * time.Millisecond, 15 * time.Second
 
 // awaitCheck repeats a call until it succeeds, it keeps failing or ctx is done. n is the node in the proposed spec. The
 // error matches errUnreachable if the node stops reporting, or fails at an address that the spec replaces. Any other
@@ -125,7 +125,7 @@ func awaitCheck[T any](
 		case failure == nil:
 			failure = err
 			firstFailed = time.Now()
-		case time.Since(firstFailed) > checkPatience:
+		case time.Since(firstFailed) > checkRetryTimeout:
 			return none, err
 		default:
 			failure = err

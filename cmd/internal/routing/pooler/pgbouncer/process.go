@@ -251,8 +251,8 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 // load writes PgBouncer's files for the current settings and target, and reloads it. The caller holds mu.
 func (p *process) load(ctx context.Context) error { return p.loadAfterLogins(ctx, 0) }
 
-// loadAfterLogins is like load, but waits up to patience for the logins that the reload would abort.
-func (p *process) loadAfterLogins(ctx context.Context, patience time.Duration) error {
+// loadAfterLogins is like load, but waits up to maxWait for the logins that the reload would abort.
+func (p *process) loadAfterLogins(ctx context.Context, maxWait time.Duration) error {
 	err := p.writeFiles()
 	switch {
 	case err != nil, !p.bouncer.running():
@@ -260,7 +260,7 @@ func (p *process) loadAfterLogins(ctx context.Context, patience time.Duration) e
 		p.log.Info().Msg("restarting PgBouncer, because its version cannot reload TLS settings or certificates")
 		p.bouncer.restart()
 	default:
-		err = p.reloadOrKeepTLS(ctx, patience)
+		err = p.reloadOrKeepTLS(ctx, maxWait)
 	}
 	p.outdated = err != nil
 	return err
@@ -336,13 +336,13 @@ func (p *process) connectTo(ctx context.Context, to pooling.Server) error {
 func (p *process) retarget(ctx context.Context, to pooling.Server) error {
 	// The previous server of readers may still work, so its logins and transactions may finish.
 	keepsPrevious := p.settings.Config.Reads
-	var patience time.Duration
+	var maxWait time.Duration
 	if keepsPrevious {
-		patience = loginPatience
+		maxWait = loginWaitTimeout
 	}
 	before := p.target
 	p.target = to
-	if err := p.loadAfterLogins(ctx, patience); err != nil {
+	if err := p.loadAfterLogins(ctx, maxWait); err != nil {
 		p.target = before
 		return err
 	}

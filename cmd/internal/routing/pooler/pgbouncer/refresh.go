@@ -183,8 +183,8 @@ func (p *process) listPools(ctx context.Context, s Settings) (list poolList, err
 	return list, nil
 }
 
-// loginPatience is how long reconnect waits for a moment in which PgBouncer does not log in to a server.
-const loginPatience = time.Second
+// loginWaitTimeout is how long reconnect waits for a moment in which PgBouncer does not log in to a server.
+const loginWaitTimeout = time.Second
 
 // reconnect runs RECONNECT for each database. PgBouncer aborts the logins in progress, counts them as failed, and then
 // rejects the pool's clients until its next attempt. reconnect therefore lets such logins finish first.
@@ -196,9 +196,9 @@ func reconnect(ctx context.Context, c pooling.Config, databases []string) error 
 		return err
 	}
 	defer console.Close(ctx)
-	patientUntil := time.Now().Add(loginPatience)
+	deadline := time.Now().Add(loginWaitTimeout)
 	for _, database := range databases {
-		if err := awaitLogins(ctx, console, database, patientUntil); err != nil {
+		if err := awaitLogins(ctx, console, database, deadline); err != nil {
 			return err
 		}
 		_, err := queryRows(ctx, console, "RECONNECT "+pooling.Quote(database))
@@ -228,17 +228,17 @@ func awaitLogins(ctx context.Context, console *pgconn.PgConn, database string, d
 	return nil
 }
 
-// commandAfterLogins runs a command that would abort the logins in progress, after it has waited up to patience for
+// commandAfterLogins runs a command that would abort the logins in progress, after it has waited up to maxWait for
 // them. See reconnect. It uses one session for both, so that hardly any login can begin in between.
-func commandAfterLogins(ctx context.Context, c pooling.Config, text string, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, consoleTimeout+patience)
+func commandAfterLogins(ctx context.Context, c pooling.Config, text string, maxWait time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, consoleTimeout+maxWait)
 	defer cancel()
 	console, err := openConsole(ctx, c)
 	if err != nil {
 		return err
 	}
 	defer console.Close(ctx)
-	if err := awaitLogins(ctx, console, "", time.Now().Add(patience)); err != nil {
+	if err := awaitLogins(ctx, console, "", time.Now().Add(maxWait)); err != nil {
 		return err
 	}
 	_, err = queryRows(ctx, console, text)

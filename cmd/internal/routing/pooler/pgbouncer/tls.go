@@ -19,9 +19,9 @@ func (p *process) clientTLS() pooling.ClientTLS {
 // reloadOrKeepTLS runs RELOAD. If PgBouncer rejects new restrictions of TLS, such as a list without a known cipher, it
 // keeps the previous ones, as PostgreSQL does. Otherwise every later change of the server would fail too. The caller
 // holds mu, and has written the files.
-func (p *process) reloadOrKeepTLS(ctx context.Context, patience time.Duration) error {
+func (p *process) reloadOrKeepTLS(ctx context.Context, maxWait time.Duration) error {
 	written := p.clientTLS()
-	err := commandAfterLogins(ctx, p.settings.Config, "RELOAD", patience)
+	err := commandAfterLogins(ctx, p.settings.Config, "RELOAD", maxWait)
 	if err == nil {
 		p.loadedTLS = written
 		return nil
@@ -31,7 +31,7 @@ func (p *process) reloadOrKeepTLS(ctx context.Context, patience time.Duration) e
 		return err
 	}
 	p.rejectedTLS = &written
-	if err := p.loadAfterLogins(ctx, patience); err != nil {
+	if err := p.loadAfterLogins(ctx, maxWait); err != nil {
 		p.rejectedTLS = nil // they were not the cause
 		return err
 	}
