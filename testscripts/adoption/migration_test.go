@@ -121,4 +121,10 @@ func TestTheMigrationGuide(t *testing.T) {
 		g.follow(t, "A small database", "Compare and finish")
 		g.checkNextOrder(t, "102")
 	})
+	c.Part("so does pgcopydb", func(t *testing.T) {
+		cluster.NeedPrograms(t, "pgcopydb")
+		c.ExecIn("a", "shop", `DROP TABLE public."Orders", public.events`)
+		g.follow(t, "With pgcopydb", "Compare and finish")
+		g.checkNextOrder(t, "102")
+	})
 }
