@@ -105,6 +105,8 @@ func parseClause(c *spec.Cluster, clause string) error {
 		c.Repositories, c.Archive = []spec.Repository{{Name: "main", URL: "file:///backups"}}, &spec.Archive{Repository: "main"}
 	case !assigned:
 		return fmt.Errorf("clause %q: neither hba, async, archive nor name=value", clause)
+	case key == "clone_from":
+		c.Replication.CloneFrom = spec.CloneSource(value)
 	case key == "name":
 		c.Name = value
 	case key == "existing":

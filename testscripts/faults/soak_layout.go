@@ -58,12 +58,13 @@ const westAddress = "10.77.1.201"
 //   - endpoint makes the writer connect to a virtual address, of which each site has one;
 //   - forward adds an archive_command as a further destination of the WAL;
 //   - adopted starts the first servers without ram, which then adopts them;
+//   - from-backup clones standbys from the latest backup;
 //   - 1MB and 16MB are WAL segment sizes other than ram's 4 MB, as in an adopted cluster. 16MB takes precedence.
 //
 // newLayout chooses among those at random. It adds the productionOptions by a rule of its own.
 var layoutOptions = []string{
 	"cascade", "delay", "pooler", "git", "limits", "slot", "tablespace", "feed", "1MB", "16MB", "endpoint", "forward",
-	"adopted",
+	"adopted", "from-backup",
 }
 
 // productionOptions lists the options that need more than the packages of one Debian release:
@@ -294,6 +295,9 @@ func (s *soak) desiredSpec() cluster.Spec {
 	}
 	spec.Cluster = fmt.Sprintf(soakBackups,
 		cluster.EncryptedRepository("file://"+s.repository, s.backupKey()), cluster.Never, soakKeepLast) + s.bootstrapBlock()
+	if s.layout.has("from-backup") {
+		spec.Cluster += "replication {\nclone_from = \"backup\"\n}\n"
+	}
 	if s.layout.has("pooler") {
 		spec.Cluster += "pooler {\n}\n"
 	}
