@@ -354,11 +354,11 @@ func (s *soak) eventually(check string, attempt func() error) error {
 	if s.broken[check] || len(s.round.unhealthy) > 0 {
 		return retry(5*time.Second, attempt)
 	}
-	return retry(checkPatience, attempt)
+	return retry(checkRetryTimeout, attempt)
 }
 
-// checkPatience exceeds the minute for which PostgreSQL's archiver sleeps after an error.
-const checkPatience = 75 * time.Second
+// checkRetryTimeout exceeds the minute for which PostgreSQL's archiver sleeps after an error.
+const checkRetryTimeout = 75 * time.Second
 
 func retry(timeout time.Duration, attempt func() error) error {
 	deadline := time.Now().Add(timeout)

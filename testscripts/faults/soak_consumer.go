@@ -175,7 +175,7 @@ func (s *soak) checkConsumer() error {
 	s.forgetUnacknowledged(want)
 	var rejection error
 	rejections, invalidated := 0, s.awaitSlotWithinLimit()
-	err = retry(checkPatience, func() error {
+	err = retry(checkRetryTimeout, func() error {
 		var got []int64
 		var position pg.LSN
 		if got, position, rejection = s.consumer.state(); slices.Equal(got, want) && !invalidated {

@@ -39,7 +39,7 @@ func (s *soak) archivedFiles() (paths []string) {
 }
 
 // checkDestination checks that archive_command has received the WAL of the round. A long backlog may take longer than
-// checkPatience, so the check waits for as long as it shrinks.
+// checkRetryTimeout, so the check waits for as long as it shrinks.
 func (s *soak) checkDestination() error {
 	if !s.layout.has("forward") {
 		return nil

@@ -60,7 +60,7 @@ func commitsIn(w *Writer, period time.Duration) int64 {
 // awaitSteadyCommits waits until steadyPeriods consecutive periods each have at least half of the normal commits. That
 // is no performance target: a client that waits for retransmissions gets far fewer.
 func awaitSteadyCommits(w *Writer, normal int64) error {
-	deadline := time.Now().Add(checkPatience)
+	deadline := time.Now().Add(checkRetryTimeout)
 	var counts []int64
 	for steady := 0; steady < steadyPeriods; {
 		count := commitsIn(w, ratePeriod)

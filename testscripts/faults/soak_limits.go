@@ -78,7 +78,7 @@ func (s *soak) compareHealth(inject func() string) {
 	fault := inject()
 	s.logf("  %s", fault)
 
-	deadline := time.Now().Add(checkPatience)
+	deadline := time.Now().Add(checkRetryTimeout)
 	for agreeing := 0; agreeing < agreeingPeriods; agreeing++ {
 		err := s.checkVerdict(commitsOfNewClient(), normal)
 		if err != nil && time.Now().After(deadline) {

@@ -73,7 +73,7 @@ func (s *soak) checkCommits(l loss) error {
 		return nil
 	}
 	goal := s.writer.Acknowledged() + 3
-	return retry(checkPatience, func() error {
+	return retry(checkRetryTimeout, func() error {
 		if s.writer.Acknowledged() < goal {
 			return errors.New("commits stop")
 		}
@@ -135,7 +135,7 @@ func (s *soak) checkDataLoss(l loss, last int64) error {
 	if !keepsCommits || last == 0 || mayLackPrimary {
 		return nil
 	}
-	return retry(checkPatience, func() error {
+	return retry(checkRetryTimeout, func() error {
 		for _, node := range l.remaining {
 			if found, _ := s.tryQuery(node, fmt.Sprint("SELECT true FROM ledger WHERE number = ", last)); found == "t" {
 				return nil
