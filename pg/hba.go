@@ -43,20 +43,33 @@ func AdmitsClearText(line string, major int) bool {
 	return rule.otherHosts && !encrypted
 }
 
-// ExternalVerifier identifies the server or module to which a line that CheckHBA accepts passes the credentials of
-// clients, as with the method ldap. The result is only for comparisons. It is empty if there is none.
-func ExternalVerifier(line string, major int) string {
+// PasswordRule is a line of pg_hba.conf with the method scram-sha-256 and no options.
+type PasswordRule struct {
+	// Databases and Roles are nil if the field has a keyword, a group or a regular expression.
+	Databases, Roles []string
+	// Worldwide is set for the address all, and for a network with a prefix of fewer than 8 bits.
+	Worldwide bool
+}
+
+// ParsePasswordRule returns false if a line is not a PasswordRule.
+func ParsePasswordRule(line string, major int) (PasswordRule, bool) {
 	rule, err := parseHBA(line, major)
-	if err != nil || !slices.Contains([]string{"ldap", "radius", "oauth", "pam"}, rule.method) {
-		return ""
+	if err != nil || rule.method != SCRAM || len(rule.options) > 0 {
+		return PasswordRule{}, false
 	}
-	parts := []string{rule.method}
-	for _, name := range []string{
-		"ldapserver", "ldapport", "ldapurl", "radiusservers", "radiusports", "issuer", "validator", "pamservice",
-	} {
-		parts = append(parts, rule.options[name])
+	worldwide := rule.host.isKeyword("all") || rule.network.IsValid() && rule.mask[0] != 0xff
+	return PasswordRule{Databases: rule.databases.names(), Roles: rule.roles.names(), Worldwide: worldwide}, true
+}
+
+// names returns the items of a field, or nil if one of them is not a plain name.
+func (f hbaField) names() (names []string) {
+	for _, item := range f {
+		if item.isPattern() || item.isKeyword("replication") {
+			return nil
+		}
+		names = append(names, item.text)
 	}
-	return strings.Join(parts, "\n")
+	return names
 }
 
 // parseHBA parses and checks a line. It returns the zero rule for a blank line or a comment. The checks run in the

@@ -71,10 +71,9 @@ type Source struct {
 	//
 	// Default: none; signatures are not checked
 	AllowedSigners string `json:"allowed_signers,omitempty"`
-	// RequireApprovalFor selects the commits that wait for ramctrl source approve: "destructive" selects those that
-	// destroy something, can lock clients out or weaken protection, "disruptive" also those that stop or restart a server
-	// or interrupt clients, and "all" every change to the spec. A commit that stops managing an SQL object, or declares a
-	// dropped one again, always waits.
+	// RequireApprovalFor selects the commits that wait for ramctrl source approve: "destructive" selects all that are not
+	// routine, "disruptive" also those that stop or restart a server or interrupt clients, and "all" every change to the
+	// spec.
 	//
 	// Allowed: "destructive", "disruptive", "all"
 	RequireApprovalFor string `json:"require_approval_for"`

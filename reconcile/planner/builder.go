@@ -33,6 +33,13 @@ func newBuilder(c *cluster) *builder {
 		Spec:     c.desired.Digest(),
 		Changes:  []Change{}, Steps: []Step{}, Blocked: []Blocker{}, Warnings: []string{},
 	}
+	if logins := c.obs.HostChecks[c.rec.Primary].Logins; logins != nil {
+		plan.catalog = &logins.Before
+	}
+	for name := range c.rec.Members {
+		check, isChecked := c.obs.HostChecks[name]
+		plan.skipsHosts = plan.skipsHosts || !isChecked || check.Unchecked != ""
+	}
 	applied := c.rec.Spec
 	// The leader's own plans pass the same pointer, which saves computing a second digest.
 	isApplied := applied != nil && (applied == c.desired || applied.Digest() == plan.Spec)

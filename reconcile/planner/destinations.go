@@ -68,7 +68,7 @@ func (d *reviewer) warnOfIsolation() {
 	// With if_exists there may be no backup. The run then warns when it has restored one.
 	willRestore := d.rec.SystemID == 0 && state.BootstrapSource(d.written) != nil && !d.written.Bootstrap.Restore.IfExists
 	if willRestore || d.rec.UnconfirmedCopy {
-		d.out.warn("%s; %s", state.IsolationReason, state.IsolationRemedy)
+		d.out.plan.Remark(state.IsolationReason + "; " + state.IsolationRemedy)
 	}
 }
 

@@ -20,8 +20,8 @@ import (
 func TestLockoutsOfRecentClients(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	rec, applied, next := *w.Record, *w.Record.Spec, *w.Record.Spec
-	applied.Postgres.HBA = []string{"host all all 10.0.0.0/16 scram-sha-256"}
-	next.Postgres.HBA = []string{"host all all 10.0.9.0/24 scram-sha-256"}
+	applied.Postgres.HBA = []string{"host all app 10.0.0.0/16 scram-sha-256"}
+	next.Postgres.HBA = []string{"host all app 10.0.9.0/24 scram-sha-256"}
 	rec.Spec = &applied
 	client := func(address string, sessions int) state.SeenClient {
 		kind := state.ClientKind{Client: pg.Client{Role: "app", Database: "orders", Address: address}}
@@ -30,7 +30,12 @@ func TestLockoutsOfRecentClients(t *testing.T) {
 	planWith := func(b state.HostCheck, clients ...state.SeenClient) planner.Plan {
 		obs := w.Observed()
 		obs.Now = rec.History[0].At.Add(24 * time.Hour)
-		obs.HostChecks = map[string]state.HostCheck{"a": {Clients: &state.SeenClients{Clients: clients, Period: 9 * time.Hour}}, "b": b}
+		a := state.HostCheck{Clients: &state.SeenClients{Clients: clients, Period: 9 * time.Hour}}
+		a.Logins = &state.LoginChange{Before: state.LoginRights{
+			Roles:     map[string]state.RoleRights{"app": {Login: true}},
+			Databases: map[string]state.DatabaseRights{"orders": {Connect: []string{spec.Public}}},
+		}}
+		obs.HostChecks = map[string]state.HostCheck{"a": a, "b": b}
 		return planner.Diff(&next, &rec, obs)
 	}
 	idle := state.HostCheck{Clients: &state.SeenClients{Period: 7 * time.Hour}}

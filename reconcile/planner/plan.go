@@ -53,7 +53,30 @@ type Plan struct {
 	operationChanges []state.StateChange
 	// reserved are the locks of the phases that operations enter as soon as they are admitted.
 	reserved state.Locks
+	// remarks are those of Warnings that Remark has added.
+	remarks []string
+	// catalog and skipsHosts are the results of Catalog and SkipsHosts.
+	catalog    *state.LoginRights
+	skipsHosts bool
 }
+
+// Remark adds warnings that are no objection to the spec: they describe the state of the cluster, or only the time at
+// which a change takes effect.
+func (p *Plan) Remark(texts ...string) {
+	p.Warnings = append(p.Warnings, texts...)
+	p.remarks = append(p.remarks, texts...)
+}
+
+// Objections returns the warnings other than remarks, in a new slice.
+func (p Plan) Objections() []string {
+	return slices.DeleteFunc(slices.Clone(p.Warnings), func(text string) bool { return slices.Contains(p.remarks, text) })
+}
+
+// Catalog returns the primary's present roles and databases, or nil if no host check has read them.
+func (p Plan) Catalog() *state.LoginRights { return p.catalog }
+
+// SkipsHosts reports whether the host checks lack a member of the cluster, so that warnings may be missing.
+func (p Plan) SkipsHosts() bool { return p.skipsHosts }
 
 // Base identifies the inputs of a plan. If they have changed by the time the plan is applied, the plan is rejected
 // (S10).
@@ -120,6 +143,9 @@ func (p *Plan) redact(c *spec.Cluster) {
 	redactor := sync.OnceValue(func() *spec.Redactor { return spec.NewRedactor(c.Values()) }) // most plans have no such text
 	for i, text := range p.Warnings {
 		p.Warnings[i] = redactor().Redact(text)
+	}
+	for i, text := range p.remarks {
+		p.remarks[i] = redactor().Redact(text)
 	}
 	for i, o := range p.Blocked {
 		p.Blocked[i].Reason = redactor().Redact(o.Reason)

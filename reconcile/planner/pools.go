@@ -114,11 +114,8 @@ func poolBlockers(rec *state.Record, obs state.Observed) (blockers []operation.B
 // poolerHBAWarnings returns the differences between the hba of a new spec and the clients that its poolers admit, except
 // those that the current spec has too.
 func poolerHBAWarnings(rec *state.Record, next *spec.Cluster) []string {
-	if !next.EndpointIsPooled() {
-		return nil
-	}
 	if rec.PoolerAdmissionWith(next) != state.AdmitByHBA {
-		return []string{"pooler: the poolers do not enforce hba with this cluster version: upgrade ramd on all nodes"}
+		return nil
 	}
 	var known []string
 	if rec.PoolerAdmission == state.AdmitByHBA {

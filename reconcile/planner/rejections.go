@@ -184,6 +184,7 @@ func withCheckedData(rec *state.Record, obs state.Observed) state.Observed {
 // hostRejections returns the failed host checks, in the order of the spec. A finding is only a warning unless it
 // concerns a change or a node without data: a broken repository must not prevent unrelated changes.
 func (d *reviewer) hostRejections() (rejected []Blocker) {
+	const skipped = "host checks were skipped: "
 	nodesOf := map[string][]string{} // by text
 	var texts []string
 	serious := map[string]bool{}
@@ -202,7 +203,7 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 	for _, n := range d.nodes {
 		check := d.obs.HostChecks[n.Name]
 		if check.Unchecked != "" {
-			add(n.Name, "host checks were skipped: "+check.Unchecked, false)
+			add(n.Name, skipped+check.Unchecked, false)
 		}
 		if check.Unfinished != "" {
 			add(n.Name, "host checks did not finish: "+check.Unfinished+"; check the host's disks, load and API port, and try again", true)
@@ -248,12 +249,15 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 		if len(nodes) > 1 {
 			reason = fmt.Sprintf("nodes %s: %s", strings.Join(nodes, ", "), text)
 		}
-		if serious[text] {
+		switch {
+		case serious[text]:
 			rejected = append(rejected, Blocker{
 				Code: state.CodeHostCheckFailed, Node: nodes[0], Object: objectOf[text],
 				Rejected: true, Reason: reason,
 			})
-		} else {
+		case strings.HasPrefix(text, skipped):
+			d.out.plan.Remark(reason)
+		default:
 			d.out.warn("%s", reason)
 		}
 	}

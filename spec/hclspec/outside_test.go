@@ -3,46 +3,37 @@ package hclspec_test
 import (
 	"encoding/json"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/source/approval"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
 // decision states what happens to a new value of an attribute before a commit or an edit is approved.
 type decision struct {
-	// isReference is set if the value can name a file, an address or a program.
-	isReference bool
 	// isWithheld is set if the hosts do not receive it.
 	isWithheld bool
-	// needsApproval is set if the value alone makes the spec wait.
-	needsApproval bool
 }
 
 // decisions has the paths of all attributes whose values are text, separated by white space.
 var decisions = map[decision]string{
-	// ram would connect to it, send it or run it.
-	{isReference: true, isWithheld: true, needsApproval: true}: `
+	// ram would read it, connect to it, send it or run it.
+	{isWithheld: true}: `
 		source.url source.ssh_key_file source.known_hosts_file source.token_file source.ca_file
 		postgres.bin_dir postgres.parameters node.parameters
 		pooler.hook.hold pooler.hook.resume endpoint.command repository.url
-		notify.url notify.url_file notify.token_file notify.command`,
-	// The hosts use it only locally.
-	{isReference: true, isWithheld: true}: `
+		notify.url notify.url_file notify.token_file notify.command
 		source.webhook_secret_file postgres.user postgres.tls_ca_file node.host node.data_dir
 		postgres.wal_dir node.wal_dir
 		api.tls_cert_file api.tls_key_file endpoint.address endpoint.site_addresses
 		repository.encryption.key_file role.password_file`,
-	// Only a running PostgreSQL acts on it.
-	{isReference: true, needsApproval: true}: `postgres.hba role.parameters database.parameters database.role_settings.parameters`,
-	{isReference: true}:                      `postgres.ident database.extension.preload`,
+	// Only a running PostgreSQL acts on the values in the first two lines.
 	// The remaining values are paths within the commit, keywords, schedules, and names of blocks, clients or SQL objects.
 	// No attribute contains SQL: ram quotes these names, and executes nothing but comparisons before an approval.
 	{}: `
+		postgres.hba postgres.ident role.parameters database.parameters database.role_settings.parameters
+		database.extension.preload
 		source.branch source.tag source.path source.var_files source.allowed_signers source.require_approval_for
 		postgres.tls node.zone node.site node.upstream node.tags
 		replication.mode replication.survive replication.on_standby_loss replication.clone_from
@@ -115,12 +106,5 @@ func decisionFor(t *testing.T, path string) (observed decision) {
 		t.Fatal(err)
 	}
 	observed.isWithheld = !strings.Contains(string(checked), marker)
-	plan := func(_ *spec.Cluster, stage approval.Stage) planner.Plan {
-		observed.isReference = observed.isReference || stage == approval.Unapproved
-		return planner.Plan{}
-	}
-	_, effects := approval.Review(&state.Record{Spec: current}, next, plan, func([]string) bool { return false })
-	// The effect of a reference ends with its attribute in parentheses, unlike that of an incomplete revert.
-	observed.needsApproval = slices.ContainsFunc(effects, func(e string) bool { return strings.HasSuffix(e, ")") })
 	return observed
 }

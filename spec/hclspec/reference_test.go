@@ -14,7 +14,6 @@ import (
 	"github.com/hashicorp/hcl/v2"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
@@ -40,58 +39,6 @@ func TestReferenceIsUpToDate(t *testing.T) {
 	if diff := cmp.Diff(want, string(got)); diff != "" {
 		t.Errorf("%s is out of date: run go test ./spec/hclspec -update (-want +got):\n%s", referencePath, diff)
 	}
-}
-
-func TestEveryAttributeDeclaresItsImpact(t *testing.T) {
-	declared := impact.Declarations()
-	for _, f := range specFields() {
-		isHarmless := slices.Contains(declared[f.path()], impact.Declaration{Impact: spec.ImpactNone})
-		switch count := len(declared[f.path()]); {
-		case count == 0:
-			t.Errorf("%s does not declare what a change can do: add it to a rule or to a list of harmless attributes, "+
-				"in reconcile/review/impact or in the Impacts of its feature", f.path())
-		case isHarmless && count > 1:
-			t.Errorf("%s is declared harmless, but has further declarations", f.path())
-		}
-		delete(declared, f.path())
-	}
-	for _, b := range hclspec.ClusterGrammar() {
-		delete(declared, b.Path)
-	}
-	for path := range declared {
-		t.Errorf("reconcile/review/impact declares %s, which is neither an attribute nor a block", path)
-	}
-}
-
-// impacts describes what a change of an attribute or block can do. It returns "" if nothing is declared.
-func impacts(path string) string {
-	declared := impact.Declarations()[path]
-	var parts []string
-	for _, class := range []struct {
-		impact spec.Impact
-		verb   string
-	}{
-		{spec.ImpactNone, "do no harm"},
-		{spec.ImpactInterrupt, "interrupt"},
-		{spec.ImpactLockout, "lock out"},
-		{spec.ImpactWeaken, "weaken"},
-		{spec.ImpactDestroy, "destroy"},
-	} {
-		var conditions []string
-		for _, d := range declared {
-			if d.Impact == class.impact && !slices.Contains(conditions, d.When) {
-				conditions = append(conditions, d.When)
-			}
-		}
-		switch {
-		case len(conditions) == 0:
-		case class.impact == spec.ImpactNone:
-			parts = append(parts, class.verb)
-		default:
-			parts = append(parts, "**"+class.verb+"** ("+strings.Join(conditions, "; ")+")")
-		}
-	}
-	return quoted.ReplaceAllString(strings.Join(parts, ", "), "`$0`")
 }
 
 type reference struct {
@@ -133,9 +80,6 @@ func (r reference) text() string {
 func (r reference) section(text *strings.Builder, b hclspec.BlockGrammar) {
 	outer, kind, nested := cutLast(b.Path)
 	about, _ := describe(r.comments[r.owner(b.Path).Name()], r.owner(b.Path), "")
-	if can := impacts(b.Path); can != "" {
-		about += "\n\nA change of the block itself can: " + can + "."
-	}
 	if nested {
 		fmt.Fprintf(text, "### %s, in %s\n\n%s\n\n", kind, strings.ReplaceAll(outer, ".", ", in "), about)
 	} else {
@@ -173,7 +117,7 @@ func (r reference) table(text *strings.Builder, b hclspec.BlockGrammar) {
 	if len(b.Attributes) == 0 {
 		return
 	}
-	text.WriteString("| attribute | value | default | meaning | a change can |\n|---|---|---|---|---|\n")
+	text.WriteString("| attribute | value | default | meaning |\n|---|---|---|---|\n")
 	for _, name := range b.Attributes {
 		i := slices.IndexFunc(r.fields, func(f field) bool { return f.path() == join(b.Path, name) })
 		f := r.fields[i]
@@ -188,7 +132,7 @@ func (r reference) table(text *strings.Builder, b hclspec.BlockGrammar) {
 		if slices.Contains(b.Required, name) {
 			byDefault = "**required**"
 		}
-		fmt.Fprintf(text, "| `%s` | %s | %s | %s | %s |\n", name, value, byDefault, about, impacts(f.path()))
+		fmt.Fprintf(text, "| `%s` | %s | %s | %s |\n", name, value, byDefault, about)
 	}
 	text.WriteString("\n")
 }

@@ -46,7 +46,7 @@ var levels = [][]string{
 		"reconcile/config/objects",
 	},
 	6:  {"reconcile/review/impact", "reconcile/failover/dryrun", "reconcile/failover/survival", "reconcile/backups/extraction"},
-	7:  {"reconcile/operation", "reconcile/review/checklist"},
+	7:  {"reconcile/operation", "reconcile/review/checklist", "reconcile/review/routine"},
 	8:  {"reconcile/operation/..."},
 	9:  {"reconcile/planner"},
 	10: {"reconcile/planner/preview", "reconcile/monitor/health"},

@@ -60,6 +60,13 @@ func (g *GitCluster) Approve(commit, reason string) {
 	g.CtlOK("source", "approve", commit, "--auto-approve")
 }
 
+// SyncApproved is like Approve, and then waits until the commit is applied on all nodes.
+func (g *GitCluster) SyncApproved(commit, reason string) {
+	g.T().Helper()
+	g.Approve(commit, reason)
+	g.AwaitCommit(commit)
+}
+
 // ApproveIfHeld approves a commit whenever it awaits approval, which may depend on the sessions that the nodes have
 // seen. It returns when the commit is accepted or has failed, or after the time limit.
 func (c *Cluster) ApproveIfHeld(commit string, limit time.Duration) {

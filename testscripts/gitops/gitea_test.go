@@ -98,6 +98,7 @@ func (g giteaScenario) invalid(t *testing.T) {
 	cluster.CheckContains(t, g.awaitCommitStatus(bad, "failure"), cluster.GitSpecDir+"/cluster.hcl")
 	g.Blocks = "slot \"cdc\" {}\n"
 	good := g.push("add a slot instead")
+	g.ApproveIfHeld(good, cluster.Timeout)
 	g.AwaitCommit(good)
 	g.awaitCommitStatus(good, "success")
 	g.awaitCommitStatus(bad, "failure")
@@ -133,7 +134,7 @@ func (g giteaScenario) https(*testing.T) {
 	g.Source = fmt.Sprintf("url = %q\ntoken_file = %q\nca_file = %q\n", front.URL+"/ops/databases.git", g.gitea.token,
 		ca) + g.common
 	moved := g.push("fetch over HTTPS")
-	g.AwaitSource(gitsync.AwaitingApproval, "follows another repository")
+	g.AwaitSource(gitsync.AwaitingApproval, "changes source.url")
 	g.CtlOK("source", "approve", moved, "--auto-approve")
 	g.AwaitCommit(moved)
 

@@ -25,14 +25,12 @@ func TestObjectsFromGit(t *testing.T) {
 	g.AwaitFormed()
 	g.AwaitCommit(first)
 	g.ExecIn("a", "orders", "CREATE TABLE public.precious ()")
-	// push is like sync, for a commit whose plan may lack the checks of a busy host.
+	// push commits the blocks, and approves the commit if necessary.
 	push := func(subject, blocks string) string {
 		g.Blocks = blocks
 		commit := g.Commit(subject)
 		g.Ctl("source", "sync")
-		if strings.Contains(blocks, "renamed_from") { // clients may use the previous name
-			g.ApproveIfHeld(commit, cluster.Timeout)
-		}
+		g.ApproveIfHeld(commit, cluster.Timeout)
 		return commit
 	}
 	// planRejects repeats the plan, because the checks of a busy host can time out.
@@ -82,7 +80,6 @@ func TestObjectsFromGit(t *testing.T) {
 		source := g.Source
 		g.Source += "branch = \"mian\"\n"
 		bad := push("follow another branch", g.Blocks)
-		g.ApproveIfHeld(bad, cluster.Timeout) // a new source is not contacted before it is approved
 		g.AwaitSource(gitsync.Failed, "the new source was not found: branch mian")
 		g.CtlFails([]string{"branch mian"}, "source", "wait", "--commit", bad)
 		planRejects("was not found: branch mian")

@@ -206,7 +206,7 @@ func (g gitScenario) approval(t *testing.T) {
 		return g.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = 'cdc'")
 	}
 	g.Blocks = "slot \"cdc\" {}\n"
-	g.Sync(g.Commit("add a slot"))
+	g.SyncApproved(g.Commit("add a slot"), "adds slot.cdc")
 	g.Blocks = "protect = []\n"
 	first := g.Commit("drop the slot and its protection")
 	g.SyncTo(gitsync.AwaitingApproval, "destroys replication slot cdc")
@@ -308,14 +308,15 @@ func (g gitScenario) defects(t *testing.T) {
 func (g gitScenario) badCommit(t *testing.T) {
 	started := g.StartedAt(cluster.ABC...)
 	g.Spec.Node = map[string]string{"b": `parameters = { shared_preload_libraries = "not_installed" }`}
-	g.Commit("preload a library that is not installed")
+	preload := g.Commit("preload a library that is not installed")
+	g.SyncTo(gitsync.AwaitingApproval, "shared_preload_libraries")
+	g.ApproveIfHeld(preload, cluster.Timeout)
 	g.SyncTo(gitsync.Failed, "PostgreSQL would not start") // the trial start detects it
 
 	g.Spec.Node = cluster.Everywhere(cluster.TooMuchMemory)
 	bad := g.Commit("use too much memory")
-	if r := g.Ctl("source", "sync"); r.Code != 0 && !strings.Contains(r.Stdout, "has failed") { // the rollout may be faster
-		t.Fatalf("source sync: %s", r)
-	}
+	g.SyncTo(gitsync.AwaitingApproval, "shared_buffers outside its routine range")
+	g.ApproveIfHeld(bad, cluster.Timeout)
 	g.CtlFails([]string{"node b", "shared_buffers"}, "source", "wait", "--commit", bad)
 	g.awaitCommitStatus(bad, "failure")
 	g.Await("b runs with its old settings", func(s status.Status) error {
@@ -342,7 +343,7 @@ func (g gitScenario) window(t *testing.T) {
 	g.Blocks = fmt.Sprintf("maintenance_window \"rare\" {\nschedule = %q\nduration = \"1h\"\n}\n", cluster.Never)
 	g.Sync(g.Commit("add a window"))
 	g.Blocks, g.Spec.Node = "", cluster.Everywhere(`parameters = { max_files_per_process = 900 }`)
-	g.Approve(g.Commit("remove the window, and change a setting that needs a restart"), "removes all maintenance windows")
+	g.Approve(g.Commit("remove the window, and change a setting that needs a restart"), "removes maintenance_window.rare")
 	g.AwaitSource(gitsync.AwaitingWindow, "maintenance window rare")
 	g.Spec.Node = nil
 	g.Sync(g.Commit("revert the setting"))
@@ -356,7 +357,7 @@ func (g gitScenario) signatures(t *testing.T) {
 	unsigned := g.Source
 	g.Repo.Write("allowed_signers", line)
 	g.Source += "allowed_signers = \"allowed_signers\"\n"
-	g.Sync(g.Commit("require signatures"))
+	g.SyncApproved(g.Commit("require signatures"), "source.allowed_signers")
 
 	// An admin overrides an unsigned commit on a branch that cannot be rewritten.
 	unreviewed := g.Repo.Commit("not signed")
@@ -365,12 +366,12 @@ func (g gitScenario) signatures(t *testing.T) {
 	g.WriteWorkTree()
 	g.CtlOK("apply", filepath.Join(g.Repo.Dir, cluster.GitSpecDir), "--auto-approve")
 	g.CtlOK("source", "resume", "--auto-approve")
-	g.AwaitCommit(unreviewed)
+	g.SyncApproved(unreviewed, "source.allowed_signers")
 
 	g.Commit("stop requiring signatures")
 	g.SyncTo(gitsync.Failed, "the commit is not signed")
 	signed := g.Commit("stop requiring signatures", "--amend", ann)
-	g.Approve(signed, "stops checking commits")
+	g.Approve(signed, "source.allowed_signers")
 	g.AwaitCommit(signed)
 	for _, command := range [][]string{{"status"}, {"history"}, {"events"}} {
 		cluster.CheckContains(t, strings.ReplaceAll(g.CtlOK(command...), "<ann@example.org>", ""), "ann@example.org")

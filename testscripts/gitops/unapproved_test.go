@@ -106,14 +106,14 @@ func TestAnUnapprovedCommitDoesNotActOnTheOutside(t *testing.T) {
 	role := fmt.Sprintf("role \"app\" {\nlogin = true\npassword_file = %q\n}\n", o.path("password"))
 
 	for _, c := range []struct{ effect, blocks, parameters, binDir string }{
-		{effect: "repository far: url", blocks: `repository "far" { url = "s3://bucket/path?endpoint=http://` + url + `" }`},
-		{effect: "notify chat: token_file", blocks: o.receiver(o.path("chat.token"))},
-		{effect: "notify page: command", blocks: fmt.Sprintf(`notify "page" { command = [%q] }`, o.path("hook"))},
-		{effect: "postgres: bin_dir", binDir: o.dir},
+		{effect: "adds repository.far", blocks: `repository "far" { url = "s3://bucket/path?endpoint=http://` + url + `" }`},
+		{effect: "adds notify.chat", blocks: o.receiver(o.path("chat.token"))},
+		{effect: "adds notify.page", blocks: fmt.Sprintf(`notify "page" { command = [%q] }`, o.path("hook"))},
+		{effect: "postgres.bin_dir", binDir: o.dir},
 		{effect: "shared_preload_libraries", parameters: fmt.Sprintf("shared_preload_libraries = %q", o.path("hook"))},
-		// Local files need no approval of their own, but are not read while the commit awaits one for another reason.
+		// A password file needs no approval of its own, but is not read while the commit awaits one for another reason.
 		{
-			effect: `removes "data" from protect`,
+			effect: "changes protect",
 			blocks: fmt.Sprintf("protect = []\n%srepository \"near\" { url = \"file://%s\" }\narchive { repository = \"near\" }\n",
 				role, o.path("backups")),
 		},
@@ -130,7 +130,7 @@ func TestAnUnapprovedCommitDoesNotActOnTheOutside(t *testing.T) {
 	approveReceiver := func(tokenFile string) (commit string) {
 		g.Blocks = o.receiver(tokenFile)
 		commit = g.Commit("log in with " + tokenFile)
-		g.SyncTo(gitsync.AwaitingApproval, "notify chat: token_file")
+		g.SyncTo(gitsync.AwaitingApproval, "adds notify.chat")
 		g.Ctl("source", "approve", commit, "--auto-approve")
 		return commit
 	}
@@ -169,10 +169,48 @@ func TestAnUnapprovedCommitDoesNotActOnTheOutside(t *testing.T) {
 			return received
 		})
 	})
-	g.Part("a role with a password file needs no approval", func(*testing.T) {
-		g.Blocks += role
-		g.Sync(g.Commit("add a role"))
+	checkRoutine(g, role)
+}
+
+// checkRoutine adds a service with the block of its role app, and then commits changes that must wait.
+func checkRoutine(g *cluster.GitCluster, role string) {
+	others := g.Blocks + role
+	declare := func(contents string) {
+		g.Blocks = others + "database \"shop\" {\nowner = \"app\"\nschema \"sales\" {}\nextension \"citext\" {}\n" +
+			"grant {\nrole = \"public\"\non = \"database\"\nprivileges = []\n}\n" +
+			"grant {\nrole = \"public\"\non = \"tables\"\nschema = \"sales\"\nprivileges = [\"select\"]\n}\n" + contents + "\n}\n"
+	}
+	const hba = "hba = [\"hostssl shop app 10.1.0.0/16 scram-sha-256\"]\n"
+	g.Part("a new service and its tuning need no approval", func(*testing.T) {
+		g.Spec.Postgres = hba
+		declare("")
+		g.Sync(g.Commit("add a service"))
 		g.CheckValue("SELECT count(*)::text FROM pg_authid WHERE rolname = 'app' AND rolpassword IS NOT NULL", "1")
+		declare(`parameters = { work_mem = "16MB" }`)
+		g.Sync(g.Commit("tune it"))
+	})
+	g.Part("other changes wait with their reasons", func(*testing.T) {
+		g.Exec("a", "CREATE ROLE legacy")
+		g.ExecIn("a", "shop", "CREATE TABLE public.keyless (n int); CREATE EXTENSION dblink SCHEMA public")
+		for reason, c := range map[string]struct{ postgres, parameters, contents, blocks string }{
+			"changes postgres.ident":                    {postgres: `ident = ["admins ann postgres"]`},
+			"parameters.autovacuum":                     {parameters: "autovacuum = false"},
+			"adds database.shop.publication.p":          {contents: `publication "p" { all_tables = true }`},
+			"role legacy, which already exists":         {blocks: `role "legacy" {}`},
+			"database postgres, which already exists":   {blocks: `database "postgres" {}`},
+			"causes a warning: role bi can log in only": {blocks: `role "bi" { login = true }`},
+			"changes database.shop.grant": {
+				contents: "grant {\nrole = \"app\"\non = \"functions\"\nschema = \"public\"\n" +
+					"objects = [\"dblink_connect_u(text)\"]\nprivileges = [\"execute\"]\n}",
+			},
+		} {
+			g.Spec.Postgres = hba + c.postgres + "\n"
+			g.Spec.Parameters = c.parameters
+			declare(c.contents)
+			g.Blocks += c.blocks + "\n"
+			g.Commit("make a mistake")
+			g.SyncTo(gitsync.AwaitingApproval, reason)
+		}
 	})
 }
 
@@ -190,6 +228,6 @@ func TestAnUnapprovedEditDoesNotActOnTheOutside(t *testing.T) {
 	s.Cluster = o.receiver(o.path("chat.token")) +
 		fmt.Sprintf("source \"git\" {\nurl = \"https://127.0.0.1:%d/specs.git\"\ntoken_file = %q\n}\n", o.port, o.path("chat.token"))
 	w.write(t, s.String(), "a")
-	w.awaitWatch("source: url", "notify chat: token_file")
+	w.awaitWatch("adds source", "adds notify.chat")
 	o.checkUntouched(t)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/review/routine"
 	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
@@ -141,9 +142,10 @@ func revertIsApplied(t *testing.T, s *server, first, second *spec.Cluster) bool 
 	plan := func(c *spec.Cluster) planner.Plan { return planner.Diff(c, rec, w.Observed()) }
 	inAnyStage := func(c *spec.Cluster, _ approval.Stage) planner.Plan { return plan(c) }
 	update := gitsync.Decide(rec, gitsync.Candidate{Commit: state.Commit{ID: "1"}, Spec: commit(first)}, inAnyStage, time.Time{})
-	// A revert that revokes a privilege needs an approval like any other commit, but must then restore the objects too.
+	// A revert that is not routine needs an approval like any other commit, but must then restore the objects too.
 	isDeclared := func(effect string) bool {
-		return slices.ContainsFunc(plan(commit(first)).Effects, func(e planner.Effect) bool { return e.Text == effect })
+		isEffect := slices.ContainsFunc(plan(commit(first)).Effects, func(e planner.Effect) bool { return e.Text == effect })
+		return isEffect || slices.Contains(routine.Exceptions(rec.Spec, commit(first), nil), effect)
 	}
 	held := update.Source.Unapproved
 	onlyDeclaredEffects := len(held) > 0 && len(slices.DeleteFunc(slices.Clone(held), isDeclared)) == 0

@@ -23,15 +23,8 @@ func (t target) describe(database string) string {
 	return database + "." + t.schema + "." + t.object
 }
 
-// grant has a role's privileges on one target. A privilege with the grant option is listed both with and without it.
-type grant struct {
-	database   string
-	target     target
-	privileges []string
-}
-
 // grantsIn returns the privileges that a database declares, and their targets in the order of the blocks. roleName
-// translates the names of roles.
+// translates the names of roles. A privilege with the grant option is listed both with and without it.
 func grantsIn(db spec.Database, major int, roleName func(string) string) (privileges map[target][]string, order []target) {
 	privileges = map[target][]string{}
 	for _, g := range db.Grants {
@@ -83,8 +76,9 @@ func undeclaredPrivileges(t target, next []string) []string {
 	return nil
 }
 
-// grants pairs the privileges on each target that after manages, in the databases that are in both specs.
-func grants(before, after *spec.Cluster) (pairs []Pair[grant]) {
+// grants finds the revoked privileges on each managed target, in the databases that are in both specs.
+func (c *comparison) grants() {
+	before, after := c.before, c.after
 	// Both sides use the new names of roles, so that a rename does not appear to revoke anything.
 	renamed := func(role string) string { return newRoleName(after, role) }
 	for _, db := range databases(before, after) {
@@ -100,27 +94,11 @@ func grants(before, after *spec.Cluster) (pairs []Pair[grant]) {
 			if !wasManaged {
 				previous = undeclaredPrivileges(t, next)
 			}
-			pairs = append(pairs, Pair[grant]{
-				Object: "grant " + db.Is.Name + "." + t.role,
-				Was:    grant{db.Is.Name, t, previous}, Is: grant{db.Is.Name, t, next},
-			})
+			revoked := slices.Compact(slices.Sorted(slices.Values(missing(previous, next))))
+			if len(revoked) > 0 {
+				c.add(locksOut, "grant "+db.Is.Name+"."+t.role, "revokes %s on %s from %s",
+					strings.Join(revoked, ", "), t.describe(db.Is.Name), t.role)
+			}
 		}
 	}
-	return pairs
-}
-
-var grantRules = Table[grant]{
-	Pairs: grants,
-	Rules: []Rule[grant]{{
-		Paths: `database.grant.role database.grant.on database.grant.schema database.grant.objects
-			database.grant.privileges database.grant.grant_option`,
-		Impact: spec.ImpactLockout, When: "a privilege is revoked",
-		Effect: func(c Change[grant]) string {
-			revoked := missing(c.Was.privileges, c.Is.privileges)
-			slices.Sort(revoked)
-			return TextIf(len(revoked) > 0, "revokes %s on %s from %s",
-				strings.Join(slices.Compact(revoked), ", "), c.Is.target.describe(c.Is.database), c.Is.target.role)
-		},
-	}},
-	Harmless: "database.grant.creators database.grant.no_defaults",
 }

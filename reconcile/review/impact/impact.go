@@ -1,19 +1,15 @@
-// Package impact declares what a change of each attribute of the spec can do, and finds the effects of a change.
+// Package impact names the effects of a change of the spec that its list of changed attributes does not show: which
+// clients it interrupts or locks out, which rights result, and what a revert does not undo.
 //
-// The result of [Of] depends only on the two specs, and [OfCatalog] adds what only the primary's catalogs show. Both
-// cover the new state, and not the way there: the planner determines restarts and deletions, for which this package has
-// only the declarations.
+// The effects are not complete, and their absence does not make a change harmless; package routine decides that. They
+// cover the new state, and not the way there: the planner determines restarts and deletions.
 //
-// Rules have a direction. Adding a grant, a rule of pg_hba.conf or encryption has no effect, and removing it has one.
-//
-// A pair has the same block in the previous spec (Was) and in the new one (Is). A block with ensure = "absent" drops
-// its SQL object, whereas removing the block leaves the object unmanaged. A block that only creates an object normally
-// has no pair, because it takes nothing away.
+// A block with ensure = "absent" drops its SQL object, whereas removing the block leaves the object unmanaged. A block
+// that only creates an object normally has no effect, because it takes nothing away.
 package impact
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/spec"
@@ -32,160 +28,63 @@ type Effect struct {
 
 // Of returns the effects of changing the spec from before to after, without duplicates and in a fixed order. Both specs
 // must be valid.
-func Of(before, after *spec.Cluster) []Effect {
-	var effects []Effect
-	for _, t := range tables {
-		effects = append(effects, t.effects(before, after)...)
+func Of(before, after *spec.Cluster) []Effect { return compare(before, after).effects }
+
+// comparison collects the effects of one change of the spec.
+type comparison struct {
+	before, after *spec.Cluster
+	effects       []Effect
+	seen          map[Effect]bool
+}
+
+func compare(before, after *spec.Cluster) *comparison {
+	c := &comparison{before: before, after: after, seen: map[Effect]bool{}}
+	c.postgres()
+	c.serverParameters()
+	c.sessionParameters()
+	c.nodes()
+	c.endpoint()
+	c.pooler()
+	c.encryption()
+	c.roles()
+	c.rights(declaredRights(before, after))
+	c.databases()
+	c.grants()
+	return c
+}
+
+// These are the kinds of effect, which add completes.
+var (
+	interrupts = Effect{Impact: spec.ImpactInterrupt}
+	locksOut   = Effect{Impact: spec.ImpactLockout}
+	atLogin    = Effect{Impact: spec.ImpactLockout, AtLogin: true}
+	weakens    = Effect{Impact: spec.ImpactWeaken}
+	destroys   = Effect{Impact: spec.ImpactDestroy}
+)
+
+func (c *comparison) add(e Effect, object, format string, args ...any) {
+	e.Object = object
+	e.Text = fmt.Sprintf(format, args...)
+	if !c.seen[e] {
+		c.seen[e] = true
+		c.effects = append(c.effects, e)
 	}
-	return withoutDuplicates(effects)
 }
 
-func withoutDuplicates(effects []Effect) []Effect {
-	seen := map[Effect]bool{}
-	return slices.DeleteFunc(effects, func(e Effect) bool {
-		isDuplicate := seen[e]
-		seen[e] = true
-		return isDuplicate
-	})
-}
-
-// Declaration is one thing that a change of an attribute or block can do.
-type Declaration struct {
-	Impact spec.Impact
-	// When describes the changes that can have the impact, such as "lowered". It is empty for spec.ImpactNone.
-	When string
-	// ByPlanner is set if the planner finds the effect, and Of does not.
-	ByPlanner bool
-}
-
-// Declarations returns the declarations by the path of their attribute or block, such as "node.ports.api". Every
-// attribute has at least one, which a test of package hclspec enforces.
-func Declarations() map[string][]Declaration {
-	all := map[string][]Declaration{}
-	for _, t := range tables {
-		t.declare(all)
+// addList adds an effect whose text ends with the items, unless there are none.
+func (c *comparison) addList(e Effect, object, text string, items []string) {
+	if len(items) > 0 {
+		c.add(e, object, "%s %s", text, strings.Join(items, ", "))
 	}
-	return all
 }
 
-// anyTable is a Table for any kind of block.
-type anyTable interface {
-	effects(before, after *spec.Cluster) []Effect
-	declare(all map[string][]Declaration)
-}
-
-// tables has all rules, in the order of their effects.
-var tables = []anyTable{
-	clusterRules, postgresRules, serverParameterRules, sessionParameterRules, nodeRules, replicationRules,
-	endpointRules, poolerRules, apiRules, sourceRules, notifyRules, archiveRules, repositoryRules, backupRules,
-	roleRules, rightsRules, databaseRules, schemaRules, extensionRules, grantRules, publicationRules,
-}
-
-// Table has the rules for one kind of block, whose values have the type T.
-type Table[T any] struct {
-	// Pairs returns the blocks of before, each with its counterpart in after.
-	Pairs func(before, after *spec.Cluster) []Pair[T]
-	Rules []Rule[T]
-	// Harmless has the paths of the attributes whose change does nothing, separated by white space. That includes those
-	// whose change is rejected.
-	Harmless string
-}
-
-// Pair is one block in two specs.
-type Pair[T any] struct {
+// pair is one block in two specs.
+type pair[T any] struct {
 	// Object is Effect.Object.
 	Object  string
 	Was, Is T
-	// Removed is set if the new spec lacks the block, or drops its SQL object. Is has its zero value then.
+	// Removed is set if the new spec drops the SQL object. Is has its zero value then.
 	Removed bool
-}
-
-// Change is the input of a rule.
-type Change[T any] struct {
-	Pair[T]
-	Before, After *spec.Cluster
-}
-
-// Rule declares one impact of some attributes.
-type Rule[T any] struct {
-	// Paths are those of the attributes or blocks, separated by white space.
-	Paths  string
-	Impact spec.Impact
-	// When is Declaration.When. It also determines whether the rule applies to removed blocks, or to the others.
-	When string
-	// AtLogin is Effect.AtLogin.
-	AtLogin bool
-	// Effect returns Effect.Text, or "" if the change does not have the effect. It is nil if the planner finds it.
-	Effect func(c Change[T]) string
-}
-
-// The values of Rule.When that select pairs with Pair.Removed.
-const (
-	BlockRemoved = "the block is removed"
-	SetAbsent    = `set to "absent"`
-)
-
-func (t Table[T]) effects(before, after *spec.Cluster) []Effect {
-	return t.effectsOf(t.Pairs(before, after), before, after)
-}
-
-func (t Table[T]) effectsOf(pairs []Pair[T], before, after *spec.Cluster) (effects []Effect) {
-	for _, p := range pairs {
-		for _, r := range t.Rules {
-			isForRemoval := r.When == BlockRemoved || r.When == SetAbsent
-			// A rule that has no effect function is left to the planner. A removed block has no new values, so only
-			// the rules for a removal apply to it.
-			if r.Effect == nil || p.Removed != isForRemoval {
-				continue
-			}
-			if text := r.Effect(Change[T]{p, before, after}); text != "" {
-				effects = append(effects, Effect{Impact: r.Impact, Object: p.Object, Text: text, AtLogin: r.AtLogin})
-			}
-		}
-	}
-	return effects
-}
-
-func (t Table[T]) declare(all map[string][]Declaration) {
-	for _, path := range strings.Fields(t.Harmless) {
-		all[path] = append(all[path], Declaration{Impact: spec.ImpactNone})
-	}
-	for _, r := range t.Rules {
-		d := Declaration{Impact: r.Impact, When: r.When, ByPlanner: r.Effect == nil}
-		for _, path := range strings.Fields(r.Paths) {
-			if !slices.Contains(all[path], d) {
-				all[path] = append(all[path], d)
-			}
-		}
-	}
-}
-
-// single returns Table.Pairs for a block that every spec has. block returns the defaults if it is omitted.
-func single[T any](object string, block func(*spec.Cluster) T) func(before, after *spec.Cluster) []Pair[T] {
-	return func(before, after *spec.Cluster) []Pair[T] {
-		return []Pair[T]{{Object: object, Was: block(before), Is: block(after)}}
-	}
-}
-
-// byName pairs the blocks that have the same label. prefix turns a label into Effect.Object.
-func byName[T any](prefix string, before, after []T, name func(T) string) (pairs []Pair[T]) {
-	next := make(map[string]T, len(after))
-	for _, block := range after {
-		next[name(block)] = block
-	}
-	for _, was := range before {
-		is, stays := next[name(was)]
-		pairs = append(pairs, Pair[T]{Object: prefix + name(was), Was: was, Is: is, Removed: !stays})
-	}
-	return pairs
-}
-
-// TextIf returns the formatted text if the condition is true, and otherwise "".
-func TextIf(condition bool, format string, args ...any) string {
-	if !condition {
-		return ""
-	}
-	return fmt.Sprintf(format, args...)
 }
 
 // replaced reports whether a value that was set is changed or removed.
@@ -206,17 +105,4 @@ func missing[T comparable](was, is []T) (items []T) {
 		}
 	}
 	return items
-}
-
-// listIf formats the items as the last argument of a text. It returns "" if there are none.
-func listIf(items []string, format string, args ...any) string {
-	return TextIf(len(items) > 0, format, append(args, strings.Join(items, ", "))...)
-}
-
-// OrZero returns the block, or its zero value if it is omitted.
-func OrZero[T any](block *T) (value T) {
-	if block != nil {
-		value = *block
-	}
-	return value
 }

@@ -13,12 +13,11 @@ func OfCatalog(before, after *spec.Cluster, catalog *state.LoginChange) []Effect
 	if catalog == nil {
 		return Of(before, after)
 	}
-	effects := Of(withExisting(before, catalog.Existing), after)
-	if catalog.After == nil {
-		return effects
+	c := compare(withExisting(before, catalog.Existing), after)
+	if catalog.After != nil {
+		c.rights(pairRights(catalog.Before.Roles, catalog.After.Roles, after))
 	}
-	pairs := pairRights(catalog.Before.Roles, catalog.After.Roles, after)
-	return withoutDuplicates(append(effects, rightsRules.effectsOf(pairs, before, after)...))
+	return c.effects
 }
 
 // withExisting returns a copy of a spec with further blocks.
@@ -33,9 +32,7 @@ func withExisting(c *spec.Cluster, existing state.ExistingObjects) *spec.Cluster
 			continue
 		}
 		db := &extended.Databases[i]
-		db.Schemas = slices.Concat(db.Schemas, found.Schemas)
 		db.Extensions = slices.Concat(db.Extensions, found.Extensions)
-		db.Publications = slices.Concat(db.Publications, found.Publications)
 		db.RoleSettings = slices.Concat(db.RoleSettings, found.RoleSettings)
 		db.Grants = slices.Concat(db.Grants, found.Grants)
 	}

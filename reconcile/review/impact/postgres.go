@@ -8,87 +8,41 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-var postgresRules = Table[spec.Postgres]{
-	Pairs: single("postgres", func(c *spec.Cluster) spec.Postgres { return c.Postgres }),
-	Rules: []Rule[spec.Postgres]{
-		{Paths: "postgres.version postgres.bin_dir postgres.wal_dir", Impact: spec.ImpactInterrupt, When: "changed"},
-		{
-			Paths:  "postgres.resources.memory postgres.resources.cpus node.resources.memory node.resources.cpus",
-			Impact: spec.ImpactInterrupt, When: "a derived parameter needs a restart",
-		},
-		{
-			Paths: "postgres.version", Impact: spec.ImpactDestroy, When: "raised",
-			Effect: func(c Change[spec.Postgres]) string {
-				return TextIf(c.Is.Version > c.Was.Version,
-					"upgrades PostgreSQL from %d to %d, which a revert does not undo", c.Was.Version, c.Is.Version)
-			},
-		},
-		{
-			Paths: "postgres.rollback_window", Impact: spec.ImpactWeaken, When: "lowered",
-			Effect: func(c Change[spec.Postgres]) string {
-				return TextIf(c.Is.RollbackLimit() < c.Was.RollbackLimit(),
-					"shortens the time in which a major upgrade can be rolled back")
-			},
-		},
-		{
-			Paths: "postgres.tls postgres.hba", Impact: spec.ImpactLockout, When: "TLS is then off, and all rules require it",
-			Effect: func(c Change[spec.Postgres]) string {
-				hadClients := len(c.Was.HBA) > 0 && !admitsNobody(c.Before)
-				return TextIf(hadClients && admitsNobody(c.After),
-					"locks out all clients that hba admits over the network, because its rules require TLS, which is off")
-			},
-		},
-		{
-			Paths: "postgres.tls", Impact: spec.ImpactLockout, When: "turned off", AtLogin: true,
-			Effect: func(c Change[spec.Postgres]) string {
-				return TextIf(endsTLS(c.Before, c.After) && !admitsNobody(c.After),
-					"can lock out clients that require TLS, or that only a hostssl rule admits")
-			},
-		},
-		{
-			Paths: "postgres.tls", Impact: spec.ImpactWeaken, When: "turned off",
-			Effect: func(c Change[spec.Postgres]) string {
-				return TextIf(endsTLS(c.Before, c.After), "turns TLS off, so queries and replication are not encrypted")
-			},
-		},
-		{
-			Paths: "postgres.tls_ca_file", Impact: spec.ImpactLockout, When: "changed", AtLogin: true,
-			Effect: func(c Change[spec.Postgres]) string {
-				usesTLS := offersTLS(c.Before) && offersTLS(c.After)
-				return TextIf(usesTLS && c.Was.TLSCAFile != c.Is.TLSCAFile, otherTLS)
-			},
-		},
-		{
-			Paths: "postgres.hba postgres.hba_first", Impact: spec.ImpactLockout,
-			When: "a rule is removed, narrowed or overridden", AtLogin: true,
-			Effect: func(c Change[spec.Postgres]) string {
-				return TextIf(narrowsHBA(c.Before, c.After), "can lock out clients that pg_hba.conf admits now")
-			},
-		},
-		{
-			Paths: "postgres.hba", Impact: spec.ImpactWeaken, When: "a rule trusts other hosts, or TLS becomes optional",
-			Effect: func(c Change[spec.Postgres]) string {
-				trusts := func(i int) bool { return pg.TrustsNetwork(c.Is.HBA[i], c.Is.Version) }
-				return TextIf(slices.ContainsFunc(WideningHBA(c.Before, c.After), trusts),
-					"admits clients from other hosts without authentication")
-			},
-		},
-		{
-			Paths: "postgres.hba", Impact: spec.ImpactWeaken, When: "a rule trusts other hosts, or TLS becomes optional",
-			Effect: func(c Change[spec.Postgres]) string {
-				// A list admits clients without TLS exactly if it prevents a further rule from making TLS required.
-				admitsPlain := !pooling.RequiresTLS(append(slices.Clone(c.Is.HBA), "hostssl all all all scram-sha-256"))
-				return TextIf(pooling.RequiresTLS(c.Was.HBA) && admitsPlain, "admits clients without TLS")
-			},
-		},
-		{
-			Paths: "postgres.ident", Impact: spec.ImpactLockout, When: "a line is changed or removed", AtLogin: true,
-			Effect: func(c Change[spec.Postgres]) string {
-				return TextIf(len(missing(c.Was.Ident, c.Is.Ident)) > 0, "can lock out clients that pg_ident.conf maps now")
-			},
-		},
-	},
-	Harmless: "postgres.user",
+func (c *comparison) postgres() {
+	const object = "postgres"
+	was, is := c.before.Postgres, c.after.Postgres
+	if is.Version > was.Version {
+		c.add(destroys, object, "upgrades PostgreSQL from %d to %d, which a revert does not undo", was.Version, is.Version)
+	}
+	hadClients := len(was.HBA) > 0 && !admitsNobody(c.before)
+	if hadClients && admitsNobody(c.after) {
+		c.add(locksOut, object,
+			"locks out all clients that hba admits over the network, because its rules require TLS, which is off")
+	}
+	if offersTLS(c.before) && !offersTLS(c.after) {
+		if !admitsNobody(c.after) {
+			c.add(atLogin, object, "can lock out clients that require TLS, or that only a hostssl rule admits")
+		}
+		c.add(weakens, object, "turns TLS off, so queries and replication are not encrypted")
+	}
+	if c.keepsTLS() && was.TLSCAFile != is.TLSCAFile {
+		c.add(atLogin, object, otherTLS)
+	}
+	if narrowsHBA(c.before, c.after) {
+		c.add(atLogin, object, "can lock out clients that pg_hba.conf admits now")
+	}
+	trusts := func(i int) bool { return pg.TrustsNetwork(is.HBA[i], is.Version) }
+	if slices.ContainsFunc(WideningHBA(c.before, c.after), trusts) {
+		c.add(weakens, object, "admits clients from other hosts without authentication")
+	}
+	// A list admits clients without TLS exactly if it prevents a further rule from making TLS required.
+	admitsPlain := !pooling.RequiresTLS(append(slices.Clone(is.HBA), "hostssl all all all scram-sha-256"))
+	if pooling.RequiresTLS(was.HBA) && admitsPlain {
+		c.add(weakens, object, "admits clients without TLS")
+	}
+	if len(missing(was.Ident, is.Ident)) > 0 {
+		c.add(atLogin, object, "can lock out clients that pg_ident.conf maps now")
+	}
 }
 
 const otherTLS = "can lock out clients that depend on the present certificates or TLS settings"
@@ -100,7 +54,7 @@ func offersTLS(c *spec.Cluster) bool {
 	return c.ManagesTLS() || !slices.ContainsFunc(c.Nodes, lacksTLS)
 }
 
-func endsTLS(before, after *spec.Cluster) bool { return offersTLS(before) && !offersTLS(after) }
+func (c *comparison) keepsTLS() bool { return offersTLS(c.before) && offersTLS(c.after) }
 
 // admitsNobody reports whether the spec has rules for the network, none of which can match.
 func admitsNobody(c *spec.Cluster) bool { return pooling.RequiresTLS(c.Postgres.HBA) && !offersTLS(c) }

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -87,11 +86,11 @@ func attributesOf(r state.RoleRights) (names []string) {
 }
 
 // pairRights pairs the rights of each role in is with those that it has in was, under either name. after has the renames.
-func pairRights(was, is map[string]state.RoleRights, after *spec.Cluster) (pairs []Pair[rights]) {
+func pairRights(was, is map[string]state.RoleRights, after *spec.Cluster) (pairs []pair[rights]) {
 	was = withNewNames(was, after)
 	for _, name := range slices.Sorted(maps.Keys(is)) {
 		if !spec.ReservedRole(name) {
-			pairs = append(pairs, Pair[rights]{Object: "role " + name, Was: rightsOf(was, name), Is: rightsOf(is, name)})
+			pairs = append(pairs, pair[rights]{Object: "role " + name, Was: rightsOf(was, name), Is: rightsOf(is, name)})
 		}
 	}
 	return pairs
@@ -116,13 +115,11 @@ func withNewNames(roles map[string]state.RoleRights, after *spec.Cluster) map[st
 
 // declaredRights pairs the rights that follow from the role blocks of two specs. A role whose block is removed stays as
 // it is.
-func declaredRights(before, after *spec.Cluster) []Pair[rights] {
+func declaredRights(before, after *spec.Cluster) []pair[rights] {
 	was := map[string]state.RoleRights{pg.Superuser: {Superuser: true}}
-	blocks := map[string]spec.Role{}
 	for _, r := range before.Roles {
 		if r.Ensure != spec.Absent {
 			was[r.Name] = state.DeclaredRights(r)
-			blocks[r.Name] = r
 		}
 	}
 	is := withNewNames(was, after)
@@ -131,109 +128,44 @@ func declaredRights(before, after *spec.Cluster) []Pair[rights] {
 			delete(is, r.Name)
 			continue
 		}
-		earlier, isDeclared := blocks[r.Name]
-		if !isDeclared {
-			earlier = blocks[r.RenamedFrom]
-		}
-		declared := state.DeclaredRights(r)
-		declared.NewPassword = changesPassword(earlier, r)
-		is[r.Name] = declared
+		is[r.Name] = state.DeclaredRights(r)
 	}
 	return pairRights(was, is, after)
 }
 
-func changesPassword(was, is spec.Role) bool {
-	return overwrites(was.Password, is.Password) || overwrites(was.PasswordFile, is.PasswordFile)
+// HasPowers reports whether one of the roles has or can assume an attribute or a predefined role that overrides
+// privileges.
+func HasPowers(roles map[string]state.RoleRights, name string) bool {
+	return len(rightsOf(roles, name).powers) > 0
 }
 
-const (
-	membershipPaths = "role.member_of role.membership role.membership.admin role.membership.inherit role.membership.set"
-	powerPaths      = "role.superuser role.createrole role.replication role.bypassrls " + membershipPaths
-	gainsPower      = "a role gains a power"
-)
-
-var rightsRules = Table[rights]{
-	Pairs: declaredRights,
-	Rules: []Rule[rights]{
-		{
-			Paths:  "role.superuser role.createdb role.createrole role.replication role.bypassrls",
-			Impact: spec.ImpactLockout, When: "turned off",
-			Effect: func(c Change[rights]) string {
-				if c.Is.Superuser {
-					return ""
-				}
-				return listIf(missing(attributesOf(c.Was.RoleRights), attributesOf(c.Is.RoleRights)),
-					"takes away from %s: %s", c.Object)
-			},
-		},
-		{
-			Paths: membershipPaths + " role.inherit", Impact: spec.ImpactLockout, When: "a membership or its option is removed",
-			Effect: func(c Change[rights]) string {
-				lost := slices.Concat(missing(c.Was.groups, c.Is.groups), missing(c.Was.inherited, c.Is.inherited),
-					missing(c.Was.settable, c.Is.settable), missing(c.Was.Admin, c.Is.Admin))
-				if slices.Contains(lost, "pg_monitor") {
-					// The catalogs also show its parts, which would make the same effect appear with two texts.
-					lost = missing(lost, partsOfMonitor)
-				}
-				slices.Sort(lost)
-				return listIf(slices.Compact(lost), "revokes or restricts the membership of %s in %s", c.Object)
-			},
-		},
-		{
-			Paths: powerPaths, Impact: spec.ImpactWeaken, When: gainsPower,
-			Effect: func(c Change[rights]) string {
-				switch {
-				case c.Is.Superuser && !c.Was.Superuser:
-					return "makes " + c.Object + " a superuser"
-				case c.Was.canBecomeSuperuser(): // it has had every power
-					return ""
-				case c.Is.canBecomeSuperuser():
-					return "lets " + c.Object + " become a superuser"
-				}
-				return listIf(missing(c.Is.powers, c.Was.powers), "gives %s the powers of %s", c.Object)
-			},
-		},
-		{
-			Paths: "role.login", Impact: spec.ImpactWeaken, When: "turned on for a role with a power",
-			Effect: func(c Change[rights]) string {
-				keepsPower := len(c.Was.powers) > 0 && len(c.Is.powers) > 0
-				gainsLogin := c.Is.Login && !c.Was.Login
-				if !keepsPower || !gainsLogin {
-					return ""
-				}
-				return listIf(c.Is.powers, "lets %s log in, with the powers of %s", c.Object)
-			},
-		},
-		{
-			Paths: "role.password role.password_file", Impact: spec.ImpactWeaken, When: "changed for a role with a power",
-			Effect: func(c Change[rights]) string {
-				keepsPower := len(c.Was.powers) > 0 && len(c.Is.powers) > 0
-				logsInWithNewPassword := c.Is.Login && c.Is.NewPassword
-				switch {
-				case !keepsPower || !logsInWithNewPassword:
-					return ""
-				case c.Is.canBecomeSuperuser():
-					return "sets the password of " + c.Object + ", which is or can become a superuser"
-				}
-				return listIf(c.Is.powers, "sets the password of %s, which has the powers of %s", c.Object)
-			},
-		},
-		{
-			Paths: membershipPaths, Impact: spec.ImpactWeaken, When: "a role joins a group that hba trusts",
-			Effect: func(c Change[rights]) string {
-				isUntrusted := func(group string) bool { return !c.Is.Login || !trustsGroup(c.After, group) }
-				joined := slices.DeleteFunc(slices.Clone(missing(c.Is.groups, c.Was.groups)), isUntrusted)
-				return listIf(joined, "admits %s from other hosts without authentication, as a member of %s", c.Object)
-			},
-		},
-	},
+func (c *comparison) rights(pairs []pair[rights]) {
+	for _, r := range pairs {
+		if !r.Is.Superuser {
+			lost := missing(attributesOf(r.Was.RoleRights), attributesOf(r.Is.RoleRights))
+			c.addList(locksOut, r.Object, "takes away from "+r.Object+":", lost)
+		}
+		c.addList(locksOut, r.Object, "revokes or restricts the membership of "+r.Object+" in", lostGroups(r.Was, r.Is))
+		switch {
+		case r.Is.Superuser && !r.Was.Superuser:
+			c.add(weakens, r.Object, "makes %s a superuser", r.Object)
+		case r.Was.canBecomeSuperuser(): // it has had every power
+		case r.Is.canBecomeSuperuser():
+			c.add(weakens, r.Object, "lets %s become a superuser", r.Object)
+		default:
+			c.addList(weakens, r.Object, "gives "+r.Object+" the powers of", missing(r.Is.powers, r.Was.powers))
+		}
+	}
 }
 
-// trustsGroup reports whether a line of hba admits the members of a group from other hosts without authentication.
-func trustsGroup(c *spec.Cluster, group string) bool {
-	isSeparator := func(r rune) bool { return r == ',' || unicode.IsSpace(r) }
-	return slices.ContainsFunc(c.Postgres.HBA, func(line string) bool {
-		tokens := strings.FieldsFunc(strings.ReplaceAll(line, `"`, ""), isSeparator)
-		return pg.TrustsNetwork(line, c.Postgres.Version) && slices.Contains(tokens, "+"+group)
-	})
+// lostGroups returns the sorted roles in which a membership ends, or loses an option.
+func lostGroups(was, is rights) []string {
+	lost := slices.Concat(missing(was.groups, is.groups), missing(was.inherited, is.inherited),
+		missing(was.settable, is.settable), missing(was.Admin, is.Admin))
+	if slices.Contains(lost, "pg_monitor") {
+		// The catalogs also show its parts, which would make the same effect appear with two texts.
+		lost = missing(lost, partsOfMonitor)
+	}
+	slices.Sort(lost)
+	return slices.Compact(lost)
 }

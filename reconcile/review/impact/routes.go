@@ -2,7 +2,6 @@ package impact
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 
 	"github.com/ramhq/ram/pg"
@@ -10,53 +9,46 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-var endpointRules = Table[spec.Endpoint]{
-	Pairs: single("endpoint", func(c *spec.Cluster) spec.Endpoint { return OrZero(c.Endpoint) }),
-	Rules: []Rule[spec.Endpoint]{
-		{
-			Paths: addressPaths, Impact: spec.ImpactInterrupt, When: "changed",
-			Effect: func(c Change[spec.Endpoint]) string {
-				// The host that gives up the address sends nothing to its peers.
-				return listIf(lostAddresses(c.Before, c.After), "leaves the open connections to %s hanging")
-			},
-		},
-		{
-			Paths: addressPaths, Impact: spec.ImpactInterrupt, When: "changed",
-			Effect: func(c Change[spec.Endpoint]) string {
-				isPooled := c.Before.EndpointIsPooled() && c.After.EndpointIsPooled()
-				return TextIf(isPooled && c.Was.HasAddress() != c.Is.HasAddress(),
-					"closes the connections of the poolers, which restart to listen on other addresses")
-			},
-		},
-		{
-			Paths: addressPaths, Impact: spec.ImpactLockout, When: "changed or removed", AtLogin: true,
-			Effect: func(c Change[spec.Endpoint]) string {
-				return listIf(lostAddresses(c.Before, c.After), "can lock out clients that connect to %s")
-			},
-		},
-		{
-			Paths: "endpoint.names", Impact: spec.ImpactLockout, When: "a name is removed",
-			Effect: func(c Change[spec.Endpoint]) string {
-				return listIf(missing(c.Was.Names, c.Is.Names), "can lock out clients that verify the certificate for %s")
-			},
-		},
-		{
-			Paths: "endpoint.command", Impact: spec.ImpactLockout, When: "changed or removed",
-			Effect: func(c Change[spec.Endpoint]) string {
-				return TextIf(len(c.Was.Command) > 0 && !slices.Equal(c.Was.Command, c.Is.Command),
-					"can lock out clients at the next move of the endpoint, because its present command no longer runs")
-			},
-		},
-	},
+// dataNodes pairs the data nodes that are in both specs.
+func dataNodes(before, after *spec.Cluster) (pairs []pair[spec.Node]) {
+	for _, was := range spec.NodesByID(before.Nodes) {
+		if is, stays := after.Node(was.Name); stays && was.HasData() {
+			pairs = append(pairs, pair[spec.Node]{Object: "node " + was.Name, Was: was, Is: is})
+		}
+	}
+	return pairs
 }
 
-const addressPaths = "endpoint.address endpoint.site_addresses"
+func (c *comparison) nodes() {
+	for _, n := range dataNodes(c.before, c.after) {
+		if n.Was.Host != n.Is.Host {
+			c.add(atLogin, n.Object, "can lock out clients that connect to %s at %s", n.Object, n.Was.Host)
+		}
+		if n.Was.Ports.Postgres != n.Is.Ports.Postgres {
+			c.add(atLogin, n.Object, "can lock out clients that connect to port %d of %s", n.Was.Ports.Postgres, n.Object)
+		}
+	}
+}
+
+func (c *comparison) endpoint() {
+	const object = "endpoint"
+	lost := lostAddresses(c.before, c.after)
+	for _, address := range lost {
+		// The host that gives up the address sends nothing to its peers.
+		c.add(interrupts, object, "leaves the open connections to %s hanging", address)
+	}
+	isPooled := c.before.EndpointIsPooled() && c.after.EndpointIsPooled()
+	if isPooled && c.before.Endpoint.HasAddress() != c.after.Endpoint.HasAddress() {
+		c.add(interrupts, object, "closes the connections of the poolers, which restart to listen on other addresses")
+	}
+	c.addList(atLogin, object, "can lock out clients that connect to", lost)
+}
 
 // lostAddresses returns the virtual IP addresses that a node which stays in the spec no longer serves.
 func lostAddresses(before, after *spec.Cluster) (lost []string) {
-	for _, n := range nodeRules.Pairs(before, after) {
+	for _, n := range dataNodes(before, after) {
 		was := before.Endpoint.AddressIn(n.Was.Site)
-		if !n.Removed && n.Was.HasData() && replaced(was, after.Endpoint.AddressIn(n.Is.Site)) {
+		if replaced(was, after.Endpoint.AddressIn(n.Is.Site)) {
 			lost = append(lost, was.String())
 		}
 	}
@@ -73,130 +65,47 @@ func ownPooler(c *spec.Cluster) spec.Pooler {
 }
 
 // closedPorts returns the ports of the poolers that are no longer served as before.
-func closedPorts(c Change[spec.Pooler]) (ports []string) {
-	if replaced(c.Was.Port, c.Is.Port) {
-		ports = append(ports, fmt.Sprint(c.Was.Port))
+func closedPorts(was, is spec.Pooler) (ports []string) {
+	if replaced(was.Port, is.Port) {
+		ports = append(ports, fmt.Sprint(was.Port))
 	}
-	if replaced(c.Was.ReadPort, c.Is.ReadPort) {
-		ports = append(ports, fmt.Sprint(c.Was.ReadPort))
+	if replaced(was.ReadPort, is.ReadPort) {
+		ports = append(ports, fmt.Sprint(was.ReadPort))
 	}
 	return ports
 }
 
-const (
-	poolerPortPaths = "pooler pooler.port pooler.read_port pooler.hook"
-	poolerPortWhen  = "a port of ram's poolers closes"
-)
-
-var poolerRules = Table[spec.Pooler]{
-	Pairs: single("pooler", ownPooler),
-	Rules: []Rule[spec.Pooler]{
-		{
-			Paths: poolerPortPaths, Impact: spec.ImpactInterrupt, When: poolerPortWhen,
-			Effect: func(c Change[spec.Pooler]) string {
-				return listIf(closedPorts(c), "closes the connections to the poolers on port %s")
-			},
-		},
-		{
-			Paths: poolerPortPaths, Impact: spec.ImpactLockout, When: poolerPortWhen, AtLogin: true,
-			Effect: func(c Change[spec.Pooler]) string {
-				return listIf(closedPorts(c), "can lock out clients that connect to the poolers on port %s")
-			},
-		},
-		{
-			Paths: "pooler pooler.hook", Impact: spec.ImpactLockout, When: "the port of the endpoint changes",
-			Effect: func(c Change[spec.Pooler]) string {
-				hasEndpoint := c.Before.Endpoint.HasHolder() && c.After.Endpoint.HasHolder()
-				return TextIf(hasEndpoint && c.Before.EndpointIsPooled() != c.After.EndpointIsPooled(),
-					"changes the port of the endpoint, whose clients need the new string from ramctrl connect dsn")
-			},
-		},
-		{
-			Paths: "pooler", Impact: spec.ImpactLockout, When: "hba admits fewer clients in the form that poolers support",
-			AtLogin: true,
-			Effect: func(c Change[spec.Pooler]) string {
-				// Otherwise the rule for postgres.hba reports the change.
-				keepsDirect := !narrowsHBA(c.Before, c.After)
-				keepsPooler := c.Was.Port != 0 && c.Is.Port != 0
-				if !keepsPooler || !keepsDirect {
-					return ""
-				}
-				was, is := pooling.NewHBA(c.Before).Lines(), pooling.NewHBA(c.After).Lines()
-				major := c.After.Postgres.Version
-				keepsPooled := slices.Equal(was, is) || pg.NewHBA(is, major).Preserves(pg.NewHBA(was, major))
-				return TextIf(!keepsPooled, "can lock out clients that the poolers admit now")
-			},
-		},
-		{
-			Paths: "pooler.mode", Impact: spec.ImpactLockout, When: `set to "transaction"`,
-			Effect: func(c Change[spec.Pooler]) string {
-				return TextIf(c.Was.Mode == spec.PoolSessions && c.Is.Mode == spec.PoolTransactions,
-					"takes session state away from pooled clients")
-			},
-		},
-		{
-			Paths: "pooler.max_client_conn", Impact: spec.ImpactLockout, When: "lowered", AtLogin: true,
-			Effect: func(c Change[spec.Pooler]) string {
-				return TextIf(0 < c.Is.MaxClientConn && c.Is.MaxClientConn < c.Was.MaxClientConn,
-					"can lock out pooled clients, because it allows fewer connections")
-			},
-		},
-	},
-	Harmless: `pooler.max_lag pooler.pool_size pooler.hold_timeout pooler.hold_timeout_action pooler.hook.hold
-		pooler.hook.resume`,
+func (c *comparison) pooler() {
+	const object = "pooler"
+	was, is := ownPooler(c.before), ownPooler(c.after)
+	c.addList(interrupts, object, "closes the connections to the poolers on port", closedPorts(was, is))
+	c.addList(atLogin, object, "can lock out clients that connect to the poolers on port", closedPorts(was, is))
+	hasEndpoint := c.before.Endpoint.HasHolder() && c.after.Endpoint.HasHolder()
+	if hasEndpoint && c.before.EndpointIsPooled() != c.after.EndpointIsPooled() {
+		c.add(locksOut, object, "changes the port of the endpoint, whose clients need the new string from ramctrl connect dsn")
+	}
+	if !c.before.EndpointIsPooled() || !c.after.EndpointIsPooled() {
+		return
+	}
+	// If direct clients are affected too, the effect of postgres.hba covers the change.
+	if !narrowsHBA(c.before, c.after) && narrowsPoolerHBA(c.before, c.after) {
+		c.add(atLogin, object, "can lock out clients that the poolers admit now")
+	}
+	if was.Mode == spec.PoolSessions && is.Mode == spec.PoolTransactions {
+		c.add(locksOut, object, "takes session state away from pooled clients")
+	}
+	// In session mode, even an idle client occupies a server connection.
+	if is.Mode == spec.PoolSessions && (is.PoolSize < was.PoolSize || was.Mode != is.Mode) {
+		c.add(locksOut, object, "makes pooled clients beyond the first %d of a role and database wait until another "+
+			"disconnects, because pool_size limits the clients in session mode", is.PoolSize)
+	}
+	if is.MaxClientConn < was.MaxClientConn {
+		c.add(atLogin, object, "can lock out pooled clients, because it allows fewer connections")
+	}
 }
 
-var apiRules = Table[spec.API]{
-	Pairs: single("api", (*spec.Cluster).ClientRules),
-	Rules: []Rule[spec.API]{
-		{
-			Paths: "api.allow api.block", Impact: spec.ImpactLockout, When: "fewer addresses are accepted",
-			Effect: func(c Change[spec.API]) string {
-				allowsLess := len(c.Is.Allow) > 0 && (len(c.Was.Allow) == 0 || !coversAll(c.Is.Allow, c.Was.Allow))
-				return TextIf(allowsLess || !coversAll(c.Was.Block, c.Is.Block),
-					"can lock out ramctrl, load balancers and monitoring, because the API accepts fewer addresses")
-			},
-		},
-		{
-			Paths: "api.allow api.block", Impact: spec.ImpactWeaken, When: "a restriction is removed",
-			Effect: func(c Change[spec.API]) string {
-				allowsAll := len(c.Was.Allow) > 0 && len(c.Is.Allow) == 0
-				return TextIf(allowsAll || !coversAll(c.Is.Block, c.Was.Block), "opens the API to addresses that it rejects now")
-			},
-		},
-		{
-			Paths: "api.rate_limit api.max_connections", Impact: spec.ImpactLockout, When: "lowered",
-			Effect: func(c Change[spec.API]) string {
-				return TextIf(c.Is.RateLimit < c.Was.RateLimit || c.Is.MaxConnections < c.Was.MaxConnections,
-					"can lock out clients of the API that exceed its new limits")
-			},
-		},
-		{
-			Paths: "api.tls_cert_file", Impact: spec.ImpactLockout, When: "changed",
-			Effect: func(c Change[spec.API]) string {
-				return TextIf(c.Was.TLSCertFile != c.Is.TLSCertFile,
-					"can lock out clients of the API that verify its present certificate")
-			},
-		},
-	},
-	Harmless: "api.tls_key_file",
-}
-
-// coversAll reports whether each network in inner is part of one in outer.
-func coversAll(outer, inner []string) bool {
-	parse := func(text string) netip.Prefix {
-		network, _ := spec.ParseNetwork(text) // the spec is valid
-		return network
-	}
-	for _, text := range inner {
-		network := parse(text)
-		covers := func(text string) bool {
-			other := parse(text)
-			return other.Bits() <= network.Bits() && other.Contains(network.Addr())
-		}
-		if !slices.ContainsFunc(outer, covers) {
-			return false
-		}
-	}
-	return true
+func narrowsPoolerHBA(before, after *spec.Cluster) bool {
+	was, is := pooling.NewHBA(before).Lines(), pooling.NewHBA(after).Lines()
+	major := after.Postgres.Version
+	return !slices.Equal(was, is) && !pg.NewHBA(is, major).Preserves(pg.NewHBA(was, major))
 }

@@ -1,5 +1,5 @@
 // Package approval decides whether a spec that arrives without an operator, from Git or from a watched file, must wait
-// for an approval.
+// for an approval. It must, unless all its changes are routine, and its plan has no harmful effect and no new warning.
 //
 // Until then, the spec must not act on the outside. A reference is a value that names a file, an address or a program.
 // [Review] lets the hosts check the references that the current revision lacks only after an approval, or after a plan
@@ -10,9 +10,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/planner/preview"
+	"github.com/ramhq/ram/reconcile/review/routine"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -24,6 +26,19 @@ const (
 	effectChanges       = "changes the spec"
 	effectOutsideWindow = "interrupts clients without waiting for a maintenance window"
 )
+
+// causesWarning precedes the text of a warning.
+const causesWarning = "causes a warning: "
+
+// MayEnd reports whether all of the effects depend on circumstances, so that a later plan may have none. The lockout of
+// a named client is not among those, because a restart of ramd discards the samples that show it.
+func MayEnd(effects []string) bool {
+	return !slices.ContainsFunc(effects, func(e string) bool {
+		isUnverified := e == routine.Unchecked || strings.HasPrefix(e, "can lock out ")
+		mayEnd := isUnverified || e == effectOutsideWindow || strings.HasPrefix(e, causesWarning)
+		return !mayEnd
+	})
+}
 
 // maxJoined limits the effects in a message. A spec can lock out hundreds of kinds of client.
 const maxJoined = 20
@@ -57,25 +72,48 @@ const (
 // Planner returns the plan for a spec, including the checks on the hosts that the stage permits.
 type Planner func(*spec.Cluster, Stage) planner.Plan
 
-// Review returns the plan for next and its Effects. permits reports whether a spec with such effects may be applied.
-// If it does and the plan is not rejected, the plan includes all checks.
-func Review(rec *state.Record, next *spec.Cluster, plan Planner, permits func(effects []string) bool) (planner.Plan, []string) {
-	var effects []string
-	if len(Withhold(rec.Spec, next, "").references) > 0 {
-		preliminary := plan(next, Unapproved)
-		effects = Effects(rec, next, preliminary)
-		if _, isRejected := Rejection(preliminary); isRejected || !permits(effects) {
-			return preliminary, effects
+// Review returns the plan for next, and its Effects or else the warnings that next causes. permits reports whether a
+// spec with such effects may be applied. If it does and the plan is not rejected, the plan includes all checks.
+func Review(
+	rec *state.Record, next *spec.Cluster, planFor Planner, permits func(effects []string) bool,
+) (plan planner.Plan, effects []string) {
+	if rec.Spec == nil {
+		// An administrator has chosen the first spec by starting ramd.
+		plan = planFor(next, Approved)
+		return plan, Effects(rec, next, plan)
+	}
+	knownWarnings := sync.OnceValue(func() []string { return planFor(rec.Spec, Unapproved).Warnings })
+	for _, stage := range []Stage{Unapproved, Approved} {
+		plan = planFor(next, stage)
+		if _, isRejected := Rejection(plan); isRejected {
+			break
+		}
+		// An approval must cover the effects of both plans, because both are computed again after it.
+		for _, effect := range Effects(rec, next, plan) {
+			if !slices.Contains(effects, effect) {
+				effects = append(effects, effect)
+			}
+		}
+		// If the spec waits anyway, the approver sees the warnings in its plan. Some of those have counts that change, so
+		// the approval is not bound to them.
+		if len(effects) == 0 {
+			effects = causedWarnings(plan, knownWarnings)
+		}
+		if !permits(effects) {
+			break
 		}
 	}
-	complete := plan(next, Approved)
-	// An approval must cover the effects of both plans, because both are computed again after it.
-	for _, effect := range Effects(rec, next, complete) {
-		if !slices.Contains(effects, effect) {
-			effects = append(effects, effect)
+	return plan, effects
+}
+
+// causedWarnings returns an effect for each objection of a plan that is not among the warnings of the current spec.
+func causedWarnings(plan planner.Plan, known func() []string) (effects []string) {
+	for _, warning := range plan.Objections() {
+		if !slices.Contains(known(), warning) {
+			effects = append(effects, causesWarning+warning)
 		}
 	}
-	return complete, effects
+	return effects
 }
 
 // Rejection returns the first reason to reject a plan without asking for an approval. An occupied data directory is
@@ -103,7 +141,6 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 		// There is no earlier spec to compare with, or to set a level.
 		return effects
 	}
-	effects = append(effects, Withhold(rec.Spec, next, "").effects()...)
 	// A spec that reverts an earlier change may fail to restore the earlier state, as after the drop of a database.
 	effects = append(effects, planner.UnrestoredEffects(rec, next)...)
 	// The levels are destructive, disruptive and all. Each includes the effects of those before it.
@@ -116,6 +153,7 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 			effects = append(effects, e.Text)
 		}
 	}
+	effects = append(effects, routine.Exceptions(rec.Spec, next, plan.Catalog())...)
 	if plan.Summary.OutsideWindow {
 		effects = append(effects, effectOutsideWindow)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/source/approval"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -20,7 +21,7 @@ func TestASpecWithoutASourceHasTheDefaultLevel(t *testing.T) {
 	for want, next := range map[string]*spec.Cluster{
 		"":                            reconciletest.MustSpec(t, "a b c; max_connections=200"),
 		"destroys the data on node c": reconciletest.MustSpec(t, "a b"),
-		`removes "data" from protect`: unprotected,
+		"changes protect":             unprotected,
 	} {
 		got := strings.Join(approval.Effects(w.Record, next, planner.Diff(next, w.Record, w.Observed())), "; ")
 		if (got == "") != (want == "") || !strings.Contains(got, want) {
@@ -32,7 +33,7 @@ func TestASpecWithoutASourceHasTheDefaultLevel(t *testing.T) {
 func TestAnInterruptionNeedsApprovalOutsideTheWindows(t *testing.T) {
 	const base = "a b c; window=0 2 * * * for 2h"
 	w := reconciletest.ConvergedWorld(t, base)
-	next := reconciletest.MustSpec(t, base+"; statement_timeout=1s")
+	next := reconciletest.MustSpec(t, base+"; statement_timeout=1min")
 	for now, want := range map[string]int{"2026-01-31 02:30:00": 0, "2026-01-31 12:00:00": 1} {
 		obs := w.Observed()
 		obs.Now = reconciletest.ParseTime(t, now)
@@ -46,7 +47,6 @@ func TestAnInterruptionNeedsApprovalOutsideTheWindows(t *testing.T) {
 func TestAnApprovalCoversThePlansBeforeAndAfterIt(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	next := reconciletest.MustSpec(t, "a b c")
-	next.Roles = []spec.Role{{Name: "app", PasswordFile: "/etc/ram/app.password"}}
 	plan := func(_ *spec.Cluster, stage approval.Stage) planner.Plan {
 		text := map[approval.Stage]string{approval.Unapproved: "before", approval.Approved: "after"}[stage]
 		return planner.Plan{Effects: []planner.Effect{{Impact: spec.ImpactLockout, Text: text}}}
@@ -60,7 +60,7 @@ func TestAnApprovalCoversThePlansBeforeAndAfterIt(t *testing.T) {
 }
 
 func TestAClearedLockoutNeedsNoApproval(t *testing.T) {
-	w := reconciletest.ConvergedWorld(t, "a b c; hba host all all 10.0.0.0/8 md5")
+	w := reconciletest.ConvergedWorld(t, "a b c; max_connections=200")
 	next := reconciletest.MustSpec(t, "a b c")
 	for cleared, want := range map[bool]int{false: 1, true: 0} {
 		plan := planner.Plan{Effects: []planner.Effect{{Impact: spec.ImpactLockout, Text: "can lock out", Cleared: cleared}}}
@@ -83,6 +83,26 @@ func TestTheRemovalOfALostNodeHasTheSameEffectsAtAnyTime(t *testing.T) {
 		obs.Nodes["c"] = lost
 		if got := approval.Effects(w.Record, next, planner.Diff(next, w.Record, obs)); !slices.Equal(got, want) {
 			t.Errorf("after %s: got %q, want %q", silence, got, want)
+		}
+	}
+}
+
+func TestOnlyAWarningThatTheSpecCausesNeedsApproval(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c; shared_buffers=3GB")
+	plan := func(c *spec.Cluster, _ approval.Stage) planner.Plan {
+		obs := w.Observed()
+		obs.HostChecks = map[string]state.HostCheck{"a": {Memory: 4 << 30, CPUs: 2}}
+		if c != w.Record.Spec {
+			obs.HostChecks["b"] = state.HostCheck{Unchecked: "its ramd does not respond"}
+		}
+		return planner.Diff(c, w.Record, obs)
+	}
+	for workMem, want := range map[string]string{"8MB": "", "512MB": "causes a warning: node a: work_mem = 512MB"} {
+		next := reconciletest.MustSpec(t, "a b c; shared_buffers=3GB; work_mem="+workMem)
+		reviewed, effects := approval.Review(w.Record, next, plan, func([]string) bool { return true })
+		got := approval.Join(effects)
+		if (got == "") != (want == "") || !strings.HasPrefix(got, want) || len(reviewed.Warnings) != 2+len(effects) {
+			t.Errorf("got %q with the warnings %q, want %q", got, reviewed.Warnings, want)
 		}
 	}
 }

@@ -18,6 +18,10 @@ func (u *update) rewriteEffects(c Candidate) []string {
 	return []string{fmt.Sprintf("is not a descendant of the applied commit %s (force-push)", u.rec.Source.Applied.Short())}
 }
 
+func (u *update) awaitsApproval() bool {
+	return len(u.Source.Unapproved) > 0 && u.Source.Approval == nil
+}
+
 // permits reports whether an operator has approved all effects of the commit, if it has any.
 func (u *update) permits(c Candidate, effects []string) bool {
 	given := u.Source.Approval

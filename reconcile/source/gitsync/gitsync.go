@@ -9,8 +9,8 @@
 //  3. An override lasts until a commit changes the spec.
 //  4. A spec with which PostgreSQL did not start is not tried again.
 //  5. A commit whose spec cannot be accepted is rejected, and checked again after the next fetch.
-//  6. Rewritten history, the effects that require_approval_for selects, a revert that does not restore the earlier
-//     state, a new address or program, and weaker rules for approval need an approval of that commit.
+//  6. Rewritten history, and the effects that approval.Review finds, need an approval of that commit. A commit that
+//     waits only because of circumstances is applied when they have ended.
 //
 // Only the head of the branch is considered, so a newer commit supersedes one that waits or has failed. All rules come
 // from the current revision, never from the commit.
@@ -218,7 +218,7 @@ func (u *update) consider(c Candidate, plan approval.Planner) {
 		if s.Failed.Commit != c.Commit.ID {
 			u.reject(fmt.Sprintf("it has the same spec as commit %s, which failed: %s", state.ShortID(s.Failed.Commit), s.Failed.Reason))
 		}
-	case len(s.Unapproved) > 0 && s.Approval == nil: // planning again would repeat the dry runs after every fetch
+	case u.awaitsApproval() && !approval.MayEnd(s.Unapproved): // planning again would check the hosts after every fetch
 	default:
 		u.apply(c, plan)
 	}
@@ -276,6 +276,10 @@ func (u *update) apply(c Candidate, planFor approval.Planner) {
 	rewrite := u.rewriteEffects(c)
 	permits := func(effects []string) bool { return u.permits(c, slices.Concat(rewrite, effects)) }
 	plan, effects := approval.Review(u.rec, c.Spec, planFor, permits)
+	if u.awaitsApproval() && (len(effects) > 0 || plan.Rejected() || plan.SkipsHosts()) {
+		// The reasons have not certainly ended. Keep the recorded ones, which an operator may be reviewing.
+		return
+	}
 	plan.Locate(c.Positions)
 	if rejection, found := approval.Rejection(plan); found {
 		u.reject(rejection.Reason)

@@ -207,8 +207,8 @@ func TestEffectsThatNeedApproval(t *testing.T) {
 		{spec.ApproveDestructive, base + "; max_connections=200", ""},
 		{spec.ApproveDestructive, "a b c", "destroys replication slot cdc"},
 		{spec.ApproveDestructive, "a b; slot=cdc", "destroys the data on node c"},
-		{spec.ApproveDestructive, base + "; hba host all all 10.0.0.0/8 scram-sha-256", ""},
-		{spec.ApproveDestructive, base + "; statement_timeout=1s", ""},
+		{spec.ApproveDestructive, base + "; hba host all all 10.0.0.0/8 scram-sha-256", "changes postgres.hba, which is not routine"},
+		{spec.ApproveDestructive, base + "; statement_timeout=1min", ""},
 		{spec.ApproveDestructive, base + "; max_connections=50", "can lock out clients"},
 		{spec.ApproveDestructive, base + "; async", "recent commits can be lost"},
 		{spec.ApproveDisruptive, base + "; statement_timeout=1s", "exceed the new statement_timeout"},
@@ -255,7 +255,7 @@ func TestADisruptionNeedsApprovalEvenIfItsStepsAreNotPlannedYet(t *testing.T) {
 }
 
 // The counterpart for roles and databases is in cmd/internal/catalog.
-func TestARevertRestoresTheAssignmentsOrWaits(t *testing.T) {
+func TestARevertRestoresTheAssignments(t *testing.T) {
 	restored := 0
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 46))
@@ -280,8 +280,12 @@ func TestARevertRestoresTheAssignmentsOrWaits(t *testing.T) {
 			s.fetch()
 		}
 		s.settle()
-		if s.push(first); s.w.Record.Source.Rejection != "" || len(s.w.Record.Source.Unapproved) > 0 {
+		if s.push(first); s.w.Record.Source.Rejection != "" {
 			continue
+		}
+		if len(s.w.Record.Source.Unapproved) > 0 {
+			s.approve(3)
+			s.fetch()
 		}
 		s.settle()
 		if restored++; describe() != before {
@@ -299,6 +303,8 @@ func TestARevertOfSeveralCommitsDoesNotReplaceAnObject(t *testing.T) {
 	}
 	s := newCluster(t, "a b", spec.ApproveDestructive)
 	s.push("a b", declare(spec.Database{Name: "orders"}))
+	s.approve(s.commits)
+	s.fetch()
 	s.push("a b", declare(spec.Database{Name: "shop", RenamedFrom: "orders"}))
 	s.approve(3)
 	s.fetch()
@@ -306,6 +312,8 @@ func TestARevertOfSeveralCommitsDoesNotReplaceAnObject(t *testing.T) {
 	s.approve(4)
 	s.fetch()
 	s.push("a b", declare(spec.Database{Name: "store"}))
+	s.approve(s.commits)
+	s.fetch()
 	s.push("a b", declare(spec.Database{Name: "orders"}))
 	s.want(gitsync.Failed, 5, `add renamed_from = "store"`)
 
@@ -314,6 +322,8 @@ func TestARevertOfSeveralCommitsDoesNotReplaceAnObject(t *testing.T) {
 	s.fetch()
 	s.settle()
 	s.push("a b")
+	s.approve(8)
+	s.fetch()
 	s.push("a b", declare(spec.Database{Name: "store"}))
 	s.want(gitsync.AwaitingApproval, 8, "declares database store again, which does not undo its drop")
 }
@@ -321,14 +331,14 @@ func TestARevertOfSeveralCommitsDoesNotReplaceAnObject(t *testing.T) {
 func TestWeakerRulesForApprovalNeedApproval(t *testing.T) {
 	s := newCluster(t, "a b c", spec.ApproveDestructive)
 	s.push("a b c", func(c *gitsync.Candidate) { c.Spec.Protect = []string{spec.ProtectData} })
-	s.want(gitsync.AwaitingApproval, 1, `removes "backups" from protect`)
+	s.want(gitsync.AwaitingApproval, 1, "changes protect")
 	s.level = spec.ApproveDisruptive
 	s.push("a b c")
 	s.settle()
 	s.want(gitsync.Synced, 3, "")
 	s.level = spec.ApproveDestructive
 	s.push("a b c")
-	s.want(gitsync.AwaitingApproval, 3, "lowers require_approval_for")
+	s.want(gitsync.AwaitingApproval, 3, "changes source.require_approval_for")
 }
 
 func TestAnApprovalIsBoundToTheCommitAndItsEffects(t *testing.T) {
@@ -522,7 +532,7 @@ func TestAFailedRollout(t *testing.T) {
 func TestARolloutWaitsForTheWindowOfThePreviousRevision(t *testing.T) {
 	s := newCluster(t, "a b c; window=0 2 29 2 * for 1h", spec.ApproveDestructive)
 	s.push("a b c; max_connections=200")
-	s.want(gitsync.AwaitingApproval, 1, "removes all maintenance windows")
+	s.want(gitsync.AwaitingApproval, 1, "removes maintenance_window.w1")
 	s.approve(2)
 	s.fetch()
 	s.w.Rounds(20)
@@ -530,4 +540,27 @@ func TestARolloutWaitsForTheWindowOfThePreviousRevision(t *testing.T) {
 	s.want(gitsync.AwaitingWindow, 2, "maintenance window w1")
 	s.wantCommit(1, state.CommitSuccess)
 	s.wantCommit(2, state.CommitPending)
+}
+
+func TestACommitStopsWaitingWhenTheWindowOpens(t *testing.T) {
+	const base = "a b; window=0 2 * * * for 2h"
+	s := newCluster(t, base, spec.ApproveDestructive)
+	head := gitsync.Candidate{Commit: state.Commit{ID: id(2)}, Base: id(1), Spec: s.spec(base + "; statement_timeout=1min")}
+	fetchAt := func(now string, checks map[string]state.HostCheck) {
+		obs := s.w.Observed()
+		obs.Now = reconciletest.ParseTime(t, now)
+		obs.HostChecks = checks
+		plan := func(c *spec.Cluster, _ approval.Stage) planner.Plan { return planner.Diff(c, s.w.Record, obs) }
+		s.propose(gitsync.Decide(s.w.Record, head, plan, obs.Now))
+	}
+	both := map[string]state.HostCheck{"a": {}, "b": {}}
+	for range 2 {
+		fetchAt("2026-01-31 01:00:00", both)
+		s.want(gitsync.AwaitingApproval, 1, "maintenance window")
+	}
+	fetchAt("2026-01-31 02:10:00", map[string]state.HostCheck{"a": {}})
+	s.want(gitsync.AwaitingApproval, 1, "maintenance window")
+	fetchAt("2026-01-31 02:20:00", both)
+	s.settle()
+	s.want(gitsync.Synced, 2, "")
 }

@@ -109,7 +109,13 @@ func TestAChangedSourceIsFetchedBeforeItIsAccepted(t *testing.T) {
 		}
 	}
 	l.writeSpec("orders", "path = \"orders\"\nbranch = \"next\"")
-	l.Commit("follow another branch")
+	commit := l.Commit("follow another branch")
+	l.sync(t)
+	approve, err := gitsync.Approve(l.rec, commit, nil, "ann")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.propose(t, state.Command{UpdateSource: approve})
 	wantRejected("the new source was not found: branch next")
 	l.Git("branch", "next", "HEAD~1") // its spec would lead back to this branch
 	wantRejected("push the new block there first")

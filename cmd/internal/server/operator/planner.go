@@ -97,7 +97,7 @@ func (p *Planner) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bo
 			r.Node, r.Err))
 		switch {
 		case errors.Is(r.Err, errUnreachable):
-			plan.Warnings = append(plan.Warnings, untested)
+			plan.Remark(untested)
 		case r.Err != nil:
 			plan.Reject(planner.Blocker{
 				Code: state.CodeHostCheckFailed, Node: r.Node, Reason: untested + "; see the node's log, and try again",

@@ -20,24 +20,14 @@ cluster "orders" {
   endpoint {
     names   = ["db.example.org"]
     address = "10.0.0.10"
-    #endpoint
   }
   pooler {
     #pooler
-  }
-  source "git" {
-    url = "https://git.example.org/specs"
-    #source
-  }
-  notify "oncall" {
-    url    = "https://example.org"
-    events = ["failover"]
   }
   slot "cdc" {}
   repository "main" {
     url = "s3://bucket/a?region=eu-north-1"
     encryption { key_file = "/key" }
-    #repository
   }
   repository "plain" { url = "file:///plain" }
   archive {
@@ -47,7 +37,6 @@ cluster "orders" {
   backup "nightly" {
     repository = "main" #backup
     schedule   = "0 1 * * *"
-    #schedule
   }
   role "staff" {}
   role "app" {
@@ -59,10 +48,6 @@ cluster "orders" {
   database "orders" {
     schema "sales" {}
     extension "hstore" {}
-    publication "p" {
-      tables = ["sales.a"]
-      #publication
-    }
     grant {
       role       = "app"
       on         = "tables"

@@ -1,0 +1,53 @@
+package routine
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/review/impact"
+	"github.com/ramhq/ram/spec"
+)
+
+// changesOnlyPasswordRules reports whether the change of hba is routine. The plan has an effect if it can lock out
+// recent clients, or makes TLS optional.
+func (r *review) changesOnlyPasswordRules() bool {
+	wasOrdered, wasRest := r.splitHBA(r.before)
+	isOrdered, isRest := r.splitHBA(r.after)
+	isRoutine := func(line string) bool {
+		if slices.Contains(wasRest, line) && slices.Contains(isRest, line) {
+			return true
+		}
+		rule, _ := pg.ParsePasswordRule(line, r.after.Postgres.Version)
+		if rule.Roles == nil {
+			return false
+		}
+		return all(rule.Roles, r.createsRole) || !rule.Worldwide && all(rule.Roles, r.isOrdinaryRole)
+	}
+	return slices.Equal(wasOrdered, isOrdered) && all(slices.Concat(wasRest, isRest), isRoutine)
+}
+
+// splitHBA divides the rules after the last one that is not a password rule. The first match applies, so a change up to
+// there can bypass a rejection or uncover a weaker method, whereas the order of the rest does not matter. The rules of a
+// new service are omitted, because they match no existing client.
+func (r *review) splitHBA(c *spec.Cluster) (ordered, rest []string) {
+	for _, line := range c.Postgres.HBA {
+		line = strings.TrimSpace(pg.WithoutComment(line))
+		rule, isPasswordRule := pg.ParsePasswordRule(line, c.Postgres.Version)
+		hasNames := rule.Roles != nil && rule.Databases != nil
+		isForNewService := hasNames && all(rule.Roles, r.createsRole) && all(rule.Databases, r.createsDatabase)
+		if line == "" || isForNewService {
+			continue
+		}
+		rest = append(rest, line)
+		if !isPasswordRule {
+			ordered = append(ordered, rest...)
+			rest = nil
+		}
+	}
+	return ordered, rest
+}
+
+func (r *review) isOrdinaryRole(name string) bool {
+	return !spec.ReservedRole(name) && !impact.HasPowers(r.existing().Roles, name)
+}

@@ -1,0 +1,151 @@
+// Package routine has the list of the changes of a spec that may be applied without an approval.
+//
+// It copies the routine changes from the new spec to the current one, attribute by attribute. Every difference that
+// then remains is an exception, so an attribute that this package does not mention is never routine, not even in a new
+// block. In each function, was is the copy that receives the changes, and is belongs to the new spec.
+//
+// A routine change still waits if its plan has a harmful effect or causes a warning; see package approval.
+package routine
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// Unchecked is the exception for a change that is routine only if the primary's catalogs confirm it.
+const Unchecked = "names roles or databases that the primary could not check"
+
+// Exceptions returns the changes from before to after that are not routine, in a fixed order. Each completes the
+// sentence "The spec ...", and contains no value of an attribute. catalog has the primary's present roles and databases,
+// and is nil if they are unknown.
+func Exceptions(before, after *spec.Cluster, catalog *state.LoginRights) []string {
+	r := &review{before: before, after: after, catalog: catalog}
+	was := *before
+	was.Postgres.Parameters = r.tune("postgres", was.Postgres.Parameters, after.Postgres.Parameters)
+	resize(&was.Postgres.Resources, after.Postgres.Resources)
+	if r.changesOnlyPasswordRules() {
+		was.Postgres.HBA = after.Postgres.HBA
+	}
+	was.Nodes = eachBlock(was.Nodes, after.Nodes, r.node)
+	// The default rises with the first standby.
+	if was.Replication.SyncStandbys == 0 && len(after.Nodes) > len(before.Nodes) {
+		was.Replication.SyncStandbys = after.Replication.SyncStandbys
+	}
+	was.Backups = eachBlock(was.Backups, after.Backups, r.backup)
+	was.MaintenanceWindows = eachBlock(was.MaintenanceWindows, after.MaintenanceWindows, window)
+	was.Roles = eachBlock(was.Roles, after.Roles, r.role)
+	was.Databases = eachBlock(was.Databases, after.Databases, r.database)
+	was.Pooler = keptBlock(was.Pooler, after.Pooler, pooler)
+	was.Source = keptBlock(was.Source, after.Source, source)
+	if !revealsValue(before, after) {
+		was.Sensitive = after.Sensitive
+	}
+	r.compareBlock("", reflect.ValueOf(was), reflect.ValueOf(*after))
+	return r.exceptions
+}
+
+// review is the state of one call of Exceptions.
+type review struct {
+	before, after *spec.Cluster
+	catalog       *state.LoginRights
+	exceptions    []string
+}
+
+func (r *review) except(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(r.exceptions, text) {
+		r.exceptions = append(r.exceptions, text)
+	}
+}
+
+// eachBlock returns a copy of the labeled blocks was, after calling accept for each block of is. For a new block, accept
+// receives a zero value, and sets its name if the addition is routine.
+func eachBlock[T any](was, is []T, accept func(was *T, is T)) []T {
+	blocks := map[string]T{}
+	for _, block := range was {
+		blocks[label(reflect.ValueOf(block))] = block
+	}
+	for _, next := range is {
+		name := label(reflect.ValueOf(next))
+		block := blocks[name]
+		accept(&block, next)
+		if label(reflect.ValueOf(block)) == name {
+			blocks[name] = block
+		}
+	}
+	return slices.Collect(maps.Values(blocks)) // compareLists sorts them
+}
+
+// keptBlock is like eachBlock for an optional block, whose addition is not routine.
+func keptBlock[T any](was, is *T, accept func(was *T, is T)) *T {
+	if was == nil || is == nil {
+		return was
+	}
+	block := *was
+	accept(&block, *is)
+	return &block
+}
+
+func (r *review) node(was *spec.Node, is spec.Node) {
+	if was.Name == "" {
+		// Its host receives nothing unless it has the cluster key.
+		*was = spec.Node{
+			Name: is.Name, ID: is.ID, Host: is.Host, Ports: is.Ports, Zone: is.Zone, Site: is.Site, Tags: is.Tags,
+			Priority: is.Priority, Upstream: is.Upstream, Delay: is.Delay, DataDir: is.DataDir, WALDir: is.WALDir,
+			MinFreeSpace: is.MinFreeSpace, Witness: !is.HasData(), WAL: is.WAL, WALLimit: is.WALLimit,
+		}
+	}
+	// A new node renumbers those after it. The plan has an effect if the resulting voters survive less.
+	was.ID = is.ID
+	was.Workers = is.Workers
+	was.Parameters = r.tune("node."+is.Name, was.Parameters, is.Parameters)
+	resize(&was.Resources, is.Resources)
+}
+
+// resize accepts resources that are at most halved. The plan warns of values that exceed those of a host.
+func resize(was *spec.Resources, is spec.Resources) {
+	if 2*is.Memory >= was.Memory {
+		was.Memory = is.Memory
+	}
+	if 2*is.CPUs >= was.CPUs {
+		was.CPUs = is.CPUs
+	}
+}
+
+// pooler accepts limits that are at most halved. The plan has an effect if clients may exceed them.
+func pooler(was *spec.Pooler, is spec.Pooler) {
+	if 2*is.PoolSize >= was.PoolSize {
+		was.PoolSize = is.PoolSize
+	}
+	if 2*is.MaxClientConn >= was.MaxClientConn {
+		was.MaxClientConn = is.MaxClientConn
+	}
+}
+
+func source(was *spec.Source, is spec.Source) {
+	// A longer interval would also delay its own correction.
+	if is.Interval.Std() <= time.Hour {
+		was.Interval = is.Interval
+	}
+	levels := []string{spec.ApproveDestructive, spec.ApproveDisruptive, spec.ApproveAll}
+	if slices.Index(levels, is.RequireApprovalFor) > slices.Index(levels, was.RequireApprovalFor) {
+		was.RequireApprovalFor = is.RequireApprovalFor
+	}
+}
+
+// revealsValue reports whether a sensitive value loses its mark. Its path may change, as when a line of hba moves.
+func revealsValue(before, after *spec.Cluster) bool {
+	if slices.Equal(before.Sensitive, after.Sensitive) {
+		return false
+	}
+	hidden := map[string]bool{}
+	for _, v := range before.Values() {
+		hidden[v.Text] = hidden[v.Text] || v.Marked
+	}
+	return slices.ContainsFunc(after.Values(), func(v spec.Value) bool { return hidden[v.Text] && !v.Marked })
+}
