@@ -212,12 +212,13 @@ func (c *client) await(ctx context.Context) (probe readiness.Probe, err error) {
 	if infoErr != nil {
 		return probe, err // pgconn has closed the connection
 	}
-	// A packet that arrives out of order shows that the server must retransmit an earlier one.
-	losses := info.Total_retrans + info.Rcv_ooopack
+	// A packet that arrives out of order shows that the server must retransmit an earlier one. A retransmission was
+	// needless if the server reports a duplicate, as it does whenever a busy process delays the acknowledgment.
+	losses := info.Total_retrans - min(info.Dsack_dups, info.Total_retrans) + info.Rcv_ooopack
 	probe.Retransmitted = losses > c.losses
 	probe.RoundTrip = time.Duration(info.Rtt) * time.Microsecond
 	if c.pending == nil {
-		c.losses = losses
+		c.losses = max(c.losses, losses)
 	} else if probe.Retransmitted || info.Unacked > 0 || info.Notsent_bytes > 0 {
 		probe.Outcome = readiness.Lost
 	}
