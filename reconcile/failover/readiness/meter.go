@@ -298,15 +298,19 @@ func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) {
 	if !wasLate && !slices.Contains(latest(p.disturbed, minRun), true) {
 		p.disturbed = nil
 	}
-	count := 0
-	for _, is := range p.disturbed {
+	count := countTrue(p.disturbed)
+	// At a high rate of loss, each response takes long.
+	isMostlyDisturbed := count > minRun && 2*count >= len(p.disturbed)
+	p.lossy = count >= lossyAt || isMostlyDisturbed || p.lossy && count >= lossyUntil
+}
+
+func countTrue(responses []bool) (count int) {
+	for _, is := range responses {
 		if is {
 			count++
 		}
 	}
-	// At a high rate of loss, each response takes long.
-	isMostlyDisturbed := count > minRun && 2*count >= len(p.disturbed)
-	p.lossy = count >= lossyAt || isMostlyDisturbed || p.lossy && count >= lossyUntil
+	return count
 }
 
 func latest(responses []bool, n int) []bool { return responses[max(0, len(responses)-n):] }
@@ -327,6 +331,8 @@ func (m *Meter) mayFollowAddress(p *measuredPath, probe Probe) bool {
 func (m *Meter) qualityOf(p *measuredPath) state.PathQuality {
 	isRefused := p.connections.last.Outcome == Refused
 	hasFailed := p.exchanges.failures > 0 || p.connections.failures > 0 && !isRefused // the server may be restarting
+	// One stall must not keep a standby from replacing a faulty primary for long.
+	hasRecovered := !p.CarriesCommits && countTrue(p.disturbed) < minRun && countTrue(latest(p.disturbed, 2*minRun)) == 0
 	switch {
 	case isRefused && m.keepsFailing(p.connections):
 		return state.PathRefused
@@ -334,7 +340,7 @@ func (m *Meter) qualityOf(p *measuredPath) state.PathQuality {
 		return state.PathBlocked
 	case p.lossy:
 		return state.PathLossy
-	case p.unproven, hasFailed, slices.Contains(p.disturbed, true):
+	case p.unproven, hasFailed, countTrue(p.disturbed) > 0 && !hasRecovered:
 		return state.PathSuspect
 	}
 	return state.PathGood

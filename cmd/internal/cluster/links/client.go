@@ -21,8 +21,12 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// jumboFrame is the size of the largest packets on a physical network, in bytes.
-const jumboFrame = 9000
+const (
+	// jumboFrame is the size of the largest packets on a physical network, in bytes.
+	jumboFrame = 9000
+	// minEcho fills three ordinary packets, because only a later packet shows the loss of a part of the response.
+	minEcho = 4400
+)
 
 // loadQuery returns a counter of the transactions that have written on a primary, and whether connections are scarce.
 const loadQuery = `SELECT CASE WHEN pg_is_in_recovery() THEN 0 ELSE age('3'::xid) END,
@@ -143,7 +147,7 @@ func (c *client) open(config *pgconn.Config, requiresTLS bool) error {
 	if err != nil {
 		return err
 	}
-	c.echo = "SELECT '" + strings.Repeat(" ", int(min(info.Advmss, jumboFrame))) + "' AS ram_check"
+	c.echo = "SELECT '" + strings.Repeat(" ", int(max(minEcho, min(info.Advmss, jumboFrame)))) + "' AS ram_check"
 	return c.run(c.echo)
 }
 
