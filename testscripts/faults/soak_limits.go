@@ -2,7 +2,6 @@ package faults
 
 import (
 	"fmt"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -38,17 +37,17 @@ func (s *soak) exhaustMemory(_ string, pick uint64) {
 		used, err := postmaster.NewStatus()
 		s.must(err)
 		spare := oneOf[uint64](s.round.step.number, 0, 512<<10, 4<<20)
-		limit := func(pid int, bytes string) error {
-			// In a container, root may lack the right to limit another user's process.
-			return exec.Command("runuser", "-u", "postgres", "--", "prlimit", "--pid", fmt.Sprint(pid), "--data="+bytes+":").Run()
-		}
-		s.must(limit(postmaster.PID, fmt.Sprint(used.VmData+spare)))
-		s.repairs = append(s.repairs, func() {
-			for _, pid := range s.HostOf(node).PIDs() {
-				_ = limit(pid, "unlimited") // the process may have exited, or belong to root
-			}
-		})
+		s.must(s.limitPostmaster(node, "--data", int(used.VmData+spare)))
 		return fmt.Sprintf("%d spare bytes for each new process of node %s", spare, node)
+	})
+}
+
+// exhaustProcesses keeps a server from starting new sessions.
+func (s *soak) exhaustProcesses(_ string, pick uint64) {
+	s.compareHealth(func() string {
+		node := s.limitedServer(pick)
+		s.must(s.limitProcesses(node))
+		return "no new processes on node " + node
 	})
 }
 

@@ -61,6 +61,7 @@ var faultSteps = append([]soakStep{
 	{"lasting", 24, "", (*soak).lastingFault},
 	{"power-cut", 24, "busy", (*soak).powerCut},
 	{"slow-disk", 12, "volumes", (*soak).slowDownDisks},
+	{"process-limit", 4, "", (*soak).exhaustProcesses},
 	{"memory-limit", 4, "", (*soak).exhaustMemory},
 	{"long-outage", 8, "", (*soak).longOutage},
 	{"firewall", 6, "", (*soak).blockPort},
