@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
+	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -38,6 +39,9 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 	rec, obs := s.status.observe(ctx)
 	raft := s.raft()
 	current, plan := s.status.statusAndPlan(rec, obs, raft)
+	if raft.HasQuorum {
+		current.Survival = survival.Now(rec, obs) // for the headline
+	}
 	isPlanned := s.leader.Leads() && raft.HasQuorum
 	if isPlanned && rec.Spec == nil {
 		// No spec has been applied yet. Show what the first apply would do.

@@ -71,6 +71,9 @@ func TestOverviewShowsTheTopology(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{"b": "a", "c": "a"}, got); diff != "" {
 		t.Errorf("upstreams (-want +got):\n%s", diff)
 	}
+	if len(o.Status.Survival) == 0 {
+		t.Error("there is no survival table, from which the headline takes the redundancy")
+	}
 	if !strings.Contains(o.Verdict, "converged") || !strings.Contains(o.Plan, "No changes") {
 		t.Errorf("verdict %q, plan %q", o.Verdict, o.Plan)
 	}
