@@ -23,6 +23,8 @@ type Kind struct {
 	Name state.OperationKind
 	// Phases is the phase table, in the usual order.
 	Phases []state.Phase
+	// RemovedPhases names the phases that only an earlier version enters. Next must end an operation that is in one.
+	RemovedPhases []string
 	// CheckParams is the function CheckParams for the type of the kind's parameters, or nil if the kind has none.
 	CheckParams func(state.Operation) error
 	// Next returns the steps of an operation in progress, and its next phase. The operation has passed Check.
@@ -40,8 +42,9 @@ type Kind struct {
 // Check returns an error if an operation of this kind has an unknown phase or parameter. It must then be left
 // unchanged.
 func (k *Kind) Check(op state.Operation) error {
+	inTable := slices.ContainsFunc(k.Phases, func(p state.Phase) bool { return p.Name == op.Phase.Name })
 	switch {
-	case !slices.ContainsFunc(k.Phases, func(p state.Phase) bool { return p.Name == op.Phase.Name }):
+	case !inTable && !slices.Contains(k.RemovedPhases, op.Phase.Name):
 		return Unsupported(op, fmt.Sprintf("its phase %q is unknown", op.Phase.Name))
 	case k.CheckParams == nil:
 		return CheckParams[struct{}](op)

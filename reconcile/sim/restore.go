@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -66,9 +67,7 @@ func (h *host) stage(task state.StagingTask) state.StagingState {
 				return state.StagingFailed
 			}
 		}
-		if task.Goal == state.StagePromote {
-			h.promoteCopy(task)
-		}
+		h.promoteCopy(task)
 	}
 	return state.StagingDone
 }
@@ -133,7 +132,7 @@ func (w *World) IsRestored() bool {
 	return len(d.wal) > n && slices.Equal(d.wal[:n], backup.wal) && d.wal[n].timeline > backup.timeline()
 }
 
-// AllowRestores takes a backup, and makes the operator in Run start, move, commit and cancel restores.
+// AllowRestores takes a backup, and makes the operator in Run start and cancel restores.
 func (w *World) AllowRestores() {
 	w.TakeBackup()
 	w.enabledFaults = append(w.enabledFaults, faultKind{"operator restores", 6, (*World).operateRestore})
@@ -142,17 +141,10 @@ func (w *World) AllowRestores() {
 // operateRestore makes a random request about a restore, which may be rejected.
 func (w *World) operateRestore(h *host) {
 	_ = w.Operate(func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
-		switch _, uncommitted := restore.Uncommitted(rec); {
-		case !uncommitted:
-			return restore.Start(rec, obs, restore.Request{
-				Source: w.randomSource(), Node: h.name, Hold: w.chance(25), StopWrites: w.chance(25),
-			})
-		case w.chance(40):
+		if _, uncommitted := restore.Uncommitted(rec); uncommitted && w.chance(40) {
 			return Cancel(restore.Name)(rec, obs)
-		case w.chance(30):
-			return restore.Retarget(rec, w.randomSource(), "operator")
 		}
-		return restore.Commit(rec, "", "operator")
+		return restore.Start(rec, obs, restore.Request{Source: w.randomSource(), Node: h.name, StopWrites: w.chance(25)})
 	})
 }
 
@@ -165,8 +157,8 @@ func (w *World) randomSource() state.RestoreSource {
 	return state.RestoreSource{Target: state.RecoveryTarget{LSN: lsn(first + w.random.IntN(last-first+segmentRecords))}}
 }
 
-// finishRestore does what a restore needs from an operator: it commits a held one, and restores again if the primary
-// has lost the restored data, or never received it.
+// finishRestore does what a restore needs from an operator: it restores again if the primary has lost the restored
+// data, or never received it.
 func (w *World) finishRestore() {
 	if w.repository.timelines == nil {
 		return
@@ -176,7 +168,7 @@ func (w *World) finishRestore() {
 		lost := p != nil && p.lacksRestoredData(rec) ||
 			!slices.ContainsFunc(w.hosts, func(h *host) bool { return !h.lacksRestoredData(rec) })
 		if _, uncommitted := restore.Uncommitted(rec); uncommitted || !lost {
-			return restore.Commit(rec, "", "operator")
+			return state.StateChange{}, errors.New("no further restore is needed")
 		}
 		i := w.random.IntN(len(rec.Spec.Nodes))
 		return restore.Start(rec, obs, restore.Request{Node: rec.Spec.Nodes[i].Name})

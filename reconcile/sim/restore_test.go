@@ -139,14 +139,14 @@ func TestARestoredPrimaryStartsOnlyAfterTheGracePeriodOfThePreviousOne(t *testin
 }
 
 func TestAClusterWithoutAPrimaryIsRestored(t *testing.T) {
-	w := restoring(t, 1, restore.Request{Source: backupEnd, Node: "b", Hold: true})
-	advanceRestore(t, w, restorePhase("hold"))
+	w := restoring(t, 1, restore.Request{Source: backupEnd})
 	w.InjectFault(sim.HostDies, "a")
 	advanceRestore(t, w, func(state.Operation) bool { return w.Record.Failover != nil })
 	w.InjectFault("server hangs", "c")
-	if err := w.Operate(func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
-		return restore.Commit(rec, "", "ann")
-	}); err != nil {
+	if err := w.Operate(sim.Cancel(restore.Name)); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Operate(restoreOf(restore.Request{Source: backupEnd, Node: "b"})); err != nil {
 		t.Fatal(err)
 	}
 	if advanceRestore(t, w, restorePhase("rejoin")); w.Failovers() != 0 {

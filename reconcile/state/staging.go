@@ -13,8 +13,6 @@ type StagingGoal string
 const (
 	// StageFetch writes the files of the backup.
 	StageFetch StagingGoal = "fetch"
-	// StageInspect replays WAL up to the target, and serves read-only sessions there.
-	StageInspect StagingGoal = "inspect"
 	// StagePromote replays WAL up to the target, and begins StagingTask.Timeline there.
 	StagePromote StagingGoal = "promote"
 	// StageReplay prepares for StageFollow during the StagePromote of another node. It replays no WAL beyond the target.
@@ -79,7 +77,7 @@ type StagingReport struct {
 	// NextTimeline is the lowest timeline that the repository does not use. If it exceeds StagingTask.Timeline,
 	// StagePromote has done nothing.
 	NextTimeline pg.Timeline `json:"next_timeline,omitempty"`
-	// Psql is the command with which PostgreSQL's system user connects to the copy in StageInspect.
+	// Psql is sent only by ram 0.2 and earlier, and is ignored.
 	Psql   string       `json:"psql,omitempty"`
 	Branch StagedBranch `json:"branch,omitzero"`
 	// History is that of a promoted copy.

@@ -172,7 +172,6 @@ func TestBackupsSurviveKills(t *testing.T) {
 		logs, release := c.MarkLogs(), sync.OnceFunc(blockRecovery(t, c))
 		c.CtlOK("backup", "restore", "--to-time", target, "--auto-approve", "--detach")
 		c.CtlFails([]string{"(restore) is in progress", "operation cancel"}, "backup", "restore", "--auto-approve")
-		c.CtlFails([]string{"(restore) is in progress"}, "backup", "restore", "commit", "--auto-approve")
 		for _, s := range []cluster.KillFault{cluster.KillFaults[0], cluster.KillFaults[2]} {
 			node, _ := c.AwaitLogMatch(logs, stagingPattern)
 			cluster.SleepRandomly(t, time.Second/2)

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/jackc/pgx/v5"
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
@@ -21,30 +20,22 @@ import (
 // stagingPattern matches the log line with which a node begins to recover its staged copy, and captures the node.
 var stagingPattern = regexp.MustCompile(`"node":"(\w+)".*"goal":"promote".*staging a restore`)
 
-var psqlCommand = regexp.MustCompile(`psql -h '(.*)' -p (\d+) -U (\w+) (\w+)`)
-
-// queryStaged runs a statement through the psql command in the output of ramctrl, and returns its only value.
-func queryStaged(t *testing.T, output, sql string) (value string, err error) {
+// blockedRestore starts a restore, and returns its plan once the recovery of the staged copy is blocked. After resume,
+// the node repeats that recovery.
+func blockedRestore(t *testing.T, c *cluster.Cluster, flags ...string) (plan string, resume func()) {
 	t.Helper()
-	command := psqlCommand.FindString(output)
-	if command == "" {
-		t.Fatalf("there is no psql command in:\n%s", output)
-	}
-	conn, err := pgx.Connect(t.Context(), psqlCommand.ReplaceAllString(command, "host='$1' port=$2 user=$3 dbname=$4"))
-	if err != nil {
-		return "", err
-	}
-	defer conn.Close(t.Context())
-	err = conn.QueryRow(t.Context(), sql).Scan(&value)
-	return value, err
-}
-
-const allMarks = "SELECT string_agg(name, ' ') FROM marks"
-
-func checkStagedMarks(t *testing.T, output, want string) {
-	t.Helper()
-	if got, err := queryStaged(t, output, allMarks); got != want {
-		t.Fatalf("the staged data has the marks %q, want %q: %v", got, want, err)
+	logs, release := c.MarkLogs(), blockRecovery(t, c)
+	defer release()
+	plan = c.CtlOK(append([]string{"backup", "restore", "--auto-approve", "--detach"}, flags...)...)
+	node, _ := c.AwaitLogMatch(logs, stagingPattern)
+	// The script may be replaced once it has reached its loop.
+	c.FindProcess(node, "sleep 0.1")
+	return plan, func() {
+		for _, p := range c.Processes(node) {
+			if strings.Contains(p.Command, "wal fetch --strict") {
+				_ = unix.Kill(p.PID, unix.SIGKILL) // it may have exited with its parent
+			}
+		}
 	}
 }
 
@@ -66,7 +57,6 @@ func TestAStagedRestore(t *testing.T) {
 	one, two := mark(t, c, primary, "one"), mark(t, c, primary, "two")
 	want, three := c.Contents(primary), mark(t, c, primary, "three")
 	restore := func(args ...string) string { return c.CtlOK(append([]string{"backup", "restore"}, args...)...) }
-	fetches := func() int { return strings.Count(c.Log(node), "fetched a backup") }
 
 	started := c.StartedAt(nodes...)
 	c.Part("a failure only discards the staged data", func(t *testing.T) {
@@ -81,54 +71,26 @@ func TestAStagedRestore(t *testing.T) {
 		}
 		awaitDiscarded(c)
 	})
-	var held string
-	c.Part("the held data can be read while the cluster accepts writes", func(t *testing.T) {
-		held = restore("--to-backup-end", "--hold", "--node", node, "--auto-approve")
-		cluster.CheckContains(t, held, "including the writes that the cluster accepts", "--stop-writes")
-		checkStagedMarks(t, held, "zero")
-		if _, err := queryStaged(t, held, "DELETE FROM marks RETURNING name"); err == nil {
-			t.Error("the staged data was changed")
-		}
+	before := c.AwaitConverged()
+	plan, resume := blockedRestore(t, c, "--to-time", between(two, three), "--node", node)
+	c.Part("the cluster accepts writes during the staging", func(t *testing.T) {
+		cluster.CheckContains(t, plan, "including the writes that the cluster accepts", "--stop-writes")
 		mark(t, c, primary, "meanwhile")
 		cluster.CheckContains(t, c.CtlOK("status"), "are discarded when it is committed")
-	})
-	c.Part("only an earlier target starts again", func(t *testing.T) {
-		checkStagedMarks(t, restore("move", "--to-time", between(one, two)), "zero one")
-		c.CtlOK("backup", "point", "late")
-		checkStagedMarks(t, restore("move", "--to-point", "late"), "zero one two three meanwhile")
-		if fetches() != 1 {
-			t.Errorf("the backup was fetched %d times", fetches())
-		}
-		checkStagedMarks(t, restore("move", "--to-time", between(two, three)), "zero one two")
-	})
-	c.Part("the hold survives the kill of ramd", func(t *testing.T) {
-		logs := c.MarkLogs()
-		c.Kill9(node)
-		c.Start(node)
-		c.AwaitLogMatch(logs, regexp.MustCompile("staging a restore"))
-		c.Until("the staged data can be read again", func() bool {
-			marks, _ := queryStaged(t, held, allMarks)
-			return marks == "zero one two"
-		})
 		if diff := cmp.Diff(started, c.StartedAt(nodes...)); diff != "" {
 			t.Errorf("servers were restarted (-before +after):\n%s", diff)
 		}
 	})
-	c.Part("the cluster fails over during the hold", func(*testing.T) {
-		c.AwaitConverged()
+	c.Part("the cluster fails over during the staging", func(*testing.T) {
 		c.KillTree(primary)
-		c.AwaitNewPrimary(primary)
-		id := regexp.MustCompile(`Operation (\d+):`).FindStringSubmatch(held)[1]
-		c.Until("the hold is reported while a node is down", func() bool {
-			return c.Ctl("operation", "follow", id, "--timeout", "20s").Code == 0
-		})
+		next := c.AwaitNewPrimary(primary)
 		c.Start(primary)
-		c.AwaitConverged()
+		c.AwaitUpstream(next, cluster.Except(nodes, next)...)
 		c.ArchiveWAL()
 	})
 	c.Part("the commit clones no standby", func(t *testing.T) {
-		before, logs := c.AwaitConverged(), c.MarkLogs()
-		restore("commit", "--auto-approve")
+		logs := c.MarkLogs()
+		resume()
 		c.CheckRestored(before)
 		checkContents(t, c, want)
 		awaitDiscarded(c)
@@ -145,7 +107,7 @@ func TestAStagedRestore(t *testing.T) {
 			return found
 		}
 		before, archived := c.AwaitConverged(), timelines()
-		checkStagedMarks(t, restore("--to-time", between(one, two), "--hold", "--stop-writes", "--auto-approve"), "zero one")
+		blockedRestore(t, c, "--to-time", between(one, two), "--stop-writes")
 		if _, err := os.Stat(filepath.Join(c.DataDir(before.Primary), "postmaster.pid")); err == nil {
 			t.Error("the primary is running")
 		}
@@ -204,14 +166,13 @@ func TestAStagedRestoreNeverFillsTheDisk(t *testing.T) {
 	c.Apply("")
 	c.BackUp()
 	started := c.StartedAt("a")
-	hold := []string{"backup", "restore", "--to-backup-end", "--hold", "--auto-approve"}
 
 	c.Part("a backup that does not fit is rejected", func(t *testing.T) {
 		defer os.Remove(occupy(t, c.StateDir("a"), nearlyFull))
-		c.CtlFails([]string{"nothing was changed", "free some space"}, hold...)
+		c.CtlFails([]string{"nothing was changed", "free some space"}, "backup", "restore", "--to-backup-end", "--auto-approve")
 	})
 	c.Part("the copy is discarded when space runs out later", func(t *testing.T) {
-		c.CtlOK(hold...)
+		blockedRestore(t, c, "--to-backup-end")
 		s, _ := c.Status()
 		i := slices.IndexFunc(s.Operations, func(o state.Operation) bool { return o.Kind == state.RestoreOperation })
 		occupy(t, c.StateDir("a"), nearlyFull)

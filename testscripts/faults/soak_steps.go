@@ -184,7 +184,7 @@ func (s *soak) restore(_ string, pick uint64) {
 	s.stopWriting()
 	s.round.forked, s.round.discarded = true, true
 	began := time.Now()
-	flags := oneOf(pick, nil, nil, []string{"--hold"}, []string{"--stop-writes"})
+	flags := oneOf(pick, nil, nil, nil, []string{"--stop-writes"})
 	s.operate(append([]string{"backup", "restore", "--to-time", m.target(), "--auto-approve"}, flags...)...)
 	finish := func() {
 		var ops []state.Operation
@@ -192,7 +192,7 @@ func (s *soak) restore(_ string, pick uint64) {
 			if ops = s.operationsAfter(restore.Name, began); len(ops) == 0 || ops[0].Outcome != "" {
 				return nil
 			}
-			return errors.Join(errors.New(ops[0].Summary), s.run("backup", "restore", "commit", "--auto-approve"))
+			return errors.New(ops[0].Summary)
 		})
 		if len(ops) > 0 && ops[0].Outcome == state.OutcomeDone {
 			s.history.returnTo(m)

@@ -14,7 +14,7 @@ import (
 // release02 is the commit of 0.2.0, the only release with migrations and with a hidden function for prewarming.
 const release02 = "78efa3731139a6d589ea7c0ec6811fe7d1a39dd6"
 
-// testRemovedFeatures upgrades a host before, during and after a migration. ramctrl is the older one.
+// testRemovedFeatures upgrades a host during a held restore, and around a migration. ramctrl is the older one.
 func testRemovedFeatures(t *testing.T, older, newer build) {
 	_, url := cluster.EmptyRepository(t)
 	s := cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(url))
@@ -39,6 +39,19 @@ func testRemovedFeatures(t *testing.T, older, newer build) {
 		}
 		cluster.CheckContains(t, r.Stdout+r.Stderr, spec.OriginRemoved)
 	}
+	checkDoesNotStart := func(t *testing.T, messages ...string) {
+		t.Helper()
+		c.Stop(upgraded)
+		c.Install(upgraded, newRamd)
+		c.Start(upgraded)
+		if c.AwaitExit(upgraded) == 0 {
+			t.Error("ramd has exited without an error")
+		}
+		cluster.CheckContains(t, c.Log(upgraded), messages...)
+		c.Install(upgraded, "")
+		c.Start(upgraded)
+		c.AwaitConverged()
+	}
 
 	c.Part("an older leader begins no migration once a host is upgraded", func(t *testing.T) {
 		c.Upgrade(upgraded, newRamd)
@@ -48,22 +61,21 @@ func testRemovedFeatures(t *testing.T, older, newer build) {
 		checkRejected(t, c.TryApply(migrating.String()))
 		c.Upgrade(upgraded, "")
 	})
+	c.Part("ramd does not start while a restore is held", func(t *testing.T) {
+		c.AwaitConverged()
+		c.BackUp()
+		c.CtlOK("backup", "restore", "--to-backup-end", "--hold", "--auto-approve")
+		checkDoesNotStart(t, "(restore) is held", "commit or cancel the restore")
+		cluster.CheckContains(t, c.CtlOK("status"), "IS HELD")
+		c.CtlOK("operation", "cancel", "--auto-approve")
+	})
 	c.Apply(migrating.String())
 	revision := c.AwaitConverged().Revision
 	c.CtlOK("migration", "cutover", "shop", "--auto-approve")
 	backup := c.BackUp()
 	started := c.StartedAt(cluster.ABC...)
 	c.Part("ramd does not start during a migration", func(t *testing.T) {
-		c.Stop(upgraded)
-		c.Install(upgraded, newRamd)
-		c.Start(upgraded)
-		if c.AwaitExit(upgraded) == 0 {
-			t.Error("ramd has exited without an error")
-		}
-		cluster.CheckContains(t, c.Log(upgraded), "database shop is being migrated", "install ram 0.2 on this host again")
-		c.Install(upgraded, "")
-		c.Start(upgraded)
-		c.AwaitConverged()
+		checkDoesNotStart(t, "database shop is being migrated", "install ram 0.2 on this host again")
 	})
 	hasHiddenFunction := func() bool {
 		return len(c.Query(c.Primary(), "SELECT proname::text FROM pg_proc WHERE proname = 'ram_prewarm'")) > 0

@@ -166,11 +166,9 @@ type JobService interface {
 	RestorePoint(ctx context.Context, r RestorePointRequest) (OperationResponse, error)
 }
 
-// RestoreService starts, moves and commits a point-in-time restore of the cluster.
+// RestoreService starts a point-in-time restore of the cluster.
 type RestoreService interface {
 	Restore(ctx context.Context, r RestoreRequest) (RestoreResponse, error)
-	RetargetRestore(ctx context.Context, r RetargetRestoreRequest) (RestoreResponse, error)
-	CommitRestore(ctx context.Context, r CommitRestoreRequest) (RestoreResponse, error)
 }
 
 // ExtractService starts extractions, and transfers their dumps.

@@ -199,26 +199,9 @@ type RestoreRequest struct {
 	AcceptGap string `json:"accept_gap,omitempty"`
 	// FullCopy downloads all blocks of the backup, including those that are already in the data directories.
 	FullCopy bool `json:"full_copy,omitempty"`
-	// Hold opens the staged data for reading at Target, and waits for a request to commit, move or cancel the restore.
-	Hold bool `json:"hold,omitempty" api:"internal"`
 	// StopWrites stops the primary first. Otherwise the cluster accepts writes while the restore is staged, and discards
 	// those after Target.
 	StopWrites bool `json:"stop_writes,omitempty"`
-	// DryRun only returns the plan.
-	DryRun bool   `json:"dry_run,omitempty"`
-	By     string `json:"by,omitempty"`
-}
-
-// RetargetRestoreRequest changes the target of the held restore.
-type RetargetRestoreRequest struct {
-	Target state.RecoveryTarget `json:"target"`
-	By     string               `json:"by,omitempty"`
-}
-
-// CommitRestoreRequest replaces the cluster's data with that of the held restore.
-type CommitRestoreRequest struct {
-	// Target, if set, must be the present target of the restore.
-	Target state.RecoveryTarget `json:"target,omitzero"`
 	// DryRun only returns the plan.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`

@@ -41,8 +41,8 @@ var Routes = []Route{
 
 	backupsRoute.route, backupRoute.route, restorableRoute.route,
 	CreateBackupRoute.route, VerifyBackupRoute.route, DeleteBackupsRoute.route,
-	KeepBackupRoute.route, RetentionRoute.route, RestorePointRoute.route, RestoreRoute.route, RetargetRestoreRoute.route,
-	CommitRestoreRoute.route, ExtractRoute.route, DeleteDumpRoute.route, ClaimRepositoryRoute.route, dumpRoute.route,
+	KeepBackupRoute.route, RetentionRoute.route, RestorePointRoute.route, RestoreRoute.route,
+	ExtractRoute.route, DeleteDumpRoute.route, ClaimRepositoryRoute.route, dumpRoute.route,
 }
 
 // preflightTime is how long a server may wait for reconnecting standbys and check links before a switchover.
@@ -452,17 +452,6 @@ var (
 		Summary: "Restore the whole cluster to a point in time.",
 		// The leader reads the archived WAL before it responds.
 		wait: time.Minute,
-	})
-	RetargetRestoreRoute = body(RestoreService.RetargetRestore, Route{
-		Path: "/backup/restore/move", Role: Admin, ServedBy: Leader, Internal: true,
-		Summary: "Change the target of the held restore.",
-		wait:    time.Minute,
-	})
-	// CommitRestoreRoute only returns the remaining steps in a dry run.
-	CommitRestoreRoute = body(RestoreService.CommitRestore, Route{
-		Path: "/backup/restore/commit", Role: Admin, ServedBy: Leader, Internal: true,
-		Summary: "Replace the cluster's data with that of the held restore.",
-		wait:    time.Minute,
 	})
 	ExtractRoute = body(ExtractService.Extract, Route{
 		Path: "/backup/extract", Role: Admin, ServedBy: Leader, Internal: true,

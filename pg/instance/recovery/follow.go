@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -118,6 +119,30 @@ func (s Staged) replayStandby(ctx context.Context, o StageOptions) error {
 		return err
 	}
 	return errors.Join(s.server(o).replayTo(ctx, o.Target, o.RestoreCommand), datadir.AllowTablespaces(as, data, true))
+}
+
+// replayTo replays WAL up to a target, and shuts the server down without ending its recovery.
+func (s *tempServer) replayTo(ctx context.Context, t Target, restoreCommand string) error {
+	report(s.progress, RecoveryProgress{Phase: PhaseRecover})
+	if err := errors.Join(s.deriveSettings(ctx), s.signalRecovery()); err != nil {
+		return err
+	}
+	s.recovery = t.settings(restoreCommand)
+	s.recovery["recovery_target_action"] = "shutdown"
+	err := s.start(ctx)
+	switch {
+	case err == nil:
+		// start succeeds only if the server accepts connections. At the target it would have exited instead.
+		s.process.Kill()
+		return fmt.Errorf("recover to %s: the server has ended its recovery; see %s", t, s.logFile())
+	case s.log == nil:
+		// The server was not started at all.
+		return err
+	case s.log.contains(targetShutdown) && s.process.Wait() == nil:
+		// This is the expected outcome: a clean shutdown at the target.
+		return datadir.RemoveIfExists(s.r.dir.User, filepath.Join(s.dir, recoverySignal))
+	}
+	return fmt.Errorf("recover to %s: %w", t, cmp.Or(s.log.targetError(t), err))
 }
 
 func (s Staged) receiveWAL(in *tar.Reader) error {

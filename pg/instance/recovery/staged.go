@@ -244,8 +244,7 @@ func (s Staged) Promote(ctx context.Context, o StageOptions) (datadir.Recovered,
 	if err := o.check(); err != nil {
 		return datadir.Recovered{}, Branch{}, err
 	}
-	// A replayed copy is usable only if it has not passed the target.
-	f, err := s.resume(ctx, o, func(f stageFile) bool { return f.Stage == stagePromoted || s.precedes(ctx, f, o.Target) })
+	f, err := s.resume(ctx, o, func(f stageFile) bool { return f.Stage == stagePromoted })
 	if err != nil || f.Branch.Timeline == o.MinTimeline {
 		return f.Reached, f.Branch, err
 	}
@@ -266,12 +265,7 @@ func (s Staged) promote(ctx context.Context, o StageOptions, f *stageFile) error
 		_, err = s.r.promoteAtEnd(ctx, server, 0)
 	default:
 		f.Stage, f.Branch.ID = stagePromoted, rand.Text()
-		inspected := f.Reached
 		f.Reached, err = s.r.recoverPrimary(ctx, server, o.RecoveryOptions, o.Copy)
-		if f.Reached.Time.IsZero() {
-			// After an inspection, replay resumes at a restartpoint, which may follow the last commit.
-			f.Reached.Time = inspected.Time
-		}
 	}
 	if err != nil {
 		return err

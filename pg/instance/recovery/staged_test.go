@@ -2,40 +2,23 @@ package recovery_test
 
 import (
 	"bytes"
-	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/ramhq/ram/pg/instance/recovery"
-	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
 // stagingFixture returns a running primary with the rows 1, 2 and 3, and the options for a copy with the rows 1 and 2.
-// Each of pending runs in a transaction that stays open.
-func stagingFixture(t *testing.T, pending ...string) (*pgtest.ArchivedPrimary, recovery.StageOptions) {
+func stagingFixture(t *testing.T) (*pgtest.ArchivedPrimary, recovery.StageOptions) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
 	w := pgtest.NewArchivedPrimary(t, "max_prepared_transactions = 7")
 	w.SQL(t, "CREATE TABLE public.t AS SELECT 1 AS n")
-	for _, sql := range pending {
-		conn, err := w.Session().Connect(t.Context())
-		if err == nil {
-			t.Cleanup(func() { session.Close(conn) })
-			_, err = conn.Exec(t.Context(), "BEGIN; "+sql)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	w.BackUp(t)
 	w.SQL(t, "INSERT INTO public.t VALUES (2)")
 	target := recovery.Target{Kind: recovery.TargetTime, Time: w.At(t), Timeline: 1}
@@ -103,54 +86,6 @@ func TestAStagedStandbyFollowsEachPromotion(t *testing.T) {
 	if err := os.Rename(w.DataDir(), w.DataDir()+".old"); err != nil { // as if killed between the two renames
 		t.Fatal(err)
 	}
-	checkActivated(t, w.Node, o, branch, false)
-}
-
-func TestAStagedCopyThatASessionHasPromotedIsNotUsed(t *testing.T) {
-	w, o := stagingFixture(t)
-	staged := w.Recovery.Staged()
-	err := staged.Inspect(t.Context(), o, func(ctx context.Context, e recovery.Endpoint) {
-		conn, err := pgx.Connect(ctx, fmt.Sprintf("host='%s' port=%d user=%s dbname=%s", e.SocketDir, e.Port, e.Role, e.Database))
-		for _, sql := range []string{"SELECT pg_promote()", "SET default_transaction_read_only = off", "DELETE FROM public.t"} {
-			if err == nil {
-				_, err = conn.Exec(ctx, sql)
-			}
-		}
-		if err != nil {
-			t.Error(err)
-		}
-	})
-	_, branch, promoteErr := staged.Promote(t.Context(), o)
-	if err := errors.Join(err, promoteErr); err != nil {
-		t.Fatal(err)
-	}
-	w.MustStop(t)
-	checkActivated(t, w.Node, o, branch, false)
-}
-
-// PostgreSQL accepts no connections during such a transaction, and so does not pause at the target.
-func TestAStagedCopyIsInspectedDuringManySubtransactions(t *testing.T) {
-	w, o := stagingFixture(t, strings.Repeat("SAVEPOINT s; INSERT INTO public.t VALUES (9);", 70))
-	staged, rows := w.Recovery.Staged(), ""
-	err := staged.Inspect(t.Context(), o, func(ctx context.Context, e recovery.Endpoint) {
-		conn, err := pgx.Connect(ctx, fmt.Sprintf("host='%s' port=%d user=%s dbname=%s", e.SocketDir, e.Port, e.Role, e.Database))
-		if err == nil {
-			err = conn.QueryRow(ctx, "SELECT string_agg(n::text, ' ' ORDER BY n) FROM public.t").Scan(&rows)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, err = conn.Exec(ctx, "DELETE FROM public.t")
-		pgtest.WantError(t, err, nil, "read-only")
-	})
-	if err != nil || rows != "1 2" {
-		t.Fatalf("got rows %q and %v, want 1 and 2", rows, err)
-	}
-	_, branch, err := staged.Promote(t.Context(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.MustStop(t)
 	checkActivated(t, w.Node, o, branch, false)
 }
 

@@ -1,7 +1,6 @@
 package health_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -83,33 +82,5 @@ func TestStatusWarnsWhileARestorePostponesRetention(t *testing.T) {
 		if strings.Contains(strings.Join(got.Warnings, "\n"), "retention of backup nightly is postponed") != rule.warns {
 			t.Errorf("%s: %q", rule.name, got.Warnings)
 		}
-	}
-}
-
-func TestStatusWarnsOfAHeldRestore(t *testing.T) {
-	const next = ": run ramctrl backup restore commit, or ramctrl operation cancel 1"
-	for phase, want := range map[string]string{
-		"hold":         "A RESTORE to restore point p IS HELD: writes are accepted, but are discarded when it is committed" + next,
-		"hold-offline": "A RESTORE to restore point p IS HELD: the cluster accepts no writes" + next,
-	} {
-		t.Run(phase, func(t *testing.T) {
-			w := reconciletest.ConvergedWorld(t, "a b c")
-			obs, source := w.Observed(), state.RestoreSource{Target: state.RecoveryTarget{RestorePoint: "p"}}
-			start, err := restore.Start(w.Record, obs, restore.Request{Source: source, Hold: true})
-			if err != nil {
-				t.Fatal(err)
-			}
-			rec := reconciletest.Apply(t, w.Record, state.Command{Operate: &start})
-			op := &rec.Operations[len(rec.Operations)-1]
-			op.ID = 1
-			op.Phase = restore.Kind.Phases[slices.IndexFunc(restore.Kind.Phases, func(p state.Phase) bool { return p.Name == phase })]
-			got := status.Of(rec, obs, planner.Plan{}, status.RaftStatus{HasQuorum: true})
-			if !slices.Equal(got.Warnings, []string{want}) {
-				t.Errorf("got %q, want %q", got.Warnings, want)
-			}
-			if phase == "hold" && len(got.Problems()) > 0 {
-				t.Errorf("a cluster that serves is unhealthy: %q", got.Problems())
-			}
-		})
 	}
 }

@@ -34,8 +34,8 @@ var operationRules = []rule{
 	},
 	{
 		code:      "restore_in_progress",
-		meaning:   "Notice: a restore is in progress or held.",
-		remedy:    "Complete or cancel the operation; `ramctrl operation list` shows it.",
+		meaning:   "Notice: a restore is in progress.",
+		remedy:    "Await or cancel the operation; `ramctrl operation list` shows it.",
 		onCluster: checkRestore,
 	},
 	{
@@ -80,20 +80,10 @@ func checkReservation(c *cluster) List {
 		fmt.Sprintf("if it is not going to reboot, run ramctrl nodes reserve %s --release", r.Node))
 }
 
-// checkRestore describes a restore that is held, has stopped writes, or prepares its copy while the cluster still
-// serves. A held restore has reached its target, and waits for an operator to commit it.
+// checkRestore describes a restore that has stopped writes, or prepares its copy while the cluster still serves.
 func checkRestore(c *cluster) List {
 	const discarded = "writes are accepted, but are discarded when it is committed"
-	offline, stopsWrites := restore.StopsWrites(c.rec)
-	if op, p, err := restore.Held(c.rec); err == nil {
-		writes := discarded
-		if stopsWrites {
-			writes = "the cluster accepts no writes"
-		}
-		return notice(fmt.Sprintf("A RESTORE to %s IS HELD: %s", p.Source.Target, writes),
-			fmt.Sprintf("run ramctrl backup restore commit, or ramctrl operation cancel %d", op.ID))
-	}
-	if stopsWrites {
+	if offline, stopsWrites := restore.StopsWrites(c.rec); stopsWrites {
 		return notice(fmt.Sprintf("THE CLUSTER IS BEING RESTORED to %s on node %s, and accepts no writes until that is done",
 			offline.Source.Target, offline.Node), "")
 	}

@@ -35,9 +35,6 @@ func next(in operation.Input) operation.Result {
 		p.planFence()
 	case p.In(stopWrites):
 		p.awaitFence()
-	case p.In(hold), p.In(holdOffline):
-		// An operator inspects the copy, and then commits the restore or changes its target.
-		p.blockIfUnreachable()
 	default:
 		p.planStaging()
 	}

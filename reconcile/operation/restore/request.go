@@ -17,8 +17,6 @@ type Request struct {
 	Source state.RestoreSource
 	// Node becomes the primary. An empty name stands for the present primary.
 	Node string
-	// Hold makes the restore wait for Commit once it has reached its target.
-	Hold bool
 	// StopWrites stops the primary before anything is staged.
 	StopWrites bool
 	By         string
@@ -29,8 +27,8 @@ type Request struct {
 // Start returns an error if its locks are not available, another restore can still be canceled, the cluster has no
 // data, a standby still has the old major version, or the node is unreachable or cannot become the primary.
 func Start(rec *state.Record, obs state.Observed, r Request) (state.StateChange, error) {
-	p := Params{Source: r.Source, Node: cmp.Or(r.Node, rec.Primary), Hold: r.Hold}.withGoal(state.StageFetch)
-	if err := cmp.Or(checkCluster(rec), checkNode(rec, p.Node), checkHold(p)); err != nil {
+	p := Params{Source: r.Source, Node: cmp.Or(r.Node, rec.Primary)}.withGoal(state.StageFetch)
+	if err := cmp.Or(checkCluster(rec), checkNode(rec, p.Node)); err != nil {
 		return state.StateChange{}, err
 	}
 	if !obs.Nodes[p.Node].Reachable {
@@ -85,61 +83,6 @@ func checkNode(rec *state.Record, node string) error {
 		return fmt.Errorf("node %s has no assignment yet: wait until it has joined", node)
 	}
 	return nil
-}
-
-func checkHold(p Params) error {
-	if p.Hold && p.Source.Target == (state.RecoveryTarget{}) {
-		return errors.New("a restore can be held only at a fixed target: add one of the --to flags")
-	}
-	return nil
-}
-
-// Held returns the restore that waits for Commit or Retarget, or an error if there is none. The results are set
-// together with an error if this version of ramd does not support the parameters.
-func Held(rec *state.Record) (state.Operation, Params, error) {
-	op := rec.ActiveOperation(Name)
-	switch {
-	case op == nil:
-		return state.Operation{}, Params{}, errors.New("no restore is held: start one with ramctrl backup restore --hold")
-	case !op.Phase.Settled:
-		return state.Operation{}, Params{}, op.Conflict()
-	}
-	return *op, operation.Params[Params](*op), checkParams(*op)
-}
-
-// Commit returns the change that lets the held restore continue to its end. undoBackup replaces
-// state.RestoreSource.UndoBackup. Commit returns an error if no restore is held, or its locks are not available.
-func Commit(rec *state.Record, undoBackup, by string) (state.StateChange, error) {
-	return leaveHold(rec, "committing the restore of ", by, func(p *Params) {
-		p.Hold, p.Source.UndoBackup = false, undoBackup
-	})
-}
-
-// Retarget returns the change that gives the held restore another target, at which it is held again. The errors are
-// those of Commit. The source must name the same backup.
-func Retarget(rec *state.Record, source state.RestoreSource, by string) (state.StateChange, error) {
-	return leaveHold(rec, "restoring ", by, func(p *Params) { p.Source = source })
-}
-
-// leaveHold returns the change that modifies the parameters of the held restore, and resumes its staging. verb begins
-// the message of the event. The change must not be used if there is an error.
-func leaveHold(rec *state.Record, verb, by string, modify func(*Params)) (state.StateChange, error) {
-	op, p, err := Held(rec)
-	if err != nil {
-		return state.StateChange{}, err
-	}
-	backup := p.Source.Backup
-	if modify(&p); p.Source.Backup != backup {
-		return state.StateChange{}, fmt.Errorf("%s has staged backup %s: cancel it to restore another", op.Title(), backup)
-	}
-	pl := planner{Input: operation.Input{Operation: op, Record: rec}}
-	u := pl.update(pl.stagePhase(), p.withGoal(state.StageFetch))
-	u.Summary, u.Message = "restore "+p.describe(), "the restore is being staged"
-	u.Event = &state.Event{
-		Kind: state.EventRestore, Severity: state.Warning, Node: p.Node, Message: verb + p.describe(),
-		Reason: "requested by " + by,
-	}
-	return state.StateChange{Operation: u}, cmp.Or(checkHold(p), rec.Admit(state.ToChange), rec.AdmitUpdate(*u))
 }
 
 func cancel(in operation.Input, by string) (state.StateChange, error) {

@@ -4,11 +4,11 @@
 // primary then stops, and one Raft entry makes the copies the cluster's data. Before that entry, a cancellation or a
 // failure only discards them. After it, the restore only moves forward. ARCHITECTURE.md has the state diagram.
 //
-// The goals of a staged copy are, in order: to fetch the backup; to let an operator inspect the target, if the restore
-// is held; to promote the copy of the future primary; and to have the other copies follow the WAL of that promotion,
-// its branch. The restore is offline once it has stopped writes, for which it assigns the primary to stop its server
-// and keep it stopped. After the commit, each node swaps its copy and its data directory. A directory with a generation
-// below Record.MinGeneration predates the restore, and is never used again.
+// The goals of a staged copy are, in order: to fetch the backup; to promote the copy of the future primary; and to have
+// the other copies follow the WAL of that promotion, its branch. The restore is offline once it has stopped writes, for
+// which it assigns the primary to stop its server and keep it stopped. After the commit, each node swaps its copy and
+// its data directory. A directory with a generation below Record.MinGeneration predates the restore, and is never used
+// again.
 package restore
 
 import (
@@ -31,9 +31,6 @@ var (
 	stage = state.Phase{
 		Name: "stage", Summary: "staging the restored data beside the present data", Locks: staging, Cancel: true,
 	}
-	hold = state.Phase{
-		Name: "hold", Summary: "waiting for ramctrl backup restore commit", Locks: staging, Cancel: true, Settled: true,
-	}
 	stopWrites = state.Phase{
 		Name: "stop-writes", Summary: "stopping the primary",
 		Locks: offline, Cancel: true, Disruption: state.DisruptsWrites,
@@ -41,10 +38,6 @@ var (
 	stageOffline = state.Phase{
 		Name: "stage-offline", Summary: "staging the restored data, with writes stopped",
 		Locks: offline, Cancel: true, Disruption: state.DisruptsWrites,
-	}
-	holdOffline = state.Phase{
-		Name: "hold-offline", Summary: "waiting for ramctrl backup restore commit, with writes stopped",
-		Locks: offline, Cancel: true, Disruption: state.DisruptsWrites, Settled: true,
 	}
 	activate = state.Phase{
 		Name: "activate", Summary: "replacing the data directories", Locks: offline, Disruption: state.DisruptsWrites,
@@ -61,7 +54,8 @@ var (
 // Kind defines the restore. It is never suspended, because it is the remedy for a failover that cannot complete.
 var Kind = operation.Kind{
 	Name: Name, Next: next, Cancel: cancel, NeverSuspended: true, CheckParams: checkParams,
-	Phases: []state.Phase{stage, hold, stopWrites, stageOffline, holdOffline, activate, startPrimary, rejoin},
+	Phases:        []state.Phase{stage, stopWrites, stageOffline, activate, startPrimary, rejoin},
+	RemovedPhases: []string{"hold", "hold-offline"},
 }
 
 // Params are the parameters of a restore.
@@ -69,7 +63,7 @@ type Params struct {
 	Source state.RestoreSource `json:"source"`
 	// Node is the node that becomes the primary.
 	Node string `json:"node"`
-	// Hold is set until an operator commits the restore.
+	// Hold is set only by ram 0.2 and earlier, until an operator has approved the restore. Such a restore fails.
 	Hold bool `json:"hold,omitempty"`
 
 	// Goal is the current stage. It applies to Node, except that StageFollow applies to the other nodes; see TaskOf.
@@ -93,12 +87,29 @@ func checkParams(op state.Operation) error {
 	if err := operation.CheckParams[Params](op); err != nil {
 		return err
 	}
-	switch goal := operation.Params[Params](op).Goal; goal {
-	case state.StageFetch, state.StageInspect, state.StagePromote, state.StageFollow:
+	p := operation.Params[Params](op)
+	if p.Hold {
+		// Its stage does not matter, because it is only ended.
+		return nil
+	}
+	switch p.Goal {
+	case state.StageFetch, state.StagePromote, state.StageFollow:
 		return nil
 	default:
-		return operation.Unsupported(op, fmt.Sprintf("its stage %q is unknown", goal))
+		return operation.Unsupported(op, fmt.Sprintf("its stage %q is unknown", p.Goal))
 	}
+}
+
+const holdRemoved = "--hold was removed after ram 0.2 in favor of ramctrl backup open"
+
+// CheckNotHeld returns an error if an earlier version holds a restore, or is staging one in order to hold it. ramd must
+// not start then, because it would discard data that an operator is inspecting.
+func CheckNotHeld(rec *state.Record) error {
+	if p, found := Uncommitted(rec); !found || !p.Hold {
+		return nil
+	}
+	return fmt.Errorf("%s is held, but %s: install the previous version on this host again, commit or cancel the "+
+		"restore, and then upgrade", rec.ActiveOperation(Name).Title(), holdRemoved)
 }
 
 // withGoal returns the parameters for the next stage.
@@ -133,7 +144,7 @@ func find(rec *state.Record, match func(state.Phase) bool) (Params, bool) {
 }
 
 // TaskOf returns the desired state of a node's staged copy. It reports false if the node has nothing to stage. The goal
-// in the parameters describes the restore as a whole. The future primary (Params.Node) alone is inspected and promoted.
+// in the parameters describes the restore as a whole. The future primary (Params.Node) alone is promoted.
 // The others meanwhile fetch the backup and replay to the target, and then follow its new timeline.
 func TaskOf(rec *state.Record, node string) (state.StagingTask, bool) {
 	p, found := Uncommitted(rec)
@@ -148,12 +159,12 @@ func TaskOf(rec *state.Record, node string) (state.StagingTask, bool) {
 	switch err := checkParams(*op); {
 	case err != nil:
 		task = state.StagingTask{ID: task.ID, Rejection: err.Error()}
+	case p.Hold:
+		task = state.StagingTask{ID: task.ID, Rejection: holdRemoved}
 	case node == p.Node && p.Goal == state.StageFollow:
 		task.Goal = state.StagePromote
 	case node != p.Node && p.Goal == state.StagePromote:
 		task.Goal = state.StageReplay
-	case node != p.Node && p.Goal == state.StageInspect:
-		task.Goal = state.StageFetch
 	}
 	return task, true
 }

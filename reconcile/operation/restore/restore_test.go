@@ -44,15 +44,13 @@ func inPhase(t *testing.T, phase string, r restore.Request) *sim.World {
 }
 
 func TestWhatEachPhasePermits(t *testing.T) {
-	type permits struct{ Failover, Cancel, Commit, Restore bool }
+	type permits struct{ Failover, Cancel, Restore bool }
 	for _, c := range []struct {
 		phase   string
 		request restore.Request
 		want    permits
 	}{
 		{"stage", restore.Request{}, permits{Failover: true, Cancel: true}},
-		{"hold", restore.Request{Hold: true}, permits{Failover: true, Cancel: true, Commit: true}},
-		{"hold-offline", restore.Request{Hold: true, StopWrites: true}, permits{Cancel: true, Commit: true}},
 		{"stop-writes", restore.Request{}, permits{Cancel: true}},
 		{"activate", restore.Request{}, permits{Restore: true}},
 		{"start-primary", restore.Request{}, permits{Failover: true, Restore: true}},
@@ -63,9 +61,8 @@ func TestWhatEachPhasePermits(t *testing.T) {
 		begin := failover.BeginRequested(rec, state.KindFailover, "", failover.Consent{})
 		_, failoverErr := state.Transition(rec, state.Command{BeginFailover: begin})
 		_, cancelErr := sim.Cancel(restore.Name)(rec, state.Observed{})
-		_, commitErr := restore.Commit(rec, "", "anna")
 		_, restoreErr := restore.Start(rec, obs, restore.Request{Node: "c"})
-		got := permits{failoverErr == nil, cancelErr == nil, commitErr == nil, restoreErr == nil}
+		got := permits{failoverErr == nil, cancelErr == nil, restoreErr == nil}
 		if diff := cmp.Diff(c.want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", c.phase, diff)
 		}
@@ -283,6 +280,47 @@ func TestARestoreOfANewerVersionIsReportedAndLeftUnchanged(t *testing.T) {
 			task, _ := restore.TaskOf(&rec, "a")
 			if inParams := op.Kind == restore.Name && op.Phase.Name == "stage"; inParams && !strings.Contains(task.Rejection, want) {
 				t.Errorf("the node carries out %+v", task)
+			}
+		})
+	}
+}
+
+func TestARestoreThatAnOlderVersionHoldsIsNeverCommitted(t *testing.T) {
+	for _, c := range []struct{ phase, like, goal string }{
+		{"stage", "stage", "fetch"},
+		{"stage", "stage", "inspect"},
+		{"hold", "stage", "inspect"},
+		{"hold-offline", "stage-offline", "inspect"},
+	} {
+		t.Run(c.phase+" "+c.goal, func(t *testing.T) {
+			stopsWrites := c.like == "stage-offline"
+			w := inPhase(t, c.like, restore.Request{Source: backupEnd, StopWrites: stopsWrites})
+			rec, obs := *w.Record, w.Observed()
+			if err := restore.CheckNotHeld(&rec); err != nil {
+				t.Errorf("an ordinary restore keeps ramd from starting: %v", err)
+			}
+			rec.Operations = slices.Clone(rec.Operations)
+			op := &rec.Operations[len(rec.Operations)-1]
+			op.Phase.Name = c.phase
+			op.Params = []byte(`{"node":"b","hold":true,"goal":"` + c.goal + `"}`)
+			if restore.CheckNotHeld(&rec) == nil {
+				t.Error("ramd starts")
+			}
+			if task, _ := restore.TaskOf(&rec, "b"); task.Rejection == "" {
+				t.Errorf("the node carries out %+v", task)
+			}
+
+			progress := planner.UpdateRun(&rec, obs, planner.Diff(rec.Spec, &rec, obs))
+			after := reconciletest.Apply(t, &rec, state.Command{Progress: &progress})
+			if stopsWrites {
+				after = reconciletest.Apply(t, after, commitCommand(t, after, obs))
+			}
+			ended, _ := after.Operation(op.ID)
+			if ended.Outcome != state.OutcomeFailed || !strings.Contains(ended.Message, "--hold was removed") {
+				t.Errorf("the restore is %+v, want a failure", ended)
+			}
+			if after.Term != rec.Term || after.Assignments["a"].Fenced() {
+				t.Errorf("the primary does not continue: term %d, %+v", after.Term, after.Assignments["a"])
 			}
 		})
 	}

@@ -23,6 +23,10 @@ func (p *planner) report(node string) state.StagingReport {
 
 // failure returns why an uncommitted restore cannot succeed, or an empty string.
 func (p *planner) failure() string {
+	if p.params.Hold {
+		// An older leader has begun it during an upgrade. It must not be committed without the operator.
+		return holdRemoved
+	}
 	if err := checkNode(p.Record, p.params.Node); err != nil {
 		return err.Error()
 	}
@@ -69,8 +73,6 @@ func (p *planner) planStaging() {
 		p.blockIfUnreachable()
 	case goal == state.StageFetch:
 		p.afterFetch()
-	case goal == state.StageInspect:
-		p.enterHold(own)
 	case p.promotionOutdated():
 		p.promote()
 	case goal == state.StagePromote, own.Branch != p.params.Branch:
@@ -103,26 +105,11 @@ func (p *planner) addStagingSteps() {
 // standby is worth waiting for.
 func (p *planner) afterFetch() {
 	switch {
-	case p.params.Hold:
-		p.Update(p.update(p.stagePhase(), p.params.withGoal(state.StageInspect)))
 	case p.isOffline() || !p.params.Source.IncludesLatestWrites():
 		p.promote()
 	case !p.awaitsStandbys():
 		p.planFence() // the end of the archive moves until the primary stops
 	}
-}
-
-func (p *planner) enterHold(own state.StagingReport) {
-	if p.awaitsStandbys() {
-		return
-	}
-	u := p.Enter(hold)
-	if p.isOffline() {
-		u = p.Enter(holdOffline)
-	}
-	u.Message = fmt.Sprintf("the data as of %s can be inspected on the host of node %s, as PostgreSQL's system user "+
-		"(%s); the restore has changed no data", p.params.Source.Target, p.params.Node, own.Psql)
-	p.Update(u)
 }
 
 // promote reserves a timeline, and has the copy of the future primary promoted to it.

@@ -16,7 +16,7 @@ type restoreFlags struct {
 	follow.Flags
 	targetFlags
 	backup, repository, node, acceptGap string
-	full, hold, stopWrites              bool
+	full, stopWrites                    bool
 }
 
 func (a app) restoreCommand() *cobra.Command {
@@ -33,9 +33,7 @@ All changes after the target are discarded, INCLUDING THE WRITES MADE WHILE THE
 RESTORE IS STAGED. Use --stop-writes to stop them first. A second restore to a
 later target can recover discarded changes for at least 7 days.
 
-With --hold, the restore waits at the target, and shows a psql command with which
-you can read the staged data. Continue with "ramctrl backup restore commit", or
-try another target with "ramctrl backup restore move".
+To check a target, first read its data with "ramctrl backup open".
 
 Set the recovery target with one of the --to flags. The default is the end of
 the archived WAL. A time without a zone is interpreted as local time. Unless
@@ -55,7 +53,7 @@ To create a new cluster from a backup, add bootstrap { restore { ... } } to its
 spec. To restore a single node, use "ramctrl nodes reinit NODE --from backup".`,
 		Example: `  ramctrl backup restore --to-time "2026-11-22 14:05:00"
   ramctrl backup restore --to-time 2026-11-22T13:05:00Z --node b
-  ramctrl backup restore --to-point before-migration --hold
+  ramctrl backup restore --to-point before-migration
   ramctrl backup restore --backup 20261122T030000Z-daily --to-backup-end`,
 		Args: cobra.NoArgs,
 	}
@@ -65,9 +63,7 @@ spec. To restore a single node, use "ramctrl nodes reinit NODE --from backup".`,
 	cmd.Flags().StringVar(&f.node, "node", "", "`NODE` to restore and promote (default: the current primary)")
 	cmd.Flags().BoolVar(&f.full, "full", false, "download all blocks, without reading the old data directory")
 	cmd.Flags().StringVar(&f.acceptGap, "accept-gap", "", "end at the missing WAL `FILE`, and lose all later commits")
-	cmd.Flags().BoolVar(&f.hold, "hold", false, "wait at the target, so that the data can be inspected before it is committed")
 	cmd.Flags().BoolVar(&f.stopWrites, "stop-writes", false, "stop the primary before the restore is staged")
-	cmd.AddCommand(a.commitRestoreCommand(), a.retargetRestoreCommand())
 	names.AddRepositoryFlag(a.App, cmd, &f.repository)
 	names.CompleteSpecFlag(a.App, cmd, "node", names.DataNodes)
 	names.CompleteFlag(a.App, cmd, "backup", names.BackupIDsOrLatest)
@@ -83,7 +79,7 @@ spec. To restore a single node, use "ramctrl nodes reinit NODE --from backup".`,
 		}
 		return a.restore(ctx, f, api.RestoreRequest{
 			Repository: f.repository, Backup: f.backup, Target: target, Node: f.node, FullCopy: f.full,
-			AcceptGap: f.acceptGap, Hold: f.hold, StopWrites: f.stopWrites, By: a.Sys.User,
+			AcceptGap: f.acceptGap, StopWrites: f.stopWrites, By: a.Sys.User,
 		})
 	})
 	return cmd
@@ -106,11 +102,7 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	if err != nil {
 		return err
 	}
-	effect, verdict := replacesData, ""
-	if r.Hold {
-		effect, verdict = "This stages a restore of the whole cluster", "staged"
-	}
-	if err := a.confirmRestore(ctx, client, plan, effect); err != nil {
+	if err := a.confirmRestore(ctx, client, plan); err != nil {
 		return err
 	}
 	// Restore the backup that was confirmed, even if a newer one has completed since.
@@ -121,22 +113,12 @@ func (a app) restore(ctx context.Context, f restoreFlags, r api.RestoreRequest) 
 	if err != nil {
 		return err
 	}
-	return restoreOperation(f.Flags, plan, verdict).Run(ctx, a.App, client)
-}
-
-// restoreOperation returns how to follow a restore. verdict is the word with which success is reported; empty means
-// "done".
-func restoreOperation(f follow.Flags, plan api.RestoreResponse, verdict string) follow.Operation {
 	summary := fmt.Sprintf("restore the cluster to %s", plan.Target)
-	return follow.Operation{Flags: f, ID: plan.Operation, Summary: summary, Plan: plan, Verdict: verdict}
+	return follow.Operation{Flags: f.Flags, ID: plan.Operation, Summary: summary, Plan: plan}.Run(ctx, a.App, client)
 }
-
-const replacesData = "This replaces the data of the whole cluster"
 
 // confirmRestore shows a plan and its effect, and prompts for the name of the cluster.
-func (a app) confirmRestore(
-	ctx context.Context, client *api.Client, plan api.RestoreResponse, effect string,
-) error {
+func (a app) confirmRestore(ctx context.Context, client *api.Client, plan api.RestoreResponse) error {
 	s, err := api.StatusRoute.Call(ctx, client)
 	if err != nil {
 		return err
@@ -144,5 +126,6 @@ func (a app) confirmRestore(
 	if err := a.Print(render.Restore(s.Cluster, plan, a.Style())); err != nil {
 		return err
 	}
-	return a.ConfirmWord(ctx, fmt.Sprintf("\n%s. Type its name, %s, to confirm: ", effect, s.Cluster), s.Cluster)
+	prompt := fmt.Sprintf("\nThis replaces the data of the whole cluster. Type its name, %s, to confirm: ", s.Cluster)
+	return a.ConfirmWord(ctx, prompt, s.Cluster)
 }

@@ -105,16 +105,3 @@ func TestRestoreRejectsUnreachableTargetBeforePrompt(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
-
-func TestHeldRestoreReturnsWhileANodeIsDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f, held := restoring(t), ctltest.Operation7("") // its step for node b never ends
-		held.Operation.Phase.Settled, held.Operation.Message = true, "the data can be inspected"
-		f.Always("GET /operations/7", held)
-		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "backup", "restore", "--to-point", "before-migration", "--hold",
-			"--auto-approve", "--timeout", "1m")
-		if got.Code != 0 || !strings.Contains(got.Stdout, "the data can be inspected") {
-			t.Errorf("%+v", got)
-		}
-	})
-}

@@ -25,7 +25,7 @@ Low disk space, certificates that expire within ten days, and server conditions
 such as approaching transaction ID wraparound are reported as warnings. They
 fail the check once the disk is full, the certificate has expired or the
 condition is critical. A repository without a backup yet is only a warning.
-So are the other warnings of "ramctrl status", such as a pause, a held restore,
+So are the other warnings of "ramctrl status", such as a pause, a staged restore,
 or a gap in the WAL of a further archive destination.`,
 		Example: `  ramctrl health
   until ramctrl health; do sleep 1; done`,

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -186,7 +185,7 @@ type operationWatcher struct {
 
 // read displays a response, and returns the zero Result to continue polling. Polling ends when the operation ends.
 // Unless it is a job, polling also ends when it is stuck, waits for a maintenance window, or is in a settled phase, in
-// which it waits for an operator or a deadline, as a held restore does.
+// which it waits for an operator or a deadline, as a major upgrade does.
 func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 	w.last = r
 	if r.Operation.Job != nil {
@@ -198,9 +197,7 @@ func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 	if !op.InProgress() {
 		return Result{Outcome: string(op.Outcome), Reason: op.Message}
 	}
-	// The run also has the steps of ordinary planning, which can wait indefinitely for a node that is down.
-	staging := func(s state.RunStep) bool { return s.Kind == state.StepRestore && s.Finished.IsZero() }
-	if op.Phase.Settled && !slices.ContainsFunc(progress.Run.Steps, staging) {
+	if op.Phase.Settled {
 		return Result{Outcome: string(state.OutcomeDone), Reason: op.Message + ", and is " + op.Phase.Summary}
 	}
 	if progress.Run.Window != nil && len(progress.Blocked) == 0 {

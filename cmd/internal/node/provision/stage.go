@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/pg"
@@ -70,8 +69,6 @@ func (s *Stager) stage(ctx context.Context, inst *instance.Instance, task state.
 		err = t.follow(ctx)
 	case task.Goal == state.StageReplay:
 		err = t.withTarget(ctx, t.replay)
-	case task.Goal == state.StageInspect:
-		err = t.withTarget(ctx, t.inspect)
 	// The remaining cases are for state.StagePromote.
 	case inst.Recovery.Staged().IsComplete(task.ID.Operation):
 		t.options.Fetch = nil // a promoted copy needs neither the backup nor the target
@@ -145,16 +142,6 @@ func (t *stagingAttempt) withTarget(ctx context.Context, run func(context.Contex
 	t.options.AtLeast = pitr.MinRecoveredLSN(target, t.entry, window)
 	t.options.Buffers = pitr.Buffers(&t.stager.pr.env, t.entry, window.To)
 	return explainGap(t.withWAL(ctx, pitr.NeededSegments(ctx, t.repository, t.entry, window, target), run), window)
-}
-
-// inspect serves the copy until the task changes.
-func (t *stagingAttempt) inspect(ctx context.Context) error {
-	return t.inst.Recovery.Staged().Inspect(ctx, t.options, func(ctx context.Context, e recovery.Endpoint) {
-		t.result.Psql = fmt.Sprintf("psql -h '%s' -p %d -U %s %s",
-			strings.ReplaceAll(e.SocketDir, "'", `'\''`), e.Port, e.Role, e.Database)
-		t.stager.publish(t.result)
-		t.stager.awaitTask(ctx, func(id state.StagingID) bool { return id != t.task.ID })
-	})
 }
 
 // promote recovers the copy to its target and promotes it. If the repository already has the task's timeline, it only

@@ -123,7 +123,7 @@ func (s *Stager) carryOut(ctx context.Context, task state.StagingTask) {
 	defer watcher.Wait()
 	defer cancel()
 	watcher.Go(func() { // an interrupted recovery would have to start over, so a later version waits for this one
-		s.awaitTask(ctx, func(id state.StagingID) bool { return id.Operation != task.ID.Operation })
+		s.awaitEnd(ctx, task.ID.Operation)
 		cancel()
 	})
 	for attempt := 1; ; attempt++ {
@@ -150,11 +150,11 @@ func (s *Stager) fail(task state.StagingTask, err error) {
 	s.publish(state.StagingReport{ID: task.ID, State: state.StagingFailed, Error: err.Error()})
 }
 
-// awaitTask waits until the ID of the node's task matches, or ctx is done. The zero ID stands for no task.
-func (s *Stager) awaitTask(ctx context.Context, match func(state.StagingID) bool) {
+// awaitEnd waits until the node has no task of an operation, or ctx is done.
+func (s *Stager) awaitEnd(ctx context.Context, operation uint64) {
 	for ctx.Err() == nil {
 		changed := s.cfg.RecordChanged()
-		if task, _ := s.task(); match(task.ID) {
+		if task, _ := s.task(); task.ID.Operation != operation {
 			return
 		}
 		select {

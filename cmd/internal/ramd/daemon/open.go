@@ -31,6 +31,7 @@ import (
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/leader"
 	"github.com/ramhq/ram/reconcile/monitor/status"
+	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/state"
@@ -70,6 +71,9 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		return nil, err
 	}
 	if err := state.CheckRemovedFeatures(m.store.Record()); err != nil {
+		return nil, errors.Join(err, m.raft.Close())
+	}
+	if err := restore.CheckNotHeld(m.store.Record()); err != nil {
 		return nil, errors.Join(err, m.raft.Close())
 	}
 	m.joiner = &joiner{

@@ -251,14 +251,6 @@ func (m *methods) Restore(_ context.Context, _ api.RestoreRequest) (api.RestoreR
 	return record[api.RestoreResponse](m, "Restore")
 }
 
-func (m *methods) RetargetRestore(_ context.Context, _ api.RetargetRestoreRequest) (api.RestoreResponse, error) {
-	return record[api.RestoreResponse](m, "RetargetRestore")
-}
-
-func (m *methods) CommitRestore(_ context.Context, _ api.CommitRestoreRequest) (api.RestoreResponse, error) {
-	return record[api.RestoreResponse](m, "CommitRestore")
-}
-
 func (m *methods) ClaimRepository(_ context.Context, _ api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
 	return record[api.ClaimRepositoryResponse](m, "ClaimRepository")
 }

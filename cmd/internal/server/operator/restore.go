@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -24,10 +23,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// RestoreService starts, moves and commits a point-in-time restore of the cluster.
-//
-// A restore first stages a copy of the backup beside each node's data directory. It may then be held at its target,
-// where an operator can inspect the data, change the target, or commit it. The commit replaces the data directories.
+// RestoreService starts a point-in-time restore of the cluster.
 type RestoreService struct {
 	store        statestore.Store
 	leader       Observer
@@ -95,7 +91,7 @@ func (s *RestoreService) start(ctx context.Context, r api.RestoreRequest) (api.R
 	}
 	rec = s.store.Record() // reading the WAL may have taken a while
 	request := restore.Request{
-		Source: source, Node: cmp.Or(r.Node, rec.Primary), Hold: r.Hold, StopWrites: r.StopWrites, By: r.By,
+		Source: source, Node: cmp.Or(r.Node, rec.Primary), StopWrites: r.StopWrites, By: r.By,
 	}
 	change, err := restore.Start(rec, s.leader.Observed(), request)
 	if err != nil {
@@ -104,86 +100,11 @@ func (s *RestoreService) start(ctx context.Context, r api.RestoreRequest) (api.R
 	return s.submit(ctx, change, request, resp, r.DryRun)
 }
 
-// RetargetRestore implements api.RestoreService.
-func (s *RestoreService) RetargetRestore(
-	ctx context.Context, r api.RetargetRestoreRequest,
-) (api.RestoreResponse, error) {
-	rec, by := s.store.Record(), requestedBy(ctx, r.By)
-	_, held, err := restore.Held(rec)
-	if err != nil {
-		return api.RestoreResponse{}, conflict(err)
-	}
-	source, resp, err := s.prepareSource(ctx, rec, api.RestoreRequest{
-		Repository: held.Source.Repository, Backup: held.Source.Backup, FullCopy: held.Source.FullCopy, Target: r.Target,
-	})
-	if err != nil {
-		return resp, err
-	}
-	resp.RecoveryTime = 0 // the backup is already staged
-	change, err := restore.Retarget(s.store.Record(), source, by)
-	if err != nil {
-		return resp, conflict(err)
-	}
-	_, stopped := restore.StopsWrites(rec)
-	request := restore.Request{Source: source, Node: held.Node, Hold: true, StopWrites: stopped, By: by}
-	return s.submit(ctx, change, request, resp, false)
-}
-
-// CommitRestore implements api.RestoreService.
-func (s *RestoreService) CommitRestore(ctx context.Context, r api.CommitRestoreRequest) (api.RestoreResponse, error) {
-	rec, by := s.store.Record(), requestedBy(ctx, r.By)
-	op, held, err := restore.Held(rec)
-	if err != nil {
-		return api.RestoreResponse{}, conflict(err)
-	}
-	source := held.Source
-	// r.Target is the target that the operator has inspected. Another operator may have moved the restore since.
-	if r.Target != (state.RecoveryTarget{}) && r.Target.String() != source.Target.String() {
-		return api.RestoreResponse{}, api.Errorf(http.StatusConflict,
-			"the target of %s is now %s, so nothing was changed: inspect it again", op.Title(), source.Target)
-	}
-	resp, err := s.describeHeld(ctx, source)
-	if err != nil {
-		return resp, err
-	}
-	// The undo backup is chosen again, because backups may have been taken or deleted during the hold.
-	source.UndoBackup, resp.Warnings = s.undoOrWarn(ctx, rec)
-	change, err := restore.Commit(rec, source.UndoBackup, by)
-	if err != nil {
-		return resp, conflict(err)
-	}
-	_, stopped := restore.StopsWrites(rec)
-	resp.Node, resp.Steps = held.Node, commitSteps(restore.Request{Source: source, Node: held.Node, StopWrites: stopped})
-	if !r.DryRun {
-		resp.Operation = op.ID
-		_, err = s.operations.operate(ctx, by, change)
-	}
-	return resp, err
-}
-
-func (s *RestoreService) describeHeld(ctx context.Context, source state.RestoreSource) (api.RestoreResponse, error) {
-	repository, err := s.catalog.openRepository(ctx, source.Repository)
-	if err != nil {
-		return api.RestoreResponse{}, err
-	}
-	defer repository.Close()
-	entry, err := s.catalog.findBackup(ctx, repository, source.Backup)
-	if err != nil {
-		return api.RestoreResponse{}, err
-	}
-	window, _ := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, source.Timeline) // only for display
-	return api.RestoreResponse{
-		Backup: s.catalog.backupInfo(repository.name, entry, wal.ClusterHistory{}), Target: source.Target,
-		Range:    recoveryRange(entry, window),
-		DataLoss: fmt.Sprintf("everything that was written after %s, including the writes during the hold", source.Target),
-	}, nil
-}
-
-// submit completes the description of a change that starts or moves a restore and, except in a dry run, commits it.
+// submit completes the description of a change that starts a restore and, except in a dry run, commits it.
 func (s *RestoreService) submit(
 	ctx context.Context, change state.StateChange, r restore.Request, resp api.RestoreResponse, dryRun bool,
 ) (api.RestoreResponse, error) {
-	resp.Node, resp.Steps = r.Node, append(stagingSteps(r), commitSteps(r)...)
+	resp.Node, resp.Steps = r.Node, restoreSteps(r)
 	if !r.StopWrites && !r.Source.IncludesLatestWrites() {
 		resp.DataLoss += ", including the writes that the cluster accepts while the restore is staged; " +
 			"--stop-writes stops them first"
@@ -202,8 +123,7 @@ func (s *RestoreService) submit(
 	if err != nil {
 		return resp, err
 	}
-	// A change that starts an operation has no ID yet.
-	resp.Operation = cmp.Or(change.Operation.ID, rec.LastOperation)
+	resp.Operation = rec.LastOperation
 	return resp, nil
 }
 
@@ -500,33 +420,22 @@ func unreachable(t state.RecoveryTarget, window *api.RecoveryRange, now time.Tim
 	return ""
 }
 
-const stopStep = "stop PostgreSQL on the primary: writes are unavailable from this point"
-
-// stagingSteps describes the steps of a cluster restore that precede commitSteps, in order.
-func stagingSteps(r restore.Request) []string {
+// restoreSteps describes the steps of a cluster restore, in order.
+func restoreSteps(r restore.Request) (steps []string) {
+	const (
+		stop   = "stop PostgreSQL on the primary: writes are unavailable from this point"
+		online = ", while the cluster keeps serving"
+	)
 	fetch := fmt.Sprintf("stage backup %s beside the data directory of each node", r.Source.Backup)
-	steps := []string{fetch + ", while the cluster keeps serving"}
-	if r.StopWrites {
-		steps = []string{stopStep, fetch}
-	}
-	if r.Hold {
-		steps = append(steps, fmt.Sprintf("open the data as of %s for reading on node %s, and wait for "+
-			"ramctrl backup restore commit", r.Source.Target, r.Node))
-	}
-	return steps
-}
-
-// commitSteps describes the steps with which a staged backup becomes the cluster's data, in order.
-func commitSteps(r restore.Request) []string {
-	steps := []string{fmt.Sprintf("recover the staged data to %s, on a new timeline", r.Source.Target)}
+	replay := fmt.Sprintf("recover the staged data to %s, on a new timeline", r.Source.Target)
 	switch {
 	case r.StopWrites:
-		// The primary was stopped before the staging.
+		steps = []string{stop, fetch, replay}
 	case r.Source.IncludesLatestWrites():
 		// The primary must stop first, so that recovery includes its last WAL.
-		steps = []string{stopStep, steps[0]}
+		steps = []string{fetch + online, stop, replay}
 	default:
-		steps = append(steps, stopStep)
+		steps = []string{fetch + online, replay, stop}
 	}
 	steps = append(steps,
 		"swap the data directories, and keep that of the primary: the restore can be canceled until this point",
