@@ -19,14 +19,14 @@ type Target struct {
 
 // TransactionEnd is a commit or abort record. The zero value means none.
 type TransactionEnd struct {
-	LSN  pg.LSN // start of the record
-	Time time.Time
+	LSN, End pg.LSN // start and end of the record
+	Time     time.Time
 }
 
 // Chain is the result of VerifyChain. At most one of Reached, Damage and Unread is set. If none is set, the whole
 // recovery window is intact, but contains no record at which recovery to the target would stop.
 type Chain struct {
-	// Reached is set if the WAL before To contains the record at which PostgreSQL would stop.
+	// Reached is set if the WAL before To is all that a recovery to the target needs.
 	Reached bool
 	// Damage, if not nil, is the reason why the segment after To cannot be restored.
 	Damage error

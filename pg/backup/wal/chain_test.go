@@ -182,7 +182,7 @@ func TestScanFindsTheLastCommitOfPostgreSQL(t *testing.T) {
 			}
 			for target, want := range map[Target]bool{
 				{Time: committed.Add(-time.Microsecond)}: true, {Time: committed}: false,
-				{LSN: found.lastTransaction.LSN}: true, {LSN: found.lastRecord + 1}: false, {}: false,
+				{LSN: found.lastTransaction.End}: true, {LSN: found.end + 1}: false, {}: false,
 			} {
 				if got := found.reaches(target); got != want {
 					t.Errorf("reaches %+v: %t", target, got)

@@ -56,7 +56,7 @@ const (
 
 // segmentSummary describes the records that begin and end in one segment.
 type segmentSummary struct {
-	lastRecord      pg.LSN // start of the last record
+	end             pg.LSN // of the last record
 	lastTransaction TransactionEnd
 	// latest is the latest transaction timestamp. Timestamps are not strictly in record order.
 	latest            time.Time
@@ -64,21 +64,21 @@ type segmentSummary struct {
 }
 
 func (s *segmentSummary) add(rec record) {
-	s.lastRecord = rec.start
+	s.end = rec.end
 	s.createsTablespace = s.createsTablespace || rec.effect == createsTablespace
 	if rec.effect == endsTransaction {
-		s.lastTransaction = TransactionEnd{LSN: rec.start, Time: rec.time}
+		s.lastTransaction = TransactionEnd{LSN: rec.start, End: rec.end, Time: rec.time}
 		if rec.time.After(s.latest) {
 			s.latest = rec.time
 		}
 	}
 }
 
-// reaches reports whether an inclusive recovery to t stops in or before this segment. With an LSN target, recovery
-// stops after the first record that begins at or after that LSN. With a time target, it stops before the first commit
-// or abort after that time. See recoveryStopsAfter and recoveryStopsBefore in PostgreSQL's xlogrecovery.c.
+// reaches reports whether a recovery to t needs no later segment. With an LSN target, it replays the records that begin
+// before that LSN. With a time target, it stops before the first commit or abort after that time. See
+// recoveryStopsBefore in PostgreSQL's xlogrecovery.c.
 func (s *segmentSummary) reaches(t Target) bool {
-	reachesLSN := t.LSN != 0 && s.lastRecord >= t.LSN
+	reachesLSN := t.LSN != 0 && s.end >= t.LSN
 	reachesTime := !t.Time.IsZero() && s.latest.After(t.Time)
 	return reachesLSN || reachesTime
 }
@@ -159,7 +159,7 @@ func (s *recordScanner) scanPage(page []byte, at pg.LSN) {
 		offset = headerSize
 	}
 	if flags&continuesRecord != 0 {
-		offset += s.consume(page[offset:], order.Uint32(page[16:]))
+		offset += s.consume(page[offset:], at+pg.LSN(offset), order.Uint32(page[16:]))
 	} else {
 		s.start = 0 // discard a record left incomplete by a crash
 	}
@@ -170,28 +170,31 @@ func (s *recordScanner) scanPage(page []byte, at pg.LSN) {
 			return
 		}
 		s.start, s.prefix = at+pg.LSN(offset), s.prefix[:0]
-		offset += s.consume(page[offset:], length)
+		offset += s.consume(page[offset:], at+pg.LSN(offset), length)
 	}
 }
 
-// consume reads up to remaining bytes of the current record from the rest of a page. It returns the number of bytes
-// consumed, including alignment padding.
-func (s *recordScanner) consume(rest []byte, remaining uint32) int {
+// consume reads up to remaining bytes of the current record from the rest of a page, which begins at a position. It
+// returns the number of bytes consumed, including alignment padding.
+func (s *recordScanner) consume(rest []byte, at pg.LSN, remaining uint32) int {
 	n := int(min(int64(remaining), int64(len(rest))))
+	padded := (n + recordAlignment - 1) &^ (recordAlignment - 1)
 	s.prefix = append(s.prefix, rest[:min(n, recordPrefixSize-len(s.prefix))]...)
 	// start is zero for the rest of a record whose beginning was not scanned.
 	if s.start != 0 && uint32(n) == remaining {
-		s.visit(parseRecord(s.start, s.prefix))
+		rec := parseRecord(s.start, s.prefix)
+		rec.end = at + pg.LSN(padded)
+		s.visit(rec)
 		s.start = 0
 	}
-	return (n + recordAlignment - 1) &^ (recordAlignment - 1)
+	return padded
 }
 
 // record describes a WAL record.
 type record struct {
-	start  pg.LSN
-	effect effect
-	time   time.Time // set for endsTransaction and prepares
+	start, end pg.LSN
+	effect     effect
+	time       time.Time // set for endsTransaction and prepares
 }
 
 // effect classifies a record by what remains of it if recovery ends before the next commit.

@@ -12,17 +12,17 @@ import (
 // FindStop returns the start of the record before which a recovery to target must stop, or zero if PostgreSQL can be
 // left to stop by itself.
 //
-// PostgreSQL replays everything up to the first commit after a target time, and the first record at or after a target
-// LSN. That includes the first records of a statement whose commit is not replayed, and some of those are not rolled
-// back: DROP DATABASE marks the database as invalid and deletes its files before it commits. The result is the first
-// such record that follows all transactions which the target includes, so no commit is lost.
+// PostgreSQL replays everything up to the first commit after a target time. That includes the first records of a
+// statement whose commit is not replayed, and some of those are not rolled back: DROP DATABASE marks the database as
+// invalid and deletes its files before it commits. The result is the first such record that follows all transactions
+// which the target includes, so no commit is lost. An LSN needs no correction, because nothing after it is replayed.
 //
 // FindStop reads only the segments near the target. It returns zero if they are unusable or do not contain the target,
 // which the recovery then reports. An error means that the repository could not be read.
 //
-// See recoveryStopsBefore and recoveryStopsAfter in PostgreSQL's xlogrecovery.c.
+// See recoveryStopsBefore in PostgreSQL's xlogrecovery.c.
 func FindStop(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target) (pg.LSN, error) {
-	if target == (Target{}) || window.first == window.end {
+	if target.Time.IsZero() || window.first == window.end {
 		return 0, nil
 	}
 	var err error
@@ -35,8 +35,6 @@ func FindStop(ctx context.Context, r *backup.Repository, e backup.Entry, window 
 	var candidate, stop pg.LSN
 	err = readRecords(ctx, r, e, window, func(rec record) bool {
 		switch {
-		case rec.start < target.LSN:
-			// The target includes the record, whatever its effect.
 		case rec.effect.isPermanent(), rec.effect == prepares && !target.includes(rec):
 			if candidate == 0 {
 				candidate = rec.start
@@ -74,7 +72,7 @@ func CreatesTablespace(
 	return replayed, err
 }
 
-// stopsAt reports whether an inclusive recovery to t stops at a record, unless it has stopped earlier.
+// stopsAt reports whether a recovery to t stops before a record, unless it has stopped earlier.
 func (t Target) stopsAt(rec record) bool {
 	if t.LSN != 0 {
 		return rec.start >= t.LSN
@@ -82,15 +80,12 @@ func (t Target) stopsAt(rec record) bool {
 	return !t.Time.IsZero() && rec.effect == endsTransaction && rec.time.After(t.Time)
 }
 
-// includes reports whether a record that ends or prepares a transaction is at or before t.
+// includes reports whether a record that ends or prepares a transaction is at or before the time of t.
 func (t Target) includes(rec record) bool {
-	if t.LSN != 0 {
-		return rec.start <= t.LSN
-	}
 	return !rec.time.After(t.Time)
 }
 
-// segmentBefore returns the number of a segment in the window from which FindStop can start. For a time, that is a
+// segmentBefore returns the number of a segment in the window from which FindStop can start. That is a
 // segment with an earlier transaction, or the first one. The times at which the segments were stored are only a hint,
 // because they come from another clock.
 func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, window RecoveryWindow, target Target) (uint64, error) {
@@ -99,7 +94,7 @@ func segmentBefore(ctx context.Context, r *backup.Repository, e backup.Entry, wi
 		i++
 	}
 	// Go back until the first commit or abort of a segment is at or before the target time.
-	for ; i > window.first && target.LSN == 0; i-- {
+	for ; i > window.first; i-- {
 		found, one := false, window
 		one.first, one.end = i, i+1
 		err := readRecords(ctx, r, e, one, func(rec record) bool {

@@ -121,11 +121,6 @@ func TestRecoveryStopsBeforeChangesThatDoNotRollBack(t *testing.T) {
 			}
 		}
 	}
-	drop := cases[1].target
-	stop, _ := FindStop(t.Context(), r, e, window, Target{Time: drop.time})
-	if got, err := FindStop(t.Context(), r, e, window, Target{LSN: stop}); err != nil || got != stop {
-		t.Errorf("with the first record of DROP DATABASE as the target: FindStop() = %s, %v; want %s", got, err, stop)
-	}
 
 	create := cases[len(cases)-1]
 	chain, err := VerifyChain(t.Context(), r, e, window, Target{}, 0)

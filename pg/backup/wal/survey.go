@@ -241,7 +241,7 @@ func (p Period) lastTransaction(ctx context.Context, r *backup.Repository) (Tran
 	for end := p.end; end > p.first; end-- {
 		if time.Since(started) > commitSearchLimit {
 			unread := p.listing.segment(end - 1)
-			return TransactionEnd{unread.end, unread.at}, nil
+			return TransactionEnd{LSN: unread.end, Time: unread.at}, nil
 		}
 		var summary segmentSummary
 		scanner := recordScanner{visit: summary.add}
@@ -253,5 +253,5 @@ func (p Period) lastTransaction(ctx context.Context, r *backup.Repository) (Tran
 			return summary.lastTransaction, nil
 		}
 	}
-	return TransactionEnd{p.From, p.Backup.Finished}, nil
+	return TransactionEnd{LSN: p.From, Time: p.Backup.Finished}, nil
 }

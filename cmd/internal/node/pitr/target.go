@@ -112,7 +112,8 @@ func targetOf(t state.RecoveryTarget) recovery.Target {
 	case !t.Time.IsZero():
 		return recovery.Target{Kind: recovery.TargetTime, Time: t.Time, Inclusive: true}
 	case t.LSN != 0:
-		return recovery.Target{Kind: recovery.TargetLSN, LSN: t.LSN, Inclusive: true}
+		// An inclusive target would replay one record that was written after the position, which may be a commit.
+		return recovery.Target{Kind: recovery.TargetLSN, LSN: t.LSN}
 	case t.RestorePoint != "":
 		return recovery.Target{Kind: recovery.TargetName, Name: t.RestorePoint}
 	case t.Immediate:

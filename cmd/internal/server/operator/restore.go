@@ -385,7 +385,7 @@ func chainProblem(t state.RecoveryTarget, chain wal.Chain, untilNow, abandoned b
 			last.Time.Format(time.RFC3339Nano))
 	} else if last.LSN != 0 {
 		instead = fmt.Sprintf("the last transaction before that ends at LSN %s, at %s: choose that LSN, or an earlier time",
-			last.LSN, last.Time.Format(time.RFC3339Nano))
+			last.End, last.Time.Format(time.RFC3339Nano))
 	}
 	missesTime := !t.Time.IsZero() && !chain.Reached
 	moreMayFollow := chain.Unread != 0 || untilNow

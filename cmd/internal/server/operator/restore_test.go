@@ -48,7 +48,7 @@ func TestRestoreIsRejectedUnlessTheWALLeadsToItsTarget(t *testing.T) {
 	noon := time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
 	byTime := state.RecoveryTarget{Time: noon}
 	damaged := wal.Chain{Damage: errors.New("truncated"), To: 0x300}
-	intact := wal.Chain{To: 0x300, LastTransaction: wal.TransactionEnd{LSN: 0x280, Time: noon.Add(-time.Minute)}}
+	intact := wal.Chain{To: 0x300, LastTransaction: wal.TransactionEnd{LSN: 0x258, End: 0x280, Time: noon.Add(-time.Minute)}}
 	for _, c := range []struct {
 		rule     string
 		target   state.RecoveryTarget
