@@ -140,7 +140,7 @@ Exit codes: 0 success, 1 error, 2 usage error, 3 ramd is not running on this hos
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return errUsage{err} })
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return setFromEnvironment(cmd) }
 	root.AddCommand(startCommand(), stopCommand(), restartCommand(), statusCommand(), healthCommand(), infoCommand(),
-		configCommand(), logLevelCommand(), recoverCommand(), openCommand(), versionCommand())
+		configCommand(), logLevelCommand(), recoverCommand(), openCommand(), dropsCommand(), versionCommand())
 	return root
 }
 

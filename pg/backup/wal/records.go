@@ -26,6 +26,7 @@ const (
 	resourceManagerXact       = 1
 	resourceManagerDatabase   = 4
 	resourceManagerTablespace = 5
+	resourceManagerStandby    = 8
 	resourceManagerHeap       = 10
 	resourceManagerSequence   = 15
 	resourceManagerOrigin     = 19
@@ -141,6 +142,8 @@ func (s *recordScanner) scan(in io.Reader, file string, id pg.SystemID) error {
 type recordScanner struct {
 	// visit is called for each record whose first and last byte were scanned.
 	visit func(record)
+	// whole makes prefix hold the entire record when visit is called.
+	whole bool
 	// start is the position of a record that continues on the next page, or zero. prefix holds its first bytes.
 	start  pg.LSN
 	prefix []byte
@@ -179,7 +182,11 @@ func (s *recordScanner) scanPage(page []byte, at pg.LSN) {
 func (s *recordScanner) consume(rest []byte, at pg.LSN, remaining uint32) int {
 	n := int(min(int64(remaining), int64(len(rest))))
 	padded := (n + recordAlignment - 1) &^ (recordAlignment - 1)
-	s.prefix = append(s.prefix, rest[:min(n, recordPrefixSize-len(s.prefix))]...)
+	kept := n
+	if !s.whole {
+		kept = min(n, recordPrefixSize-len(s.prefix))
+	}
+	s.prefix = append(s.prefix, rest[:kept]...)
 	// start is zero for the rest of a record whose beginning was not scanned.
 	if s.start != 0 && uint32(n) == remaining {
 		rec := parseRecord(s.start, s.prefix)

@@ -36,7 +36,7 @@ deleted by ID. If the spec has several repositories, select one with
 	}
 	cmd.AddCommand(
 		a.createCommand(), a.listCommand(), a.showCommand(), a.verifyCommand(), a.restoreCommand(), a.pointCommand(),
-		a.openCommand(), a.extractCommand(), a.downloadCommand(), a.retentionCommand(), a.keepCommand(),
+		a.dropsCommand(), a.openCommand(), a.extractCommand(), a.downloadCommand(), a.retentionCommand(), a.keepCommand(),
 		a.deleteCommand(), a.keygenCommand(), a.claimCommand(),
 	)
 	return cmd

@@ -229,7 +229,7 @@ func TestCompletionOfBackupsJobsAndSpecNames(t *testing.T) {
 		"backup create --from ":          {"standby", "primary", "a", "b"},
 		"backup create --schedule ":      {"daily"},
 		"backup verify latest ":          nil,
-		"backup ":                        {"claim", "create", "delete", "download", "extract", "keep", "keygen", "list", "point", "restore", "retention", "show", "verify"},
+		"backup ":                        {"claim", "create", "delete", "download", "drops", "extract", "keep", "keygen", "list", "open", "point", "restore", "retention", "show", "verify"},
 	} {
 		words := append([]string{"__complete"}, strings.Split(args, " ")...)
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), words...)

@@ -19,6 +19,12 @@ func (a app) openCommand() *cobra.Command {
 	return cmd
 }
 
+func (a app) dropsCommand() *cobra.Command {
+	cmd := new(recoveryflags.Drops).Command("ramctrl backup drops")
+	cmd.RunE = a.Do(a.execRamd)
+	return cmd
+}
+
 // execRamd replaces this process with ramd's command of the same name. Only ramd links the drivers of object stores.
 func (a app) execRamd(_ context.Context, cmd *cobra.Command, args []string) error {
 	if cmd.Flags().Changed("addr") {
@@ -33,6 +39,9 @@ func (a app) execRamd(_ context.Context, cmd *cobra.Command, args []string) erro
 		return err
 	}
 	argv := []string{ramd, cmd.Name()}
+	if a.JSON() {
+		argv = append(argv, "--output=json")
+	}
 	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
 		if !flag.Changed {
 			return
