@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"filippo.io/age"
 
@@ -39,22 +38,6 @@ func nextSpan(frames []Frame) (span Frame, n int) {
 		n++
 	}
 	return Frame{Offset: frames[0].Offset, Size: frames[n-1].end() - frames[0].Offset}, n
-}
-
-// DownloadSize returns the number of bytes that ReadFrames downloads. It is approximate for an encrypted object.
-func (s Stored) DownloadSize(frames []Frame) (size int64) {
-	encrypted := strings.HasSuffix(s.Object, ageExt)
-	if encrypted && len(frames) > 0 {
-		size = ageHeaderRead + s.Size%(ageChunk+ageTag) // the last chunk authenticates the length
-	}
-	for len(frames) > 0 {
-		span, n := nextSpan(frames)
-		if frames = frames[n:]; encrypted {
-			span.Size = ((span.end()-1)/ageChunk - span.Offset/ageChunk + 1) * (ageChunk + ageTag)
-		}
-		size += span.Size
-	}
-	return min(size, s.Size)
 }
 
 // ReadFrames downloads, authenticates and verifies some frames of an object. For every frame, it calls each with the

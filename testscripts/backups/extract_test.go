@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -61,6 +62,19 @@ func TestExtraction(t *testing.T) {
 			t.Errorf("job %+v", job)
 		}
 		c.CheckValue("SELECT count(*)::text FROM back.accounts", "9000")
+	})
+	c.Part("the kill of the child process fails the job, and leaves nothing", func(t *testing.T) {
+		c.AwaitConverged()
+		job, release := blockedExtraction(c, "CREATE SCHEMA lost", "--schema", "public", "--as", "lost")
+		if err := syscall.Kill(c.FindProcess(job.Node, "open-backup").PID, syscall.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
+		release()
+		if job := awaitJob(c); job.Outcome != state.OutcomeFailed {
+			t.Errorf("job %+v", job)
+		}
+		c.CheckValue("SELECT count(*)::text FROM pg_namespace WHERE nspname = 'lost'", "0")
+		checkNoSiblingDirs(t, c)
 	})
 	c.Part("a killed and canceled job leaves no files or databases", func(t *testing.T) {
 		c.AwaitConverged()

@@ -46,11 +46,11 @@ type ExtractResponse struct {
 	// Job has the ID of the operation, or none in a dry run.
 	Job    state.Job  `json:"job"`
 	Backup BackupInfo `json:"backup"`
-	// Download estimates the bytes that are read from the backup, and DownloadWAL those from the WAL archive.
+	// Download is the stored size of the backup. DownloadWAL estimates the bytes that are read from the WAL archive.
 	Download    pg.Bytes `json:"download"`
 	DownloadWAL pg.Bytes `json:"download_wal"`
-	// Size estimates the disk space of the restored files. Replay needs more for every page that it changes. Size and
-	// Download are computed only in a dry run, or if the request names no node.
+	// Size is the disk space of the whole backup, which a node without FUSE restores. With or without FUSE, replay needs
+	// space for every page that it changes.
 	Size     pg.Bytes `json:"size"`
 	Warnings []string `json:"warnings,omitempty"`
 }

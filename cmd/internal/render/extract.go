@@ -21,9 +21,10 @@ func Extraction(plan api.ExtractResponse, file string, style Style) string {
 	line("at", style.Bold(style.Target(e.Source.Target)))
 	line("backup", fmt.Sprintf("%s%s, %s", plan.Backup.ID, in(plan.Backup.Repository),
 		Volume(plan.Backup.Size, plan.Backup.Stored)))
-	line("download", fmt.Sprintf("about %s of the backup and %s of WAL", plan.Download.Human(), plan.DownloadWAL.Human()))
-	line("scratch", fmt.Sprintf("on node %s: %s and the pages that the WAL changes, at most %s",
-		plan.Job.Node, plan.Size.Human(), e.DiskLimit.Human()))
+	line("download", fmt.Sprintf("about %s of WAL, and the blocks that are read; without FUSE, the whole backup",
+		plan.DownloadWAL.Human()))
+	line("scratch", fmt.Sprintf("on node %s, at most %s: WAL, changed pages and a cache; without FUSE, %s more",
+		plan.Job.Node, e.DiskLimit.Human(), plan.Size.Human()))
 	switch {
 	case e.IsDump():
 		line("result", "the dump "+oneLine(file)+", for pg_restore")

@@ -103,22 +103,6 @@ func (b *Backup) Read(ctx context.Context, requests []Request, workers int) erro
 	return nil
 }
 
-// DownloadSize returns the number of bytes that Read downloads for the requests, including the indexes of the packs.
-// Request.To may be nil. DownloadSize downloads those indexes, and returns an error if one cannot be read or a request
-// is invalid.
-func (b *Backup) DownloadSize(ctx context.Context, requests []Request) (size int64, err error) {
-	defer b.useIndexes()()
-	jobs, err := b.plan(ctx, requests)
-	for i, j := range jobs {
-		size += b.packs[j.pack].Data.DownloadSize(j.frames)
-		// The jobs of a pack are adjacent, and its index is downloaded once.
-		if i == 0 || jobs[i-1].pack != j.pack {
-			size += b.packs[j.pack].Index.Size
-		}
-	}
-	return size, err
-}
-
 // concurrentIndexes is the number of indexes that are downloaded concurrently.
 const concurrentIndexes = 8
 

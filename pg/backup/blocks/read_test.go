@@ -34,9 +34,7 @@ func TestSingleBlocksAreReadWithoutTheRestOfThePack(t *testing.T) {
 				t.Errorf("block %d or its digest differs", block)
 			}
 		}
-		if size, err := b.DownloadSize(t.Context(), requests); err != nil || size < 3*frameBlocks*Size || size > e.Stored/2 {
-			t.Errorf("DownloadSize() = %d of %d bytes, %v", size, e.Stored, err)
-		}
+
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/blocks"
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
@@ -22,9 +21,8 @@ type Choice int
 
 // The ways to restore a file.
 const (
-	Whole  Choice = iota // restore the file
-	Sparse               // create the file with its size, but without content or disk space
-	Omit                 // do not create the file
+	Whole Choice = iota // restore the file
+	Omit                // do not create the file
 )
 
 // choose applies Options.Select. The files that are written last are always restored.
@@ -58,39 +56,6 @@ func (b *batch) add(r blocks.Request, workers int) (full bool) {
 	b.bytes += r.File.Size
 	return len(b.requests) >= batchFiles || b.extents >= batchExtents ||
 		b.bytes >= max(batchBytes, int64(workers)*workerBytes)
-}
-
-// DownloadSize returns the number of stored bytes that Fetch reads with the given options. Only Repository, Entry,
-// Select and Workers are used. DownloadSize downloads the map and the indexes of the packs, and returns an error if
-// they cannot be read or the backup is unusable.
-func DownloadSize(ctx context.Context, o Options) (pg.Bytes, error) {
-	from, err := blocks.Open(ctx, o.Repository, o.Entry)
-	if err != nil {
-		return 0, err
-	}
-	defer from.Close()
-	size, pending := o.Entry.Map.Size, batch{}
-	flush := func() error {
-		n, err := from.DownloadSize(ctx, pending.requests)
-		size, pending = size+n, batch{}
-		return err
-	}
-	for f, err := range from.Files(ctx) {
-		if err != nil {
-			return 0, err
-		}
-		if f.Dir || o.choose(f.Path, f.Size) != Whole {
-			continue
-		}
-		if full := pending.add(blocks.Request{File: f}, o.Workers); !full {
-			continue
-		}
-		if err := flush(); err != nil {
-			return 0, err
-		}
-	}
-	err = flush()
-	return pg.Bytes(size), err
 }
 
 // fetchFiles restores the files in the map of a backup.
@@ -222,9 +187,8 @@ func (f *fileFetcher) add(ctx context.Context, file blocks.File) error {
 	if file.Dir {
 		return target.makeDir(name)
 	}
-	choice := f.options.choose(file.Path, file.Size)
-	if choice != Whole {
-		return target.leaveOut(name, file.Size, choice)
+	if f.options.choose(file.Path, file.Size) == Omit {
+		return nil
 	}
 	to, err := target.create(name, file)
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/backup/blocks"
 )
 
 // fetched restores a backup and returns the contents of the data directory and the tablespace.
@@ -34,15 +33,11 @@ func TestSelectLeavesFilesOut(t *testing.T) {
 	r, e, _ := store(t, backup.Config{Compression: "none"}, sample())
 	o := options(t, r, e)
 	o.Select = func(path string, _ int64) Choice {
-		return map[string]Choice{"base/5/1259": Omit, "base/5/2600": Sparse}[path]
+		return map[string]Choice{"base/5/1259": Omit}[path]
 	}
 	got := fetched(t, o)
-	if _, found := got["base/5/1259"]; found || got["base/5/2600"] != "\x00\x00\x00\x00\x00" || got["PG_VERSION"] != "15\n" {
+	if _, found := got["base/5/1259"]; found || got["PG_VERSION"] != "15\n" {
 		t.Errorf("restored %q", got)
-	}
-	size, err := DownloadSize(t.Context(), o)
-	if saved := e.Stored - int64(size); err != nil || saved < 16*blocks.Size {
-		t.Errorf("downloads %d of %d bytes, %v", size, e.Stored, err)
 	}
 }
 

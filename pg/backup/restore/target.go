@@ -252,21 +252,6 @@ func (d *target) create(name string, content blocks.File) (targetFile, error) {
 	return f, nil
 }
 
-// leaveOut handles a file whose content is not restored. For Sparse it creates an empty file of the given size.
-func (d *target) leaveOut(name string, size int64, choice Choice) error {
-	if choice == Omit || (d.isDataDir && isOmitted(name)) {
-		return nil
-	}
-	if err := d.makeDir(filepath.Dir(name)); err != nil {
-		return err
-	}
-	f, err := d.createFile(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Truncate(size), f.Close())
-}
-
 func (d *target) createFile(name string) (*diskFile, error) {
 	f := &diskFile{}
 	err := d.user.Do(func() (err error) {

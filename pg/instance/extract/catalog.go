@@ -89,28 +89,6 @@ func (e *extraction) schemaOwner(ctx context.Context) (owner role, err error) {
 	return owner, err
 }
 
-// relationsQuery lists the files that are needed to read the tables $1: those of the tables themselves, of their TOAST
-// tables and of the TOAST indexes. $2 is true for a dump, which also needs all sequences, and the indexes of
-// extensions' configuration tables because it plans queries on them. $3 selects the whole database.
-const relationsQuery = `
-WITH toast AS (SELECT reltoastrelid FROM pg_class WHERE oid = ANY ($1))
-SELECT d.oid, pg_relation_filenode(c.oid)
-FROM pg_class c LEFT JOIN pg_index i ON i.indexrelid = c.oid, pg_database d
-WHERE d.datname = current_database() AND NOT c.relisshared AND pg_relation_filenode(c.oid) IS NOT NULL
-  AND ($3 OR c.oid = ANY ($1) OR coalesce(i.indrelid, c.oid) IN (TABLE toast)
-    OR $2 AND (c.relkind = 'S' OR i.indrelid = ANY ($1) AND i.indrelid IN (SELECT unnest(extconfig) FROM pg_extension)))`
-
-// selectRelations selects the files of the object as the recovered catalog lists them.
-func (e *extraction) selectRelations(ctx context.Context) error {
-	var r relation
-	rows, _ := e.source.Query(ctx, relationsQuery, e.tableOIDs(), e.DumpFile != "", e.Object.IsDatabase())
-	_, err := pgx.ForEachRow(rows, []any{&r.database, &r.filenode}, func() error {
-		e.selection.add(r.database, r.filenode)
-		return nil
-	})
-	return err
-}
-
 func (e *extraction) tableOIDs() []uint32 {
 	oids := make([]uint32, len(e.tables))
 	for i, t := range e.tables {

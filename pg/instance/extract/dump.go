@@ -67,11 +67,10 @@ func (e *extraction) prepareDump(ctx context.Context) error {
 		return nil
 	}
 	e.disconnect()
-	if err := e.workspace.Reconfigure(ctx, settings); err != nil {
+	if err := e.copy.Reconfigure(settings); err != nil {
 		return err
 	}
-	e.source, err = e.workspace.Connect(ctx, e.Object.Database)
-	return err
+	return e.connect(ctx)
 }
 
 // dump writes the object to w in pg_dump's custom format. Unlike a plain script, that format cannot contain psql

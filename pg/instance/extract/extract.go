@@ -5,16 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
-	"path"
-	"path/filepath"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/instance/session"
@@ -33,15 +28,12 @@ type Options struct {
 	Recoverer *recovery.Recoverer
 	// Object is the object's name at the recovery target.
 	Object pg.ObjectName
-	// SystemID is the system identifier that the backup must have. Zero accepts any.
-	SystemID pg.SystemID
-	// Backup provides the catalogs from which the files are selected.
-	Backup Backup
-	// Fetch restores the selected files of the backup as recovery.VerifyOptions.Fetch does, and creates the others as
-	// sparse files. It is called again if the recovered catalog shows that files are missing.
-	Fetch func(ctx context.Context, dir string, s *Selection) error
-	// RecoveryOptions.Progress also receives the bytes written in PhaseLoad and PhaseDump.
-	recovery.RecoveryOptions
+	// Target describes the recovery target, for messages.
+	Target string
+	// Open starts a server at the recovery target, with all large files in subdirectories of dir.
+	Open func(ctx context.Context, dir string) (Copy, error)
+	// Progress, if not nil, receives the bytes written in PhaseLoad and PhaseDump.
+	Progress func(recovery.RecoveryProgress)
 	// DiskLimit limits the scratch directory, including a dump.
 	DiskLimit pg.Bytes
 	// Settings are those of the node's own server, by lowercase name. They determine the libraries with which a whole
@@ -54,12 +46,24 @@ type Options struct {
 	Destination Destination
 }
 
+// Copy is a disposable server on a recovered backup, without prepared transactions.
+type Copy struct {
+	Recovered datadir.Recovered
+	// Superuser can connect to the socket without a password.
+	SocketDir string
+	Port      int
+	Superuser string
+	// Reconfigure restarts the server with additional settings.
+	Reconfigure func(settings map[string]string) error
+	// Close stops the server. Its error may be the cause of a failed query.
+	Close func() error
+}
+
 // Result describes a finished extraction.
 type Result struct {
 	datadir.Recovered
-	// Attempts is the number of times that the backup was restored. It is zero if an earlier Run had already loaded the
-	// object; all other fields are then zero too.
-	Attempts int
+	// AlreadyLoaded is set if an earlier Run had loaded the object. All other fields are then zero.
+	AlreadyLoaded bool
 	// Tables and Rows count the tables and rows that were loaded. They are zero for a database or a dump.
 	Tables int
 	Rows   int64
@@ -80,21 +84,28 @@ var (
 // Run recovers an object in the node's scratch directory, and loads or dumps it. After an error or a cancellation,
 // nothing has been loaded, unless the response to the final commit was lost. The scratch directory is always removed.
 //
-// The error may wrap ErrNoObject, ErrExists, or an error of recovery.Recoverer.WithWorkspace or Verify.
+// The error may wrap ErrNoObject, ErrExists, or an error of Options.Open or recovery.Recoverer.WithWorkspace.
 func Run(ctx context.Context, o Options) (Result, error) {
 	if o.DumpFile == "" {
 		if loaded, err := o.Destination.check(ctx); loaded || err != nil {
-			return Result{}, err
+			return Result{AlreadyLoaded: loaded}, err
 		}
 	}
-	selection, err := Select(ctx, o.Backup, o.Object, o.DumpFile != "")
-	if err != nil {
-		return Result{}, err
-	}
-	e := &extraction{Options: o, selection: selection}
-	err = o.Recoverer.WithWorkspace(ctx, o.DiskLimit, func(ctx context.Context, w *recovery.Workspace) error {
+	e := &extraction{Options: o}
+	err := o.Recoverer.WithWorkspace(ctx, o.DiskLimit, func(ctx context.Context, w *recovery.Workspace) (err error) {
 		e.workspace = w
-		return e.run(ctx)
+		if e.copy, err = o.Open(ctx, w.Path()); err != nil {
+			return err
+		}
+		e.result.Recovered = e.copy.Recovered
+		if err := e.run(ctx); err != nil {
+			return errors.Join(err, e.copy.Close())
+		}
+		// The result is complete, so the job must not fail any more.
+		if err := e.copy.Close(); err != nil {
+			o.Dir.Logger.Warn().Err(err).Msg("the temporary server of a completed extraction reported an error")
+		}
+		return nil
 	})
 	return e.result, err
 }
@@ -102,37 +113,26 @@ func Run(ctx context.Context, o Options) (Result, error) {
 // extraction is the state of Run.
 type extraction struct {
 	Options
-	selection *Selection
+	copy      Copy
 	workspace *recovery.Workspace
-	source    *pgx.Conn // session in the recovered database; nil until its catalogs are known to be restored
+	source    *pgx.Conn // session in the recovered database, or nil
 	tables    []table   // the tables of the object
 	// extensions are the names of the recovered database's extensions. They are read only if it is the object.
 	extensions []string
 	result     Result
 }
 
-// run restores the selected files of the backup and replays the WAL. If the recovered catalog needs more files, it
-// starts over with them. It then dumps or loads the object. selection.selected is the number of selected relations.
+// run finds the object in the copy, and dumps or loads it.
 func (e *extraction) run(ctx context.Context) error {
+	if err := e.workspace.CheckDisk(); err != nil {
+		return err
+	}
+	if err := e.connect(ctx); err != nil {
+		return err
+	}
 	defer e.disconnect()
-	// The loop ends, because each repetition selects more of the backup's files.
-	for {
-		before := e.selection.selected
-		if err := e.restore(ctx); err != nil {
-			return err
-		}
-		if err := e.inspect(ctx); err != nil {
-			return err
-		}
-		if e.selection.selected == before {
-			break
-		}
-		e.Dir.Logger.Info().Int("relations", e.selection.selected-before).
-			Msg("the recovered catalog refers to files that were left out; restoring the backup again with them")
-		e.disconnect()
-		if err := e.workspace.Clear(ctx); err != nil {
-			return err
-		}
+	if err := e.readTables(ctx); err != nil {
+		return err
 	}
 	if err := e.checkTables(); err != nil {
 		return err
@@ -160,64 +160,23 @@ func (e *extraction) disconnect() {
 	}
 }
 
-func (e *extraction) restore(ctx context.Context) (err error) {
-	if err := e.workspace.CheckDisk(e.selection.Size()); err != nil {
+// connect opens the session in the recovered database. Triggers do not fire in it, and search_path is pg_catalog.
+func (e *extraction) connect(ctx context.Context) error {
+	login := session.Config{SocketDir: e.copy.SocketDir, Port: e.copy.Port, Major: e.Dir.Major}
+	config, err := login.ConnConfig(e.copy.Superuser, e.Object.Database)
+	if err != nil {
 		return err
 	}
-	e.result.Attempts++
-	fetch := func(ctx context.Context, dir string) error { return e.Fetch(ctx, dir, e.selection) }
-	e.result.Recovered, err = e.workspace.Restore(ctx, e.SystemID, fetch, e.RecoveryOptions)
-	return err
-}
-
-// inspect finds the object in the recovered directory, and selects the files that the object needs. A file that was
-// left out reads as an empty relation without any error, so the directory is usable only if the selection has not
-// grown.
-func (e *extraction) inspect(ctx context.Context) error {
-	before := e.selection.selected
-	if err := e.selectRecoveredCatalogs(ctx); err != nil || e.selection.selected > before {
-		return err
-	}
-	var err error
-	e.source, err = e.workspace.Connect(ctx, e.Object.Database)
+	config.RuntimeParams["session_replication_role"] = "replica"
+	config.RuntimeParams["search_path"] = "pg_catalog"
+	e.source, err = pgx.ConnectConfig(ctx, config)
 	switch {
 	case session.HasCode(err, invalidCatalogName):
 		return e.absent(pg.ObjectName{Database: e.Object.Database})
 	case err != nil && strings.Contains(err.Error(), invalidDatabase):
 		return fmt.Errorf("%w: DROP DATABASE had begun at %s; choose a target before that statement began", ErrNoObject, e.Target)
 	case err != nil:
-		return err
-	}
-	// If the whole backup was restored, no file can be missing.
-	if err := e.readTables(ctx); err != nil || e.selection.IsWhole() {
-		return err
-	}
-	return e.selectRelations(ctx)
-}
-
-// selectRecoveredCatalogs selects the catalogs of the recovered database. It reads the files directly, because the
-// server cannot open a database whose catalogs were left out.
-func (e *extraction) selectRecoveredCatalogs(ctx context.Context) error {
-	s := e.selection
-	if s.IsWhole() {
-		return nil
-	}
-	files := directory{e.Dir.User, e.workspace.DataDir()}
-	databases, err := databasesNamed(ctx, files, e.Object.Database)
-	if err != nil {
-		return err
-	}
-	for database := range databases {
-		for _, dir := range files.catalogDirs(database) {
-			before := s.selected
-			_, err := s.addCatalogs(ctx, files, database, dir)
-			if s.selected > before { // pg_class itself may not have been restored
-				return s.addOriginalCatalogs(ctx, database)
-			}
-			if err != nil {
-				return err
-			}
-		}
+		return fmt.Errorf("connect to the recovered server: %w", err)
 	}
 	return nil
 }
@@ -248,31 +207,6 @@ func (w *progressWriter) Write(p []byte) (int, error) {
 		w.report(w.progress)
 	}
 	return len(p), nil
-}
-
-// directory implements Files on a local data directory.
-type directory struct {
-	as   sysuser.User
-	path string
-}
-
-// Open implements Files.
-func (d directory) Open(_ context.Context, name string) (io.ReadCloser, error) {
-	return d.as.OpenRegular(filepath.Join(d.path, name))
-}
-
-// catalogDirs returns the directory with the catalogs of a database, or none if it was dropped.
-func (d directory) catalogDirs(database uint32) (dirs []string) {
-	_ = d.as.Do(func() error {
-		for _, parent := range []string{"base", "pg_tblspc/*/*"} {
-			found, _ := fs.Glob(os.DirFS(d.path), fmt.Sprintf("%s/%d/%s", parent, database, filenodeMapFile))
-			for _, file := range found {
-				dirs = append(dirs, path.Dir(file))
-			}
-		}
-		return nil
-	})
-	return dirs
 }
 
 // invalidCatalogName is the SQLSTATE for a database that does not exist.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -77,7 +76,7 @@ func newFixture(t *testing.T) (f *fixture, digests map[string]string) {
 	if err := f.Programs.User.MakeDir(location + "-backup"); err != nil {
 		t.Fatal(err)
 	}
-	f.backUp(t, "--tablespace-mapping="+location+"="+location+"-backup")
+	f.BackUp(t, "--tablespace-mapping="+location+"="+location+"-backup")
 	copying := "CREATE DATABASE copied TEMPLATE model OWNER clerk"
 	if f.Config.Major >= 15 {
 		copying += " STRATEGY FILE_COPY"
@@ -108,9 +107,9 @@ func TestExtract(t *testing.T) {
 		test func(*testing.T, *fixture, map[string]string)
 	}{
 		{"a dropped table with TOAST, locked by a prepared transaction, after VACUUM FULL of catalogs", testDroppedTable},
-		{"no code of the owner runs, in a backup that is restored entirely", testNoCodeRuns},
+		{"no code of the owner runs", testNoCodeRuns},
 		{"the owner of the schema cannot substitute another table for the copy", testSchemaIsLocked},
-		{"omitted files are fetched in another attempt", testOmittedFiles},
+		{"a table and a database that were renamed after the backup", testRenamed},
 		{"a schema with partitions, a tablespace, new and unlogged tables", testSchema},
 		{"a dump", testDump},
 		{"a database that was copied after the backup", testDatabase},
@@ -122,42 +121,25 @@ func TestExtract(t *testing.T) {
 
 func testDroppedTable(t *testing.T, f *fixture, digests map[string]string) {
 	o := f.options(t, "shop.public.orders", "shop.public.orders_restored", "target")
-	if result := f.mustRun(t, o, 1); result.Rows != 50 || result.Tables != 1 || result.Warnings != nil {
+	if result := f.mustRun(t, o); result.Rows != 50 || result.Tables != 1 || result.Warnings != nil {
 		t.Errorf("got %+v, want 1 table, 50 rows and no warnings", result)
 	}
 	f.want(t, "shop", digest("orders_restored"), digests["orders"])
 	f.want(t, "shop", `SELECT concat_ws(' ', relowner::regrole, relrowsecurity, relacl, (SELECT string_agg(format_type(atttypid, atttypmod), ' '
 		ORDER BY attnum) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0)) FROM pg_class c WHERE relname = 'orders_restored'`,
 		"clerk t integer text numeric(8,2) mood[]")
-	selection, err := extract.Select(t.Context(), f, o.Object, false)
-	if err != nil || !selection.Found || selection.Contains(f.exec(t, "shop", "SELECT pg_relation_filepath('ballast')")) {
-		t.Errorf("the selection lacks the table or has another one: %v", err)
-	}
-	if size := selection.Size(); int64(size) != f.fetched {
-		t.Errorf("%d bytes were predicted, and %d fetched", size, f.fetched)
-	}
 
-	f.mustRun(t, o, 0) // repeated, as after a crash of ramd
+	if !f.mustRun(t, o).AlreadyLoaded { // repeated, as after a crash of ramd
+		t.Error("the table was loaded again")
+	}
 	o.Destination.Comment = "another job"
-	_, err = f.run(t.Context(), t, o)
+	_, err := f.run(t.Context(), t, o)
 	pgtest.WantError(t, err, extract.ErrExists, "table public.orders_restored", "--as")
-}
-
-// unknownCatalogs is a backup whose catalogs have no readable tuples, so that it is restored as a whole.
-type unknownCatalogs struct{ extract.Backup }
-
-func (b unknownCatalogs) Open(ctx context.Context, path string) (io.ReadCloser, error) {
-	file, err := b.Backup.Open(ctx, path)
-	if err != nil || filepath.Base(path) == "pg_filenode.map" {
-		return file, err
-	}
-	return io.NopCloser(strings.NewReader("")), file.Close()
 }
 
 func testNoCodeRuns(t *testing.T, f *fixture, digests map[string]string) {
 	o := f.options(t, "shop.public.trapped", "shop.sales.trapped", "target")
-	o.Backup = unknownCatalogs{o.Backup}
-	result := f.mustRun(t, o, 1)
+	result := f.mustRun(t, o)
 	f.want(t, "shop", digest("sales.trapped"), digests["trapped"])
 	wantWarning(t, result, "trapped.a, trapped.p, trapped.s")
 }
@@ -179,22 +161,20 @@ func testSchemaIsLocked(t *testing.T, f *fixture, digests map[string]string) {
 			})
 		}
 	}
-	f.mustRun(t, o, 1)
+	f.mustRun(t, o)
 	pgtest.WantError(t, renameErr, nil, "lock timeout")
 	f.want(t, "shop", digest("mine.orders"), digests["orders"])
 }
 
-func testOmittedFiles(t *testing.T, f *fixture, digests map[string]string) {
-	f.mustRun(t, f.options(t, "shop.public.live", "shop.public.renamed", "target"), 2)
+func testRenamed(t *testing.T, f *fixture, digests map[string]string) {
+	f.mustRun(t, f.options(t, "shop.public.live", "shop.public.renamed", "target"))
 	f.want(t, "shop", digest("renamed"), digests["live"])
-	// The database got its name after the backup, so the first attempt lacks its catalogs, and the second lacks the
-	// table.
-	f.mustRun(t, f.options(t, "template1.public.t", "shop.public.t", "target"), 3)
+	f.mustRun(t, f.options(t, "template1.public.t", "shop.public.t", "target"))
 	f.want(t, "shop", digest("t"), digests["t"])
 }
 
 func testSchema(t *testing.T, f *fixture, digests map[string]string) {
-	result := f.mustRun(t, f.options(t, "shop.sales", "shop.back", "target"), 2) // a partition was attached
+	result := f.mustRun(t, f.options(t, "shop.sales", "shop.back", "target"))
 	for _, table := range []string{"events", "rewritten", `"New *"`} {
 		f.want(t, "shop", digest("back."+table), digests["sales."+table])
 	}
@@ -211,7 +191,7 @@ func testSchema(t *testing.T, f *fixture, digests map[string]string) {
 func testDump(t *testing.T, f *fixture, digests map[string]string) {
 	o := f.options(t, "shop.sales.events", "", "target")
 	o.DumpFile = filepath.Join(filepath.Dir(f.Archive), "events.dump")
-	result := f.mustRun(t, o, 2)
+	result := f.mustRun(t, o)
 	content, err := os.ReadFile(o.DumpFile)
 	if err != nil || pg.Bytes(len(content)) != result.DumpSize || fmt.Sprintf("%x", sha256.Sum256(content)) != result.DumpSHA256 {
 		t.Fatalf("read %d bytes of the dump, %v; want the size and digest in %+v", len(content), err, result)
@@ -227,7 +207,7 @@ func testDump(t *testing.T, f *fixture, digests map[string]string) {
 
 func testDatabase(t *testing.T, f *fixture, digests map[string]string) {
 	f.exec(t, "", "CREATE DATABASE staging") // left by a killed run
-	f.mustRun(t, f.options(t, "copied", "Copied again", "target"), 2)
+	f.mustRun(t, f.options(t, "copied", "Copied again", "target"))
 	f.want(t, "Copied again", digest("t"), digests["t"])
 	f.want(t, "Copied again", "SELECT lo_get(7) || ' ' || 't_pkey'::regclass::text::bytea = 'x t_pkey'", "t")
 	f.want(t, "", `SELECT string_agg(concat_ws(' ', datdba::regrole, datconnlimit, has_database_privilege('replicator', oid, 'CONNECT'),
@@ -252,28 +232,28 @@ func testFailures(t *testing.T, f *fixture, _ map[string]string) {
 		{"new tablespace", "shop.public.live", "shop.public.x", "tablespace", nil, nil, "a tablespace was created"},
 		{"existing database", "shop", "postgres", "target", nil, extract.ErrExists, "database postgres"},
 		{
-			"disk limit, predicted", "shop.public.ballast", "shop.public.x", "target",
-			func(_ *testing.T, o *extract.Options, _ func()) { o.DiskLimit, o.Fetch = 20*pg.MB, nil }, recovery.ErrDiskLimit, "--disk-limit",
+			"disk limit, after the recovery", "shop.public.ballast", "shop.public.x", "target",
+			func(_ *testing.T, o *extract.Options, _ func()) { o.DiskLimit = 20 * pg.MB }, recovery.ErrDiskLimit, "--disk-limit",
 		},
 		{
 			"disk limit, while running", "shop.public.orders", "shop.public.x", "target",
 			func(_ *testing.T, o *extract.Options, _ func()) {
-				o.Backup, o.DiskLimit = unknownCatalogs{o.Backup}, pg.MB
-				o.Fetch = func(ctx context.Context, dir string, _ *extract.Selection) error {
+				o.DiskLimit = pg.MB
+				o.Open = func(ctx context.Context, dir string) (extract.Copy, error) {
 					if err := os.WriteFile(filepath.Join(dir, "x"), []byte(strings.Repeat("x", 2<<20)), 0o600); err != nil {
-						return err
+						return extract.Copy{}, err
 					}
 					<-ctx.Done()
-					return ctx.Err()
+					return extract.Copy{}, ctx.Err()
 				}
 			}, recovery.ErrDiskLimit, "the limit is 1",
 		},
 		{
 			"name taken meanwhile", "shop.public.orders", "shop.public.taken", "target",
 			func(t *testing.T, o *extract.Options, _ func()) {
-				o.Fetch = func(ctx context.Context, dir string, s *extract.Selection) error {
+				o.Open = func(ctx context.Context, dir string) (extract.Copy, error) {
 					f.exec(t, "shop", "CREATE TABLE taken ()")
-					return f.fetch(ctx, dir, s)
+					return f.open(ctx, t, dir, "target")
 				}
 			}, nil, "already exists",
 		},
@@ -309,13 +289,13 @@ func TestMoreTablesThanTheServerCanLock(t *testing.T) {
 	f := &fixture{ArchivedPrimary: pgtest.NewArchivedPrimary(t, "max_locks_per_transaction = 10", "max_connections = 10")}
 	f.exec(t, "postgres", "CREATE SCHEMA many",
 		`DO $$ BEGIN FOR i IN 1..2500 LOOP EXECUTE format('CREATE TABLE many.t%s (n int)', i); COMMIT; END LOOP; END $$`)
-	f.backUp(t)
+	f.BackUp(t)
 	f.exec(t, "postgres", "SELECT pg_create_restore_point('end')")
 	f.AwaitArchive(t)
 
 	o := f.options(t, "postgres", "", "end")
 	o.DumpFile = filepath.Join(f.Dir, "dump")
-	if result := f.mustRun(t, o, 1); result.DumpSize == 0 {
+	if result := f.mustRun(t, o); result.DumpSize == 0 {
 		t.Error("the dump is empty")
 	}
 	_, err := f.run(t.Context(), t, f.options(t, "postgres.many", "postgres.copy", "end"))

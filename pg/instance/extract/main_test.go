@@ -2,8 +2,7 @@ package extract_test
 
 import (
 	"context"
-	"io"
-	"io/fs"
+	"errors"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -11,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/extract"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/instance/session"
@@ -19,83 +19,42 @@ import (
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
-// fixture is a primary with an archive and a backup in plain format. It implements extract.Backup.
-type fixture struct {
-	*pgtest.ArchivedPrimary
-	sizes map[string]int64
-	dirs  []string
-	// fetched is the number of bytes that the latest Fetch has copied.
-	fetched int64
-}
+// fixture is a primary with an archive and a backup in plain format.
+type fixture struct{ *pgtest.ArchivedPrimary }
 
-// backUp takes the backup. args are for pg_basebackup.
-func (f *fixture) backUp(t *testing.T, args ...string) {
-	t.Helper()
-	f.BackUp(t, args...)
-	f.sizes = map[string]int64{}
-	files := os.DirFS(f.Backup)
-	var walk fs.WalkDirFunc
-	walk = func(path string, entry fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case entry.Type() == fs.ModeSymlink:
-			return fs.WalkDir(files, path, walk)
-		case entry.IsDir():
-			f.dirs = append(f.dirs, path)
-			return nil
-		}
-		info, err := entry.Info()
-		if err == nil {
-			f.sizes[path] = info.Size()
-		}
+// fetch copies the backup, with its tablespaces beside the data directory.
+func (f *fixture) fetch(ctx context.Context, dir string) error {
+	if err := f.Fetch(ctx, dir); err != nil {
 		return err
 	}
-	if err := fs.WalkDir(files, ".", walk); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func (f *fixture) Sizes() map[string]int64 { return f.sizes }
-
-func (f *fixture) Open(_ context.Context, path string) (io.ReadCloser, error) {
-	return os.Open(filepath.Join(f.Backup, path))
-}
-
-func (f *fixture) fetch(_ context.Context, dir string, s *extract.Selection) error {
-	f.fetched = 0
-	return f.Programs.User.Do(func() error {
-		for _, name := range f.dirs {
-			path := filepath.Join(dir, name)
-			if filepath.Dir(name) == "pg_tblspc" {
-				location := filepath.Join(filepath.Dir(dir), filepath.Base(name))
-				if err := os.Symlink(location, path); err != nil {
-					return err
-				}
-				path = location
-			}
-			if err := os.MkdirAll(path, 0o700); err != nil {
-				return err
-			}
+	links, _ := filepath.Glob(filepath.Join(dir, "pg_tblspc", "*"))
+	return f.Programs.User.Do(func() (err error) {
+		for _, link := range links {
+			location := dir + "-" + filepath.Base(link)
+			err = errors.Join(err, os.CopyFS(location, os.DirFS(link)), os.Remove(link), os.Symlink(location, link))
 		}
-		for name, size := range f.sizes {
-			var content []byte
-			var err error
-			if s.Contains(name) {
-				content, err = os.ReadFile(filepath.Join(f.Backup, name))
-			}
-			if f.fetched += int64(len(content)); err == nil {
-				err = os.WriteFile(filepath.Join(dir, name), content, 0o600)
-			}
-			if err == nil {
-				err = os.Truncate(filepath.Join(dir, name), size)
-			}
-			if err != nil {
-				return err
-			}
-		}
-		return nil
+		return err
 	})
+}
+
+// open implements extract.Options.Open for a restore point.
+func (f *fixture) open(ctx context.Context, t *testing.T, dir, point string) (extract.Copy, error) {
+	n := pgtest.New(t, "copy", func(c *instance.Config) { c.DataDir = filepath.Join(dir, "copy") })
+	if err := errors.Join(n.PrepareStateDir(), n.SystemUser().MakeDir(n.DataDir())); err != nil {
+		return extract.Copy{}, err
+	}
+	o := recovery.CopyOptions{Fetch: f.fetch}
+	o.Target, o.RestoreCommand = recovery.Target{Kind: recovery.TargetName, Name: point}, f.RestoreCommand()
+	started, err := n.Recovery.StartCopy(ctx, o)
+	if err != nil {
+		return extract.Copy{}, err
+	}
+	return extract.Copy{
+		Recovered: started.Recovered, SocketDir: n.SocketDir(), Port: n.Config.Port, Superuser: pg.Superuser,
+		Reconfigure: func(settings map[string]string) error { return started.Reconfigure(ctx, settings) },
+		// As after the kill of a child process, the server and its files are left to the workspace.
+		Close: func() error { return nil },
+	}, nil
 }
 
 // options returns the options that extract an object at a restore point, under the name as. Both names have the form
@@ -105,10 +64,8 @@ func (f *fixture) options(t *testing.T, object, as, point string) extract.Option
 		"host": f.SocketDir(), "port": strconv.Itoa(f.Config.Port), "user": pg.Superuser, "password": pgtest.Password,
 	}
 	return extract.Options{
-		Dir: f.Data, Recoverer: f.Recovery, Object: name(object), Backup: f, Fetch: f.fetch, DiskLimit: pg.GB,
-		RecoveryOptions: recovery.RecoveryOptions{
-			Target: recovery.Target{Kind: recovery.TargetName, Name: point}, RestoreCommand: f.RestoreCommand(),
-		},
+		Dir: f.Data, Recoverer: f.Recovery, Object: name(object), Target: point, DiskLimit: pg.GB,
+		Open: func(ctx context.Context, dir string) (extract.Copy, error) { return f.open(ctx, t, dir, point) },
 		Destination: extract.Destination{
 			Primary: func(context.Context) (pg.Conninfo, error) { return primary, nil }, Major: f.Config.Major,
 			Name: name(as), Comment: "it's from " + t.Name(), Staging: "staging",
@@ -131,15 +88,12 @@ func (f *fixture) run(ctx context.Context, t *testing.T, o extract.Options) (ext
 	return result, err
 }
 
-// mustRun is like run, but requires success and checks how many times the backup was restored.
-func (f *fixture) mustRun(t *testing.T, o extract.Options, attempts int) extract.Result {
+// mustRun is like run, but requires success.
+func (f *fixture) mustRun(t *testing.T, o extract.Options) extract.Result {
 	t.Helper()
 	result, err := f.run(t.Context(), t, o)
 	if err != nil {
 		t.Fatal(err)
-	}
-	if result.Attempts != attempts {
-		t.Errorf("the backup was restored %d times, want %d", result.Attempts, attempts)
 	}
 	return result
 }

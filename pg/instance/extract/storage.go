@@ -8,8 +8,7 @@ import (
 )
 
 // storageQuery finds those of the tables $1 whose rows may not be in their own files. It returns the reason, and
-// whether a dump of the whole database has the rows. It reads only system catalogs, because no other file may have
-// been restored.
+// whether a dump of the whole database has the rows.
 //
 //   - Citus makes a distributed table depend on the extension. The rows are in shards, possibly on other servers.
 //   - An access method other than heap may keep data or metadata in other relations.

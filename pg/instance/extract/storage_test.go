@@ -77,7 +77,7 @@ func TestExtractReturnsEveryRowOrFails(t *testing.T) {
 	f.exec(t, "managed", managedTables, changingTypes, "CREATE TABLE source AS SELECT 1 n")
 	f.exec(t, "shop", fmt.Sprintf(foreignViews, f.Config.Port, pgtest.Password))
 	f.exec(t, "postgres", needsLibrary)
-	f.backUp(t)
+	f.BackUp(t)
 	f.exec(t, "managed", "SELECT pg_create_restore_point('target')", changeTypes, "UPDATE source SET n = 2")
 	f.AwaitArchive(t)
 
@@ -100,27 +100,27 @@ func TestExtractReturnsEveryRowOrFails(t *testing.T) {
 		})
 	}
 	t.Run("large objects cause a warning", func(t *testing.T) {
-		wantWarning(t, f.mustRun(t, f.options(t, "managed.public.files", "managed.public.copy", "target"), 1), "files.content")
+		wantWarning(t, f.mustRun(t, f.options(t, "managed.public.files", "managed.public.copy", "target")), "files.content")
 	})
 	t.Run("values that the primary would reject are loaded as text", func(t *testing.T) {
-		result := f.mustRun(t, f.options(t, "managed.public.typed", "managed.public.typed", "target"), 1)
+		result := f.mustRun(t, f.options(t, "managed.public.typed", "managed.public.typed", "target"))
 		f.want(t, "managed", "SELECT concat(t.*, ' ', pg_typeof(e)) FROM typed t", `(paid,{paid},new,"(1)",public.dropped) extended`)
 		wantWarning(t, result, "typed.a, typed.c, typed.r, typed.t")
 	})
 	t.Run("materialized views are not refreshed from foreign servers", func(t *testing.T) {
-		result := f.mustRun(t, f.options(t, "shop", "copy", "target"), 1)
+		result := f.mustRun(t, f.options(t, "shop", "copy", "target"))
 		f.want(t, "copy", "SELECT string_agg(matviewname, ' ') FROM pg_matviews WHERE ispopulated", "local")
 		wantWarning(t, result, "public.called, public.derived, public.snapshot")
 	})
 	t.Run("a materialized view is loaded with its stored rows", func(t *testing.T) {
-		f.mustRun(t, f.options(t, "shop.public.snapshot", "shop.public.rows", "target"), 1)
+		f.mustRun(t, f.options(t, "shop.public.snapshot", "shop.public.rows", "target"))
 		f.want(t, "shop", "TABLE rows", "1")
 	})
 	t.Run("a database is dumped with the libraries of its extensions", func(t *testing.T) {
 		o := f.options(t, "postgres", "", "target")
 		o.DumpFile = filepath.Join(filepath.Dir(f.Archive), "postgres.dump")
 		o.Settings = map[string]string{"shared_preload_libraries": "missing, pg_stat_statements"}
-		f.mustRun(t, o, 1)
+		f.mustRun(t, o)
 	})
 }
 

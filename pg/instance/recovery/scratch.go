@@ -174,14 +174,24 @@ func (s *scratchDir) acquire() error {
 
 // clear kills the processes that are using the directory and removes its contents, the marker last.
 func (s *scratchDir) clear(ctx context.Context) error {
-	if err := guard.KillLeftovers(ctx, s.data()); err != nil {
+	entries, err := s.r.dir.User.ReadDir(s.path)
+	if err != nil {
 		return err
+	}
+	// In a Workspace, any subdirectory may be a data directory.
+	for _, entry := range entries {
+		if !entry.IsDir() {
+			continue
+		}
+		dir := filepath.Join(s.path, entry.Name())
+		if err := guard.KillLeftovers(ctx, dir); err != nil {
+			return err
+		}
+		_ = datadir.AllowTablespaces(s.r.dir.User, dir, true) // otherwise its content cannot be removed
 	}
 	// A killed server leaves its socket behind.
 	socket := s.r.dir.State.SocketPath(s.r.tempPort(verifyPort))
 	_, _ = s.r.dir.User.Remove(socket), s.r.dir.User.Remove(socket+".lock")
-	_ = datadir.AllowTablespaces(s.r.dir.User, s.data(), true) // otherwise its content cannot be removed
-	var err error
 	// Retry for a second, because a killed process may still be writing.
 	removed := clock.PollFor(context.WithoutCancel(ctx), time.Second, 50*time.Millisecond, func() bool {
 		err = s.removeAll()

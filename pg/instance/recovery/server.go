@@ -30,9 +30,8 @@ type tempServer struct {
 	// name is the base name of the log file. port appears only in the name of the socket.
 	name string
 	port int
-	// settings and recovery replace the defaults in configuration, and overrides those on the command line. recovery has
-	// the target, and the source of WAL.
-	settings, recovery, overrides map[string]string
+	// settings and recovery replace the defaults in configuration. recovery has the target, and the source of WAL.
+	settings, recovery map[string]string
 	// own, if not nil, is the node's configuration in place of that in its data directory.
 	own         *pg.ConfigFiles
 	sources     private.Recovery // of settings; set by deriveSettings
@@ -125,7 +124,6 @@ func (s *tempServer) startOnce(ctx context.Context) error {
 	if replays := s.recovery != nil; replays && s.buffers != nil {
 		overrides["shared_buffers"] = fmt.Sprintf("%dMB", int64(max(s.buffers(), private.DefaultBuffers)/pg.MB))
 	}
-	maps.Copy(overrides, s.overrides)
 	file, err := os.OpenFile(s.logFile(), os.O_CREATE|os.O_WRONLY|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err

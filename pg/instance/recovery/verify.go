@@ -71,7 +71,7 @@ func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checke
 	}
 	err = r.useScratch(ctx, o.Dir, func(s *scratchDir) error {
 		r.dir.Step("verifying") // Step is a hook at which tests kill the process
-		server := s.server("verify", o.Progress)
+		server := s.server(o.Progress)
 		checked.Recovered, err = s.restore(ctx, server, o.SystemID, o.Fetch, o.RecoveryOptions)
 		if err != nil {
 			// Add advice if the cause is a CREATE TABLESPACE, which checkTablespaces has made fail.
@@ -88,10 +88,9 @@ func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checke
 	return checked, err
 }
 
-// server returns the directory's temporary server, which is not running. name is the base name of the server's log
-// file.
-func (s *scratchDir) server(name string, progress func(RecoveryProgress)) *tempServer {
-	return &tempServer{r: s.r, dir: s.data(), aux: s.path, name: name, port: s.r.tempPort(verifyPort), progress: progress}
+// server returns the directory's temporary server, which is not running.
+func (s *scratchDir) server(progress func(RecoveryProgress)) *tempServer {
+	return &tempServer{r: s.r, dir: s.data(), aux: s.path, name: "verify", port: s.r.tempPort(verifyPort), progress: progress}
 }
 
 // restore fetches a backup into the empty directory, recovers it and shuts the server down. No prepared

@@ -2,9 +2,11 @@ package recovery_test
 
 import (
 	"context"
+	"path/filepath"
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
@@ -24,10 +26,14 @@ func TestAWorkspaceReplaysMoreWALThanItsDiskLimit(t *testing.T) {
 	}
 	w.SQL(t, "INSERT INTO public.t VALUES (1)")
 	w.AwaitArchive(t)
-	id := pgtest.Inspect(t, w.Node).SystemID
 	err := pgtest.New(t, "b").Recovery.WithWorkspace(t.Context(), 480*pg.MB, func(ctx context.Context, space *recovery.Workspace) error {
 		// A download takes some time, in which restartpoints finish.
-		_, err := space.Restore(ctx, id, w.Fetch, recovery.RecoveryOptions{RestoreCommand: "sleep 0.03; " + w.RestoreCommand()})
+		options := recovery.RecoveryOptions{RestoreCommand: "sleep 0.03; " + w.RestoreCommand()}
+		inside := pgtest.New(t, "copy", func(c *instance.Config) { c.DataDir = filepath.Join(space.Path(), "data") })
+		if err := inside.PrepareStateDir(); err != nil {
+			return err
+		}
+		_, err := inside.Recovery.StartCopy(ctx, recovery.CopyOptions{Fetch: w.Fetch, RecoveryOptions: options})
 		return err
 	})
 	if err != nil {

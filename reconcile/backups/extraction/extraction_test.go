@@ -19,9 +19,10 @@ func TestExtractionPrefersAStandbyWithEnoughSpace(t *testing.T) {
 		{standbyFree: 10 * pg.GB, size: 6 * pg.GB, want: "a 512GB"},
 		{standbyFree: 10 * pg.GB, size: 6 * pg.GB, limit: 8 * pg.GB, want: "b 8GB"},
 		{standbyFree: 10 * pg.GB, size: pg.GB, node: "a", want: "a 512GB"},
-		{standbyFree: 10 * pg.GB, size: 6 * pg.GB, node: "b", want: "raise --disk-limit"},
+		{standbyFree: 10 * pg.GB, size: 6 * pg.GB, node: "b", want: "b 5GB"},
 		{standbyFree: 10 * pg.GB, size: pg.GB, node: "b", limit: 11 * pg.GB, want: "lower --disk-limit"},
-		{standbyFree: 10 * pg.GB, size: pg.TB, want: "no reachable node"},
+		{standbyFree: 10 * pg.GB, size: pg.TB, want: "b 5GB"},
+		{standbyFree: 10 * pg.GB, size: pg.TB, limit: pg.TB, want: "no reachable node"},
 	} {
 		w := reconciletest.ConvergedWorld(t, "a b")
 		obs := w.Observed()

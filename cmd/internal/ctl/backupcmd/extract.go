@@ -22,9 +22,10 @@ type extractFlags struct {
 }
 
 const extractHelp = `Recover one table, schema or database as it was at a point in time, while the
-cluster keeps running. A standby restores only the necessary files into a
-scratch directory, replays the WAL, and loads the result into the primary under
-a new name. Nothing is overwritten, and a failure leaves no partial result.
+cluster keeps running. A standby opens the backup in a scratch directory, replays
+the WAL, and loads the result into the primary under a new name. Nothing is
+overwritten, and a failure leaves no partial result. Without FUSE, the standby
+needs space for the whole backup.
 
 A table or schema is loaded as plain tables with their rows, without indexes,
 constraints, defaults or grants. A database is loaded with all definitions. This

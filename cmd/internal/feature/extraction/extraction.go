@@ -1,8 +1,8 @@
 // Package extraction recovers one table, schema or database from a backup.
 //
 // An extraction is a job that restores the backup to a temporary server on one node, and copies the object from there to
-// the primary or into a dump. The leader's service plans and starts the job, and transfers the dump. Package
-// pg/instance/extract runs the temporary server.
+// the primary or into a dump. The leader's service plans and starts the job, and transfers the dump. A child
+// process runs the temporary server, and package pg/instance/extract reads from it.
 package extraction
 
 import (

@@ -1,6 +1,7 @@
 package extraction
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,11 +10,11 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/node/jobs"
 	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/opening"
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/cmd/internal/node/roles"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/backup/restore"
+	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/extract"
@@ -28,49 +29,23 @@ func (x *extractor) extract(ctx context.Context, job state.Job, run jobs.Run) (s
 	if err != nil {
 		return result, err
 	}
-	repository, err := run.Env.Repositories.Open(ctx, job.Repository)
-	if err != nil {
-		return result, err
-	}
-	defer repository.Close()
-	entry, err := repository.Backup(ctx, job.Backup)
-	if err != nil {
-		return result, err
-	}
 	e := *job.Extraction
 	o := extract.Options{
-		Dir: inst.Data, Recoverer: inst.Recovery, Object: e.Object, SystemID: entry.SystemID, DiskLimit: e.DiskLimit,
-		Destination: x.destination(inst, job), Settings: x.latest.Assignment().Settings,
+		Dir: inst.Data, Recoverer: inst.Recovery, Object: e.Object, Target: e.Source.Target.String(), DiskLimit: e.DiskLimit,
+		Destination: x.destination(inst, job), Settings: x.latest.Assignment().Settings, Progress: run.RecoveryProgress,
 	}
 	if e.IsDump() {
 		o.DumpFile = dumpPath(inst, job.ID)
 	}
 	run.Progress("waiting for WAL", 0, 0)
-	source, err := x.prepareRecovery(ctx, &run.Env, repository, entry, e.Source, &o)
-	if err != nil {
+	if err := awaitWAL(ctx, &run.Env, e.Source, o.Destination); err != nil {
 		return result, err
 	}
-	defer source.Close()
-	run.Progress("choosing files", 0, 0)
-	files, release, err := openFiles(ctx, repository, entry)
-	if err != nil {
-		return result, err
-	}
-	defer release()
-	o.Backup, o.Progress = files, run.RecoveryProgress
-	o.Fetch = func(ctx context.Context, dir string, s *extract.Selection) error {
-		fetch := fetchOptions(repository, entry, s)
-		fetch.Dir = dir
-		fetch.User = inst.SystemUser()
-		fetch.Tablespace = jobs.ScratchTablespaces(dir)
-		fetch.MakeTablespace = inst.Data.Tablespaces.Make
-		fetch.Progress = run.Progress.In("restoring")
-		fetch.Logger = x.env.Log
-		return restore.Fetch(ctx, fetch)
-	}
+	o.Open = func(ctx context.Context, dir string) (extract.Copy, error) { return x.open(ctx, inst, e, run, dir) }
 	done, err := extract.Run(ctx, o)
 	if err != nil {
-		return result, source.Explain(err)
+		// The child may have been killed.
+		return result, errors.Join(err, opening.RemoveAbandoned(ctx, inst.SystemUser()))
 	}
 	result.LSN = done.LSN
 	result.Size = done.DumpSize
@@ -79,45 +54,79 @@ func (x *extractor) extract(ctx context.Context, job state.Job, run jobs.Run) (s
 	return result, nil
 }
 
-// prepareRecovery sets the recovery options of an extraction. It returns the recovery's source of WAL, which the caller
-// must close.
-func (x *extractor) prepareRecovery(
-	ctx context.Context, env *local.Environment, repository *backup.Repository, entry backup.Entry,
-	from state.RestoreSource, o *extract.Options,
-) (*pitr.Source, error) {
-	if from.ArchivedUpTo != 0 {
-		// The recovery may need WAL that is not archived yet. Make the primary complete its current segment, and wait
-		// for the WAL up to there. Without a target, the extraction must have all of it.
-		var err error
-		from.ArchivedUpTo, err = o.Destination.SwitchWAL(ctx)
-		if err != nil && from.Target == (state.RecoveryTarget{}) {
-			return nil, fmt.Errorf("make the primary archive its latest WAL: %w; retry, or choose an earlier target", err)
-		}
-		if err != nil { // recovery fails if the target is not in the archive
-			x.env.Log.Warn().Err(err).Msg("could not make the primary archive its latest WAL; extracting without it")
-		}
-	}
-	if err := pitr.AwaitArchivedWAL(ctx, repository, entry, from); err != nil {
-		return nil, err
-	}
-	target, window, err := pitr.ResolveTarget(ctx, env, repository, entry, from)
+// maxCacheSize limits the downloaded blocks on disk. It is small, because an extraction reads most of them only once.
+const maxCacheSize = 256 * pg.MB
+
+// open implements extract.Options.Open with a child process, so that the daemon never serves a mount.
+func (x *extractor) open(
+	ctx context.Context, inst *instance.Instance, e state.Extraction, run jobs.Run, dir string,
+) (extract.Copy, error) {
+	repository, err := run.Env.Repositories.Find(e.Source.Repository)
 	if err != nil {
-		return nil, err
+		return extract.Copy{}, err
 	}
-	if window.To < from.ArchivedUpTo && target.Kind == recovery.TargetLatest {
-		return nil, fmt.Errorf("the archive ends at LSN %s, and the primary has not archived the rest; "+
+	point, _ := x.env.Record().FindRestorePoint(e.Source.Target.RestorePoint)
+	e.Source.PointLSN = point.LSN
+	request := opening.Request{
+		Repository: repository, Source: e.Source, RetryFor: run.Env.Repositories.Retry.For,
+		Ramd: x.env.Executable(), BinDir: inst.Binaries().Dir, User: inst.SystemUser().Name,
+		ScratchDir: dir, CacheSize: min(maxCacheSize, e.DiskLimit/4), NodeSettings: x.latest.Assignment().Settings,
+	}
+	ctx, cancel := context.WithCancelCause(ctx) // it ends with the workspace at the latest
+	child, err := opening.StartChild(ctx, request.Ramd, request, func(p recovery.RecoveryProgress) {
+		switch total := pg.Bytes(p.Total); {
+		case p.Phase != recovery.PhaseFetch:
+			run.RecoveryProgress(p)
+		case total > e.DiskLimit:
+			// Fail now, and not after a long download.
+			cancel(fmt.Errorf("the files take %s, and the disk limit is %s: raise --disk-limit, or use a node with FUSE",
+				total.Human(), e.DiskLimit.Human()))
+		default:
+			run.Progress("restoring", pg.Bytes(p.Done), total)
+		}
+	})
+	if err != nil {
+		return extract.Copy{}, cmp.Or(context.Cause(ctx), err)
+	}
+	ready := child.Ready
+	return extract.Copy{
+		Recovered: ready.Recovered, SocketDir: ready.Host, Port: ready.Port, Superuser: ready.User,
+		Reconfigure: child.Reconfigure, Close: child.Close,
+	}, nil
+}
+
+// awaitWAL makes a running primary complete its current segment, and waits until the archive has the WAL up to there.
+// An extraction without a target must have all of it. Any other fails in the recovery if its target is missing.
+func awaitWAL(ctx context.Context, env *local.Environment, from state.RestoreSource, primary extract.Destination) error {
+	if from.ArchivedUpTo == 0 {
+		return nil
+	}
+	repository, err := env.Repositories.Open(ctx, from.Repository)
+	if err != nil {
+		return err
+	}
+	defer repository.Close()
+	entry, err := repository.Backup(ctx, from.Backup)
+	if err != nil {
+		return err
+	}
+	needsAll := from.Target == state.RecoveryTarget{}
+	from.ArchivedUpTo, err = primary.SwitchWAL(ctx)
+	if err != nil && needsAll {
+		return fmt.Errorf("make the primary archive its latest WAL: %w; retry, or choose an earlier target", err)
+	}
+	if err != nil {
+		env.Log.Warn().Err(err).Msg("could not make the primary archive its latest WAL; extracting without it")
+	}
+	if err := pitr.AwaitArchivedWAL(ctx, repository, entry, from); err != nil || !needsAll {
+		return err
+	}
+	window, err := wal.FindRecoveryWindowOn(ctx, repository, entry, from.Timeline)
+	if err == nil && window.To < from.ArchivedUpTo {
+		return fmt.Errorf("the archive ends at LSN %s, and the primary has not archived the rest; "+
 			"see ramctrl status, or choose an earlier target", window.To)
 	}
-	source, err := pitr.NewSource(ctx, env, x.server, pitr.ScratchService, from.Repository, repository.SystemID(),
-		pitr.NeededSegments(ctx, repository, entry, window, target))
-	if err != nil {
-		return nil, err
-	}
-	o.RecoveryOptions = recovery.RecoveryOptions{
-		Target: target, RestoreCommand: source.RestoreCommand, BackupEnded: entry.Finished,
-		AtLeast: pitr.MinRecoveredLSN(target, entry, window), Buffers: pitr.Buffers(env, entry, window.To),
-	}
-	return source, nil
+	return err
 }
 
 func describeExtraction(e state.Extraction, done extract.Result) string {
@@ -125,8 +134,7 @@ func describeExtraction(e state.Extraction, done extract.Result) string {
 	switch {
 	case e.IsDump():
 		text = fmt.Sprintf("dumped %s in %s", e.Object, done.DumpSize.Human())
-	// Zero attempts mean that an earlier run has loaded the object, so the counts are unknown.
-	case e.As.IsDatabase() || done.Attempts == 0:
+	case e.As.IsDatabase() || done.AlreadyLoaded: // the counts are unknown
 		text = fmt.Sprintf("loaded %s", e.As)
 	case e.As.Table == "":
 		text = fmt.Sprintf("loaded %s of %s into %s", state.Count(int(done.Rows), "row"), state.Count(done.Tables, "table"), e.As)

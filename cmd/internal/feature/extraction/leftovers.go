@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/node/opening"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/state"
@@ -70,12 +71,18 @@ const cleanInterval = 5 * time.Second
 func (x *extractor) clean(ctx context.Context) error {
 	x.env.CatchUp.Wait(ctx)
 	dropped := map[string]bool{}
+	unmounted := false
 	for clock.Sleep(ctx, cleanInterval) {
 		inst := x.server.Opened()
 		if inst == nil {
 			continue
 		}
 		err := errors.Join(x.removeExpiredDumps(inst), x.dropStagingDatabases(ctx, inst, dropped))
+		if !unmounted {
+			// A child that was killed together with the previous ramd has left its mount.
+			err = errors.Join(err, opening.RemoveAbandoned(ctx, inst.SystemUser()))
+			unmounted = true
+		}
 		if ctx.Err() == nil {
 			x.env.Warnings.Update(x.env.Log, err, "could not remove the leftovers of an extraction",
 				"remove the cause, and ramd retries")

@@ -9,7 +9,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/reconcile/backups/extraction"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -73,19 +72,18 @@ func (s *service) planExtraction(
 		return api.ExtractResponse{}, err
 	}
 	defer chosen.Repository.Close()
-	plan := api.ExtractResponse{Backup: chosen.Info, Warnings: chosen.Warnings, DownloadWAL: chosen.WAL}
+	plan := api.ExtractResponse{
+		Backup: chosen.Info, Warnings: chosen.Warnings,
+		Size: pg.Bytes(chosen.Entry.Size), Download: pg.Bytes(chosen.Entry.Stored), DownloadWAL: chosen.WAL,
+	}
 	// Without a target the operator expects current data. UntilNow is set if the WAL can be archived up to the present.
 	if r.Target == (state.RecoveryTarget{}) && !chosen.Range.UntilNow {
 		plan.Warnings = append(plan.Warnings, staleWarning(chosen.Range))
 	}
-	var loaded pg.Bytes
-	if r.DryRun || r.Node == "" { // otherwise nothing depends on the estimate: the job checks the disk itself
-		loaded = estimateExtraction(ctx, chosen.Repository, chosen.Entry, e, &plan)
-	}
 	rec, obs := s.core.Store.Record(), s.core.Leader.Observed() // reading the repository may have taken a while
 	primary := obs.Nodes[rec.Primary].Report
 	if !e.IsDump() {
-		plan.Warnings = append(plan.Warnings, extraction.SpaceWarnings(rec, obs, loaded)...)
+		plan.Warnings = append(plan.Warnings, extraction.SpaceWarnings(rec, obs, plan.Size)...)
 	}
 	e.Source = state.RestoreSource{
 		Repository: chosen.RepositoryName, Backup: chosen.Entry.ID, Target: r.Target, Timeline: chosen.Timeline,
@@ -103,6 +101,10 @@ func (s *service) planExtraction(
 	if err != nil {
 		return api.ExtractResponse{}, operator.Conflict(err)
 	}
+	if plan.Size > e.DiskLimit {
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the backup exceeds the disk limit, so the extraction fails "+
+			"unless node %s has FUSE", plan.Job.Node))
+	}
 	if err := rec.AdmitJob(plan.Job); err != nil {
 		return api.ExtractResponse{}, operator.Conflict(err)
 	}
@@ -117,33 +119,6 @@ func staleWarning(window *api.RecoveryRange) string {
 		text += fmt.Sprintf("; WAL file %s is missing", window.Gap)
 	}
 	return text
-}
-
-// estimateTimeout limits the reading of a backup's catalogs.
-const estimateTimeout = 30 * time.Second
-
-// estimateExtraction adds the estimates to a plan, and returns the size of the files, or zero if the size is unknown. A
-// failure is only a warning, because the leader may not have the repository's key.
-func estimateExtraction(
-	ctx context.Context, r *backup.Repository, entry backup.Entry, e state.Extraction, plan *api.ExtractResponse,
-) pg.Bytes {
-	ctx, cancel := context.WithTimeout(ctx, estimateTimeout)
-	defer cancel()
-	estimate, err := estimateOf(ctx, r, entry, e)
-	plan.Download, plan.Size = estimate.Download, estimate.Size
-	switch {
-	case err != nil:
-		plan.Download = pg.Bytes(entry.Stored)
-		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the estimate is for the whole backup, because the Raft leader "+
-			"could not read its catalogs (%s)", err))
-	case estimate.Whole:
-		plan.Warnings = append(plan.Warnings, "this backup can only be restored as a whole")
-		return 0
-	case !estimate.Found:
-		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the backup has no %s; unless it was created or renamed later, "+
-			"check the name and --database", e.Object))
-	}
-	return estimate.Size
 }
 
 // ReadDump implements api.ExtractService.

@@ -57,8 +57,8 @@ func (s *Scratch) removeFiles(ctx context.Context, inst *instance.Instance) erro
 	return err
 }
 
-// ScratchTablespaces puts tablespaces beside a temporary data directory, away from those in use.
-func ScratchTablespaces(dataDir string) func(backup.Tablespace) string {
+// scratchTablespaces puts tablespaces beside a temporary data directory, away from those in use.
+func scratchTablespaces(dataDir string) func(backup.Tablespace) string {
 	return func(t backup.Tablespace) string {
 		return filepath.Join(filepath.Dir(dataDir), "tablespaces", strconv.FormatUint(uint64(t.OID), 10))
 	}

@@ -136,7 +136,7 @@ func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o re
 	err := disks.WhileSpare(ctx, func() []string { return written }, func(ctx context.Context) (err error) {
 		checked, err = inst.Recovery.Verify(ctx, recovery.VerifyOptions{
 			SystemID: t.entry.SystemID, RecoveryOptions: o, ReplayOnly: o.Target.LSN != 0,
-			Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, ScratchTablespaces, "", t.progress.In("restoring")),
+			Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, scratchTablespaces, "", t.progress.In("restoring")),
 		})
 		return err
 	})

@@ -47,6 +47,10 @@ type Request struct {
 	CacheSize pg.Bytes
 	// Keep, if not empty, is an empty or absent directory that becomes an ordinary data directory.
 	Keep string
+	// RetryFor is how long a request to the repository is retried. Zero means retryTimeout.
+	RetryFor time.Duration
+	// Ramd is the program for restore_command. The default is that of this process.
+	Ramd string
 	// NodeSettings and Settings are as in recovery.CopyOptions.
 	NodeSettings, Settings map[string]string
 }
@@ -125,7 +129,9 @@ func (o *opening) run(ctx context.Context, use func(context.Context, *Server) er
 	}
 	o.config = repositories.ConfigOf(o.Repository)
 	o.config.Headers = new(backup.HeaderCache)
-	o.config.Retry = backup.Retry{For: retryTimeout, Notify: func(err error) { o.observer.warn("%v; retrying", err) }}
+	o.config.Retry = backup.Retry{
+		For: cmp.Or(o.RetryFor, retryTimeout), Notify: func(err error) { o.observer.warn("%v; retrying", err) },
+	}
 	repository, err := backup.Open(ctx, o.config)
 	if err != nil {
 		return err
@@ -236,7 +242,7 @@ func (o *opening) recover(ctx context.Context, inst *instance.Instance, fetch re
 	archive := wal.FetcherConfig{
 		Open: o.reopen, CacheDir: filepath.Join(o.dirs.cache, "wal"), User: o.user, Logger: zerolog.Nop(),
 	}
-	source, err := pitr.Serve(ctx, archive, ramd, filepath.Join(inst.SocketDir(), "wal.sock"),
+	source, err := pitr.Serve(ctx, archive, cmp.Or(o.Ramd, ramd), filepath.Join(inst.SocketDir(), "wal.sock"),
 		pitr.NeededSegments(ctx, o.repository, o.entry, o.window, o.target))
 	if err != nil {
 		return nil, err

@@ -22,7 +22,7 @@ import (
 const (
 	RestoreService = "recover"
 	StageService   = "stage"
-	ScratchService = "scratch" // verifications and extractions
+	ScratchService = "scratch" // verifications
 )
 
 // CacheDir returns the directory in which the named Source stores the WAL that it has fetched.
