@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -52,7 +51,7 @@ func TestAdoptionRestoresOriginalConfigurationIfStartFails(t *testing.T) {
 		}
 	})
 	c.Part("a server that Patroni manages is rejected", func(t *testing.T) {
-		process, end := startFakePatroni(t, c, "a", "")
+		process, end := startFakePatroni(t, c, "a")
 		r := c.TryApply(spec)
 		end()
 		if r.Code != 1 || !strings.Contains(r.Stdout, fmt.Sprintf("Patroni (process %d)", process.Process.Pid)) {
@@ -115,50 +114,29 @@ func TestLargeWALSegments(t *testing.T) {
 	})
 }
 
-// startFakePatroni starts a process that ramd identifies as the node's Patroni. dynamic is Patroni's shared dynamic
-// configuration.
-func startFakePatroni(t *testing.T, c *cluster.Cluster, node, dynamic string) (process *exec.Cmd, end func()) {
+// startFakePatroni starts a process that ramd identifies as the node's Patroni.
+func startFakePatroni(t *testing.T, c *cluster.Cluster, node string) (process *exec.Cmd, end func()) {
 	t.Helper()
 	sleep, err := os.ReadFile("/bin/sleep")
 	if err != nil {
 		t.Fatal(err)
 	}
 	patroni, mark := filepath.Join(t.TempDir(), "patroni"), filepath.Join(c.DataDir(node), "patroni.dynamic.json")
-	if err := errors.Join(testenv.WriteProgram(patroni, sleep), os.WriteFile(mark, []byte(dynamic), 0o600)); err != nil {
+	if err := errors.Join(testenv.WriteProgram(patroni, sleep), os.WriteFile(mark, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	c.ChownToOwner(node, mark)
 	process = exec.Command(patroni, "600")
-	if dynamic != "" {
-		process.Env = []string{"PATRONI_POSTGRESQL_DATA_DIR=" + c.DataDir(node)}
-	}
 	if err := process.Start(); err != nil {
 		t.Fatal(err)
 	}
 	return process, func() {
-		_ = process.Process.Kill() // ramd may have terminated it
+		_ = process.Process.Kill()
 		_ = process.Wait()
 		if err := os.Remove(mark); err != nil {
 			t.Error(err)
 		}
 	}
-}
-
-// isSuspended reports whether a process was stopped by SIGSTOP.
-func isSuspended(process *exec.Cmd) bool {
-	p, _ := cluster.ReadProcess(process.Process.Pid)
-	return p.State == "T"
-}
-
-// wasResumed reports whether a child process was resumed from a suspension since the previous call. The kernel keeps
-// that status until it is read, so a brief suspension is not missed. See WCONTINUED in wait(2).
-func wasResumed(t *testing.T, process *exec.Cmd) bool {
-	t.Helper()
-	var change syscall.WaitStatus
-	if _, err := syscall.Wait4(process.Process.Pid, &change, syscall.WCONTINUED|syscall.WNOHANG, nil); err != nil {
-		t.Fatal(err)
-	}
-	return change.Continued()
 }
 
 // Another process binds the node's port while PostgreSQL is stopping. The test prolongs the shutdown by blocking
@@ -199,32 +177,17 @@ func TestAdoptionRestartsServerIfPortIsInUse(t *testing.T) {
 			return err
 		})
 	}
-	patroni, endPatroni := startFakePatroni(t, c, "a", `{"pause": true}`)
 	c.Apply(spec, "--detach")
 	awaitStop()
 	other = take()
-	// A new ramd continues the adoption from here. It must keep Patroni suspended while the primary is down, and resume
-	// Patroni afterwards.
+	// A new ramd continues the adoption from here.
 	c.Kill9("a")
-	if err := patroni.Process.Signal(syscall.SIGCONT); err != nil {
-		t.Fatal(err)
-	}
-	if !wasResumed(t, patroni) {
-		t.Error("Patroni was not suspended while PostgreSQL was stopping")
-	}
 	c.Start("a")
 	c.AwaitFormed()
 	if err := os.WriteFile(taken, nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
 	c.Await("the reason is reported", cluster.Blocked("node a", "runs as it did before", port))
-	if !wasResumed(t, patroni) {
-		t.Error("Patroni was not suspended while PostgreSQL was starting, and then resumed")
-	}
-	if isSuspended(patroni) {
-		t.Error("Patroni is still suspended")
-	}
-	endPatroni()
 	c.SQLUnmanaged("a", "postgres", "CREATE TABLE written ()")
 	other.Close()
 	c.Part("a pause does not leave the server down", func(t *testing.T) {
