@@ -211,6 +211,7 @@ integration-versions: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh 14.23); [ -z "$$postgres" ] || [ '$(RUN)' != . ] || \
 	  RAM_TEST_BINDIR=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
 	    -run '^(TestOneVersion|TestOpenEqualsRestore)$$' ./testscripts/interfaces ./testscripts/opening
+	@[ '$(RUN)' != . ] || .ci/internals.sh
 
 integration-sim:
 	@packages=$$(go list $(PURE)); $(RUNTESTS) -strict -after '$(USES_RECORD)' -- $(TESTFLAGS) -run '$(RUN)' -- $$packages

@@ -95,11 +95,11 @@ fetch() {
   mv "$work/$1" "$root"
 }
 
-# test_packages prints the packages in testscripts that have a selected test.
+# test_packages prints the directories that have a selected test, among PACKAGES or else in testscripts.
 test_packages() {
   local dir
-  for dir in testscripts/*/; do
-    if grep -hsoP '^func \KTest\w+' "$dir"*_test.go | grep -E "${run%%/*}" >/dev/null; then basename "$dir"; fi
+  for dir in ${PACKAGES:-testscripts/*}; do
+    if grep -hsoP '^func \KTest\w+' "$dir"/*_test.go | grep -E "${run%%/*}" >/dev/null; then echo "$dir"; fi
   done
 }
 
@@ -122,7 +122,7 @@ run_in() {
     # postmaster that has not been reaped would appear to PostgreSQL to be running.
     chroot "$root" /usr/bin/env -i PATH=/usr/sbin:/usr/bin HOME=/root CI="${CI:-}" RAM_TEST_PROGRAMS=/programs \
       RAM_TEST_NIGHTLY="${RAM_TEST_NIGHTLY:-${RUN:+1}}" "${soak[@]}" \
-      sh -c "cd /src/testscripts/$2 && exec /programs/$2.test -test.timeout $timeout -test.v -test.run \"\$1\"" - "$1" || exit 1
+      sh -c "cd /src/$2 && exec /programs/${2##*/}.test -test.timeout $timeout -test.v -test.run \"\$1\"" - "$1" || exit 1
   ' - "$run" "$2"
 }
 
@@ -145,10 +145,10 @@ main() {
   for version in "$@"; do fetch "$version"; done
   mkdir "$work/programs"
   CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags=-w -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl
-  CGO_ENABLED=0 go test -trimpath -vet=off -ldflags=-w -c -o "$work/programs/" "${packages[@]/#/./testscripts/}"
+  CGO_ENABLED=0 go test -trimpath -vet=off -ldflags=-w -c -o "$work/programs/" "${packages[@]/#/./}"
   for version in "$@"; do
     for package in "${packages[@]}"; do
-      run_in "$version" "$package" >"$work/$version-$package.log" 2>&1 &
+      run_in "$version" "$package" >"$work/$version-${package##*/}.log" 2>&1 &
       running[$version-$package]=$!
     done
   done

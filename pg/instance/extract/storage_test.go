@@ -28,7 +28,7 @@ CREATE TABLE metrics (n int);
 CREATE TABLE _timescaledb_internal.chunk () INHERITS (metrics);
 CREATE TABLE member AS SELECT 1 n;
 ALTER EXTENSION citext ADD TABLE member;
-CREATE TABLE files AS SELECT lo_from_bytea(0, 'x') content;`
+CREATE TABLE files AS SELECT lo_from_bytea(0, 'x') AS content;`
 
 // changingTypes creates a table whose values the primary rejects after changeTypes.
 const (

@@ -1,0 +1,35 @@
+#!/bin/bash
+# Runs the tests that ARCHITECTURE.md names under "Dependencies on internals" on the given major versions of PostgreSQL.
+# Without arguments, RAM_TEST_SHARE chooses one version, and RAM_TEST_NIGHTLY=1 all. The other areas cover version 15.
+#
+# Only the tests below pg run, which need neither a cluster nor PgBouncer.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+# conda-forge has these releases. Version 19 comes from Debian.
+readonly releases=([13]=13.23 [14]=14.23 [16]=16.14 [17]=17.10 [18]=18.6)
+readonly all=("${!releases[@]}" 19)
+if (($# == 0)) && [[ ${RAM_TEST_NIGHTLY:-} ]]; then set -- "${all[@]}"; fi
+if (($# == 0)); then set -- "${all[${RAM_TEST_SHARE:-0} % ${#all[@]}]}"; fi
+
+tests=$(sed -n '/^## Dependencies on internals/,/^## /p' ARCHITECTURE.md | grep -oE 'Test[A-Z]\w+' | paste -sd'|')
+mapfile -t packages < <(grep -rlE "^func ($tests)\(" pg | xargs dirname | sort -u)
+
+run_on() {
+  local dir others
+  if [[ ! ${releases[$1]:-} ]]; then
+    RUN="^($tests)\$" PACKAGES="${packages[*]}" .ci/versions.sh "$1"
+    return
+  fi
+  dir=$(.ci/postgres.sh "${releases[$1]}") && others=$(.ci/postgres.sh) || return
+  [[ $dir ]] || return 0 # postgres.sh has reported that micromamba is missing
+  RAM_TEST_BINDIR=$dir RAM_TEST_BINDIRS=$dir:$others go run ./testscripts/runtests -- \
+    -count=1 -vet=off -run "^($tests)\$" "${packages[@]/#/./}"
+}
+
+failed=0
+for version in "$@"; do
+  echo "internals: PostgreSQL $version"
+  run_on "$version" || failed=1
+done
+exit $failed
