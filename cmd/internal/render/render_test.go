@@ -196,6 +196,9 @@ func TestThePageStatesALossAndTheRemainingRedundancy(t *testing.T) {
 	s.RecentFailover = &status.RecentFailover{At: now.Add(-5 * time.Minute), OldPrimary: "a"}
 	s.Survival[0].Outcome.Commits = survival.CommitsStop
 	check("failover from node a 5m ago: 2 of 3 nodes are healthy, and commits would stop after the loss of node b")
+	if got := statusVerdict(s, Style{}); !strings.HasPrefix(got, "failover from node a") {
+		t.Errorf("the heading of ramctrl status is %q", got)
+	}
 	s.WritesWait = "no standby"
 	check("WRITES WAIT: no standby")
 	s.WritesWait = ""

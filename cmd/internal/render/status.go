@@ -129,7 +129,7 @@ func statusVerdict(s status.Status, style Style) string {
 	case s.Run != 0 && slices.ContainsFunc(errors, isAlert): // the steps of a run cause brief errors
 		return style.Bad(fmt.Sprintf("%s; run %d in progress", notHealthy, s.Run))
 	case s.Run != 0:
-		return style.Notice(fmt.Sprintf("run %d in progress", s.Run))
+		return cmp.Or(lossVerdict(s, style), style.Notice(fmt.Sprintf("run %d in progress", s.Run)))
 	case hasFullDisk(s, func(status.NodeStatus) bool { return true }):
 		return style.Bad("a disk is full: see below")
 	case len(errors) > 0:
@@ -138,9 +138,14 @@ func statusVerdict(s status.Status, style Style) string {
 	return style.Bad("not converged: see below, and ramctrl plan")
 }
 
-// pageVerdict is statusVerdict, unless the cluster works without one of its nodes. It then states the loss and the
-// remaining redundancy, for which ramctrl status has the survival table.
+// pageVerdict prefers lossVerdict to statusVerdict, because the page has no survival table.
 func pageVerdict(s status.Status, style Style) string {
+	return cmp.Or(lossVerdict(s, style), statusVerdict(s, style))
+}
+
+// lossVerdict states the loss of a node and the remaining redundancy. It is empty unless the cluster works without one of
+// its nodes.
+func lossVerdict(s status.Status, style Style) string {
 	loss := ""
 	working := 0
 	for _, n := range s.Nodes {
@@ -148,7 +153,7 @@ func pageVerdict(s status.Status, style Style) string {
 		case n.Healthy:
 			working++
 		case n.Name == s.Primary:
-			return statusVerdict(s, style)
+			return ""
 		case last != nil && last.OldPrimary == n.Name:
 			loss = fmt.Sprintf("failover from node %s %s", n.Name, style.ago(last.At))
 		case n.State == status.NodeUnreachable:
@@ -158,7 +163,7 @@ func pageVerdict(s status.Status, style Style) string {
 	// There is a survival table only with a quorum and a working primary.
 	hasWorseNews := len(s.Survival) == 0 || s.Failover != nil || s.NoPrimary != "" || s.WritesWait != "" || s.Paused
 	if loss == "" || hasWorseNews {
-		return statusVerdict(s, style)
+		return ""
 	}
 	fatal := slices.DeleteFunc(slices.Clone(s.Survival), func(row survival.Row) bool {
 		return row.Kind != survival.DomainNode || row.Outcome.Commits != survival.CommitsStop
