@@ -63,8 +63,18 @@ func (c choice) explain(err error) error {
 		return err
 	case len(c.window.Gaps) > 0:
 		return fmt.Errorf("the archive lacks WAL file %s: %w", c.window.Gaps[0], err)
+	case c.target.Kind == recovery.TargetTime && !isEarly(err):
+		// PostgreSQL stops only at a commit after the time, and an idle cluster has none.
+		return fmt.Errorf("the archive has no commit after the target; if the cluster has been idle since, omit the target, "+
+			"or else run ramctrl backup point: %w", err)
 	case c.target.Kind == recovery.TargetName:
 		return fmt.Errorf("%w; if the restore point precedes backup %s, choose an earlier --backup", err, c.entry.ID)
 	}
 	return fmt.Errorf("%w; ramctrl backup point makes a running cluster archive its latest WAL", err)
+}
+
+// isEarly reports whether err is about a target before the end of the backup.
+func isEarly(err error) bool {
+	missed, is := errors.AsType[*recovery.TargetError](err)
+	return is && missed.Early
 }
