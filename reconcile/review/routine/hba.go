@@ -22,7 +22,8 @@ func (r *review) changesOnlyPasswordRules() bool {
 		if rule.Roles == nil {
 			return false
 		}
-		return all(rule.Roles, r.createsRole) || !rule.Worldwide && all(rule.Roles, r.isOrdinaryRole)
+		// PUBLIC may connect to a database by default, so the rule of a new role can expose existing ones too.
+		return !rule.Worldwide && (all(rule.Roles, r.createsRole) || all(rule.Roles, r.isOrdinaryRole))
 	}
 	return slices.Equal(wasOrdered, isOrdered) && all(slices.Concat(wasRest, isRest), isRoutine)
 }

@@ -218,3 +218,14 @@ func TestASensitiveValueMayMoveButNotBeRevealed(t *testing.T) {
 	after.Sensitive = []string{"postgres.hba[1]"}
 	check(t, before, after, "")
 }
+
+func TestANewRoleReachesExistingDatabasesOnlyFromANetwork(t *testing.T) {
+	const role = `role "new" { login = true }`
+	for rule, want := range map[string]string{
+		`"host all new 10.2.0.0/16 scram-sha-256"`: "",
+		`"host all new 0.0.0.0/0 scram-sha-256"`:   "postgres.hba",
+		`"hostssl orders new all scram-sha-256"`:   "postgres.hba",
+	} {
+		check(t, edited(t), edited(t, "#last", rule, "#cluster", role), want)
+	}
+}
