@@ -205,10 +205,14 @@ func TestANewServiceNeedsTheCatalogs(t *testing.T) {
 	}
 }
 
-func TestMoreFrequentBackupsMustStillCoverADay(t *testing.T) {
+func TestMoreFrequentBackupsMustCoverTheSamePeriod(t *testing.T) {
 	before := edited(t, "days = 14", "days = 0")
-	check(t, before, edited(t, "days = 14", "days = 0", "0 1 * * *", "0 * * * *"), "less than a day")
-	check(t, before, edited(t, "days = 14", "days = 0", "0 1 * * *", "0 */6 * * *"), "")
+	check(t, before, edited(t, "days = 14", "days = 0", "0 1 * * *", "0 * * * *"), "shortens the period")
+	check(t, before, edited(t, "days = 14", "days = 0", "0 1 * * *", "0 */6 * * *"), "shortens the period")
+	check(t, before, edited(t, "days = 14", "days = 1", "0 1 * * *", "0 */6 * * *"), "shortens the period")
+	check(t, before, edited(t, "days = 14", "days = 7", "0 1 * * *", "0 */6 * * *"), "")
+	check(t, before, edited(t, "days = 14", "last = 28", "0 1 * * *", "0 */6 * * *"), "")
+	check(t, before, edited(t, "days = 14", "days = 0", "0 1 * * *", "0 3 * * *"), "")
 }
 
 func TestASensitiveValueMayMoveButNotBeRevealed(t *testing.T) {

@@ -14,9 +14,11 @@ func (r *review) backup(was *spec.Backup, is spec.Backup) {
 		*was = spec.Backup{Name: is.Name, Repository: is.Repository, Schedule: is.Schedule, From: is.From, MaxRate: is.MaxRate}
 	}
 	// keep.last counts backups, so more frequent ones reach less far back, unless keep.days retains them.
-	reach := func(b spec.Backup) float64 { return float64(b.Keep.Last) * longestPause(b.Schedule).Hours() }
-	if is.Keep.Days == 0 && reach(is) < min(reach(*was), day.Hours()) {
-		r.except("keeps backup %s for less than a day, because its keep block has no days", is.Name)
+	reach := func(b spec.Backup) float64 {
+		return max(float64(b.Keep.Last)*longestPause(b.Schedule).Hours(), float64(b.Keep.Days)*day.Hours())
+	}
+	if is.Schedule != was.Schedule && reach(is) < reach(*was) {
+		r.except("shortens the period that backup %s covers, because keep.last counts the more frequent backups", is.Name)
 	}
 	if runsOftenEnough(was.Schedule, is.Schedule, day) {
 		was.Schedule = is.Schedule
