@@ -34,6 +34,9 @@ func (c *chooser) chooseInTakeover() {
 		c.branch(old.Node, fmt.Sprintf("node %s continues on a new timeline", old.Node))
 	case target.IntactOldPrimary && target.Promotable(): // it was promoted after the site's last log entry
 		c.branch(target.Node, fmt.Sprintf("node %s continues on a new timeline", target.Node))
+	case candidateNamed(c.in, c.in.Target).NotPromisedReason == UnverifiedTimeline:
+		c.wait("node %s cannot be chosen, because %s; name its upstream with ramctrl failover --to", c.in.Target,
+			UnverifiedTimeline)
 	case !ready:
 		c.wait("node %s must rejoin the cluster and report the end of its WAL; to continue without it, name another "+
 			"node with ramctrl failover --to", c.in.Target)

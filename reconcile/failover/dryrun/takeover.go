@@ -164,7 +164,7 @@ func (p *previewer) awaitsSwap(node string) bool {
 }
 
 // predictTakeover chooses the site's next primary: the latest primary if it is there, and otherwise the node with the
-// most WAL, then the highest priority. Lags refer to the primary's last position in the cluster state.
+// most WAL, then the highest priority, then the relay. Lags refer to the primary's last position in the cluster state.
 func (p *previewer) predictTakeover() {
 	nodes := slices.DeleteFunc(p.rec.Spec.SiteNodes(p.Site), func(n spec.Node) bool { return !n.HasData() })
 	eligible := slices.DeleteFunc(slices.Clone(nodes), func(n spec.Node) bool { return p.takeoverBlocker(n) != "" })
@@ -173,11 +173,14 @@ func (p *previewer) predictTakeover() {
 		p.Rejections.Add(state.CodeNoCandidate, "no node of site %s can become the primary: start a missing node, or "+
 			"create a new cluster from a backup", p.Site)
 	} else {
+		// If the relay finds a later timeline in the archive before the takeover begins, its cascading standbys follow it,
+		// and can no longer be chosen.
+		isRelay := func(n spec.Node) bool { return p.rec.Assignments[n.Name].Data.CascadeTimeline == 0 }
 		p.To = slices.MinFunc(eligible, func(a, b spec.Node) int {
 			x := position(a.Name)
 			y := position(b.Name)
 			return cmp.Or(trueFirst(p.isLatestPrimary(a.Name), p.isLatestPrimary(b.Name)),
-				trueFirst(x.After(y), y.After(x)), cmp.Compare(b.Priority, a.Priority))
+				trueFirst(x.After(y), y.After(x)), cmp.Compare(b.Priority, a.Priority), trueFirst(isRelay(a), isRelay(b)))
 		}).Name
 		p.Reason = "it has the most WAL in site " + p.Site
 		p.Loss = p.takeoverLoss(position(p.To))

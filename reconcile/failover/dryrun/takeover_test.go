@@ -84,3 +84,21 @@ func TestATakeoverChoosesAPrimaryThatTheClusterStateLacks(t *testing.T) {
 		t.Errorf("got %+v, want b to continue with its own WAL", d)
 	}
 }
+
+func TestATakeoverPrefersTheRelay(t *testing.T) {
+	for relay, cascading := range map[string]string{"b": "c", "c": "b"} {
+		w := reconciletest.ConvergedWorld(t, "a(site=east) b(site=west) c(site=west); async")
+		rec, obs := w.Record, reconciletest.Observe(t, w, "a silent")
+		for name, timeline := range map[string]pg.Timeline{relay: 0, cascading: 1} {
+			assigned := rec.Assignments[name]
+			assigned.Data.CascadeTimeline = timeline
+			rec.Assignments[name] = assigned
+			view := obs.Nodes[name]
+			view.Report.KeyID = "shared"
+			obs.Nodes[name] = view
+		}
+		if p := dryrun.PreviewTakeover(rec, obs, "west", "b"); p.To != relay {
+			t.Errorf("got %+v, want the target %s", p, relay)
+		}
+	}
+}
