@@ -60,6 +60,18 @@ func TestAnAdoptedMountPointMovesIntoItself(t *testing.T) {
 		withBackups := s.WithBackups(cluster.RepositoryAt("file://" + inside + "/backups"))
 		cluster.CheckContains(t, c.TryApply(existing(c, withBackups, "a")).Stdout, "Rejected", "is in the data directory")
 	})
+	c.Part("a re-clone is rejected if the primary cannot read a file", func(t *testing.T) {
+		path := filepath.Join(c.DataDir("a"), "postgresql.conf.bak")
+		if err := os.WriteFile(path, []byte("# of root"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		defer os.Remove(path)
+		before := c.Postmaster("b")
+		c.CtlFails([]string{"nothing was changed", "on node a", path}, "nodes", "reinit", "b", "--auto-approve")
+		if c.Postmaster("b") != before {
+			t.Error("the standby was stopped")
+		}
+	})
 	c.Part("a re-clone works now", func(t *testing.T) {
 		c.CtlOK("nodes", "reinit", "b", "--auto-approve")
 		c.CheckHealthy()

@@ -41,6 +41,7 @@ var direct = map[string]string{
 	"pg/instance/datadir/flush.go countFiles":            "within User.Do",
 	"pg/instance/datadir/foreign.go":                     "within User.Do",
 	"pg/instance/datadir/kept.go Size":                   "within User.Do",
+	"pg/instance/datadir/readable.go CheckReadable":      "within User.Do",
 	"pg/instance/datadir/writeback.go":                   "within User.Do",
 	"pg/instance/datadir/remove.go IsPrevious":           "compares inode numbers",
 	"pg/instance/datadir/reserve.go ReserveOf":           "only resolves links",

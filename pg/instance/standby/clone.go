@@ -21,6 +21,8 @@ type CloneOptions struct {
 	// SystemID is the system identifier of the cluster. Clone fails with datadir.ErrWrongSystem if the source, or the
 	// data directory to be replaced, has a different identifier.
 	SystemID pg.SystemID
+	// SourceNode is the name of the source, for errors.
+	SourceNode string
 	// Source has the host, port and user of the source server, and any other libpq option except the password.
 	Source   pg.Conninfo
 	Password string

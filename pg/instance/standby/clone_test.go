@@ -133,11 +133,40 @@ func TestCloneErrors(t *testing.T) {
 		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "connect to the source of the clone", "refused")
 		untouched(t, b, 0)
 	})
+	for name, create := range map[string]func(string) error{
+		"postgresql.conf.bak": func(path string) error { return os.WriteFile(path, nil, 0) },
+		"dumps":               func(path string) error { return os.Mkdir(path, 0) },
+	} {
+		t.Run("unreadable "+name, func(t *testing.T) {
+			path := filepath.Join(a.DataDir(), name)
+			if err := create(path); err != nil {
+				t.Fatal(err)
+			}
+			defer os.Remove(path)
+			pgtest.WantError(t, a.Data.CheckReadable(t.Context()), nil, "cannot read "+path)
+			o := pgtest.CloneOptions(t, a)
+			o.SourceNode = "a"
+			pgtest.WantError(t, pgtest.New(t, "b").Clone(t.Context(), o), nil, "on node a cannot read "+name)
+		})
+	}
+	// The last clone below shows that these do no harm.
+	t.Run("unreadable files that a clone omits", func(t *testing.T) {
+		err := errors.Join(
+			os.WriteFile(filepath.Join(a.DataDir(), "pg_wal/notes"), nil, 0),
+			os.WriteFile(filepath.Join(a.DataDir(), "pgsql_tmp1"), nil, 0),
+			os.Symlink("pg_wal/notes", filepath.Join(a.DataDir(), "notes")),
+			a.Data.CheckReadable(t.Context()),
+		)
+		if err != nil {
+			t.Fatal(err)
+		}
+	})
 	t.Run("no such slot", func(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := pgtest.CloneOptions(t, a)
-		o.Slot = "missing"
-		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "pg_basebackup", `replication slot "missing" does not exist`)
+		o.Slot, o.SourceNode = "missing", "a"
+		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "pg_basebackup", `replication slot "missing" does not exist`,
+			"ramctrl logs --node a --source postgres")
 		if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
 			t.Errorf("after the failure the directory is %s, want absent", got)
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -78,10 +79,27 @@ func (d dir) runBaseBackup(ctx context.Context, b baseBackup, o CloneOptions) er
 			return !reportProgress(text, o.Progress) && !isInformation
 		},
 	})
-	if err != nil && strings.Contains(err.Error(), "checksum error") {
-		return fmt.Errorf("%w; the source has damaged pages: see its log, and switch over to another node", err)
+	if err == nil || ctx.Err() != nil {
+		return err
 	}
-	return err
+	return fmt.Errorf("%w; %s", err, baseBackupAdvice(err.Error(), o.SourceNode))
+}
+
+// unreadableOnSource matches an error of the server, whose paths are relative, unlike those of pg_basebackup itself.
+var unreadableOnSource = regexp.MustCompile(`could not open (?:file|directory) "\./([^"]+)": Permission denied`)
+
+// baseBackupAdvice returns the next step after pg_basebackup has failed to copy the named node.
+func baseBackupAdvice(failure, node string) string {
+	if match := unreadableOnSource.FindStringSubmatch(failure); match != nil {
+		return fmt.Sprintf("PostgreSQL on node %s cannot read %s: change its owner or mode, or move it out of the "+
+			"data directory", node, match[1])
+	}
+	seeLog := "see ramctrl logs --node " + node + " --source postgres"
+	if strings.Contains(failure, "checksum error") {
+		return "the source has damaged pages: " + seeLog + ", and switch over to another node"
+	}
+	// pg_basebackup may omit an error that the server raises in the middle of a file.
+	return "the source may have logged the cause: " + seeLog
 }
 
 // hasZstd reports whether this installation is built with Zstandard, which is possible from version 15.

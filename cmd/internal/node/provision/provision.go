@@ -67,7 +67,7 @@ func (pr *Provisioner) Clone(
 	// With a reason, the replaced data directory is kept permanently. diverged is the WAL that only it has.
 	retain, diverged := pr.retainReason(a)
 	o := standby.CloneOptions{
-		Generation: a.Data.Generation, SystemID: a.SystemID,
+		Generation: a.Data.Generation, SystemID: a.SystemID, SourceNode: a.Upstream().Node,
 		Source: pr.env.UpstreamConninfo(a, state.ReplicationRole), Slot: a.Upstream().Slot,
 		Password: secrets.Replication, SuperuserPassword: secrets.Superuser,
 		Files: pr.env.InitialConfig(inst, a), Progress: progress, Retain: retain, Diverged: diverged,
@@ -143,6 +143,15 @@ func (pr *Provisioner) RemovePreviousData(inst *instance.Instance, a state.Assig
 		}
 	}
 	return inst.Data.Kept.RemovePrevious(pr.previousDataDir(a), needed...)
+}
+
+// checkAsSource returns an error if a clone of this node is known to fail.
+func (pr *Provisioner) checkAsSource(ctx context.Context) error {
+	inst := pr.server.Opened()
+	if inst == nil {
+		return nil
+	}
+	return inst.Data.CheckReadable(ctx)
 }
 
 // checkLocation returns an error if no new data directory could be put in the place that server specifies.

@@ -344,7 +344,7 @@ func tablespacesFor(inst *instance.Instance, generation uint64) pitr.TablespaceM
 
 // CheckRestore returns the reason why this node could not restore the backup that an assignment names, or an empty
 // string. It changes nothing, and serves to avoid stopping a server for an unusable backup. If the assignment names
-// none, CheckRestore checks that the data directory can be replaced.
+// none, CheckRestore checks that the data directory can be replaced or, for another node's assignment, cloned.
 func (pr *Provisioner) CheckRestore(ctx context.Context, a state.Assignment) (reason string) {
 	err := pr.checkRestore(ctx, a)
 	if err == nil || ctx.Err() != nil {
@@ -354,6 +354,9 @@ func (pr *Provisioner) CheckRestore(ctx context.Context, a state.Assignment) (re
 }
 
 func (pr *Provisioner) checkRestore(ctx context.Context, a state.Assignment) error {
+	if a.Restore() == nil && a.Node != pr.env.Node {
+		return pr.checkAsSource(ctx)
+	}
 	if a.Restore() == nil {
 		return pr.checkLocation(a.Server)
 	}

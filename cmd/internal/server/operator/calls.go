@@ -23,7 +23,8 @@ type Calls struct {
 	// FindDrift compares the roles and databases of the primary with the spec.
 	FindDrift peer.Func[state.DriftQuery, state.ObjectDrift]
 	// CheckRestore checks that the node can restore the backup in an assignment. Without a backup, it checks that the
-	// data directory can be replaced; ram 0.2.0 and earlier then report no problem.
+	// data directory can be replaced or, if the assignment is of another node, cloned; ram 0.2.0 and earlier then
+	// report no problem.
 	CheckRestore peer.Func[state.Assignment, string]
 	// SwitchWAL makes the primary commit a transaction and complete its WAL segment, and returns the end of that WAL.
 	SwitchWAL peer.Func[struct{}, pg.LSN]

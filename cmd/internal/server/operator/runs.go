@@ -307,6 +307,9 @@ func (s *RunService) checkReclone(
 	if err := s.checkReplaceable(ctx, rec, node); err != nil {
 		return err
 	}
+	if source == nil {
+		return s.checkCloneSources(ctx, rec, node)
+	}
 	a := rec.Assignments[node]
 	a.Data.Source = state.RestoreFrom(source)
 	return s.restore.checkRestore(ctx, a)
@@ -322,10 +325,33 @@ func (s *RunService) checkReplaceable(ctx context.Context, rec *state.Record, no
 	defer cancel()
 	n, _ := rec.Spec.Node(node)
 	a := rec.Assignments[node]
+	a.Node = node // it may have no assignment yet
 	a.Server, a.Data.Source = state.ServerOf(rec.Spec, n), state.DataSource{}
 	if blocker, _ := s.restore.callCheckRestore(ctx, node, a); blocker != "" {
 		return api.Conflictf(state.CodeDataDirUnusable,
 			"node %s cannot be re-cloned, so nothing was changed: %s", node, blocker)
+	}
+	return nil
+}
+
+// checkCloneSources returns an error if a node could be cloned neither from its upstream nor from the primary, to which
+// a failed clone falls back. A source that does not respond passes the check.
+func (s *RunService) checkCloneSources(ctx context.Context, rec *state.Record, node string) error {
+	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
+	defer cancel()
+	blockerOn := func(source string) string {
+		if source == node || !s.leader.Observed().Nodes[source].Reachable {
+			return ""
+		}
+		blocker, _ := s.restore.callCheckRestore(ctx, source, state.Assignment{Node: node})
+		return blocker
+	}
+	if a := rec.Assignments[node]; a.Cascaded() && blockerOn(a.Upstream().Node) == "" {
+		return nil
+	}
+	if blocker := blockerOn(rec.Primary); blocker != "" {
+		return api.Conflictf(state.CodeDataDirUnusable,
+			"node %s cannot be re-cloned, so nothing was changed: on node %s, %s", node, rec.Primary, blocker)
 	}
 	return nil
 }
