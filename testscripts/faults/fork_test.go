@@ -25,7 +25,7 @@ func TestFaultsFork(t *testing.T) {
 		rule string
 		part func(c *Cluster)
 	}{
-		{"a standby that was manually cloned from another standby streams, even after a failover", clonedManually},
+		{"a standby that was manually cloned from another standby waits for a re-clone", clonedManually},
 		{"a manually promoted standby rejoins when an operator discards its writes", promotedManually},
 		{"three diverged nodes: the old primary and a manually promoted standby rejoin", forkOnThreeNodes},
 		{"a standby with the history file of an unrelated timeline is re-cloned", strayHistory},
@@ -49,6 +49,8 @@ func clonedManually(c *Cluster) {
 	}
 	c.Start(to, from)
 	c.AwaitAcknowledged(watch.Writer, 20)
+	c.Await("the copy is reported", cluster.Blocked("node "+to, "a copy that ramd did not create"))
+	c.CtlOK("reinit", to, "--auto-approve")
 	c.CheckRecovered()
 	c.KillHost(primary)
 	c.AwaitNewPrimary(primary)
