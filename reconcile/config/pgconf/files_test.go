@@ -194,8 +194,9 @@ func TestAnUpgradeAddsTheCopyCheckWithoutDriftOrARestart(t *testing.T) {
 }
 
 func TestAStandbyRequestsASenderTimeoutUnlessTheSpecHasOne(t *testing.T) {
+	const want = "-c wal_sender_timeout=10s -c tcp_user_timeout=20s"
 	a := standbyAssignment()
-	if conf := pgconf.FilesFor(a, pgconf.HostValues{}).Managed; !strings.Contains(conf, "-c wal_sender_timeout=10s") {
+	if conf := pgconf.FilesFor(a, pgconf.HostValues{}).Managed; !strings.Contains(conf, want) {
 		t.Errorf("the connection has no timeout:\n%s", conf)
 	}
 	a.Settings["wal_sender_timeout"] = "5min"

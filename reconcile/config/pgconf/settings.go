@@ -117,11 +117,19 @@ const replicationTimeout = "10s"
 
 const senderTimeoutSetting = "wal_sender_timeout"
 
-// SetSenderTimeout gives a node's own replication connection a short wal_sender_timeout, unless the settings of its
-// server have one. Other replication clients may be slow, and keep PostgreSQL's default.
+// SetSenderTimeout gives the server's end of a node's own replication connection each short timeout that the settings of
+// that server lack. Other replication clients may be slow, and keep PostgreSQL's defaults.
 func SetSenderTimeout(info pg.Conninfo, settings map[string]string) {
+	var options []string
 	if _, chosen := settings[senderTimeoutSetting]; !chosen {
-		info["options"] = "-c " + senderTimeoutSetting + "=" + replicationTimeout
+		options = append(options, "-c "+senderTimeoutSetting+"="+replicationTimeout)
+	}
+	// wal_sender_timeout does not cover a sender that is exiting, and a checkpoint may be waiting for its slot.
+	if _, chosen := settings["tcp_user_timeout"]; !chosen {
+		options = append(options, "-c tcp_user_timeout=20s")
+	}
+	if len(options) > 0 {
+		info["options"] = strings.Join(options, " ")
 	}
 }
 
