@@ -128,6 +128,7 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 // checkSettings fails the test unless every server has the settings that the report states.
 func (d *deployment) checkSettings() {
 	want := serverSettings(d.parameters)
+	delete(want, "wal_sender_timeout") // with ram, only the standbys' connections have it
 	maps.Copy(want, map[string]string{
 		"fsync": "on", "synchronous_commit": "on", "full_page_writes": "on", "ssl": "off", "data_checksums": "on",
 		"wal_segment_size": "4MB",
