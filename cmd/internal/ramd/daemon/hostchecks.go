@@ -19,11 +19,18 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
+var errNoClusterState = errors.New("it has not received the cluster state yet")
+
 // checkHost handles operator.Calls.CheckHost. It reports the parts of the proposed spec c that cannot work on this
 // host.
 func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check state.HostCheck, err error) {
 	if err := rejectRemovedFeatures(c); err != nil {
 		return check, err
+	}
+	if !m.store.Record().Formed() {
+		// A new member reports before it has applied its first entry. Until then it knows no member with which to
+		// compare its host, so the checks would pass without evidence. The leader repeats the call.
+		return check, errNoClusterState
 	}
 	if m.host != nil {
 		check = m.host.Checker.CheckHost(ctx, c)
