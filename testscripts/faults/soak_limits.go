@@ -113,22 +113,28 @@ func (s *soak) checkVerdict(commits, normal int64) error {
 	return nil
 }
 
-// runHealthyLoad runs pgbench at full speed, for as many minutes as the step's number. The check health fails if there is
-// an error, a warning or another primary meanwhile.
+// runHealthyLoad runs pgbench for as many minutes as the step's number, at a steady rate with a peak at full speed in
+// every tenth minute. Neither a peak nor the fall after it is a fault. The check health fails if there is an error, a
+// warning or another primary meanwhile.
 func (s *soak) runHealthyLoad(string, uint64) {
 	if !s.layout.has("busy") {
 		s.Pgbench("--initialize", "--quiet")
 	}
 	s.settle()
 	s.await("the cluster is healthy", func() error { return s.run("health") })
-	stop := s.StartPgbench("--client", "8")
+	stop := s.StartPgbench("--client", "4", "--rate", "50")
 	defer stop()
 	const inserts = "SELECT pg_stat_get_tuples_inserted('pgbench_history'::regclass)"
 	const server = "SELECT concat(inet_server_addr(), ', started at ', pg_postmaster_start_time())"
 	primary := s.query(server)
 	for minute := range s.round.step.number {
 		before := s.query(inserts)
+		endPeak := func() {}
+		if minute%10 == 2 {
+			endPeak = s.StartPgbench("--client", "8")
+		}
 		s.report("health", s.checkNoCondition(time.Minute))
+		endPeak()
 		after := s.query(inserts)
 		s.logf("  minute %d: %s transactions so far", minute+1, after)
 		if after == before {
