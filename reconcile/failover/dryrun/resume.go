@@ -55,6 +55,9 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 // manuallyPromoted returns the standbys with commits from a manual promotion that no operator has discarded. The last
 // report of an unreachable node counts too.
 func manuallyPromoted(rec *state.Record, obs state.Observed) (names []string) {
+	if rec.Spec == nil {
+		return nil // a cluster can be paused before its first revision
+	}
 	for _, n := range rec.DataNodes() {
 		r := obs.Nodes[n.Name].Report
 		// A reinit discards the commits. Once it is assigned, the data directory has a lower generation than required.

@@ -11,6 +11,16 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+func TestResumeBeforeTheFirstRevision(t *testing.T) {
+	rec := &state.Record{Pause: &state.Pause{}}
+	if cmd, err := dryrun.Resume(rec, state.Observed{}, "", false); err != nil || cmd.Paused || cmd.Failover != nil {
+		t.Errorf("got %+v, %v; want a command that only ends the pause", cmd, err)
+	}
+	if _, err := dryrun.Resume(rec, state.Observed{}, "b", false); err == nil {
+		t.Error("a node without data was accepted as the primary")
+	}
+}
+
 func TestResumeAfterAManualPromotion(t *testing.T) {
 	for _, rule := range []struct {
 		name, seen, keep string
