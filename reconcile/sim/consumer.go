@@ -28,7 +28,7 @@ type consumer struct {
 
 // maxConsumerLead is how many records the consumer may be ahead of the latest acknowledged write. It stands for the
 // assumption of failover.SlotsAfter that little WAL is unacknowledged. A consumer that is further ahead can skip commits;
-// see "Logical slots" in examples/guides/known-issues.md.
+// see "Commits that a failover loses" in examples/guides/slots.md.
 const maxConsumerLead = 100
 
 // StartConsumer creates a logical slot on the primary, without declaring it, and starts its consumer. The cluster must

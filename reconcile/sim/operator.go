@@ -95,7 +95,8 @@ func (w *World) forceFailover() {
 
 // evidenceIsLost reports whether the old primary of a failover has had a cold start, and no quorum can show that its
 // disks are current: commits have not waited for standbys, or a removed member of a sync set will never report again.
-// The outage lasts until an operator consents; see "Failovers and switchovers" in examples/guides/known-issues.md.
+// The outage lasts until an operator consents; see "Snapshots and power failures" in
+// examples/guides/reference/failures.md.
 func (w *World) evidenceIsLost() bool {
 	rec, leader := w.Record, w.quorumLeader()
 	if rec.Failover == nil || leader == nil || !leader.observed().Nodes[rec.Failover.OldPrimary].Report.ColdStart() {

@@ -75,8 +75,8 @@ func (w *World) rollBack(h *host) {
 
 // forgetRecentConfirmations ends the guarantee for the writes that a host loses in a rollback, if it stored them as a
 // standby or a witness and the watermark does not cover them. Such a write may be left on one node only, and no report
-// shows that. This includes the commits for which its confirmation is still on the way. See "Issues that can
-// lose data" in examples/guides/known-issues.md.
+// shows that. This includes the commits for which its confirmation is still on the way. See "Ways to lose a
+// commit" in examples/guides/guarantees.md.
 func (w *World) forgetRecentConfirmations(h *host, after *diskSnapshot) {
 	mark := w.Record.PrimaryWatermark()
 	wroteAsPrimary := func(a ack) bool {

@@ -56,8 +56,8 @@ func TestFaultsEndpoint(t *testing.T) {
 			"10.78.0.1": "in no subnet", c.Client.Addr.String(): "is in use", "fd77::4": "is in use",
 		} {
 			c.UseSpec(withEndpoint(address, ""))
-			// A probe waits only 0.3 s, and the switch may stall for longer. See "Poolers and the endpoint"
-			// in examples/guides/known-issues.md.
+			// A probe waits only 0.3 s, and the switch may stall for longer. See "The endpoint"
+			// in examples/guides/reference/clients.md.
 			c.Until("the plan for "+address+" is rejected with: "+want, func() bool {
 				r := c.Ctl("plan", c.ApplyFile(""))
 				return r.Code == 1 && strings.Contains(r.Stdout, want)

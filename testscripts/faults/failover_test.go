@@ -95,7 +95,7 @@ func twoFailovers(c *Cluster) {
 	second := c.AwaitNewPrimary(first)
 	c.AwaitAcknowledged(watch.Writer, 20)
 	// Between its rewind and its consistency, the first primary cannot take part in a failover, which then waits. See
-	// "Failovers and switchovers" in examples/guides/known-issues.md.
+	// "Delays" in examples/guides/reference/failures.md.
 	c.AwaitUpstream(second, first)
 	c.Barrier()
 	c.KillHost(second)

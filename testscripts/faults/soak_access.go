@@ -189,8 +189,8 @@ func (s *soak) changeAccess(_ string, pick uint64) {
 			s.logf("    %s", s.access.mutate(random, visitors))
 			s.checkAccess(visits)
 		}
-		// This also ends the logins that a pooler retries for visitors that have left; see "Poolers and the endpoint" in
-		// examples/guides/known-issues.md.
+		// This also ends the logins that a pooler retries for visitors that have left; see "Poolers" in
+		// examples/guides/reference/clients.md.
 		s.logf("    all are admitted")
 		s.access = openAccess(visitors)
 		s.checkAccess(visits)

@@ -148,7 +148,7 @@ func (s *soak) changeTables(_ string, pick uint64) {
 }
 
 // repairCache follows the advice in the status, if a defect of PostgreSQL has broken the unlogged sequence in a promotion.
-// See "Failovers and switchovers" in examples/guides/known-issues.md.
+// See "has left unlogged sequences unusable" in examples/guides/reference/messages.md.
 func (s *soak) repairCache(now status.Status) {
 	if !strings.Contains(fmt.Sprint(cluster.NodeStatus(now, now.Primary)), "left unlogged sequences unusable") {
 		return

@@ -80,7 +80,7 @@ func (s *soak) checkEvents() error {
 }
 
 // isAbortedWork reports whether an event may concern the job or the Git commit of an interrupted command, which a later
-// step has overtaken. A switchover can abort a backup, for example; see examples/guides/known-issues.md.
+// step has overtaken. A switchover can abort a backup, for example; see examples/guides/reference/upgrades.md.
 func (s *soak) isAbortedWork(e state.Event) bool {
 	return s.round.disturbed && (e.Kind == state.EventJob || e.Kind == state.EventSource)
 }
@@ -281,8 +281,8 @@ func (s *soak) awaitVersion(want int) error {
 
 // awaitStaleSenders waits until the WAL senders of connections that a fault has cut are gone. A host that lost power
 // has not closed its connection, so its slot remains in use for up to wal_sender_timeout, and every attempt to
-// reconnect logs an error. If a sender remains for longer, the checks report the consequences. See "Failovers and
-// switchovers" in examples/guides/known-issues.md.
+// reconnect logs an error. If a sender remains for longer, the checks report the consequences. See "Delays" in
+// examples/guides/reference/failures.md.
 func (s *soak) awaitStaleSenders() {
 	query := fmt.Sprintf(`SELECT slot_name::text FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid
 		WHERE slot_type = 'physical' AND reply_time < '%s'`, s.round.repaired.Format(time.RFC3339Nano))
@@ -330,7 +330,7 @@ func (s *soak) checkLogs() error {
 		text, err := io.ReadAll(io.NewSectionReader(file, size, 1<<24))
 		s.must(errors.Join(err, file.Close()))
 		// A standby is restarted to replace a copy that has exceeded the limit on WAL, which disconnects its clients; see
-		// "Logical slots" in examples/guides/known-issues.md. From PostgreSQL 17 on, the check makes no exception for it.
+		// "Copies" in examples/guides/slots.md. From PostgreSQL 17 on, the check makes no exception for it.
 		restarts := s.layout.has("limits") && s.layout.version < 17 && copyLost.Match(text)
 		for _, line := range errorLine.FindAllString(string(text), -1) {
 			if !restarts || !strings.HasSuffix(line, "due to administrator command") {

@@ -45,8 +45,7 @@ func (s *soak) hasSlotCopies() bool {
 }
 
 // mayLoseSlot reports whether the consumer may get an error; see "Guarantees" in examples/guides/slots.md. A fault alone
-// is no excuse, because every layout is in quorum mode. The losses that need no consent are under "Logical slots" in
-// examples/guides/known-issues.md.
+// is no excuse, because every layout is in quorum mode. The losses that need no consent are under "Copies" there.
 func (s *soak) mayLoseSlot() bool {
 	switch {
 	case s.round.discarded, s.layout.has("limits"):

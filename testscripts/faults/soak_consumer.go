@@ -231,8 +231,8 @@ func (s *soak) awaitSlotWithinLimit() (invalidated bool) {
 }
 
 // forgetUnacknowledged removes the rows from the consumer that the cluster lacks and that no client saw committed, if an
-// event has warned of them. Only before PostgreSQL 17 can a consumer receive such rows; see "Logical slots" in
-// examples/guides/known-issues.md.
+// event has warned of them. Only before PostgreSQL 17 can a consumer receive such rows; see "Commits that a failover
+// loses" in examples/guides/slots.md.
 func (s *soak) forgetUnacknowledged(present []int64) {
 	warns := func(e state.Event) bool {
 		return strings.Contains(e.Message+e.Reason, "slot "+consumerSlot+" may have sent unacknowledged commits")

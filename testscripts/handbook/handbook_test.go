@@ -38,7 +38,7 @@ func TestEveryBlockOfTheHandbookCanBeRun(t *testing.T) {
 func TestTheGuidesAreShort(t *testing.T) {
 	const featureLimit = 1000
 	limits := map[string]int{
-		"handbook.md": 12000, "on-call.md": 3000, "guarantees.md": 1500, "known-issues.md": 3500,
+		"handbook.md": 12000, "on-call.md": 3000, "guarantees.md": 1500, "known-issues.md": 1500,
 		"adopt.md": 1300,
 	}
 	paths, err := filepath.Glob(filepath.Join(guides, "*.md"))
@@ -64,7 +64,7 @@ func TestTheGuidesAreShort(t *testing.T) {
 		t.Errorf("the path to production has %d words, and may have %d", words, limit)
 	}
 
-	const referenceLimit = 16000
+	const referenceLimit = 17100
 	if words := handWrittenReferenceWords(t); words > referenceLimit {
 		t.Errorf("the hand-written reference has %d words, and may have %d: delete what another page or a message says",
 			words, referenceLimit)
