@@ -1,6 +1,5 @@
 # `make` lists the targets. Variables may be set on the command line:
 #   make test PKG=./pg/... RUN=TestParseLSN    make test-integration AREA=clusters RUN='Patroni|Repmgr'
-#   make test-integration BASE=v1.2.0          make test-integration FEATURES='pooler endpoint' SHARE=7
 #   make bench PKG=./reconcile/planner BENCH=Diff BENCHTIME=2s
 #   make compare ROWS=switchover RUNS=1
 #   make sim SEEDS=10000                    make faults
@@ -23,8 +22,6 @@ WITHOUT_AREA =
 PART         = vulnerabilities docs openapi browser service handbook platforms containers fuzz integration sim faults soak
 REQUIRE_ALL  =
 NIGHTLY      = $(if $(filter-out .,$(RUN)),1)
-SHARE        = $(shell .ci/select.sh share)
-FEATURES     = $(shell .ci/select.sh features '$(BASE)')
 TEST_TIMEOUT = 45m
 SEEDS        = 2000
 HOURS        = 0.1
@@ -32,9 +29,7 @@ FUZZTIME     = 1m
 SEED         =
 PREFIX       = /usr/local
 
-# BASE is the commit that precedes the change under test. RECORD is a file in which make test notes the tests that it
-# has skipped or abridged, so that make test-integration can omit the others.
-BASE   = $(RAM_CI_BASE)
+# RECORD is a file in which make test notes the tests that it has skipped or abridged.
 RECORD = $(RAM_CI_RECORD)
 
 # Variables of make soak; see CONTRIBUTING.md.
@@ -78,7 +73,7 @@ LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $
 
 # Go's test cache does not detect changes to PostgreSQL, hence -count=1. make check runs the full go vet.
 TESTFLAGS = -count=1 -vet=off -timeout $(TEST_TIMEOUT) -p 3 -parallel 4
-# Tests that call testenv.Nightly run with NIGHTLY=1, if RUN selects them, or if SHARE or FEATURES does.
+# Tests that call testenv.Nightly run with NIGHTLY=1, or if RUN selects them.
 export RAM_TEST_NIGHTLY = $(NIGHTLY)
 # GOGC is for the compiler and the tests; the ramd processes of clusters run without it.
 RUNTESTS  = GOGC=400 go run ./testscripts/runtests -area $(patsubst integration-%,%,$@) $(if $(REQUIRE_ALL),-require-all)
@@ -146,10 +141,7 @@ STAGES = $(filter versions faults,$(AREA)) $(filter clusters,$(AREA)) '$(filter-
 
 .PHONY: test-integration
 test-integration: ## the other tests of each commit (root); AREA selects among clusters, sim, packages, race, stores, versions and faults
-	@share='$(SHARE)'; features='$(FEATURES)'; suites=$$(.ci/select.sh suites $$features); \
-	export RAM_TEST_SHARE=$$share RAM_TEST_SUITES=$$suites; \
-	echo "test-integration: SHARE=$$share FEATURES='$$features'"; \
-	failed=0; for stage in $(STAGES); do \
+	@failed=0; for stage in $(STAGES); do \
 	  [ -z "$$stage" ] || $(MAKE) --keep-going --jobs 2 $$(printf 'integration-%s ' $$stage) || failed=1; \
 	done; exit $$failed
 

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Runs the tests that ARCHITECTURE.md names under "Dependencies on internals" on the given major versions of PostgreSQL.
-# Without arguments, RAM_TEST_SHARE chooses one version, and RAM_TEST_NIGHTLY=1 all. The other areas cover version 15.
+# The default is version 16, which no other test of a commit uses. make release-check covers all.
 #
 # Only the tests below pg run, which need neither a cluster nor PgBouncer.
 set -euo pipefail
@@ -8,9 +8,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # conda-forge has these releases. Version 19 comes from Debian.
 readonly releases=([13]=13.23 [14]=14.23 [16]=16.14 [17]=17.10 [18]=18.6)
-readonly all=("${!releases[@]}" 19)
-if (($# == 0)) && [[ ${RAM_TEST_NIGHTLY:-} ]]; then set -- "${all[@]}"; fi
-if (($# == 0)); then set -- "${all[${RAM_TEST_SHARE:-0} % ${#all[@]}]}"; fi
+if (($# == 0)); then set -- 16; fi
 
 tests=$(sed -n '/^## Dependencies on internals/,/^## /p' ARCHITECTURE.md | grep -oE 'Test[A-Z]\w+' | paste -sd'|')
 mapfile -t packages < <(grep -rlE "^func ($tests)\(" pg | xargs dirname | sort -u)

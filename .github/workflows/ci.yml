@@ -46,9 +46,6 @@ jobs:
           init-shell: none
       # With REQUIRE_ALL, a test fails if one of these programs is missing.
       - run: make ${{ matrix.target }} REQUIRE_ALL=1
-        env:
-          # The suites of the features that have changed since this commit run in full.
-          RAM_CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4

@@ -9,21 +9,15 @@ import (
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
-// seedShares is the number of parts into which make test-integration divides a long series of seeds. Each commit runs
-// one, and make sim runs all. A part consists of consecutive seeds, because tests choose their variants by remainders.
-const seedShares = 5
+// longSeries is the number of seeds from which each commit tests only a fifth.
+const longSeries = 20
 
-// Seeds returns n consecutive seeds, beginning with RAM_SIM_FIRST_SEED or 0. Of a long series, it returns only the share
-// of the commit under test, if there is one.
+// Seeds returns n consecutive seeds, beginning with RAM_SIM_FIRST_SEED or 0.
 func Seeds(t *testing.T, n uint64) iter.Seq[uint64] {
 	t.Helper()
 	first, _ := NumberFromEnv(t, "RAM_SIM_FIRST_SEED")
-	isLong := n >= 4*seedShares
 	return func(yield func(uint64) bool) {
 		for i := range n {
-			if isLong && !testenv.InShare(i*seedShares/n, seedShares) {
-				continue
-			}
 			if !yield(first + i) {
 				return
 			}
@@ -32,7 +26,7 @@ func Seeds(t *testing.T, n uint64) iter.Seq[uint64] {
 }
 
 // SeedCount returns the number of seeds to test. If RAM_SIM_SEEDS is set, that is its value divided by share. Otherwise
-// it is standard, or a sixteenth of standard with -short.
+// it is standard, but a sixteenth of that with -short, and a fifth of a long series unless the run is nightly.
 func SeedCount(t *testing.T, standard, share uint64) uint64 {
 	t.Helper()
 	switch n, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); {
@@ -40,6 +34,8 @@ func SeedCount(t *testing.T, standard, share uint64) uint64 {
 		return (n + share - 1) / share
 	case testenv.Abridged(t):
 		return (standard + 15) / 16
+	case standard >= longSeries && !testenv.IsNightly():
+		return (standard + 4) / 5
 	}
 	return standard
 }

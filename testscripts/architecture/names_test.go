@@ -18,11 +18,8 @@ var quoted = regexp.MustCompile("`([^`\n]+)`")
 // goName is a qualified Go name, such as state.Record or leader.Leader.Run.
 var goName = regexp.MustCompile(`^[a-z]+(\.[A-Z][A-Za-z0-9]*)+$`)
 
-// testName is the name of a test, and testFunction captures it in a declaration.
-var (
-	testName     = regexp.MustCompile(`^Test[A-Z]\w*$`)
-	testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
-)
+// testName is the name of a test.
+var testName = regexp.MustCompile(`^Test[A-Z]\w*$`)
 
 // notInRepository matches inline code that resembles a path or a Go name of the repository, but is none.
 var notInRepository = regexp.MustCompile(`^(/|bin/|testdata/|os\.)|[ <>=]`)
@@ -30,7 +27,7 @@ var notInRepository = regexp.MustCompile(`^(/|bin/|testdata/|os\.)|[ <>=]`)
 // TestArchitectureNamesExist fails if a document for contributors mentions a package, file, Go name or test that no
 // longer exists.
 func TestArchitectureNamesExist(t *testing.T) {
-	names, tests := exportedNames(t), testNames(t)
+	names, tests := exportedNames(t), testSources(t)
 	exists := func(text string) bool {
 		switch {
 		case notInRepository.MatchString(text):
@@ -38,7 +35,7 @@ func TestArchitectureNamesExist(t *testing.T) {
 		case goName.MatchString(text):
 			return names[text]
 		case testName.MatchString(text):
-			return tests[text]
+			return tests[text] != ""
 		case strings.Contains(text, "/"):
 			_, err := os.Stat(filepath.Join("../..", text))
 			return err == nil
@@ -58,28 +55,6 @@ func TestArchitectureNamesExist(t *testing.T) {
 			}
 		}
 	}
-}
-
-// testNames returns the names of the tests of all packages.
-func testNames(t *testing.T) map[string]bool {
-	t.Helper()
-	names := map[string]bool{}
-	for _, file := range trackedFiles(t) {
-		if !strings.HasSuffix(file, "_test.go") {
-			continue
-		}
-		source, err := os.ReadFile(filepath.Join("../..", file))
-		if os.IsNotExist(err) {
-			continue // deleted, and not committed yet
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, match := range testFunction.FindAllSubmatch(source, -1) {
-			names[string(match[1])] = true
-		}
-	}
-	return names
 }
 
 // exportedNames returns the exported names of all packages, qualified as code outside of the package writes them.

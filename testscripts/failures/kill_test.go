@@ -88,7 +88,7 @@ var changes = []interruptedChange{
 }
 
 func TestKill(t *testing.T) {
-	testenv.Nightly(t)
+	t.Parallel()
 	for seed := range uint64(cluster.Seeds()) {
 		for i, s := range cluster.KillFaults {
 			t.Run(fmt.Sprintf("%s, seed %d", s.Name, seed), func(t *testing.T) {

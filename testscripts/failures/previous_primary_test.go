@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -13,7 +12,6 @@ import (
 
 // After a failover, the new primary's data directory is lost before the previous primary has been rewound.
 func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
-	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	spec := cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}.WithBackups(cluster.RepositoryAt(url))

@@ -97,7 +97,6 @@ func TestPrimaryReturnsFromSnapshot(t *testing.T) {
 }
 
 func TestPrimaryReturnsFromSnapshotWithoutItsStandby(t *testing.T) {
-	testenv.Nightly(t)
 	t.Parallel()
 	nodes := []string{"a", "b", "w"}
 	c := cluster.NewHealthy(t, cluster.Spec{Nodes: nodes, Witnesses: []string{"w"}, AutoFailover: true})
@@ -132,7 +131,6 @@ func TestPrimaryReturnsFromSnapshotWithoutItsStandby(t *testing.T) {
 
 // Only b, which confirms no commits, has the last WAL of the primary. It stays down while the primary returns without it.
 func TestPrimaryBeginsATimelineWhileANodeIsUnseen(t *testing.T) {
-	testenv.Nightly(t)
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.Spec{
 		Nodes: []string{"a", "b", "c", "w"}, Witnesses: []string{"w"}, AutoFailover: true, Lease: 30 * time.Second,

@@ -15,7 +15,6 @@ import (
 
 // TestFaultsAsync covers a cluster that acknowledges writes before a standby has them.
 func TestFaultsAsync(t *testing.T) {
-	testenv.Nightly(t)
 	s := threeNodes
 	s.Cluster = "  replication { mode = \"async\" }\n"
 	c := formed(t, s, Relaxed)

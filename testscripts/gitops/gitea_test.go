@@ -26,7 +26,7 @@ type giteaScenario struct {
 }
 
 func TestGitea(t *testing.T) {
-	testenv.OnlyNightly(t)
+	testenv.Nightly(t)
 	t.Parallel()
 	repo := gittest.New(t)
 	server := startGitea(t, repo)

@@ -98,7 +98,7 @@ func libPQClient(dsn string) (server string) {
 }
 
 func TestDriversFindTheirServer(t *testing.T) {
-	testenv.OnlyNightly(t)
+	testenv.Nightly(t)
 	t.Parallel()
 	s := cluster.WithPoolers
 	s.Nodes, s.Postgres = []string{"a", "b"}, "hba = [\"hostssl all app 127.0.0.0/8 scram-sha-256\"]\n"

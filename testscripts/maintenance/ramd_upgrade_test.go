@@ -60,7 +60,7 @@ func TestRollingUpgrade(t *testing.T) {
 		})
 	}
 	t.Run("to the next format", func(t *testing.T) {
-		testenv.OnlyNightly(t)
+		testenv.Nightly(t)
 		team := feature{name: "team", format: state.RecordFormat + 1, lines: "team = \"payments\"\n"}
 		testRollingUpgrade(t, current, build{"next", cluster.BuildNextFormat(t)}, team)
 	})

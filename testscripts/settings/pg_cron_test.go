@@ -21,7 +21,7 @@ func queryIn(t *testing.T, c *cluster.Cluster, database, query string) (value st
 }
 
 func TestPgCron(t *testing.T) {
-	testenv.OnlyNightly(t)
+	testenv.Nightly(t)
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	undeclared := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))
