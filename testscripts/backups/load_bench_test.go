@@ -12,8 +12,8 @@ import (
 // largeTimeout limits a command that copies the data of a benchmark.
 const largeTimeout = time.Hour
 
-// loadedClusterOf returns a cluster with RAM_BENCH_MB of data. It runs the ramd and ramctrl in a directory; an empty one
-// selects this build.
+// loadedClusterOf returns a cluster with RAM_BENCH_SCALE MB of data. It runs the ramd and ramctrl in a directory;
+// an empty one selects this build.
 func loadedClusterOf(b *testing.B, s cluster.Spec, programs string) *cluster.Cluster {
 	s.Parameters += "autovacuum = false\n"
 	c := cluster.New(b, s.String())
@@ -25,7 +25,7 @@ func loadedClusterOf(b *testing.B, s cluster.Spec, programs string) *cluster.Clu
 	c.Await("the cluster converges", cluster.Converged) // another build may have no barrier
 	conn := c.Connect("a")
 	defer conn.Close(b.Context())
-	rows := 7 * 128 * benchmark.IntFromEnv("RAM_BENCH_MB", 2048)
+	rows := 7 * 128 * benchmark.IntFromEnv("RAM_BENCH_SCALE", 2048)
 	for _, sql := range []string{
 		"CREATE TABLE accounts (id int PRIMARY KEY, balance int NOT NULL, filler bytea)",
 		fmt.Sprintf(`INSERT INTO accounts SELECT i, 0, (SELECT string_agg(sha512((i || '-' || j)::bytea), '')

@@ -14,8 +14,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkRestoreOutage measures a point-in-time restore of three nodes in quorum mode, with RAM_BENCH_MB of data and
-// 1 % of the pages changed both before and after the target. It reports the medians of:
+// BenchmarkRestoreOutage measures a point-in-time restore of three nodes in quorum mode, with RAM_BENCH_SCALE MB of
+// data and 1 % of the pages changed both before and after the target. It reports the medians of:
 //
 //   - s-outage: the longest time without a commit that has waited for a standby
 //   - s-any-commit: the longest time without any commit

@@ -54,7 +54,7 @@ func forEachBuild(b *testing.B, s cluster.Spec, measure func(*testing.B, *cluste
 }
 
 // BenchmarkManyFiles measures a clone, and the time from the restart of a crashed primary's ramd until that node streams
-// from its successor. The data directory has RAM_BENCH_FILES additional relation files (100,000 by default), which are
+// from its successor. The data directory has RAM_BENCH_SCALE additional relation files (100,000 by default), which are
 // empty and belong to no table. TMPDIR must be on a disk.
 func BenchmarkManyFiles(b *testing.B) {
 	s := cluster.Spec{Nodes: cluster.ABC, Witnesses: []string{"c"}, AutoFailover: true, Lease: 20 * time.Second}
@@ -64,7 +64,7 @@ func BenchmarkManyFiles(b *testing.B) {
 		c.AwaitConverged()
 		database := filepath.Join(c.DataDir("a"), "base", "1")
 		info, err := os.Stat(database)
-		for i := 0; err == nil && i < benchmark.IntFromEnv("RAM_BENCH_FILES", 100_000); i++ {
+		for i := 0; err == nil && i < benchmark.IntFromEnv("RAM_BENCH_SCALE", 100_000); i++ {
 			file, owner := filepath.Join(database, fmt.Sprint(1_000_000+i)), info.Sys().(*syscall.Stat_t)
 			if err = os.WriteFile(file, nil, 0o600); err == nil {
 				err = os.Chown(file, int(owner.Uid), int(owner.Gid))
@@ -95,7 +95,7 @@ func BenchmarkManyFiles(b *testing.B) {
 	})
 }
 
-// BenchmarkManyDatabases measures an idle node with RAM_BENCH_DATABASES databases (200 by default), first
+// BenchmarkManyDatabases measures an idle node with RAM_BENCH_SCALE databases (200 by default), first
 // while they are undeclared and then while they are declared. It reports the CPU time of ramd and PostgreSQL without
 // autovacuum, the logins, and the duration of a plan.
 func BenchmarkManyDatabases(b *testing.B) {
@@ -107,7 +107,7 @@ func BenchmarkManyDatabases(b *testing.B) {
 		c.Apply("")
 		c.AwaitConverged()
 		declared := s
-		for i := range benchmark.IntFromEnv("RAM_BENCH_DATABASES", 200) {
+		for i := range benchmark.IntFromEnv("RAM_BENCH_SCALE", 200) {
 			c.Exec("a", fmt.Sprintf("CREATE DATABASE d%d STRATEGY file_copy", i))
 			declared.Cluster += fmt.Sprintf("database \"d%d\" {}\n", i)
 		}
@@ -185,7 +185,7 @@ func ramdStatus(b *testing.B, c *cluster.Cluster) procfs.ProcStatus {
 }
 
 // BenchmarkManySegments measures ramctrl backup show with 1,000 archived segments after the backup and with
-// RAM_BENCH_SEGMENTS (a million by default), and ramd's peak memory for the plan of a restore. The segments are hard
+// RAM_BENCH_SCALE (a million by default), and ramd's peak memory for the plan of a restore. The segments are hard
 // links to empty files, in a repository on a file system.
 func BenchmarkManySegments(b *testing.B) {
 	dir, url := cluster.EmptyRepository(b)
@@ -208,7 +208,7 @@ func BenchmarkManySegments(b *testing.B) {
 			}
 			return math.Inf(1)
 		}
-		for i, count := range []int{1000, benchmark.IntFromEnv("RAM_BENCH_SEGMENTS", 1_000_000)} {
+		for i, count := range []int{1000, benchmark.IntFromEnv("RAM_BENCH_SCALE", 1_000_000)} {
 			c.Stop("a")
 			for ; added < count; added++ {
 				addSegment(b, dir, uint64(added+1), size)

@@ -36,7 +36,7 @@ type Comparison struct {
 	ServerCPU func(b *testing.B) time.Duration
 }
 
-// Rounds is the number of runs of each candidate, unless RAM_BENCH_ROUNDS is set.
+// Rounds is the number of runs of each candidate, unless RAM_BENCH_RUNS is set.
 const Rounds = 3
 
 // measurement is the result of one run.
@@ -56,7 +56,7 @@ func (c Comparison) Run(b *testing.B, candidates []Candidate) {
 	}
 	candidates = slices.DeleteFunc(candidates, func(c Candidate) bool { return !only.MatchString(c.Name) })
 	results := make(map[string][]measurement)
-	for round := range IntFromEnv("RAM_BENCH_ROUNDS", Rounds) {
+	for round := range IntFromEnv("RAM_BENCH_RUNS", Rounds) {
 		for n := range candidates {
 			next := candidates[(round+n)%len(candidates)]
 			results[next.Name] = append(results[next.Name], c.measure(b, next))
@@ -139,11 +139,11 @@ func IntFromEnv(variable string, defaultValue int) int {
 }
 
 // TempDir returns a new directory that PostgreSQL's user owns, and deletes it after the benchmark. The directory is in
-// RAM_BENCH_DIR, or in the default directory for temporary files. That location should be on disk, because the disk is
+// TMPDIR, or in the default directory for temporary files. That location should be on disk, because the disk is
 // part of the measurement.
 func TempDir(b *testing.B) string {
 	b.Helper()
-	dir, err := os.MkdirTemp(os.Getenv("RAM_BENCH_DIR"), "rambench")
+	dir, err := os.MkdirTemp("", "rambench")
 	if err != nil {
 		b.Fatal(err)
 	}
