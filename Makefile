@@ -1,10 +1,8 @@
-# `make` lists the targets. Variables may be set on the command line:
+# `make` lists the targets. The tests have three levels: test, test-integration and release-check. For example:
 #   make test PKG=./pg/... RUN=TestParseLSN    make test-integration AREA=clusters RUN='Patroni|Repmgr'
-#   make bench PKG=./reconcile/planner BENCH=Diff BENCHTIME=2s
-#   make compare ROWS=switchover RUNS=1
-#   make sim SEEDS=10000                    make faults
-#   make soak HOURS=6 SEED=7                make soak LAYOUT=three,18 STEPS='backup switchover+loss'
-#   make nightly PART="sim fuzz" SEED=7
+#   make release-check PART='docs soak-*'      make sim SEEDS=10000
+#   make soak HOURS=6 SEED=7                   make soak LAYOUT=three,18 STEPS='backup switchover+loss'
+#   make bench PKG=./reconcile/planner BENCH=Diff FLAGS=-benchtime=2s
 #   make install PREFIX=/usr DESTDIR=/tmp/package
 #   make packages ARCHITECTURES=amd64 APT_KEY=releases@example.org
 
@@ -13,28 +11,25 @@ SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS   += --no-print-directory
 
-PKG          = ./...
-RUN          = .
-BENCH        = .
-BENCHTIME    = 1s
-AREA         = $(filter-out $(WITHOUT_AREA),versions faults clusters sim packages race stores)
-WITHOUT_AREA =
-PART         = vulnerabilities docs openapi browser service handbook platforms containers fuzz integration sim faults soak
-REQUIRE_ALL  =
-NIGHTLY      = $(if $(filter-out .,$(RUN)),1)
-TEST_TIMEOUT = 45m
-SEEDS        = 2000
-HOURS        = 0.1
-FUZZTIME     = 1m
-SEED         =
-PREFIX       = /usr/local
+# The packages, tests and benchmarks to run, further flags of go test, and the areas of make test-integration.
+PKG   = ./...
+RUN   = .
+BENCH = .
+FLAGS =
+AREA  = versions faults clusters sim packages race stores
 
-# RECORD is a file in which make test notes the tests that it has skipped or abridged.
-RECORD = $(RAM_CI_RECORD)
+# Variables of make release-check; see testscripts/release/README.md.
+PART   =
+REPEAT =
 
-# Variables of make soak; see CONTRIBUTING.md.
-SOAK_VARIABLES = HOURS SEED ROUNDS POSTGRES LAYOUT WITHOUT STEPS CHECKS KEEP_GOING SHORTEN
-SOAK_FLAGS     =
+# Variables of make sim and make soak; see testscripts/faults/README.md.
+SEED   = $(RAM_SOAK_SEED)
+SEEDS  = 2000
+HOURS  = $(or $(RAM_SOAK_HOURS),0.1)
+LAYOUT = $(RAM_SOAK_LAYOUT)
+STEPS  = $(RAM_SOAK_STEPS)
+
+PREFIX = /usr/local
 
 # Variables of make compare.
 ROWS         = .
@@ -50,7 +45,7 @@ OUT          = examples/images
 
 # The binaries are static; only the race detector needs cgo. By default, a race-enabled process sleeps for a second at
 # exit.
-export CGO_ENABLED := 0
+export CGO_ENABLED := $(if $(filter -race,$(FLAGS)),1,0)
 export GORACE      := atexit_sleep_ms=0 $(GORACE)
 
 # -trimpath lets all checkouts, and both make build and make test, share the build cache. VCS stamping fails in a
@@ -71,14 +66,18 @@ DATE    = $(shell TZ=UTC $(GIT) show -s --date=format-local:%Y-%m-%dT%H:%M:%SZ -
 STAMP   = github.com/ramhq/ram/cmd/internal/base/buildinfo
 LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $(STAMP).Date=$(DATE)
 
+# Tests that call testenv.Nightly run if RUN selects them, or if this is set in the environment.
+export RAM_TEST_NIGHTLY ?= $(if $(filter-out .,$(RUN)),1)
+# With the value "all", which make release-check sets, and on GitHub, a test fails if it lacks a program.
+STRICTNESS = $(if $(filter all,$(RAM_TEST_NIGHTLY))$(GITHUB_ACTIONS),-require-all)
+TIMEOUT    = $(if $(RAM_TEST_NIGHTLY),90m,45m)
 # Go's test cache does not detect changes to PostgreSQL, hence -count=1. make check runs the full go vet.
-TESTFLAGS = -count=1 -vet=off -timeout $(TEST_TIMEOUT) -p 3 -parallel 4
-# Tests that call testenv.Nightly run with NIGHTLY=1, or if RUN selects them.
-export RAM_TEST_NIGHTLY = $(NIGHTLY)
+TESTFLAGS = -count=1 -vet=off -timeout $(TIMEOUT) -p 3 -parallel 4 $(FLAGS)
 # GOGC is for the compiler and the tests; the ramd processes of clusters run without it.
-RUNTESTS  = GOGC=400 go run ./testscripts/runtests -area $(patsubst integration-%,%,$@) $(if $(REQUIRE_ALL),-require-all)
-# A record describes a run of all tests, and a nightly run does more in some of them.
-USES_RECORD = $(if $(NIGHTLY)$(filter-out .,$(RUN)),,$(RECORD))
+RUNTESTS  = GOGC=400 go run ./testscripts/runtests -area $(patsubst integration-%,%,$@) $(STRICTNESS)
+# RAM_CI_RECORD is a file in which make test notes the tests that it has skipped or abridged, so that make
+# test-integration can omit the others. It describes a run of all tests, and a nightly run does more in some of them.
+USES_RECORD = $(if $(RAM_TEST_NIGHTLY)$(filter-out .,$(RUN)),,$(RAM_CI_RECORD))
 
 .PHONY: help
 help: ## list the targets
@@ -107,7 +106,8 @@ packages: manuals ## deb and rpm packages, archives and an apt repository for $(
 # workflow's identity token for the signature.
 .PHONY: release
 release: manuals
-	@[ '$(VERSION)' = '$(SOURCE_VERSION)' ] || { echo 'release: the source has version $(SOURCE_VERSION); see CONTRIBUTING.md' >&2; exit 1; }
+	@[ '$(VERSION)' = '$(SOURCE_VERSION)' ] || { echo 'release: the source has version $(SOURCE_VERSION); see testscripts/release/README.md' >&2; exit 1; }
+	@.ci/release-check.sh verify HEAD
 	@$(GORELEASER) release --clean
 
 .PHONY: manuals
@@ -145,6 +145,11 @@ test-integration: ## the other tests of each commit (root); AREA selects among c
 	  [ -z "$$stage" ] || $(MAKE) --keep-going --jobs 2 $$(printf 'integration-%s ' $$stage) || failed=1; \
 	done; exit $$failed
 
+.PHONY: release-check
+release-check: ## every test and check on one frozen commit, with a record (root); it resumes, and PART selects parts
+	@set -f; [ -z '$(REPEAT)' ] || .ci/release-check.sh repeat $(REPEAT)
+	@set -f; .ci/release-check.sh run $(PART)
+
 # Packages without goroutines do not need the race detector.
 PURE = ./reconcile/planner ./reconcile/backups ./reconcile/failover ./reconcile/sim ./reconcile/state \
        ./reconcile/monitor/status
@@ -152,30 +157,30 @@ PURE = ./reconcile/planner ./reconcile/backups ./reconcile/failover ./reconcile/
 # The area clusters has every package whose tests import testscripts/cluster, unless it has its own target.
 IMPORTS_CLUSTER = {{range .TestImports}}{{if eq . "github.com/ramhq/ram/testscripts/cluster"}}{{$$.ImportPath}}{{end}}{{end}}
 CLUSTER_TESTS   = $(filter-out %/browser %/compare %/faults %/stores, \
-                    $(shell go list -f '$(IMPORTS_CLUSTER)' ./testscripts/...))
+                    $(shell go list -f '$(IMPORTS_CLUSTER)' $(patsubst ./...,./testscripts/...,$(PKG))))
 
 .PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim
 .PHONY: integration-packages
 # All packages run at once and share four slots for clusters, so the timeout of each must cover the whole area. With
 # -parallel 6, the last package still fills the slots while two of its tests run without one.
-integration-clusters: TEST_TIMEOUT = $(if $(NIGHTLY),90m,45m)
 integration-clusters: integration-prerequisites
+	@[ -n '$(firstword $(CLUSTER_TESTS))' ] || { echo 'test-integration: PKG has no cluster tests; set AREA' >&2; exit 1; }
 	@postgres=$$(.ci/postgres.sh); \
-	  if [ -n '$(NIGHTLY)' ]; then \
+	  if [ -n '$(RAM_TEST_NIGHTLY)' ]; then \
 	    gitea=$$(.ci/gitea.sh); drivers=$$(.ci/drivers.sh); cron=$$(.ci/pg_cron.sh); \
 	    export RAM_TEST_GITEA=$$gitea RAM_TEST_DRIVERS=$$drivers RAM_TEST_PG_CRON=$$cron; \
 	  fi; \
 	  pgbouncer=$$(.ci/pgbouncer.sh || true); \
-	  RAM_TEST_BINDIRS=$$postgres RAM_TEST_PGBOUNCER=$$pgbouncer $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
-	  -p $(words $(CLUSTER_TESTS)) -parallel 6 -run '$(RUN)' -skip '^TestMainPath' $(CLUSTER_TESTS)
+	  RAM_TEST_BINDIRS=$$postgres RAM_TEST_PGBOUNCER=$$pgbouncer $(RUNTESTS) -strict -tests -- -skip '^TestMainPath' \
+	  $(TESTFLAGS) -p $(words $(CLUSTER_TESTS)) -parallel 6 -run '$(RUN)' $(CLUSTER_TESTS)
 
 # The race detector makes compression and checksums several times slower. Each commit therefore uses it only for the
-# packages whose goroutines share the most state. The nightly run uses it for all, and so does a run with PKG.
+# packages whose goroutines share the most state. The release check uses it for all, and so does a run with PKG.
 PACKAGES   = $(filter-out $(CLUSTER_TESTS) $(shell go list $(PURE) $(ELSEWHERE)),$(shell go list $(PKG)))
 ELSEWHERE  = ./testscripts/architecture ./testscripts/faults ./testscripts/stores
 CONCURRENT = ./raftstore ./reconcile/agent ./reconcile/leader ./pg/guard ./pg/walstore ./pg/backup/wal \
              ./cmd/internal/base/transport ./cmd/internal/cluster/... ./cmd/internal/ramd/...
-RACE       = $(if $(NIGHTLY)$(filter-out ./...,$(PKG)),$(PACKAGES),$(shell go list $(CONCURRENT)))
+RACE       = $(if $(RAM_TEST_NIGHTLY)$(filter-out ./...,$(PKG)),$(PACKAGES),$(shell go list $(CONCURRENT)))
 
 integration-packages: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh); packages='$(filter-out $(RACE),$(PACKAGES))'; \
@@ -223,9 +228,9 @@ integration-caches: integration-prerequisites
 # go tool would ignore the build flags in GOFLAGS, and so compile the standard library once more.
 .PHONY: check
 check: export GOGC := 400
-check: check-format check-vet check-static check-layering check-mod check-workflows check-stable ## gofumpt, go vet, staticcheck, layering, go.mod tidy, actionlint, oasdiff
+check: check-format check-vet check-static check-layering check-mod check-workflows check-stable check-pins ## gofumpt, go vet, staticcheck, layering, go.mod tidy, actionlint, oasdiff, records of releases
 
-.PHONY: check-format check-vet check-static check-layering check-mod check-workflows check-stable
+.PHONY: check-format check-vet check-static check-layering check-mod check-workflows check-stable check-pins
 check-format:
 	@echo 'check: gofumpt'
 	@unformatted=$$(go run mvdan.cc/gofumpt -l .); \
@@ -241,7 +246,7 @@ check-static:
 
 check-layering:
 	@echo 'check: layering'
-	@go test -count=1 -vet=off -timeout $(TEST_TIMEOUT) ./testscripts/architecture
+	@go test $(TESTFLAGS) ./testscripts/architecture
 
 check-workflows:
 	@echo 'check: actionlint'
@@ -250,6 +255,10 @@ check-workflows:
 check-stable:
 	@echo 'check: compatibility with the latest release'
 	@.ci/stable.sh check
+
+check-pins:
+	@echo 'check: records of the pinned releases'
+	@.ci/release-check.sh verify
 
 # go mod tidy also fetches the test dependencies of dependencies. A network failure does not mean that go.mod is wrong.
 check-mod:
@@ -276,7 +285,7 @@ bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt
 	@.ci/prerequisites.sh --integration || echo 'bench: only some benchmarks need these programs; continuing'
 	@mkdir -p bin
 	@RAM_TEST_GITEA=$$(.ci/gitea.sh || true) RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
-	  go test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout $(TEST_TIMEOUT) -p 1 $(PKG) | tee bin/bench.txt | awk "$$READABLE"
+	  go test -run '^$$' -bench '$(BENCH)' -timeout $(TIMEOUT) -p 1 $(FLAGS) $(PKG) | tee bin/bench.txt | awk "$$READABLE"
 	@go run ./testscripts/plot -out bin/images bin/bench.txt
 
 # The data is on disk, unlike that of the tests, because fsync is part of the measurements.
@@ -292,7 +301,7 @@ compare: build ## measure ram, Patroni and pgBackRest, and write tables and char
 
 .PHONY: sim
 sim: ## simulate failover and reconciliation with SEEDS random fault schedules, beginning with SEED
-	GOGC=400 RAM_SIM_SEEDS=$(SEEDS) RAM_SIM_FIRST_SEED=$(SEED) go test -count=1 -timeout 0 ./reconcile/sim
+	GOGC=400 RAM_SIM_SEEDS=$(SEEDS) RAM_TEST_SEED=$(SEED) go test -count=1 -timeout 0 ./reconcile/sim
 
 .PHONY: browser
 browser: prerequisites ## test the live page in headless Chromium through a failover; screenshots in bin/page
@@ -300,13 +309,13 @@ browser: prerequisites ## test the live page in headless Chromium through a fail
 	  { [ "$$(id -u)" = 0 ] && DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends chromium fonts-dejavu-core >/dev/null; } || \
 	  { echo 'browser: install the package chromium' >&2; exit 1; }
 	@mkdir -p bin/page
-	RAM_BROWSER='$(CURDIR)/bin/page' go test -count=1 -v -timeout $(TEST_TIMEOUT) ./cmd/internal/server/page ./testscripts/browser
+	RAM_BROWSER='$(CURDIR)/bin/page' go test -count=1 -v -timeout $(TIMEOUT) ./cmd/internal/server/page ./testscripts/browser
 
 # Go 1.26 sometimes reports the end of -fuzztime as a failure (https://go.dev/issue/75804). That target runs again.
 .PHONY: fuzz
-fuzz: ## run each fuzz target for FUZZTIME; PKG='./raftstore ./cmd/...' selects packages
+fuzz: ## run each fuzz target for a minute, or as in FLAGS=-fuzztime=10s; PKG='./raftstore ./cmd/...' selects packages
 	@dirs=$$(go list -f '{{.Dir}}' $(PKG)); count=0; failed=; log=$$(mktemp); trap 'rm -f "$$log"' EXIT; \
-	  fuzz() { go test "$$dir" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 1s | tee "$$log"; }; \
+	  fuzz() { go test "$$dir" -run '^$$' -fuzz "^$$target\$$" -fuzztime 1m -fuzzminimizetime 1s $(FLAGS) | tee "$$log"; }; \
 	  for dir in $$dirs; do for target in $$(grep -shoP '^func \KFuzz\w+' "$$dir"/*_test.go); do \
 	    echo "fuzz: $$target in $$dir"; count=$$((count + 1)); \
 	    fuzz || { grep -qx '    context deadline exceeded' "$$log" && fuzz; } || failed+=" $$target"; \
@@ -314,72 +323,17 @@ fuzz: ## run each fuzz target for FUZZTIME; PKG='./raftstore ./cmd/...' selects 
 	  ((count > 0)) || { echo 'fuzz: the packages have no fuzz target; change PKG' >&2; exit 1; }; \
 	  [ -z "$$failed" ] || { echo "fuzz: failed:$$failed" >&2; exit 1; }
 
-.PHONY: faults
-faults: integration-prerequisites ## all fixed scenarios of real faults, on hosts in network namespaces (root)
-	RAM_TEST_NIGHTLY=1 go test -count=1 -v -timeout 0 -run TestFaults ./testscripts/faults
-
-SOAK = $(foreach v,$(SOAK_VARIABLES),RAM_SOAK_$(v)='$($(v))')
+SOAK = $(foreach v,HOURS SEED LAYOUT STEPS,RAM_SOAK_$(v)='$($(v))')
 
 .PHONY: soak
 soak: integration-prerequisites ## operate and break long-lived clusters for HOURS, and check them without trusting ram (root)
 	@postgres=$$(.ci/postgres.sh); pgbouncer=$$(.ci/pgbouncer.sh); \
 	  RAM_TEST_BINDIRS=$$postgres RAM_TEST_PGBOUNCER=$$pgbouncer $(SOAK) \
-	  $(RUNTESTS) -strict -verbose -- $(SOAK_FLAGS) -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults
+	  $(RUNTESTS) -strict -verbose -- $(FLAGS) -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults
 
 .PHONY: soak-versions
-soak-versions: integration-prerequisites ## the soak on PostgreSQL 13 and 19 side by side, or on POSTGRES (root)
-	@$(SOAK) RAM_SOAK_WITHOUT='busy,new-pooler,$(WITHOUT)' RUN='^TestSoak$$' .ci/versions.sh $(POSTGRES)
-
-# The parts run one at a time, and a failure of one does not hide those of the others.
-.PHONY: nightly
-nightly: ## the checks that are too slow for each commit, or depend on the day (root); PART selects among them
-	@$(MAKE) --keep-going --jobs 1 $(addprefix nightly-,$(PART)) SEED=$(or $(SEED),$$((RANDOM * 32768 + RANDOM)))
-
-.PHONY: nightly-vulnerabilities nightly-docs nightly-openapi nightly-browser nightly-service nightly-containers nightly-fuzz
-.PHONY: nightly-handbook nightly-platforms nightly-integration nightly-sim nightly-faults nightly-soak
-nightly-vulnerabilities:
-	@go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./cmd/ramd ./cmd/ramctrl
-
-nightly-docs: docs
-
-nightly-openapi: prerequisites build
-	@.ci/openapi.sh
-
-nightly-browser: browser
-
-nightly-service: integration-prerequisites
-	@.ci/service.sh
-
-nightly-handbook: integration-prerequisites
-	@.ci/handbook.sh
-
-nightly-platforms:
-	@.ci/platforms.sh
-
-nightly-containers: integration-prerequisites
-	@.ci/containers.sh
-
-nightly-fuzz: fuzz
-
-nightly-integration:
-	@$(MAKE) test-integration NIGHTLY=1 AREA='clusters race stores versions'
-
-nightly-sim:
-	@echo 'nightly: to repeat the simulation, run: make sim SEED=$(SEED) SEEDS=$(SEEDS)'
-	@$(MAKE) sim
-
-# ramd runs with the race detector, which is too slow for busy hosts. Unlike make faults, a skipped scenario fails.
-.PHONY: race-faults race-soak
-nightly-faults: race-faults race-soak
-
-race-faults: integration-prerequisites
-	@RAM_TEST_NIGHTLY=1 CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race -count=1 -timeout 0 -run TestFaults ./testscripts/faults
-
-race-soak:
-	@$(MAKE) soak CGO_ENABLED=1 SOAK_FLAGS=-race WITHOUT='busy,$(WITHOUT)'
-
-nightly-soak:
-	@$(MAKE) --keep-going --jobs 1 soak soak-versions
+soak-versions: integration-prerequisites ## the soak on PostgreSQL 13 and 19 side by side (root)
+	@$(SOAK) RAM_SOAK_WITHOUT='busy,new-pooler,$(RAM_SOAK_WITHOUT)' RUN='^TestSoak$$' .ci/versions.sh $(RAM_SOAK_POSTGRES)
 
 .PHONY: fmt
 fmt: build ## gofumpt for Go, ramctrl spec fmt for examples

@@ -12,7 +12,7 @@ require (
 	filippo.io/age v1.4.0
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.24.1
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0
-	github.com/Azure/azure-sdk-for-go/sdk/storage/azblob v1.8.0 // later versions import Apache Arrow; see CONTRIBUTING.md
+	github.com/Azure/azure-sdk-for-go/sdk/storage/azblob v1.8.0 // later versions import Apache Arrow; see testscripts/release/README.md
 	github.com/Masterminds/semver/v3 v3.5.0
 	github.com/agext/levenshtein v1.2.3
 	github.com/anishathalye/porcupine v1.3.1
@@ -50,7 +50,7 @@ require (
 	github.com/rogpeppe/go-internal v1.16.0
 	github.com/rs/zerolog v1.35.1
 	github.com/spf13/cobra v1.10.2
-	github.com/spf13/pflag v1.0.10 // later versions clutter the help; see CONTRIBUTING.md
+	github.com/spf13/pflag v1.0.10 // later versions clutter the help; see testscripts/release/README.md
 	github.com/vishvananda/netlink v1.3.1
 	github.com/zclconf/go-cty v1.20.1
 	github.com/zeebo/xxh3 v1.2.1

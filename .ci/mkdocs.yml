@@ -91,6 +91,15 @@ nav:
   - Development:
       - CONTRIBUTING.md
       - ARCHITECTURE.md
+      - Checklists:
+          - spec/CHECKLISTS.md
+          - reconcile/CHECKLISTS.md
+          - cmd/CHECKLISTS.md
+      - Tests and releases:
+          - testscripts/README.md
+          - testscripts/faults/README.md
+          - testscripts/compare/README.md
+          - testscripts/release/README.md
       - Decisions:
           - reconcile/DESIGN.md
           - reconcile/planner/DESIGN.md

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Installs the deb package for this machine's architecture on minimal systems of Debian 12 and 13, runs .ci/smoke.sh
 # there, and removes the package. It does the same with the rpm package on Debian 12, which cannot check the names of
-# its dependencies; the nightly workflow also installs it with dnf.
+# its dependencies; .ci/almalinux.sh also installs it with dnf.
 #
 #   .ci/platforms.sh           needs root, and gets debootstrap from Debian's packages
 set -euo pipefail

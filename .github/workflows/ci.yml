@@ -24,7 +24,7 @@ jobs:
       matrix:
         target:
           - check
-          - test test-integration AREA='packages sim' RECORD=/tmp/short-tests.json --keep-going
+          - test test-integration AREA='packages sim' RAM_CI_RECORD=/tmp/short-tests.json --keep-going
           - test-integration AREA=clusters
           - test-integration AREA=race
           - test-integration AREA=stores
@@ -44,8 +44,8 @@ jobs:
         if: contains(matrix.target, 'test-integration')
         with:
           init-shell: none
-      # With REQUIRE_ALL, a test fails if one of these programs is missing.
-      - run: make ${{ matrix.target }} REQUIRE_ALL=1
+      # On GitHub, a test fails if one of these programs is missing.
+      - run: make ${{ matrix.target }}
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4

@@ -1,4 +1,4 @@
-# Publishes the artifacts in .goreleaser.yaml for a tag such as v1.2.0, if all tests and nightly checks pass. The
+# Publishes the artifacts in .goreleaser.yaml for a tag such as v1.2.0, if CI and the release check pass. The
 # repository variable REGISTRY names the container registry, which must accept the workflow's token, as GitHub's own
 # does.
 name: Release
@@ -14,11 +14,11 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
-  nightly:
-    uses: ./.github/workflows/nightly.yml
+  release-check:
+    uses: ./.github/workflows/release-check.yml
 
   release:
-    needs: [test, nightly]
+    needs: [test, release-check]
     runs-on: ubuntu-latest
     timeout-minutes: 60
     permissions:

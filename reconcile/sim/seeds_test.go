@@ -12,10 +12,10 @@ import (
 // longSeries is the number of seeds from which each commit tests only a fifth.
 const longSeries = 20
 
-// Seeds returns n consecutive seeds, beginning with RAM_SIM_FIRST_SEED or 0.
+// Seeds returns n consecutive seeds, beginning with RAM_TEST_SEED or 0.
 func Seeds(t *testing.T, n uint64) iter.Seq[uint64] {
 	t.Helper()
-	first, _ := NumberFromEnv(t, "RAM_SIM_FIRST_SEED")
+	first, _ := NumberFromEnv(t, "RAM_TEST_SEED")
 	return func(yield func(uint64) bool) {
 		for i := range n {
 			if !yield(first + i) {

@@ -19,7 +19,7 @@ import (
 // four rounds per node.
 const maxRounds = 400
 
-// forSeeds tests a property with every seed. Run a failing seed again with RAM_SIM_FIRST_SEED=N and
+// forSeeds tests a property with every seed. Run a failing seed again with RAM_TEST_SEED=N and
 // -run 'TestX/seed=N'.
 func forSeeds(t *testing.T, property func(t *testing.T, seed uint64)) {
 	t.Helper()

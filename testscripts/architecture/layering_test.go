@@ -234,7 +234,7 @@ func TestLayeringRamdLinksNoArrow(t *testing.T) {
 		t.Fatal(err)
 	}
 	if bytes.Contains(out, []byte("github.com/apache/arrow-go/")) {
-		t.Error(`ramd links Apache Arrow: see "Dependencies" in CONTRIBUTING.md`)
+		t.Error(`ramd links Apache Arrow: see "Dependencies" in testscripts/release/README.md`)
 	}
 }
 

@@ -44,6 +44,8 @@ func TestArchitectureNamesExist(t *testing.T) {
 	}
 	for _, document := range []string{
 		"ARCHITECTURE.md", "CONTRIBUTING.md", "findings/README.md", "examples/guides/reference/internals.md",
+		"cmd/CHECKLISTS.md", "reconcile/CHECKLISTS.md", "spec/CHECKLISTS.md", "testscripts/README.md",
+		"testscripts/compare/README.md", "testscripts/faults/README.md", "testscripts/release/README.md",
 	} {
 		page, err := os.ReadFile(filepath.Join("../..", document))
 		if err != nil {
@@ -54,6 +56,16 @@ func TestArchitectureNamesExist(t *testing.T) {
 				t.Errorf("%s names %s, which does not exist", document, match[1])
 			}
 		}
+	}
+}
+
+func TestContributingIsShort(t *testing.T) {
+	page, err := os.ReadFile("../../CONTRIBUTING.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if words := len(strings.Fields(string(page))); words > 1500 {
+		t.Errorf("CONTRIBUTING.md has %d words, want at most 1500: move details beside the code", words)
 	}
 }
 

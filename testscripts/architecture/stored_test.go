@@ -52,8 +52,8 @@ func isRemoved(line string) bool {
 	return slices.ContainsFunc(removedFields, func(prefix string) bool { return strings.HasPrefix(line, prefix) })
 }
 
-// The list of a released format never changes. To add a field, see "Changing a format" in CONTRIBUTING.md. Most of these
-// types are unexported, so the test finds them in the source, and needs no entry for a new file.
+// The list of a released format never changes. To add a field, see "Changing a format" in reconcile/CHECKLISTS.md.
+// Most of these types are unexported, so the test finds them in the source, and needs no entry for a new file.
 func TestStoredFormatsOnlyGrow(t *testing.T) {
 	stored := storedTypes(t)
 	for format := state.OldestFormat; format <= state.RecordFormat; format++ {

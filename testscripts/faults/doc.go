@@ -15,15 +15,14 @@
 // # Test selection
 //
 // By default, go test runs the most common failures on parallel clusters: the usual ways to lose a primary, two
-// consecutive failovers, events that must not cause a failover, and a few fixed rounds of the soak. RAM_TEST_NIGHTLY=1,
-// which "make faults" sets, adds the rest: every way to lose the primary; standbys that lag, do not replay or have lost
-// their WAL; failover during changes; hosts that return in every order; async mode and witnesses; and partial failures,
-// which require strace.
+// consecutive failovers, async mode, events that must not cause a failover, and a few fixed rounds of the soak.
+// RAM_TEST_NIGHTLY=1 adds the rest: every way to lose the primary; standbys that lag, do not replay or have lost their
+// WAL; failover during changes; hosts that return in every order; witnesses; and partial failures, which need strace.
 //
 // # The soak
 //
 // TestSoak combines random faults with an operator's commands, an application, backups and a logical consumer, on one
-// long-lived cluster. The files soak*.go contain it, and CONTRIBUTING.md describes it.
+// long-lived cluster. The files soak*.go contain it, and README.md describes it.
 //
 // # Busy hosts
 //

@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestSoak runs one cluster after another for RAM_SOAK_HOURS, each for up to RAM_SOAK_ROUNDS rounds. CONTRIBUTING.md
-// describes the variables, which "make soak" sets.
+// TestSoak runs one cluster after another for RAM_SOAK_HOURS, each for up to RAM_SOAK_ROUNDS rounds. README.md
+// describes the variables.
 func TestSoak(t *testing.T) {
 	if os.Getenv("RAM_SOAK_HOURS") == "" {
 		t.Skip("optional: make soak runs it")
@@ -155,7 +155,7 @@ func (r soakRun) play(t *testing.T, rounds soakRounds) (played soakRounds, first
 func (r soakRun) command(rounds soakRounds) string {
 	checks := ""
 	if !slices.Equal(r.checks, checkNames()) {
-		checks = " CHECKS=" + strings.Join(r.checks, ",")
+		checks = " RAM_SOAK_CHECKS=" + strings.Join(r.checks, ",")
 	}
 	return fmt.Sprintf("make soak LAYOUT=%s%s STEPS='%s'", r.layout, checks, rounds)
 }

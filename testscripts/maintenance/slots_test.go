@@ -1,7 +1,6 @@
 package maintenance
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -167,8 +166,7 @@ func TestLogicalConsumers(t *testing.T) {
 func playTwentyRounds(t *testing.T, s cluster.Spec, drivers string) {
 	c := newConsumed(t, s, drivers)
 	c.awaitCopies()
-	rounds, _ := strconv.Atoi(cmp.Or(os.Getenv("RAM_TEST_ROUNDS"), "20"))
-	for i := range rounds {
+	for i := range 20 {
 		c.play([]string{"switchover", "failover"}[i%2], []string{"running", "lagging", "away", "away", "running"}[i%5])
 	}
 	c.checkRows()

@@ -1,2 +1,2 @@
-// Package release tests the apt repository that make packages builds.
+// Package release tests the gate of make release-check, and the apt repository that make packages builds.
 package release

@@ -23,7 +23,7 @@ const missingPrefix = "missing:"
 const shortReason = "integration test"
 
 // nightlyReason is the skip reason of testenv.Nightly. These tests are counted too.
-const nightlyReason = "optional: make nightly"
+const nightlyReason = "optional: make release-check"
 
 // A report prints the progress and the summary of one run of go test.
 type report struct {

@@ -13,7 +13,7 @@ func Nightly(t testing.TB) {
 	case testing.Short():
 		t.Skip("integration test")
 	case !IsNightly():
-		t.Skip("optional: make nightly")
+		t.Skip("optional: make release-check")
 	}
 }
 

@@ -81,7 +81,7 @@ func isRemoved(line string) bool {
 	return slices.ContainsFunc(removedFields, func(prefix string) bool { return strings.HasPrefix(line, prefix) })
 }
 
-// The list of a released format never changes. To add a field, see "Changing a format" in CONTRIBUTING.md.
+// The list of a released format never changes. To add a field, see "Changing a format" in reconcile/CHECKLISTS.md.
 func TestFormatsOnlyGrow(t *testing.T) {
 	for format := state.OldestFormat; format <= state.RecordFormat; format++ {
 		l := fieldList{t: t, format: format, seen: map[reflect.Type]string{}}

@@ -1,5 +1,5 @@
-# Runs each part of make nightly in its own job. The log of a part with random input shows how to repeat it.
-name: Nightly
+# Runs each part of make release-check in its own job, every night and for a release. Its records are not kept.
+name: Release check
 
 on:
   schedule:
@@ -11,14 +11,25 @@ permissions:
   contents: read
 
 jobs:
-  nightly:
+  list:
+    runs-on: ubuntu-latest
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        run: |
+          echo "parts=$(.ci/release-check.sh list | jq -Rnc '[inputs] - ["arm64", "almalinux"]')" >>"$GITHUB_OUTPUT"
+
+  part:
+    needs: list
     name: ${{ matrix.part }}
     runs-on: ubuntu-latest
-    timeout-minutes: 180
+    timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
-        part: [vulnerabilities, docs, openapi, browser, service, handbook, platforms, containers, fuzz, integration, sim, faults, soak]
+        part: ${{ fromJSON(needs.list.outputs.parts) }}
     # See ci.yml.
     container:
       image: golang:1.26-bookworm
@@ -30,7 +41,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: make nightly PART=${{ matrix.part }} HOURS=1 SEEDS=10000 FUZZTIME=2m REQUIRE_ALL=1
+      - name: Run the part with a new record, in which "not run" does not suffice
+        run: |
+          rm -rf .ci/released/checks
+          make release-check PART=${{ matrix.part }}
+          grep '^passed ' .ci/released/checks/*
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4
@@ -44,12 +59,12 @@ jobs:
         with:
           name: files-${{ matrix.part }}
           path: |
-            **/testdata/fuzz
-            bin/page
-            bin/schedules
+            /var/tmp/ram-check.*/**/testdata/fuzz
+            /var/tmp/ram-check.*/bin/page
+            /var/tmp/ram-check.*/bin/schedules
           if-no-files-found: ignore
 
-  # These two need more than a Debian machine for amd64, so make nightly has no equivalent.
+  # These two parts need other machines.
   arm64:
     name: platforms on arm64
     runs-on: ubuntu-24.04-arm
@@ -59,7 +74,7 @@ jobs:
       options: --privileged --init --shm-size 2g
     steps:
       - uses: actions/checkout@v5
-      - run: make nightly PART=platforms
+      - run: .ci/platforms.sh
 
   rpm:
     name: rpm package on AlmaLinux 9
@@ -74,11 +89,4 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: make packages ARCHITECTURES=amd64
-      # The image omits documentation by default, but the check uses the package's example.
-      - run: >-
-          docker run --rm --init --shm-size 2g --volume "$PWD:/src:ro" almalinux:9 bash -euxc
-          'dnf -y module enable postgresql:16;
-          dnf -y --setopt=tsflags= install /src/bin/packages/ram_*.rpm postgresql-server postgresql-contrib;
-          /src/.ci/smoke.sh;
-          dnf -y remove ram'
+      - run: .ci/almalinux.sh
