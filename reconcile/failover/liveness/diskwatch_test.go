@@ -1,13 +1,15 @@
-package liveness
+package liveness_test
 
 import (
 	"testing"
 	"time"
+
+	"github.com/ramhq/ram/reconcile/failover/liveness"
 )
 
 func TestSlowDisksDoNotCountAsStalledForever(t *testing.T) {
 	const lease = 5 * time.Second
-	var w DiskWatch
+	var w liveness.DiskWatch
 	now := time.Unix(1e9, 0)
 	for i, write := range []struct {
 		pause, duration time.Duration
