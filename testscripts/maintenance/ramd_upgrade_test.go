@@ -51,6 +51,12 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Run("under load", func(t *testing.T) {
 				testRollingUpgrade(t, released, current, feature{format: state.RecordFormat})
 			})
+			if revision == releases(t)[0] {
+				t.Run("with poolers under load", func(t *testing.T) {
+					testenv.Nightly(t)
+					testUpgradeWithPoolers(t, released, current)
+				})
+			}
 			if revision == release02 {
 				t.Run("with removed features", func(t *testing.T) {
 					testenv.Nightly(t)
