@@ -56,9 +56,8 @@ type Config struct {
 	// Version is the version of ramd, for the guard's status.
 	Version string
 	Logger  zerolog.Logger
-	// Step, if not nil, is called with the name of each step of a change to the data directory, before the step begins.
-	// Tests use it to kill the process at that point.
-	Step func(name string) `json:"-"`
+	// Failpoint is nil except in tests.
+	Failpoint datadir.Failpoint `json:"-"`
 }
 
 // address returns Host, as an IP address if possible.
@@ -154,7 +153,7 @@ func assemble(cfg Config, programs program.Runner) *Instance {
 	base.dir = datadir.New(datadir.Config{
 		Cluster: cfg.Cluster, Node: cfg.Name, Path: cfg.DataDir, WALDir: cfg.WALDir, StateDir: cfg.StateDir,
 		Major: cfg.Major, SuperuserPassword: i.Sessions.superuserPassword, Runner: programs, Logger: cfg.Logger,
-		Step: cfg.Step,
+		Failpoint: cfg.Failpoint,
 	})
 	i.Data, i.Recovery = base.dir, recovery.New(base.dir, i.Sessions.login)
 	return i

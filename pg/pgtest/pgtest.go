@@ -69,8 +69,8 @@ type Node struct {
 	Dir string
 	// Programs runs PostgreSQL's programs as the node's system user.
 	Programs program.Runner
-	// OnStep, if set, is called with each step of a change to the data directory.
-	OnStep func(name string)
+	// OnFailpoint, if set, is the node's datadir.Failpoint.
+	OnFailpoint datadir.Failpoint
 }
 
 // Session returns the parameters for logging in to the node as a superuser.
@@ -102,9 +102,9 @@ func New(t *testing.T, name string, change ...func(*instance.Config)) *Node {
 		f(&cfg)
 	}
 	n := &Node{Dir: dir}
-	cfg.Step = func(name string) {
-		if n.OnStep != nil {
-			n.OnStep(name)
+	cfg.Failpoint = func(name string) {
+		if n.OnFailpoint != nil {
+			n.OnFailpoint(name)
 		}
 	}
 	n.Config, n.Instance = cfg, Open(t, cfg)

@@ -20,12 +20,12 @@ import (
 	"github.com/ramhq/ram/pg/instance/standby"
 )
 
-// DieAt runs a task in a process that kills itself at the step e.DieAt. It fails the test if that step is not reached.
+// DieAt runs a task in a process that kills itself at the failpoint e.DieAt. It fails the test if that is not reached.
 func DieAt(t *testing.T, e RamdTask) {
 	t.Helper()
 	err := StartRamd(t, e).Wait()
 	if err == nil || !strings.Contains(err.Error(), "killed") {
-		t.Fatalf("ramd did not reach step %q: %v", e.DieAt, err)
+		t.Fatalf("ramd did not reach failpoint %q: %v", e.DieAt, err)
 	}
 }
 
@@ -59,7 +59,7 @@ type RamdTask struct {
 	Backup  string
 	// Upgrade is a step of a major upgrade.
 	Upgrade *UpgradeTask
-	// DieAt is the step at which the process kills itself.
+	// DieAt is the failpoint at which the process kills itself.
 	DieAt string
 	// Start starts the server and keeps the process running.
 	Start bool
@@ -89,7 +89,7 @@ func fakeRamd() int {
 	if err := json.NewDecoder(os.Stdin).Decode(&e); err != nil {
 		return 2
 	}
-	e.Config.Step = func(name string) {
+	e.Config.Failpoint = func(name string) {
 		if name == e.DieAt {
 			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 			select {}

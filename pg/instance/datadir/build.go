@@ -78,7 +78,7 @@ func (s *Staging) Replace(b Build) error {
 	if err := s.prepareBuild(b.Marker, b.Backup); err != nil {
 		return err
 	}
-	s.dir.Step("building") // Step is a hook at which tests kill the process
+	s.dir.Failpoint("building")
 	if err := b.Fill(s.buildData()); err != nil {
 		return err
 	}
@@ -133,11 +133,11 @@ func (s *Staging) prepareBuild(m *Marker, backup string) (err error) {
 	if err != nil {
 		return err
 	}
-	s.dir.Step("new directory made")
+	s.dir.Failpoint("new directory made")
 	if err := s.dir.WriteMarker(s.buildDir(), *m); err != nil {
 		return err
 	}
-	s.dir.Step("new directory marked")
+	s.dir.Failpoint("new directory marked")
 	if backup != "" {
 		if err := s.dir.User.WriteFile(s.backupFile(), []byte(backup)); err != nil {
 			return err
@@ -244,7 +244,7 @@ func (s *Staging) discardBuild() error {
 	if err := RemoveIfExists(s.dir.User, s.backupFile()); err != nil {
 		return err
 	}
-	s.dir.Step("removing leftovers")
+	s.dir.Failpoint("removing leftovers")
 	var err error
 	removed := clock.PollFor(context.Background(), time.Second, 50*time.Millisecond, func() bool {
 		if err = s.walLink.Discard(s.buildData()); err != nil {

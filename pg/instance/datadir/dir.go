@@ -36,10 +36,13 @@ type Config struct {
 	// Runner runs PostgreSQL's programs.
 	program.Runner
 	Logger zerolog.Logger
-	// Step, if not nil, is called with the name of each step of a change, before the step begins. Tests use it to kill
-	// the process at that point.
-	Step func(name string)
+	// Failpoint is nil except in tests.
+	Failpoint Failpoint
 }
+
+// Failpoint is called at the named points between the steps of a change. Tests kill the process there, to show that the
+// next one can continue from the files (S9).
+type Failpoint func(name string)
 
 // Dir is one data directory, with a part for each of its resources. Its own methods are those that involve several
 // parts, such as Inspect.
@@ -67,8 +70,8 @@ type Dir struct {
 
 // New returns a Dir for c. It does not access the file system.
 func New(c Config) *Dir {
-	if c.Step == nil {
-		c.Step = func(string) {}
+	if c.Failpoint == nil {
+		c.Failpoint = func(string) {}
 	}
 	l := &Location{Config: c}
 	d := &Dir{Location: l}

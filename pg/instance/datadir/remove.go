@@ -114,7 +114,7 @@ func (s *KeptStore) RemovePrevious(path string, needed ...string) error {
 	// The marker is removed last, so that an interrupted removal continues (S9).
 	err = s.removeDataDir(as, dir, append(needed, filepath.Join(dir, MarkerFile))...)
 	if errors.Is(err, sysuser.ErrInUse) {
-		s.dir.Step("previous directory emptied")
+		s.dir.Failpoint("previous directory emptied")
 		err = s.removeDataDir(as, dir, needed...)
 	}
 	if err == nil {

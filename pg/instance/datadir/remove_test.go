@@ -101,7 +101,7 @@ func TestAMoveRemovesOnlyThePreviousDirectory(t *testing.T) {
 			}
 			files.write(append(old, kept...)...)
 			d := files.open(c.to)
-			d.Step = func(step string) {
+			d.Failpoint = func(step string) {
 				if !d.Kept.IsPrevious(files.path(c.from)) {
 					t.Errorf("after a kill at %q, the removal would not continue", step)
 				}

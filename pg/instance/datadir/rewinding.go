@@ -85,7 +85,7 @@ func (r *Rewind) End(ctx context.Context, generation, term uint64, files pg.Conf
 	if err := r.dir.WriteMarker(r.dir.Path, m); err != nil {
 		return err
 	}
-	r.dir.Step("rewound") // Step is a hook at which tests kill the process
+	r.dir.Failpoint("rewound")
 	if err := r.state.remove(rewindFile); err != nil {
 		return err
 	}

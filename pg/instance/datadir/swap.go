@@ -14,11 +14,11 @@ import (
 func (s *Staging) swapIn(b Build) error {
 	m := *b.Marker
 	m.Complete = true
-	s.dir.Step("new directory built") // Step is a hook at which tests kill the process
+	s.dir.Failpoint("new directory built")
 	if err := s.dir.WriteMarker(s.buildDir(), m); err != nil {
 		return err
 	}
-	s.dir.Step("new directory complete")
+	s.dir.Failpoint("new directory complete")
 	if err := s.dir.CheckStopped(); err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (s *Staging) moveAside(b Build) error {
 		return err
 	}
 	s.dir.Logger.Info().Str("path", aside).Msg("old data directory set aside")
-	s.dir.Step("old directory aside")
+	s.dir.Failpoint("old directory aside")
 	return nil
 }
 
@@ -55,7 +55,7 @@ func (s *Staging) moveIn() error {
 	if err := s.dir.User.Rename(s.buildData(), s.dir.Path); err != nil {
 		return fmt.Errorf("rename the new data directory: %w", err)
 	}
-	s.dir.Step("new directory in place")
+	s.dir.Failpoint("new directory in place")
 	parent := filepath.Dir(s.dir.Path)
 	if err := errors.Join(s.dir.User.SyncDir(parent), s.dir.User.SyncDir(s.buildDir())); err != nil {
 		return err

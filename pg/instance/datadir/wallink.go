@@ -178,15 +178,15 @@ func (l *WALLink) copyAndSwap(ctx context.Context, dir, target string) error {
 	if err := l.copyTree(ctx, current, replacement, l.spareSegments(ctx, dir)); err != nil {
 		return err
 	}
-	l.dir.Step("WAL copied") // Step is a hook at which tests kill the process
+	l.dir.Failpoint("WAL copied")
 	if err := l.rename(dir, walDir, oldWAL); err != nil {
 		return err
 	}
-	l.dir.Step("old WAL aside")
+	l.dir.Failpoint("old WAL aside")
 	if err := l.rename(dir, newWAL, walDir); err != nil {
 		return err
 	}
-	l.dir.Step("new WAL in place")
+	l.dir.Failpoint("new WAL in place")
 	return nil
 }
 
@@ -199,7 +199,7 @@ func (l *WALLink) link(path, target string) error {
 	if err := as.SyncDir(filepath.Dir(path)); err != nil {
 		return err
 	}
-	l.dir.Step("WAL linked")
+	l.dir.Failpoint("WAL linked")
 	if err := as.MakeDir(target); err != nil {
 		return err
 	}
@@ -260,7 +260,7 @@ func (l *WALLink) remove(dir, name string) error {
 	if err := l.removeTarget(dir, name); err != nil {
 		return err
 	}
-	l.dir.Step("removing WAL")
+	l.dir.Failpoint("removing WAL")
 	return l.dir.User.RemoveAll(path)
 }
 
@@ -393,7 +393,7 @@ func (l *WALLink) copyTree(ctx context.Context, from, to string, omitted map[str
 			if err := copyWithTime(as, source, target); err != nil {
 				return err
 			}
-			l.dir.Step("WAL file copied")
+			l.dir.Failpoint("WAL file copied")
 			continue
 		}
 		if err := as.MakeDir(target); err != nil {

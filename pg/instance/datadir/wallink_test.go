@@ -69,13 +69,13 @@ func walFiles(t *testing.T, n *pgtest.Node) map[string]string {
 // moveUntil begins a move, and abandons it at the first step for which kills returns true. It reports whether it did.
 func moveUntil(t *testing.T, n *pgtest.Node, to string, kills func(step string) bool) (killed bool) {
 	t.Helper()
-	n.OnStep = func(step string) {
+	n.OnFailpoint = func(step string) {
 		if killed = kills(step); killed {
 			panic(step) // like a kill, this only releases the locks
 		}
 	}
 	defer func() {
-		n.OnStep = nil
+		n.OnFailpoint = nil
 		if killed {
 			_ = recover()
 		}

@@ -143,7 +143,7 @@ func (e *extraction) run(ctx context.Context) error {
 	if err := e.prepareDump(ctx); err != nil {
 		return err
 	}
-	e.Dir.Step("extracting") // Step is a hook at which tests kill the process
+	e.Dir.Failpoint("extracting")
 	switch {
 	case e.DumpFile != "":
 		return e.writeDump(ctx)

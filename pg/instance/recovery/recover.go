@@ -216,7 +216,7 @@ func (r *Recoverer) promoteAndStop(ctx context.Context, s, run *tempServer) erro
 	if err := run.start(ctx); err != nil {
 		return err
 	}
-	r.dir.Step("promoted") // Step is a hook at which tests kill the process
+	r.dir.Failpoint("promoted")
 	// This function needs the running server, and is not repeated after it has succeeded once.
 	if s.afterRecovery != nil {
 		if err := s.afterRecovery(ctx, run); err != nil {

@@ -208,7 +208,7 @@ func (r *Recoverer) recoverPrimary(
 	}
 	done.Backup = o.Backup
 	done.Warnings = strings.Join(warnings, "\n")
-	r.dir.Step("recovered") // Step is a hook at which tests kill the process
+	r.dir.Failpoint("recovered")
 	r.dir.Logger.Info().Stringer("target", o.Target).Stringer("lsn", done.LSN).Uint32("timeline", uint32(done.Timeline)).
 		Time("last_commit", done.Time).Msg("recovered a backup")
 	return done, nil
@@ -254,7 +254,7 @@ func (r *Recoverer) fetch(ctx context.Context, dir string, fetch FetchFunc, want
 	if err := fetch(ctx, dir); err != nil {
 		return err
 	}
-	r.dir.Step("fetched")
+	r.dir.Failpoint("fetched")
 	copied, err := r.dir.Describe(ctx, dir)
 	if err != nil {
 		return err

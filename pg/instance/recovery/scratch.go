@@ -116,7 +116,7 @@ func (r *Recoverer) openScratch(ctx context.Context, path string) (*scratchDir, 
 		s.lock.Close()
 		return nil, err
 	}
-	r.dir.Step("scratch directory locked") // Step is a hook at which tests kill the process
+	r.dir.Failpoint("scratch directory locked")
 	if err := s.prepare(); err != nil {
 		return nil, errors.Join(err, s.remove(ctx))
 	}

@@ -70,7 +70,7 @@ func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checke
 		return Checked{}, err
 	}
 	err = r.useScratch(ctx, o.Dir, func(s *scratchDir) error {
-		r.dir.Step("verifying") // Step is a hook at which tests kill the process
+		r.dir.Failpoint("verifying")
 		server := s.server(o.Progress)
 		checked.Recovered, err = s.restore(ctx, server, o.SystemID, o.Fetch, o.RecoveryOptions)
 		if err != nil {
@@ -110,7 +110,7 @@ func (s *scratchDir) restore(
 	if err != nil {
 		return recovered, err
 	}
-	s.r.dir.Step("recovered")
+	s.r.dir.Failpoint("recovered")
 	return recovered, server.abortPrepared()
 }
 

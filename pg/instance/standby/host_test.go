@@ -88,7 +88,7 @@ func TestCloneWritesWALOnlyToWALDir(t *testing.T) {
 	if err := b.SystemUser().MakeDir(b.Config.WALDir); err != nil {
 		t.Fatal(err)
 	}
-	b.OnStep = func(name string) {
+	b.OnFailpoint = func(name string) {
 		if name == "WAL copied" {
 			t.Error("the WAL was first written to the disk of the data directory")
 		}

@@ -86,7 +86,7 @@ func TestPartiallyRewoundDirectoryNeedsClone(t *testing.T) {
 	port, stalled := stallingProxy(t, b, 4<<20)
 	o.Source["port"] = port
 	copying := make(chan struct{})
-	a.OnStep = func(name string) {
+	a.OnFailpoint = func(name string) {
 		if name == "rewinding" {
 			close(copying)
 		}
@@ -97,7 +97,7 @@ func TestPartiallyRewoundDirectoryNeedsClone(t *testing.T) {
 	pgtest.WaitClosed(t, "the proxy to stall", stalled)
 	pgtest.Kill(t, pgRewind(a), syscall.SIGKILL)
 	pgtest.WantError(t, <-done, standby.ErrRewindImpossible, "pg_rewind was interrupted")
-	a.OnStep = nil
+	a.OnFailpoint = nil
 
 	was := pgtest.Inspect(t, b).SystemID
 	if got := pgtest.Inspect(t, a); !got.Rewinding || got.Generation != 1 || got.SystemID != was {

@@ -45,8 +45,8 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 		Line: func(text string) bool {
 			copied := reportProgress(text, o.Progress)
 			if !begun && (copied || strings.Contains(text, "need to copy")) {
-				begun = true        // pg_rewind prints this right before its first change
-				d.Step("rewinding") // Step is a hook at which tests kill the process
+				begun = true // pg_rewind prints this right before its first change
+				d.Failpoint("rewinding")
 			}
 			// Keep only warnings and errors for the error message.
 			isInformation := strings.HasPrefix(text, "pg_rewind: ") && !diagnosticLine.MatchString(text)

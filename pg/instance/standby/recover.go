@@ -39,7 +39,7 @@ func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) erro
 	if err := guard.RemoveStaleLocks(d.User, d.Path); err != nil {
 		return err
 	}
-	d.Step("recovering") // Step is a hook at which tests kill the process
+	d.Failpoint("recovering")
 	d.Logger.Info().Str("state", control.State).Msg("recovering the data directory before pg_rewind")
 	args := []string{
 		"--single", "-D", d.Path,

@@ -140,7 +140,7 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err := d.Rewind.Begin(o.Generation, o.Term, control.SystemID); err != nil {
 		return fmt.Errorf("record the start of the rewind: %w", err)
 	}
-	d.Step("rewind recorded") // Step is a hook at which tests kill the process
+	d.Failpoint("rewind recorded")
 	// pg_rewind fails on read-only files and on symbolic links.
 	if err := d.Certificate.Remove(files); err != nil {
 		return errors.Join(err, d.cancelRewind(files))

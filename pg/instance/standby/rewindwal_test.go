@@ -97,7 +97,7 @@ func TestRewoundServerCannotReplayItsDivergedWAL(t *testing.T) {
 func TestRewoundServerStreamsTheWALWrittenDuringTheRewind(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); a.MustStop(t) })
-	a.OnStep = func(name string) {
+	a.OnFailpoint = func(name string) {
 		if name != "rewinding" {
 			return
 		}

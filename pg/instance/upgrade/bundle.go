@@ -180,7 +180,7 @@ func (h *Host) pack(ctx context.Context, r record, head header) error {
 			return err
 		}
 		defer file.Close()
-		h.dir.Step("bundle begun") // Step is a hook at which tests kill the process
+		h.dir.Failpoint("bundle begun")
 		compressed := s2.NewWriter(file)
 		p := packer{
 			root: h.newDir(), old: old, out: tar.NewWriter(compressed), buf: make([]byte, 256<<10), flush: newFlusher(),
@@ -192,7 +192,7 @@ func (h *Host) pack(ctx context.Context, r record, head header) error {
 		if err := os.Rename(file.Name(), h.work(bundleFile)); err != nil {
 			return err
 		}
-		h.dir.Step("bundle published")
+		h.dir.Failpoint("bundle published")
 		return errors.Join(p.flush.addPaths(append(p.written, h.work(bundleFile))), p.flush.Wait())
 	})
 }

@@ -107,7 +107,7 @@ func (h *Host) buildAndSwap(
 	if err != nil {
 		return err
 	}
-	h.dir.Step("upgraded directory built") // Step is a hook at which tests kill the process
+	h.dir.Failpoint("upgraded directory built")
 	return h.dir.Staging.Install(h.newDir(), marker, files, h.swap)
 }
 
@@ -147,11 +147,11 @@ func (h *Host) swap() error {
 	if err := h.rename(h.dir.Path, h.oldDir()); err != nil {
 		return err
 	}
-	h.dir.Step("old version aside")
+	h.dir.Failpoint("old version aside")
 	if err := h.rename(h.newDir(), h.dir.Path); err != nil {
 		return err
 	}
-	h.dir.Step("new version in place")
+	h.dir.Failpoint("new version in place")
 	return nil
 }
 
@@ -205,7 +205,7 @@ func (h *Host) runUpgrade(ctx context.Context, to Target) error {
 		env = []string{"PGOPTIONS=-c event_triggers=off"}
 	}
 	var out bytes.Buffer
-	h.dir.Step("pg_upgrade begins")
+	h.dir.Failpoint("pg_upgrade begins")
 	err = h.programs(to).Run(ctx, program.Command{
 		Program: "pg_upgrade", Args: args, Env: env, Dir: h.workDir(), Inherit: lock, Stdout: &out,
 		MinStallTimeout: maxIdle,

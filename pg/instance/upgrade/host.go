@@ -132,7 +132,7 @@ func (h *Host) write(r record) error {
 	if err := h.writeRecordFile(r); err != nil {
 		return fmt.Errorf("record the state of the major upgrade: %w", err)
 	}
-	h.dir.Step("upgrade " + string(r.Progress))
+	h.dir.Failpoint("upgrade " + string(r.Progress))
 	return nil
 }
 

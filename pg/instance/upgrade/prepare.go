@@ -155,7 +155,7 @@ func (h *Host) removeWorkDir() error {
 	if err != nil {
 		return err
 	}
-	h.dir.Step("upgrade files removed") // Step is a hook at which tests kill the process
+	h.dir.Failpoint("upgrade files removed")
 	if err := as.RemoveAll(h.workDir()); err != nil {
 		return err
 	}

@@ -44,7 +44,7 @@ func (h *Host) rehearsal() *Host {
 	config.Path, config.StateDir = filepath.Join(h.rehearsalDir(), "data"), filepath.Join(h.rehearsalDir(), "state")
 	config.WALDir = "" // removeRehearsal removes only one directory
 	config.User, config.Logger = config.User.WithoutRoot(), zerolog.Nop()
-	config.Step = func(name string) { h.dir.Step("rehearsal: " + name) }
+	config.Failpoint = func(name string) { h.dir.Failpoint("rehearsal: " + name) }
 	return &Host{dir: datadir.New(config), socketDir: h.socketDir, port: rehearsalPort}
 }
 

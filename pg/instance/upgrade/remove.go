@@ -69,7 +69,7 @@ func (h *Host) revert(ctx context.Context, r record) error {
 			return err
 		}
 	}
-	h.dir.Step("old version in place") // Step is a hook at which tests kill the process
+	h.dir.Failpoint("old version in place")
 	// A killed server does not remove its shared memory.
 	if err := guard.KillLeftovers(ctx, h.newDir()); err != nil {
 		return err
@@ -86,7 +86,7 @@ func (h *Host) swapBack() error {
 	if err := h.rename(h.dir.Path, h.newDir()); err != nil {
 		return err
 	}
-	h.dir.Step("new version aside")
+	h.dir.Failpoint("new version aside")
 	return h.rename(h.oldDir(), h.dir.Path)
 }
 
@@ -145,7 +145,7 @@ func (h *Host) Abandon(ctx context.Context, from int, reason string) error {
 		if _, err := h.dir.Kept.Retire(ctx, time.Now().UTC(), reason); err != nil {
 			return err
 		}
-		h.dir.Step("new version retired")
+		h.dir.Failpoint("new version retired")
 	}
 	return h.CleanUp()
 }
@@ -166,7 +166,7 @@ func (h *Host) CleanUp() error {
 		if err := errors.Join(h.removeTablespaces(h.oldDir(), r.From), h.removeWAL(h.oldDir())); err != nil {
 			return fmt.Errorf("remove the files of PostgreSQL %d: %w", r.From, err)
 		}
-		h.dir.Step("old tablespaces removed")
+		h.dir.Failpoint("old tablespaces removed")
 		if err := h.dir.Kept.Discard(h.oldDir()); err != nil {
 			return fmt.Errorf("remove the data directory of PostgreSQL %d: %w", r.From, err)
 		}

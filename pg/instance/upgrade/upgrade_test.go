@@ -104,7 +104,7 @@ func (cl *cluster) rehearse(t *testing.T) {
 		exec(t, cl.a, "UPDATE public.near SET s = 'x' WHERE i % 100 = 0", "VACUUM public.near")
 		return cl.a.Sessions.ConnectTo(ctx, database)
 	}
-	cl.a.OnStep = func(name string) {
+	cl.a.OnFailpoint = func(name string) {
 		if name == "rehearsal: pg_upgrade begins" {
 			var stat syscall.Stat_t
 			table := cl.a.SQL(t, "SELECT pg_relation_filepath('public.near')")
@@ -114,7 +114,7 @@ func (cl *cluster) rehearse(t *testing.T) {
 			}
 		}
 	}
-	defer func() { cl.a.OnStep = nil }()
+	defer func() { cl.a.OnFailpoint = nil }()
 	r, err := h.Rehearse(t.Context(), cl.to, connect, func(string) {})
 	if err != nil || r.Pause == 0 {
 		t.Fatalf("Rehearse returned %+v, %v; want an estimate of the pause", r, err)
@@ -188,7 +188,7 @@ func (cl *cluster) convert(t *testing.T) {
 	// A standby begins to read the bundle while it is still empty.
 	var early errgroup.Group
 	var streamed []byte
-	cl.a.OnStep = func(name string) {
+	cl.a.OnFailpoint = func(name string) {
 		if name != "bundle begun" {
 			return
 		}
