@@ -3,9 +3,11 @@ package pgtest
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -57,10 +59,17 @@ type RamdTask struct {
 	Restore *recovery.RestoreOptions
 	Verify  *recovery.VerifyOptions
 	Backup  string
+	// Stage makes Restore promote a staged copy, and activate it.
+	Stage bool
+	// MoveWAL is the wal_dir to which the WAL moves.
+	MoveWAL *string
+	// RemovePrevious is the path of a previous data directory.
+	RemovePrevious string
 	// Upgrade is a step of a major upgrade.
 	Upgrade *UpgradeTask
-	// DieAt is the failpoint at which the process kills itself.
-	DieAt string
+	// DieAt is the failpoint at which the process kills itself, after it has survived that one Survives times.
+	DieAt    string
+	Survives int
 	// Start starts the server and keeps the process running.
 	Start bool
 }
@@ -90,18 +99,36 @@ func fakeRamd() int {
 		return 2
 	}
 	e.Config.Failpoint = func(name string) {
-		if name == e.DieAt {
+		if name != e.DieAt {
+			return
+		}
+		if e.Survives == 0 {
 			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 			select {}
 		}
+		e.Survives--
 	}
 	i, err := instance.Open(e.Config)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 2
 	}
-	ctx := context.Background()
+	if err := e.Run(context.Background(), i); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	return 0
+}
+
+// Run performs the task in this process. It ignores DieAt.
+func (e RamdTask) Run(ctx context.Context, i *instance.Instance) (err error) {
 	switch {
+	case e.MoveWAL != nil:
+		err = i.Data.WALLink.Move(ctx, *e.MoveWAL)
+	case e.RemovePrevious != "":
+		err = i.Data.Kept.RemovePrevious(e.RemovePrevious)
+	case e.Stage:
+		err = e.stageAndActivate(ctx, i)
 	case e.Clone != nil:
 		err = i.Clone(ctx, *e.Clone)
 	case e.Rewind != nil:
@@ -121,11 +148,35 @@ func fakeRamd() int {
 			time.Sleep(time.Minute)
 		}
 	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
+	return err
+}
+
+// stageAndActivate performs a staged restore. Like ramd, it no longer stages once the activation has begun, which a
+// file in the state directory records in place of the cluster state.
+func (e RamdTask) stageAndActivate(ctx context.Context, i *instance.Instance) error {
+	const operation = 1
+	staged, committed := i.Recovery.Staged(), filepath.Join(e.Config.StateDir, "committed-branch")
+	var branch recovery.Branch
+	text, err := os.ReadFile(committed)
+	if err == nil {
+		err = json.Unmarshal(text, &branch)
+	} else {
+		_, branch, err = staged.Promote(ctx, recovery.StageOptions{
+			Operation: operation, Version: 1, SystemID: e.Restore.SystemID, Fetch: copyBackup(e.Backup),
+			RecoveryOptions: e.Restore.RecoveryOptions,
+		})
 	}
-	return 0
+	if err != nil {
+		return err
+	}
+	text, err = json.Marshal(branch)
+	if err := errors.Join(err, os.WriteFile(committed, text, 0o600)); err != nil {
+		return err
+	}
+	if err := staged.Activate(ctx, operation, branch, *e.Restore); err != nil {
+		return err
+	}
+	return i.Data.Restore.Discard()
 }
 
 // Plain returns the node's configuration without the fields that JSON cannot encode.

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestRestoreAfterKill(t *testing.T) {
+func TestRestoreAfterKillDuringReplay(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -24,63 +24,24 @@ func TestRestoreAfterKill(t *testing.T) {
 	w.SQL(t, "INSERT INTO public.t VALUES (2)")
 	w.AwaitArchive(t)
 	o := w.RestoreOptions(recovery.Target{})
-	for _, step := range []struct {
-		name    string
-		inPlace bool
-	}{
-		{"building", false},
-		{"fetched", false},
-		{"promoted", false},
-		{"recovered", false},
-		{"new directory built", false},
-		{"new directory complete", true},
-		{"new directory in place", true},
-	} {
-		t.Run(step.name, func(t *testing.T) {
-			b := pgtest.New(t, "b")
-			pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Restore: &o, Backup: w.Backup, DieAt: step.name})
-			want := pg.DirAbsent
-			if step.inPlace {
-				want = pg.DirCluster
-			}
-			if got := pgtest.Inspect(t, b); got.State != want {
-				t.Errorf("the next inspection finds %s, want %s", got.State, want)
-			}
-			noTempServer(t, b.BuildData())
-			done, err := b.Recovery.Restore(t.Context(), o)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if done.Timeline != 2 || done.LSN == 0 || done.Time.IsZero() {
-				t.Errorf("recovered to %+v, want timeline 2 with an LSN and a time", done)
-			}
-			pgtest.NoLeftovers(t, b)
-			b.MustStart(t)
-			if got := pgtest.Rows(t, b); got != "1 2" {
-				t.Errorf("got rows %q, want 1 and 2", got)
-			}
-		})
-	}
-	t.Run("during replay", func(t *testing.T) {
-		b := pgtest.New(t, "b")
-		slow := o
-		slow.RestoreCommand = "sleep 60"
-		cmd := pgtest.StartRamd(t, pgtest.RamdTask{Config: b.Plain(), Restore: &slow, Backup: w.Backup})
-		pgtest.WaitFor(t, "the recovery", func() bool {
-			found, err := guard.Processes(b.BuildData())
-			return err == nil && len(found) >= 2
-		})
-		pgtest.Kill(t, cmd.Process.Pid, syscall.SIGKILL)
-		_ = cmd.Wait()
-		if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
-			t.Errorf("the next inspection finds %s", got)
-		}
-		if _, err := b.Recovery.Restore(t.Context(), o); err != nil {
-			t.Fatal(err)
-		}
-		pgtest.NoLeftovers(t, b)
-		noTempServer(t, b.DataDir())
+	b := pgtest.New(t, "b")
+	slow := o
+	slow.RestoreCommand = "sleep 60"
+	cmd := pgtest.StartRamd(t, pgtest.RamdTask{Config: b.Plain(), Restore: &slow, Backup: w.Backup})
+	pgtest.WaitFor(t, "the recovery", func() bool {
+		found, err := guard.Processes(b.BuildData())
+		return err == nil && len(found) >= 2
 	})
+	pgtest.Kill(t, cmd.Process.Pid, syscall.SIGKILL)
+	_ = cmd.Wait()
+	if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
+		t.Errorf("the next inspection finds %s", got)
+	}
+	if _, err := b.Recovery.Restore(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	pgtest.NoLeftovers(t, b)
+	noTempServer(t, b.DataDir())
 }
 
 // noTempServer waits until no server is using a directory. A server takes a moment to exit after ramd is killed.

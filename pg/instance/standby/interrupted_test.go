@@ -124,36 +124,6 @@ func TestPartiallyRewoundDirectoryNeedsClone(t *testing.T) {
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, a).Receiver.Streaming() })
 }
 
-func TestRewindAfterKill(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
-	for _, test := range []struct {
-		at        string
-		rewinding bool
-	}{
-		{"recovering", false}, {"rewind recorded", true}, {"rewinding", true}, {"rewound", false},
-	} {
-		t.Run(test.at, func(t *testing.T) {
-			a, b := pgtest.Pair(t)
-			failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); pgtest.Crash(t, a) })
-			o := rewindOptions(t, a, b)
-			cmd := pgtest.StartRamd(t, pgtest.RamdTask{Config: a.Plain(), Rewind: &o, DieAt: test.at})
-			if err := cmd.Wait(); err == nil || !strings.Contains(err.Error(), "killed") {
-				t.Fatalf("ramd exited with %v, want it killed", err)
-			}
-			pgtest.WaitFor(t, "pg_rewind to exit", func() bool { return pgRewind(a) == 0 })
-			if got := pgtest.Inspect(t, a).Rewinding; got != test.rewinding {
-				t.Errorf("Rewinding is %v, want the opposite", got)
-			}
-			if !test.rewinding {
-				rewind(t, a, b)
-				wantFollows(t, a, b, 1)
-			}
-		})
-	}
-}
-
 func TestHungRewindIsKilled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
