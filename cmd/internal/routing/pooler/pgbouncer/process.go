@@ -168,7 +168,10 @@ func (p *process) execute(ctx context.Context, r request) (resp Response) {
 	if err != nil {
 		resp.Error = err.Error()
 	}
-	resp.Status = p.status(ctx)
+	// Client.Refresh does not return the status, which takes a session of the console.
+	if r.Op != opRefresh {
+		resp.Status = p.status(ctx)
+	}
 	return resp
 }
 

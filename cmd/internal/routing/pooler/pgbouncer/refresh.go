@@ -77,12 +77,12 @@ func (p *process) keepRefreshed(ctx context.Context) {
 	f := &p.refresher
 	for ctx.Err() == nil {
 		f.mu.Lock()
-		isDue := time.Since(f.triedAt) > 2*RefreshInterval
+		wait := 2*RefreshInterval - time.Since(f.triedAt)
 		f.mu.Unlock()
-		if isDue {
+		if wait <= 0 {
 			_, _ = p.refresh(ctx, Refresh{}) // a failure is retried, and ramd reports it when it runs
 		}
-		clock.Sleep(ctx, RefreshInterval/2)
+		clock.Sleep(ctx, max(wait, RefreshInterval/2))
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -280,15 +280,18 @@ func (f *refresher) readDefaults(ctx context.Context, s Settings, server pooling
 		return pooling.Defaults{}, err
 	}
 	f.session = &serverSession{server: server, conn: conn}
-	if _, err := queryRows(ctx, conn, sessionSetup); err != nil {
-		f.closeSession()
-		return pooling.Defaults{}, err
+	// These are two transactions, because the isolation level of sessionSetup applies only to the next one.
+	for _, statement := range []string{sessionSetup, "PREPARE ram_defaults AS" + defaultsQuery} {
+		if _, err := queryRows(ctx, conn, statement); err != nil {
+			f.closeSession()
+			return pooling.Defaults{}, err
+		}
 	}
 	return f.session.queryDefaults(ctx)
 }
 
 func (s *serverSession) queryDefaults(ctx context.Context) (pooling.Defaults, error) {
-	rows, err := queryRows(ctx, s.conn, defaultsQuery)
+	rows, err := queryRows(ctx, s.conn, "EXECUTE ram_defaults")
 	if err != nil {
 		return pooling.Defaults{}, err
 	}
