@@ -74,7 +74,7 @@ func (n *Node) sendHeartbeats(ctx context.Context, rec *state.Record, serving bo
 	n.sent.Leaving = n.leaving.Load()
 	if n.tenure != nil && n.held.IsValid() {
 		// This node is serving a virtual address. The version changes only with the list of its connections.
-		connections, err := connectionsTo(n.held)
+		connections, err := n.connections.list(n.held)
 		n.cfg.Warnings.Update(n.cfg.Logger, err, "could not list the connections to the endpoint, which may hang if this host is lost",
 			"load the kernel module tcp_diag")
 		if err == nil && (n.sent.Version == 0 || !slices.Equal(connections, n.sent.Connections)) {

@@ -79,6 +79,7 @@ type Node struct {
 	held          netip.Addr
 	expires       time.Time // when the kernel removes held
 	sent          sentHeartbeat
+	connections   connectionCache
 	// assigned is the latest holder in the cluster state, and assignedAt is when Run first saw it.
 	assigned   state.EndpointHolder
 	assignedAt time.Time

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
@@ -17,6 +18,43 @@ import (
 type Connection struct {
 	Client netip.AddrPort `json:"client"`
 	Port   uint16         `json:"port"`
+}
+
+// tcpCounters change whenever this host accepts a connection, and usually when one ends. They are zero if unknown.
+// See https://www.rfc-editor.org/rfc/rfc4022.
+type tcpCounters struct{ accepted, established float64 }
+
+func readTCPCounters() tcpCounters {
+	self, err := procfs.Self()
+	if err != nil {
+		return tcpCounters{}
+	}
+	stats, err := self.Snmp()
+	if err != nil || stats.PassiveOpens == nil || stats.CurrEstab == nil {
+		return tcpCounters{}
+	}
+	return tcpCounters{accepted: *stats.PassiveOpens, established: *stats.CurrEstab}
+}
+
+// connectionCache has the latest result of connectionsTo, for which the kernel scans its whole table of sockets.
+type connectionCache struct {
+	ip          netip.Addr
+	counters    tcpCounters
+	connections []Connection
+}
+
+// list is like connectionsTo, but the result may include connections that have ended.
+func (c *connectionCache) list(ip netip.Addr) ([]Connection, error) {
+	counters := readTCPCounters() // first, so that a connection that the scan misses causes another scan
+	if counters.accepted > 0 && counters == c.counters && ip == c.ip {
+		return c.connections, nil
+	}
+	connections, err := connectionsTo(ip)
+	if err != nil {
+		return nil, err
+	}
+	*c = connectionCache{ip: ip, counters: counters, connections: connections}
+	return connections, nil
 }
 
 // connectionsTo returns the sorted connections that this host has accepted on an address.
