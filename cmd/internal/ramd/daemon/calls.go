@@ -13,9 +13,12 @@ func remote[In, Out any](m *membership, name string, handler func(context.Contex
 }
 
 // router returns the router of this node's calls. The peer server must exist.
-func (m *membership) router() peer.Router {
+func (m *membership) router() peer.Router { return m.routerWith(m.client.CallNode) }
+
+// routerWith is like router, but makes the calls with the given method of a peer.Client.
+func (m *membership) routerWith(call func(ctx context.Context, to peer.Node, path string, in, out any) error) peer.Router {
 	send := func(ctx context.Context, node, name string, in, out any) error {
-		err := m.client.CallNode(ctx, ramdOf(m.store.Record().Members[node]), peer.PathOf(name), in, out)
+		err := call(ctx, ramdOf(m.store.Record().Members[node]), peer.PathOf(name), in, out)
 		if err != nil {
 			m.log.Debug().Err(err).Str("call", name).Str("to", node).Msg("a call to another node has failed")
 		}

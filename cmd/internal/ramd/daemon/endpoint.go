@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/logs"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/routing/endpoint"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -18,9 +19,11 @@ func (m *membership) openEndpoint(host hostfile.Host) {
 	receive := func(ctx context.Context, h endpoint.Heartbeat) (endpoint.Reply, error) {
 		return m.endpoint.Receive(ctx, h)
 	}
+	router := m.routerWith(m.endpointClient.CallMember)
 	m.endpoint = endpoint.NewNode(endpoint.Config{
 		Node: m.start.Node.Name, DataDir: m.dataDir, KeeperCommand: m.opts.KeeperCommand,
-		Record: m.store.Record, Changed: m.store.Changed, Send: remote(m, "endpoint", receive), Leads: m.link.StillLeads,
+		Record: m.store.Record, Changed: m.store.Changed, Leads: m.link.StillLeads,
+		Send:         peer.Register(router, "endpoint", receive),
 		PrimaryLease: func(term uint64) time.Time { return m.host.Lease.Expiry(term) },
 		CheckService: m.checkEndpointService, User: m.commandUser(host),
 		CheckCommand: func(program string) error { return host.CheckCommand(program, false) },

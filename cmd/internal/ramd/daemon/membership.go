@@ -89,6 +89,9 @@ type membership struct {
 	retryLinksOn peer.Func[string, struct{}]
 	checkLinksOn peer.Func[[]state.Link, []state.LinkResult]
 
+	// endpointClient sends the endpoint's heartbeats, which must not occupy a connection that the primary's lease needs.
+	endpointClient peer.Client
+
 	// features are the hooks of the optional features, and workers all background loops, including theirs.
 	features []feature.Hooks
 	workers  []local.Worker
@@ -168,6 +171,7 @@ func (m *membership) run(ctx context.Context) error {
 func (m *membership) close() {
 	m.assignments.Wait()
 	m.client.Close()
+	m.endpointClient.Close()
 	if m.witness != nil {
 		m.witness.Close()
 	}

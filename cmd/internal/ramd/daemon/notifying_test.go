@@ -28,7 +28,8 @@ func TestPendingNotificationDoesNotKeepRaftOpen(t *testing.T) {
 	}
 	m := &membership{
 		log: zerolog.Nop(), raft: store, client: peer.NewClient(&http.Client{}, nil, nil),
-		voter: &voter{prober: detector.NewProber(func(context.Context, string, func()) bool { return false })},
+		endpointClient: peer.NewClient(&http.Client{}, nil, nil),
+		voter:          &voter{prober: detector.NewProber(func(context.Context, string, func()) bool { return false })},
 	}
 	reported, closed := make(chan struct{}), make(chan struct{})
 	defer close(reported)

@@ -67,6 +67,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	fsm := statestore.NewFSM()
 	dialer := memberDialer{start: d.start.Spec, record: fsm.Record, gitHead: d.gitHead.Load, resolver: d.resolver}
 	m.client = peer.NewClient(&http.Client{Transport: d.transport}, m.identity, dialer.to(apiPort, d.credentials.DialMember))
+	m.endpointClient = peer.NewClient(m.client.HTTP, m.identity, dialer.to(apiPort, d.credentials.DialMember))
 	if err := m.openRaft(fsm, dialer, d.instruments.ObserveCommit); err != nil {
 		return nil, err
 	}
