@@ -158,7 +158,7 @@ func (o *Objects) Run(ctx context.Context) error {
 	var files string
 	var filesVersion uint64 // of the cluster state from which files was computed
 	var handled request
-	for clock.Sleep(ctx, objectPoll) {
+	for local.Tick(ctx, objectPoll) {
 		task, rec := o.task()
 		if pid := o.primaryPID(rec); pid != 0 && pid != handled.pid {
 			// Earlier requests were made while the clients were connected to another server.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -50,7 +49,7 @@ func (dc *DatabaseChecker) Run(ctx context.Context) error {
 	var run serverRun
 	var due, succeededAt time.Time
 	sequences := false // they break only at the end of recovery, so one check without findings is sufficient
-	for clock.Sleep(ctx, shortInterval) {
+	for local.Tick(ctx, shortInterval) {
 		inst, server := dc.server.Opened(), dc.latest.Observation().Server
 		// A server without a guard was not started by ramd.
 		if inst == nil || server.State != pg.ServerRunning || !server.Guarded {

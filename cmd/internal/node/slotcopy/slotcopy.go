@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	poll = 200 * time.Millisecond
+	poll = 250 * time.Millisecond
 	// interval is the least time between two rounds for the same slots and server. A consumer without a position of its
 	// own receives about this many seconds of changes again after a failover.
 	interval = 5 * time.Second
@@ -139,7 +139,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	var last task
 	var serial uint64
 	var due time.Time
-	for failures := 0; clock.Sleep(ctx, poll); {
+	for failures := 0; local.Tick(ctx, poll); {
 		t, a, server := k.task()
 		if t != last {
 			last = t
@@ -207,7 +207,7 @@ func (k *Keeper) round(ctx context.Context, t task, a state.Assignment, server p
 	defer cancel()
 	go func() {
 		defer cancel()
-		for clock.Sleep(ctx, poll/4) {
+		for clock.Sleep(ctx, poll/5) {
 			if now, _, _ := k.task(); now != t {
 				return
 			}

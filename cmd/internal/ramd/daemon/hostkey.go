@@ -19,7 +19,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -212,7 +212,7 @@ func (m *membership) watchFiles(ctx context.Context) error {
 			}
 		}
 		m.files.Store(&files)
-		if !clock.Sleep(ctx, filesInterval) {
+		if !local.Tick(ctx, filesInterval) {
 			return nil
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/server/clients"
 	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/pg/base/clock"
@@ -78,13 +79,13 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 		d.warnings.Update(d.log, err, "could not listen on ports.health", "free the port, or change it in the spec")
 	}
 	for clock.Sleep(ctx, healthPortInterval) {
-		// warn(nil) clears the warning. Without a configured port, polling can be slower.
 		port, mayListen := d.healthPort()
-		if port == 0 {
-			clock.Sleep(ctx, time.Second)
-		}
 		if !mayListen {
-			warn(nil)
+			warn(nil) // clears the warning
+			// Without a configured port, polling can be slower.
+			for port == 0 && local.Tick(ctx, time.Second) {
+				port, _ = d.healthPort()
+			}
 			continue
 		}
 		listener, err := transport.Listen(d.start.listenAddress(port))

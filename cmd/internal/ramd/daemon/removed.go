@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -23,7 +23,7 @@ func rejectRemovedFeatures(c *spec.Cluster) error {
 // watchRemovedFeatures returns an error, which stops ramd, if the cluster has begun to use a removed feature while this
 // data node was unreachable. It returns nil when ctx is done.
 func (m *membership) watchRemovedFeatures(ctx context.Context) error {
-	for clock.Sleep(ctx, reportInterval) {
+	for local.Tick(ctx, reportInterval) {
 		// A new node replays the whole log, which may contain a migration that has ended.
 		if !m.host.CatchUp.Done() {
 			continue

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/password"
-	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg/base/secretfile"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/hostfile"
@@ -28,7 +28,7 @@ func (m *membership) watchSpecFiles(ctx context.Context) error {
 		case versions := <-read:
 			m.specFiles.Store(&versions)
 		}
-		if !clock.Sleep(ctx, specFilesInterval) {
+		if !local.Tick(ctx, specFilesInterval) {
 			return nil
 		}
 	}

@@ -15,8 +15,8 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -137,7 +137,7 @@ func (m *membership) watchForTakeover(ctx context.Context) error {
 			}
 		}
 		searched()
-		if !clock.Sleep(ctx, takeoverInterval) {
+		if !local.Tick(ctx, takeoverInterval) {
 			return nil
 		}
 	}
@@ -163,7 +163,7 @@ func (m *membership) searchRepositories(ctx context.Context, found chan<- string
 			last = time.Now()
 		}
 		searched()
-		if !clock.Sleep(ctx, takeoverInterval) {
+		if !local.Tick(ctx, takeoverInterval) {
 			return
 		}
 	}
