@@ -32,8 +32,11 @@ func TestOpenCommand(t *testing.T) {
 	t.Parallel()
 	o := newOrigin(t, testenv.BinDir(t))
 	o.sql("postgres", "CREATE TABLE orders AS SELECT n, repeat(md5(n::text), 9) FROM generate_series(1, 20000) n",
+		"VACUUM orders", // hint bits would put every page into the WAL
 		"CREATE SUBSCRIPTION feed CONNECTION 'host=/nonexistent' PUBLICATION p WITH (connect = false)")
 	id := o.backUp()
+	// survivesStore fails if the replay of these changes downloads the table.
+	o.sql("postgres", "UPDATE orders SET n = n WHERE n % 500 < 3")
 	o.sql("postgres", "CREATE TABLE later ()", "SELECT pg_create_restore_point('point')", "DROP TABLE later")
 	o.archive()
 

@@ -18,6 +18,8 @@ import (
 type CopyOptions struct {
 	// Fetch must place tablespaces in directories that no other server uses.
 	Fetch FetchFunc
+	// DownloadsReads is set if Fetch provides files whose blocks are downloaded when they are read.
+	DownloadsReads bool
 	RecoveryOptions
 	// NodeSettings are private.Recovery.Own. Settings count as such too, and all of them apply after the recovery.
 	NodeSettings, Settings map[string]string
@@ -53,6 +55,7 @@ func (r *Recoverer) StartCopy(ctx context.Context, o CopyOptions) (*Copy, error)
 	s := &tempServer{
 		r: r, dir: r.dir.Path, aux: r.dir.State.SocketDir(), port: r.login().Port, progress: o.Progress,
 		name: "server", logIsTemporary: true, own: &pg.ConfigFiles{Managed: pg.RenderConf("", own)},
+		downloadsReads: o.DownloadsReads,
 	}
 	report(o.Progress, RecoveryProgress{Phase: PhaseRecover})
 	recovered, err := r.recoverTo(ctx, s, o.RecoveryOptions)

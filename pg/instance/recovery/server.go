@@ -42,6 +42,8 @@ type tempServer struct {
 	afterRecovery func(context.Context, *tempServer) error
 	// logIsTemporary is set if the log file is removed before an operator could read it.
 	logIsTemporary bool
+	// downloadsReads is CopyOptions.DownloadsReads.
+	downloadsReads bool
 
 	// The following fields are set by start.
 	process    *private.Server
@@ -72,6 +74,10 @@ func (s *tempServer) configuration() map[string]string {
 	}
 	if s.r.dir.Major >= 15 {
 		set["log_startup_progress_interval"] = "1s"
+	}
+	if s.downloadsReads && s.r.dir.Major >= 15 {
+		// PostgreSQL would prefetch a page for its second change, although the first one has an image of the page.
+		set["recovery_prefetch"] = "off"
 	}
 	// Recovery would otherwise take such a directory for damage. The server reports an unreadable pg_tblspc itself.
 	if inPlace, _ := datadir.HasInPlaceTablespaces(s.r.dir.User, s.dir); inPlace {

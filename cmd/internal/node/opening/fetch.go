@@ -37,7 +37,7 @@ func (o *opening) fetcher(ctx context.Context) (fetch recovery.FetchFunc, releas
 		return nil, nil, err
 	}
 	from.ScratchDir = o.dirs.cache
-	mounted, err := lazy.Mount(ctx, lazy.Options{
+	o.mounted, err = lazy.Mount(ctx, lazy.Options{
 		Backup: from, MountPoint: o.dirs.mountPoint(), Dir: o.dirs.cache, User: o.user,
 		CacheSize: min(cmp.Or(o.CacheSize, defaultCacheSize), disks.SpareSpace(o.dirs.cache)/4),
 		OnError: func(err error) {
@@ -51,12 +51,11 @@ func (o *opening) fetcher(ctx context.Context) (fetch recovery.FetchFunc, releas
 			"either root or the package fuse3", strings.TrimSpace(err.Error()))
 		return o.fetchAll, nothing, nil
 	}
-	fetch = func(ctx context.Context, dir string) error { return o.fetchLazily(ctx, dir, mounted) }
 	release = func() error {
 		defer from.Close()
-		return mounted.Close()
+		return o.mounted.Close()
 	}
-	return fetch, release, nil
+	return o.fetchLazily, release, nil
 }
 
 // restoreOptions returns the options for a restore of all files. A directory that is kept is flushed at the end.
@@ -85,7 +84,7 @@ func isOfDatabase(path string) bool {
 
 // fetchLazily restores the files that belong to no database, and links the tablespaces to the mount. No placeholder
 // exists for a file in the mount, so the server cannot read wrong data if that is lost.
-func (o *opening) fetchLazily(ctx context.Context, dir string, mounted *lazy.FS) error {
+func (o *opening) fetchLazily(ctx context.Context, dir string) error {
 	options := o.restoreOptions(dir)
 	options.Select = func(path string, _ int64) restore.Choice {
 		if isOfDatabase(path) {
@@ -94,7 +93,7 @@ func (o *opening) fetchLazily(ctx context.Context, dir string, mounted *lazy.FS)
 		return restore.Whole
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return mounted.Load(ctx, isOfDatabase) })
+	group.Go(func() error { return o.mounted.Load(ctx, isOfDatabase) })
 	group.Go(func() error { return restore.Fetch(ctx, options) })
 	if err := group.Wait(); err != nil {
 		return err

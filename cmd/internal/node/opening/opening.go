@@ -20,6 +20,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/lazy"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance"
@@ -107,6 +108,8 @@ type opening struct {
 	choice
 	user sysuser.User
 	dirs *workDirs
+	// mounted is nil if the whole backup is fetched.
+	mounted *lazy.FS
 	// readErr is the latest error of the file system, or nil.
 	readErr atomic.Pointer[error]
 }
@@ -226,7 +229,9 @@ func (o *opening) readError() error {
 
 // recover fetches the backup, replays the archive up to the target, and starts the server.
 func (o *opening) recover(ctx context.Context, inst *instance.Instance, fetch recovery.FetchFunc) (*recovery.Copy, error) {
-	options := recovery.CopyOptions{Fetch: fetch, NodeSettings: o.NodeSettings, Settings: o.Settings}
+	options := recovery.CopyOptions{
+		Fetch: fetch, DownloadsReads: o.mounted != nil, NodeSettings: o.NodeSettings, Settings: o.Settings,
+	}
 	options.RecoveryOptions = recovery.RecoveryOptions{
 		Target: o.target, Backup: o.entry.ID, BackupEnded: o.entry.Finished,
 		AtLeast: pitr.MinRecoveredLSN(o.target, o.entry, o.window), Progress: o.reportReplay,
