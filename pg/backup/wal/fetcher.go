@@ -47,6 +47,8 @@ type Fetcher struct {
 	sequence   sequence
 	prefetches map[string]*prefetch // by file name
 	hits       int                  // requests served from the cache
+	// end is the first segment that a prefetch has not found, or empty. It limits only the prefetching.
+	end string
 }
 
 // prefetch is a running or finished prefetch of one segment. If err is nil when done is closed, the segment is in the
@@ -152,7 +154,7 @@ func (f *Fetcher) copyStored(ctx context.Context, name string, parsed pg.WALFile
 		if err := copyFromArchive(ctx, r, name, parsed, to); err != nil || parsed.Kind != pg.WALSegment {
 			return err
 		}
-		return f.rememberSegmentSize(to)
+		return f.rememberSegment(name, to)
 	})
 }
 
@@ -192,8 +194,8 @@ func maxSize(f pg.WALFile) int64 {
 	return 1 << 30
 }
 
-// rememberSegmentSize saves the segment size, which is needed to compute the names of the following segments.
-func (f *Fetcher) rememberSegmentSize(file *os.File) error {
+// rememberSegment records that a segment exists. Its size is needed to compute the names of the following segments.
+func (f *Fetcher) rememberSegment(name string, file *os.File) error {
 	info, err := file.Stat()
 	if err != nil {
 		return err
@@ -201,5 +203,11 @@ func (f *Fetcher) rememberSegmentSize(file *os.File) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.sequence.segmentSize = info.Size()
+	if f.isPastEnd(name) {
+		f.end = "" // the archive has grown, or continues on another timeline
+	}
 	return nil
 }
+
+// isPastEnd reports whether a segment is probably not archived yet. The caller holds mu.
+func (f *Fetcher) isPastEnd(name string) bool { return f.end != "" && name >= f.end }

@@ -121,6 +121,30 @@ func TestSegmentsArePrefetchedWhenRequestedInOrder(t *testing.T) {
 	})
 }
 
+func TestPrefetchingPassesTheEndOnlyAfterARequestHasSucceededThere(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, repo := newTestFetcher(t, 4)
+		request := func(n, wantCached int) {
+			t.Helper()
+			fetch(t, f, segmentFile(n), segment(t, segmentFile(n), systemID, uint64(n)))
+			synctest.Wait()
+			if got := cached(t, f); got != wantCached {
+				t.Fatalf("%d segments are prefetched after segment %d, want %d", got, n, wantCached)
+			}
+		}
+		request(0, 0)
+		request(1, 2)
+		for n := 4; n < 9; n++ {
+			storeFile(t, repo, segmentFile(n), segment(t, segmentFile(n), systemID, uint64(n)))
+		}
+		request(2, 1)
+		request(3, 0)
+		fetch(t, f, segmentFile(4), segment(t, segmentFile(4), systemID, 4))
+		synctest.Wait()
+		request(5, 3)
+	})
+}
+
 func TestARecoveryTakesPrefetchedSegmentsWithoutRamd(t *testing.T) {
 	const count = sharedWindow + 6
 	_, repo := newTestFetcher(t, count)

@@ -173,7 +173,7 @@ func (p *prefetcher) startAll(ctx context.Context) {
 		started := &prefetch{done: make(chan struct{})}
 		p.mu.Lock()
 		_, exists := p.prefetches[name]
-		skip := exists || p.sequence.passed(name)
+		skip := exists || p.sequence.passed(name) || p.isPastEnd(name)
 		if !skip {
 			p.prefetches[name] = started
 		}
@@ -196,6 +196,9 @@ func (p *prefetcher) run(ctx context.Context, name string, started *prefetch) er
 		// A failure is not cached, because the segment may be archived later.
 		if p.prefetches[name] == started {
 			delete(p.prefetches, name)
+		}
+		if errors.Is(started.err, ErrNotFound) && !p.isPastEnd(name) {
+			p.end = name
 		}
 	}
 	return started.err
