@@ -191,10 +191,10 @@ func survivesStore(o *origin) {
 	}))
 	o.t.Cleanup(proxy.Close)
 	store.Endpoint = proxy.URL
-	begin := func(first int32) session {
+	begin := func(first int32, args ...string) session {
 		fault.Store(first)
 		hanging.Store(0)
-		cmd := o.open(flags("--repository", store.URL("shop")))
+		cmd := o.open(flags("--repository", store.URL("shop")), args)
 		for name, value := range s3server.Env() {
 			cmd.Env = append(cmd.Env, name+"="+value)
 		}
@@ -223,6 +223,18 @@ func survivesStore(o *origin) {
 		awaitHang()
 		s.end(signal, code)
 	}
+
+	// Ctrl-C ends a query that waits for the store. The shell keeps the signal from psql, which would exit.
+	s = begin(works, "--", "sh", "-c", "trap : INT; psql -X")
+	s.query("SELECT FROM orders LIMIT 1", "1 row")
+	s.query("SELECT count(*) || ' orders' FROM orders WHERE false", "0 orders") // reads the catalogs
+	fault.Store(hangs)
+	fmt.Fprintln(s.in, countOrders+";")
+	awaitHang()
+	o.must(s.cmd.Process.Signal(syscall.SIGINT))
+	s.query("SELECT", "has not responded yet", "Input/output error", "1 row")
+	s.end(syscall.SIGTERM, 143)
+
 	s = begin(hangs)
 	awaitHang()
 	s.end(syscall.SIGINT, 130)

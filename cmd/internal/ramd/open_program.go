@@ -40,6 +40,7 @@ type foreground struct {
 	display   *openDisplay
 
 	process atomic.Pointer[os.Process] // nil unless the program is running
+	server  *opening.Server            // set before process
 	status  exitStatus                 // of the program
 }
 
@@ -81,9 +82,12 @@ func (f *foreground) awaitTermination(ctx context.Context, signals <-chan os.Sig
 			// A closed pipe or connection must not prevent the cleanup.
 		case received != syscall.SIGINT || process == nil:
 			return signalStatus(received.(syscall.Signal))
-		case !ownsTerminal():
+		default:
+			f.server.Interrupt()
 			// The program decides what Ctrl-C means: psql only cancels its query.
-			_ = process.Signal(received)
+			if !ownsTerminal() {
+				_ = process.Signal(received)
+			}
 		}
 	}
 }
@@ -146,6 +150,7 @@ func (f *foreground) execute(ctx context.Context, s *opening.Server) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
+	f.server = s
 	f.process.Store(cmd.Process)
 	err := cmd.Wait()
 	f.process.Store(nil)

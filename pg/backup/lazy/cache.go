@@ -9,6 +9,7 @@ import (
 	"path"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/ramhq/ram/pg/backup/blocks"
 )
@@ -27,6 +28,8 @@ const (
 	packsPerCatalogs = 16
 	// minCacheSize keeps chunks from being evicted before their reader has reached them.
 	minCacheSize = 4 * maxReadAhead * chunkSize
+	// interruptDelay lets a working store complete its downloads, so that PostgreSQL cancels the query as usual.
+	interruptDelay = 2 * time.Second
 )
 
 // source is a file of the backup, with the state of its read-ahead. cache.mu guards that state.
@@ -73,6 +76,23 @@ type chunk struct {
 	path string
 	done chan struct{}
 	err  error // valid once done is closed
+	// interrupted is closed when readers must no longer wait for done.
+	interrupted <-chan struct{}
+}
+
+// await waits for the download, and reports whether it has ended.
+func (c *chunk) await() bool {
+	select {
+	case <-c.done:
+	case <-c.interrupted:
+	}
+	// Both channels may be closed.
+	select {
+	case <-c.done:
+		return true
+	default:
+		return false
+	}
 }
 
 // cache downloads chunks into files, and evicts the oldest. It is safe for concurrent use.
@@ -87,10 +107,14 @@ type cache struct {
 	chunks map[chunkID]*chunk // those that are stored or being downloaded
 	stored []*chunk           // oldest first
 	size   int64              // of stored
+	// interrupted is that of new chunks.
+	interrupted chan struct{}
 }
 
 func newCache(ctx context.Context, m *FS) *cache {
-	c := &cache{fs: m, slots: make(chan struct{}, maxDownloads), chunks: map[chunkID]*chunk{}}
+	c := &cache{
+		fs: m, slots: make(chan struct{}, maxDownloads), chunks: map[chunkID]*chunk{}, interrupted: make(chan struct{}),
+	}
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	return c
 }
@@ -103,6 +127,16 @@ func (c *cache) close() {
 	c.downloads.Wait()
 }
 
+// interrupt implements FS.Interrupt. The downloads continue, because the kernel repeats a failed read, which would
+// otherwise wait for a new one.
+func (c *cache) interrupt() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	current := c.interrupted
+	c.interrupted = make(chan struct{})
+	time.AfterFunc(interruptDelay, func() { close(current) })
+}
+
 // read fills p with verified bytes of one chunk. Errors are not cached, so a later read can succeed.
 func (c *cache) read(s *source, p []byte, offset int64) error {
 	for {
@@ -110,7 +144,9 @@ func (c *cache) read(s *source, p []byte, offset int64) error {
 		if found == nil {
 			return c.ctx.Err()
 		}
-		<-found.done
+		if !found.await() {
+			return fmt.Errorf("read %s from the backup: interrupted, and the repository has not responded yet", s.Path)
+		}
 		if found.err != nil && isOwn {
 			return fmt.Errorf("read %s from the backup: %w", s.Path, found.err)
 		}
@@ -189,7 +225,7 @@ func (c *cache) start(workers int, ids ...chunkID) {
 	var missing []*chunk
 	for _, id := range ids {
 		if c.chunks[id] == nil && id.size() > 0 {
-			c.chunks[id] = &chunk{chunkID: id, path: c.fs.newPath(), done: make(chan struct{})}
+			c.chunks[id] = &chunk{chunkID: id, path: c.fs.newPath(), done: make(chan struct{}), interrupted: c.interrupted}
 			missing = append(missing, c.chunks[id])
 		}
 	}

@@ -134,6 +134,9 @@ func (m *FS) add(ctx context.Context, f blocks.File) bool {
 	return dir.AddChild(path.Base(f.Path), dir.NewPersistentInode(ctx, added, fs.StableAttr{}), false)
 }
 
+// Interrupt fails the reads that wait for the current downloads, unless those end soon. It does not block.
+func (m *FS) Interrupt() { m.cache.interrupt() }
+
 // Close cancels the downloads, and unmounts the file system.
 func (m *FS) Close() error {
 	m.cache.close()

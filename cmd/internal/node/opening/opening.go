@@ -90,13 +90,22 @@ type Ready struct {
 // Server is the running server of an opened backup.
 type Server struct {
 	*recovery.Copy
-	Ready Ready
+	Ready   Ready
+	mounted *lazy.FS // may be nil
+}
+
+// Interrupt fails the queries that wait for an unresponsive repository. PostgreSQL cannot cancel a query while it reads
+// a file. Interrupt may be called concurrently with other methods.
+func (s *Server) Interrupt() {
+	if s.mounted != nil {
+		s.mounted.Interrupt()
+	}
 }
 
 const (
 	// port appears only in the name of the socket.
 	port = 5432
-	// retryTimeout is how long a request is retried. A query that waits for a block cannot be canceled meanwhile.
+	// retryTimeout is how long a request is retried.
 	retryTimeout = 10 * time.Second
 )
 
@@ -197,7 +206,7 @@ func (o *opening) serve(ctx context.Context, inst *instance.Instance, use func(c
 	}
 	login := conn.Config()
 	session.Close(conn)
-	server := &Server{Copy: started, Ready: Ready{
+	server := &Server{Copy: started, mounted: o.mounted, Ready: Ready{
 		Host: inst.SocketDir(), Port: port, User: login.User, Database: login.Database, Recovered: started.Recovered,
 	}}
 	if o.Keep == "" {
