@@ -13,7 +13,8 @@ import (
 )
 
 // checkRestore checks that a random earlier moment can be restored, with exactly the rows of that moment. It uses
-// ramctrl backup extract, and plain PostgreSQL in a quarter of the rounds and for a moment before a major upgrade.
+// ramctrl backup extract, and plain PostgreSQL in a quarter of the rounds and for a moment before a major upgrade. It
+// also reads the moment with ramctrl backup open.
 func (s *soak) checkRestore() error {
 	pick := s.round.random.Uint64()
 	if s.round.restoresEarliest {
@@ -30,12 +31,14 @@ func (s *soak) checkRestore() error {
 	if s.round.random.IntN(4) == 0 || m.version != s.layout.version {
 		restore = s.restoreManually
 	}
-	rows, err := restore(m)
-	if err == nil {
-		err = m.check(rows)
-	}
-	if err != nil {
-		return fmt.Errorf("the moment %s after the backups %v: %w", m.target(), s.remainingBackups(m.history), err)
+	for _, read := range []func(moment) ([]int64, error){restore, s.open} {
+		rows, err := read(m)
+		if err == nil {
+			err = m.check(rows)
+		}
+		if err != nil {
+			return fmt.Errorf("the moment %s after the backups %v: %w", m.target(), s.remainingBackups(m.history), err)
+		}
 	}
 	if !s.isListed(m) {
 		return fmt.Errorf("the moment %s was restored, but is not in the listed periods %+v", m.target(), s.periods())
@@ -52,6 +55,25 @@ func (s *soak) extract(m moment) ([]int64, error) {
 	}
 	defer s.query(drop)
 	return s.numbers(s.Primary(), "extracted"), nil
+}
+
+// open reads the rows on the client host, which has only the repository and its key.
+func (s *soak) open(m moment) ([]int64, error) {
+	args := []string{
+		"backup", "open", "--repository", s.repository, "--repository-key", s.backupKey(), "--to-time", m.target(),
+		"--bin-dir", s.installations[m.version].BinDir, "--", "psql", "-XAtc", "SELECT number FROM ledger",
+	}
+	result := s.Ctl(args...)
+	return parseRows(result.Stdout), commandError(args, result)
+}
+
+// parseRows returns the numbers in the output of psql.
+func parseRows(output string) (rows []int64) {
+	for field := range strings.FieldsSeq(output) {
+		n, _ := strconv.ParseInt(field, 10, 64) // zero is not in the history
+		rows = append(rows, n)
+	}
+	return rows
 }
 
 // asPostgres is the prefix of a command that runs as PostgreSQL's user. Unlike runuser, it does not need PAM.
@@ -91,9 +113,5 @@ func (s *soak) restoreManually(m moment) (rows []int64, err error) {
 		return nil, fmt.Errorf("manual restore of backup %s on timeline %s: %w\n%s", id, m.timeline, err, &output)
 	}
 	text, err := os.ReadFile(filepath.Join(work, "rows"))
-	for field := range strings.FieldsSeq(string(text)) {
-		n, _ := strconv.ParseInt(field, 10, 64) // zero is not in the history
-		rows = append(rows, n)
-	}
-	return rows, err
+	return parseRows(string(text)), err
 }
