@@ -53,7 +53,8 @@ func TestOpenCommand(t *testing.T) {
 		o.checkFails(o.open(flags("--to-time", "2099-01-01 00:00:00")), 1, "choose an earlier target")
 		o.checkFails(o.open(flags(id)), 2, "--backup")
 	})
-	o.part("a kept copy cannot use the slots of the original", func(o *origin) {
+	o.part("a copy cannot use the slots of the original", func(o *origin) {
+		o.output(o.open(psql("DROP SUBSCRIPTION feed"))) // fails if it connects to the publisher
 		cmd := o.open(flags("--keep", o.path("staging")), psql("SELECT count(subslotname) || ' slots' FROM pg_subscription"))
 		o.checkFails(cmd, 0, "0 slots", "feed in database postgres")
 	})

@@ -136,6 +136,13 @@ func (f *foreground) execute(ctx context.Context, s *opening.Server) error {
 		commit = "the last commit was at " + at.Format(pgrecovery.TimeLayout)
 	}
 	f.display.print("Recovered to LSN %s; %s.", ready.Recovered.LSN, commit)
+	warnings, err := s.DetachSubscriptions(ctx)
+	if err != nil {
+		return err
+	}
+	for _, warning := range warnings {
+		f.display.warn(warning)
+	}
 
 	cmd := exec.CommandContext(ctx, f.args[0], f.args[1:]...)
 	cmd.Env = append(slices.DeleteFunc(f.env, ofOtherServer.MatchString), "PGHOST="+ready.Host,
@@ -152,7 +159,7 @@ func (f *foreground) execute(ctx context.Context, s *opening.Server) error {
 	}
 	f.server = s
 	f.process.Store(cmd.Process)
-	err := cmd.Wait()
+	err = cmd.Wait()
 	f.process.Store(nil)
 	exit, hasExited := errors.AsType[*exec.ExitError](err)
 	if ctx.Err() != nil || !hasExited {

@@ -99,6 +99,11 @@ func (c *Copy) Reconfigure(ctx context.Context, settings map[string]string) erro
 // Kill kills the server, if it is running.
 func (c *Copy) Kill() { c.server.process.Kill() }
 
+// DetachSubscriptions is the part of Isolate that keeps DROP SUBSCRIPTION from dropping a slot of the original cluster.
+func (c *Copy) DetachSubscriptions(ctx context.Context) (warnings []string, err error) {
+	return c.server.runReview(ctx, "", detachSubscriptions)
+}
+
 // Isolate disables subscriptions and scheduled jobs as RestoreOptions.Copy does, and returns the warnings.
 func (c *Copy) Isolate(ctx context.Context) (warnings []string, err error) {
 	return c.server.review(ctx, true)
