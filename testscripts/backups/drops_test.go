@@ -48,7 +48,7 @@ func TestDropsAreListedWithTargetsJustBeforeThem(t *testing.T) {
 		// This commit record has subtransactions, and spans pages.
 		`DO $$ BEGIN DROP TABLE orders;
 			FOR i IN 1..3000 LOOP BEGIN INSERT INTO log VALUES (0); EXCEPTION WHEN OTHERS THEN END; END LOOP; END $$`,
-		"DROP DATABASE shop WITH (FORCE)",
+		"ALTER DATABASE shop ALLOW_CONNECTIONS false", "DROP DATABASE shop WITH (FORCE)",
 	} {
 		if _, err := conn.Exec(t.Context(), sql); err != nil {
 			t.Fatalf("%s: %v", sql, err)

@@ -37,7 +37,7 @@ func openCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		r.Keep, r.Settings = f.Keep, map[string]string{}
+		r.Database, r.Keep, r.Settings = f.Database, f.Keep, map[string]string{}
 		for _, setting := range f.Settings {
 			name, value, found := strings.Cut(setting, "=")
 			if !found {

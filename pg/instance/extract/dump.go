@@ -87,11 +87,15 @@ func (e *extraction) dump(ctx context.Context, w io.Writer, args ...string) erro
 	} else if e.Object.Schema != "" {
 		args = append(args, "--schema="+quote(e.Object.Schema))
 	}
+	// pg_dump disables the database's timeouts only after its first statements.
+	options := "-c role=none -c session_replication_role=replica -c local_preload_libraries= " +
+		"-c session_preload_libraries= -c statement_timeout=0"
+	if e.Dir.Major >= 17 {
+		options += " -c transaction_timeout=0"
+	}
 	return e.Dir.Run(ctx, program.Command{
 		Program: "pg_dump", Args: args, Stdout: w, MinStallTimeout: maxStatement,
-		Env: []string{
-			"PGOPTIONS=-c role=none -c session_replication_role=replica -c local_preload_libraries= -c session_preload_libraries=",
-		},
+		Env: []string{"PGOPTIONS=" + options},
 	})
 }
 

@@ -68,7 +68,7 @@ func (x *extractor) open(
 	point, _ := x.env.Record().FindRestorePoint(e.Source.Target.RestorePoint)
 	e.Source.PointLSN = point.LSN
 	request := opening.Request{
-		Repository: repository, Source: e.Source, RetryFor: run.Env.Repositories.Retry.For,
+		Repository: repository, Source: e.Source, Database: e.Object.Database, RetryFor: run.Env.Repositories.Retry.For,
 		Ramd: x.env.Executable(), BinDir: inst.Binaries().Dir, User: inst.SystemUser().Name,
 		ScratchDir: dir, CacheSize: min(maxCacheSize, e.DiskLimit/4), NodeSettings: x.latest.Assignment().Settings,
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -189,7 +190,7 @@ func (r *catalogReader) read(ctx context.Context, at pg.LSN, databases ...uint32
 	request.Source.Target.LSN = at
 	return Run(ctx, request, r.search.Observer, func(ctx context.Context, server *Server) (err error) {
 		for _, oid := range slices.Compact(databases) {
-			if r.databases[oid], err = readCatalog(ctx, server, oid); err != nil {
+			if r.databases[oid], err = readCatalog(ctx, server.Copy, oid); err != nil {
 				return err
 			}
 		}
@@ -203,7 +204,7 @@ const tablesQuery = `SELECT oid, oid::regclass::text, reltablespace, relfilenode
 WHERE relkind = 'r' AND relpersistence <> 't' AND oid >= 16384`
 
 // readCatalog reads the catalog of the database with an OID.
-func readCatalog(ctx context.Context, server *Server, oid uint32) (c catalog, err error) {
+func readCatalog(ctx context.Context, server *recovery.Copy, oid uint32) (c catalog, err error) {
 	shared, err := connectToCatalogs(ctx, server, "")
 	if err != nil {
 		return c, err
@@ -216,8 +217,7 @@ func readCatalog(ctx context.Context, server *Server, oid uint32) (c catalog, er
 	if err != nil {
 		return c, err
 	}
-	// Operators often close a database before they drop it.
-	if _, err := shared.Exec(ctx, "ALTER DATABASE "+pgx.Identifier{c.name}.Sanitize()+" ALLOW_CONNECTIONS true"); err != nil {
+	if err := allowConnections(ctx, shared, c.name); err != nil {
 		return c, err
 	}
 	conn, err := connectToCatalogs(ctx, server, c.name)
@@ -236,7 +236,7 @@ func readCatalog(ctx context.Context, server *Server, oid uint32) (c catalog, er
 }
 
 // connectToCatalogs opens a session in which no name refers to an object of the database's owner.
-func connectToCatalogs(ctx context.Context, server *Server, database string) (*pgx.Conn, error) {
+func connectToCatalogs(ctx context.Context, server *recovery.Copy, database string) (*pgx.Conn, error) {
 	conn, err := server.Connect(ctx, database)
 	if err != nil {
 		return nil, err

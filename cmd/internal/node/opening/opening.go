@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/node/disks"
@@ -46,6 +47,8 @@ type Request struct {
 	ScratchDir string
 	// CacheSize limits the downloaded blocks that are kept on disk. Zero means defaultCacheSize.
 	CacheSize pg.Bytes
+	// Database, if it exists, accepts connections even if it did not at the target.
+	Database string
 	// Keep, if not empty, is an empty or absent directory that becomes an ordinary data directory.
 	Keep string
 	// RetryFor is how long a request to the repository is retried. Zero means retryTimeout.
@@ -200,12 +203,16 @@ func (o *opening) serve(ctx context.Context, inst *instance.Instance, use func(c
 		cancel() // a process that waits for a download cannot be killed
 		started.Kill()
 	}()
-	conn, err := started.Connect(ctx, "")
+	conn, err := connectToCatalogs(ctx, started, "")
 	if err != nil {
 		return errors.Join(err, o.readError())
 	}
 	login := conn.Config()
+	err = allowConnections(ctx, conn, o.Database)
 	session.Close(conn)
+	if err != nil {
+		return errors.Join(err, o.readError())
+	}
 	server := &Server{Copy: started, mounted: o.mounted, Ready: Ready{
 		Host: inst.SocketDir(), Port: port, User: login.User, Database: login.Database, Recovered: started.Recovered,
 	}}
@@ -226,6 +233,18 @@ func (o *opening) serve(ctx context.Context, inst *instance.Instance, use func(c
 		return err
 	}
 	return o.dirs.keep()
+}
+
+// allowConnections reopens a database, which operators often close before they drop it. It ignores one that is absent,
+// or that DROP DATABASE has already marked as invalid.
+func allowConnections(ctx context.Context, conn *pgx.Conn, database string) error {
+	const query = "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text AND NOT datallowconn AND datconnlimit <> -2)"
+	var isClosed bool
+	if err := conn.QueryRow(ctx, query, database).Scan(&isClosed); err != nil || !isClosed {
+		return err
+	}
+	_, err := conn.Exec(ctx, "ALTER DATABASE "+pgx.Identifier{database}.Sanitize()+" ALLOW_CONNECTIONS true")
+	return err
 }
 
 // readError returns the reason why the server could not access a file, or nil. PostgreSQL reports only an I/O error.
