@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -91,6 +92,25 @@ func TestOpenCommand(t *testing.T) {
 		cluster.CheckContains(o.t, o.sql("postgres", countOrders), allOrders)
 		o.must(os.RemoveAll(location))
 		o.checkFails(o.open(), 1, "a tablespace was created after the backup began")
+	})
+}
+
+func TestOpenWithDamagedWAL(t *testing.T) {
+	t.Parallel()
+	o := newOrigin(t, testenv.BinDir(t))
+	drop := func(table string) {
+		o.sql("postgres", "CREATE TABLE "+table+" ()", "DROP TABLE "+table)
+		o.archive()
+	}
+	o.backUp()
+	drop("before")
+	drop("lost")
+	segments, _ := filepath.Glob(o.path("repository/wal/0*/*/0*"))
+	damaged := slices.Max(segments)
+	drop("unreachable")
+	o.must(os.Truncate(damaged, 300))
+	o.part("the recovery fails without retries", func(o *origin) {
+		o.checkFails(o.open(), 1, filepath.Base(damaged), "the recovery needs this WAL")
 	})
 }
 

@@ -255,6 +255,8 @@ func (o *opening) readError() error {
 	return nil
 }
 
+var errDamagedWAL = errors.New("the recovery needs this WAL; choose an earlier target or a later backup")
+
 // recover fetches the backup, replays the archive up to the target, and starts the server.
 func (o *opening) recover(ctx context.Context, inst *instance.Instance, fetch recovery.FetchFunc) (*recovery.Copy, error) {
 	options := recovery.CopyOptions{
@@ -275,14 +277,26 @@ func (o *opening) recover(ctx context.Context, inst *instance.Instance, fetch re
 	archive := wal.FetcherConfig{
 		Open: o.reopen, CacheDir: filepath.Join(o.dirs.cache, "wal"), User: o.user, Logger: zerolog.Nop(),
 	}
-	source, err := pitr.Serve(ctx, archive, cmp.Or(o.Ramd, ramd), filepath.Join(inst.SocketDir(), "wal.sock"),
-		pitr.NeededSegments(ctx, o.repository, o.entry, o.window, o.target))
+	replaying, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	isNeeded := pitr.NeededSegments(ctx, o.repository, o.entry, o.window, o.target)
+	abortIfNeeded := func(damaged pg.WALFile) bool {
+		if !isNeeded(damaged) {
+			return false
+		}
+		abort(errDamagedWAL) // restore_command would retry for a minute
+		return true
+	}
+	source, err := pitr.Serve(ctx, archive, cmp.Or(o.Ramd, ramd), filepath.Join(inst.SocketDir(), "wal.sock"), abortIfNeeded)
 	if err != nil {
 		return nil, err
 	}
-	defer source.Close()
 	options.RestoreCommand = source.RestoreCommand
-	started, err := inst.Recovery.StartCopy(ctx, options)
+	started, err := inst.Recovery.StartCopy(replaying, options)
+	source.Close()
+	if err != nil && context.Cause(replaying) == errDamagedWAL {
+		err = errDamagedWAL
+	}
 	return started, o.explain(source.Explain(err))
 }
 
