@@ -112,6 +112,18 @@ func TestOpenWithDamagedWAL(t *testing.T) {
 	o.part("the recovery fails without retries", func(o *origin) {
 		o.checkFails(o.open(), 1, filepath.Base(damaged), "the recovery needs this WAL")
 	})
+	o.backUp()
+	drop("later")
+	o.part("the search for drops continues at the next backup", func(o *origin) {
+		search := func(cause string) {
+			cmd := o.open()
+			cmd.Args[2] = "drops"
+			o.checkFails(cmd, 1, "dropped public.before", "dropped public.later", "the list is incomplete", cause)
+		}
+		search("damaged")
+		o.must(os.Remove(damaged))
+		search("lacks WAL file")
+	})
 }
 
 // withoutRoot wraps a command in a mount namespace, in which /dev/fuse has a mode and the repository is read-only. setup

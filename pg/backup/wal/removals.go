@@ -30,6 +30,8 @@ type Removals struct {
 	Commits []Removal
 	// Locked has the OIDs of all relations that were locked exclusively.
 	Locked map[uint32]bool
+	// End is the end of the last record that was read, or zero.
+	End pg.LSN
 	// Complete is set if the WAL was read beyond the end of the period.
 	Complete bool
 }
@@ -48,6 +50,7 @@ func FindRemovals(
 	scanner := recordScanner{whole: true}
 	var latest time.Time
 	scanner.visit = func(rec record) {
+		found.End = rec.end
 		removal := finder.add(rec, scanner.prefix)
 		if rec.time.After(latest) {
 			latest = rec.time

@@ -1,6 +1,7 @@
 package opening
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,10 +46,20 @@ type DropSearch struct {
 }
 
 // Run calls found for each drop, the latest first. The Observer is warned of any part of the period that precedes or
-// follows the archive, and of names that cannot be read. If WAL is unusable, Run reports the drops before it, and then
-// returns an error.
+// follows the archive, and of names that cannot be read. If WAL is unusable, Run omits the drops from there to the next
+// backup, and finally returns an error.
 func (s DropSearch) Run(ctx context.Context, found func(Drop)) error {
-	removals, scanErr := s.scan(ctx)
+	parts, scanErr := s.scan(ctx)
+	for _, removals := range slices.Backward(parts) {
+		if err := s.report(ctx, removals, found); err != nil {
+			return err
+		}
+	}
+	return scanErr
+}
+
+// report calls found for the drops among removals. It fails only if ctx is done.
+func (s DropSearch) report(ctx context.Context, removals wal.Removals, found func(Drop)) error {
 	catalogs := catalogReader{search: s}
 	for i, commit := range slices.Backward(removals.Commits) {
 		drop := Drop{
@@ -74,62 +85,76 @@ func (s DropSearch) Run(ctx context.Context, found func(Drop)) error {
 			found(drop)
 		}
 	}
-	return scanErr
+	return nil
 }
 
-// scan reads the WAL of the period.
-func (s DropSearch) scan(ctx context.Context) (none wal.Removals, err error) {
+// scan reads the WAL of the period. It returns a part for each readable range, in order, even with an error.
+func (s DropSearch) scan(ctx context.Context) (parts []wal.Removals, err error) {
 	config := repositories.ConfigOf(s.Request.Repository)
 	config.Retry = backup.Retry{For: retryTimeout}
 	repository, err := backup.Open(ctx, config)
 	if err != nil {
-		return none, err
+		return nil, err
 	}
 	defer repository.Close()
 	latest, err := choose(ctx, repository, s.Request, Observer{})
 	if err != nil {
-		return none, err
+		return nil, err
 	}
-	entry, err := s.firstBackup(ctx, latest)
+	entries, err := s.backups(ctx, latest)
 	if err != nil {
-		return none, err
+		return nil, err
 	}
-	if entry.Finished.After(s.Since) {
-		s.Observer.warn("the search begins at %s, because no backup leads to an earlier time", localTime(entry.Finished))
+	if first := entries[0].Finished; first.After(s.Since) {
+		s.Observer.warn("the search begins at %s, because no backup leads to an earlier time", localTime(first))
 	}
-	window, err := wal.FindRecoveryWindow(ctx, latest.repository, entry)
+	var incomplete error
+	for _, entry := range entries {
+		if precedesFailure := len(parts) > 0 && entry.StopLSN <= parts[len(parts)-1].End; precedesFailure {
+			continue
+		}
+		removals, err := s.scanFrom(ctx, latest.repository, entry)
+		parts = append(parts, removals)
+		if err == nil {
+			break
+		}
+		incomplete = errors.Join(incomplete, fmt.Errorf("the list is incomplete up to the next backup: %w", err))
+	}
+	return parts, cmp.Or(ctx.Err(), incomplete)
+}
+
+// scanFrom reads the WAL of the period that follows a backup. Its results are as for wal.FindRemovals.
+func (s DropSearch) scanFrom(ctx context.Context, r *backup.Repository, entry backup.Entry) (wal.Removals, error) {
+	window, err := wal.FindRecoveryWindow(ctx, r, entry)
 	if err != nil {
-		return none, err
+		return wal.Removals{}, err
 	}
-	removals, err := wal.FindRemovals(ctx, latest.repository, entry, window, s.Since, s.Until)
-	if err != nil {
-		return removals, fmt.Errorf("the list is incomplete: %w; for later commits, choose a --since after the next backup", err)
-	}
-	if !removals.Complete {
+	removals, err := wal.FindRemovals(ctx, r, entry, window, s.Since, s.Until)
+	if err == nil && !removals.Complete {
 		end := slices.MaxFunc([]time.Time{window.Until, entry.Finished}, time.Time.Compare)
 		s.Observer.warn("the archive ends at about %s; ramctrl backup point makes a running cluster archive the rest",
 			localTime(end))
 	}
-	return removals, nil
+	return removals, err
 }
 
 func localTime(t time.Time) string { return t.Local().Format(time.RFC3339) }
 
-// firstBackup returns the last usable backup that ended before the period, or else the oldest usable one.
-func (s DropSearch) firstBackup(ctx context.Context, latest choice) (backup.Entry, error) {
+// backups returns the usable backups, oldest first. It begins with the last one that ended before the period, if any.
+func (s DropSearch) backups(ctx context.Context, latest choice) ([]backup.Entry, error) {
 	entries, err := latest.repository.Backups(ctx)
 	if err != nil {
-		return backup.Entry{}, err
+		return nil, err
 	}
-	history, first := repositories.HistoryOf(ctx, latest.repository), latest.entry
-	for first.Finished.After(s.Since) {
-		earlier, err := repositories.ChooseBackup(entries, "", state.RecoveryTarget{LSN: first.StopLSN - 1}, history)
+	history, usable := repositories.HistoryOf(ctx, latest.repository), []backup.Entry{latest.entry}
+	for usable[0].Finished.After(s.Since) {
+		earlier, err := repositories.ChooseBackup(entries, "", state.RecoveryTarget{LSN: usable[0].StopLSN - 1}, history)
 		if err != nil {
 			break // there is none
 		}
-		first = earlier
+		usable = slices.Insert(usable, 0, earlier)
 	}
-	return first, nil
+	return usable, nil
 }
 
 // catalog describes one database at one position. The zero value stands for a database that does not exist.
