@@ -53,6 +53,7 @@ func TestOpenCommand(t *testing.T) {
 		o.checkFails(o.open(flags("--keep", o.primary)), 1, "choose a directory that does not exist")
 		o.checkFails(o.open(flags("--to-time", "2099-01-01 00:00:00")), 1, "choose an earlier target")
 		o.checkFails(o.open(flags(id)), 2, "--backup")
+		o.checkFails(o.open(flags("--to-time", "")), 2, "--to-time is empty")
 	})
 	o.part("a copy cannot use the slots of the original", func(o *origin) {
 		o.output(o.open(psql("DROP SUBSCRIPTION feed"))) // fails if it connects to the publisher

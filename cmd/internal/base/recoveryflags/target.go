@@ -17,10 +17,12 @@ import (
 type Target struct {
 	time, lsn, point string
 	end              bool
+	cmd              *cobra.Command // nil before Add
 }
 
 // Add defines the flags on a command.
 func (f *Target) Add(cmd *cobra.Command) {
+	f.cmd = cmd
 	cmd.Flags().StringVar(&f.time, "to-time", "", "restore to `TIME`, a PostgreSQL timestamp (local time unless it has a zone)")
 	cmd.Flags().StringVar(&f.lsn, "to-lsn", "", "restore to `LSN`, such as 0/5000060")
 	cmd.Flags().StringVar(&f.point, "to-point", "", "restore to the restore point `NAME`")
@@ -30,6 +32,12 @@ func (f *Target) Add(cmd *cobra.Command) {
 // Parse parses the flags. If none is set, the target is the end of the archived WAL.
 func (f *Target) Parse(zone *time.Location) (state.RecoveryTarget, error) {
 	var t state.RecoveryTarget
+	for name, value := range map[string]string{"to-time": f.time, "to-lsn": f.lsn, "to-point": f.point} {
+		// An unset variable in a script must not select the end of the archive.
+		if value == "" && f.cmd != nil && f.cmd.Flags().Changed(name) {
+			return t, fmt.Errorf("--%s is empty; specify a target, or omit the flag", name)
+		}
+	}
 	var given []string
 	for _, flag := range []struct {
 		name string
