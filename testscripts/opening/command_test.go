@@ -49,7 +49,7 @@ func TestOpenCommand(t *testing.T) {
 	})
 	o.part("errors name the next action", func(o *origin) {
 		o.checkFails(o.open(flags("--repository-key=")), 1, "--repository-key")
-		o.checkFails(o.open(flags("--repository", o.path("pg"))), 1, "check the URL")
+		o.checkFails(o.open(flags("--repository", "."+o.path("pg"))), 1, "check the URL")
 		o.checkFails(o.open(flags("--keep", o.primary)), 1, "choose a directory that does not exist")
 		o.checkFails(o.open(flags("--to-time", "2099-01-01 00:00:00")), 1, "choose an earlier target")
 		o.checkFails(o.open(flags(id)), 2, "--backup")

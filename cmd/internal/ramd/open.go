@@ -63,8 +63,12 @@ func requestFor(ctx context.Context, f recoveryflags.Source, source state.Restor
 	switch {
 	case strings.Contains(f.Repository, ":"):
 		r.Repository.URL = f.Repository
-	case filepath.IsAbs(f.Repository):
-		r.Repository.URL = "file://" + f.Repository
+	case strings.Contains(f.Repository, "/"):
+		dir, err := filepath.Abs(f.Repository)
+		if err != nil {
+			return r, err
+		}
+		r.Repository.URL = "file://" + dir
 	default:
 		if err := completeFromNode(ctx, f, &r); err != nil {
 			return r, fmt.Errorf("%w; or specify --repository URL, and --repository-key if it is encrypted", err)
