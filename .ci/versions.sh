@@ -113,6 +113,8 @@ run_in() {
     mount --rbind /dev "$root/dev"
     mount -t tmpfs tmpfs "$root/dev/shm"
     mount -t tmpfs tmpfs "$root/tmp"
+    mkdir -p "$root/var/tmp"
+    mount -t tmpfs tmpfs "$root/var/tmp"
     mount --bind "$source" "$root/src"
     mount --bind "$programs" "$root/programs"
     mapfile -t soak < <(env | grep ^RAM_SOAK_)
