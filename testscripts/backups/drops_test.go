@@ -84,11 +84,12 @@ func TestDropsAreListedWithTargetsJustBeforeThem(t *testing.T) {
 			t.Errorf("got %+v, want only the truncation", found)
 		}
 	})
-	c.Part("a dropped database is opened", func(t *testing.T) {
+	c.Part("a dropped database is opened and extracted", func(t *testing.T) {
 		args := command("open", "--to-lsn", database.ToLSN, "--database", "shop", "--", "psql", "-Atc", "TABLE items")
 		if got := c.CtlOK(args...); got != "1\n" {
 			t.Errorf("got the rows %q, want 1", got)
 		}
+		c.Extract("--database", "shop", "--to-lsn", database.ToLSN, "--trust-owners")
 	})
 	c.Part("a truncated table is extracted", func(*testing.T) {
 		c.Extract("--table", "log", "--to-lsn", truncation.ToLSN)
