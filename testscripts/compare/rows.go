@@ -130,6 +130,7 @@ var contenders = []*contender{
 	ramBackup, earlierBackup, pgBackRest, baseBackup, ramSmall, ramLarge, ramStaged, earlierStaged,
 	ramRecovery, earlierRecovery, pgBackRestRecovery, baseBackupRecovery, ramRemote, pgBackRestRemote,
 	ramOpenSmall, ramOpen, pgBackRestOpen, ramOpenRemote, pgBackRestOpenRemote,
+	ramNewNode, manualNewNode,
 	ramBusy, earlierBusy, patroniBusy,
 }
 
@@ -233,6 +234,7 @@ var sections = []section{
 		},
 	},
 	scalingSection,
+	newNodeSection,
 	stagedSection,
 	recoverySection,
 	openingSection,
