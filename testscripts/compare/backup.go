@@ -60,18 +60,22 @@ const realisticAccounts = `DO $$BEGIN
 END$$`
 
 // loadRealisticData creates pgbench's tables, and as many other databases with the same accounts as the size requires.
-// Most of those are copies of files, which need no WAL. No contender stores equal blocks of different files only once.
 func (d *deployment) loadRealisticData(gigabytes int) {
-	const template = "copy_1"
 	d.SetTimeout(d.dataTimeout())
 	d.Pgbench("--initialize", "--init-steps=dt")
 	d.Exec(backupNode, "INSERT INTO pgbench_branches (bid, bbalance) SELECT generate_series(1, 32), 0")
 	d.Exec(backupNode, realisticAccounts)
 	d.Pgbench("--initialize", "--init-steps=vp")
+	d.createCopies(2*gigabytes-1, realisticAccounts)
+}
 
+// createCopies creates databases whose pgbench_accounts is filled by the statement accounts. All but the first are copies
+// of files, which need no WAL. No contender stores equal blocks of different files only once.
+func (d *deployment) createCopies(count int, accounts string) {
+	const template = "copy_1"
 	d.Exec(backupNode, "CREATE DATABASE "+template)
 	d.execIn(template, "CREATE TABLE pgbench_accounts (aid int NOT NULL, bid int, abalance int, filler char(84))")
-	d.execIn(template, realisticAccounts)
+	d.execIn(template, accounts)
 	d.execIn(template, "ALTER TABLE pgbench_accounts ADD PRIMARY KEY (aid)")
 	d.execIn(template, "VACUUM (FREEZE, ANALYZE)")
 	d.copies = []string{template}
@@ -79,7 +83,7 @@ func (d *deployment) loadRealisticData(gigabytes int) {
 	if pgtest.Major(d.T()) >= 15 { // it is the only one before
 		strategy = " STRATEGY FILE_COPY"
 	}
-	for number := 2; number < 2*gigabytes; number++ {
+	for number := 2; number <= count; number++ {
 		name := fmt.Sprint("copy_", number)
 		d.Exec(backupNode, "CREATE DATABASE "+name+" TEMPLATE "+template+strategy)
 		d.copies = append(d.copies, name)

@@ -45,7 +45,7 @@ type deployment struct {
 	blocks string
 	// absent are the nodes that ram's spec does not have yet.
 	absent []string
-	// copies are the databases that loadRealisticData has created.
+	// copies are the databases that createCopies has created.
 	copies []string
 	// changes counts the calls of changePages.
 	changes int
@@ -109,10 +109,16 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 		scale = o.BusyScale
 	}
 	d.setup.Data = fmt.Sprintf("scale %d (about %d MB)", scale, 15*scale)
-	if c.gigabytes > 0 {
+	switch {
+	case c.accounts != "":
+		d.SetTimeout(d.dataTimeout())
+		d.Pgbench("--initialize", "--quiet")
+		d.createCopies(2*c.gigabytes, c.accounts)
+		d.setup.Data = fmt.Sprintf("%d GB", c.gigabytes)
+	case c.gigabytes > 0:
 		d.loadRealisticData(c.gigabytes)
 		d.setup.Data = fmt.Sprintf("%d GB, with text that compresses 3.6 times", c.gigabytes)
-	} else {
+	default:
 		d.Pgbench("--initialize", "--quiet", "--scale", strconv.Itoa(scale))
 	}
 	if !c.archives {

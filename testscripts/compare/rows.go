@@ -15,6 +15,8 @@ type contender struct {
 	// gigabytes, unless it is zero, is the size of data that compresses like real data; see loadRealisticData. Loading it
 	// takes minutes, so all runs share one deployment.
 	gigabytes int
+	// accounts, unless it is empty, replaces realisticAccounts. pgbench's own database is then small, which loads sooner.
+	accounts string
 	// once is set if there is one run, whatever Options.Runs is.
 	once bool
 	// overrides replace the common parameters of the servers.
@@ -130,7 +132,7 @@ var contenders = []*contender{
 	ramBackup, earlierBackup, pgBackRest, baseBackup, ramSmall, ramLarge, ramStaged, earlierStaged,
 	ramRecovery, earlierRecovery, pgBackRestRecovery, baseBackupRecovery, ramRemote, pgBackRestRemote,
 	ramOpenSmall, ramOpen, pgBackRestOpen, ramOpenRemote, pgBackRestOpenRemote,
-	ramNewNode, manualNewNode,
+	ramText, pgBackRestText, ramPgbench, pgBackRestPgbench, ramNewNode, manualNewNode,
 	ramBusy, earlierBusy, patroniBusy,
 }
 
@@ -233,6 +235,7 @@ var sections = []section{
 			{"restore-delta", "Restore that reuses the old files", func(d *deployment) sample { return d.measureRestore(delta) }},
 		},
 	},
+	dataKindSection,
 	scalingSection,
 	newNodeSection,
 	stagedSection,
