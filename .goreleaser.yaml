@@ -10,6 +10,7 @@ builds:
     id: ramd-amd64
     main: ./cmd/ramd
     binary: ramd
+    tool: .ci/go-libzstd.sh
     targets: [linux_amd64]
     skip: '{{ not (contains .Env.ARCHITECTURES "amd64") }}'
     ldflags: ["{{ .Env.RAM_LDFLAGS }}"]
@@ -73,6 +74,7 @@ nfpms:
       - { src: examples/quickstart.hcl, dst: /usr/share/doc/ram/examples/quickstart.hcl }
       - { src: CHANGELOG.md, dst: /usr/share/doc/ram/CHANGELOG.md }
       - { src: cmd/packages/copyright, dst: /usr/share/doc/ram/copyright }
+      - { src: bin/manuals/NOTICE, dst: /usr/share/doc/ram/NOTICE }
       - { src: cmd/packages/logrotate.conf, dst: /etc/logrotate.d/ram, type: config|noreplace }
       # Up to version 17, PostgreSQL searches for extensions only in its own directory.
       - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/13/extension/, packager: deb }
@@ -112,6 +114,7 @@ archives:
   - builds_info: &reproducible { owner: root, group: root, mtime: "{{ .Env.DATE }}" }
     files:
       - { src: LICENSE, info: *reproducible }
+      - { src: bin/manuals/NOTICE, strip_parent: true, info: *reproducible }
       - { src: CHANGELOG.md, info: *reproducible }
       - { src: "cmd/packages/ramd@.service", strip_parent: true, info: *reproducible }
       - { src: "bin/manuals/man/*", dst: man, info: *reproducible }

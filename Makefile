@@ -43,8 +43,8 @@ DURATION     = 10s
 LASTING      = 1m
 OUT          = examples/images
 
-# The binaries are static; only the race detector needs cgo. By default, a race-enabled process sleeps for a second at
-# exit.
+# The binaries are static; only the race detector and .ci/go-libzstd.sh use cgo. By default, a race-enabled process
+# sleeps for a second at exit.
 export CGO_ENABLED := $(if $(filter -race,$(FLAGS)),1,0)
 export GORACE      := atexit_sleep_ms=0 $(GORACE)
 
@@ -115,6 +115,7 @@ manuals:
 	@rm -rf bin/manuals
 	@go run ./cmd/packages bin/manuals '$(VERSION)' '$(DATE)'
 	@gzip -9n bin/manuals/man/*.1
+	@cat cmd/packages/notice $(wildcard /usr/share/doc/libzstd1/copyright /usr/share/doc/libc6/copyright) >bin/manuals/NOTICE
 
 .PHONY: docs
 docs: ## a searchable site of the Markdown files, in bin/docs; fails on a broken link or anchor
@@ -194,6 +195,7 @@ RACE_FLAGS = -race $(foreach sdk,$(SDKS),-gcflags='$(sdk)/...=-N -l -dwarf=false
 integration-race: integration-prerequisites
 	@postgres=$$(.ci/postgres.sh); \
 	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -- $(RACE_FLAGS) $(TESTFLAGS) -run '$(RUN)' $(RACE)
+	@CGO_ENABLED=1 go test -tags libzstd $(TESTFLAGS) -run '$(RUN)' ./pg/backup/zstdenc
 
 integration-stores:
 	@path=$$(.ci/stores.sh); PATH=$$path $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 6 -run '$(RUN)' ./testscripts/stores
@@ -290,8 +292,9 @@ bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt
 
 # The data is on disk, unlike that of the tests, because fsync is part of the measurements.
 .PHONY: compare
-compare: build ## measure ram, Patroni and pgBackRest, and write tables and charts (root); see BENCHMARKS.md
+compare: ## measure ram, Patroni and pgBackRest, and write tables and charts (root); see BENCHMARKS.md
 	@.ci/prerequisites.sh --compare
+	@.ci/go-libzstd.sh build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl
 	@peers=$$(.ci/peers.sh) && PATH=$$peers:$$PATH RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
 	  TMPDIR=$${TMPDIR:-/var/tmp} RAM_TEST_PROGRAMS='$(CURDIR)/bin' RAM_TEST_DRIVERS=$$(.ci/drivers.sh || true) \
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestCompare$$' ./testscripts/compare -args \

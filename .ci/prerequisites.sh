@@ -20,11 +20,11 @@ if [[ ${1:-} == --integration ]]; then
     [gpg]=gnupg [ssh-keygen]=openssh-client [strace]=strace [age]=age [python3]=python3
     [javac]=default-jdk-headless [pgbackrest]=pgbackrest [mkfs.ext4]=e2fsprogs [nft]=nftables
     [prometheus-alertmanager]=prometheus-alertmanager [apt-ftparchive]=apt-utils [fusermount3]=fuse3
-    [pgcopydb]=pgcopydb
+    [pgcopydb]=pgcopydb [/usr/include/zstd.h]=libzstd-dev
   )
 elif [[ ${1:-} == --compare ]]; then
   others=(
-    [etcd]=etcd-server [keepalived]=keepalived [curl]=curl
+    [etcd]=etcd-server [keepalived]=keepalived [curl]=curl [gcc]=build-essential [/usr/include/zstd.h]=libzstd-dev
     [pgbouncer]=pgbouncer [javac]=default-jdk-headless [mkfs.ext4]=e2fsprogs
   )
   keep_postgres=1

@@ -9,8 +9,9 @@ import (
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
+
+	"github.com/ramhq/ram/pg/backup/zstdenc"
 )
 
 // The extensions of encoded objects.
@@ -48,7 +49,7 @@ type codec struct {
 	chunk int // uncompressed bytes in a frame
 	// compress appends one frame to a buffer.
 	compress func(c *codec, frame *bytes.Buffer, chunk []byte) error
-	encoders sync.Pool // of *zstd.Encoder or *lz4.Writer
+	encoders sync.Pool // of *zstdenc.Encoder or *lz4.Writer
 	chunks   sync.Pool // of *[]byte, empty
 	frames   sync.Pool // of *bytes.Buffer
 }
@@ -60,7 +61,6 @@ func newCodec(compression string) (*codec, error) {
 	case "", "zstd":
 		c.ext = zstdExt
 		c.compress = (*codec).zstdFrame
-		c.encoders.New = newZstdEncoder
 	case "lz4":
 		c.ext = lz4Ext
 		c.compress = (*codec).lz4Frame
@@ -80,17 +80,6 @@ func newCodec(compression string) (*codec, error) {
 	return c, nil
 }
 
-// newZstdEncoder returns an encoder with the fastest level. For PostgreSQL's pages and WAL, the next level needs twice
-// the CPU time and saves a few percent of space (see DESIGN.md). The window is limited to one chunk, because the
-// encoder allocates the whole window and no frame is larger than a chunk.
-//
-// The window must precede the level, which would otherwise halve the size of blocks. A frame of a pack is then one
-// block, for which the encoder keeps no history and is slightly faster.
-func newZstdEncoder() any {
-	return must(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true),
-		zstd.WithWindowSize(defaultChunk), zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true)))
-}
-
 func newLZ4Encoder() any {
 	e := lz4.NewWriter(nil)
 	return must(e, e.Apply(lz4.ConcurrencyOption(1), lz4.ChecksumOption(true), lz4.BlockSizeOption(lz4.Block1Mb)))
@@ -107,11 +96,20 @@ func must[T any](v T, err error) T {
 
 // zstdFrame appends a compressed chunk to frame. Like the other methods, it precedes the frame with a header that holds
 // its length, which is filled in afterwards; see frame.go.
-func (c *codec) zstdFrame(frame *bytes.Buffer, chunk []byte) error {
-	e, start := c.encoders.Get().(*zstd.Encoder), frame.Len()
-	frame.Write(e.EncodeAll(chunk, appendSkippableHead(frame.AvailableBuffer())))
+func (c *codec) zstdFrame(frame *bytes.Buffer, chunk []byte) (err error) {
+	e, pooled := c.encoders.Get().(*zstdenc.Encoder)
+	if !pooled {
+		if e, err = zstdenc.New(); err != nil {
+			return err
+		}
+	}
+	encoded, err := e.AppendFrame(appendSkippableHead(frame.AvailableBuffer()), chunk)
+	if err != nil {
+		return err
+	}
 	c.encoders.Put(e)
-	setSkippableSize(frame.Bytes()[start:])
+	setSkippableSize(encoded)
+	frame.Write(encoded)
 	return nil
 }
 

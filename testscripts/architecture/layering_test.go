@@ -26,7 +26,7 @@ const modulePath = "github.com/ramhq/ram"
 var levels = [][]string{
 	0: {
 		"pg", "pg/base/backoff", "pg/base/clock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson",
-		"pg/backup/objstore",
+		"pg/backup/objstore", "pg/backup/zstdenc",
 		"reconcile/config", "reconcile/monitor", "reconcile/review", "reconcile/routing", "reconcile/source", // only documentation
 	},
 	1: {

@@ -23,6 +23,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
 	"github.com/ramhq/ram/cmd/internal/routing/endpoint"
 	"github.com/ramhq/ram/cmd/internal/routing/pooler/pgbouncer"
+	"github.com/ramhq/ram/pg/backup/zstdenc"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/spec/specfile"
 )
@@ -132,7 +133,7 @@ Exit codes: 0 success, 1 error, 2 usage error, 3 ramd is not running on this hos
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	root.Version = buildinfo.String()
+	root.Version = describeBuild()
 	root.SetVersionTemplate("ramd {{.Version}}\n")
 	root.Flags().Bool("version", false, "print the version of ramd")
 	// Only ramd recover prompts, and defines the flag itself. The other commands accept it, as those of ramctrl do.
@@ -200,11 +201,19 @@ func setFromEnvironment(cmd *cobra.Command) error {
 	return nil
 }
 
+// describeBuild returns the version of ramd, and that of libzstd if it is linked.
+func describeBuild() string {
+	if library := zstdenc.Library(); library != "" {
+		return buildinfo.String() + " with " + library
+	}
+	return buildinfo.String()
+}
+
 func versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version of ramd", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := fmt.Fprintln(cmd.OutOrStdout(), "ramd", buildinfo.String())
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), "ramd", describeBuild())
 			return err
 		},
 	}
