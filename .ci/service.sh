@@ -12,6 +12,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 readonly data=/var/lib/ram/orders/a
 readonly network=ram-service-$$
 declare -A address=([a]=10.0.0.11 [b]=10.0.0.12 [c]=10.0.0.13) machine=() init=()
+# By default, Ansible fails if SSH or sudo takes more than about ten seconds, as they can on a busy host.
+export ANSIBLE_TIMEOUT=120
 
 say() { echo "service: $SECONDS s: $*"; }
 
