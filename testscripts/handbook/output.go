@@ -52,6 +52,9 @@ var values = []replacement{
 	{regexp.MustCompile(`\b[a-d]\b`), "NODE"},
 	// Any of several observations can be the first to reveal a lost host.
 	{regexp.MustCompile(`(last failover .*, from node NODE): .*`), "$1"},
+	// If the lost host was also the Raft leader, the next leader has no report from it.
+	{regexp.MustCompile(`(?m)( unreachable +\S+ +-) +- (.*) never$`), "$1 LSN $2 DURATION"},
+	{regexp.MustCompile(`has not reported yet( \[node_unreachable)`), "does not respond$1"},
 	// A fast command shows no progress.
 	{regexp.MustCompile(`(?m)^\.\.\.\n`), ""},
 	{regexp.MustCompile(` +`), " "},
