@@ -42,10 +42,24 @@ func DamageOf(rec *state.Record, repository string) []state.Damage {
 	return all
 }
 
-// FailedVerification returns the latest verification that was not canceled, and reports whether it has failed.
-func FailedVerification(rec *state.Record) (last state.Operation, failed bool) {
-	last, _ = rec.LastJobOf(func(o state.Operation) bool {
-		return o.Job.Kind == state.JobVerify && o.Outcome != state.OutcomeCanceled
-	})
-	return last, last.Outcome == state.OutcomeFailed
+// FailedVerification returns the latest failed verification of a repository, unless a later one has superseded it. Only a
+// test restore supersedes a failed test restore, because intact objects do not prove that a backup can be recovered.
+func FailedVerification(rec *state.Record, repository string) (_ state.Operation, found bool) {
+	quickHasPassed := false
+	for _, o := range slices.Backward(rec.Operations) {
+		isVerification := o.Job != nil && o.Job.Kind == state.JobVerify
+		if !isVerification || o.Job.Repository != repository {
+			continue
+		}
+		isSuperseded := o.Job.Quick && quickHasPassed
+		switch {
+		case o.Outcome == state.OutcomeFailed && !isSuperseded:
+			return o, true
+		case o.Outcome == state.OutcomeDone && o.Job.Quick:
+			quickHasPassed = true
+		case o.Outcome == state.OutcomeDone:
+			return state.Operation{}, false
+		}
+	}
+	return state.Operation{}, false
 }

@@ -114,3 +114,32 @@ func TestBackupsThatDoNotEndAGapAreLimited(t *testing.T) {
 		t.Errorf("%d backups, want 3", d.backups)
 	}
 }
+
+func TestAFailedVerificationLastsUntilAnEqualOnePasses(t *testing.T) {
+	ended := func(outcome state.Outcome, job state.Job) state.Operation {
+		job.Kind = state.JobVerify
+		return state.Operation{Job: &job, Outcome: outcome}
+	}
+	const failed, done = state.OutcomeFailed, state.OutcomeDone
+	full, quick := state.Job{Repository: "main"}, state.Job{Repository: "main", Quick: true}
+	scheduled, elsewhere := state.Job{Repository: "main", Schedule: "nightly"}, state.Job{Repository: "offsite"}
+	for _, rule := range []struct {
+		name          string
+		first, second state.Operation
+		want          bool
+	}{
+		{"an earlier success does not count", ended(done, full), ended(failed, quick), true},
+		{"a schedule fails too", ended(done, full), ended(failed, scheduled), true},
+		{"a request ends the failure of a schedule", ended(failed, scheduled), ended(done, full), false},
+		{"a quick check ends the failure of another", ended(failed, quick), ended(done, quick), false},
+		{"a quick check does not replace a test restore", ended(failed, full), ended(done, quick), true},
+		{"another repository proves nothing", ended(failed, full), ended(done, elsewhere), true},
+		{"a cancellation proves nothing", ended(failed, full), ended(state.OutcomeCanceled, full), true},
+		{"a running job proves nothing", ended(failed, full), ended("", full), true},
+	} {
+		rec := &state.Record{Operations: []state.Operation{rule.first, rule.second}}
+		if _, got := backups.FailedVerification(rec, "main"); got != rule.want {
+			t.Errorf("%s: failed = %t, want %t", rule.name, got, rule.want)
+		}
+	}
+}

@@ -71,7 +71,7 @@ func TestDamagedWALIsALastingFact(t *testing.T) {
 	})
 	c.Part("a repair does", func(t *testing.T) {
 		flipBit(t, object)
-		c.CtlOK("backup", "verify", "--quick")
+		c.CtlOK("backup", "verify")
 		awaitHealth(c)
 	})
 	c.Part("older WAL is read on request, and the time before the damage can be restored", func(t *testing.T) {

@@ -164,6 +164,10 @@ func TestASmallWALDisk(t *testing.T) {
 		if err := os.Remove(filler.Name()); err != nil {
 			t.Fatal(err)
 		}
+		c.AwaitHealthFailure("the verification of backup") // although nothing is damaged
+		if text := c.CtlOK("status"); !cluster.HasLine(text, []string{"verified", "FAILED"}) {
+			t.Errorf("ramctrl status:\n%s", text)
+		}
 		c.CtlOK("backup", "verify")
 	})
 }

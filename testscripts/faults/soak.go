@@ -271,7 +271,7 @@ func (s *soak) settle() {
 		next()
 	}
 	s.endPreparedTransactions()
-	s.AwaitReported("the cluster settles", func(now status.Status) error {
+	settled := s.AwaitReported("the cluster settles", func(now status.Status) error {
 		s.repairCache(now)
 		if len(now.Operations) > 0 {
 			return fmt.Errorf("operation %d is in progress: %s", now.Operations[0].ID, now.Operations[0].Summary)
@@ -284,6 +284,11 @@ func (s *soak) settle() {
 		}
 		return cluster.Converged(now)
 	})
+	// A fault can interrupt a verification, which fails the health check until the operator repeats it.
+	b := settled.Backups
+	if hasFailed := b != nil && !b.VerificationFailed.IsZero(); hasFailed && len(b.Damage) == 0 {
+		s.await("a failed verification is repeated", func() error { return s.run("backup", "verify") })
+	}
 }
 
 // run runs ramctrl, and returns an error unless it succeeds within s.Timeout.

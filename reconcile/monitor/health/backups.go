@@ -13,8 +13,11 @@ import (
 // BackupUnusable is a repository whose newest backup cannot be restored. Its subject is the repository.
 const BackupUnusable state.ConditionCode = "backup_unusable"
 
-// backupInvalid is known damage in a repository. It can last for weeks, and explains no other condition.
-const backupInvalid state.ConditionCode = "backup_invalid"
+// These errors can last for weeks, and explain no other condition.
+const (
+	backupInvalid state.ConditionCode = "backup_invalid"
+	backupFailed  state.ConditionCode = "backup_failed"
+)
 
 var backupRules = []rule{
 	{
@@ -32,11 +35,11 @@ var backupRules = []rule{
 		onCluster: checkRebuild, reason: state.CodeBackupUnusable, kind: state.EventArchive, uncertain: isNotRunning,
 	},
 	{
-		code:    "backup_failed",
-		meaning: "The latest backup or verification of a schedule, or the latest verification on request, has failed.",
+		code:    backupFailed,
+		meaning: "A scheduled backup has failed, or any verification. The latter is an error.",
 		remedy: "Remove the cause, and run `ramctrl backup create` or `ramctrl backup verify`. The condition ends " +
 			"when that job next succeeds.",
-		onCluster: checkFailedJobs, kind: state.EventJob, logged: true,
+		onCluster: checkFailedJobs, reason: state.CodeBackupUnusable, kind: state.EventJob, logged: true,
 	},
 	{
 		code:      "backup_unprotected",
@@ -136,17 +139,17 @@ func RebuildProblem(rec *state.Record, r state.Report) *state.RebuildProblem {
 	return &problem
 }
 
-// lastScheduled returns the latest job of a schedule that was not canceled, or the zero Operation.
-func lastScheduled(rec *state.Record, kind state.JobKind, block string) state.Operation {
+// lastScheduled returns the latest backup of a schedule that was not canceled, or the zero Operation.
+func lastScheduled(rec *state.Record, block string) state.Operation {
 	last, _ := rec.LastJobOf(func(o state.Operation) bool {
-		return state.Scheduled(kind, block)(o) && o.Outcome != state.OutcomeCanceled
+		return state.Scheduled(state.JobBackup, block)(o) && o.Outcome != state.OutcomeCanceled
 	})
 	return last
 }
 
-// checkFailedJobs reports each schedule whose latest backup or verification has failed. If there is none, it also
-// reports a failure of the backup that follows an upgrade, a restore or damage. A verification on request counts until
-// the next one.
+// checkFailedJobs reports each schedule whose latest backup has failed. If there is none, it also
+// reports a failure of the backup that follows an upgrade, a restore or damage. A failed verification is an error,
+// whatever its cause, until another one has shown that the repository can be restored.
 func checkFailedJobs(c *cluster) (found List) {
 	check := func(subject string, o state.Operation) {
 		if o.Outcome == state.OutcomeFailed {
@@ -155,25 +158,25 @@ func checkFailedJobs(c *cluster) (found List) {
 		}
 	}
 	for _, b := range c.rec.Spec.Backups {
-		check("backup "+b.Name, lastScheduled(c.rec, state.JobBackup, b.Name))
-		if b.Verify != nil {
-			check("verify "+b.Name, lastScheduled(c.rec, state.JobVerify, b.Name))
-		}
+		check("backup "+b.Name, lastScheduled(c.rec, b.Name))
 	}
 	last, ok := c.rec.LastJobOf(func(o state.Operation) bool { return o.Job.Kind == state.JobBackup })
 	if ok && backups.IsReplacement(last.Job) && len(found) == 0 {
 		check("", last)
 	}
-	if last, failed := backups.FailedVerification(c.rec); failed && last.Job.Schedule == "" {
-		found = append(found, warning("the latest verification failed: "+last.Message,
-			"remove the cause, and run ramctrl backup verify").about("verify")...)
+	for _, r := range c.rec.Spec.Repositories {
+		if o, failed := backups.FailedVerification(c.rec, r.Name); failed {
+			message := fmt.Sprintf("the verification of backup %s has failed: %s", o.Job.Backup, o.Message)
+			remedy := "remove the cause, and run ramctrl backup verify --repository " + r.Name
+			found = append(found, failure(message, remedy).about("repository "+r.Name)...)
+		}
 	}
 	return found
 }
 
 func checkBackupUpkeep(c *cluster) (found List) {
 	for _, b := range c.rec.Spec.Backups {
-		if last := lastScheduled(c.rec, state.JobBackup, b.Name); last.Warning != "" {
+		if last := lastScheduled(c.rec, b.Name); last.Warning != "" {
 			found = append(found, warning("backup "+b.Name+": "+last.Warning, "").about(b.Name)...)
 		}
 	}

@@ -46,7 +46,7 @@ func (l List) Errors() List {
 
 // possibleCauses returns the errors that can explain another condition.
 func (l List) possibleCauses() List {
-	return l.Errors().filter(func(c state.Condition) bool { return c.Code != backupInvalid })
+	return l.Errors().filter(func(c state.Condition) bool { return c.Code != backupInvalid && c.Code != backupFailed })
 }
 
 // Warnings returns the other conditions, except for the known defects, which almost every release has.

@@ -60,6 +60,9 @@ func backupStatus(rec *state.Record, obs state.Observed, conditions health.List)
 	s := &BackupStatus{Archive: obs.Nodes[rec.Primary].Report.Archive}
 	for _, r := range rec.Spec.Repositories {
 		s.Damage = append(s.Damage, backups.DamageOf(rec, r.Name)...)
+		if o, failed := backups.FailedVerification(rec, r.Name); failed && o.Finished.After(s.VerificationFailed) {
+			s.VerificationFailed = o.Finished
+		}
 		for _, b := range rec.Catalogs[r.Name].Backups {
 			s.Count++
 			if b.Useful() && (s.Last == nil || b.Finished.After(s.Last.Finished)) {
@@ -87,9 +90,6 @@ func backupStatus(rec *state.Record, obs state.Observed, conditions health.List)
 	}
 	if s.Rebuild == nil || s.Rebuild.NoBackup || s.Rebuild.Copy != "" {
 		s.RecoveryTime = backups.RecoveryTimeToPresent(rec, obs)
-	}
-	if last, failed := backups.FailedVerification(rec); failed {
-		s.VerificationFailed = last.Finished
 	}
 	s.Next = upcoming(rec, obs.Now)
 	scheduled := func(o state.Operation) bool {
