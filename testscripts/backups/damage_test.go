@@ -106,3 +106,35 @@ func TestADamagedHistoryIsStoredAgainAndUnreadWALIsReported(t *testing.T) {
 	c.CtlOK("backup", "verify", first, "--all")
 	c.Until("the WAL counts as read", func() bool { return !strings.Contains(c.CtlOK("status"), "wal_unread") })
 }
+
+// packOf returns the path of a pack that a backup has added to the repository in dir.
+func packOf(t *testing.T, dir, id string) string {
+	t.Helper()
+	packs, _ := filepath.Glob(filepath.Join(dir, "data", id, "*.pack*"))
+	if len(packs) == 0 {
+		t.Fatalf("backup %s has no pack", id)
+	}
+	return packs[0]
+}
+
+func TestAVerifiedBackupThatLosesAFileIsBroken(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	dir, url := cluster.EmptyRepository(t)
+	c := cluster.NewHealthy(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(url)))
+	broken := c.BackUp()
+	c.CtlOK("backup", "verify")
+	intact := c.BackUp("--full", "--name", "intact")
+	removeFromRepository(t, packOf(t, dir, broken))
+
+	list := c.CtlOK("backup", "list")
+	if !cluster.HasLine(list, []string{broken, " incomplete ", "BROKEN"}) || cluster.HasLine(list, []string{intact, "BROKEN"}) {
+		t.Errorf("ramctrl backup list:\n%s", list)
+	}
+	if detail := backupOf(c, broken); detail.Invalid == "" || !detail.VerifiedAt.IsZero() {
+		t.Errorf("ramctrl backup show: %+v", detail)
+	}
+	c.CtlFails([]string{"no backup would be left"}, "backup", "delete", intact, "--auto-approve")
+	c.CtlOK("backup", "delete", broken, "--auto-approve")
+	awaitHealth(c)
+}

@@ -107,8 +107,15 @@ const restorable = "can be restored, but "
 // unauthenticated is the note for a backup with Unauthenticated set.
 const unauthenticated = "it was written by an earlier version of ram, without the key, or with a different key"
 
+// isIncomplete reports whether the listing itself has found that a backup lacks an object. That result has no time.
+func isIncomplete(b api.BackupInfo) bool {
+	return b.Invalid != "" && b.Verification != nil && b.Verification.At.IsZero()
+}
+
 func verified(b api.BackupInfo, style Style) cell {
 	switch {
+	case isIncomplete(b):
+		return cell{text: "incomplete", ink: red}
 	case b.Verification != nil && !b.Verification.OK:
 		return cell{text: "failed " + style.ago(b.Verification.At), ink: red}
 	case !b.VerifiedAt.IsZero() && !b.Unauthenticated:
@@ -216,6 +223,8 @@ func verifiedText(b api.BackupInfo, style Style) string {
 		return style.Notice("never") + ": ramctrl backup verify " + b.ID
 	case p == nil:
 		return style.Good(style.dated(b.VerifiedAt))
+	case isIncomplete(b):
+		return style.Bad("INCOMPLETE")
 	case !p.OK:
 		return style.Bad(fmt.Sprintf("FAILED %s on %s: %s", style.dated(p.At), p.Node, oneLine(p.Error)))
 	}

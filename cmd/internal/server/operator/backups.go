@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -60,7 +61,7 @@ func (s *BackupService) backupsIn(ctx context.Context, name string) ([]api.Backu
 		return nil, err
 	}
 	defer repository.Close()
-	entries, err := s.repositories.List(ctx, repository.name, repository.Repository)
+	entries, err := s.catalog.listBackups(ctx, repository)
 	if err != nil {
 		return nil, err
 	}
@@ -84,6 +85,11 @@ func (s *BackupService) Backup(ctx context.Context, name, id string) (api.Backup
 	if err != nil {
 		return detail, err
 	}
+	checked := []backup.Entry{entry}
+	if err := restore.MarkIncomplete(ctx, repository.Repository, checked); err != nil {
+		return detail, unavailable(err)
+	}
+	entry = checked[0]
 	history := repositories.HistoryOf(ctx, repository.Repository)
 	detail.BackupInfo = s.catalog.backupInfo(repository.name, entry, history)
 	var objects []backup.Stored

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -54,6 +55,34 @@ func (c *catalog) openSystemOf(ctx context.Context, name, id string) (namedRepos
 		return namedRepository{}, unavailable(err)
 	}
 	return namedRepository{system, repository.name}, nil
+}
+
+// listBackups returns the backups of all systems. One that has lost an object is invalid, whatever an earlier verification
+// has found.
+func (c *catalog) listBackups(ctx context.Context, repository namedRepository) ([]repositories.Listed, error) {
+	listed, err := c.repositories.List(ctx, repository.name, repository.Repository)
+	if err != nil || len(listed) == 0 {
+		return nil, err
+	}
+	systems, err := repository.Systems(ctx)
+	if err != nil {
+		return nil, unavailable(err)
+	}
+	for _, system := range systems {
+		entries := make([]backup.Entry, len(listed)) // those of other systems stay empty, and need no objects
+		for i, e := range listed {
+			if e.SystemID == system.SystemID() {
+				entries[i] = e.Entry
+			}
+		}
+		if err := restore.MarkIncomplete(ctx, system, entries); err != nil {
+			return nil, unavailable(err)
+		}
+		for i, e := range entries {
+			listed[i].Verification = cmp.Or(e.Verification, listed[i].Verification)
+		}
+	}
+	return listed, nil
 }
 
 // findBackup returns the backup with an ID or a name, or the latest one.

@@ -186,7 +186,7 @@ func (s *JobService) deleteBackups(ctx context.Context, r api.DeleteBackupsReque
 		return api.OperationResponse{}, err
 	}
 	defer repository.Close()
-	entries, err := s.repositories.List(ctx, repository.name, repository.Repository)
+	entries, err := s.catalog.listBackups(ctx, repository)
 	if err != nil {
 		return api.OperationResponse{}, err
 	}
