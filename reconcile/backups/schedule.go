@@ -160,6 +160,10 @@ func dueReplacement(rec *state.Record, obs state.Observed, repository string) *s
 	if by == "" {
 		return nil
 	}
+	// A restore would have to wait for the backup, and may abandon the history that has the damage.
+	if by == ByDamage && rec.ActiveOperation(state.RestoreOperation) != nil {
+		return nil
+	}
 	attempt := 1
 	last, ok := lastBackupJob(rec, repository)
 	attemptedSince := ok && last.Job.SystemID == rec.SystemID && !last.Started.Before(since)

@@ -138,3 +138,35 @@ func TestAVerifiedBackupThatLosesAFileIsBroken(t *testing.T) {
 	c.CtlOK("backup", "delete", broken, "--auto-approve")
 	awaitHealth(c)
 }
+
+func TestARestoreRecordsTheDamageThatItFinds(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	dir, url := cluster.EmptyRepository(t)
+	c := cluster.NewHealthy(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(url)))
+	first := c.BackUp()
+	c.ArchiveWAL()
+	mark(t, c, "a", "in the damaged segment")
+	segment := c.Query("a", "SELECT pg_walfile_name(pg_switch_wal())")[0]
+	c.BackUp("--full", "--name", "second") // so that ram takes none
+	c.ArchiveWAL()
+	maps, _ := filepath.Glob(filepath.Join(dir, "backups", first, "map.*"))
+
+	for _, object := range []struct{ kind, path, reported string }{
+		{"a pack", packOf(t, dir, first), first},
+		{"the map", maps[0], first},
+		{"a segment", filepath.Join(dir, "wal", segment[:8], segment[:16], segment+".zst"), segment},
+	} {
+		c.Part(object.kind, func(t *testing.T) {
+			flipBit(t, object.path)
+			c.CtlFails([]string{"damaged"}, "backup", "restore", "--backup", first, "--full", "--auto-approve")
+			if list := c.CtlOK("backup", "list"); !cluster.HasLine(list, []string{object.reported, "damaged"}) {
+				t.Errorf("ramctrl backup list:\n%s", list)
+			}
+			awaitUnhealthy(c, "main is damaged", object.reported)
+			flipBit(t, object.path)
+			c.CtlOK("backup", "verify", "--quick", "--all")
+			awaitHealth(c)
+		})
+	}
+}

@@ -268,6 +268,7 @@ func truncatedWAL(t *testing.T, c *cluster.Cluster, dir string) {
 	truncate()
 	checkPointWarns(t, c, "unreachable", segment)
 	started := c.StartedAt("a")
+	c.CtlOK("pause") // or ram would end the gap with a backup, once a restore has found it
 	for _, flags := range [][]string{
 		nil,
 		{"--to-point", "repaired"},
@@ -279,6 +280,7 @@ func truncatedWAL(t *testing.T, c *cluster.Cluster, dir string) {
 	if diff := cmp.Diff(started, c.StartedAt("a")); diff != "" {
 		t.Errorf("PostgreSQL was restarted (-before +after):\n%s", diff)
 	}
+	c.CtlOK("resume")
 	// A target before the truncated segment can be reached, although PostgreSQL reads ahead.
 	c.Restore("--to-time", target)
 	checkContents(t, c, want)

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -29,6 +30,8 @@ type Options struct {
 	Time  time.Duration
 	// SuspectFrom and SuspectTo select the segments with WAL between those positions, on any timeline.
 	SuspectFrom, SuspectTo pg.LSN
+	// Suspects selects objects by name, with or without the extensions for compression and encryption.
+	Suspects []string
 
 	Node     string // for the results of damaged backups
 	Workers  int    // concurrent reads; at least 1
@@ -64,8 +67,8 @@ type run struct {
 }
 
 // Run reads objects of one system. Damage is no error: Run records it, and withdraws the damage of objects that are intact
-// again. After an error, it still tries to record what it has found. Calls must not overlap with each other or with a
-// deletion.
+// again. After an error, it still tries to record what it has found. Of two calls that overlap, the findings of one
+// may be lost. An object that is deleted during a call counts as damaged.
 func Run(ctx context.Context, r *backup.Repository, o Options) (Result, error) {
 	a := &run{Options: o, repository: r}
 	if err := a.list(ctx); err != nil {
@@ -143,8 +146,9 @@ func (a *run) readSelected(ctx context.Context) error {
 	var selected, turn []int
 	for i, o := range a.objects {
 		a.Retained += pg.Bytes(o.Size)
+		isNamed := slices.ContainsFunc(a.Suspects, func(name string) bool { return strings.HasPrefix(o.Object, name) })
 		switch {
-		case a.All, a.record.Damaged[o.segment] != "", a.overlaps(o.segment, a.SuspectFrom, a.SuspectTo):
+		case a.All, isNamed, a.record.Damaged[o.segment] != "", a.overlaps(o.segment, a.SuspectFrom, a.SuspectTo):
 			selected = append(selected, i)
 		case a.record.Next == "", o.Object <= a.record.Next:
 			turn = append(turn, i)

@@ -21,7 +21,7 @@ const surveyTimeout = 5 * time.Minute
 
 // surveyed is the primary's latest result for one repository.
 type surveyed struct {
-	subject string // identifies the repository, its key, the latest job and the timeline
+	subject string // identifies the repository, its key, the latest operation and the timeline
 	survey  *state.Survey
 	problem *state.RebuildProblem
 	next    time.Time // time of the next survey
@@ -62,7 +62,7 @@ func (b *Checker) surveyAll(ctx context.Context, results map[string]surveyed) {
 
 // surveyIfDue surveys a repository, unless the previous result is still valid.
 func (b *Checker) surveyIfDue(ctx context.Context, rec *state.Record, block spec.Repository, before surveyed) surveyed {
-	subject := fmt.Sprint(rec.Revision, repositories.KeyFileVersion(block), rec.LastOperation, len(rec.ActiveJobs()),
+	subject := fmt.Sprint(rec.Revision, repositories.KeyFileVersion(block), rec.LastOperation, len(rec.ActiveOperations()),
 		rec.SystemID, b.latest.Observation().Server.Timeline)
 	pruning := rec.LockedBy(state.LockBackups) != nil
 	if pruning || subject == before.subject && time.Now().Before(before.next) {

@@ -38,7 +38,7 @@ type Source struct {
 	cancel context.CancelFunc
 	done   chan struct{} // closed when its goroutine has exited
 	// fetchErr is the error for a required file that could not be served, or nil.
-	fetchErr atomic.Pointer[error]
+	fetchErr atomic.Pointer[fileError]
 }
 
 // Explain adds to a recovery error the reason why a file could not be served. PostgreSQL only reports the file's name.
@@ -88,7 +88,7 @@ func Serve(
 			archive.Logger.Warn().Err(err).Msg("skipping an unusable archive file that the recovery does not need")
 			return nil, wal.ErrNotFound
 		}
-		s.fetchErr.Store(&err)
+		s.fetchErr.Store(&fileError{err, name})
 		return nil, err
 	}
 	service, err := wal.Listen(wal.ServiceConfig{

@@ -57,7 +57,9 @@ func (pr *Provisioner) Restore(
 		return err
 	}
 	a.Data.Source.Restore = &source
-	return pr.restoreBackup(ctx, inst, a, repository, entry, progress)
+	err = pr.restoreBackup(ctx, inst, a, repository, entry, progress)
+	pitr.RecordDamage(ctx, &pr.env, source.Repository, entry.ID, err)
+	return err
 }
 
 // restoreBackup is Restore for the chosen backup.

@@ -135,6 +135,7 @@ func (s *Stager) carryOut(ctx context.Context, task state.StagingTask) {
 		}
 		log.Warn().Err(err).Int("attempt", attempt).Msg("could not stage a restore")
 		if attempt == maxStagingAttempts || errors.Is(err, recovery.ErrTarget) || errors.Is(err, disks.ErrNearlyFull) {
+			pitr.RecordDamage(ctx, &s.pr.env, task.Source.Repository, task.Source.Backup, err)
 			s.fail(task, err)
 			return
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/audit"
 	"github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
@@ -56,6 +57,20 @@ func (s Set) Survey(ctx context.Context, name string, r *backup.Repository, expe
 	isHistory := func(d state.Damage) bool { return !d.Minor && strings.HasSuffix(d.Object, ".history") }
 	found.NeedsBackup = found.Rebuild != nil && len(found.Damage) > 0 || slices.ContainsFunc(found.Damage, isHistory)
 	return found, nil
+}
+
+// RecordDamage reads the suspects of o again after a restore has failed on them, and records their damage as a
+// verification would. It returns an error if the cluster may not write to the repository.
+func (s Set) RecordDamage(ctx context.Context, name string, o audit.Options) error {
+	r, err := s.OpenForWriting(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	o.Workers = 4
+	o.Progress = func(pg.Bytes) {}
+	_, err = audit.Run(ctx, r, o)
+	return err
 }
 
 // HasNewGap reports whether found has missing WAL that known lacks. A node may be about to upload that WAL.

@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/audit"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/operation/restore"
@@ -57,12 +58,22 @@ func (s *RestoreService) verifyWAL(ctx context.Context, chosen *chosenBackup, fr
 		chosen.chain = planned.chain
 	}
 	if err := chosen.verifyWAL(ctx, from.Repository, r.Target); err != nil {
+		if chain := chosen.chain; chain.Damage != nil {
+			s.recordDamage(ctx, from.name, audit.Options{SuspectFrom: chain.To, SuspectTo: chain.To + 1})
+		}
 		return err
 	}
 	if r.DryRun {
 		s.planned.Store(&plannedWAL{repository: from.name, chain: chosen.chain, at: time.Now()})
 	}
 	return nil
+}
+
+// recordDamage records the damage for which a restore is rejected. It does so in a dry run too, which no request follows.
+func (s *RestoreService) recordDamage(ctx context.Context, repository string, suspects audit.Options) {
+	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
+	defer cancel()
+	_ = s.repositories.RecordDamage(ctx, repository, suspects) // the rejection names the damage in any case
 }
 
 // Restore implements api.RestoreService. An unreachable target is rejected before anything is changed.
@@ -238,6 +249,8 @@ func (s *RestoreService) checkRestore(ctx context.Context, a state.Assignment) e
 	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
 	defer cancel()
 	if blocker, _ := s.callCheckRestore(ctx, a.Node, a); blocker != "" {
+		source := a.Restore()
+		s.recordDamage(ctx, source.Repository, audit.Options{Suspects: []string{backup.MapName(source.Backup)}, Node: a.Node})
 		return api.Conflictf(state.CodeBackupUnusable, "node %s cannot be restored, so nothing was changed: %s", a.Node, blocker)
 	}
 	return nil
