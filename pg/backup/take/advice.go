@@ -12,8 +12,11 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// dataCorrupted is an SQLSTATE; see https://www.postgresql.org/docs/current/errcodes-appendix.html.
-const dataCorrupted = "XX001"
+// These are SQLSTATEs; see https://www.postgresql.org/docs/current/errcodes-appendix.html.
+const (
+	dataCorrupted         = "XX001"
+	insufficientPrivilege = "42501"
+)
 
 // errTimelineChanged is returned when the server's timeline changes during the backup.
 var errTimelineChanged = errors.New("the server's timeline changed during the backup (failover or promotion)")
@@ -33,6 +36,10 @@ func nextAction(err error, role string) string {
 		return "make sure that the repository can be reached and has free space, then take another backup"
 	}
 	if serverError, ok := errors.AsType[*pgconn.PgError](err); ok {
+		// The role is checked only at the login. Afterwards, this code is that of EACCES.
+		if serverError.Code == insufficientPrivilege && !errors.As(err, new(*pgconn.ConnectError)) {
+			return "make that file readable for PostgreSQL's system user, or move it elsewhere, then take another backup"
+		}
 		return serverAction(serverError, role)
 	}
 	_, isNetwork := errors.AsType[net.Error](err)
@@ -54,7 +61,7 @@ func serverAction(err *pgconn.PgError, role string) string {
 		return "raise max_wal_senders, or wait until another backup has finished or a standby has disconnected"
 	case "53400":
 		return "raise max_replication_slots, or drop an unused replication slot"
-	case "42501":
+	case insufficientPrivilege:
 		return fmt.Sprintf("give role %s the attribute REPLICATION", role)
 	case "57P01":
 		return "the server's log shows whether it was stopped or the backup needed more WAL than " +

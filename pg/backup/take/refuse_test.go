@@ -2,6 +2,7 @@ package take
 
 import (
 	"context"
+	"os"
 	"strings"
 	"testing"
 
@@ -90,4 +91,14 @@ func TestRejectedBeforeAnythingIsStored(t *testing.T) {
 			}
 		})
 	})
+}
+
+func TestAnUnreadableFileIsNoFaultOfTheRole(t *testing.T) {
+	s := startPrimary(t)
+	if err := os.WriteFile(s.sql(t, "SHOW data_directory")+"/notes", nil, 0); err != nil {
+		t.Fatal(err)
+	}
+	repository, _ := newRepository(t, "zstd", false)
+	_, err := Take(t.Context(), options(t, s, repository))
+	wantError(t, err, nil, "notes", "make that file readable")
 }
