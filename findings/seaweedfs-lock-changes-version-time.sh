@@ -3,7 +3,7 @@
 # SeaweedFS 4.18: setting the retention of a locked object changes the LastModified of its existing version. MinIO
 # 2025-01-20 keeps it.
 #
-# That time is the only field of a version listing that tells when a version was written. A tool that reads a bucket as
+# That time is the only field of a version listing that shows when a version was written. A tool that reads a bucket as
 # of an earlier time therefore misses every version whose lock has been extended since, and takes an older version of
 # the key if there is one. Backup programs extend the locks of exactly the objects that they still need.
 #

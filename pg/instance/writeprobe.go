@@ -164,7 +164,7 @@ func (mon *Monitor) closeProbeSession() {
 const flushFile = "pgsql_tmp.ram"
 
 // FlushDisks writes, flushes and removes a small file in the data directory and in pg_wal. It needs no response from the
-// server, and so tells a stalled disk from a server that hangs. If ctx is done first, the write continues, and later calls
+// server, and so distinguishes a stalled disk from a hung server. If ctx is done first, the write continues, and later calls
 // wait for it. It returns guard.ErrNotRunning without a postmaster, because the directory may then be about to be replaced.
 func (mon *Monitor) FlushDisks(ctx context.Context) error {
 	done := mon.flushes.DoChan(flushFile, func() (any, error) { return nil, mon.flushDisks() })

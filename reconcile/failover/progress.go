@@ -33,9 +33,10 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	causedByLoad := primary.Saturated() && stalledFor < rec.Spec.Failover.Detect.Std()
 	reason, fault := poorPaths(rec, obs, rec.Primary)
 	// A restart has its own limit, and may have removed the cause.
-	restarts := primary.NewlyWritable || primary.Report.Activity != nil && liveness.Restarts(rec, obs)
-	isExcused := causedByLoad && !fault.Rejected() || restarts && fault.Error != ""
-	if reason != "" && !isExcused {
+	isRestarting := primary.Report.Activity != nil && liveness.Restarts(rec, obs)
+	excusedByRestart := fault.Error != "" && (primary.NewlyWritable || isRestarting)
+	excusedByLoad := causedByLoad && !fault.Rejected()
+	if reason != "" && !excusedByLoad && !excusedByRestart {
 		r := replacement{rec: rec, obs: obs, reason: reason}
 		if r.lastWALCanArrive(unconfirmedFor) {
 			return r.switchOver()
@@ -176,7 +177,7 @@ func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason st
 		}
 	}
 	if len(from) < 2 {
-		return "", fault // one node cannot tell at which end the fault is
+		return "", fault // one node cannot determine at which end the fault is
 	}
 	topology := rec.Topology()
 	usable := slices.DeleteFunc(topology.Confirmers(primary), func(name string) bool {
@@ -237,7 +238,8 @@ func (r replacement) isBetterPrimary(node string) bool {
 	isStandby := node != "" && node != rec.Primary
 	// The cause may be in the spec or in the WAL, and there may be no other data node to show that.
 	passesOwnCheck := obs.Nodes[node].Report.PathTo(node, state.ServiceReplication) == state.PathGood
-	if !isStandby || !passesOwnCheck || rec.Unfit.Has(node) || !r.awaitsWAL(node) {
+	canServe := passesOwnCheck && !rec.Unfit.Has(node)
+	if !isStandby || !canServe || !r.awaitsWAL(node) {
 		return false
 	}
 	isPeer := func(name string) bool {

@@ -70,7 +70,8 @@ func (h *host) probePaths() {
 func (h *host) perform(c readiness.Check) (_ readiness.Probe, took time.Duration) {
 	w, p, target := h.w, &h.ramd.paths, h.w.byName[c.To]
 	cut := w.blocked[[2]string{h.name, c.To}] || w.blocked[[2]string{c.To, h.name}]
-	if target != h && cut || !target.up || w.firewalled[connection{h.name, c.To, c.Service}] {
+	isPartitioned := target != h && cut
+	if isPartitioned || !target.up || w.firewalled[connection{h.name, c.To, c.Service}] {
 		return readiness.Probe{Outcome: readiness.Lost}, c.Timeout
 	}
 	took = w.lossDelay(h.name, c.To, w.random) + w.lossDelay(c.To, h.name, w.random)

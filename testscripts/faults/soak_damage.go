@@ -123,7 +123,8 @@ func (s *soak) periods() []period {
 
 func (s *soak) isListed(m moment) bool {
 	return slices.ContainsFunc(s.periods(), func(p period) bool {
-		return !m.at.Before(p.Since) && (p.UntilNow || m.at.Before(p.Until))
+		precedesEnd := p.UntilNow || m.at.Before(p.Until)
+		return !m.at.Before(p.Since) && precedesEnd
 	})
 }
 

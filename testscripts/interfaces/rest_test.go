@@ -49,7 +49,7 @@ func responsesMatchOpenAPI(t *testing.T, c *cluster.Cluster) {
 			url = strings.NewReplacer("/history/7", "/history/1", "after=7", "after=0").Replace(url)
 			code, header, text := get(node, url)
 			for deadline := time.Now().Add(cluster.Timeout); code == http.StatusMisdirectedRequest && time.Now().Before(deadline); {
-				code, header, text = get(node, url) // the API tells clients to retry
+				code, header, text = get(node, url) // clients of the API must retry
 			}
 			if err := described.Check(code, header, text); err != nil {
 				t.Errorf("node %s, %s: %v\n%s", node, url, err, text)

@@ -94,6 +94,7 @@ func statusVersions(out *strings.Builder, s status.Status) {
 func statusVerdict(s status.Status, style Style) string {
 	const notHealthy = "not healthy: see the conditions below"
 	errors := s.Conditions.Errors()
+	sourceDiffers := s.Source != nil && s.Source.State != gitsync.Synced
 	isAlert := func(c state.Condition) bool { return !c.Since.IsZero() }
 	switch {
 	case s.CutOff != nil:
@@ -114,7 +115,7 @@ func statusVerdict(s status.Status, style Style) string {
 		return style.Notice("paused: the cluster makes no automatic changes until ramctrl resume")
 	case s.Converged && len(errors) > 0:
 		return style.Bad(notHealthy)
-	case s.Converged && s.Source != nil && s.Source.State != gitsync.Synced:
+	case s.Converged && sourceDiffers:
 		return style.Good("converged") + ", source " + sourceState(s.Source.State, style)
 	case s.Converged:
 		return style.Good("converged")

@@ -33,7 +33,7 @@ func randomBytes(size int) []byte {
 	return content
 }
 
-// backUp stores one file. It returns a function that presents that file anew, and the paths of the packs. Nothing is
+// backUp stores one file. It returns a function that presents that file again, and the paths of the packs. Nothing is
 // mounted, because the kernel's cache would answer most reads.
 func backUp(t *testing.T, content []byte) (open func() *file, packs []string) {
 	ctx, dir := t.Context(), t.TempDir()

@@ -59,7 +59,9 @@ func (r *Recoverer) StartCopy(ctx context.Context, o CopyOptions) (*Copy, error)
 	}
 	report(o.Progress, RecoveryProgress{Phase: PhaseRecover})
 	recovered, err := r.recoverTo(ctx, s, o.RecoveryOptions)
-	if err != nil && (tablespaceDenied.MatchString(err.Error()) || tablespaceMissing.MatchString(err.Error())) {
+	needsTablespace := err != nil && (tablespaceDenied.MatchString(err.Error()) ||
+		tablespaceMissing.MatchString(err.Error()))
+	if needsTablespace {
 		return nil, fmt.Errorf("%w; %w, and its replay would write to the original location; "+
 			"choose a later backup or an earlier target, or restore the backup as a new cluster", err, ErrNewTablespace)
 	}

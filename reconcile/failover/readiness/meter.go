@@ -280,7 +280,8 @@ func (m *Meter) Record(check Check, probe Probe) {
 // addResponse judges the network by a response. That takes both a delay, which load causes too, and evidence from the
 // kernel, which a harmless reordering of packets causes too. wasLost is set if the previous probe had no response.
 func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) {
-	isFastest := p.fastest == 0 || probe.RoundTrip > 0 && probe.RoundTrip < p.fastest
+	isFaster := probe.RoundTrip > 0 && probe.RoundTrip < p.fastest
+	isFastest := p.fastest == 0 || isFaster
 	if isFastest || probe.Ended.Sub(p.timelyAt) >= newRouteAfter {
 		p.fastest = probe.RoundTrip
 	}
@@ -293,7 +294,9 @@ func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) {
 		p.timelyAt = probe.Ended
 	}
 	wasLate := m.wasLate(p, probe.Ended)
-	isDisturbed := wasLost || isLate && probe.RoundTrip > limit || wasLate && probe.Retransmitted
+	isDelayed := isLate && probe.RoundTrip > limit
+	awaitedRetransmission := wasLate && probe.Retransmitted
+	isDisturbed := wasLost || isDelayed || awaitedRetransmission
 	p.disturbed = latest(append(p.disturbed, isDisturbed), lossWindow)
 	if !wasLate && !slices.Contains(latest(p.disturbed, minRun), true) {
 		p.disturbed = nil
@@ -301,7 +304,8 @@ func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) {
 	count := countTrue(p.disturbed)
 	// At a high rate of loss, each response takes long.
 	isMostlyDisturbed := count > minRun && 2*count >= len(p.disturbed)
-	p.lossy = count >= lossyAt || isMostlyDisturbed || p.lossy && count >= lossyUntil
+	staysLossy := p.lossy && count >= lossyUntil
+	p.lossy = count >= lossyAt || isMostlyDisturbed || staysLossy
 }
 
 func countTrue(responses []bool) (count int) {
@@ -324,13 +328,14 @@ func (m *Meter) mayFollowAddress(p *measuredPath, probe Probe) bool {
 	if onProbation && failed {
 		m.virtualPoorAt = probe.Sent
 	}
-	hasNeverWorked := p.timelyAt.IsZero()
-	return onProbation || failed && hasNeverWorked
+	hasAlwaysFailed := failed && p.timelyAt.IsZero()
+	return onProbation || hasAlwaysFailed
 }
 
 func (m *Meter) qualityOf(p *measuredPath) state.PathQuality {
 	isRefused := p.connections.last.Outcome == Refused
-	hasFailed := p.exchanges.failures > 0 || p.connections.failures > 0 && !isRefused // the server may be restarting
+	cannotConnect := p.connections.failures > 0 && !isRefused // the server may be restarting
+	hasFailed := p.exchanges.failures > 0 || cannotConnect
 	// One stall must not keep a standby from replacing a faulty primary for long.
 	hasRecovered := !p.CarriesCommits && countTrue(p.disturbed) < minRun && countTrue(latest(p.disturbed, 2*minRun)) == 0
 	switch {

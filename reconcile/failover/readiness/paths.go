@@ -34,7 +34,8 @@ func Paths(rec *state.Record, node string) (paths []Path) {
 	servers := mesh{rec: rec}
 	for _, n := range rec.Spec.Nodes {
 		isOwn := n.Name == node
-		if isOwn && node == primary || rec.Passive(n.Name) || !servers.hasManagedServer(n.Name) {
+		isOwnPrimary := isOwn && node == primary
+		if isOwnPrimary || rec.Passive(n.Name) || !servers.hasManagedServer(n.Name) {
 			continue
 		}
 		server := rec.Assignments[n.Name].Server

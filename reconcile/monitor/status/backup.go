@@ -94,7 +94,8 @@ func backupStatus(rec *state.Record, obs state.Observed, conditions health.List)
 	s.Next = upcoming(rec, obs.Now)
 	scheduled := func(o state.Operation) bool {
 		job := o.Job
-		return backups.IsReplacement(job) || (job.Schedule != "" && job.Kind != state.JobPrune)
+		hasSchedule := job.Schedule != "" && job.Kind != state.JobPrune
+		return backups.IsReplacement(job) || hasSchedule
 	}
 	if last, ok := rec.LastJobOf(scheduled); ok && last.Outcome == state.OutcomeFailed {
 		s.Failed = &last

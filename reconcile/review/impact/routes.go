@@ -95,7 +95,8 @@ func (c *comparison) pooler() {
 		c.add(locksOut, object, "takes session state away from pooled clients")
 	}
 	// In session mode, even an idle client occupies a server connection.
-	if is.Mode == spec.PoolSessions && (is.PoolSize < was.PoolSize || was.Mode != is.Mode) {
+	limitIsNew := is.PoolSize < was.PoolSize || was.Mode != is.Mode
+	if is.Mode == spec.PoolSessions && limitIsNew {
 		c.add(locksOut, object, "makes pooled clients beyond the first %d of a role and database wait until another "+
 			"disconnects, because pool_size limits the clients in session mode", is.PoolSize)
 	}

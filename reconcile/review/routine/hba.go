@@ -23,7 +23,8 @@ func (r *review) changesOnlyPasswordRules() bool {
 			return false
 		}
 		// PUBLIC may connect to a database by default, so the rule of a new role can expose existing ones too.
-		return !rule.Worldwide && (all(rule.Roles, r.createsRole) || all(rule.Roles, r.isOrdinaryRole))
+		hasRoutineRoles := all(rule.Roles, r.createsRole) || all(rule.Roles, r.isOrdinaryRole)
+		return !rule.Worldwide && hasRoutineRoles
 	}
 	return slices.Equal(wasOrdered, isOrdered) && all(slices.Concat(wasRest, isRest), isRoutine)
 }

@@ -276,7 +276,8 @@ func (u *update) apply(c Candidate, planFor approval.Planner) {
 	rewrite := u.rewriteEffects(c)
 	permits := func(effects []string) bool { return u.permits(c, slices.Concat(rewrite, effects)) }
 	plan, effects := approval.Review(u.rec, c.Spec, planFor, permits)
-	if u.awaitsApproval() && (len(effects) > 0 || plan.Rejected() || plan.SkipsHosts()) {
+	reasonsMayRemain := len(effects) > 0 || plan.Rejected() || plan.SkipsHosts()
+	if u.awaitsApproval() && reasonsMayRemain {
 		// The reasons have not certainly ended. Keep the recorded ones, which an operator may be reviewing.
 		return
 	}

@@ -82,7 +82,7 @@ func (m *PathMonitor) logIn(
 	}
 	c.begin(func() error { return c.commit(previous, len(rec.Members)) })
 	if _, err := c.await(ctx); err != nil {
-		// The primary's own test commit reports errors, and tells a slow disk from one that has stalled.
+		// The primary's own test commit reports errors, and distinguishes a slow disk from one that has stalled.
 		c.close()
 	}
 	if !probe.Retransmitted {

@@ -50,7 +50,8 @@ func (b *Checker) surveyAll(ctx context.Context, results map[string]surveyed) {
 			surveys[block.Name] = *now.survey
 		}
 		// Only one problem is reported. The wait for the first backup is the least important.
-		if now.problem != nil && (problem == nil || problem.NoBackup) {
+		isReplaceable := problem == nil || problem.NoBackup
+		if now.problem != nil && isReplaceable {
 			problem = now.problem
 		}
 	}
@@ -65,7 +66,8 @@ func (b *Checker) surveyIfDue(ctx context.Context, rec *state.Record, block spec
 	subject := fmt.Sprint(rec.Revision, repositories.KeyFileVersion(block), rec.LastOperation, len(rec.ActiveOperations()),
 		rec.SystemID, b.latest.Observation().Server.Timeline)
 	pruning := rec.LockedBy(state.LockBackups) != nil
-	if pruning || subject == before.subject && time.Now().Before(before.next) {
+	isCurrent := subject == before.subject && time.Now().Before(before.next)
+	if pruning || isCurrent {
 		return before
 	}
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)

@@ -61,7 +61,8 @@ func controlParent(user sysuser.User) string {
 	fitsSockets := instance.CheckStateDir(filepath.Join(dir, newDirName()), port) == nil
 	// The owner of the parent could redirect root's mount.
 	isUsers := user.Other && user.Owns(dir)
-	if filepath.IsAbs(dir) && fitsSockets && !isUsers && user.CheckTraversal(dir) == nil {
+	isSuitable := filepath.IsAbs(dir) && fitsSockets && !isUsers
+	if isSuitable && user.CheckTraversal(dir) == nil {
 		return dir
 	}
 	return "/tmp"
