@@ -69,3 +69,12 @@ func ReplayWaitOf(eventType, event, state string, major int) pg.ReplayWait {
 
 // AgeWrites makes the last activity that WriteProbe has seen old enough for an idle server.
 func (i *Instance) AgeWrites() { i.Monitor.writeActivity.Load().activeAt = time.Now().Add(-idleAfter) }
+
+// Exit returns how the server last exited, according to its guard or the guard's exit file. It returns guard.ErrLost if
+// the guard was killed, and fs.ErrNotExist if no exit is recorded.
+func (p *Process) Exit() (guard.Exit, error) {
+	if client := p.knownGuard(); client != nil && isDone(client) {
+		return client.Exit()
+	}
+	return guard.ReadExit(p.exitFile())
+}

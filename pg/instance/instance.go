@@ -179,9 +179,6 @@ func (in *installation) Binaries() program.Binaries { return in.dir.Binaries }
 // Runner returns the runner for PostgreSQL's programs.
 func (in *installation) Runner() program.Runner { return in.dir.Runner }
 
-// User returns the name of the system user that PostgreSQL runs as.
-func (in *installation) User() string { return in.dir.User.Name }
-
 // SystemUser returns the system user that PostgreSQL runs as.
 func (in *installation) SystemUser() sysuser.User { return in.dir.User }
 

@@ -126,15 +126,6 @@ func (p *Process) Exited() <-chan struct{} {
 	return nil
 }
 
-// Exit returns how the server last exited, according to its guard or the guard's exit file. It returns guard.ErrLost if
-// the guard was killed, and fs.ErrNotExist if no exit is recorded.
-func (p *Process) Exit() (guard.Exit, error) {
-	if client := p.knownGuard(); client != nil && isDone(client) {
-		return client.Exit()
-	}
-	return guard.ReadExit(p.exitFile())
-}
-
 // Stop stops the server and waits until all its processes have exited. After timeout without progress of the
 // checkpointer, the shutdown escalates to immediate mode and then to a kill, even if ctx is done and Stop has returned.
 // A zero timeout means no limit. Stop does nothing if the server is not running, and returns ErrNotAdopted if ram does
