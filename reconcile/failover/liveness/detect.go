@@ -33,6 +33,9 @@ const MaxStartAttempts = 3
 //	no heartbeat, and no other node can reach the primary            failover.detect    1s
 //	no heartbeat since the primary was chosen, and no promotion      failover.lease     5s
 //
+// The standbys' client check replaces none of these. It acts only if two nodes agree and a better primary exists, and
+// it excuses the errors of a server that restarts.
+//
 // An observation counts only if it is current. The agent's timers count as soon as it has received the
 // latest assignment, because a host that hangs completes no further observation. A stopped server counts
 // only if the agent has no valid permit to start it: otherwise the agent is about to start it. During a
