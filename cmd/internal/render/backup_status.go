@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
@@ -73,7 +74,8 @@ func lastBackup(s *status.BackupStatus, style Style) string {
 }
 
 func lastVerified(s *status.BackupStatus, style Style) string {
-	if len(s.Damage) > 0 {
+	// Minor damage has a warning, and includes a backup that is merely older than the archive.
+	if slices.ContainsFunc(s.Damage, func(d state.Damage) bool { return !d.Minor }) {
 		return style.Bad("DAMAGED") + ": ramctrl backup list shows what can be restored"
 	}
 	if !s.VerificationFailed.IsZero() {
