@@ -341,7 +341,7 @@ func (g gitScenario) badCommit(t *testing.T) {
 func (g gitScenario) window(t *testing.T) {
 	started := g.StartedAt(cluster.ABC...)
 	g.Blocks = fmt.Sprintf("maintenance_window \"rare\" {\nschedule = %q\nduration = \"1h\"\n}\n", cluster.Never)
-	g.Sync(g.Commit("add a window"))
+	g.SyncApproved(g.Commit("add a window"), "adds maintenance_window.rare")
 	g.Blocks, g.Spec.Node = "", cluster.Everywhere(`parameters = { max_files_per_process = 900 }`)
 	g.Approve(g.Commit("remove the window, and change a setting that needs a restart"), "removes maintenance_window.rare")
 	g.AwaitSource(gitsync.AwaitingWindow, "maintenance window rare")

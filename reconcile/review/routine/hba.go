@@ -31,14 +31,16 @@ func (r *review) changesOnlyPasswordRules() bool {
 
 // splitHBA divides the rules after the last one that is not a password rule. The first match applies, so a change up to
 // there can bypass a rejection or uncover a weaker method, whereas the order of the rest does not matter. The rules of a
-// new service are omitted, because they match no existing client.
+// new service are omitted, because they match no existing client, unless they admit every address without TLS.
 func (r *review) splitHBA(c *spec.Cluster) (ordered, rest []string) {
 	for _, line := range c.Postgres.HBA {
 		line = strings.TrimSpace(pg.WithoutComment(line))
 		rule, isPasswordRule := pg.ParsePasswordRule(line, c.Postgres.Version)
 		hasNames := rule.Roles != nil && rule.Databases != nil
 		isForNewService := hasNames && all(rule.Roles, r.createsRole) && all(rule.Databases, r.createsDatabase)
-		if line == "" || isForNewService {
+		isExposed := rule.Worldwide && !strings.HasPrefix(line, "hostssl")
+		isOmitted := isForNewService && !isExposed
+		if line == "" || isOmitted {
 			continue
 		}
 		rest = append(rest, line)

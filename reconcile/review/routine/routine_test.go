@@ -118,6 +118,18 @@ func TestChanges(t *testing.T) {
 		{"#cluster", `backup "weekly" {;repository = "main";schedule = "0 3 * * 0";}`, ""},
 		{"#cluster", `maintenance_window "w" {;schedule = "0 2 * * *";duration = "2h";}`, ""},
 		{"#cluster", `maintenance_window "w" {;schedule = "0 * * * *";duration = "2h";}`, "maintenance_window.w"},
+		{"#cluster", `maintenance_window "w" {;schedule = "0 * * * 1-6";duration = "12h";}`, "maintenance_window.w"},
+		{"#cluster", `maintenance_window "w" {;schedule = "0 3 29 2 *";duration = "2h";}`, "maintenance_window.w"},
+		{"#cluster", `maintenance_window "w" {;schedule = "0 3 1 * *";duration = "2h";}`, ""},
+		{"#cluster", `backup "b" {;repository = "main";schedule = "0 0 1 1 *";}`, "backup.b.schedule"},
+		{"#cluster", `backup "b" {;repository = "main";schedule = "0 0 1 * *";max_rate = "50MB";}`, ""},
+		{"#cluster", `backup "b" {;repository = "main";schedule = "0 0 1 * *";max_rate = "32kB";}`, "backup.b.max_rate"},
+
+		{"#postgres", `parameters = { work_mem = "1GB" }`, ""},
+		{"#postgres", `parameters = { work_mem = "2GB" }`, "1MB to 1GB"},
+		{"#role", `parameters = { work_mem = "1GB" }`, "1MB to 256MB"},
+		{"#role", `valid_until = "2020-01-01T00:00:00Z"`, "role.app.valid_until"},
+		{"#cluster", `role "new" { valid_until = "2090-01-01T00:00:00Z" }`, ""},
 
 		{"#postgres", `ident = ["admins ann postgres"]`, "postgres.ident"},
 		{"#last", `"host orders app 10.2.0.0/16 scram-sha-256"`, ""},
@@ -164,7 +176,7 @@ func TestParametersAtEveryLevel(t *testing.T) {
 	} {
 		for _, c := range []struct{ setting, set, removed string }{
 			{`Work_Mem = "64MB"`, "", ""},
-			{`work_mem = "64GB"`, "work_mem outside its routine range of 1MB to 1GB", ""},
+			{`work_mem = "64GB"`, "work_mem outside its routine range of 1MB to ", ""},
 			{`work_mem = 64`, "routine range", ""},
 			{`statement_timeout = 0`, "", ""},
 			{`statement_timeout = "1min"`, "", ""},
@@ -213,6 +225,8 @@ func TestMoreFrequentBackupsMustCoverTheSamePeriod(t *testing.T) {
 	check(t, before, edited(t, "days = 14", "days = 7", "0 1 * * *", "0 */6 * * *"), "")
 	check(t, before, edited(t, "days = 14", "last = 28", "0 1 * * *", "0 */6 * * *"), "")
 	check(t, before, edited(t, "days = 14", "days = 0", "0 1 * * *", "0 3 * * *"), "")
+	check(t, before, edited(t, "days = 14", "last = 14", "0 1 * * *", "* 2 * * *"), "shortens the period")
+	check(t, before, edited(t, "days = 14", "last = 14", "0 1 * * *", "0 2,3 * * *"), "")
 }
 
 func TestASensitiveValueMayMoveButNotBeRevealed(t *testing.T) {
@@ -224,11 +238,13 @@ func TestASensitiveValueMayMoveButNotBeRevealed(t *testing.T) {
 }
 
 func TestANewRoleReachesExistingDatabasesOnlyFromANetwork(t *testing.T) {
-	const role = `role "new" { login = true }`
+	const role = `role "new" { login = true };database "shop" {}`
 	for rule, want := range map[string]string{
-		`"host all new 10.2.0.0/16 scram-sha-256"`: "",
-		`"host all new 0.0.0.0/0 scram-sha-256"`:   "postgres.hba",
-		`"hostssl orders new all scram-sha-256"`:   "postgres.hba",
+		`"host all new 10.2.0.0/16 scram-sha-256"`:     "",
+		`"host all new 0.0.0.0/0 scram-sha-256"`:       "postgres.hba",
+		`"hostnossl shop new 0.0.0.0/0 scram-sha-256"`: "postgres.hba",
+		`"host shop new 10.2.0.0/16 scram-sha-256"`:    "",
+		`"hostssl orders new all scram-sha-256"`:       "postgres.hba",
 	} {
 		check(t, edited(t), edited(t, "#last", rule, "#cluster", role), want)
 	}

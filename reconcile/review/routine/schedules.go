@@ -1,21 +1,36 @@
 package routine
 
 import (
+	"slices"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/spec"
 )
 
-const day = 24 * time.Hour
+const (
+	day = 24 * time.Hour
+	// month is the longest routine pause of a new schedule. A rarer backup retains years of WAL, and a rarer window
+	// postpones restarts indefinitely.
+	month = 31 * day
+	// minBackupRate is the lowest routine max_rate. A running backup delays the others in its repository.
+	minBackupRate = 10 * pg.MB
+)
 
 func (r *review) backup(was *spec.Backup, is spec.Backup) {
 	if was.Name == "" && impact.WritesTo(r.before, is.Repository) {
-		*was = spec.Backup{Name: is.Name, Repository: is.Repository, Schedule: is.Schedule, From: is.From, MaxRate: is.MaxRate}
+		*was = spec.Backup{Name: is.Name, Repository: is.Repository, From: is.From}
+		if longestPause(is.Schedule) <= month {
+			was.Schedule = is.Schedule
+		}
+		if is.MaxRate >= minBackupRate {
+			was.MaxRate = is.MaxRate
+		}
 	}
 	// keep.last counts backups, so more frequent ones reach less far back, unless keep.days retains them.
 	reach := func(b spec.Backup) float64 {
-		return max(float64(b.Keep.Last)*longestPause(b.Schedule).Hours(), float64(b.Keep.Days)*day.Hours())
+		return max(shortestSpan(b.Schedule, b.Keep.Last), float64(b.Keep.Days)*day.Minutes())
 	}
 	if is.Schedule != was.Schedule && reach(is) < reach(*was) {
 		r.except("shortens the period that backup %s covers, because keep.last counts the more frequent backups", is.Name)
@@ -38,9 +53,14 @@ func (r *review) backup(was *spec.Backup, is spec.Backup) {
 	})
 }
 
-// window accepts a maintenance window unless it is open most of the time, which would amount to having none.
+// window accepts a maintenance window unless it is rare, or open most of the time, which would amount to having none.
 func window(was *spec.MaintenanceWindow, is spec.MaintenanceWindow) {
-	if is.Duration.Std() <= longestPause(is.Schedule)/2 {
+	var open, total time.Duration
+	for _, pause := range pausesOf(is.Schedule) {
+		open += min(is.Duration.Std(), pause)
+		total += pause
+	}
+	if open <= total/2 && runsOftenEnough(was.Schedule, is.Schedule, month) {
 		was.Name = is.Name
 		was.Schedule = is.Schedule
 		was.Duration = is.Duration
@@ -53,11 +73,29 @@ func runsOftenEnough(was, is string, period time.Duration) bool {
 	return longestPause(is) <= max(longestPause(was), period)
 }
 
-// longestPause returns the longest time between two runs of a valid schedule, in UTC.
-func longestPause(line string) (longest time.Duration) {
+func longestPause(line string) time.Duration { return slices.Max(pausesOf(line)) }
+
+// shortestSpan returns the minutes that n consecutive pauses of a schedule take at least.
+func shortestSpan(line string, n int) float64 {
+	pauses := pausesOf(line)
+	// The sample repeats as often as necessary. elapsed has the times of the runs in two repetitions.
+	elapsed := []float64{0}
+	for i, pause := range slices.Repeat(pauses, 2) {
+		elapsed = append(elapsed, elapsed[i]+pause.Minutes())
+	}
+	sample := elapsed[len(pauses)]
+	rest := sample
+	for i := range pauses {
+		rest = min(rest, elapsed[i+n%len(pauses)]-elapsed[i])
+	}
+	return float64(n/len(pauses))*sample + rest
+}
+
+// pausesOf returns a sample of the times between the runs of a schedule, in UTC. An empty schedule has one pause of zero.
+func pausesOf(line string) (pauses []time.Duration) {
 	schedule, err := spec.ParseSchedule(line, nil)
 	if err != nil {
-		return 0
+		return []time.Duration{0}
 	}
 	// The limit covers two weeks of a schedule that runs every minute. Any fixed year serves as the sample.
 	const maxRuns = 20_000
@@ -66,11 +104,11 @@ func longestPause(line string) (longest time.Duration) {
 	run := schedule.Next(start)
 	for range maxRuns {
 		next := schedule.Next(run)
-		longest = max(longest, next.Sub(run))
+		pauses = append(pauses, next.Sub(run))
 		if next.After(end) {
 			break
 		}
 		run = next
 	}
-	return longest
+	return pauses
 }

@@ -46,7 +46,7 @@ func (r *review) role(was *spec.Role, is spec.Role) {
 	case r.createsRole(is.Name):
 		*was = spec.Role{
 			Name: is.Name, Ensure: is.Ensure, Login: is.Login, Inherit: is.Inherit, Password: is.Password,
-			PasswordFile: is.PasswordFile, Parameters: preferences(is.Parameters),
+			PasswordFile: is.PasswordFile, ValidUntil: is.ValidUntil, Parameters: preferences(is.Parameters),
 		}
 		// An existing role would give it access to existing data.
 		if all(is.MemberOf, r.createsRole) {
@@ -55,10 +55,6 @@ func (r *review) role(was *spec.Role, is spec.Role) {
 	default:
 		r.except("takes over role %s, which already exists", is.Name)
 		*was = is
-	}
-	// The plan compares a first expiry with the recent clients. Another one could make an expired password valid again.
-	if was.ValidUntil == "" {
-		was.ValidUntil = is.ValidUntil
 	}
 	was.ConnectionLimit = connectionLimit(was.ConnectionLimit, is.ConnectionLimit)
 	was.Parameters = r.tune(spec.RolePath(is.Name), was.Parameters, is.Parameters)

@@ -105,6 +105,10 @@ func (r *review) tune(block string, was, is map[string]string) map[string]string
 		previous, wasSet := old[name]
 		value, isSet := next[name]
 		limits, isTuning := tuning[name]
+		isOfServer := block == "postgres" || strings.HasPrefix(block, "node.")
+		if name == "work_mem" && !isOfServer {
+			limits.max = "256MB" // the plan compares only the server's value with the host's memory
+		}
 		path := block + ".parameters." + name
 		switch {
 		case wasSet && isSet && setting.Equal(previous, value):
