@@ -242,6 +242,8 @@ func signalAll(pids []int, signal syscall.Signal) {
 
 func (d *deployment) measureIdle() sample {
 	d.settle()
+	// Autovacuum and ram's test commits continue for a minute after the last write.
+	time.Sleep(70 * time.Second)
 	before := d.cpuTime()
 	time.Sleep(d.options.Lasting)
 	perHost := (d.cpuTime() - before) / time.Duration(len(d.Nodes()))
