@@ -116,7 +116,10 @@ func (rs *Reports) Add(r Report, at time.Time) {
 func (n *nodeReports) add(r Report, at time.Time) {
 	before := n.latest.Server
 	restarted := r.Server.PID != before.PID
-	if before.State != pg.ServerRunning {
+	// A server that rejects ramd's query, as when all connections are in use, has no position and shows no WAL senders.
+	// That is no evidence against its standbys.
+	wasQueried := before.LSN != 0 || before.Recovery
+	if before.State != pg.ServerRunning || !wasQueried {
 		n.runningSince = at
 	}
 	if restarted || !acceptsWrites(before) {

@@ -62,3 +62,18 @@ func TestAdoptedStandbyDoesNotHangBeforeItUsesItsNewName(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAQueriedPrimaryShowsThatItSendsNoWAL(t *testing.T) {
+	rec := &state.Record{Primary: "a", Members: map[string]state.Member{"a": {Name: "a"}, "b": {Name: "b"}}}
+	for lsn, want := range map[pg.LSN]time.Duration{0: 0, 1000: time.Minute} {
+		now := time.Unix(1e9, 0)
+		reports := state.Reports{Since: now, UnreachableAfter: time.Hour}
+		report := state.Report{Node: "a", Server: pg.Server{State: pg.ServerRunning, LSN: lsn}}
+		reports.Add(report, now)
+		now = now.Add(time.Minute)
+		reports.Add(report, now)
+		if got := reports.Nodes(rec, now)["b"].NotSentWALFor; got != want {
+			t.Errorf("with the position %s, NotSentWALFor = %s, want %s", lsn, got, want)
+		}
+	}
+}

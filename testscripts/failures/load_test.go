@@ -41,8 +41,18 @@ func TestAPrimaryWithoutAFaultIsNotReplaced(t *testing.T) {
 	}
 
 	c.Part("all connections are in use", func(t *testing.T) {
+		const startTime = "SELECT pg_postmaster_start_time()::text"
+		started := map[string]string{}
+		for _, node := range cluster.ABC {
+			started[node] = c.Query(node, startTime)[0]
+		}
 		occupyConnections(t, c, primary)
 		checkStays(t)
+		for node, want := range started {
+			if c.Query(node, startTime)[0] != want {
+				t.Errorf("node %s was restarted", node)
+			}
+		}
 	})
 	c.Part("transactions are read-only by default", func(t *testing.T) {
 		c.Exec(primary, "ALTER ROLE ALL SET default_transaction_read_only = on")
