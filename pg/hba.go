@@ -47,7 +47,8 @@ func AdmitsClearText(line string, major int) bool {
 type PasswordRule struct {
 	// Databases and Roles are nil if the field has a keyword, a group or a regular expression.
 	Databases, Roles []string
-	// Worldwide is set for the address all, and for a network with a prefix of fewer than 8 bits.
+	// Worldwide is set for the address all, and for a network with a prefix of fewer than 8 bits, or fewer than 32
+	// for public IPv6 addresses, which is more than a provider usually has.
 	Worldwide bool
 }
 
@@ -57,7 +58,11 @@ func ParsePasswordRule(line string, major int) (PasswordRule, bool) {
 	if err != nil || rule.method != SCRAM || len(rule.options) > 0 {
 		return PasswordRule{}, false
 	}
-	worldwide := rule.host.isKeyword("all") || rule.network.IsValid() && rule.mask[0] != 0xff
+	prefixBytes := 1
+	if rule.network.Is6() && !rule.network.IsPrivate() {
+		prefixBytes = 4
+	}
+	worldwide := rule.host.isKeyword("all") || rule.network.IsValid() && rule.mask[prefixBytes-1] != 0xff
 	return PasswordRule{Databases: rule.databases.names(), Roles: rule.roles.names(), Worldwide: worldwide}, true
 }
 

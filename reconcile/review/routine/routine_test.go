@@ -241,6 +241,7 @@ func TestANewRoleReachesExistingDatabasesOnlyFromANetwork(t *testing.T) {
 	const role = `role "new" { login = true };database "shop" {}`
 	for rule, want := range map[string]string{
 		`"host all new 10.2.0.0/16 scram-sha-256"`:     "",
+		`"host all new 2a00::/8 scram-sha-256"`:        "postgres.hba",
 		`"host all new 0.0.0.0/0 scram-sha-256"`:       "postgres.hba",
 		`"hostnossl shop new 0.0.0.0/0 scram-sha-256"`: "postgres.hba",
 		`"host shop new 10.2.0.0/16 scram-sha-256"`:    "",
