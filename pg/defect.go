@@ -28,7 +28,7 @@ const (
 // never is the release that fixes a defect in a major version whose support ended before the fix.
 const never = math.MaxInt
 
-// defects lists the known defects, in the order of their fixes. CONTRIBUTING.md describes how to extend it.
+// defects lists the known defects, in the order of their fixes. To extend it, see testscripts/release/README.md.
 //
 // The source of a row is the section "Changes" in the release notes of its fixed releases, at
 // https://www.postgresql.org/docs/release/; the row's comment identifies the entry by its subject and author. The

@@ -10,7 +10,7 @@ import (
 // for load balancers are in package httpapi.
 //
 // A route that is not internal is stable: see examples/guides/stability.md. So are the fields of its types in this
-// package, unless they have the tag api:"internal". CONTRIBUTING.md has the checklist for a new route.
+// package, unless they have the tag api:"internal". cmd/CHECKLISTS.md has the checklist for a new route.
 var Routes = []Route{
 	StatusRoute.route, NodesRoute.route, BarrierRoute.route, overviewRoute.route, previewRoute.route, eventsRoute.route,
 	InfoRoute.route, SetLogLevelRoute.route, ClusterHealthRoute.route, AddNodeRoute.route, RemoveNodeRoute.route,
