@@ -74,7 +74,7 @@ TIMEOUT    = $(if $(RAM_TEST_NIGHTLY),90m,45m)
 # Go's test cache does not detect changes to PostgreSQL, hence -count=1. make check runs the full go vet.
 TESTFLAGS = -count=1 -vet=off -timeout $(TIMEOUT) -p 3 -parallel 4 $(FLAGS)
 # GOGC is for the compiler and the tests; the ramd processes of clusters run without it.
-RUNTESTS  = GOGC=400 go run ./testscripts/runtests -area $(patsubst integration-%,%,$@) $(STRICTNESS)
+RUNTESTS  = GOGC=400 go run ./testscripts/harness/runtests -area $(patsubst integration-%,%,$@) $(STRICTNESS)
 # RAM_CI_RECORD is a file in which make test notes the tests that it has skipped or abridged, so that make
 # test-integration can omit the others. It describes a run of all tests, and a nightly run does more in some of them.
 USES_RECORD = $(if $(RAM_TEST_NIGHTLY)$(filter-out .,$(RUN)),,$(RAM_CI_RECORD))
@@ -155,8 +155,8 @@ release-check: ## every test and check on one frozen commit, with a record (root
 PURE = ./reconcile/planner ./reconcile/backups ./reconcile/failover ./reconcile/sim ./reconcile/state \
        ./reconcile/monitor/status
 
-# The area clusters has every package whose tests import testscripts/cluster, unless it has its own target.
-IMPORTS_CLUSTER = {{range .TestImports}}{{if eq . "github.com/ramhq/ram/testscripts/cluster"}}{{$$.ImportPath}}{{end}}{{end}}
+# The area clusters has every package whose tests import testscripts/harness/cluster, unless it has its own target.
+IMPORTS_CLUSTER = {{range .TestImports}}{{if eq . "github.com/ramhq/ram/testscripts/harness/cluster"}}{{$$.ImportPath}}{{end}}{{end}}
 CLUSTER_TESTS   = $(filter-out %/browser %/compare %/faults %/stores, \
                     $(shell go list -f '$(IMPORTS_CLUSTER)' $(patsubst ./...,./testscripts/...,$(PKG))))
 
@@ -223,7 +223,7 @@ integration-caches: integration-prerequisites
 	  source=$$(mktemp -d); $(GIT) archive "$$release" | tar -x -C "$$source" && \
 	    go -C "$$source" build ./cmd/ramd ./cmd/ramctrl; rm -rf "$$source"; \
 	done
-	-@go test -count=1 -vet=off -timeout 0 ./testscripts/s3server
+	-@go test -count=1 -vet=off -timeout 0 ./testscripts/harness/s3server
 	-@.ci/stores.sh >/dev/null
 	-@CGO_ENABLED=1 go list -export -test $(RACE_FLAGS) $(RACE) >/dev/null
 
@@ -288,7 +288,7 @@ bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt
 	@mkdir -p bin
 	@RAM_TEST_GITEA=$$(.ci/gitea.sh || true) RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
 	  go test -run '^$$' -bench '$(BENCH)' -timeout $(TIMEOUT) -p 1 $(FLAGS) $(PKG) | tee bin/bench.txt | awk "$$READABLE"
-	@go run ./testscripts/plot -out bin/images bin/bench.txt
+	@go run ./testscripts/harness/plot -out bin/images bin/bench.txt
 
 # The data is on disk, unlike that of the tests, because fsync is part of the measurements.
 .PHONY: compare

@@ -21,7 +21,7 @@ run_on() {
   fi
   dir=$(.ci/postgres.sh "${releases[$1]}") && others=$(.ci/postgres.sh) || return
   [[ $dir ]] || return 0 # postgres.sh has reported that micromamba is missing
-  RAM_TEST_BINDIR=$dir RAM_TEST_BINDIRS=$dir:$others go run ./testscripts/runtests -- \
+  RAM_TEST_BINDIR=$dir RAM_TEST_BINDIRS=$dir:$others go run ./testscripts/harness/runtests -- \
     -count=1 -vet=off -run "^($tests)\$" "${packages[@]/#/./}"
 }
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // The cluster is heavily customized. Node c replicates from b, and commits wait for x, a standby that is not in the

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // The spec that "ramctrl spec import" prints can be applied unchanged. The servers keep their settings and addresses.

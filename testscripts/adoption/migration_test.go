@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // migrationGuide runs the commands of examples/guides/migration.md.

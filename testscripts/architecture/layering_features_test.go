@@ -44,7 +44,7 @@ func TestLayeringRulesOfFeatures(t *testing.T) {
 		{"cmd/internal/ramd/daemon/open.go", "cmd/internal/feature/prewarm", false},
 		{"cmd/internal/feature/feature.go", "cmd/internal/feature/prewarm", false},
 		{"cmd/internal/feature/prewarm/warmer.go", "cmd/internal/feature/extraction", false},
-		{"testscripts/cluster/cluster.go", "cmd/internal/feature/prewarm", true},
+		{"testscripts/harness/cluster/cluster.go", "cmd/internal/feature/prewarm", true},
 	} {
 		if got := mayImportFeature(c.from, c.to); got != c.want {
 			t.Errorf("%s may import %s: got %t, want %t", c.from, c.to, got, c.want)

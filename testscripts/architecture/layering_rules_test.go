@@ -64,8 +64,8 @@ func TestLayeringRulesReject(t *testing.T) {
 		},
 		{"test packages may import anything", "testscripts", ram + "raftstore", ""},
 		{
-			"production code does not import their subpackages", "cmd/ramd", ram + "testscripts/cluster",
-			"cmd/ramd imports testscripts/cluster: that package is for tests only",
+			"production code does not import their subpackages", "cmd/ramd", ram + "testscripts/harness/cluster",
+			"cmd/ramd imports testscripts/harness/cluster: that package is for tests only",
 		},
 		{
 			"a new package needs a level", "pg/vacuum", "fmt",

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 const sortedMarks = "SELECT string_agg(name, ' ' ORDER BY name) FROM marks"

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // If a setting such as max_prepared_transactions was lowered after a backup, a standby cloned from that backup needs

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // awaitBackupCount waits until the repository has n backups, and no job runs.

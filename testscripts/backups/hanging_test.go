@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // mountFreezable mounts a new file system. After freeze, all writes to it block until thaw, which also unmounts it.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/benchmark"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // largeTimeout limits a command that copies the data of a benchmark.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // offsiteBlocks has the URLs of two repositories, a schedule, and the repository of a rebuild as its arguments.

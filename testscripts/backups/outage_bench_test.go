@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg/base/clock"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // BenchmarkRestoreOutage measures a point-in-time restore of three nodes in quorum mode, with RAM_BENCH_SCALE MB of

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestAReinstallationDoesNotBeginEmpty(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // backUpOverREST takes a named backup from a node, and waits for it.

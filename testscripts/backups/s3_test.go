@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/s3server"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/s3server"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 func TestBackupInAnObjectStore(t *testing.T) {

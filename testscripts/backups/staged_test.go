@@ -14,7 +14,7 @@ import (
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // stagingPattern matches the log line with which a node begins to recover its staged copy, and captures the node.

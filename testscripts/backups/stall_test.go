@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // blockRecoveryAtEnd makes the restore_command of a node's temporary servers hang at the end of the archive.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // checkNamesRestoredData checks that output names a backup, and a last commit between two times.

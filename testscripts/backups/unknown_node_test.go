@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 	"github.com/ramhq/ram/testscripts/openapi"
 )
 

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/s3server"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/s3server"
 )
 
 // startWriteOnlyStore starts an object store that rejects the downloads of WAL while rejects is set.

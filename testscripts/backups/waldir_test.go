@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // newWALDir creates a directory for the WAL of all nodes, and returns it with a copy of s that has it as wal_dir.

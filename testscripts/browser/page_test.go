@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }

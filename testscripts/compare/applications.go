@@ -17,8 +17,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ramhq/ram/pg/base/clock"
-	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/faults"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // A route returns the connection string of a driver, without the password, or "" if the driver is not measured.

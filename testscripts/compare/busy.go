@@ -6,8 +6,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/faults"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 var (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/base/clock"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // The keys of a sample.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/faults"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // A manager is the software that performs failovers.

@@ -14,8 +14,8 @@ import (
 	"github.com/ramhq/ram/pg/pgtest/benchmark"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/spec"
-	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/faults"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // A deployment is a running contender. Its methods must be called from the test's goroutine, and fail the test on

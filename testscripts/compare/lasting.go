@@ -7,8 +7,8 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/faults"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 var (

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/backup/ident"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // openLatency is the delay of each request to the store from which a backup is opened.

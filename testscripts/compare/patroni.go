@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // patroniTiming is the settings of Patroni that determine its outages, in seconds.

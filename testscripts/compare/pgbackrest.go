@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/s3server"
+	"github.com/ramhq/ram/testscripts/harness/s3server"
 )
 
 // pgBackRestTool is pgBackRest as a backup tool, on a server without a manager.

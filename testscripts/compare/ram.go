@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/s3server"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/s3server"
 )
 
 // ramCluster is ram as a manager and as a backup tool.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/s3server"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/s3server"
 )
 
 // rareCheckpoints gives all contenders the same WAL. Each checkpoint would add another image of most pages.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/testscripts/plot/svg"
+	"github.com/ramhq/ram/testscripts/harness/plot/svg"
 )
 
 // report returns the contents of the tables and charts, by file name. Sections, rows and contenders without

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/plot/svg"
+	"github.com/ramhq/ram/testscripts/harness/plot/svg"
 )
 
 const (

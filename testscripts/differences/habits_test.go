@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // findsStem is true with initdb's text search configuration, and false with PostgreSQL's built-in one.

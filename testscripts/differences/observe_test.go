@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // server is a running primary.

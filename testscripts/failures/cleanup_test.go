@@ -3,7 +3,7 @@ package failures
 import (
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // The cleanup of the cluster fails the test if it cannot stop the second ramd.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // The only server crashes, and its recovery takes longer than its lease.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestRaftUsesChangedDetectTimeout(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // The standby "ahead" receives unacknowledged writes from the primary "first". Then "first" and the ramd of "ahead" are

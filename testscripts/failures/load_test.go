@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/monitor/notify"
 	"github.com/ramhq/ram/reconcile/monitor/status"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestRollingRestartContinuesWithoutALostHost(t *testing.T) {

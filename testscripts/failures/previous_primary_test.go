@@ -7,7 +7,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // After a failover, the new primary's data directory is lost before the previous primary has been rewound.

@@ -3,7 +3,7 @@ package failures
 import (
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // The old primary has its own version of the segment with the switchpoint, and only the archive has the right one.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // overflow begins a transaction with 100 subtransactions, and leaves it open.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestLastingProblemsOfANodeAreNotOnlyLogged(t *testing.T) {

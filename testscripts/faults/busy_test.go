@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // TestVolume asserts only minimum durations, which a slow machine cannot break.

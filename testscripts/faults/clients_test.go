@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // clientsAreRestricted sets api.allow to the addresses of the test's client and a monitoring system. Other clients must

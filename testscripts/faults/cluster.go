@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/vishvananda/netlink"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // Cluster is a cluster.Cluster whose hosts can fail. Its methods must be called from the test's goroutine, and fail the

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // TestFaultsDisksFill checks that a disk can be filled and freed, and then fills the primary's disk.

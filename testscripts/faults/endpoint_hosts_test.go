@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // occupyPort listens on a port of a node's host, at an address that is not the node's.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // TestFaultsConnectionLimit counts the new connections from each host to each port of another, while a standby is down and

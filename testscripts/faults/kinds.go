@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // role selects the node that a fault affects.

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // clientName is the name of the client host, which no node may have.

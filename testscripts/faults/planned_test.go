@@ -13,7 +13,7 @@ import (
 
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // TestFaultsRepeatedPlannedChangesUnderPoolers writes with pgx through each node's pooler, and with psql through one of

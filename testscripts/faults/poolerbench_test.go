@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // BenchmarkPooledSwitchover measures the longest transaction during a switchover, for a client that writes every 5 ms

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 var siteNodes = map[string][]string{"east": {"a", "b", "c"}, "west": {"d", "e", "f"}}

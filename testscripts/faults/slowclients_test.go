@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // TestSlowClientsGetTheResultsOfAPlainServer compares the nodes' own addresses with a plain server.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // checkClients checks that every new client of the application can write, without a retry. The writer does not show that,

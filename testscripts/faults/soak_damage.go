@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // damageRepository damages one object that a new backup or the WAL after it has added. It compares ram's statements with

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // history is one branch of the past of a soak's cluster. A restore replaces it with that of an earlier moment.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // TestSoak runs one cluster after another for RAM_SOAK_HOURS, each for up to RAM_SOAK_ROUNDS rounds. README.md

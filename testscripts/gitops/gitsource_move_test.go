@@ -8,7 +8,7 @@ import (
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestHostsMoveWithAGitSource(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // fakeForge serves a repository over HTTPS, and receives commit statuses over HTTP.

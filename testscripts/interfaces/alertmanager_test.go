@@ -17,7 +17,7 @@ import (
 
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // postedAlert is an alert in Alertmanager's API and in its webhooks, which add Status.

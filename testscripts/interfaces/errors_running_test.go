@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // checkErrorMessages makes impossible requests to a healthy cluster, and leaves it healthy.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestTheGraphsOfThePageSurviveAChangeOfTheLeader(t *testing.T) {

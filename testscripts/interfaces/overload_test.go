@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // It does not run in parallel with the other tests of its package, because it occupies the processors.

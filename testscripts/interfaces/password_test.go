@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // passwordIsNotDisclosed runs a fake server that requests passwords on the port of the stopped primary.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // ramdInfo is a subset of the output of "ramd info".

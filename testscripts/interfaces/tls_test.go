@@ -22,8 +22,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // changesTLS turns TLS off and on again while a client writes and the standbys keep reconnecting.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/spec/hclspec"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // TestOneVersion covers the behavior that differs most between PostgreSQL versions. CI also runs it with the oldest and

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // A previous primary would keep the slot pg_conflict_detection, whose xmin reaches the new primary as standby feedback.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // consumer receives the rows that a workload.Writer inserts, from a logical slot.

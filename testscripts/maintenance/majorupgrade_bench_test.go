@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // upgradeCase is the content of a cluster that is upgraded.

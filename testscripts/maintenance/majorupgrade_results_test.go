@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // PostgreSQL 18 hashes non-ASCII labels of ltree differently, and takes the meaning of IST from the time zone.

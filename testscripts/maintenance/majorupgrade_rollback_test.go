@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // checkServerVersion checks the major version that nodes run.

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // manualPooler is a PgBouncer configuration that follows PgBouncer's manual. Its arguments are the addresses of the

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // openTransactionAbortsChange keeps a transaction open on a pooler, in a cluster whose planned changes must not

@@ -3,7 +3,7 @@ package maintenance
 import (
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // defaultsQuery returns the settings whose defaults depend on the version of ram that has created a cluster.

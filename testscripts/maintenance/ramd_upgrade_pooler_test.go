@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // testUpgradeWithPoolers upgrades a cluster whose clients keep their connections to the poolers, and must see no error.

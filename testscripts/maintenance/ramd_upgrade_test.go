@@ -19,8 +19,8 @@ import (
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // releases returns the commits or tags of the releases, the latest first. RAM_TEST_PREVIOUS overrides them with any Git

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/spec"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // release02 is the commit of 0.2.0, the only release with migrations and with a hidden function for prewarming.

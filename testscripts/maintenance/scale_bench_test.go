@@ -19,7 +19,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/pgtest/benchmark"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // scaleTimeout limits each wait of the benchmarks in this file.

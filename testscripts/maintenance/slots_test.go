@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
-	"github.com/ramhq/ram/testscripts/workload"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
 // withConsumers declares the slot of pg_recvlogical. The other consumers create their own.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // patroniConfig configures a node with Patroni's default timings. Its arguments are the API and PostgreSQL ports, the

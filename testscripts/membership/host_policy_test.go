@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // nobody is the UID of an unprivileged user.

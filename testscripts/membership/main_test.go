@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // TestMain runs the tests, unless the test binary has been started as an impostor.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // nodesChanged is the response to a request that adds or removes a node.

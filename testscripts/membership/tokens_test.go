@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state/access"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // auditPart is a response of /audit: the entries after the requested times, and the time of each node's latest entry.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // hasCondition returns a condition that holds if the status has a message with a code and a part, or has no condition

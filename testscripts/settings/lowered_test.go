@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/planner"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // checkLowered lowers max_connections. A standby may use the lower value only after it has replayed the primary's

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 const cdcSlot = "slot \"cdc\" {\nplugin = \"pgoutput\"\ndatabase = \"orders\"\n}\n"

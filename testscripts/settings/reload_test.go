@@ -7,7 +7,7 @@ import (
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // PostgreSQL 18 accepts the method oauth only while oauth_validator_libraries is set. Otherwise a reload keeps the old

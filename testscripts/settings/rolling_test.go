@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // Each of these settings lets a server start and stream, and makes it reject new connections.

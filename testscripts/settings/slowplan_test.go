@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // Locks make the comparison of the catalogs as slow as hundreds of databases do: each costs the lock timeout of 2 s.

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }

@@ -26,7 +26,7 @@ import (
 	_ "github.com/ramhq/ram/pg/backup/objstore/azure"
 	_ "github.com/ramhq/ram/pg/backup/objstore/gcs"
 	_ "github.com/ramhq/ram/pg/backup/objstore/s3"
-	"github.com/ramhq/ram/testscripts/s3server"
+	"github.com/ramhq/ram/testscripts/harness/s3server"
 )
 
 // part is the size of the parts of an upload.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 var update = flag.Bool("update", false, "rewrite golden files")

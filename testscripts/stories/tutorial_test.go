@@ -15,7 +15,7 @@ import (
 
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // tutorialValues are the addresses and the directory that the tutorial shows, by the names of a story's variables.

@@ -7,7 +7,7 @@ import (
 )
 
 // linkTemplateBinDir creates a bin_dir in dir whose entries are links to the installed PostgreSQL programs. The
-// exception is initdb, which links to dir/initdb. That program is built from testscripts/cluster/initdb, and copies a
+// exception is initdb, which links to dir/initdb. That program is built from testscripts/harness/cluster/initdb, and copies a
 // template data directory. If dir has no initdb, linkTemplateBinDir returns the installed bin_dir.
 func linkTemplateBinDir(dir string) (string, error) {
 	server, err := Program("postgres")

@@ -73,7 +73,7 @@ func tempRoot() string {
 // run runs a command and passes its standard output to read. When run returns, no descendant of this process
 // is left. If ctx is canceled, it kills them all and returns ctx.Err().
 func (s *sandbox) run(ctx context.Context, command []string, read func(stdout io.Reader) error) (result, error) {
-	// The test processes keep their common programs and locks here. See the documentation of testscripts/cluster.
+	// The test processes keep their common programs and locks here. See the documentation of testscripts/harness/cluster.
 	shared := filepath.Join(s.dir, "shared")
 	if err := errors.Join(os.Mkdir(shared, 0o755), os.Chmod(shared, 0o755)); err != nil { // regardless of the umask
 		return result{}, err

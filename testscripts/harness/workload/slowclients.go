@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/base/clock"
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // stall is how long the clients are slow or idle. It exceeds the 25 s after which keepalives give up on a lost peer.

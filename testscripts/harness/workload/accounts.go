@@ -1,6 +1,6 @@
 package workload
 
-import "github.com/ramhq/ram/testscripts/cluster"
+import "github.com/ramhq/ram/testscripts/harness/cluster"
 
 // CreateAccounts creates the pgbench-like tables accounts and history, with the given amount of incompressible data.
 func CreateAccounts(c *cluster.Cluster, node string, megabytes int) {

@@ -2,7 +2,7 @@
 //
 // Usage:
 //
-//	go run ./testscripts/runtests [-strict] [-require-all] [-tests] [-verbose] [-area NAME] [-jsonfile FILE]
+//	go run ./testscripts/harness/runtests [-strict] [-require-all] [-tests] [-verbose] [-area NAME] [-jsonfile FILE]
 //		[-record FILE] [-after FILE] -- [go test flags] packages
 //
 // It prints each package as it finishes, then the output of failed tests, the slowest tests and the total time, the

@@ -2,7 +2,7 @@
 //
 // Usage:
 //
-//	go run ./testscripts/plot -out DIR FILE...
+//	go run ./testscripts/harness/plot -out DIR FILE...
 //
 // Each FILE is the output of go test -bench. Charts without results are omitted. "make bench" runs this command.
 package main

@@ -23,7 +23,7 @@
 //
 // The test processes of several packages share the binaries, the template and the limit on clusters if RAM_TEST_SHARED
 // names a directory in TMPDIR that is empty when the run begins. The Makefile's test targets set it, through
-// testscripts/runtests. Without it, each process has its own.
+// testscripts/harness/runtests. Without it, each process has its own.
 //
 // Unmanaged servers exist before ram is deployed. Customized ones resemble servers that have been in production for
 // years, and require CreateHomes.

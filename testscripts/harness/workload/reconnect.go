@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
 // WriteWhileStandbysReconnect writes to the primary continuously while its standbys are repeatedly disconnected, until

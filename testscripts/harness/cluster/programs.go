@@ -96,7 +96,7 @@ func build(dir string) error {
 	if raceEnabled {
 		args = append(args, "-race")
 	}
-	args = append(args, modulePath+"/cmd/ramd", modulePath+"/cmd/ramctrl", modulePath+"/testscripts/cluster/initdb")
+	args = append(args, modulePath+"/cmd/ramd", modulePath+"/cmd/ramctrl", modulePath+"/testscripts/harness/cluster/initdb")
 	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, out)
 	}

@@ -3,7 +3,7 @@ package main
 import (
 	"fmt"
 
-	"github.com/ramhq/ram/testscripts/plot/svg"
+	"github.com/ramhq/ram/testscripts/harness/plot/svg"
 )
 
 // chart is a bar chart of benchmark results.
