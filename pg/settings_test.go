@@ -58,7 +58,7 @@ func asBuilt(shown, known Setting) Setting {
 	switch shown.Name {
 	case "server_version_num":
 		shown.Min, shown.Max = known.Min, known.Max
-	case "wal_compression", "default_toast_compression", "io_method":
+	case "wal_compression", "default_toast_compression", "io_method", "file_copy_method":
 		if !slices.ContainsFunc(shown.Enum, func(v string) bool { return !slices.Contains(known.Enum, v) }) {
 			shown.Enum = known.Enum
 		}
