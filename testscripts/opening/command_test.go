@@ -55,6 +55,11 @@ func TestOpenCommand(t *testing.T) {
 		o.checkFails(o.open(flags(id)), 2, "--backup")
 		o.checkFails(o.open(flags("--to-time", "")), 2, "--to-time is empty")
 	})
+	o.part("TMPDIR lacks the sticky bit", func(o *origin) {
+		o.must(os.Chmod(o.path("tmp"), 0o777))
+		defer func() { o.must(os.Chmod(o.path("tmp"), os.ModeSticky|0o777)) }()
+		o.output(o.open(psql("SELECT 1")))
+	})
 	o.part("a copy cannot use the slots of the original", func(o *origin) {
 		o.output(o.open(psql("DROP SUBSCRIPTION feed"))) // fails if it connects to the publisher
 		cmd := o.open(flags("--keep", o.path("staging")), psql("SELECT count(subslotname) || ' slots' FROM pg_subscription"))

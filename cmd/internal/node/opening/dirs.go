@@ -59,9 +59,11 @@ func (d *workDirs) mountPoint() string { return filepath.Join(d.control, mountNa
 func controlParent(user sysuser.User) string {
 	dir := os.TempDir()
 	fitsSockets := instance.CheckStateDir(filepath.Join(dir, newDirName()), port) == nil
-	// The owner of the parent could redirect root's mount.
-	isUsers := user.Other && user.Owns(dir)
-	isSuitable := filepath.IsAbs(dir) && fitsSockets && !isUsers
+	// Whoever can replace an entry of the parent could redirect root's mount.
+	info, err := os.Stat(dir)
+	othersMayReplace := err == nil && info.Mode()&0o022 != 0 && info.Mode()&os.ModeSticky == 0
+	isUnsafe := user.Other && (user.Owns(dir) || othersMayReplace)
+	isSuitable := filepath.IsAbs(dir) && fitsSockets && !isUnsafe
 	if isSuitable && user.CheckTraversal(dir) == nil {
 		return dir
 	}
