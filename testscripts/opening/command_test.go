@@ -53,7 +53,9 @@ func TestOpenCommand(t *testing.T) {
 		o.checkFails(o.open(flags("--keep", o.primary)), 1, "choose a directory that does not exist")
 		o.checkFails(o.open(flags("--to-time", "2099-01-01 00:00:00")), 1, "choose an earlier target")
 		o.checkFails(o.open(flags(id)), 2, "--backup")
-		o.checkFails(o.open(flags("--to-time", "")), 2, "--to-time is empty")
+		for _, flag := range []string{"--to-time", "--backup", "--keep"} {
+			o.checkFails(o.open(flags(flag, "")), 2, flag+" is empty")
+		}
 	})
 	o.part("TMPDIR lacks the sticky bit", func(o *origin) {
 		o.must(os.Chmod(o.path("tmp"), 0o777))

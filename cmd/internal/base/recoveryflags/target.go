@@ -32,10 +32,11 @@ func (f *Target) Add(cmd *cobra.Command) {
 // Parse parses the flags. If none is set, the target is the end of the archived WAL.
 func (f *Target) Parse(zone *time.Location) (state.RecoveryTarget, error) {
 	var t state.RecoveryTarget
-	for name, value := range map[string]string{"to-time": f.time, "to-lsn": f.lsn, "to-point": f.point} {
-		// An unset variable in a script must not select the end of the archive.
-		if value == "" && f.cmd != nil && f.cmd.Flags().Changed(name) {
-			return t, fmt.Errorf("--%s is empty; specify a target, or omit the flag", name)
+	// An unset variable in a script must not select other data, or discard a copy.
+	for _, name := range []string{"to-time", "to-lsn", "to-point", "backup", "as-of", "keep"} {
+		isGiven := f.cmd != nil && f.cmd.Flags().Changed(name)
+		if isGiven && f.cmd.Flag(name).Value.String() == "" {
+			return t, fmt.Errorf("--%s is empty; specify a value, or omit the flag", name)
 		}
 	}
 	var given []string
