@@ -49,7 +49,7 @@ func TestAdoptedStandbyDoesNotHangBeforeItUsesItsNewName(t *testing.T) {
 		{"with its new name and slot", 60, "ram_b", "ram_b", false},
 		{"after the primary has closed the connection", 20, "another", "ram_b", true},
 	} {
-		primary := pg.Server{State: pg.ServerRunning, Senders: []pg.WALSender{{Application: phase.sendsTo}}}
+		primary := pg.Server{State: pg.ServerRunning, LSN: 1000, Senders: []pg.WALSender{{Application: phase.sendsTo}}}
 		receiving := pg.Server{State: pg.ServerRunning, Recovery: true, Receiver: &pg.WALReceiver{Status: "streaming", Slot: phase.slot}}
 		for range phase.seconds {
 			now = now.Add(time.Second)
