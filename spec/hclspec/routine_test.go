@@ -14,7 +14,7 @@ import (
 // routineAttributes are those of which an arbitrary change can be routine. Package routine tests their limits.
 const routineAttributes = `
 	postgres.resources.memory postgres.resources.cpus node.resources.memory node.resources.cpus node.id node.workers
-	pooler.pool_size pooler.max_client_conn source.interval role.valid_until
+	pooler.pool_size pooler.max_client_conn source.interval
 	backup.schedule backup.timezone backup.verify.schedule
 	backup.keep.last backup.keep.days backup.keep.daily backup.keep.weekly backup.keep.monthly backup.keep.yearly
 	maintenance_window.schedule maintenance_window.duration maintenance_window.timezone
@@ -25,7 +25,7 @@ const routineInNewBlocks = `
 	node.host node.zone node.site node.priority node.upstream node.delay node.data_dir node.wal_dir node.min_free_space
 	node.witness node.wal node.wal_limit node.tags
 	node.ports.postgres node.ports.api node.ports.raft node.ports.metrics node.ports.health
-	backup.from backup.max_rate role.login role.inherit role.password role.password_file
+	backup.from backup.max_rate role.login role.inherit role.password role.password_file role.valid_until
 	database.owner database.encoding database.locale database.lc_collate database.lc_ctype database.icu_locale
 	database.builtin_locale database.tablespace database.schema.owner database.extension.schema
 	database.grant.role database.grant.on database.grant.schema database.grant.privileges database.grant.grant_option
@@ -94,6 +94,8 @@ func alter(f field, value reflect.Value) {
 		value.SetString(spec.Absent)
 	case f.attribute == "schedule":
 		value.SetString("0 2 * * *")
+	case f.path() == "backup.max_rate":
+		value.SetInt(100 << 20) // a very low one waits
 	case value.Kind() == reflect.Map:
 		value.Set(reflect.ValueOf(map[string]string{"other": "other"}))
 	case value.Kind() == reflect.Slice:
