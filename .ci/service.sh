@@ -1,9 +1,9 @@
 #!/bin/bash
 # Tests the deb package and examples/ansible on three machines with systemd, SSH and a private network. The playbook
-# installs the cluster of ramctrl init, and patch.yml reboots its machines. The playbook replaces that cluster with one
-# from an apt repository that follows Git, and upgrades that. The script then restarts, upgrades, reboots and removes ram
-# on the primary's machine. PostgreSQL must keep running except during the reboot and the removal, and a load balancer's
-# connections must never be refused. Both must begin with a switchover.
+# installs the cluster of ramctrl init, and patch.yml updates PostgreSQL and reboots its machines. The playbook replaces
+# that cluster with one from an apt repository that follows Git, and upgrades that. The script then restarts, upgrades,
+# reboots and removes ram on the primary's machine. PostgreSQL must keep running except during the reboot and the
+# removal, and a load balancer's connections must never be refused. Both must begin with a switchover.
 #
 #   .ci/service.sh       needs root on Debian with PostgreSQL; gets systemd-container and ansible-core from Debian
 set -euo pipefail
@@ -32,19 +32,34 @@ make_root() {
   find "$root/etc/systemd/system" -mindepth 1 -delete
   rm -rf "$root"/etc/{fstab,ram} "$root"/var/{lib/ram,log/journal} "$root"/{etc,var/lib}/postgresql/*
   mkdir -p "$root"/etc/systemd/system "$root/tmp" "$work/backups"
+  printf '#!/bin/sh\nexit 101\n' >"$root/usr/sbin/policy-rc.d" # nothing starts before the machine has booted
+  chmod +x "$root/usr/sbin/policy-rc.d"
+}
+
+# prepare_update installs the oldest PostgreSQL 15 of Debian's mirror, and saves the newest as /root/postgresql.deb.
+# Just after a point release the mirror has only one, which then gets a higher version.
+prepare_update() {
+  chroot "$root" bash -euo pipefail -c '
+    cd /root
+    versions=$(apt-cache madison postgresql-15 | grep Packages | cut -d"|" -f2 | tr -d " ")
+    newest=$(head -n1 <<<"$versions")
+    oldest=$(tail -n1 <<<"$versions")
+    DEBIAN_FRONTEND=noninteractive apt-get -q install -y --allow-downgrades "postgresql-15=$oldest"
+    apt-get -q download "postgresql-15=$newest"
+    dpkg-deb --raw-extract postgresql-15_*.deb update
+    [[ $newest != "$oldest" ]] || sed -i "/^Version: /s/$/+1/" update/DEBIAN/control
+    dpkg-deb -Znone --build update postgresql.deb
+  '
 }
 
 # prepare_root installs an SSH server, and a user with sudo for Ansible. The machines cannot reach Debian's mirror, so
 # they get a local source with the package that the playbook adds to the host's.
 prepare_root() {
-  printf '#!/bin/sh\nexit 101\n' >"$root/usr/sbin/policy-rc.d" # nothing starts before the machine has booted
-  chmod +x "$root/usr/sbin/policy-rc.d"
   DEBIAN_FRONTEND=noninteractive chroot "$root" sh -euc '
     apt-get -q install -y --no-install-recommends needrestart openssh-server python3-apt sudo
     dpkg --purge --force-depends logrotate
     mkdir -p /srv/packages/partial
     apt-get -q install -y --no-install-recommends --download-only -o Dir::Cache::archives=/srv/packages logrotate
-    cd /root && apt-get -q download postgresql-15
     cd /srv/packages && dpkg-scanpackages . >Packages
     rm -rf /etc/apt/sources.list.d/* /var/lib/apt/lists/* /usr/sbin/policy-rc.d
     echo "deb [trusted=yes] file:/srv/packages ./" >/etc/apt/sources.list
@@ -117,6 +132,7 @@ await_boot() {
     if [[ ${init[$name]} && $(on "$name" systemctl is-system-running 2>/dev/null || true) =~ ^(running|degraded)$ ]]; then
       on "$name" ip address replace "${address[$name]}/24" dev host0
       on "$name" ip link set host0 up
+      on "$name" sh -c '[ -e /dev/fuse ] || mknod -m 666 /dev/fuse c 10 229' # as on a real host
       return
     fi
     sleep 0.2
@@ -197,9 +213,21 @@ responds() { on a curl -s --retry 30 --retry-all-errors --retry-delay 1 -f -o /d
 upgrade_postgres() {
   local ramd
   ramd=$(on a systemctl show -P MainPID ramd@orders)
-  on a sh -c 'dpkg -i /root/postgresql-15_*.deb && DEBIAN_FRONTEND=noninteractive needrestart -v -r a'
+  on a sh -c 'dpkg -i /root/postgresql.deb && DEBIAN_FRONTEND=noninteractive needrestart -v -r a'
   [[ $(on a systemctl show -P MainPID ramd@orders) == "$ramd" ]] || { echo "needrestart has restarted ramd"; return 1; }
 }
+
+# network_capabilities prints those capabilities of machine a's ramd that a virtual address needs.
+network_capabilities() {
+  local mask names=()
+  mask=0x$(on a sh -c 'grep ^CapEff "/proc/$(systemctl show -P MainPID ramd@orders)/status" | cut -f2')
+  if ((mask & 1 << 12)); then names+=(CAP_NET_ADMIN); fi
+  if ((mask & 1 << 13)); then names+=(CAP_NET_RAW); fi
+  echo "${names[*]:-none}"
+}
+
+# expect_capabilities NAMES WHEN
+expect_capabilities() { [[ $(network_capabilities) == "$1" ]] || fail "$2, ramd has: $(network_capabilities)"; }
 
 kill_ramd() { on a systemctl kill --kill-who=main --signal="$1" ramd@orders; }
 
@@ -323,6 +351,26 @@ check_installation() {
   say "the playbook neither replaced nor regenerated a key"
 }
 
+# check_extraction checks that the unit lets ramd mount a backup. Otherwise an extraction would restore all of it.
+check_extraction() {
+  local ramd run mounted=
+  as_application 'CREATE TABLE saved AS SELECT 42'
+  ramd=$(on b systemctl show -P MainPID ramd@orders)
+  has_mount() { on b grep -q ' - fuse[. ]' "/proc/$ramd/mountinfo"; }
+  ! has_mount || fail "ramd has a FUSE mount before the extraction"
+  on a ramctrl backup extract --node b --database orders --table public.saved --auto-approve >"$work/log" 2>&1 &
+  run=$!
+  while [[ -z $mounted ]] && kill -0 "$run" 2>/dev/null; do
+    ! has_mount || mounted=1
+    sleep 0.02
+  done
+  wait "$run" || { cat "$work/log" >&2; fail "the extraction failed"; }
+  [[ $mounted ]] || fail "the extraction did not use FUSE"
+  ! has_mount || fail "the extraction has left its mount"
+  [[ $(as_application 'TABLE saved_restored') == 42 ]] || fail "the extracted table lacks its row"
+  say "ramd extracted a table through FUSE"
+}
+
 # patch_machines ARGUMENT... runs patch.yml, and returns its exit status. systemd-nspawn exits when its machine reboots, so
 # this boots the machine again, and appends its name to $rebooted.
 patch_machines() {
@@ -356,43 +404,43 @@ write_pooled() {
   done
 }
 
-# offer_update installs a package on each machine, and adds its next version to their local source.
+# offer_update adds the update of PostgreSQL to the local source of each machine.
 offer_update() {
   for name in a b c; do
-    on "$name" sh -euc '
-      cd /srv/packages
-      for version in 1 2; do
-        mkdir -p "/root/patch-$version/DEBIAN"
-        printf "Package: security-fix\nVersion: %s\nArchitecture: all\nMaintainer: ram\nDescription: test\n" "$version" \
-          >"/root/patch-$version/DEBIAN/control"
-        dpkg-deb --build "/root/patch-$version" .
-      done
-      dpkg -i security-fix_1_all.deb
-      dpkg-scanpackages . >Packages
-    ' >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the update cannot be prepared"; }
+    on "$name" sh -c 'cd /srv/packages && cp /root/postgresql.deb . && dpkg-scanpackages . >Packages' \
+      >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the update cannot be prepared"; }
   done
 }
 
-fix_versions() { each dpkg-query --show --showformat '${Version}\n' security-fix; }
+# updated prints the names of the machines that have installed that update, as one word.
+updated() {
+  local name version
+  version=$(on a dpkg-deb --field /root/postgresql.deb Version)
+  for name in a b c; do
+    [[ $(on "$name" dpkg-query --show --showformat '${Version}' postgresql-15) != "$version" ]] || echo -n "$name"
+  done
+}
 
 # check_patching expects the primary on machine a, which is the first in the inventory.
 check_patching() {
+  local old new
+  old=$(sql 'SHOW server_version')
   sed -i '/^cluster /a pooler {}' "$project/orders.hcl"
   play
   on a ramctrl apply /etc/ram/orders.hcl --auto-approve --allow-destroy >"$work/log" 2>&1 ||
     { cat "$work/log" >&2; fail "the poolers cannot be added"; }
   offer_update
 
-  on b mv /srv/packages/security-fix_2_all.deb /root/
+  on b rm /srv/packages/postgresql.deb
   book=patch.yml play_fails 'End the run'
   on c ramctrl nodes reserve --dry-run --wait 1m >"$work/log" || fail "a failed update has kept the reservation: $(cat "$work/log")"
-  on b mv /root/security-fix_2_all.deb /srv/packages/
+  on b cp /root/postgresql.deb /srv/packages/
   say "patch.yml stopped at a failed update, and released the machine's turn"
 
   on b systemctl disable -q ramd@orders
-  if patch_machines -e ram_timeout=20 || [[ $rebooted != b || $(fix_versions) != '1 2 1' ]]; then
+  if patch_machines -e ram_timeout=20 || [[ $rebooted != b || $(updated) != b ]]; then
     show_play
-    fail "patch.yml did not stop at machine b; it has rebooted '$rebooted', and the versions are $(fix_versions)"
+    fail "patch.yml did not stop at machine b; it has rebooted '$rebooted', and updated '$(updated)'"
   fi
   ! on c ramctrl nodes reserve >"$work/log" || fail "machine c may go down while b is not back"
   on b systemctl enable -q --now ramd@orders
@@ -405,12 +453,15 @@ check_patching() {
   touch "$work/stop"
   wait "$client"
   client=
-  [[ $rebooted == bca && $(fix_versions) == '2 2 2' ]] || fail "patch.yml has rebooted '$rebooted'; versions: $(fix_versions)"
+  [[ $rebooted == bca && $(updated) == abc ]] || fail "patch.yml has rebooted '$rebooted', and updated '$(updated)'"
   [[ ! -s $work/client ]] || fail "a pooled client had errors: $(cat "$work/client")"
   [[ $(as_application 'SELECT count(*) > 0 FROM t') == t ]] || fail "the pooled client has written nothing"
   on b ramctrl nodes reserve --dry-run --wait 1m >"$work/log" || fail "the last reservation has not ended: $(cat "$work/log")"
   on a ramctrl switchover --to a --auto-approve >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "machine a does not become the primary again"; }
-  say "patch.yml updated and rebooted all machines, the primary's last, and a pooled client kept writing"
+  new=$(sql 'SHOW server_version')
+  [[ $(on a /usr/lib/postgresql/15/bin/postgres --version) == *" $new" ]] || fail "the primary still runs $new"
+  say "patch.yml replaced PostgreSQL $old with $new"
+  say "patch.yml rebooted all machines, the primary's last, and a pooled client kept writing"
 }
 
 upgrade() { playbook -i "$work/c-first.yml" || { show_play; return 1; }; }
@@ -520,13 +571,15 @@ main() {
   repackage 9002
   cp /bin/false "$work/programs/ramd"
   repackage 9001
-  prepare_root >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the machines cannot be prepared"; }
+  { prepare_update && prepare_root; } >"$work/log" 2>&1 ||
+    { cat "$work/log" >&2; fail "the machines cannot be prepared"; }
   cp "$work"/9002/ram_*.deb "$root/root/ram.deb"
   commit_spec
   make_machines
   boot a b c || fail "the machines do not boot"
   for name in a b c; do on "$name" systemctl start ssh || fail "the SSH server does not start"; done
   check_installation
+  check_extraction
   check_patching
   check_environment
   install_from_git
@@ -555,14 +608,19 @@ main() {
 
   on a mkdir /etc/systemd/system/ramd@.service.d
   printf '[Service]\nWatchdogSec=2s\n' >"$work/a/root/etc/systemd/system/ramd@.service.d/soon.conf"
+  expect_capabilities none 'by default'
+  on a cp /usr/share/ram/endpoint.conf /etc/systemd/system/ramd@.service.d/
   on a systemctl daemon-reload
   undisturbed 'systemctl restart' on a systemctl restart ramd@orders
+  expect_capabilities 'CAP_NET_ADMIN CAP_NET_RAW' 'with endpoint.conf'
   dies=1 undisturbed 'kill -9 of ramd' kill_ramd KILL
   dies=1 undisturbed 'a ramd that hangs' hang_ramd
+  on a sed -i 's/=CAP_NET_ADMIN /=/' /etc/systemd/system/ramd@.service.d/endpoint.conf
   undisturbed 'an upgrade of the package' on a dpkg -i /root/ram.deb
+  expect_capabilities 'CAP_NET_ADMIN CAP_NET_RAW' 'after an upgrade with the endpoint.conf of ram 0.2'
   undisturbed 'an upgrade of PostgreSQL' upgrade_postgres
   grep -q 'ramd@orders' "$work/command" || fail "needrestart does not know that PostgreSQL uses old files: $(cat "$work/command")"
-  for name in b c; do on "$name" sh -c 'dpkg -i /root/postgresql-15_*.deb' >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "PostgreSQL cannot be upgraded"; }; done
+  for name in b c; do on "$name" sh -c 'dpkg -i /root/postgresql.deb' >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "PostgreSQL cannot be upgraded"; }; done
   for _ in $(seq 30); do
     waits=$(on a ramctrl status | grep 'PostgreSQL on a, b, c: .* is installed') && break
     sleep 1
