@@ -6,6 +6,7 @@
   hosts: ram
   become: true
   gather_facts: false
+  serial: 1 # keeps the order of the inventory, because a group lists its hosts in the order of their results
   any_errors_fatal: true
   tasks:
     - name: Find the host's role
