@@ -27,6 +27,7 @@ func WriteWhileStandbysReconnect(t testing.TB, c *cluster.Cluster, primary strin
 	go func() {
 		var slowest time.Duration
 		for ctx.Err() == nil {
+			_, _ = disconnector.Exec(t.Context(), disconnect)
 			begun := time.Now()
 			_, err := writer.Exec(t.Context(),
 				"CREATE TABLE IF NOT EXISTS changes (at timestamptz); INSERT INTO changes VALUES (now())")
@@ -34,9 +35,11 @@ func WriteWhileStandbysReconnect(t testing.TB, c *cluster.Cluster, primary strin
 				t.Errorf("a write failed: %v", err)
 				break
 			}
-			slowest = max(slowest, time.Since(begun))
-			_, _ = disconnector.Exec(t.Context(), disconnect)
-			time.Sleep(100 * time.Millisecond)
+			reconnection := time.Since(begun) // the commit has waited for a standby
+			slowest = max(slowest, reconnection)
+			// The standbys must be connected most of the time, also on a slow machine. Otherwise the reports rarely
+			// show them, and the cluster does not converge.
+			time.Sleep(min(100*time.Millisecond+3*reconnection, 3*time.Second))
 		}
 		longest <- slowest
 	}()
