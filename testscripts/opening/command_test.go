@@ -57,6 +57,19 @@ func TestOpenCommand(t *testing.T) {
 			o.checkFails(o.open(flags(flag, "")), 2, flag+" is empty")
 		}
 	})
+	o.part("an empty directory is replaced only by a complete copy", func(o *origin) {
+		kept := o.path("tmp/kept")
+		o.must(os.Mkdir(kept, 0o750))
+		before, err := os.Stat(kept)
+		o.must(err)
+		o.checkFails(o.open(flags("--keep", kept, "--to-time", "2099-01-01 00:00:00")), 1, "choose an earlier target")
+		if after, err := os.Stat(kept); err != nil || !os.SameFile(before, after) {
+			o.t.Errorf("the failed command has removed or replaced %s: %v", kept, err)
+		}
+		o.output(o.open(flags("--keep", kept, "--to-backup-end", "--", "true")))
+		_, err = os.Stat(filepath.Join(kept, "PG_VERSION"))
+		o.must(err)
+	})
 	o.part("TMPDIR lacks the sticky bit", func(o *origin) {
 		o.must(os.Chmod(o.path("tmp"), 0o777))
 		defer func() { o.must(os.Chmod(o.path("tmp"), os.ModeSticky|0o777)) }()

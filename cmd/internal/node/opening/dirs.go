@@ -105,12 +105,45 @@ func (d *workDirs) prepareKept(path string) (err error) {
 		return err
 	}
 	for _, dir := range []string{d.kept, d.kept + tablespacesSuffix} {
-		// rmdir(2) fails for the same directories as the rename, including mount points and symbolic links.
-		if err := d.user.At(dir, syscall.Rmdir); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := d.user.At(dir, checkReplaceable); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("cannot replace %s: %w; choose a directory that does not exist", dir, err)
 		}
 	}
 	return d.user.MakeParents(d.kept)
+}
+
+// checkReplaceable returns an error unless a path is an empty directory that can be removed. The directory stays, so
+// that a run which fails has changed nothing.
+func checkReplaceable(path string) error {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return err
+	}
+	if !info.IsDir() {
+		return syscall.ENOTDIR
+	}
+	entries, err := os.ReadDir(path)
+	if err != nil {
+		return err
+	}
+	if len(entries) > 0 {
+		return syscall.ENOTEMPTY
+	}
+	// A rename needs the same permissions as the removal, and also fails for a mount point.
+	aside := path + "." + newDirName()
+	if err := syscall.Rename(path, aside); err != nil {
+		return err
+	}
+	return syscall.Rename(aside, path)
+}
+
+// replace renames a directory to a path that has passed checkReplaceable.
+func (d *workDirs) replace(from, to string) error {
+	// PostgreSQL's user may not be allowed to rename over a directory of root.
+	if err := d.user.At(to, syscall.Rmdir); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("cannot replace %s: %w", to, err)
+	}
+	return d.user.Rename(from, to)
 }
 
 // add creates and locks a directory.
@@ -160,11 +193,11 @@ func (d *workDirs) keep() error {
 		}
 	}
 	if len(links) > 0 {
-		if err := d.user.Rename(d.tablespaces, d.kept+tablespacesSuffix); err != nil {
+		if err := d.replace(d.tablespaces, d.kept+tablespacesSuffix); err != nil {
 			return err
 		}
 	}
-	if err := d.user.Rename(d.data, d.kept); err != nil {
+	if err := d.replace(d.data, d.kept); err != nil {
 		return err
 	}
 	return errors.Join(d.user.SyncDir(filepath.Join(d.kept, "pg_tblspc")), d.user.SyncDir(filepath.Dir(d.kept)))
