@@ -181,7 +181,7 @@ func copyFromArchive(ctx context.Context, r *cachedRepository, name string, pars
 		return fmt.Errorf("fetch %s: %w", name, err)
 	}
 	if err := checkFile(to, parsed, r.owner.SystemID); err != nil {
-		return fileError{fmt.Errorf("the content of %s in the repository does not match its name: %w", object, err)}
+		return fileError{fmt.Errorf("object %s: %w: its content does not match its name: %w", object, backup.ErrDamaged, err)}
 	}
 	return nil
 }

@@ -241,7 +241,7 @@ func TestFetchRejectsFilesWithAWrongName(t *testing.T) {
 			storeFile(t, repo, c.file, c.content)
 			to := filepath.Join(testenv.TempDir(t), "RECOVERYXLOG")
 			err := f.Fetch(t.Context(), c.file, to)
-			wantError(t, err, nil, "does not match its name", c.wantErr)
+			wantError(t, err, backup.ErrDamaged, "does not match its name", c.wantErr)
 			if errors.Is(err, ErrNotFound) {
 				t.Error("an invalid file is reported as missing")
 			}
