@@ -32,7 +32,8 @@ func (u User) MakeDir(path string) error {
 	})
 }
 
-// MakeParents creates the missing directories above a path, with mode 0755.
+// MakeParents creates the missing directories above a path, with mode 0755 regardless of the umask. The user must be
+// able to enter them even if they belong to root.
 func (u User) MakeParents(path string) error {
 	parent := filepath.Dir(path)
 	if _, err := os.Stat(parent); !errors.Is(err, fs.ErrNotExist) {
@@ -41,7 +42,12 @@ func (u User) MakeParents(path string) error {
 	if err := u.MakeParents(parent); err != nil {
 		return err
 	}
-	err := u.At(parent, func(parent string) error { return os.Mkdir(parent, 0o755) })
+	err := u.At(parent, func(parent string) error {
+		if err := os.Mkdir(parent, 0o755); err != nil {
+			return err
+		}
+		return os.Chmod(parent, 0o755)
+	})
 	if errors.Is(err, fs.ErrExist) {
 		return nil
 	}
