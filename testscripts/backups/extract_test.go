@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -138,4 +139,23 @@ func downloadsDump(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("the audit log lacks the download:\n%s", audit)
 	}
 	checkNoSiblingDirs(t, c)
+}
+
+func TestExtractionWarnsIfItsDataIsNotCurrent(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	_, repository := cluster.EmptyRepository(t)
+	withoutArchive := cluster.OneNode
+	withoutArchive.Cluster += cluster.RepositoryAt(repository) +
+		fmt.Sprintf("backup \"nightly\" {\n  repository = \"main\"\n  schedule = %q\n}\n", cluster.Never)
+	c := cluster.NewHealthy(t, withoutArchive)
+	c.Exec("a", "CREATE TABLE items AS SELECT 1 n")
+	c.BackUp()
+	c.Exec("a", "INSERT INTO items VALUES (2)")
+
+	cluster.CheckContains(t, c.Extract("--table", "items").Result.Warning, "later changes may be missing")
+	c.CheckValue("SELECT count(*)::text FROM items_restored", "1")
+	if warning := c.Extract("--table", "items", "--as", "chosen", "--to-backup-end").Result.Warning; warning != "" {
+		t.Errorf("an extraction that has reached its target warns: %s", warning)
+	}
 }

@@ -50,9 +50,17 @@ func (x *extractor) extract(ctx context.Context, job state.Job, run jobs.Run) (s
 	result.LSN = done.LSN
 	result.Size = done.DumpSize
 	result.SHA256 = done.DumpSHA256
-	result.Text, result.Warning = describeExtraction(e, done), strings.Join(done.Warnings, "; ")
+	// The plan has warned of this too, but a script or a colleague sees only the result.
+	if expectsPresent := e.Source.Target == (state.RecoveryTarget{}); expectsPresent && !e.Source.IncludesLatestWrites() {
+		done.Warnings = append(done.Warnings, notUntilNow)
+	}
+	result.Text = describeExtraction(e, done)
+	result.Warning = strings.Join(done.Warnings, "; ")
 	return result, nil
 }
+
+const notUntilNow = "later changes may be missing, because the archive does not lead from this backup to the present; " +
+	"see ramctrl backup list"
 
 // maxCacheSize limits the downloaded blocks on disk. It is small, because an extraction reads most of them only once.
 const maxCacheSize = 256 * pg.MB
@@ -96,7 +104,8 @@ func (x *extractor) open(
 }
 
 // awaitWAL makes a running primary complete its current segment, and waits until the archive has the WAL up to there.
-// An extraction without a target must have all of it. Any other fails in the recovery if its target is missing.
+// An extraction without a target must have all of it, unless its plan has warned that the archive ends earlier. Any other
+// fails in the recovery if its target is missing.
 func awaitWAL(ctx context.Context, env *local.Environment, from state.RestoreSource, primary extract.Destination) error {
 	if from.ArchivedUpTo == 0 {
 		return nil
