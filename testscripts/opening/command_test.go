@@ -58,7 +58,7 @@ func TestOpenCommand(t *testing.T) {
 		}
 	})
 	o.part("an empty directory is replaced only by a complete copy", func(o *origin) {
-		kept := o.path("tmp/kept")
+		kept := o.path("kept")
 		o.must(os.Mkdir(kept, 0o750))
 		before, err := os.Stat(kept)
 		o.must(err)
@@ -69,6 +69,26 @@ func TestOpenCommand(t *testing.T) {
 		o.output(o.open(flags("--keep", kept, "--to-backup-end", "--", "true")))
 		_, err = os.Stat(filepath.Join(kept, "PG_VERSION"))
 		o.must(err)
+	})
+	o.part("nothing is kept if the program fills the directory", func(o *origin) {
+		kept := o.path("pg/filled")
+		cmd := o.open(flags("--keep", kept, "--to-backup-end", "--", "mkdir", "-p", kept+"/log"))
+		o.checkFails(cmd, 1, "directory not empty")
+		o.checkAbsent(kept + ".tablespaces")
+	})
+	o.part("nothing is kept if Ctrl-C makes the program fail", func(o *origin) {
+		kept := o.path("pg/interrupted")
+		s := o.begin(o.open(flags("--keep", kept, "--to-backup-end", "--", "sh", "-c",
+			"trap 'exit 3' INT; echo ready; while sleep 0.1; do :; done")))
+		s.await("ready")
+		s.end(syscall.SIGINT, 3)
+		o.checkAbsent(kept)
+	})
+	o.part("the umask does not lock PostgreSQL out of new parents", func(o *origin) {
+		cmd := o.open(flags("--keep", o.path("new/parents/kept"), "--to-backup-end", "--", "true"))
+		strict := exec.Command("sh", append(flags("-c", `umask 077 && exec "$@"`, "-"), cmd.Args...)...)
+		strict.Dir, strict.Env = cmd.Dir, cmd.Env
+		o.output(strict)
 	})
 	o.part("TMPDIR lacks the sticky bit", func(o *origin) {
 		o.must(os.Chmod(o.path("tmp"), 0o777))
@@ -213,10 +233,16 @@ func (s session) end(signal syscall.Signal, code int) {
 }
 
 func cleansUp(o *origin) {
-	running, killed := o.begin(o.open()), o.begin(o.open())
+	running := o.begin(o.open())
 	running.query("SELECT")
-	killed.query("SELECT")
-	killed.end(syscall.SIGKILL, -1)
+	// The next run is not given the directory of the second.
+	killed := []session{o.begin(o.open()), o.begin(o.open(flags("--keep", o.path("pg/killed"))))}
+	for _, s := range killed {
+		s.query("SELECT")
+	}
+	for _, s := range killed {
+		s.end(syscall.SIGKILL, -1)
+	}
 	o.output(o.open(flags("--to-backup-end", "--", "true")))
 	running.query(countOrders, allOrders)
 	running.end(syscall.SIGTERM, 143)

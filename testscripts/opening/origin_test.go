@@ -205,9 +205,18 @@ func (o *origin) checkFails(cmd *exec.Cmd, code int, parts ...string) {
 	cluster.CheckContains(o.t, string(out), parts...)
 }
 
+func (o *origin) checkAbsent(path string) {
+	o.t.Helper()
+	if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
+		o.t.Errorf("%s should not exist: %v", path, err)
+	}
+}
+
 // leftovers returns the temporary directories, which a mount would keep in place, and the processes that use them.
 func (o *origin) leftovers() []string {
 	found, _ := filepath.Glob(o.path("*/ram-open-*"))
+	beside, _ := filepath.Glob(o.path("ram-open-*"))
+	found = append(found, beside...)
 	commands, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, path := range commands {
 		if command, _ := os.ReadFile(path); bytes.Contains(command, []byte(o.path("tmp/ram-open-"))) {

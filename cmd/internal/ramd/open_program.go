@@ -42,6 +42,8 @@ type foreground struct {
 	process atomic.Pointer[os.Process] // nil unless the program is running
 	server  *opening.Server            // set before process
 	status  exitStatus                 // of the program
+	// interrupted is set once the program has received Ctrl-C.
+	interrupted atomic.Bool
 }
 
 // run opens the backup, and returns the result of the program as an exitStatus.
@@ -83,6 +85,7 @@ func (f *foreground) awaitTermination(ctx context.Context, signals <-chan os.Sig
 		case received != syscall.SIGINT || process == nil:
 			return signalStatus(received.(syscall.Signal))
 		default:
+			f.interrupted.Store(true)
 			f.server.Interrupt()
 			// The program decides what Ctrl-C means: psql only cancels its query.
 			if !ownsTerminal() {
@@ -169,5 +172,8 @@ func (f *foreground) execute(ctx context.Context, s *opening.Server) error {
 		return signalStatus(status.Signal())
 	}
 	f.status = exitStatus(exit.ExitCode())
+	if f.interrupted.Load() {
+		return f.status // a copy that the program has changed only partly must not be kept
+	}
 	return nil
 }

@@ -26,7 +26,7 @@ import (
 type workDirs struct {
 	user sysuser.User
 	// control has the sockets, the server's log and the mount point. It belongs to the user of this process, and the
-	// others belong to PostgreSQL's.
+	// others belong to PostgreSQL's. It also has a link to each of those, by which a run with other flags finds them.
 	control string
 	// cache has downloaded WAL and the files of package lazy.
 	cache string
@@ -89,14 +89,23 @@ func (d *workDirs) create(ctx context.Context, scratch, keep string, observer Ob
 	if d.control, err = d.add(sysuser.User{}, controlParent(d.user)); err != nil {
 		return err
 	}
-	if d.cache, err = d.add(d.user, scratch); err != nil {
+	if d.cache, err = d.addLinked(scratch); err != nil {
 		return err
 	}
-	if d.tablespaces, err = d.add(d.user, dataParent); err != nil {
+	if d.tablespaces, err = d.addLinked(dataParent); err != nil {
 		return err
 	}
-	d.data, err = d.add(d.user, dataParent)
+	d.data, err = d.addLinked(dataParent)
 	return err
+}
+
+// addLinked adds a directory of PostgreSQL's user, and a link with the same name in control.
+func (d *workDirs) addLinked(parent string) (string, error) {
+	dir, err := d.add(d.user, parent)
+	if err != nil {
+		return "", err
+	}
+	return dir, os.Symlink(dir, filepath.Join(d.control, filepath.Base(dir)))
 }
 
 // prepareKept sets kept, and returns an error unless the directories can be renamed to it later.
@@ -104,12 +113,20 @@ func (d *workDirs) prepareKept(path string) (err error) {
 	if d.kept, err = filepath.Abs(path); err != nil {
 		return err
 	}
-	for _, dir := range []string{d.kept, d.kept + tablespacesSuffix} {
-		if err := d.user.At(dir, checkReplaceable); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("cannot replace %s: %w; choose a directory that does not exist", dir, err)
-		}
+	if err := d.checkKept(); err != nil {
+		return err
 	}
 	return d.user.MakeParents(d.kept)
+}
+
+// checkKept returns an error unless the final names of the data directory and its tablespaces are both available.
+func (d *workDirs) checkKept() error {
+	for _, dir := range []string{d.kept, d.kept + tablespacesSuffix} {
+		if err := d.user.At(dir, checkReplaceable); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("cannot keep the copy in %s: %w; choose a directory that does not exist", dir, err)
+		}
+	}
+	return nil
 }
 
 // checkReplaceable returns an error unless a path is an empty directory that can be removed. The directory stays, so
@@ -183,6 +200,10 @@ func (d *workDirs) link(name, target string) error {
 
 // keep gives the stopped data directory and its tablespaces their final names.
 func (d *workDirs) keep() error {
+	// The program may have created a file there. The tablespaces must then not be kept alone.
+	if err := d.checkKept(); err != nil {
+		return err
+	}
 	links, err := datadir.TablespaceLinks(d.user, d.data)
 	if err != nil {
 		return err
@@ -260,11 +281,31 @@ func removeIfAbandoned(ctx context.Context, user sysuser.User, path string) erro
 	if err != nil {
 		return err
 	}
-	switch info.Sys().(*syscall.Stat_t).Uid {
-	case user.UID:
+	owner := info.Sys().(*syscall.Stat_t).Uid
+	isOwn := owner == uint32(os.Geteuid())
+	// The links of another user could lead anywhere.
+	if isOwn {
+		if err := removeLinked(ctx, user, path); err != nil {
+			return err
+		}
+	}
+	switch {
+	case owner == user.UID:
 		return lockedDir{path, user, lock}.remove(ctx)
-	case uint32(os.Geteuid()):
+	case isOwn:
 		return lockedDir{path, sysuser.User{}, lock}.remove(ctx)
 	}
 	return nil
+}
+
+// removeLinked removes the directories to which addLinked has created links in control.
+func removeLinked(ctx context.Context, user sysuser.User, control string) error {
+	entries, err := os.ReadDir(control)
+	for _, entry := range entries {
+		target, _ := os.Readlink(filepath.Join(control, entry.Name()))
+		if dirName.MatchString(filepath.Base(target)) {
+			err = errors.Join(err, removeIfAbandoned(ctx, user, target))
+		}
+	}
+	return err
 }
