@@ -31,7 +31,8 @@ func readKey(path string) (keyring, error) {
 	}
 	text, err := secretfile.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = errors.New("the file does not exist; copy it from another node, or create the first one with `ramctrl backup keygen`")
+		err = errors.New("the file does not exist; copy it from a node that has it, or, only for a repository without " +
+			"encrypted backups, create one with `ramctrl backup keygen`")
 	}
 	if err != nil {
 		return keyring{}, fmt.Errorf("key file %s: %w: %w", path, ErrKey, err)

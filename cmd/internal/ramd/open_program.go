@@ -65,7 +65,8 @@ func (f *foreground) run(ctx context.Context, r opening.Request) error {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	if r.Keep != "" {
-		f.display.print("Kept the data directory %s. Review its configuration, and start it with pg_ctl.", r.Keep)
+		f.display.print("Kept the data directory %s. Review its configuration, and start it as its owner with pg_ctl. "+
+			"Its superuser is %s.", r.Keep, f.server.Ready.User)
 	}
 	return f.status
 }

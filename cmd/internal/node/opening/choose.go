@@ -68,7 +68,8 @@ func (c choice) explain(err error) error {
 		return fmt.Errorf("the archive has no commit after the target; if the cluster has been idle since, omit the target, "+
 			"or else run ramctrl backup point: %w", err)
 	case c.target.Kind == recovery.TargetName:
-		return fmt.Errorf("%w; if the restore point precedes backup %s, choose an earlier --backup", err, c.entry.ID)
+		return fmt.Errorf("no restore point of that name follows backup %s; check the name, or choose an earlier --backup: %w",
+			c.entry.ID, err)
 	}
 	return fmt.Errorf("%w; ramctrl backup point makes a running cluster archive its latest WAL", err)
 }

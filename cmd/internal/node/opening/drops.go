@@ -132,8 +132,8 @@ func (s DropSearch) scanFrom(ctx context.Context, r *backup.Repository, entry ba
 	removals, err := wal.FindRemovals(ctx, r, entry, window, s.Since, s.Until)
 	if err == nil && !removals.Complete {
 		end := slices.MaxFunc([]time.Time{window.Until, entry.Finished}, time.Time.Compare)
-		s.Observer.warn("the archive ends at about %s; ramctrl backup point makes a running cluster archive the rest",
-			localTime(end))
+		s.Observer.warn("only commits until about %s are archived; for later ones, run ramctrl backup point NAME "+
+			"and search again", localTime(end))
 	}
 	return removals, err
 }

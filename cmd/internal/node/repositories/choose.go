@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -63,7 +64,7 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 	if IsBackupID(id) {
 		named, ok := FindBackup(entries, id, history)
 		if !ok {
-			return backup.Entry{}, fmt.Errorf("there is no backup %q: see ramctrl backup list", id)
+			return backup.Entry{}, fmt.Errorf("there is no backup %q: %s", id, listNewest(entries))
 		}
 		if reason := unsuitableReason(named, target); reason != "" {
 			return backup.Entry{}, fmt.Errorf("backup %s %s: choose another one from ramctrl backup list", named.ID, reason)
@@ -89,6 +90,20 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 		explanation = fmt.Sprintf("the oldest, %s, %s", e.ID, reason)
 	}
 	return backup.Entry{}, fmt.Errorf("no backup leads to %s: %s", target, explanation)
+}
+
+// listNewest names the newest of the entries, which are sorted oldest first. ramctrl backup list needs a cluster, which
+// the operator may not have.
+func listNewest(entries []backup.Entry) string {
+	const limit = 5
+	var ids []string
+	for _, e := range entries[max(len(entries)-limit, 0):] {
+		ids = append(ids, e.ID)
+	}
+	if len(ids) == 0 {
+		return "the repository has none"
+	}
+	return "the newest are " + strings.Join(ids, ", ") + "; see ramctrl backup list"
 }
 
 // ChooseForCopy returns the backup from which a new cluster or another copy is restored, and the source with its
