@@ -75,11 +75,10 @@ const adoptedRounds = 15
 
 // keepAdoptedData turns those steps into switchovers, in the first adoptedRounds.
 func (r soakRounds) keepAdoptedData() {
-	switchover := slices.IndexFunc(operatorSteps, func(step soakStep) bool { return step.name == "switchover" })
 	for _, round := range r[:min(len(r), adoptedRounds)] {
 		for i, step := range round {
 			if slices.Contains([]string{"restore", "rebuild", "major-upgrade"}, step.name) {
-				round[i].soakStep = operatorSteps[switchover]
+				round[i].soakStep = switchoverStep
 			}
 		}
 	}

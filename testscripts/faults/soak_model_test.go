@@ -24,7 +24,7 @@ func TestSoakIsReplayedFromItsText(t *testing.T) {
 		}
 	}
 	onRequest := func(step soakStep) bool { return step.weight == 0 }
-	if all := slices.DeleteFunc(slices.Concat(applicationSteps, operatorSteps, faultSteps), onRequest); len(used) != len(all) {
+	if all := slices.DeleteFunc(allSteps(), onRequest); len(used) != len(all) {
 		t.Errorf("100 seeds use %d different names, but there are %d steps", len(used), len(all))
 	}
 }

@@ -11,8 +11,7 @@ import (
 
 // isPlanned reports whether a step must preserve the data directories, and stop servers only cleanly.
 func (step soakStep) isPlanned() bool {
-	isFault := slices.ContainsFunc(faultSteps, func(fault soakStep) bool { return fault.name == step.name })
-	return !isFault && !slices.Contains([]string{"failover", "takeover", "restore", "rebuild"}, step.name)
+	return !step.isFault() && !slices.Contains([]string{"failover", "takeover", "restore", "rebuild"}, step.name)
 }
 
 // uncleanStop matches PostgreSQL's messages about a server that stops without a shutdown checkpoint, or that starts

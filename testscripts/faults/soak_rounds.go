@@ -58,26 +58,37 @@ type soakRounds []soakRound
 // String returns the text of the rounds.
 func (r soakRounds) String() string { return strings.Trim(fmt.Sprint([]soakRound(r)), "[]") }
 
-// newSoakRounds generates the first rounds of a seed. Each has up to three steps of the application, and then one to
-// three operations and faults.
+// newSoakRounds generates the first rounds of a seed. Each has up to three steps of the application, in a fifth of
+// the rounds a quietNight, and then one to three operations and faults.
 func newSoakRounds(seed uint64, l layout, count int) soakRounds {
 	random := rand.New(rand.NewPCG(seed, 0x736f616b))
-	choose := func(from []soakStep) plannedStep {
+	choose := func(from []soakStep) soakStep {
 		var weighted []soakStep
 		for _, step := range from {
 			if l.permits(step) {
 				weighted = append(weighted, slices.Repeat([]soakStep{step}, step.weight)...)
 			}
 		}
-		return plannedStep{oneOf(random.Uint64(), weighted...), random.Uint64N(10000)}
+		return oneOf(random.Uint64(), weighted...)
 	}
 	rounds := make(soakRounds, count)
 	for i := range rounds {
+		var steps []soakStep
 		for range random.IntN(4) {
-			rounds[i] = append(rounds[i], choose(applicationSteps))
+			steps = append(steps, choose(applicationSteps))
+		}
+		if isQuiet := random.IntN(5) == 0; isQuiet {
+			steps = append(steps, quietNight(random)...)
 		}
 		for range 1 + random.IntN(3) {
-			rounds[i] = append(rounds[i], choose(oneOf(random.Uint64(), operatorSteps, operatorSteps, faultSteps)))
+			if isFault := random.IntN(3) == 0; isFault {
+				steps = slices.Concat(steps, leadIn(random), []soakStep{choose(faultSteps)})
+			} else {
+				steps = append(steps, choose(operatorSteps))
+			}
+		}
+		for _, step := range steps {
+			rounds[i] = append(rounds[i], plannedStep{step, random.Uint64N(10000)})
 		}
 	}
 	if l.has("adopted") {
@@ -88,7 +99,7 @@ func newSoakRounds(seed uint64, l layout, count int) soakRounds {
 
 // parseSoakRounds is the inverse of String. The number of a step is 1 if it is omitted.
 func parseSoakRounds(text string) (rounds soakRounds, err error) {
-	all := slices.Concat(applicationSteps, operatorSteps, faultSteps)
+	all := allSteps()
 	for round := range strings.FieldsSeq(text) {
 		var steps soakRound
 		for word := range strings.SplitSeq(round, "+") {

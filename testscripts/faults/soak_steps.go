@@ -29,8 +29,10 @@ type soakStep struct {
 	run func(s *soak, node string, pick uint64)
 }
 
+var switchoverStep = soakStep{"switchover", 6, "", (*soak).switchOver}
+
 var operatorSteps = []soakStep{
-	{"switchover", 6, "", func(s *soak, _ string, _ uint64) { s.operate("switchover", "--auto-approve") }},
+	switchoverStep,
 	{"failover", 1, "", (*soak).failOver},
 	{"restart", 3, "", (*soak).restart},
 	{"reinit", 2, "", (*soak).reinit},
@@ -57,6 +59,7 @@ var operatorSteps = []soakStep{
 // faultSteps are the faults that need a soak, and a step for each kind of fault.
 var faultSteps = append([]soakStep{
 	{"loss", 24, "", (*soak).inflictLoss},
+	primaryLostStep,
 	{"storm", 24, "", (*soak).storm},
 	{"lasting", 24, "", (*soak).lastingFault},
 	{"power-cut", 24, "busy", (*soak).powerCut},
@@ -69,6 +72,15 @@ var faultSteps = append([]soakStep{
 	{"repository-absent", 4, "", (*soak).removeRepository},
 }, stepsOfKinds()...)
 
+// allSteps returns the steps of all lists.
+func allSteps() []soakStep {
+	return slices.Concat(applicationSteps, operatorSteps, faultSteps, timingSteps)
+}
+
+func (step soakStep) isFault() bool {
+	return slices.ContainsFunc(faultSteps, func(fault soakStep) bool { return fault.name == step.name })
+}
+
 // stepsOfKinds returns a step for each kind of fault.
 func stepsOfKinds() (steps []soakStep) {
 	for _, k := range kinds {
@@ -80,6 +92,27 @@ func stepsOfKinds() (steps []soakStep) {
 		}})
 	}
 	return steps
+}
+
+// switchOver names the next primary in two of three cases. ram itself would choose among equal standbys by their order,
+// and so never some of them.
+func (s *soak) switchOver(_ string, pick uint64) {
+	args := []string{"switchover", "--auto-approve"}
+	if successors := s.successors(); len(successors) > 0 && pick%3 != 0 {
+		args = append(args, "--to", oneOf(pick>>8, successors...))
+	}
+	s.operate(args...)
+}
+
+// successors returns the standbys in the primary's site that the spec allows to be promoted.
+func (s *soak) successors() []string {
+	primary := s.find(ofPrimary, 0)
+	isInWest := func(node string) bool { return strings.Contains(s.base.Node[node], inWest) }
+	return slices.DeleteFunc(s.dataNodes(), func(node string) bool {
+		isNeverPromoted := node == "r" || node == "s" // see layoutOptions
+		isLeaving := slices.Contains(s.removed, node)
+		return node == primary || isNeverPromoted || isLeaving || isInWest(node) != isInWest(primary)
+	})
 }
 
 func (s *soak) failOver(string, uint64) {

@@ -25,6 +25,13 @@ type loss struct {
 	exact bool
 }
 
+// anyRow is the bit of a pick that makes inflictLoss ignore its node.
+const anyRow = 1 << 8
+
+var primaryLostStep = soakStep{"primary-lost", 4, "", func(s *soak, _ string, pick uint64) {
+	s.inflictLoss(s.find(ofPrimary, pick), pick&^anyRow)
+}}
+
 // inflictLoss cuts the power of the nodes in a random row of the survival table, and checks each column of the row
 // while those nodes are down.
 func (s *soak) inflictLoss(node string, pick uint64) {
@@ -43,7 +50,7 @@ func (s *soak) inflictLoss(node string, pick uint64) {
 	}
 	l := loss{Row: oneOf(pick, now.Survival...), primary: now.Primary, exact: !s.round.disturbed && len(s.removed) == 0}
 	i := slices.IndexFunc(now.Survival, func(r survival.Row) bool { return r.Name == node })
-	if i >= 0 && pick>>8%2 == 0 {
+	if i >= 0 && pick&anyRow == 0 {
 		l.Row = now.Survival[i]
 	}
 	l.Nodes = slices.DeleteFunc(l.Nodes, func(n string) bool { return !slices.Contains(s.names, n) })

@@ -20,6 +20,12 @@ type Writer struct {
 	last         atomic.Int64 // the latest acknowledged number
 	acknowledged atomic.Int64
 	uncertain    atomic.Int64 // writes whose outcome is Maybe
+	resumes      atomic.Int64 // the end of the latest Suspend, in Unix nanoseconds
+}
+
+// Suspend makes the writer begin no write for a duration. It keeps its connection.
+func (w *Writer) Suspend(duration time.Duration) {
+	w.resumes.Store(time.Now().Add(duration).UnixNano())
 }
 
 // Acknowledged returns the number of writes acknowledged so far. It may be called while the writer runs.
@@ -80,6 +86,9 @@ func (w *Writer) Stop() *Ledger {
 
 func (w *Writer) run(ctx context.Context) {
 	w.each(ctx, func(conn *pgconn.PgConn) (reusable bool) {
+		if time.Now().UnixNano() < w.resumes.Load() {
+			return true
+		}
 		w.number++
 		done, reusable := w.write(conn, w.number)
 		w.ledger.Writes = append(w.ledger.Writes, done)
