@@ -304,7 +304,7 @@ compare: ## measure ram, Patroni and pgBackRest, and write tables and charts (ro
 
 .PHONY: sim
 sim: ## simulate failover and reconciliation with SEEDS random fault schedules, beginning with SEED
-	GOGC=400 RAM_SIM_SEEDS=$(SEEDS) RAM_TEST_SEED=$(SEED) go test -count=1 -timeout 0 ./reconcile/sim
+	GOGC=400 RAM_TEST_SEEDS=$(SEEDS) RAM_TEST_SEED=$(SEED) go test -count=1 -timeout 0 ./reconcile/sim
 
 .PHONY: browser
 browser: prerequisites ## test the live page in headless Chromium through a failover; screenshots in bin/page

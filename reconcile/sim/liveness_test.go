@@ -22,7 +22,7 @@ func newLivenessWorld(t *testing.T, seed uint64, text string) *World {
 }
 
 func TestCommitsResumeWhileFaultsLast(t *testing.T) {
-	if _, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); !isSet {
+	if _, isSet := NumberFromEnv(t, "RAM_TEST_SEEDS"); !isSet {
 		t.Skip("optional: make sim runs it")
 	}
 	for seed := range Seeds(t, SeedCount(t, 0, 4)) {

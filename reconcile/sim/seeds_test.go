@@ -25,11 +25,11 @@ func Seeds(t *testing.T, n uint64) iter.Seq[uint64] {
 	}
 }
 
-// SeedCount returns the number of seeds to test. If RAM_SIM_SEEDS is set, that is its value divided by share. Otherwise
+// SeedCount returns the number of seeds to test. If RAM_TEST_SEEDS is set, that is its value divided by share. Otherwise
 // it is standard, but a sixteenth of that with -short, and a fifth of a long series unless the run is nightly.
 func SeedCount(t *testing.T, standard, share uint64) uint64 {
 	t.Helper()
-	switch n, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); {
+	switch n, isSet := NumberFromEnv(t, "RAM_TEST_SEEDS"); {
 	case isSet:
 		return (n + share - 1) / share
 	case testenv.Abridged(t):

@@ -129,7 +129,7 @@ func randomLayout(seed uint64) string {
 
 // layouts returns the number of random layouts to test.
 func layouts(t *testing.T) uint64 {
-	if n, isSet := NumberFromEnv(t, "RAM_SIM_SEEDS"); isSet {
+	if n, isSet := NumberFromEnv(t, "RAM_TEST_SEEDS"); isSet {
 		return max(1, n/10)
 	}
 	if testenv.Abridged(t) {
