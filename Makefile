@@ -167,12 +167,7 @@ CLUSTER_TESTS   = $(filter-out %/browser %/compare %/faults %/stores, \
 integration-clusters: integration-prerequisites
 	@[ -n '$(firstword $(CLUSTER_TESTS))' ] || { echo 'test-integration: PKG has no cluster tests; set AREA' >&2; exit 1; }
 	@postgres=$$(.ci/postgres.sh); \
-	  if [ -n '$(RAM_TEST_NIGHTLY)' ]; then \
-	    gitea=$$(.ci/gitea.sh); drivers=$$(.ci/drivers.sh); cron=$$(.ci/pg_cron.sh); \
-	    export RAM_TEST_GITEA=$$gitea RAM_TEST_DRIVERS=$$drivers RAM_TEST_PG_CRON=$$cron; \
-	  fi; \
-	  pgbouncer=$$(.ci/pgbouncer.sh || true); \
-	  RAM_TEST_BINDIRS=$$postgres RAM_TEST_PGBOUNCER=$$pgbouncer $(RUNTESTS) -strict -tests -- -skip '^TestMainPath' \
+	  RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- -skip '^TestMainPath' \
 	  $(TESTFLAGS) -p $(words $(CLUSTER_TESTS)) -parallel 6 -run '$(RUN)' $(CLUSTER_TESTS)
 
 # The race detector makes compression and checksums several times slower. Each commit therefore uses it only for the
@@ -286,7 +281,7 @@ freeze: ## for a release: record the API and the names that make check then prot
 bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt, charts in bin/images
 	@.ci/prerequisites.sh --integration || echo 'bench: only some benchmarks need these programs; continuing'
 	@mkdir -p bin
-	@RAM_TEST_GITEA=$$(.ci/gitea.sh || true) RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
+	@RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
 	  go test -run '^$$' -bench '$(BENCH)' -timeout $(TIMEOUT) -p 1 $(FLAGS) $(PKG) | tee bin/bench.txt | awk "$$READABLE"
 	@go run ./testscripts/harness/plot -out bin/images bin/bench.txt
 
@@ -296,7 +291,7 @@ compare: ## measure ram, Patroni and pgBackRest, and write tables and charts (ro
 	@.ci/prerequisites.sh --compare
 	@.ci/go-libzstd.sh build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl
 	@peers=$$(.ci/peers.sh) && PATH=$$peers:$$PATH RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
-	  TMPDIR=$${TMPDIR:-/var/tmp} RAM_TEST_PROGRAMS='$(CURDIR)/bin' RAM_TEST_DRIVERS=$$(.ci/drivers.sh || true) \
+	  TMPDIR=$${TMPDIR:-/var/tmp} RAM_TEST_PROGRAMS='$(CURDIR)/bin' \
 	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestCompare$$' ./testscripts/compare -args \
 	  -out '$(abspath $(OUT))' -rows '$(value ROWS)' -contenders '$(value CONTENDERS)' -runs $(RUNS) \
 	  -scale $(SCALE) -backup-scale $(BACKUP_SCALE) -busy-scale $(BUSY_SCALE) -duration $(DURATION) \
@@ -330,8 +325,8 @@ SOAK = $(foreach v,HOURS SEED LAYOUT STEPS,RAM_SOAK_$(v)='$($(v))')
 
 .PHONY: soak
 soak: integration-prerequisites ## operate and break long-lived clusters for HOURS, and check them without trusting ram (root)
-	@postgres=$$(.ci/postgres.sh); pgbouncer=$$(.ci/pgbouncer.sh); \
-	  RAM_TEST_BINDIRS=$$postgres RAM_TEST_PGBOUNCER=$$pgbouncer $(SOAK) \
+	@postgres=$$(.ci/postgres.sh); \
+	  RAM_TEST_BINDIRS=$$postgres $(SOAK) \
 	  $(RUNTESTS) -strict -verbose -- $(FLAGS) -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults
 
 .PHONY: soak-versions

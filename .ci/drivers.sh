@@ -1,6 +1,6 @@
 #!/bin/bash
-# Installs PostgreSQL's client drivers in the user's cache directory if necessary, and prints the directory: the value
-# of RAM_TEST_DRIVERS. It has these links:
+# Installs PostgreSQL's client drivers in the user's cache directory if necessary, and prints the directory for
+# testenv.Provide. It has these links:
 #
 #   node, node_modules   node-postgres, two major versions of postgres.js, and pg-logical-replication, from npm
 #   java, jdbc.jar       Debian's JDBC driver

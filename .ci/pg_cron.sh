@@ -1,6 +1,6 @@
 #!/bin/bash
 # Copies the newest PostgreSQL from Debian's packages to a cache directory if necessary, adds pg_cron to the copy, and
-# prints its program directory: the value of RAM_TEST_PG_CRON. The system's installation is not changed. Without such
+# prints its program directory for testenv.Provide. The system's installation is not changed. Without such
 # an installation the output is empty, and the test of pg_cron is skipped.
 set -euo pipefail
 

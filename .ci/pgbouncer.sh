@@ -1,6 +1,6 @@
 #!/bin/bash
-# Installs the PgBouncer of Debian unstable in a cache directory if necessary, and prints the path of the program: the
-# value of RAM_TEST_PGBOUNCER. Its directory contains no other program, so a test can put it first in ramd's PATH. The
+# Installs the PgBouncer of Debian unstable in a cache directory if necessary, and prints the path of the program for
+# testenv.Provide. Its directory contains no other program, so a test can put it first in ramd's PATH. The
 # system's PgBouncer is not changed. A new copy is downloaded each month.
 set -euo pipefail
 

@@ -2,7 +2,6 @@ package compare
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -17,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/faults"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
@@ -251,7 +251,7 @@ func (d *deployment) startClient(driver driver, dsn, query string) <-chan time.T
 		}()
 		return committed
 	}
-	dir := cmp.Or(os.Getenv("RAM_TEST_DRIVERS"), "RAM_TEST_DRIVERS is not set")
+	dir := testenv.Provide(d.T(), "drivers")
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, driver.command[0]), slices.Concat(driver.command[1:], []string{dsn, query})...)
 	cmd.Dir, cmd.Stderr, cmd.SysProcAttr = "testdata", os.Stderr, &syscall.SysProcAttr{Setsid: true}
 	cmd.Env = cluster.Environment("NODE_PATH="+filepath.Join(dir, "node_modules"), "CLASSPATH="+filepath.Join(dir, "jdbc.jar"))

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
 // BusyScale is pgbench's scale factor on busy hosts, which gives about 600 MB.
@@ -114,12 +116,12 @@ func (c *Cluster) StartUpdates(scale int, routes ...*pgx.ConnConfig) (stop func(
 }
 
 // UseNewestPgBouncer makes every ramd that starts from now on run the PgBouncer of .ci/pgbouncer.sh. It skips the test
-// unless RAM_TEST_PGBOUNCER is the path of that program.
+// if that program is not available.
 func (c *Cluster) UseNewestPgBouncer() {
 	c.T().Helper()
-	program := os.Getenv("RAM_TEST_PGBOUNCER")
+	program := testenv.Provide(c.T(), "pgbouncer")
 	if program == "" {
-		c.T().Skip("the newest PgBouncer is required: set RAM_TEST_PGBOUNCER to the output of .ci/pgbouncer.sh")
+		c.T().Skip("missing: the newest PgBouncer can be installed only on Debian")
 	}
 	c.Setenv("PATH", filepath.Dir(program)+":"+os.Getenv("PATH"))
 }

@@ -66,13 +66,13 @@ type gitea struct {
 	deployKey, knownHosts, token string
 }
 
-// startGitea starts a server, and makes its empty repository the remote "origin" of repo. It skips the test unless
-// RAM_TEST_GITEA names the binary.
+// startGitea starts a server, and makes its empty repository the remote "origin" of repo. It skips the test if Gitea
+// cannot be installed.
 func startGitea(t testing.TB, repo *gittest.Repo) *gitea {
 	cluster.NeedPrograms(t, "ssh", "ssh-keygen")
-	program := os.Getenv("RAM_TEST_GITEA")
+	program := testenv.Provide(t, "gitea")
 	if program == "" {
-		t.Skip("missing: RAM_TEST_GITEA is not set; with micromamba, make test-integration AREA=clusters installs Gitea")
+		t.Skip("missing: Gitea can be installed only with micromamba")
 	}
 	httpPort, sshPort := pgtest.FreePort(t), pgtest.FreePort(t)
 	secrets := t.TempDir()

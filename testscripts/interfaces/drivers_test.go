@@ -31,7 +31,7 @@ type driverClient func(dsn string) string
 // reads connection strings from its standard input, and writes one line for each as a driverClient does. It runs until
 // the test ends, so that a driver's cache of the hosts' roles outlives a switchover.
 func startDriver(t *testing.T, caFile, program string, args ...string) driverClient {
-	dir := os.Getenv("RAM_TEST_DRIVERS")
+	dir := testenv.Provide(t, "drivers")
 	if _, err := os.Stat(filepath.Join(dir, program)); dir == "" || err != nil {
 		return nil
 	}
@@ -146,7 +146,7 @@ func TestDriversFindTheirServer(t *testing.T) {
 		for _, d := range drivers {
 			c.Part(d.name+" with primary "+primary, func(t *testing.T) {
 				if d.client == nil {
-					t.Skip("missing: the driver is not in RAM_TEST_DRIVERS; make test-integration sets it with .ci/drivers.sh")
+					t.Skip("missing: .ci/drivers.sh cannot install the driver on this machine")
 				}
 				check(t, d.client, primary, d.flag, "--pooled")
 				check(t, d.client, standby, d.flag, "--read-only", "--pooled")

@@ -100,9 +100,7 @@ func published(t *testing.T, major int) cluster.Spec {
 // newPublisher returns a cluster with a subscriber, of whose slot both standbys have a copy.
 func newPublisher(t *testing.T, s cluster.Spec) (*cluster.Cluster, *subscriber) {
 	cluster.NeedPrograms(t, "pgbouncer")
-	if newest := os.Getenv("RAM_TEST_PGBOUNCER"); newest != "" { // it passes a session's defaults on to later clients
-		t.Setenv("PATH", filepath.Dir(newest)+":"+os.Getenv("PATH"))
-	}
+	testenv.UseNewestPgBouncer(t) // it passes a session's defaults on to later clients
 	c := cluster.NewHealthy(t, s)
 	c.ExecIn("a", "postgres", "CREATE ROLE app LOGIN SUPERUSER", "CREATE ROLE writer LOGIN PASSWORD 'secret'",
 		"CREATE TABLE public.acknowledged (id int PRIMARY KEY)", "GRANT ALL ON public.acknowledged TO writer",

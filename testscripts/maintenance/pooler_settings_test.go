@@ -2,11 +2,10 @@ package maintenance
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"syscall"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 	"github.com/ramhq/ram/testscripts/harness/workload"
 )
@@ -14,9 +13,7 @@ import (
 // The newest PgBouncer keeps the most parameters, and PostgreSQL 18 announces search_path.
 func TestPooledClientsHaveTheSettingsWhenApplyIsDone(t *testing.T) {
 	cluster.NeedPrograms(t, "pgbouncer")
-	if newest := os.Getenv("RAM_TEST_PGBOUNCER"); newest != "" {
-		t.Setenv("PATH", filepath.Dir(newest)+":"+os.Getenv("PATH"))
-	}
+	testenv.UseNewestPgBouncer(t)
 	s := cluster.WithPoolers.OnMajor(t, 18)
 	c := cluster.NewHealthy(t, s)
 	workload.CreateShop(t, c)

@@ -175,14 +175,14 @@ func playTwentyRounds(t *testing.T, s cluster.Spec, drivers string) {
 // The nightly run also plays this on the oldest and the newest version; see .ci/versions.sh.
 func TestLogicalConsumersForTwentyRounds(t *testing.T) {
 	testenv.Nightly(t)
-	playTwentyRounds(t, withConsumers, os.Getenv("RAM_TEST_DRIVERS"))
+	playTwentyRounds(t, withConsumers, testenv.Provide(t, "drivers"))
 }
 
 func TestLogicalConsumersOnOtherVersions(t *testing.T) {
 	testenv.Nightly(t)
 	for _, major := range []int{17, 18} {
 		t.Run(strconv.Itoa(major), func(t *testing.T) {
-			playTwentyRounds(t, withConsumers.OnMajor(t, major), os.Getenv("RAM_TEST_DRIVERS"))
+			playTwentyRounds(t, withConsumers.OnMajor(t, major), testenv.Provide(t, "drivers"))
 		})
 	}
 }

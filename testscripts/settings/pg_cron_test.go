@@ -1,7 +1,6 @@
 package settings
 
 import (
-	"os"
 	"strings"
 	"testing"
 
@@ -25,8 +24,8 @@ func TestPgCron(t *testing.T) {
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	undeclared := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))
-	if undeclared.BinDir = os.Getenv("RAM_TEST_PG_CRON"); undeclared.BinDir == "" {
-		t.Skip("missing: RAM_TEST_PG_CRON is not set; make test-integration sets it with .ci/pg_cron.sh")
+	if undeclared.BinDir = testenv.Provide(t, "pg_cron"); undeclared.BinDir == "" {
+		t.Skip("missing: pg_cron needs a PostgreSQL from Debian's packages")
 	}
 	declared := undeclared
 	declared.Cluster += "database \"shop\" {\n  extension \"pg_cron\" {}\n}\n"

@@ -4,21 +4,20 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
 func TestPoolersEnforceHBA(t *testing.T) {
 	t.Run("installed", poolersEnforceHBA)
-	if newest := os.Getenv("RAM_TEST_PGBOUNCER"); newest != "" {
-		t.Setenv("PATH", filepath.Dir(newest)+":"+os.Getenv("PATH"))
+	if testenv.UseNewestPgBouncer(t) {
 		t.Run("newest", poolersEnforceHBA)
 	}
 }

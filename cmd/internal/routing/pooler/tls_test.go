@@ -9,24 +9,21 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 func TestPoolersEnforceTLSParameters(t *testing.T) {
 	t.Run("installed", func(t *testing.T) { poolersEnforceTLSParameters(newHost(t)) })
-	newest := os.Getenv("RAM_TEST_PGBOUNCER")
-	if newest == "" {
+	if !testenv.UseNewestPgBouncer(t) {
 		return
 	}
-	t.Setenv("PATH", filepath.Dir(newest)+":"+os.Getenv("PATH"))
 	t.Run("newest", func(t *testing.T) {
 		h := newHost(t)
 		poolersEnforceTLSParameters(h)
