@@ -9,9 +9,9 @@ find_mirror() {
   "${query[@]}" | sort -u | head -n1
 }
 
-# download_packages DIRECTORY PACKAGE...: downloads packages and all their dependencies to DIRECTORY/archives. It reads
-# the files sources.list and, if it exists, preferences in that directory, and does not change the system's apt.
-download_packages() {
+# private_apt DIRECTORY ARGUMENT...: runs apt-get as if no package were installed. It reads the files sources.list and, if
+# it exists, preferences in that directory, and does not change the system's apt.
+private_apt() {
   local dir=$1 options
   shift
   mkdir -p "$dir"/{lists,archives}/partial
@@ -24,8 +24,12 @@ download_packages() {
     -o Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false
     -o APT::Install-Recommends=false -o APT::Sandbox::User=root
   )
-  apt-get -q "${options[@]}" update && apt-get -q -y "${options[@]}" install --download-only "$@"
+  apt-get -q -y "${options[@]}" "$@"
 }
+
+# download_packages DIRECTORY PACKAGE...: downloads packages and all their dependencies to DIRECTORY/archives, with
+# private_apt.
+download_packages() { private_apt "$1" update && private_apt "$1" install --download-only "${@:2}"; }
 
 # relink PATCHELF ROOT PROGRAM OUTPUT: writes a copy of a program that uses the libraries which are unpacked in ROOT.
 # PATCHELF is the directory of that unpacked package. With a wrapper script instead, /proc/PID/exe would be the dynamic

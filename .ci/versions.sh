@@ -143,7 +143,7 @@ main() {
   trap 'rm -rf --one-file-system "$work"' EXIT
   chmod 755 "$work"
   export mirror
-  export -f download download_packages packages_of
+  export -f download download_packages private_apt packages_of
   for version in "$@"; do fetch "$version"; done
   mkdir "$work/programs"
   CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags=-w -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl
