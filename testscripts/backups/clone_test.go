@@ -100,7 +100,7 @@ func TestNewNodeIsClonedFromABackupAndResumes(t *testing.T) {
 	}
 	c.Apply(one.With("b").WithBackups(cluster.RepositoryAt(url)).String(), "--detach")
 	c.Start("b")
-	c.AwaitLog("b", "resuming an interrupted clone")
+	c.AwaitLog("b", "could not be restored") // the first attempt has recorded the missing object as damage
 	c.KillTree("b")
 	// The open file keeps its inode from being used again.
 	file := c.Query("a", "SELECT pg_relation_filepath('accounts')")[0] // tablespaces are fetched first
@@ -113,6 +113,8 @@ func TestNewNodeIsClonedFromABackupAndResumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Start("b")
+	c.Until("a verification withdraws the damage", func() bool { return c.Ctl("backup", "verify", "--all").Code == 0 })
+	c.AwaitLog("b", "resuming an interrupted clone")
 	c.CheckHealthy()
 	checkSameContents(t, c)
 	checkTablespaceDirs(t, location, 2)
