@@ -99,9 +99,7 @@ func published(t *testing.T, major int) cluster.Spec {
 
 // newPublisher returns a cluster with a subscriber, of whose slot both standbys have a copy.
 func newPublisher(t *testing.T, s cluster.Spec) (*cluster.Cluster, *subscriber) {
-	cluster.NeedPrograms(t, "pgbouncer")
-	testenv.UseNewestPgBouncer(t) // it passes a session's defaults on to later clients
-	c := cluster.NewHealthy(t, s)
+	c := withNewestPgBouncer(t, s) // it passes a session's defaults on to later clients
 	c.ExecIn("a", "postgres", "CREATE ROLE app LOGIN SUPERUSER", "CREATE ROLE writer LOGIN PASSWORD 'secret'",
 		"CREATE TABLE public.acknowledged (id int PRIMARY KEY)", "GRANT ALL ON public.acknowledged TO writer",
 		"CREATE PUBLICATION everything FOR TABLE public.acknowledged")
@@ -120,6 +118,7 @@ const gatedSwitch = `CREATE FUNCTION pg_catalog.pg_switch_wal() RETURNS pg_lsn L
 END $$`
 
 func TestANewPrimaryIsClosedUntilItsConsumersAreSafe(t *testing.T) {
+	t.Parallel()
 	s := published(t, 15).WithFailover()
 	c, sub := newPublisher(t, s)
 	command := filepath.Join(c.Dir("a"), "move")
@@ -213,6 +212,7 @@ func TestANewPrimaryIsClosedUntilItsConsumersAreSafe(t *testing.T) {
 }
 
 func TestMajorUpgradeWithASubscriberAndEagerClients(t *testing.T) {
+	t.Parallel()
 	c, sub := newPublisher(t, published(t, 15))
 	var clients eagerClients
 	clients.start(t, writerAt(c, "b", 6432))

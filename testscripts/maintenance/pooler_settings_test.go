@@ -2,6 +2,8 @@ package maintenance
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -10,12 +12,26 @@ import (
 	"github.com/ramhq/ram/testscripts/harness/workload"
 )
 
+// withNewestPgBouncer is like cluster.NewHealthy, but the nodes run the newest PgBouncer if that is available. It does not
+// change the test's own PATH, because a test that is not parallel delays all parallel ones of its package.
+func withNewestPgBouncer(t *testing.T, s cluster.Spec) *cluster.Cluster {
+	cluster.NeedPrograms(t, "pgbouncer")
+	newest := testenv.Provide(t, "pgbouncer")
+	c := cluster.New(t, s.String())
+	if newest != "" {
+		c.Setenv("PATH", filepath.Dir(newest)+":"+os.Getenv("PATH"))
+	}
+	c.Start(s.Nodes...)
+	c.Apply("")
+	c.CheckHealthy()
+	return c
+}
+
 // The newest PgBouncer keeps the most parameters, and PostgreSQL 18 announces search_path.
 func TestPooledClientsHaveTheSettingsWhenApplyIsDone(t *testing.T) {
-	cluster.NeedPrograms(t, "pgbouncer")
-	testenv.UseNewestPgBouncer(t)
+	t.Parallel()
 	s := cluster.WithPoolers.OnMajor(t, 18)
-	c := cluster.NewHealthy(t, s)
+	c := withNewestPgBouncer(t, s)
 	workload.CreateShop(t, c)
 	with := func(parameters string) string {
 		changed := s

@@ -132,6 +132,7 @@ func (c consumed) play(change, consumers string) {
 }
 
 func TestLogicalConsumers(t *testing.T) {
+	t.Parallel()
 	c := newConsumed(t, withConsumers, "")
 	c.awaitCopies()
 	const tableCopy = "pg_16400_sync_16390_7000000000000000000" // as a subscription names it
@@ -175,11 +176,13 @@ func playTwentyRounds(t *testing.T, s cluster.Spec, drivers string) {
 // The nightly run also plays this on the oldest and the newest version; see .ci/versions.sh.
 func TestLogicalConsumersForTwentyRounds(t *testing.T) {
 	testenv.Nightly(t)
+	t.Parallel()
 	playTwentyRounds(t, withConsumers, testenv.Provide(t, "drivers"))
 }
 
 func TestLogicalConsumersOnOtherVersions(t *testing.T) {
 	testenv.Nightly(t)
+	t.Parallel()
 	for _, major := range []int{17, 18} {
 		t.Run(strconv.Itoa(major), func(t *testing.T) {
 			playTwentyRounds(t, withConsumers.OnMajor(t, major), testenv.Provide(t, "drivers"))
@@ -189,6 +192,7 @@ func TestLogicalConsumersOnOtherVersions(t *testing.T) {
 
 func TestLogicalConsumersInMajorUpgrades(t *testing.T) {
 	testenv.Nightly(t)
+	t.Parallel()
 	s := withConsumers
 	s.AutoFailover = false
 	c := newConsumed(t, s.OnMajor(t, 15), "")
@@ -214,6 +218,7 @@ func TestLogicalConsumersInMajorUpgrades(t *testing.T) {
 
 func TestLogicalSlotsThatAreLost(t *testing.T) {
 	testenv.Nightly(t)
+	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
 	s := withConsumers.WithBackups(cluster.RepositoryAt(url))
 	s.AutoFailover, s.Parameters = false, s.Parameters+"max_slot_wal_keep_size = \"64MB\"\n"
