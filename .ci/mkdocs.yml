@@ -97,6 +97,7 @@ nav:
           - cmd/CHECKLISTS.md
       - Tests and releases:
           - testscripts/README.md
+          - testscripts/coverage.md
           - testscripts/faults/README.md
           - testscripts/compare/README.md
           - testscripts/release/README.md

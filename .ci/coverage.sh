@@ -1,0 +1,59 @@
+#!/bin/bash
+# Usage: coverage.sh AREA...
+#
+# Runs areas of make test-integration with coverage, including their nightly tests, and writes testscripts/coverage.md.
+# It fails if a test fails, or if a destructive statement was not reached. The counts of several runs add up until the
+# code of the programs changes. make coverage runs it, and passes PKG and RUN on. See testscripts/README.md.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+readonly counters=github.com/ramhq/ram/testscripts/harness/coverage/counters
+readonly programs=(./cmd/ramd ./cmd/ramctrl)
+
+# shellcheck disable=SC2016 # go list expands the template
+readonly sources='{{if and .Module .Module.Main}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}'
+digest=$(go list -deps -f "$sources" "${programs[@]}" | xargs cat | sha256sum | cut -c1-12)
+# PostgreSQL's user runs ramd too, and may be unable to enter the checkout.
+dir=/var/tmp/ram-coverage-$digest
+readonly instrument='-covermode=atomic -coverpkg=./cmd/...,./pg/...,./raftstore/...,./reconcile/...,./spec/...'
+
+mkdir -m 755 "$dir" 2>/dev/null || [[ -O $dir && ! -L $dir ]] || {
+  echo "coverage: $dir belongs to another user; remove it" >&2
+  exit 1
+}
+install -d -m 777 "$dir/counters"
+
+# in_programs AREA: measures ramd and ramctrl while they run as processes.
+in_programs() {
+  # shellcheck disable=SC2086 # word splitting is intended
+  go build $instrument -tags coverage -ldflags "-w -X $counters.dir=$dir/counters" -o "$dir/programs/" "${programs[@]}" &&
+    go build -o "$dir/programs/" ./testscripts/harness/cluster/initdb &&
+    RAM_TEST_PROGRAMS=$dir/programs make test-integration AREA="$1"
+}
+
+# in_tests AREA: measures the code that the tests call.
+in_tests() {
+  make test-integration AREA="$1" RACE= FLAGS="$instrument -coverprofile=$(mktemp "$dir/XXXXXX.tests")"
+}
+
+export RAM_TEST_NIGHTLY=1
+failed=0
+for area in "$@"; do
+  case $area in
+  clusters | faults) in_programs "$area" || failed=1 ;;
+  packages | sim | stores) in_tests "$area" || failed=1 ;;
+  *) continue ;; # the others repeat tests of these, with other builds
+  esac
+  echo "$area" >>"$dir/areas"
+done
+
+go tool covdata textfmt -i "$dir/counters" -o "$dir/clusters"
+if [[ ! -s $dir/clusters ]]; then
+  echo "coverage: the page needs the area clusters too; the counts so far are in $dir" >&2
+  exit 1
+fi
+shopt -s nullglob
+go run ./testscripts/harness/coverage -areas "$(sort -u "$dir/areas" | xargs | sed 's/ /, /g')" -clusters "$dir/clusters" \
+  "$dir"/*.tests >testscripts/coverage.md || failed=1
+echo "coverage: wrote testscripts/coverage.md; the counts are in $dir"
+exit $failed
