@@ -23,11 +23,11 @@ PART   =
 REPEAT =
 
 # Variables of make sim and make soak; see testscripts/faults/README.md.
-SEED   = $(RAM_SOAK_SEED)
+SEED   =
 SEEDS  = 2000
-HOURS  = $(or $(RAM_SOAK_HOURS),0.1)
-LAYOUT = $(RAM_SOAK_LAYOUT)
-STEPS  = $(RAM_SOAK_STEPS)
+HOURS  = 0.1
+LAYOUT =
+STEPS  =
 
 PREFIX = /usr/local
 
@@ -325,17 +325,17 @@ fuzz: ## run each fuzz target for a minute, or as in FLAGS=-fuzztime=10s; PKG='.
 	  ((count > 0)) || { echo 'fuzz: the packages have no fuzz target; change PKG' >&2; exit 1; }; \
 	  [ -z "$$failed" ] || { echo "fuzz: failed:$$failed" >&2; exit 1; }
 
-SOAK = $(foreach v,HOURS SEED LAYOUT STEPS,RAM_SOAK_$(v)='$($(v))')
+SOAK = -soak.hours=$(HOURS) $(SEED:%=-soak.seed=%) -soak.layout='$(LAYOUT)' -soak.steps='$(STEPS)' $(FLAGS)
 
 .PHONY: soak
 soak: integration-prerequisites ## operate and break long-lived clusters for HOURS, and check them without trusting ram (root)
 	@postgres=$$(.ci/postgres.sh); \
-	  RAM_TEST_BINDIRS=$$postgres $(SOAK) \
-	  $(RUNTESTS) -strict -verbose -- $(FLAGS) -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults
+	  RAM_TEST_BINDIRS=$$postgres \
+	  $(RUNTESTS) -strict -verbose -- -count=1 -vet=off -timeout 0 -run '^TestSoak$$' ./testscripts/faults $(SOAK)
 
 .PHONY: soak-versions
 soak-versions: integration-prerequisites ## the soak on PostgreSQL 13 and 19 side by side (root)
-	@$(SOAK) RAM_SOAK_WITHOUT='busy,new-pooler,$(RAM_SOAK_WITHOUT)' RUN='^TestSoak$$' .ci/versions.sh $(RAM_SOAK_POSTGRES)
+	@RUN='^TestSoak$$' .ci/versions.sh -soak.without=busy,new-pooler $(SOAK)
 
 .PHONY: fmt
 fmt: build ## gofumpt for Go, ramctrl spec fmt for examples

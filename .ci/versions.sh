@@ -10,15 +10,23 @@
 #   .ci/versions.sh 19         one
 #   RUN='TestSettings$' .ci/versions.sh 19
 #
-# With RAM_SOAK_HOURS, which make soak-versions sets, the directories also have the tools that the soak needs.
+# Arguments that begin with "-" are flags of the soak, as make soak-versions passes them. The directories then also have
+# the tools that the soak needs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source .ci/debian.sh
 
+versions=() soak_flags=()
+for argument in "$@"; do
+  if [[ $argument == -* ]]; then soak_flags+=("$argument"); else versions+=("$argument"); fi
+done
+((${#versions[@]} > 0)) || versions=(13 19)
+export is_soak=${soak_flags[*]:+1} # the download runs in a new shell
+
 readonly nightly='|TestMajorUpgradeFrom18To19$|TestFailoverWithStuckStandby$|TestRestoreAroundStatements|RetainedDeadTuples|ForTwentyRounds'
 readonly run=${RUN:-TestOneVersion\$|TestOpenEqualsRestore\$${RAM_TEST_NIGHTLY:+$nightly}}
 readonly download_timeout=600 # seconds, for one version
-readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test${RAM_SOAK_HOURS:+/soak}
+readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test${is_soak:+/soak}
 
 say() { echo "versions: $*"; }
 
@@ -42,7 +50,7 @@ release_of() {
 packages_of() {
   echo "postgresql-$1"
   (($1 != 19)) || echo postgresql-18 # for the major upgrade
-  [[ ! ${RAM_SOAK_HOURS:-} ]] || echo age findutils git jq mount pgbouncer python3 strace util-linux zstd
+  [[ ! $is_soak ]] || echo age findutils git jq mount pgbouncer python3 strace util-linux zstd
 }
 
 # download VERSION DIRECTORY RELEASE...: downloads the packages and all their dependencies.
@@ -105,7 +113,9 @@ test_packages() {
 
 # run_in VERSION PACKAGE: runs the tests of a package with the version's root directory.
 run_in() {
-  RAM_SOAK_POSTGRES=$1 root=$cache/postgresql-$1 programs=$work/programs source=$PWD \
+  local flags=(-test.v -test.run "$run" -test.timeout 20m)
+  [[ ! $is_soak ]] || flags+=(-test.timeout 0 -soak.postgres "$1" "${soak_flags[@]}")
+  root=$cache/postgresql-$1 programs=$work/programs source=$PWD \
     unshare --mount --pid --fork --kill-child --net --ipc bash -euc '
     ip link set lo up
     mount --bind "$root" "$root" # a mount namespace inside the chroot needs a mount point as its root
@@ -117,15 +127,12 @@ run_in() {
     mount -t tmpfs tmpfs "$root/var/tmp"
     mount --bind "$source" "$root/src"
     mount --bind "$programs" "$root/programs"
-    mapfile -t soak < <(env | grep ^RAM_SOAK_)
-    timeout=20m
-    [[ ! ${RAM_SOAK_HOURS:-} ]] || timeout=0
     # This shell stays as process 1, to reap the processes that the tests kill. A dead
     # postmaster that has not been reaped would appear to PostgreSQL to be running.
     chroot "$root" /usr/bin/env -i PATH=/usr/sbin:/usr/bin HOME=/root CI="${CI:-}" RAM_TEST_PROGRAMS=/programs \
-      RAM_TEST_NIGHTLY="${RAM_TEST_NIGHTLY:-${RUN:+1}}" "${soak[@]}" \
-      sh -c "cd /src/$2 && exec /programs/${2##*/}.test -test.timeout $timeout -test.v -test.run \"\$1\"" - "$1" || exit 1
-  ' - "$run" "$2"
+      RAM_TEST_NIGHTLY="${RAM_TEST_NIGHTLY:-${RUN:+1}}" \
+      env -C "/src/$1" "/programs/${1##*/}.test" "${@:2}" || exit 1
+  ' - "$2" "${flags[@]}"
 }
 
 main() {
@@ -170,5 +177,4 @@ main() {
   ((${#failed[@]} == 0))
 }
 
-if (($# == 0)); then set -- 13 19; fi
-main "$@"
+main "${versions[@]}"

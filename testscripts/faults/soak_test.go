@@ -2,11 +2,11 @@ package faults
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -15,26 +15,36 @@ import (
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
-// TestSoak runs one cluster after another for RAM_SOAK_HOURS, each for up to RAM_SOAK_ROUNDS rounds. README.md
-// describes the variables.
+// The options of TestSoak, which README.md describes.
+var (
+	hoursFlag     = flag.Float64("soak.hours", 0, "duration of the soak; 0 skips it")
+	seedFlag      = flag.Uint64("soak.seed", 1, "first seed")
+	roundsFlag    = flag.Int("soak.rounds", 100, "number of rounds for each seed")
+	layoutFlag    = flag.String("soak.layout", "", "layout that replaces the seed's")
+	postgresFlag  = flag.Int("soak.postgres", 0, "major version that replaces the layout's")
+	withoutFlag   = flag.String("soak.without", "", "options to remove from every layout")
+	stepsFlag     = flag.String("soak.steps", "", "rounds that replace the seed's")
+	checksFlag    = flag.String("soak.checks", "", "checks to run or to omit")
+	keepGoingFlag = flag.Bool("soak.keep-going", false, "continue after a broken check")
+	shortenFlag   = flag.Bool("soak.shorten", false, "search for the fewest steps that break the same check")
+)
+
+// TestSoak runs one cluster after another, each with the next seed.
 func TestSoak(t *testing.T) {
-	if os.Getenv("RAM_SOAK_HOURS") == "" {
+	if *hoursFlag == 0 {
 		t.Skip("optional: make soak runs it")
 	}
-	hours := fromEnv(t, "RAM_SOAK_HOURS", 0.0, func(s string) (float64, error) { return strconv.ParseFloat(s, 64) })
-	seed := fromEnv(t, "RAM_SOAK_SEED", uint64(1), func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) })
-	count, steps := fromEnv(t, "RAM_SOAK_ROUNDS", 100, strconv.Atoi), fromEnv(t, "RAM_SOAK_STEPS", nil, parseSoakRounds)
-	run := soakRun{
-		checks: fromEnv(t, "RAM_SOAK_CHECKS", checkNames(), parseChecks), keepGoing: os.Getenv("RAM_SOAK_KEEP_GOING") != "",
-	}
+	steps := parseOr(t, *stepsFlag, nil, parseSoakRounds)
+	run := soakRun{checks: parseOr(t, *checksFlag, checkNames(), parseChecks), keepGoing: *keepGoingFlag}
 	// .ci/versions.sh provides the programs, and no compiler.
 	if os.Getenv("RAM_TEST_PROGRAMS") == "" && (steps == nil || strings.Contains(steps.String(), "upgrade-ramd")) {
 		run.nextRamd = filepath.Join(cluster.BuildNextFormat(t), "ramd")
 	}
-	for end := time.Now().Add(time.Duration(hours * float64(time.Hour))); time.Now().Before(end); seed++ {
-		run.name, run.layout = fmt.Sprint("seed ", seed), fromEnv(t, "RAM_SOAK_LAYOUT", newLayout(seed), parseLayout)
-		run.layout.version = fromEnv(t, "RAM_SOAK_POSTGRES", run.layout.version, strconv.Atoi)
-		run.layout.options = cluster.Except(run.layout.options, strings.Split(os.Getenv("RAM_SOAK_WITHOUT"), ",")...)
+	end := time.Now().Add(time.Duration(*hoursFlag * float64(time.Hour)))
+	for seed := *seedFlag; time.Now().Before(end); seed++ {
+		run.name, run.layout = fmt.Sprint("seed ", seed), parseOr(t, *layoutFlag, newLayout(seed), parseLayout)
+		run.layout.version = cmp.Or(*postgresFlag, run.layout.version)
+		run.layout.options = cluster.Except(run.layout.options, strings.Split(*withoutFlag, ",")...)
 		for _, step := range slices.Concat(steps...) {
 			if !run.layout.permits(step.soakStep) {
 				t.Fatalf("the step %s needs a LAYOUT with %s", step.name, step.needs)
@@ -42,10 +52,10 @@ func TestSoak(t *testing.T) {
 		}
 		rounds := steps
 		if steps == nil {
-			rounds, run.end = newSoakRounds(seed, run.layout, count), end
+			rounds, run.end = newSoakRounds(seed, run.layout, *roundsFlag), end
 		}
 		played, check := run.play(t, rounds)
-		if check != "" && os.Getenv("RAM_SOAK_SHORTEN") != "" {
+		if check != "" && *shortenFlag {
 			run.name, run.end, run.keepGoing = "shortened", time.Time{}, false
 			played = shorten(played, func(fewer soakRounds) bool { _, broken := run.play(t, fewer); return broken == check })
 			fmt.Printf("soak: the shortest sequence that breaks %s: %s\n", check, run.command(played))
@@ -155,21 +165,20 @@ func (r soakRun) play(t *testing.T, rounds soakRounds) (played soakRounds, first
 func (r soakRun) command(rounds soakRounds) string {
 	checks := ""
 	if !slices.Equal(r.checks, checkNames()) {
-		checks = " RAM_SOAK_CHECKS=" + strings.Join(r.checks, ",")
+		checks = " FLAGS=-soak.checks=" + strings.Join(r.checks, ",")
 	}
 	return fmt.Sprintf("make soak LAYOUT=%s%s STEPS='%s'", r.layout, checks, rounds)
 }
 
-// fromEnv parses an environment variable. It returns fallback if the variable is empty.
-func fromEnv[T any](t *testing.T, name string, fallback T, parse func(string) (T, error)) T {
+// parseOr parses the value of a flag. It returns fallback if that is empty.
+func parseOr[T any](t *testing.T, text string, fallback T, parse func(string) (T, error)) T {
 	t.Helper()
-	text := os.Getenv(name)
 	if text == "" {
 		return fallback
 	}
 	value, err := parse(text)
 	if err != nil {
-		t.Fatalf("%s: %v", name, err)
+		t.Fatalf("%q: %v", text, err)
 	}
 	return value
 }
