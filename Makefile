@@ -127,11 +127,15 @@ docs: ## a searchable site of the Markdown files, in bin/docs; fails on a broken
 demo: prerequisites build ## run a local cluster that follows a Git repository (KEEP=1 leaves it running)
 	@bash examples/demo.sh
 
+# make check and make test-integration run these suites in full. With -short, most would be compiled and linked only to
+# skip their tests.
+LATER_SUITES = $(shell go list $(ELSEWHERE)) $(CLUSTER_TESTS)
+
 # The cluster tests take longest, so they start first.
 .PHONY: test
 test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it before each commit
 	@$(RUNTESTS) -record '$(USES_RECORD)' -- -short $(TESTFLAGS) -run '$(RUN)' \
-	  $(if $(filter ./...,$(PKG)),./testscripts/stories) $(PKG)
+	  $(if $(filter ./...,$(PKG)),./testscripts/stories $(filter-out $(LATER_SUITES),$(shell go list -e ./...)),$(PKG))
 
 # The stages run one after the other, and a failure of one does not hide those of the others. Three areas run alone:
 #   - clusters, because four clusters keep two cores busy, and more work beside them stalls their processes for seconds
@@ -161,7 +165,7 @@ PURE = ./reconcile/planner ./reconcile/backups ./reconcile/failover ./reconcile/
 
 # The area clusters has every package whose tests import testscripts/harness/cluster, unless it has its own target.
 IMPORTS_CLUSTER = {{range .TestImports}}{{if eq . "github.com/ramhq/ram/testscripts/harness/cluster"}}{{$$.ImportPath}}{{end}}{{end}}
-CLUSTER_TESTS   = $(filter-out %/browser %/compare %/faults %/stores, \
+CLUSTER_TESTS   = $(filter-out %/faults %/stores, \
                     $(shell go list -f '$(IMPORTS_CLUSTER)' $(patsubst ./...,./testscripts/...,$(PKG))))
 
 .PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim

@@ -12,6 +12,7 @@ import (
 // newConverged returns a converged World without random faults.
 func newConverged(t *testing.T, seed uint64, text string) *World {
 	t.Helper()
+	skipIfShort(t)
 	c, err := ParseSpec(text)
 	if err != nil {
 		t.Fatal(err)

@@ -12,9 +12,19 @@ import (
 // longSeries is the number of seeds from which each commit tests only a fifth.
 const longSeries = 20
 
-// Seeds returns n consecutive seeds, beginning with RAM_TEST_SEED or 0.
+// skipIfShort leaves only the general search to -short. The scenarios of single features take minutes together, even
+// with one seed each.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() && t.Name() != "TestNoSeedBreaksARule" {
+		t.Skip("integration test")
+	}
+}
+
+// Seeds returns n consecutive seeds, beginning with RAM_TEST_SEED or 0. It may skip the test; see skipIfShort.
 func Seeds(t *testing.T, n uint64) iter.Seq[uint64] {
 	t.Helper()
+	skipIfShort(t)
 	first, _ := NumberFromEnv(t, "RAM_TEST_SEED")
 	return func(yield func(uint64) bool) {
 		for i := range n {

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
@@ -131,9 +130,6 @@ func randomLayout(seed uint64) string {
 func layouts(t *testing.T) uint64 {
 	if n, isSet := NumberFromEnv(t, "RAM_TEST_SEEDS"); isSet {
 		return max(1, n/10)
-	}
-	if testenv.Abridged(t) {
-		return 3
 	}
 	return 16
 }

@@ -187,6 +187,9 @@ func grant(role, on string, privileges ...string) string {
 
 // Each subtest covers a workflow, or a class of bug that users of other tools have reported.
 func TestObjectsOnARealServer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
 	// Without autovacuum, a statement waits only for the locks that a subtest takes, so a short lock timeout is
 	// deterministic.
 	s := start(t, "shared_preload_libraries = 'pg_stat_statements'", "wal_level = logical", "autovacuum = off")
