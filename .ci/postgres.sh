@@ -9,6 +9,7 @@
 set -euo pipefail
 
 versions=(postgresql=15.18 postgresql=17.10 postgresql=18.6)
+[[ ! ${RAM_TEST_NIGHTLY:-} ]] || versions+=(postgresql=16.14)
 (($# == 0)) || versions=("${@/#/postgresql=}")
 
 # Under root the servers run as another user, who cannot enter root's home directory.

@@ -31,7 +31,7 @@ func BinDirOf(t testing.TB, major int) string {
 			return found.Dir
 		}
 	}
-	if !slices.Contains([]int{15, 17, 18}, major) {
+	if !slices.Contains([]int{15, 16, 17, 18}, major) {
 		t.Skipf("optional: PostgreSQL %d is not installed; see make test-integration AREA=versions", major)
 	}
 	t.Skipf("missing: PostgreSQL %d is not in RAM_TEST_BINDIRS; with micromamba, make test-integration installs it", major)

@@ -122,19 +122,11 @@ func TestBackupsSurviveKills(t *testing.T) {
 	workload.CreateAccounts(c, c.Primary(), 6)
 	first := c.BackUp("--name", "first")
 
-	// Run a subset of the faults by default, and all of them repeatedly if RAM_TEST_SEEDS is set.
-	backupFaults := []cluster.KillFault{cluster.KillFaults[0], cluster.KillFaults[2]}
-	verifyFaults := []cluster.KillFault{cluster.KillFaults[1]}
-	if os.Getenv("RAM_TEST_SEEDS") != "" {
-		backupFaults, verifyFaults = cluster.KillFaults, cluster.KillFaults
-	}
 	for range cluster.Seeds() {
-		for _, s := range backupFaults {
+		for _, s := range cluster.KillFaults {
 			c.Part("a backup survives the kill of "+s.Name, func(t *testing.T) {
 				interruptJob(t, c, s, state.JobBackup, "create")
 			})
-		}
-		for _, s := range verifyFaults {
 			c.Part("a verification survives the kill of "+s.Name, func(t *testing.T) {
 				interruptJob(t, c, s, state.JobVerify, "verify", first)
 			})

@@ -182,9 +182,7 @@ func TestTopologyWipedDisks(t *testing.T) {
 		c.CheckHealthy()
 	})
 	c.Part("PostgreSQL's data of a standby, while it runs", func(t *testing.T) {
-		if cluster.Seeds() == 1 {
-			t.Skip("optional: PostgreSQL checks its lock file once a minute; RAM_TEST_SEEDS=2 waits for that")
-		}
+		testenv.Nightly(t) // PostgreSQL checks its lock file only once a minute
 		c.WipeData("b")
 		c.CheckHealthy()
 	})
