@@ -155,9 +155,12 @@ release-check: ## every test and check on one frozen commit, with a record (root
 	@set -f; [ -z '$(REPEAT)' ] || .ci/release-check.sh repeat $(REPEAT)
 	@set -f; .ci/release-check.sh run $(PART)
 
-.PHONY: coverage
-coverage: ## the tests of AREA, with the nightly ones, and their coverage in testscripts/coverage.md (root)
-	@.ci/coverage.sh $(AREA)
+.PHONY: coverage coverage-counts
+coverage: coverage-counts ## the tests of AREA, with the nightly ones, and their coverage in testscripts/coverage.md (root)
+	@.ci/coverage.sh report
+
+coverage-counts:
+	@.ci/coverage.sh count $(AREA)
 
 # Packages without goroutines do not need the race detector.
 PURE = ./reconcile/planner ./reconcile/backups ./reconcile/failover ./reconcile/sim ./reconcile/state \

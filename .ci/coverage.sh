@@ -1,9 +1,11 @@
 #!/bin/bash
-# Usage: coverage.sh AREA...
+# Usage: coverage.sh count AREA... | report
 #
-# Runs areas of make test-integration with coverage, including their nightly tests, and writes testscripts/coverage.md.
-# It fails if a test fails, or if a destructive statement was not reached. The counts of several runs add up until the
-# code of the programs changes. make coverage runs it, and passes PKG and RUN on. See testscripts/README.md.
+#   count   runs areas of make test-integration with coverage, including their nightly tests; it fails if a test fails
+#   report  writes testscripts/coverage.md; it fails if a destructive statement was not reached
+#
+# The counts of all runs on a machine add up until the code of the programs changes. make coverage runs this script, and
+# passes PKG and RUN on. See testscripts/README.md.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -36,24 +38,37 @@ in_tests() {
   make test-integration AREA="$1" RACE= FLAGS="$instrument -coverprofile=$(mktemp "$dir/XXXXXX.tests")"
 }
 
-export RAM_TEST_NIGHTLY=1
-failed=0
-for area in "$@"; do
-  case $area in
-  clusters | faults) in_programs "$area" || failed=1 ;;
-  packages | sim | stores) in_tests "$area" || failed=1 ;;
-  *) continue ;; # the others repeat tests of these, with other builds
-  esac
-  echo "$area" >>"$dir/areas"
-done
+count() {
+  local area failed=0
+  export RAM_TEST_NIGHTLY=${RAM_TEST_NIGHTLY:-1}
+  for area in "$@"; do
+    case $area in
+    clusters | faults) in_programs "$area" || failed=1 ;;
+    packages | sim | stores) in_tests "$area" || failed=1 ;;
+    *) continue ;; # the others repeat tests of these, with other builds
+    esac
+    echo "$area" >>"$dir/areas"
+  done
+  echo "coverage: the counts are in $dir"
+  return $failed
+}
 
-go tool covdata textfmt -i "$dir/counters" -o "$dir/clusters"
-if [[ ! -s $dir/clusters ]]; then
-  echo "coverage: the page needs the area clusters too; the counts so far are in $dir" >&2
-  exit 1
-fi
-shopt -s nullglob
-go run ./testscripts/harness/coverage -areas "$(sort -u "$dir/areas" | xargs | sed 's/ /, /g')" -clusters "$dir/clusters" \
-  "$dir"/*.tests >testscripts/coverage.md || failed=1
-echo "coverage: wrote testscripts/coverage.md; the counts are in $dir"
-exit $failed
+report() {
+  go tool covdata textfmt -i "$dir/counters" -o "$dir/clusters"
+  if [[ ! -s $dir/clusters ]]; then
+    echo 'coverage: the page needs the area clusters too; run make coverage AREA=clusters' >&2
+    return 1
+  fi
+  shopt -s nullglob
+  echo 'coverage: writing testscripts/coverage.md'
+  go run ./testscripts/harness/coverage -areas "$(sort -u "$dir/areas" | xargs | sed 's/ /, /g')" \
+    -clusters "$dir/clusters" "$dir"/*.tests >testscripts/coverage.md
+}
+
+case ${1:-} in
+count | report) "$@" ;;
+*)
+  echo 'usage: coverage.sh count AREA... | report' >&2
+  exit 2
+  ;;
+esac

@@ -18,7 +18,8 @@ readonly logs=$PWD/bin/release-check # it also has the lock files
 readonly ungated=' 78efa3731139a6d589ea7c0ec6811fe7d1a39dd6 435d0496672b6869035aecefb04edaffa7507782 '
 
 # These files report on a release, and so may change after the freeze. Other guides are code, because tests run them.
-readonly reports='\.ci/released/checks/.*|(BENCHMARKS|CHANGELOG|README|SECURITY)\.md|examples/guides/known-issues\.md'
+readonly pages='BENCHMARKS|CHANGELOG|README|SECURITY|examples/guides/known-issues|testscripts/coverage'
+readonly reports="\.ci/released/checks/.*|($pages)\.md"
 
 git() { command git -c safe.directory='*' "$@"; } # the checkout may belong to another user
 
