@@ -163,12 +163,13 @@ func (repl *Replication) ReconnectUpstream(ctx context.Context) error {
 // confirming that it has done so would require a new session, and forking a backend is slow.
 func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) error {
 	r, err := readWALReaders(ctx, conn)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case !r.recovery:
+	}
+	if !r.recovery {
 		return ErrNotStandby
-	case !guard.Signal(repl.cfg.DataDir, r.pid, syscall.SIGHUP):
+	}
+	if !guard.Signal(repl.cfg.DataDir, r.pid, syscall.SIGHUP) {
 		return errors.New("could not signal its startup process, which may have just exited")
 	}
 	return nil
