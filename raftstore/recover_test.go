@@ -12,6 +12,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
+	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
 // lostMajority returns a group of three nodes, its only surviving node, which is closed, and the proposed commands.
@@ -323,5 +326,23 @@ func TestDirectoryWithoutStateCannotBeRecovered(t *testing.T) {
 		c.propose("newer than this")
 		must(t, n.Close())
 		wantError(t, open(n.config.Dir), ErrIncompatible)
+	})
+}
+
+func TestRecoveryOnAFileSystemWithoutAtomicExchange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, n, want := lostMajority(t, false)
+		r, machine := openRecovery(t, n)
+		before := r.Self.ID()
+		next := createGroup(t, r, machine, "recovered")
+		var kept string
+		var err error
+		testenv.WithFailingSyscall(t, unix.SYS_RENAMEAT2, unix.EINVAL, func() { kept, err = next.Activate() })
+		must(t, err)
+		must(t, r.Close())
+		if got := readOrigin(kept).id; got != before {
+			t.Errorf("%s is the old directory of %q, want %s", kept, got, before)
+		}
+		c.wantWorkingGroup(n, append(want, "recovered")...)
 	})
 }

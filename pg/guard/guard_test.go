@@ -20,6 +20,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
 var ignoreTimeAndPID = cmpopts.IgnoreFields(Exit{}, "At", "PID")
@@ -400,4 +402,19 @@ func sharedMemory(t *testing.T, dataDir string, postmaster int) func() []string 
 		}
 		return left
 	}
+}
+
+func TestSignalOnAKernelWithoutPidfds(t *testing.T) {
+	w := newTestServer(t)
+	c := w.spawn(t)
+	otherDir := t.TempDir()
+	testenv.WithFailingSyscall(t, unix.SYS_PIDFD_OPEN, unix.ENOSYS, func() {
+		if Signal(otherDir, c.Last().PID, syscall.SIGKILL) {
+			t.Error("the server of another data directory was signaled")
+		}
+		if !Signal(w.cfg.DataDir, c.Last().PID, syscall.SIGINT) {
+			t.Error("the postmaster was not signaled")
+		}
+	})
+	waitDone(t, c)
 }
