@@ -2,6 +2,7 @@ package instance_test
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"sync/atomic"
 	"syscall"
@@ -261,4 +262,31 @@ func TestCanceledDetachRestoresPauseState(t *testing.T) {
 	if paused := b.SQL(t, "SELECT pg_is_wal_replay_paused()::text"); paused != "false" {
 		t.Errorf("pg_is_wal_replay_paused() is %s, want false", paused)
 	}
+}
+
+// A worker that waits for the primary does not reload its configuration, and would block the promotion.
+func TestDetachEndsASlotSyncWorkerThatWaitsForThePrimary(t *testing.T) {
+	a := pgtest.StartPrimaryOf(t, 18, "wal_level = logical")
+	settings := []string{"wal_level = logical", "hot_standby_feedback = on", "sync_replication_slots = on"}
+	conninfo := fmt.Sprintf("primary_conninfo = 'host=127.0.0.1 port=%d dbname=postgres user=%s password=''%s'''",
+		a.Config.Port, pgtest.Replicator, pgtest.ReplicatorPassword)
+	b := a.StartStandby(t, "b", append(settings, conninfo)...)
+	awaitProcess := func(n *pgtest.Node, condition string) (pid int) {
+		pgtest.WaitFor(t, "a process with "+condition, func() bool {
+			pid, _ = strconv.Atoi(n.SQL(t, "SELECT coalesce(max(pid), 0) FROM pg_stat_activity WHERE "+condition))
+			return pid != 0
+		})
+		return pid
+	}
+	pgtest.Kill(t, awaitProcess(a, "application_name LIKE '%slotsync worker'"), syscall.SIGSTOP)
+	worker := awaitProcess(b, "backend_type = 'slotsync worker' AND wait_event ILIKE 'libpqwalreceiver%'")
+	startup := awaitProcess(b, "backend_type = 'startup'")
+
+	b.Write(t, pgtest.DetachedFiles(settings...))
+	pgtest.Detach(t, b)
+	pgtest.WaitFor(t, "the exit of the worker", func() bool { return syscall.Kill(worker, 0) != nil })
+	if awaitProcess(b, "backend_type = 'startup'") != startup {
+		t.Error("the standby has restarted")
+	}
+	pgtest.Promote(t, b)
 }

@@ -78,3 +78,10 @@ func (p *Process) Exit() (guard.Exit, error) {
 	}
 	return guard.ReadExit(p.exitFile())
 }
+
+// DropConflictSlotAs performs the step of Start for pg.ConflictSlot as if the server had another major version.
+func (i *Instance) DropConflictSlotAs(major int) error {
+	cfg := i.cfg
+	cfg.Major = major
+	return assemble(cfg, i.dir.Runner).Process.dropConflictSlot()
+}

@@ -470,3 +470,35 @@ func TestSocketOfAnotherServerIsNotTaken(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAStandbyLosesTheConflictSlot(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	if pgtest.Major(t) >= pg.ConflictSlotVersion {
+		t.Skip("optional: this version reserves the name of the slot; see TestSwitchoverWithRetainedDeadTuples")
+	}
+	n := pgtest.StartPrimary(t)
+	n.SQL(t, "SELECT pg_create_physical_replication_slot('pg_conflict_detection')::text")
+	for _, step := range []struct {
+		rule  string
+		files pg.ConfigFiles
+		major int
+		want  string
+	}{
+		{"a primary keeps it", pgtest.Files(), 19, "pg_conflict_detection ram_b"},
+		{"before version 19 it is a user's slot", pgtest.DetachedFiles(), 18, "pg_conflict_detection ram_b"},
+		{"a standby loses it", pgtest.DetachedFiles(), 19, "ram_b"},
+		{"it may be absent", pgtest.DetachedFiles(), 19, "ram_b"},
+	} {
+		n.MustStop(t)
+		n.Write(t, step.files)
+		if err := n.DropConflictSlotAs(step.major); err != nil {
+			t.Fatalf("%s: %v", step.rule, err)
+		}
+		const slots = "SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots"
+		if got := n.MustStart(t).SQL(t, slots); got != step.want {
+			t.Errorf("%s: got the slots %q, want %q", step.rule, got, step.want)
+		}
+	}
+}

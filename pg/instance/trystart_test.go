@@ -64,3 +64,15 @@ func TestDryRunFindsFilesInDataDirectory(t *testing.T) {
 		t.Errorf("got %v, want the dry run to find the file", err)
 	}
 }
+
+func TestDryRunThatCannotBePreparedIsInconclusiveAndLeavesNoFiles(t *testing.T) {
+	n := pgtest.New(t, "a") // it has no data directory
+	err := n.Process.TryStart(t.Context(), pgtest.Files())
+	pgtest.WantError(t, err, nil, "PG_VERSION")
+	if errors.Is(err, instance.ErrWouldNotStart) || errors.Is(err, instance.ErrDryRunFailed) {
+		t.Errorf("the error blames the settings: %v", err)
+	}
+	if left, err := os.ReadDir(n.SocketDir()); err != nil || len(left) != 0 {
+		t.Errorf("the socket directory has %v, %v; want an empty directory", left, err)
+	}
+}

@@ -3,6 +3,7 @@ package instance_test
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -35,6 +36,16 @@ func TestWriteProbe(t *testing.T) {
 			}
 		})
 	}
+	t.Run("a flush of the disks leaves no files", func(t *testing.T) {
+		if err := a.Monitor.FlushDisks(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for _, dir := range []string{".", "pg_wal"} {
+			if left, _ := filepath.Glob(filepath.Join(a.DataDir(), dir, "pgsql_tmp*")); len(left) != 0 {
+				t.Errorf("%q remains", left)
+			}
+		}
+	})
 	t.Run("commits on an idle server only after a client has", func(t *testing.T) {
 		commits := func() bool {
 			const counter = "SELECT age('3'::xid)::text"

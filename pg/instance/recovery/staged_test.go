@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/pg/pgtest"
 )
@@ -130,4 +131,25 @@ func follow(t *testing.T, n *pgtest.Node, primary recovery.Staged, o recovery.St
 		var stream bytes.Buffer
 		return io.NopCloser(&stream), primary.SendWAL(t.Context(), &stream, b)
 	})
+}
+
+// Without a target, PostgreSQL ignores recovery_target_action and promotes the copy at the end of the WAL.
+func TestAStagedStandbyThatEndsItsRecoveryIsKilledAndFetchedAgain(t *testing.T) {
+	w, o := stagingFixture(t)
+	b, primary := pgtest.New(t, "b"), w.Recovery.Staged()
+	unbounded := o
+	unbounded.Target = recovery.Target{Kind: recovery.TargetLatest}
+	pgtest.WantError(t, b.Recovery.Staged().Replay(t.Context(), unbounded), nil, "has ended its recovery")
+	if left, err := guard.Processes(b.Data.Restore.DataDir()); err != nil || len(left) != 0 {
+		t.Fatalf("the copy has the processes %v, %v; want none", left, err)
+	}
+
+	_, branch, err := primary.Promote(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := follow(t, b, primary, o, branch); err != nil {
+		t.Fatal(err)
+	}
+	checkActivated(t, b, o, branch, true)
 }
