@@ -2,6 +2,7 @@ package blocks
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -310,4 +311,39 @@ func TestBackupAfterReadingALargeObjectIsRestorable(t *testing.T) {
 			r.wantFiles(r.backUp(nil, files), files)
 		})
 	}
+}
+
+// hookedContext calls hook in Err, which a repository in a directory calls before it opens an object.
+type hookedContext struct {
+	context.Context
+	hook func()
+}
+
+func (c hookedContext) Err() error {
+	c.hook()
+	return c.Context.Err()
+}
+
+// The job that has deleted the pin may have missed the catalog entry, and would then delete the backup's objects.
+func TestBackupThatLosesItsPinDuringPublicationIsWithdrawn(t *testing.T) {
+	random := newRandom(1)
+	r, files := newRepository(t, "zstd", false), tree{"old": pages(random, 10)}
+	parent := r.backUp(nil, files)
+	w := r.begin(&parent)
+	r.addAll(w, tree{"old": files["old"], "new": pages(random, 10)})
+	must(t, w.Finish())
+	w.ctx = hookedContext{w.ctx, func() {
+		if _, err := r.Backup(t.Context(), w.options.ID); err == nil {
+			_ = os.Remove(filepath.Join(r.dir, "backups", w.options.ID, "begin.json")) // only the first call finds it
+		}
+	}}
+
+	if _, err := w.Publish(backup.Entry{}); !errors.Is(err, backup.ErrNotFound) {
+		t.Errorf("Publish: %v, want ErrNotFound", err)
+	}
+	if entries, err := r.Backups(t.Context()); len(entries) != 1 {
+		t.Errorf("the catalog has %+v, %v; want only the parent", entries, err)
+	}
+	r.wantFiles(parent, files)
+	r.wantOnly(parent)
 }

@@ -110,3 +110,24 @@ func TestPruneDeletesWALOfEarlierSystem(t *testing.T) {
 		}
 	}
 }
+
+func TestANewBackupIsWithdrawnFromTheRepositoryOfAnotherCluster(t *testing.T) {
+	r, repository := newJobRunner(t)
+	const earlier, taken = "20261120T020000Z-nightly", "20261121T020000Z-nightly"
+	for _, id := range []string{earlier, taken} {
+		entry := backup.Entry{ID: id, Timeline: 1, StartLSN: 0x100, SegmentSize: 1 << 20, Finished: time.Now()}
+		if err := repository.Publish(t.Context(), entry); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := r.checkOwner(t.Context(), repository, earlier); err != nil {
+		t.Errorf("the backup of the owner: %v", err)
+	}
+	r.env.Repositories.Record = func() *state.Record { return &state.Record{ClusterID: "c2"} }
+	if err := r.checkOwner(t.Context(), repository, taken); !errors.Is(err, backup.ErrForeign) {
+		t.Errorf("the backup of another cluster: %v, want ErrForeign", err)
+	}
+	if left, err := repository.Backups(t.Context()); err != nil || len(left) != 1 || left[0].ID != earlier {
+		t.Errorf("the catalog has %+v, %v; want only the backup of the owner", left, err)
+	}
+}
