@@ -305,7 +305,7 @@ func (m *Manager) StopServer(ctx context.Context) (stopped bool, _ error) {
 
 // killIfStuck kills a server whose shutdown makes no progress for limit, unless ctx is done first.
 func (m *Manager) killIfStuck(ctx context.Context, inst *instance.Instance, limit time.Duration) {
-	if !guard.AwaitStuckShutdown(ctx, inst.SystemUser(), m.Server.DataDir(), limit) {
+	if !guard.AwaitStuckShutdown(ctx, inst.SystemUser(), inst.DataDir(), limit) {
 		return
 	}
 	m.env.Log.Warn().Msg("the shutdown of PostgreSQL makes no progress; killing it, so that a standby can be promoted")
