@@ -1,13 +1,18 @@
 package archive
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -77,4 +82,34 @@ func TestTheOutputOfASensitiveCommandIsOmitted(t *testing.T) {
 			t.Errorf("sensitive: %t; error: %v", sensitive, err)
 		}
 	}
+}
+
+func TestACommandIsKilledWithItsChildrenAtTheDeadline(t *testing.T) {
+	dir := newDataDir(t, 7)
+	sh := commandShell{dataDir: dir, system: 7}
+	var child int
+	timeout := 50 * time.Millisecond
+	testenv.Await(t, func() error {
+		timeout *= 2 // on a busy machine, the deadline may precede the start of the child
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		if err := sh.execute(ctx, "077", "sleep 600 & echo $! >child; wait", "wal"); err == nil {
+			t.Fatal("the command has succeeded")
+		}
+		text, _ := os.ReadFile(filepath.Join(dir, "child"))
+		_, err := fmt.Sscan(string(text), &child)
+		return err
+	})
+	testenv.Await(t, func() error {
+		// A zombie has no command line.
+		if line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", child)); len(line) > 0 {
+			return fmt.Errorf("the child still runs: %q", line)
+		}
+		return nil
+	})
+	if _, err := os.Stat(filepath.Join(dir, "wal"+wal.SentSuffix)); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the file is marked as sent: %v", err)
+	}
+	// The killed shell no longer blocks the next command.
+	testenv.Await(t, func() error { return sh.execute(t.Context(), "077", "test -f wal", "wal") })
 }
