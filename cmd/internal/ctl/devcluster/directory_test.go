@@ -153,3 +153,31 @@ func TestAnUnreadableClusterDoesNotHideTheOthers(t *testing.T) {
 		t.Error("naming the unreadable cluster is no error")
 	}
 }
+
+func TestOnlyTheDefaultParentIsRemovedWithItsLastCluster(t *testing.T) {
+	root, err := resolved(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	clusters := map[string]*clusterDir{}
+	for _, dir := range []string{"default/a", "default/b", "chosen/c"} {
+		if clusters[dir], err = create(filepath.Join(root, dir), savedState{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, step := range []struct{ cluster, removed, kept string }{
+		{"chosen/c", "chosen/c", "chosen"},
+		{"default/a", "default/a", "default/b/dev.json"},
+		{"default/b", "default", "."},
+	} {
+		if err := clusters[step.cluster].remove(filepath.Join(root, "default")); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(filepath.Join(root, step.removed)); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("%s remains after the removal of %s: %v", step.removed, step.cluster, err)
+		}
+		if _, err := os.Stat(filepath.Join(root, step.kept)); err != nil {
+			t.Errorf("after the removal of %s: %v", step.cluster, err)
+		}
+	}
+}

@@ -229,9 +229,15 @@ func (p *clusterDir) killServers(ctx context.Context) error {
 	return nil
 }
 
-// remove deletes the cluster's directory. The state file is deleted last, so that an interrupted removal can be
-// retried. The default parent directory is also removed once it contains no dev cluster.
+// remove deletes the cluster's directory, and the default parent directory once it contains no dev cluster.
 func (d *dev) remove(p *clusterDir) error {
+	base, _ := d.base() // a user without a home directory has none
+	return p.remove(base)
+}
+
+// remove deletes the cluster's directory. The state file is deleted last, so that an interrupted removal can be
+// retried. If the parent directory is base, it is also removed once it is empty.
+func (p *clusterDir) remove(base string) error {
 	entries, err := os.ReadDir(p.dir)
 	if err != nil {
 		return err
@@ -248,7 +254,7 @@ func (d *dev) remove(p *clusterDir) error {
 	if err := sysuser.RemoveAll(p.dir); err != nil {
 		return fmt.Errorf("remove the dev directory: %w", err)
 	}
-	if base, err := d.base(); err == nil && filepath.Dir(p.dir) == base {
+	if filepath.Dir(p.dir) == base {
 		_ = os.Remove(base) // fails if base contains another cluster
 	}
 	return nil
