@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec/gitrepo/gittest"
 )
 
 func TestPlanFromASavedState(t *testing.T) {
@@ -94,5 +95,24 @@ func TestPlanLocatesRejectedObjects(t *testing.T) {
 		if got.Code != 1 || !strings.Contains(got.Stdout, "orders.hcl:4:") || !strings.Contains(got.Stdout, "orders.hcl:5:") {
 			t.Errorf("%s: %+v", command, got)
 		}
+	}
+}
+
+func TestFailedExportOfTheBaseLeavesNoFiles(t *testing.T) {
+	repo := gittest.New(t)
+	repo.Write("cluster.hcl", "# exported before the failure")
+	repo.Commit("first")
+	tooLong := strings.Repeat("x", 300)
+	repo.Git("update-index", "--add", "--cacheinfo", "100644", repo.Git("rev-parse", "HEAD:cluster.hcl"), tooLong)
+	commit := repo.Git("commit-tree", "-m", "second", repo.Git("write-tree"))
+	temporary := t.TempDir()
+	t.Setenv("TMPDIR", temporary)
+
+	_, err := exportBase(t.Context(), filepath.Join(repo.Dir, "cluster.hcl"), commit)
+	if err == nil || !strings.Contains(err.Error(), "export xxx") {
+		t.Errorf("got %v, want the error of the file that cannot be written", err)
+	}
+	if left, err := os.ReadDir(temporary); err != nil || len(left) != 0 {
+		t.Errorf("the temporary directory has %v, %v; want an empty directory", left, err)
 	}
 }
