@@ -304,3 +304,31 @@ func TestVerify(t *testing.T) {
 		}
 	}
 }
+
+func TestMirrorIsDiscardedIfItsHeadIsUnreadable(t *testing.T) {
+	origin, m := gittest.New(t), newMirror(t)
+	want := origin.Commit("first")
+	origin.Git("tag", "v1.0.0", "HEAD^{tree}")
+	remote := Remote{URL: origin.URL(), Tags: "v1.*"}
+	if head, _, err := m.Fetch(t.Context(), remote); err == nil {
+		t.Fatalf("the tag of a tree has selected %+v", head)
+	}
+	if _, err := os.Stat(m.dir); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the mirror remains: %v", err)
+	}
+	origin.Git("tag", "v1.0.1")
+	if got := fetch(t, m, remote); got.ID != want {
+		t.Errorf("the next fetch has selected %s, want %s", got.ID, want)
+	}
+}
+
+func TestIncompleteHomeLeavesNoCredentials(t *testing.T) {
+	m := newMirror(t)
+	_, err := m.home(map[string][]byte{"key": []byte("s3cret"), "no_such/file": nil})
+	if !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("got %v, want the error of the file that cannot be written", err)
+	}
+	if left, err := os.ReadDir(m.tmp); err != nil || len(left) != 0 {
+		t.Errorf("the temporary directory has %v, %v; want an empty directory", left, err)
+	}
+}
