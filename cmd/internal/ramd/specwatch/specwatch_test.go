@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/fsnotify/fsnotify"
+	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
@@ -128,5 +129,24 @@ func TestCheckReportsRevertAsEdit(t *testing.T) {
 	})
 	if want := before.PublicDigest(); reported != want {
 		t.Errorf("the reported edit is %q, want %q", reported, want)
+	}
+}
+
+func TestADirectoryThatTheSpecNoLongerUsesIsNotWatched(t *testing.T) {
+	events, err := fsnotify.NewWatcher()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer events.Close()
+	kept, dropped := t.TempDir(), t.TempDir()
+	w := watcher{dirs: []string{kept, dropped}}
+	w.watchDirs(events)
+	if got := events.WatchList(); len(got) != 2 {
+		t.Fatalf("watching %q, want %q", got, w.dirs)
+	}
+	w.dirs = []string{kept}
+	w.watchDirs(events)
+	if diff := cmp.Diff([]string{kept}, events.WatchList()); diff != "" {
+		t.Errorf("watched directories (-want +got):\n%s", diff)
 	}
 }
