@@ -8,13 +8,18 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
@@ -161,5 +166,40 @@ func TestStatusReportsMissingParts(t *testing.T) {
 		if got := regexp.MustCompile(" {2,}").ReplaceAllString(out.String(), "  "); !strings.Contains(got, test.want) {
 			t.Errorf("no %q in:\n%s", test.want, got)
 		}
+	}
+}
+
+func TestLogLevelIsSignaledAndAppliedOnce(t *testing.T) {
+	dir := dataDirOf(t, os.Getpid())
+	lock, err := os.Open(daemon.LockPath(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Close()
+	log, err := logs.Open(os.Stderr, logs.Options{Format: "json", Level: "error"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	hup := make(chan os.Signal, 1)
+	signal.Notify(hup, syscall.SIGHUP)
+	defer signal.Stop(hup)
+
+	if code, _, stderr := run(t, "log-level", "raft", "info", "--data-dir", dir); code != 0 {
+		t.Fatalf("exit code %d, %s", code, stderr)
+	}
+	<-hup
+	if err := takeLogLevel(logLevelFile(dir), log, zerolog.Nop()); err != nil {
+		t.Fatal(err)
+	}
+	for component, want := range map[logs.Component]bool{logs.Raft: true, logs.Daemon: false} {
+		var out bytes.Buffer
+		logger := log.Component(component).Output(&out)
+		logger.Info().Msg("a message")
+		if got := out.Len() > 0; got != want {
+			t.Errorf("%s logs at the level info: %t, want %t", component, got, want)
+		}
+	}
+	if _, err := os.Stat(logLevelFile(dir)); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the next SIGHUP would apply the level again: %v", err)
 	}
 }
