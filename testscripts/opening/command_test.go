@@ -86,6 +86,11 @@ func TestOpenCommand(t *testing.T) {
 		s.end(syscall.SIGINT, 3)
 		o.checkAbsent(kept)
 	})
+	o.part("nothing is kept if a signal ends the program", func(o *origin) {
+		kept := o.path("pg/signaled")
+		o.checkFails(o.open(flags("--keep", kept, "--to-backup-end", "--", "sh", "-c", "kill -KILL $$")), 128+9)
+		o.checkAbsent(kept)
+	})
 	o.part("the umask does not lock PostgreSQL out of new parents", func(o *origin) {
 		cmd := o.open(flags("--keep", o.path("new/parents/kept"), "--to-backup-end", "--", "true"))
 		strict := exec.Command("sh", append(flags("-c", `umask 077 && exec "$@"`, "-"), cmd.Args...)...)
