@@ -109,6 +109,25 @@ func TestWALWitnessFollowsTheCluster(t *testing.T) {
 			t.Errorf("the stored WAL was not deleted: %v", err)
 		}
 	})
+	c.Part("a witness that leaves the cluster deletes its WAL", func(t *testing.T) {
+		testenv.Nightly(t)
+		c.Apply(withWAL.String())
+		c.CheckHealthy()
+		stored := filepath.Join(c.StateDir("w"), "wal")
+		c.Until("the witness stores WAL", func() bool {
+			files, _ := os.ReadDir(stored)
+			return len(files) > 0
+		})
+		c.Apply(s.Without("w").String(), "--allow-destroy")
+		c.Until("the witness reports its removal", func() bool {
+			return strings.Contains(c.Ramd("w", "status").Stderr, "rm -r")
+		})
+		if _, err := os.Stat(stored); !os.IsNotExist(err) {
+			t.Errorf("the stored WAL was not deleted: %v", err)
+		}
+		c.Stop("w")
+		c.CheckHealthy()
+	})
 }
 
 func TestWALWitnessThatLostItsSlotConfirmsAfterAFailover(t *testing.T) {
