@@ -44,7 +44,7 @@ var pureFunctions = sync.OnceValue(func() map[string]function.Function {
 		"compact": stdlib.CompactFunc, "concat": stdlib.ConcatFunc, "contains": stdlib.ContainsFunc,
 		"distinct": stdlib.DistinctFunc, "element": stdlib.ElementFunc, "flatten": stdlib.FlattenFunc,
 		"index": stdlib.IndexFunc, "keys": stdlib.KeysFunc, "length": stdlib.LengthFunc,
-		"lookup": stdlib.LookupFunc, "merge": stdlib.MergeFunc, "range": stdlib.RangeFunc,
+		"lookup": lookupFunction(), "merge": stdlib.MergeFunc, "range": stdlib.RangeFunc,
 		"reverse": stdlib.ReverseListFunc, "setintersection": stdlib.SetIntersectionFunc,
 		"setsubtract": stdlib.SetSubtractFunc, "setunion": stdlib.SetUnionFunc,
 		"slice": stdlib.SliceFunc, "sort": stdlib.SortFunc, "values": stdlib.ValuesFunc, "zipmap": stdlib.ZipmapFunc,
@@ -63,6 +63,27 @@ var pureFunctions = sync.OnceValue(func() map[string]function.Function {
 	maps.Copy(all, boundedFunctions())
 	return all
 })
+
+// lookupFunction returns the library's lookup, except that the other attributes of an object may be unknown. Some of
+// those of local are, while a local value is computed.
+func lookupFunction() function.Function {
+	return function.New(&function.Spec{
+		Params: stdlib.LookupFunc.Params(),
+		Type:   stdlib.LookupFunc.ReturnTypeForValues,
+		Impl: func(args []cty.Value, _ cty.Type) (cty.Value, error) {
+			object, marks := args[0].Unmark()
+			if !object.Type().IsObjectType() {
+				return stdlib.LookupFunc.Call(args)
+			}
+			key, keyMarks := args[1].Unmark()
+			value := args[2]
+			if object.Type().HasAttribute(key.AsString()) {
+				value = object.GetAttr(key.AsString())
+			}
+			return value.WithMarks(marks, keyMarks), nil
+		},
+	})
+}
 
 // quantifier returns a function over a list of booleans that behaves like anytrue if decisive is true, and like alltrue
 // otherwise. Null counts as false.

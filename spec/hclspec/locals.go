@@ -5,18 +5,23 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
 
 	"github.com/ramhq/ram/spec"
 )
 
-// localValues computes the local values and calls the modules of a scope, in dependency order.
+// localValues computes the local values and calls the modules of a scope, in dependency order. Only its
+// evaluation shows what a computed name, as in local[var.name], depends on. Every value is therefore unknown at first,
+// and an expression with such a name is postponed until its result is known.
 type localValues struct {
 	r     *reader
 	attrs map[string]*hclsyntax.Attribute
 	calls map[string]*hclsyntax.Block
 	state map[string]visit // by reference, such as "local.hosts"
+	// unresolved is the position of a computed name that has postponed a value in this round, or nil.
+	unresolved *hcl.Range
 }
 
 type visit int
@@ -24,6 +29,7 @@ type visit int
 const (
 	unvisited visit = iota
 	visiting
+	postponed
 	done
 )
 
@@ -44,15 +50,28 @@ func (r *reader) readLocalsAndModules(sources []Source) {
 		}
 		l.declare(b.Body.Attributes)
 	}
-	for _, name := range r.scope.declaredModules {
-		l.call(name)
+	r.scope.changed()
+	for finished := -1; finished < len(l.state); {
+		finished, l.unresolved = len(l.state), nil
+		for _, name := range r.scope.declaredModules {
+			l.call(name)
+		}
+		for _, name := range r.scope.declaredLocals {
+			l.compute(name)
+		}
+		maps.DeleteFunc(l.state, func(_ string, v visit) bool { return v == postponed })
 	}
-	for _, name := range r.scope.declaredLocals {
-		l.compute(name)
+	if l.unresolved == nil {
+		return
+	}
+	r.incomplete = true
+	if !r.diags.HasErrors() { // a value also stays unknown after an error
+		r.errorAt(*l.unresolved, "refer only to values that do not depend on the result",
+			"this expression needs a value that refers to itself, directly or through others")
 	}
 }
 
-func (l localValues) declareModule(b *hclsyntax.Block) {
+func (l *localValues) declareModule(b *hclsyntax.Block) {
 	if len(b.Labels) != 1 || !hclsyntax.ValidIdentifier(b.Labels[0]) {
 		l.r.errorAt(headerOf(b), `write module "name" { }`, "a module block must have a name, which is an identifier")
 		l.r.incomplete = true
@@ -65,12 +84,13 @@ func (l localValues) declareModule(b *hclsyntax.Block) {
 		return
 	}
 	l.calls[name] = b
+	l.r.scope.modules[name] = cty.DynamicVal
 	l.r.scope.declaredModules = append(l.r.scope.declaredModules, name)
 }
 
 // call evaluates a module block once, after the values that its arguments refer to. After an error its outputs are
 // unknown, so that expressions which use them cause no further errors.
-func (l localValues) call(name string) {
+func (l *localValues) call(name string) {
 	b := l.calls[name]
 	// A reference to an undeclared module is reported when its expression is evaluated.
 	if l.state["module."+name] != unvisited || b == nil {
@@ -79,9 +99,13 @@ func (l localValues) call(name string) {
 	l.state["module."+name] = visiting
 	outputs := cty.DynamicVal
 	hasCycle := func(a *hclsyntax.Attribute) bool { return !l.computeDependencies(a) }
-	if slices.ContainsFunc(inTextOrder(b.Body.Attributes), hasCycle) {
+	switch arguments := inTextOrder(b.Body.Attributes); {
+	case slices.ContainsFunc(arguments, hasCycle):
 		l.r.incomplete = true
-	} else {
+	case slices.ContainsFunc(arguments, l.mustWait):
+		l.state["module."+name] = postponed
+		return
+	default:
 		outputs = l.r.callModule(b)
 	}
 	l.r.scope.modules[name] = outputs
@@ -89,7 +113,7 @@ func (l localValues) call(name string) {
 	l.state["module."+name] = done
 }
 
-func (l localValues) declare(attrs hclsyntax.Attributes) {
+func (l *localValues) declare(attrs hclsyntax.Attributes) {
 	for _, attr := range inTextOrder(attrs) {
 		if first, twice := l.attrs[attr.Name]; twice {
 			l.r.errorAt(attr.NameRange, "remove one of them; the first is at "+formatPosition(first.NameRange),
@@ -97,12 +121,13 @@ func (l localValues) declare(attrs hclsyntax.Attributes) {
 			continue
 		}
 		l.attrs[attr.Name] = attr
+		l.r.scope.locals[attr.Name] = cty.DynamicVal
 		l.r.scope.declaredLocals = append(l.r.scope.declaredLocals, attr.Name)
 	}
 }
 
 // compute evaluates a local value once, after the values that it refers to. After an error the value is unknown.
-func (l localValues) compute(name string) {
+func (l *localValues) compute(name string) {
 	attr := l.attrs[name]
 	// A reference to an undeclared value is reported when its expression is evaluated.
 	if l.state["local."+name] != unvisited || attr == nil {
@@ -111,6 +136,10 @@ func (l localValues) compute(name string) {
 	l.state["local."+name] = visiting
 	value := cty.DynamicVal
 	if l.computeDependencies(attr) {
+		if l.mustWait(attr) {
+			l.state["local."+name] = postponed
+			return
+		}
 		if v, ok := l.r.eval(attr.Expr); ok {
 			value = v
 			if spec.IsSecretName(name) && isLiteralString(v) {
@@ -131,7 +160,7 @@ func isLiteralString(v cty.Value) bool {
 
 // computeDependencies computes the local values and modules that an expression refers to. It returns false if the
 // references form a cycle.
-func (l localValues) computeDependencies(attr *hclsyntax.Attribute) bool {
+func (l *localValues) computeDependencies(attr *hclsyntax.Attribute) bool {
 	for _, reference := range attr.Expr.Variables() {
 		needed, named := attributeOf(reference)
 		kind, compute := "local value", l.compute
@@ -140,9 +169,8 @@ func (l localValues) computeDependencies(attr *hclsyntax.Attribute) bool {
 		} else if reference.RootName() != "local" {
 			continue
 		}
-		// A computed name, as in local[var.name], cannot be followed.
 		if !named {
-			continue
+			continue // see mustWait
 		}
 		if l.state[reference.RootName()+"."+needed] == visiting {
 			l.r.errorAt(reference.SourceRange(), "remove one of the references",
@@ -151,6 +179,29 @@ func (l localValues) computeDependencies(attr *hclsyntax.Attribute) bool {
 		}
 		compute(needed)
 	}
+	return true
+}
+
+// mustWait reports whether an expression needs a postponed value, or an unknown one with a computed name.
+func (l *localValues) mustWait(attr *hclsyntax.Attribute) bool {
+	var computed *hcl.Range
+	for _, reference := range attr.Expr.Variables() {
+		root := reference.RootName()
+		needed, named := attributeOf(reference)
+		if l.state[root+"."+needed] == postponed {
+			return true
+		}
+		if !named && (root == "local" || root == "module") {
+			computed = reference.SourceRange().Ptr()
+		}
+	}
+	if computed == nil {
+		return false
+	}
+	if v, diags := attr.Expr.Value(l.r.context(attr.Expr)); diags.HasErrors() || v.IsWhollyKnown() {
+		return false
+	}
+	l.unresolved = computed
 	return true
 }
 

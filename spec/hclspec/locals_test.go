@@ -1,6 +1,8 @@
 package hclspec_test
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/spec/hclspec"
@@ -19,5 +21,66 @@ cluster "shop" {
 `)})
 	if got := c.Nodes[0].Host; got != "10.0.0.1" {
 		t.Errorf("the host is %q", got)
+	}
+}
+
+func TestComputedNamesDoNotDependOnTheOrder(t *testing.T) {
+	const cluster = `
+variable "name" { default = "b" }
+cluster "shop" {
+  postgres { version = 15 }
+  node "a" { host = local.a }
+}
+`
+	const echo = "variable \"in\" {}\noutput \"out\" { value = var.in }\n"
+	opts := hclspec.Options{ReadModule: func(string) ([]hclspec.Source, error) {
+		return []hclspec.Source{{Name: "echo/m.hcl", Text: []byte(echo)}}, nil
+	}}
+	module := func(name, in string) string {
+		return "module \"" + name + "\" {\nsource = \"./echo\"\nin = " + in + "\n}"
+	}
+	const b = `b = "right"`
+	for name, rule := range map[string]struct {
+		declarations []string
+		problem      string
+	}{
+		"an index":  {declarations: []string{`a = local[var.name]`, b}},
+		"a lookup":  {declarations: []string{`a = lookup(local, var.name, "wrong")`, b}},
+		"a default": {declarations: []string{`a = lookup(local, "none", "right")`, `b = local.a`}},
+		"try":       {declarations: []string{`a = try(local[var.name], "wrong")`, b}},
+		"keys":      {declarations: []string{`a = contains(keys(local), "b") ? "right" : "wrong"`, b}},
+		"merge":     {declarations: []string{`a = merge({ b = "wrong" }, local).b`, b}},
+		"a loop":    {declarations: []string{`a = join("", [for k, v in local : v if k == "b"])`, b}},
+		"a chain":   {declarations: []string{`a = lookup(local, "c", "")`, `c = local.d`, `d = local[var.name]`, b}},
+		"modules": {declarations: []string{
+			`a = module.m.out`, module("m", `module[var.name].out`), module("b", `lookup(local, "b", "wrong")`), b,
+		}},
+		"a cycle":        {[]string{`a = lookup(local, var.name, "wrong")`, `b = local.a`}, "refers to itself"},
+		"a missing name": {[]string{`a = local[var.name]`}, "index"},
+		"another error":  {[]string{`a = local[var.name]`, `b = var.none`}, "there is no variable"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for range 2 {
+				slices.Reverse(rule.declarations)
+				text := cluster
+				for _, d := range rule.declarations {
+					if !strings.HasPrefix(d, "module") {
+						d = "locals { " + d + " }"
+					}
+					text += d + "\n"
+				}
+				c, diags := hclspec.Parse([]hclspec.Source{{Name: "x.hcl", Text: []byte(text)}}, opts)
+				switch {
+				case rule.problem != "":
+					if diags.Errors() != 1 || !strings.Contains(diags.Error(), rule.problem) {
+						t.Errorf("%q: got %v, want only %q", rule.declarations, diags, rule.problem)
+					}
+				case c == nil:
+					t.Errorf("%q: %v", rule.declarations, diags)
+				case c.Nodes[0].Host != "right":
+					t.Errorf("%q: the host is %q", rule.declarations, c.Nodes[0].Host)
+				}
+			}
+		})
 	}
 }
