@@ -31,21 +31,35 @@ type command struct {
 	costDelay string
 	// pending is a condition on the row c of pg_class. $1 is the result of promotionQuery.
 	pending string
+	// worthwhile is a further condition. It is evaluated for one table at a time, so it may lock the table.
+	worthwhile string
 }
 
 // analyze updates the planner's statistics, and estimates the dead rows. Autovacuum removes them if there are enough.
-// Its reads are scattered, so it is limited to 500 a second.
+// Its reads are scattered, so it is limited to 500 a second. A table whose counters suffice is left to autovacuum.
+//
+// Autovacuum never analyzes a table with few rows, so one without statistics must show that it has passed the threshold.
+// TOAST keeps rows below 2 kB. Counting them would evaluate the owner's index expressions as a superuser.
 var analyze = command{
 	sql: "ANALYZE", costDelay: "20ms",
 	pending: `c.relkind IN ('r', 'm') AND c.oid <> 'pg_statistic'::regclass
-  AND greatest(pg_stat_get_last_analyze_time(c.oid), pg_stat_get_last_autoanalyze_time(c.oid), '-infinity') < $1`,
+  AND greatest(pg_stat_get_last_analyze_time(c.oid), pg_stat_get_last_autoanalyze_time(c.oid), '-infinity') < $1
+  AND pg_stat_get_mod_since_analyze(c.oid) <= ` + analyzeThreshold,
+	worthwhile: `EXISTS (SELECT FROM pg_statistic WHERE starelid = c.oid)
+  OR greatest(c.reltuples, pg_relation_size($2::oid) / 2048 - pg_stat_get_dead_tuples(c.oid)) > ` + analyzeThreshold,
 }
+
+// analyzeThreshold is the number of changed rows above which autovacuum analyzes the table c.
+//
+// See https://www.postgresql.org/docs/current/routine-vacuuming.html#AUTOVACUUM.
+var analyzeThreshold = parameter("autovacuum_analyze_threshold") + " + " +
+	parameter("autovacuum_analyze_scale_factor") + " * greatest(c.reltuples, 0)"
 
 // vacuum covers the cases for which ANALYZE restores no counter: the tables that cannot be analyzed, and those that
 // only receive inserts. The inserts since the last VACUUM are estimated from the pages that are not all-visible. A
 // table whose counters suffice is left to autovacuum, which is faster. Truncation would need an exclusive lock.
 var vacuum = command{
-	sql: "VACUUM (TRUNCATE false, PARALLEL 0)", costDelay: "5ms",
+	sql: "VACUUM (TRUNCATE false, PARALLEL 0)", costDelay: "5ms", worthwhile: "true",
 	pending: fmt.Sprintf(`c.relkind IN ('r', 'm', 't')
   AND greatest(pg_stat_get_last_vacuum_time(c.oid), pg_stat_get_last_autovacuum_time(c.oid), '-infinity') < $1
   AND pg_stat_get_dead_tuples(c.oid) <= %[1]s + %[2]s * c.reltuples
@@ -88,5 +102,6 @@ func (c command) listQuery() string {
 // recheckQuery returns a query for the quoted name of the table $2, if it is still pending. An empty table is omitted:
 // once it has been processed, the planner no longer assumes that it is about to be filled.
 func (c command) recheckQuery() string {
-	return "SELECT c.oid::regclass::text" + c.from() + " AND c.oid = $2::oid AND pg_relation_size($2::oid) > 0"
+	return "SELECT c.oid::regclass::text" + c.from() + " AND c.oid = $2::oid AND pg_relation_size($2::oid) > 0" +
+		" AND (" + c.worthwhile + ")"
 }

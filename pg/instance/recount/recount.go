@@ -144,7 +144,7 @@ func (r *round) processTables(ctx context.Context, conn *pgx.Conn, c command, at
 		case err == nil:
 			r.result.Done++
 		case errors.Is(err, pgx.ErrNoRows):
-			// The table is empty or gone, or autovacuum has processed it meanwhile.
+			// The table is too small or gone, or autovacuum has processed it meanwhile.
 		case session.HasCode(err, sqlStateLockTimeout, sqlStateCanceled, sqlStateNoTable):
 			// The table is locked, the command was canceled, or the table was renamed or dropped after its name was
 			// read.
