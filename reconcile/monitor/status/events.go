@@ -71,13 +71,14 @@ func Leaderless(rec *state.Record, obs state.Observed, sinceElection time.Durati
 			since = min(since, v.Report.SincePreviousLeader+v.SinceReport)
 		}
 	}
+	// The reports disregard a brief leadership, in which the first part of the period may have been logged.
+	if last, found := rec.LastEventOf(func(e state.Event) bool { return e.Kind == state.EventLeader }); found {
+		since = min(since, obs.Now.Sub(last.At))
+	}
 	if known <= voters/2 || since-sinceElection < leaderlessLimit {
 		return nil
 	}
 	from, to := obs.Now.Add(-since), obs.Now.Add(-sinceElection)
-	if slices.ContainsFunc(rec.Events, func(e state.Event) bool { return e.Kind == state.EventLeader && e.At.After(from) }) {
-		return nil
-	}
 	return []state.Event{{
 		Kind: state.EventLeader, Severity: state.Warning,
 		Message: fmt.Sprintf("there was no Raft leader from %s to %s (%s)", from.UTC().Format(time.RFC3339),

@@ -130,3 +130,25 @@ func TestATimeWithoutALeaderIsReportedByTheNextOne(t *testing.T) {
 		})
 	}
 }
+
+// The nodes disregard a brief leadership, so they report both outages as one.
+func TestAnOutageSoonAfterAnotherHasItsOwnEvent(t *testing.T) {
+	view := state.NodeView{Reported: true, Report: state.Report{SincePreviousLeader: time.Hour}}
+	obs := state.Observed{
+		Now:   time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC),
+		Nodes: map[string]state.NodeView{"a": view}, Raft: []state.RaftMember{{Name: "a", Voter: true}},
+	}
+	for sinceEvent, want := range map[time.Duration]string{
+		time.Minute:     "there was no Raft leader from 2026-11-22T11:59:00Z to 2026-11-22T12:00:00Z (1m)",
+		7 * time.Second: "", // the brief leadership, and an ordinary election
+	} {
+		rec := &state.Record{Events: []state.Event{{Kind: state.EventLeader, At: obs.Now.Add(-sinceEvent)}}}
+		var got string
+		for _, e := range status.Leaderless(rec, obs, 0) {
+			got += e.Message
+		}
+		if got != want {
+			t.Errorf("%s after the first event: %q, want %q", sinceEvent, got, want)
+		}
+	}
+}
