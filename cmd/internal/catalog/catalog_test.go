@@ -199,6 +199,7 @@ func TestObjectsOnARealServer(t *testing.T) {
 	s.part("ALL, later objects, overlapping blocks and the defaults of PUBLIC converge", grantsConverge)
 	s.part("memberships that are automatic or have other grantors", membershipRows)
 	s.part("the first block of an object is a change of that object", effectsOfFirstBlocks)
+	s.part("the rights to log in follow a cascading revocation", cascadingRevocations)
 	s.part("the revert of drift is no effect of another change", effectsWithDrift)
 	s.part("passwords appear in no log or output", passwordsAreNotLogged)
 	s.part("a hashed password is stored unchanged", hashedPasswords)

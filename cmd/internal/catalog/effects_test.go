@@ -71,3 +71,34 @@ func effectsWithDrift(t *testing.T, s *server) {
 		}
 	}
 }
+
+// cr_lead has passed CONNECT and a membership on to cr_deputy, and that role to two others. cr_both also has them from a
+// superuser.
+func cascadingRevocations(t *testing.T, s *server) {
+	lead := func(attributes string) string {
+		return role("cr_lead") + database("cr", "grant {\nrole = \"cr_lead\"\non = \"database\"\n"+attributes+"\n}")
+	}
+	for name, blocks := range map[string]string{
+		"the privilege is revoked":    lead(`privileges = []`),
+		"the grant option is revoked": lead(`privileges = ["connect"]`),
+		"the grant option stays":      lead("privileges = [\"all\"]\ngrant_option = true"),
+		"the admin option is revoked": role("cr_lead", `member_of = ["cr_group"]`) + role("cr_group"),
+		"the grantor is dropped":      role("cr_lead", `ensure = "absent"`),
+	} {
+		s.part(name, func(t *testing.T, s *server) {
+			s.node.SQL(t, "CREATE DATABASE cr")
+			defer s.node.SQL(t, "DROP ROLE IF EXISTS cr_group, cr_app, cr_both, cr_deputy, cr_lead")
+			defer s.node.SQL(t, "DROP DATABASE cr WITH (FORCE)")
+			s.exec("cr", `CREATE ROLE cr_lead; CREATE ROLE cr_deputy; CREATE ROLE cr_app; CREATE ROLE cr_both;
+				CREATE ROLE cr_group ROLE cr_both ADMIN cr_lead;
+				GRANT CONNECT ON DATABASE cr TO cr_lead, cr_both WITH GRANT OPTION;
+				SET ROLE cr_lead;
+				GRANT CONNECT ON DATABASE cr TO cr_deputy WITH GRANT OPTION;
+				GRANT cr_group TO cr_deputy WITH ADMIN OPTION;
+				SET ROLE cr_deputy;
+				GRANT CONNECT ON DATABASE cr TO cr_app, cr_both;
+				GRANT cr_group TO cr_app, cr_both`)
+			s.applyAsPlanned(s.parse(blocks))
+		})
+	}
+}

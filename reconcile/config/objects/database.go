@@ -21,8 +21,8 @@ type database struct {
 	ConnectionLimit          int
 	Connectable              bool
 	Settings                 []string
-	// Connect are the grantees of the privilege CONNECT.
-	Connect []string
+	// Items are the privileges on the database.
+	Items []aclItem
 	// Size is observed only for a database that is declared absent.
 	Size int64
 	// The other counts are also observed for a database that is to be renamed. Sessions omits those of ramd, which are
@@ -94,8 +94,7 @@ func (databases) observe(s *scope) []Query {
 			CASE j->>'datlocprovider' WHEN 'i' THEN coalesce(j->>'datlocale', j->>'daticulocale') END AS iculocale,
 			CASE j->>'datlocprovider' WHEN 'b' THEN j->>'datlocale' END AS builtinlocale,
 			datconnlimit AS connectionlimit, datallowconn AS connectable, setconfig AS settings,
-			ARRAY(SELECT DISTINCT ` + granteeName + ` FROM ` + explodedACL + `
-				WHERE a.privilege_type = 'CONNECT' ORDER BY 1) AS connect,
+			` + aclItems + `,
 			CASE WHEN absent THEN pg_database_size(d.oid) END AS size,
 			CASE WHEN absent OR renamed THEN (SELECT count(*) FROM pg_stat_activity WHERE datid = d.oid
 				AND usename IS DISTINCT FROM session_user AND backend_type <> 'autovacuum worker') END AS sessions,

@@ -13,7 +13,7 @@ import (
 // of Diff.
 func (p Plan) Logins(applied *spec.Cluster) state.LoginChange {
 	d := p.differ
-	change := state.LoginChange{Before: d.observedRights(), Existing: p.existingObjects(applied)}
+	change := state.LoginChange{Before: d.observedRights(nil), Existing: p.existingObjects(applied)}
 	if len(p.Statements) == 0 {
 		return change
 	}
@@ -25,7 +25,7 @@ func (p Plan) Logins(applied *spec.Cluster) state.LoginChange {
 	for _, s := range p.Statements {
 		changed[s.Path] = !d.pending[s.Path] || slices.Contains(redeclared, s.Path)
 	}
-	after := d.observedRights()
+	after := d.observedRights(changed)
 	for _, want := range d.Spec.Roles {
 		path := spec.RolePath(want.Name)
 		if !changed[path] || want.Ensure == spec.Absent {
@@ -58,8 +58,9 @@ func (p Plan) Logins(applied *spec.Cluster) state.LoginChange {
 	return change
 }
 
-// observedRights returns the facts of the catalog that determine which roles can log in to which databases.
-func (d *differ) observedRights() state.LoginRights {
+// observedRights returns the facts of the catalog that determine which roles can log in to which databases. It
+// omits the grants that are revoked in cascade by the statements for the paths in changed.
+func (d *differ) observedRights(changed map[string]bool) state.LoginRights {
 	rights := state.LoginRights{Roles: map[string]state.RoleRights{}, Databases: map[string]state.DatabaseRights{}}
 	inheritsAll := map[string]bool{}
 	for _, r := range d.Catalog.Roles {
@@ -73,12 +74,13 @@ func (d *differ) observedRights() state.LoginRights {
 		rights.Roles[r.Name] = role
 		inheritsAll[r.Name] = r.Inherit
 	}
+	memberships := d.remainingMemberships(changed)
 	// Several grantors can grant the same membership, which then has the options of all.
 	settable := map[[2]string]bool{}
-	for _, m := range d.Catalog.Memberships {
+	for _, m := range memberships {
 		settable[[2]string{m.Member, m.Role}] = settable[[2]string{m.Member, m.Role}] || m.Set
 	}
-	for _, m := range d.Catalog.Memberships {
+	for _, m := range memberships {
 		member := rights.Roles[m.Member]
 		if m.Admin {
 			member.Admin = append(member.Admin, m.Role)
@@ -98,7 +100,7 @@ func (d *differ) observedRights() state.LoginRights {
 	}
 	for _, db := range d.Catalog.Databases {
 		rights.Databases[db.Name] = state.DatabaseRights{
-			Owner: db.Owner, NoConnections: db.ConnectionLimit == 0, Connect: slices.Clone(db.Connect),
+			Owner: db.Owner, NoConnections: db.ConnectionLimit == 0, Connect: d.remainingConnect(db, changed),
 		}
 	}
 	return rights
