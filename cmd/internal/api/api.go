@@ -32,6 +32,8 @@ type PlanResponse struct {
 	Spec *spec.Cluster `json:"spec"`
 	// Override is a warning, set if applying the spec would override the cluster's Git source.
 	Override string `json:"override,omitempty"`
+	// Approval has a warning if the spec would wait for approval as a commit, or as an edit of a watched file.
+	Approval []string `json:"approval,omitempty" api:"internal"`
 	// Rehearse is set if the spec implies a major upgrade that the client may rehearse. A plan that is requested after
 	// the rehearsal includes its results.
 	Rehearse bool `json:"rehearse,omitempty" api:"internal"`

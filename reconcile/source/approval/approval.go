@@ -106,6 +106,28 @@ func Review(
 	return plan, effects
 }
 
+// Forecast returns a warning if next would wait for approval, and otherwise nil. plan is the plan for next, and
+// planCurrent returns that for the current spec, which must exist.
+func Forecast(rec *state.Record, next *spec.Cluster, plan planner.Plan, planCurrent func() planner.Plan) []string {
+	if next.Digest() == rec.Spec.Digest() {
+		return nil
+	}
+	planFor := func(c *spec.Cluster, _ Stage) planner.Plan {
+		if c == next {
+			return plan
+		}
+		return planCurrent()
+	}
+	_, effects := Review(rec, next, planFor, func([]string) bool { return false })
+	switch {
+	case len(effects) == 0:
+		return nil
+	case MayEnd(effects):
+		return []string{"this change may wait for approval: it " + Join(effects)}
+	}
+	return []string{"this change will wait for approval: it " + Join(effects)}
+}
+
 // causedWarnings returns an effect for each objection of a plan that is not among the warnings of the current spec.
 func causedWarnings(plan planner.Plan, known func() []string) (effects []string) {
 	for _, warning := range plan.Objections() {

@@ -108,6 +108,7 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 	}
 	// Prefix each rejection with the file and line of its block.
 	resp.Plan.Locate(p.positions)
+	resp.Plan.Warnings = append(resp.Plan.Warnings, resp.Approval...)
 	if f.undeclared {
 		for _, path := range resp.Plan.Undeclared {
 			resp.Plan.Warnings = append(resp.Plan.Warnings, path+" is not declared, and is left as it is")

@@ -16,8 +16,11 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/pg/base/sysuser"
+	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/planner/preview"
+	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec/gitrepo"
 	"github.com/ramhq/ram/spec/specfile"
 )
@@ -244,6 +247,13 @@ func (p specPair) plan() render.ClusterPlan {
 	plan, err := preview.Plan(p.before.Cluster, p.after.Cluster)
 	if err != nil {
 		return withoutPlan(*p.after, render.OutcomeUnknown, err)
+	}
+	if before := p.before.Cluster; before != nil && before.Source != nil {
+		forecast := approval.Forecast(&state.Record{Spec: before}, p.after.Cluster, plan, func() planner.Plan {
+			current, _ := preview.Plan(before, before) // after an error, every warning counts as new
+			return current
+		})
+		plan.Warnings = append(plan.Warnings, forecast...)
 	}
 	result := render.NewClusterPlan(p.after.Path, plan)
 	result.MovedFrom = p.movedFrom()

@@ -21,6 +21,7 @@ func (a app) planRecursive(ctx context.Context, f planFlags) error {
 				return withoutPlan(s, render.OutcomeFailed, cli.ExplainError(err))
 			}
 			resp.Plan.Locate(s.Positions)
+			resp.Plan.Warnings = append(resp.Plan.Warnings, resp.Approval...)
 			return render.NewClusterPlan(s.Path, resp.Plan)
 		})
 	if err != nil {

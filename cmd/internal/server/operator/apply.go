@@ -15,6 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile/monitor/health"
 	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/state/access"
 	"github.com/ramhq/ram/spec"
@@ -73,29 +74,37 @@ func (s *SpecService) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResp
 			return api.PlanResponse{}, api.Errorf(http.StatusForbidden,
 				"planning a spec of this size needs a token with the role %s", access.Admin)
 		}
-		return s.planResponse(s.planner.planUnchecked(desired, r.Now), desired), nil
+		unchecked := func(c *spec.Cluster) planner.Plan { return s.planner.planUnchecked(c, r.Now) }
+		return s.planResponse(unchecked, desired), nil
 	}
-	resp := s.planResponse(s.planner.plan(ctx, desired, r.Now), desired)
+	resp := s.planResponse(func(c *spec.Cluster) planner.Plan { return s.planner.plan(ctx, c, r.Now) }, desired)
 	// Rehearse is set if the spec begins a major upgrade, which this client may first check on the nodes.
 	resp.Rehearse = api.HolderIn(ctx).Role.Includes(access.Admin) && needsRehearsal(s.store.Record(), desired, resp.Plan)
 	return resp, nil
 }
 
-// planResponse adds two kinds of warnings to a plan. One is for a spec that equals an earlier revision, which happens
+// planResponse plans a spec, and adds two warnings. One is for a spec that equals an earlier revision, which happens
 // if nodes were added through REST or SQL and the spec file was not updated. The other lists the servers that need
 // ramctrl upgrade, because no plan restarts them. It also adds the known defects of the running releases.
-func (s *SpecService) planResponse(plan planner.Plan, desired *spec.Cluster) api.PlanResponse {
-	rec := s.store.Record()
+func (s *SpecService) planResponse(planFor func(*spec.Cluster) planner.Plan, desired *spec.Cluster) api.PlanResponse {
+	plan := planFor(desired)
+	rec, obs := s.store.Record(), s.leader.Observed()
+	var forecast []string
+	watches := func(n spec.Node) bool { return obs.Nodes[n.Name].Report.WatchesSpec }
+	if rec.Spec != nil && (rec.Spec.Source != nil || slices.ContainsFunc(rec.Spec.Nodes, watches)) {
+		forecast = approval.Forecast(rec, desired, plan, func() planner.Plan { return planFor(rec.Spec) })
+	}
 	if earlier := earlierRevision(rec.History, desired.Digest()); earlier != 0 {
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the spec is that of revision %d, but the current revision "+
 			"is %d: this plan rolls back. "+
 			"To update a spec file instead, run ramctrl spec pull", earlier, rec.Revision))
 	}
-	obs := s.leader.Observed()
 	plan.Warnings = append(plan.Warnings, health.OutdatedBinaries(obs).Texts()...)
 	plan.Defects = health.Defects(obs).Texts()
 	plan.Spec = desired.PublicDigest()
-	return api.PlanResponse{Plan: plan, Spec: newSealer(rec).seal(desired), Override: overrideWarning(rec, desired)}
+	return api.PlanResponse{
+		Plan: plan, Spec: newSealer(rec).seal(desired), Override: overrideWarning(rec, desired), Approval: forecast,
+	}
 }
 
 // earlierRevision returns the number of the latest revision with a digest. It returns zero if there is no such

@@ -117,3 +117,31 @@ func TestAPlanWarnsOfAnEarlierRevision(t *testing.T) {
 		}
 	}
 }
+
+func TestAPlanStatesThatItsChangeNeedsApproval(t *testing.T) {
+	for name, rule := range map[string]struct {
+		next           string
+		watched, waits bool
+	}{
+		"a removed node":      {next: "a b", watched: true, waits: true},
+		"a routine change":    {next: "a b c; max_connections=200", watched: true},
+		"no change":           {next: "a b c", watched: true},
+		"only manual changes": {next: "a b"},
+	} {
+		w := reconciletest.ConvergedWorld(t, "a b c")
+		fsm, obs := statestore.NewFSM(), w.Observed()
+		fsm.Set(w.Record)
+		view := obs.Nodes["a"]
+		view.Report.WatchesSpec = rule.watched
+		obs.Nodes["a"] = view
+		server := serve(t, Config{Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{obs}})
+		client, err := api.NewClient(api.ClientConfig{Addrs: []string{server.URL}, Token: string(access.Viewer)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := api.PlanRoute.Call(t.Context(), client, api.PlanRequest{Spec: reconciletest.MustSpec(t, rule.next)})
+		if err != nil || (len(resp.Approval) > 0) != rule.waits {
+			t.Errorf("%s: got %q, %v", name, resp.Approval, err)
+		}
+	}
+}
