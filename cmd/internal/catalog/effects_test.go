@@ -72,8 +72,8 @@ func effectsWithDrift(t *testing.T, s *server) {
 	}
 }
 
-// cr_lead has passed CONNECT and a membership on to cr_deputy, and that role to two others. cr_both also has them from a
-// superuser.
+// cr_lead has passed CONNECT and a membership on to cr_deputy, and that role to two others. cr_both also has them
+// from a superuser.
 func cascadingRevocations(t *testing.T, s *server) {
 	lead := func(attributes string) string {
 		return role("cr_lead") + database("cr", "grant {\nrole = \"cr_lead\"\non = \"database\"\n"+attributes+"\n}")

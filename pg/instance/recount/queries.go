@@ -38,7 +38,7 @@ type command struct {
 // analyze updates the planner's statistics, and estimates the dead rows. Autovacuum removes them if there are enough.
 // Its reads are scattered, so it is limited to 500 a second. A table whose counters suffice is left to autovacuum.
 //
-// Autovacuum never analyzes a table with few rows, so one without statistics must show that it has passed the threshold.
+// Autovacuum never analyzes a table with few rows, so one without statistics must evidently have passed the threshold.
 // TOAST keeps rows below 2 kB. Counting them would evaluate the owner's index expressions as a superuser.
 var analyze = command{
 	sql: "ANALYZE", costDelay: "20ms",

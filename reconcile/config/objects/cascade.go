@@ -6,7 +6,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// deposedGrantors returns the roles that lose the option to grant one privilege or membership, and with it their grants.
+// deposedGrantors returns the roles that lose the option to grant one privilege or membership, and so their grants.
 // delegates maps each grantor to the roles to which it has given the option; "" stands for the owner or a superuser.
 // declared has the roles to which the plan gives the option, or from which it revokes it.
 //
