@@ -27,9 +27,7 @@ func TestRegressionSuiteOfPostgreSQL(t *testing.T) {
 	_, url := cluster.EmptyRepository(t)
 	s := cluster.ThreeNodes.WithBackups(cluster.RepositoryAt(url))
 	s.Version, s.BinDir, s.FullSize = 15, filepath.Join(installed, "bin"), true
-	// The expected plans need small tables without statistics, which ram analyzes after a start if autovacuum is on; see
-	// "Administration" in examples/guides/reference/differences.md.
-	s.Parameters += "autovacuum = false\nmax_prepared_transactions = 10\n"
+	s.Parameters += "max_prepared_transactions = 10\n"
 	c := cluster.NewHealthy(t, s)
 	suite := regressionSuite{c, s.BinDir, filepath.Join(installed, "tests")}
 
