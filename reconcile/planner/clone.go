@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
@@ -78,6 +79,8 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 		return "" // a missing report never implies missing data
 	case data.State == pg.DirUnknown && data.Generation == 0:
 		return "" // the agent does not replace a directory that it cannot identify
+	case d.failsOnDamage(current):
+		return fmt.Sprintf("backup %s is damaged", current.Restore().Backup)
 	case data.State == pg.DirAbsent:
 		return "it has no data directory"
 	case data.Generation < current.Data.Generation && !cloneSourceChanged(d.rec.Requests[n.Name], current):
@@ -215,8 +218,24 @@ func (d *dataPlanner) backupToClone(n spec.Node, view state.NodeView, current st
 	if !found || newest.Standalone || newest.UnsupportedFormat || newest.DatabaseDamage != "" {
 		return nil
 	}
+	if d.isDamaged(repository, newest.ID) {
+		return nil // only the next job updates the catalog
+	}
 	// The ID lets an interrupted clone continue even if another backup has been taken since.
 	return &state.RestoreSource{Repository: repository, Backup: newest.ID}
+}
+
+// isDamaged reports whether a backup has recorded damage.
+func (d *dataPlanner) isDamaged(repository, id string) bool {
+	return slices.ContainsFunc(backups.DamageOf(d.rec, repository), func(x state.Damage) bool { return x.Object == id })
+}
+
+// failsOnDamage reports whether a clone in progress has failed, and its backup is damaged. A server then becomes the
+// source. With state.BackupLatest, the agent chooses another backup instead.
+func (d *dataPlanner) failsOnDamage(current state.Assignment) bool {
+	report, source := d.obs.Nodes[current.Node].Report, current.Restore()
+	fails := current.Data.Generation > report.Data.Generation && report.Problem != nil
+	return fails && source != nil && d.isDamaged(source.Repository, source.Backup)
 }
 
 // cloneAssignments returns the next assignment of a standby that is to be cloned, and its target assignment.
@@ -249,7 +268,7 @@ func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirec
 	newlyCopied := data.Copied && current.Data.Replaces == state.ReplacesOwn
 	complete := current.Data.Generation <= data.Generation || newlyCopied
 	predatesRestore := current.Data.Generation < d.rec.MinGeneration
-	if complete || cloneSourceChanged(d.rec.Requests[a.Node], current) || predatesRestore {
+	if complete || cloneSourceChanged(d.rec.Requests[a.Node], current) || d.failsOnDamage(current) || predatesRestore {
 		a.Data.Generation = max(current.Data.Generation, data.Generation, d.rec.MinGeneration) + 1
 	}
 	if complete && a.Server.DataDir == current.Server.DataDir {
@@ -263,8 +282,10 @@ func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirec
 func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current state.Assignment, a *state.Assignment, s *Step) {
 	// A restore of the cluster may require that the directory from before it is kept, until that has been replaced.
 	a.Data.KeepOldCopy = current.Data.KeepOldCopy && view.Report.Data.Generation < d.rec.MinGeneration
-	switch request := d.rec.Requests[n.Name]; {
-	case current.Data.Generation > view.Report.Data.Generation && !cloneSourceChanged(request, current):
+	request := d.rec.Requests[n.Name]
+	keepsSource := !cloneSourceChanged(request, current) && !d.failsOnDamage(current)
+	switch {
+	case current.Data.Generation > view.Report.Data.Generation && keepsSource:
 		// The clone is in progress.
 		a.Data.Source = current.Data.Source
 		a.Data.FullCopy = current.Data.FullCopy

@@ -10,6 +10,18 @@ import (
 )
 
 func TestCloneFromChoosesTheSource(t *testing.T) {
+	damageOf := func(id string) map[string]state.Survey {
+		return map[string]state.Survey{"main": {Damage: []state.Damage{{Object: id}}}}
+	}
+	cloning := func(surveys map[string]state.Survey) func(*state.Record) {
+		return func(r *state.Record) {
+			b := r.Assignments["b"]
+			b.Data.Generation++
+			b.Data.Source = state.RestoreFrom(&state.RestoreSource{Repository: "main", Backup: "x"})
+			r.Assignments["b"] = b
+			r.Surveys = surveys
+		}
+	}
 	for name, test := range map[string]struct {
 		change func(*state.Record)
 		want   string
@@ -19,6 +31,11 @@ func TestCloneFromChoosesTheSource(t *testing.T) {
 		"no backup":        {func(r *state.Record) { r.Catalogs = nil }, "a"},
 		"a damaged backup": {func(r *state.Record) { r.Catalogs["main"].Backups[0].Invalid = "damaged" }, "a"},
 		"a request":        {func(r *state.Record) { r.Requests = map[string]state.Request{"b": {Reinit: true}} }, "a"},
+
+		"a backup with surveyed damage":           {func(r *state.Record) { r.Surveys = damageOf("x") }, "a"},
+		"a failing clone":                         {cloning(nil), "repository main"},
+		"a failing clone from a damaged backup":   {cloning(damageOf("x")), "a"},
+		"a failing clone beside a damaged backup": {cloning(damageOf("y")), "repository main"},
 		"a standby that never caught up": {func(r *state.Record) {
 			b := r.Assignments["b"]
 			b.Data.State = state.DataCatchingUp
@@ -30,6 +47,7 @@ func TestCloneFromChoosesTheSource(t *testing.T) {
 			obs := w.Observed()
 			b := obs.Nodes["b"]
 			b.Report.Data.Rewinding = true
+			b.Report.Problem = &state.Problem{Step: state.StepRestore}
 			obs.Nodes["b"] = b
 			rec, desired := *w.Record, *w.Record.Spec
 			desired.Repositories = []spec.Repository{spec.NewRepository("main")}

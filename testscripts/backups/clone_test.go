@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 	"github.com/ramhq/ram/testscripts/harness/workload"
@@ -94,13 +96,21 @@ func TestNewNodeIsClonedFromABackupAndResumes(t *testing.T) {
 	if len(packs) == 0 {
 		t.Fatal("the backup has no packs")
 	}
-	lost := packs[len(packs)-1]
-	if err := os.Rename(lost, lost+".lost"); err != nil {
+	// A lease keeps the clone from opening the pack, without damaging the backup.
+	leased, err := os.Open(packs[len(packs)-1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer leased.Close()
+	if _, err := unix.FcntlInt(leased.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
 		t.Fatal(err)
 	}
 	c.Apply(one.With("b").WithBackups(cluster.RepositoryAt(url)).String(), "--detach")
 	c.Start("b")
-	c.AwaitLog("b", "could not be restored") // the first attempt has recorded the missing object as damage
+	c.Until("the clone waits for the pack", func() bool {
+		lease, _ := unix.FcntlInt(leased.Fd(), unix.F_GETLEASE, 0)
+		return lease != unix.F_WRLCK
+	})
 	c.KillTree("b")
 	// The open file keeps its inode from being used again.
 	file := c.Query("a", "SELECT pg_relation_filepath('accounts')")[0] // tablespaces are fetched first
@@ -109,11 +119,8 @@ func TestNewNodeIsClonedFromABackupAndResumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer partial.Close()
-	if err := os.Rename(lost+".lost", lost); err != nil {
-		t.Fatal(err)
-	}
+	leased.Close()
 	c.Start("b")
-	c.Until("a verification withdraws the damage", func() bool { return c.Ctl("backup", "verify", "--all").Code == 0 })
 	c.AwaitLog("b", "resuming an interrupted clone")
 	c.CheckHealthy()
 	checkSameContents(t, c)
@@ -122,4 +129,20 @@ func TestNewNodeIsClonedFromABackupAndResumes(t *testing.T) {
 	if after, err := os.Stat(filepath.Join(c.DataDir("b"), file)); err != nil || !os.SameFile(before, after) {
 		t.Errorf("the clone did not continue with the files of the first attempt: %v", err)
 	}
+}
+
+func TestACloneGivesUpADamagedBackup(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	dir, url := cluster.EmptyRepository(t)
+	one := cluster.Spec{Nodes: []string{"a"}, Cluster: "replication {\nmode = \"async\"\nclone_from = \"backup\"\n}\n"}
+	c := cluster.NewHealthy(t, one.WithBackups(cluster.RepositoryAt(url)).WithFailover())
+	workload.CreateAccounts(c, "a", 1)
+	id := c.BackUp()
+	flipBit(t, packOf(t, dir, id))
+	c.Apply(one.With("b").WithBackups(cluster.RepositoryAt(url)).String(), "--detach")
+	c.Start("b")
+	awaitUnhealthy(c, "main is damaged", id)
+	c.CheckHealthy()
+	checkSameContents(t, c)
 }
