@@ -53,14 +53,16 @@ func New(env local.Environment, server *local.Server, latest *local.Latest) *Che
 
 // Run checks, until ctx is done, that this node can still read the newest backup in each repository. A changed key
 // would otherwise go unnoticed until a restore. It reads a few kilobytes after each change and every hour. It also
-// runs surveyAll. It always returns nil.
+// runs surveyAll and checkWrites. It always returns nil.
 func (b *Checker) Run(ctx context.Context) error {
 	// The cluster state may be outdated just after ramd has started.
 	b.env.CatchUp.Wait(ctx)
 	tried := map[string]backupCheck{}
 	results := map[string]surveyed{}
+	var writes map[string]writeCheck
 	for clock.Sleep(ctx, pollInterval) {
 		b.surveyAll(ctx, results)
+		writes = b.checkWrites(ctx, writes)
 		rec := b.env.Record()
 		if rec.Spec == nil || rec.LockedBy(state.LockCatalog) != nil {
 			continue // a job may add or delete backups

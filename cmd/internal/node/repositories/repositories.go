@@ -169,6 +169,22 @@ func CheckWritable(r spec.Repository) error {
 	return nil
 }
 
+// TestWrite writes and deletes an object if this cluster owns a repository. It also returns the errors of HasOwner.
+func (s Set) TestWrite(ctx context.Context, name string) error {
+	if owned, err := s.HasOwner(ctx, name); !owned {
+		return err
+	}
+	repository, err := s.Open(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer repository.Close()
+	if owner, err := repository.Owner(ctx); err != nil || owner.ClusterID != s.Owner().ClusterID {
+		return err
+	}
+	return repository.CheckWritable(ctx)
+}
+
 // HasOwner opens a repository, and reports whether it has an owner. It returns the errors of Open, and one for an empty
 // repository that this cluster has used.
 func (s Set) HasOwner(ctx context.Context, name string) (bool, error) {
