@@ -142,8 +142,21 @@ func TestAVerifiedBackupThatLosesAFileIsBroken(t *testing.T) {
 func TestARestoreRecordsTheDamageThatItFinds(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
+	checkRecordsDamage(t, "backup", "restore", "--full")
+}
+
+func TestAnExtractionRecordsTheDamageThatItFinds(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	checkRecordsDamage(t, "backup", "extract", "--table", "items")
+}
+
+// checkRecordsDamage runs a command of ramctrl on a backup, once for each kind of damaged object.
+func checkRecordsDamage(t *testing.T, command ...string) {
 	dir, url := cluster.EmptyRepository(t)
 	c := cluster.NewHealthy(t, cluster.OneNode.WithBackups(cluster.RepositoryAt(url)))
+	// The table fills most of the pack, and so contains its damage.
+	c.Exec("a", "CREATE TABLE items AS SELECT sha512(int4send(n)) FROM generate_series(1, 150000) n")
 	first := c.BackUp()
 	c.ArchiveWAL()
 	mark(t, c, "a", "in the damaged segment")
@@ -159,7 +172,7 @@ func TestARestoreRecordsTheDamageThatItFinds(t *testing.T) {
 	} {
 		c.Part(object.kind, func(t *testing.T) {
 			flipBit(t, object.path)
-			c.CtlFails([]string{"damaged"}, "backup", "restore", "--backup", first, "--full", "--auto-approve")
+			c.CtlFails([]string{"damaged"}, append(command, "--backup", first, "--auto-approve")...)
 			if list := c.CtlOK("backup", "list"); !cluster.HasLine(list, []string{object.reported, "damaged"}) {
 				t.Errorf("ramctrl backup list:\n%s", list)
 			}

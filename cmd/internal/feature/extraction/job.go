@@ -44,6 +44,7 @@ func (x *extractor) extract(ctx context.Context, job state.Job, run jobs.Run) (s
 	o.Open = func(ctx context.Context, dir string) (extract.Copy, error) { return x.open(ctx, inst, e, run, dir) }
 	done, err := extract.Run(ctx, o)
 	if err != nil {
+		pitr.RecordDamage(ctx, &run.Env, e.Source.Repository, e.Source.Backup, err)
 		// The child may have been killed.
 		return result, errors.Join(err, opening.RemoveAbandoned(ctx, inst.SystemUser()))
 	}

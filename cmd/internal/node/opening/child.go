@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/pg/instance/recovery"
 )
 
@@ -29,6 +30,8 @@ const ChildCommand = "open-backup"
 type event struct {
 	Progress *recovery.RecoveryProgress `json:",omitempty"`
 	Ready    *Ready                     `json:",omitempty"`
+	// Suspects is the result of pitr.Suspects, and only in the last event.
+	Suspects []string `json:",omitempty"`
 }
 
 // Child is a process that has opened a backup. It is not safe for concurrent use.
@@ -39,6 +42,7 @@ type Child struct {
 	out      *json.Decoder
 	progress func(recovery.RecoveryProgress)
 	close    func() error
+	suspects []string
 }
 
 // cleanupTimeout is the time after which a child that was told to exit is killed.
@@ -65,11 +69,15 @@ func StartChild(ctx context.Context, ramd string, r Request, progress func(recov
 	c := &Child{in: in, out: json.NewDecoder(out), progress: progress}
 	c.close = sync.OnceValue(func() error {
 		stop()
+		for e := (event{}); c.out.Decode(&e) == nil; {
+			c.suspects = e.Suspects
+		}
 		err := cmd.Wait()
 		if cmd.ProcessState != nil && cmd.ProcessState.Success() {
 			return nil
 		}
-		return errors.New(cmp.Or(strings.TrimSpace(reason.String()), "the process that opens the backup: "+err.Error()))
+		text := cmp.Or(strings.TrimSpace(reason.String()), "the process that opens the backup: "+err.Error())
+		return &pitr.ProcessError{Text: text, Suspects: c.suspects}
 	})
 	if err := c.call(r); err != nil {
 		return nil, cmp.Or(ctx.Err(), err)
@@ -90,6 +98,8 @@ func (c *Child) call(message any) error {
 		case e.Ready != nil:
 			c.Ready = *e.Ready
 			return nil
+		case e.Suspects != nil:
+			c.suspects = e.Suspects
 		case e.Progress != nil && c.progress != nil:
 			c.progress(*e.Progress)
 		}
@@ -146,5 +156,8 @@ func ChildMain(stdin io.Reader, stdout io.Writer) error {
 			}
 		}
 	})
+	if suspects := pitr.Suspects(o.Source.Backup, errors.Join(err, o.readError())); suspects != nil {
+		_ = out.Encode(event{Suspects: suspects}) // the parent may have exited
+	}
 	return cmp.Or(err, o.readError())
 }

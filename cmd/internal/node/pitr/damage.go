@@ -23,10 +23,21 @@ func (e fileError) Unwrap() error { return e.error }
 // recordTimeout limits RecordDamage, which delays the report of the failure.
 const recordTimeout = time.Minute
 
-// RecordDamage records the damage in a repository, if any, that has made the restore of a backup end with failure.
-func RecordDamage(ctx context.Context, env *local.Environment, repository, id string, failure error) {
+// ProcessError is the failure of a restore in another process, with its Suspects.
+type ProcessError struct {
+	Text     string
+	Suspects []string
+}
+
+func (e *ProcessError) Error() string { return e.Text }
+
+// Suspects returns the objects whose damage may have made the restore of a backup end with failure.
+func Suspects(id string, failure error) []string {
+	if failed, ok := errors.AsType[*ProcessError](failure); ok {
+		return failed.Suspects
+	}
 	if !wal.IsUnusable(failure) {
-		return
+		return nil
 	}
 	suspects := []string{backup.MapName(id)}
 	if failed, ok := errors.AsType[*blocks.PackError](failure); ok {
@@ -36,6 +47,15 @@ func RecordDamage(ctx context.Context, env *local.Environment, repository, id st
 		if object, err := backup.WALName(failed.file); err == nil {
 			suspects = append(suspects, object)
 		}
+	}
+	return suspects
+}
+
+// RecordDamage records the damage in a repository, if any, that has made the restore of a backup end with failure.
+func RecordDamage(ctx context.Context, env *local.Environment, repository, id string, failure error) {
+	suspects := Suspects(id, failure)
+	if len(suspects) == 0 {
+		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
