@@ -2,10 +2,8 @@ package backups
 
 import (
 	"slices"
-	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 // NextSurvey returns a survey that the primary reports and the cluster state lacks, or nil. Known damage thus stays while
@@ -64,19 +62,4 @@ func FailedVerification(rec *state.Record, repository string) (_ state.Operation
 		}
 	}
 	return state.Operation{}, false
-}
-
-// ArchiveStarts returns the times of the retained revisions that began to send WAL to the present URL of a repository.
-func ArchiveStarts(rec *state.Record, repository string) (starts []time.Time) {
-	url := state.RepositoryURL(rec.Spec, repository)
-	sendsWAL := func(c *spec.Cluster) bool {
-		isCopy := slices.ContainsFunc(c.Destinations(), func(d spec.Destination) bool { return d.URL == url })
-		return isCopy || c.ArchiveURL() == url
-	}
-	for i, r := range rec.History {
-		if i > 0 && sendsWAL(r.Spec) && !sendsWAL(rec.History[i-1].Spec) {
-			starts = append(starts, r.At)
-		}
-	}
-	return starts
 }

@@ -74,7 +74,7 @@ func lastBackup(s *status.BackupStatus, style Style) string {
 }
 
 func lastVerified(s *status.BackupStatus, style Style) string {
-	// Minor damage has a warning, and may be a backup that is merely older than the archive.
+	// Minor damage has a warning, and includes a backup that is merely older than the archive.
 	if slices.ContainsFunc(s.Damage, func(d state.Damage) bool { return !d.Minor }) {
 		return style.Bad("DAMAGED") + ": ramctrl backup list shows what can be restored"
 	}

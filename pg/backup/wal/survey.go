@@ -19,8 +19,6 @@ type Expected struct {
 	Timeline pg.Timeline
 	// IsSent reports whether a file has been sent. An earlier file may still be on its way.
 	IsSent func(file string) bool
-	// Starts are the times at which the repository began to receive WAL, for the first time or again.
-	Starts []time.Time
 }
 
 // Fault is a WAL file that a retained backup needs, and that is missing or unreadable.
@@ -45,8 +43,6 @@ type Period struct {
 // Survey is the result of SurveyArchive.
 type Survey struct {
 	Faults []Fault
-	// Unarchived are the gaps that span one of Expected.Starts, and that a backup follows. They are not among Faults.
-	Unarchived []Gap
 	// windows has one element for each backup and each timeline that descends from it, the newest timeline first.
 	windows []Period
 }
@@ -80,7 +76,7 @@ func SurveyArchive(ctx context.Context, r *backup.Repository, backups []backup.E
 	slices.Sort(timelines)
 	newest := slices.Max(timelines)
 	if expected.Timeline != 0 && expected.Timeline < newest {
-		expected = Expected{Starts: expected.Starts} // it describes a previous primary
+		expected = Expected{} // it describes a previous primary
 	}
 	unreadable, err := s.checkHistories(ctx, r, known, oldest)
 	if err != nil {
@@ -105,7 +101,7 @@ func SurveyArchive(ctx context.Context, r *backup.Repository, backups []backup.E
 			case lost > t && len(p.Gaps) == 0:
 				p.endBefore(p.end, lost.HistoryFileName())
 			default:
-				s.addGaps(&p, expected, backups)
+				s.addGaps(&p, expected)
 			}
 			s.addDamage(&p, audit)
 			s.windows = append(s.windows, p)
@@ -161,7 +157,7 @@ func (x Expected) lostHistory(known histories, directories []backup.SegmentDirec
 }
 
 // addGaps adds the segments that are missing after a backup, and corrects p.Gaps accordingly.
-func (s *Survey) addGaps(p *Period, expected Expected, backups []backup.Entry) {
+func (s *Survey) addGaps(p *Period, expected Expected) {
 	if p.Abandoned {
 		return // a primary that is lost during concurrent uploads leaves gaps
 	}
@@ -173,36 +169,9 @@ func (s *Survey) addGaps(p *Period, expected Expected, backups []backup.Entry) {
 	}
 	all := p.listing.directories
 	for _, g := range p.Gaps {
-		if p.spansAny(g, expected.Starts) && p.hasBackupAfter(g, backups) {
-			s.Unarchived = append(s.Unarchived, g)
-			continue
-		}
 		precedesArchive := len(all) == 0 || g.First < all[0].File(all[0].Segments[0])
 		s.add(Fault{File: g.First, Reason: MissingFile + g.String(), Minor: precedesArchive})
 	}
-}
-
-// spansAny reports whether one of the times is after the backup, and between the uploads of the segments around a gap.
-func (p Period) spansAny(g Gap, times []time.Time) bool {
-	var before, after time.Time
-	for first, end := range p.listing.runs() {
-		if p.listing.file(first) > g.Last {
-			after = p.listing.segment(first).at.Add(time.Second) // object stores round down
-			break
-		}
-		before = p.listing.segment(end - 1).at
-	}
-	return slices.ContainsFunc(times, func(t time.Time) bool {
-		return t.After(p.Backup.Finished) && t.After(before) && t.Before(after)
-	})
-}
-
-// hasBackupAfter reports whether one of the backups continues the history of p after a gap.
-func (p Period) hasBackupAfter(g Gap, backups []backup.Entry) bool {
-	return slices.ContainsFunc(backups, func(e backup.Entry) bool {
-		continues := !e.Retention.Standalone && p.listing.history.Contains(e.Timeline, e.StopLSN)
-		return continues && p.listing.file(uint64(e.StopLSN)/uint64(e.SegmentSize)) > g.Last
-	})
 }
 
 // addDamage adds the first damaged segment in a period, and ends the period there.

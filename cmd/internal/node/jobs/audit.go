@@ -94,10 +94,6 @@ func (r Runner) addSurvey(
 		// Only the primary's survey requests a backup, because it alone distinguishes a gap from a long backlog.
 		result.Survey = &state.Survey{Damage: damage}
 	}
-	if len(found.Unarchived) > 0 {
-		result.Warning = fmt.Sprintf("%s%s from a time when the spec did not archive here; ramctrl backup list shows "+
-			"what can be restored", wal.MissingFile, found.Unarchived[0])
-	}
 	if len(damage) == 0 {
 		return nil
 	}

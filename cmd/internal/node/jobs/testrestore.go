@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/disks"
@@ -16,7 +15,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/recovery"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 // maxReplay limits the archived WAL that a verification replays.
@@ -83,16 +81,8 @@ func (t *restoreTest) findTarget(ctx context.Context) (recovery.Target, error) {
 	if err != nil {
 		return recovery.Target{}, err
 	}
-	accepted := ""
-	if len(window.Gaps) > 0 {
-		found, err := t.env.Repositories.Survey(ctx, t.name, t.repository, wal.Expected{})
-		isGap := func(d state.Damage) bool { return d.Object == window.Gaps[0].First }
-		if err == nil && slices.Contains(found.Unarchived, window.Gaps[0]) && !slices.ContainsFunc(found.Damage, isGap) {
-			accepted = window.Gaps[0].First
-		}
-	}
-	// A gap may be an upload in progress.
-	window, err = wal.AwaitUploads(ctx, t.repository, e, window, accepted)
+	// A gap may be an upload in progress. The empty name, here and below, accepts no gap.
+	window, err = wal.AwaitUploads(ctx, t.repository, e, window, "")
 	if err != nil {
 		return recovery.Target{}, err
 	}
@@ -102,7 +92,7 @@ func (t *restoreTest) findTarget(ctx context.Context) (recovery.Target, error) {
 	target := recovery.Target{
 		Kind: recovery.TargetLSN, LSN: chain.BeforeTablespace.LSN, Inclusive: true, Timeline: window.Timeline,
 	}
-	return target, cmp.Or(err, chain.Damage, chain.KeyError, window.CheckGaps(accepted))
+	return target, cmp.Or(err, chain.Damage, chain.KeyError, window.CheckGaps(""))
 }
 
 func (t *restoreTest) attemptWithWAL(

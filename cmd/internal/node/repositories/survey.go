@@ -12,7 +12,6 @@ import (
 	"github.com/ramhq/ram/pg/backup/audit"
 	"github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/wal"
-	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -21,8 +20,6 @@ type Survey struct {
 	state.Survey
 	// Archives has the WAL of each system.
 	Archives map[*backup.Repository]wal.Survey
-	// Unarchived has the wal.Survey.Unarchived of all systems.
-	Unarchived []wal.Gap
 	// Rebuild is the reason why a new cluster could not be restored to the present, or nil.
 	Rebuild error
 }
@@ -40,7 +37,6 @@ func (s Set) Survey(ctx context.Context, name string, r *backup.Repository, expe
 	rec := s.Record()
 	found := Survey{Archives: map[*backup.Repository]wal.Survey{}, Rebuild: ErrNoBackup}
 	found.CatalogAt = rec.Catalogs[name].At
-	expected.Starts = backups.ArchiveStarts(rec, name)
 	listed, err := s.List(ctx, name, r)
 	if err != nil {
 		return found, err
@@ -140,7 +136,7 @@ func (s *Survey) addSystem(
 	if isOwn {
 		entries = ContinueLatest(entries, history)
 	} else {
-		expected = wal.Expected{Starts: expected.Starts}
+		expected = wal.Expected{}
 	}
 	latest, rebuild := ChooseBackup(entries, state.BackupLatest, state.RecoveryTarget{}, history)
 	if err := restore.MarkIncomplete(ctx, system, entries); err != nil {
@@ -163,7 +159,6 @@ func (s *Survey) addSystem(
 		return err
 	}
 	s.Archives[system] = archive
-	s.Unarchived = append(s.Unarchived, archive.Unarchived...)
 	for _, f := range archive.Faults {
 		s.add(state.Damage{Object: f.File, Reason: f.Reason, Minor: f.Minor || !isOwn})
 	}

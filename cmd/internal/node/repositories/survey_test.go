@@ -250,38 +250,3 @@ func TestWhatCannotBeReadIsNeitherDamagedNorIntact(t *testing.T) {
 	s.must(os.Rename(s.dir+".away", s.dir))
 	s.want("2-2 4-9 damage")
 }
-
-func TestWALThatTheSpecDidNotArchiveIsNoDamage(t *testing.T) {
-	for name, test := range map[string]struct {
-		before  *spec.Archive // until the present archive block was applied
-		applied int           // the minute of that
-		missing string        // the numbers of the segments
-		want    string
-	}{
-		"a backup before the archive":         {nil, 3, "123", "2-2 4-9"},
-		"an archive that was elsewhere":       {&spec.Archive{Repository: "other"}, 3, "123", "2-2 4-9"},
-		"an archive that was interrupted":     {nil, 6, "6", "2-5 7-9"},
-		"a copy that became the archive":      {&spec.Archive{CopyTo: []string{"main"}}, 6, "6", "2-5 7-9 damage"},
-		"the loss of the first segments":      {nil, 1, "123", "2-2 4-9 minor"},
-		"that loss, and an even older backup": {nil, 3, "1234", "2-2 4-4 7-9 minor"},
-		"a loss before the interruption":      {nil, 6, "36", "2-2 4-5 7-9 damage"},
-		"a loss after the interruption":       {nil, 3, "36", "2-2 4-5 7-9 damage"},
-		"no backup after the interruption":    {nil, 8, "8", "2-7 damage backup"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			s := newShelf(t)
-			segments, _ := filepath.Glob(filepath.Join(s.dir, "wal/0*/*/*"))
-			for i, path := range segments {
-				s.must(os.Chtimes(path, time.Time{}, minute(i+1).Add(time.Second)))
-			}
-			for _, n := range test.missing {
-				s.must(os.Remove(segments[n-'1']))
-			}
-			before := *s.rec.Spec
-			before.Archive = test.before
-			s.rec.Spec.Archive = &spec.Archive{Repository: "main"}
-			s.rec.History = []state.Revision{{Spec: &before}, {Spec: s.rec.Spec, At: minute(test.applied)}}
-			s.want(test.want)
-		})
-	}
-}
