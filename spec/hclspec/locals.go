@@ -22,6 +22,8 @@ type localValues struct {
 	state map[string]visit // by reference, such as "local.hosts"
 	// unresolved is the position of a computed name that has postponed a value in this round, or nil.
 	unresolved *hcl.Range
+	// round counts the passes over the values, from zero.
+	round int
 }
 
 type visit int
@@ -51,7 +53,7 @@ func (r *reader) readLocalsAndModules(sources []Source) {
 		l.declare(b.Body.Attributes)
 	}
 	r.scope.changed()
-	for finished := -1; finished < len(l.state); {
+	for finished := -1; finished < len(l.state) || l.round == 1; l.round++ {
 		finished, l.unresolved = len(l.state), nil
 		for _, name := range r.scope.declaredModules {
 			l.call(name)
@@ -198,11 +200,38 @@ func (l *localValues) mustWait(attr *hclsyntax.Attribute) bool {
 	if computed == nil {
 		return false
 	}
-	if v, diags := attr.Expr.Value(l.r.context(attr.Expr)); diags.HasErrors() || v.IsWhollyKnown() {
+	// The first round computes only the other values, so that as few as possible are unknown here.
+	if l.round > 0 && !l.needsUnknown(attr.Expr) {
 		return false
 	}
 	l.unresolved = computed
 	return true
+}
+
+// needsUnknown reports whether an expression, or an index or lookup in it, has an unknown value. The result alone does
+// not show that: a conversion can fail on an unknown type, and try then returns its default.
+func (l *localValues) needsUnknown(expr hclsyntax.Expression) bool {
+	isUnknown := func(e hclsyntax.Expression) bool {
+		v, diags := e.Value(l.r.context(expr))
+		return !diags.HasErrors() && !v.IsWhollyKnown()
+	}
+	found := isUnknown(expr)
+	_ = hclsyntax.VisitAll(expr, func(n hclsyntax.Node) hcl.Diagnostics {
+		switch e := n.(type) {
+		case *hclsyntax.IndexExpr:
+			found = found || isRoot(e.Collection) && isUnknown(e)
+		case *hclsyntax.FunctionCallExpr:
+			found = found || e.Name == "lookup" && slices.ContainsFunc(e.Args, isRoot) && isUnknown(e)
+		}
+		return nil
+	})
+	return found
+}
+
+// isRoot reports whether an expression is the whole object local or module.
+func isRoot(expr hclsyntax.Expression) bool {
+	name := hcl.ExprAsKeyword(expr)
+	return name == "local" || name == "module"
 }
 
 func inTextOrder(attrs hclsyntax.Attributes) []*hclsyntax.Attribute {

@@ -52,6 +52,12 @@ cluster "shop" {
 		"merge":     {declarations: []string{`a = merge({ b = "wrong" }, local).b`, b}},
 		"a loop":    {declarations: []string{`a = join("", [for k, v in local : v if k == "b"])`, b}},
 		"a chain":   {declarations: []string{`a = lookup(local, "c", "")`, `c = local.d`, `d = local[var.name]`, b}},
+		"a conversion": {declarations: []string{
+			`a = try(tolist([local[var.name], ["x"]])[0][0], "wrong")`, `b = lookup(local, "c", [])`, `c = ["right"]`,
+		}},
+		"a conversion in a loop": {declarations: []string{
+			`a = [for k in ["b"] : true ? [local[k], { h = "x" }] : []][0][0].h`, `b = { h = "right" }`,
+		}},
 		"modules": {declarations: []string{
 			`a = module.m.out`, module("m", `module[var.name].out`), module("b", `lookup(local, "b", "wrong")`), b,
 		}},
