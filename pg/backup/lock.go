@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -39,7 +40,9 @@ const (
 	lockObject = "lock.json"
 	// checkPrefix is the name prefix of the objects that CheckWritable writes. They are locked only for checkLock.
 	checkPrefix = "check-"
-	checkLock   = time.Hour
+	// recheckPrefix is the name prefix of the objects that RecheckWritable writes.
+	recheckPrefix = checkPrefix + "node-"
+	checkLock     = time.Hour
 	// concurrentLocks is the number of locks that are extended concurrently.
 	concurrentLocks = 16
 )
@@ -59,7 +62,9 @@ func (b *bucket) writeOptions(name string, ifAbsent bool) objstore.WriteOptions 
 	case strings.HasPrefix(name, checkPrefix):
 		// The test object of CheckWritable shows whether the store accepts the storage class and the lock. It is
 		// deleted immediately, so its lock is short.
-		o.StorageClass = b.config.StorageClass
+		if !strings.HasPrefix(name, recheckPrefix) {
+			o.StorageClass = b.config.StorageClass
+		}
 		if b.config.Lock.Days > 0 {
 			o.Lock.Until = time.Now().UTC().Add(checkLock).Truncate(time.Second)
 		}
@@ -118,6 +123,7 @@ func (r *Repository) ExtendLocks(ctx context.Context, now time.Time, progress fu
 	if err != nil {
 		return 0, err
 	}
+	objects = slices.DeleteFunc(objects, func(o Object) bool { return strings.HasPrefix(o.Stored, checkPrefix) })
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrentLocks)
 	for i, o := range objects {

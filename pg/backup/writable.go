@@ -13,6 +13,16 @@ import (
 // CheckWritable checks that this host can write to the repository, by writing and deleting a small object. It does not claim
 // the repository. It returns ErrUnavailable if the repository is not writable.
 func (r *Repository) CheckWritable(ctx context.Context) error {
+	return r.checkWritable(ctx, checkPrefix+rand.Text())
+}
+
+// RecheckWritable is CheckWritable for a node's periodic test. Its object has a fixed name, so that failed deletions
+// leave only one, and the default storage class. Calls for one node must not be concurrent.
+func (r *Repository) RecheckWritable(ctx context.Context, node string) error {
+	return r.checkWritable(ctx, recheckPrefix+node)
+}
+
+func (r *Repository) checkWritable(ctx context.Context, name string) error {
 	if s, isDirectory := r.store.(interruptible); isDirectory {
 		d := &directory{path: s.path}
 		err := s.begin(ctx, d.checkClaimed, nil)
@@ -24,7 +34,6 @@ func (r *Repository) CheckWritable(ctx context.Context) error {
 			return err
 		}
 	}
-	name := checkPrefix + rand.Text()
 	// The object is neither compressed nor encrypted, and the write is unconditional.
 	err := r.putRaw(ctx, name, false, []byte("write test by ram; this object can be deleted\n"))
 	if err != nil {

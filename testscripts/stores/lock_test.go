@@ -124,6 +124,9 @@ func (b lockedBucket) testCheck(t *testing.T) {
 		backup.ErrUnavailable)
 	err := open(t, backup.Config{URL: plain, StorageClass: "UNKNOWN"}).CheckWritable(t.Context())
 	wantError(t, "an unknown storage class", err, backup.ErrUnavailable)
+	if err := open(t, backup.Config{URL: plain, StorageClass: "UNKNOWN"}).RecheckWritable(t.Context(), "a"); err != nil {
+		t.Errorf("the periodic test must not use the storage class: %v", err)
+	}
 }
 
 func (b lockedBucket) testLocks(t *testing.T) {

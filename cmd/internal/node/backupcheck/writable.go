@@ -12,9 +12,13 @@ import (
 
 // writeCheck is the result of a standby's test write to a repository.
 type writeCheck struct {
-	err  error
-	next time.Time // time of the next test
+	err   error
+	since time.Time // time of err
+	next  time.Time // time of the next test
 }
+
+// errorLifetime is how long an error stands for later ones. Each may name another request, and would be logged again.
+const errorLifetime = 5 * time.Minute
 
 // checkWrites warns if this node is a standby that could not take a backup, or archive after a failover. It returns
 // the results by URL, given the previous ones.
@@ -45,9 +49,12 @@ func (b *Checker) writeIfDue(ctx context.Context, r spec.Repository, before writ
 	ctx, cancel := context.WithTimeout(ctx, backupCheckTimeout)
 	defer cancel()
 	interval := repositories.ListInterval(r)
-	if err := b.env.Repositories.TestWrite(ctx, r.Name); err != nil {
-		// The first error stays, because each names another object and would be logged again.
-		return writeCheck{err: cmp.Or(before.err, err), next: time.Now().Add(interval / 10)}
+	if err := b.env.Repositories.TestWrite(ctx, r.Name, b.env.Node); err != nil {
+		retry := writeCheck{err: err, since: time.Now(), next: time.Now().Add(interval / 10)}
+		if time.Since(before.since) < errorLifetime {
+			retry.err, retry.since = before.err, before.since
+		}
+		return retry
 	}
 	return writeCheck{next: time.Now().Add(interval)}
 }

@@ -169,8 +169,9 @@ func CheckWritable(r spec.Repository) error {
 	return nil
 }
 
-// TestWrite writes and deletes an object if this cluster owns a repository. It also returns the errors of HasOwner.
-func (s Set) TestWrite(ctx context.Context, name string) error {
+// TestWrite writes and deletes a node's test object if this cluster owns a repository. It also returns the errors of
+// HasOwner.
+func (s Set) TestWrite(ctx context.Context, name, node string) error {
 	if owned, err := s.HasOwner(ctx, name); !owned {
 		return err
 	}
@@ -182,7 +183,7 @@ func (s Set) TestWrite(ctx context.Context, name string) error {
 	if owner, err := repository.Owner(ctx); err != nil || owner.ClusterID != s.Owner().ClusterID {
 		return err
 	}
-	return repository.CheckWritable(ctx)
+	return repository.RecheckWritable(ctx, node)
 }
 
 // HasOwner opens a repository, and reports whether it has an owner. It returns the errors of Open, and one for an empty
