@@ -93,8 +93,9 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			completing[id] = true
 			continue
 		}
-		if i < 0 || known[i].Predates(rec.Term) {
-			// The step is new, or its description dates from an earlier primary and is replaced.
+		changesSource := i >= 0 && s.Kind == state.StepClone && s.From != known[i].From
+		if i < 0 || known[i].Predates(rec.Term) || changesSource {
+			// The step is new, or its description is outdated and is replaced.
 			progress.AddSteps = append(progress.AddSteps, StepsOfRun(Plan{Steps: []Step{s}})...)
 		}
 		unblocked := len(s.After) == 0 && s.WaitingFor == ""

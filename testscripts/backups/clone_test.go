@@ -145,4 +145,7 @@ func TestACloneGivesUpADamagedBackup(t *testing.T) {
 	awaitUnhealthy(c, "main is damaged", id)
 	c.CheckHealthy()
 	checkSameContents(t, c)
+	if events := c.Ctl("events").Stdout; !strings.Contains(events, "done: clone") || strings.Contains(events, "done: rebuild") {
+		t.Errorf("the events do not name the actual source of the clone:\n%s", events)
+	}
 }
