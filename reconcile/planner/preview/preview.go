@@ -5,6 +5,7 @@ package preview
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 
 	"github.com/ramhq/ram/reconcile/planner"
@@ -38,6 +39,11 @@ func Plan(before, after *spec.Cluster) (planner.Plan, error) {
 	plan := planner.Diff(after, model.Record, model.Observed)
 	plan.Spec = after.PublicDigest()
 	plan.Base = planner.Base{Revision: plan.Base.Revision}
+	// Only the cluster has the number of the revision.
+	point := regexp.MustCompile(`(restore point [a-z-]+)\d+`)
+	for i, c := range plan.Changes {
+		plan.Changes[i].Destroys = point.ReplaceAllString(c.Destroys, "${1}REVISION")
+	}
 	if before == nil {
 		return plan, nil
 	}

@@ -74,6 +74,17 @@ func TestPlanWarnsOfRemovingLikelyPrimary(t *testing.T) {
 	}
 }
 
+func TestPlanDoesNotGuessTheNameOfARestorePoint(t *testing.T) {
+	before, after := reconciletest.MustSpec(t, "a b"), reconciletest.MustSpec(t, "a b")
+	after.Databases = []spec.Database{{Name: "old", Ensure: spec.Absent}}
+	after.Repositories = []spec.Repository{{Name: "main", URL: "file:///backups"}}
+	after.Archive = &spec.Archive{Repository: "main"}
+	plan, err := preview.Plan(before, after)
+	if got := strings.Join(plan.Destroyed(), "; "); err != nil || !strings.Contains(got, "before-drop-REVISION") {
+		t.Errorf("the plan destroys %q: %v", got, err)
+	}
+}
+
 func TestPlanTreatsAdoptedClusterAsRunning(t *testing.T) {
 	before, after := reconciletest.MustSpec(t, "a b"), reconciletest.MustSpec(t, "a b; shared_buffers=1GB")
 	existing := spec.NewExisting()
