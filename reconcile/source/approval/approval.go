@@ -119,6 +119,8 @@ func Forecast(rec *state.Record, next *spec.Cluster, plan planner.Plan, planCurr
 		return planCurrent()
 	}
 	_, effects := Review(rec, next, planFor, func([]string) bool { return false })
+	// A plan without a cluster never has the catalogs, which would otherwise make it warn of every new service.
+	effects = slices.DeleteFunc(effects, func(e string) bool { return e == routine.Unchecked })
 	switch {
 	case len(effects) == 0:
 		return nil
