@@ -88,7 +88,7 @@ unmet_need() {
     docker) docker info &>/dev/null || echo 'needs Docker' ;;
     micromamba) type -P "${MAMBA_EXE:-micromamba}" >/dev/null || echo 'needs micromamba' ;;
     vulndb) curl -fsm 30 -o /dev/null https://vuln.go.dev/index/db.json || echo 'needs the Go vulnerability database' ;;
-    alone | always | optional | -) ;;
+    alone | always | idle | optional | -) ;;
     *) fail "the part $1 has the unknown property $need" ;;
     esac
   done
@@ -109,6 +109,14 @@ note_versions() {
 # except PATTERN prints the packages whose import paths do not match. It is for the commands of parts.
 except() { go list ./... | grep -vE "$1" | paste -sd' '; }
 
+# when_idle COMMAND... runs a command with the lowest priority; see in_background in .ci/run. Ctrl-C does not reach its
+# session, hence the trap.
+when_idle() {
+  setsid bash -c 'echo 19 2>/dev/null >/proc/self/autogroup; exec chrt --idle 0 "$@"' - "$@" &
+  trap 'kill -- "-$!"; exit 130' INT TERM HUP
+  wait "$!"
+}
+
 # execute PART DIRECTORY runs the command of a part in a checkout.
 execute() (
   cd "$2" || exit
@@ -116,7 +124,8 @@ execute() (
   # The caller's variables could select fewer tests, or other programs.
   unset MAKEFLAGS MAKELEVEL MAKEOVERRIDES RUN PACKAGES "${!RAM_@}"
   export -f except
-  seed=$seed RAM_TEST_NIGHTLY=all bash -eux -o pipefail -c "${commands[$1]}"
+  local command=(env seed="$seed" RAM_TEST_NIGHTLY=all bash -eux -o pipefail -c "${commands[$1]}")
+  if has "$1" idle; then when_idle "${command[@]}"; else "${command[@]}"; fi
 )
 
 # run_part PART runs a part in a new checkout of the frozen commit, and records its result. An interrupted part has none.
@@ -159,7 +168,11 @@ attempt() {
     [[ $result == not-run ]] || printf 'not-run  %-16s %s\n' "$part" "${reason//$'\n'/, }" >>"$record"
     return 0
   fi
-  if has "$part" alone; then flock --exclusive 8; else flock --shared 8; fi
+  if has "$part" alone; then
+    flock --exclusive 8
+  elif ! has "$part" idle; then
+    flock --shared 8
+  fi
   run_part "$part"
 } 7>"$logs/part-$1.lock" 8>"$logs/machine.lock"
 

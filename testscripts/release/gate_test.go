@@ -68,6 +68,12 @@ var gateCases = []struct{ name, commands, want string }{
 		gate run d; ran`, "excluded",
 	},
 	{
+		"an idle part excludes none, and has the lowest priority",
+		`add_part 'd idle flock -nx ~/repository/bin/release-check/machine.lock chrt -p $$ | grep -o SCHED_IDLE >~/ran'
+		gate run d; ran`, "SCHED_IDLE",
+	},
+	{"an idle part can fail", `add_part 'd idle false'; rejects 'failed: d' run d`, ""},
+	{
 		"the frozen commit stays while a part runs",
 		`add_part "d - cd ~/repository; '$0' repeat a"; rejects 'another invocation' run d`, "",
 	},
