@@ -224,10 +224,14 @@ func (s *soak) checkSlots() error {
 
 // checkProcesses checks that no host has a second ramd or server, or more sessions than ramd and its peers need.
 func (s *soak) checkProcesses() error {
-	limits := map[string]int{"ramd start": 1, "/postgres ": 1, "pgbouncer ": 2, "": 25 + len(s.names)}
+	const perHost, perNode = 19, 3 // each node has sessions for replication, for failure detection and for its pooler
+	limits := map[string]int{"ramd start": 1, "/postgres ": 1, "pgbouncer ": 2, "": perHost + perNode*len(s.names)}
+	dependsOnVersion := func(p cluster.Process) bool {
+		return strings.Contains(p.Command, ": io worker") || strings.Contains(p.Command, ": walsummarizer")
+	}
 	return s.eventually("processes", func() error {
 		for _, node := range s.names {
-			all := s.Processes(node)
+			all := slices.DeleteFunc(s.Processes(node), dependsOnVersion)
 			for text, limit := range limits {
 				found := slices.DeleteFunc(slices.Clone(all),
 					func(p cluster.Process) bool { return !strings.Contains(p.Command, text) })
