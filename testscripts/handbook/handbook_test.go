@@ -177,12 +177,16 @@ func TestOnlyValuesMayDifferBetweenRuns(t *testing.T) {
 	const shown = `  b  primary  0/1800138      -  0.6s
   c  standby  0/1800138    0 B  0.7s
 ...
+Rehearsing the upgrade.
+...
 Commit 3f9c2a1 is applied.
 `
 	const another = `  b  standby  1/A0  1.5 kB  1m02s
   c  primary  1/A0       -    12s
   start backing up, 9.6 MB of 22 MB
   done  backing up [0.1s]
+Rehearsing the upgrade.
+  node d: checking the host
 Commit 1234567 is applied.
 
 Conditions:

@@ -23,6 +23,7 @@ func replaceAll(text string, replacements []replacement) string {
 var omissions = []replacement{
 	// The lines of progress depend on the speed of the machine.
 	{regexp.MustCompile(`(?m)(^(  (start|done |wait |skip |\.\.\.  )|Waiting:) .*\n)+`), "...\n"},
+	{regexp.MustCompile(`(?m)(^Rehearsing .*\n)(  node \w+: .*\n)+`), "$1...\n"},
 	// The known defects depend on the minor release, and the free space on the machine.
 	{regexp.MustCompile(`(?m)^PostgreSQL \S+ has \d+ known defect.*\n\n`), ""},
 	{regexp.MustCompile(`(?m)^  \w+ .* \[(known_defects|disk_space)\b.*\n`), ""},
