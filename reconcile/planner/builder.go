@@ -50,6 +50,7 @@ func newBuilder(c *cluster) *builder {
 		plan.Changes = append(append(plan.Changes, specChanges(applied, c.desired)...), objects...)
 		c.libraries = spec.ExtensionLibraries(applied, c.desired, c.rec.Libraries, c.rec.PendingObjects)
 		plan.Warnings = append(append(plan.Warnings, warnings...), c.libraryWarnings()...)
+		plan.Warnings = append(plan.Warnings, c.restorePointWarnings(objects)...)
 	}
 	return &builder{cluster: c, plan: plan, ids: map[string]bool{}}
 }

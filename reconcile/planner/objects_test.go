@@ -39,6 +39,34 @@ func TestOnlyAnAbsentBlockIsDestructive(t *testing.T) {
 	}
 }
 
+func TestADropWarnsIfNoBackupLeadsToItsRestorePoint(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	archiving := *w.Record.Spec
+	archiving.Repositories = []spec.Repository{{Name: "main", URL: "file:///backups"}}
+	archiving.Archive = &spec.Archive{Repository: "main"}
+	next := archiving
+	next.Databases = []spec.Database{{Name: "orders", Ensure: spec.Absent}}
+	for name, c := range map[string]struct {
+		applied *spec.Cluster
+		problem *state.RebuildProblem
+		warns   bool
+	}{
+		"a backup":        {&archiving, nil, false},
+		"a gap in a copy": {&archiving, &state.RebuildProblem{Copy: "far"}, false},
+		"no backup":       {&archiving, &state.RebuildProblem{NoBackup: true}, true},
+		"a gap":           {&archiving, &state.RebuildProblem{Reason: "a gap"}, true},
+		"a new archive":   {w.Record.Spec, nil, true},
+	} {
+		rec, obs := *w.Record, w.Observed()
+		primary := obs.Nodes[rec.Primary]
+		rec.Spec, primary.Report.Rebuild = c.applied, c.problem
+		obs.Nodes[rec.Primary] = primary
+		if got := fmt.Sprint(planner.Diff(&next, &rec, obs).Warnings); strings.Contains(got, "may be final") != c.warns {
+			t.Errorf("%s: the warnings are %s", name, got)
+		}
+	}
+}
+
 func TestOnlyPreloadedExtensionsAwaitWindow(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b; window=0 2 * * * for 2h")
 	next, obs := *w.Record.Spec, w.Observed()

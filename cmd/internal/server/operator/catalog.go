@@ -145,8 +145,8 @@ func (c *catalog) chooseBackup(
 	if target.RestorePoint != "" {
 		point, ok := rec.FindRestorePoint(target.RestorePoint)
 		if !ok {
-			return reject("no restore point %q was written by ramctrl backup point, or only before a major upgrade: "+
-				"for one that was written in SQL give its LSN (--to-lsn)", target.RestorePoint)
+			return reject("ram has written no restore point %q, or only before a major upgrade: "+
+				"see ramctrl events for the names; for one that was written in SQL give its LSN (--to-lsn)", target.RestorePoint)
 		}
 		target = state.RecoveryTarget{LSN: point.LSN}
 	}
