@@ -22,8 +22,8 @@ type localValues struct {
 	state map[string]visit // by reference, such as "local.hosts"
 	// unresolved is the position of a computed name that has postponed a value in this round, or nil.
 	unresolved *hcl.Range
-	// round counts the passes over the values, from zero.
-	round int
+	// stalled is set if the previous round has finished no value.
+	stalled bool
 }
 
 type visit int
@@ -53,8 +53,9 @@ func (r *reader) readLocalsAndModules(sources []Source) {
 		l.declare(b.Body.Attributes)
 	}
 	r.scope.changed()
-	for finished := -1; finished < len(l.state) || l.round == 1; l.round++ {
-		finished, l.unresolved = len(l.state), nil
+	for {
+		finished := len(l.state)
+		l.unresolved = nil
 		for _, name := range r.scope.declaredModules {
 			l.call(name)
 		}
@@ -62,6 +63,11 @@ func (r *reader) readLocalsAndModules(sources []Source) {
 			l.compute(name)
 		}
 		maps.DeleteFunc(l.state, func(_ string, v visit) bool { return v == postponed })
+		progressed := len(l.state) > finished
+		if l.stalled && !progressed {
+			break
+		}
+		l.stalled = !progressed
 	}
 	if l.unresolved == nil {
 		return
@@ -186,7 +192,7 @@ func (l *localValues) computeDependencies(attr *hclsyntax.Attribute) bool {
 
 // mustWait reports whether an expression needs a postponed value, or an unknown one with a computed name.
 func (l *localValues) mustWait(attr *hclsyntax.Attribute) bool {
-	var computed *hcl.Range
+	var computed []hcl.Range
 	for _, reference := range attr.Expr.Variables() {
 		root := reference.RootName()
 		needed, named := attributeOf(reference)
@@ -194,38 +200,42 @@ func (l *localValues) mustWait(attr *hclsyntax.Attribute) bool {
 			return true
 		}
 		if !named && (root == "local" || root == "module") {
-			computed = reference.SourceRange().Ptr()
+			computed = append(computed, reference.SourceRange())
 		}
 	}
-	if computed == nil {
+	if len(computed) == 0 || l.knownSelections(attr.Expr) == len(computed) {
 		return false
 	}
-	// The first round computes only the other values, so that as few as possible are unknown here.
-	if l.round > 0 && !l.needsUnknown(attr.Expr) {
-		return false
+	// The result decides only as a last resort: a conversion can fail on an unknown type, and try hides that.
+	if l.stalled {
+		if v, diags := attr.Expr.Value(l.r.context(attr.Expr)); diags.HasErrors() || v.IsWhollyKnown() {
+			return false
+		}
 	}
-	l.unresolved = computed
+	l.unresolved = &computed[0]
 	return true
 }
 
-// needsUnknown reports whether an expression, or an index or lookup in it, has an unknown value. The result alone does
-// not show that: a conversion can fail on an unknown type, and try then returns its default.
-func (l *localValues) needsUnknown(expr hclsyntax.Expression) bool {
-	isUnknown := func(e hclsyntax.Expression) bool {
-		v, diags := e.Value(l.r.context(expr))
-		return !diags.HasErrors() && !v.IsWhollyKnown()
-	}
-	found := isUnknown(expr)
+// knownSelections counts the indexes and lookups of local or module in an expression whose values are known. One with
+// a loop's variable never counts.
+func (l *localValues) knownSelections(expr hclsyntax.Expression) (count int) {
 	_ = hclsyntax.VisitAll(expr, func(n hclsyntax.Node) hcl.Diagnostics {
+		selects := false
 		switch e := n.(type) {
 		case *hclsyntax.IndexExpr:
-			found = found || isRoot(e.Collection) && isUnknown(e)
+			selects = isRoot(e.Collection)
 		case *hclsyntax.FunctionCallExpr:
-			found = found || e.Name == "lookup" && slices.ContainsFunc(e.Args, isRoot) && isUnknown(e)
+			selects = e.Name == "lookup" && len(e.Args) > 0 && isRoot(e.Args[0])
+		}
+		if !selects {
+			return nil
+		}
+		if v, diags := n.(hclsyntax.Expression).Value(l.r.context(expr)); !diags.HasErrors() && v.IsWhollyKnown() {
+			count++
 		}
 		return nil
 	})
-	return found
+	return count
 }
 
 // isRoot reports whether an expression is the whole object local or module.

@@ -56,8 +56,10 @@ cluster "shop" {
 			`a = try(tolist([local[var.name], ["x"]])[0][0], "wrong")`, `b = lookup(local, "c", [])`, `c = ["right"]`,
 		}},
 		"a conversion in a loop": {declarations: []string{
-			`a = [for k in ["b"] : true ? [local[k], { h = "x" }] : []][0][0].h`, `b = { h = "right" }`,
+			`a = [for k in ["b"] : true ? [local[k], { h = "x" }] : []][0][0].h`,
+			`b = { h = lookup(local, "c", "") }`, `c = "right"`,
 		}},
+		"an unused cycle": {declarations: []string{`a = true ? "right" : local[var.name]`, `b = local.a`}},
 		"modules": {declarations: []string{
 			`a = module.m.out`, module("m", `module[var.name].out`), module("b", `lookup(local, "b", "wrong")`), b,
 		}},
