@@ -120,6 +120,9 @@ func Forecast(rec *state.Record, next *spec.Cluster, plan planner.Plan, planCurr
 	}
 	_, effects := Review(rec, next, planFor, func([]string) bool { return false })
 	// A plan without a cluster never has the catalogs, which would otherwise make it warn of every new service.
+	if slices.Equal(effects, []string{routine.Unchecked}) {
+		effects = causedWarnings(plan, sync.OnceValue(func() []string { return planCurrent().Warnings }))
+	}
 	effects = slices.DeleteFunc(effects, func(e string) bool { return e == routine.Unchecked })
 	switch {
 	case len(effects) == 0:
