@@ -61,7 +61,7 @@ func TestFaultsBlockedPorts(t *testing.T) {
 	testenv.Nightly(t)
 	c := formed(t, threeNodes, Relaxed)
 	c.Part("the API port", func(*testing.T) {
-		standby := c.Others(c.Primary(), c.Leader())[0]
+		standby := c.Others(c.AwaitLeaderOffPrimary().Primary, c.Leader())[0]
 		c.Net.BlockPort(standby, uint16(defaultPorts.API))
 		c.Await("the periodic checks find it", cluster.NodeHasReason(standby, "cannot connect to its API port"))
 		c.Net.Heal()
