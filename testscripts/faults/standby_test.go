@@ -110,7 +110,9 @@ func onlyCaughtUpLost(c *Cluster, watch *Watch) {
 		c.Net.Cut(name)
 		c.KillHost(name)
 	}
-	c.Net.Heal()
+	// The primary stays cut off. Its kernel survives, and would send the buffered WAL to the standby that must lag.
+	c.Net.Repair(behind)
+	c.Net.Repair(caughtUp)
 	time.Sleep(c.timing.Detect + time.Second) // the duration of the fault
 	c.Start(caughtUp)
 	if next := c.AwaitNewPrimary(primary); next != caughtUp {
