@@ -3,6 +3,7 @@ package planner
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/config/pgconf"
@@ -53,6 +54,21 @@ func newBuilder(c *cluster) *builder {
 		plan.Warnings = append(plan.Warnings, c.restorePointWarnings(objects)...)
 	}
 	return &builder{cluster: c, plan: plan, ids: map[string]bool{}}
+}
+
+// restorePointWarnings warns if one of the changes of objects names a restore point to which no backup leads.
+func (c *cluster) restorePointWarnings(changes []Change) []string {
+	drops := slices.ContainsFunc(changes, func(change Change) bool { return change.Destroys != "" })
+	if !drops || c.desired.Archive == nil {
+		return nil
+	}
+	problem := c.obs.Nodes[c.rec.Primary].Report.Rebuild
+	isRecoverable := problem == nil || problem.Copy != ""
+	if isRecoverable && c.rec.Spec.ArchiveURL() == c.desired.ArchiveURL() {
+		return nil
+	}
+	return []string{"no usable backup is known to precede the restore point, so the drop may be final: " +
+		"drop after WAL is archived and ramctrl backup create has succeeded"}
 }
 
 // isPreview reports whether the plan is for a spec that has not been accepted yet.

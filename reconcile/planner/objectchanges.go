@@ -114,18 +114,3 @@ func superseded(o spec.Object, after *spec.Cluster) bool {
 	}
 	return slices.ContainsFunc(after.Roles, byRole) || slices.ContainsFunc(after.Databases, byDatabase)
 }
-
-// restorePointWarnings warns if one of the changes of objects names a restore point to which no backup leads.
-func (c *cluster) restorePointWarnings(changes []Change) []string {
-	drops := slices.ContainsFunc(changes, func(change Change) bool { return change.Destroys != "" })
-	if !drops || c.desired.Archive == nil {
-		return nil
-	}
-	problem := c.obs.Nodes[c.rec.Primary].Report.Rebuild
-	isRecoverable := problem == nil || problem.Copy != ""
-	if isRecoverable && c.rec.Spec.ArchiveURL() == c.desired.ArchiveURL() {
-		return nil
-	}
-	return []string{"no usable backup is known to precede the restore point, so the drop may be final: " +
-		"drop after WAL is archived and ramctrl backup create has succeeded"}
-}
