@@ -262,7 +262,8 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 		plan, done, err = server.Converge(ctx, &c, rec.PendingWithResets())
 	}
 	o.recordStatements(done)
-	if ctx.Err() != nil {
+	failed := err != nil || len(plan.Problems) > 0
+	if ctx.Err() != nil || failed && o.wasInterrupted(ctx, task, err) {
 		return 0
 	}
 	waiting := plan.Waiting()
@@ -283,6 +284,18 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 		return min(objectRetry, c.Drift.CheckInterval())
 	}
 	return c.Drift.CheckInterval()
+}
+
+// wasInterrupted reports whether a shutdown or a change of the task explains a failed comparison. Its report would
+// otherwise fail the apply that has restarted the server.
+func (o *Objects) wasInterrupted(ctx context.Context, task objectTask, err error) bool {
+	const cannotConnectNow = "57P03"
+	if session.HasCode(err, cannotConnectNow) {
+		return true
+	}
+	clock.Sleep(ctx, objectPoll) // sessions end before the agent observes a shutdown
+	now, _ := o.task()
+	return !now.continues(task)
 }
 
 // FindDrift compares the local server with a spec now, and changes nothing. It returns an error if the server's
