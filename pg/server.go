@@ -235,6 +235,9 @@ type Server struct {
 	Defaults StandbyMinimum `json:"defaults,omitzero"`
 	// PendingRestart lists the settings whose new value needs a restart, sorted by name.
 	PendingRestart []string `json:"pending_restart,omitempty"`
+	// LibraryStartSettings lists the settings that the loaded libraries define, and whose change needs a restart, in
+	// lower case and sorted. LookupSetting has no context for them.
+	LibraryStartSettings []string `json:"library_start_settings,omitempty" since:"8"`
 	// Size is the total size of all databases. It is updated periodically.
 	Size Bytes `json:"size,omitempty"`
 	// DatabaseSizes breaks Size down by database. It is not reported to other nodes.

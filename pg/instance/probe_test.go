@@ -129,6 +129,17 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 	})
 }
 
+func TestProbeListsTheSettingsOfLibrariesThatNeedARestart(t *testing.T) {
+	n := pgtest.NewPrimary(t)
+	if err := n.Data.Conf.Write(pgtest.Files("shared_preload_libraries = 'pg_stat_statements'", "other.placeholder = 1")); err != nil {
+		t.Fatal(err)
+	}
+	n.MustStart(t)
+	if diff := cmp.Diff([]string{"pg_stat_statements.max"}, pgtest.Probe(t, n).LibraryStartSettings); diff != "" {
+		t.Error(diff)
+	}
+}
+
 func TestProbeSeesChangedSettings(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	names := []string{"work_mem", "max_connections"}

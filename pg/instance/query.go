@@ -22,10 +22,11 @@ type cachedFacts struct {
 	loadedAt    time.Time
 	settingsDue time.Time
 
-	// pending, defaults, transactions and oldestWAL are read together with the settings. After a reload they are
-	// postponed on a standby that is not streaming, because it may be about to be promoted and must not be delayed.
-	// pendingOf is the value of loadedAt when they were read.
+	// The facts from pending to oldestWAL are read together with the settings. After a reload they are postponed on a
+	// standby that is not streaming, because it may be about to be promoted and must not be delayed. pendingOf is the
+	// value of loadedAt when they were read.
 	pending      []string
+	libraryStart []string
 	defaults     pg.StandbyMinimum
 	pendingOf    time.Time
 	transactions pg.Transactions
@@ -77,9 +78,12 @@ ORDER BY slot_name`
 
 	// If a setting was added to a file and removed again before a restart, PostgreSQL still reports it as pending. The
 	// query excludes such settings: the server already runs with the default, so a restart would change nothing.
+	// The second column has the settings of libraries that need a restart.
 	pendingQuery = `
-SELECT coalesce(array_agg(name ORDER BY name), '{}') FROM pg_settings s WHERE pending_restart
-  AND NOT (source = 'default' AND NOT EXISTS (SELECT FROM pg_file_settings f WHERE lower(f.name) = lower(s.name)))`
+SELECT coalesce(array_agg(name ORDER BY name) FILTER (WHERE pending_restart AND NOT (source = 'default'
+    AND NOT EXISTS (SELECT FROM pg_file_settings f WHERE lower(f.name) = lower(s.name)))), '{}'),
+  array_agg(lower(name) ORDER BY name) FILTER (WHERE context = 'postmaster' AND name LIKE '%.%')
+FROM pg_settings s`
 
 	// These are the fields of pg.StandbyMinimum.
 	defaultsQuery = `
@@ -178,7 +182,7 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 		m.programs.Refresh(ctx, mon.Runner(), pid, m.conn.PgConn().ParameterStatus("server_version"))
 	}
 	server.Settings, server.PendingRestart = m.slow.settings, m.slow.pending
-	server.Defaults = m.slow.defaults
+	server.Defaults, server.LibraryStartSettings = m.slow.defaults, m.slow.libraryStart
 	server.OldestWAL, server.Transactions = m.slow.oldestWAL, m.slow.transactions
 	server.Binaries = m.programs.Of(pid)
 	server.Size, server.DatabaseSizes = m.size.bytes, m.size.byDatabase
@@ -287,12 +291,12 @@ func (m *cachedSession) readSettings(ctx context.Context, names []string) error 
 // readPending reads the slowest of the cached facts: the settings that await a restart, the built-in defaults, the
 // oldest transactions and the oldest WAL. It keeps the previous oldestWAL if oldest returns zero.
 func (m *cachedSession) readPending(ctx context.Context, oldest oldestWALFunc) error {
-	var pending []string
+	var pending, libraryStart []string
 	var segments []string
 	var segmentSize int64
 	var transactions pg.Transactions
 	batch := &pgx.Batch{}
-	batch.Queue(pendingQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&pending) })
+	batch.Queue(pendingQuery).QueryRow(func(row pgx.Row) error { return row.Scan(&pending, &libraryStart) })
 	defaults := m.slow.defaults
 	if defaults == (pg.StandbyMinimum{}) { // constant while the server runs
 		batch.Queue(defaultsQuery).QueryRow(func(row pgx.Row) error {
@@ -309,6 +313,7 @@ func (m *cachedSession) readPending(ctx context.Context, oldest oldestWALFunc) e
 		return err
 	}
 	m.slow.pending = pending
+	m.slow.libraryStart = libraryStart
 	m.slow.defaults = defaults
 	m.slow.transactions = transactions
 	m.slow.oldestWAL = cmp.Or(oldest(segments, segmentSize), m.slow.oldestWAL)

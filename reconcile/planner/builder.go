@@ -48,7 +48,7 @@ func newBuilder(c *cluster) *builder {
 		// The plan is a preview of the revision that the spec would become.
 		plan.Revision++
 		objects, warnings := objectChanges(c.rec, c.desired, plan.Revision)
-		plan.Changes = append(append(plan.Changes, specChanges(applied, c.desired)...), objects...)
+		plan.Changes = append(append(plan.Changes, specChanges(applied, c.desired, c.obs)...), objects...)
 		c.libraries = spec.ExtensionLibraries(applied, c.desired, c.rec.Libraries, c.rec.PendingObjects)
 		plan.Warnings = append(append(plan.Warnings, warnings...), c.libraryWarnings()...)
 		plan.Warnings = append(plan.Warnings, c.restorePointWarnings(objects)...)

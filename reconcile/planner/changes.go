@@ -11,12 +11,13 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/config/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
 // specChanges compares two specs object by object. before is nil for a cluster that has no spec
-// yet.
-func specChanges(before, after *spec.Cluster) []Change {
+// yet. obs may be zero; the setting of a library is then assumed to need only a reload.
+func specChanges(before, after *spec.Cluster, obs state.Observed) []Change {
 	var changes []Change
 	oldObjects := specObjects(before)
 	newObjects := specObjects(after)
@@ -52,7 +53,7 @@ func specChanges(before, after *spec.Cluster) []Change {
 		for i := range c.Attributes {
 			a := &c.Attributes[i]
 			if a.Action != ActionUpdate || a.Old != a.New { // otherwise only its sensitivity changes
-				a.Forces = forces(*a, c.Action, before, after)
+				a.Forces = forces(*a, c.Action, before, after, obs)
 			}
 			a.mask(oldMarks[name], newMarks[name])
 		}
@@ -128,7 +129,7 @@ func nonDefault(list []Attribute, defaults attributes) []Attribute {
 }
 
 // forces returns "restart" or "reload" when PostgreSQL needs that to apply a changed attribute, and otherwise "".
-func forces(a Attribute, action Action, before, after *spec.Cluster) string {
+func forces(a Attribute, action Action, before, after *spec.Cluster, obs state.Observed) string {
 	if action != ActionUpdate {
 		return ""
 	}
@@ -145,6 +146,8 @@ func forces(a Attribute, action Action, before, after *spec.Cluster) string {
 		return ""
 	case pgconf.NeedsRestart(name, after.Postgres.Version) && !pgconf.ChangesOnlyPgraft(name, a.Old, a.New):
 		// The library pgraft is never loaded, so adding or removing only that library needs no restart.
+		return "restart"
+	case isLibraryStartSetting(obs, name):
 		return "restart"
 	}
 	return "reload"

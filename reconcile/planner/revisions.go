@@ -31,7 +31,7 @@ func RevisionChanges(from, to state.Revision) (changes, inputs []Change) {
 // allChanges returns the changes that a plan lists for two specs, and that of release_to, which a plan omits. The result
 // describes the specs and not the effects of applying one, so Change.Destroys is empty. The result is never nil.
 func allChanges(before, after *spec.Cluster) []Change {
-	changes := append([]Change{}, specChanges(before, after)...)
+	changes := append([]Change{}, specChanges(before, after, state.Observed{})...)
 	if before == nil {
 		before = &spec.Cluster{}
 	}

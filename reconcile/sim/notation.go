@@ -201,6 +201,8 @@ func applyPhrase(v *state.NodeView, phrase string) (err error) {
 		*v = state.NodeView{}
 	case "pending":
 		r.Server.PendingRestart = strings.Fields(rest)
+	case "defines": // the settings of its libraries that need a restart
+		r.Server.LibraryStartSettings = strings.Fields(rest)
 	case "runs":
 		key, value, _ := strings.Cut(rest, "=")
 		r.Server.Settings[key] = value

@@ -58,7 +58,7 @@ func TestPgCron(t *testing.T) {
 		moved := undeclared
 		moved.Cluster += "database \"jobs\" {\n  extension \"pg_cron\" {}\n}\n"
 		r := c.Apply(moved.String())
-		cluster.CheckContains(t, r.Stdout+r.Stderr, "create extensions on node a")
+		cluster.CheckContains(t, r.Stdout+r.Stderr, "create extensions on node a", "restart PostgreSQL on node a  # cron.database_name")
 		queryIn(t, c, "jobs", "SELECT count(*)::text FROM cron.job")
 	})
 }
