@@ -113,7 +113,7 @@ func MustLeaveZone(rec *state.Record, obs state.Observed) bool {
 type leaderRank int
 
 const (
-	// poorlyConnected is a voter whose own network would delay every decision.
+	// poorlyConnected is a voter whose own network would delay every decision, or to which no node can forward a request.
 	poorlyConnected leaderRank = iota
 	onPrimaryHost
 	inPrimaryZone
@@ -161,7 +161,7 @@ func receivesReports(rec *state.Record, obs state.Observed, node string) bool {
 func rankAsLeader(rec *state.Record, obs state.Observed, node string) leaderRank {
 	zone := rec.Topology().InZoneOf(node)
 	switch {
-	case obs.PoorlyConnected(rec, node):
+	case obs.PoorlyConnected(rec, node), readiness.APIIsBlocked(obs, node):
 		return poorlyConnected
 	case node == rec.Primary:
 		return onPrimaryHost

@@ -71,6 +71,10 @@ func TestZoneOfTheRaftLeader(t *testing.T) {
 	for _, rule := range []struct{ spec, seen, leader, want string }{
 		{"a b c", "", "a", "b"},
 		{"a b c", "a cannot-reach b api; c cannot-reach b api", "a", "c"},
+		{"a b c", "a cannot-reach b api; c cannot-reach b api", "b", "c"},
+		{"a b c", "a cannot-reach b api", "b", ""},
+		{"a b c", "a cannot-reach b api; c silent", "b", ""},
+		{"a b c", "a cannot-reach b api, cannot-reach c api; b cannot-reach c api; c cannot-reach b api", "b", "a"},
 		{"a b w(witness)", "", "a", "w"},
 		{"a b w(witness)", "", "b", ""},
 		{twoZones, "", "b", "w"},

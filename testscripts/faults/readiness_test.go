@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
@@ -64,6 +65,18 @@ func TestFaultsBlockedPorts(t *testing.T) {
 		standby := c.Others(c.AwaitLeaderOffPrimary().Primary, c.Leader())[0]
 		c.Net.BlockPort(standby, uint16(defaultPorts.API))
 		c.Await("the periodic checks find it", cluster.NodeHasReason(standby, "cannot connect to its API port"))
+		c.Net.Heal()
+		c.AwaitConverged()
+	})
+	c.Part("the API port of the Raft leader", func(*testing.T) {
+		leader := c.AwaitLeaderOffPrimary().Raft.Leader
+		c.Net.BlockPort(leader, uint16(defaultPorts.API))
+		c.Await("another node leads", func(s status.Status) error {
+			if s.Raft.Leader == leader {
+				return fmt.Errorf("node %s still leads", leader)
+			}
+			return cluster.NodeHasReason(leader, "cannot connect to its API port")(s)
+		})
 		c.Net.Heal()
 		c.AwaitConverged()
 	})

@@ -157,6 +157,26 @@ func RamdRefuses(obs state.Observed, node string) bool {
 	return refuses
 }
 
+// APIIsBlocked reports whether at least two reachable nodes have checked the API port of a node, and none could connect.
+// The failure of a single one could be its own fault. A refusal does not count, because it only shows that the ramd
+// was not running at the time.
+func APIIsBlocked(obs state.Observed, node string) bool {
+	api := state.Link{To: node, Service: state.ServiceAPI}
+	failures := 0
+	for _, view := range obs.Nodes {
+		for _, l := range view.Report.Links {
+			if !view.Reachable || l.Link != api {
+				continue
+			}
+			if l.Error == "" || isRefused(l) {
+				return false
+			}
+			failures++
+		}
+	}
+	return failures >= 2
+}
+
 // Passed returns state.Report.Links for a node whose connections all work. It is for models of a cluster.
 func Passed(rec *state.Record, node string) (results []state.LinkResult) {
 	for _, l := range Links(rec, node) {
