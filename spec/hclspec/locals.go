@@ -203,7 +203,7 @@ func (l *localValues) mustWait(attr *hclsyntax.Attribute) bool {
 			computed = append(computed, reference.SourceRange())
 		}
 	}
-	if len(computed) == 0 || l.knownSelections(attr.Expr) == len(computed) {
+	if len(computed) == 0 || l.finishedSelections(attr.Expr) == len(computed) {
 		return false
 	}
 	// The result decides only as a last resort: a conversion can fail on an unknown type, and try hides that.
@@ -216,26 +216,60 @@ func (l *localValues) mustWait(attr *hclsyntax.Attribute) bool {
 	return true
 }
 
-// knownSelections counts the indexes and lookups of local or module in an expression whose values are known. One with
-// a loop's variable never counts.
-func (l *localValues) knownSelections(expr hclsyntax.Expression) (count int) {
+// finishedSelections counts the indexes and lookups of local or module in an expression that select only finished
+// values. It evaluates the whole expression, because a key may depend on the variable of a loop.
+func (l *localValues) finishedSelections(expr hclsyntax.Expression) int {
+	var keys []*recordedKey
 	_ = hclsyntax.VisitAll(expr, func(n hclsyntax.Node) hcl.Diagnostics {
-		selects := false
 		switch e := n.(type) {
 		case *hclsyntax.IndexExpr:
-			selects = isRoot(e.Collection)
+			if isRoot(e.Collection) {
+				keys = append(keys, &recordedKey{Expression: e.Key, place: &e.Key, root: hcl.ExprAsKeyword(e.Collection)})
+			}
 		case *hclsyntax.FunctionCallExpr:
-			selects = e.Name == "lookup" && len(e.Args) > 0 && isRoot(e.Args[0])
-		}
-		if !selects {
-			return nil
-		}
-		if v, diags := n.(hclsyntax.Expression).Value(l.r.context(expr)); !diags.HasErrors() && v.IsWhollyKnown() {
-			count++
+			if e.Name == "lookup" && len(e.Args) > 1 && !e.ExpandFinal && isRoot(e.Args[0]) {
+				keys = append(keys, &recordedKey{Expression: e.Args[1], place: &e.Args[1], root: hcl.ExprAsKeyword(e.Args[0])})
+			}
 		}
 		return nil
 	})
+	for _, key := range keys {
+		*key.place = key
+	}
+	_, _ = expr.Value(l.r.context(expr))
+	count := 0
+	for _, key := range keys {
+		*key.place = key.Expression
+		if !slices.ContainsFunc(key.names, func(name string) bool { return l.isUnfinished(key.root, name) }) {
+			count++
+		}
+	}
 	return count
+}
+
+// isUnfinished reports whether a local value or a module is declared, and has yet to be evaluated.
+func (l *localValues) isUnfinished(root, name string) bool {
+	isDeclared := root == "local" && l.attrs[name] != nil || root == "module" && l.calls[name] != nil
+	return isDeclared && l.state[root+"."+name] != done
+}
+
+// recordedKey stands in for the key of an index or a lookup, and records the names to which it evaluates. It omits an
+// unknown name, which results from another selection or from an error.
+type recordedKey struct {
+	hclsyntax.Expression
+	place *hclsyntax.Expression // where the key is in the syntax tree
+	root  string                // "local" or "module"
+	names []string
+}
+
+// Value implements hcl.Expression.
+func (k *recordedKey) Value(ctx *hcl.EvalContext) (cty.Value, hcl.Diagnostics) {
+	v, diags := k.Expression.Value(ctx)
+	bare, _ := v.Unmark()
+	if name := textOf(bare); name != "" {
+		k.names = append(k.names, name)
+	}
+	return v, diags
 }
 
 // isRoot reports whether an expression is the whole object local or module.

@@ -59,6 +59,18 @@ cluster "shop" {
 			`a = [for k in ["b"] : true ? [local[k], { h = "x" }] : []][0][0].h`,
 			`b = { h = lookup(local, "c", "") }`, `c = "right"`,
 		}},
+		"a loop that needs a loop": {declarations: []string{
+			`a = try(tolist(concat([for k in ["b"] : local[k]], [["x"]]))[0][0], "wrong")`,
+			`b = [for k in ["c"] : local[k]]`, `c = "right"`,
+		}},
+		"a loop with lookups": {declarations: []string{
+			`a = try([for k in ["b"] : true ? [lookup(local, k, {}), { h = "x" }] : []][0][0].h, "wrong")`,
+			`b = { for k in ["c"] : "h" => lookup(local, k, "") }`, `c = "right"`,
+		}},
+		"a name from a computed name": {declarations: []string{
+			`a = try(tolist([local[local[var.name]], ["x"]])[0][0], "wrong")`, `b = [for k in ["d"] : local[k]][0]`,
+			`c = [for k in ["e"] : local[k]]`, `d = "c"`, `e = "right"`,
+		}},
 		"an unused cycle": {declarations: []string{`a = true ? "right" : local[var.name]`, `b = local.a`}},
 		"modules": {declarations: []string{
 			`a = module.m.out`, module("m", `module[var.name].out`), module("b", `lookup(local, "b", "wrong")`), b,
