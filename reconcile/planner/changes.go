@@ -153,6 +153,17 @@ func forces(a Attribute, action Action, before, after *spec.Cluster, obs state.O
 	return "reload"
 }
 
+// isLibraryStartSetting reports whether a library on one of the servers defines a setting that needs a restart. One
+// that no server has loaded is not recognized, but loading it needs a restart anyway.
+func isLibraryStartSetting(obs state.Observed, name string) bool {
+	for _, view := range obs.Nodes {
+		if slices.Contains(view.Report.Server.LibraryStartSettings, strings.ToLower(name)) {
+			return true
+		}
+	}
+	return false
+}
+
 // attributes maps the path of each attribute of an object, such as "ports.api", to its value.
 type attributes map[string]string
 

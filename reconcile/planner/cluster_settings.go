@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -135,17 +134,6 @@ func (d *cluster) settingsNeedingRestart(from, to map[string]string) []string {
 		isMinimum := slices.Contains(pgconf.HotStandbyMinimums, name)
 		return isMinimum && d.settingValue(from[name], name) == d.settingValue(to[name], name)
 	})
-}
-
-// isLibraryStartSetting reports whether a library on one of the servers defines a setting that needs a restart. One
-// that no server has loaded is not recognized, but loading it needs a restart anyway.
-func isLibraryStartSetting(obs state.Observed, name string) bool {
-	for _, view := range obs.Nodes {
-		if slices.Contains(view.Report.Server.LibraryStartSettings, strings.ToLower(name)) {
-			return true
-		}
-	}
-	return false
 }
 
 // restartInProgress reports whether the current assignment requests a restart that is not
