@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
+	"github.com/zclconf/go-cty/cty/convert"
 
 	"github.com/ramhq/ram/spec"
 )
@@ -22,8 +23,8 @@ type localValues struct {
 	state map[string]visit // by reference, such as "local.hosts"
 	// unresolved is the position of a computed name that has postponed a value in this round, or nil.
 	unresolved *hcl.Range
-	// stalled is set if the previous round has finished no value.
-	stalled bool
+	// stalls counts the consecutive rounds before this one that have finished no value.
+	stalls int
 }
 
 type visit int
@@ -33,6 +34,15 @@ const (
 	visiting
 	postponed
 	done
+)
+
+// The result of an expression can be wrong while it sees unknown values: a conversion fails on an unknown type, and try
+// hides that. These are the numbers of stalls after which such a result is accepted, so the least doubtful come first.
+const (
+	// stallsForWhole applies to an expression that sees itself, or all of local or module.
+	stallsForWhole = 1
+	// stallsForUnfinished applies to one that selects another unfinished value, which only an unused branch may do.
+	stallsForUnfinished = 2
 )
 
 // readLocalsAndModules adds the values of all locals blocks, and the outputs of all module blocks, to the scope.
@@ -53,7 +63,7 @@ func (r *reader) readLocalsAndModules(sources []Source) {
 		l.declare(b.Body.Attributes)
 	}
 	r.scope.changed()
-	for {
+	for l.stalls <= stallsForUnfinished {
 		finished := len(l.state)
 		l.unresolved = nil
 		for _, name := range r.scope.declaredModules {
@@ -63,11 +73,10 @@ func (r *reader) readLocalsAndModules(sources []Source) {
 			l.compute(name)
 		}
 		maps.DeleteFunc(l.state, func(_ string, v visit) bool { return v == postponed })
-		progressed := len(l.state) > finished
-		if l.stalled && !progressed {
-			break
+		l.stalls++
+		if len(l.state) > finished {
+			l.stalls = 0
 		}
-		l.stalled = !progressed
 	}
 	if l.unresolved == nil {
 		return
@@ -203,32 +212,53 @@ func (l *localValues) mustWait(attr *hclsyntax.Attribute) bool {
 			computed = append(computed, reference.SourceRange())
 		}
 	}
-	if len(computed) == 0 || l.finishedSelections(attr.Expr) == len(computed) {
+	if len(computed) == 0 {
 		return false
 	}
-	// The result decides only as a last resort: a conversion can fail on an unknown type, and try hides that.
-	if l.stalled {
-		if v, diags := attr.Expr.Value(l.r.context(attr.Expr)); diags.HasErrors() || v.IsWhollyKnown() {
-			return false
-		}
+	keys, isUnknown := l.traceKeys(attr.Expr)
+	isDoubtful := func(reference hcl.Range) bool { return l.stalls < l.stallsNeeded(keys[reference]) }
+	if !isUnknown && !slices.ContainsFunc(computed, isDoubtful) {
+		return false
 	}
 	l.unresolved = &computed[0]
 	return true
 }
 
-// finishedSelections counts the indexes and lookups of local or module in an expression that select only finished
-// values. It evaluates the whole expression, because a key may depend on the variable of a loop.
-func (l *localValues) finishedSelections(expr hclsyntax.Expression) int {
-	var keys []*recordedKey
+// stallsNeeded returns the number of stalls after which a reference to local or module no longer postpones its
+// expression. key is nil if the reference is not the subject of an index or a lookup.
+func (l *localValues) stallsNeeded(key *recordedKey) (stalls int) {
+	if key == nil {
+		return stallsForWhole
+	}
+	for _, name := range key.names {
+		isDeclared := key.root == "local" && l.attrs[name] != nil || key.root == "module" && l.calls[name] != nil
+		switch state := l.state[key.root+"."+name]; {
+		case state == visiting:
+			stalls = stallsForWhole
+		case isDeclared && state != done:
+			return stallsForUnfinished
+		}
+	}
+	return stalls
+}
+
+// traceKeys evaluates an expression, and returns the keys of its indexes and lookups by the position of their subject.
+// A key cannot be evaluated alone, because it may depend on the variable of a loop. isUnknown is set if the expression
+// has no error, and its result is not wholly known.
+func (l *localValues) traceKeys(expr hclsyntax.Expression) (keys map[hcl.Range]*recordedKey, isUnknown bool) {
+	keys = map[hcl.Range]*recordedKey{}
+	add := func(subject hclsyntax.Expression, place *hclsyntax.Expression) {
+		if root := hcl.ExprAsKeyword(subject); root == "local" || root == "module" {
+			keys[subject.Range()] = &recordedKey{Expression: *place, place: place, root: root}
+		}
+	}
 	_ = hclsyntax.VisitAll(expr, func(n hclsyntax.Node) hcl.Diagnostics {
 		switch e := n.(type) {
 		case *hclsyntax.IndexExpr:
-			if isRoot(e.Collection) {
-				keys = append(keys, &recordedKey{Expression: e.Key, place: &e.Key, root: hcl.ExprAsKeyword(e.Collection)})
-			}
+			add(withoutParentheses(e.Collection), &e.Key)
 		case *hclsyntax.FunctionCallExpr:
-			if e.Name == "lookup" && len(e.Args) > 1 && !e.ExpandFinal && isRoot(e.Args[0]) {
-				keys = append(keys, &recordedKey{Expression: e.Args[1], place: &e.Args[1], root: hcl.ExprAsKeyword(e.Args[0])})
+			if e.Name == "lookup" && len(e.Args) > 1 {
+				add(withoutParentheses(e.Args[0]), &e.Args[1])
 			}
 		}
 		return nil
@@ -236,21 +266,11 @@ func (l *localValues) finishedSelections(expr hclsyntax.Expression) int {
 	for _, key := range keys {
 		*key.place = key
 	}
-	_, _ = expr.Value(l.r.context(expr))
-	count := 0
+	v, diags := expr.Value(l.r.context(expr))
 	for _, key := range keys {
 		*key.place = key.Expression
-		if !slices.ContainsFunc(key.names, func(name string) bool { return l.isUnfinished(key.root, name) }) {
-			count++
-		}
 	}
-	return count
-}
-
-// isUnfinished reports whether a local value or a module is declared, and has yet to be evaluated.
-func (l *localValues) isUnfinished(root, name string) bool {
-	isDeclared := root == "local" && l.attrs[name] != nil || root == "module" && l.calls[name] != nil
-	return isDeclared && l.state[root+"."+name] != done
+	return keys, !diags.HasErrors() && !v.IsWhollyKnown()
 }
 
 // recordedKey stands in for the key of an index or a lookup, and records the names to which it evaluates. It omits an
@@ -265,17 +285,18 @@ type recordedKey struct {
 // Value implements hcl.Expression.
 func (k *recordedKey) Value(ctx *hcl.EvalContext) (cty.Value, hcl.Diagnostics) {
 	v, diags := k.Expression.Value(ctx)
-	bare, _ := v.Unmark()
-	if name := textOf(bare); name != "" {
-		k.names = append(k.names, name)
+	bare, _ := v.UnmarkDeep()
+	if name, err := convert.Convert(bare, cty.String); err == nil && textOf(name) != "" {
+		k.names = append(k.names, textOf(name))
 	}
 	return v, diags
 }
 
-// isRoot reports whether an expression is the whole object local or module.
-func isRoot(expr hclsyntax.Expression) bool {
-	name := hcl.ExprAsKeyword(expr)
-	return name == "local" || name == "module"
+func withoutParentheses(expr hclsyntax.Expression) hclsyntax.Expression {
+	if inner, ok := expr.(*hclsyntax.ParenthesesExpr); ok {
+		return withoutParentheses(inner.Expression)
+	}
+	return expr
 }
 
 func inTextOrder(attrs hclsyntax.Attributes) []*hclsyntax.Attribute {

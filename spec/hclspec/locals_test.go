@@ -71,6 +71,18 @@ cluster "shop" {
 			`a = try(tolist([local[local[var.name]], ["x"]])[0][0], "wrong")`, `b = [for k in ["d"] : local[k]][0]`,
 			`c = [for k in ["e"] : local[k]]`, `d = "c"`, `e = "right"`,
 		}},
+		"a key that is converted": {declarations: []string{`a = try(local[var.name == "b"], "wrong")`, `true = "right"`}},
+		"a loop's variable that hides module": {declarations: []string{
+			`a = [for module in [{ b = "x" }] : [module[var.name], lookup(local, "b", "")]][0][1]`, b,
+		}},
+		"loops over all names": {declarations: []string{
+			`a = try(tolist(concat([for k in keys(local) : local[k] if k == "b"], [["x"]]))[0][0], "wrong")`,
+			`b = [for k in keys(local) : (local)[k] if k == "c"]`, `c = "right"`,
+		}},
+		"loops that name themselves": {declarations: []string{
+			`a = try(tolist([for k in ["b", "a"] : k == "a" ? ["x"] : local[k]])[0][0], "wrong")`,
+			`b = [for k in ["c", "b"] : k == "b" ? "x" : local[k]]`, `c = "right"`,
+		}},
 		"an unused cycle": {declarations: []string{`a = true ? "right" : local[var.name]`, `b = local.a`}},
 		"modules": {declarations: []string{
 			`a = module.m.out`, module("m", `module[var.name].out`), module("b", `lookup(local, "b", "wrong")`), b,
