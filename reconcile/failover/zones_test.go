@@ -73,6 +73,7 @@ func TestZoneOfTheRaftLeader(t *testing.T) {
 		{"a b c", "a cannot-reach b api; c cannot-reach b api", "a", "c"},
 		{"a b c", "a cannot-reach b api; c cannot-reach b api", "b", "c"},
 		{"a b c", "a cannot-reach b api", "b", ""},
+		{"a b c", "a cannot-reach b api, cannot-reach b raft; c cannot-reach b api, cannot-reach b raft", "b", ""},
 		{"a b c", "a cannot-reach b api; c silent", "b", ""},
 		{"a b c", "a cannot-reach b api, cannot-reach c api; b cannot-reach c api; c cannot-reach b api", "b", "a"},
 		{"a b w(witness)", "", "a", "w"},

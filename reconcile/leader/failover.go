@@ -195,13 +195,13 @@ func (l *leadership) nextLeader(rec *state.Record, obs state.Observed) (to, reas
 	if obs.PoorlyConnected(rec, l.cfg.Name) {
 		return to, "the network of this node loses or delays packets"
 	}
-	if readiness.APIIsBlocked(obs, l.cfg.Name) {
-		return to, "the other nodes cannot connect to the API port of this node"
-	}
 	// A run that only waits for a maintenance window counts as idle.
 	idle := (rec.Run == nil || rec.Run.Window != nil) && l.ReadyToDecide()
 	if !idle && !failover.MustLeaveZone(rec, obs) {
 		return "", ""
+	}
+	if readiness.APIIsBlocked(obs, l.cfg.Name) {
+		return to, "the other nodes cannot connect to the API port of this node"
 	}
 	return to, "that node is further from the primary"
 }

@@ -157,11 +157,12 @@ func RamdRefuses(obs state.Observed, node string) bool {
 	return refuses
 }
 
-// APIIsBlocked reports whether at least two reachable nodes have checked the API port of a node, and none could connect.
-// The failure of a single one could be its own fault. A refusal does not count, because it only shows that the ramd
-// was not running at the time.
+// APIIsBlocked reports whether at least two reachable nodes can connect to the Raft port of a node but not to its API
+// port, and none can connect to the latter. The failure of a single node could be its own fault, and that of both ports
+// may date from an outage that has ended. A refusal only shows that the ramd was not running at the time.
 func APIIsBlocked(obs state.Observed, node string) bool {
 	api := state.Link{To: node, Service: state.ServiceAPI}
+	reachesRaft := state.LinkResult{Link: state.Link{To: node, Service: state.ServiceRaft}}
 	failures := 0
 	for _, view := range obs.Nodes {
 		for _, l := range view.Report.Links {
@@ -171,7 +172,9 @@ func APIIsBlocked(obs state.Observed, node string) bool {
 			if l.Error == "" || isRefused(l) {
 				return false
 			}
-			failures++
+			if slices.Contains(view.Report.Links, reachesRaft) {
+				failures++
+			}
 		}
 	}
 	return failures >= 2
