@@ -21,14 +21,17 @@ WHERE map_name IS NULL`
 	// identViewVersion is the first major version that has pg_ident_file_mappings.
 	identViewVersion = 15
 
-	// A parameter that awaits a restart has the same error as an invalid one; the start checks those. The listed
-	// parameters name objects that the view looks up in this session, but that the postmaster does not require.
+	// A parameter that awaits a restart has the same error as an invalid one. The start checks those of PostgreSQL, but
+	// only warns of a library's, which is therefore invalid unless it is pending. Reading pg_file_settings sets that flag,
+	// so the subquery must be evaluated for each row. The listed parameters name objects that the view looks up in this
+	// session, but that the postmaster does not require.
 	settingErrorsQuery = `
 SELECT regexp_replace(sourcefile, '.*/', ''), sourceline, coalesce(lower(name), ''), error FROM pg_file_settings f
 WHERE error IS NOT NULL AND sourcefile IS NOT NULL
   AND coalesce(lower(name), '') NOT IN ('default_table_access_method', 'default_tablespace', 'default_text_search_config',
     'synchronized_standby_slots', 'temp_tablespaces')
-  AND NOT EXISTS (SELECT FROM pg_settings s WHERE lower(s.name) = lower(f.name) AND context = 'postmaster')`
+  AND (SELECT context = 'postmaster' AND (pending_restart OR s.name NOT LIKE '%.%')
+       FROM pg_settings s WHERE lower(s.name) = lower(f.name)) IS NOT TRUE`
 )
 
 // ConfigErrors returns the lines of the configuration files on disk that the running server rejects. Before PostgreSQL 15

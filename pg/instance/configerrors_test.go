@@ -47,3 +47,27 @@ func TestConfigErrors(t *testing.T) {
 	}
 	check("an invalid mapping and an unknown parameter", want...)
 }
+
+func TestConfigErrorsOfALibrarysSettingThatNeedsARestart(t *testing.T) {
+	n := pgtest.NewPrimary(t)
+	write := func(size string) {
+		t.Helper()
+		err := n.Data.Conf.Write(pgtest.Files("shared_preload_libraries = 'pg_stat_statements'", "pg_stat_statements.max = "+size))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("1000")
+	n.MustStart(t)
+	// The server has not reloaded, as if the signal were late.
+	for _, step := range []struct {
+		size   string
+		errors int
+	}{{"5", 1}, {"1000", 0}, {"2000", 0}} {
+		write(step.size)
+		errs, err := n.Monitor.ConfigErrors(t.Context())
+		if err != nil || len(errs) != step.errors {
+			t.Errorf("%+v: got %+v, %v", step, errs, err)
+		}
+	}
+}
