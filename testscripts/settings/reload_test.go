@@ -54,6 +54,41 @@ func TestRejectedReload(t *testing.T) {
 	})
 }
 
+func TestRejectedParametersOfALibrary(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	const name, preload = "pg_stat_statements.max", "shared_preload_libraries = \"pg_stat_statements\"\n"
+	withSize := func(size string) cluster.Spec {
+		return cluster.Spec{Nodes: []string{"a", "b"}, Parameters: preload + `"` + name + `" = ` + size}
+	}
+	c := cluster.NewHealthy(t, withSize("1000"))
+	awaitSize := func(want string) {
+		c.AwaitUpstream("a", "b")
+		for _, node := range []string{"a", "b"} {
+			c.Until("node "+node+" has the value "+want, func() bool { return c.Query(node, "SHOW "+name)[0] == want })
+		}
+	}
+	c.Part("a value that is out of range is rejected", func(*testing.T) {
+		c.Apply(withSize("5").String(), "--detach")
+		c.AwaitHealthFailure(name)
+		awaitSize("1000")
+	})
+	c.Part("a valid value has the planned restart", func(t *testing.T) {
+		r := c.Apply(withSize("2000").String())
+		cluster.CheckContains(t, r.Stdout+r.Stderr, "# forces restart")
+		awaitSize("2000")
+	})
+	c.Part("a server that lacks the memory starts with the last value", func(*testing.T) {
+		c.Apply(withSize("1000000000").String(), "--detach")
+		c.AwaitLog("b", "starting it with those that last worked")
+		c.AwaitHealthFailure(name)
+		awaitSize("2000")
+		c.Apply(withSize("3000").String())
+		c.CheckHealthy()
+		awaitSize("3000")
+	})
+}
+
 func TestRejectedReloadAndRestarts(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()

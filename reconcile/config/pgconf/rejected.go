@@ -24,16 +24,17 @@ type RejectedSettings struct {
 }
 
 // RejectSettings returns the rejection of an assignment's settings. lastStarted has the settings
-// with which the server last started, as StartSettings returns them, or is nil.
-func RejectSettings(a state.Assignment, lastStarted map[string]string, reason string) *RejectedSettings {
-	return &RejectedSettings{Assigned: StartSettings(a), Kept: lastStarted, Restart: a.Restart, Reason: reason}
+// with which the server last started, as StartSettings returns them for ofLibraries, or is nil.
+func RejectSettings(a state.Assignment, lastStarted map[string]string, ofLibraries []string, reason string) *RejectedSettings {
+	return &RejectedSettings{Assigned: StartSettings(a, ofLibraries), Kept: lastStarted, Restart: a.Restart, Reason: reason}
 }
 
-// StartSettings returns the settings of an assignment that take effect when the server starts.
-func StartSettings(a state.Assignment) map[string]string {
+// StartSettings returns the settings of an assignment that take effect when the server starts. ofLibraries names
+// those among them that libraries define, as pg.Server.LibraryStartSettings does.
+func StartSettings(a state.Assignment, ofLibraries []string) map[string]string {
 	settings := map[string]string{}
 	for name, v := range a.Settings {
-		if NeedsRestart(name, a.Server.Version) {
+		if NeedsRestart(name, a.Server.Version) || slices.Contains(ofLibraries, name) {
 			settings[name] = v
 		}
 	}
@@ -47,7 +48,12 @@ func isAddress(name string) bool { return name == PortSetting || name == ListenS
 // AppliesTo reports whether the settings of an assignment are the rejected ones. A later restart request is a request
 // to retry them. r may be nil.
 func (r *RejectedSettings) AppliesTo(a state.Assignment) bool {
-	return r != nil && a.Restart <= r.Restart && maps.Equal(r.Assigned, StartSettings(a))
+	if r == nil || a.Restart > r.Restart {
+		return false
+	}
+	// These include every setting of a library that can have caused the failure.
+	names := slices.AppendSeq(slices.Collect(maps.Keys(r.Assigned)), maps.Keys(r.Kept))
+	return maps.Equal(r.Assigned, StartSettings(a, names))
 }
 
 // Names returns the sorted names of the settings whose kept value differs from the assigned one.

@@ -14,7 +14,7 @@ func TestRejectedSettingsKeepTheirLastWorkingValues(t *testing.T) {
 	a.Server.Version, a.Restart = 15, 4
 	a.Settings = map[string]string{"work_mem": "8MB", "shared_preload_libraries": "missing", "max_connections": "200", "port": "5433"}
 	lastStarted := map[string]string{"max_connections": "100", "shared_buffers": "1GB", "port": "5432"}
-	rejected := pgconf.RejectSettings(a, lastStarted, "FATAL")
+	rejected := pgconf.RejectSettings(a, lastStarted, nil, "FATAL")
 	written := func() map[string]string {
 		t.Helper()
 		entries, err := pg.ParseConf(pgconf.FilesFor(a, pgconf.HostValues{Rejected: rejected}).Managed)
@@ -55,9 +55,29 @@ func TestRejectedSettingsKeepTheirLastWorkingValues(t *testing.T) {
 	}
 }
 
+func TestRejectedSettingsIncludeThoseOfLibrariesThatNeedARestart(t *testing.T) {
+	a := standbyAssignment()
+	a.Settings = map[string]string{"library.size": "9", "library.verbose": "on"}
+	rejected := pgconf.RejectSettings(a, map[string]string{"library.slots": "2"}, []string{"library.size", "library.slots"}, "FATAL")
+	if diff := cmp.Diff([]string{"library.size", "library.slots"}, rejected.Names(15)); diff != "" {
+		t.Error(diff)
+	}
+	for _, step := range []struct {
+		name, value string
+		applies     bool
+	}{
+		{"library.verbose", "off", true}, {"library.size", "3", false}, {"library.size", "9", true}, {"library.slots", "2", false},
+	} {
+		a.Settings[step.name] = step.value
+		if got := rejected.AppliesTo(a); got != step.applies {
+			t.Errorf("%+v: got %t", step, got)
+		}
+	}
+}
+
 func TestWithoutKnownValuesTheAssignedOnesStay(t *testing.T) {
 	a := standbyAssignment()
-	rejected := pgconf.RejectSettings(a, nil, "FATAL")
+	rejected := pgconf.RejectSettings(a, nil, nil, "FATAL")
 	if got, want := pgconf.FilesFor(a, pgconf.HostValues{Rejected: rejected}), pgconf.FilesFor(a, pgconf.HostValues{}); got != want {
 		t.Errorf("files = %+v, want the assigned settings", got)
 	}

@@ -27,6 +27,8 @@ type StartSettings struct {
 	// LastStarted are the settings with which the server last started (pgconf.StartSettings).
 	// It is nil if that is not known.
 	LastStarted map[string]string `json:"last_started,omitempty"`
+	// OfLibraries names the settings of libraries that LastStarted covers (pg.Server.LibraryStartSettings).
+	OfLibraries []string `json:"of_libraries,omitempty" since:"8"`
 	// Rejected holds the settings with which the server failed, or would fail, to start.
 	Rejected *pgconf.RejectedSettings `json:"rejected,omitempty"`
 	// LastLoaded are the reloadable parts that the running server last accepted; nil if that is not known.
@@ -37,6 +39,14 @@ type StartSettings struct {
 	UnusableSocketDirs []string `json:"unusable_socket_dirs,omitempty"`
 	// Listen is set if the node's host name could not be resolved at the last start.
 	Listen pgconf.ListenFallback `json:"listen,omitzero"`
+}
+
+// ofLibrariesFormat is the first state.Record.Format with StartSettings.OfLibraries.
+const ofLibrariesFormat = 8
+
+// reject returns the rejection of the assigned settings in favor of those of the last start.
+func (s StartSettings) reject(a state.Assignment, reason string) *pgconf.RejectedSettings {
+	return pgconf.RejectSettings(a, s.LastStarted, s.OfLibraries, reason)
 }
 
 // StartSettingsStore keeps StartSettings in a file. It is safe for concurrent use.
@@ -75,7 +85,7 @@ func (st *StartSettingsStore) setStartSettings(s StartSettings) error {
 
 // LearnStartSettings records the settings of a running server if none are recorded, once it is certain that the server
 // runs with them. None are recorded if the file is lost or damaged, or if ramd was killed during the server's first
-// start (S9 in ARCHITECTURE.md).
+// start (S9 in ARCHITECTURE.md). It also adds the settings of libraries, which only a running server can list.
 func (st *StartSettingsStore) LearnStartSettings(a state.Assignment, observed nodeplan.HostState) {
 	s := observed.Server
 	// A standby that is not streaming may be about to be promoted, so its pending settings are not queried.
@@ -85,7 +95,14 @@ func (st *StartSettingsStore) LearnStartSettings(a state.Assignment, observed no
 	if !loadedAssignment || !nonePending {
 		return
 	}
-	if known := st.Saved(); known.LastStarted == nil {
+	known := st.Saved()
+	hasOtherLibraries := s.State == pg.ServerRunning && !slices.Equal(known.OfLibraries, s.LibraryStartSettings)
+	if hasOtherLibraries && st.env.Record().Format >= ofLibrariesFormat {
+		known.OfLibraries = s.LibraryStartSettings
+		known.LastStarted = pgconf.StartSettings(a, known.OfLibraries)
+		st.save(known)
+	}
+	if known.LastStarted == nil {
 		st.recordStarted(a)
 	}
 }
@@ -104,7 +121,7 @@ func (st *StartSettingsStore) RestoreListenName(settings map[string]string) map[
 // recordStarted records that the server has started with the settings in its files.
 func (st *StartSettingsStore) recordStarted(a state.Assignment) {
 	s := st.Saved()
-	started := pgconf.StartSettings(a)
+	started := pgconf.StartSettings(a, s.OfLibraries)
 	if s.Rejected.AppliesTo(a) && s.Rejected.Kept != nil {
 		// The files have the last working values in place of rejected ones.
 		started = s.Rejected.Kept
@@ -242,7 +259,7 @@ func (c *Controller) TryStart(ctx context.Context, inst *instance.Instance, a st
 	}
 	// The dry run has failed for an unknown reason. The new settings are the cause only if it succeeds with those of
 	// the last start, which a rejection puts into the files.
-	paths.Rejected = pgconf.RejectSettings(a, c.Settings.Saved().LastStarted, "")
+	paths.Rejected = c.Settings.Saved().reject(a, "")
 	switch before := inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths)); {
 	case before == nil:
 		return err.Error(), nil
@@ -274,7 +291,7 @@ func (c *Controller) checkNewSockets(server pg.Server, a state.Assignment) error
 // rejectSettings records that PostgreSQL does not start with the assigned settings.
 func (st *StartSettingsStore) rejectSettings(a state.Assignment, reason string) error {
 	s := st.Saved()
-	s.Rejected = pgconf.RejectSettings(a, s.LastStarted, reason)
+	s.Rejected = s.reject(a, reason)
 	return st.setStartSettings(s)
 }
 
@@ -322,7 +339,7 @@ func (c *Controller) retryStart(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, failure error, start func() error,
 ) error {
 	before := c.Settings.Saved()
-	rejected := pgconf.RejectSettings(a, before.LastStarted, "")
+	rejected := before.reject(a, "")
 	startErr := failedStart(failure)
 	// There is nothing to revert if the start has already used the previous settings, or if none of them differs.
 	if startErr == nil || before.Rejected.AppliesTo(a) || len(rejected.Names(a.Server.Version)) == 0 {
