@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"net"
 	"strings"
 	"syscall"
 	"testing"
@@ -145,7 +146,17 @@ func TestRejectedHBAIsRevertedWithoutALog(t *testing.T) {
 	c.StopPostgres("c")
 	c.Apply(s.String(), "--detach")
 	checkRejected(t, c, []string{"a", "b"}, oauthLine)
+	// The node gets its new assignment only once it is back, and could start with the old one until then.
+	taken, err := net.Listen("tcp", net.JoinHostPort(c.Host("c"), "5432"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
 	c.Start("c")
+	c.Until("node c has written its new settings", func() bool {
+		return !strings.Contains(c.ReadData("c", "ram.conf"), "oauth_validator_libraries")
+	})
+	taken.Close()
 	checkRejected(t, c, []string{"c"}, "PostgreSQL did not start")
 	c.AwaitUpstream("a", "b", "c")
 }
