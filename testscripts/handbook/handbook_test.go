@@ -176,6 +176,7 @@ healthy
 func TestOnlyValuesMayDifferBetweenRuns(t *testing.T) {
 	const shown = `  b  primary  0/1800138      -  0.6s
   c  standby  0/1800138    0 B  0.7s
+  verify nightly in 29h
 ...
 Rehearsing the upgrade.
 ...
@@ -183,6 +184,7 @@ Commit 3f9c2a1 is applied.
 `
 	const another = `  b  standby  1/A0  1.5 kB  1m02s
   c  primary  1/A0       -    12s
+  verify nightly in 6d
   start backing up, 9.6 MB of 22 MB
   done  backing up [0.1s]
 Rehearsing the upgrade.

@@ -47,7 +47,7 @@ var values = []replacement{
 	{regexp.MustCompile(`\b[0-9A-F]{1,8}/[0-9A-F]{1,8}\b`), "LSN"},
 	{regexp.MustCompile(`\b([0-9a-f]{7,}|[0-9A-F]{24})\b`), "ID"},
 	{regexp.MustCompile(`\b\d+(\.\d+)? [kMGT]?B\b`), "SIZE"},
-	{regexp.MustCompile(`\b(\d+(\.\d+)?(h|ms|m|s))+\b`), "DURATION"},
+	{regexp.MustCompile(`\b(\d+(\.\d+)?(d|h|ms|m|s))+\b`), "DURATION"},
 	{regexp.MustCompile(`\d+`), "N"},
 	// The cluster chooses the Raft leader, the next primary and the node of a job.
 	{regexp.MustCompile(`\b[a-d]\b`), "NODE"},
