@@ -56,7 +56,6 @@ func TestAStagedRestore(t *testing.T) {
 	c.BackUp()
 	one, two := mark(t, c, primary, "one"), mark(t, c, primary, "two")
 	want, three := c.Contents(primary), mark(t, c, primary, "three")
-	restore := func(args ...string) string { return c.CtlOK(append([]string{"backup", "restore"}, args...)...) }
 
 	started := c.StartedAt(nodes...)
 	c.Part("a failure only discards the staged data", func(t *testing.T) {
@@ -127,7 +126,11 @@ func TestAStagedRestore(t *testing.T) {
 		}
 		c.Start(nodes...)
 		c.Barrier(nodes...)
-		restore("--node", node, "--auto-approve")
+		_, resume := blockedRestore(t, c, "--node", node)
+		// The standbys keep failing to clone the primary, for longer than the 15 s after which that would count as stuck.
+		c.CtlFails([]string{"did not finish before --timeout"}, "operation", "follow", "--timeout", "20s")
+		resume()
+		c.CtlOK("operation", "follow")
 		c.CheckRestored(before)
 		checkContents(t, c, want)
 	})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
@@ -193,7 +194,7 @@ func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 		return jobOutcome(r.Operation)
 	}
 	w.view.Update(now, render.OperationWork(r))
-	op, progress := r.Operation, r.Progress
+	op, progress := r.Operation, ownProgress(r)
 	if !op.InProgress() {
 		return Result{Outcome: string(op.Outcome), Reason: op.Message}
 	}
@@ -216,4 +217,17 @@ func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 		return Result{Outcome: Blocked, Reason: cmp.Or(endWithProblems(Blocked, progress).Reason, "still "+op.Phase.Summary)}
 	}
 	return Result{}
+}
+
+// ownProgress returns the progress of an operation without the problems that cannot delay it. A restore is the remedy
+// for lost or damaged data, so the servers' starts and clones may keep failing until it is committed.
+func ownProgress(r api.OperationResponse) api.RunResponse {
+	progress := r.Progress
+	isUncommittedRestore := r.Operation.Kind == state.RestoreOperation && r.Operation.Phase.Cancel
+	if !isUncommittedRestore {
+		return progress
+	}
+	progress.Problems = maps.Clone(progress.Problems)
+	maps.DeleteFunc(progress.Problems, func(_ string, p state.Problem) bool { return p.Step != state.StepRestore })
+	return progress
 }
