@@ -256,7 +256,11 @@ playbook() {
   return "$status"
 }
 
-show_play() { grep -v '^<' "$work/play" | tail -n 80 >&2; }
+# show_play prints the end of the last run, and its failures, which the results of the other hosts may follow.
+show_play() {
+  grep -v '^<' "$work/play" | tail -n 80 >&2
+  sed -n '/^fatal: .*{$/,/^}/p' "$work/play" | tail -n 80 >&2
+}
 
 # play ARGUMENT... runs the playbook, which must succeed.
 play() { playbook "$@" || { show_play; fail "the playbook failed"; }; }
