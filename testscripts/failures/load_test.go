@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/session"
@@ -96,7 +97,17 @@ func occupyConnections(t *testing.T, c *cluster.Cluster, node string) {
 	}
 }
 
-// slowShutdown stops the primary with a checkpointer that runs for about a millisecond at a time.
+// writtenBytes returns how much a process has written, or zero if it cannot be inspected.
+func writtenBytes(pid int) uint64 {
+	process, err := procfs.NewProc(pid)
+	if err != nil {
+		return 0
+	}
+	io, _ := process.IO() // it may have exited
+	return io.WChar
+}
+
+// slowShutdown stops the primary with a checkpointer that runs once a second, and only until it has written something.
 func slowShutdown(t *testing.T, c *cluster.Cluster, primary string) {
 	c.Exec(primary, "CREATE UNLOGGED TABLE wide (filler char(900)) WITH (fillfactor = 10, autovacuum_enabled = off)")
 	c.Exec(primary, "INSERT INTO wide SELECT '' FROM generate_series(1, 55000)")
@@ -109,10 +120,13 @@ func slowShutdown(t *testing.T, c *cluster.Cluster, primary string) {
 	stop.Go(func() { c.StopPostgres(primary) })
 
 	for began := time.Now(); time.Since(began) < longerThanAFailover; time.Sleep(time.Second) {
-		signal(syscall.SIGCONT)
-		time.Sleep(time.Millisecond)
-		if !signal(syscall.SIGSTOP) {
-			t.Fatalf("the checkpointer has exited after %s\n%s", time.Since(began), c.Log(primary))
+		// It first sorts the buffers, which can take more of these milliseconds than a lease has seconds.
+		for before := writtenBytes(checkpointer); writtenBytes(checkpointer) == before; {
+			signal(syscall.SIGCONT)
+			time.Sleep(time.Millisecond)
+			if !signal(syscall.SIGSTOP) {
+				t.Fatalf("the checkpointer has exited after %s\n%s", time.Since(began), c.Log(primary))
+			}
 		}
 		for _, standby := range cluster.Except(cluster.ABC, primary) {
 			if c.Query(standby, "SELECT pg_is_in_recovery()::text")[0] != "true" {
