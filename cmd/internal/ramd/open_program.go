@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -39,9 +40,10 @@ type foreground struct {
 	database  string
 	display   *openDisplay
 
-	process atomic.Pointer[os.Process] // nil unless the program is running
-	server  *opening.Server            // set before process
-	status  exitStatus                 // of the program
+	mu      sync.Mutex      // protects process
+	process *os.Process     // nil unless the program is running
+	server  *opening.Server // set before process
+	status  exitStatus      // of the program
 	// interrupted is set once the program has received Ctrl-C.
 	interrupted atomic.Bool
 }
@@ -80,7 +82,7 @@ func (f *foreground) awaitTermination(ctx context.Context, signals <-chan os.Sig
 		case <-ctx.Done():
 			return nil
 		}
-		switch process := f.process.Load(); {
+		switch process := f.running(); {
 		case received == syscall.SIGPIPE:
 			// A closed pipe or connection must not prevent the cleanup.
 		case received != syscall.SIGINT || process == nil:
@@ -158,13 +160,8 @@ func (f *foreground) execute(ctx context.Context, s *opening.Server) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	if err := cmd.Start(); err != nil {
-		return err
-	}
 	f.server = s
-	f.process.Store(cmd.Process)
-	err = cmd.Wait()
-	f.process.Store(nil)
+	err = f.runProgram(cmd)
 	exit, hasExited := errors.AsType[*exec.ExitError](err)
 	if ctx.Err() != nil || !hasExited {
 		return err
@@ -177,4 +174,28 @@ func (f *foreground) execute(ctx context.Context, s *opening.Server) error {
 		return f.status // a copy that the program has changed only partly must not be kept
 	}
 	return nil
+}
+
+// runProgram is like cmd.Run, and publishes the process meanwhile.
+func (f *foreground) runProgram(cmd *exec.Cmd) error {
+	// The program may print its prompt before Start returns, and Ctrl-C belongs to it from then on.
+	f.mu.Lock()
+	err := cmd.Start()
+	f.process = cmd.Process
+	f.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	err = cmd.Wait()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.process = nil
+	return err
+}
+
+// running returns the process of the program, or nil if it is not running. It waits for a start that has begun.
+func (f *foreground) running() *os.Process {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.process
 }
