@@ -112,13 +112,35 @@ make_machines() {
   done
 }
 
+# cgroups_of MACHINE prints the machine's control group in each hierarchy in which systemd tracks processes.
+cgroups_of() {
+  { findmnt -rno TARGET -t cgroup2 || true; findmnt -rno TARGET -t cgroup -O name=systemd || true; } | sed "s,\$,/$network-$1,"
+}
+
+remove_cgroups() {
+  local group
+  for group in $(cgroups_of "$1"); do [[ ! -d $group ]] || find "$group" -type d -delete; done
+}
+
+# run_machine MACHINE replaces the calling subshell with systemd-nspawn. With --keep-unit, a machine gets the control
+# group of its caller. If machines shared one, each would remove the group of a service that another is starting.
+run_machine() {
+  local group
+  remove_cgroups "$1" # those of its last boot
+  for group in $(cgroups_of "$1"); do
+    mkdir "$group"
+    echo "$BASHPID" >"$group/cgroup.procs"
+  done
+  # "ip netns exec" cannot be used, because it hides the control groups.
+  exec nsenter --net="/run/netns/$network" systemd-nspawn -q -D "$work/$1/root" -M "$network-$1" --register=no --keep-unit \
+    --network-bridge=bridge --bind "$work/backups:/mnt/backups" -b
+}
+
 # boot MACHINE... boots machines at the same time.
 boot() {
   local name
   for name in "$@"; do
-    # "ip netns exec" cannot be used, because it hides the control groups.
-    nsenter --net="/run/netns/$network" systemd-nspawn -q -D "$work/$name/root" -M "$network-$name" --register=no --keep-unit \
-      --network-bridge=bridge --bind "$work/backups:/mnt/backups" -b </dev/null >"$work/console-$name" 2>&1 &
+    run_machine "$name" </dev/null >"$work/console-$name" 2>&1 &
     machine[$name]=$!
   done
   for name in "$@"; do await_boot "$name" || return 1; done
@@ -166,6 +188,7 @@ clean_up() {
   [[ -z ${web_server:-} ]] || kill "$web_server" || true
   [[ -z ${client:-} ]] || kill "$client" || true
   for name in "${!machine[@]}"; do shut_down "$name"; done
+  for name in "${!address[@]}"; do remove_cgroups "$name" || true; done
   for name in "$work"/*/root "$root" "$work"; do umount "$name" 2>/dev/null || true; done
   ip netns del "$network" 2>/dev/null || true
   rm -rf --one-file-system "$work"
