@@ -286,11 +286,11 @@ func (c *Credentials) serverConfig(verified func(m Member, ca string)) (*tls.Con
 					return i.own, nil
 				}
 			}
-			if own := c.tokenCertificate(hello.ServerName); own != nil {
-				return own, nil
-			}
 			if !isCAID(hello.ServerName) {
 				return c.forClients(issuers[0]), nil
+			}
+			if own := c.tokenCertificate(hello.ServerName); own != nil {
+				return own, nil
 			}
 			// For an unknown CA, the client receives this member's certificate and reports the mismatch.
 			return issuers[0].own, nil

@@ -58,8 +58,8 @@ func verifyByID(certs []*x509.Certificate, ca string) error {
 }
 
 // ServeTokenCAs lets this ramd authenticate itself to clients whose tokens have a separate CA. The hashOf function
-// returns the hash of the token that belongs to a CA, or "" if there is none. ServeTokenCAs must be called before the
-// first connection.
+// returns the hash of the token that belongs to a CA, or "" if there is none; it may delay the handshake. ServeTokenCAs
+// must be called before the first connection.
 //
 // Members do not trust such a CA. A holder of the token can derive it too, but could deceive only other holders of the
 // same token.
@@ -67,7 +67,7 @@ func (c *Credentials) ServeTokenCAs(hashOf func(ca string) string) { c.tokenHash
 
 // tokenCertificate returns a certificate issued by the CA of a token, or nil if there is no such token.
 func (c *Credentials) tokenCertificate(ca string) *tls.Certificate {
-	if c.tokenHash == nil || ca == "" {
+	if c.tokenHash == nil {
 		return nil
 	}
 	hash := c.tokenHash(ca)

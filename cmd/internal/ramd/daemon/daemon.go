@@ -65,7 +65,7 @@ type Daemon struct {
 	credentials *transport.Credentials
 	// joining are the credentials for ramds that are not yet members; nil if this host has no cluster key.
 	joining     *transport.Credentials
-	identity    atomic.Pointer[peer.IdentityFile] // of the latest membership
+	identity    atomic.Pointer[peer.IdentityFile] // replaced by each membership
 	limits      *clients.Limits
 	started     time.Time
 	audit       *auditLog
@@ -143,17 +143,18 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 		return err
 	}
 	defer d.audit.Close()
-	identity, err := peer.LoadIdentity(dataDir)
+	identity, err := peer.OpenIdentity(dataDir)
 	if err != nil {
 		return err
 	}
-	if identity.PeerToken != "" {
+	d.identity.Store(identity) // clients may be waiting on a socket that systemd has kept
+	if identity.Token() != "" {
 		// This node is already a member. Requests wait briefly for its membership to open, instead of failing.
 		d.interrupted.Store(&interruption{began: d.started})
 	} else if _, err := os.Stat(peer.IdentityPath(dataDir)); err == nil {
 		d.log.Warn().Str("file", peer.IdentityPath(dataDir)).Msg("ignored a damaged file, which ramd restores from the cluster state")
 	}
-	d.setUpCredentials()
+	d.setUpCredentials(running)
 	d.limits = clients.NewLimits(d.requestRules)
 	d.logStart()
 	d.setStopWarning("")
@@ -169,10 +170,13 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 }
 
 // setUpCredentials creates the credentials for members and clients and, if this host has a cluster key, for joining.
-func (d *Daemon) setUpCredentials() {
+func (d *Daemon) setUpCredentials(ctx context.Context) {
 	self := transport.Member{Cluster: d.start.Spec.Name, Node: d.start.Node.Name}
 	d.credentials = transport.NewCredentials(self, d.secrets)
-	d.credentials.ServeTokenCAs(func(ca string) string { return d.record().Tokens.SecretOf(ca).Hash })
+	d.credentials.ServeTokenCAs(func(ca string) string {
+		d.awaitRecord(ctx) // otherwise the client would conclude that its token belongs to another cluster
+		return d.record().Tokens.SecretOf(ca).Hash
+	})
 	caSecret := func() string { return d.record().Secrets.CA.Secret }
 	d.credentials.ServeClients(clientNames(d.start.Node), caSecret, func() transport.CertificateFiles {
 		rules := d.clientRules()

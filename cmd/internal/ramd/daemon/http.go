@@ -60,9 +60,7 @@ func (d *Daemon) requestHandler() http.Handler {
 // requestRules returns the client rules of the applied spec. After a restart it waits for that spec to be read from the
 // Raft log, because the startup file may be out of date.
 func (d *Daemon) requestRules(ctx context.Context) spec.API {
-	if d.record().Spec == nil {
-		d.awaitMembership(ctx, rulesTimeout, func(*membership) bool { return true })
-	}
+	d.awaitRecord(ctx)
 	return d.clientRules()
 }
 

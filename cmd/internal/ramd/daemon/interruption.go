@@ -44,9 +44,16 @@ func (d *Daemon) record() *state.Record {
 // than the health check timeout of load balancers; see ramctrl tools example haproxy.
 const interruptionTimeout = 2 * time.Second
 
-// rulesTimeout replaces interruptionTimeout for requests from addresses that the applied spec might not allow. It is
-// finite so that a ramd that cannot open its Raft log still responds, under the rules of its startup file.
-const rulesTimeout = 30 * time.Second
+// recordTimeout replaces interruptionTimeout where only the cluster state can admit a client, by its address or its
+// token. It is finite so that a ramd that cannot open its Raft log still responds, under the rules of its startup file.
+const recordTimeout = 30 * time.Second
+
+// awaitRecord waits until a restarted ramd has read the cluster state from its Raft log.
+func (d *Daemon) awaitRecord(ctx context.Context) {
+	if d.record().Spec == nil {
+		d.awaitMembership(ctx, recordTimeout, func(*membership) bool { return true })
+	}
+}
 
 // awaitMembership waits until an interruption has ended and the membership is ready, or has lasted for timeout.
 func (d *Daemon) awaitMembership(ctx context.Context, timeout time.Duration, ready func(*membership) bool) {

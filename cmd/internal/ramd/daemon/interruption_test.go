@@ -9,10 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/access"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -45,6 +47,44 @@ func TestRequestsAfterARestartWaitForTheAppliedRules(t *testing.T) {
 			t.Error("a ramd that has never been a member delays requests")
 		}
 	})
+}
+
+// The client of a ramd that does not know its token reports that the cluster was rebuilt.
+func TestHandshakeAfterARestartWaitsForTheTokens(t *testing.T) {
+	hash := access.HashOf("secret")
+	ca, err := transport.CAIDOf(hash)
+	if err != nil {
+		t.Fatal(err)
+	}
+	identity, err := peer.OpenIdentity(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := identity.Set(peer.Identity{PeerToken: peer.NewSecret()}); err != nil {
+		t.Fatal(err)
+	}
+	d := &Daemon{}
+	d.start.Spec, d.start.Node.Name = spec.NewCluster("demo"), "a"
+	d.identity.Store(identity)
+	d.interrupted.Store(&interruption{began: time.Now()})
+	d.setUpCredentials(t.Context())
+
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	server.Listener = d.credentials.WithTLS(server.Listener, nil)
+	server.Start()
+	defer server.Close()
+
+	fsm := statestore.NewFSM()
+	fsm.Set(&state.Record{Spec: d.start.Spec, Tokens: access.Tokens{{Name: "ann", Secret: access.Secret{Hash: hash, CAID: ca}}}})
+	time.AfterFunc(200*time.Millisecond, func() { d.membership.Store(&membership{store: statestore.New(fsm, nil)}) })
+
+	scheme, withToken := transport.ForToken(transport.JoinToken("secret", ca))
+	defer withToken.CloseIdleConnections()
+	resp, err := (&http.Client{Transport: withToken}).Get(scheme + "://" + server.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
 }
 
 func TestRequestsWhileTheMembershipIsReplaced(t *testing.T) {
