@@ -76,10 +76,10 @@ func TestFaultsTwoOfThreeHosts(t *testing.T) {
 			standbys := c.Others(primary)
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
-			for _, name := range f.lost(primary, standbys) {
-				c.Net.Cut(name)
-				c.KillHost(name)
-			}
+			// Both fail at once. Otherwise the second could become the primary before it fails.
+			failed := f.lost(primary, standbys)
+			c.Net.Cut(failed...)
+			c.KillTree(failed...)
 			c.Net.Heal()
 			lost := time.Now()
 			time.Sleep(c.timing.Lease + 2*time.Second) // the duration of the fault
