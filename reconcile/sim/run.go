@@ -254,6 +254,12 @@ func (w *World) PendingWork() string {
 	}
 	plan := planner.Diff(rec.Spec, rec, obs)
 	text := failover.Decide(rec, obs).WaitingFor
+	for _, n := range rec.Spec.Nodes {
+		// The plan cannot have the steps of a node about which the leader knows nothing.
+		if n.HasData() && !rec.Passive(n.Name) && failover.AwaitingFirstReport(rec, obs, n.Name) {
+			text += " node " + n.Name + " has yet to report"
+		}
+	}
 	for _, s := range plan.Steps {
 		if plan.AwaitsWindow() {
 			break
