@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -17,7 +18,7 @@ import (
 // Report sends a report to a node that considers itself the leader.
 func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instructions, err error) {
 	p.mu.Lock()
-	leaders := p.w.leaders()
+	leaders := p.knownLeaders()
 	if len(leaders) == 0 {
 		p.mu.Unlock()
 		return reply, errNoResponse
@@ -59,6 +60,17 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 	defer p.mu.Unlock()
 	p.do(effect{Kind: effectResponse, Term: reply.Assignment.Term, Retention: reply.Retention})
 	return reply, nil
+}
+
+// knownLeaders returns the nodes that this ramd may take for the leader. Raft forgets a silent leader once another one
+// sends heartbeats, although a suspended host still considers itself the leader. The caller holds mu.
+func (p *process) knownLeaders() []string {
+	leaders := p.w.leaders()
+	isSilent := func(name string) bool { return !p.w.byName[name].responsive() || !p.w.reaches(name, p.h.name) }
+	if heard := slices.DeleteFunc(slices.Clone(leaders), isSilent); len(heard) > 0 {
+		return heard
+	}
+	return leaders
 }
 
 // reportReceiver returns the leader, or the node that forwards reports to it. The caller holds mu.
