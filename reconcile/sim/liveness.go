@@ -78,7 +78,7 @@ func (w *World) cutLink(a, b *host) {
 
 // Outlast is the liveness mode. It chooses a core of nodes with which commits must resume, and repairs only these and the
 // links between them. All other faults become permanent, and the other hosts get more. It then calls RequireCommits.
-// MeasurePaths must have been called.
+// If no node can be promoted, an operator intervenes first. MeasurePaths must have been called.
 //
 // See https://tigerbeetle.com/blog/2023-07-06-simulation-testing-for-liveness.
 func (w *World) Outlast() error {
@@ -99,7 +99,24 @@ func (w *World) Outlast() error {
 		}
 	}
 	w.resumeCluster()
+	if w.nothingToPromote() {
+		if err := w.Recover(int(2 * settleTime / tick)); err != nil {
+			return err
+		}
+	}
 	return w.RequireCommits(names...)
+}
+
+// nothingToPromote reports whether the primary has lost its data, and no other promotable node has the data of a standby.
+// A previous primary may lack acknowledged writes, so only an operator can choose it.
+func (w *World) nothingToPromote() bool {
+	primary := w.byName[liveness.MonitoredNode(w.Record)]
+	if primary.disk.state == pg.DirCluster {
+		return false
+	}
+	return !slices.ContainsFunc(w.hosts, func(h *host) bool {
+		return h.node.Promotable() && h.disk.state == pg.DirCluster && h.disk.files.Standby
+	})
 }
 
 // chooseCore returns a random set of nodes that suffices, and from which no node can be left out. If there is none, it

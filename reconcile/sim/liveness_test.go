@@ -93,3 +93,17 @@ func TestAPreviousPrimaryIsRewoundFromABetterOne(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyAnOperatorReturnsToAPreviousPrimary(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newLivenessWorld(t, 1, "a b w(wal)")
+		w.InjectFault(HostDies, "a")
+		noError(t, w.RequireCommits("b", "w"))
+		w.InjectFault(DataWiped, "b")
+		w.InjectFault(HostStarts, "a")
+		if w.RequireCommits("a", "b", "w") == nil {
+			t.Fatalf("commits have resumed without the writes of node b\n%s", w.Transcript(60))
+		}
+		noError(t, w.Outlast())
+	})
+}
