@@ -1,9 +1,11 @@
 package failures
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -12,6 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
@@ -153,6 +158,40 @@ func awaitNoTemporaryDirs(t *testing.T, c *cluster.Cluster, nodes []string) {
 			return len(left) == 0
 		})
 	}
+}
+
+// A ramd that is killed after it has written a certificate leaves a server that presents the previous one. Nodes no
+// longer accept that one if its CA has been replaced.
+func TestKillBeforeACertificateIsLoaded(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.ThreeNodes.WithFailover())
+	file := c.Query("b", "SHOW ssl_cert_file")[0]
+	previous, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.CtlOK("secrets", "rotate", "--auto-approve")
+	to := pg.Conninfo{
+		"host": c.Host("b"), "port": "5432", "user": "postgres", "password": c.Secrets().Superuser,
+		"dbname": "postgres", "sslmode": "verify-full", "sslrootcert": filepath.Join(c.StateDir("a"), "ca.crt"),
+	}
+	isTrusted := func() bool {
+		conn, err := pgconn.Connect(t.Context(), to.String())
+		return err == nil && conn.Close(t.Context()) == nil
+	}
+	c.Kill9("b")
+	current, err := os.ReadFile(file)
+	if err := errors.Join(err, os.WriteFile(file, previous, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	c.Exec("b", "SELECT pg_reload_conf()::text")
+	c.Until("the server presents the previous certificate", func() bool { return !isTrusted() })
+	if err := os.WriteFile(file, current, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.Start("b")
+	c.Until("the server presents the current certificate", isTrusted)
+	c.CheckHealthy()
 }
 
 func TestKillAfterTheLogWasCompacted(t *testing.T) {

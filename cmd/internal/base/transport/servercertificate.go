@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"bytes"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -272,13 +271,18 @@ func VerifyPostgres(ctx context.Context, addr, host string, want ServerCertifica
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(cas)
 	encrypted := tls.Client(conn, &tls.Config{RootCAs: roots, ServerName: host, MinVersion: tls.VersionTLS12})
-	if err := encrypted.HandshakeContext(ctx); err != nil {
+	isOther := func(presented *x509.Certificate) bool { return want.leaf != nil && !presented.Equal(want.leaf) }
+	err = encrypted.HandshakeContext(ctx)
+	if rejected, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && isOther(rejected.UnverifiedCertificates[0]) {
+		return fmt.Errorf("%w: %w", ErrOtherCertificate, err) // it may have a previous CA, or previous names
+	}
+	if err != nil {
 		return err
 	}
 	defer encrypted.Close() // close cleanly, so that the server does not log a broken connection
 	presented := encrypted.ConnectionState().PeerCertificates[0]
 	switch {
-	case want.leaf != nil && !bytes.Equal(presented.Raw, want.leaf.Raw):
+	case isOther(presented):
 		return ErrOtherCertificate
 	case presented.SignatureAlgorithm == x509.PureEd25519:
 		return errEd25519

@@ -198,15 +198,18 @@ func TestServerMustPresentItsCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, test := range []struct {
-		rule      string
-		presented *ServerCertificate
-		want      string
+		rule       string
+		configured ServerCertificate
+		presented  *ServerCertificate
+		want       string
 	}{
-		{"the server's own certificate", &c, ""},
-		{"a different certificate of the same host", &newer, ErrOtherCertificate.Error()},
-		{"a certificate of another host", &elsewhere, "10.0.0.1"},
-		{"a certificate of another cluster", &foreign, "unknown authority"},
-		{"no certificate", nil, ErrNoTLS.Error()},
+		{"the server's own certificate", c, &c, ""},
+		{"a different certificate of the same host", c, &newer, ErrOtherCertificate.Error()},
+		{"a different certificate of another host", c, &elsewhere, ErrOtherCertificate.Error()},
+		{"a different certificate of another CA", c, &foreign, ErrOtherCertificate.Error()},
+		{"a configured certificate of another host", elsewhere, &elsewhere, "10.0.0.1"},
+		{"a configured certificate of another CA", foreign, &foreign, "unknown authority"},
+		{"no certificate", c, nil, ErrNoTLS.Error()},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -229,7 +232,7 @@ func TestServerMustPresentItsCertificate(t *testing.T) {
 				pair, _ := tls.X509KeyPair(test.presented.PEM, test.presented.PEM)
 				_ = tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pair}}).Handshake()
 			}()
-			err = VerifyPostgres(t.Context(), listener.Addr().String(), "127.0.0.1", c, cas)
+			err = VerifyPostgres(t.Context(), listener.Addr().String(), "127.0.0.1", test.configured, cas)
 			if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}

@@ -96,7 +96,10 @@ func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assi
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		c := &k.certificate
-		c.version = rec.Rotation.Version
+		// Until a restarted ramd has an assignment, it does not know whether its running server uses TLS.
+		if a.Serial > 0 || !running {
+			c.version = rec.Rotation.Version
+		}
 		c.verified = false
 		c.inUse = nil
 		if a.TLS == state.TLSOff {

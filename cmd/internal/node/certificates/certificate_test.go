@@ -74,3 +74,25 @@ func TestCertificateWarningsEndWithTLS(t *testing.T) {
 		}
 	})
 }
+
+// A rotation discards the previous CA when every node has reported the version of the new one.
+func TestVersionIsUnknownBeforeTheFirstAssignment(t *testing.T) {
+	inst := pgtest.New(t, "a").Instance
+	rec := &state.Record{Rotation: state.Rotation{Version: 2}}
+	for _, c := range []struct {
+		rule   string
+		serial uint64
+		server pg.ServerState
+		want   uint64
+	}{
+		{"a running server may present a certificate of the previous CA", 0, pg.ServerRunning, 0},
+		{"a stopped server receives a certificate when it starts", 0, pg.ServerStopped, 2},
+		{"a server that is assigned no TLS needs none", 1, pg.ServerRunning, 2},
+	} {
+		k := &Keeper{env: local.Environment{Warnings: &logs.Warnings{}}}
+		k.Update(inst, rec, state.Assignment{Serial: c.serial}, nodeplan.HostState{Server: pg.Server{State: c.server}})
+		if got := k.Version(); got != c.want {
+			t.Errorf("%s: version %d, want %d", c.rule, got, c.want)
+		}
+	}
+}
