@@ -244,10 +244,22 @@ func (s *soak) rebuild(string, uint64) {
 	s.wipe(s.names...)
 	s.existing = ""
 	s.form()
-	s.await("the repository is claimed", func() error { return s.run("backup", "claim", "--auto-approve") })
+	s.await("the repository is claimed", s.claim)
 	if s.consumer != nil { // a new cluster has no record of the slot
 		s.resetConsumer()
 	}
+}
+
+// claim claims the repository. If the Raft leader changes between the claim and the end of the isolation, ramctrl says
+// so, and the operator follows its advice.
+func (s *soak) claim() error {
+	args := []string{"backup", "claim", "--auto-approve"}
+	r := s.Ctl(args...)
+	if r.Code != 0 || !strings.Contains(r.Stdout, "still isolated") {
+		return commandError(args, r)
+	}
+	s.T().Log(r.Stdout)
+	return s.run(append(args, "--end-isolation")...)
 }
 
 // awaitArchived waits until the repository has the WAL that the primary has written so far.
