@@ -34,7 +34,8 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	reason, fault := poorPaths(rec, obs, rec.Primary)
 	// A restart has its own limit, and may have removed the cause.
 	isRestarting := primary.Report.Activity != nil && liveness.Restarts(rec, obs)
-	excusedByRestart := fault.Error != "" && (primary.NewlyWritable || isRestarting)
+	hasJustStarted := primary.NewlyWritable && primary.Reachable // the last report may be of any age
+	excusedByRestart := fault.Error != "" && (hasJustStarted || isRestarting)
 	excusedByLoad := causedByLoad && !fault.Rejected()
 	if reason != "" && !excusedByLoad && !excusedByRestart {
 		r := replacement{rec: rec, obs: obs, reason: reason}

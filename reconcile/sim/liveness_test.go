@@ -107,3 +107,16 @@ func TestOnlyAnOperatorReturnsToAPreviousPrimary(t *testing.T) {
 		noError(t, w.Outlast())
 	})
 }
+
+// At the primary's last report, the leader had seen it accept writes only for a moment.
+func TestANewPrimaryWithoutRamdIsReplacedIfItRejectsClients(t *testing.T) {
+	for _, text := range []string{"a b c", "a b c d e; k=2"} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newLivenessWorld(t, 1, text)
+			noError(t, w.Run(150, 0)) // the leadership leaves the primary
+			w.InjectFault(RamdShutsDown, "a")
+			w.limitProcesses(w.byName["a"])
+			noError(t, w.RequireCommits("b", "c"))
+		})
+	}
+}
