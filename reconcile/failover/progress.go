@@ -256,9 +256,11 @@ func (r replacement) isBetterPrimary(node string) bool {
 	}
 	topology := rec.Topology()
 	standbys := slices.DeleteFunc(topology.Confirmers(node), func(name string) bool {
-		// A previous primary cannot be rewound over a poor path, but can from the successor.
-		hasPoorPath := obs.Nodes[name].Report.PathTo(rec.Primary, state.ServiceReplication).Poor()
-		awaitsRewind := hasPoorPath && needsRewind(rec, obs.Nodes[name])
+		// A node that has diverged cannot be rewound over a poor path, but can from the successor.
+		view, assigned := obs.Nodes[name], rec.Assignments[name]
+		hasPoorPath := view.Report.PathTo(rec.Primary, state.ServiceReplication).Poor()
+		isDivergedStandby := assigned.Duty.Follow.Rewind && state.NeedsRewind(assigned, view.Report.Data)
+		awaitsRewind := hasPoorPath && (needsRewind(rec, view) || isDivergedStandby)
 		canConfirm := r.awaitsWAL(name) || awaitsRewind
 		return !isPeer(name) || !canConfirm || !ready.Can(name, readiness.Confirm)
 	})

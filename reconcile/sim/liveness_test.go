@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 )
@@ -119,4 +120,28 @@ func TestANewPrimaryWithoutRamdIsReplacedIfItRejectsClients(t *testing.T) {
 			noError(t, w.RequireCommits("b", "c"))
 		})
 	}
+}
+
+// Node e has received WAL that the next primary lacks, and commits need it once that primary is replaced too.
+func TestADivergedStandbyIsRewoundFromABetterPrimary(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newLivenessWorld(t, 1, "a b c d e; k=2")
+		noError(t, w.Run(500, 0)) // the leadership leaves the primary
+		for _, name := range []string{"b", "c", "d"} {
+			w.cutLink(w.byName["a"], w.byName[name])
+			w.cutLink(w.byName["e"], w.byName[name])
+		}
+		noError(t, w.RequireCommits("b", "c", "d"))
+		primary := w.byName[w.Record.Primary]
+		w.InjectFault(HostDies, "a")
+		w.healNet(nil)
+		w.cutLink(w.byName["e"], primary)
+		noError(t, w.Run(1500, 0))
+		if !w.Record.Assignments["e"].Duty.Follow.Rewind {
+			t.Fatalf("node e has not diverged\n%s", w.Transcript(60))
+		}
+		w.limitProcesses(primary)
+		others := slices.DeleteFunc([]string{"b", "c", "d", "e"}, func(name string) bool { return name == primary.name })
+		noError(t, w.RequireCommits(others...))
+	})
 }
