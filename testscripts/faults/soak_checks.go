@@ -172,6 +172,9 @@ func (s *soak) afterCheckpoints(check string, attempt func() error) error {
 		if attempt() == nil {
 			return nil
 		}
+		// A throttle queues all writes of a checkpoint ahead of a commit. If they take longer than the lease, the disk
+		// has stalled, and a check must not cause a fault.
+		defer s.speedUpDisks()()
 		s.query("BEGIN; SELECT pg_logical_emit_message(true, 'soak', ''); COMMIT; CHECKPOINT")
 		for _, node := range s.dataNodes() {
 			_, _ = s.tryQuery(node, "CHECKPOINT") // the attempt shows its effect

@@ -21,11 +21,24 @@ func (s *soak) slowDownDisks(string, uint64) {
 		s.SyncVolumes() // with a backlog of writes, the disks would stall instead
 		for _, node := range nodes {
 			throttle := s.HostOf(node).volume.throttle
-			s.must(throttle.limit(slowRequestsPerSecond))
-			s.repairs = append(s.repairs, func() { s.must(throttle.limit(requestsPerSecond)) })
+			s.must(throttle.limit(slowRequestsPerSecond, bytesPerSecond))
+			s.repairs = append(s.repairs, func() { s.must(throttle.reset()) })
 		}
 		return fmt.Sprintf("slow disks on %v, and the primary %s", nodes, primary)
 	})
+}
+
+// speedUpDisks raises the limits of all volumes tenfold, until reset is called.
+func (s *soak) speedUpDisks() (reset func()) {
+	limitAll := func(factor int) {
+		for _, host := range s.network.hosts {
+			if host.volume != nil {
+				s.must(host.volume.throttle.limit(factor*requestsPerSecond, factor*bytesPerSecond))
+			}
+		}
+	}
+	limitAll(10)
+	return func() { limitAll(1) }
 }
 
 // exhaustMemory makes the allocations of a server's new processes fail, as on a host that does not overcommit memory.

@@ -39,7 +39,7 @@ type throttle struct {
 func newThrottle(device string) (*throttle, error) {
 	t := &throttle{device: device}
 	if _, err := os.Stat(blkioRoot); err == nil {
-		return t, t.limit(requestsPerSecond)
+		return t, t.reset()
 	}
 	// The memory controller tracks the owners of dirty pages.
 	if err := os.WriteFile(cgroupRoot+"/cgroup.subtree_control", []byte("+io +memory"), 0); err != nil {
@@ -54,15 +54,18 @@ func newThrottle(device string) (*throttle, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t, t.limit(requestsPerSecond)
+	return t, t.reset()
 }
 
-// limit sets the number of requests per second.
-func (t *throttle) limit(requests int) error {
+// reset sets the usual limits.
+func (t *throttle) reset() error { return t.limit(requestsPerSecond, bytesPerSecond) }
+
+// limit sets the numbers of requests and of bytes per second.
+func (t *throttle) limit(requests, bytes int) error {
 	if t.cgroup == nil {
-		return t.setBlkioLimits(requests, bytesPerSecond)
+		return t.setBlkioLimits(requests, bytes)
 	}
-	limits := fmt.Sprintf("%s riops=%d wiops=%[2]d rbps=%d wbps=%[3]d", t.device, requests, bytesPerSecond)
+	limits := fmt.Sprintf("%s riops=%d wiops=%[2]d rbps=%d wbps=%[3]d", t.device, requests, bytes)
 	return os.WriteFile(filepath.Join(t.cgroup.Name(), "io.max"), []byte(limits), 0)
 }
 
