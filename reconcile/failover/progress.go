@@ -154,7 +154,7 @@ func commitsUnconfirmedFor(rec *state.Record, obs state.Observed) time.Duration 
 // poorPaths describes the paths to a primary if too few standbys have a usable one, and otherwise returns an empty
 // string. fault is one of them that has an error of the server, if any.
 func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason string, fault state.PathResult) {
-	var from, witnesses []string
+	var from, witnesses, cutOff []string
 	for _, n := range rec.Spec.Nodes {
 		path := obs.Nodes[n.Name].Report.Path(state.Link{To: primary, Service: state.ServiceReplication})
 		switch {
@@ -164,6 +164,8 @@ func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason st
 			if path.Error != "" {
 				fault = path
 			}
+		case reachesPoorly(obs.Nodes[n.Name], primary):
+			cutOff = append(cutOff, n.Name)
 		case !n.HasData():
 			witnesses = append(witnesses, n.Name)
 		}
@@ -171,6 +173,7 @@ func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason st
 	if len(from) == 0 {
 		return "", fault
 	}
+	from = append(from, cutOff...) // a single check of a link is too little evidence by itself
 	// A witness does not log in, and has too few probes for a rate of loss. It can only contradict a fault of the network.
 	for _, name := range witnesses {
 		if fault.Rejected() || obs.Nodes[name].Report.PathTo(primary, state.ServiceReplication) == state.PathSuspect {
@@ -195,6 +198,14 @@ func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason st
 	}
 	return fmt.Sprintf("the network loses or delays packets between nodes %s and PostgreSQL on node %s",
 		strings.Join(from, ", "), primary), fault
+}
+
+// reachesPoorly reports whether a node has a poor path to a primary, or cannot connect to it. A node that is cut off from
+// the Raft leader still measures the path to a previous primary, but it checks the links to all nodes.
+func reachesPoorly(view state.NodeView, primary string) bool {
+	link := state.Link{To: primary, Service: state.ServiceReplication}
+	hasFailed := func(l state.LinkResult) bool { return l.Link == link && l.Error != "" }
+	return view.Report.Path(link).Quality.Poor() || slices.ContainsFunc(view.Report.Links, hasFailed)
 }
 
 // standbysPerCommit returns the number of standbys without which commits wait.
@@ -258,9 +269,8 @@ func (r replacement) isBetterPrimary(node string) bool {
 	standbys := slices.DeleteFunc(topology.Confirmers(node), func(name string) bool {
 		// A node that has diverged cannot be rewound over a poor path, but can from the successor.
 		view, assigned := obs.Nodes[name], rec.Assignments[name]
-		hasPoorPath := view.Report.PathTo(rec.Primary, state.ServiceReplication).Poor()
 		isDivergedStandby := assigned.Duty.Follow.Rewind && state.NeedsRewind(assigned, view.Report.Data)
-		awaitsRewind := hasPoorPath && (needsRewind(rec, view) || isDivergedStandby)
+		awaitsRewind := reachesPoorly(view, rec.Primary) && (needsRewind(rec, view) || isDivergedStandby)
 		canConfirm := r.awaitsWAL(name) || awaitsRewind
 		return !isPeer(name) || !canConfirm || !ready.Can(name, readiness.Confirm)
 	})

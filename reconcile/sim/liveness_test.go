@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -144,4 +145,27 @@ func TestADivergedStandbyIsRewoundFromABetterPrimary(t *testing.T) {
 		others := slices.DeleteFunc([]string{"b", "c", "d", "e"}, func(name string) bool { return name == primary.name })
 		noError(t, w.RequireCommits(others...))
 	})
+}
+
+// Node a does not learn from Raft that it has a successor, and so measures no path to it.
+func TestANodeWithAnOutdatedRecordDoesNotKeepAPoorPrimary(t *testing.T) {
+	for _, text := range []string{"a b c", "a b c d e; k=1"} {
+		for _, fault := range []Fault{PortBlocked, PacketsLost} {
+			t.Run(fmt.Sprintf("%s/%s", text, fault), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					w := newLivenessWorld(t, 1, text)
+					noError(t, w.Run(500, 0)) // the leadership leaves the primary
+					w.InjectFault(Isolated, "a")
+					noError(t, w.Run(400, 0)) // the successor gets its first commits
+					primary := w.byName[w.Record.Primary]
+					isPrimary := func(name string) bool { return name == primary.name }
+					others := slices.DeleteFunc(slices.Sorted(maps.Keys(w.byName)), isPrimary)
+					w.healNet(nil)
+					w.cutLink(w.byName["a"], primary)
+					w.InjectFault(fault, primary.name)
+					noError(t, w.RequireCommits(others...))
+				})
+			})
+		}
+	}
 }
