@@ -197,6 +197,9 @@ func (w *World) safetyNeedsOthers(names []string) bool {
 		case set.K > 0 && len(outside) >= set.K:
 			// S1, S2: other nodes may have confirmed a write by themselves, and may continue to do so.
 			return true
+		case rec.Spec.Replication.Mode == spec.ModeQuorum && len(outside) >= rec.Spec.Replication.SyncStandbys:
+			// The same will be true once the set has the spec's lower number.
+			return true
 		}
 	}
 	// Without the data of some promotable node, there is nothing to promote.
