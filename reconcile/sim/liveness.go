@@ -163,8 +163,8 @@ func (w *World) suffices(names []string) bool {
 	return !w.safetyNeedsOthers(names)
 }
 
-// safetyNeedsOthers reports whether a safety rule forbids progress without some other node. These cases and
-// mustKeepPrimary are the only exceptions; see "The progress rule" in ARCHITECTURE.md.
+// safetyNeedsOthers reports whether a safety rule forbids progress without some other node. These cases and those
+// of RequireCommits are the only exceptions; see "The progress rule" in ARCHITECTURE.md.
 func (w *World) safetyNeedsOthers(names []string) bool {
 	rec := w.Record
 	primary := w.byName[liveness.MonitoredNode(rec)]
@@ -245,7 +245,7 @@ func (c *core) noteAck(h *host, at int) {
 
 // RequireCommits runs without repairing any fault. Within settleTime, clients beside the named nodes must get 80% of
 // their normal commits, from a primary that then stays for holdTime. It returns an error otherwise, unless
-// mustKeepPrimary, and if a rule is violated.
+// mustKeepPrimary or faultIsAmbiguous, and if a rule is violated.
 func (w *World) RequireCommits(names ...string) error {
 	w.core = &core{names: names}
 	defer func() { w.core = nil }()
@@ -265,7 +265,7 @@ func (w *World) RequireCommits(names ...string) error {
 		if w.now <= deadline {
 			continue
 		}
-		if w.Record.Term == term && w.mustKeepPrimary() {
+		if w.Record.Term == term && (w.mustKeepPrimary() || w.faultIsAmbiguous()) {
 			return nil
 		}
 		return fmt.Errorf("no steady commits with the core %v: %d in the last %s, and the term went from %d to %d: %s\n%s",
@@ -299,4 +299,21 @@ func (w *World) mustKeepPrimary() bool {
 	// S3: a failover would lose the writes that it still acknowledges, and no switchover can transfer them.
 	switchoverFailed := liveness.RestartedInTerm(rec, rec.Term)
 	return w.core.reaches(primary) && (switchoverFailed || !streams)
+}
+
+// faultIsAmbiguous reports whether the primary has a fault that the leader cannot tell from one of a single standby,
+// because its commits are still confirmed. The reference lists both cases under "Cases that are not handled".
+func (w *World) faultIsAmbiguous() bool {
+	primary := w.byName[w.Record.Primary]
+	if primary == nil || !primary.server.writable() {
+		return false
+	}
+	logsIn := func(h *host) bool { return h != primary && h.node.HasData() && h.connectsTo(primary) }
+	storesWAL := func(h *host) bool { return h.node.IsWALWitness() && h.connectsTo(primary) }
+	rejectsUnseen := primary.cannotFork && !slices.ContainsFunc(w.hosts, logsIn) && slices.ContainsFunc(w.hosts, storesWAL)
+
+	isLossy := func(name string) bool { return w.lossy[[2]string{name, primary.name}] > 0 }
+	cannotChangeSyncSet := primary.probeFault != probesWork && w.Record.Sync.Next != nil
+	keepsPoorStandby := cannotChangeSyncSet && slices.ContainsFunc(w.Record.Sync.Current.Members, isLossy)
+	return rejectsUnseen || keepsPoorStandby
 }
