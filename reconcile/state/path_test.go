@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -68,6 +69,22 @@ func TestARepeatedObservationShowsNeitherAStallNorAnIdlePrimary(t *testing.T) {
 	primary := views["a"]
 	if stalled := views["b"].UnconfirmedFor - primary.SinceWALAdvanced; stalled != 0 || primary.QuietFor != 0 {
 		t.Errorf("stalled for %s and quiet for %s, want neither", stalled, primary.QuietFor)
+	}
+}
+
+func TestARejectedConnectionConfirmsNoWAL(t *testing.T) {
+	views := viewsAfter(t, 20, func(second int, r *state.Report) {
+		if r.Node != "a" {
+			return
+		}
+		r.Server.LSN += pg.LSN(second) // the senders hang, and their positions stay
+		if second%2 == 1 {
+			rejected := pg.WALSender{Application: pg.ApplicationName("b"), State: "startup"}
+			r.Server.Senders = append(slices.Clone(r.Server.Senders), rejected)
+		}
+	})
+	if b, c := views["b"].UnconfirmedFor, views["c"].UnconfirmedFor; b != 19*time.Second || c != b {
+		t.Errorf("unconfirmed by b for %s and by c for %s, want 19s for both", b, c)
 	}
 }
 

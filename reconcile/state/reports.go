@@ -92,6 +92,11 @@ func (rs *Reports) Add(r Report, at time.Time) {
 		rs.written.add(r.Server.LSN, at)
 	}
 	for _, s := range r.Server.Senders {
+		// A connection has no position until it streams. It may be about to be rejected, because a sender of the same
+		// standby hangs and still holds the slot.
+		if s.FlushLSN == 0 {
+			continue
+		}
 		// A standby confirms WAL if its position moves, or if nothing is left to confirm. The position that its sender
 		// has sent does not show that, because the sender may hang.
 		hasFlushedAll := s.FlushLSN >= r.Server.LSN

@@ -22,9 +22,13 @@ func TestFaultsThatLast(t *testing.T) {
 		{"a firewall drops PostgreSQL's port", false, func(primary string) {
 			c.Net.Drop(Drop{Host: primary, Ports: []uint16{PostgresPort}})
 		}},
-		{"the WAL senders hang", false, func(primary string) {
-			if c.HostOf(primary).Signal(syscall.SIGSTOP, "walsender") != 2 {
-				c.T().Fatalf("node %s does not have two WAL senders\n%s", primary, c.Dump())
+		{"the WAL senders hang", false, c.suspendWALSenders},
+		{"the WAL senders hang, and hold the slots that the standbys request again", true, func(primary string) {
+			c.suspendWALSenders(primary)
+			for _, standby := range c.Others(primary) {
+				if c.HostOf(standby).Signal(syscall.SIGTERM, "walreceiver") != 1 {
+					c.T().Fatalf("node %s has no WAL receiver\n%s", standby, c.Dump())
+				}
 			}
 		}},
 		{"the postmaster cannot fork", false, func(primary string) { c.must(c.limitProcesses(primary)) }},
@@ -72,6 +76,14 @@ func TestFaultsThatLast(t *testing.T) {
 		c.AwaitConverged()
 		c.checkNewPrimaries(before, 0)
 	})
+}
+
+// suspendWALSenders stops the WAL senders of a primary with two standbys, until Repair.
+func (c *Cluster) suspendWALSenders(primary string) {
+	c.T().Helper()
+	if c.HostOf(primary).Signal(syscall.SIGSTOP, "walsender") != 2 {
+		c.T().Fatalf("node %s does not have two WAL senders\n%s", primary, c.Dump())
+	}
 }
 
 // replacedWhileFaultLasts checks that a fault of the primary causes exactly one change of primary, and loses nothing.
