@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
-	"time"
 )
 
 const (
@@ -16,8 +15,6 @@ const (
 	version = "v1.8.0"
 	// sum is the module checksum embedded in the binary.
 	sum = "h1:au+wI+aybno/STsQiSm35Uu6Q6iK5MWReQxgO6SEMFc="
-
-	buildTimeout = 15 * time.Minute
 )
 
 // program returns the path of the server binary, building it if necessary.
@@ -58,10 +55,9 @@ func lock(path string) (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// build atomically installs the binary in dir.
+// build atomically installs the binary in dir. Only the timeout of go test limits it, because the compiler gets little
+// processor time while other tests run their clusters.
 func build(ctx context.Context, dir string) error {
-	ctx, cancel := context.WithTimeout(ctx, buildTimeout)
-	defer cancel()
 	temp, err := os.MkdirTemp(dir, "build-")
 	if err != nil {
 		return err
