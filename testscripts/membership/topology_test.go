@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -18,6 +19,9 @@ import (
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
+
+// refusalByNewMember matches Raft's warning about a node that has just joined.
+var refusalByNewMember = regexp.MustCompile(`\{Nonvoter d#.*connection refused`)
 
 func TestTopologyNodesAreAddedAndRemoved(t *testing.T) {
 	testenv.Nightly(t)
@@ -66,8 +70,13 @@ func TestTopologyNodesAreAddedAndRemoved(t *testing.T) {
 			c.Start("d")
 			c.CheckRemoved("d")
 			c.CheckHealthy()
+			leader := c.AwaitConverged().Raft.Leader
+			logged := len(c.Log(leader))
 			c.Apply(four.String())
 			c.CheckHealthy()
+			if refusal := refusalByNewMember.FindString(c.Log(leader)[logged:]); refusal != "" {
+				t.Errorf("the leader has reused a refusal from the time when node d was down: %s", refusal)
+			}
 		})
 	}
 	c.Part("the Raft leader is removed", func(t *testing.T) {

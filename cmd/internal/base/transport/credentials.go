@@ -184,6 +184,9 @@ func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Co
 	return conn, err
 }
 
+// ForgetRefusals makes the next DialMember for a node connect, because its ramd is known to run again.
+func (c *Credentials) ForgetRefusals(node string) { c.refusals.forget(node) }
+
 func (c *Credentials) dialMember(ctx context.Context, addr, node string) (net.Conn, error) {
 	issuers, err := c.issuers()
 	if err != nil {

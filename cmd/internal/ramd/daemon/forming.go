@@ -346,6 +346,8 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (resp peer.J
 		return resp, api.Errorf(http.StatusConflict,
 			"the ramd of node %s is too old for this cluster: install version %s on it", r.Node, buildinfo.Short())
 	}
+	// The node may have been down, and could not connect as a member since. Raft would back off for up to ten seconds.
+	j.credentials.ForgetRefusals(n.Name)
 	m := raftstore.Member{Name: n.Name, Incarnation: r.Incarnation, Address: transport.Address(n.Host, n.Ports.Raft)}
 	if err := j.raft.AddNonvoter(ctx, m); err != nil {
 		return resp, err
