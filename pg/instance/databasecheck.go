@@ -175,7 +175,7 @@ func (c *databaseChecker) check(ctx context.Context, database string) (digest st
 		return "", err
 	}
 	config.RuntimeParams["lock_timeout"] = "1s"
-	conn, err := pgx.ConnectConfig(ctx, config)
+	conn, err := session.Login(ctx, config)
 	switch {
 	case session.HasCode(err, sqlStateNoDatabase): // it was dropped or renamed meanwhile
 		return "", nil

@@ -84,7 +84,7 @@ func (mon *Monitor) primaryOnlyObjects(ctx context.Context, role, database strin
 	}
 	// The server keeps executing a query after its client has disconnected.
 	config.RuntimeParams["statement_timeout"] = strconv.FormatInt(primaryOnlyTimeout.Milliseconds(), 10)
-	conn, err := pgx.ConnectConfig(ctx, config)
+	conn, err := session.Login(ctx, config)
 	if err != nil {
 		return found, err
 	}

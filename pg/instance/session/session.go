@@ -130,7 +130,7 @@ func (c Config) openAsPeer(ctx context.Context, role, database string) (*pgx.Con
 		})
 		return conn, err
 	}
-	return pgx.ConnectConfig(ctx, config)
+	return Login(ctx, config)
 }
 
 // open opens a session over the Unix socket. It falls back to peer authentication if a role other than pg.OwnSuperuser
@@ -140,7 +140,7 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	conn, err := pgx.ConnectConfig(ctx, config)
+	conn, err := Login(ctx, config)
 	if role != pg.OwnSuperuser && c.As.Name != "" && HasCode(err, roleRejected...) {
 		// The spec's pg_hba.conf rules may allow only PostgreSQL's system user to log in as the bootstrap superuser.
 		if conn, peerErr := c.openAsPeer(ctx, role, database); peerErr == nil {
@@ -156,8 +156,24 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 		return nil, err
 	}
 	config.ChannelBinding = "require"
-	return pgx.ConnectConfig(ctx, config)
+	return Login(ctx, config)
 }
+
+// Login is pgx.ConnectConfig, except that the text of its error is pg.CannotFork if that is the cause. pgx would report a
+// message of invalid length.
+func Login(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
+	conn, err := pgx.ConnectConfig(ctx, config)
+	if LoginFault(err) == pg.CannotFork {
+		return nil, forkError{err}
+	}
+	return conn, err
+}
+
+// forkError wraps the error of a login for which the postmaster could not start a process.
+type forkError struct{ cause error }
+
+func (forkError) Error() string   { return pg.CannotFork }
+func (e forkError) Unwrap() error { return e.cause }
 
 // ConnectTo opens a superuser session in the given database, or in the same one as Connect if the name is empty. The
 // caller must close it. Errors are as for Connect.

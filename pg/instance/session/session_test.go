@@ -1,7 +1,12 @@
 package session_test
 
 import (
+	"context"
+	"net"
 	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/session"
@@ -25,5 +30,25 @@ func TestSessionDisablesTimeoutsInEveryVersion(t *testing.T) {
 				t.Errorf("with PostgreSQL %d, %s applies to ramd's sessions", major, name)
 			}
 		}
+	}
+}
+
+func TestLoginNamesAFailureToFork(t *testing.T) {
+	config, err := pgx.ParseConfig("host=127.0.0.1 user=ramd sslmode=disable")
+	if err != nil {
+		t.Fatal(err)
+	}
+	config.DialFunc = func(context.Context, string, string) (net.Conn, error) {
+		client, server := net.Pipe()
+		go func() {
+			defer server.Close()
+			_, _ = pgproto3.NewBackend(server, server).ReceiveStartupMessage()
+			_, _ = server.Write([]byte("Ecould not fork new process for connection\n\x00"))
+		}()
+		return client, nil
+	}
+	_, err = session.Login(t.Context(), config)
+	if err == nil || err.Error() != pg.CannotFork || session.LoginFault(err) != pg.CannotFork {
+		t.Errorf("got the error %v and the fault %q, want %q for both", err, session.LoginFault(err), pg.CannotFork)
 	}
 }
