@@ -82,5 +82,6 @@ Clients that use the admin token need the new admin.token from any host. `+
 			break
 		}
 	}
-	return follow.Operation{Flags: f, ID: started.Operation}.Run(ctx, a.App, client)
+	a.Info("Copies of admin.token are about to become invalid. Copy it again from the data directory of a ramd.")
+	return follow.Operation{Flags: f, ID: started.Operation, Summary: "rotate the secrets"}.Run(ctx, a.App, client)
 }
