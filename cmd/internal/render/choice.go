@@ -72,7 +72,10 @@ func choiceRule(in state.FailoverInput, chosen string) string {
 			sets, unconfirmed = nil, false
 			break
 		}
-		sets = append(sets, fmt.Sprintf("%d of %s", len(s.Members)-s.K+1, strings.Join(s.Members, ", ")))
+		// A set recurs if a standby has left and rejoined it.
+		if set := fmt.Sprintf("%d of %s", len(s.Members)-s.K+1, strings.Join(s.Members, ", ")); !slices.Contains(sets, set) {
+			sets = append(sets, set)
+		}
 		met = met && disconnectedOf(s, in) >= len(s.Members)-s.K+1
 	}
 	switch {

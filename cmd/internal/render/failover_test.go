@@ -150,3 +150,11 @@ func TestChoiceReportsUnmetRule(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestChoiceRuleNamesEachSyncSetOnce(t *testing.T) {
+	both, one := state.SyncSet{K: 1, Members: []string{"b", "c"}}, state.SyncSet{K: 1, Members: []string{"b"}}
+	got := choiceRule(state.FailoverInput{SyncSets: []state.SyncSet{both, one, both, one}}, "b")
+	if want := "not met: 2 of b, c, and 1 of b must "; !strings.HasPrefix(got, want) {
+		t.Errorf("got %q, want the prefix %q", got, want)
+	}
+}
