@@ -303,7 +303,7 @@ func provideData(a state.Assignment, host HostState) Action {
 			return Action{
 				Kind: ActFail,
 				Reason: "the data directory of the primary is missing: " +
-					"restore it, or make another node the primary (ramctrl failover)",
+					"put it back, or run ramctrl failover or ramctrl backup restore",
 			}
 		}
 		if host.Server.State != pg.ServerStopped {

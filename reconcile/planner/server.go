@@ -29,7 +29,7 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 	}
 	if n.Name == d.primary.Name && view.Reported && view.Report.Data.State == pg.DirAbsent {
 		d.out.block(state.CodeDataDirUnusable, n.Name, "the data directory of the primary %s is missing: "+
-			"restore it, or make another node the primary (ramctrl failover)", n.Name)
+			"put it back, or run ramctrl failover or ramctrl backup restore", n.Name)
 		return
 	}
 	if n.Name == d.primary.Name && current.Server.DataDir != n.DataDir {

@@ -144,7 +144,7 @@ func (p *planner) commitWarning() string {
 	}
 	if !source.IncludesLatestWrites() && !p.stoppedCleanly() {
 		warnings = append(warnings, fmt.Sprintf("node %s did not confirm a clean shutdown, so a later restore may not "+
-			"recover its last writes; every node keeps its previous data directory", liveness.MonitoredNode(p.Record)))
+			"recover its last writes; the restore deletes no previous data directory", liveness.MonitoredNode(p.Record)))
 	}
 	for _, n := range p.dataNodes() {
 		if r := p.report(n.Name); r.State == state.StagingFailed {
