@@ -186,6 +186,7 @@ type attempt struct {
 	client       int
 	node         string
 	began, ended time.Time
+	connects     bool
 	err          error
 }
 
@@ -253,13 +254,14 @@ func (s *pooledClients) work(ctx context.Context, client int, node string, conn 
 	config := s.configAt(node)
 	for row := 0; ctx.Err() == nil; row++ {
 		began, err := time.Now(), error(nil)
-		if conn == nil {
+		connects := conn == nil
+		if connects {
 			conn, err = pgx.ConnectConfig(context.Background(), config)
 		}
 		if err == nil {
 			err = insertSale(conn, client, row)
 		}
-		s.record(attempt{client, node, began, time.Now(), err})
+		s.record(attempt{client, node, began, time.Now(), connects, err})
 		if err != nil && conn != nil {
 			_ = conn.Close(context.Background())
 			conn = nil
@@ -294,6 +296,17 @@ func (s *pooledClients) awaitWrites() {
 	}
 }
 
+// firstSuccesses returns, by node, the end of the first successful attempt that matches. The clients must have stopped.
+func (s *pooledClients) firstSuccesses(matches func(attempt) bool) map[string]time.Time {
+	first := map[string]time.Time{}
+	for _, a := range s.attempts {
+		if _, found := first[a.node]; !found && a.err == nil && matches(a) {
+			first[a.node] = a.ended
+		}
+	}
+	return first
+}
+
 // check waits for the stopped clients and counts their failures. A client may lose only its running transaction and the
 // transactions that it begins during the crash. This limit does not apply if the failover took so long that PgBouncer
 // timed out.
@@ -306,12 +319,9 @@ func (s *pooledClients) check(failover time.Duration, granted time.Time, refuses
 	t := s.c.T()
 	t.Helper()
 	s.clients.Wait()
-	recovered := map[string]time.Time{} // by node: the end of the first successful transaction that began after granted
-	for _, a := range s.attempts {
-		if _, found := recovered[a.node]; !found && a.err == nil && a.began.After(granted) {
-			recovered[a.node] = a.ended
-		}
-	}
+	// PgBouncer authenticates new clients through a pool of its own, which can recover later than that of the clients.
+	transacts := s.firstSuccesses(func(a attempt) bool { return a.began.After(granted) })
+	admits := s.firstSuccesses(func(a attempt) bool { return a.connects && a.ended.After(granted) })
 	failed, rejected := map[int]int{}, 0
 	for _, a := range s.attempts {
 		if a.err == nil {
@@ -319,7 +329,8 @@ func (s *pooledClients) check(failover time.Duration, granted time.Time, refuses
 		}
 		t.Logf("client %d at the pooler of node %s, %s to %s: %v", a.client, a.node, timeOfDay(a.began), timeOfDay(a.ended), a.err)
 		if strings.Contains(a.err.Error(), "login has been failing") {
-			if (refuses || a.ended.After(granted)) && a.began.Before(recovered[a.node]) {
+			isRecovering := a.began.Before(transacts[a.node]) || a.began.Before(admits[a.node])
+			if (refuses || a.ended.After(granted)) && isRecovering {
 				continue
 			}
 			rejected++
