@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/failover/readiness"
 	"github.com/ramhq/ram/reconcile/state"
@@ -267,11 +268,7 @@ func (r replacement) isBetterPrimary(node string) bool {
 	}
 	topology := rec.Topology()
 	standbys := slices.DeleteFunc(topology.Confirmers(node), func(name string) bool {
-		// A node that has diverged cannot be rewound over a poor path, but can from the successor.
-		view, assigned := obs.Nodes[name], rec.Assignments[name]
-		isDivergedStandby := assigned.Duty.Follow.Rewind && state.NeedsRewind(assigned, view.Report.Data)
-		awaitsRewind := reachesPoorly(view, rec.Primary) && (needsRewind(rec, view) || isDivergedStandby)
-		canConfirm := r.awaitsWAL(name) || awaitsRewind
+		canConfirm := r.awaitsWAL(name) || r.awaitsData(name)
 		return !isPeer(name) || !canConfirm || !ready.Can(name, readiness.Confirm)
 	})
 	if !r.keepsZones(node, standbys) {
@@ -321,6 +318,15 @@ func (r replacement) awaitsWAL(node string) bool {
 		return false
 	}
 	return !view.Report.Server.Replaying() && view.AwaitingWALFor >= r.awaitedFor
+}
+
+// awaitsData reports whether a standby must be cloned or rewound, which fails over its poor path to the primary, but
+// would succeed from a successor.
+func (r replacement) awaitsData(node string) bool {
+	view, assigned := r.obs.Nodes[node], r.rec.Assignments[node]
+	needsClone := assigned.Role() == state.RoleStandby && view.Report.Data.State == pg.DirAbsent
+	hasDiverged := assigned.Duty.Follow.Rewind && state.NeedsRewind(assigned, view.Report.Data)
+	return reachesPoorly(view, r.rec.Primary) && (needsClone || hasDiverged || needsRewind(r.rec, view))
 }
 
 // switchoverLimit is the time, in multiples of failover.detect, after which a switchover over poor paths becomes a

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
@@ -66,6 +67,9 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 	briefStall := withStall("b c", 2*time.Second)
 	stall := withStall("b c", 5*time.Second)
 	rejected := withView("b c", func(v *state.NodeView) { v.Report.NotStreamingFor = 5 * time.Second })
+	lostData := withView("b", func(v *state.NodeView) {
+		v.Report.Data, v.Report.Server = pg.DataDirectory{State: pg.DirAbsent}, pg.Server{State: pg.ServerStopped}
+	})
 	quiet := withView("a", func(v *state.NodeView) { v.QuietFor = 5 * time.Second })
 	for _, c := range []struct {
 		rule, spec string
@@ -81,6 +85,12 @@ func TestAPrimaryIsReplacedIfCommitsWouldThenProgress(t *testing.T) {
 		{"enough standbys have a good path", "a b c d", changes{lossy}, stays},
 		{"too few have", "a b c d; k=2", changes{lossy}, state.KindSwitchover},
 		{"the successor would lack a standby", "a b c; k=2", changes{lossy}, stays},
+		{"a standby could be cloned from the successor", "a b c d; k=2", changes{
+			lostData, withPaths("b c d", "a", state.PathBlocked), withStall("b c d", 2*time.Second),
+		}, state.KindFailover},
+		{"it can be cloned from the primary", "a b c d; k=2", changes{
+			lostData, withPaths("c d", "a", state.PathBlocked), withStall("b c d", 2*time.Second),
+		}, stays},
 		{"the standbys reach each other no better", "a b c", changes{lossy, withPaths("b", "c", state.PathSuspect)}, stays},
 		{"the load saturates the network", "a b c", changes{
 			lossy, withView("a", func(v *state.NodeView) { v.Report.Saturated = true }),

@@ -147,6 +147,21 @@ func TestADivergedStandbyIsRewoundFromABetterPrimary(t *testing.T) {
 	})
 }
 
+// Commits need node b, whose clone cannot begin.
+func TestAStandbyIsClonedFromABetterPrimary(t *testing.T) {
+	for _, fault := range []Fault{PortBlocked, PacketsLost} {
+		t.Run(string(fault), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newLivenessWorld(t, 1, "a b c d; k=2")
+				noError(t, w.Run(500, 0)) // the leadership leaves the primary
+				w.InjectFault(fault, "a")
+				w.loseData(w.byName["b"])
+				noError(t, w.RequireCommits("b", "c", "d"))
+			})
+		})
+	}
+}
+
 // Node a does not learn from Raft that it has a successor, and so measures no path to it.
 func TestANodeWithAnOutdatedRecordDoesNotKeepAPoorPrimary(t *testing.T) {
 	for _, text := range []string{"a b c", "a b c d e; k=1"} {

@@ -85,8 +85,8 @@ func useRealLoops(t *testing.T, w *World, seed uint64) {
 		path, err := filepath.Abs("../../bin/schedules/" + t.Name() + ".json.gz")
 		noError(t, err)
 		noError(t, loops.schedule.save(path))
-		t.Logf("to repeat this failure: RAM_SIM_SCHEDULE=%s RAM_TEST_SEED=%d go test ./reconcile/sim -run '%s$'",
-			path, seed, t.Name())
+		t.Logf("to repeat this failure: RAM_SIM_SCHEDULE=%s RAM_TEST_SEEDS=1 RAM_TEST_SEED=%d "+
+			"go test ./reconcile/sim -run '%s$'", path, seed, t.Name())
 	})
 }
 
