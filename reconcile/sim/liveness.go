@@ -156,7 +156,10 @@ func (w *World) suffices(names []string) bool {
 			confirming++
 		}
 	}
-	hasMajority := w.majority(func(v *host) bool { return slices.Contains(names, v.name) })
+	hasMajority := w.majority(func(v *host) bool {
+		_, stays := desired.Node(v.name) // a node that is being removed will lose its vote
+		return stays && slices.Contains(names, v.name)
+	})
 	if !hasMajority || promotable == 0 || confirming <= requiredStandbys(desired) {
 		return false
 	}
@@ -245,7 +248,7 @@ func (c *core) noteAck(h *host, at int) {
 
 // RequireCommits runs without repairing any fault. Within settleTime, clients beside the named nodes must get 80% of
 // their normal commits, from a primary that then stays for holdTime. It returns an error otherwise, unless
-// mustKeepPrimary or faultIsAmbiguous, and if a rule is violated.
+// mustKeepPrimary, faultIsAmbiguous or waitsForSlowStandby, and if a rule is violated.
 func (w *World) RequireCommits(names ...string) error {
 	w.core = &core{names: names}
 	defer func() { w.core = nil }()
@@ -265,7 +268,7 @@ func (w *World) RequireCommits(names ...string) error {
 		if w.now <= deadline {
 			continue
 		}
-		if w.Record.Term == term && (w.mustKeepPrimary() || w.faultIsAmbiguous()) {
+		if w.Record.Term == term && (w.mustKeepPrimary() || w.faultIsAmbiguous() || w.waitsForSlowStandby()) {
 			return nil
 		}
 		return fmt.Errorf("no steady commits with the core %v: %d in the last %s, and the term went from %d to %d: %s\n%s",
@@ -316,4 +319,14 @@ func (w *World) faultIsAmbiguous() bool {
 	cannotChangeSyncSet := primary.probeFault != probesWork && w.Record.Sync.Next != nil
 	keepsPoorStandby := cannotChangeSyncSet && slices.ContainsFunc(w.Record.Sync.Current.Members, isLossy)
 	return rejectsUnseen || keepsPoorStandby
+}
+
+// waitsForSlowStandby reports whether the core has fewer standbys than sync_standbys, and commits depend on another one
+// with a lossy link. OnStandbyLossDegrade continues only without standbys that are lost.
+func (w *World) waitsForSlowStandby() bool {
+	rec := w.Record
+	set := rec.Sync.Current
+	isLossy := func(name string) bool { return w.lossy[[2]string{name, rec.Primary}] > 0 }
+	mayDegrade := rec.Spec.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade
+	return mayDegrade && len(w.core.names) <= set.K && slices.ContainsFunc(set.Members, isLossy)
 }
