@@ -44,10 +44,28 @@ type serverRun struct {
 	recovery bool
 }
 
+// failureStreak is the time of the first of several consecutive checks that have failed. It is zero after a success.
+// The time of the last success would not do, because a whole databaseCheckInterval follows it.
+type failureStreak struct{ since time.Time }
+
+// note adds the result of a check, and reports whether it replaces the previous one. A failure does so only once it has
+// lasted for diagnoseGrace, because a check may coincide with the shutdown of a restart.
+func (s *failureStreak) note(found pg.DatabaseCheck, began time.Time) (isReported bool) {
+	if found.Error == "" {
+		s.since = time.Time{}
+		return true
+	}
+	if s.since.IsZero() {
+		s.since = began
+	}
+	return began.Sub(s.since) >= diagnoseGrace
+}
+
 // Run checks the databases after each start and promotion, and then periodically. It returns nil when ctx is done.
 func (dc *DatabaseChecker) Run(ctx context.Context) error {
 	var run serverRun
-	var due, succeededAt time.Time
+	var due time.Time
+	var failures failureStreak
 	sequences := false // they break only at the end of recovery, so one check without findings is sufficient
 	for local.Tick(ctx, shortInterval) {
 		inst, server := dc.server.Opened(), dc.latest.Observation().Server
@@ -64,7 +82,7 @@ func (dc *DatabaseChecker) Run(ctx context.Context) error {
 			// The server has been started or promoted.
 			run = current
 			due = began
-			succeededAt = began
+			failures = failureStreak{}
 			sequences = !server.Recovery
 		}
 		if began.Before(due) {
@@ -74,11 +92,9 @@ func (dc *DatabaseChecker) Run(ctx context.Context) error {
 		if found.Error != "" {
 			dc.log.Debug().Str("error", found.Error).Msg("could not check the databases; retrying")
 		} else {
-			succeededAt = began
 			sequences = len(found.BrokenSequences) > 0
 		}
-		// A failure replaces the previous result only once it has lasted.
-		if found.Error == "" || began.Sub(succeededAt) >= diagnoseGrace {
+		if failures.note(found, began) {
 			dc.result.Store(&checkedDatabases{server.PID, found})
 		}
 		interval := diagnoseInterval
