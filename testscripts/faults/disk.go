@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
@@ -31,15 +32,15 @@ func (c *Cluster) DiskDir(node string, disk Disk) string {
 	return filepath.Join(c.Dir(node), string(disk))
 }
 
-// MountDisks mounts two 1 GB tmpfs disks for every node, and updates the spec to use them. It must be called before the
-// first ramd starts.
-func (c *Cluster) MountDisks() {
+// MountDisks mounts two tmpfs disks of a size for every node, and updates the spec to use them. It must be called before
+// the first ramd starts.
+func (c *Cluster) MountDisks(size pg.Bytes) {
 	c.T().Helper()
 	for _, name := range c.names {
 		for _, disk := range []Disk{StateDisk, DataDisk} {
 			dir := c.DiskDir(name, disk)
 			c.must(os.MkdirAll(dir, 0o755))
-			c.must(unix.Mount("faults", dir, "tmpfs", 0, "size=1g,mode=0755"))
+			c.must(unix.Mount("faults", dir, "tmpfs", 0, fmt.Sprintf("size=%d,mode=0755", int64(size))))
 		}
 	}
 	c.saveLogsAtEnd()

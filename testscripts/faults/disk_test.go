@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
@@ -22,7 +23,7 @@ import (
 // TestFaultsDisksFill checks that a disk can be filled and freed, and then fills the primary's disk.
 func TestFaultsDisksFill(t *testing.T) {
 	c := parallel(t, threeNodes, Relaxed)
-	c.MountDisks()
+	c.MountDisks(pg.GB)
 	freeBytes := func() int64 {
 		var s unix.Statfs_t
 		c.must(unix.Statfs(filepath.Join(c.Dir("b"), string(DataDisk)), &s))
@@ -46,7 +47,7 @@ func TestFaultsDisksFill(t *testing.T) {
 // TestFaultsDiskUseFollowsThePrimary fills the primary's disk with files that its clients would create on any primary.
 func TestFaultsDiskUseFollowsThePrimary(t *testing.T) {
 	c := parallel(t, threeNodes, Relaxed)
-	c.MountDisks()
+	c.MountDisks(pg.GB)
 	c.Form()
 	before := c.AwaitConverged()
 	primary := before.Primary

@@ -123,7 +123,7 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 		s.MountVolumes()
 		s.useDataDisks()
 	} else {
-		s.MountDisks()
+		s.MountDisks(s.layout.diskSize())
 	}
 	s.CtlOK("backup", "keygen", "--out", s.backupKey())
 	s.configure()

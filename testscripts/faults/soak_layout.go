@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
@@ -152,6 +153,15 @@ func (l layout) segmentSize() int {
 		return 1
 	}
 	return 4
+}
+
+// diskSize returns the size of each disk of a host that has no volume. An extraction may use half of the free space, and
+// every switch of a segment adds a whole one to the WAL that it replays.
+func (l layout) diskSize() pg.Bytes {
+	if l.has("16MB") {
+		return 3 * pg.GB
+	}
+	return pg.GB
 }
 
 // nodes returns a spec with only the node blocks, including that of node x.

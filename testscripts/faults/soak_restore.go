@@ -49,11 +49,8 @@ func (s *soak) checkRestore() error {
 func (s *soak) extract(m moment) ([]int64, error) {
 	const drop = "DROP TABLE IF EXISTS extracted"
 	s.query(drop) // a restore may have brought it back
-	args := []string{"backup", "extract", "--table", "ledger", "--as", "extracted", "--to-time", m.target(), "--auto-approve"}
-	if s.layout.has("16MB") {
-		args = append(args, "--disk-limit", "640MB") // the replayed WAL can exceed the default, which is half of a 1 GB disk
-	}
-	if err := s.run(args...); err != nil {
+	err := s.run("backup", "extract", "--table", "ledger", "--as", "extracted", "--to-time", m.target(), "--auto-approve")
+	if err != nil {
 		return nil, err
 	}
 	defer s.query(drop)
