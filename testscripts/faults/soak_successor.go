@@ -9,8 +9,9 @@ import (
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
-// createConstant creates a table that never changes, so that autovacuum has no reason to count its rows again.
-const createConstant = "CREATE TABLE work.constant AS SELECT generate_series(1, 100) AS n; "
+// createConstant creates a table that never changes, so that autovacuum has no reason to count its rows again. It
+// is analyzed at once, because ram leaves a small table without statistics alone, and a fault may precede autovacuum.
+const createConstant = "CREATE TABLE work.constant AS SELECT generate_series(1, 100) AS n; ANALYZE work.constant; "
 
 // checkCounters checks that the primary has the counters on which autovacuum relies.
 func (s *soak) checkCounters() error {
