@@ -198,7 +198,7 @@ func (s *soak) play(steps soakRound) {
 		if !step.isPlanned() {
 			s.report("planned", s.endPlanned())
 		}
-		if s.mayCauseAlarm(step.soakStep) {
+		if step.causesAlarm() {
 			s.report("notifications", s.endQuiet())
 		}
 		s.perform(step)

@@ -13,15 +13,8 @@ import (
 // isNotified reports whether a notify block with the default events receives an event.
 func isNotified(e state.Event) bool { return e.Concerns(spec.NewNotify("default")) }
 
-// mayCauseAlarm reports whether a step is a failure or the response to one, or may stall the primary's disk.
-func (s *soak) mayCauseAlarm(step soakStep) bool {
-	if step.name == "restore" {
-		// All hosts stage it at once, beside their load and on the machine's one disk. See "Point-in-time recovery" in
-		// backups.md.
-		return s.layout.has("busy")
-	}
-	return !step.isPlanned()
-}
+// causesAlarm reports whether a step is a failure, or the response to one.
+func (step soakStep) causesAlarm() bool { return !step.isPlanned() && step.name != "restore" }
 
 // endQuiet checks that the round has had no warning so far. Further calls in the same round return nil.
 func (s *soak) endQuiet() error {
