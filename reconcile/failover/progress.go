@@ -326,7 +326,8 @@ func (r replacement) awaitsData(node string) bool {
 	view, assigned := r.obs.Nodes[node], r.rec.Assignments[node]
 	needsClone := assigned.Role() == state.RoleStandby && view.Report.Data.State == pg.DirAbsent
 	hasDiverged := assigned.Duty.Follow.Rewind && state.NeedsRewind(assigned, view.Report.Data)
-	return reachesPoorly(view, r.rec.Primary) && (needsClone || hasDiverged || needsRewind(r.rec, view))
+	needsSource := needsClone || hasDiverged || needsRewind(r.rec, view)
+	return needsSource && reachesPoorly(view, r.rec.Primary)
 }
 
 // switchoverLimit is the time, in multiples of failover.detect, after which a switchover over poor paths becomes a

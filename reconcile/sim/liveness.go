@@ -268,7 +268,8 @@ func (w *World) RequireCommits(names ...string) error {
 		if w.now <= deadline {
 			continue
 		}
-		if w.Record.Term == term && (w.mustKeepPrimary() || w.faultIsAmbiguous() || w.waitsForSlowStandby()) {
+		isDocumentedLimit := w.mustKeepPrimary() || w.faultIsAmbiguous() || w.waitsForSlowStandby()
+		if w.Record.Term == term && isDocumentedLimit {
 			return nil
 		}
 		return fmt.Errorf("no steady commits with the core %v: %d in the last %s, and the term went from %d to %d: %s\n%s",
