@@ -78,6 +78,21 @@ func TestFaultsThatLast(t *testing.T) {
 	})
 }
 
+// Commits need a standby that has lost its data, and whose clone cannot begin.
+func TestFaultsStandbyIsClonedFromABetterPrimary(t *testing.T) {
+	testenv.Nightly(t)
+	s := threeNodes.With("d")
+	s.Cluster = "replication {\n  sync_standbys = 2\n}\n"
+	c := formed(t, s, Relaxed)
+	replacedWhileFaultLasts(c, func(primary string) {
+		standby := c.Others(primary)[0]
+		c.KillHost(standby)
+		c.WipeData(standby)
+		c.Net.Drop(Drop{Host: primary, Ports: []uint16{PostgresPort}})
+		c.Start(standby)
+	})
+}
+
 // suspendWALSenders stops the WAL senders of a primary with two standbys, until Repair.
 func (c *Cluster) suspendWALSenders(primary string) {
 	c.T().Helper()
