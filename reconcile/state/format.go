@@ -21,7 +21,7 @@ const (
 	// OldestFormat is the format of ram 0.1. Lower ones belong to builds that were never released.
 	OldestFormat = 6
 	// RecordFormat is the newest format that this version of ramd supports, and that of a new cluster.
-	RecordFormat = 8
+	RecordFormat = 9
 )
 
 // ErrUnknownFormat is wrapped by errors for a cluster state or log entry that this version of ramd cannot read.
