@@ -48,6 +48,11 @@ type DataDirectory struct {
 	Rewinding bool `json:"rewinding,omitempty"`
 	// RewoundForTerm is the term of the primary to which the directory was last rewound; zero if it never was.
 	RewoundForTerm uint64 `json:"rewound_for_term,omitempty"`
+	// Standing is whether the WAL is known to be the cluster's (S11). It is set only for a node that is to be a standby.
+	Standing WALStanding `json:"standing,omitempty" since:"9"`
+	// ReceivedUpTo is set for a stopped server whose Standing is WALUnproven. The WAL that it has received from the
+	// cluster, and may have confirmed, ends at or before this position.
+	ReceivedUpTo LSN `json:"received_up_to,omitempty" since:"9"`
 	// Copied is set if the directory was not created by this node's ramd: its ram.json is missing or belongs to another
 	// node.
 	Copied bool `json:"copied,omitempty"`

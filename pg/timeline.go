@@ -172,3 +172,16 @@ func (h TimelineHistory) SegmentTimeline(number uint64, segmentSize int64) Timel
 	}
 	return h.Timeline
 }
+
+// HasSegment reports whether a segment file can have WAL of the history: its timeline is part of the history, and has
+// begun by the end of the segment. If the ancestors are unknown, every earlier timeline counts. segmentSize is in bytes.
+func (h TimelineHistory) HasSegment(f WALFile, segmentSize int64) bool {
+	if f.Timeline > h.SegmentTimeline(f.Number(segmentSize), segmentSize) {
+		return false
+	}
+	if f.Timeline == h.Timeline || len(h.Ancestors) == 0 {
+		return true
+	}
+	_, isAncestor := h.Switchpoint(f.Timeline)
+	return isAncestor
+}

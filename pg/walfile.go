@@ -103,21 +103,3 @@ const (
 	walPageHeader    = 24
 	walSegmentHeader = 40
 )
-
-// RecordEnd returns the end of the WAL record that begins at the position at. length is the size of the record in
-// bytes, which excludes the headers of the pages that it spans.
-func RecordEnd(at LSN, length, segmentSize int64) LSN {
-	for {
-		room := walPage - int64(at%walPage)
-		if length <= room {
-			return at + LSN(length)
-		}
-		length -= room
-		at += LSN(room)
-		if at%LSN(segmentSize) == 0 {
-			at += walSegmentHeader
-		} else {
-			at += walPageHeader
-		}
-	}
-}

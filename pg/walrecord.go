@@ -239,10 +239,7 @@ func (r *recordReader) next(at, end LSN) (state RecordState, reached LSN) {
 }
 
 // isSegmentSwitch reports whether the latest record is XLOG_SWITCH, after which the rest of the segment is unused.
-func (r *recordReader) isSegmentSwitch() bool {
-	const infoOffset, managerOffset, xlogManager, xlogSwitch = 16, 17, 0, 0x40
-	return len(r.header) == recordHeaderSize && r.header[managerOffset] == xlogManager && r.header[infoOffset]&0xF0 == xlogSwitch
-}
+func (r *recordReader) isSegmentSwitch() bool { return r.isXLOG(xlogSwitch) }
 
 // maxWALGap is how many bytes of invalid pages are skipped in search of a valid page: two segments of the default size.
 const maxWALGap = 32 << 20

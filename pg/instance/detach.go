@@ -305,29 +305,51 @@ func (f *detacher) execEvenIfClosed(ctx context.Context, statement string) (err 
 // endQuery must check whether all WAL has been read before it reads the position. Otherwise an earlier position could
 // be reported as final.
 const endQuery = `
-SELECT c.complete, pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), c.timeline,
+SELECT c.complete, pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), c.timeline, c.named,
   coalesce((SELECT min(pid) FROM pg_stat_activity WHERE backend_type = 'startup'), 0)
-FROM (SELECT ` + completeExpression + ` AS complete, ` + standbyTimelineExpression + ` AS timeline OFFSET 0) c`
+FROM (SELECT ` + completeExpression + ` AS complete, ` + standbyTimelineExpression + ` AS timeline,
+  ` + namedTimelineExpression + ` AS named OFFSET 0) c`
 
 // completeExpression is true once a standby has read all WAL on its disk, which it does before it starts streaming. The
 // wait events have the same names in all versions since 13.
 const completeExpression = `(pg_last_wal_receive_lsn() IS NOT NULL OR EXISTS (SELECT FROM pg_stat_activity
   WHERE backend_type = 'startup' AND wait_event IN ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream')))`
 
-// standbyTimelineExpression is the timeline of a standby's newest WAL. The control file lags behind, so the names of
-// the WAL segments are considered too.
+// standbyTimelineExpression is a timeline that a standby has reached. Without a WAL receiver it lags behind.
 const standbyTimelineExpression = `greatest((SELECT received_tli FROM pg_stat_wal_receiver),
-  (SELECT timeline_id FROM pg_control_checkpoint()), (SELECT min_recovery_end_timeline FROM pg_control_recovery()),
-  (SELECT ('x' || max(substr(name, 1, 8)))::bit(32)::int FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'))`
+  (SELECT timeline_id FROM pg_control_checkpoint()), (SELECT min_recovery_end_timeline FROM pg_control_recovery()))`
+
+// namedTimelineExpression is the highest timeline in the names of the WAL segments, or zero.
+const namedTimelineExpression = `(SELECT coalesce(('x' || max(substr(name, 1, 8)))::bit(32)::int, 0)
+  FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$')`
+
+// newestTimeline returns the timeline of a standby's newest WAL, given the values of standbyTimelineExpression and
+// namedTimelineExpression. A higher name may be a leftover of an abandoned timeline, so the history files decide.
+func (in *installation) newestTimeline(ctx context.Context, reached, named pg.Timeline) (pg.Timeline, error) {
+	if named <= reached {
+		return reached, nil
+	}
+	wal, err := in.dir.WAL.Open(ctx, 0)
+	if err != nil {
+		return 0, fmt.Errorf("read the timeline of the standby: %w", err)
+	}
+	defer wal.Close()
+	return max(reached, wal.Timeline()), nil
+}
 
 // readEnd returns the end of a standby's WAL. If the standby has replayed WAL that is outside the history of the
 // timeline that it receives, the received WAL does not continue its data. The result is then the replay position, on
 // the timeline that divergedOn returns.
 func (in *installation) readEnd(ctx context.Context, conn *pgx.Conn) (end DetachedEnd, err error) {
 	var received, replayed pg.LSN
+	var reached, named pg.Timeline
 	var startup int
-	if err := conn.QueryRow(ctx, endQuery).Scan(&end.AllWALRead, &received, &replayed, &end.Timeline, &startup); err != nil {
+	if err := conn.QueryRow(ctx, endQuery).Scan(&end.AllWALRead, &received, &replayed, &reached, &named, &startup); err != nil {
 		return DetachedEnd{}, fmt.Errorf("read the position of the standby: %w", err)
+	}
+	end.Timeline, err = in.newestTimeline(ctx, reached, named)
+	if err != nil {
+		return DetachedEnd{}, err
 	}
 	end.LSN = max(received, replayed)
 	timeline, err := in.divergedOn(ctx, conn, standbyPosition{startup: startup, timeline: end.Timeline, replayed: replayed})

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/instance/history"
 )
 
 // completeFirstSegment repairs a standby whose switch to a new timeline was interrupted. The server must be stopped, or
@@ -30,9 +29,9 @@ func (i *installation) completeFirstSegment(ctx context.Context) error {
 	defer wal.Close()
 	// The history is that of the newest timeline with a segment, and h.Begin is its switchpoint. Recovery does not read
 	// the WAL before the redo position, so an earlier switchpoint needs no repair.
-	h, _, err := history.Read(i.dir.User, i.cfg.DataDir, wal.Timeline())
-	if err != nil || h.Begin() <= control.CheckpointRedo {
-		return err
+	h := wal.History()
+	if h.Begin() <= control.CheckpointRedo {
+		return nil
 	}
 	s := switchSegment{installation: i, size: control.SegmentSize, end: h.Begin()}
 	if valid, err := s.isValid(h.Timeline); valid || errors.Is(err, fs.ErrNotExist) {

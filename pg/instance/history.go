@@ -100,6 +100,16 @@ func (hist *History) PromotedManually(ctx context.Context) (pg.TimelineHistory, 
 	return h, err == nil && h.Timeline > l.StandbyTimeline, err
 }
 
+// Granted reports whether ramd has started or promoted the given generation of the data directory as a primary, and has
+// not seen it run as a standby since.
+func (hist *History) Granted(generation uint64) (bool, error) {
+	var l launch
+	if err := hist.readLaunch(&l); err != nil {
+		return false, fmt.Errorf("read the record of the last start: %w", err)
+	}
+	return l.Serial != 0 && l.Generation == generation && l.StandbyTimeline == 0, nil
+}
+
 // DumpWAL reads the WAL of the data directory; see datadir.WAL.Dump.
 func (hist *History) DumpWAL(ctx context.Context, from pg.Switchpoint, dump *pg.WALDump) error {
 	return hist.dir.WAL.Dump(ctx, hist.cfg.DataDir, from, dump)

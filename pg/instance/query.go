@@ -51,7 +51,7 @@ SELECT s.r, pg_postmaster_start_time(), pg_conf_load_time(),
        ELSE ('x' || substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8))::bit(32)::int END,
   coalesce(w.status, ''), coalesce(w.sender_host, ''), coalesce(w.sender_port, 0), coalesce(w.slot_name, ''), coalesce(w.received_tli, 0),
   s.complete, current_setting('server_version_num')::int, CASE WHEN s.r THEN pg_last_xact_replay_timestamp() END,
-  coalesce(w.pid, 0)
+  coalesce(w.pid, 0), CASE WHEN s.r AND w.received_tli IS NULL THEN ` + namedTimelineExpression + ` ELSE 0 END
 FROM (SELECT pg_is_in_recovery() AS r, CASE WHEN pg_is_in_recovery() THEN ` + completeExpression + ` ELSE false END AS complete OFFSET 0) s
 LEFT JOIN pg_stat_wal_receiver w ON true`
 
@@ -114,11 +114,10 @@ LEFT JOIN (SELECT pid, usename, xact_start FROM pg_stat_activity
 func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error) {
 	m := &mon.sessions.cached
 	var server pg.Server
-	var loadedAt time.Time
-	var received pg.LSN
+	var details serverDetails
 	batch := &pgx.Batch{}
 	batch.Queue(serverQuery).QueryRow(func(row pgx.Row) (err error) {
-		server, received, loadedAt, err = scanServer(row)
+		server, details, err = scanServer(row)
 		return err
 	})
 	var startup startupSample
@@ -139,7 +138,13 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	if err := m.conn.SendBatch(ctx, batch).Close(); err != nil {
 		return pg.Server{}, err
 	}
+	received := details.received
 	if server.Recovery {
+		timeline, err := mon.newestTimeline(ctx, server.Timeline, details.namedTimeline)
+		if err != nil {
+			return pg.Server{}, err
+		}
+		server.Timeline = timeline
 		position := standbyPosition{startup.pid, server.Timeline, server.ReplayLSN, server.Receiver.Streaming()}
 		// The result is zero unless the standby has replayed WAL beyond the point at which the received timeline
 		// branches off.
@@ -169,7 +174,7 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 			return pg.Server{}, err
 		}
 	}
-	err := m.refreshSettings(ctx, names, loadedAt, urgent, mon.oldestWALOf(server))
+	err := m.refreshSettings(ctx, names, details.loadedAt, urgent, mon.oldestWALOf(server))
 	if err != nil {
 		return pg.Server{}, err
 	}
@@ -196,16 +201,23 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	return server, err
 }
 
-func scanServer(row pgx.Row) (server pg.Server, received pg.LSN, loadedAt time.Time, err error) {
+// serverDetails has the columns of serverQuery that are not part of pg.Server.
+type serverDetails struct {
+	received      pg.LSN
+	loadedAt      time.Time   // of the configuration
+	namedTimeline pg.Timeline // zero except on a standby without a WAL receiver
+}
+
+func scanServer(row pgx.Row) (server pg.Server, details serverDetails, err error) {
 	var flushed pg.LSN
 	var receiver pg.WALReceiver
 	var receiverPID int
 	var replayedAt *time.Time
-	err = row.Scan(&server.Recovery, &server.StartedAt, &loadedAt, &flushed, &received, &server.ReplayLSN,
+	err = row.Scan(&server.Recovery, &server.StartedAt, &details.loadedAt, &flushed, &details.received, &server.ReplayLSN,
 		&server.ReplayPaused, &server.Timeline,
 		&receiver.Status, &receiver.Host, &receiver.Port, &receiver.Slot, &receiver.Timeline, &server.AllWALRead,
-		&server.Version, &replayedAt, &receiverPID)
-	server.LSN = max(flushed, received, server.ReplayLSN)
+		&server.Version, &replayedAt, &receiverPID, &details.namedTimeline)
+	server.LSN = max(flushed, details.received, server.ReplayLSN)
 	if replayedAt != nil {
 		server.ReplayedAt = *replayedAt
 	}
@@ -213,7 +225,7 @@ func scanServer(row pgx.Row) (server pg.Server, received pg.LSN, loadedAt time.T
 		receiver.Blocked = isBlocked(receiverPID)
 		server.Receiver = &receiver
 	}
-	return server, received, loadedAt, err
+	return server, details, err
 }
 
 // isBlocked reports whether a process is stopped, or waits for a disk. See "state" in proc_pid_stat(5).

@@ -175,7 +175,7 @@ func (w *walWait) validate(ctx context.Context, dir *datadir.Dir, control pg.Con
 	defer wal.Close()
 	end, state := pg.NewRecordChecker(wal, from, control.SegmentSize).Check(from+validationStep, pg.UnknownLSN)
 	w.validatedAt, w.valid = time.Now(), pg.Server{
-		Timeline: max(wal.Timeline(), control.Timeline, control.MinRecoveryEndTimeline), LSN: end,
+		Timeline: wal.Timeline(), LSN: end,
 		AllWALRead: state != pg.RecordValid,
 	}
 	// While valid WAL remains, it is assumed to suffice. Otherwise it must include the checkpoint record and reach the

@@ -41,6 +41,19 @@ type Host interface {
 // ErrImpossible marks an error of Host.Execute that a retry cannot fix.
 var ErrImpossible = errors.New("retrying will not help")
 
+// ErrNoPrimary marks an error of Host.Execute that concerns the connection to the primary, and not the local data.
+var ErrNoPrimary = errors.New("no connection to the primary")
+
+// Mark returns an error that has the text of err, and matches both err and kind.
+func Mark(kind, err error) error { return markedError{err, kind} }
+
+type markedError struct {
+	error
+	kind error
+}
+
+func (e markedError) Unwrap() []error { return []error{e.error, e.kind} }
+
 // ErrNoConnection marks an inconclusive error of Host.Probe: the connection failed, so the server may or may not be
 // hung.
 var ErrNoConnection = errors.New("no connection to the local PostgreSQL")

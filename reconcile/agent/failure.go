@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"strings"
 	"time"
 
@@ -13,6 +14,14 @@ const (
 	firstRetryDelay = 500 * time.Millisecond
 	maxRetryDelay   = 30 * time.Second
 )
+
+// classify returns the code with which the error of an action is reported.
+func (a *Agent) classify(action nodeplan.Action, err error) state.Code {
+	if errors.Is(err, ErrImpossible) {
+		return state.CodeActionImpossible
+	}
+	return state.CodeActionFailed
+}
 
 // recordFailure records the failure of an action. The delay before the next attempt doubles each time.
 func (a *Agent) recordFailure(action nodeplan.Action, code state.Code, text string) {

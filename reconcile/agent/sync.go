@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -310,11 +309,7 @@ func (a *Agent) execute(
 		return false
 	}
 	log.Warn().Err(err).Msg("an action on the local PostgreSQL failed; retrying")
-	code := state.CodeActionFailed
-	if errors.Is(err, ErrImpossible) {
-		code = state.CodeActionImpossible
-	}
-	a.recordFailure(action, code, err.Error())
+	a.recordFailure(action, a.classify(action, err), err.Error())
 	return false
 }
 

@@ -311,6 +311,9 @@ func runningSource(rec *state.Record, obs state.Observed, from string) (node, no
 	if !view.Running() || !hasCurrentData {
 		return "", "", fmt.Errorf("no backup can be taken from node %s: it is not running, or not streaming from the primary", from)
 	}
+	if view.Report.Data.Standing != pg.WALProven {
+		return "", "", fmt.Errorf("no backup can be taken from node %s: %s", from, state.UnprovenWAL)
+	}
 	return from, "", nil
 }
 
@@ -327,6 +330,9 @@ func freshestStandby(rec *state.Record, obs state.Observed) string {
 		// A restart would abort the backup.
 		if !isCurrentStandby || !view.StreamingFrom(assigned.Upstream()) || view.Report.AwaitsRestart(assigned) {
 			continue
+		}
+		if view.Report.Data.Standing != pg.WALProven {
+			continue // S11
 		}
 		if lag := state.ReplayLag(n.Name, view.Report.Server, primary); best == "" || lag < bestLag {
 			best = n.Name

@@ -86,7 +86,7 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 	for i, n := range in.Nodes {
 		view := obs.Nodes[n.Node]
 		// Each node that could promise now is assumed to do so, and no other is awaited.
-		n.NotPromisedReason = PromiseBlocker(rec, obs, kind, n.Node)
+		n.NotPromisedReason = PromiseBlocker(&next, obs, kind, n.Node)
 		if n.Promised && n.Replay != "" { // its server need not be running
 			n.NotPromisedReason = ""
 		}
@@ -100,14 +100,9 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 		// WAL that ramd has received in place of the server (a spool) is assumed to be replayed.
 		expectSpoolReplay(rec, view.Report, &n)
 		if WillNeedRewind(rec, view) && kind == state.KindFailover {
-			// A previous primary confirms no commits, which counts as a promise, but its WAL cannot be used.
-			n.Promised = true
-			n.NeedsRewind = true
-			n.IntactOldPrimary = !view.Report.Data.Rewinding
-			n.ManualPromotion = view.Report.ManualPromotion != nil
-			n.Timeline = max(view.Report.Data.Timeline, view.Report.Data.RecoveryTimeline)
-			n.LSN = 0
+			n = awaitingRepair(n, view.Report)
 		}
+		n = withoutForeignTimeline(&next, n)
 		if n.Promised {
 			end = max(end, n.LSN)
 		}
@@ -161,8 +156,8 @@ func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKi
 		return fmt.Sprintf("its PostgreSQL is %s", r.Server.State)
 	case !r.Server.Recovery:
 		return "its PostgreSQL is not running as a standby"
-	case assigned.HasUnverifiedTimeline(r.Server):
-		return UnverifiedTimeline
+	case UnverifiedReason(rec, assigned, r) != "":
+		return UnverifiedReason(rec, assigned, r)
 	case kind == state.KindSwitchover && assigned.StopReceiver:
 		return state.ReplicationStopped
 	case kind == state.KindSwitchover && !Replicates(rec, obs, assigned.Node):
@@ -171,9 +166,12 @@ func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKi
 	return ""
 }
 
-// WillNeedRewind is like needsRewind, but includes a manually promoted server that may not have stopped yet.
+// WillNeedRewind is like needsRewind, but includes a server without a grant that may not have stopped yet.
 func WillNeedRewind(rec *state.Record, view state.NodeView) bool {
-	return needsRewind(rec, view) || view.Reachable && view.Report.ManualPromotion != nil
+	if !view.Reachable {
+		return false
+	}
+	return needsRewind(rec, view) || view.Report.ManualPromotion != nil || view.Report.Data.Standing == pg.WALUnproven
 }
 
 // Replicates reports whether both ends report each replication connection between the primary and a standby. The

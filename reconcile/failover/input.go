@@ -105,15 +105,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	// After an observation under an earlier assignment, the node may have received more WAL.
 	detached := assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
 	if detached && needsRewind(rec, view) && report.Activity == nil {
-		// A stopped previous primary confirms no commits, which counts as a promise. Its WAL cannot be used.
-		candidate.Promised = true
-		candidate.NeedsRewind = true
-		candidate.IntactOldPrimary = !report.Data.Rewinding
-		candidate.ManualPromotion = report.ManualPromotion != nil
 		candidate.CatchingUp = assigned.Data.State != state.DataComplete
-		candidate.Timeline = max(report.Data.Timeline, report.Data.RecoveryTimeline)
-		candidate.LSN = 0
-		return candidate
+		return awaitingRepair(candidate, report)
 	}
 	switch {
 	case assigned.Role() == "":
@@ -132,10 +125,13 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		candidate.NotPromisedReason = "it has no usable data directory"
 	case report.Server.State == pg.ServerRunning && !report.Server.Recovery:
 		candidate.NotPromisedReason = "its PostgreSQL is not running as a standby"
-	case assigned.HasUnverifiedTimeline(report.Server):
-		// In this case and the next, no promise will come soon, so the failover must not wait for one.
-		candidate.Reachable = false
-		candidate.NotPromisedReason = UnverifiedTimeline
+	case report.Data.Standing == pg.WALUnproven:
+		candidate.NotPromisedReason = state.UnprovenWAL // its agent is about to stop the server
+	case UnverifiedReason(rec, assigned, report) != "":
+		// In this case and the next, no promise will come soon, so the failover must not wait for one. A switchover's
+		// shutdown checkpoint is pending only until the standby has applied its assignment.
+		candidate.Reachable = candidate.Reachable && rec.Failover.Kind == state.KindSwitchover && !report.HasFinished(assigned)
+		candidate.NotPromisedReason = UnverifiedReason(rec, assigned, report)
 	case assigned.AwaitsDelay(report.Server) && !report.Server.AllWALRead && !assigned.FinishesReplay():
 		candidate.Reachable = false
 		candidate.NotPromisedReason = "it is delayed, and has not read all of its WAL yet"
@@ -167,7 +163,54 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	default:
 		candidate.Promised = true
 	}
-	return candidate
+	return withoutForeignTimeline(rec, candidate)
+}
+
+// withoutForeignTimeline returns n, unless it is a standby that has promised on a timeline which the cluster never had.
+// That is evidence of divergence, and not of being ahead (S11), so its WAL then cannot be used.
+func withoutForeignTimeline(rec *state.Record, n state.Candidate) state.Candidate {
+	if !n.Promised || n.NeedsRewind || !rec.NeverHad(n.Timeline) {
+		return n
+	}
+	if rec.Assignments[n.Node].KeepsOwnHistory() {
+		return n // an operator has chosen that timeline
+	}
+	n.NeedsRewind = true
+	n.ReceivedUpTo = max(n.LSN, n.DamagedUpTo)
+	n.LSN = 0
+	return n
+}
+
+// awaitingRepair returns the candidate for a stopped server that must pass rejoin.Verify before it starts. It confirms
+// no commits, which counts as a promise, but its WAL cannot be used.
+func awaitingRepair(n state.Candidate, r state.Report) state.Candidate {
+	n.Promised = true
+	n.NeedsRewind = true
+	n.IntactOldPrimary = !r.Data.Rewinding
+	n.ManualPromotion = r.ManualPromotion != nil
+	n.Timeline = max(r.Data.Timeline, r.Data.RecoveryTimeline)
+	n.LSN = 0
+	if r.Data.Standing == pg.WALUnproven {
+		// In a prediction, the server may still be running.
+		n.ReceivedUpTo = cmp.Or(r.Data.ReceivedUpTo, r.Server.LSN)
+	}
+	return n
+}
+
+// UnverifiedReason returns why the WAL of a running standby is not known to lie within the cluster's history (S11), or
+// an empty string. Such a standby is no candidate, however far ahead it appears.
+func UnverifiedReason(rec *state.Record, a state.Assignment, r state.Report) string {
+	// No primary is left to compare pending WAL with, so only an operator can choose it.
+	requested := rec.Failover != nil && rec.Failover.AcceptLoss && rec.Failover.Target == a.Node
+	switch {
+	case r.Data.Standing == pg.WALUnproven:
+		return state.UnprovenWAL
+	case a.HasUnverifiedTimeline(r.Server):
+		return UnverifiedTimeline
+	case r.Data.Standing == pg.WALPending && !requested:
+		return state.UnprovenWAL
+	}
+	return ""
 }
 
 // NotPromisedReason returns why a standby does not count as disconnected from the old primary in the failover in
@@ -183,15 +226,15 @@ func NotPromisedReason(rec *state.Record, obs state.Observed, node string) strin
 	return c.NotPromisedReason
 }
 
-// needsRewind reports whether a reachable node is a stopped previous primary. It can no longer acknowledge writes, so
-// its promise counts, but it must be rewound before it can be promoted.
+// needsRewind reports whether a reachable node has a stopped server that has run as a primary, or may have. It can no
+// longer acknowledge writes, so its promise counts, but it must be repaired before it can be promoted.
 func needsRewind(rec *state.Record, view state.NodeView) bool {
 	data := view.Report.Data
 	stopped := view.Reachable && view.Report.Server.State == pg.ServerStopped
 	hasClusterData := data.State == pg.DirCluster && data.SystemID == rec.SystemID
 	// A copy of a primary only has that primary's control file.
 	ranAsPrimary := data.WasPrimary() && !data.Copied
-	return stopped && hasClusterData && (ranAsPrimary || data.Rewinding)
+	return stopped && hasClusterData && (ranAsPrimary || data.Rewinding || data.Standing == pg.WALUnproven)
 }
 
 // isCopied reports whether a node's data directory has been replaced with a copied one, which may lack writes

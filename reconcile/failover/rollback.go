@@ -105,6 +105,9 @@ func otherHolders(rec *state.Record, obs state.Observed) (c *promotion.Case, sta
 		}
 		position, progress := standbyPosition(rec, obs, name)
 		e := promotion.Evidence{Node: name, End: position}
+		if progress == positionUnverified {
+			e = promotion.Evidence{Node: name, Holder: promotion.Unverified, Standing: promotion.Seen, DamagedUpTo: position.LSN}
+		}
 		switch progress {
 		case positionExpected:
 			starting = append(starting, name)
@@ -129,7 +132,8 @@ func missingForProof(rec *state.Record, obs state.Observed, in state.FailoverInp
 			c.Holders[i].Standing = promotion.Unseen
 		}
 	}
-	for _, e := range c.NeededForProof() {
+	old := promotion.Evidence{End: candidateNamed(in, in.OldPrimary.Node).End()}
+	for _, e := range c.Against(old).NeededForProof() {
 		names = append(names, e.Node)
 	}
 	return names
@@ -142,6 +146,7 @@ const (
 	positionUnavailable positionProgress = iota // the node is down or has a problem
 	positionExpected                            // the node is starting
 	positionUninvolved                          // see promotion.Uninvolved
+	positionUnverified                          // see promotion.Unverified; the LSN is an upper bound
 	positionFinal
 )
 
@@ -168,8 +173,18 @@ func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.
 	case assigned.Data.Spooled():
 		// Its ramd has received WAL that PostgreSQL has yet to replay.
 		return spoolPosition(view, assigned)
-	case !hasOurData, report.Data.Rewinding, report.Data.WasPrimary(), isCopied(report):
+	case !hasOurData, report.Data.Rewinding, isCopied(report):
 		return state.Position{}, positionFinal
+	case report.Data.ReceivedUpTo != 0:
+		return state.Position{LSN: report.Data.ReceivedUpTo}, positionUnverified
+	case report.Data.Standing == pg.WALUnproven && report.Problem != nil:
+		return state.Position{}, positionUnavailable
+	case report.Data.Standing == pg.WALUnproven:
+		return state.Position{}, positionExpected // its agent stops the server, and then reads the WAL
+	case report.Data.WasPrimary():
+		return state.Position{}, positionFinal
+	case report.Data.Standing == pg.WALPending && server.AllWALRead:
+		return state.Position{LSN: server.LSN}, positionUnverified
 	case server.State == pg.ServerStopped && awaitsRepair:
 		return state.Position{}, positionFinal // it starts only after the primary
 	case server.AwaitedWAL != 0: // it is not consistent

@@ -94,6 +94,9 @@ func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 		}
 		return len(in.PreviousSyncSets) > 0 || !state.Synchronous(in.SyncSets)
 	}
+	if in.Nodes[i].ReceivedUpTo != 0 {
+		return true // it joins once it has passed rejoin.Verify (S11)
+	}
 	return !in.Nodes[i].NeedsRewind && !canFollow(in.Nodes[i], in, primary)
 }
 

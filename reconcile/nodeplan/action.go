@@ -110,7 +110,7 @@ const (
 	ActReplay         ActionKind = "replay"          // unblock WAL replay, and wait briefly for it
 	ActPromote        ActionKind = "promote"         // promote the standby
 	ActSkipWAL        ActionKind = "skip-wal"        // switch WAL segments up to state.Grant.ResumeLSN
-	ActRewind         ActionKind = "rewind"          // run pg_rewind, so that the server can replicate from the upstream
+	ActRewind         ActionKind = "rewind"          // compare the WAL with the primary's, and run pg_rewind if rejoin.Verify admits it
 	ActFail           ActionKind = "fail"            // no action is possible; see Reason
 )
 
@@ -443,6 +443,8 @@ func stopConflicting(a state.Assignment, host HostState) Action {
 	case !host.Server.Guarded:
 		// Nothing would enforce its lease.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
+	case host.Data.Standing == pg.WALUnproven:
+		return Action{Kind: ActStop, Step: state.StepRewind, Reason: state.UnprovenWAL}
 	case a.Duty.Follow.Rewind && host.Data.RewoundForTerm != a.Term:
 		return Action{
 			Kind: ActStop, Step: state.StepRewind,

@@ -66,8 +66,8 @@ func (d *dataPlanner) manualPromotionWrites(n spec.Node, view state.NodeView, cu
 }
 
 // cloneReason returns why the node must be cloned, or an empty string. Diverged WAL alone is not a reason: the agent
-// first tries pg_rewind (state.NeedsRewind), and reports Problem.Impossible if that cannot succeed, for example because
-// WAL is missing.
+// first applies rejoin.Verify (state.NeedsRewind), and reports Problem.Impossible if the verdict is a clone, or if
+// pg_rewind cannot succeed.
 func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current state.Assignment) string {
 	data := view.Report.Data
 	switch {

@@ -31,8 +31,8 @@ func (d *cluster) caughtUp(node string) bool {
 }
 
 // diverged reports whether a standby has WAL of an older timeline from beyond the point where
-// the primary's timeline branched off. The primary does not have that WAL, so the standby must be
-// rewound.
+// the primary's timeline branched off. The primary does not have that WAL, so the standby must pass
+// rejoin.Verify.
 func (d *cluster) diverged(node string) bool {
 	view := d.obs.Nodes[node]
 	current := d.rec.Assignments[node]
@@ -52,7 +52,7 @@ func (d *cluster) diverged(node string) bool {
 	if current.AwaitsDelay(standby) {
 		return false // a rewind would end its delay, so it first replays its WAL
 	}
-	// If the standby is more than one timeline behind, the end of its timeline is unknown here. pg_rewind finds it.
+	// If the standby is more than one timeline behind, the end of its timeline is unknown here. Its agent finds it.
 	skipsTimelines := standby.Timeline+1 < primary.Timeline
 	hasUpstream := view.HasApplied(current) && view.Freshness(current) == state.Current
 	unknown := skipsTimelines && hasUpstream && !d.canCatchUpFromArchive(view)
@@ -88,6 +88,9 @@ func (d *cluster) canJoinSyncSet(name string) bool {
 	if d.rec.Assignments[name].Data.CascadeTimeline != 0 {
 		return false // it has not been seen to stream from the primary itself
 	}
+	if d.obs.Nodes[name].Report.Data.Standing != pg.WALProven {
+		return false // S11
+	}
 	named := d.rec.Assignments[name].Adoption() == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
 	readable := d.obs.Nodes[name].Report.Data.State == pg.DirCluster
 	return named && d.streamsOnTimeline(name) && !d.receiverHangs(name) && readable
@@ -108,6 +111,8 @@ func (d *cluster) standbyLost(name string) bool {
 		return true
 	case report.Server.State == pg.ServerStopped && report.Data.WasPrimary():
 		return true // it has to be rewound
+	case report.Data.Standing == pg.WALUnproven:
+		return true // it must confirm no commits (S11)
 	case report.DataReplacement() == state.StepClone, report.DataReplacement() == state.StepRewind:
 		return true
 	case current.Data.Spooled(), report.Server.AwaitsSnapshot():

@@ -85,7 +85,17 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 	}
 	stoppedStandby := current.Role() == state.RoleStandby && current.Upstream() != nil && serverState == pg.ServerStopped
 	mayHaveDiverged := stoppedStandby && state.NeedsRewind(current, r.Data) && !d.handedOverAllWAL(n.Name, r.Data)
-	if manualPromotion || mayHaveDiverged {
+	// Only a previous primary can be rewound (S11).
+	ranUnderGrant := r.Data.WasPrimary() && r.Data.Standing == pg.WALProven && !manualPromotion
+	if (manualPromotion || mayHaveDiverged) && !ranUnderGrant {
+		d.out.addStep(Step{
+			ID: state.StepRewind.ID(n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,
+			Summary: fmt.Sprintf("compare the WAL of node %s with that of primary %s", n.Name, d.primary.Name),
+			Reason:  fmt.Sprintf("it may have WAL that node %s does not have, and is cloned if so", d.primary.Name),
+		})
+		return
+	}
+	if mayHaveDiverged {
 		d.out.addStep(Step{
 			ID: state.StepRewind.ID(n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,
 			Summary: fmt.Sprintf("rewind node %s to follow primary %s", n.Name, d.primary.Name),

@@ -173,7 +173,7 @@ func (h *host) runAgent() (acted bool) {
 		h.passLease(r.lease.term, r.lease.until)
 	}
 	if problem := h.begin(r.assignment, action); problem != "" {
-		r.failure.Add(action, state.CodeActionFailed, problem)
+		r.recordFailure(action, problem)
 		return false
 	}
 	if copiesData(action) {
@@ -191,6 +191,6 @@ func (r *ramd) endAction(action nodeplan.Action, problem string) {
 	if problem == "" {
 		r.failure.Succeeded(action)
 	} else {
-		r.failure.Add(action, state.CodeActionFailed, problem)
+		r.recordFailure(action, problem)
 	}
 }

@@ -17,6 +17,8 @@ type walRecord struct {
 	timeline pg.Timeline
 	id       uint64
 	at       time.Duration // when it was written
+	kind     recordKind
+	writer   string // the host
 }
 
 // timelineStart is a timeline and the number of records that precede it.
@@ -45,6 +47,12 @@ type disk struct {
 	// beyondDamage is the previous end of WAL. It is cleared once the standby has received that much WAL again.
 	damaged, beyondDamage int
 	page                  pageDamage
+
+	// lastStart identifies the latest postmaster, as rejoin.Host.Start does.
+	lastStart    int64
+	startedByRam bool
+	// hasStrayWAL is set if a server without a grant has written some of the WAL. Only the checks read it.
+	hasStrayWAL bool
 
 	// The remaining fields are as in pg.DataDirectory.
 	controlState   string
@@ -137,6 +145,7 @@ func (d *disk) copyFrom(up *disk) {
 	d.damaged = 0
 	d.beyondDamage = 0
 	d.logical = logicalSlot{}
+	d.lastStart = 0
 }
 
 // removeOldWAL removes the WAL that no slot retains, as a checkpoint does.

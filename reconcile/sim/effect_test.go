@@ -2,9 +2,11 @@ package sim
 
 import (
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
@@ -121,8 +123,13 @@ func (w *World) apply(e effect) (r effectResult) {
 
 // problemError returns a problem as an error, or nil if it is empty.
 func problemError(problem string) error {
-	if problem == "" {
+	switch {
+	case problem == "":
 		return nil
+	case strings.HasPrefix(problem, cloneRequired):
+		return agent.Mark(agent.ErrImpossible, errors.New(problem))
+	case strings.HasPrefix(problem, noPrimary):
+		return agent.Mark(agent.ErrNoPrimary, errors.New(problem))
 	}
 	return errors.New(problem)
 }

@@ -37,10 +37,9 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 	case action.Kind == nodeplan.ActUpgrade, action.Kind == nodeplan.ActLink:
 		h.beginConversion(action.Kind)
 	case action.Kind == nodeplan.ActRewind:
-		if _, problem := h.w.copySource(h, a, action.Kind); problem != "" {
+		if problem := h.beginRejoin(a); problem != "" {
 			return problem
 		}
-		h.disk.rewinding = true
 	}
 	// These actions repeat until the server has finished, so they are not logged.
 	repeated := action.Kind == nodeplan.ActReplay
@@ -133,7 +132,9 @@ func (h *host) executeStart(a state.Assignment) {
 	h.guard = &guard{suspends: h.olderRamd}
 	if a.Role() == state.RolePrimary {
 		h.usedStartPermit, h.guard.lease = a.Serial, h.ramd.lease
+		h.proofFiles.granted = h.disk.generation
 	}
+	h.w.checkStart(h, a)
 	// A starting server reads and flushes all WAL in its directory, including WAL that a killed walreceiver had
 	// written but not flushed.
 	h.disk.flushed = len(h.disk.wal)
@@ -162,6 +163,8 @@ func (h *host) executeDetach(a state.Assignment) {
 func (h *host) executePromote(a state.Assignment) {
 	r, w, s := h.ramd, h.w, h.server
 	h.usedStartPermit, h.guard.lease = a.Serial, r.lease
+	h.proofFiles.granted = h.disk.generation
+	h.disk.hasStrayWAL = false // an operator has made it the cluster's history
 	// ramd first requests a checkpoint if the standby has run without synchronous_standby_names.
 	s.syncDefined = s.syncDefined || s.syncNames().K > 0
 	if s.promotedAt == 0 {
@@ -205,22 +208,14 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 	if problem := h.storageProblem(up, action.Kind == nodeplan.ActClone); problem != "" {
 		return problem
 	}
+	if action.Kind == nodeplan.ActRewind {
+		return h.completeRejoin(a, up)
+	}
 	from := &up.disk
-	if action.Kind == nodeplan.ActRewind && d.timeline() == from.timeline() {
-		// pg_rewind compares timeline numbers only, and finds that no rewind is required.
-		d.rewinding, d.rewoundForTerm = false, a.Term
-		d.controlState = "in archive recovery"
-		w.logf("%s: no rewind required", h.name)
-		return ""
-	}
-	if action.Kind == nodeplan.ActClone {
-		w.clones++
-		h.hasReplacedCopy = h.hasReplacedCopy || d.state == pg.DirCluster
-		*d = disk{generation: a.Data.Generation, backupLabel: true}
-		from.slots[a.Upstream().Slot].keeps = from.flushed
-	} else {
-		d.rewinding, d.rewoundForTerm = false, a.Term
-	}
+	w.clones++
+	h.hasReplacedCopy = h.hasReplacedCopy || d.state == pg.DirCluster
+	*d = disk{generation: a.Data.Generation, backupLabel: true}
+	from.slots[a.Upstream().Slot].keeps = from.flushed
 	d.copyFrom(from)
 	w.logf("%s: %s has completed at %s of timeline %d", h.name, action.Kind, lsn(d.flushed), d.timeline())
 	return ""

@@ -26,6 +26,7 @@ const (
 	DataWiped      Fault = "data is wiped"
 	SlotDropped    Fault = "slot is dropped"
 	Promoted       Fault = "manually promoted"
+	RunsAlone      Fault = "runs without standby.signal"
 	Isolated       Fault = "isolated"
 	BlockedOneWay  Fault = "blocked in one direction"
 	NetworkWorks   Fault = "network works"
@@ -82,6 +83,7 @@ func faults() []faultKind {
 		{"receives fast", 1, (*World).speedUp},
 		{"slots are dropped", 1, (*World).dropSlots},
 		{DataWiped, 1, (*World).loseData},
+		{RunsAlone, 1, (*World).runWithoutSignal},
 		{"disk is full", 1, (*World).fillDisk},
 	}
 }

@@ -52,6 +52,7 @@ type host struct {
 	hasReplacedCopy bool // the data directory replaced by the latest clone still exists
 	staged          stagedCopy
 	usedStartPermit uint64
+	proofFiles      proofFiles
 	ramdStarts      int
 	upgrade         hostUpgrade
 	// unmanaged is set before an adoption and after a release. previousConninfo is the standby's primary_conninfo from

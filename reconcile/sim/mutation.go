@@ -30,6 +30,10 @@ type Mutation struct {
 	LeaseFromReply bool
 	// AlwaysGrace gives a grace period even to a primary that commits alone.
 	AlwaysGrace bool
+	// TrustPositions makes an agent trust the WAL of a standby, whatever has run on its data directory.
+	TrustPositions bool
+	// RewindAnything makes an agent rewind every directory whose timeline history has diverged.
+	RewindAnything bool
 	// GrantAnyTerm makes voters grant leases for any term.
 	GrantAnyTerm bool
 

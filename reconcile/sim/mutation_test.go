@@ -125,6 +125,8 @@ var mutations = []struct {
 	{"a promotion begins the timeline that PostgreSQL chooses", sim.Mutation{AnyTimeline: true}, "a b c d; async", "timeline"},
 	{"a server is reported as stopped while it has processes", sim.Mutation{ReportStoppedEarly: true}, "a b c; async", ""},
 	{"an agent follows a push before a leader has replied", sim.Mutation{TrustPushes: true}, "a b c", "S4"},
+	{"the WAL of a returning standby is trusted", sim.Mutation{TrustPositions: true}, "a b c", "S11"},
+	{"every diverged directory is rewound", sim.Mutation{RewindAnything: true}, "a b c", "S11"},
 	{"a lease counts from the reply", sim.Mutation{LeaseFromReply: true}, "a b c; async", "S5"},
 	{"a primary that commits alone has a grace period", sim.Mutation{AlwaysGrace: true}, "a b c; async", "S1"},
 	{"voters grant leases of earlier terms", sim.Mutation{GrantAnyTerm: true}, "a b c; async", ""},

@@ -341,6 +341,7 @@ func (h *host) deleteRamdDir() {
 	h.ramd = nil
 	h.lastAssignment = state.Assignment{}
 	h.parsed = parsedFiles{}
+	h.proofFiles = proofFiles{}
 	h.raftTerm = 0
 	h.acked = 0
 	h.snapshot = 0

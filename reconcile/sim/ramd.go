@@ -121,7 +121,7 @@ func (h *host) observe() nodeplan.HostState {
 	}
 	h.ramd.stuckRestart = h.ramd.stuckRestart.Remaining(h.ramd.assignment, l.Server)
 	l.StuckRestart = h.ramd.stuckRestart
-	l = h.withProbeFault(l)
+	l = h.withProbeFault(h.prove(l))
 	if !h.w.mutation.NoColdStart {
 		l.ColdStartID = h.ramd.coldStart.Observe(h.ramd.assignment, l.Server)
 	}

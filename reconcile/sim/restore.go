@@ -80,7 +80,7 @@ func (h *host) promoteCopy(task state.StagingTask) {
 	}
 	d.history = append(slices.Clip(d.history), timelineStart{task.Timeline, len(d.wal)})
 	d.controlState, d.checkpoint = "shut down", lsn(len(d.wal))
-	d.wal = append(d.wal, walRecord{task.Timeline, w.writes, w.now})
+	d.wal = append(d.wal, walRecord{task.Timeline, w.writes, w.now, shutdownCheckpoint, h.name})
 	d.flushed, c.branch.End = len(d.wal), state.Position{Timeline: task.Timeline, LSN: d.checkpoint}
 }
 

@@ -29,6 +29,7 @@ type diskSnapshot struct {
 	store               walStore
 	hasReplacedCopy     bool
 	usedStartPermit     uint64
+	proofFiles          proofFiles
 }
 
 func (w *World) takeSnapshot(h *host) {
@@ -41,7 +42,7 @@ func (w *World) takeSnapshot(h *host) {
 	}
 	store := h.store
 	store.disk.wal = slices.Clone(store.disk.wal)
-	h.diskSnapshot = &diskSnapshot{h.id, h.raftTerm, h.acked, h.snapshot, d, store, h.hasReplacedCopy, h.usedStartPermit}
+	h.diskSnapshot = &diskSnapshot{h.id, h.raftTerm, h.acked, h.snapshot, d, store, h.hasReplacedCopy, h.usedStartPermit, h.proofFiles}
 }
 
 // rollBack reboots a host from its snapshot, often during a power failure of all hosts.
@@ -68,6 +69,7 @@ func (w *World) rollBack(h *host) {
 	h.store = s.store
 	h.hasReplacedCopy = s.hasReplacedCopy
 	h.usedStartPermit = s.usedStartPermit
+	h.proofFiles = s.proofFiles
 	if w.chance(50) {
 		w.startHost(h)
 	}

@@ -89,6 +89,7 @@ func configured(f pg.ConfigFiles) map[string]string {
 // assignment are on the command line.
 func (h *host) startServer(a state.Assignment) {
 	d := &h.disk
+	h.recordStart(!h.unmanaged)
 	s := &server{postmaster: true, release: h.w.release, recovery: d.files.Standby, settings: configured(d.files)}
 	if a.Upstream() != nil {
 		s.follows = a.Term
@@ -217,7 +218,7 @@ func (w *World) runServer(h *host) {
 		s.running = true
 		if !s.recovery {
 			h.disk.controlState = "in production"
-			w.append(h)
+			w.appendKind(h, shutdownCheckpoint)
 		}
 	case s.promotedAt != 0 && w.now >= s.promotedAt && s.stuckSince == 0:
 		w.promote(h)
@@ -254,9 +255,11 @@ func (w *World) runOrphans(h *host) {
 }
 
 // append writes and flushes one WAL record, and returns its position.
-func (w *World) append(h *host) int {
+func (w *World) append(h *host) int { return w.appendKind(h, h.disk.nextKind(w.now)) }
+
+func (w *World) appendKind(h *host, kind recordKind) int {
 	w.writes++
-	h.disk.wal = append(h.disk.wal, walRecord{h.disk.timeline(), w.writes, w.now})
+	h.disk.wal = append(h.disk.wal, walRecord{h.disk.timeline(), w.writes, w.now, kind, h.name})
 	h.disk.flushed = len(h.disk.wal)
 	return h.disk.flushed
 }
@@ -321,7 +324,7 @@ func (w *World) promote(h *host) {
 	}
 	d.history = append(slices.Clip(d.history), timelineStart{next, len(d.wal)})
 	d.files.Standby, d.controlState = false, "in production"
-	w.append(h)
+	w.appendKind(h, endOfRecovery)
 	w.logf("%s: promoted, timeline %d from %s", h.name, d.timeline(), lsn(d.history[len(d.history)-1].at))
 }
 
@@ -332,7 +335,7 @@ func (w *World) shutDown(h *host) {
 	if d.controlState != "shut down" {
 		d.controlState = "shut down"
 		d.checkpoint = lsn(len(d.wal))
-		w.append(h)
+		w.appendKind(h, shutdownCheckpoint)
 		s.waiting = nil // the clients get a warning, or no response
 	}
 	for _, x := range s.senders {

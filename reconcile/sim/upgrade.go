@@ -124,7 +124,7 @@ func (h *host) beginConversion(kind nodeplan.ActionKind) {
 	if kind == nodeplan.ActUpgrade {
 		h.w.drainConsumer(&h.disk)
 		h.disk.checkpoint = lsn(len(h.disk.wal))
-		h.w.append(h)
+		h.w.appendKind(h, shutdownCheckpoint)
 	}
 	h.upgrade.Progress, h.upgrade.old, h.disk = pg.UpgradeIncomplete, h.disk, disk{}
 }
@@ -159,7 +159,7 @@ func (h *host) convert(a state.Assignment, kind nodeplan.ActionKind) (problem st
 		w.writes++
 		u.bundle = &disk{
 			state: pg.DirCluster, version: a.Upgrade().To.Version, systemID: pg.SystemID(8000 + w.writes),
-			wal: slices.Clip(append(u.bundleFrom, walRecord{1, w.writes, w.now})), flushed: len(u.bundleFrom) + 1,
+			wal: slices.Clip(append(u.bundleFrom, walRecord{1, w.writes, w.now, shutdownCheckpoint, h.name})), flushed: len(u.bundleFrom) + 1,
 			oldest: len(u.bundleFrom), history: []timelineStart{{1, 0}}, hasReplicationRole: true,
 			controlState: "shut down", checkpoint: lsn(len(u.bundleFrom)),
 		}

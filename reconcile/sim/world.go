@@ -57,6 +57,7 @@ type World struct {
 	raftTerm     uint64          // distinct from the primary's term
 	uncommitted  *uncommitted
 	writes       uint64
+	starts       int64 // of postmasters
 	acks         ackLog
 	contract     contract
 	longestLease time.Duration // of all cluster states so far

@@ -208,18 +208,22 @@ func (a Assignment) DamagedUpTo(s pg.Server) pg.LSN {
 	return s.DamagedUpTo
 }
 
-// NeedsRewind reports whether a stopped data directory must be rewound before it can start as a standby. This is the
-// case if it ran as a primary, and so may have writes that no other node has, or if it received more WAL than the new
-// primary did. A previous primary that continues with its own history is not rewound.
-//
-// A rewind is always tried before a clone, because it copies only the changed blocks. The planner clones the node only
-// after the rewind was interrupted or has failed with Problem.Impossible; see cloneReason in package planner.
-//
-// See https://www.postgresql.org/docs/current/app-pgrewind.html.
+// UnprovenWAL describes a node whose pg.DataDirectory.Standing is not pg.WALProven.
+const UnprovenWAL = "its WAL has not been shown to be the cluster's"
+
+// NeedsRewind reports whether a stopped data directory must pass rejoin.Verify before it can start as a standby (S11).
+// The verdict is often a rewind, but the directory may also follow unchanged. For a clone, the agent reports
+// Problem.Impossible; see cloneReason in package planner.
 func NeedsRewind(a Assignment, d pg.DataDirectory) bool {
+	if a.KeepsOwnHistory() {
+		return false // its WAL is to become the cluster's history
+	}
+	if d.Standing == pg.WALUnproven {
+		return true
+	}
+	// It has run as a primary, or has received more WAL than the new primary did.
 	mayHaveDiverged := d.WasPrimary() || a.Duty.Follow.Rewind
-	rewound := d.RewoundForTerm == a.Term
-	return mayHaveDiverged && !rewound && !a.KeepsOwnHistory()
+	return mayHaveDiverged && d.RewoundForTerm != a.Term
 }
 
 // MustMoveWAL reports whether the WAL of a data directory is not in the assigned Server.WALDir. The agent moves it

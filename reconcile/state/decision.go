@@ -176,13 +176,16 @@ type Candidate struct {
 	// DamagedUpTo is set if its WAL is damaged. LSN is then the end of the intact part, and it may have acknowledged
 	// writes up to this position.
 	DamagedUpTo pg.LSN `json:"damaged_up_to,omitempty"`
-	// NeedsRewind is set for a stopped previous primary. It counts as having promised, because it can no longer
-	// acknowledge writes, but it cannot be chosen.
+	// NeedsRewind is set for a stopped server that has run as a primary, or may have. It counts as having promised,
+	// because it can no longer acknowledge writes, but it cannot be chosen.
 	NeedsRewind bool `json:"needs_rewind,omitempty"`
 	// IntactOldPrimary is set if NeedsRewind is set and an operator could continue with the node's data.
 	IntactOldPrimary bool `json:"intact_old_primary,omitempty"`
 	// ManualPromotion is set if NeedsRewind is set and the node has writes from a manual promotion.
 	ManualPromotion bool `json:"manual_promotion,omitempty"`
+	// ReceivedUpTo is set if NeedsRewind is set and a server without a grant may have written the node's WAL (S11). As a
+	// standby, it may have acknowledged writes up to this position.
+	ReceivedUpTo pg.LSN `json:"received_up_to,omitempty" since:"9"`
 	// CatchingUp is set if its data was restored from a backup or had damaged WAL, and has not caught
 	// up. It may lack writes that it acknowledged before, so its promise does not count for a sync set.
 	CatchingUp bool `json:"catching_up,omitempty"`

@@ -91,6 +91,10 @@ func (n Candidate) evidence() promotion.Evidence {
 	switch {
 	case n.Store != nil:
 		e.Holder = promotion.WALWitness
+	case n.ReceivedUpTo != 0:
+		e.Holder = promotion.Unverified
+		e.End = Position{}
+		e.DamagedUpTo = n.ReceivedUpTo
 	case n.NeedsRewind:
 		e.Holder = promotion.FormerPrimary
 		if !n.IntactOldPrimary {

@@ -35,6 +35,13 @@ func (r *Record) PrimaryWatermark() Watermark {
 	return r.Watermark
 }
 
+// NeverHad reports whether a timeline is certainly later than that of every primary of the cluster. The first timeline
+// of an adopted or restored cluster is known only from a watermark, so the result is false until there is one.
+func (r *Record) NeverHad(t pg.Timeline) bool {
+	observed := r.PrimaryWatermark().Flushed.Timeline
+	return observed != 0 && t > max(observed, r.Timeline)
+}
+
 func (r *Record) setWatermark(w Watermark) error {
 	if w.Term != r.Term || r.Failover != nil {
 		return fmt.Errorf("%w: the watermark belongs to the primary of term %d", ErrStale, w.Term)

@@ -30,7 +30,7 @@ var levels = [][]string{
 		"reconcile/config", "reconcile/monitor", "reconcile/review", "reconcile/routing", "reconcile/source", // only documentation
 	},
 	1: {
-		"spec", "reconcile/state/access", "reconcile/state/promotion", "pg/base/flock", "pg/base/socket",
+		"spec", "reconcile/state/access", "reconcile/state/promotion", "reconcile/state/rejoin", "pg/base/flock", "pg/base/socket",
 		"pg/internal/...",
 		"pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/...",
 	},

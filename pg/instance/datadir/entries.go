@@ -17,7 +17,7 @@ func IsServerState(name string) bool {
 		"base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot",
 		"pg_serial", "pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", "pg_wal",
 		"pg_xact", "PG_VERSION", "backup_label", "backup_label.old", "tablespace_map", "tablespace_map.old",
-		"backup_manifest", "current_logfiles", "postmaster.opts", "postmaster.pid", "recovery.signal", StandbySignal,
+		"backup_manifest", "current_logfiles", optionsFile, "postmaster.pid", "recovery.signal", StandbySignal,
 	}, name)
 }
 

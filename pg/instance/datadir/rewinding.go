@@ -89,7 +89,7 @@ func (r *Rewind) End(ctx context.Context, generation, term uint64, files pg.Conf
 	if err := r.state.remove(rewindFile); err != nil {
 		return err
 	}
-	r.dir.Logger.Info().Uint64("term", term).Msg("data directory rewound")
+	r.dir.Logger.Info().Uint64("term", term).Msg("the data directory can follow the primary")
 	return r.certificate.removeSaved()
 }
 

@@ -57,8 +57,22 @@ func (w *WAL) Diverged(ctx context.Context, dir string, other pg.TimelineHistory
 	if !diverged {
 		return pg.DivergedWAL{}, nil
 	}
-	dump := pg.WALDump{DivergedWAL: pg.DivergedWAL{Timeline: own.Timeline, From: fork.LSN}}
-	for _, part := range own.After(fork) {
+	return w.summarize(ctx, dir, own, fork.LSN)
+}
+
+// Since summarizes the WAL of the data directory from the given position on. It returns the errors of Open and Dump.
+func (w *WAL) Since(ctx context.Context, from pg.LSN) (pg.DivergedWAL, error) {
+	r, err := w.Open(ctx, from)
+	if err != nil {
+		return pg.DivergedWAL{}, err
+	}
+	defer r.Close()
+	return w.summarize(ctx, w.dir.Path, r.History(), from)
+}
+
+func (w *WAL) summarize(ctx context.Context, dir string, own pg.TimelineHistory, from pg.LSN) (pg.DivergedWAL, error) {
+	dump := pg.WALDump{DivergedWAL: pg.DivergedWAL{Timeline: own.Timeline, From: from}}
+	for _, part := range own.After(pg.Switchpoint{LSN: from}) {
 		if err := w.Dump(ctx, dir, part, &dump); err != nil {
 			return dump.DivergedWAL, err
 		}

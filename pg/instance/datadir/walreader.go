@@ -5,44 +5,55 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/history"
 )
 
 // WALReader reads the segments in pg_wal as one stream in which offsets are LSNs. It is not safe for concurrent use.
 type WALReader struct {
 	dir         *Location
 	segmentSize int64
+	history     pg.TimelineHistory
 	timelines   map[uint64]pg.Timeline // by segment number
-	newest      pg.Timeline
-	file        *os.File // the open segment, whose number is opened; nil before the first read
+	file        *os.File               // the open segment, whose number is opened; nil before the first read
 	opened      uint64
 }
 
 // Open returns a reader for the WAL from the given position on. As in recovery, each segment is read from its newest
-// timeline, and the timeline never decreases. The caller closes the reader.
+// timeline, and the timeline never decreases. Segments outside the directory's history are ignored. The caller closes
+// the reader. Open returns an error if the control file, pg_wal or a history file cannot be read.
 func (w *WAL) Open(ctx context.Context, from pg.LSN) (*WALReader, error) {
+	return w.OpenUpTo(ctx, from, math.MaxUint32)
+}
+
+// OpenUpTo is like Open, but also ignores the segments of timelines after last.
+func (w *WAL) OpenUpTo(ctx context.Context, from pg.LSN, last pg.Timeline) (*WALReader, error) {
 	control, err := w.control.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	entries, err := w.dir.User.ReadDir(filepath.Join(w.dir.Path, "pg_wal"))
+	segments, err := w.segments()
 	if err != nil {
 		return nil, err
 	}
 	r := &WALReader{dir: w.dir, segmentSize: int64(control.SegmentSize), timelines: map[uint64]pg.Timeline{}}
+	r.history, err = w.newestHistory(control, segments)
+	if err != nil {
+		return nil, err
+	}
 	// oldest is the highest timeline that has a segment at or before from. Segments of lower timelines are superseded.
 	var oldest pg.Timeline
-	for _, entry := range entries {
-		file, err := pg.ParseWALFile(entry.Name())
-		if err != nil || file.Kind != pg.WALSegment {
+	for _, file := range segments {
+		if file.Timeline > last || !r.history.HasSegment(file, r.segmentSize) {
 			continue
 		}
 		number := file.Number(r.segmentSize)
 		r.timelines[number] = max(r.timelines[number], file.Timeline)
-		r.newest = max(r.newest, file.Timeline)
 		if file.StartLSN(r.segmentSize) <= from {
 			oldest = max(oldest, file.Timeline)
 		}
@@ -53,6 +64,40 @@ func (w *WAL) Open(ctx context.Context, from pg.LSN) (*WALReader, error) {
 		}
 	}
 	return r, nil
+}
+
+// segments returns the WAL segments in pg_wal, sorted by timeline and position.
+func (w *WAL) segments() (files []pg.WALFile, err error) {
+	entries, err := w.dir.User.ReadDir(filepath.Join(w.dir.Path, "pg_wal"))
+	for _, entry := range entries {
+		file, err := pg.ParseWALFile(entry.Name())
+		if err == nil && file.Kind == pg.WALSegment {
+			files = append(files, file)
+		}
+	}
+	return files, err
+}
+
+// newestHistory returns the history of the directory's newest WAL. The control file lags behind, so a later timeline
+// counts if it has a segment. The name of a segment proves nothing by itself (S11): the history file of its timeline
+// must descend from the timeline in the control file.
+func (w *WAL) newestHistory(control pg.ControlData, segments []pg.WALFile) (pg.TimelineHistory, error) {
+	reached := max(control.Timeline, control.MinRecoveryEndTimeline)
+	for _, file := range slices.Backward(segments) {
+		if file.Timeline <= reached {
+			break
+		}
+		h, _, err := history.Read(w.dir.User, w.dir.Path, file.Timeline)
+		if err != nil {
+			return h, err
+		}
+		_, descends := h.Switchpoint(reached)
+		if descends && h.HasSegment(file, int64(control.SegmentSize)) {
+			return h, nil
+		}
+	}
+	h, _, err := history.Read(w.dir.User, w.dir.Path, reached)
+	return h, err
 }
 
 // ReadAt implements io.ReaderAt for a range within one segment. It returns fs.ErrNotExist if the segment is missing.
@@ -88,7 +133,7 @@ func (w *WAL) End(ctx context.Context) (pg.Timeline, pg.LSN, error) {
 	defer r.Close()
 	wal := &checkedWAL{WAL: r, ctx: ctx}
 	end := pg.EndOfWAL(wal, control.Checkpoint, control.SegmentSize)
-	return max(r.Timeline(), control.Timeline), end, wal.err
+	return r.Timeline(), end, wal.err
 }
 
 // checkedWAL records a failure to read WAL that exists, and fails once ctx is done.
@@ -108,8 +153,18 @@ func (w *checkedWAL) ReadAt(p []byte, lsn int64) (n int, err error) {
 	return n, err
 }
 
-// Timeline returns the highest timeline of the segments that existed when the reader was opened.
-func (r *WALReader) Timeline() pg.Timeline { return r.newest }
+// Scan is pg.ScanWAL for this WAL. It returns an error if a segment exists and cannot be read, or ctx is done.
+func (r *WALReader) Scan(ctx context.Context, from, to pg.LSN) (pg.WALScan, error) {
+	wal := &checkedWAL{WAL: r, ctx: ctx}
+	scan := pg.ScanWAL(wal, from, to, pg.Bytes(r.segmentSize))
+	return scan, wal.err
+}
+
+// History returns the history of the directory's newest WAL, as of the time when the reader was opened.
+func (r *WALReader) History() pg.TimelineHistory { return r.history }
+
+// Timeline returns the last timeline of History.
+func (r *WALReader) Timeline() pg.Timeline { return r.history.Timeline }
 
 // Close closes the segment that was read last.
 func (r *WALReader) Close() {

@@ -72,8 +72,5 @@ func TestDivergenceIsDetectedAfterAChildCrash(t *testing.T) {
 	}
 
 	c.MustStop(t)
-	if err := c.Rewind(t.Context(), rewindOptions(t, c, b)); err != nil {
-		t.Fatal(err)
-	}
-	wantFollows(t, c, b, 2)
+	wantMatch(t, c, b, 0, pg.WALDiffers)
 }

@@ -16,10 +16,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/serverlog"
 )
 
-// recoverSingleUser replays all WAL of a data directory in single-user mode and shuts down cleanly, as pg_rewind
-// requires. pg_rewind runs such a recovery itself after a crash, but not for a stopped standby. It would therefore
-// overlook WAL that the standby has received but not replayed, and the next start would replay that WAL past the point
-// where the primary's timeline branches off.
+// recoverSingleUser replays all WAL of a crashed primary in single-user mode and shuts down cleanly, as pg_rewind
+// requires. pg_rewind could run this recovery itself, but its checkpoints would recycle WAL that the rewind needs.
 //
 // The recovery writes a checkpoint that no other server has, so the directory must be rewound afterwards.
 func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) error {

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
-// RewindOptions are the options of Rewind.
+// RewindOptions are the options of Rewind. Compare and Follow use some of them.
 type RewindOptions struct {
 	// Source has the host and port of the primary, and any other libpq option except the password. The role and
 	// database are chosen automatically; see session.LoginCache.
@@ -35,9 +35,12 @@ type RewindOptions struct {
 // ErrRewindImpossible is returned when a rewind can never succeed. The node must be re-cloned.
 var ErrRewindImpossible = errors.New("the data directory cannot be rewound and must be re-cloned")
 
-// Rewind resynchronizes the data directory of a stopped server with a primary from whose timeline it has diverged,
-// using pg_rewind. A crashed server is recovered first. Afterwards the directory has this node's marker and
-// configuration and a standby.signal, even if no rewind was needed.
+// Rewind resynchronizes the data directory of a stopped primary with the primary that has replaced it, using pg_rewind.
+// A crashed server is recovered first. Afterwards the directory has this node's marker and configuration and a
+// standby.signal.
+//
+// The caller must have established that this server wrote the last checkpoint that both servers have (S11). pg_rewind
+// copies only the pages that WAL records name, and a page that is still dirty from replay takes hints without any record.
 //
 // It returns ErrRewindImpossible if the caller must clone instead, and datadir.ErrWrongSystem if the primary belongs to
 // another cluster. Any other error may be retried. If pg_rewind is interrupted while copying, no server may be started
@@ -108,15 +111,16 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err != nil {
 		return err
 	}
-	if control.SystemID != source.systemID {
-		return datadir.WrongSystem("the server at "+o.Source["host"]+":"+o.Source["port"], source.systemID, control.SystemID)
+	if err := source.checkSystem(o, control); err != nil {
+		return err
+	}
+	if control.InRecovery() {
+		return fmt.Errorf("%w: it belongs to a standby", ErrRewindImpossible)
 	}
 	timeline := max(control.Timeline, control.MinRecoveryEndTimeline)
 	if timeline == source.timeline {
-		return d.checkSameTimeline(ctx, o, control, source)
-	}
-	if sourceHasAllWAL(source, control) {
-		return nil
+		// pg_rewind compares only the numbers of timelines, and would change nothing.
+		return fmt.Errorf("%w: its timeline %d has the same number as the primary's", ErrRewindImpossible, timeline)
 	}
 	if err := d.keepDiverged(ctx, o, source); err != nil {
 		return err
@@ -155,20 +159,6 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 		d.Logger.Warn().Err(err).Str("path", saved).Msg("could not sort the saved files; retrying once the standby works")
 	}
 	return err
-}
-
-// maxCheckpointRecord is an upper bound on the length of a checkpoint record in bytes, including all headers.
-const maxCheckpointRecord = 256
-
-// sourceHasAllWAL reports whether the primary left the directory's timeline immediately after the directory's shutdown
-// checkpoint, as in a switchover. There is nothing to rewind in that case. pg_rewind would reach the same conclusion,
-// but rejects servers that have neither data checksums nor wal_log_hints.
-//
-// A crashed directory never qualifies, even if the primary has all of its WAL: it can have files that no WAL describes.
-func sourceHasAllWAL(source rewindSource, control pg.ControlData) bool {
-	switchpoint, isAncestor := source.history.Switchpoint(control.Timeline)
-	followsCheckpoint := switchpoint > control.Checkpoint && switchpoint < control.Checkpoint+maxCheckpointRecord
-	return control.State == "shut down" && isAncestor && followsCheckpoint
 }
 
 // findFork returns the position at which the directory left the primary's history. It returns ErrRewindImpossible if
@@ -219,32 +209,19 @@ func (d dir) keepDiverged(ctx context.Context, o RewindOptions, source rewindSou
 func (d dir) prepareBothServers(
 	ctx context.Context, o RewindOptions, source rewindSource, control pg.ControlData, timeline pg.Timeline,
 ) error {
-	if control.InRecovery() {
-		// After the recovery, a failed checkpoint would cost a standby its data directory.
-		if err := d.prepareRewindSource(ctx, o); err != nil {
-			return err
-		}
-		return d.makeRewindable(ctx, o, source, control, timeline)
-	}
 	// Each may write all of shared_buffers, on a different host.
 	checkpointed := make(chan error, 1)
 	go func() { checkpointed <- d.prepareRewindSource(ctx, o) }()
-	err := d.makeRewindable(ctx, o, source, control, timeline)
+	err := d.makeRewindable(ctx, source, control, timeline)
 	return errors.Join(err, <-checkpointed)
 }
 
-// makeRewindable recovers a directory that was not cleanly shut down as a primary. The recovery writes a checkpoint
-// that no other server has. pg_rewind undoes that checkpoint only if it lies beyond the primary's switchpoint, so a
-// standby whose WAL ends before the switchpoint must be re-cloned. For a standby, makeRewindable therefore calls
-// Rewind.Begin first, so that an unusable directory stays marked as Rewinding.
-func (d dir) makeRewindable(ctx context.Context, o RewindOptions, source rewindSource, control pg.ControlData, timeline pg.Timeline) error {
+// makeRewindable recovers a directory that was not cleanly shut down. The recovery writes a checkpoint that no other
+// server has. pg_rewind undoes that checkpoint only if it lies beyond the primary's switchpoint, so a directory whose
+// WAL ends before the switchpoint, as after the return to a snapshot, must be re-cloned.
+func (d dir) makeRewindable(ctx context.Context, source rewindSource, control pg.ControlData, timeline pg.Timeline) error {
 	if control.State == "shut down" {
 		return nil
-	}
-	if control.InRecovery() {
-		if err := d.Rewind.Begin(o.Generation, o.Term, control.SystemID); err != nil {
-			return fmt.Errorf("record the start of the rewind: %w", err)
-		}
 	}
 	if err := d.recoverSingleUser(ctx, control); err != nil {
 		return err
@@ -258,29 +235,4 @@ func (d dir) makeRewindable(ctx context.Context, o RewindOptions, source rewindS
 			after.Checkpoint, left, timeline)
 	}
 	return nil
-}
-
-// checkSameTimeline handles a directory whose timeline has the same number as the primary's, in which case pg_rewind
-// would do nothing. A standby on that timeline has followed this primary and needs no rewind. A former primary on that
-// timeline has usually diverged, because two servers created a timeline with the same number. That can happen when a
-// promotion is interrupted and another server is promoted.
-func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.ControlData, source rewindSource) error {
-	own, _, err := d.User.ReadFile(history.Path(d.Path, source.timeline))
-	if err != nil {
-		return err
-	}
-	// A directory on an earlier timeline need not have the history file yet.
-	hasTimeline := len(own) > 0 || control.Timeline == source.timeline
-	if hasTimeline && string(own) != source.historyFile {
-		return fmt.Errorf("%w: its timeline %d began at a different position than the primary's", ErrRewindImpossible, source.timeline)
-	}
-	if control.InRecovery() {
-		return nil
-	}
-	// checkFollows compares the directory's WAL with the primary's. It returns errCannotFollow if they differ, or
-	// if the WAL to compare is missing.
-	if err := d.checkFollows(ctx, o, control); !errors.Is(err, errCannotFollow) {
-		return err // nil for a clone of the primary that was killed during its first start
-	}
-	return fmt.Errorf("%w: it has diverged WAL on the primary's timeline %d", ErrRewindImpossible, source.timeline)
 }

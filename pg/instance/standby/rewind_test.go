@@ -140,14 +140,15 @@ func TestFullyReplicatedOldPrimaryNeedsNoRewind(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := pgtest.Inspect(t, a)
-	rewind(t, a, b)
+	followUnchanged(t, a, b)
 	if got := pgtest.Inspect(t, a); got.Checkpoint != before.Checkpoint || got.ControlState != "shut down" {
 		t.Errorf("the data directory was modified: %+v", got)
 	}
 	wantFollows(t, a, b, 1)
 }
 
-func TestStandbyAheadOfTheForkIsRewound(t *testing.T) {
+// A standby has not written the last common checkpoint, so pg_rewind could leave hints of the lost commits (S11).
+func TestStandbyAheadOfTheForkIsNotRewound(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -189,15 +190,16 @@ func TestStandbyAheadOfTheForkIsRewound(t *testing.T) {
 			if got := pgtest.Inspect(t, c).ControlState; got != test.state {
 				t.Fatalf("the control state is %q", got)
 			}
-			rewind(t, c, b)
-			wantFollows(t, c, b, 3)
+			wantMatch(t, c, b, 0, pg.WALDiffers)
+			pgtest.WantError(t, c.Rewind(t.Context(), rewindOptions(t, c, b)), standby.ErrRewindImpossible, "belongs to a standby")
+			if got := pgtest.Inspect(t, c); got.Rewinding || got.ControlState != test.state {
+				t.Errorf("the data directory is %+v, want it unchanged", got)
+			}
 		})
 	}
 }
 
-// The recovery before pg_rewind writes a checkpoint before the switchpoint, where the other servers have different WAL.
-// pg_rewind would not detect that difference.
-func TestStandbyThatEndsBeforeTheForkIsNotRewound(t *testing.T) {
+func TestStandbyThatEndsBeforeTheForkFollows(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	if err := a.Slots.CreateSlot(t.Context(), "ram_c"); err != nil {
 		t.Fatal(err)
@@ -215,12 +217,39 @@ func TestStandbyThatEndsBeforeTheForkIsNotRewound(t *testing.T) {
 	end := pgtest.Probe(t, a).LSN
 	pgtest.WaitFor(t, "the WAL on b", func() bool { return pgtest.Probe(t, b).ReplayLSN >= end })
 	failOver(t, a, b, func() { pgtest.Crash(t, a) })
-	if err := c.Rewind(t.Context(), rewindOptions(t, c, b)); !errors.Is(err, standby.ErrRewindImpossible) {
-		t.Errorf("got %v, want ErrRewindImpossible", err)
+	followUnchanged(t, c, b)
+	wantFollows(t, c, b, 3)
+}
+
+// The recovery before pg_rewind writes a checkpoint before the switchpoint, where the other servers have different WAL.
+// pg_rewind would not detect that difference.
+func TestPrimaryFromASnapshotBeforeTheForkIsNotRewound(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
 	}
-	if !pgtest.Inspect(t, c).Rewinding {
-		t.Error("the directory is not marked as unusable")
+	a, b := pgtest.Pair(t)
+	snapshot := copyOf(t, a)
+	a.SQL(t, "INSERT INTO public.t SELECT generate_series(1000, 9999)")
+	end := pgtest.Probe(t, a).LSN
+	pgtest.WaitFor(t, "the WAL on b", func() bool { return pgtest.Probe(t, b).ReplayLSN >= end })
+	failOver(t, a, b, func() { pgtest.Crash(t, a) })
+	err := snapshot.Rewind(t.Context(), rewindOptions(t, snapshot, b))
+	pgtest.WantError(t, err, standby.ErrRewindImpossible, "where the primary left timeline 1")
+}
+
+// The segments of a timeline that the cluster never had must not outlast the rewind (S11).
+func TestRewindRemovesSegmentsOfOtherTimelines(t *testing.T) {
+	a, b := pgtest.Pair(t)
+	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); a.MustStop(t) })
+	// pg_rewind keeps the files that the source has too.
+	onSource, onTarget := addStraySegment(t, b, 9), addStraySegment(t, a, 8)
+	rewind(t, a, b)
+	for _, name := range []string{onSource, onTarget} {
+		if _, err := os.Stat(filepath.Join(a.DataDir(), "pg_wal", name)); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("segment %s: %v, want it removed", name, err)
+		}
 	}
+	wantFollows(t, a, b, 1)
 }
 
 // pg_rewind would find no divergence before the first switchpoint, and keep the rows that the primary lacks.
@@ -242,7 +271,7 @@ func TestStandbyOnPrimarysTimelineIsNotModified(t *testing.T) {
 	a.SQL(t, "INSERT INTO public.t VALUES (100)")
 	b.MustStop(t)
 	before := pgtest.Inspect(t, b)
-	rewind(t, b, a)
+	followUnchanged(t, b, a)
 	if got := pgtest.Inspect(t, b); got.ControlState != before.ControlState || got.Checkpoint != before.Checkpoint {
 		t.Errorf("the data directory was modified: %+v", got)
 	}
@@ -306,7 +335,7 @@ func TestPermanentRewindErrors(t *testing.T) {
 			if x, y := pgtest.Inspect(t, a).Timeline, pgtest.Probe(t, b).Timeline; x != y {
 				t.Fatalf("the servers are on timelines %d and %d, want the same one", x, y)
 			}
-		}, false, "began at a different position"},
+		}, false, "has the same number as the primary's"},
 		"a clone that was never started": {func(t *testing.T, a, b *pgtest.Node) {
 			b.MustStop(t)
 			if err := a.Clone(t.Context(), standby.CloneOptions{}); err == nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
@@ -24,6 +25,14 @@ type rewindSource struct {
 	historyFile string
 	history     pg.TimelineHistory
 	entries     []string // the names in the top level of its data directory
+}
+
+// checkSystem returns datadir.ErrWrongSystem unless the source belongs to the same cluster as a control file.
+func (s rewindSource) checkSystem(o RewindOptions, control pg.ControlData) error {
+	if control.SystemID == s.systemID {
+		return nil
+	}
+	return datadir.WrongSystem("the server at "+o.Source["host"]+":"+o.Source["port"], s.systemID, control.SystemID)
 }
 
 // conninfo returns Source with default timeouts and ramd's session settings. The source has the same major version as

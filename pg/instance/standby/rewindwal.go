@@ -80,7 +80,7 @@ func (w *rewindWAL) prepareRecovery(hasArchive bool) error {
 	if begin == 0 {
 		return fmt.Errorf("%w: pg_rewind left no backup_label with a start WAL location", ErrRewindImpossible)
 	}
-	if err := w.removeSuperseded(begin); err != nil {
+	if err := w.dir.removeForeignWAL(w.history, begin, w.segmentSize); err != nil {
 		return err
 	}
 	// pg_rewind copies only the segments that exist when it lists the primary's files. The server streams later ones.
@@ -97,11 +97,13 @@ func (w *rewindWAL) prepareRecovery(hasArchive bool) error {
 	return w.dir.User.SyncDir(w.path(""))
 }
 
-// removeSuperseded removes the segments from begin on whose timeline the history leaves before their end. Recovery
-// falls back to such a file if that of the later timeline is missing, and then replays the very records that the
-// rewind has discarded; see XLogFileReadAnyTLI in xlogrecovery.c.
-func (w *rewindWAL) removeSuperseded(begin pg.LSN) error {
-	entries, err := w.dir.User.ReadDir(w.path(""))
+// removeForeignWAL removes the segments that have WAL outside a history (S11). These are the segments of other
+// timelines, and those from begin on whose timeline the history leaves before their end. Recovery falls back to such a
+// file if that of the later timeline is missing, and then replays the very records that a rewind has discarded; see
+// XLogFileReadAnyTLI in xlogrecovery.c.
+func (d dir) removeForeignWAL(history pg.TimelineHistory, begin pg.LSN, segmentSize int64) error {
+	walDir := filepath.Join(d.Path, "pg_wal")
+	entries, err := d.User.ReadDir(walDir)
 	if err != nil {
 		return err
 	}
@@ -110,14 +112,14 @@ func (w *rewindWAL) removeSuperseded(begin pg.LSN) error {
 		if err != nil || file.Kind != pg.WALSegment {
 			continue
 		}
-		number := w.numberAt(file.StartLSN(w.segmentSize))
-		superseded := file.Timeline < w.history.SegmentTimeline(number, w.segmentSize)
-		if !superseded || number < w.numberAt(begin) {
+		number := file.Number(segmentSize)
+		superseded := file.Timeline < history.SegmentTimeline(number, segmentSize) && number >= uint64(begin)/uint64(segmentSize)
+		if history.HasSegment(file, segmentSize) && !superseded {
 			continue
 		}
 		status := filepath.Join("archive_status", entry.Name())
 		for _, name := range []string{status + ".ready", status + ".done", entry.Name()} {
-			if err := w.dir.User.Remove(w.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			if err := d.User.Remove(filepath.Join(walDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
 		}

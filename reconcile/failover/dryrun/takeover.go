@@ -138,8 +138,11 @@ func (p *previewer) takeoverBlocker(n spec.Node) string {
 		return state.DataPredateRestore
 	case p.rec.Assignments[n.Name].HasUnverifiedTimeline(view.Report.Server):
 		return failover.UnverifiedTimeline
-	case !p.isLatestPrimary(n.Name) && failover.WillNeedRewind(p.rec, view):
-		// The latest primary is exempt, because it continues with its own WAL on a new timeline.
+	case p.isLatestPrimary(n.Name):
+		return "" // it continues with its own WAL on a new timeline
+	case data.Standing == pg.WALUnproven:
+		return state.UnprovenWAL
+	case failover.WillNeedRewind(p.rec, view):
 		return "it is a previous primary and must be rewound first"
 	}
 	return ""

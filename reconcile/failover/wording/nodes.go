@@ -51,6 +51,8 @@ func (c *explainer) candidateReason(n state.Candidate) string {
 		return fmt.Sprintf("it is a witness, and has the WAL up to %s on timeline %d", n.LSN, n.Timeline)
 	case n.ManualPromotion:
 		return "it was promoted manually, and is chosen only if an operator names it and accepts data loss"
+	case n.ReceivedUpTo != 0:
+		return state.UnprovenWAL + ", because a server that ram did not control may have written it"
 	case n.NeedsRewind:
 		return "it is a previous primary and must be rewound first"
 	case n.IsBystander():

@@ -51,6 +51,9 @@ func missingPromises(o *promotion.Objection) string {
 	members := strings.Join(o.Set.Members, ", ")
 	missing := strings.Join(o.Absent, ", ")
 	switch damaged := o.Holder; {
+	case damaged.Holder == promotion.Unverified:
+		return fmt.Sprintf("another standby must have the WAL up to %s (node %s may have acknowledged it, but %s)",
+			damaged.DamagedUpTo, damaged.Node, state.UnprovenWAL)
 	case damaged.Node != "":
 		return fmt.Sprintf("another standby must have the WAL up to %s (node %s may have acknowledged it, but its WAL is "+
 			"damaged after %s)", damaged.DamagedUpTo, damaged.Node, damaged.End.LSN)

@@ -6,7 +6,7 @@
 // rejects the end of a failover unless Verify admits it.
 //
 // The arguments assume that the [Evidence] is true, and that two holders with WAL at one position of one timeline have
-// the same WAL up to there. [MayContinueTimeline] preserves the latter.
+// the same WAL up to there. [MayContinueTimeline] and package rejoin preserve the latter.
 //
 // A holder is a place that stores WAL, such as a standby. It has promised once it durably accepts no more WAL from the
 // old primary. A sync set is a value of synchronous_standby_names, and Case.EarlierSets are those of the primaries
@@ -35,6 +35,9 @@ const (
 	// Archive is the WAL archive, while it may have WAL that the holder named by Evidence.Node has yet to fetch. It
 	// confirms no commits.
 	Archive
+	// Unverified is a stopped server whose WAL is not known to be the cluster's (S11). None of that WAL can be used, so
+	// Evidence.End is zero. Evidence.DamagedUpTo bounds the WAL that it has confirmed as a standby.
+	Unverified
 )
 
 // Standing is how much is known about a holder. Each value includes the knowledge of those before it.

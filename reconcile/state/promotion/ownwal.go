@@ -41,6 +41,7 @@ func CheckWAL(c *Case, own Evidence, timeline pg.Timeline, flushed pg.Position) 
 	if !own.ColdStart {
 		return Complete, nil
 	}
+	c = c.Against(own)
 	if needed := c.NeededForProof(); len(needed) > 0 {
 		return Unproven, needed
 	}
@@ -48,6 +49,19 @@ func CheckWAL(c *Case, own Evidence, timeline pg.Timeline, flushed pg.Position) 
 		return Acknowledged, unseen
 	}
 	return Complete, nil
+}
+
+// Against returns a copy of c in which an Unverified holder is unseen if it may have confirmed WAL that a primary lacks.
+// Its position is no evidence that the primary has lost WAL, and none against that.
+func (c *Case) Against(primary Evidence) *Case {
+	next := *c
+	next.Holders = slices.Clone(c.Holders)
+	for i, e := range next.Holders {
+		if e.Holder == Unverified && !primary.covers(e) {
+			next.Holders[i].Standing = Unseen
+		}
+	}
+	return &next
 }
 
 // NeededForProof returns the holders that could have an acknowledged write which no seen holder has.

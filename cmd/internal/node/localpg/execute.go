@@ -108,7 +108,7 @@ func (m *Manager) execute(
 	case nodeplan.ActSkipWAL:
 		return inst.Slots.SkipWAL(ctx, a.Grant.ResumeLSN)
 	case nodeplan.ActRewind:
-		return m.data.Rewind(ctx, inst, a, progress)
+		return m.data.Rejoin(ctx, inst, a, progress)
 	case nodeplan.ActSlots:
 		return changeSlots(ctx, inst, action, m.env.Record())
 	case nodeplan.ActFinish:
@@ -142,6 +142,7 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 	}
 	// A standby loads the copies of the primary's logical slots only when it starts.
 	m.SlotCopies.Install(inst, a)
+	defer m.data.Prover.RecordStart(inst)
 	// RecordStart returns the error, and stores it if it is that of a newly upgraded data directory.
 	return upgrade.New(inst.Data).RecordStart(m.control.Start(ctx, inst, a))
 }

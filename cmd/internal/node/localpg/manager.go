@@ -234,6 +234,7 @@ func (c Config) server() state.Server {
 // Close releases the connections to the server, which keeps running.
 func (m *Manager) Close() {
 	m.cancel()
+	m.data.Prover.Close()
 	m.Server.Close()
 }
 

@@ -117,8 +117,14 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	}
 	observed.SlowRetry = m.stream.update(inst.Monitor, a, observed.Server, m.upstreamState(), time.Now())
 	promotedPID, err := m.observeFiles(ctx, inst, a, &observed)
-	if err != nil || observed.Refusal != "" {
+	if err != nil {
 		return observed, err
+	}
+	if err := m.data.Prover.Observe(ctx, inst, a, &observed); err != nil {
+		return observed, err
+	}
+	if observed.Refusal != "" {
+		return observed, nil
 	}
 	// The PID alone proves nothing: after a reboot another server may have the same one.
 	observed.Promoting = observed.Server.Recovery && observed.Server.PID == promotedPID &&

@@ -3,7 +3,6 @@ package provision
 import (
 	"context"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"strings"
 
@@ -17,7 +16,6 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/standby"
-	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -32,6 +30,8 @@ type Provisioner struct {
 	archive           *archive.Archive
 	lastFailedRestore failedRestore
 
+	// Prover must receive every observation, and every start of the server. It is never nil.
+	Prover *Prover
 	// RestoreStalls detects a stall of Restore, whose caller records the progress of the fetch and the end.
 	RestoreStalls pitr.StallWatch
 }
@@ -49,7 +49,7 @@ type Config struct {
 func New(env local.Environment, c Config) *Provisioner {
 	return &Provisioner{
 		env: env, server: c.Server, latest: c.Latest, passwords: c.Passwords, control: c.Control,
-		archive: c.Archive,
+		archive: c.Archive, Prover: &Prover{env: env, passwords: c.Passwords},
 	}
 }
 
@@ -94,31 +94,6 @@ func (pr *Provisioner) basis(inst *instance.Instance, a state.Assignment) string
 		return pr.previousDataDir(a)
 	}
 	return inst.DataDir()
-}
-
-// Rewind resynchronizes the stopped data directory with the primary. The error matches
-// agent.ErrImpossible if the node must be cloned instead.
-func (pr *Provisioner) Rewind(
-	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
-) error {
-	secrets, ok := pr.passwords.Secrets()
-	if !ok {
-		return roles.ErrNoSecrets
-	}
-	restoreWAL, disableRestore := pr.archive.EnableRestoreCommand()
-	defer disableRestore()
-	o := standby.RewindOptions{
-		Source: pr.env.PrimaryConninfo(a), Password: secrets.Superuser, Generation: a.Data.Generation, Term: a.Term,
-	}
-	// With a reason, the WAL that the rewind discards is saved, because it may have acknowledged commits.
-	o.KeepWAL = pr.keepWALReason(ctx, a)
-	o.RestoreWAL = restoreWAL
-	o.Progress = progress
-	err := inst.Rewind(ctx, o)
-	if errors.Is(err, standby.ErrRewindImpossible) {
-		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
-	}
-	return err
 }
 
 // HasPreviousData reports whether the previous data directory still exists after this node's data has moved.

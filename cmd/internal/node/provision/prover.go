@@ -1,0 +1,259 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/roles"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/base/strictjson"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/standby"
+	"github.com/ramhq/ram/reconcile/config/pgconf"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/rejoin"
+)
+
+const proofFile = "wal-proof.json"
+
+// storedProof is the content of proofFile. It applies only to the data directory with its SystemID and Generation.
+type storedProof struct {
+	SystemID   pg.SystemID  `json:"system_id"`
+	Generation uint64       `json:"generation"`
+	Proof      rejoin.Proof `json:"proof"`
+	// Writes is set if the directory must be kept after a clone, because it may have writes that no other node has.
+	// Its Transactions are zero if the WAL does not show them.
+	Writes *pg.DivergedWAL `json:"writes,omitempty"`
+}
+
+func (s storedProof) describes(d pg.DataDirectory) bool {
+	return s.SystemID == d.SystemID && s.Generation == d.Generation
+}
+
+// Prover keeps the rejoin.Proof of the local data directory (S11). Only the agent's goroutine calls it. It writes its
+// file and compares WAL in the background, so that neither a slow disk nor a lost primary delays an observation.
+type Prover struct {
+	env       local.Environment
+	passwords *roles.PasswordKeeper
+
+	current storedProof
+	loaded  bool
+	// comparison is nil unless a comparison with the primary has begun whose result has not been used.
+	comparison *comparison
+
+	// saved is the latest value that was passed to the writer, at the time savedAt.
+	saved   storedProof
+	savedAt time.Time
+	// unwritten is the value that the next write stores, or nil. writing serializes the writes.
+	unwritten atomic.Pointer[storedProof]
+	writing   sync.Mutex
+}
+
+// comparison is a comparison of a running standby's WAL with the primary's.
+type comparison struct {
+	of     storedProof
+	result atomic.Pointer[pg.WALComparison] // nil while it runs, and after a failure
+	ended  atomic.Bool
+}
+
+// Observe updates the proof, and sets the Standing and ReceivedUpTo of observed.Data. It returns an error if the data
+// directory or a state file cannot be read.
+func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState) error {
+	data := observed.Data
+	if data.SystemID == 0 || data.Rewinding || data.Copied {
+		return nil // other rules keep such a directory from counting
+	}
+	start, err := inst.Data.LastStart()
+	if err != nil {
+		return err
+	}
+	granted, err := inst.History.Granted(data.Generation)
+	if err != nil {
+		return err
+	}
+	if err := p.load(inst); err != nil {
+		return err
+	}
+	host := nodeplan.ProofInput(a, *observed)
+	host.Start, host.Granted = start.ID, granted
+	var scanErr error
+	host.Scan = func(from, to pg.LSN) pg.WALScan {
+		scan, err := scanWAL(ctx, inst, from, to)
+		scanErr = errors.Join(scanErr, err)
+		return scan
+	}
+
+	next := p.current
+	if !next.describes(data) {
+		startedByRam := strings.Contains(start.CommandLine, pgconf.StartedSetting+"=")
+		next = storedProof{SystemID: data.SystemID, Generation: data.Generation, Proof: rejoin.Initial(host, startedByRam)}
+	}
+	if a.BeingAdopted() {
+		next.Proof = rejoin.Initial(host, true) // the cluster's history begins with the servers that it adopts
+	}
+	next.Proof = p.useComparison(next).Observe(host)
+	if scanErr != nil {
+		return fmt.Errorf("read the WAL of the data directory: %w", scanErr)
+	}
+	p.set(inst, next)
+	if observed.Server.IsStandby() {
+		p.compareInBackground(inst, a)
+	}
+	observed.Data = nodeplan.WithProof(a, data, next.Proof)
+	return nil
+}
+
+func scanWAL(ctx context.Context, inst *instance.Instance, from, to pg.LSN) (pg.WALScan, error) {
+	wal, err := inst.Data.WAL.Open(ctx, from)
+	if err != nil {
+		return pg.WALScan{}, err
+	}
+	defer wal.Close()
+	return wal.Scan(ctx, from, to)
+}
+
+// RecordStart must follow each attempt of ramd to start the server. An observation cannot attribute a server to ram if
+// that server has already exited.
+func (p *Prover) RecordStart(inst *instance.Instance) {
+	start, err := inst.Data.LastStart()
+	if err != nil || !strings.Contains(start.CommandLine, pgconf.StartedSetting+"=") {
+		return // the next observation reports the error, or breaks custody
+	}
+	next := p.current
+	next.Proof.Start = start.ID
+	next.Proof.ReceivedUpTo = 0
+	p.set(inst, next)
+}
+
+// load reads the proof of the previous ramd process, once.
+func (p *Prover) load(inst *instance.Instance) error {
+	if p.loaded {
+		return nil
+	}
+	var stored storedProof
+	_, err := inst.Data.State.Read(proofFile, &stored)
+	if errors.Is(err, strictjson.ErrDamaged) {
+		p.env.Log.Warn().Str("file", proofFile).Msg("replacing a damaged state file; check the disk")
+		stored, err = storedProof{}, nil
+	}
+	if err != nil {
+		return err
+	}
+	p.current, p.saved, p.loaded = stored, stored, true
+	return nil
+}
+
+// positionSaveInterval is how long the stored proof may lag behind a position that merely advances. A proof with an
+// earlier position is still true, and only requires more WAL to be read.
+const positionSaveInterval = 5 * time.Second
+
+// set replaces the proof, and begins to store it if that is due.
+func (p *Prover) set(inst *instance.Instance, next storedProof) {
+	if was := p.current.Proof.Standing(); was != next.Proof.Standing() {
+		p.env.Log.Info().Str("custody", string(next.Proof.Custody)).Stringer("proven_up_to", next.Proof.End).
+			Bool("proven", next.Proof.Standing() == pg.WALProven).Msg("the standing of the local WAL has changed")
+	}
+	p.current = next
+	if next == p.saved && p.unwritten.Load() == nil {
+		return
+	}
+	advanced := p.saved
+	advanced.Proof.End = next.Proof.End
+	onlyAdvanced := advanced == next && p.saved.Proof.End != 0
+	if onlyAdvanced && time.Since(p.savedAt) < positionSaveInterval {
+		return
+	}
+	p.saved, p.savedAt = next, time.Now()
+	p.unwritten.Store(&next)
+	// If a write is in progress, a later call stores this value.
+	if !p.writing.TryLock() {
+		p.savedAt = time.Time{}
+		return
+	}
+	go func() {
+		defer p.writing.Unlock()
+		if err := p.write(inst); err != nil {
+			p.env.Log.Debug().Err(err).Msg("could not store the proof of the local WAL; retrying")
+		}
+	}()
+}
+
+// write stores the unwritten value. The caller must hold the lock writing.
+func (p *Prover) write(inst *instance.Instance) error {
+	value := p.unwritten.Load()
+	if value == nil {
+		return nil
+	}
+	if err := inst.Data.FlushLastStart(); err != nil {
+		return err
+	}
+	if err := inst.Data.State.Write(proofFile, *value); err != nil {
+		return err
+	}
+	p.unwritten.CompareAndSwap(value, nil)
+	return nil
+}
+
+// setDurably is like set, but returns only when the value is on disk.
+func (p *Prover) setDurably(inst *instance.Instance, next storedProof) error {
+	p.set(inst, next)
+	p.writing.Lock()
+	defer p.writing.Unlock()
+	return p.write(inst)
+}
+
+// Close waits for a write in progress, so that no file is created after ramd has stopped.
+func (p *Prover) Close() {
+	clock.PollFor(context.Background(), time.Second, 10*time.Millisecond, p.writing.TryLock)
+}
+
+// compareRetryDelay is the time after a comparison that has failed or proved nothing, before the next one may begin.
+const compareRetryDelay = 2 * time.Second
+
+// compareInBackground begins to compare a running standby with the primary, if its proof needs that.
+func (p *Prover) compareInBackground(inst *instance.Instance, a state.Assignment) {
+	if p.comparison != nil || !p.current.Proof.NeedsComparison() || a.Duty.Kind != state.DutyFollow {
+		return
+	}
+	options, err := rewindOptions(p.env, p.passwords, a)
+	if err != nil {
+		return // the secrets arrive with the cluster state
+	}
+	c := &comparison{of: p.current}
+	p.comparison = c
+	go func() {
+		defer c.ended.Store(true)
+		result, err := standby.Compare(p.env.Lifetime, inst.Data, options, c.of.Proof.CompareFrom())
+		if err != nil {
+			p.env.Log.Debug().Err(err).Msg("could not compare the WAL with the primary's; retrying")
+		} else {
+			c.result.Store(&result)
+		}
+		if err != nil || result.Match == pg.WALUnavailable {
+			clock.Sleep(p.env.Lifetime, compareRetryDelay)
+		}
+	}()
+}
+
+// useComparison returns the proof in s, extended by the result of a comparison that has ended.
+func (p *Prover) useComparison(s storedProof) rejoin.Proof {
+	c := p.comparison
+	if c == nil || !c.ended.Load() {
+		return s.Proof
+	}
+	p.comparison = nil
+	result := c.result.Load()
+	// The result is void if the server has restarted, or the directory was replaced.
+	if result == nil || c.of != s {
+		return s.Proof
+	}
+	return s.Proof.Compared(*result)
+}

@@ -1,0 +1,104 @@
+package provision
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
+	"github.com/ramhq/ram/cmd/internal/node/roles"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/standby"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/rejoin"
+)
+
+// Rejoin compares the WAL of the stopped data directory with the primary's, and carries out the verdict of
+// rejoin.Verify. The error matches agent.ErrImpossible if the node must be cloned, and agent.ErrNoPrimary if the
+// comparison could not be made.
+func (pr *Provisioner) Rejoin(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
+) error {
+	options, err := rewindOptions(pr.env, pr.passwords, a)
+	if err != nil {
+		return agent.Mark(agent.ErrNoPrimary, err)
+	}
+	stored := pr.Prover.current
+	comparison, err := standby.Compare(ctx, inst.Data, options, stored.Proof.CompareFrom())
+	if errors.Is(err, standby.ErrNoSource) {
+		return agent.Mark(agent.ErrNoPrimary, err)
+	}
+	if err != nil {
+		return err
+	}
+	verdict := rejoin.Verify(stored.Proof, comparison)
+	switch verdict.Repair {
+	case rejoin.Follow:
+		err = standby.Follow(ctx, inst.Data, options)
+	case rejoin.Rewind:
+		options.Progress = progress
+		err = pr.rewind(ctx, inst, a, options)
+	default:
+		if err := pr.recordWrites(ctx, inst, comparison); err != nil {
+			return err
+		}
+		return agent.Mark(agent.ErrImpossible, errors.New(verdict.Reason))
+	}
+	if err != nil {
+		return err
+	}
+	stored.Proof = stored.Proof.Repaired(verdict, comparison)
+	stored.Writes = nil
+	return pr.Prover.setDurably(inst, stored)
+}
+
+// rewindOptions returns the options with which a node connects to the primary of its assignment, or roles.ErrNoSecrets.
+func rewindOptions(env local.Environment, passwords *roles.PasswordKeeper, a state.Assignment) (standby.RewindOptions, error) {
+	secrets, ok := passwords.Secrets()
+	if !ok {
+		return standby.RewindOptions{}, roles.ErrNoSecrets
+	}
+	return standby.RewindOptions{
+		Source: env.PrimaryConninfo(a), Password: secrets.Superuser, Generation: a.Data.Generation, Term: a.Term,
+	}, nil
+}
+
+func (pr *Provisioner) rewind(ctx context.Context, inst *instance.Instance, a state.Assignment, o standby.RewindOptions) error {
+	restoreWAL, disableRestore := pr.archive.EnableRestoreCommand()
+	defer disableRestore()
+	// With a reason, the WAL that the rewind discards is saved, because it may have acknowledged commits.
+	o.KeepWAL = pr.keepWALReason(ctx, a)
+	o.RestoreWAL = restoreWAL
+	err := inst.Rewind(ctx, o)
+	if errors.Is(err, standby.ErrRewindImpossible) {
+		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
+	}
+	return err
+}
+
+// recordWrites makes the next clone keep the data directory if a server without a grant may have committed on it (S7).
+func (pr *Provisioner) recordWrites(ctx context.Context, inst *instance.Instance, c pg.WALComparison) error {
+	stored := pr.Prover.current
+	proof := stored.Proof
+	if proof.Standing() != pg.WALUnproven || stored.Writes != nil {
+		return nil
+	}
+	writes := pg.DivergedWAL{}
+	// Only WAL that begins at a known point of divergence shows that nothing was committed.
+	from := cmp.Or(proof.Boundary, c.Fork.LSN)
+	if from != 0 && proof.Custody == rejoin.Broken {
+		var err error
+		writes, err = inst.Data.WAL.Since(ctx, from)
+		if err != nil {
+			return err
+		}
+		if writes.To != 0 && writes.Transactions == 0 {
+			return nil
+		}
+	}
+	stored.Writes = &writes
+	return pr.Prover.setDurably(inst, stored)
+}

@@ -1,0 +1,39 @@
+package pg
+
+// WALStanding is whether the WAL of a data directory is known to lie within the history of its cluster.
+type WALStanding string
+
+const (
+	// WALProven is the standing of a directory whose WAL only the cluster's primaries have written. Its end can still lie
+	// beyond the point at which a later primary has left its timeline.
+	WALProven WALStanding = ""
+	// WALPending is the standing of a cascading standby with WAL that has yet to be compared with the primary's.
+	WALPending WALStanding = "pending"
+	// WALUnproven is the standing of a directory to which another server may have written.
+	WALUnproven WALStanding = "unproven"
+)
+
+// WALMatch is the result of comparing the WAL of a data directory with that of a primary.
+type WALMatch int
+
+const (
+	// WALDiffers means that the directory has WAL which the primary lacks, or would write such WAL in crash recovery.
+	WALDiffers WALMatch = iota
+	// WALUnavailable means that the timelines and positions fit, but that the last segment could not be compared.
+	WALUnavailable
+	// WALEndMatches means that the last segment is the same, and that an earlier one could not be compared.
+	WALEndMatches
+	// WALMatches means that all of the requested WAL is the same, byte for byte.
+	WALMatches
+)
+
+// WALComparison relates the WAL of a data directory to that of a primary. The zero WALComparison proves nothing.
+type WALComparison struct {
+	Match WALMatch
+	// End is the end of the directory's last valid record. Its LSN is zero if the WAL was not read, or lacks the latest
+	// checkpoint.
+	End Position
+	// Fork is the point at which the primary's timeline history leaves that of the directory. It is zero if the two
+	// histories are the same, or have nothing in common.
+	Fork Switchpoint
+}

@@ -1,0 +1,272 @@
+// Package rejoin is the safety rule that a node's data must pass before it counts (S11), as package promotion is the
+// rule for a new primary. It has no timeouts or preferences.
+//
+// Positions prove nothing by themselves, because two servers can write different WAL at one position of one timeline.
+// Each node therefore keeps a [Proof]: a position up to which its WAL is known to be the cluster's. The WAL after that
+// position extends the proof in three ways:
+//
+//   - A standby that ram started has received it from the primary. A power failure does not affect this, and a failover
+//     needs no further step.
+//   - It has no boundary (pg.WALScan.Boundaries), so the server that wrote the proven WAL has also written the rest.
+//   - It is the same as the primary's WAL, byte for byte.
+//
+// [Proof.Observe] applies the first two, which need no other node. [Verify] judges the result of the third, and decides
+// whether a directory follows the primary unchanged, is rewound, or is cloned.
+package rejoin
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// Custody describes who can have written the WAL of a data directory after its proven part.
+type Custody string
+
+const (
+	// Received means that only standbys which ram started have run, and that their WAL came from a primary of the cluster.
+	Received Custody = ""
+	// Relayed is like Received, but the WAL came through another standby. That server could have begun to write.
+	Relayed Custody = "relayed"
+	// Written means that the server has run as the primary under a grant, and that only ram has started it since.
+	Written Custody = "written"
+	// Broken means that a server has run on the directory which ram did not start, or which ram did not promote.
+	Broken Custody = "broken"
+	// Refuted means that no comparison can prove the data any more. Only a clone repairs the directory.
+	Refuted Custody = "refuted"
+)
+
+// Proof is what a node has established about the WAL of one data directory. Positions are zero if they are unknown.
+type Proof struct {
+	Custody Custody `json:"custody,omitempty"`
+	// Start is the Host.Start of the latest observation.
+	Start int64 `json:"start,omitempty"`
+	// End is the position up to which a standby's WAL is the cluster's.
+	End pg.LSN `json:"end,omitempty"`
+	// Boundary is the first boundary after End. Only a comparison with the primary proves the WAL from there on.
+	Boundary pg.LSN `json:"boundary,omitempty"`
+	// Checkpoint is the earliest checkpoint that the server is known to have written itself, if Custody is Written.
+	Checkpoint pg.Position `json:"checkpoint,omitzero"`
+	// ReceivedUpTo is as in pg.DataDirectory.
+	ReceivedUpTo pg.LSN `json:"received_up_to,omitempty"`
+}
+
+// Host is one observation of a data directory and its server.
+type Host struct {
+	Data   pg.DataDirectory
+	Server pg.Server
+	// Start identifies the postmaster that was last started on the directory, by anyone. It is zero if none has been
+	// started since the directory was created or rewound.
+	Start int64
+	// Granted is set if ram has started or promoted the server as the primary, and has not seen it as a standby since.
+	Granted bool
+	// Cascaded is set if the node is assigned to stream from another standby. Direct is set if it has applied an
+	// assignment to stream from the primary, and does so.
+	Cascaded, Direct bool
+	// Shutdown is the position of the primary's shutdown checkpoint during a switchover, and otherwise zero.
+	Shutdown pg.LSN
+	// Scan reads the directory's WAL as pg.ScanWAL does.
+	Scan func(from, to pg.LSN) pg.WALScan
+}
+
+// Initial returns the Proof for a data directory that has none, because it is new or an earlier ram has managed it.
+// startedByRam is whether the command line of the latest postmaster is ram's.
+func Initial(h Host, startedByRam bool) Proof {
+	if startedByRam {
+		return Proof{Start: h.Start}
+	}
+	return Proof{} // Observe treats any start as that of another program
+}
+
+// Standing returns whether the proof covers all WAL of the directory.
+func (p Proof) Standing() pg.WALStanding {
+	switch p.Custody {
+	case Received, Written:
+		return pg.WALProven
+	case Relayed:
+		if p.End == 0 || p.Boundary != 0 {
+			return pg.WALPending
+		}
+		return pg.WALProven
+	}
+	return pg.WALUnproven
+}
+
+// CompareFrom returns the position at which a comparison with the primary must begin, or zero for the latest checkpoint.
+func (p Proof) CompareFrom() pg.LSN { return cmp.Or(p.Boundary, p.End) }
+
+// Observe returns the proof after an observation. It calls h.Scan only for a cascading standby, and after custody was
+// broken. It reads the WAL of a stopped server only once.
+func (p Proof) Observe(h Host) Proof {
+	p = p.withStart(h).withRole(h)
+	switch {
+	case h.Server.IsStandby() && h.Server.ReplayLSN != 0:
+		return p.extend(h)
+	case h.Server.State == pg.ServerStopped && p.Standing() == pg.WALUnproven && p.ReceivedUpTo == 0:
+		return p.examine(h)
+	}
+	return p
+}
+
+// withStart breaks custody if another program has started a server since the last observation.
+func (p Proof) withStart(h Host) Proof {
+	if h.Start == p.Start {
+		return p
+	}
+	p.Start = h.Start
+	p.ReceivedUpTo = 0
+	if h.Start == 0 || h.Server.Guarded {
+		return p // no server has run, or ram has started it
+	}
+	return p.broken()
+}
+
+func (p Proof) broken() Proof {
+	if p.Custody != Refuted {
+		p.Custody = Broken
+	}
+	return p
+}
+
+// withRole records whether the server has written WAL, and whether it had a grant for that.
+func (p Proof) withRole(h Host) Proof {
+	if !h.Data.WasPrimary() {
+		return p.asStandby()
+	}
+	if !h.Granted && h.Data.RewoundForTerm != 0 {
+		return p // it has passed Verify, and keeps the control file of a primary until it starts
+	}
+	if !h.Granted {
+		return p.broken()
+	}
+	// The WAL of a running primary is the cluster's history, whatever preceded its grant.
+	isPrimary := h.Server.Guarded && h.Server.State == pg.ServerRunning && !h.Server.Recovery
+	if !isPrimary && p.Standing() == pg.WALUnproven {
+		return p
+	}
+	written := Proof{Custody: Written, Start: p.Start}
+	switch {
+	case h.Data.RecoveryTimeline > h.Data.Timeline:
+		// It has been promoted, and its latest checkpoint is still one that it has replayed.
+	case p.Checkpoint.Timeline == h.Data.Timeline:
+		written.Checkpoint = p.Checkpoint
+	default:
+		written.Checkpoint = pg.Position{Timeline: h.Data.Timeline, LSN: h.Data.Checkpoint}
+	}
+	return written
+}
+
+// asStandby returns the proof of a directory whose control file is a standby's.
+func (p Proof) asStandby() Proof {
+	switch {
+	case p.Custody == Written:
+		// ram has rewound it, or has started it as a standby on its own WAL.
+		return Proof{Start: p.Start}
+	case p.Custody == Broken && p.Checkpoint != pg.Position{}:
+		// Another program has demoted a primary. After a crash, it can have files that no WAL describes.
+		return Proof{Custody: Refuted, Start: p.Start}
+	}
+	return p
+}
+
+// extend advances the proof over the WAL of a running standby.
+func (p Proof) extend(h Host) Proof {
+	if p.Custody == Received {
+		p.End = h.Server.ReplayLSN
+		if h.Cascaded {
+			p.Custody = Relayed
+		}
+		return p
+	}
+	if p.Custody == Refuted || p.End == 0 {
+		return p
+	}
+	if p.Boundary != 0 && p.Boundary != h.Shutdown {
+		// The rest of the WAL does not matter until the comparison, provided that the boundary stays.
+		const twoPages = 16 << 10
+		return p.withScan(h.Scan(p.Boundary, p.Boundary+twoPages), 0, h.Shutdown)
+	}
+	if h.Server.LSN <= p.End {
+		return p.withUpstream(h)
+	}
+	checkpoint := h.Data.Checkpoint
+	if checkpoint >= h.Server.LSN {
+		checkpoint = 0 // the control file is newer than the probe
+	}
+	return p.withScan(h.Scan(p.End, h.Server.LSN), checkpoint, h.Shutdown).withUpstream(h)
+}
+
+// withUpstream ends the scans of a standby that has returned from a cascade to the primary.
+func (p Proof) withUpstream(h Host) Proof {
+	if p.Custody == Relayed && p.Standing() == pg.WALProven && h.Direct {
+		p.Custody = Received
+	}
+	return p
+}
+
+// withScan advances the proof to the first boundary of a scan that covers End. checkpoint is the one in the control
+// file, and shutdown a boundary that the primary is known to have written. Both may be zero.
+func (p Proof) withScan(scan pg.WALScan, checkpoint, shutdown pg.LSN) Proof {
+	// A WAL receiver begins at the start of a segment, and so overwrites records that the server has replayed.
+	if p.Boundary != 0 && !slices.Contains(scan.Boundaries, p.Boundary) {
+		p.Custody = Refuted
+		return p
+	}
+	for _, boundary := range scan.Boundaries {
+		if boundary >= p.End && boundary != shutdown {
+			p.End = boundary
+			p.Boundary = boundary
+			return p
+		}
+	}
+	p.Boundary = 0
+	if checkpoint < p.End || slices.Contains(scan.Checkpoints, checkpoint) {
+		p.End = max(p.End, scan.End)
+		return p
+	}
+	// The WAL between the proven position and the checkpoint has been removed or overwritten.
+	if p.Custody == Broken {
+		p.Custody = Refuted
+		return p
+	}
+	p.End = 0 // no other server has run here, so it suffices to compare the WAL that is left
+	return p
+}
+
+// examine reads the WAL of a stopped server after custody was broken, and restores custody if no server has written.
+func (p Proof) examine(h Host) Proof {
+	checkpoint := h.Data.Checkpoint
+	scan := h.Scan(min(cmp.Or(p.End, checkpoint), checkpoint), 0)
+	hasCheckpoint := slices.Contains(scan.Checkpoints, checkpoint)
+	if hasCheckpoint && scan.End < p.End {
+		p.End, p.Boundary = 0, 0 // the directory is older than the proof, as after the return to a snapshot
+	}
+	if p.Custody == Broken && p.End != 0 {
+		p = p.withScan(scan, checkpoint, 0)
+	}
+	onlyReceived := p.Custody == Broken && p.End != 0 && p.Boundary == 0
+	if onlyReceived && hasCheckpoint && !h.Data.WasPrimary() {
+		return Proof{Start: p.Start, End: p.End}
+	}
+	if !hasCheckpoint {
+		scan = h.Scan(checkpoint, 0) // the first scan has ended at a gap
+	}
+	p.ReceivedUpTo = max(receivedUpTo(h.Data, scan), p.End)
+	return p
+}
+
+// receivedUpTo returns pg.DataDirectory.ReceivedUpTo, given a scan that includes the latest checkpoint.
+func receivedUpTo(d pg.DataDirectory, scan pg.WALScan) pg.LSN {
+	// Only a server that has completed its recovery has certainly written a boundary.
+	if !d.WasPrimary() || d.ControlState == "in crash recovery" {
+		return scan.End
+	}
+	// It has received nothing since it began to write. Its shutdown checkpoint is a later boundary than that.
+	for _, boundary := range slices.Backward(scan.Boundaries) {
+		if d.ControlState != "shut down" || boundary != d.Checkpoint {
+			return boundary
+		}
+	}
+	return d.Checkpoint
+}

@@ -1,0 +1,190 @@
+package rejoin_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state/rejoin"
+)
+
+// scanOf returns rejoin.Host.Scan for WAL with one letter per record: r is an ordinary record, c an online checkpoint,
+// S a shutdown checkpoint, P the record of a promotion, and - a record that was removed. The first letter is at position
+// 1, and each record has a length of 1.
+func scanOf(wal string) func(from, to pg.LSN) pg.WALScan {
+	return func(from, to pg.LSN) pg.WALScan {
+		scan := pg.WALScan{End: from}
+		for at := from; int(at) <= len(wal) && wal[at-1] != '-' && (to == 0 || at < to); at++ {
+			scan.Last, scan.End = at, at+1
+			if strings.ContainsRune("cS", rune(wal[at-1])) {
+				scan.Checkpoints = append(scan.Checkpoints, at)
+			}
+			if strings.ContainsRune("SP", rune(wal[at-1])) {
+				scan.Boundaries = append(scan.Boundaries, at)
+			}
+		}
+		return scan
+	}
+}
+
+// Starts of a postmaster.
+const (
+	ramStart = iota + 1
+	otherStart
+)
+
+// stopped returns a host whose control file has the given state, and the last checkpoint of its WAL.
+func stopped(wal, controlState string, start int64) rejoin.Host {
+	return rejoin.Host{
+		Data: pg.DataDirectory{
+			State: pg.DirCluster, ControlState: controlState, Timeline: 1, Checkpoint: pg.LSN(strings.LastIndexAny(wal, "cS") + 1),
+		},
+		Server: pg.Server{State: pg.ServerStopped}, Start: start, Scan: scanOf(wal),
+	}
+}
+
+// standby returns a host with a standby that ram has started, and that has replayed all of its WAL.
+func standby(wal string) rejoin.Host {
+	h := stopped(wal, "in archive recovery", ramStart)
+	end := pg.LSN(len(wal) + 1)
+	h.Server = pg.Server{State: pg.ServerRunning, Guarded: true, Recovery: true, LSN: end, ReplayLSN: end}
+	return h
+}
+
+func with(h rejoin.Host, change func(*rejoin.Host)) rejoin.Host {
+	change(&h)
+	return h
+}
+
+func TestObserve(t *testing.T) {
+	received := rejoin.Proof{Start: ramStart, End: 3}
+	relayed := rejoin.Proof{Custody: rejoin.Relayed, Start: ramStart, End: 3}
+	pending := rejoin.Proof{Custody: rejoin.Relayed, Start: ramStart, End: 4, Boundary: 4}
+	written := rejoin.Proof{Custody: rejoin.Written, Start: ramStart, Checkpoint: pg.Position{Timeline: 1, LSN: 1}}
+	granted := func(h *rejoin.Host) { h.Granted = true }
+	for name, test := range map[string]struct {
+		before   rejoin.Proof
+		host     rejoin.Host
+		want     rejoin.Proof
+		standing pg.WALStanding
+	}{
+		"WAL from the primary extends the proof, also across its restart": {
+			received, standby("crrSrr"), rejoin.Proof{Start: ramStart, End: 7}, pg.WALProven,
+		},
+		"a power failure changes nothing, even if the proven WAL is gone": {
+			received, stopped("----Src", "in archive recovery", ramStart), received, pg.WALProven,
+		},
+		"a manual restart of a standby needs no primary": {
+			received, stopped("crrcr", "shut down in recovery", otherStart), rejoin.Proof{Start: otherStart, End: 6}, pg.WALProven,
+		},
+		"a run without standby.signal has received nothing after its first record": {
+			received, stopped("crrSrrS", "shut down", otherStart),
+			rejoin.Proof{Custody: rejoin.Broken, Start: otherStart, End: 4, Boundary: 4, ReceivedUpTo: 4},
+			pg.WALUnproven,
+		},
+		"a later run as a standby does not hide that": {
+			received, stopped("crrSrrS", "shut down in recovery", otherStart),
+			rejoin.Proof{Custody: rejoin.Broken, Start: otherStart, End: 4, Boundary: 4, ReceivedUpTo: 8},
+			pg.WALUnproven,
+		},
+		"nor does the removal of the first boundary": {
+			received, stopped("-----Srr", "shut down in recovery", otherStart),
+			rejoin.Proof{Custody: rejoin.Refuted, Start: otherStart, End: 3, ReceivedUpTo: 9},
+			pg.WALUnproven,
+		},
+		"nor does a WAL receiver that has overwritten its checkpoint": {
+			received, with(stopped("crrrrrr", "shut down in recovery", otherStart), func(h *rejoin.Host) { h.Data.Checkpoint = 5 }),
+			rejoin.Proof{Custody: rejoin.Refuted, Start: otherStart, End: 3, ReceivedUpTo: 8},
+			pg.WALUnproven,
+		},
+		"a manual promotion needs no new postmaster": {
+			received, stopped("crrrPr", "in production", ramStart),
+			rejoin.Proof{Custody: rejoin.Broken, Start: ramStart, End: 5, Boundary: 5, ReceivedUpTo: 5},
+			pg.WALUnproven,
+		},
+		"a server that was killed in crash recovery may have confirmed all of its WAL": {
+			received, stopped("crrrr", "in crash recovery", otherStart),
+			rejoin.Proof{Custody: rejoin.Broken, Start: otherStart, End: 6, ReceivedUpTo: 6},
+			pg.WALUnproven,
+		},
+		"a directory that is older than the proof must be compared": {
+			rejoin.Proof{Start: ramStart, End: 9},
+			stopped("crr", "in archive recovery", otherStart),
+			rejoin.Proof{Custody: rejoin.Broken, Start: otherStart, ReceivedUpTo: 4},
+			pg.WALUnproven,
+		},
+		"relayed WAL without a boundary extends the proof": {
+			relayed, standby("crrcr"), rejoin.Proof{Custody: rejoin.Relayed, Start: ramStart, End: 6}, pg.WALProven,
+		},
+		"a relayed boundary may be the upstream's own": {relayed, standby("crrSrr"), pending, pg.WALPending},
+		"it stays pending on a connection to the primary": {
+			pending, with(standby("crrSrr"), func(h *rejoin.Host) { h.Direct = true }), pending, pg.WALPending,
+		},
+		"the shutdown checkpoint of a switchover is the primary's": {
+			pending, with(standby("crrS"), func(h *rejoin.Host) { h.Shutdown = 4 }),
+			rejoin.Proof{Custody: rejoin.Relayed, Start: ramStart, End: 5},
+			pg.WALProven,
+		},
+		"an overwritten boundary was not the primary's": {
+			pending, standby("crrrrr"), rejoin.Proof{Custody: rejoin.Refuted, Start: ramStart, End: 4, Boundary: 4}, pg.WALUnproven,
+		},
+		"a primary keeps its first checkpoint": {
+			written, with(stopped("crrcr", "in production", ramStart), granted), written, pg.WALProven,
+		},
+		"a promoted server has no checkpoint of its own yet": {
+			received, with(stopped("crrPr", "in production", ramStart), func(h *rejoin.Host) { h.Granted, h.Data.RecoveryTimeline = true, 2 }),
+			rejoin.Proof{Custody: rejoin.Written, Start: ramStart},
+			pg.WALProven,
+		},
+		"a primary that another program has made a standby cannot be proven": {
+			written, with(stopped("crr", "shut down in recovery", otherStart), granted),
+			rejoin.Proof{Custody: rejoin.Refuted, Start: otherStart, ReceivedUpTo: 4},
+			pg.WALUnproven,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got := test.before.Observe(test.host)
+			if diff := cmp.Diff(test.want, got); diff != "" || got.Standing() != test.standing {
+				t.Errorf("the standing is %q, want %q (-want +got):\n%s", got.Standing(), test.standing, diff)
+			}
+			if again := got.Observe(test.host); again != got {
+				t.Errorf("a second observation changes %+v to %+v", got, again)
+			}
+		})
+	}
+}
+
+func TestVerify(t *testing.T) {
+	forked := pg.WALComparison{End: pg.Position{Timeline: 2, LSN: 900}, Fork: pg.Switchpoint{Timeline: 2, LSN: 500}}
+	abandoned := pg.WALComparison{End: pg.Position{Timeline: 2, LSN: 900}, Fork: pg.Switchpoint{Timeline: 1, LSN: 500}}
+	wrote := func(timeline pg.Timeline, at pg.LSN) rejoin.Proof {
+		return rejoin.Proof{Custody: rejoin.Written, Checkpoint: pg.Position{Timeline: timeline, LSN: at}}
+	}
+	broken := rejoin.Proof{Custody: rejoin.Broken, Checkpoint: pg.Position{Timeline: 2, LSN: 100}}
+	for name, test := range map[string]struct {
+		proof      rejoin.Proof
+		comparison pg.WALComparison
+		want       rejoin.Repair
+	}{
+		"a primary that wrote the last common checkpoint":     {wrote(2, 499), forked, rejoin.Rewind},
+		"a primary whose first checkpoint is at the fork":     {wrote(2, 500), forked, rejoin.Clone},
+		"a primary without a checkpoint":                      {wrote(0, 0), forked, rejoin.Clone},
+		"a primary with a checkpoint from an earlier term":    {wrote(1, 100), forked, rejoin.Clone},
+		"a primary whose whole timeline was abandoned":        {wrote(1, 100), abandoned, rejoin.Clone},
+		"a primary that another program has started since":    {broken, forked, rejoin.Clone},
+		"a standby beyond the fork":                           {rejoin.Proof{}, forked, rejoin.Clone},
+		"a switchover":                                        {wrote(0, 0), pg.WALComparison{Match: pg.WALMatches}, rejoin.Follow},
+		"a switchover whose WAL the primary has removed":      {wrote(2, 1), pg.WALComparison{Match: pg.WALUnavailable}, rejoin.Follow},
+		"broken custody, and the same WAL":                    {broken, pg.WALComparison{Match: pg.WALMatches}, rejoin.Follow},
+		"broken custody, and only the same end of WAL":        {broken, pg.WALComparison{Match: pg.WALEndMatches}, rejoin.Clone},
+		"broken custody, and no WAL to compare":               {broken, pg.WALComparison{Match: pg.WALUnavailable}, rejoin.Clone},
+		"a refuted proof, whose WAL has become the primary's": {rejoin.Proof{Custody: rejoin.Refuted}, pg.WALComparison{Match: pg.WALMatches}, rejoin.Clone},
+	} {
+		got := rejoin.Verify(test.proof, test.comparison)
+		if got.Repair != test.want || (got.Reason != "") != (got.Repair == rejoin.Clone) {
+			t.Errorf("%s: the verdict is %+v, want the repair %d, with a reason only for a clone", name, got, test.want)
+		}
+	}
+}

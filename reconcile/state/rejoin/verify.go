@@ -1,0 +1,98 @@
+package rejoin
+
+import (
+	"fmt"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// Repair is the way in which a data directory becomes a standby of the primary.
+type Repair int
+
+const (
+	// Clone replaces the directory.
+	Clone Repair = iota
+	// Rewind runs pg_rewind.
+	Rewind
+	// Follow changes no data.
+	Follow
+)
+
+// Verdict is the result of Verify. The zero Verdict is a clone.
+type Verdict struct {
+	Repair Repair
+	// Reason tells an operator why the node is cloned. It is empty for the other repairs.
+	Reason string
+}
+
+func clone(format string, args ...any) Verdict {
+	return Verdict{Repair: Clone, Reason: fmt.Sprintf(format, args...)}
+}
+
+// Verify decides how a stopped data directory becomes a standby of the primary. c compares its WAL with the primary's,
+// from p.CompareFrom on.
+func Verify(p Proof, c pg.WALComparison) Verdict {
+	switch {
+	case p.Custody == Refuted:
+		return clone("a server that ram did not control may have written to it, and its WAL can no longer show otherwise")
+	case c.Match == pg.WALMatches:
+		return Verdict{Repair: Follow}
+	case c.Match != pg.WALDiffers && p.Custody == Broken:
+		return clone("a server that ram did not control has run on it, and the WAL that would show its writes was removed")
+	case c.Match != pg.WALDiffers:
+		// Each timeline has one writer, so the positions suffice for WAL that no other server can have written.
+		return Verdict{Repair: Follow}
+	case p.Custody == Broken:
+		return clone("a server that ram did not control has run on it, and its WAL differs from the primary's")
+	case p.Custody != Written:
+		return clone("it has received WAL that the primary lacks, and pg_rewind is not safe for a standby")
+	}
+	return verifyRewind(p, c)
+}
+
+// verifyRewind admits pg_rewind only for a server that itself wrote the last checkpoint that both servers have.
+//
+// pg_rewind copies the pages that the WAL since that checkpoint names. A hint, such as the mark of a committed row or
+// of a dead index entry, is logged only if it makes a clean page dirty. Only its own checkpoint has made all pages of a
+// server clean. Pages that were still dirty from replay would keep the hints of the lost transactions.
+//
+// See https://www.postgresql.org/docs/current/app-pgrewind.html, and MarkBufferDirtyHint in PostgreSQL's source.
+func verifyRewind(p Proof, c pg.WALComparison) Verdict {
+	if c.Fork.Timeline != c.End.Timeline {
+		return clone("the primary does not descend from its timeline %d", c.End.Timeline)
+	}
+	// Its later checkpoints on the timeline are its own too, so any one before the fork suffices.
+	if p.Checkpoint.Timeline != c.Fork.Timeline || p.Checkpoint.LSN >= c.Fork.LSN {
+		return clone("it was replaced at %s, before its first checkpoint as the primary, so pg_rewind is not safe", c.Fork.LSN)
+	}
+	return Verdict{Repair: Rewind}
+}
+
+// Repaired returns the proof after a Verdict of Rewind or Follow has been carried out. c is the argument of Verify.
+func (p Proof) Repaired(v Verdict, c pg.WALComparison) Proof {
+	if v.Repair == Rewind {
+		return Proof{Start: p.Start}
+	}
+	if p.Custody == Relayed && c.Match == pg.WALUnavailable {
+		return p
+	}
+	return Proof{Start: p.Start, End: c.End.LSN}
+}
+
+// Compared returns the proof of a running standby with a Boundary or without an End, after a comparison with the
+// primary that began at CompareFrom. It returns p if the comparison must be repeated.
+func (p Proof) Compared(c pg.WALComparison) Proof {
+	switch {
+	case c.Match == pg.WALDiffers:
+		p.Custody = Refuted
+	case c.Match == pg.WALMatches, c.Match == pg.WALEndMatches && p.Custody == Relayed:
+		p.End = c.End.LSN
+		p.Boundary = 0
+	}
+	return p
+}
+
+// NeedsComparison reports whether Compared can extend the proof of a running standby.
+func (p Proof) NeedsComparison() bool {
+	return p.Standing() == pg.WALPending || p.Custody == Broken && p.Boundary != 0
+}
