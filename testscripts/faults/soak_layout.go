@@ -272,8 +272,8 @@ func (s *soak) mountTablespaces() {
 }
 
 // makeServerDir creates a directory that belongs to PostgreSQL's user.
-func (s *soak) makeServerDir(path string) {
-	s.must(exec.Command("install", "-d", "-m", "700", "-o", "postgres", path).Run())
+func (c *Cluster) makeServerDir(path string) {
+	c.must(exec.Command("install", "-d", "-m", "700", "-o", "postgres", path).Run())
 }
 
 // desiredSpec returns the spec for the current members and version. Steps add their parameters to s.base.
