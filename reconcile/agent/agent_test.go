@@ -240,6 +240,32 @@ func TestAFailedActionIsRetriedWithBackoff(t *testing.T) {
 	})
 }
 
+func TestARewindThatKeepsFailingIsImpossible(t *testing.T) {
+	for name, test := range map[string]struct {
+		err        error
+		impossible bool
+	}{
+		"an unknown error of pg_rewind": {errors.New("pg_rewind: error: unexpected record"), true},
+		"an unreachable primary":        {agent.Mark(agent.ErrNoPrimary, errors.New("connection refused")), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
+			h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1, ControlState: "in production"}
+			h.errs[nodeplan.ActRewind] = test.err
+			run(t, h, l, func(a *agent.Agent) {
+				wait(100 * time.Millisecond)
+				if p := a.CurrentReport().Problem; p == nil || p.Impossible {
+					t.Errorf("after the first attempt the agent reports %+v, want a problem that may be retried", p)
+				}
+				wait(time.Minute)
+				if p := a.CurrentReport().Problem; p == nil || p.Impossible != test.impossible || p.Text != test.err.Error() {
+					t.Errorf("after a minute the agent reports %+v, want %q with Impossible = %v", p, test.err, test.impossible)
+				}
+			})
+		})
+	}
+}
+
 func TestANewAssignmentEndsTheBackoff(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	h.errs[nodeplan.ActClone] = errors.New("no")

@@ -20,6 +20,11 @@ func (a *Agent) classify(action nodeplan.Action, err error) state.Code {
 	if errors.Is(err, ErrImpossible) {
 		return state.CodeActionImpossible
 	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.failure.ExhaustsRewinds(action, !errors.Is(err, ErrNoPrimary)) {
+		return state.CodeActionImpossible
+	}
 	return state.CodeActionFailed
 }
 

@@ -156,6 +156,23 @@ func (h HostState) NeedsWALEnd(a state.Assignment) bool {
 type Failure struct {
 	Action ActionKind
 	state.Problem
+	// failedRewinds counts the consecutive rewinds that have failed although the primary was available.
+	failedRewinds int
+}
+
+// maxRewindAttempts is how often a rewind may fail before the node is cloned.
+const maxRewindAttempts = 3
+
+// ExhaustsRewinds counts the failure of an action, and reports whether it was the last attempt at a rewind. An error
+// that repeats is not temporary, whatever its text. Only an attempt that has reached the primary counts, because a
+// clone needs the primary too. The caller must then call Add.
+func (f *Failure) ExhaustsRewinds(action Action, reachedPrimary bool) bool {
+	if action.Kind != ActRewind || !reachedPrimary {
+		f.failedRewinds = 0
+		return false
+	}
+	f.failedRewinds++
+	return f.failedRewinds >= maxRewindAttempts
 }
 
 // Add records that an action has failed. Consecutive failures of one kind of action count as attempts.
@@ -163,9 +180,10 @@ func (f *Failure) Add(action Action, code state.Code, text string) {
 	if f.Action != action.Kind {
 		f.Attempts = 0
 	}
-	*f = Failure{action.Kind, state.Problem{
+	f.Action = action.Kind
+	f.Problem = state.Problem{
 		Code: code, Step: action.Step, Text: text, Attempts: f.Attempts + 1, Impossible: code == state.CodeActionImpossible,
-	}}
+	}
 }
 
 // Succeeded records that an action has succeeded. The failure of another kind of action remains.

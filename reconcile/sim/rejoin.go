@@ -163,7 +163,7 @@ const (
 // recordFailure records the problem of an action, as agent.Agent does.
 func (r *ramd) recordFailure(action nodeplan.Action, problem string) {
 	code := state.CodeActionFailed
-	if strings.HasPrefix(problem, cloneRequired) {
+	if strings.HasPrefix(problem, cloneRequired) || r.failure.ExhaustsRewinds(action, !strings.HasPrefix(problem, noPrimary)) {
 		code = state.CodeActionImpossible
 	}
 	r.failure.Add(action, code, problem)
