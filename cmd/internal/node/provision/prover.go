@@ -46,6 +46,7 @@ type Prover struct {
 
 	current storedProof
 	loaded  bool
+	logged  pg.WALStanding
 	// comparison is nil unless a comparison with the primary has begun whose result has not been used.
 	comparison *comparison
 
@@ -108,7 +109,25 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 		p.compareInBackground(inst, a)
 	}
 	observed.Data = nodeplan.WithProof(a, data, next.Proof)
+	p.logChange(a, observed.Data.Standing)
 	return nil
+}
+
+// logChange logs when a standby stops counting because of its WAL, and when it counts again.
+func (p *Prover) logChange(a state.Assignment, standing pg.WALStanding) {
+	if a.Role() != state.RoleStandby || standing == p.logged {
+		return
+	}
+	p.logged = standing
+	switch standing {
+	case pg.WALProven:
+		p.env.Log.Info().Msg("the local WAL is the cluster's")
+	case pg.WALPending:
+		p.env.Log.Info().Msg("comparing the WAL that came from another standby with the primary's")
+	case pg.WALUnproven:
+		p.env.Log.Warn().Stringer("proven_up_to", p.current.Proof.End).
+			Msg("a server that ram did not control has run on this data; the node does not count until its WAL is proven")
+	}
 }
 
 func scanWAL(ctx context.Context, inst *instance.Instance, from, to pg.LSN) (pg.WALScan, error) {
@@ -157,10 +176,6 @@ const positionSaveInterval = 5 * time.Second
 
 // set replaces the proof, and begins to store it if that is due.
 func (p *Prover) set(inst *instance.Instance, next storedProof) {
-	if was := p.current.Proof.Standing(); was != next.Proof.Standing() {
-		p.env.Log.Info().Str("custody", string(next.Proof.Custody)).Stringer("proven_up_to", next.Proof.End).
-			Bool("proven", next.Proof.Standing() == pg.WALProven).Msg("the standing of the local WAL has changed")
-	}
 	p.current = next
 	if next == p.saved && p.unwritten.Load() == nil {
 		return

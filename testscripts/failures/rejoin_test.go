@@ -1,0 +1,131 @@
+package failures
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+)
+
+// The tests in this file cover safety rule S11 where no partition is needed. testscripts/faults has the others.
+
+// wantClones checks how often a node has been cloned, including the clone that created it.
+func wantClones(t *testing.T, c *cluster.Cluster, node string, want int) {
+	t.Helper()
+	if got := len(cluster.ActionPattern("clone").FindAllString(c.Log(node), -1)); got != want {
+		t.Errorf("node %s has been cloned %d times, want %d\n%s", node, got, want, c.Dump())
+	}
+}
+
+// stopNode stops the ramd and the server of a node.
+func stopNode(t *testing.T, c *cluster.Cluster, node string) {
+	t.Helper()
+	if r := c.StopPostgres(node); r.Code != 0 {
+		t.Fatalf("ramd stop --postgres on node %s: %s", node, r)
+	}
+}
+
+// startManually starts the server of a node with pg_ctl, with or without standby.signal.
+func startManually(t *testing.T, c *cluster.Cluster, node string, asStandby bool) {
+	t.Helper()
+	signal := filepath.Join(c.DataDir(node), "standby.signal")
+	hidden := filepath.Join(c.Dir(node), "standby.signal")
+	from, to := signal, hidden
+	if asStandby {
+		from, to = hidden, signal
+	}
+	if err := os.Rename(from, to); err != nil && !os.IsNotExist(err) {
+		t.Fatal(err)
+	}
+	c.PgCtl(node, "start", "-w", "-o", "-k "+filepath.Join(c.StateDir(node), "run"))
+}
+
+func TestStandbyOnWhichAnotherServerHasRun(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.ThreeNodes)
+
+	c.Part("a manual start as a standby needs no clone, also across a restart of the primary", func(t *testing.T) {
+		stopNode(t, c, "b")
+		startManually(t, c, "b", true)
+		c.Write()
+		c.PgCtl("a", "stop", "-w")
+		c.Barrier("a")
+		c.AwaitPrimary("a")
+		c.Write()
+		c.AwaitUpstream("a", "b")
+		c.Start("b")
+		c.CheckHealthy()
+		wantClones(t, c, "b", 1)
+	})
+	c.Part("its own commits cause a clone, and its data directory is kept", func(t *testing.T) {
+		stopNode(t, c, "b")
+		startManually(t, c, "b", false)
+		c.Psql("b", "SET synchronous_commit = local; CREATE TABLE own AS SELECT 1")
+		c.PgCtl("b", "stop", "-w")
+		startManually(t, c, "b", true)
+		c.Write()
+		before := c.LastEvent()
+		c.Start("b")
+		c.AwaitEvent(before, "clone node b", "a server that ram did not control")
+		c.CheckHealthy()
+		wantClones(t, c, "b", 2)
+		if kept := c.KeptData("b"); len(kept) != 1 {
+			t.Errorf("node b keeps the data directories %v, want one", kept)
+		}
+	})
+	c.Part("after a power failure, it counts without the primary despite a manual start", func(t *testing.T) {
+		c.Write()
+		c.KillTree(cluster.ABC...)
+		// After a reboot, no process would have the ID in the lock file.
+		if err := os.Remove(filepath.Join(c.DataDir("b"), "postmaster.pid")); err != nil {
+			t.Fatal(err)
+		}
+		startManually(t, c, "b", true)
+		c.Start("b", "c")
+		c.Until("ram accepts a failover", func() bool { return c.Ctl("failover", "--to", "b", "--auto-approve").Code == 0 })
+		c.AwaitNewPrimary("a")
+		c.Start("a")
+		c.CheckHealthy()
+		wantClones(t, c, "b", 2)
+		wantClones(t, c, "c", 1)
+	})
+}
+
+func TestCascadingStandbyIsComparedWithThePrimary(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewHealthy(t, cluster.Spec{
+		Nodes: []string{"a", "b", "c", "d"}, Node: map[string]string{"c": "priority = 0", "d": `upstream = "c"`},
+	})
+	c.AwaitUpstream("c", "d")
+
+	c.Part("the records of a switchover neither restart nor clone it", func(t *testing.T) {
+		started := c.StartedAt("d")["d"]
+		for _, target := range []string{"b", "d", "a"} {
+			c.Until("ram accepts a switchover to node "+target, func() bool {
+				return c.Ctl("switchover", "--to", target, "--auto-approve").Code == 0
+			})
+			c.CheckHealthy()
+			if now := c.StartedAt("d")["d"]; target == "b" && !now.Equal(started) {
+				t.Errorf("node d has restarted at %s", now)
+			}
+		}
+		wantClones(t, c, "d", 1)
+	})
+	c.Part("WAL that its upstream has written causes a clone", func(t *testing.T) {
+		c.AwaitUpstream("c", "d")
+		c.Stop("d") // its server keeps its upstream
+		stopNode(t, c, "c")
+		startManually(t, c, "c", false)
+		c.Psql("c", "SET synchronous_commit = local; CREATE TABLE own AS SELECT 1")
+		hasTable := func() bool { return len(c.Query("d", "SELECT '' FROM pg_class WHERE relname = 'own'")) > 0 }
+		c.Until("node d has the table of node c", hasTable)
+		c.PgCtl("c", "stop", "-w")
+		c.Write()
+		c.Start("c", "d")
+		c.CheckHealthy()
+		if hasTable() {
+			t.Error("node d still has the table of node c")
+		}
+	})
+}
