@@ -105,6 +105,7 @@ nav:
           - reconcile/DESIGN.md
           - reconcile/planner/DESIGN.md
           - reconcile/failover/DESIGN.md
+          - reconcile/state/rejoin/DESIGN.md
           - reconcile/review/DESIGN.md
           - reconcile/backups/DESIGN.md
           - reconcile/operation/restore/DESIGN.md
