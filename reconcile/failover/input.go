@@ -125,15 +125,11 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		candidate.NotPromisedReason = "it has no usable data directory"
 	case report.Server.State == pg.ServerRunning && !report.Server.Recovery:
 		candidate.NotPromisedReason = "its PostgreSQL is not running as a standby"
-	case report.Data.Standing == pg.WALUnproven:
-		candidate.NotPromisedReason = state.UnprovenWAL // its agent is about to stop the server
 	case UnverifiedReason(rec, assigned, report) != "":
-		// In this case and the next, no promise will come soon, so the failover must not wait for one. A switchover's
-		// shutdown checkpoint is pending only until the standby has applied its assignment.
-		candidate.Reachable = candidate.Reachable && rec.Failover.Kind == state.KindSwitchover && !report.HasFinished(assigned)
+		candidate.Reachable = candidate.Reachable && mayPromiseAfterAll(rec, assigned, report)
 		candidate.NotPromisedReason = UnverifiedReason(rec, assigned, report)
 	case assigned.AwaitsDelay(report.Server) && !report.Server.AllWALRead && !assigned.FinishesReplay():
-		candidate.Reachable = false
+		candidate.Reachable = false // no promise will come soon, so the failover must not wait for one
 		candidate.NotPromisedReason = "it is delayed, and has not read all of its WAL yet"
 	case assigned.Data.Spooled():
 		candidate.NotPromisedReason = "it has not replayed the WAL in its spool yet"
@@ -162,6 +158,10 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		candidate.NotPromisedReason = "it has not read all of its WAL yet"
 	default:
 		candidate.Promised = true
+	}
+	if report.Data.Standing != pg.WALProven && !candidate.Promised {
+		// Its position must not make it a follower of the new primary, or a member of the first sync set.
+		candidate.Timeline, candidate.LSN = 0, 0
 	}
 	return withoutForeignTimeline(rec, candidate)
 }
@@ -211,6 +211,15 @@ func UnverifiedReason(rec *state.Record, a state.Assignment, r state.Report) str
 		return state.UnprovenWAL
 	}
 	return ""
+}
+
+// mayPromiseAfterAll reports whether a failover should wait for a standby that has an UnverifiedReason.
+func mayPromiseAfterAll(rec *state.Record, a state.Assignment, r state.Report) bool {
+	if r.Data.Standing == pg.WALUnproven {
+		return true // its agent is about to stop the server, which counts as a promise
+	}
+	// The shutdown checkpoint of a switchover is pending only until the standby has applied its assignment.
+	return r.Data.Standing == pg.WALPending && rec.Failover.Kind == state.KindSwitchover && !r.HasFinished(a)
 }
 
 // NotPromisedReason returns why a standby does not count as disconnected from the old primary in the failover in

@@ -12,18 +12,33 @@ func ProofInput(a state.Assignment, host HostState) rejoin.Host {
 	followsPrimary := a.Duty.Kind == state.DutyFollow && !a.Cascaded()
 	receiver := host.Server.Receiver
 	return rejoin.Host{
-		Data: host.Data, Server: host.Server, Cascaded: a.Cascaded(), Shutdown: a.Duty.Replay.CatchUpTo,
-		Direct: followsPrimary && receiver.Streaming() && receiver.Host == a.Upstream().Host && receiver.Port == a.Upstream().Port,
+		Data: host.Data, Server: host.Server, Shutdown: a.Duty.Replay.CatchUpTo,
+		Indirect: a.Cascaded() || isRedirected(host.Files),
+		Direct:   followsPrimary && receiver.Streaming() && receiver.Host == a.Upstream().Host && receiver.Port == a.Upstream().Port,
 	}
 }
 
-// WithProof returns d with the Standing and ReceivedUpTo that a node reports for its proof.
-func WithProof(a state.Assignment, d pg.DataDirectory, p rejoin.Proof) pg.DataDirectory {
+// isRedirected reports whether an operator has configured a source of WAL. ramd sets these parameters only in its own
+// file, and cannot revert the change while it is stopped.
+func isRedirected(f pg.ConfigFiles) bool {
+	for _, text := range []string{f.Main, f.Auto} {
+		entries, _ := pg.ParseConf(text) // the lines that parse may have been loaded
+		values := pg.EffectiveConf(entries)
+		if values["primary_conninfo"] != "" || values["restore_command"] != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// WithProof returns the data directory of a host with the Standing and ReceivedUpTo that a node reports for its proof.
+func WithProof(a state.Assignment, host HostState, p rejoin.Proof) pg.DataDirectory {
+	d := host.Data
 	// promotion.Verify or an operator has chosen this data to be the cluster's history.
 	if a.Role() == state.RolePrimary || a.KeepsOwnHistory() {
 		return d
 	}
-	d.Standing = p.Standing()
+	d.Standing = p.StandingWith(host.Server)
 	d.ReceivedUpTo = p.ReceivedUpTo
 	return d
 }

@@ -141,7 +141,7 @@ func (h *host) prove(l nodeplan.HostState) nodeplan.HostState {
 	if a.Role() == state.RoleStandby && l.Server.State == pg.ServerRunning && l.Server.Recovery && !l.Promoting {
 		files.granted = 0
 	}
-	l.Data = nodeplan.WithProof(a, l.Data, files.proof)
+	l.Data = nodeplan.WithProof(a, l, files.proof)
 	return l
 }
 

@@ -61,9 +61,9 @@ type Host struct {
 	Start int64
 	// Granted is set if ram has started or promoted the server as the primary, and has not seen it as a standby since.
 	Granted bool
-	// Cascaded is set if the node is assigned to stream from another standby. Direct is set if it has applied an
-	// assignment to stream from the primary, and does so.
-	Cascaded, Direct bool
+	// Indirect is set if the standby may receive WAL from another source than a primary of the cluster. Direct is set if
+	// it is assigned to stream from the primary, and does so.
+	Indirect, Direct bool
 	// Shutdown is the position of the primary's shutdown checkpoint during a switchover, and otherwise zero.
 	Shutdown pg.LSN
 	// Scan reads the directory's WAL as pg.ScanWAL does.
@@ -91,6 +91,18 @@ func (p Proof) Standing() pg.WALStanding {
 		return pg.WALProven
 	}
 	return pg.WALUnproven
+}
+
+// StandingWith is like Standing, but also accepts a running standby that another program has started, as during a pause,
+// for as long as the proof covers all WAL that it has replayed.
+func (p Proof) StandingWith(s pg.Server) pg.WALStanding {
+	if p.Custody != Broken || p.Boundary != 0 || !s.IsStandby() {
+		return p.Standing()
+	}
+	if s.ReplayLSN == 0 || p.End < s.ReplayLSN {
+		return pg.WALUnproven
+	}
+	return pg.WALProven
 }
 
 // CompareFrom returns the position at which a comparison with the primary must begin, or zero for the latest checkpoint.
@@ -172,12 +184,13 @@ func (p Proof) asStandby() Proof {
 
 // extend advances the proof over the WAL of a running standby.
 func (p Proof) extend(h Host) Proof {
-	if p.Custody == Received {
+	if p.Custody == Received && !h.Indirect {
 		p.End = h.Server.ReplayLSN
-		if h.Cascaded {
-			p.Custody = Relayed
-		}
 		return p
+	}
+	if p.Custody == Received {
+		p.Custody = Relayed
+		p.End = cmp.Or(p.End, h.Server.ReplayLSN) // a new clone has no position yet
 	}
 	if p.Custody == Refuted || p.End == 0 {
 		return p
@@ -199,7 +212,7 @@ func (p Proof) extend(h Host) Proof {
 
 // withUpstream ends the scans of a standby that has returned from a cascade to the primary.
 func (p Proof) withUpstream(h Host) Proof {
-	if p.Custody == Relayed && p.Standing() == pg.WALProven && h.Direct {
+	if p.Custody == Relayed && p.Standing() == pg.WALProven && h.Direct && !h.Indirect {
 		p.Custody = Received
 	}
 	return p

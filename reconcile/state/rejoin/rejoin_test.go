@@ -118,6 +118,19 @@ func TestObserve(t *testing.T) {
 		"relayed WAL without a boundary extends the proof": {
 			relayed, standby("crrcr"), rejoin.Proof{Custody: rejoin.Relayed, Start: ramStart, End: 6}, pg.WALProven,
 		},
+		"WAL from an operator's upstream counts as relayed": {
+			received, with(standby("crrPrr"), func(h *rejoin.Host) { h.Indirect = true }), pending, pg.WALPending,
+		},
+		"a standby that another program has started counts while its WAL has no boundary": {
+			received, with(standby("crrrr"), func(h *rejoin.Host) { h.Start, h.Server.Guarded = otherStart, false }),
+			rejoin.Proof{Custody: rejoin.Broken, Start: otherStart, End: 6},
+			pg.WALProven,
+		},
+		"and not after one": {
+			received, with(standby("crrSr"), func(h *rejoin.Host) { h.Start, h.Server.Guarded = otherStart, false }),
+			rejoin.Proof{Custody: rejoin.Broken, Start: otherStart, End: 4, Boundary: 4},
+			pg.WALUnproven,
+		},
 		"a relayed boundary may be the upstream's own": {relayed, standby("crrSrr"), pending, pg.WALPending},
 		"it stays pending on a connection to the primary": {
 			pending, with(standby("crrSrr"), func(h *rejoin.Host) { h.Direct = true }), pending, pg.WALPending,
@@ -146,8 +159,9 @@ func TestObserve(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := test.before.Observe(test.host)
-			if diff := cmp.Diff(test.want, got); diff != "" || got.Standing() != test.standing {
-				t.Errorf("the standing is %q, want %q (-want +got):\n%s", got.Standing(), test.standing, diff)
+			standing := got.StandingWith(test.host.Server)
+			if diff := cmp.Diff(test.want, got); diff != "" || standing != test.standing {
+				t.Errorf("the standing is %q, want %q (-want +got):\n%s", standing, test.standing, diff)
 			}
 			if again := got.Observe(test.host); again != got {
 				t.Errorf("a second observation changes %+v to %+v", got, again)

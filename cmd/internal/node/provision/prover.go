@@ -108,7 +108,7 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 	if observed.Server.IsStandby() {
 		p.compareInBackground(inst, a)
 	}
-	observed.Data = nodeplan.WithProof(a, data, next.Proof)
+	observed.Data = nodeplan.WithProof(a, *observed, next.Proof)
 	p.logChange(a, observed.Data.Standing)
 	return nil
 }

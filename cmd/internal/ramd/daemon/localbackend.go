@@ -180,6 +180,9 @@ func (b localBackend) localState() httpapi.LocalState {
 	if rec.Unfit.Has(h.Node) { // its queries could fail or return wrong results
 		h.Tags = map[string]string{"noloadbalance": "true"}
 	}
+	if r.Data.Standing == pg.WALUnproven { // the agent stops such a server, but not during a pause (S11)
+		h.Tags = map[string]string{"noloadbalance": "true"}
+	}
 	if !m.start.Node.HasData() {
 		h.Role = state.RoleWitness
 		return h
