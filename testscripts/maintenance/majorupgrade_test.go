@@ -126,7 +126,10 @@ func (u upgradeLoad) upgrade(t *testing.T, to cluster.Spec) {
 		return found
 	}
 	before := inodes()
-	u.Apply(to.String())
+	isOutdated := u.Query(u.Primary(), "SELECT extversion FROM pg_extension WHERE extname = 'amcheck'")[0] == "1.3"
+	if plan := u.Apply(to.String()).String(); isOutdated {
+		cluster.CheckContains(t, plan, "ram updates extension amcheck from version 1.3")
+	}
 	finalizeUpgrade(u.Cluster)
 	u.check(t, to)
 	t.Logf("%d rows, the longest pause was %s", u.client.Acknowledged, u.client.LongestPause)

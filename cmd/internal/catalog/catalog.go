@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/pg/instance/extension"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/reconcile/config/objects"
 	"github.com/ramhq/ram/reconcile/state"
@@ -444,12 +445,7 @@ func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Sta
 		if err := requireNoObjects(ctx, conn, at.RequireNoObjectsOf); err != nil {
 			return err
 		}
-		sql, err := e.withVerifier(*at)
-		if err != nil {
-			return err
-		}
-		// This protocol accepts only one statement.
-		if _, err := conn.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil).Close(); err != nil {
+		if err := e.runStatement(ctx, conn, *at); err != nil {
 			return err
 		}
 	}
@@ -457,6 +453,20 @@ func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Sta
 		return nil
 	}
 	_, err := conn.Exec(ctx, "COMMIT")
+	return err
+}
+
+func (e *execution) runStatement(ctx context.Context, conn *pgx.Conn, s objects.Statement) error {
+	if s.UpdatesExtension != "" {
+		_, err := extension.Update(ctx, conn, s.UpdatesExtension, s.SQL)
+		return err
+	}
+	sql, err := e.withVerifier(s)
+	if err != nil {
+		return err
+	}
+	// This protocol accepts only one statement.
+	_, err = conn.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil).Close()
 	return err
 }
 

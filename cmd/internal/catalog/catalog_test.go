@@ -217,6 +217,7 @@ func TestObjectsOnARealServer(t *testing.T) {
 	s.part("a drop that has to wait does no harm", waitingDrops)
 	s.part("accepted drift has an empty plan", acceptedDrift)
 	s.part("impossible declarations are conflicts", impossibleDeclarations)
+	s.part("the update of an extension keeps the privileges on its objects", updatedExtension)
 	s.part("unusual names, renames, publications and slots", unusualNames)
 	s.part("a database that a migration has closed stays closed", closedByMigration)
 	s.part("import has an empty plan", importRoundTrip)
@@ -562,6 +563,21 @@ func impossibleDeclarations(t *testing.T, s *server) {
 	contains(t, fmt.Sprint(s.plan(s.parse(database("d", `renamed_from = "settle"`))).Conflicts),
 		`"settle" cannot be renamed, because "d" exists too`)
 	s.applyAsPlanned(s.parse(database("native", `locale = "C"`) + database("d", `extension "cube" {}`, `extension "earthdistance" {}`)))
+}
+
+func updatedExtension(t *testing.T, s *server) {
+	version := func(version string) *spec.Cluster {
+		block := fmt.Sprintf(`extension "pg_stat_statements" { version = %q }`, version)
+		return s.parse(role("watcher") + database("watched", block))
+	}
+	s.apply(version("1.6"))
+	s.exec("watched", `REVOKE SELECT ON public.pg_stat_statements FROM PUBLIC;
+		GRANT SELECT ON public.pg_stat_statements TO watcher;
+		GRANT EXECUTE ON FUNCTION public.pg_stat_statements_reset TO watcher`)
+	contains(t, s.applyAsPlanned(version("1.8")), `ALTER EXTENSION "pg_stat_statements" UPDATE TO '1.8'`)
+	s.wantTrue("watched", "NOT has_table_privilege('public', 'public.pg_stat_statements', 'SELECT')",
+		"has_table_privilege('watcher', 'public.pg_stat_statements', 'SELECT')",
+		"has_function_privilege('watcher', 'public.pg_stat_statements_reset(oid, oid, bigint)', 'EXECUTE')")
 }
 
 func unusualNames(t *testing.T, s *server) {

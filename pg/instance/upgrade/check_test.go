@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/spec"
 )
 
 func TestProblemsAreFoundBeforeTheUpgrade(t *testing.T) {
@@ -55,6 +56,24 @@ func TestProblemsAreFoundBeforeTheUpgrade(t *testing.T) {
 		}
 		wantText(t, r.Problems, "postgres.public.paid.paid_at_check rejects")
 		wantText(t, []string{r.Suspects[0].String()}, "paid_code_check", "it reads a table")
+	})
+
+	t.Run("the rehearsal shows each update of an extension, with its outcome", func(t *testing.T) {
+		exec(t, n, "CREATE EXTENSION pg_stat_statements SCHEMA public", "CREATE EXTENSION hstore SCHEMA public VERSION '1.5'",
+			"GRANT SELECT (blk_read_time) ON public.pg_stat_statements TO pg_monitor",
+			"CREATE EXTENSION citext SCHEMA public", "UPDATE pg_extension SET extversion = '0.1' WHERE extname = 'citext'",
+			"CREATE DATABASE twin TEMPLATE postgres")
+		defer exec(t, n, "DROP DATABASE twin", "DROP EXTENSION pg_stat_statements, hstore, citext")
+		pinned := []spec.Database{{Name: "twin", Extensions: []spec.Extension{{Name: "hstore", Version: "1.5"}}}}
+		target := upgrade.Target{Binaries: to.Binaries, Databases: pinned}
+		r, err := h.Rehearse(t.Context(), target, n.Sessions.ConnectTo, func(string) {})
+		must(t, err)
+		wantText(t, r.Updates, "hstore from version 1.5 to 1.8 in database postgres, and keeps")
+		wantText(t, r.Updates, "citext from version 0.1", "in databases postgres, twin, which has failed", "no update path")
+		wantText(t, r.Updates, "pg_stat_statements from version 1.10", "removes public.pg_stat_statements.blk_read_time")
+		if len(r.Updates) != 3 {
+			t.Errorf("got the updates %q, want only the expected ones", r.Updates)
+		}
 	})
 
 	t.Run("the rehearsal finds a problem that the checks of pg_upgrade miss", func(t *testing.T) {

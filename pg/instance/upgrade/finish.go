@@ -3,15 +3,14 @@ package upgrade
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 )
 
 // Finish updates the extensions of the upgraded primary to their default versions, except where isPinned returns true,
-// and then rebuilds the planner statistics. It may be repeated. It continues after a statement that PostgreSQL rejects,
-// and returns that error in failed; err is not nil if Finish was interrupted.
+// and keeps the privileges on their objects. It then rebuilds the planner statistics. It may be repeated. It continues
+// after a statement that PostgreSQL rejects, and returns that error in failed; err is not nil if Finish was interrupted.
 //
 // pg_upgrade 18 and later carry over the statistics, except extended and cumulative statistics. If a database has no
 // statistics, Finish first collects minimal ones, as vacuumdb --analyze-in-stages does.
@@ -25,8 +24,13 @@ func Finish(
 	}
 	hasStatistics := map[string]bool{}
 	err = inDatabases(ctx, connect, func(database string, conn *pgx.Conn) error {
-		rejected, err := updateExtensions(ctx, conn, func(extension string) bool { return isPinned(database, extension) })
-		if record(database, rejected); err != nil {
+		updates, err := updateExtensions(ctx, conn, database, isPinned)
+		for _, u := range updates {
+			if u.err != nil {
+				record(database, []rejection{{u.statement(), u.err}})
+			}
+		}
+		if err != nil {
 			return err
 		}
 		analyzed, err := column(ctx, conn, "SELECT '' FROM pg_statistic WHERE starelid >= 16384 LIMIT 1")
@@ -79,21 +83,6 @@ func runEach(ctx context.Context, conn *pgx.Conn, statements ...string) (rejecte
 		}
 	}
 	return rejected, nil
-}
-
-func updateExtensions(ctx context.Context, conn *pgx.Conn, isPinned func(string) bool) ([]rejection, error) {
-	outdated, err := pairs(ctx, conn,
-		"SELECT name, quote_ident(name) FROM pg_available_extensions WHERE installed_version <> default_version")
-	if err != nil {
-		return nil, err
-	}
-	var statements []string
-	for _, name := range slices.Sorted(maps.Keys(outdated)) {
-		if !isPinned(name) {
-			statements = append(statements, "ALTER EXTENSION "+outdated[name]+" UPDATE")
-		}
-	}
-	return runEach(ctx, conn, statements...)
 }
 
 // analyzeEachQuery returns an ANALYZE statement for each relation that ANALYZE without a name processes.

@@ -29,6 +29,8 @@ type Rehearsal struct {
 	// copy accepted connections with the new version. The part after pg_upgrade is counted twice, because a standby
 	// must then write the same files and start.
 	Pause time.Duration
+	// Updates describes each update of an extension that Finish will run, with its outcome on the copy.
+	Updates []string
 	// Findings also has the differences between the installations among its warnings, and the warnings of pg_upgrade
 	// among its suspects. The suspects that are known to be wrong come first.
 	derived.Findings
@@ -94,8 +96,12 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 		if after, err = readEnvironment(ctx, upgraded, to.Binaries.Major); err != nil {
 			return err
 		}
+		// The updates can change the functions of the extensions, so they precede the comparison.
+		if r.Updates, err = rehearseUpdates(ctx, to, upgraded); err != nil {
+			return err
+		}
 		progress("comparing the results of both versions on the rows")
-		r.Findings, err = compareResults(ctx, to, connect, upgraded)
+		r.Findings, err = compareResults(ctx, connect, upgraded)
 		return err
 	})
 	if err != nil {
@@ -110,12 +116,26 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	return r, nil
 }
 
+// rehearseUpdates updates the extensions of the upgraded copy as Finish does, and returns Rehearsal.Updates.
+func rehearseUpdates(ctx context.Context, to Target, upgraded Connector) ([]string, error) {
+	var all []extensionUpdate
+	err := inDatabases(ctx, upgraded, func(database string, conn *pgx.Conn) error {
+		updates, err := updateExtensions(ctx, conn, database, to.Pins)
+		all = append(all, updates...)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("update the extensions: %w", err)
+	}
+	return describeUpdates(all), nil
+}
+
 // compareTime limits the comparison of all databases, for which a plan waits.
 const compareTime = 2 * time.Minute
 
 // compareResults returns the objects of the primary that have not passed derived.Compare with the upgraded copy. One
 // database gets at most half of the remaining time, unless it is the last.
-func compareResults(ctx context.Context, to Target, primary, upgraded Connector) (all derived.Findings, err error) {
+func compareResults(ctx context.Context, primary, upgraded Connector) (all derived.Findings, err error) {
 	var databases []string
 	err = inSession(ctx, primary, "", func(conn *pgx.Conn) (err error) {
 		databases, err = column(ctx, conn, `SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2
@@ -128,7 +148,7 @@ func compareResults(ctx context.Context, to Target, primary, upgraded Connector)
 	end := time.Now().Add(compareTime)
 	for i, database := range databases {
 		deadline := time.Now().Add(time.Until(end) / time.Duration(min(2, len(databases)-i)))
-		found, err := compareDatabase(ctx, to, primary, upgraded, database, deadline)
+		found, err := compareDatabase(ctx, primary, upgraded, database, deadline)
 		if ctx.Err() != nil {
 			return all, ctx.Err()
 		}
@@ -147,7 +167,7 @@ func compareResults(ctx context.Context, to Target, primary, upgraded Connector)
 }
 
 func compareDatabase(
-	ctx context.Context, to Target, primary, upgraded Connector, database string, deadline time.Time,
+	ctx context.Context, primary, upgraded Connector, database string, deadline time.Time,
 ) (derived.Findings, error) {
 	oldConn, err := primary(ctx, database)
 	if err != nil {
@@ -159,10 +179,6 @@ func compareDatabase(
 		return derived.Findings{}, err
 	}
 	defer session.Close(newConn)
-	// Finish will update the extensions, which can change their functions. It also reports the updates that fail.
-	if _, err := updateExtensions(ctx, newConn, func(name string) bool { return to.Pins(database, name) }); err != nil {
-		return derived.Findings{}, err
-	}
 	// Compare checks the deadline only between batches, and a user's function can catch the timeout of its statement.
 	ctx, cancel := context.WithTimeout(ctx, max(0, time.Until(deadline))+time.Minute)
 	defer cancel()

@@ -48,6 +48,9 @@ func newCluster(t *testing.T) *cluster {
 	must(t, a.SystemUser().MakeDir(space))
 	exec(t, a, "CREATE TABLESPACE space LOCATION '"+space+"'",
 		"CREATE EXTENSION amcheck SCHEMA public VERSION '1.2'",
+		"CREATE EXTENSION pg_stat_statements SCHEMA public", "CREATE ROLE watcher",
+		"REVOKE SELECT ON public.pg_stat_statements FROM PUBLIC", "GRANT SELECT ON public.pg_stat_statements TO watcher",
+		"GRANT EXECUTE ON FUNCTION public.pg_stat_statements_reset TO watcher",
 		"CREATE TABLE public.near AS SELECT i, repeat(md5(i::text), 10) AS s FROM generate_series(1, 50000) i",
 		"ALTER TABLE public.near ADD PRIMARY KEY (i)",
 		"CREATE TABLE public.far TABLESPACE space AS SELECT generate_series(1, 1000) AS i",
@@ -120,6 +123,8 @@ func (cl *cluster) rehearse(t *testing.T) {
 		t.Fatalf("Rehearse returned %+v, %v; want an estimate of the pause", r, err)
 	}
 	wantText(t, r.Warnings, "the defaults of these parameters change")
+	wantText(t, r.Updates, "updates extension amcheck from version 1.2 to ", "in database postgres, and keeps the privileges")
+	wantText(t, r.Updates, "updates extension pg_stat_statements from version ", "and keeps the privileges")
 	wantFiles(t, cl.a, before...)
 	wantSQL(t, cl.a, "SELECT count(*) FROM public.far", "1000")
 }
@@ -342,6 +347,10 @@ func (cl *cluster) finish(t *testing.T) {
 		must(t, errors.Join(append(failed, err)...))
 		wantSQL(t, cl.a, updated, fmt.Sprint(!pinned))
 		wantSQL(t, cl.a, "SELECT array_length(histogram_bounds, 1) FROM pg_stats WHERE tablename = 'near' AND attname = 'i'", "101")
+		wantSQL(t, cl.a, "SELECT has_table_privilege('public', 'public.pg_stat_statements', 'SELECT')", "false")
+		wantSQL(t, cl.a, "SELECT has_table_privilege('watcher', 'public.pg_stat_statements', 'SELECT')", "true")
+		wantSQL(t, cl.a, "SELECT has_function_privilege('watcher', 'public.pg_stat_statements_reset'::regproc, 'EXECUTE')", "true")
+		wantSQL(t, cl.a, "SELECT relowner::regrole::text FROM pg_class WHERE relname = 'pg_stat_statements'", "postgres")
 	}
 }
 

@@ -136,22 +136,24 @@ func (s *scope) createExtension(want spec.Extension, waiting map[string]bool) {
 // the database.
 func (s *scope) alterExtension(want spec.Extension, have extension) {
 	path, name := s.db.Path("extension", want.Name), ident(want.Name)
-	alter := func(change string) {
+	alter := func(change string) Statement {
 		statement := s.statement(PhaseContents, path, "ALTER EXTENSION %s %s", name, change)
 		statement.LocksTables = true
-		s.add(statement)
+		return statement
 	}
 	if have.NoUpdate {
 		s.conflict(path, "version is %q and has no update path to %q; declare the present version, or a later one",
 			have.Version, want.Version)
 	} else if want.Version != "" && want.Version != have.Version {
-		alter("UPDATE TO " + literal(want.Version))
+		update := alter("UPDATE TO " + literal(want.Version))
+		update.UpdatesExtension = want.Name
+		s.add(update)
 	}
 	switch {
 	case want.Schema == "" || s.schema(want.Schema) == have.Schema:
 	case have.Fixed:
 		s.conflict(path, "it is in schema %q and is not relocatable; declare that schema, or none", have.Schema)
 	default:
-		alter("SET SCHEMA " + ident(s.schema(want.Schema)))
+		s.add(alter("SET SCHEMA " + ident(s.schema(want.Schema))))
 	}
 }

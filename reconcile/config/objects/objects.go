@@ -185,6 +185,9 @@ type Statement struct {
 	// RequireNoObjectsOf is the role of a DROP OWNED. The executor fails the transaction if that role owns an object in
 	// the database. The role may have created the object after the catalog was observed.
 	RequireNoObjectsOf string
+	// UpdatesExtension is the extension of an ALTER EXTENSION UPDATE. The executor keeps the privileges on its objects,
+	// which the update's script may create again.
+	UpdatesExtension string
 	// Trial, if not empty, is a statement that PostgreSQL rejects for the same invalid values as SQL, but that depends on
 	// no other statement of the plan. It must be rolled back.
 	Trial string

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -255,7 +256,8 @@ func (u *Upgrader) runCheck(
 		if err != nil {
 			return found, fmt.Errorf("the rehearsal on a copy of the schema failed: %w; correct that and try again", err)
 		}
-		found.Warnings = append(found.Warnings, u.abridge(rehearsal.Warnings)...)
+		// The updates are not abridged, because the plan must show every change.
+		found.Warnings = slices.Concat(found.Warnings, rehearsal.Updates, u.abridge(rehearsal.Warnings))
 		if len(rehearsal.Problems) > 0 {
 			found.Problems = u.abridge(rehearsal.Problems)
 			return found, nil
