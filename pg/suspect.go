@@ -33,7 +33,8 @@ type Suspect struct {
 type SuspectKind string
 
 const (
-	// SuspectIndex is an index with an expression, a predicate, or an operator class that is not known to be safe.
+	// SuspectIndex is an index with an expression, a predicate, or an operator class that is not known to be safe, or a
+	// B-tree that has not passed amcheck.
 	SuspectIndex SuspectKind = "index"
 	// SuspectGenerated is a stored generated column.
 	SuspectGenerated SuspectKind = "generated column"
@@ -54,12 +55,14 @@ const (
 type Verdict string
 
 const (
-	// Differs means that the new version has another result for at least one row.
+	// Differs means that the new version has another result for at least one row, or that its amcheck rejects an index.
 	Differs Verdict = "differs"
 	// Unchecked means that some rows were not compared. The others, if any, had equal results.
 	Unchecked Verdict = "unchecked"
 	// Uncheckable means that no query can repeat the computation of the data.
 	Uncheckable Verdict = "uncheckable"
+	// Deferred means that only amcheck on the upgraded primary can decide whether a B-tree is wrong.
+	Deferred Verdict = "deferred"
 )
 
 // Path returns the name by which an operator refers to the object, such as shop.public.orders.total.
@@ -84,6 +87,8 @@ func (s Suspect) String() string {
 		return fmt.Sprintf("%s %s is wrong under the new version (%s)", s.Kind, s.Path(), s.Detail)
 	case s.Verdict == Unchecked:
 		return fmt.Sprintf("%s %s has not passed the check under the new version (%s)", s.Kind, s.Path(), s.Detail)
+	case s.Verdict == Deferred:
+		return fmt.Sprintf("%s %s may be wrong under the new version (%s)", s.Kind, s.Path(), s.Detail)
 	case s.Kind == SuspectIndex:
 		return fmt.Sprintf("%s %s cannot be checked (%s)", s.Kind, s.Path(), s.Detail)
 	}

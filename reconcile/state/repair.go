@@ -12,6 +12,9 @@ import (
 // RepairFormat is the first format that has Record.Repairs.
 const RepairFormat = 7
 
+// DeferredRepairFormat is the first format that has the verdict pg.Deferred.
+const DeferredRepairFormat = 9
+
 // Repair is an object that a major upgrade may have left wrong. It stays in Record.Repairs until a primary reports it
 // as done, an operator acknowledges it, or the upgrade is rolled back.
 type Repair struct {
@@ -28,9 +31,9 @@ func (r Repair) ID() string {
 // IsAutomatic reports whether the primary makes the repair itself. It rebuilds the indexes that are wrong or cannot be
 // checked, unless that would block their tables. It leaves an index to the operator if its check has failed or timed
 // out, because a rebuild would probably fail or take long too. So it does with changes of rows, which would fire
-// triggers and reach logical consumers.
+// triggers and reach logical consumers. It rebuilds a pg.Deferred index only if that does not pass amcheck.
 func (r Repair) IsAutomatic() bool {
-	needsRebuild := r.Object.Verdict == pg.Differs || r.Object.Verdict == pg.Uncheckable
+	needsRebuild := slices.Contains([]pg.Verdict{pg.Differs, pg.Uncheckable, pg.Deferred}, r.Object.Verdict)
 	return r.Object.Kind == pg.SuspectIndex && needsRebuild && !r.Object.Exclusion
 }
 

@@ -131,6 +131,7 @@ func (u upgradeLoad) upgrade(t *testing.T, to cluster.Spec) {
 		cluster.CheckContains(t, plan, "ram updates extension amcheck from version 1.3")
 	}
 	finalizeUpgrade(u.Cluster)
+	u.Until("the repairs are done", func() bool { return !strings.Contains(u.CtlOK("status"), "wrong results") })
 	u.check(t, to)
 	t.Logf("%d rows, the longest pause was %s", u.client.Acknowledged, u.client.LongestPause)
 	if after := inodes(); !slices.Equal(before, after) {
@@ -312,7 +313,19 @@ func TestMajorUpgradeFrom18To19(t *testing.T) {
 		t.Fatalf("the spec must be rejected: %s", r)
 	}
 	u.Exec(u.Primary(), "DROP TABLE public.places")
+	// Its amcheck rejects this index until it is rebuilt, because it no longer deduplicates character(n).
+	u.Exec(u.Primary(), "CREATE TABLE public.prices AS SELECT 'EUR'::character(3) AS currency FROM generate_series(1, 1000)")
+	u.Exec(u.Primary(), "CREATE INDEX currencies ON public.prices (currency)")
+	// The built-in collations are not upgraded, so this one changes its version and its order. Only amcheck on the real
+	// index can show that.
+	u.Exec(u.Primary(), `DO $$ BEGIN
+		UPDATE pg_collation SET (colllocale, collversion) =
+			(SELECT colllocale, collversion FROM pg_collation WHERE collname = 'sv-x-icu') WHERE collname = 'de-x-icu';
+		CREATE TABLE public.words AS SELECT unnest('{o,ö,z}'::text[]) COLLATE "de-x-icu" AS word;
+		CREATE INDEX sorted ON public.words (word);
+		END $$`)
 	u.upgrade(t, on19)
+	cluster.CheckContains(t, u.CtlOK("events"), "repaired or verified", "postgres.public.currencies", "postgres.public.sorted")
 	u.failOver(t, on19)
 }
 

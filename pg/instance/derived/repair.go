@@ -12,8 +12,8 @@ import (
 )
 
 // Verify checks on the upgraded primary whether a suspect is in order. It returns nil if the object is gone, if it is
-// an index that was rebuilt, or if every row agrees with it. Otherwise the error describes the obstacle without quoting
-// a row. Only an index may be pg.Uncheckable.
+// an index that was rebuilt or a pg.Deferred one that passes amcheck, or if every row agrees with it. Otherwise the error
+// describes the obstacle without quoting a row. Only an index may be pg.Uncheckable.
 func Verify(ctx context.Context, conn *pgx.Conn, s pg.Suspect) error {
 	if s.Kind == pg.SuspectIndex {
 		return verifyIndex(ctx, conn, s)
@@ -72,7 +72,7 @@ func verifyIndex(ctx context.Context, conn *pgx.Conn, s pg.Suspect) error {
 	if err := conn.QueryRow(ctx, query, unprepared, s.IndexOID, s.IndexFile).Scan(&isOld); err != nil {
 		return err
 	}
-	if isOld {
+	if isOld && !passesAmcheck(ctx, conn, s) {
 		return ErrNotRebuilt
 	}
 	return nil
@@ -102,9 +102,13 @@ WHERE o.oid = $1::text::regclass AND NOT copy.indisvalid
   AND starts_with(o.relname, substring(c.relname FROM '^(.+)_cc(?:new|old)\d*$'))`
 
 // Rebuild rebuilds an index on the upgraded primary without blocking writes. PostgreSQL runs its functions as the
-// table's owner. Rebuild does nothing if the index is gone, and may be repeated after an interruption. Its error does
-// not quote a row. The session keeps the settings of the database, with which the index is built.
+// table's owner. Rebuild does nothing if the index is gone, or is pg.Deferred and passes amcheck. It may be repeated after
+// an interruption. Its error does not quote a row. The session keeps the settings of the database, with which the index
+// is built.
 func Rebuild(ctx context.Context, conn *pgx.Conn, s pg.Suspect) error {
+	if passesAmcheck(ctx, conn, s) {
+		return nil
+	}
 	own, err := databaseSettings(ctx, conn)
 	if err != nil {
 		return err

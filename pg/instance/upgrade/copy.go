@@ -26,10 +26,10 @@ const dataRelations = `(oid >= 16384 AND relkind IN ('r', 'm', 't', 'i') OR oid 
 // copySchema creates a schema-only copy of the running primary in the directory to. The tablespaces of the copy are
 // placed next to that directory.
 //
-// A schema-only copy is a base backup in which the files of tables and indexes are empty sparse files. Unlike a dump,
-// the copy takes no locks, and has exactly the catalogs that pg_upgrade will read, including statistics and the list of
-// large objects. Recovery works despite the empty files, because the first change to a page during a backup is logged
-// with a full-page image.
+// A schema-only copy is a base backup in which the files of tables and indexes are empty sparse files, except for the
+// metapages of B-trees. Unlike a dump, the copy takes no locks, and has exactly the catalogs that pg_upgrade will read,
+// including statistics and the list of large objects. Recovery works despite the empty files, because the first change to
+// a page during a backup is logged with a full-page image.
 //
 // See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-LOWLEVEL-BASE-BACKUP.
 func (h *Host) copySchema(ctx context.Context, connect Connector, to string) error {
@@ -51,7 +51,10 @@ func (h *Host) copySchema(ctx context.Context, connect Connector, to string) err
 		if err := conn.QueryRow(ctx, "SELECT pg_walfile_name("+start+")").Scan(&first); err != nil {
 			return err
 		}
-		c := copier{from: h.dir.Path, to: to, holes: map[string]bool{}}
+		c := copier{from: h.dir.Path, to: to, holes: map[string]bool{}, btrees: map[string]bool{}}
+		if err := conn.QueryRow(ctx, "SELECT current_setting('block_size')::int8").Scan(&c.pageSize); err != nil {
+			return err
+		}
 		err = inDatabases(ctx, connect, func(_ string, conn *pgx.Conn) error { return c.findHoles(ctx, conn) })
 		if err != nil {
 			return err
@@ -77,12 +80,23 @@ type copier struct {
 	from, to string
 	// holes has the relative paths of the relations that are not copied, without fork and segment.
 	holes map[string]bool
+	// btrees has the relative paths of the first files of B-trees.
+	btrees map[string]bool
+	// pageSize is the server's block_size.
+	pageSize int64
 }
 
 func (c *copier) findHoles(ctx context.Context, conn *pgx.Conn) error {
 	paths, err := column(ctx, conn, "SELECT coalesce(pg_relation_filepath(oid), '') FROM pg_class WHERE "+dataRelations)
 	for _, path := range paths {
 		c.holes[path] = true
+	}
+	if err != nil {
+		return err
+	}
+	paths, err = column(ctx, conn, btreesQuery)
+	for _, path := range paths {
+		c.btrees[path] = true
 	}
 	return err
 }
@@ -154,7 +168,14 @@ func (c *copier) copyEntry(dir string, entry fs.DirEntry) error {
 		if err != nil {
 			return err
 		}
-		return c.create(path, func(file *os.File) error { return file.Truncate(info.Size()) })
+		return c.create(path, func(file *os.File) error {
+			if c.btrees[path] {
+				if err := copyMetapage(file, filepath.Join(c.from, path), c.pageSize); err != nil {
+					return err
+				}
+			}
+			return file.Truncate(info.Size())
+		})
 	}
 	return c.copyFile(path)
 }

@@ -52,10 +52,10 @@ func (h *Host) rehearsal() *Host {
 
 // Rehearse upgrades a schema-only copy of the running primary with the same code as Convert, and starts the result with
 // the configuration of the target. It returns an error if either step fails. The rehearsal includes all checks of
-// pg_upgrade --check, and also detects schemas that pass those checks but cannot be restored. It then compares the results of
-// both versions on the primary's rows. The primary performs one checkpoint, and is read for about compareTime at most.
-// The copy is removed afterwards. connect opens a superuser session in a database of the primary, and progress is
-// called with a description of each activity.
+// pg_upgrade --check, and also detects schemas that pass those checks but cannot be restored. It then updates the
+// extensions, compares the results of both versions on the primary's rows, and runs amcheck on the B-trees. The primary
+// performs one checkpoint, and is read for about compareTime at most. The copy is removed afterwards. connect opens a
+// superuser session in a database of the primary, and progress is called with a description of each activity.
 //
 // Calls must not overlap.
 func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progress func(string)) (r Rehearsal, err error) {
@@ -71,9 +71,13 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	}
 	var before, after environment
 	var stopping time.Time
+	var btrees []string
 	err = clone.withServer(ctx, clone.dir.Runner, settings, func(connect Connector) (err error) {
 		defer func() { stopping = time.Now() }()
 		if before, err = readEnvironment(ctx, connect, h.dir.Major); err != nil {
+			return err
+		}
+		if btrees, err = listBTrees(ctx, connect); err != nil {
 			return err
 		}
 		return clone.Prepare(ctx, to, connect)
@@ -81,6 +85,11 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	if err != nil {
 		return Rehearsal{}, fmt.Errorf("start the copy of the schema: %w", err)
 	}
+	stopped := time.Now()
+	if err := clone.emptyBTrees(btrees); err != nil {
+		return Rehearsal{}, err
+	}
+	stopping = stopping.Add(time.Since(stopped)) // the real upgrade has no such step
 	progress("running pg_upgrade on the copy of the schema")
 	// The number of the attempt is arbitrary, because no standby uses the result.
 	if err := clone.RecordStop(ctx, 1); err != nil {
@@ -101,15 +110,17 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 			return err
 		}
 		progress("comparing the results of both versions on the rows")
-		r.Findings, err = compareResults(ctx, connect, upgraded)
-		return err
+		if r.Findings, err = compareResults(ctx, connect, upgraded); err != nil {
+			return err
+		}
+		return checkBTrees(ctx, upgraded, before.changedCollations(after), &r.Findings)
 	})
 	if err != nil {
 		return Rehearsal{}, fmt.Errorf("run the upgraded copy of the schema: %w", err)
 	}
 	r.Warnings = append(before.compare(after, to.Settings), r.Warnings...)
 	r.Suspects = slices.Concat(clone.warnings, r.Suspects)
-	order := []pg.Verdict{pg.Differs, pg.Unchecked, pg.Uncheckable}
+	order := []pg.Verdict{pg.Differs, pg.Unchecked, pg.Uncheckable, pg.Deferred}
 	slices.SortStableFunc(r.Suspects, func(a, b pg.Suspect) int {
 		return slices.Index(order, a.Verdict) - slices.Index(order, b.Verdict)
 	})
@@ -220,6 +231,7 @@ func (h *Host) configureAsReal(clone *Host, to Target) (map[string]string, error
 	}
 	// The options of a temporary server turn ssl off, but the rehearsal must load the certificate.
 	delete(options, "ssl")
+	options["ignore_checksum_failure"] = "on" // see emptyBTrees
 	options["external_pid_file"], options["log_destination"] = "", "stderr"
 	// The copy lacks the files that a line includes with @.
 	hba := slices.DeleteFunc(slices.Clone(to.HBA), includesFile.MatchString)
@@ -265,24 +277,34 @@ func (h *Host) removeRehearsal(ctx context.Context) error {
 
 // environment holds the properties of an installation that pg_upgrade does not compare.
 type environment struct {
-	// collations maps a description of each collation that an index uses to its version in the collation library.
-	collations map[string]string
+	// collations maps each collation that an index uses to its version in the collation library.
+	collations map[collation]string
 	// defaults maps the name of each parameter to its built-in default.
 	defaults map[string]string
 }
 
+// collation identifies a collation by its name in pg_collation, which is "default" for that of the database.
+type collation struct{ database, name string }
+
+func (c collation) String() string {
+	if c.name == "default" {
+		return "the default collation in database " + c.database
+	}
+	return fmt.Sprintf("collation %s in database %s", c.name, c.database)
+}
+
 func readEnvironment(ctx context.Context, connect Connector, major int) (environment, error) {
-	query := `SELECT 'collation ' || collname, coalesce(pg_collation_actual_version(oid), '') FROM pg_collation
+	query := `SELECT collname::text, coalesce(pg_collation_actual_version(oid), '') FROM pg_collation
 		WHERE collprovider <> 'd' AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index WHERE indexrelid >= 16384)`
 	if major >= 15 {
-		query += ` UNION ALL SELECT 'the default collation', coalesce(pg_database_collation_actual_version(oid), '')
+		query += ` UNION ALL SELECT 'default', coalesce(pg_database_collation_actual_version(oid), '')
 			FROM pg_database WHERE datname = current_database()`
 	}
-	e := environment{collations: map[string]string{}}
+	e := environment{collations: map[collation]string{}}
 	err := inDatabases(ctx, connect, func(database string, conn *pgx.Conn) error {
 		versions, err := pairs(ctx, conn, query)
 		for name, version := range versions {
-			e.collations[name+" in database "+database] = version
+			e.collations[collation{database, name}] = version
 		}
 		return err
 	})
@@ -298,14 +320,23 @@ func readEnvironment(ctx context.Context, connect Connector, major int) (environ
 	return e, err
 }
 
+// changedCollations returns the collations that have another version in next, the environment of the new version.
+func (e environment) changedCollations(next environment) (changed []collation) {
+	for c, was := range e.collations {
+		if is := next.collations[c]; was != "" && is != "" && was != is {
+			changed = append(changed, c)
+		}
+	}
+	slices.SortFunc(changed, func(a, b collation) int { return strings.Compare(a.String(), b.String()) })
+	return changed
+}
+
 // compare returns warnings about the differences between e and next, the environment of the new version. settings are
 // the parameters with which the new version will run.
 func (e environment) compare(next environment, settings map[string]string) (warnings []string) {
-	for _, name := range slices.Sorted(maps.Keys(e.collations)) {
-		if was, is := e.collations[name], next.collations[name]; was != "" && is != "" && was != is {
-			warnings = append(warnings, fmt.Sprintf("%s changes from version %s to %s, which may sort differently: "+
-				"REINDEX the indexes that use it right after the upgrade", name, was, is))
-		}
+	for _, c := range e.changedCollations(next) {
+		warnings = append(warnings, fmt.Sprintf("%s changes from version %s to %s, which may sort differently: right after "+
+			"the upgrade, REINDEX the indexes that use it and are not listed as repairs", c, e.collations[c], next.collations[c]))
 	}
 	var changed []string
 	for _, name := range slices.Sorted(maps.Keys(e.defaults)) {

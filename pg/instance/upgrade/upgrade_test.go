@@ -54,6 +54,7 @@ func newCluster(t *testing.T) *cluster {
 		"CREATE TABLE public.near AS SELECT i, repeat(md5(i::text), 10) AS s FROM generate_series(1, 50000) i",
 		"ALTER TABLE public.near ADD PRIMARY KEY (i)",
 		"CREATE TABLE public.far TABLESPACE space AS SELECT generate_series(1, 1000) AS i",
+		"CREATE INDEX ON public.far (i) TABLESPACE space",
 		"CREATE UNLOGGED TABLE public.scratch (i serial PRIMARY KEY)", "INSERT INTO public.scratch DEFAULT VALUES",
 		"SELECT lo_from_bytea(4242, convert_to(repeat('large', 10000), 'UTF8'))", "VACUUM")
 	standby := func(name string) *pgtest.Node {
@@ -123,6 +124,9 @@ func (cl *cluster) rehearse(t *testing.T) {
 		t.Fatalf("Rehearse returned %+v, %v; want an estimate of the pause", r, err)
 	}
 	wantText(t, r.Warnings, "the defaults of these parameters change")
+	if len(r.Suspects) > 0 {
+		t.Errorf("got the suspects %v, want none", r.Suspects)
+	}
 	wantText(t, r.Updates, "updates extension amcheck from version 1.2 to ", "in database postgres, and keeps the privileges")
 	wantText(t, r.Updates, "updates extension pg_stat_statements from version ", "and keeps the privileges")
 	wantFiles(t, cl.a, before...)
@@ -328,7 +332,8 @@ func (cl *cluster) start(t *testing.T) {
 	pgtest.WaitFor(t, "replay", func() bool { return pgtest.Probe(t, cl.b).ReplayLSN >= end })
 	for _, n := range []*pgtest.Node{cl.a, cl.b} {
 		wantSQL(t, n, digest, cl.digest)
-		exec(t, n, "SELECT public.bt_index_check('public.near_pkey', true)::text")
+		exec(t, n, "SELECT public.bt_index_check('public.near_pkey', true)::text",
+			"SELECT public.bt_index_check('public.far_i_idx', true)::text")
 		if wal := datadir.LinkedWAL(n.SystemUser(), n.DataDir()); filepath.Dir(wal) != n.Dir {
 			t.Errorf("the WAL of %s is in %q, want it outside the data directory", n.Config.Name, wal)
 		}

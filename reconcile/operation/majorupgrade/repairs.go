@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -15,6 +16,8 @@ func DescribeRepair(repair state.Repair, rec *state.Record, obs state.Observed) 
 	switch object := repair.Object; {
 	case i >= 0:
 		return fmt.Sprintf("%s, and %s: %s", object, reports[i].Obstacle, object.Remedy())
+	case object.Verdict == pg.Deferred:
+		return fmt.Sprintf("%s: ram is checking it with amcheck", object)
 	case repair.IsAutomatic():
 		return fmt.Sprintf("%s: ram is rebuilding it%s", object, object.DescribeRepairTime())
 	default:

@@ -28,12 +28,14 @@ const (
 // that of the cluster.
 func addSuspects(check *state.UpgradeCheck, suspects []pg.Suspect, format int) {
 	tracked := format >= state.RepairFormat
-	for _, s := range suspects[:min(len(suspects), maxSuspectWarnings)] {
-		action := "after the upgrade, " + s.Remedy()
-		if tracked && (state.Repair{Object: s}).IsAutomatic() {
-			action = "ram rebuilds it after the upgrade" + s.DescribeRepairTime()
+	suspects = slices.Clone(suspects)
+	for i, s := range suspects {
+		if s.Verdict == pg.Deferred && format < state.DeferredRepairFormat {
+			suspects[i].Verdict = pg.Unchecked // an older ramd would not run amcheck
 		}
-		check.Warnings = append(check.Warnings, s.String()+": "+action)
+	}
+	for _, s := range suspects[:min(len(suspects), maxSuspectWarnings)] {
+		check.Warnings = append(check.Warnings, s.String()+": "+describeAction(s, tracked))
 	}
 	if more := len(suspects) - maxSuspectWarnings; more > 0 {
 		var total pg.Suspect
@@ -55,6 +57,20 @@ func addSuspects(check *state.UpgradeCheck, suspects []pg.Suspect, format int) {
 			Detail: fmt.Sprintf("%d more objects may need a repair, and only the log of the rehearsal lists them", more),
 		})
 	}
+}
+
+// describeAction returns what happens to a suspect after the upgrade. tracked is set if the cluster state lists it.
+func describeAction(s pg.Suspect, tracked bool) string {
+	isAutomatic := tracked && (state.Repair{Object: s}).IsAutomatic()
+	switch {
+	case s.Verdict == pg.Deferred && isAutomatic:
+		return "ram checks it with amcheck after the upgrade, and rebuilds it unless it passes"
+	case s.Verdict == pg.Deferred:
+		return "ram checks it with amcheck after the upgrade; unless it passes, " + s.Remedy()
+	case isAutomatic:
+		return "ram rebuilds it after the upgrade" + s.DescribeRepairTime()
+	}
+	return "after the upgrade, " + s.Remedy()
 }
 
 // abridge returns the first findings of a rehearsal, followed by the number of the others. It logs those.

@@ -25,3 +25,21 @@ func TestNoSuspectIsDroppedSilently(t *testing.T) {
 		t.Errorf("with an old cluster version: %+v", untracked)
 	}
 }
+
+func TestAmcheckIsDeferredOnlyIfEveryNodeCanRunIt(t *testing.T) {
+	index := pg.Suspect{Kind: pg.SuspectIndex, Verdict: pg.Deferred, Database: "shop", Name: "public.words"}
+	for _, c := range []struct {
+		format  int
+		verdict pg.Verdict
+		action  string
+	}{
+		{state.DeferredRepairFormat, pg.Deferred, "ram checks it with amcheck after the upgrade, and rebuilds it"},
+		{state.DeferredRepairFormat - 1, pg.Unchecked, "after the upgrade, run REINDEX"},
+	} {
+		var check state.UpgradeCheck
+		addSuspects(&check, []pg.Suspect{index}, c.format)
+		if check.Suspects[0].Verdict != c.verdict || !strings.Contains(check.Warnings[0], c.action) {
+			t.Errorf("with format %d: got %+v, want the verdict %s and %q", c.format, check, c.verdict, c.action)
+		}
+	}
+}
