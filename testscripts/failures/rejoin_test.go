@@ -8,8 +8,6 @@ import (
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
-// The tests in this file cover safety rule S11 where no partition is needed. testscripts/faults has the others.
-
 // wantClones checks how often a node has been cloned, including the clone that created it.
 func wantClones(t *testing.T, c *cluster.Cluster, node string, want int) {
 	t.Helper()
@@ -41,6 +39,7 @@ func startManually(t *testing.T, c *cluster.Cluster, node string, asStandby bool
 	c.PgCtl(node, "start", "-w", "-o", "-k "+filepath.Join(c.StateDir(node), "run"))
 }
 
+// This test and the next cover safety rule S11 where no partition is needed. testscripts/faults has the others.
 func TestStandbyOnWhichAnotherServerHasRun(t *testing.T) {
 	t.Parallel()
 	c := cluster.NewHealthy(t, cluster.ThreeNodes)
