@@ -212,6 +212,10 @@ func (s *Staging) Install(dir string, m Marker, files pg.ConfigFiles, swap func(
 	if err := s.walLink.checkPresent(dir); err != nil {
 		return err
 	}
+	// A private server of ram has written this file. It must not count as the start by another program; see LastStart.
+	if err := RemoveIfExists(s.dir.User, filepath.Join(dir, optionsFile)); err != nil {
+		return err
+	}
 	if err := s.dir.WriteMarker(dir, m); err != nil {
 		return err
 	}
