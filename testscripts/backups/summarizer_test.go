@@ -63,6 +63,8 @@ func TestEveryNodeArchivesAndSummarizes(t *testing.T) {
 	}
 	c.Part("every node releases and summarizes its WAL after switchovers", func(t *testing.T) {
 		for range 2 {
+			c.CheckHealthy()
+			c.Barrier() // with a report from before releaseWAL, a standby would appear to lag by whole segments
 			c.CtlOK("switchover", "--auto-approve")
 			c.CheckHealthy()
 			releaseWAL()
