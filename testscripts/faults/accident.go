@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -29,6 +30,14 @@ func postgresCommand(args ...string) *exec.Cmd {
 	cmd := exec.Command(prefix[0], append(prefix[1:], args...)...)
 	cmd.Dir, cmd.Env = "/", cluster.Environment("HOME=/")
 	return cmd
+}
+
+// runAsPostgres runs a command as PostgreSQL's user on the host of a node.
+func (c *Cluster) runAsPostgres(node string, args ...string) {
+	c.T().Helper()
+	if r := c.Run(node, postgresCommand(args...)); r.Code != 0 {
+		c.T().Fatalf("%q on node %s: %s", args, node, r)
+	}
 }
 
 // manually runs an action of pg_ctl, such as "start", for a node's data directory, as an operator does.
@@ -60,7 +69,7 @@ func (c *Cluster) startWithoutSignal(node string) {
 // putSignalBack creates the file that startWithoutSignal has removed.
 func (c *Cluster) putSignalBack(node string) {
 	c.T().Helper()
-	c.must(postgresCommand("touch", c.standbySignal(node)).Run())
+	c.runAsPostgres(node, "touch", c.standbySignal(node))
 }
 
 // stopReplication drops the packets of a standby's connections to the PostgreSQL of its upstream.
@@ -77,6 +86,22 @@ func (c *Cluster) connectLocally(node string) (*pgconn.PgConn, error) {
 		return nil, err
 	}
 	return conn.PgConn(), nil
+}
+
+// beginSpanningDelete returns a session of the primary whose open transaction has deleted all rows of a table before the
+// latest checkpoint. A standby that replays its commit can set hint bits for it at once.
+func (c *Cluster) beginSpanningDelete(primary, table string) *pgconn.PgConn {
+	c.T().Helper()
+	conn, err := c.connectLocally(primary)
+	c.must(err)
+	c.T().Cleanup(func() { closeNow(conn) })
+	// A standby sets hint bits only if its minimum recovery point has passed the commit, and those of the neighboring
+	// transactions; see CLOG_XACTS_PER_LSN_GROUP in clog.c. The removal of a file advances that point to the commit.
+	const neighbors = 32
+	_, err = execute(conn, "BEGIN; DELETE FROM "+table+"; CREATE TABLE staging (); DROP TABLE staging")
+	c.must(err)
+	c.exec(c.Superuser(), append(slices.Repeat([]string{"SELECT txid_current()"}, neighbors), "CHECKPOINT")...)
+	return conn
 }
 
 // commitAndCancel runs statements that end with a commit in a session of a node, and cancels the commit's wait for the

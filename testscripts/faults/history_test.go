@@ -226,14 +226,7 @@ func TestFaultsPrimaryThatIsCutOffBeforeItsFirstCheckpointKeepsItsIndex(t *testi
 func TestFaultsStandbyThatHasReadALostCommitKeepsItsRows(t *testing.T) {
 	o := newOrders(t, "priority = 0\n")
 	o.load()
-	o.ExecPrimary("CREATE TABLE staging ()")
-	conn, err := o.connectLocally("a")
-	o.must(err)
-	defer closeNow(conn)
-	// A standby sets hint bits only for commits before its minimum recovery point, which the removal of a file advances.
-	_, err = execute(conn, "BEGIN; DELETE FROM orders; DROP TABLE staging")
-	o.must(err)
-	o.ExecPrimary("CHECKPOINT")
+	conn := o.beginSpanningDelete("a", "orders")
 	o.awaitReplayed("b", "c")
 
 	o.stopReplication("b", "a")

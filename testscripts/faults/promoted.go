@@ -1,11 +1,13 @@
 package faults
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -36,8 +38,14 @@ const checkIndexes = `BEGIN; CREATE EXTENSION IF NOT EXISTS amcheck;
 	SELECT bt_index_check(c.oid, true) FROM pg_class c JOIN pg_am a ON a.oid = c.relam JOIN pg_index i ON i.indexrelid = c.oid
 	WHERE a.amname = 'btree' AND c.relkind = 'i' AND c.relpersistence = 'p' AND i.indisvalid; ROLLBACK`
 
-// scan is a query with a kind of scan, and the result that it must have on every node.
-type scan struct{ name, settings, query, want string }
+// scan is a query with the settings that choose its kind of scan.
+type scan struct{ name, settings, query string }
+
+// scanResults are the results of a list of scans on one server, in the same order.
+type scanResults struct {
+	server string
+	values []string
+}
 
 // compareWithPrimary returns an error unless the primary and each of the standbys, once promoted, have the rows that a
 // sequential scan finds on the primary, by every kind of scan, and pass amcheck. No client may change the tables
@@ -50,25 +58,40 @@ func (c *Cluster) compareWithPrimary(primary string, standbys ...string) error {
 		return fmt.Errorf("node %s: %w", primary, err)
 	}
 	defer closeNow(conn)
-	scans, err := planScans(conn)
+	scans, err := listScans(conn)
 	if err != nil {
 		return fmt.Errorf("node %s: %w", primary, err)
 	}
-	var errs []error
-	if err := checkScans(conn, scans); err != nil {
-		errs = append(errs, fmt.Errorf("the primary %s: %w", primary, err))
-	}
 	// With a new checkpoint record, the restartpoint of each copy writes the marks that are only in shared buffers.
 	if _, err := execute(conn, "CHECKPOINT"); err != nil {
-		return errors.Join(append(errs, err)...)
+		return fmt.Errorf("node %s: %w", primary, err)
+	}
+	var results []scanResults
+	var errs []error
+	examine := func(server string, session *pgconn.PgConn) {
+		results = append(results, scanResults{server, runScans(session, scans, "")})
+		if _, err := execute(session, sequentialScan+checkIndexes); err != nil {
+			errs = append(errs, fmt.Errorf("%s: amcheck: %w", server, err))
+			_, _ = execute(session, "ROLLBACK") // a failure shows in the next statement
+		}
 	}
 	for _, node := range standbys {
-		err := retry(checkRetryTimeout, func() error { return c.awaitReplay(primary, node) })
-		if err == nil {
-			err = c.withPromotedCopy(node, func(copied *pgconn.PgConn) error { return checkScans(copied, scans) })
+		if err := retry(checkRetryTimeout, func() error { return c.awaitReplay(primary, node) }); err != nil {
+			return err
 		}
-		if err != nil {
-			errs = append(errs, fmt.Errorf("node %s, after a promotion: %w", node, err))
+		server := "node " + node + ", after a promotion"
+		if err := c.withPromotedCopy(node, func(copied *pgconn.PgConn) { examine(server, copied) }); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", server, err))
+		}
+	}
+	// The primary is read last. Its hint bits log images of pages, which would replace the wrong pages of a standby.
+	examine("the primary "+primary, conn)
+	want := runScans(conn, scans, sequentialScan)
+	for _, got := range results {
+		for i, s := range scans {
+			if got.values[i] != want[i] || strings.HasPrefix(want[i], scanFailed) {
+				errs = append(errs, fmt.Errorf("%s: %s finds %s, but the primary has %s", got.server, s.name, got.values[i], want[i]))
+			}
 		}
 	}
 	return errors.Join(errs...)
@@ -85,8 +108,8 @@ func execute(conn *pgconn.PgConn, sql string) ([][][]byte, error) {
 	return results[len(results)-1].Rows, nil
 }
 
-// planScans returns the scans of all tables, with the results of a sequential scan in the given session.
-func planScans(conn *pgconn.PgConn) (scans []scan, err error) {
+// listScans returns the scans of all tables. Only a table with a primary key has more than a sequential scan.
+func listScans(conn *pgconn.PgConn) (scans []scan, err error) {
 	tables, err := execute(conn, comparedTables)
 	if err != nil {
 		return nil, err
@@ -97,41 +120,33 @@ func planScans(conn *pgconn.PgConn) (scans []scan, err error) {
 		query := func(columns, order string) string {
 			return fmt.Sprintf(summary, "SELECT "+columns+" FROM "+table+order)
 		}
-		scans = append(scans, scan{name: "a sequential scan of " + table, settings: sequentialScan, query: query("*", "")})
+		scans = append(scans, scan{"a sequential scan of " + table, sequentialScan, query("*", "")})
 		if key == "" {
 			continue
 		}
 		order := " ORDER BY " + key
 		scans = append(scans,
-			scan{name: "an index scan of " + table, settings: indexScan, query: query("*", order)},
-			scan{name: "an index-only scan of " + table, settings: indexOnlyScan, query: query(key, order)})
-	}
-	for i, s := range scans {
-		rows, err := execute(conn, sequentialScan+s.query)
-		if err != nil {
-			return nil, err
-		}
-		scans[i].want = string(rows[0][0])
+			scan{"an index scan of " + table, indexScan, query("*", order)},
+			scan{"an index-only scan of " + table, indexOnlyScan, query(key, order)})
 	}
 	return scans, nil
 }
 
-// checkScans returns an error for each scan that has another result in the given session, and one if amcheck fails.
-func checkScans(conn *pgconn.PgConn, scans []scan) error {
-	var errs []error
+// scanFailed begins the result of a scan that has returned an error.
+const scanFailed = "an error: "
+
+// runScans returns the result of each scan. If settings is not empty, it replaces those of the scans.
+func runScans(conn *pgconn.PgConn, scans []scan, settings string) (values []string) {
 	for _, s := range scans {
 		// The cost of a disabled kind of scan would otherwise start the JIT compiler.
-		rows, err := execute(conn, "SET jit = off; "+s.settings+s.query)
+		rows, err := execute(conn, "SET jit = off; "+cmp.Or(settings, s.settings)+s.query)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", s.name, err))
-		} else if got := string(rows[0][0]); got != s.want {
-			errs = append(errs, fmt.Errorf("%s finds %s, but the primary has %s", s.name, got, s.want))
+			values = append(values, scanFailed+err.Error())
+			continue
 		}
+		values = append(values, string(rows[0][0]))
 	}
-	if _, err := execute(conn, sequentialScan+checkIndexes); err != nil {
-		errs = append(errs, fmt.Errorf("amcheck: %w", err))
-	}
-	return errors.Join(errs...)
+	return values
 }
 
 // copySettings isolate a copy from the cluster, its archive and its publishers. The copy's tablespaces are directories.
@@ -143,7 +158,7 @@ var copySettings = []string{
 }
 
 // withPromotedCopy copies the files of a standby, promotes the copy on the client host, and calls use with a session of it.
-func (c *Cluster) withPromotedCopy(node string, use func(*pgconn.PgConn) error) error {
+func (c *Cluster) withPromotedCopy(node string, use func(*pgconn.PgConn)) error {
 	dir := c.clientFile("copy")
 	defer os.RemoveAll(dir)
 	data, hba, log := filepath.Join(dir, "data"), filepath.Join(dir, "hba.conf"), filepath.Join(dir, "server.log")
@@ -191,7 +206,8 @@ func (c *Cluster) withPromotedCopy(node string, use func(*pgconn.PgConn) error) 
 		return fmt.Errorf("start a copy: %w\n%s", err, cluster.Tail(log, 20))
 	}
 	defer closeNow(conn)
-	return use(conn)
+	use(conn)
+	return nil
 }
 
 // copyStandby replaces dir with one whose subdirectory data is a base backup of a standby, with its WAL.
