@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
@@ -88,6 +89,13 @@ type roundState struct {
 	discarded bool
 	// restoresEarliest makes the check restore use the earliest moment instead of a random one.
 	restoresEarliest bool
+	// suspect is the node of the latest accident, or empty; see accidentSteps.
+	suspect string
+	// mistaken is set once an operator has let a standby write WAL. ungranted are the timelines that such standbys began.
+	mistaken  bool
+	ungranted []pg.Timeline
+	// stock are the clients of the table stock, which run until the cluster has settled.
+	stock *stockClients
 	// planned has the nodes that must neither crash nor be cloned, with the start of the round in their logs.
 	planned map[string]logPosition
 	// rejected is the latest of the repeatableCommands that has failed in a disturbed round, or nil.
@@ -114,6 +122,9 @@ type roundState struct {
 // newSoak forms a cluster, creates the application's objects, and takes the first backup.
 func newSoak(t testing.TB, l layout, selected []string, onFailure func(check string, err error)) *soak {
 	t.Helper()
+	if l.has("no-consumer") {
+		selected = cluster.Except(selected, "consumer")
+	}
 	s := &soak{layout: l, selected: selected, onFailure: onFailure, broken: map[string]bool{}}
 	s.installations = map[int]*pgtest.Installation{}
 	s.repository, _ = cluster.EmptyRepository(t)
@@ -163,7 +174,7 @@ func newSoak(t testing.TB, l layout, selected []string, onFailure func(check str
 // createApplication creates the roles and the tables of the clients.
 const createApplication = `CREATE ROLE admin SUPERUSER LOGIN PASSWORD 'secret'; CREATE ROLE app LOGIN PASSWORD 'secret';
 	CREATE SCHEMA work; CREATE TABLE ledger (number bigint PRIMARY KEY); GRANT ALL ON ledger TO app;
-	CREATE TABLE work.events (n int); ` + createCache + createConstant + createDamageable
+	CREATE TABLE work.events (n int); ` + createCache + createConstant + createStock + createDamageable
 
 const createCache = "CREATE UNLOGGED TABLE work.cache (n serial, value text); "
 
@@ -193,6 +204,8 @@ func (s *soak) play(steps soakRound) {
 	s.round.backups = s.storedBackups()
 	s.beginPlanned()
 	s.startWriting()
+	s.refillStock()
+	s.round.stock = s.startStockClients()
 	finishLoad := s.startLoad()
 	for _, step := range steps {
 		if !step.isPlanned() {
@@ -207,6 +220,7 @@ func (s *soak) play(steps soakRound) {
 	s.settle()
 	s.repeatRejected()
 	s.logf("  settled")
+	s.round.stock.stop()
 	finishLoad()
 	if s.round.forked {
 		s.oldest = s.currentHorizon() // the earlier one is on another branch
@@ -273,6 +287,7 @@ func (s *soak) settle() {
 	s.endPreparedTransactions()
 	settled := s.AwaitReported("the cluster settles", func(now status.Status) error {
 		s.repairCache(now)
+		s.discardManualWrites(now)
 		if len(now.Operations) > 0 {
 			return fmt.Errorf("operation %d is in progress: %s", now.Operations[0].ID, now.Operations[0].Summary)
 		}

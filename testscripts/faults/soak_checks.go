@@ -42,6 +42,8 @@ var soakChecks = []soakCheck{
 	{"outage", false, (*soak).checkOutage},
 	{"clients", false, (*soak).checkClients},
 	{"rows", false, (*soak).checkRows},
+	{"promotion", false, (*soak).checkPromotion},
+	{"timelines", false, (*soak).checkTimelines},
 	{"consumer", false, (*soak).checkConsumer},
 	{"subscription", false, (*soak).checkSubscription},
 	{"restore", false, (*soak).checkRestore},

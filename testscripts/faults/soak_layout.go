@@ -60,12 +60,14 @@ const westAddress = "10.77.1.201"
 //   - forward adds an archive_command as a further destination of the WAL;
 //   - adopted starts the first servers without ram, which then adopts them;
 //   - from-backup clones standbys from the latest backup;
+//   - no-consumer omits the logical consumer and its slot. ram then leaves hot_standby_feedback off, so a primary that is
+//     cut off can mark the index entries of its own deletions as dead;
 //   - 1MB and 16MB are WAL segment sizes other than ram's 4 MB, as in an adopted cluster. 16MB takes precedence.
 //
 // newLayout chooses among those at random. It adds the productionOptions by a rule of its own.
 var layoutOptions = []string{
 	"cascade", "delay", "pooler", "git", "limits", "slot", "tablespace", "feed", "1MB", "16MB", "endpoint", "forward",
-	"adopted", "from-backup",
+	"adopted", "from-backup", "no-consumer",
 }
 
 // productionOptions lists the options that need more than the packages of one Debian release:
@@ -75,7 +77,7 @@ var layoutOptions = []string{
 //   - new-pooler makes the option pooler use the newest PgBouncer.
 var productionOptions = []string{"busy", "volumes", "new-pooler"}
 
-// recommendedOptions are the parts that the guides recommend. Every layout also has an archive and a consumer.
+// recommendedOptions are the parts that the guides recommend. Every layout also has an archive.
 var recommendedOptions = []string{"endpoint", "pooler", "git", "slot"}
 
 // newLayout generates the layout for a seed. Of three consecutive seeds, one has only the recommended layout, on busy

@@ -59,7 +59,7 @@ type soakRounds []soakRound
 func (r soakRounds) String() string { return strings.Trim(fmt.Sprint([]soakRound(r)), "[]") }
 
 // newSoakRounds generates the first rounds of a seed. Each has up to three steps of the application, in a fifth of
-// the rounds a quietNight, and then one to three operations and faults.
+// the rounds a quietNight, and then one to three operations and faults, each fault with its aftermath.
 func newSoakRounds(seed uint64, l layout, count int) soakRounds {
 	random := rand.New(rand.NewPCG(seed, 0x736f616b))
 	choose := func(from []soakStep) soakStep {
@@ -82,7 +82,8 @@ func newSoakRounds(seed uint64, l layout, count int) soakRounds {
 		}
 		for range 1 + random.IntN(3) {
 			if isFault := random.IntN(3) == 0; isFault {
-				steps = slices.Concat(steps, leadIn(random), []soakStep{choose(faultSteps)})
+				fault := choose(faultSteps)
+				steps = slices.Concat(steps, leadIn(random), []soakStep{fault}, aftermath(random, fault))
 			} else {
 				steps = append(steps, choose(operatorSteps))
 			}

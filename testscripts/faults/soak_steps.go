@@ -33,6 +33,7 @@ var switchoverStep = soakStep{"switchover", 6, "", (*soak).switchOver}
 
 var operatorSteps = []soakStep{
 	switchoverStep,
+	switchToSuspectStep,
 	{"failover", 1, "", (*soak).failOver},
 	{"restart", 3, "", (*soak).restart},
 	{"reinit", 2, "", (*soak).reinit},
@@ -57,9 +58,10 @@ var operatorSteps = []soakStep{
 }
 
 // faultSteps are the faults that need a soak, and a step for each kind of fault.
-var faultSteps = append([]soakStep{
+var faultSteps = slices.Concat([]soakStep{
 	{"loss", 24, "", (*soak).inflictLoss},
 	primaryLostStep,
+	lagAndLossStep,
 	{"storm", 24, "", (*soak).storm},
 	{"lasting", 24, "", (*soak).lastingFault},
 	{"power-cut", 24, "busy", (*soak).powerCut},
@@ -70,7 +72,7 @@ var faultSteps = append([]soakStep{
 	{"firewall", 6, "", (*soak).blockPort},
 	{"repository-damage", 6, "", (*soak).damageRepository},
 	{"repository-absent", 4, "", (*soak).removeRepository},
-}, stepsOfKinds()...)
+}, accidentSteps, stepsOfKinds())
 
 // allSteps returns the steps of all lists.
 func allSteps() []soakStep {

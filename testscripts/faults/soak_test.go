@@ -102,6 +102,23 @@ func TestFaultsDamageInTheRepository(t *testing.T) {
 	soakRun{name: "fixed", layout: layout{shape: "three", version: 15}, checks: checks}.play(t, rounds)
 }
 
+// The numbers select the variants of each accident, which the tests in history_test.go do not repeat.
+func TestFaultsAccidents(t *testing.T) {
+	testenv.Nightly(t)
+	Need(t)
+	rounds, err := parseSoakRounds("manual-promotion@7+repair+lag-and-loss manual-promotion@3 manual-promotion@2+switchover " +
+		"run-without-signal@2+switchover run-without-signal@3 run-without-signal@8+repair+switch-to-suspect " +
+		"signal-put-back@2+primary-lost signal-put-back@9+repair+lag-and-loss " +
+		"stopped-standby-changed@6 stopped-standby-changed@1+primary-lost stopped-standby-changed@10 " +
+		"new-primary-cut-off@1+repair+switch-to-suspect new-primary-cut-off@4 commit-on-one-standby")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := layout{shape: "three", version: 18, options: []string{"cascade", "no-consumer"}}
+	checks := []string{"survival", "rows", "promotion", "timelines", "health"}
+	soakRun{name: "fixed", layout: l, checks: checks}.play(t, rounds)
+}
+
 // soakRun holds the settings for one cluster of a soak.
 type soakRun struct {
 	name   string

@@ -44,12 +44,13 @@ func quietNight(random *rand.Rand) []soakStep {
 // idleOverlap is how long an idle period continues during the following steps. It covers a failover.
 const idleOverlap = 8 * time.Second
 
-// idle suspends the writer, and lets the cluster become quiet before the next step.
+// idle suspends all writes, and lets the cluster become quiet before the next step.
 func (s *soak) idle(string, uint64) {
 	if s.writer == nil {
 		return
 	}
 	quiet := time.Second + s.round.step.choices().delay
 	s.writer.Suspend(quiet + idleOverlap)
+	s.round.stock.suspend(quiet + idleOverlap)
 	time.Sleep(quiet)
 }

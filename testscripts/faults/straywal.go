@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
@@ -17,6 +18,9 @@ import (
 type lineage struct {
 	pg.TimelineHistory
 	segmentSize int64
+	// abandoned are earlier timelines of the cluster that a restore has left. Their history files may be in pg_wal, because
+	// the recovery has fetched them from the archive to choose the number of the next timeline.
+	abandoned []pg.Timeline
 }
 
 // lineageOf reads the history of a primary.
@@ -41,7 +45,7 @@ func (c *Cluster) lineageOf(primary string) (l lineage, err error) {
 // history has left its timeline.
 func (l lineage) excludes(file pg.WALFile) bool {
 	if file.Kind == pg.TimelineHistoryFile {
-		return !l.Contains(file.Timeline, 0)
+		return !l.Contains(file.Timeline, 0) && !slices.Contains(l.abandoned, file.Timeline)
 	}
 	return !l.Contains(file.Timeline, file.StartLSN(l.segmentSize))
 }

@@ -1,0 +1,98 @@
+package faults
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ramhq/ram/pg/base/clock"
+)
+
+// createStock creates the table of the stockClients. Its heap has many pages, which a checkpoint writes before the index.
+const createStock = "CREATE TABLE stock (id int PRIMARY KEY) WITH (fillfactor = 10); GRANT ALL ON stock TO app; "
+
+// stockRows is the number of rows after refillStock.
+const stockRows = 10000
+
+// refillStock replaces the rows of the table stock. Its pages are then dirty on every node, and a query can set their
+// hint bits and mark their dead index entries without a WAL record.
+func (s *soak) refillStock() {
+	s.query(fmt.Sprintf("TRUNCATE stock; INSERT INTO stock SELECT generate_series(1, %d)", stockRows))
+}
+
+// stockClients are one client on the host of each data node, which uses only that node, even if it is cut off. Each
+// reads the table stock through its index. If its server accepts writes, it also deletes rows in transactions that stay
+// open for up to a second, and so span most checkpoints, and it cancels each commit that waits for a standby.
+//
+// The clients have no ledger. They leave the traces in data pages that the check promotion searches for.
+type stockClients struct {
+	sessions []*session
+	resumes  atomic.Int64 // the end of the latest suspend, in Unix nanoseconds
+}
+
+// startStockClients starts the clients for the current members.
+func (s *soak) startStockClients() *stockClients {
+	clients := &stockClients{}
+	for _, node := range s.dataNodes() {
+		config := at(s.Superuser(), s.HostOf(node), s.HostOf(node))
+		config.User, config.Password = "app", "secret"
+		client := &session{}
+		pace := Pace{Every: 500 * time.Millisecond, Timeout: 3 * time.Second}
+		client.start(s.Cluster, pace, "stock", config, func(ctx context.Context) {
+			client.each(ctx, func(conn *pgconn.PgConn) bool { return clients.work(ctx, client, conn) })
+		})
+		clients.sessions = append(clients.sessions, client)
+	}
+	return clients
+}
+
+// suspend makes the clients begin no write for a duration. They continue to read.
+func (c *stockClients) suspend(duration time.Duration) {
+	c.resumes.Store(time.Now().Add(duration).UnixNano())
+}
+
+// stop stops the clients, and waits for them.
+func (c *stockClients) stop() {
+	for _, client := range c.sessions {
+		client.stop()
+	}
+	for _, client := range c.sessions {
+		client.end()
+	}
+}
+
+// commitTimeout is how long a stock client lets a commit wait.
+const commitTimeout = 300 * time.Millisecond
+
+// work reads the table, and may then delete rows. It reports whether the connection can be reused.
+func (c *stockClients) work(ctx context.Context, client *session, conn *pgconn.PgConn) (reusable bool) {
+	if read := client.do(conn, indexScan+"SELECT count(*) FROM stock WHERE id > 0"); !read.reusable {
+		return false
+	}
+	standby := client.do(conn, "SELECT pg_is_in_recovery()")
+	if standby.value != "f" || time.Now().UnixNano() < c.resumes.Load() {
+		return standby.reusable
+	}
+	first := rand.IntN(stockRows)
+	deleted := client.do(conn, fmt.Sprintf("BEGIN; DELETE FROM stock WHERE id BETWEEN %d AND %d", first, first+9))
+	if !deleted.reusable {
+		return false
+	}
+	clock.Sleep(ctx, rand.N(time.Second))
+	canceled := make(chan struct{})
+	timer := time.AfterFunc(commitTimeout, func() {
+		defer close(canceled)
+		attempt, cancel := context.WithTimeout(ctx, client.pace.Timeout)
+		defer cancel()
+		_ = conn.CancelRequest(attempt) // the commit has a timeout of its own
+	})
+	committed := client.do(conn, "COMMIT")
+	if !timer.Stop() {
+		<-canceled
+	}
+	return committed.reusable
+}
