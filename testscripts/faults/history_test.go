@@ -2,8 +2,12 @@ package faults
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
@@ -192,6 +196,35 @@ func TestFaultsStandbyThatIsAheadOfThePrimaryDoesNotWinAFailover(t *testing.T) {
 			}
 			o.checkRows(o.AwaitNewPrimary("a"))
 			o.checkRepaired()
+		})
+	}
+}
+
+// The standby's commits are on the primary's timeline, so no history file shows that they exist. They are the only copy
+// (S7), and must survive the repair.
+func TestFaultsCommitsOfAStandbyWithoutItsSignalAreKept(t *testing.T) {
+	testenv.Nightly(t)
+	for name, putsBack := range map[string]bool{"the file stays removed": false, "the file is put back": true} {
+		t.Run(name, func(t *testing.T) {
+			o := newOrders(t, "")
+			o.beginSegment()
+			o.startWithoutSignal("b")
+			o.execOn("b", "SET synchronous_commit = local; INSERT INTO orders VALUES (-1)")
+			o.manually("b", "stop")
+			if putsBack {
+				o.putSignalBack("b")
+				o.manually("b", "start")
+			}
+			o.commit(100)
+
+			o.checkRepaired()
+			o.Await("node b reports the files with its commit", func(s status.Status) error {
+				kept := cluster.NodeStatus(s, "b").Kept
+				if !slices.ContainsFunc(kept, func(k pg.KeptFiles) bool { return !k.Temporary }) {
+					return fmt.Errorf("it keeps %+v, and has the directories %q", kept, o.SiblingDirs("b"))
+				}
+				return nil
+			})
 		})
 	}
 }
