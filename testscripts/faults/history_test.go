@@ -11,11 +11,11 @@ import (
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
-// The tests in this file cover safety rule S11. In each, a node gets data that is not the cluster's, and the test then
-// depends on that node. They assert only outcomes, and so hold for any way of repairing the node.
-
 // orders is a cluster of the nodes a, b and c with an archive, whose first primary is a. Its table orders has a primary
 // key.
+//
+// Its tests cover safety rule S11. In each, a node gets data that is not the cluster's, and the test then depends on that
+// node. They assert only outcomes, and so hold for any way of repairing the node.
 type orders struct {
 	*Cluster
 	repository string
