@@ -13,6 +13,7 @@ readonly oldest=13 newest=19
 declare -A others=([git]=git)
 keep_postgres=
 skip_postgres=
+needs_headers=
 if [[ ${1:-} == --integration ]]; then
   others=(
     [pgbouncer]=pgbouncer [haproxy]=haproxy [patroni]=patroni [etcd]=etcd-server [repmgr]=repmgr
@@ -22,6 +23,7 @@ if [[ ${1:-} == --integration ]]; then
     [prometheus-alertmanager]=prometheus-alertmanager [apt-ftparchive]=apt-utils [fusermount3]=fuse3
     [pgcopydb]=pgcopydb [/usr/include/zstd.h]=libzstd-dev
   )
+  needs_headers=1
 elif [[ ${1:-} == --compare ]]; then
   others=(
     [etcd]=etcd-server [keepalived]=keepalived [curl]=curl [gcc]=build-essential [/usr/include/zstd.h]=libzstd-dev
@@ -62,6 +64,21 @@ have_postgres() {
 }
 
 lacks_postgres() { [[ -z $skip_postgres ]] && ! have_postgres; }
+
+# add_headers adds the headers of each installed server to others, because tests compile a library for it.
+add_headers() {
+  local server version header package release
+  [[ $needs_headers ]] || return 0
+  for server in /usr/lib/postgresql/*/bin/postgres; do
+    version=${server#/usr/lib/postgresql/} && version=${version%%/*}
+    header=/usr/include/postgresql/$version/server/postgres.h package=postgresql-server-dev-$version
+    if [[ -e $header ]] || ! usable "$server"; then continue; fi
+    # The headers of a later minor release would upgrade the server too.
+    release=$(dpkg-query -W -f '${Version}' "postgresql-$version" 2>/dev/null || true)
+    if [[ $(apt-cache madison "$package" 2>/dev/null) == *" $release |"* && $release ]]; then package+="=$release"; fi
+    others[$header]=$package
+  done
+}
 
 # missing_others prints the other executables that are not installed.
 missing_others() {
@@ -139,6 +156,7 @@ install_missing() {
   trap 'exit 143' TERM HUP
   hold_debian_back
   if lacks_postgres; then install_postgres; fi
+  add_headers
   for program in $(missing_others); do
     if [[ $keep_postgres ]] && upgrades_postgres "${others[$program]}"; then
       fail "installing ${others[$program]} would upgrade PostgreSQL; upgrade it yourself, then run this again"
@@ -166,6 +184,7 @@ install_postgres() {
 }
 
 main() {
+  add_headers
   if [[ -z $(missing) ]] && [[ $EUID != 0 || -z $(left_behind) ]]; then return 0; fi
   type -P apt-get >/dev/null ||
     fail "missing: $(missing); install with this system's package manager"
