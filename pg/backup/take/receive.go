@@ -43,6 +43,17 @@ func (o Options) receive(w *blocks.Writer, src *source) (result, error) {
 // announcesInPlace is a major version from which the server sends each in-place tablespace as a separate archive.
 const announcesInPlace = 17
 
+// recognizesRelations is the first major version that verifies page checksums only in the files of relations.
+const recognizesRelations = 17
+
+// noVerifyOption returns the option of BASE_BACKUP that disables the verification of page checksums.
+func noVerifyOption(major int) string {
+	if major < singleCopyMajor {
+		return "NOVERIFY_CHECKSUMS"
+	}
+	return "VERIFY_CHECKSUMS false"
+}
+
 // receiveInto reads the server's entire response. Reading is interrupted when the writer's context is done.
 func (o Options) receiveInto(w *blocks.Writer, src *source) (result, error) {
 	options := slices.Clone(repositoryOptions)
@@ -51,6 +62,10 @@ func (o Options) receiveInto(w *blocks.Writer, src *source) (result, error) {
 		// With this option, the server silently skips the directories in pg_tblspc. Without it, the backup fails if the
 		// path of another tablespace is too long for a tar header.
 		options = slices.DeleteFunc(options, func(option string) bool { return option == "TABLESPACE_MAP" })
+	}
+	if o.NonRelationFiles && src.major < recognizesRelations {
+		// The server would report such a file as a damaged relation. A verification still checks all pages.
+		options = append(options, noVerifyOption(src.major))
 	}
 	if o.Summaries != nil {
 		if err := o.uploadManifest(w, src); err != nil {

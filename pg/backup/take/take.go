@@ -58,6 +58,9 @@ type Options struct {
 	Summaries *Summaries
 	// InPlaceTablespaces must be set if the server has a tablespace that is a directory in pg_tblspc.
 	InPlaceTablespaces bool
+	// NonRelationFiles must be set if the server has files among its relations that are not PostgreSQL's. Before version
+	// 17, it then verifies no page checksums.
+	NonRelationFiles bool
 	// PackSize is the uncompressed size of a pack. Zero means blocks.DefaultPackSize.
 	PackSize pg.Bytes
 	// ScratchDir is the directory for temporary files of about 0.4 % of the parent's size. If it is empty, os.TempDir is

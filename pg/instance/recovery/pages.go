@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
@@ -58,6 +59,15 @@ func (r *Recoverer) checkPages(ctx context.Context, dir string, progress func(Re
 		return err
 	}
 	checked.Checksums = control.ChecksumVersion != 0
+	foreign, err := datadir.NonRelationFiles(r.dir.User, dir, r.dir.Major)
+	if err != nil {
+		return err
+	}
+	if !checked.Checksums && len(foreign) > 0 {
+		r.dir.Logger.Warn().Str("file", strings.TrimPrefix(foreign[0], dir+"/")).Msg("data checksums are off: the pages " +
+			"of the backup cannot be checked; leave them off, because enabling them overwrites files that are no relations")
+		return nil
+	}
 	if !checked.Checksums {
 		r.dir.Logger.Warn().Msg("data checksums are off: the pages of the backup cannot be checked; " +
 			"turn them on with pg_checksums --enable")
@@ -70,8 +80,10 @@ func (r *Recoverer) checkPages(ctx context.Context, dir string, progress func(Re
 	report(progress, RecoveryProgress{Phase: PhasePages})
 	var out bytes.Buffer
 	bad := &badPages{dir: dir, progress: progress}
-	err = r.dir.Run(ctx, program.Command{
-		Program: "pg_checksums", Args: []string{"--check", "--progress", "-D", dir}, Stdout: &out, Line: bad.line,
+	err = r.whileHidden(foreign, func() error {
+		return r.dir.Run(ctx, program.Command{
+			Program: "pg_checksums", Args: []string{"--check", "--progress", "-D", dir}, Stdout: &out, Line: bad.line,
+		})
 	})
 	if bad.count > 0 {
 		more := ""
@@ -90,4 +102,27 @@ func (r *Recoverer) checkPages(ctx context.Context, dir string, progress func(Re
 	checked.Pages, _ = strconv.ParseInt(pages[1], 10, 64)
 	checked.Files, _ = strconv.ParseInt(files[1], 10, 64)
 	return nil
+}
+
+// whileHidden calls run while paths have the names of temporary files. pg_checksums skips those, and takes almost any
+// other file for a relation. The files get their names back, because the check of an index may need them.
+func (r *Recoverer) whileHidden(paths []string, run func() error) error {
+	hidden := func(i int) string {
+		return filepath.Join(filepath.Dir(paths[i]), "pgsql_tmp.ram."+strconv.Itoa(i))
+	}
+	err := r.dir.User.Do(func() (err error) {
+		for i, path := range paths {
+			err = errors.Join(err, os.Rename(path, hidden(i)))
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return errors.Join(run(), r.dir.User.Do(func() (err error) {
+		for i, path := range paths {
+			err = errors.Join(err, os.Rename(hidden(i), path))
+		}
+		return err
+	}))
 }

@@ -59,6 +59,9 @@ func (r Request) Take(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	r.Options.InPlaceTablespaces = inPlace
+	// The server reports an unreadable directory itself, with better advice.
+	foreign, _ := datadir.NonRelationFiles(r.Server.SystemUser(), r.Server.DataDir(), r.Server.Data.Major)
+	r.Options.NonRelationFiles = len(foreign) > 0
 	fallback, err := r.prepare(ctx)
 	if err != nil {
 		return Result{}, fmt.Errorf("prepare the server for a backup: %w", err)
