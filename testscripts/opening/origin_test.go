@@ -35,6 +35,8 @@ type origin struct {
 	repository  *backup.Repository
 	latest      *backup.Entry
 	serial      int // makes names unique
+	// hasOtherFiles is take.Options.NonRelationFiles.
+	hasOtherFiles bool
 }
 
 func newOrigin(t *testing.T, binDir string) *origin {
@@ -153,7 +155,7 @@ func (o *origin) backUp() string {
 	o.must(err)
 	entry, err := take.Take(o.t.Context(), take.Options{
 		Repository: o.repository, Conninfo: pg.Conninfo{"host": o.primary, "port": "5432", "user": "postgres"}, ID: id,
-		Cluster: "shop", SystemID: o.system, Parent: o.latest, PackSize: 4 * pg.MB,
+		Cluster: "shop", SystemID: o.system, Parent: o.latest, PackSize: 4 * pg.MB, NonRelationFiles: o.hasOtherFiles,
 	})
 	o.must(err)
 	o.latest = &entry

@@ -17,6 +17,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/opening"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/private"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -114,12 +115,22 @@ func completeFromNode(ctx context.Context, f recoveryflags.Source, r *opening.Re
 		return err
 	}
 	r.NodeBinDir, r.User = current.Spec.Postgres.BinDir, cmp.Or(r.User, current.Spec.Postgres.User)
+	r.NodeSettings = librarySettings(current.Spec)
 	if r.Source.Target.RestorePoint != "" {
 		// Without a leader, PostgreSQL searches the WAL for the name.
 		observed, _ := api.ObservedRoute.Call(ctx, client)
 		r.Record = observed.Record
 	}
 	return adoptCredentials(running.PID)
+}
+
+// librarySettings returns the settings with which a spec preloads libraries. The WAL after a backup may need them.
+func librarySettings(c *spec.Cluster) map[string]string {
+	listed := pg.SplitList(spec.WithoutPgraft(c.Parameter(spec.Node{}, spec.LibrariesParameter)))
+	return map[string]string{
+		private.PreloadSetting:     private.Libraries(listed).With(c.PreloadedLibraries()...).String(),
+		private.LibraryPathSetting: c.Parameter(spec.Node{}, private.LibraryPathSetting),
+	}
 }
 
 // storeVariable matches the environment variables with which the drivers of object stores connect.

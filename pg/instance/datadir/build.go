@@ -83,11 +83,15 @@ func (s *Staging) Replace(b Build) error {
 		return err
 	}
 	// From now on, the directory has files that are not the backup's.
-	if err := RemoveDurably(s.dir.User, s.backupFile()); err != nil {
+	if err := s.ForbidResuming(); err != nil {
 		return err
 	}
 	return s.Install(s.buildData(), *b.Marker, b.Files, func() error { return s.swapIn(b) })
 }
+
+// ForbidResuming makes the next attempt start from scratch. A Fill must call it before it changes the files of
+// Build.Backup. It returns an error if that cannot be recorded durably.
+func (s *Staging) ForbidResuming() error { return RemoveDurably(s.dir.User, s.backupFile()) }
 
 // DiscardFailed removes the files written by a failed Fill, including tablespaces. The next attempt starts from
 // scratch, and the disk space may be needed in the meantime.

@@ -38,7 +38,7 @@ func locksSetting(ctx context.Context, conn *pgx.Conn, locks int64) (int64, erro
 	return locks/sessions + 1, nil
 }
 
-// prepareDump restarts the temporary server if pg_dump will need other settings. pg_dump locks all tables in one
+// prepareDump restarts the temporary server if pg_dump will need more locks. pg_dump locks all tables in one
 // transaction, which the backed-up server may never have done.
 func (e *extraction) prepareDump(ctx context.Context) error {
 	// Tables and schemas are loaded with COPY, without pg_dump.
@@ -49,23 +49,11 @@ func (e *extraction) prepareDump(ctx context.Context) error {
 	if err := e.source.QueryRow(ctx, "SELECT count(*) FROM pg_class").Scan(&relations); err != nil {
 		return fmt.Errorf("read the recovered catalog: %w", err)
 	}
-	settings := map[string]string{}
 	locks, err := locksSetting(ctx, e.source, relations)
-	if err != nil {
+	if err != nil || locks == 0 {
 		return err
 	}
-	if locks != 0 {
-		settings["max_locks_per_transaction"] = strconv.FormatInt(locks, 10)
-	}
-	if e.Object.IsDatabase() {
-		// Extensions may reject the queries of pg_dump unless their libraries are preloaded.
-		if err := e.addLibraries(ctx, settings); err != nil {
-			return err
-		}
-	}
-	if len(settings) == 0 {
-		return nil
-	}
+	settings := map[string]string{"max_locks_per_transaction": strconv.FormatInt(locks, 10)}
 	e.disconnect()
 	if err := e.copy.Reconfigure(settings); err != nil {
 		return err

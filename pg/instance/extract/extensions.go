@@ -3,39 +3,8 @@ package extract
 import (
 	"context"
 	"fmt"
-	"path"
 	"slices"
-	"strings"
-
-	"github.com/ramhq/ram/pg"
 )
-
-// addLibraries adds to settings those of the node's preloaded libraries that are named after an extension of the
-// recovered database. Without its library, such an extension may reject the queries of pg_dump.
-func (e *extraction) addLibraries(ctx context.Context, settings map[string]string) (err error) {
-	const parameter = "shared_preload_libraries"
-	e.extensions, err = e.list(ctx, "SELECT extname::text FROM pg_extension")
-	if err != nil {
-		return err
-	}
-	var libraries []string
-	for _, library := range pg.SplitList(e.Settings[parameter]) {
-		extension := strings.TrimSuffix(path.Base(library), ".so")
-		if !slices.Contains(e.extensions, extension) {
-			continue
-		}
-		libraries = append(libraries, pg.QuoteListItem(library))
-		for name, value := range e.Settings {
-			if strings.HasPrefix(name, extension+".") {
-				settings[name] = value
-			}
-		}
-	}
-	if len(libraries) > 0 {
-		settings[parameter] = strings.Join(libraries, ",")
-	}
-	return nil
-}
 
 // dropCron drops pg_cron, which can exist in only one database of a cluster. Its tables become ordinary tables.
 const dropCron = `
@@ -70,7 +39,11 @@ RETURNING oid::regclass::text`
 
 // prepareCopy changes the recovered database so that its dump can be restored beside the original, and the copy then
 // keeps the data of the recovery target.
-func (e *extraction) prepareCopy(ctx context.Context) error {
+func (e *extraction) prepareCopy(ctx context.Context) (err error) {
+	e.extensions, err = e.list(ctx, "SELECT extname::text FROM pg_extension")
+	if err != nil {
+		return err
+	}
 	for _, change := range []struct{ extension, statement, warning string }{
 		{"pg_cron", dropCron, "the copy lacks pg_cron, which can exist in only one database, and the objects that depend " +
 			"on its functions; its tables are ordinary tables, and their jobs do not run"},

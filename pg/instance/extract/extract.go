@@ -36,9 +36,6 @@ type Options struct {
 	Progress func(recovery.RecoveryProgress)
 	// DiskLimit limits the scratch directory, including a dump.
 	DiskLimit pg.Bytes
-	// Settings are those of the node's own server, by lowercase name. They determine the libraries with which a whole
-	// database is dumped. Nil preloads none.
-	Settings map[string]string
 
 	// DumpFile, if not empty, is the path of a dump to write, on the file system of Dir. It appears only when it is
 	// complete. Otherwise the object is loaded into Destination.
@@ -46,7 +43,8 @@ type Options struct {
 	Destination Destination
 }
 
-// Copy is a disposable server on a recovered backup, without prepared transactions.
+// Copy is a disposable server on a recovered backup, without prepared transactions. It preloads the libraries that the
+// data needs, and Recovered.Warnings name those that it lacks.
 type Copy struct {
 	Recovered datadir.Recovered
 	// Superuser can connect to the socket without a password.
@@ -98,6 +96,9 @@ func Run(ctx context.Context, o Options) (Result, error) {
 			return err
 		}
 		e.result.Recovered = e.copy.Recovered
+		if lacking := e.copy.Recovered.Warnings; lacking != "" {
+			e.result.Warnings = append(e.result.Warnings, lacking)
+		}
 		if err := e.run(ctx); err != nil {
 			return errors.Join(err, e.copy.Close())
 		}
@@ -117,7 +118,7 @@ type extraction struct {
 	workspace *recovery.Workspace
 	source    *pgx.Conn // session in the recovered database, or nil
 	tables    []table   // the tables of the object
-	// extensions are the names of the recovered database's extensions. They are read only if it is the object.
+	// extensions are the names of the recovered database's extensions. They are set by prepareCopy.
 	extensions []string
 	result     Result
 }

@@ -116,10 +116,9 @@ func TestExtractReturnsEveryRowOrFails(t *testing.T) {
 		f.mustRun(t, f.options(t, "shop.public.snapshot", "shop.public.rows", "target"))
 		f.want(t, "shop", "TABLE rows", "1")
 	})
-	t.Run("a database is dumped with the libraries of its extensions", func(t *testing.T) {
+	t.Run("a database is dumped with the libraries of the backup", func(t *testing.T) {
 		o := f.options(t, "postgres", "", "target")
 		o.DumpFile = filepath.Join(filepath.Dir(f.Archive), "postgres.dump")
-		o.Settings = map[string]string{"shared_preload_libraries": "missing, pg_stat_statements"}
 		f.mustRun(t, o)
 	})
 }

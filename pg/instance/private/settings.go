@@ -56,7 +56,7 @@ func subset(settings map[string]string, keep func(name string) bool) map[string]
 
 // isOfLibrary reports whether a parameter preloads libraries, or belongs to one.
 func isOfLibrary(name string) bool {
-	return name == "shared_preload_libraries" || strings.Contains(name, ".")
+	return name == PreloadSetting || strings.Contains(name, ".")
 }
 
 // Configured returns the settings in the files that ramd writes, by lower-case name. It returns an error if they are
@@ -89,8 +89,8 @@ func ForUpgrade(settings map[string]string) map[string]string {
 type Recovery struct {
 	Major   int
 	Control pg.ControlData // of the backup
-	// BackedUp are the settings of the server from which the backup was taken. Only numbers are used, because the other
-	// values may not work on this host. Own are the settings of this node.
+	// BackedUp are the settings of the server from which the backup was taken. Only its limits and libraries are used,
+	// because the other values may not work on this host. Own are the settings of this node.
 	BackedUp, Own map[string]string
 }
 
@@ -120,10 +120,9 @@ func number(value string) int64 {
 const leastRaised, mostRaised = 256, 16384
 
 var (
-	noOrigin          = regexp.MustCompile(`could not find free replication state`)
-	noPrepared        = regexp.MustCompile(`maximum number of prepared transactions reached`)
-	noLock            = regexp.MustCompile(`might need to increase "?(max_(?:pred_)?locks_per_transaction)`)
-	noResourceManager = regexp.MustCompile(`resource manager with ID \d+ not registered`)
+	noOrigin   = regexp.MustCompile(`could not find free replication state`)
+	noPrepared = regexp.MustCompile(`maximum number of prepared transactions reached`)
+	noLock     = regexp.MustCompile(`might need to increase "?(max_(?:pred_)?locks_per_transaction)`)
 )
 
 // Relieve changes settings so that a server which has exited with the given log can get further, and reports whether
@@ -137,12 +136,6 @@ func (r Recovery) Relieve(settings map[string]string, log string) bool {
 		name = "max_prepared_transactions"
 	case lock != nil:
 		name = lock[1]
-	case noResourceManager.MatchString(log):
-		// The WAL has records of an extension. Preload the node's libraries, unless an earlier call has already added
-		// them.
-		before := len(settings)
-		maps.Copy(settings, subset(r.Own, isOfLibrary))
-		return len(settings) > before
 	}
 	if name == "" || number(settings[name]) >= mostRaised {
 		return false

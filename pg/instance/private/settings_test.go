@@ -43,7 +43,6 @@ func TestRecoveryTakesOnlyNumbersFromTheBackup(t *testing.T) {
 		"FATAL:  could not find free replication state slot for replication origin": "max_active_replication_origins",
 		`HINT:  You might need to increase "max_locks_per_transaction".`:            "max_locks_per_transaction",
 		"HINT:  You might need to increase max_pred_locks_per_transaction.":         "max_pred_locks_per_transaction",
-		"FATAL:  resource manager with ID 128 not registered":                       "ours.key",
 		"FATAL:  invalid checkpoint record":                                         "",
 	} {
 		before, attempts := settings[changed], 0

@@ -2,8 +2,10 @@ package program
 
 import (
 	"context"
+	"debug/elf"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -31,6 +33,44 @@ func (r Runner) Directories(ctx context.Context) (Directories, error) {
 func HasLibrary(searchPath, libDir, library string) bool {
 	name := strings.TrimPrefix(library, "$libdir/")
 	return IsInstalled(searchPath, "$libdir", libDir, name, name+".so")
+}
+
+// LibrariesThatCall returns the names of the loadable modules that import a function of the server. dirs are the items
+// of a dynamic_library_path. Unreadable files are omitted, and so is $libdir if the installation lacks pg_config.
+func (r Runner) LibrariesThatCall(ctx context.Context, function string, dirs []string) (names []string) {
+	installed, err := r.Directories(ctx)
+	for _, dir := range dirs {
+		if rest, isInLibDir := strings.CutPrefix(dir, "$libdir"); isInLibDir && err == nil {
+			dir = installed.Libraries + rest
+		}
+		entries, _ := r.User.ReadDir(dir)
+		for _, entry := range entries {
+			name, isModule := strings.CutSuffix(entry.Name(), ".so")
+			if isModule && r.imports(filepath.Join(dir, entry.Name()), function) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+// imports reports whether a shared library can be read, and needs a symbol from the program that loads it.
+func (r Runner) imports(path, symbol string) bool {
+	path, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return false
+	}
+	file, err := r.User.OpenRegular(path)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	library, err := elf.NewFile(file)
+	if err != nil {
+		return false
+	}
+	imported, _ := library.ImportedSymbols()
+	return slices.ContainsFunc(imported, func(s elf.ImportedSymbol) bool { return s.Name == symbol })
 }
 
 // IsInstalled reports whether a file is in a search path such as dynamic_library_path, in which macro stands for dir.

@@ -7,11 +7,14 @@ import (
 	"maps"
 	"path/filepath"
 	"regexp"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/private"
+	"github.com/ramhq/ram/pg/instance/session"
 )
 
 // CopyOptions specify the recovery of a Copy.
@@ -28,14 +31,17 @@ type CopyOptions struct {
 // Copy is a recovered backup that belongs to no cluster, with its running temporary server. It is not safe for
 // concurrent use.
 type Copy struct {
+	// Recovered.Warnings name the libraries that the server lacks.
 	Recovered datadir.Recovered
 	server    *tempServer
 	settings  map[string]string // CopyOptions.Settings
+	libraries private.Libraries // those that the server should preload
 }
 
 // StartCopy recovers a backup in the Recoverer's own data directory, which must be empty, and starts a server on the
-// Recoverer's own socket. That server is isolated as in Verify, and has no prepared transactions. The caller must call
-// Kill, and remove the directory.
+// Recoverer's own socket. That server is isolated as in Verify, and has no prepared transactions. It preloads the
+// libraries of the backup, of its WAL and of the node, unless o.Settings has shared_preload_libraries. The caller must
+// call Kill, and remove the directory.
 //
 // StartCopy returns a *TargetError if the available WAL does not contain the target, and ErrNewTablespace.
 func (r *Recoverer) StartCopy(ctx context.Context, o CopyOptions) (*Copy, error) {
@@ -74,10 +80,76 @@ func (r *Recoverer) StartCopy(ctx context.Context, o CopyOptions) (*Copy, error)
 	recovered.Backup = o.Backup
 	s.progress = nil
 	maps.Copy(s.settings, o.Settings)
-	if err := s.start(ctx); err != nil {
-		return nil, fmt.Errorf("start the recovered server: %w", err)
+	c := &Copy{Recovered: recovered, server: s, settings: o.Settings}
+	if !c.hasChosenLibraries() {
+		c.libraries = s.knownLibraries()
 	}
-	return &Copy{Recovered: recovered, server: s, settings: o.Settings}, nil
+	if err := c.start(ctx); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// hasChosenLibraries reports whether CopyOptions.Settings determines the libraries.
+func (c *Copy) hasChosenLibraries() bool {
+	_, chosen := c.settings[private.PreloadSetting]
+	return chosen
+}
+
+// start starts the server with c.libraries.
+func (c *Copy) start(ctx context.Context) error {
+	omitted, err := c.server.startWithLibraries(ctx, c.libraries)
+	if err != nil {
+		return fmt.Errorf("start the recovered server: %w", err)
+	}
+	c.Recovered.Warnings = ""
+	if len(omitted) > 0 {
+		c.Recovered.Warnings = strings.Join(omitted, "; ") + "; the tables and indexes of an extension may return wrong " +
+			"results or lose changes without its library, so install it if a database uses it"
+	}
+	return nil
+}
+
+// PreloadFor restarts the server if it lacks the library of an extension in one of the databases. Such an extension was
+// created after the backup. libraryOf returns the library that an extension needs, or an empty string. An empty name
+// selects a default database, and a nil list all of them. A database that cannot be read is ignored.
+func (c *Copy) PreloadFor(ctx context.Context, databases []string, libraryOf func(extension string) string) (err error) {
+	if c.hasChosenLibraries() {
+		return nil
+	}
+	if databases == nil {
+		if databases, err = c.server.databases(ctx); err != nil {
+			return err
+		}
+	}
+	wanted := c.libraries
+	for _, database := range databases {
+		for _, extension := range c.extensionsIn(ctx, database) {
+			if library := libraryOf(extension); library != "" {
+				wanted = wanted.With(library)
+			}
+		}
+	}
+	if len(wanted) == len(c.libraries) {
+		return ctx.Err()
+	}
+	c.libraries = wanted
+	if err := c.server.stop(ctx); err != nil {
+		return err
+	}
+	return c.start(ctx)
+}
+
+// extensionsIn returns nil if the database cannot be read. Its user then gets the same error.
+func (c *Copy) extensionsIn(ctx context.Context, database string) []string {
+	conn, err := c.Connect(ctx, database)
+	if err != nil {
+		return nil
+	}
+	defer session.Close(conn)
+	rows, _ := conn.Query(ctx, "SELECT extname FROM pg_catalog.pg_extension ORDER BY 1")
+	extensions, _ := pgx.CollectRows(rows, pgx.RowTo[string])
+	return extensions
 }
 
 // tablespaceMissing matches PostgreSQL's messages if the location of a new tablespace is unusable on this host.
@@ -111,9 +183,12 @@ func (c *Copy) Isolate(ctx context.Context) (warnings []string, err error) {
 	return c.server.review(ctx, true)
 }
 
+// withoutWorkers are common libraries that start no background workers.
+var withoutWorkers = private.Libraries{"auto_explain", "pg_stat_statements", "pgaudit"}
+
 // Release shuts the server down, and leaves a durable data directory that pg_ctl can start. The configuration of the
-// backup is replaced, because it would archive to the original cluster. Only PostgreSQL's system user can log in, as
-// the given role or as the role with its own name.
+// backup is replaced, except for its libraries, because it would archive to the original cluster. Only PostgreSQL's
+// system user can log in, as the given role or as the role with its own name.
 func (c *Copy) Release(ctx context.Context, superuser string) error {
 	s, as := c.server, c.server.r.dir.User
 	if err := s.stop(ctx); err != nil {
@@ -127,6 +202,12 @@ func (c *Copy) Release(ctx context.Context, superuser string) error {
 	}
 	settings["min_wal_size"] = max(80*pg.MB, 2*s.segmentSize).String()
 	settings["max_wal_size"] = max(pg.GB, 2*s.segmentSize).String()
+	maps.Copy(settings, s.forQueries)
+	if mayRunJobs := private.LibrariesOf(s.forQueries).Without(withoutWorkers); len(mayRunJobs) > 0 {
+		// The background workers of a library would run the jobs of the original cluster.
+		settings["max_worker_processes"] = "0"
+		settings["max_logical_replication_workers"] = "0"
+	}
 	maps.Copy(settings, c.settings)
 	ident := fmt.Sprintf("owner %[1]q %[1]q\nowner %[1]q %[2]q\n", as.Name, superuser)
 	in := func(name string) string { return filepath.Join(s.dir, name) }

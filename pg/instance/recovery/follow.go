@@ -140,7 +140,7 @@ func (s *tempServer) replayTo(ctx context.Context, t Target, restoreCommand stri
 		return err
 	case s.log.contains(targetShutdown) && s.process.Wait() == nil:
 		// This is the expected outcome: a clean shutdown at the target.
-		return datadir.RemoveIfExists(s.r.dir.User, filepath.Join(s.dir, recoverySignal))
+		return s.removeSignals()
 	}
 	return fmt.Errorf("recover to %s: %w", t, cmp.Or(s.log.targetError(t), err))
 }

@@ -56,26 +56,38 @@ func (s *tempServer) checkAllIndexes(ctx context.Context, progress func(Recovery
 	if err != nil {
 		return err
 	}
-	var damaged []string
+	var failed failedIndexes
 	for _, database := range databases {
-		found, err := s.checkDatabase(ctx, database, progress, checked)
-		if err != nil {
+		if err := s.checkDatabase(ctx, database, progress, checked, &failed); err != nil {
 			return err
 		}
-		damaged = append(damaged, found...)
 	}
-	if len(damaged) == 0 {
-		return nil
+	if len(failed.damaged) > 0 {
+		return fmt.Errorf("%w: %s", ErrCorrupt, listIndexes(failed.damaged))
 	}
+	if len(failed.unchecked) > 0 {
+		return fmt.Errorf("%w: could not check %s", ErrUnchecked, listIndexes(failed.unchecked))
+	}
+	return nil
+}
+
+// failedIndexes describes the indexes that have not passed their check.
+type failedIndexes struct {
+	// damaged are those for which PostgreSQL has reported corruption, and unchecked those with any other error.
+	damaged, unchecked []string
+}
+
+// listIndexes returns the number of the descriptions of indexes, and the first of them.
+func listIndexes(indexes []string) string {
 	more := ""
-	if len(damaged) > maxNamed {
-		more = fmt.Sprintf("; and %d more", len(damaged)-maxNamed)
+	if len(indexes) > maxNamed {
+		more = fmt.Sprintf("; and %d more", len(indexes)-maxNamed)
 	}
-	count := fmt.Sprintf("%d indexes", len(damaged))
-	if len(damaged) == 1 {
+	count := fmt.Sprintf("%d indexes", len(indexes))
+	if len(indexes) == 1 {
 		count = "1 index"
 	}
-	return fmt.Errorf("%w: %s: %s%s", ErrCorrupt, count, strings.Join(damaged[:min(len(damaged), maxNamed)], "; "), more)
+	return fmt.Sprintf("%s: %s%s", count, strings.Join(indexes[:min(len(indexes), maxNamed)], "; "), more)
 }
 
 // databases returns the names of the databases that accept connections.
@@ -88,52 +100,55 @@ func (s *tempServer) databases(ctx context.Context) (names []string, err error) 
 	return session.Databases(ctx, conn)
 }
 
-// checkDatabase returns a description of each damaged index in a database. It adds its counts to checked. Without
-// amcheck, it checks only that the files exist, and lists the database as skipped.
+// checkDatabase checks the indexes of a database, and adds the results to checked and failed. Without amcheck, it checks
+// only that the files exist, and lists the database as skipped.
 func (s *tempServer) checkDatabase(
-	ctx context.Context, database string, progress func(RecoveryProgress), checked *Checked,
-) (damaged []string, err error) {
+	ctx context.Context, database string, progress func(RecoveryProgress), checked *Checked, failed *failedIndexes,
+) error {
 	conn, err := s.session(ctx, database)
 	if session.HasCode(err, "3D000", "58P01") { // the database has no directory, or a catalog has no file
-		return nil, fmt.Errorf("%w: %w", ErrMissingFiles, err)
+		return fmt.Errorf("%w: %w", ErrMissingFiles, err)
 	}
 	if err != nil {
-		return nil, asCorrupt(err)
+		return asCorrupt(err)
 	}
 	defer session.Close(conn)
 	if err := checkFiles(ctx, conn); err != nil {
-		return nil, asCorrupt(fmt.Errorf("database %s: %w", database, err))
+		return asCorrupt(fmt.Errorf("database %s: %w", database, err))
 	}
 	function, err := amcheckFunction(ctx, conn)
 	if err != nil {
-		return nil, asCorrupt(fmt.Errorf("database %s: %w", database, err))
+		return asCorrupt(fmt.Errorf("database %s: %w", database, err))
 	}
 	if function == "" {
 		checked.Skipped = append(checked.Skipped, database)
 		s.r.dir.Logger.Warn().Str("database", database).Msg("extension amcheck is not available: the indexes of the backup are not checked")
-		return nil, nil
+		return nil
 	}
 	rows, _ := conn.Query(ctx, indexesQuery)
 	indexes, err := pgx.CollectRows(rows, pgx.RowToStructByPos[btreeIndex])
 	if err != nil {
-		return nil, asCorrupt(fmt.Errorf("database %s: %w", database, err))
+		return asCorrupt(fmt.Errorf("database %s: %w", database, err))
 	}
 	for n, index := range indexes {
 		err := checkIndex(ctx, conn, function, index)
+		name := fmt.Sprintf("database %s, index %s", database, index.Name)
 		switch pgErr, fromServer := errors.AsType[*pgconn.PgError](err); {
 		case err == nil:
 			checked.Indexes++
 		case ctx.Err() != nil:
-			return nil, ctx.Err()
+			return ctx.Err()
+		case isCorrupt(err):
+			failed.damaged = append(failed.damaged, name+": "+describePgError(pgErr))
 		case fromServer:
-			damaged = append(damaged, fmt.Sprintf("database %s, index %s: %s", database, index.Name, describePgError(pgErr)))
+			failed.unchecked = append(failed.unchecked, name+": "+describePgError(pgErr))
 		default:
-			return nil, fmt.Errorf("database %s, index %s: %w", database, index.Name, err)
+			return fmt.Errorf("%s: %w", name, err)
 		}
 		report(progress, RecoveryProgress{Phase: PhaseIndexes, Done: int64(n + 1), Total: int64(len(indexes))})
 	}
 	checked.Databases++
-	return damaged, nil
+	return nil
 }
 
 // missingFilesQuery lists the permanent relations with storage whose first file does not exist.

@@ -150,6 +150,9 @@ func (s *tempServer) deriveSettings(ctx context.Context) error {
 		s.sources.Own = s.r.configuredIn(dir.Path)
 	}
 	s.settings, s.segmentSize = s.sources.Settings(), control.SegmentSize
+	if s.forReplay == nil {
+		s.forReplay = map[string]string{} // shared with the copies of s
+	}
 	s.settings["wal_keep_size"] = (keptSegments * control.SegmentSize).String()
 	// PostgreSQL does not start unless both limits are at least two segments.
 	s.settings["min_wal_size"] = (2 * control.SegmentSize).String()
@@ -171,17 +174,7 @@ func (r *Recoverer) configuredIn(dataDir string) map[string]string {
 	return settings
 }
 
-const recoverySignal = "recovery.signal"
-
-// signalRecovery makes the next start an archive recovery.
-func (s *tempServer) signalRecovery() error {
-	if err := s.r.dir.Conf.SetSignalFile(filepath.Join(s.dir, datadir.StandbySignal), false); err != nil {
-		return err
-	}
-	return s.r.dir.User.WriteFile(filepath.Join(s.dir, recoverySignal), nil)
-}
-
-// promoteAtTarget starts the server with a recovery.signal. PostgreSQL promotes itself at the target, and then the
+// promoteAtTarget starts an archive recovery. PostgreSQL promotes itself at the target, and then the
 // server is stopped. settings are those of the recovery, and apply only to this run. t is used only in errors. commit
 // is the time of the last replayed commit, or zero.
 func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings map[string]string, t Target) (commit time.Time, err error) {
@@ -196,6 +189,9 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 			err = cmp.Or(run.log.targetError(t), err)
 		}
 		return time.Time{}, fmt.Errorf("recover to %s: %w", t, err)
+	}
+	if err := s.removeSignals(); err != nil {
+		return run.log.reached.Time, err
 	}
 	control, err := r.dir.Control.ReadIn(ctx, s.dir)
 	if err != nil {
@@ -217,13 +213,23 @@ func (r *Recoverer) promoteAndStop(ctx context.Context, s, run *tempServer) erro
 		return err
 	}
 	r.dir.Failpoint("promoted")
-	// This function needs the running server, and is not repeated after it has succeeded once.
-	if s.afterRecovery != nil {
-		if err := s.afterRecovery(ctx, run); err != nil {
-			return errors.Join(err, run.stop(ctx))
-		}
-		s.afterRecovery = nil
+	if s.afterRecovery == nil {
+		return run.stop(ctx)
 	}
+	// A library may reject the statements of afterRecovery, as credcheck does with a password verifier.
+	if len(s.forReplay) > 0 {
+		if err := run.stop(ctx); err != nil {
+			return err
+		}
+		run = s
+		if err := run.start(ctx); err != nil {
+			return err
+		}
+	}
+	if err := s.afterRecovery(ctx, run); err != nil {
+		return errors.Join(err, run.stop(ctx))
+	}
+	s.afterRecovery = nil // it is not repeated after it has succeeded once
 	return run.stop(ctx)
 }
 

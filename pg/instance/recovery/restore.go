@@ -51,8 +51,11 @@ type RestoreOptions struct {
 	Fetch    FetchFunc `json:"-"`
 	RecoveryOptions
 	// Standby skips the recovery: the server recovers when it starts, and then follows the primary configured in Files.
-	// All RecoveryOptions except Progress are ignored.
+	// Only if that server may lack a library for the WAL, Restore replays the archive on Target.Timeline first.
 	Standby bool
+	// CompleteArchive, if not nil, is called before that replay. It should return when the archive has the primary's
+	// latest checkpoint.
+	CompleteArchive func(context.Context) `json:"-"`
 	// Resumable is the ID of the backup if Fetch can continue with the files of an interrupted call for that backup.
 	// Those files are then kept after most errors. It requires Standby, because a recovery modifies the files.
 	Resumable string
@@ -75,7 +78,7 @@ type RestoreOptions struct {
 // available WAL does not contain the target.
 func (r *Recoverer) Restore(ctx context.Context, o RestoreOptions) (datadir.Recovered, error) {
 	if o.Standby {
-		o.RecoveryOptions = RecoveryOptions{Progress: o.Progress}
+		o.Target = Target{Timeline: o.Target.Timeline}
 	}
 	if err := o.check(); err != nil {
 		return datadir.Recovered{}, err
@@ -167,12 +170,12 @@ func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, 
 	if err := r.fetch(ctx, data, o.Fetch, o.SystemID, system); err != nil {
 		return err
 	}
-	if o.Standby {
-		return nil // Fetch has flushed the files already
-	}
 	server := &tempServer{
 		r: r, dir: data, aux: filepath.Dir(data), name: "restore", port: r.tempPort(restorePort), progress: o.Progress,
-		own: &o.Files,
+		own: &o.Files, buffers: o.Buffers,
+	}
+	if o.Standby {
+		return r.prepareStandby(ctx, server, o)
 	}
 	backedUp, _, err := r.dir.User.ReadFile(filepath.Join(data, datadir.ManagedConf))
 	if err != nil {
@@ -207,7 +210,7 @@ func (r *Recoverer) recoverPrimary(
 		return done, err
 	}
 	done.Backup = o.Backup
-	done.Warnings = strings.Join(warnings, "\n")
+	done.Warnings = strings.Join(append(warnings, server.warnOfLibraries()...), "\n")
 	r.dir.Failpoint("recovered")
 	r.dir.Logger.Info().Stringer("target", o.Target).Stringer("lsn", done.LSN).Uint32("timeline", uint32(done.Timeline)).
 		Time("last_commit", done.Time).Msg("recovered a backup")

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,9 @@ type tempServer struct {
 	port int
 	// settings and recovery replace the defaults in configuration. recovery has the target, and the source of WAL.
 	settings, recovery map[string]string
+	// forReplay and forQueries are the settings that preload libraries in runs with and without recovery. forReplay is
+	// empty until the WAL has needed a library, so that other libraries cannot make a restore fail.
+	forReplay, forQueries map[string]string
 	// own, if not nil, is the node's configuration in place of that in its data directory.
 	own         *pg.ConfigFiles
 	sources     private.Recovery // of settings; set by deriveSettings
@@ -88,8 +92,16 @@ func (s *tempServer) configuration() map[string]string {
 	return set
 }
 
+// libraries returns the settings that preload the libraries of this run.
+func (s *tempServer) libraries() map[string]string {
+	if s.recovery != nil {
+		return s.forReplay
+	}
+	return s.forQueries
+}
+
 // start starts the server and waits until it accepts connections or exits. Recovery may take hours. If a limit turns
-// out to be too low for the data, start raises it, and recovery resumes.
+// out to be too low for the data, or the WAL needs a library, start corrects that, and recovery resumes.
 func (s *tempServer) start(ctx context.Context) error {
 	for {
 		s.log = nil
@@ -103,9 +115,12 @@ func (s *tempServer) start(ctx context.Context) error {
 		if err == nil || ctx.Err() != nil || s.log == nil {
 			return err
 		}
-		// The log may name a limit that is too low for the data, or a library that needs settings.
-		raisedLimit := s.sources.Relieve(s.settings, strings.Join(s.log.lines, "\n"))
-		if !raisedLimit {
+		log := strings.Join(s.log.lines, "\n")
+		if manager := private.MissingManager(log); manager != "" {
+			if err := s.addManager(ctx, manager); err != nil {
+				return err
+			}
+		} else if raisedLimit := s.sources.Relieve(s.settings, log); !raisedLimit {
 			return err
 		}
 		s.r.dir.Logger.Info().Err(err).Msg("starting the temporary server again with the settings that its data needs")
@@ -123,7 +138,9 @@ func (s *tempServer) startOnce(ctx context.Context) error {
 	if err := s.prepare(ctx); err != nil {
 		return err
 	}
-	overrides, err := private.WriteConfig(s.r.dir.User, filepath.Join(s.aux, "private.conf"), s.configuration())
+	settings := s.configuration()
+	maps.Copy(settings, s.libraries())
+	overrides, err := private.WriteConfig(s.r.dir.User, filepath.Join(s.aux, "private.conf"), settings)
 	if err != nil {
 		return err
 	}
@@ -137,19 +154,32 @@ func (s *tempServer) startOnce(ctx context.Context) error {
 	s.loginCache = new(session.LoginCache)
 	s.loginCache.ExpectNew() // try pg.Superuser first, because a backup may be older than pg.OwnSuperuser
 	s.log = &recoveryLog{file: file, progress: s.progress, segmentSize: s.segmentSize}
+	// A standby that has missed its promotion would wait for more WAL forever.
+	waiting, stopWaiting := context.WithCancelCause(ctx)
+	defer stopWaiting(nil)
+	log, isStandby := s.log, s.recovery != nil && s.replaysAsStandby()
+	line := func(text string) bool {
+		if isStandby && startupBegins.MatchString(text) {
+			if err := s.requestPromotion(); err != nil {
+				stopWaiting(err)
+			}
+		}
+		return log.line(text)
+	}
 	s.process = private.Start(private.Options{
 		Programs: s.r.dir.Runner, DataDir: s.dir, SocketDir: s.r.dir.State.SocketDir(), Port: s.port,
-		Overrides: overrides, Command: program.Command{Env: preferForOOMKill, Line: s.log.line, DeathSignal: syscall.SIGQUIT},
+		Overrides: overrides, Command: program.Command{Env: preferForOOMKill, Line: line, DeathSignal: syscall.SIGQUIT},
 		OnExit: func() { file.Close() }, Logger: s.r.dir.Logger,
 	})
-	err = s.process.AwaitReady(ctx)
+	err = s.process.AwaitReady(waiting)
 	if errors.Is(err, private.ErrExited) {
 		return s.failure(s.process.Wait())
 	}
 	if err != nil {
 		s.process.Kill()
+		return cmp.Or(ctx.Err(), context.Cause(waiting))
 	}
-	return err
+	return nil
 }
 
 func (s *tempServer) logFile() string { return filepath.Join(s.r.dir.StateDir, s.name+".log") }

@@ -52,6 +52,14 @@ var ErrCorrupt = errors.New("the restored database is damaged")
 // and may be damaged only on the server from which the backup was taken.
 var ErrPageChecksums = fmt.Errorf("%w", ErrCorrupt)
 
+// ErrUnchecked is returned when the check of an index has failed without finding damage. The verification has then
+// neither passed, nor shown a fault of the backup.
+var ErrUnchecked = errors.New("the verification is incomplete")
+
+// repairCheck is the next action after ErrUnchecked.
+const repairCheck = "install what the index needs on this node, or choose another with --node; " +
+	"if bt_index_check fails on the primary too, rebuild or drop the index"
+
 // ErrMissingFiles is returned when a relation or a database of the restored cluster has no files.
 var ErrMissingFiles = errors.New("the backup lacks the files of relations")
 
@@ -59,9 +67,9 @@ var ErrMissingFiles = errors.New("the backup lacks the files of relations")
 // index with its table. The node's own server may be running and is not affected. Verify removes the scratch directory
 // and its processes; if ramd is killed, RemoveAbandonedScratch or the next Verify does so.
 //
-// It returns ErrCorrupt or ErrMissingFiles for damaged data, a *TargetError if the available WAL does not contain the
-// target, and ErrScratchBusy if another verification is running. The result reflects the checks completed so far, even
-// on error.
+// It returns ErrCorrupt or ErrMissingFiles for damaged data, ErrUnchecked if an index cannot be checked, a *TargetError
+// if the available WAL does not contain the target, and ErrScratchBusy if another verification is running. The result
+// reflects the checks completed so far, even on error.
 func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checked, err error) {
 	if o.Target.Kind == "" {
 		o.Target.Kind = TargetImmediate
@@ -151,10 +159,15 @@ func (s *scratchDir) checkTablespaces() error {
 
 // checkIndexes starts the recovered server again and checks all indexes.
 func (r *Recoverer) checkIndexes(ctx context.Context, s *tempServer, progress func(RecoveryProgress), checked *Checked) error {
-	if err := s.start(ctx); err != nil {
+	// The functions of an index may need a preloaded library.
+	omitted, err := s.startWithLibraries(ctx, s.knownLibraries())
+	if err != nil {
 		return fmt.Errorf("start the recovered server: %w", err)
 	}
-	err := s.checkAllIndexes(ctx, progress, checked)
+	err = s.checkAllIndexes(ctx, progress, checked)
+	if errors.Is(err, ErrUnchecked) {
+		err = fmt.Errorf("%w; %s", err, strings.Join(append(omitted, repairCheck), "; "))
+	}
 	if err != nil {
 		s.process.Kill() // its data is not needed any more
 		return err

@@ -32,7 +32,7 @@ func (x *extractor) extract(ctx context.Context, job state.Job, run jobs.Run) (s
 	e := *job.Extraction
 	o := extract.Options{
 		Dir: inst.Data, Recoverer: inst.Recovery, Object: e.Object, Target: e.Source.Target.String(), DiskLimit: e.DiskLimit,
-		Destination: x.destination(inst, job), Settings: x.latest.Assignment().Settings, Progress: run.RecoveryProgress,
+		Destination: x.destination(inst, job), Progress: run.RecoveryProgress,
 	}
 	if e.IsDump() {
 		o.DumpFile = dumpPath(inst, job.ID)

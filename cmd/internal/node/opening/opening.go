@@ -213,6 +213,9 @@ func (o *opening) serve(ctx context.Context, inst *instance.Instance, use func(c
 	if err != nil {
 		return errors.Join(err, o.readError())
 	}
+	if err := o.preloadForExtensions(ctx, started); err != nil {
+		return errors.Join(err, o.readError())
+	}
 	server := &Server{Copy: started, mounted: o.mounted, Ready: Ready{
 		Host: inst.SocketDir(), Port: port, User: login.User, Database: login.Database, Recovered: started.Recovered,
 	}}
@@ -233,6 +236,23 @@ func (o *opening) serve(ctx context.Context, inst *instance.Instance, use func(c
 		return err
 	}
 	return o.dirs.keep()
+}
+
+// preloadForExtensions adds the libraries of well-known extensions to the server, and warns of any library that it lacks.
+func (o *opening) preloadForExtensions(ctx context.Context, started *recovery.Copy) error {
+	// The catalogs of other databases would have to be downloaded, except for a copy that is kept.
+	databases := []string{o.Database}
+	if o.Keep != "" {
+		databases = nil
+	}
+	libraryOf := func(extension string) string { return spec.Extension{Name: extension}.Library() }
+	if err := started.PreloadFor(ctx, databases, libraryOf); err != nil {
+		return err
+	}
+	if lacking := started.Recovered.Warnings; lacking != "" {
+		o.observer.warn("%s", lacking)
+	}
+	return nil
 }
 
 // allowConnections reopens a database, which operators often close before they drop it. It ignores one that is absent,

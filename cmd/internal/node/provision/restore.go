@@ -17,6 +17,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/recovery"
+	"github.com/ramhq/ram/pg/instance/standby"
 	staging "github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -99,6 +100,11 @@ func (pr *Provisioner) restoreBackup(
 		Generation: a.Data.Generation, SystemID: a.SystemID, Standby: a.Role() == state.RoleStandby,
 		Files: pr.env.InitialConfig(inst, a), Retain: retain, Diverged: diverged, Copy: isCopy, Resumable: resumable,
 		Fetch: pitr.FetchBackup(pr.env, inst, repository, entry, tablespacesFor(inst, a.Data.Generation), pr.basis(inst, a), progress),
+		CompleteArchive: func(ctx context.Context) {
+			if err := pr.completeArchive(ctx, repository, entry, a); err != nil {
+				pr.env.Log.Warn().Err(err).Msg("could not make the primary archive its latest WAL; cloning without it")
+			}
+		},
 		RecoveryOptions: recovery.RecoveryOptions{
 			Target: target, RestoreCommand: source.RestoreCommand, MinTimeline: minTimeline, BackupEnded: entry.Finished,
 			Backup:  pr.recordedID(entry),
@@ -120,6 +126,24 @@ func (pr *Provisioner) restoreBackup(
 	pr.env.Log.Info().Str("backup", entry.ID).Stringer("lsn", recovered.LSN).Uint32("timeline", uint32(recovered.Timeline)).
 		Time("last_commit", recovered.Time).Msg("restored PostgreSQL from a backup")
 	return nil
+}
+
+// completeArchive makes the primary of a standby's assignment complete its WAL segment, and waits for the archive.
+func (pr *Provisioner) completeArchive(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, a state.Assignment,
+) error {
+	secrets, ok := pr.passwords.Secrets()
+	if !ok {
+		return roles.ErrNoSecrets
+	}
+	if a.Upstream() == nil {
+		return errors.New("the cluster has no primary")
+	}
+	end, err := standby.SwitchPrimaryWAL(ctx, a.Server.Version, pr.env.PrimaryConninfo(a), secrets.Superuser)
+	if err != nil {
+		return err
+	}
+	return pitr.AwaitArchivedWAL(ctx, repository, entry, state.RestoreSource{ArchivedUpTo: end})
 }
 
 // backupIDFormat is the first format in which a restored directory records its backup.
