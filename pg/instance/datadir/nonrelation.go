@@ -19,6 +19,10 @@ var (
 	withoutPages = regexp.MustCompile(`^(pg_control|pg_filenode\.map|PG_VERSION|pg_internal\.init.*|pgsql_tmp.*)$`)
 )
 
+// PostgresFilePattern returns a regular expression, valid in Go and in SQL, for the names that PostgreSQL itself uses in
+// the directory of a database.
+func PostgresFilePattern() string { return relationName.String() + "|" + withoutPages.String() }
+
 // NonRelationFiles returns the paths of the files and directories that are among the relations of the data directory
 // dir, but are not PostgreSQL's. Extensions such as PGroonga keep their data there. pg_checksums treats such a file as
 // a relation: it reports its pages as damaged, or overwrites them.

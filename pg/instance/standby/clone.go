@@ -98,7 +98,10 @@ func (d dir) receive(ctx context.Context, data string, m *datadir.Marker, source
 	}
 	backup := baseBackup{
 		data: data, walDir: walDir, tablespaces: tablespaces,
-		compress: o.Compress && source.hasZstd && d.hasZstd(ctx),
+		compress: o.Compress && source.hasZstd && d.hasZstd(ctx), skipChecksums: source.mistakesFiles,
+	}
+	if backup.skipChecksums {
+		d.Logger.Warn().Msg("the source has files that are no relations, so the clone cannot verify its page checksums")
 	}
 	if err := d.runBaseBackup(ctx, backup, o); err != nil {
 		return err

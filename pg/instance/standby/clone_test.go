@@ -1,6 +1,7 @@
 package standby_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"os"
@@ -48,6 +49,24 @@ func TestCloneStreamsFromItsSource(t *testing.T) {
 	a.MustStop(t)
 	if _, err := standby.AcceptsPassword(t.Context(), source.Source, source.Password); err == nil {
 		t.Error("AcceptsPassword returned no error for a stopped server")
+	}
+}
+
+// A node with such an extension cannot be rewound, so its clone must succeed. Before version 17, the server takes these
+// files for damaged relations.
+func TestCloneWithFilesThatAreNoRelations(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	a := pgtest.StartPrimary(t)
+	name := filepath.Join(filepath.Dir(a.SQL(t, "SELECT pg_relation_filepath('pg_class')")), "pgrn.0000000")
+	content := append(make([]byte, 8), bytes.Repeat([]byte{1}, 8184)...)
+	if err := a.SystemUser().WriteFile(filepath.Join(a.DataDir(), name), content); err != nil {
+		t.Fatal(err)
+	}
+	b := pgtest.New(t, "b").MustClone(t, a)
+	if got, err := os.ReadFile(filepath.Join(b.DataDir(), name)); err != nil || !bytes.Equal(got, content) {
+		t.Errorf("the clone has %d bytes in %s, %v; want the source's %d", len(got), name, err, len(content))
 	}
 }
 

@@ -23,6 +23,8 @@ type baseBackup struct {
 	// tablespaces maps locations on the source to empty directories. Other tablespaces keep their locations.
 	tablespaces map[string]string
 	compress    bool
+	// skipChecksums keeps the source from verifying its pages.
+	skipChecksums bool
 }
 
 // cloneApplication is the application_name of a clone. It must not be the name of a node: pg_basebackup confirms the
@@ -53,6 +55,9 @@ func (b baseBackup) args(o CloneOptions) []string {
 	}
 	if b.compress {
 		args = append(args, "--compress=server-zstd")
+	}
+	if b.skipChecksums {
+		args = append(args, "--no-verify-checksums")
 	}
 	if o.Slot != "" {
 		args = append(args, "--slot="+o.Slot)

@@ -53,7 +53,24 @@ type cloneSource struct {
 	// tablespaces are the locations outside the data directory.
 	tablespaces []string
 	hasZstd     bool
+	// mistakesFiles is set if the server would take the files of an extension for damaged relations.
+	mistakesFiles bool
 }
+
+// recognizesRelations is the first major version that verifies page checksums only in the files of relations.
+const recognizesRelations = 17
+
+// nonRelationQuery is datadir.NonRelationFiles for a server on another host. The name of a database's directory has the
+// form of a relation's.
+const nonRelationQuery = `WITH parents(path) AS (
+  SELECT 'base' UNION ALL
+  SELECT concat_ws('/', 'pg_tblspc', t, v) FROM pg_ls_dir('pg_tblspc') t, pg_ls_dir('pg_tblspc/' || t, true, false) v
+  WHERE v = (SELECT format('PG_%s_%s', current_setting('server_version_num')::int / 10000, catalog_version_no)
+    FROM pg_control_system())
+), directories(path) AS (
+  SELECT 'global' UNION ALL SELECT path FROM parents UNION ALL SELECT path || '/' || oid FROM parents, pg_database
+)
+SELECT EXISTS (SELECT FROM directories, pg_ls_dir(path, true, false) name WHERE name !~ $1)`
 
 // slotTimeout is how long a clone waits for an interrupted clone or a stopped standby to release the slot.
 const slotTimeout = time.Minute
@@ -77,6 +94,11 @@ func (d dir) prepareSource(ctx context.Context, o CloneOptions) (source cloneSou
 	).Scan(&source.tablespaces, &source.hasZstd)
 	if err != nil {
 		return source, fmt.Errorf("list the tablespaces: %w", err)
+	}
+	if d.Major < recognizesRelations {
+		if err := conn.QueryRow(limited, nonRelationQuery, datadir.PostgresFilePattern()).Scan(&source.mistakesFiles); err != nil {
+			return source, fmt.Errorf("list the files of the databases: %w", err)
+		}
 	}
 	// If the slot stays in use, pg_basebackup reports that.
 	clock.PollFor(limited, slotTimeout, 250*time.Millisecond, func() bool {
