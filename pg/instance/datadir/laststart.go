@@ -3,7 +3,6 @@ package datadir
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 )
@@ -12,41 +11,34 @@ import (
 // https://www.postgresql.org/docs/current/storage-file-layout.html.
 const optionsFile = "postmaster.opts"
 
-// LastStart identifies the postmaster that was last started on a data directory. It is zero if there was none.
-type LastStart struct {
-	// ID is the modification time of postmaster.opts, in nanoseconds. Only its equality has a meaning.
-	ID int64
-	// CommandLine is the content of that file. pg_ctl restart repeats the command line of the previous postmaster.
-	CommandLine string
-}
-
-// LastStart returns the latest start of a postmaster, or an error if postmaster.opts exists and cannot be read.
-func (d *Dir) LastStart() (LastStart, error) {
-	file, err := d.User.OpenRegular(filepath.Join(d.Path, optionsFile))
+// LastStart identifies the postmaster that was last started on the data directory, or returns zero if there was none.
+// The value is the modification time of postmaster.opts, and only its equality has a meaning. LastStart returns an error
+// if the directory cannot be read.
+func (d *Dir) LastStart() (int64, error) {
+	info, err := d.User.Lstat(filepath.Join(d.Path, optionsFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return LastStart{}, nil
+		return 0, nil
 	}
 	if err != nil {
-		return LastStart{}, fmt.Errorf("read the last start of PostgreSQL: %w", err)
+		return 0, fmt.Errorf("read the last start of PostgreSQL: %w", err)
+	}
+	return info.ModTime().UnixNano(), nil
+}
+
+// LastCommandLine returns the command line of that postmaster, or an empty string if it cannot be read. pg_ctl restart
+// repeats the command line of the previous postmaster.
+func (d *Dir) LastCommandLine() string {
+	text, _, _ := d.User.ReadFile(filepath.Join(d.Path, optionsFile))
+	return string(text)
+}
+
+// FlushLastStart tries to make the result of LastStart survive a power failure, because PostgreSQL does not flush the
+// file. If that fails, LastStart may afterwards show a start that has not happened.
+func (d *Dir) FlushLastStart() {
+	file, err := d.User.OpenRegular(filepath.Join(d.Path, optionsFile))
+	if err != nil {
+		return
 	}
 	defer file.Close()
-	info, statErr := file.Stat()
-	text, readErr := io.ReadAll(file)
-	if err := errors.Join(statErr, readErr); err != nil {
-		return LastStart{}, fmt.Errorf("read the last start of PostgreSQL: %w", err)
-	}
-	return LastStart{ID: info.ModTime().UnixNano(), CommandLine: string(text)}, nil
-}
-
-// FlushLastStart makes the result of LastStart survive a power failure. PostgreSQL does not flush the file. It returns
-// an error if the file exists and cannot be flushed.
-func (d *Dir) FlushLastStart() error {
-	file, err := d.User.OpenRegular(filepath.Join(d.Path, optionsFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return errors.Join(file.Sync(), file.Close())
+	_ = file.Sync()
 }

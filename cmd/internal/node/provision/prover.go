@@ -84,7 +84,7 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 		return err
 	}
 	host := nodeplan.ProofInput(a, *observed)
-	host.Start, host.Granted = start.ID, granted
+	host.Start, host.Granted = start, granted
 	var scanErr error
 	host.Scan = func(from, to pg.LSN) pg.WALScan {
 		scan, err := scanWAL(ctx, inst, from, to)
@@ -94,8 +94,7 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 
 	next := p.current
 	if !next.describes(data) {
-		startedByRam := strings.Contains(start.CommandLine, pgconf.StartedSetting+"=")
-		next = storedProof{SystemID: data.SystemID, Generation: data.Generation, Proof: rejoin.Initial(host, startedByRam)}
+		next = storedProof{SystemID: data.SystemID, Generation: data.Generation, Proof: rejoin.Initial(host, startedByRam(inst))}
 	}
 	if a.BeingAdopted() {
 		next.Proof = rejoin.Initial(host, true) // the cluster's history begins with the servers that it adopts
@@ -130,6 +129,11 @@ func (p *Prover) logChange(a state.Assignment, standing pg.WALStanding) {
 	}
 }
 
+// startedByRam reports whether the latest postmaster has had ram's command line.
+func startedByRam(inst *instance.Instance) bool {
+	return strings.Contains(inst.Data.LastCommandLine(), pgconf.StartedSetting+"=")
+}
+
 func scanWAL(ctx context.Context, inst *instance.Instance, from, to pg.LSN) (pg.WALScan, error) {
 	wal, err := inst.Data.WAL.Open(ctx, from)
 	if err != nil {
@@ -143,11 +147,11 @@ func scanWAL(ctx context.Context, inst *instance.Instance, from, to pg.LSN) (pg.
 // that server has already exited.
 func (p *Prover) RecordStart(inst *instance.Instance) {
 	start, err := inst.Data.LastStart()
-	if err != nil || !strings.Contains(start.CommandLine, pgconf.StartedSetting+"=") {
+	if err != nil || !startedByRam(inst) {
 		return // the next observation reports the error, or breaks custody
 	}
 	next := p.current
-	next.Proof.Start = start.ID
+	next.Proof.Start = start
 	next.Proof.ReceivedUpTo = 0
 	p.set(inst, next)
 }
@@ -207,9 +211,7 @@ func (p *Prover) write(inst *instance.Instance) error {
 	if value == nil {
 		return nil
 	}
-	if err := inst.Data.FlushLastStart(); err != nil {
-		return err
-	}
+	inst.Data.FlushLastStart()
 	if err := inst.Data.State.Write(proofFile, *value); err != nil {
 		return err
 	}
