@@ -54,6 +54,8 @@ func TestCascadingStandby(t *testing.T) {
 	c.Part("it becomes the primary, fails, and is rewound below its upstream", func(t *testing.T) {
 		c.CtlOK("switchover", "--to", "d", "--auto-approve")
 		c.CheckHealthy()
+		c.Exec("d", "CHECKPOINT") // before its first checkpoint, it would be cloned (S11)
+		c.Write()
 		c.KillTree("d")
 		c.Until("a failover succeeds", func() bool { return c.Ctl("failover", "--auto-approve").Code == 0 })
 		c.AwaitNewPrimary("d")

@@ -168,8 +168,8 @@ func TestServerDrift(t *testing.T) {
 				startManually(c, "b")
 				c.Exec("b", "CREATE TABLE only_here (x int)")
 			},
-			shows: []string{"rewind node b", "has run as a primary"},
-			event: []string{"rewind node b", "has run as a primary"},
+			shows: []string{"compare the WAL of node b", "is cloned if so"},
+			event: []string{"clone node b", "a server that ram did not control"},
 			after: func(t *testing.T, c *cluster.Cluster) {
 				if got := c.Query("b", "SELECT count(*)::text FROM pg_class WHERE relname = 'only_here'")[0]; got != "0" {
 					t.Errorf("node b still has the table that was written only to it")
