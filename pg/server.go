@@ -115,6 +115,12 @@ func (d DataDirectory) HasControlFileOfPrimary() bool {
 	return false
 }
 
+// IsShutDownAt reports whether the last server on this data directory was a primary whose shutdown checkpoint begins at
+// the given position. It returns false for zero.
+func (d DataDirectory) IsShutDownAt(checkpoint LSN) bool {
+	return checkpoint != 0 && d.ControlState == "shut down" && d.Checkpoint == checkpoint
+}
+
 // OfAnotherNode reports whether the directory was copied from another node, and so may lack writes made on this node.
 func (d DataDirectory) OfAnotherNode() bool { return d.Copied && d.Generation != 0 }
 

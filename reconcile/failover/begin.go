@@ -174,13 +174,27 @@ func keepOwnHistory(a *state.Assignment) {
 	a.Data.Source = state.RestoreFrom(a.Restore()) // it has swapped in any staged copy
 }
 
+// startsWithoutRewind reports whether a previous primary is assigned to start as a standby with the WAL that it has.
+func startsWithoutRewind(rec *state.Record, obs state.Observed, node string) bool {
+	a := rec.Assignments[node]
+	return a.KeepsOwnHistory() || obs.Nodes[node].Report.Data.IsShutDownAt(a.Duty.Replay.HandedOver)
+}
+
 // promoteDiverged lets a previous primary take part in the failover with its own history.
-func promoteDiverged(rec *state.Record, decision state.Decision) *state.BeginFailover {
+func promoteDiverged(
+	rec *state.Record, obs state.Observed, in state.FailoverInput, decision state.Decision,
+) *state.BeginFailover {
 	f := *rec.Failover
 	node := decision.PromoteDiverged
 	f.Reason = decision.Reason
 	a := rec.Assignments[node]
 	a.Serial++
-	keepOwnHistory(&a)
+	inherited := in.OldPrimary.Inherited
+	if node == inherited.Predecessor && obs.Nodes[node].Report.Data.IsShutDownAt(inherited.Shutdown) {
+		// It has not diverged, so it becomes an ordinary standby, which can fetch the WAL of the later timeline.
+		a.Duty.Replay.HandedOver = inherited.Shutdown
+	} else {
+		keepOwnHistory(&a)
+	}
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: []state.Assignment{a}}
 }

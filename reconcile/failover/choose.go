@@ -45,6 +45,24 @@ func ChoosePrimary(in state.FailoverInput) state.Decision {
 
 // rank chooses on the assumption that all unreplayed WAL is intact.
 func rank(in state.FailoverInput) *chooser {
+	c := rankPromised(in)
+	if c.undecided() && !c.expectsPromises() {
+		c.recallPredecessor()
+	}
+	// An old primary that has lost WAL (WALBehind) is considered only when no more promises are expected.
+	if c.undecided() && in.OldPrimary.WAL.State == state.WALBehind && !c.expectsPromises() {
+		c.chooseLastResort()
+	}
+	return c
+}
+
+// undecided reports whether no node has been chosen, or selected to take part with its own data.
+func (c *chooser) undecided() bool {
+	return c.decision.Chosen == "" && c.decision.PromoteDiverged == ""
+}
+
+// rankPromised is rank without the choices that apply only if no other is possible.
+func rankPromised(in state.FailoverInput) *chooser {
 	c := newChooser(in)
 	old := in.OldPrimary
 	_, oldPromised := c.promiseOf(old.Node)
@@ -65,11 +83,6 @@ func rank(in state.FailoverInput) *chooser {
 		c.chooseByPromises()
 	default:
 		c.chooseByLease()
-	}
-	// An old primary that has lost WAL (WALBehind) is considered only when no more promises are expected.
-	undecided := c.decision.Chosen == "" && c.decision.PromoteDiverged == ""
-	if undecided && old.WAL.State == state.WALBehind && !c.expectsPromises() {
-		c.chooseLastResort()
 	}
 	return c
 }
@@ -179,7 +192,11 @@ func (c *chooser) restartOld(reason string) {
 
 func (c *chooser) branchOld() {
 	old := c.in.OldPrimary
-	c.branch(old.Node, fmt.Sprintf("%s; node %s continues on a new timeline", old.WAL.Reason, old.Node))
+	reason := old.WAL.Reason
+	if reason == "" && old.Inherited.PredecessorBranches {
+		reason = fmt.Sprintf("node %s has started with its own WAL", old.Inherited.Predecessor)
+	}
+	c.branch(old.Node, fmt.Sprintf("%s; node %s continues on a new timeline", reason, old.Node))
 }
 
 // branch lets a previous primary start as a standby with its own WAL, once the old primary can no longer commit. It

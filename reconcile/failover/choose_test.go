@@ -32,6 +32,7 @@ var update = flag.Bool("update", false, "rewrite the expected decisions in testd
 //	                                 archive, replayed=NODE (to the end of the archive), stalled=FROM>TO
 //	old NODE WORD...                 the old primary: dead, intact, clean (shut down cleanly on timeline 1),
 //	                                 lease-expired, lsn=L, timeline=N or N:L (switch point L), zone=Z
+//	inherited NODE LSN WORD...       the WAL on timeline 1 with which it has replaced NODE: shutdown=L, branches
 //	NODE [T:LSN] WORD...             promised at LSN of timeline T, or reachable; needs-rewind,
 //	                                 previous-primary=T (on timeline T), manually-promoted, removed, catching-up,
 //	                                 low-disk-space, storage-fault, certificate-rejected, priority=N, zone=Z,
@@ -109,6 +110,8 @@ func parseInput(text string) (state.FailoverInput, error) {
 			err = parseRequest(&in, rest)
 		case "old":
 			err = parseOldPrimary(&in.OldPrimary, rest)
+		case "inherited":
+			in.OldPrimary.Inherited, err = parseInheritance(rest)
 		default:
 			var n state.Candidate
 			n, err = parseCandidate(word, rest)
@@ -212,6 +215,28 @@ func parseOldPrimary(d *state.OldPrimary, text string) (err error) {
 		}
 	}
 	return nil
+}
+
+func parseInheritance(text string) (inherited state.Inheritance, err error) {
+	for i, word := range strings.Fields(text) {
+		switch key, value, _ := strings.Cut(word, "="); {
+		case i == 0:
+			inherited.Predecessor = word
+		case i == 1:
+			inherited.End.Timeline = 1
+			inherited.End.LSN, err = pg.ParseLSN(word)
+		case key == "shutdown":
+			inherited.Shutdown, err = pg.ParseLSN(value)
+		case key == "branches":
+			inherited.PredecessorBranches = true
+		default:
+			err = fmt.Errorf("unknown word %q", word)
+		}
+		if err != nil {
+			return inherited, err
+		}
+	}
+	return inherited, nil
 }
 
 func parseCandidate(name, text string) (n state.Candidate, err error) {

@@ -192,7 +192,7 @@ func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
 	}
 	// After a cold start, the old primary may lack WAL that it has sent.
 	mayLackSentWAL := old.WAL.State == state.WALBranching || isStandby && chosen.ColdStart
-	if node == old.Node && !mayLackSentWAL {
+	if node == old.Node && !mayLackSentWAL && !old.Inherited.PredecessorBranches {
 		return n.Promised
 	}
 	// A node that has promised is disconnected from the old primary, so its position is final.

@@ -71,9 +71,9 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	decision := ChoosePrimary(in)
 	previous := decision.PromoteDiverged
 	switch {
-	case previous != "" && !rec.Assignments[previous].KeepsOwnHistory():
+	case previous != "" && !startsWithoutRewind(rec, obs, previous):
 		// A previous primary is to take part with its own data, and is not yet assigned to do so.
-		return NextAction{Begin: promoteDiverged(rec, decision)}
+		return NextAction{Begin: promoteDiverged(rec, obs, in, decision)}
 	case decision.Transfer.To != "" && !obs.Nodes[decision.Transfer.To].RunsAsStandby():
 		// It has promised, but fetches nothing until its server runs again.
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead}

@@ -120,6 +120,10 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 			}
 		}
 	}
+	// The old primary's predecessor is assumed to have started, if the choice will need it.
+	if recalled, needed := withPredecessor(in); needed {
+		in = recalled
+	}
 	// The next primary is assumed to have fetched the WAL that other nodes have, unless an operator names it and
 	// accepts data loss.
 	assumeTransfer(&in)

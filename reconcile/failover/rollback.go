@@ -116,6 +116,10 @@ func otherHolders(rec *state.Record, obs state.Observed) (c *promotion.Case, sta
 		case positionFinal:
 			e.Standing = promotion.Seen
 		}
+		if rec.Assignments[name].Duty.Kind == state.DutyBranch {
+			// It was a previous primary until this failover, and has had no upstream since.
+			e.Standing = max(e.Standing, promotion.Uninvolved)
+		}
 		c.Holders = append(c.Holders, e)
 	}
 	return c, starting

@@ -65,8 +65,10 @@ func firstSyncSet(rec *state.Record, obs state.Observed, in state.FailoverInput,
 	}
 	set := AllSyncCandidates(t, primary)
 	set.Members = slices.DeleteFunc(set.Members, func(name string) bool {
-		// An old primary that was to begin a new timeline may already run as a standby, and is then not rewound first.
-		unseenBranch := rec.Assignments[name].KeepsOwnHistory() && !candidateNamed(in, name).Promised
+		// A previous primary that was to continue with its own WAL may already run as a standby, without a rewind.
+		n := candidateNamed(in, name)
+		hasShownItsWAL := n.Promised && !n.NeedsRewind
+		unseenBranch := rec.Assignments[name].KeepsOwnHistory() && !hasShownItsWAL
 		return unseenBranch || mayHaveDiverged(in, primary, name)
 	})
 	return BlockingIfEmpty(set, primary)

@@ -221,6 +221,9 @@ func NeedsRewind(a Assignment, d pg.DataDirectory) bool {
 	if d.Standing == pg.WALUnproven {
 		return true
 	}
+	if d.IsShutDownAt(a.Duty.Replay.HandedOver) {
+		return false // it wrote its WAL under a grant, and its successor was chosen with all of it
+	}
 	// It has run as a primary, or has received more WAL than the new primary did.
 	mayHaveDiverged := d.WasPrimary() || a.Duty.Follow.Rewind
 	return mayHaveDiverged && d.RewoundForTerm != a.Term

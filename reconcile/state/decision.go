@@ -99,8 +99,24 @@ type OldPrimary struct {
 	// PromotionNotStarted is set if its promotion was never started. SyncSets and Timeline are then those of the
 	// preceding term.
 	PromotionNotStarted bool `json:"promotion_not_started,omitempty"`
+	// Inherited is the WAL with which it was chosen; zero if unknown.
+	Inherited Inheritance `json:"inherited,omitzero" since:"9"`
 	// RestartedBefore is set if it was also restarted at the beginning of its own term.
 	RestartedBefore bool `json:"restarted_before,omitempty"`
+}
+
+// Inheritance is the WAL with which a standby was chosen as the primary. It has every write of earlier terms that must be
+// kept. The zero Inheritance proves nothing.
+type Inheritance struct {
+	// Predecessor is the primary that the standby has replaced.
+	Predecessor string `json:"predecessor"`
+	// End is the end of that WAL.
+	End Position `json:"end"`
+	// Shutdown is where the predecessor's shutdown checkpoint begins, if that WAL includes it; otherwise zero. The
+	// predecessor has then not diverged.
+	Shutdown pg.LSN `json:"shutdown,omitempty"`
+	// PredecessorBranches is set while the predecessor is in DutyBranch, and so may be a standby that has diverged.
+	PredecessorBranches bool `json:"predecessor_branches,omitempty"`
 }
 
 // Restartable reports whether its server can be started again, on its own timeline or on a new one.
@@ -267,7 +283,7 @@ type Decision struct {
 	// Grounds are those on which promotion.Verify admits Chosen.
 	Grounds promotion.Grounds `json:"grounds,omitempty"`
 	// PromoteDiverged is a previous primary that should take part in the failover without being rewound. It is set if
-	// no other node remains and an operator has accepted the loss of later writes.
+	// no standby can be chosen, and either that node has the WAL that they lack, or an operator has accepted the loss.
 	PromoteDiverged string `json:"promote_diverged,omitempty"`
 	// Transfer is set if a standby must fetch WAL first.
 	Transfer Transfer `json:"transfer,omitzero"`

@@ -76,6 +76,9 @@ type Replay struct {
 	// CatchUpTo is where the last WAL record of a cleanly stopped primary begins. The standby receives that record before
 	// it disconnects. Zero for none.
 	CatchUpTo pg.LSN `json:"catch_up_to,omitempty"`
+	// HandedOver is where the shutdown checkpoint of a previous primary begins, if its successor was chosen with that
+	// record; otherwise zero. A data directory that ends with it has not diverged, and starts without a rewind.
+	HandedOver pg.LSN `json:"handed_over,omitempty" since:"9"`
 	// Finish is set if the standby may be promoted; see Assignment.FinishesReplay.
 	Finish bool `json:"finish,omitempty"`
 	// FetchFrom is Transfer.From for the recipient of a transfer, and otherwise empty.

@@ -48,7 +48,40 @@ func (in FailoverInput) WithTerms(r *Record) FailoverInput {
 		old.SwitchPoint = before.SwitchPoint
 		old.LSN = max(old.LSN, before.LSN)
 	}
+	old.Inherited = Inheritance{}
+	if r.Format >= inheritanceFormat && last.Decision.Chosen == old.Node {
+		old.Inherited = last.inheritance()
+		if old.PromotionNotStarted {
+			old.Inherited = before.Inherited
+		}
+		predecessor := old.Inherited.Predecessor
+		old.Inherited.PredecessorBranches = predecessor != old.Node && r.Assignments[predecessor].Duty.Kind == DutyBranch
+	}
+	// A node that was never seen to accept writes was last seen where it was chosen. A new leader has no report of that.
+	if r.PrimaryWatermark().Term == 0 {
+		old.LSN = max(old.LSN, old.Inherited.End.LSN)
+	}
 	return in
+}
+
+// inheritanceFormat is the first format with OldPrimary.Inherited.
+const inheritanceFormat = 9
+
+// inheritance returns the WAL with which the chosen node has begun its timeline.
+func (d DecisionRecord) inheritance() Inheritance {
+	old := d.Input.OldPrimary
+	chosen, isStandby := d.Input.Candidate(d.Decision.Chosen)
+	if !isStandby {
+		return old.Inherited // it was restarted, and has kept its timeline and its sync sets
+	}
+	if chosen.Damaged() {
+		return Inheritance{} // its intact WAL may end on an earlier timeline than the one that it reports
+	}
+	inherited := Inheritance{Predecessor: old.Node, End: chosen.End()}
+	if old.EndsWithin(chosen) {
+		inherited.Shutdown = old.LSN
+	}
+	return inherited
 }
 
 // Case returns the part of the input on which the safety of a promotion depends.
@@ -60,6 +93,11 @@ func (in FailoverInput) Case() *promotion.Case {
 		Old: in.OldPrimary.Evidence(), Holders: make([]promotion.Evidence, len(in.Nodes)),
 	}
 	c.Old.WAL = in.oldPrimaryWAL()
+	if in.OldPrimary.Inherited.PredecessorBranches {
+		// The old primary's sync set has its predecessor, on the assumption that it is rewound before it runs as a standby.
+		// It could now confirm commits that it lacks (S2), so the old primary needs a new timeline and a new set.
+		c.Old.WAL = min(c.Old.WAL, promotion.Acknowledged)
+	}
 	for i, n := range in.Nodes {
 		c.Holders[i] = n.evidence()
 		// The archive cannot have more than the old primary wrote before a clean shutdown.
@@ -113,6 +151,7 @@ func (n Candidate) evidence() promotion.Evidence {
 func (p OldPrimary) Evidence() promotion.Primary {
 	e := promotion.Primary{
 		Node: p.Node, Dead: p.Dead, LeaseExpired: p.LeaseExpired, Timeline: p.Timeline, SwitchPoint: p.SwitchPoint, LSN: p.LSN,
+		Inherited: p.Inherited.End,
 	}
 	if p.ShutDownCleanly {
 		e.Shutdown = Position{Timeline: p.EndTimeline, LSN: p.LSN}

@@ -10,11 +10,14 @@ import (
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
-// After a failover, the new primary's data directory is lost before the previous primary has been rewound.
+// After a failover, the new primary acknowledges a commit, and loses its data directory before the previous primary has
+// been rewound.
 func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	t.Parallel()
 	_, url := cluster.EmptyRepository(t)
-	spec := cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}.WithBackups(cluster.RepositoryAt(url))
+	spec := cluster.Spec{
+		Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}, Node: map[string]string{"w": "wal = true"},
+	}.WithBackups(cluster.RepositoryAt(url))
 	c := cluster.NewHealthy(t, spec.WithFailover())
 	previous := c.Primary()
 	newer := cluster.Except([]string{"a", "b"}, previous)[0]
@@ -29,6 +32,8 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 		}
 		return nil
 	})
+	c.AwaitPrimary(newer)
+	c.Exec(newer, "CREATE TABLE lost ()") // without it, the previous primary would return without an operator
 	c.KillTree(newer)
 	c.WipeData(newer)
 	c.Start(previous, newer)

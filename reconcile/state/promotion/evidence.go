@@ -90,6 +90,13 @@ func (e Evidence) hasReached(t pg.Timeline) bool {
 	return isIntactStandby && t != 0 && e.End.Timeline >= t
 }
 
+// hasWALUpTo reports whether e is a standby whose intact WAL includes a position; false for zero. A later timeline does
+// not count, because it may have branched off before that position.
+func (e Evidence) hasWALUpTo(p pg.Position) bool {
+	isIntactStandby := e.Holder == Standby && e.DamagedUpTo == 0
+	return isIntactStandby && p.Timeline != 0 && e.End.Timeline == p.Timeline && e.End.LSN >= p.LSN
+}
+
 // Primary is the evidence about the old primary, that of the previous term. If it runs as a standby, because it was
 // never promoted or is to begin a new timeline, it is also among the holders.
 type Primary struct {
@@ -100,6 +107,8 @@ type Primary struct {
 	// Timeline is the timeline that it began, and SwitchPoint where; zero if it began none, or that is unknown.
 	Timeline    pg.Timeline
 	SwitchPoint pg.LSN
+	// Inherited is the end of the WAL with which Verify has admitted it; zero if unknown.
+	Inherited pg.Position
 	// LSN is its last known position; zero if unknown.
 	LSN pg.LSN
 	// Shutdown is where its shutdown checkpoint begins, if that is the last record that it ever wrote; otherwise zero.
@@ -113,6 +122,15 @@ func (p Primary) PrecedesEnd(end pg.Position) bool {
 	shutDownCleanly := p.Dead && p.Shutdown.Timeline != 0
 	// Shutdown is where that record begins, so WAL that ends exactly there lacks it.
 	return shutDownCleanly && end.Timeline == p.Shutdown.Timeline && end.LSN > p.Shutdown.LSN
+}
+
+// withinHistory returns e without the WAL that it has received on the inherited timeline after the old primary's
+// timeline branched off. The old primary may have written other WAL at those positions.
+func (p Primary) withinHistory(e Evidence) Evidence {
+	if e.hasWALUpTo(p.Inherited) {
+		e.End = p.Inherited
+	}
+	return e
 }
 
 // Lag returns how far WAL that ends at a position is behind the last known position of the old primary. WAL of an

@@ -13,7 +13,8 @@ type Grounds string
 const (
 	// Quorum requires that in each sync set of n members, of which k confirm a commit, n - k + 1 have promised, and that
 	// the node has all their WAL. Fewer than k members remain, so the old primary can commit nothing more. Any k members
-	// include one that has promised, so the node has every acknowledged write (S2). No clock is involved.
+	// include one that has promised, so the node has every acknowledged write (S2). No clock is involved. The
+	// sets of earlier terms need no promises if the node has the WAL with which the old primary was admitted.
 	//
 	// See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION.
 	Quorum Grounds = "quorum"
@@ -135,12 +136,18 @@ func (c *Case) quorum(n Evidence) *Objection {
 		return &Objection{Defect: NoGrounds}
 	}
 	// A promise shows nothing about WAL that its holder has lost, unless n has that WAL. lacksNothing covers the rest.
-	counts := func(e Evidence) bool { return !e.Incomplete && (e.DamagedUpTo == 0 || n.covers(e)) }
+	shared := c.Old.withinHistory(n)
+	counts := func(e Evidence) bool { return !e.Incomplete && (e.DamagedUpTo == 0 || shared.covers(e)) }
 	if o := c.promises(c.Sets, TooFewPromises, counts); o != nil {
 		return o
 	}
 	if n.hasReached(c.Old.Timeline) {
 		// The old primary began that timeline with every write that was acknowledged under the earlier sets.
+		return nil
+	}
+	if n.hasWALUpTo(c.Old.Inherited) {
+		// The old primary was admitted because this WAL has those writes, and no earlier primary can add any. Both stay
+		// true whether or not it was promoted. Its own writes were acknowledged under c.Sets.
 		return nil
 	}
 	// A former primary may be the only member with a write that it confirmed before its own term.

@@ -191,6 +191,83 @@ func TestQuorumKeepsTheWritesOfEarlierTerms(t *testing.T) {
 	}
 }
 
+// The old primary was admitted with the writes of the earlier set, up to inherited, and is lost. It may have been promoted,
+// and have written one record on timeline 2, which the nodes in followers have confirmed.
+func TestQuorumKeepsTheInheritedWALAndTheWritesOfALostSuccessor(t *testing.T) {
+	withoutEarlierSet := 0
+	check := func(c cluster, inherited pg.LSN, followers int) {
+		earlier, current := cluster{c.nodes, c.sets[:1]}, cluster{slices.Clone(c.nodes), c.sets[1:]}
+		rule := c.evidence()
+		rule.EarlierSets, rule.Sets = earlier.sets, current.sets
+		rule.Old = Primary{Node: "a", Timeline: 2, Inherited: pg.Position{Timeline: 1, LSN: inherited}}
+		for i, n := range c.nodes {
+			current.nodes[i].confirmed = pg.LSN(followers >> i & 1)
+			if current.nodes[i].confirmed == 0 {
+				continue
+			}
+			if n.confirmed > inherited {
+				return // it has diverged, and cannot follow
+			}
+			switch n.condition {
+			case intact, replaying, witness:
+				rule.Holders[i].End = pg.Position{Timeline: 2, LSN: inherited + 1}
+			case damaged:
+				rule.Holders[i].End.LSN, rule.Holders[i].DamagedUpTo = inherited, inherited+1
+			}
+		}
+		mayCommit := current.confirm(current.sets, func(n node) bool { return !n.promised() })
+		unproven := current.confirm(current.sets, func(n node) bool { return n.condition != intact && n.condition != witness })
+		for i, n := range c.nodes {
+			hasOwnWrite := current.nodes[i].promotedWith() == 1
+			keeps := hasOwnWrite || current.acknowledged() == 0 && n.promotedWith() >= earlier.acknowledged()
+			isAhead := func(e Evidence) bool { return e.End.After(rule.Holders[i].End) }
+			hasAll := n.condition == intact && n.confirmed >= inherited && !slices.ContainsFunc(rule.Holders, isAhead)
+			switch o := Verify(rule, names[i], Quorum); {
+			case o != nil && hasAll && !unproven && rule.Synchronous():
+				t.Fatalf("%s is rejected (%+v) in %+v, with inherited %d and followers %b", names[i], o, c, inherited, followers)
+			case o != nil:
+			case mayCommit, !keeps, n.condition == witness, !n.promised():
+				t.Fatalf("%s is admitted in %+v, with inherited %d and followers %b", names[i], c, inherited, followers)
+			case followers == 0 && earlier.confirm(earlier.sets, func(n node) bool { return !n.promised() }):
+				withoutEarlierSet++
+			}
+		}
+	}
+	checkAll := func(c cluster) {
+		for inherited := (cluster{c.nodes, c.sets[:1]}).acknowledged(); inherited <= last; inherited++ {
+			for followers := range 1 << len(c.nodes) {
+				check(c, inherited, followers)
+			}
+		}
+	}
+	eachCluster(2, 2, all, checkAll)
+	eachCluster(2, 3, all[:maxHolders(t)-1], checkAll)
+	if withoutEarlierSet == 0 {
+		t.Error("no node was admitted on the inherited WAL alone")
+	}
+}
+
+func TestOnlyWALOfTheSameTimelineIncludesTheInheritedPosition(t *testing.T) {
+	for _, c := range []struct {
+		end      pg.Position
+		admitted bool
+	}{
+		{pg.Position{Timeline: 2, LSN: 5}, true},
+		{pg.Position{Timeline: 2, LSN: 4}, false},
+		{pg.Position{Timeline: 1, LSN: 9}, false},
+		{pg.Position{Timeline: 3, LSN: 9}, false},
+	} {
+		rule := &Case{
+			Sets: []SyncSet{{K: 1, Members: []string{"c"}}}, EarlierSets: []SyncSet{{K: 1, Members: []string{"b", "c"}}},
+			Old:     Primary{Node: "b", Timeline: 4, Inherited: pg.Position{Timeline: 2, LSN: 5}},
+			Holders: []Evidence{{Node: "c", Standing: Promised, End: c.end}},
+		}
+		if o := Verify(rule, "c", Quorum); (o == nil) != c.admitted {
+			t.Errorf("%+v: the objection is %+v", c, o)
+		}
+	}
+}
+
 // Several primaries have failed in a row, and the last was never promoted.
 func TestFormerPrimaryCountsForAStandbyOnItsTimelineOrALaterOne(t *testing.T) {
 	for _, c := range []struct {

@@ -116,13 +116,15 @@ func Program(name string) (string, error) {
 	return exec.LookPath(name)
 }
 
-// ReceiveWAL runs "pg_receivewal --synchronous" against a node with the given application name, until stop is called.
-func (c *Cluster) ReceiveWAL(node, application string) (stop func()) {
+// ReceiveWAL runs "pg_receivewal --synchronous" against a node with the given application name and further flags, until
+// stop is called.
+func (c *Cluster) ReceiveWAL(node, application string, flags ...string) (stop func()) {
 	c.t.Helper()
 	config := c.Connect(node).Config()
 	receive := exec.Command(c.program("pg_receivewal"), "--synchronous", "--no-loop", "-D", c.t.TempDir(), "-d", pg.Conninfo{
 		"host": config.Host, "port": strconv.Itoa(int(config.Port)), "user": config.User, "application_name": application,
 	}.String())
+	receive.Args = append(receive.Args, flags...)
 	receive.Env = append(Environment(), "PGPASSWORD="+config.Password)
 	stop = testenv.Start(c.t, receive)
 	c.Until(application+" streams from "+node, func() bool {
