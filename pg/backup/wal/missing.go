@@ -3,6 +3,7 @@ package wal
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"path"
@@ -54,14 +55,9 @@ func (a *Archiver) queueMissing(ctx context.Context) {
 // for the role Primary, and not if that timeline is checked.
 func (a *Archiver) queueMissingOnce(ctx context.Context, role Role, checked pg.Timeline) (pg.Timeline, error) {
 	dir := a.cfg.Dir()
-	entries, err := a.cfg.User.ReadDir(statusDir(dir))
+	status, err := a.readStatus(dir)
 	if err != nil {
 		return 0, err
-	}
-	status := map[string]string{}
-	for _, e := range entries { // .ready sorts after .done
-		suffix := path.Ext(e.Name())
-		status[strings.TrimSuffix(e.Name(), suffix)] = suffix
 	}
 	local, err := readLocalWAL(a.cfg.User, dir)
 	if err != nil {
@@ -94,6 +90,95 @@ func (a *Archiver) queueMissingOnce(ctx context.Context, role Role, checked pg.T
 		}
 		return err
 	})
+}
+
+// readStatus returns the extension of each file's status file.
+func (a *Archiver) readStatus(dir string) (map[string]string, error) {
+	entries, err := a.cfg.User.ReadDir(statusDir(dir))
+	status := map[string]string{}
+	for _, e := range entries { // .ready sorts after .done
+		suffix := path.Ext(e.Name())
+		status[strings.TrimSuffix(e.Name(), suffix)] = suffix
+	}
+	return status, err
+}
+
+// StoreLost stores the segments in pg_wal again that were archived, and that the repository has lost although a backup
+// needs them. A segment counts as archived if it has a .done status, or is not after last, the primary's State.Last. The
+// caller must have verified that the server's WAL is the cluster's.
+//
+// It returns ErrNoRole unless the node is a Primary or a Standby. A segment that cannot be stored does not keep it from
+// storing the others.
+func (a *Archiver) StoreLost(ctx context.Context, last string) error {
+	if role := a.cfg.Role(); role != Primary && role != Standby {
+		return ErrNoRole
+	}
+	status, err := a.readStatus(a.cfg.Dir())
+	if err != nil {
+		return err
+	}
+	local, err := readLocalWAL(a.cfg.User, a.cfg.Dir())
+	if err != nil {
+		return err
+	}
+	wasArchived := func(file string) bool {
+		f, _ := pg.ParseWALFile(file)
+		inHistory := f.Timeline <= local.history.Timeline && !local.isSuperseded(file)
+		if !isSegment(file) || !inHistory || status[file] == "" {
+			return false
+		}
+		// A standby releases a file only after it has read it back.
+		return status[file] == doneSuffix || isSegment(last) && file <= last
+	}
+	archived, _ := partition(local.segments, wasArchived)
+	if len(archived) == 0 {
+		return nil
+	}
+	var lost []string
+	var failures error
+	err = a.repository.use(ctx, func(r *cachedRepository) error {
+		_, missing, err := findStored(ctx, r, archived)
+		if err != nil {
+			return err
+		}
+		if _, missing, err = findExpired(ctx, r, missing); err != nil {
+			return err
+		}
+		lost, _ = partition(missing, func(file string) bool {
+			err := a.checkLostSegment(ctx, r, file)
+			failures = errors.Join(failures, err)
+			return err == nil
+		})
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for _, file := range lost {
+		if err := a.store(ctx, file, compressors); err != nil {
+			failures = errors.Join(failures, err)
+			continue
+		}
+		a.cfg.Logger.Warn().Str("file", file).Msg("stored a WAL segment again that the repository had lost")
+	}
+	return failures
+}
+
+// checkLostSegment returns an error unless the local copy of a segment is intact, and of the repository's history.
+// Another node may have a better one, which a stored copy would keep out.
+func (a *Archiver) checkLostSegment(ctx context.Context, r *cachedRepository, file string) error {
+	if err := r.VerifyKey(ctx); err != nil {
+		return err
+	}
+	if err := a.compareTimeline(ctx, r, file); err != nil {
+		return fmt.Errorf("compare the history of WAL segment %s: %w", file, err)
+	}
+	f, err := a.cfg.User.OpenRegular(filepath.Join(a.cfg.Dir(), file))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return checkRecords(f, file, r.owner.SystemID)
 }
 
 // completeFiles returns the files of the server's history that will not change. status has the extension of each file's

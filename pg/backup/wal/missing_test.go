@@ -11,7 +11,49 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/pgtest"
 )
+
+func TestAStandbyStoresOnlyIntactSegmentsThatTheRepositoryHasLost(t *testing.T) {
+	b := newTestArchiver(t, NoRole)
+	e := entries(t, "1:2-2")[0]
+	e.ID = "20260102T020000Z-nightly"
+	if err := openRepository(t, b.repo).Publish(t.Context(), e); err != nil {
+		t.Fatal(err)
+	}
+	var want []string
+	for number, s := range []struct {
+		status          string
+		damaged, stored bool
+	}{
+		1: {doneSuffix, false, false}, // no backup needs it
+		2: {doneSuffix, false, true},
+		3: {doneSuffix, true, false},
+		4: {readySuffix, false, true},  // it was lost before the standby has read it back
+		5: {readySuffix, false, false}, // the primary has yet to archive it
+		6: {"", false, false},          // it is being received
+	}[1:] {
+		file := segmentFile(number + 1)
+		content := pgtest.Segment(file, systemID, time.Now())
+		if s.damaged {
+			content[70]++
+		}
+		b.write(t, file, content)
+		if s.status != "" {
+			b.write(t, filepath.Join("archive_status", file+s.status), nil)
+		}
+		if s.stored {
+			want = append(want, file)
+		}
+	}
+	wantError(t, b.StoreLost(t.Context(), segmentFile(4)), ErrNoRole)
+	b.role.set(Standby)
+	wantError(t, b.StoreLost(t.Context(), segmentFile(4)), backup.ErrDamaged, segmentFile(3))
+	if diff := cmp.Diff(want, names(t, b.repo, "wal/")); diff != "" {
+		t.Errorf("stored files (-want +got):\n%s", diff)
+	}
+}
 
 func TestNewPrimaryArchivesWhatTheRepositoryLacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -3,6 +3,7 @@ package wal
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -93,6 +94,9 @@ func (g Gap) String() string {
 	return g.First + " to " + g.Last
 }
 
+// ErrGap is wrapped by the error of CheckGaps.
+var ErrGap = errors.New("the archive has a gap")
+
 // CheckGaps returns an error if a recovery to the end of the window would omit archived WAL, unless accepted is the
 // first missing file.
 func (w RecoveryWindow) CheckGaps(accepted string) error {
@@ -107,8 +111,8 @@ func (w RecoveryWindow) CheckGaps(accepted string) error {
 	if w.damage != nil {
 		cause = w.damage.Error()
 	}
-	return fmt.Errorf("the archive has a gap: %s, so recovery would end at LSN %s and lose all "+
-		"commits after %s; put the missing WAL back into the repository", cause, w.To, since)
+	return fmt.Errorf("%w: %s, so recovery would end at LSN %s and lose all "+
+		"commits after %s; put the missing WAL back into the repository", ErrGap, cause, w.To, since)
 }
 
 // FirstMissing returns the name of the file that would extend the window.

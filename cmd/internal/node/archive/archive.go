@@ -208,6 +208,19 @@ func (ar *Archive) AwaitBacklog(ctx context.Context, timeout time.Duration) erro
 	return service.archiver.AwaitBacklog(ctx)
 }
 
+// StoreLost is wal.Archiver.StoreLost. It does nothing if ramd does not archive the server's WAL.
+func (ar *Archive) StoreLost(ctx context.Context, last string) error {
+	service := ar.service.Load()
+	if service == nil || service.repository() == "" {
+		return nil
+	}
+	err := service.archiver.StoreLost(ctx, last)
+	if err != nil {
+		ar.archiveLog.Info().Err(err).Msg("could not supply all WAL that the repository may have lost")
+	}
+	return err
+}
+
 // Flush archives the files that a stopped primary has left, and calls archived after each. It returns an error if a
 // file fails or takes longer than timeout. It does nothing if ramd does not archive the server's WAL.
 func (ar *Archive) Flush(ctx context.Context, timeout time.Duration, archived func()) error {

@@ -64,7 +64,7 @@ func (s *Stager) stage(ctx context.Context, inst *instance.Instance, task state.
 	}
 	switch {
 	case task.Goal == state.StageFetch:
-		err = inst.Recovery.Staged().Fetch(ctx, t.options)
+		err = t.fetchBackup(ctx)
 	case task.Goal == state.StageFollow:
 		err = t.follow(ctx)
 	case task.Goal == state.StageReplay:
@@ -95,6 +95,18 @@ func limitsOf(a state.Assignment) map[string]int64 {
 		}
 	}
 	return limits
+}
+
+// fetchBackup implements state.StageFetch. A restore that includes the latest writes stops them next, so its future primary
+// checks the archive while they still continue. The fetch may have taken hours since the request was checked.
+func (t *stagingAttempt) fetchBackup(ctx context.Context) error {
+	if err := t.inst.Recovery.Staged().Fetch(ctx, t.options); err != nil {
+		return err
+	}
+	if t.assignment.Node != t.task.Primary || !t.task.Source.IncludesLatestWrites() {
+		return nil
+	}
+	return checkGaps(ctx, t.repository, t.entry, t.assignment)
 }
 
 func (t *stagingAttempt) fetch(ctx context.Context, dir string) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/disks"
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/recovery"
@@ -134,13 +135,18 @@ func (s *Stager) carryOut(ctx context.Context, task state.StagingTask) {
 			return
 		}
 		log.Warn().Err(err).Int("attempt", attempt).Msg("could not stage a restore")
-		if attempt == maxStagingAttempts || errors.Is(err, recovery.ErrTarget) || errors.Is(err, disks.ErrNearlyFull) {
+		if attempt == maxStagingAttempts || isPermanent(err) {
 			pitr.RecordDamage(ctx, &s.pr.env, task.Source.Repository, task.Source.Backup, err)
 			s.fail(task, err)
 			return
 		}
 		clock.Sleep(ctx, stagingRetryDelay)
 	}
+}
+
+// isPermanent reports whether another attempt would fail in the same way. Writes may be stopped meanwhile.
+func isPermanent(err error) bool {
+	return errors.Is(err, recovery.ErrTarget) || errors.Is(err, wal.ErrGap) || errors.Is(err, disks.ErrNearlyFull)
 }
 
 // fail reports a failure, and frees the space of an incomplete copy. A complete one may have been committed.

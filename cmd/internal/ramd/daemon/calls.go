@@ -37,6 +37,7 @@ func (m *membership) operatorCalls() operator.Calls {
 		FindDrift:    remote(m, "find-drift", m.findDrift),
 		CheckRestore: remote(m, "check-restore", m.checkRestore),
 		SwitchWAL:    remote(m, "switch-wal", m.switchWAL),
+		StoreLostWAL: remote(m, "store-lost-wal", m.storeLostWAL),
 		CheckClaim:   remote(m, "check-claim", m.checkClaim),
 		CheckUpgrade: remote(m, "check-upgrade", m.checkUpgrade),
 		RemoveKept:   remote(m, "remove-kept", m.removeKept),

@@ -127,6 +127,14 @@ func (m *membership) switchWAL(ctx context.Context, _ struct{}) (pg.LSN, error) 
 	return inst.Replication.SwitchWAL(ctx)
 }
 
+// storeLostWAL handles operator.Calls.StoreLostWAL.
+func (m *membership) storeLostWAL(ctx context.Context, last string) (struct{}, error) {
+	if m.host == nil {
+		return struct{}{}, errWitness
+	}
+	return struct{}{}, m.host.Archive.StoreLost(ctx, last)
+}
+
 // primaryOnly handles operator.Calls.PrimaryOnly.
 func (m *membership) primaryOnly(ctx context.Context, _ struct{}) (pg.PrimaryOnly, error) {
 	if m.host == nil {

@@ -28,6 +28,9 @@ type Calls struct {
 	CheckRestore peer.Func[state.Assignment, string]
 	// SwitchWAL makes the primary commit a transaction and complete its WAL segment, and returns the end of that WAL.
 	SwitchWAL peer.Func[struct{}, pg.LSN]
+	// StoreLostWAL makes the node archive the segments again that it has and the archive has lost. The argument is the
+	// last file that the primary has archived, or empty.
+	StoreLostWAL peer.Func[string, struct{}] `since:"9"`
 	// CheckClaim checks that the history of the primary does not conflict with the named repository.
 	CheckClaim   peer.Func[string, string]
 	CheckUpgrade peer.Func[peer.CheckUpgradeRequest, struct{}]

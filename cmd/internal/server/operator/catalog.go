@@ -192,6 +192,11 @@ func (c *catalog) chooseBackup(
 	if err != nil && !target.Immediate {
 		return reject("%s", err)
 	}
+	problem := archiveProblem(archive, found, entry.SegmentSize)
+	if hasLostItsEnd(archive, found, entry.SegmentSize) {
+		// The primary's next segment would reveal this gap only after the restore has stopped writes.
+		found.Gaps = []wal.Gap{{First: found.FirstMissing(), Last: archive.Last}}
+	}
 	window := recoveryRange(entry, found)
 	// An LSN beyond the archive is reachable only if the primary has already written it.
 	if written := c.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
@@ -199,7 +204,6 @@ func (c *catalog) chooseBackup(
 	}
 	chosen := chosenBackup{entry: entry, window: window, warnings: warnings, timeline: branch.Abandoned}
 	chosen.abandoned = chosen.timeline != 0 || !branch.ReachableFrom(entry.Timeline, entry.StopLSN)
-	problem := archiveProblem(archive, found, entry.SegmentSize)
 	if problem != "" {
 		chosen.warnings = append(chosen.warnings, problem)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/audit"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -34,6 +35,7 @@ type RestoreService struct {
 
 	callCheckRestore peer.Func[state.Assignment, string]
 	callSwitchWAL    peer.Func[struct{}, pg.LSN]
+	callStoreLostWAL peer.Func[string, struct{}]
 
 	// planned is from the latest dry run, so that the request which follows it need not read the same WAL. It may be nil.
 	planned atomic.Pointer[plannedWAL]
@@ -148,6 +150,9 @@ func (s *RestoreService) prepareSource(
 		return source, resp, err
 	}
 	defer repository.Close()
+	if !r.Target.Immediate {
+		s.storeLostWAL(ctx, rec, repository.name)
+	}
 	chosen, err := s.catalog.chooseBackup(ctx, rec, repository, r)
 	if err != nil {
 		return source, resp, err
@@ -178,6 +183,33 @@ func (s *RestoreService) prepareSource(
 		RecoveryTime: backups.RecoveryTime(rec.Catalogs[repository.name], info.CatalogBackup, chosen.archived.EndOf(chosen.goal)),
 		Range:        chosen.window, Warnings: append(chosen.warnings, warnings...), DataLoss: chosen.dataLoss(r.Target),
 	}, nil
+}
+
+// storeLostWALFormat is the first format of the cluster state in which the members handle Calls.StoreLostWAL.
+const storeLostWALFormat = 9
+
+// storeLostWAL has the primary and its streaming standbys supply the segments that the archive has lost. It does so in a
+// dry run too, which would otherwise reject the restore. The WAL of any other node may have diverged.
+func (s *RestoreService) storeLostWAL(ctx context.Context, rec *state.Record, repository string) {
+	report, archives := s.catalog.archiveOf(rec, repository)
+	if !archives || rec.Format < storeLostWALFormat {
+		return
+	}
+	obs := s.leader.Observed()
+	timeline := obs.Nodes[rec.Primary].Report.Server.Timeline
+	nodes := []string{rec.Primary}
+	for _, n := range rec.DataNodes() {
+		if failover.Replicates(rec, obs, n.Name) && obs.Nodes[n.Name].Report.Server.Timeline == timeline {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	last := ""
+	if report != nil {
+		last = report.Last
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
+	defer cancel()
+	s.callStoreLostWAL.OnEach(ctx, nodes, last) // the checks that follow find any WAL that is still missing
 }
 
 func archivesTo(rec *state.Record, repository string) bool {
@@ -367,16 +399,24 @@ func archiveProblem(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSi
 		return fmt.Sprintf("WAL archiving fails, so a restore cannot use the primary's latest WAL (%s waiting): %s",
 			state.Count(a.Backlog, "file"), a.Failure)
 	}
-	last, err := pg.ParseWALFile(a.Last)
-	if err != nil || last.Kind != pg.WALSegment {
-		return ""
-	}
-	continuesWindow := last.Timeline == window.Timeline && len(window.Gaps) == 0
-	// The primary has archived a segment beyond the end of the window, so that segment has been lost since.
-	if continuesWindow && last.StartLSN(segmentSize)+pg.LSN(segmentSize) > window.To {
+	if hasLostItsEnd(a, window, segmentSize) {
 		return fmt.Sprintf("WAL segment %s was archived, but the repository no longer has a usable copy", a.Last)
 	}
 	return ""
+}
+
+// hasLostItsEnd reports whether the primary has archived a segment beyond the end of a window without gaps, which must
+// have been lost since. The arguments are as in archiveProblem.
+func hasLostItsEnd(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSize int64) bool {
+	if a == nil {
+		return false
+	}
+	last, err := pg.ParseWALFile(a.Last)
+	if err != nil || last.Kind != pg.WALSegment {
+		return false
+	}
+	continuesWindow := last.Timeline == window.Timeline && len(window.Gaps) == 0
+	return continuesWindow && last.StartLSN(segmentSize)+pg.LSN(segmentSize) > window.To
 }
 
 // unverifiedWarning returns the warning for a chain with unread segments.

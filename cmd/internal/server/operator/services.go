@@ -124,7 +124,7 @@ func New(c Config) Services {
 	s.Core = Core{Store: c.Store, Leader: c.Leader, jobs: s.Jobs, catalog: catalog}
 	s.Restore = &RestoreService{
 		store: c.Store, leader: c.Leader, repositories: c.Repositories, catalog: catalog, operations: s.Operations,
-		callCheckRestore: c.Calls.CheckRestore, callSwitchWAL: c.Calls.SwitchWAL,
+		callCheckRestore: c.Calls.CheckRestore, callSwitchWAL: c.Calls.SwitchWAL, callStoreLostWAL: c.Calls.StoreLostWAL,
 	}
 
 	s.Runs = &RunService{
