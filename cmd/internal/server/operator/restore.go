@@ -199,7 +199,11 @@ func (s *RestoreService) storeLostWAL(ctx context.Context, rec *state.Record, re
 	timeline := obs.Nodes[rec.Primary].Report.Server.Timeline
 	nodes := []string{rec.Primary}
 	for _, n := range rec.DataNodes() {
-		if failover.Replicates(rec, obs, n.Name) && obs.Nodes[n.Name].Report.Server.Timeline == timeline {
+		observed := obs.Nodes[n.Name].Report
+		if observed.Data.Standing != pg.WALProven {
+			continue // S11
+		}
+		if failover.Replicates(rec, obs, n.Name) && observed.Server.Timeline == timeline {
 			nodes = append(nodes, n.Name)
 		}
 	}
