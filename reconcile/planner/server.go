@@ -77,17 +77,19 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 	serverState := r.Server.State
 	// An agent whose process has just started holds no assignment, and so has not started this server.
 	justStarted := !r.Unassigned() && r.StartedFor(current) && !view.HasApplied(current)
-	manualPromotion := current.Role() == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
-	runsAsAssigned := serverState == pg.ServerRunning && !justStarted && !manualPromotion
+	// An operator has promoted the standby, or the node was the primary and has not learned of the failover.
+	runsAsPrimary := current.Role() == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
+	runsAsAssigned := serverState == pg.ServerRunning && !justStarted && !runsAsPrimary
 	canStart := view.Reachable && r.Data.State == pg.DirCluster
 	if d.restartInProgress(n, view, current) || !canStart || runsAsAssigned {
 		return
 	}
 	stoppedStandby := current.Role() == state.RoleStandby && current.Upstream() != nil && serverState == pg.ServerStopped
-	mayHaveDiverged := stoppedStandby && state.NeedsRewind(current, r.Data) && !d.handedOverAllWAL(n.Name, r.Data)
+	needsRewind := stoppedStandby && state.NeedsRewind(current, r.Data) && !d.handedOverAllWAL(n.Name, r.Data)
+	mayHaveDiverged := needsRewind || runsAsPrimary
 	// Only a previous primary can be rewound (S11).
-	ranUnderGrant := r.Data.WasPrimary() && r.Data.Standing == pg.WALProven && !manualPromotion
-	if (manualPromotion || mayHaveDiverged) && !ranUnderGrant {
+	ranUnderGrant := r.Data.WasPrimary() && r.Data.Standing == pg.WALProven
+	if mayHaveDiverged && !ranUnderGrant {
 		d.out.addStep(Step{
 			ID: state.StepRewind.ID(n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,
 			Summary: fmt.Sprintf("compare the WAL of node %s with that of primary %s", n.Name, d.primary.Name),
