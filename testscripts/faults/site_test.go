@@ -202,8 +202,9 @@ func takeoverFromRunningSite(c *Cluster) {
 		c.T().Error("the old site has accepted a write after it detected the takeover")
 	}
 	c.checkAfterTakeover("west", oldPrimary, old.Stop(), current.Stop(), replicated)
-	if n := c.clonesReceived() - clones; n != 0 {
-		c.T().Errorf("%d nodes were cloned instead of rewound\n%s", n, c.Dump())
+	// The standbys of the old site have replayed abandoned WAL, and only its primary can be rewound (S11).
+	if n, want := c.clonesReceived()-clones, len(siteNodes["east"])-1; n != want {
+		c.T().Errorf("%d nodes were cloned, want %d\n%s", n, want, c.Dump())
 	}
 	if c.timesLogged(diverged, siteNodes["west"]) != before {
 		c.T().Errorf("a node of the new site has replayed abandoned WAL from the archive\n%s", c.Dump())
