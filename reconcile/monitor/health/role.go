@@ -24,6 +24,11 @@ func checkRole(n node) List {
 	n.view = &displayed
 	isStandby := n.view.Running() && n.view.Report.Server.Recovery
 
+	// The agent stops such a server at once, except during a pause.
+	if isStandby && n.rec.Pause != nil && n.view.Report.Data.Standing == pg.WALUnproven {
+		return failure(state.UnprovenWAL+", but it can confirm commits and serve reads during the pause",
+			"stop its server, or run ramctrl resume")
+	}
 	isFallback := !majorupgrade.Deadline(n.rec).IsZero() && n.rec.Upgrade.Fallback == n.name
 	if isFallback && isStandby && n.view.Report.Problem == nil {
 		return nil // it stays on the old version, and is not meant to replicate
