@@ -22,6 +22,9 @@ type ControlData struct {
 	CheckpointRedo LSN
 	Timeline       Timeline
 	PrevTimeline   Timeline
+	// CheckpointTime is the time in that checkpoint's record, in seconds since 1970. ParseControlDump leaves it zero,
+	// because pg_controldata prints it without a time zone.
+	CheckpointTime int64
 	// MinRecoveryEnd is the position that recovery must reach before a standby's data is consistent. It is
 	// zero on a primary.
 	MinRecoveryEnd         LSN
@@ -69,7 +72,9 @@ type controlFile struct {
 	Redo                    uint64
 	Timeline                uint32
 	PrevTimeline            uint32
-	_                       [80]byte // the rest of the checkpoint's record, unloggedLSN
+	_                       [48]byte // the checkpoint's counters
+	CheckpointTime          int64
+	_                       [24]byte // the rest of the checkpoint's record, unloggedLSN
 	MinRecoveryEnd          uint64
 	MinRecoveryEndTimeline  uint32
 	_                       [4]byte
@@ -142,7 +147,7 @@ func ParseControlData(content []byte) (ControlData, error) {
 		SystemID: SystemID(f.SystemID), State: nameOf(controlStates, f.State),
 		Checkpoint: LSN(f.Checkpoint), CheckpointRedo: LSN(f.Redo), Timeline: Timeline(f.Timeline), PrevTimeline: Timeline(f.PrevTimeline),
 		MinRecoveryEnd: LSN(f.MinRecoveryEnd), MinRecoveryEndTimeline: Timeline(f.MinRecoveryEndTimeline), BackupStart: LSN(f.BackupStart),
-		ChecksumVersion: int(f.ChecksumVersion), SegmentSize: Bytes(f.SegmentSize),
+		CheckpointTime: f.CheckpointTime, ChecksumVersion: int(f.ChecksumVersion), SegmentSize: Bytes(f.SegmentSize),
 		Settings: map[string]string{
 			"wal_level":                 nameOf(walLevels, f.WALLevel),
 			"wal_log_hints":             boolText(f.WALLogHints),

@@ -45,10 +45,11 @@ func (s *scratch) checkControlData(t *testing.T) {
 	var checkpoint, redo, recovery, backup string
 	err = s.conn.QueryRow(t.Context(), `
 		SELECT pg_control_version, catalog_version_no, system_identifier, checkpoint_lsn::text, redo_lsn::text, timeline_id, prev_timeline_id,
-			min_recovery_end_lsn::text, min_recovery_end_timeline, backup_start_lsn::text, data_page_checksum_version, bytes_per_wal_segment
+			min_recovery_end_lsn::text, min_recovery_end_timeline, backup_start_lsn::text, data_page_checksum_version, bytes_per_wal_segment,
+			extract(epoch FROM checkpoint_time)::bigint
 		FROM pg_control_system(), pg_control_checkpoint(), pg_control_recovery(), pg_control_init()`).
 		Scan(&want.ControlVersion, &want.CatalogVersion, &system, &checkpoint, &redo, &timeline, &previous,
-			&recovery, &recovering, &backup, &want.ChecksumVersion, &want.SegmentSize)
+			&recovery, &recovering, &backup, &want.ChecksumVersion, &want.SegmentSize, &want.CheckpointTime)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,6 +66,7 @@ func (s *scratch) checkControlData(t *testing.T) {
 		t.Error(diff)
 	}
 	s.checkDamage(t, content)
+	got.CheckpointTime = 0
 	s.checkControlDump(t, got)
 }
 

@@ -19,10 +19,8 @@ type WALMatch int
 const (
 	// WALDiffers means that the directory has WAL which the primary lacks, or would write such WAL in crash recovery.
 	WALDiffers WALMatch = iota
-	// WALUnavailable means that the timelines and positions fit, but that the last segment could not be compared.
+	// WALUnavailable means that the timelines and positions fit, but that a server has removed some of the WAL.
 	WALUnavailable
-	// WALEndMatches means that the last segment is the same, and that an earlier one could not be compared.
-	WALEndMatches
 	// WALMatches means that all of the requested WAL is the same, byte for byte.
 	WALMatches
 )

@@ -1,6 +1,9 @@
 package pg
 
-import "encoding/binary"
+import (
+	"bytes"
+	"encoding/binary"
+)
 
 // WALScan describes a sequence of valid WAL records. Its positions are those at which the records begin, except End.
 type WALScan struct {
@@ -13,6 +16,15 @@ type WALScan struct {
 	// also end a crash recovery, and the records that end the recovery of a standby. A standby cannot begin to write
 	// without such a record, so all WAL between two boundaries was written by one server.
 	Boundaries []LSN
+}
+
+// EndsAt reports whether the last record of the scan is the one before the given position. That position may be the end
+// of the record, or the beginning of the next one, which differ by a page header.
+func (s WALScan) EndsAt(at LSN) bool {
+	if s.End%walPage == 0 {
+		return at >= s.End && at-s.End <= walSegmentHeader
+	}
+	return at == s.End
 }
 
 // The layout of XLogRecord, and the records of the resource manager XLOG. See src/include/catalog/pg_control.h.
@@ -65,6 +77,27 @@ func ScanWAL(wal WAL, from, to LSN, segmentSize Bytes) WALScan {
 			scan.End = alignLSN(scan.End, LSN(segmentSize))
 		}
 	}
+}
+
+// HasCheckpointOf reports whether the checkpoint record at the position in a control file is the one that the file
+// describes. Two servers can write a checkpoint at one position, but the records then have different times. The result
+// is true if the control file's time is unknown.
+func HasCheckpointOf(wal WAL, control ControlData) bool {
+	if control.CheckpointTime == 0 {
+		return true
+	}
+	const maxLength = 128 // of the record, in all versions
+	var record []byte
+	for at := control.Checkpoint; len(record) < maxLength; {
+		at = skipPageHeader(at, control.SegmentSize)
+		part := make([]byte, min(maxLength-len(record), int(walPage-at%walPage)))
+		if _, err := wal.ReadAt(part, int64(at)); err != nil {
+			break // the record may be the last one of the WAL
+		}
+		record = append(record, part...)
+		at += LSN(len(part))
+	}
+	return bytes.Contains(record, binary.NativeEndian.AppendUint64(nil, uint64(control.CheckpointTime)))
 }
 
 // skipPageHeader returns where a record begins whose predecessor ends at the given position.

@@ -96,7 +96,7 @@ func compareWAL(d, primary *disk, from pg.LSN) pg.WALComparison {
 		c.Match = pg.WALUnavailable
 	case commonWAL(d, primary) < len(d.wal):
 	case from < lsn(primary.oldest):
-		c.Match = pg.WALEndMatches
+		c.Match = pg.WALUnavailable
 	default:
 		c.Match = pg.WALMatches
 	}

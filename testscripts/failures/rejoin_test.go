@@ -1,6 +1,7 @@
 package failures
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -39,6 +40,16 @@ func startManually(t *testing.T, c *cluster.Cluster, node string, asStandby bool
 	c.PgCtl(node, "start", "-w", "-o", "-k "+filepath.Join(c.StateDir(node), "run"))
 }
 
+// restartPrimary stops the server of node a, and waits until its ramd has started it again. pg_ctl must not wait, because
+// it can mistake the new postmaster for the old one.
+func restartPrimary(c *cluster.Cluster) {
+	old := c.Postmaster("a")
+	c.PgCtl("a", "stop", "-W")
+	c.Until("the server of node a has stopped", func() bool { return c.Postmaster("a") != old })
+	c.Barrier("a")
+	c.AwaitPrimary("a")
+}
+
 // This test and the next cover safety rule S11 where no partition is needed. testscripts/faults has the others.
 func TestStandbyOnWhichAnotherServerHasRun(t *testing.T) {
 	t.Parallel()
@@ -48,9 +59,7 @@ func TestStandbyOnWhichAnotherServerHasRun(t *testing.T) {
 		stopNode(t, c, "b")
 		startManually(t, c, "b", true)
 		c.Write()
-		c.PgCtl("a", "stop", "-w")
-		c.Barrier("a")
-		c.AwaitPrimary("a")
+		restartPrimary(c)
 		c.Write()
 		c.AwaitUpstream("a", "b")
 		c.Start("b")
@@ -76,8 +85,9 @@ func TestStandbyOnWhichAnotherServerHasRun(t *testing.T) {
 	c.Part("after a power failure, it counts without the primary despite a manual start", func(t *testing.T) {
 		c.Write()
 		c.KillTree(cluster.ABC...)
-		// After a reboot, no process would have the ID in the lock file.
-		if err := os.Remove(filepath.Join(c.DataDir("b"), "postmaster.pid")); err != nil {
+		// After a reboot, no process would have the ID in the lock files.
+		socketLock := filepath.Join(c.StateDir("b"), "run", ".s.PGSQL.5432.lock")
+		if err := errors.Join(os.Remove(filepath.Join(c.DataDir("b"), "postmaster.pid")), os.Remove(socketLock)); err != nil {
 			t.Fatal(err)
 		}
 		startManually(t, c, "b", true)

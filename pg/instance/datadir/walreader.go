@@ -17,6 +17,7 @@ import (
 // WALReader reads the segments in pg_wal as one stream in which offsets are LSNs. It is not safe for concurrent use.
 type WALReader struct {
 	dir         *Location
+	control     pg.ControlData
 	segmentSize int64
 	history     pg.TimelineHistory
 	timelines   map[uint64]pg.Timeline // by segment number
@@ -41,7 +42,7 @@ func (w *WAL) OpenUpTo(ctx context.Context, from pg.LSN, last pg.Timeline) (*WAL
 	if err != nil {
 		return nil, err
 	}
-	r := &WALReader{dir: w.dir, segmentSize: int64(control.SegmentSize), timelines: map[uint64]pg.Timeline{}}
+	r := &WALReader{dir: w.dir, control: control, segmentSize: int64(control.SegmentSize), timelines: map[uint64]pg.Timeline{}}
 	r.history, err = w.newestHistory(control, segments)
 	if err != nil {
 		return nil, err
@@ -153,10 +154,15 @@ func (w *checkedWAL) ReadAt(p []byte, lsn int64) (n int, err error) {
 	return n, err
 }
 
-// Scan is pg.ScanWAL for this WAL. It returns an error if a segment exists and cannot be read, or ctx is done.
+// Scan is pg.ScanWAL for this WAL. Its Checkpoints omit a record that has replaced the one in the control file. It
+// returns an error if a segment exists and cannot be read, or ctx is done.
 func (r *WALReader) Scan(ctx context.Context, from, to pg.LSN) (pg.WALScan, error) {
 	wal := &checkedWAL{WAL: r, ctx: ctx}
 	scan := pg.ScanWAL(wal, from, to, pg.Bytes(r.segmentSize))
+	i := slices.Index(scan.Checkpoints, r.control.Checkpoint)
+	if i >= 0 && !pg.HasCheckpointOf(wal, r.control) {
+		scan.Checkpoints = slices.Delete(scan.Checkpoints, i, i+1)
+	}
 	return scan, wal.err
 }
 

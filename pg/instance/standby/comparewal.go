@@ -165,8 +165,6 @@ func (c *comparer) compareBytes(ctx context.Context, wal *datadir.WALReader, fro
 			return 0, err
 		case !same:
 			return pg.WALDiffers, nil
-		case match == pg.WALUnavailable:
-			match = pg.WALEndMatches
 		}
 		at = next
 	}

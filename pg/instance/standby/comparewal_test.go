@@ -158,7 +158,7 @@ func TestComparisonReportsRemovedWAL(t *testing.T) {
 
 	wantMatch(t, b, a, first, pg.WALMatches)
 	removeFromPrimary(first)
-	wantMatch(t, b, a, first, pg.WALEndMatches)
+	wantMatch(t, b, a, first, pg.WALUnavailable)
 	removeFromPrimary(last)
 	wantMatch(t, b, a, first, pg.WALUnavailable)
 }

@@ -85,7 +85,7 @@ func (p Proof) Standing() pg.WALStanding {
 	case Received, Written:
 		return pg.WALProven
 	case Relayed:
-		if p.End == 0 || p.Boundary != 0 {
+		if p.Boundary != 0 {
 			return pg.WALPending
 		}
 		return pg.WALProven
@@ -175,8 +175,9 @@ func (p Proof) asStandby() Proof {
 	case p.Custody == Written:
 		// ram has rewound it, or has started it as a standby on its own WAL.
 		return Proof{Start: p.Start}
-	case p.Custody == Broken && p.Checkpoint != pg.Position{}:
-		// Another program has demoted a primary. After a crash, it can have files that no WAL describes.
+	case p.Custody == Broken && p.End == 0:
+		// A comparison has no proven position to begin at. The latest WAL proves nothing, because a standby with other
+		// data can have received it. A primary that another program has demoted is such a standby too.
 		return Proof{Custody: Refuted, Start: p.Start}
 	}
 	return p
@@ -192,7 +193,7 @@ func (p Proof) extend(h Host) Proof {
 		p.Custody = Relayed
 		p.End = cmp.Or(p.End, h.Server.ReplayLSN) // a new clone has no position yet
 	}
-	if p.Custody == Refuted || p.End == 0 {
+	if p.Custody == Refuted {
 		return p
 	}
 	if p.Boundary != 0 && p.Boundary != h.Shutdown {
@@ -202,6 +203,11 @@ func (p Proof) extend(h Host) Proof {
 	}
 	if h.Server.LSN <= p.End {
 		return p.withUpstream(h)
+	}
+	// If its replay has ended within a record, the server has replayed other WAL than it now has.
+	if replayed := h.Server.ReplayLSN; replayed > p.End && !h.Scan(p.End, replayed).EndsAt(replayed) {
+		p.Custody = Refuted
+		return p
 	}
 	checkpoint := h.Data.Checkpoint
 	if checkpoint >= h.Server.LSN {
@@ -239,11 +245,7 @@ func (p Proof) withScan(scan pg.WALScan, checkpoint, shutdown pg.LSN) Proof {
 		return p
 	}
 	// The WAL between the proven position and the checkpoint has been removed or overwritten.
-	if p.Custody == Broken {
-		p.Custody = Refuted
-		return p
-	}
-	p.End = 0 // no other server has run here, so it suffices to compare the WAL that is left
+	p.Custody = Refuted
 	return p
 }
 
@@ -254,6 +256,7 @@ func (p Proof) examine(h Host) Proof {
 	hasCheckpoint := slices.Contains(scan.Checkpoints, checkpoint)
 	if hasCheckpoint && scan.End < p.End {
 		p.End, p.Boundary = 0, 0 // the directory is older than the proof, as after the return to a snapshot
+		p = p.withRole(h)
 	}
 	if p.Custody == Broken && p.End != 0 {
 		p = p.withScan(scan, checkpoint, 0)

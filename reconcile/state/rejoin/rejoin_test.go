@@ -109,11 +109,20 @@ func TestObserve(t *testing.T) {
 			rejoin.Proof{Custody: rejoin.Broken, Start: otherStart, End: 6, ReceivedUpTo: 6},
 			pg.WALUnproven,
 		},
-		"a directory that is older than the proof must be compared": {
+		"a directory that is older than the proof has no proven position": {
 			rejoin.Proof{Start: ramStart, End: 9},
 			stopped("crr", "in archive recovery", otherStart),
-			rejoin.Proof{Custody: rejoin.Broken, Start: otherStart, ReceivedUpTo: 4},
+			rejoin.Proof{Custody: rejoin.Refuted, Start: otherStart, ReceivedUpTo: 4},
 			pg.WALUnproven,
+		},
+		"nor has a standby whose proof was lost": {
+			rejoin.Proof{},
+			stopped("crr", "shut down in recovery", otherStart),
+			rejoin.Proof{Custody: rejoin.Refuted, Start: otherStart, ReceivedUpTo: 4},
+			pg.WALUnproven,
+		},
+		"relayed WAL that was removed unread may have had a boundary": {
+			relayed, standby("----cr"), rejoin.Proof{Custody: rejoin.Refuted, Start: ramStart, End: 3}, pg.WALUnproven,
 		},
 		"relayed WAL without a boundary extends the proof": {
 			relayed, standby("crrcr"), rejoin.Proof{Custody: rejoin.Relayed, Start: ramStart, End: 6}, pg.WALProven,
@@ -176,6 +185,7 @@ func TestVerify(t *testing.T) {
 	wrote := func(timeline pg.Timeline, at pg.LSN) rejoin.Proof {
 		return rejoin.Proof{Custody: rejoin.Written, Checkpoint: pg.Position{Timeline: timeline, LSN: at}}
 	}
+	pending := rejoin.Proof{Custody: rejoin.Relayed, End: 4, Boundary: 4}
 	broken := rejoin.Proof{Custody: rejoin.Broken, Checkpoint: pg.Position{Timeline: 2, LSN: 100}}
 	for name, test := range map[string]struct {
 		proof      rejoin.Proof
@@ -192,13 +202,25 @@ func TestVerify(t *testing.T) {
 		"a switchover":                                        {wrote(0, 0), pg.WALComparison{Match: pg.WALMatches}, rejoin.Follow},
 		"a switchover whose WAL the primary has removed":      {wrote(2, 1), pg.WALComparison{Match: pg.WALUnavailable}, rejoin.Follow},
 		"broken custody, and the same WAL":                    {broken, pg.WALComparison{Match: pg.WALMatches}, rejoin.Follow},
-		"broken custody, and only the same end of WAL":        {broken, pg.WALComparison{Match: pg.WALEndMatches}, rejoin.Clone},
+		"a relayed boundary, and no WAL to compare":           {pending, pg.WALComparison{Match: pg.WALUnavailable}, rejoin.Clone},
 		"broken custody, and no WAL to compare":               {broken, pg.WALComparison{Match: pg.WALUnavailable}, rejoin.Clone},
 		"a refuted proof, whose WAL has become the primary's": {rejoin.Proof{Custody: rejoin.Refuted}, pg.WALComparison{Match: pg.WALMatches}, rejoin.Clone},
 	} {
 		got := rejoin.Verify(test.proof, test.comparison)
 		if got.Repair != test.want || (got.Reason != "") != (got.Repair == rejoin.Clone) {
 			t.Errorf("%s: the verdict is %+v, want the repair %d, with a reason only for a clone", name, got, test.want)
+		}
+	}
+}
+
+func TestOnlyTheSameWALClearsABoundary(t *testing.T) {
+	pending := rejoin.Proof{Custody: rejoin.Relayed, End: 4, Boundary: 4}
+	for match, want := range map[pg.WALMatch]pg.WALStanding{
+		pg.WALMatches: pg.WALProven, pg.WALUnavailable: pg.WALUnproven, pg.WALDiffers: pg.WALUnproven,
+	} {
+		got := pending.Compared(pg.WALComparison{Match: match, End: pg.Position{Timeline: 1, LSN: 9}})
+		if got.Standing() != want || got.NeedsComparison() {
+			t.Errorf("after the match %d, the proof is %+v, want the standing %q", match, got, want)
 		}
 	}
 }

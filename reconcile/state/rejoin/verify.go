@@ -37,9 +37,9 @@ func Verify(p Proof, c pg.WALComparison) Verdict {
 		return clone("a server that ram did not control may have written to it, and its WAL can no longer show otherwise")
 	case c.Match == pg.WALMatches:
 		return Verdict{Repair: Follow}
-	case c.Match != pg.WALDiffers && p.Custody == Broken:
-		return clone("a server that ram did not control has run on it, and the WAL that would show its writes was removed")
-	case c.Match != pg.WALDiffers:
+	case c.Match == pg.WALUnavailable && p.Standing() != pg.WALProven:
+		return clone("a server that ram did not control may have written to it, and the WAL that would show that was removed")
+	case c.Match == pg.WALUnavailable:
 		// Each timeline has one writer, so the positions suffice for WAL that no other server can have written.
 		return Verdict{Repair: Follow}
 	case p.Custody == Broken:
@@ -79,20 +79,18 @@ func (p Proof) Repaired(v Verdict, c pg.WALComparison) Proof {
 	return Proof{Start: p.Start, End: c.End.LSN}
 }
 
-// Compared returns the proof of a running standby with a Boundary or without an End, after a comparison with the
-// primary that began at CompareFrom. It returns p if the comparison must be repeated.
+// Compared returns the proof of a running standby with a Boundary, after a comparison with the primary that began there.
 func (p Proof) Compared(c pg.WALComparison) Proof {
-	switch {
-	case c.Match == pg.WALDiffers:
+	if c.Match != pg.WALMatches {
 		p.Custody = Refuted
-	case c.Match == pg.WALMatches, c.Match == pg.WALEndMatches && p.Custody == Relayed:
-		p.End = c.End.LSN
-		p.Boundary = 0
+		return p
 	}
+	p.End = c.End.LSN
+	p.Boundary = 0
 	return p
 }
 
 // NeedsComparison reports whether Compared can extend the proof of a running standby.
 func (p Proof) NeedsComparison() bool {
-	return p.Standing() == pg.WALPending || p.Custody == Broken && p.Boundary != 0
+	return p.Boundary != 0 && p.Custody != Refuted
 }

@@ -142,6 +142,7 @@ func (m *Manager) start(ctx context.Context, inst *instance.Instance, a state.As
 	}
 	// A standby loads the copies of the primary's logical slots only when it starts.
 	m.SlotCopies.Install(inst, a)
+	m.data.Prover.AnnounceStart(inst)
 	defer m.data.Prover.RecordStart(inst)
 	// RecordStart returns the error, and stores it if it is that of a newly upgraded data directory.
 	return upgrade.New(inst.Data).RecordStart(m.control.Start(ctx, inst, a))

@@ -100,11 +100,9 @@ func (pr *Provisioner) retainReason(a state.Assignment) (reason string, diverged
 	switch {
 	case diverged != nil:
 		reason = "it was promoted manually, and then replaced by a new clone"
-	case pr.Prover.current.Writes != nil && pr.Prover.current.describes(observed.Data):
+	case pr.Prover.mayHaveOwnCommits(observed.Data):
 		reason = "a server that ram did not control may have written to it, and it was replaced by a new clone"
-		if writes := pr.Prover.current.Writes; writes.Transactions > 0 {
-			diverged = writes
-		}
+		diverged = pr.Prover.current.Writes
 	case unreadable:
 		reason = "it could not be read, and was replaced by a new clone"
 	case a.Data.Replaces == state.ReplacesCopied && !halfRewound:

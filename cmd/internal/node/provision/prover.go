@@ -29,8 +29,9 @@ type storedProof struct {
 	SystemID   pg.SystemID  `json:"system_id"`
 	Generation uint64       `json:"generation"`
 	Proof      rejoin.Proof `json:"proof"`
-	// Writes is set if the directory must be kept after a clone, because it may have writes that no other node has.
-	// Its Transactions are zero if the WAL does not show them.
+	// Starting is set while ramd starts the server.
+	Starting bool `json:"starting,omitempty"`
+	// Writes is the WAL that a server without a grant has written, or nil if that is unknown.
 	Writes *pg.DivergedWAL `json:"writes,omitempty"`
 }
 
@@ -45,8 +46,10 @@ type Prover struct {
 	passwords *roles.PasswordKeeper
 
 	current storedProof
-	loaded  bool
-	logged  pg.WALStanding
+	// inst is the instance that current describes, or nil before the first observation.
+	inst   *instance.Instance
+	loaded bool
+	logged pg.WALStanding
 	// comparison is nil unless a comparison with the primary has begun whose result has not been used.
 	comparison *comparison
 
@@ -83,6 +86,9 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 	if err := p.load(inst); err != nil {
 		return err
 	}
+	if p.current.Starting {
+		p.RecordStart(inst) // the host or ramd has failed during the start
+	}
 	host := nodeplan.ProofInput(a, *observed)
 	host.Start, host.Granted = start, granted
 	var scanErr error
@@ -98,6 +104,9 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 	}
 	if a.BeingAdopted() {
 		next.Proof = rejoin.Initial(host, true) // the cluster's history begins with the servers that it adopts
+	}
+	if next.Proof.Start != start {
+		next.Writes = nil // another server has run since
 	}
 	next.Proof = p.useComparison(next).Observe(host)
 	if scanErr != nil {
@@ -143,16 +152,27 @@ func scanWAL(ctx context.Context, inst *instance.Instance, from, to pg.LSN) (pg.
 	return wal.Scan(ctx, from, to)
 }
 
-// RecordStart must follow each attempt of ramd to start the server. An observation cannot attribute a server to ram if
-// that server has already exited.
-func (p *Prover) RecordStart(inst *instance.Instance) {
-	start, err := inst.Data.LastStart()
-	if err != nil || !startedByRam(inst) {
-		return // the next observation reports the error, or breaks custody
-	}
+// AnnounceStart must precede each attempt of ramd to start the server, and RecordStart must follow it. An observation
+// cannot attribute a server to ram if that server has already exited, as after a power failure.
+func (p *Prover) AnnounceStart(inst *instance.Instance) {
 	next := p.current
-	next.Proof.Start = start
-	next.Proof.ReceivedUpTo = 0
+	next.Starting = true
+	if err := p.setDurably(inst, next); err != nil {
+		// The start matters more. Without the record, a power failure during it only causes a comparison or a clone.
+		p.env.Log.Debug().Err(err).Msg("could not record the start of PostgreSQL")
+	}
+}
+
+// RecordStart attributes the latest postmaster to ram, if it is the one that AnnounceStart has announced.
+func (p *Prover) RecordStart(inst *instance.Instance) {
+	next := p.current
+	next.Starting = false
+	start, err := inst.Data.LastStart()
+	lostInPowerFailure := inst.Data.LastCommandLine() == "" // PostgreSQL does not flush the file
+	if err == nil && (startedByRam(inst) || lostInPowerFailure) {
+		next.Proof.Start = start
+		next.Proof.ReceivedUpTo = 0
+	}
 	p.set(inst, next)
 }
 
@@ -180,7 +200,7 @@ const positionSaveInterval = 5 * time.Second
 
 // set replaces the proof, and begins to store it if that is due.
 func (p *Prover) set(inst *instance.Instance, next storedProof) {
-	p.current = next
+	p.current, p.inst = next, inst
 	if next == p.saved && p.unwritten.Load() == nil {
 		return
 	}
@@ -227,12 +247,28 @@ func (p *Prover) setDurably(inst *instance.Instance, next storedProof) error {
 	return p.write(inst)
 }
 
-// Close waits for a write in progress, so that no file is created after ramd has stopped.
+// Close stores the latest position, which may include the shutdown checkpoint of the primary. It waits briefly for the
+// write, so that no file is created after ramd has stopped. The agent must have stopped.
 func (p *Prover) Close() {
-	clock.PollFor(context.Background(), time.Second, 10*time.Millisecond, p.writing.TryLock)
+	clock.PollFor(context.Background(), time.Second, 10*time.Millisecond, p.isIdle)
+	if p.inst == nil {
+		return
+	}
+	p.savedAt = time.Time{}
+	p.set(p.inst, p.current)
+	clock.PollFor(context.Background(), time.Second, 10*time.Millisecond, p.isIdle)
 }
 
-// compareRetryDelay is the time after a comparison that has failed or proved nothing, before the next one may begin.
+// isIdle reports whether no write is in progress.
+func (p *Prover) isIdle() bool {
+	if !p.writing.TryLock() {
+		return false
+	}
+	p.writing.Unlock()
+	return true
+}
+
+// compareRetryDelay is the time after a comparison that has failed, before the next one may begin.
 const compareRetryDelay = 2 * time.Second
 
 // compareInBackground begins to compare a running standby with the primary, if its proof needs that.
@@ -251,12 +287,10 @@ func (p *Prover) compareInBackground(inst *instance.Instance, a state.Assignment
 		result, err := standby.Compare(p.env.Lifetime, inst.Data, options, c.of.Proof.CompareFrom())
 		if err != nil {
 			p.env.Log.Debug().Err(err).Msg("could not compare the WAL with the primary's; retrying")
-		} else {
-			c.result.Store(&result)
-		}
-		if err != nil || result.Match == pg.WALUnavailable {
 			clock.Sleep(p.env.Lifetime, compareRetryDelay)
+			return
 		}
+		c.result.Store(&result)
 	}()
 }
 

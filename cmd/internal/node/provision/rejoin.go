@@ -79,26 +79,27 @@ func (pr *Provisioner) rewind(ctx context.Context, inst *instance.Instance, a st
 	return err
 }
 
-// recordWrites makes the next clone keep the data directory if a server without a grant may have committed on it (S7).
+// recordWrites stores what a server without a grant has written, if the WAL shows that. The next clone keeps an
+// unproven data directory unless it is known to have no commits of its own (S7).
 func (pr *Provisioner) recordWrites(ctx context.Context, inst *instance.Instance, c pg.WALComparison) error {
 	stored := pr.Prover.current
-	proof := stored.Proof
-	if proof.Standing() != pg.WALUnproven || stored.Writes != nil {
+	// Only WAL that begins at a known point of divergence shows that nothing was committed.
+	from := cmp.Or(stored.Proof.Boundary, c.Fork.LSN)
+	if stored.Proof.Custody != rejoin.Broken || from == 0 {
 		return nil
 	}
-	writes := pg.DivergedWAL{}
-	// Only WAL that begins at a known point of divergence shows that nothing was committed.
-	from := cmp.Or(proof.Boundary, c.Fork.LSN)
-	if from != 0 && proof.Custody == rejoin.Broken {
-		var err error
-		writes, err = inst.Data.WAL.Since(ctx, from)
-		if err != nil {
-			return err
-		}
-		if writes.To != 0 && writes.Transactions == 0 {
-			return nil
-		}
+	writes, err := inst.Data.WAL.Since(ctx, from)
+	if err != nil || writes.To == 0 {
+		return err
 	}
 	stored.Writes = &writes
 	return pr.Prover.setDurably(inst, stored)
+}
+
+// mayHaveOwnCommits reports whether a server without a grant may have committed on the data directory.
+func (p *Prover) mayHaveOwnCommits(d pg.DataDirectory) bool {
+	if d.Standing != pg.WALUnproven {
+		return false
+	}
+	return p.current.Writes == nil || p.current.Writes.Transactions > 0
 }
