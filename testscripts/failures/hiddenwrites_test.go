@@ -12,9 +12,6 @@ import (
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
-// These tests cover the accidents after which the latest WAL of a standby equals the primary's, although its data does
-// not (S11).
-
 // withArchive returns a spec with a WAL archive. A server that shuts down then begins a new segment, so two servers write
 // their shutdown checkpoints at the same position.
 func withArchive(t *testing.T, s cluster.Spec) cluster.Spec {
@@ -64,6 +61,8 @@ func wantOrdersAfterClone(t *testing.T, c *cluster.Cluster, node string) {
 	}
 }
 
+// This test and the next two cover the accidents after which the latest WAL of a standby equals the primary's, although
+// its data does not (S11).
 func TestStandbyWithHiddenWritesAndNoStoredProof(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
