@@ -143,6 +143,8 @@ func checkAgent(n node) List {
 	case p.Attempts <= 1 && !p.Impossible:
 		// The server may have changed since it was observed, and a retry follows. A new run resets the count.
 		return notice(p.Text, "")
+	case p.Impossible && p.Step == state.StepRewind:
+		return notice(p.Text, "") // a clone follows, which is the normal repair for most diverged nodes
 	}
 	return failure(p.Text, "")
 }

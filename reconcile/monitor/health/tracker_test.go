@@ -310,6 +310,7 @@ func TestAFailedActionIsNotifiedOnlyIfItsRetryFailsToo(t *testing.T) {
 		{Text: "failed", Attempts: 1}:                   "",
 		{Text: "failed", Attempts: 2}:                   "error action_failing b",
 		{Text: "failed", Attempts: 1, Impossible: true}: "error action_failing b",
+		{Text: "failed", Attempts: 1, Impossible: true, Step: state.StepRewind}: "",
 	} {
 		l := leader{t: t, rec: w.Record}
 		obs := changed(w.Observed(), "b", func(r *state.Report) { r.Problem = &problem })
