@@ -107,6 +107,19 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 	return ""
 }
 
+// recordedReason returns the reason for which the current run has begun a step, or an empty string.
+func (d *dataPlanner) recordedReason(id string) string {
+	run := d.rec.Run
+	if run == nil {
+		return ""
+	}
+	i := run.Step(id)
+	if i < 0 || run.Steps[i].State != state.StepRunning {
+		return ""
+	}
+	return run.Steps[i].Reason
+}
+
 // planClone plans to clone a standby, followed by a restart if some of its settings must be withheld until later.
 func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.Assignment, reason string) {
 	source := d.cloneUpstream(n)
@@ -128,6 +141,9 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	if !d.isMember(n.Name) && state.ExistingData(d.desired) != nil {
 		step.Details = []string{fmt.Sprintf("if node %s already has a running standby when it joins, "+
 			"ram adopts that instead", n.Name)}
+	}
+	if cause := d.recordedReason(step.ID); reason == inProgress && cause != "" {
+		step.Details = append(step.Details, "it began because "+cause)
 	}
 	// Moving the data directory of a working standby is not a repair, so the move is scheduled like a restart.
 	moves := current.Role() == state.RoleStandby && current.Server.DataDir != n.DataDir && d.restarts.healthy(n)

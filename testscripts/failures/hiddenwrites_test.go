@@ -209,3 +209,22 @@ func TestPowerFailureWhileRamStartsTheServer(t *testing.T) {
 	c.CheckHealthy()
 	wantClones(t, c, "a", 0)
 }
+
+func TestThePlanSaysWhyANodeIsBeingCloned(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	s := cluster.ThreeNodes
+	s.Cluster = "replication {\n  clone_max_rate = \"4MB\"\n}\n"
+	c := cluster.NewHealthy(t, s)
+	before := c.LastEvent()
+	c.Psql("b", "SELECT pg_promote()")
+	c.Until("the plan has the reason for the clone", func() bool {
+		return strings.Contains(c.Ctl("plan").Stdout, "it began because its data cannot be used: a server that ram did not control")
+	})
+	c.CheckHealthy()
+	for _, e := range c.Since(before) {
+		if strings.Contains(e.Message, "is stuck") {
+			t.Errorf("an ordinary repair has raised an alarm: %s (%s)", e.Message, e.Reason)
+		}
+	}
+}
