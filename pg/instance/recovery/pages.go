@@ -110,19 +110,14 @@ func (r *Recoverer) whileHidden(paths []string, run func() error) error {
 	hidden := func(i int) string {
 		return filepath.Join(filepath.Dir(paths[i]), "pgsql_tmp.ram."+strconv.Itoa(i))
 	}
-	err := r.dir.User.Do(func() (err error) {
-		for i, path := range paths {
-			err = errors.Join(err, os.Rename(path, hidden(i)))
+	for i, path := range paths {
+		if err := r.dir.User.Rename(path, hidden(i)); err != nil {
+			return err
 		}
-		return err
-	})
-	if err != nil {
-		return err
 	}
-	return errors.Join(run(), r.dir.User.Do(func() (err error) {
-		for i, path := range paths {
-			err = errors.Join(err, os.Rename(hidden(i), path))
-		}
-		return err
-	}))
+	err := run()
+	for i, path := range paths {
+		err = errors.Join(err, r.dir.User.Rename(hidden(i), path))
+	}
+	return err
 }
