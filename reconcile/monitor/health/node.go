@@ -33,7 +33,7 @@ var nodeRules = []rule{
 	{
 		code:    "manually_promoted",
 		meaning: "A standby was promoted outside ram, and has writes that the primary lacks.",
-		remedy:  "[Choose the writes to keep](failures.md#after-a-manual-promotion).",
+		remedy:  "[Choose the writes to keep](../on-call.md#after-a-manual-promotion).",
 		onNode:  checkManualPromotion, failsNode: true, kind: state.EventNode, uncertain: isUnsettled,
 	},
 	{
