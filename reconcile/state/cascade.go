@@ -62,8 +62,16 @@ func (rs *Reports) SlotPositions(rec *Record, now time.Time) map[string]pg.LSN {
 	for _, s := range primary.Server.LogicalSlots {
 		positions[s.Name] = s.ConfirmedLSN
 	}
+	// The primary must keep the WAL with which a cascading standby has yet to be compared (S11).
+	awaitsComparison := map[string]bool{}
+	for name, n := range rs.nodes {
+		awaitsComparison[pg.SlotName(name)] = n.latest.Data.Standing == pg.WALPending
+	}
 	// Only the nodes' own slots, which have this prefix, follow the standbys' reports. The others belong to clients.
 	advance := func(slot string, to pg.LSN) {
+		if awaitsComparison[slot] {
+			return
+		}
 		if from, found := positions[slot]; found && strings.HasPrefix(slot, pg.SlotPrefix) {
 			positions[slot] = max(from, to)
 		}

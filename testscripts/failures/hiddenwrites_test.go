@@ -12,6 +12,12 @@ import (
 	"github.com/ramhq/ram/testscripts/harness/cluster"
 )
 
+// cascade has a standby d that streams from c.
+var cascade = cluster.Spec{
+	Nodes: []string{"a", "b", "c", "d", "w"}, Witnesses: []string{"w"},
+	Node: map[string]string{"c": "priority = 0", "d": `upstream = "c"`},
+}
+
 // withArchive returns a spec with a WAL archive. A server that shuts down then begins a new segment, so two servers write
 // their shutdown checkpoints at the same position.
 func withArchive(t *testing.T, s cluster.Spec) cluster.Spec {
@@ -30,6 +36,14 @@ func awaitReplay(c *cluster.Cluster, nodes ...string) {
 			return c.Query(node, "SELECT (pg_last_wal_replay_lsn() >= '"+position+"')::text")[0] == "true"
 		})
 	}
+}
+
+// awaitReceipt waits until the server of a node has received all WAL of node a.
+func awaitReceipt(c *cluster.Cluster, node string) {
+	position := c.Query("a", "SELECT pg_current_wal_flush_lsn()::text")[0]
+	c.Until("node "+node+" has received the WAL of node a", func() bool {
+		return c.Query(node, "SELECT coalesce(pg_last_wal_receive_lsn() >= '"+position+"', false)::text")[0] == "true"
+	})
 }
 
 // beginSegment creates the table orders, and makes the nodes replay into a new segment.
@@ -80,11 +94,9 @@ func TestStandbyWithHiddenWritesAndNoStoredProof(t *testing.T) {
 func TestCascadingStandbyWhoseBoundaryThePrimaryHasRemoved(t *testing.T) {
 	testenv.Nightly(t)
 	t.Parallel()
-	c := cluster.NewHealthy(t, withArchive(t, cluster.Spec{
-		Nodes: []string{"a", "b", "c", "d", "w"}, Witnesses: []string{"w"},
-		Node:       map[string]string{"c": "priority = 0", "d": `upstream = "c"`},
-		Parameters: "max_slot_wal_keep_size = \"4MB\"\nwal_keep_size = \"0\"\n",
-	}))
+	s := cascade
+	s.Parameters = "max_slot_wal_keep_size = \"4MB\"\nwal_keep_size = \"0\"\n"
+	c := cluster.NewHealthy(t, withArchive(t, s))
 	c.AwaitUpstream("c", "d")
 	beginSegment(c, "c", "d")
 	c.Stop("d")
@@ -125,10 +137,7 @@ func TestStandbyWhoseOwnCheckpointWasOverwritten(t *testing.T) {
 	startManually(t, c, "a", false)
 	c.Psql("a", "CREATE TABLE later AS SELECT generate_series(1, 5000)")
 	startManually(t, c, "b", true)
-	position := c.Query("a", "SELECT pg_current_wal_flush_lsn()::text")[0]
-	c.Until("node b has received the WAL of node a", func() bool {
-		return c.Query("b", "SELECT coalesce(pg_last_wal_receive_lsn() >= '"+position+"', false)::text")[0] == "true"
-	})
+	awaitReceipt(c, "b")
 	c.PgCtl("b", "stop", "-w", "-m", "immediate")
 	c.Start("a", "b")
 	wantOrdersAfterClone(t, c, "b")
@@ -227,4 +236,29 @@ func TestThePlanSaysWhyANodeIsBeingCloned(t *testing.T) {
 			t.Errorf("an ordinary repair has raised an alarm: %s (%s)", e.Message, e.Reason)
 		}
 	}
+}
+
+// A crash resets the position of replay, so only the control file shows what the standby has replayed.
+func TestCascadingStandbyThatCrashesAfterItsWALWasOverwritten(t *testing.T) {
+	testenv.Nightly(t)
+	t.Parallel()
+	c := cluster.NewHealthy(t, cascade)
+	c.AwaitUpstream("c", "d")
+	c.Exec("a", "CREATE TABLE orders AS SELECT generate_series(1, 100) id")
+	c.Exec("a", "VACUUM (FREEZE, ANALYZE) orders")
+	c.Exec("a", "CHECKPOINT")
+	awaitReplay(c, "c", "d")
+	c.Exec("d", "CHECKPOINT")
+	c.Stop("d")
+	stopNode(t, c, "c")
+	startManually(t, c, "c", false)
+	c.Psql("c", "SET synchronous_commit = local; TRUNCATE orders")
+	c.Until("node d has replayed the TRUNCATE", func() bool { return c.Query("d", "SELECT count(*)::text FROM orders")[0] == "0" })
+	c.PgCtl("c", "stop", "-w")
+	c.Exec("a", "CREATE TABLE later AS SELECT generate_series(1, 20000)")
+	startManually(t, c, "c", true)
+	awaitReceipt(c, "d")
+	c.PgCtl("d", "stop", "-w", "-m", "immediate")
+	c.Start("c", "d")
+	wantOrdersAfterClone(t, c, "d")
 }

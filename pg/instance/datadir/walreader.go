@@ -166,6 +166,41 @@ func (r *WALReader) Scan(ctx context.Context, from, to pg.LSN) (pg.WALScan, erro
 	return scan, wal.err
 }
 
+// Scan opens the WAL, and reads it as WALReader.Scan does. The server may be running.
+func (w *WAL) Scan(ctx context.Context, from, to pg.LSN) (pg.WALScan, error) {
+	newest, err := w.Open(ctx, from)
+	if err != nil {
+		return pg.WALScan{}, err
+	}
+	defer newest.Close()
+	scan, err := newest.Scan(ctx, from, to)
+	parent, isIncomplete := newest.EndsBeforeSwitchpoint(scan)
+	if err != nil || !isIncomplete || scan.EndsAt(to) {
+		return scan, err
+	}
+	previous, err := w.OpenUpTo(ctx, from, parent)
+	if err != nil {
+		return pg.WALScan{}, err
+	}
+	defer previous.Close()
+	again, err := previous.Scan(ctx, from, to)
+	if again.End > scan.End {
+		return again, err
+	}
+	return scan, err
+}
+
+// EndsBeforeSwitchpoint reports whether a scan has ended before the last timeline begins, and returns the timeline before
+// that one. A WAL receiver fills the first segment of a new timeline from its start, so that segment can lack records
+// which the segment of the parent has.
+func (r *WALReader) EndsBeforeSwitchpoint(scan pg.WALScan) (parent pg.Timeline, isBefore bool) {
+	if len(r.history.Ancestors) == 0 {
+		return 0, false
+	}
+	last := r.history.Ancestors[len(r.history.Ancestors)-1]
+	return last.Timeline, scan.End < last.LSN
+}
+
 // History returns the history of the directory's newest WAL, as of the time when the reader was opened.
 func (r *WALReader) History() pg.TimelineHistory { return r.history }
 

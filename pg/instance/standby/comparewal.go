@@ -82,6 +82,9 @@ func (c *comparer) compare(ctx context.Context, from pg.LSN) (result pg.WALCompa
 	if err != nil {
 		return result, err
 	}
+	if _, isIncomplete := wal.EndsBeforeSwitchpoint(scan); isIncomplete && c.CheckStopped() != nil {
+		return result, fmt.Errorf("the standby is still receiving the first segment of timeline %d", own.Timeline)
+	}
 	// Without the record that its control file names, the data does not belong to this WAL.
 	if !slices.Contains(scan.Checkpoints, c.control.Checkpoint) {
 		return result, nil

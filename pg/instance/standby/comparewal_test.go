@@ -69,6 +69,33 @@ func addStraySegment(t *testing.T, n *pgtest.Node, timeline pg.Timeline) string 
 	return name
 }
 
+// A WAL receiver creates the first segment of a new timeline empty, and receives it from its start.
+func TestSegmentThatIsStillBeingReceivedHidesNoWAL(t *testing.T) {
+	a, b := pgtest.Pair(t)
+	a.SQL(t, "CREATE TABLE public.latest ()")
+	end := pgtest.Probe(t, a).LSN
+	pgtest.WaitFor(t, "the WAL on b", func() bool { return pgtest.Probe(t, b).ReplayLSN >= end })
+	replayed := pgtest.Probe(t, b).ReplayLSN
+	d := pgtest.Inspect(t, b)
+	size := int64(d.SegmentSize)
+	for name, content := range map[string][]byte{
+		"00000002.history": []byte("1\t" + replayed.String() + "\tno recovery target specified\n"),
+		pg.SegmentName(2, uint64(replayed)/uint64(size), size): make([]byte, size),
+	} {
+		if err := b.Data.User.WriteFile(filepath.Join(b.DataDir(), "pg_wal", name), content); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	scan, err := b.Data.WAL.Scan(t.Context(), d.Checkpoint, replayed)
+	if err != nil || !scan.EndsAt(replayed) {
+		t.Errorf("the scan has the result %+v, %v; want the end %s", scan, err, replayed)
+	}
+	if got, err := standby.Compare(t.Context(), b.Data, rewindOptions(t, b, a), 0); err == nil {
+		t.Errorf("the comparison has the result %+v; want an error, so that it is repeated", got)
+	}
+}
+
 // ram 0.3 has left such segments after it rewound a manually promoted standby.
 func TestStraySegmentIsNotTheTimelineOfAStandby(t *testing.T) {
 	_, b := pgtest.Pair(t)

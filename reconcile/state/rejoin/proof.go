@@ -66,6 +66,9 @@ type Host struct {
 	Indirect, Direct bool
 	// Shutdown is the position of the primary's shutdown checkpoint during a switchover, and otherwise zero.
 	Shutdown pg.LSN
+	// MinRecoveryEnd is that of the control file if the server is stopped, and otherwise zero. The data files have the
+	// effects of the records before it.
+	MinRecoveryEnd pg.LSN
 	// Scan reads the directory's WAL as pg.ScanWAL does.
 	Scan func(from, to pg.LSN) pg.WALScan
 }
@@ -111,7 +114,7 @@ func (p Proof) CompareFrom() pg.LSN { return cmp.Or(p.Boundary, p.End) }
 // Observe returns the proof after an observation. It calls h.Scan only for a cascading standby, and after custody was
 // broken. It reads the WAL of a stopped server only once.
 func (p Proof) Observe(h Host) Proof {
-	p = p.withStart(h).withRole(h)
+	p = p.withStart(h).withRole(h).withReplayed(h, h.MinRecoveryEnd)
 	switch {
 	case h.Server.IsStandby() && h.Server.ReplayLSN != 0:
 		return p.extend(h)
@@ -204,9 +207,8 @@ func (p Proof) extend(h Host) Proof {
 	if h.Server.LSN <= p.End {
 		return p.withUpstream(h)
 	}
-	// If its replay has ended within a record, the server has replayed other WAL than it now has.
-	if replayed := h.Server.ReplayLSN; replayed > p.End && !h.Scan(p.End, replayed).EndsAt(replayed) {
-		p.Custody = Refuted
+	p = p.withReplayed(h, h.Server.ReplayLSN)
+	if p.Custody == Refuted {
 		return p
 	}
 	checkpoint := h.Data.Checkpoint
@@ -214,6 +216,19 @@ func (p Proof) extend(h Host) Proof {
 		checkpoint = 0 // the control file is newer than the probe
 	}
 	return p.withScan(h.Scan(p.End, h.Server.LSN), checkpoint, h.Shutdown).withUpstream(h)
+}
+
+// withReplayed refutes the proof if the standby has replayed up to a position at which none of its records ends. A WAL
+// receiver has then overwritten the records that were replayed.
+func (p Proof) withReplayed(h Host, replayed pg.LSN) Proof {
+	mayBeForeign := p.Custody == Relayed || p.Custody == Broken
+	if !mayBeForeign || p.End == 0 || replayed <= p.End {
+		return p
+	}
+	if !h.Scan(p.End, replayed).EndsAt(replayed) {
+		p.Custody = Refuted
+	}
+	return p
 }
 
 // withUpstream ends the scans of a standby that has returned from a cascade to the primary.

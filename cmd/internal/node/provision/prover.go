@@ -91,9 +91,16 @@ func (p *Prover) Observe(ctx context.Context, inst *instance.Instance, a state.A
 	}
 	host := nodeplan.ProofInput(a, *observed)
 	host.Start, host.Granted = start, granted
+	if observed.Server.State == pg.ServerStopped {
+		control, err := inst.Data.Control.Read(ctx)
+		if err != nil {
+			return err
+		}
+		host.MinRecoveryEnd = control.MinRecoveryEnd
+	}
 	var scanErr error
 	host.Scan = func(from, to pg.LSN) pg.WALScan {
-		scan, err := scanWAL(ctx, inst, from, to)
+		scan, err := inst.Data.WAL.Scan(ctx, from, to)
 		scanErr = errors.Join(scanErr, err)
 		return scan
 	}
@@ -141,15 +148,6 @@ func (p *Prover) logChange(a state.Assignment, standing pg.WALStanding) {
 // startedByRam reports whether the latest postmaster has had ram's command line.
 func startedByRam(inst *instance.Instance) bool {
 	return strings.Contains(inst.Data.LastCommandLine(), pgconf.StartedSetting+"=")
-}
-
-func scanWAL(ctx context.Context, inst *instance.Instance, from, to pg.LSN) (pg.WALScan, error) {
-	wal, err := inst.Data.WAL.Open(ctx, from)
-	if err != nil {
-		return pg.WALScan{}, err
-	}
-	defer wal.Close()
-	return wal.Scan(ctx, from, to)
 }
 
 // AnnounceStart must precede each attempt of ramd to start the server, and RecordStart must follow it. An observation
