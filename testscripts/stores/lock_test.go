@@ -246,7 +246,9 @@ backup "nightly" {
 	earlier := fmt.Sprintf("repository \"before\" {\n  url = %q\n  as_of = %q\n}\n", b.url("cluster"),
 		at.Format(time.RFC3339))
 	c.Apply(spec("replacement", earlier), "--allow-destroy")
-	if list := c.CtlOK("backup", "list", "--repository", "before"); strings.Count(list, "Z-nightly") != 2 {
+	// The text after the table names a backup too, if the restorable period is shorter than a second.
+	list := c.CtlOK("backup", "list", "--repository", "before")
+	if table, _, _ := strings.Cut(list, "\nRestorable\n"); strings.Count(table, "Z-nightly") != 2 {
 		t.Errorf("the earlier repository has:\n%s", list)
 	}
 	if r := c.Ctl("backup", "create", "--repository", "before"); r.Code == 0 || !strings.Contains(r.String(), "read-only") {
