@@ -12,8 +12,13 @@ import (
 // interval, even if the clock is set. Permanent polls use it so that they share their wakeups, which cost more CPU time
 // than their work.
 func Tick(ctx context.Context, interval time.Duration) bool {
+	return clock.Sleep(ctx, untilTick(interval))
+}
+
+// untilTick returns the time until the next multiple of interval.
+func untilTick(interval time.Duration) time.Duration {
 	now := time.Now()
-	return clock.Sleep(ctx, interval-now.Sub(now.Truncate(interval)))
+	return interval - now.Sub(now.Truncate(interval))
 }
 
 // RunTasks calls current at the given interval, and calls run in another goroutine each time that the result changes to
