@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// CheckConfig describes how to measure a fact of type T about a subject of type S. Name, Measure and one of the two
-// intervals are required.
+// CheckConfig describes how to measure a fact of type T about a subject of type S. Name and one of the two intervals are
+// required. Only Check.Run and Check.Refresh use Subject and Measure.
 type CheckConfig[S comparable, T any] struct {
 	// Name completes the phrase "the check of", in the log and in errors.
 	Name string
@@ -22,9 +22,7 @@ type CheckConfig[S comparable, T any] struct {
 	// cheap. A new subject discards the result, and is measured at once. While ok is false, nothing is measured, and
 	// the result remains. A nil function means that the subject is always the zero value.
 	Subject func() (subject S, ok bool)
-	// Measure returns the fact, which nothing may modify afterwards. previous is the subject's last fact, or the zero
-	// value. Calls never overlap. A call that ignores ctx, as a read from a stalled disk does, is abandoned.
-	Measure func(ctx context.Context, subject S, previous T) (T, error)
+	Measure MeasureFunc[S, T]
 	// Interval is the pause after a measurement. IntervalAfter replaces it, if the pause depends on the result. A pause
 	// of a second or more is rounded to whole seconds, so that all checks share their wakeups.
 	Interval      time.Duration
@@ -37,6 +35,13 @@ type CheckConfig[S comparable, T any] struct {
 	// and may be nil.
 	Report func(r *state.Report, latest Result[S, T])
 }
+
+// MeasureFunc returns a fact, which nothing may modify afterwards. previous is the subject's last fact, or the zero value.
+// The calls of one Check never overlap. A call that ignores ctx, as a read from a stalled disk does, is abandoned.
+type MeasureFunc[S comparable, T any] func(ctx context.Context, subject S, previous T) (T, error)
+
+// Never is the interval of a fact that cannot change while its subject stays the same.
+const Never = 100 * 365 * 24 * time.Hour
 
 // Result is what a Check has found about one subject. The zero value precedes the first measurement.
 type Result[S comparable, T any] struct {
@@ -64,21 +69,23 @@ var ErrHang = errors.New("hangs")
 // Check measures one fact periodically, and publishes the latest result. Readers never wait for a measurement, so a
 // disk or a server that hangs cannot delay a report or a heartbeat.
 //
-// A Check is a Worker. One goroutine calls either Run or Update; the other methods are safe for concurrent use.
+// Most checks run as a Worker. A fact that the agent needs for its next action is part of the agent's observation
+// instead, which calls Update. A Check is safe for concurrent use.
 type Check[S comparable, T any] struct {
 	cfg     CheckConfig[S, T]
 	latest  atomic.Pointer[Result[S, T]]
-	expired chan struct{} // capacity 1; never closed
+	expired atomic.Bool
+	wake    chan struct{} // wakes Run; capacity 1
 
-	// Only the goroutine that calls Run or Update uses the fields below.
-
+	// updating is a lock that can be acquired with a context. It guards the fields below.
+	updating chan struct{}
 	// due is the time of the next measurement, and failingSince the start of the first of the current failures.
 	due, failingSince time.Time
-	// abandoned receives a value when a call of Measure that was abandoned has returned. It is nil without such a call.
+	// abandoned receives a value when a measurement that was abandoned has returned. It is nil if there is none.
 	abandoned <-chan outcome[T]
 }
 
-// outcome holds the results of one call of CheckConfig.Measure.
+// outcome holds the results of one call of a MeasureFunc.
 type outcome[T any] struct {
 	value T
 	err   error
@@ -86,7 +93,7 @@ type outcome[T any] struct {
 
 // NewCheck returns a Check whose first measurement is due.
 func NewCheck[S comparable, T any](cfg CheckConfig[S, T]) *Check[S, T] {
-	c := &Check[S, T]{cfg: cfg, expired: make(chan struct{}, 1)}
+	c := &Check[S, T]{cfg: cfg, wake: make(chan struct{}, 1), updating: make(chan struct{}, 1)}
 	c.latest.Store(&Result[S, T]{})
 	return c
 }
@@ -103,13 +110,21 @@ func (c *Check[S, T]) AddToReport(r *state.Report) {
 
 // Expire makes the next measurement due at once, even if another one is in progress. It never blocks.
 func (c *Check[S, T]) Expire() {
+	c.expired.Store(true)
 	select {
-	case c.expired <- struct{}{}:
+	case c.wake <- struct{}{}:
 	default:
 	}
 }
 
-// checkTick is how often a Check looks for a new subject.
+// Refresh is like Expire, but also waits for the new result. A caller that has changed the fact uses it, so that the next
+// report shows the change.
+func (c *Check[S, T]) Refresh(ctx context.Context) {
+	c.Expire()
+	c.updateSubject(ctx)
+}
+
+// checkTick is how often Run looks for a new subject.
 const checkTick = time.Second
 
 // Run implements Worker. It measures the fact whenever that is due.
@@ -120,52 +135,58 @@ func (c *Check[S, T]) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-c.expired:
-			c.due = time.Time{}
+		case <-c.wake:
 		case <-timer.C:
 		}
-		c.Update(ctx)
-		timer.Reset(c.untilNextUpdate())
+		if c.updateSubject(ctx) {
+			timer.Reset(c.pause())
+		} else {
+			timer.Reset(untilTick(checkTick))
+		}
 	}
 }
 
-// untilNextUpdate returns the time until the next tick, unless a short interval ends before that.
-func (c *Check[S, T]) untilNextUpdate() time.Duration {
-	wait := untilTick(checkTick)
-	untilDue := time.Until(c.due)
-	if untilDue <= 0 {
-		return wait // there is no subject to measure
+// pause returns the time from one update to the next.
+func (c *Check[S, T]) pause() time.Duration {
+	if interval := c.interval(c.Latest()); interval < checkTick {
+		return interval
 	}
-	if c.interval(c.Latest()) < checkTick {
-		return min(wait, untilDue)
-	}
-	return wait
+	return untilTick(checkTick)
 }
 
-// Update measures the fact if that is due, and returns the latest result. It returns after CheckConfig.Timeout at the
-// latest, or when ctx is done. Only a caller that acts on the result immediately needs Update instead of Run.
-func (c *Check[S, T]) Update(ctx context.Context) Result[S, T] {
-	result := c.Latest()
+// updateSubject calls Update for the configured subject, and reports whether there is one.
+func (c *Check[S, T]) updateSubject(ctx context.Context) bool {
 	subject, ok := c.subject()
-	if !ok {
-		return result
+	if ok {
+		c.Update(ctx, subject, c.cfg.Measure)
 	}
+	return ok
+}
+
+// Update measures the fact about a subject if that is due, and returns the latest result. It stops waiting for the
+// measurement after CheckConfig.Timeout, or when ctx is done.
+func (c *Check[S, T]) Update(ctx context.Context, subject S, measure MeasureFunc[S, T]) Result[S, T] {
+	select {
+	case c.updating <- struct{}{}:
+		defer func() { <-c.updating }()
+	case <-ctx.Done():
+		return c.Latest()
+	}
+	result := c.Latest()
 	if subject != result.Subject {
 		result = Result[S, T]{Subject: subject}
 		c.latest.Store(new(result))
 		c.due = time.Time{}
 	}
-	select {
-	case <-c.expired:
+	if c.expired.Swap(false) {
 		c.due = time.Time{}
-	default:
 	}
 	began := time.Now()
 	if began.Before(c.due) {
 		return result
 	}
 
-	measured := c.measure(ctx, result)
+	measured := c.call(ctx, measure, result)
 	if ctx.Err() != nil {
 		return result // an interrupted measurement has neither succeeded nor failed
 	}
@@ -216,24 +237,25 @@ func (c *Check[S, T]) resultAfter(previous Result[S, T], measured outcome[T], be
 // cancelWait is how long a canceled measurement may take to return. Its own error is more specific than ErrHang.
 const cancelWait = 100 * time.Millisecond
 
-// measure calls CheckConfig.Measure in another goroutine, because no context can interrupt a system call.
-func (c *Check[S, T]) measure(ctx context.Context, previous Result[S, T]) outcome[T] {
-	if c.abandoned != nil {
-		select {
-		case <-c.abandoned:
-			c.abandoned = nil
-		default:
-			return c.hang() // each further call would block another thread
-		}
-	}
+// call calls measure in another goroutine, because no context can interrupt a system call.
+func (c *Check[S, T]) call(ctx context.Context, measure MeasureFunc[S, T], previous Result[S, T]) outcome[T] {
 	if c.cfg.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.cfg.Timeout)
 		defer cancel()
 	}
+	if c.abandoned != nil {
+		// The earlier call must return first. Each further call would block another thread.
+		select {
+		case <-c.abandoned:
+			c.abandoned = nil
+		case <-ctx.Done():
+			return c.hang()
+		}
+	}
 	returned := make(chan outcome[T], 1)
 	go func() {
-		value, err := c.cfg.Measure(ctx, previous.Subject, previous.Value)
+		value, err := measure(ctx, previous.Subject, previous.Value)
 		returned <- outcome[T]{value, err}
 	}()
 	select {

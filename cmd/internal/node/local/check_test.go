@@ -169,3 +169,67 @@ func TestCheckKeepsAnIntervalBelowASecond(t *testing.T) {
 		}
 	})
 }
+
+func TestRefreshReturnsAfterAMeasurementThatBeganLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var fact atomic.Int64
+		check := local.NewCheck(local.CheckConfig[struct{}, int64]{
+			Measure: func(context.Context, struct{}, int64) (int64, error) {
+				defer time.Sleep(time.Second)
+				return fact.Load(), nil
+			},
+			Interval: local.Never,
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		go check.Run(ctx)
+		synctest.Wait() // the first measurement has read the old fact
+		fact.Store(7)
+		check.Refresh(ctx)
+		if got := check.Latest().Value; got != 7 {
+			t.Errorf("after Refresh, the fact is %d, want 7", got)
+		}
+	})
+}
+
+func TestCheckSetFollowsItsNamesAlthoughACheckHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var names atomic.Pointer[[]string]
+		names.Store(&[]string{"hangs", "a"})
+		resume := make(chan struct{})
+		defer close(resume)
+		set := local.NewCheckSet(func() []string { return *names.Load() }, func(name string) local.CheckConfig[struct{}, int] {
+			measure := func(_ context.Context, _ struct{}, previous int) (int, error) {
+				if name == "hangs" {
+					<-resume
+				}
+				return previous + 1, nil
+			}
+			return local.CheckConfig[struct{}, int]{Measure: measure, Interval: time.Second}
+		})
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer cancel()
+		running.Go(func() { _ = set.Run(ctx) })
+		time.Sleep(time.Second / 2)
+		for _, step := range []struct {
+			names []string
+			want  map[string]int
+		}{
+			{[]string{"hangs", "a"}, map[string]int{"hangs": 0, "a": 4, "b": 0}},
+			{[]string{"hangs", "b"}, map[string]int{"hangs": 0, "a": 0, "b": 3}},
+			{[]string{"a", "b"}, map[string]int{"hangs": 0, "a": 3, "b": 6}},
+		} {
+			names.Store(&step.names)
+			time.Sleep(3 * time.Second)
+			got := map[string]int{}
+			for name := range step.want {
+				got[name] = set.Latest(name).Value
+			}
+			if diff := cmp.Diff(step.want, got); diff != "" {
+				t.Errorf("measurements with the names %q (-want +got):\n%s", step.names, diff)
+			}
+		}
+	})
+}
