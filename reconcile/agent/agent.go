@@ -113,7 +113,8 @@ type Config struct {
 	FollowWAL func(ctx context.Context, a state.Assignment)
 	// FlushDisks performs a test write to the server's disks, and returns when ctx is done at the latest. It may be nil.
 	FlushDisks func(ctx context.Context) error
-	// AddToReport adds further information about the host to a report. It may be nil.
+	// AddToReport adds further information about the host to a report. It must do no I/O, because health
+	// checks wait for it. Calls never overlap. It may be nil.
 	AddToReport func(*state.Report)
 	// ExpireChecks makes the next Host.Observe repeat the checks whose results it otherwise reuses. It is called for each
 	// barrier, and must not block. It may be nil.
@@ -137,6 +138,10 @@ type Agent struct {
 	// firstObservation is closed by the sync loop after its first observation.
 	firstObservation     chan struct{}
 	firstObservationOnce sync.Once
+
+	// reportMu is held while a report is built, so that Config.AddToReport receives the observations in order. mu may be
+	// acquired after it.
+	reportMu sync.Mutex
 
 	mu sync.Mutex // guards the fields below
 	// assignment is zero until a live leader has sent one. Until then the agent changes nothing on the host (rule S4).

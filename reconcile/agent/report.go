@@ -65,8 +65,20 @@ func (a *Agent) sendReport(ctx context.Context) (Instructions, error) {
 	return a.cfg.Leader.Report(ctx, a.CurrentReport())
 }
 
-// CurrentReport returns the report that would be sent now.
+// CurrentReport returns the report that would be sent now. It does no I/O.
 func (a *Agent) CurrentReport() state.Report {
+	a.reportMu.Lock()
+	defer a.reportMu.Unlock()
+	r := a.ownReport()
+	// The heartbeats need mu, so it is not held while code outside the agent runs.
+	if a.cfg.AddToReport != nil {
+		a.cfg.AddToReport(&r)
+	}
+	return r
+}
+
+// ownReport returns the part of a report that the agent itself determines.
+func (a *Agent) ownReport() state.Report {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	host := a.hostState
@@ -113,9 +125,6 @@ func (a *Agent) CurrentReport() state.Report {
 		r.UnknownFor = a.activeTime() - a.lastKnown
 	}
 	r.Jobs = a.jobReports(time.Now())
-	if a.cfg.AddToReport != nil {
-		a.cfg.AddToReport(&r)
-	}
 	return r
 }
 
