@@ -32,16 +32,23 @@ type Server struct {
 	// task is the major upgrade in the latest assignment, which may be newer than the cluster state.
 	task atomic.Pointer[state.UpgradeTask]
 
-	// mu guards the fields below. It is held while an instance is opened, so no other goroutine uses the instance
-	// before its lease is restored. It is the only lock of the node that is held while other locks are acquired.
+	// opened is nil until InstanceFor has opened an instance and restored its lease. Heartbeats and reports read it
+	// without mu, because the holder of mu may be waiting for a disk.
+	opened atomic.Pointer[openedInstance]
+
+	// mu is held while an instance is opened, and guards the fields below. It is the only lock of the node that is held
+	// while other locks are acquired.
 	mu sync.Mutex
-	// inst is nil until the first call of InstanceFor. It was opened for instServer.
-	inst       *instance.Instance
-	instServer state.Server
 	// watchedExit is the exit channel that a goroutine of watchExit waits for.
 	watchedExit <-chan struct{}
 	// watchedSession is the backend that a goroutine of watchCrash waits for.
 	watchedSession int
+}
+
+// openedInstance is an instance, and the server for which it was opened.
+type openedInstance struct {
+	inst   *instance.Instance
+	server state.Server
 }
 
 // ServerConfig is the argument of NewServer. All fields but GuardEnv are required. The functions may be called with the
@@ -74,29 +81,28 @@ func (s *Server) Exited() <-chan struct{} { return s.exited }
 // that match the data directory.
 func (s *Server) SetUpgradeTask(task *state.UpgradeTask) { s.task.Store(task) }
 
-// Opened returns the instance without opening one. It is nil before the first call of InstanceFor.
+// Opened returns the instance without opening one. It is nil before the first call of InstanceFor. It never blocks.
 func (s *Server) Opened() *instance.Instance {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.inst
+	if opened := s.opened.Load(); opened != nil {
+		return opened.inst
+	}
+	return nil
 }
 
 // OpenedFor is like Opened, but returns nil unless the instance was opened for want.
 func (s *Server) OpenedFor(want state.Server) *instance.Instance {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.instServer != want {
-		return nil
+	if opened := s.opened.Load(); opened != nil && opened.server == want {
+		return opened.inst
 	}
-	return s.inst
+	return nil
 }
 
 // Close releases the connections to the server, which keeps running.
 func (s *Server) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.inst != nil {
-		s.inst.Close()
+	if inst := s.Opened(); inst != nil {
+		inst.Close()
 	}
 }
 
@@ -104,11 +110,13 @@ func (s *Server) Close() {
 func (s *Server) Watch(observed pg.Server) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.inst != nil {
-		s.watchExit()
+	inst := s.Opened()
+	if inst == nil {
+		return
 	}
+	s.watchExit(inst)
 	if observed.State == pg.ServerRunning && !observed.Recovery {
-		s.watchCrash()
+		s.watchCrash(inst)
 	}
 }
 
@@ -134,15 +142,12 @@ func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.
 	// During a major upgrade, the data directory determines the version.
 	want, upgrading := s.matchData(want)
 	secrets, _ := s.secrets()
-	if s.inst != nil {
-		s.inst.Sessions.SetSuperuserPassword(secrets.Superuser)
-		s.inst.Sessions.SetExternalRole(s.outsideRole())
-		if s.instServer == want {
-			return s.inst, nil
-		}
-		if server, err := s.inst.Monitor.Probe(ctx, nil); err == nil && server.State != pg.ServerStopped &&
-			!s.predatesUpgrade(want) {
-			return s.inst, nil
+	current := s.opened.Load()
+	if current != nil {
+		current.inst.Sessions.SetSuperuserPassword(secrets.Superuser)
+		current.inst.Sessions.SetExternalRole(s.outsideRole())
+		if current.serves(ctx, want) {
+			return current.inst, nil
 		}
 	}
 	inst, err := s.open(want)
@@ -153,10 +158,9 @@ func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.
 	if !upgrading { // a rollback needs the old programs
 		s.policy.rememberUsed(want)
 	}
-	if s.inst != nil {
-		s.inst.Close()
+	if current != nil {
+		current.inst.Close()
 	}
-	s.inst, s.instServer = inst, want
 	if err := inst.Process.Attach(ctx); err != nil {
 		s.env.Log.Warn().Err(err).Msg("could not attach to the guard of the running PostgreSQL server")
 	}
@@ -165,16 +169,29 @@ func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.
 		s.env.Log.Warn().Err(err).
 			Msg("could not give the running PostgreSQL server a lease; it gets one when a majority of the voters responds")
 	}
-	s.watchExit()
+	s.opened.Store(&openedInstance{inst, want})
+	s.watchExit(inst)
 	go s.installExtension(inst)
 	return inst, nil
 }
 
+// serves reports whether the opened instance is to be used for want.
+func (o *openedInstance) serves(ctx context.Context, want state.Server) bool {
+	if o.server == want {
+		return true
+	}
+	server, err := o.inst.Monitor.Probe(ctx, nil)
+	if err != nil || server.State == pg.ServerStopped {
+		return false
+	}
+	// Only the instance that started a server can stop it.
+	return !o.predatesUpgrade(want)
+}
+
 // predatesUpgrade reports whether the data directory has the major version of want, and the opened instance does not.
-// The first instance is opened from the startup spec or the local cluster state, and either may be out of date. The
-// caller must hold mu.
-func (s *Server) predatesUpgrade(want state.Server) bool {
-	return s.instServer.Version != want.Version && datadir.VersionOf(sysuser.User{}, s.inst.DataDir()) == want.Version
+// The first instance is opened from the startup spec or the local cluster state, and either may be out of date.
+func (o *openedInstance) predatesUpgrade(want state.Server) bool {
+	return o.server.Version != want.Version && datadir.VersionOf(sysuser.User{}, o.inst.DataDir()) == want.Version
 }
 
 // open returns a new instance for want, if the host allows it.
@@ -261,12 +278,10 @@ func (s *Server) DataDir() string {
 
 // Address returns the address and binaries of the local server.
 func (s *Server) Address() state.Server {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.inst == nil {
-		return s.configuredServer()
+	if opened := s.opened.Load(); opened != nil {
+		return opened.server
 	}
-	return s.instServer
+	return s.configuredServer()
 }
 
 // BackupSource returns the connection parameters for a backup of the local server. If remote connections require TLS,
@@ -284,8 +299,8 @@ func (s *Server) BackupSource(latest *Latest) pg.Conninfo {
 
 // watchExit signals Exited when the postmaster exits, and again when the server's last process does. The caller must
 // hold mu.
-func (s *Server) watchExit() {
-	postmasterExited, allExited := s.inst.Process.PostmasterExited(), s.inst.Process.Exited()
+func (s *Server) watchExit(inst *instance.Instance) {
+	postmasterExited, allExited := inst.Process.PostmasterExited(), inst.Process.Exited()
 	if allExited == nil || allExited == s.watchedExit {
 		return
 	}
@@ -304,8 +319,8 @@ func (s *Server) watchExit() {
 
 // watchCrash signals Exited when the backend of the probe's session exits, which is the first effect of a crash of any
 // server process. Otherwise the agent would detect the crash only at its next interval. The caller must hold mu.
-func (s *Server) watchCrash() {
-	pid := s.inst.Monitor.SessionPID()
+func (s *Server) watchCrash(inst *instance.Instance) {
+	pid := inst.Monitor.SessionPID()
 	if pid == 0 || pid == s.watchedSession {
 		return
 	}
