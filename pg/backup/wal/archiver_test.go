@@ -173,7 +173,7 @@ func TestBacklogIsUploadedBeforePostgreSQLRequestsIt(t *testing.T) {
 		b.put(t, segmentFile(n), uint64(n))
 		b.ready(t, segmentFile(n))
 	}
-	if s := b.State(); s.Backlog != 20 || s.Bytes != 20<<20 || s.Oldest <= 0 {
+	if s := b.Backlog(); s.Files != 20 || s.Bytes != 20<<20 || s.Oldest <= 0 {
 		t.Errorf("State() = %+v, want a backlog of 20 segments", s)
 	}
 	if err := b.Push(t.Context(), segmentFile(0)); err != nil {
@@ -203,7 +203,7 @@ func TestBacklogIsUploadedBeforePostgreSQLRequestsIt(t *testing.T) {
 		left, _ := os.ReadDir(b.cfg.MarkerDir)
 		return len(left) == 0
 	})
-	if s := b.State(); s.Backlog != 0 || s.Bytes != 0 || s.Oldest != 0 {
+	if s := b.Backlog(); s.Files != 0 || s.Bytes != 0 || s.Oldest != 0 {
 		t.Errorf("State() = %+v, want no backlog", s)
 	}
 }
@@ -339,7 +339,7 @@ func TestBacklogIsArchivedAfterAnOutage(t *testing.T) {
 		b.ready(t, segmentFile(n))
 	}
 	wantError(t, b.Push(t.Context(), segmentFile(0)), nil)
-	if s := b.State(); s.Error == "" || s.Backlog != 5 {
+	if s := b.State(); s.Error == "" || b.Backlog().Files != 5 {
 		t.Errorf("State() = %+v, want an error and a backlog of 5 segments", s)
 	}
 	if err := os.Rename(b.repo+".away", b.repo); err != nil {

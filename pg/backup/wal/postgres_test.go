@@ -39,7 +39,7 @@ func TestPostgreSQLArchivesABacklog(t *testing.T) {
 	d.role.set(Primary)
 	waitFor(t, "the backlog in the repository", func() bool { return d.stored(t) >= 200 })
 	s.switchWAL(t, 1) // this wakes the archiver, which sleeps for a minute after three failures
-	waitFor(t, "PostgreSQL to record the archived files", func() bool { return d.State().Backlog == 0 })
+	waitFor(t, "PostgreSQL to record the archived files", func() bool { return d.Backlog().Files == 0 })
 	waitFor(t, "PostgreSQL to count the archived files", func() bool {
 		return s.sql(t, "SELECT (archived_count >= 201)::text FROM pg_stat_archiver") == "true"
 	})
@@ -151,7 +151,7 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	standby.run(t, "pg_basebackup", "-D", standby.data(), "-h", s.dir, "-p", "5432", "-U", "postgres", "-X", "stream", "-c", "fast", "--no-sync", "-R")
 	f := newDaemon(t, standby, repo, Standby)
 	standby.start(t, append(f.archiving(t), "hot_standby=on")...)
-	waitFor(t, "the primary's backlog to be empty", func() bool { return d.State().Backlog == 0 })
+	waitFor(t, "the primary's backlog to be empty", func() bool { return d.Backlog().Files == 0 })
 	d.role.set(NoRole) // the primary does not archive for a while
 	before := d.stored(t)
 	s.switchWAL(t, 2)
@@ -311,7 +311,7 @@ func TestRecoveryUsesPrefetchedWAL(t *testing.T) {
 		s.sql(t, "INSERT INTO t SELECT count(*) FROM t RETURNING n::text")
 		s.sql(t, "SELECT pg_switch_wal()::text")
 	}
-	waitFor(t, "everything in the repository", func() bool { return d.State().Backlog == 0 && d.stored(t) >= 25 })
+	waitFor(t, "everything in the repository", func() bool { return d.Backlog().Files == 0 && d.stored(t) >= 25 })
 	s.signal(t, syscall.SIGINT)
 
 	f := newDaemon(t, copied, repo, NoRole)
@@ -393,7 +393,7 @@ func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
 	copied.run(t, "pg_basebackup", "-D", copied.data(), "-h", s.dir, "-p", "5432", "-U", "postgres", "-X", "none", "-c", "fast", "--no-sync", "--no-manifest")
 	s.sql(t, "CREATE TABLE t AS SELECT 1 AS n")
 	s.switchWAL(t, 3)
-	waitFor(t, "everything in the repository", func() bool { return d.State().Backlog == 0 })
+	waitFor(t, "everything in the repository", func() bool { return d.Backlog().Files == 0 })
 	s.signal(t, syscall.SIGINT)
 
 	f := newDaemon(t, copied, repo, NoRole)
@@ -470,7 +470,7 @@ func TestKilledServiceLosesNothing(t *testing.T) {
 		}
 	}
 	s.switchWAL(t, 1)
-	waitFor(t, "PostgreSQL to record the archived files", func() bool { return d.State().Backlog == 0 })
+	waitFor(t, "PostgreSQL to record the archived files", func() bool { return d.Backlog().Files == 0 })
 	s.signal(t, syscall.SIGINT)
 }
 

@@ -16,11 +16,6 @@ import (
 
 // State is the current state of WAL archiving.
 type State struct {
-	// Backlog is the number of files waiting to be archived, and Bytes is their total size.
-	Backlog int
-	Bytes   pg.Bytes
-	// Oldest is how long the oldest file in the backlog has been waiting, or zero if there is no backlog.
-	Oldest time.Duration
 	// Last is the newest file archived since ramd started, and LastAt is when a file was last archived. A standby
 	// counts the files that it has released. Both are zero until the first file.
 	Last   string
@@ -31,23 +26,34 @@ type State struct {
 	ErrorSince time.Time
 }
 
-// State returns the state of archiving. Each call lists pg_wal/archive_status; if that fails, the backlog is reported
-// as empty.
+// State returns the state of archiving. It does no I/O.
 func (a *Archiver) State() State {
 	a.mu.Lock()
-	s := a.status
-	a.mu.Unlock()
+	defer a.mu.Unlock()
+	return a.status
+}
+
+// Backlog describes the files that wait to be archived. The zero value means that there are none.
+type Backlog struct {
+	// Files is the number of files, and Bytes is their total size.
+	Files int
+	Bytes pg.Bytes
+	// Oldest is how long the oldest file has been waiting.
+	Oldest time.Duration
+}
+
+// Backlog lists pg_wal/archive_status. If the directory cannot be read, the backlog is reported as empty.
+func (a *Archiver) Backlog() Backlog {
 	dir := a.cfg.Dir()
 	ready, err := readyFiles(a.cfg.User, dir)
 	if err != nil || len(ready) == 0 {
-		return s
+		return Backlog{}
 	}
-	s.Backlog = len(ready)
-	s.Bytes = backlogBytes(a.cfg.User, dir, ready)
+	backlog := Backlog{Files: len(ready), Bytes: backlogBytes(a.cfg.User, dir, ready)}
 	if info, err := a.cfg.User.Lstat(filepath.Join(statusDir(dir), ready[0]+readySuffix)); err == nil {
-		s.Oldest = max(0, time.Since(info.ModTime()))
+		backlog.Oldest = max(0, time.Since(info.ModTime()))
 	}
-	return s
+	return backlog
 }
 
 // AwaitBacklog blocks until PostgreSQL has archived the files that were pending at the time of the call. It returns an

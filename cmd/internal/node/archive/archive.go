@@ -37,6 +37,7 @@ type Archive struct {
 
 	// service is nil until Run has started one.
 	service atomic.Pointer[walService]
+	backlog *backlogCheck
 	// lastStreaming is when the server was last observed to be streaming, or not to be a running standby. Only Update,
 	// which the agent's goroutine calls, uses it.
 	lastStreaming time.Time
@@ -46,8 +47,13 @@ type Archive struct {
 func New(
 	env local.Environment, archiveLog zerolog.Logger, server *local.Server, latest *local.Latest, lease *local.Lease,
 ) *Archive {
-	return &Archive{env: env, archiveLog: archiveLog, server: server, latest: latest, lease: lease}
+	ar := &Archive{env: env, archiveLog: archiveLog, server: server, latest: latest, lease: lease}
+	ar.backlog = newBacklogCheck(ar)
+	return ar
 }
+
+// Workers returns the Archive and its check, which the caller must run.
+func (ar *Archive) Workers() []local.Worker { return []local.Worker{ar, ar.backlog} }
 
 // Run moves WAL between PostgreSQL and the repository until ctx is done, and then returns nil. It retries until it
 // can create the directory for its socket, which requires PostgreSQL's system user to exist.
@@ -117,6 +123,7 @@ func (ar *Archive) Update(a state.Assignment, observed nodeplan.HostState) {
 	now := time.Now()
 	ar.observedSystem.Store(uint64(observed.Data.SystemID))
 	ar.latest.SetAssignment(a)
+	ar.forgetUnreadOnceVerified()
 	if !nodeplan.LacksStream(a, observed.Server) {
 		ar.lastStreaming = now
 	}
@@ -166,7 +173,7 @@ func (ar *Archive) role() wal.Role {
 func (ar *Archive) AddToReport(r *state.Report) {
 	ar.reportUnread(r)
 	if service := ar.service.Load(); service != nil {
-		r.Archive = service.report(r)
+		r.Archive = service.report(r, ar.latestBacklog())
 		r.DrainedArchives = service.drainedArchives()
 		r.SinceArchiveFetch = service.fetches.since(time.Now())
 		if t := service.transfer.Load(); t != nil {

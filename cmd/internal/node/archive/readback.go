@@ -37,21 +37,36 @@ func (ar *Archive) recordUnread(file string, cause error) {
 	_ = os.WriteFile(ar.unreadFile(), nil, 0o600) // on a full disk, the condition lasts only until ramd stops
 }
 
+// forgetUnreadOnceVerified clears unreadAt when a later verification has read the whole archive.
+func (ar *Archive) forgetUnreadOnceVerified() {
+	at := ar.unreadAt.Load()
+	if at == nil || !ar.wasReadAfter(*at) {
+		return
+	}
+	if ar.unreadAt.CompareAndSwap(at, nil) {
+		_ = os.Remove(ar.unreadFile()) // otherwise the next ramd removes it
+	}
+}
+
+// wasReadAfter reports whether a verification that began after a time has read the whole archive.
+func (ar *Archive) wasReadAfter(at time.Time) bool {
+	rec := ar.env.Record()
+	if rec.Spec == nil || rec.Spec.Archive == nil {
+		return false
+	}
+	_, found := rec.LastJobOf(func(o state.Operation) bool {
+		return o.Job.Result.ReadAll && o.Job.Repository == rec.Spec.Archive.Repository && o.Started.After(at)
+	})
+	return found
+}
+
 // reportUnread reports unread WAL until a later verification has read the whole archive.
 func (ar *Archive) reportUnread(r *state.Report) {
 	at := ar.unreadAt.Load()
-	if at == nil {
+	if at == nil || ar.wasReadAfter(*at) {
 		return
 	}
-	rec := ar.env.Record()
-	if rec.Spec == nil || rec.Spec.Archive == nil {
-		return
-	}
-	_, isRead := rec.LastJobOf(func(o state.Operation) bool {
-		return o.Job.Result.ReadAll && o.Job.Repository == rec.Spec.Archive.Repository && o.Started.After(*at)
-	})
-	if isRead && ar.unreadAt.CompareAndSwap(at, nil) {
-		_ = os.Remove(ar.unreadFile()) // otherwise the next ramd removes it
+	if c := ar.env.Record().Spec; c == nil || c.Archive == nil {
 		return
 	}
 	r.Conditions = append(r.Conditions, state.Condition{

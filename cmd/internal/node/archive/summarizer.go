@@ -3,13 +3,11 @@ package archive
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/backoff"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -24,62 +22,69 @@ const summarizerInterval = 5 * time.Second
 const minSummarizerPause, maxSummarizerPause = 30 * time.Second, time.Hour
 
 // Summarizer determines when the local server must run without its WAL summarizer, which retains all WAL while it fails.
-// Backups compare pages if summaries are missing. It is safe for concurrent use.
+// Backups compare pages if summaries are missing. It is a local.Worker, and is safe for concurrent use.
 type Summarizer struct {
+	*local.Check[struct{}, summarizerFailures]
 	env    local.Environment
 	server *local.Server
 	latest *local.Latest
-
-	mu       sync.Mutex // guards the fields below
-	failure  string     // empty for none
-	failures int        // in a row
-	retryAt  time.Time
 }
 
-// NewSummarizer returns a Summarizer. The caller must run Run.
+// NewSummarizer returns a Summarizer. The caller must run it.
 func NewSummarizer(env local.Environment, server *local.Server, latest *local.Latest) *Summarizer {
-	return &Summarizer{env: env, server: server, latest: latest}
+	s := &Summarizer{env: env, server: server, latest: latest}
+	s.Check = local.NewCheck(local.CheckConfig[struct{}, summarizerFailures]{
+		Name: "the WAL summarizer", Log: env.Log, Interval: summarizerInterval, Measure: s.measure,
+		Report: func(r *state.Report, latest local.Result[struct{}, summarizerFailures]) {
+			r.SummarizerFailure = latest.Value.message
+		},
+	})
+	return s
 }
 
-// Run checks the summarizer until ctx is done, and always returns nil.
-func (s *Summarizer) Run(ctx context.Context) error {
-	for clock.Sleep(ctx, summarizerInterval) {
-		err := s.wake(ctx)
-		s.record(err, time.Now())
-	}
-	return nil
-}
-
-// record begins a pause if the summarizer has failed, and clears the failure once it has kept running after a pause.
-func (s *Summarizer) record(err error, now time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case now.Before(s.retryAt):
-		// The failed process takes up to ten seconds to exit.
-	case errors.Is(err, instance.ErrSummarizer):
-		pause := backoff.Delay(minSummarizerPause, maxSummarizerPause, s.failures)
-		s.failure, s.retryAt = err.Error(), now.Add(pause)
-		s.failures++
-		s.env.Log.Warn().Err(err).Dur("for", pause).
+// measure wakes the summarizer, because only its reaction shows whether it works.
+func (s *Summarizer) measure(ctx context.Context, _ struct{}, previous summarizerFailures) (summarizerFailures, error) {
+	err := s.wake(ctx)
+	now := time.Now()
+	failures := previous.after(err, now)
+	if failures.count > previous.count {
+		s.env.Log.Warn().Err(err).Dur("for", failures.retryAt.Sub(now)).
 			Msg("turning summarize_wal off, which makes a backup slower; see PostgreSQL's log for the cause")
-	case err == nil && now.Sub(s.retryAt) >= minSummarizerPause:
-		s.failure, s.failures = "", 0
 	}
+	return failures, nil
 }
 
-func (s *Summarizer) backsOff(now time.Time) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return now.Before(s.retryAt)
+// summarizerFailures describes the consecutive failures of the summarizer. The zero value has none.
+type summarizerFailures struct {
+	count   int
+	message string    // of the latest failure
+	retryAt time.Time // the summarizer is turned off until then
 }
+
+// after returns the failures after a check. A failure begins a pause, and is forgotten once the summarizer has kept
+// running after that pause.
+func (f summarizerFailures) after(err error, now time.Time) summarizerFailures {
+	if f.pausesAt(now) {
+		return f // the failed process takes up to ten seconds to exit
+	}
+	if errors.Is(err, instance.ErrSummarizer) {
+		pause := backoff.Delay(minSummarizerPause, maxSummarizerPause, f.count)
+		return summarizerFailures{count: f.count + 1, message: err.Error(), retryAt: now.Add(pause)}
+	}
+	if err == nil && now.Sub(f.retryAt) >= minSummarizerPause {
+		return summarizerFailures{}
+	}
+	return f
+}
+
+func (f summarizerFailures) pausesAt(now time.Time) bool { return now.Before(f.retryAt) }
 
 // Obstructed returns nodeplan.HostState.SummarizerObstructed.
 func (s *Summarizer) Obstructed(inst *instance.Instance, a state.Assignment, data pg.DataDirectory) bool {
 	if !pgconf.Summarizes(a) || data.SegmentSize == 0 {
 		return false
 	}
-	if s.backsOff(time.Now()) {
+	if s.Latest().Value.pausesAt(time.Now()) {
 		return true
 	}
 	// A foreseeable failure is avoided, because the process then ignores a shutdown for ten seconds.
@@ -96,11 +101,4 @@ func (s *Summarizer) wake(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, summarizerInterval)
 	defer cancel()
 	return inst.Replication.WakeSummarizer(ctx)
-}
-
-// AddToReport adds a failure of the summarizer.
-func (s *Summarizer) AddToReport(r *state.Report) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	r.SummarizerFailure = s.failure
 }

@@ -5,11 +5,10 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 func TestAFailingSummarizerIsRetriedLessAndLessOften(t *testing.T) {
-	var s Summarizer
+	var failures summarizerFailures
 	start := time.Now()
 	for _, step := range []struct {
 		rule           string
@@ -27,10 +26,8 @@ func TestAFailingSummarizerIsRetriedLessAndLessOften(t *testing.T) {
 		{"it has recovered", 130 * time.Second, nil, false, false},
 	} {
 		now := start.Add(step.at)
-		s.record(step.result, now)
-		var r state.Report
-		s.AddToReport(&r)
-		if paused, failed := s.backsOff(now), r.SummarizerFailure != ""; paused != step.paused || failed != step.failed {
+		failures = failures.after(step.result, now)
+		if paused, failed := failures.pausesAt(now), failures.message != ""; paused != step.paused || failed != step.failed {
 			t.Errorf("%s: paused = %t, failed = %t; want %t, %t", step.rule, paused, failed, step.paused, step.failed)
 		}
 	}

@@ -308,17 +308,21 @@ func (s *walService) historyOf(ctx context.Context, t pg.Timeline) (wal.ClusterH
 }
 
 // report returns the state of archiving, or nil if the server does not archive.
-func (s *walService) report(r *state.Report) *state.ArchiveReport {
-	if r.Server.State != pg.ServerRunning || r.Server.Recovery && !s.standbyArchives() {
+func (s *walService) report(r *state.Report, backlog wal.Backlog) *state.ArchiveReport {
+	if r.Server.State != pg.ServerRunning || !s.hasArchiver() {
+		return nil
+	}
+	if r.Server.Recovery && !s.standbyArchives() {
 		return nil
 	}
 	if s.repository() == "" {
-		return s.externalReport()
+		// Of an external tool, only the backlog is known.
+		return state.BacklogReport(backlog.Files, backlog.Bytes, backlog.Oldest)
 	}
 	archived := s.archiver.State()
 	report := &state.ArchiveReport{
-		Backlog: archived.Backlog, Bytes: archived.Bytes, Oldest: archived.Oldest, Last: archived.Last, LastAt: archived.LastAt,
-		Failure: archived.Error,
+		Backlog: backlog.Files, Bytes: backlog.Bytes, Oldest: backlog.Oldest,
+		Last: archived.Last, LastAt: archived.LastAt, Failure: archived.Error,
 	}
 	if archived.Error != "" && !archived.ErrorSince.IsZero() {
 		report.Failing = time.Since(archived.ErrorSince)
@@ -336,15 +340,6 @@ func (s *walService) standbyArchives() bool {
 	a := rec.Assignments[s.archive.env.Node]
 	hasPrimary := a.Role() == state.RoleStandby && a.Upstream() != nil
 	return pgconf.StandbyArchives(a) && hasPrimary && s.repositories.System == rec.SystemID
-}
-
-// externalReport returns the backlog of an external archiving tool, or nil if the spec configures none.
-func (s *walService) externalReport() *state.ArchiveReport {
-	if !pgconf.HasExternalArchiver(s.repositories.Record().Assignments[s.archive.env.Node]) {
-		return nil
-	}
-	waiting := s.archiver.State()
-	return state.BacklogReport(waiting.Backlog, waiting.Bytes, waiting.Oldest)
 }
 
 // update enables restore_command while the repository may have WAL that the server needs. It is

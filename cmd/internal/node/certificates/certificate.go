@@ -4,12 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
@@ -39,115 +38,121 @@ type certificateFile struct {
 	operatorFile  string // path of an operator-provided certificate; empty if ramd issued it
 }
 
-// certificate is the verification state of the server's certificate.
-type certificate struct {
+// status is what the agent's latest observation has found about the server's certificate.
+type status struct {
 	// version is the state.Rotation.Version of the cluster secrets from which the signing CA is derived.
 	version uint64
-	// verifiedFor identifies the postmaster and certificate that this ramd checked. verified and problem are the
-	// result.
-	verifiedFor   presentedCertificate
-	verified      bool
+	// expected is the certificate that the server should present, and target identifies it for the verification. target
+	// is zero if there is nothing to verify.
+	expected transport.ServerCertificate
+	target   target
+	// problem is known without a verification, and takes precedence over its result.
 	problem       string
 	expiryWarning string // see certificateFile
 	inUse         []state.Certificate
-	checking      bool
-	failures      int // consecutive failed checks
-	checkAt       time.Time
 }
 
-// presentedCertificate is a postmaster with its certificate.
-type presentedCertificate struct {
-	pid  int
-	text string
-}
-
-const (
-	certificateInterval = time.Minute // between checks of the certificate's age
-	certificateTimeout  = 2 * time.Second
-	// certificateFailures is the number of failed checks after which a problem is reported. They take about 5 s, which
-	// gives a server time to start.
-	certificateFailures = 10
-)
+// certificateInterval is the time between two checks of the certificate's age.
+const certificateInterval = time.Minute
 
 const withoutOpenSSL = `PostgreSQL is built without OpenSSL, so it cannot use TLS: ` +
 	`install another build, or write tls = "off" in the postgres block`
 
 // Keeper issues, renews and verifies the server's certificate. Only the agent's goroutine calls Update and Ensure; the
-// other methods are safe for concurrent use.
+// other methods are safe for concurrent use. A Keeper is a local.Worker.
 type Keeper struct {
 	env             local.Environment
 	latest          *local.Latest
 	certificateFile certificateFile // used only by the agent's goroutine
 
-	mu          sync.Mutex // guards the fields below
-	certificate certificate
+	status       atomic.Pointer[status] // never nil
+	verification *local.Check[target, struct{}]
 }
 
 // NewKeeper returns a Keeper that has not read or verified a certificate yet.
 func NewKeeper(env local.Environment, latest *local.Latest) *Keeper {
-	return &Keeper{env: env, latest: latest}
+	k := &Keeper{env: env, latest: latest}
+	k.status.Store(&status{})
+	k.verification = newVerification(k)
+	return k
 }
 
-// Update renews the certificate of a running server when due, and verifies that the server presents it.
+// Update renews the certificate of a running server when due, and has it verified that the server presents it.
 func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
-	running := observed.Server.State == pg.ServerRunning
-	if a.TLS == state.TLSOff || !running {
-		unable := a.TLS == state.TLSOff && !inst.SupportsTLS()
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		c := &k.certificate
-		// Until a restarted ramd has an assignment, it does not know whether its running server uses TLS.
-		if a.Serial > 0 || !running {
-			c.version = rec.Rotation.Version
-		}
-		c.verified = false
-		c.inUse = nil
-		if a.TLS == state.TLSOff {
-			c.expiryWarning = ""
-			k.warnOfRenewal(nil)
-		}
-		// A build without OpenSSL stays reported while a server that should use TLS is down.
-		if unable {
-			c.problem = withoutOpenSSL
-		} else if a.TLS == state.TLSOff || c.problem != withoutOpenSSL {
-			c.problem = ""
-		}
-		return
+	previous := *k.status.Load()
+	var next status
+	switch {
+	case a.TLS == state.TLSOff:
+		k.warnOfRenewal(nil)
+		next = statusWithoutTLS(previous, inst, rec, a, observed.Server)
+	case observed.Server.State != pg.ServerRunning:
+		next = statusWithoutServer(previous, rec)
+	default:
+		next = k.renew(previous, inst, rec, a, observed)
 	}
+	k.status.Store(&next)
+	if next.target != previous.target {
+		k.verification.Expire() // a rollout of TLS waits for the result
+	}
+}
+
+// statusWithoutTLS returns the status of a server that is not assigned to use TLS.
+func statusWithoutTLS(
+	previous status, inst *instance.Instance, rec *state.Record, a state.Assignment, server pg.Server,
+) status {
+	next := status{version: rec.Rotation.Version}
+	if a.Serial == 0 && server.State == pg.ServerRunning {
+		// Until a restarted ramd has an assignment, it does not know whether its running server uses TLS.
+		next.version = previous.version
+	}
+	if !inst.SupportsTLS() {
+		next.problem = withoutOpenSSL
+	}
+	return next
+}
+
+// statusWithoutServer returns the status of a server that should use TLS, but does not run. The server receives a
+// current certificate when it starts.
+func statusWithoutServer(previous status, rec *state.Record) status {
+	next := status{version: rec.Rotation.Version, expiryWarning: previous.expiryWarning}
+	if previous.problem == withoutOpenSSL {
+		next.problem = withoutOpenSSL // probably the reason why the server is down
+	}
+	return next
+}
+
+// renew renews the certificate of a running server if that is due, and returns the new status.
+func (k *Keeper) renew(
+	previous status, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState,
+) status {
 	current, err := k.ensureLoaded(inst, a)
 	k.warnOfRenewal(err)
 	if err != nil {
-		return
+		return previous
 	}
 	if observed.LoadedSerial != a.Serial {
-		return // the server may not have loaded the TLS settings yet
+		return previous // the server may not have loaded the TLS settings yet
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	c := &k.certificate
-	presented := presentedCertificate{observed.Server.PID, string(current.PEM)}
-	if a.TLSCAFile != "" { // the certificate does not depend on the cluster's secrets
-		c.version = rec.Rotation.Version
-	}
-	c.expiryWarning = k.certificateFile.expiryWarning
+	file := k.certificateFile
+	next := status{version: previous.version, problem: file.problem, expiryWarning: file.expiryWarning}
 	if ends := current.Expiry(); !ends.IsZero() {
-		c.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, k.certificateFile.operatorFile, ends, time.Now())}
+		next.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, file.operatorFile, ends, time.Now())}
 	}
-	if k.certificateFile.problem != "" { // the certificate may have expired since it was verified
-		c.problem = k.certificateFile.problem
-		c.verified = false
-		c.verifiedFor = presentedCertificate{}
-		return
+	if a.TLSCAFile != "" {
+		next.version = rec.Rotation.Version // the certificate does not depend on the cluster's secrets
 	}
-	if c.verifiedFor == presented {
-		c.version, c.verified = rec.Rotation.Version, true
-		return
+	if next.problem != "" {
+		return next // an earlier verification does not count, because the certificate may have expired since
 	}
-	c.verified = false
-	if !c.checking && time.Now().After(c.checkAt) {
-		c.checking = true
-		go k.checkCertificate(inst, a, current, presented)
+	next.expected = current
+	next.target = target{
+		inst: inst, pid: observed.Server.PID, certificate: string(current.PEM),
+		host: a.Server.Host, port: a.Server.Port, caFile: cmp.Or(a.TLSCAFile, k.env.CAFile()),
 	}
+	if next.target.isVerifiedBy(k.verification.Latest()) {
+		next.version = rec.Rotation.Version
+	}
+	return next
 }
 
 // ensureLoaded is like Ensure, and makes the server reload a certificate that it has replaced.
@@ -165,62 +170,20 @@ func (k *Keeper) warnOfRenewal(err error) {
 }
 
 // Version returns the version of the cluster secrets from which the CA of the server's certificate is derived.
-func (k *Keeper) Version() uint64 {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.certificate.version
-}
+func (k *Keeper) Version() uint64 { return k.status.Load().version }
+
+// Run implements local.Worker. It verifies each certificate that Update finds.
+func (k *Keeper) Run(ctx context.Context) error { return k.verification.Run(ctx) }
 
 // AddToReport adds the result of the latest verification, and the expiry of the certificate in use.
 func (k *Keeper) AddToReport(r *state.Report) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r.TLSVerified, r.TLSProblem = k.certificate.verified, k.certificate.problem
-	if r.CertificateProblem == "" && k.certificate.expiryWarning != "" {
-		r.CertificateProblem, r.ExpiringCertificate = k.certificate.expiryWarning, state.ForPostgres
+	current, verification := k.status.Load(), k.verification.Latest()
+	r.TLSVerified = current.target.isVerifiedBy(verification)
+	r.TLSProblem = cmp.Or(current.problem, current.target.problemIn(verification))
+	if r.CertificateProblem == "" && current.expiryWarning != "" {
+		r.CertificateProblem, r.ExpiringCertificate = current.expiryWarning, state.ForPostgres
 	}
-	r.Certificates = slices.Concat(r.Certificates, k.certificate.inUse)
-}
-
-// checkCertificate connects to the local server as another node would.
-func (k *Keeper) checkCertificate(
-	inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, presented presentedCertificate,
-) {
-	ctx, cancel := context.WithTimeout(k.env.Lifetime, certificateTimeout)
-	defer cancel()
-	err := k.verifyServer(ctx, inst, a, want)
-	if errors.Is(err, transport.ErrOtherCertificate) {
-		// The server presents another certificate than that in the file. A reload lets the next check succeed.
-		err = errors.Join(err, inst.Process.Reload())
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	c := &k.certificate
-	c.checking = false
-	if err != nil {
-		c.failures++
-		c.checkAt = time.Now().Add(min(time.Duration(c.failures)*100*time.Millisecond, 5*time.Second))
-		if c.failures >= certificateFailures {
-			c.problem = fmt.Sprintf("could not verify the certificate of PostgreSQL: %v: see %s", err, inst.LogFile())
-		}
-		return
-	}
-	c.verifiedFor = presented
-	c.verified = true
-	c.problem = ""
-	c.failures = 0
-}
-
-// verifyServer connects to the local server, and verifies that it presents want.
-func (k *Keeper) verifyServer(
-	ctx context.Context, inst *instance.Instance, a state.Assignment, want transport.ServerCertificate,
-) error {
-	caCerts, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, k.env.CAFile()))
-	if err != nil {
-		return err
-	}
-	addr := transport.Address(k.env.Resolver.Address(a.Server.Host), a.Server.Port)
-	return transport.VerifyPostgres(ctx, addr, a.Server.Host, want, caCerts)
+	r.Certificates = slices.Concat(r.Certificates, current.inUse)
 }
 
 // Ensure ensures that the server has a certificate for its addresses from the cluster's CA. It returns the certificate

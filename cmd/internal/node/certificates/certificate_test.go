@@ -60,8 +60,8 @@ func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 func TestCertificateWarningsEndWithTLS(t *testing.T) {
 	inst := pgtest.New(t, "a").Instance
 	synctest.Test(t, func(t *testing.T) {
-		k := &Keeper{env: local.Environment{Warnings: &logs.Warnings{}}}
-		k.certificate.expiryWarning = "server.crt expires tomorrow"
+		k := NewKeeper(local.Environment{Warnings: &logs.Warnings{}}, nil)
+		k.status.Store(&status{expiryWarning: "server.crt expires tomorrow"})
 		k.warnOfRenewal(errors.New("no space left on device"))
 		time.Sleep(time.Minute)
 		for _, a := range []state.Assignment{{Config: state.Config{TLS: state.TLSRequired}}, {Config: state.Config{TLS: state.TLSOff}}} {
@@ -89,7 +89,7 @@ func TestVersionIsUnknownBeforeTheFirstAssignment(t *testing.T) {
 		{"a stopped server receives a certificate when it starts", 0, pg.ServerStopped, 2},
 		{"a server that is assigned no TLS needs none", 1, pg.ServerRunning, 2},
 	} {
-		k := &Keeper{env: local.Environment{Warnings: &logs.Warnings{}}}
+		k := NewKeeper(local.Environment{Warnings: &logs.Warnings{}}, nil)
 		k.Update(inst, rec, state.Assignment{Serial: c.serial}, nodeplan.HostState{Server: pg.Server{State: c.server}})
 		if got := k.Version(); got != c.want {
 			t.Errorf("%s: version %d, want %d", c.rule, got, c.want)

@@ -3,17 +3,14 @@ package disks
 import (
 	"context"
 	"maps"
-	"net/url"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/reconcile/state"
@@ -33,68 +30,67 @@ type Monitor struct {
 	env    local.Environment
 	server *local.Server
 
-	// history is by device, and repositories by path. Only Run uses them.
-	history      map[uint64]*history
-	repositories map[string]*remoteDir
-
-	mu         sync.Mutex // guards the fields below
-	disks      []state.FileSystem
-	terminated []state.TerminatedSession
+	space        *local.Check[struct{}, space]
+	repositories *local.CheckSet[struct{}, measurement]
+	// history is by device. Only the measurements of space use it.
+	history map[uint64]*history
 }
 
-// NewMonitor returns a Monitor, which has no measurement until Run runs.
+// space is the result of one measurement of all disks.
+type space struct {
+	fileSystems []state.FileSystem
+	// besideData is state.Report.FreeSpace.
+	besideData pg.Bytes
+	terminated terminations
+	// interval is the time until the next measurement.
+	interval time.Duration
+}
+
+// NewMonitor returns a Monitor, which has no measurement until its Workers run.
 func NewMonitor(env local.Environment, server *local.Server) *Monitor {
-	return &Monitor{env: env, server: server, history: map[uint64]*history{}, repositories: map[string]*remoteDir{}}
+	d := &Monitor{env: env, server: server, history: map[uint64]*history{}, repositories: newRepositoryChecks(env)}
+	d.space = local.NewCheck(local.CheckConfig[struct{}, space]{
+		Name: "the disk space", Log: env.Log, Measure: d.measureAndRelieve,
+		IntervalAfter: func(latest local.Result[struct{}, space]) time.Duration { return latest.Value.interval },
+		Report: func(r *state.Report, latest local.Result[struct{}, space]) {
+			r.FileSystems = latest.Value.fileSystems
+			r.FreeSpace = latest.Value.besideData
+			r.Terminated = latest.Value.terminated
+		},
+	})
+	return d
 }
 
-// Run monitors the node's disk space until ctx is done, and frees the reserve when PostgreSQL needs it. It runs
-// independently of the agent's reports and actions, because a disk may hang, and because PostgreSQL needs space during
-// startup. It always returns nil.
-func (d *Monitor) Run(ctx context.Context) error {
-	for {
-		found := d.fileSystems()
-		for i := range found {
-			d.keepReserve(&found[i])
-		}
-		interval := idleDiskInterval
-		disks := make([]state.FileSystem, len(found))
-		for i, f := range found {
-			if d.history[f.device] == nil {
-				d.history[f.device] = &history{}
-			}
-			h := d.history[f.device]
-			d.measureUnreplicated(&f, h)
-			// relieve terminates the sessions whose temporary files fill the disk. h.add reports a full disk only if it
-			// stays full, and returns the time until the next measurement.
-			relieved := d.relieve(ctx, f.FileSystem, h)
-			interval = min(interval, h.add(f.FileSystem, relieved, time.Now()))
-			disks[i] = h.reported
-		}
-		d.mu.Lock()
-		d.disks = disks
-		d.mu.Unlock()
-		if !clock.Sleep(ctx, interval) {
-			return nil
-		}
+// Workers returns the checks of the Monitor, which the caller must run.
+func (d *Monitor) Workers() []local.Worker { return []local.Worker{d.space, d.repositories} }
+
+// measureAndRelieve measures the disks. Unlike other checks, it also changes the host: it frees the reserve, and
+// terminates sessions. Neither can wait for an action of the agent, because a disk can fill within a second, and because
+// PostgreSQL needs space while the agent is busy starting it.
+func (d *Monitor) measureAndRelieve(ctx context.Context, _ struct{}, previous space) (space, error) {
+	found := d.fileSystems()
+	for i := range found {
+		d.keepReserve(&found[i])
 	}
-}
-
-// AddToReport adds the latest measurement, and the sessions that were terminated recently.
-func (d *Monitor) AddToReport(r *state.Report) {
-	r.FileSystems = d.Latest()
-	r.Terminated = d.Terminated()
-}
-
-// Latest returns the latest measurement, which must not be modified.
-func (d *Monitor) Latest() []state.FileSystem {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.disks
+	next := space{terminated: previous.terminated.recent(), interval: idleDiskInterval}
+	for _, f := range found {
+		if d.history[f.device] == nil {
+			d.history[f.device] = &history{}
+		}
+		h := d.history[f.device]
+		d.measureUnreplicated(&f, h)
+		relieved := d.relieve(ctx, f.FileSystem, h, &next.terminated)
+		// The history reports a full disk only if it stays full, and determines the time of the next measurement.
+		next.interval = min(next.interval, h.add(f.FileSystem, relieved, time.Now()))
+		next.fileSystems = append(next.fileSystems, h.reported)
+	}
+	next.besideData = FreeSpace(filepath.Dir(d.server.DataDir()))
+	return next, nil
 }
 
 // Full returns the name of a file system on which PostgreSQL has no space, or an empty string.
 func (d *Monitor) Full() string {
-	for _, f := range d.Latest() {
+	for _, f := range d.space.Latest().Value.fileSystems {
 		if f.ForPostgres() && f.HasNoSpace() {
 			return f.Name()
 		}
@@ -145,12 +141,8 @@ func (d *Monitor) diskDirs(as sysuser.User) []diskDir {
 	for _, path := range slices.Sorted(maps.Values(tablespaces)) {
 		dirs = append(dirs, diskDir{state.UseTablespaces, path})
 	}
-	if c := d.env.Record().Spec; c != nil {
-		for _, r := range c.Repositories {
-			if u, err := url.Parse(r.URL); err == nil && u.Scheme == "file" {
-				dirs = append(dirs, diskDir{state.UseBackups, u.Path})
-			}
-		}
+	for _, path := range repositoryDirs(d.env) {
+		dirs = append(dirs, diskDir{state.UseBackups, path})
 	}
 	return append(dirs, diskDir{state.UseRamd, d.env.StateDir})
 }
@@ -221,15 +213,28 @@ func (d *Monitor) oldDirectories(f fileSystem) []string {
 	})
 }
 
-// measureDir measures a directory. A repository that hangs must not end the protection of PostgreSQL's disks.
+// measureDir measures a directory, or returns the latest measurement of a repository.
 func (d *Monitor) measureDir(dir diskDir) measurement {
-	if dir.use != state.UseBackups {
-		return measure(dir.path)
+	if dir.use == state.UseBackups {
+		return d.repositories.Latest(dir.path).Value
 	}
-	if d.repositories[dir.path] == nil {
-		d.repositories[dir.path] = &remoteDir{}
+	return measure(dir.path)
+}
+
+// measurement is the file system of a directory. The zero value means that it could not be measured.
+type measurement struct {
+	valid  bool
+	device uint64
+	space  state.FileSystem
+}
+
+func measure(path string) measurement {
+	var stat unix.Stat_t
+	if unix.Stat(path, &stat) != nil {
+		return measurement{}
 	}
-	return d.repositories[dir.path].measure(func() measurement { return measure(dir.path) })
+	space, err := spaceAt(path)
+	return measurement{valid: err == nil, device: stat.Dev, space: space}
 }
 
 // spaceAt returns the space available to unprivileged users on the file system of path.

@@ -3,18 +3,16 @@ package disks
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
-	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/singleflight"
 	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -33,63 +31,50 @@ const (
 	flushSize = 8192
 )
 
-// FlushTimer measures the speed of PostgreSQL's disks while the server writes or receives WAL. It implements
-// local.Worker. The kernel's statistics cannot replace it: they omit network file systems and the limits of a cgroup.
-type FlushTimer struct {
+// flushTimer measures the speed of PostgreSQL's disks. Only the measurements of its check use it.
+type flushTimer struct {
 	monitor *Monitor
 	latest  *local.Latest
-	speeds  atomic.Pointer[[]state.DiskSpeed]
-	// pending has the measurements in progress, by directory.
-	pending singleflight.Group
-	// recent has the latest consecutive measurements, by device. Only one goroutine uses it at a time.
+	// position is the server's WAL position at the previous measurement.
+	position pg.LSN
+	// flushes limits the duration of the test writes, by directory.
+	flushes map[string]*local.Check[struct{}, time.Duration]
+	// recent has the latest consecutive measurements, by device.
 	recent map[uint64][]time.Duration
 }
 
-// NewFlushTimer returns a FlushTimer for the directories of a Monitor.
-func NewFlushTimer(monitor *Monitor, latest *local.Latest) *FlushTimer {
-	return &FlushTimer{monitor: monitor, latest: latest, recent: map[uint64][]time.Duration{}}
+// NewSpeedCheck returns the check that measures the speed of PostgreSQL's disks while the server writes or receives WAL.
+// It writes to a temporary file, because the kernel's statistics omit network file systems and the limits of a cgroup.
+func NewSpeedCheck(monitor *Monitor, latest *local.Latest) local.Worker {
+	t := &flushTimer{
+		monitor: monitor, latest: latest,
+		flushes: map[string]*local.Check[struct{}, time.Duration]{}, recent: map[uint64][]time.Duration{},
+	}
+	return local.NewCheck(local.CheckConfig[struct{}, []state.DiskSpeed]{
+		Name: "the speed of the disks", Log: monitor.env.Log, Interval: flushInterval, Measure: t.measureIfBusy,
+		Report: func(r *state.Report, latest local.Result[struct{}, []state.DiskSpeed]) { r.DiskSpeeds = latest.Value },
+	})
 }
 
-// Run implements local.Worker.
-func (t *FlushTimer) Run(ctx context.Context) error {
-	var position pg.LSN
-	var speeds []state.DiskSpeed
-	for clock.Sleep(ctx, flushInterval) {
-		server := t.latest.Observation().Server
-		// Without a server, the directories may be about to be replaced.
-		runs := server.State == pg.ServerRunning || server.State == pg.ServerUnresponsive
-		// A disk that has driven the clients away has not recovered.
-		wasSlow := slices.ContainsFunc(speeds, func(s state.DiskSpeed) bool { return s.Latest >= state.SlowFlush })
-		isIdle := server.LSN == position && !wasSlow
-		position = server.LSN
-		if !runs || isIdle {
-			clear(t.recent)
-			t.speeds.Store(nil)
-			continue
-		}
-		// A disk that hangs must not keep ramd from stopping.
-		result := make(chan []state.DiskSpeed, 1)
-		go func() { result <- t.measure() }()
-		select {
-		case speeds = <-result:
-			t.speeds.Store(new(speeds))
-		case <-ctx.Done():
-			return nil
-		}
+// measureIfBusy returns no speeds for a server that is stopped or idle.
+func (t *flushTimer) measureIfBusy(ctx context.Context, _ struct{}, previous []state.DiskSpeed) ([]state.DiskSpeed, error) {
+	server := t.latest.Observation().Server
+	// Without a server, the directories may be about to be replaced.
+	runs := server.State == pg.ServerRunning || server.State == pg.ServerUnresponsive
+	// A disk that has driven the clients away has not recovered.
+	wasSlow := slices.ContainsFunc(previous, func(s state.DiskSpeed) bool { return s.Latest >= state.SlowFlush })
+	isIdle := server.LSN == t.position && !wasSlow
+	t.position = server.LSN
+	if !runs || isIdle {
+		clear(t.recent)
+		return nil, nil
 	}
-	return nil
-}
-
-// AddToReport implements local.Worker.
-func (t *FlushTimer) AddToReport(r *state.Report) {
-	if speeds := t.speeds.Load(); speeds != nil {
-		r.DiskSpeeds = *speeds
-	}
+	return t.measure(ctx), nil
 }
 
 // measure returns the speed of each file system of PostgreSQL. It omits one that is full or fails, which has another
 // condition.
-func (t *FlushTimer) measure() (speeds []state.DiskSpeed) {
+func (t *flushTimer) measure(ctx context.Context) (speeds []state.DiskSpeed) {
 	as, err := t.monitor.server.PostgresUser()
 	if err != nil {
 		return nil
@@ -104,7 +89,7 @@ func (t *FlushTimer) measure() (speeds []state.DiskSpeed) {
 			speeds[i].Contents = slices.Compact(append(speeds[i].Contents, dir.use))
 			continue
 		}
-		took, err := t.awaitFlushes(as, dir.path)
+		took, err := t.awaitFlushes(ctx, as, dir.path)
 		if err != nil {
 			continue
 		}
@@ -124,14 +109,20 @@ func (t *FlushTimer) measure() (speeds []state.DiskSpeed) {
 	return speeds
 }
 
-// awaitFlushes is like timeFlushes, but returns flushTimeout after that time. The next call then continues to wait.
-func (t *FlushTimer) awaitFlushes(as sysuser.User, dir string) (time.Duration, error) {
-	select {
-	case result := <-t.pending.DoChan(dir, func() (any, error) { return timeFlushes(as, dir) }):
-		return result.Val.(time.Duration), result.Err
-	case <-time.After(flushTimeout):
+// awaitFlushes is like timeFlushes, but returns flushTimeout after that time.
+func (t *flushTimer) awaitFlushes(ctx context.Context, as sysuser.User, dir string) (time.Duration, error) {
+	if t.flushes[dir] == nil {
+		t.flushes[dir] = local.NewCheck(local.CheckConfig[struct{}, time.Duration]{
+			Name: "a write to " + dir, Log: t.monitor.env.Log, Timeout: flushTimeout,
+		})
+	}
+	result := t.flushes[dir].Update(ctx, struct{}{}, func(context.Context, struct{}, time.Duration) (time.Duration, error) {
+		return timeFlushes(as, dir)
+	})
+	if errors.Is(result.Err, local.ErrHang) {
 		return flushTimeout, nil
 	}
+	return result.Value, result.Err
 }
 
 // timeFlushes returns the mean time to overwrite and flush a page in a directory, as a commit does.

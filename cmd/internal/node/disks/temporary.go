@@ -125,14 +125,14 @@ func (h *history) culprits(needed pg.Bytes, terminated, now time.Time) (files da
 }
 
 // relieve terminates the sessions whose temporary files have filled a file system. It reports whether there were any,
-// or may yet be.
-func (d *Monitor) relieve(ctx context.Context, f state.FileSystem, h *history) bool {
+// or may yet be. It adds the sessions to recent.
+func (d *Monitor) relieve(ctx context.Context, f state.FileSystem, h *history, recent *terminations) bool {
 	excess, inst := f.TemporaryExcess(), d.server.Opened()
 	// Terminating sessions takes the place of a switchover, so it requires a primary that may fail over.
 	if excess == 0 || inst == nil || !failover.MayTerminateForSpace(d.env.Record(), d.env.Node) {
 		return false
 	}
-	terminated := d.lastTermination()
+	terminated := recent.latest()
 	if time.Since(terminated) < confirmTime {
 		// The space of that session may not be free yet. Another one would meanwhile appear to be the cause.
 		return true
@@ -146,38 +146,40 @@ func (d *Monitor) relieve(ctx context.Context, f state.FileSystem, h *history) b
 		d.env.Log.Warn().Err(err).Msg("temporary files fill a disk; end the statements that write them")
 	}
 	for _, s := range sessions {
-		d.addTerminated(s)
+		if recent.has(s.PID) {
+			continue // the session is slow to exit
+		}
+		d.env.Log.Warn().Int("pid", s.PID).Str("user", s.User).Str("database", s.Database).Stringer("size", s.Size).
+			Msg("terminated a session whose temporary files filled the disk")
+		*recent = recent.with(s)
 	}
 	return len(sessions) > 0 || !final
 }
 
-// lastTermination returns when a session was last terminated, or the zero time.
-func (d *Monitor) lastTermination() time.Time {
-	recent := d.Terminated()
-	if len(recent) == 0 {
+// terminations is state.Report.Terminated, oldest first. Its methods do not modify it.
+type terminations []state.TerminatedSession
+
+// latest returns when a session was last terminated, or the zero time.
+func (t terminations) latest() time.Time {
+	if len(t) == 0 {
 		return time.Time{}
 	}
-	return recent[len(recent)-1].At
+	return t[len(t)-1].At
 }
 
-func (d *Monitor) addTerminated(s pg.TemporaryUser) {
-	recent := d.Terminated()
-	if slices.ContainsFunc(recent, func(old state.TerminatedSession) bool { return old.PID == s.PID }) {
-		return // it is slow to exit
-	}
-	d.env.Log.Warn().Int("pid", s.PID).Str("user", s.User).Str("database", s.Database).Stringer("size", s.Size).
-		Msg("terminated a session whose temporary files filled the disk")
-	recent = append(recent, state.TerminatedSession{TemporaryUser: s, At: time.Now()})
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.terminated = recent[max(0, len(recent)-maxTerminated):]
+func (t terminations) has(pid int) bool {
+	return slices.ContainsFunc(t, func(s state.TerminatedSession) bool { return s.PID == pid })
 }
 
-// Terminated returns state.Report.Terminated.
-func (d *Monitor) Terminated() []state.TerminatedSession {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(d.terminated), func(s state.TerminatedSession) bool {
+// with returns the terminations after another one.
+func (t terminations) with(s pg.TemporaryUser) terminations {
+	all := slices.Concat(t, terminations{{TemporaryUser: s, At: time.Now()}})
+	return all[max(0, len(all)-maxTerminated):]
+}
+
+// recent returns the terminations that are still reported.
+func (t terminations) recent() terminations {
+	return slices.DeleteFunc(slices.Clone(t), func(s state.TerminatedSession) bool {
 		return time.Since(s.At) > terminatedMemory
 	})
 }

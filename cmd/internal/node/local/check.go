@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// CheckConfig describes how to measure a fact of type T about a subject of type S. Name and one of the two intervals are
-// required. Only Check.Run and Check.Refresh use Subject and Measure.
+// CheckConfig describes how to measure a fact of type T about a subject of type S. Name is required.
+// Only Check.Run and Check.Refresh use Subject and Measure.
 type CheckConfig[S comparable, T any] struct {
 	// Name completes the phrase "the check of", in the log and in errors.
 	Name string
@@ -75,7 +75,9 @@ type Check[S comparable, T any] struct {
 	cfg     CheckConfig[S, T]
 	latest  atomic.Pointer[Result[S, T]]
 	expired atomic.Bool
-	wake    chan struct{} // wakes Run; capacity 1
+	// interval is the time.Duration from the latest measurement to the next.
+	interval atomic.Int64
+	wake     chan struct{} // wakes Run; capacity 1
 
 	// updating is a lock that can be acquired with a context. It guards the fields below.
 	updating chan struct{}
@@ -148,7 +150,7 @@ func (c *Check[S, T]) Run(ctx context.Context) error {
 
 // pause returns the time from one update to the next.
 func (c *Check[S, T]) pause() time.Duration {
-	if interval := c.interval(c.Latest()); interval < checkTick {
+	if interval := time.Duration(c.interval.Load()); interval < checkTick {
 		return interval
 	}
 	return untilTick(checkTick)
@@ -193,7 +195,8 @@ func (c *Check[S, T]) Update(ctx context.Context, subject S, measure MeasureFunc
 	result = c.resultAfter(result, measured, began)
 	c.latest.Store(new(result))
 
-	interval := c.interval(result)
+	interval := c.intervalAfter(result)
+	c.interval.Store(int64(interval))
 	if interval >= checkTick {
 		interval -= checkTick / 2 // selects the nearest tick
 	}
@@ -208,7 +211,7 @@ func (c *Check[S, T]) subject() (subject S, ok bool) {
 	return c.cfg.Subject()
 }
 
-func (c *Check[S, T]) interval(latest Result[S, T]) time.Duration {
+func (c *Check[S, T]) intervalAfter(latest Result[S, T]) time.Duration {
 	if c.cfg.IntervalAfter != nil {
 		return c.cfg.IntervalAfter(latest)
 	}

@@ -35,7 +35,7 @@ const clientsTimeout = 10 * time.Second
 // Clients samples the sessions of the local server now, and returns them with those of earlier samples. It may be
 // called at any time.
 func (m *Manager) Clients(ctx context.Context) state.SeenClients {
-	memory := &m.diagnoser.clients
+	memory := &m.sessions.clients
 	current, problem := m.sampleClients(ctx)
 	memory.add(current)
 	seen := memory.recall(current)

@@ -2,13 +2,14 @@ package localpg
 
 import (
 	"context"
-	"sync/atomic"
+	"errors"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -22,94 +23,73 @@ const (
 	maxDatabaseCheckPause = 10 * time.Minute
 )
 
-// DatabaseChecker checks the databases of the local server for requirements that this host does not meet, and for broken
-// sequences. It has its own goroutine, because it may open a session in every database.
-type DatabaseChecker struct {
-	log    zerolog.Logger
-	server *local.Server
-	latest *local.Latest
-
-	result atomic.Pointer[checkedDatabases]
-}
-
-// checkedDatabases is the result of a check of the postmaster with the given PID. It is never modified.
-type checkedDatabases struct {
-	pid   int
-	found pg.DatabaseCheck
-}
-
 // serverRun identifies the time from a start or a promotion of a server to the next.
 type serverRun struct {
+	inst     *instance.Instance
 	pid      int
 	recovery bool
 }
 
-// failureStreak is the time of the first of several consecutive checks that have failed. It is zero after a success.
-// The time of the last success would not do, because a whole databaseCheckInterval follows it.
-type failureStreak struct{ since time.Time }
+type databasesResult = local.Result[serverRun, *pg.DatabaseCheck]
 
-// note adds the result of a check, and reports whether it replaces the previous one. A failure does so only once it has
-// lasted for diagnoseGrace, because a check may coincide with the shutdown of a restart.
-func (s *failureStreak) note(found pg.DatabaseCheck, began time.Time) (isReported bool) {
-	if found.Error == "" {
-		s.since = time.Time{}
-		return true
-	}
-	if s.since.IsZero() {
-		s.since = began
-	}
-	return began.Sub(s.since) >= diagnoseGrace
+// newDatabaseCheck returns the check that finds broken sequences, and requirements of the databases that this host does
+// not meet. It may open a session in every database.
+func newDatabaseCheck(log zerolog.Logger, server *local.Server, latest *local.Latest) local.Worker {
+	return local.NewCheck(local.CheckConfig[serverRun, *pg.DatabaseCheck]{
+		Name: "the databases", Log: log,
+		Subject: func() (serverRun, bool) { return checkableRun(server.Opened(), latest.Observation().Server) },
+		Measure: checkDatabases, IntervalAfter: databasesIntervalAfter, Report: reportDatabases,
+		Grace: diagnoseGrace, // a check may coincide with the shutdown of a restart
+	})
 }
 
-// Run checks the databases after each start and promotion, and then periodically. It returns nil when ctx is done.
-func (dc *DatabaseChecker) Run(ctx context.Context) error {
-	var run serverRun
-	var due time.Time
-	var failures failureStreak
-	sequences := false // they break only at the end of recovery, so one check without findings is sufficient
-	for local.Tick(ctx, shortInterval) {
-		inst, server := dc.server.Opened(), dc.latest.Observation().Server
-		// A server without a guard was not started by ramd.
-		if inst == nil || server.State != pg.ServerRunning || !server.Guarded {
-			continue
-		}
-		// A standby without an upstream may be about to be promoted.
-		if server.Recovery && !server.Receiver.Streaming() {
-			continue
-		}
-		began := time.Now()
-		if current := (serverRun{server.PID, server.Recovery}); current != run {
-			// The server has been started or promoted.
-			run = current
-			due = began
-			failures = failureStreak{}
-			sequences = !server.Recovery
-		}
-		if began.Before(due) {
-			continue
-		}
-		found := inst.Monitor.CheckDatabases(ctx, sequences)
-		if found.Error != "" {
-			dc.log.Debug().Str("error", found.Error).Msg("could not check the databases; retrying")
-		} else {
-			sequences = len(found.BrokenSequences) > 0
-		}
-		if failures.note(found, began) {
-			dc.result.Store(&checkedDatabases{server.PID, found})
-		}
-		interval := diagnoseInterval
-		if found.Error == "" && len(found.Incompatibilities)+len(found.BrokenSequences) == 0 {
-			interval = databaseCheckInterval
-		}
-		pause := min(databaseCheckPause*time.Since(began), maxDatabaseCheckPause) // in proportion to the check's cost
-		due = time.Now().Add(max(interval, pause))
+// checkableRun returns the current run of a server, and whether its databases may be checked now.
+func checkableRun(inst *instance.Instance, server pg.Server) (serverRun, bool) {
+	if inst == nil || server.State != pg.ServerRunning {
+		return serverRun{}, false
 	}
-	return nil
+	if !server.Guarded {
+		return serverRun{}, false // ramd has not started the server
+	}
+	if server.Recovery && !server.Receiver.Streaming() {
+		return serverRun{}, false // a standby without an upstream may be about to be promoted
+	}
+	return serverRun{inst, server.PID, server.Recovery}, true
 }
 
-// AddToReport sets state.Report.Databases, if the latest check was of the server that the report shows.
-func (dc *DatabaseChecker) AddToReport(r *state.Report) {
-	if result := dc.result.Load(); result != nil && result.pid == r.Server.PID {
-		r.Databases = &result.found
+func checkDatabases(ctx context.Context, run serverRun, previous *pg.DatabaseCheck) (*pg.DatabaseCheck, error) {
+	// Sequences break only at the end of recovery, so one check without findings is sufficient.
+	sequencesMayBeBroken := previous == nil || len(previous.BrokenSequences) > 0
+	found := run.inst.Monitor.CheckDatabases(ctx, sequencesMayBeBroken && !run.recovery)
+	if found.Error != "" {
+		return nil, incompleteCheck{&found}
+	}
+	return &found, nil
+}
+
+// incompleteCheck is the error of a check that has failed in some databases. It has the findings in the others.
+type incompleteCheck struct{ found *pg.DatabaseCheck }
+
+func (e incompleteCheck) Error() string { return e.found.Error }
+
+func databasesIntervalAfter(latest databasesResult) time.Duration {
+	pause := min(databaseCheckPause*latest.Took, maxDatabaseCheckPause)
+	if latest.Failures > 0 {
+		return max(pause, diagnoseInterval)
+	}
+	if len(latest.Value.Incompatibilities)+len(latest.Value.BrokenSequences) > 0 {
+		return max(pause, diagnoseInterval)
+	}
+	return max(pause, databaseCheckInterval)
+}
+
+// reportDatabases sets state.Report.Databases, if the latest check was of the server that the report shows.
+func reportDatabases(r *state.Report, latest databasesResult) {
+	if latest.Subject.pid != r.Server.PID {
+		return
+	}
+	r.Databases = latest.Value
+	if incomplete, ok := errors.AsType[incompleteCheck](latest.Err); ok {
+		r.Databases = incomplete.found
 	}
 }

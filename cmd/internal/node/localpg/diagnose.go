@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,12 +13,11 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/node/control"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
-	"github.com/ramhq/ram/reconcile/monitor/contention"
 	"github.com/ramhq/ram/reconcile/nodeplan"
-	"github.com/ramhq/ram/reconcile/review/lockout"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -32,182 +29,126 @@ const (
 	shortInterval    = time.Second
 	// diagnoseGrace is how long the checks may fail before that is reported.
 	diagnoseGrace = time.Minute
-	// loggedFaultMemory is how long an error in the server's log is reported.
-	loggedFaultMemory = time.Hour
 )
 
-// diagnostics is the state of the periodic checks of the local server.
-type diagnostics struct {
-	// pid is the postmaster that latest describes. latest is nil before its first check, and is never modified.
-	pid    int
-	latest *pg.Diagnostics
-	// due is the time of the next check, and succeededAt that of the last successful one or of the server's start.
-	due, succeededAt time.Time
-	// loggedFault is the latest fault in the server's log, found at loggedAt while the data directory had the given
-	// generation. It survives a server restart.
-	loggedFault string
-	loggedAt    time.Time
-	generation  uint64
-	// waits, load and conditions are from the latest sample of the sessions. conditions is never modified.
-	waits      contention.History
-	load       contention.Load
-	conditions []state.Condition
-	sampledAt  time.Time
-}
-
-// diagnoser runs the periodic checks of the server. It is safe for concurrent use.
+// diagnoser determines state.Report.Diagnostics. Its checks are a part of the observation, because the agent reverts the
+// role settings that they find. It is safe for concurrent use.
 type diagnoser struct {
-	log     zerolog.Logger
-	clients clientMemory
-	work    workLog
-	// expired makes the next check due at once.
-	expired atomic.Bool
-
-	mu          sync.Mutex // guards the fields below
-	diagnostics diagnostics
-	// writeError is pg.Diagnostics.WriteError, from the latest write probe.
-	writeError string
+	// The subject of server is the PID of the postmaster.
+	server *local.Check[int, diagnosis]
+	faults faultCheck
+	// writeProbe is the result of the latest write probe, or nil.
+	writeProbe atomic.Pointer[writeProbeResult]
 }
 
-// diagnose checks a running server if a check is due. It skips a standby that does not stream, which may be about to be
-// promoted, and keeps the previous results in that case. A standby whose replay is stuck is checked regardless. The first
-// check is due at once, but briefly yields to the actions of the assignment, for which clients may be waiting.
+// diagnosis is the result of a check of the server.
+type diagnosis struct {
+	// found is nil while the first check yields to the agent's actions, which it has done since yieldsSince.
+	found       *pg.Diagnostics
+	yieldsSince time.Time
+}
+
+// writeProbeResult is pg.Diagnostics.WriteError for one postmaster.
+type writeProbeResult struct {
+	pid     int
+	message string
+}
+
+func newDiagnoser(log zerolog.Logger) *diagnoser {
+	return &diagnoser{
+		server: local.NewCheck(local.CheckConfig[int, diagnosis]{
+			Name: "PostgreSQL", Log: log, IntervalAfter: diagnoseIntervalAfter,
+			Timeout: control.ProbeTimeout, Grace: diagnoseGrace,
+		}),
+		faults: newFaultCheck(log),
+	}
+}
+
+func diagnoseIntervalAfter(latest local.Result[int, diagnosis]) time.Duration {
+	found := latest.Value.found
+	switch {
+	case latest.Err != nil:
+		return diagnoseInterval // the failure has been reported
+	case found == nil && latest.Failures > 0:
+		return shortInterval // the first result is still missing
+	case found == nil:
+		return 0 // the check has yielded
+	case found.CommitWait > 0 && latest.Failures == 0:
+		return shortInterval
+	}
+	return diagnoseInterval
+}
+
+// expire makes the next call of diagnose check the server.
+func (dg *diagnoser) expire() {
+	dg.server.Expire()
+	dg.faults.Expire()
+}
+
+// diagnose checks a running server if a check is due. It returns the findings if they are new, and otherwise nil.
 func (dg *diagnoser) diagnose(
 	ctx context.Context, inst *instance.Instance, c *spec.Cluster, a state.Assignment, observed nodeplan.HostState,
-) {
-	server, now := observed.Server, time.Now()
-	mayBePromoted := server.Recovery && !server.Receiver.Streaming() && !server.ReplayStuck()
-	if c == nil || server.State != pg.ServerRunning || mayBePromoted {
-		return
+) *pg.Diagnostics {
+	if c == nil || !mayDiagnose(observed.Server) {
+		return nil // the previous results remain
 	}
-	dg.mu.Lock()
-	d := dg.diagnostics
-	dg.mu.Unlock()
-	if d.pid != server.PID {
-		// The server has been restarted, so the earlier results do not apply.
-		d.pid = server.PID
-		d.latest = nil
-		d.due = now
-		d.succeededAt = now
-		d.forgetSessions()
+	before := dg.server.Latest()
+	if before.Subject != observed.Server.PID {
+		dg.faults.Expire() // the log may show why the server has restarted
 	}
-	if dg.expired.Swap(false) {
-		d.due = now
-	}
-	yields := d.latest == nil && observed.AppliedSerial < a.Serial && now.Sub(d.succeededAt) < shortInterval
-	if !yields && !now.Before(d.due) {
-		d.readLog(inst, observed.Data.Generation, now)
-		node, _ := c.Node(a.Node)
-		cpus := cmp.Or(c.ResourcesOf(node).CPUs, runtime.NumCPU())
-		sample := contention.Sample{Node: a.Node, Server: server, CPUs: cpus, At: now}
-		if err := d.check(ctx, inst, c, now); err != nil {
-			dg.log.Debug().Err(err).Msg("could not check the local PostgreSQL; retrying")
-		} else if err := d.checkSessions(ctx, inst, sample, &dg.clients, &dg.work); err != nil {
-			dg.log.Debug().Err(err).Msg("could not check the sessions; retrying")
+	dg.faults.update(ctx, inst, observed.Data.Generation)
+
+	actionsPending := observed.AppliedSerial < a.Serial
+	latest := dg.server.Update(ctx, observed.Server.PID, func(ctx context.Context, _ int, previous diagnosis) (diagnosis, error) {
+		if previous.found == nil && actionsPending {
+			// Clients may be waiting for the actions of the assignment, so the first check yields briefly.
+			since := cmp.Or(previous.yieldsSince, time.Now())
+			if time.Since(since) < shortInterval {
+				return diagnosis{yieldsSince: since}, nil
+			}
 		}
-	}
-	dg.mu.Lock()
-	defer dg.mu.Unlock()
-	if dg.diagnostics.pid != d.pid {
-		dg.writeError = ""
-	}
-	dg.diagnostics = d
-}
-
-// readLog updates the last fault that the server has logged. A fault is forgotten after loggedFaultMemory, and when the
-// data directory is replaced.
-func (d *diagnostics) readLog(inst *instance.Instance, generation uint64, now time.Time) {
-	if fault := inst.Monitor.NewLoggedFault(); fault != "" {
-		d.loggedFault = fault
-		d.loggedAt = now
-	}
-	if d.generation != generation || now.Sub(d.loggedAt) > loggedFaultMemory {
-		d.loggedFault = ""
-		d.generation = generation
-	}
-}
-
-// check queries the server, stores the result and sets the time of the next check. A failure becomes part of the result
-// only after it has lasted for diagnoseGrace.
-func (d *diagnostics) check(ctx context.Context, inst *instance.Instance, c *spec.Cluster, now time.Time) error {
-	ctx, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
-	defer cancel()
-	found, err := inst.Monitor.Diagnose(ctx, instance.RoleSettingFilter{
-		Important: pgconf.GuardedSettings(), Other: pgconf.ParameterNames(c), Roles: pgconf.OwnRoles(),
+		found, err := inst.Monitor.Diagnose(ctx, instance.RoleSettingFilter{
+			Important: pgconf.GuardedSettings(), Other: pgconf.ParameterNames(c), Roles: pgconf.OwnRoles(),
+		})
+		return diagnosis{found: &found}, err
 	})
-	d.due = now.Add(diagnoseInterval)
-	switch {
-	case err == nil:
-		d.succeededAt = now
-	case now.Sub(d.succeededAt) < diagnoseGrace:
-		if d.latest == nil {
-			d.due = now.Add(shortInterval)
-		}
-		return err
-	default:
-		// The previous findings remain, except for the commit wait, which is a momentary value.
-		if d.latest != nil {
-			found = *d.latest
-		}
-		found.Error = err.Error()
-		found.CommitWait = 0
-	}
-	if found.CommitWait > 0 {
-		d.due = now.Add(shortInterval)
-	}
-	found.LoggedFault = d.loggedFault
-	d.latest = &found
-	return err
-}
-
-// checkSessions completes a sample with the server's sessions, derives their conditions, and adds them to clients and
-// to history. It must follow a successful check.
-func (d *diagnostics) checkSessions(
-	ctx context.Context, inst *instance.Instance, sample contention.Sample, clients *clientMemory, history *workLog,
-) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
-	defer cancel()
-	sample.Activity, err = inst.Monitor.SampleActivity(ctx)
-	if err != nil {
-		return err
-	}
-	d.waits, d.conditions = d.waits.Next(sample)
-	sample.Commits = d.latest.Load.Commits
-	var work contention.Work
-	d.load, work = d.load.Next(sample)
-	d.conditions = append(d.conditions, d.load.Conditions()...)
-	history.add(work)
-	d.sampledAt = sample.At
-	clients.add(lockout.SampleOf(sample.Activity))
-	return nil
-}
-
-func (d *diagnostics) forgetSessions() {
-	d.waits = contention.History{}
-	d.load = contention.Load{}
-	d.conditions = nil
-}
-
-// sessionConditions returns the conditions of a server's sessions, or nil if there is no recent sample.
-func (dg *diagnoser) sessionConditions(server pg.Server) []state.Condition {
-	dg.mu.Lock()
-	defer dg.mu.Unlock()
-	if dg.diagnostics.pid != server.PID || time.Since(dg.diagnostics.sampledAt) > diagnoseGrace {
+	if latest.Value.found == before.Value.found {
 		return nil
 	}
-	return dg.diagnostics.conditions
+	return latest.Value.found
 }
 
-// report returns Report.Diagnostics for a server, with secrets masked, and Report.Undiagnosed.
-func (dg *diagnoser) report(server pg.Server) (_ *pg.Diagnostics, pending bool) {
-	dg.mu.Lock()
-	defer dg.mu.Unlock()
-	if dg.diagnostics.latest == nil || dg.diagnostics.pid != server.PID {
-		return nil, server.State == pg.ServerRunning && dg.diagnostics.pid == server.PID
+// mayDiagnose reports whether a server can be queried without delaying a failover.
+func mayDiagnose(server pg.Server) bool {
+	if server.State != pg.ServerRunning {
+		return false
 	}
-	d := *dg.diagnostics.latest
-	if !server.Recovery {
-		d.WriteError = dg.writeError
+	if server.Recovery && !server.Receiver.Streaming() {
+		// The standby may be about to be promoted, unless its replay is stuck.
+		return server.ReplayStuck()
+	}
+	return true
+}
+
+// addToReport sets state.Report.Diagnostics, with secrets masked, and state.Report.Undiagnosed.
+func (dg *diagnoser) addToReport(r *state.Report) {
+	latest := dg.server.Latest()
+	if latest.Subject != r.Server.PID {
+		return // the server has been restarted since
+	}
+	if latest.Value.found == nil && latest.Err == nil {
+		r.Undiagnosed = r.Server.State == pg.ServerRunning
+		return
+	}
+	d := *cmp.Or(latest.Value.found, &pg.Diagnostics{})
+	if latest.Err != nil {
+		// The previous findings remain, except for the commit wait, which is a momentary value.
+		d.Error = latest.Err.Error()
+		d.CommitWait = 0
+	}
+	d.LoggedFault = dg.faults.Latest().Value.message
+	if !r.Server.Recovery {
+		d.WriteError = dg.writeErrorOf(r.Server.PID)
 	}
 	d.RoleSettings = slices.Clone(d.RoleSettings)
 	for i, s := range d.RoleSettings {
@@ -215,65 +156,20 @@ func (dg *diagnoser) report(server pg.Server) (_ *pg.Diagnostics, pending bool) 
 			d.RoleSettings[i].Value = spec.Mask
 		}
 	}
-	return &d, false
+	r.Diagnostics = &d
 }
 
-// roleSettings returns the role settings from the latest check, or nil. The result must not be modified.
-func (dg *diagnoser) roleSettings() []pg.RoleSetting {
-	dg.mu.Lock()
-	defer dg.mu.Unlock()
-	if dg.diagnostics.latest == nil {
-		return nil
-	}
-	return dg.diagnostics.latest.RoleSettings
+// recordWriteProbe stores the result of the latest write probe of a postmaster.
+func (dg *diagnoser) recordWriteProbe(pid int, err error) {
+	dg.writeProbe.Store(&writeProbeResult{pid, writeError(err)})
 }
 
-// overrides returns the role settings from the latest check that are relevant to the spec c.
-func (dg *diagnoser) overrides(c *spec.Cluster) []pgconf.Override {
-	if c == nil {
-		return nil
+// writeErrorOf returns pg.Diagnostics.WriteError for a postmaster.
+func (dg *diagnoser) writeErrorOf(pid int) string {
+	if probe := dg.writeProbe.Load(); probe != nil && probe.pid == pid {
+		return probe.message
 	}
-	return pgconf.Overrides(c, dg.roleSettings())
-}
-
-// addOverrideDrift adds the role settings that are drift to the observation of a primary. An override is a value from
-// ALTER ROLE or ALTER DATABASE that replaces a parameter of the spec. The drift policy determines whether it is
-// reverted, or kept and reported.
-func (dg *diagnoser) addOverrideDrift(c *spec.Cluster, a state.Assignment, observed *nodeplan.HostState) {
-	if s := observed.Server; a.Role() != state.RolePrimary || s.State != pg.ServerRunning || s.Recovery {
-		return
-	}
-	for _, o := range dg.overrides(c) {
-		switch {
-		case o.Revert:
-			observed.Drift = append(observed.Drift, o.Drift())
-		case o.Kept:
-			observed.KeptDrift = append(observed.KeptDrift, o.Drift())
-		}
-	}
-}
-
-// resetOverrides resets the role settings that are to be reverted, and makes the next observation check the server.
-func (dg *diagnoser) resetOverrides(ctx context.Context, inst *instance.Instance, c *spec.Cluster) error {
-	for _, o := range dg.overrides(c) {
-		if !o.Revert {
-			continue
-		}
-		dg.mu.Lock()
-		dg.diagnostics.due = time.Time{}
-		dg.mu.Unlock()
-		if err := inst.Monitor.ResetRoleSetting(ctx, o.RoleSetting); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// recordWriteProbe stores the result of the latest write probe.
-func (dg *diagnoser) recordWriteProbe(err error) {
-	dg.mu.Lock()
-	defer dg.mu.Unlock()
-	dg.writeError = writeError(err)
+	return ""
 }
 
 // writeError returns PostgreSQL's message if the server rejected the transaction of a write probe. A rejected login, a

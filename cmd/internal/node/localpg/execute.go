@@ -40,7 +40,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced, nodeplan.ActSetAside,
 		nodeplan.ActActivate, nodeplan.ActMoveWAL:
 		// These actions create or remove the old data directories and WAL that reports list.
-		defer m.keptFiles.invalidate()
+		defer m.kept.list.Refresh(ctx)
 	}
 	ordinary := func() error { return m.execute(ctx, inst, a, action, progress) }
 	if a.Adoption() != nil {
@@ -262,7 +262,7 @@ func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.A
 		if err := m.diagnoser.resetOverrides(ctx, inst, rec.Spec); err != nil {
 			return err
 		}
-		m.needs.Invalidate()
+		m.needs.Expire()
 	}
 	if err := m.sync.prepareStandby(ctx, inst.Replication.Checkpoint, a); err != nil {
 		return err

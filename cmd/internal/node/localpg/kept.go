@@ -2,109 +2,83 @@ package localpg
 
 import (
 	"context"
-	"path/filepath"
 	"slices"
-	"sync"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// keptInterval is the time between scans for retained files. remeasureAfter is the delay before a failed size
-// measurement is retried.
 const (
-	keptInterval   = 5 * time.Second
+	// keptInterval is the time between two scans for retained files.
+	keptInterval = 5 * time.Second
+	// remeasureAfter is the delay before a failed measurement of a size is retried.
 	remeasureAfter = 10 * time.Minute
 )
 
-// keptFiles caches the unused files that this host retains, and their sizes.
+// keptFiles finds the unused files that this host retains. Their sizes have separate checks, because the size of an old
+// data directory can take minutes to measure.
 type keptFiles struct {
-	mu        sync.Mutex // guards the fields below
-	files     []pg.KeptFiles
-	scannedAt time.Time
-	// measured is the time of the last attempt to measure each path.
-	measured  map[string]time.Time
-	measuring bool
+	list  *local.Check[*instance.Instance, []pg.KeptFiles]
+	sizes *local.CheckSet[*instance.Instance, pg.Bytes] // by path
 }
 
-// list returns the retained files. Sizes are zero until they have been measured in the background, which can be slow.
-func (k *keptFiles) list(ctx context.Context, inst *instance.Instance) []pg.KeptFiles {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	now := time.Now()
-	if now.Sub(k.scannedAt) < keptInterval {
-		return k.files
+func newKeptFiles(log zerolog.Logger, server *local.Server) *keptFiles {
+	opened := func() (*instance.Instance, bool) {
+		inst := server.Opened()
+		return inst, inst != nil
 	}
-	found, err := inst.Data.Kept.List()
-	if err != nil {
-		return k.files
-	}
-	measured := map[string]time.Time{}
-	var due []string
-	for i, file := range found {
-		for _, before := range k.files {
-			if before.Path == file.Path {
-				found[i].Size = before.Size
-			}
+	k := &keptFiles{}
+	k.list = local.NewCheck(local.CheckConfig[*instance.Instance, []pg.KeptFiles]{
+		Name: "the retained files", Log: log, Subject: opened, Interval: keptInterval, Report: k.report,
+		Measure: func(_ context.Context, inst *instance.Instance, _ []pg.KeptFiles) ([]pg.KeptFiles, error) {
+			return inst.Data.Kept.List()
+		},
+	})
+	k.sizes = local.NewCheckSet(k.paths, func(path string) local.CheckConfig[*instance.Instance, pg.Bytes] {
+		postpone := k.isTemporary(path) // ram will probably remove the file before the second attempt
+		return local.CheckConfig[*instance.Instance, pg.Bytes]{
+			Name: "the size of " + path, Log: log, Subject: opened, IntervalAfter: sizeIntervalAfter,
+			Measure: func(ctx context.Context, inst *instance.Instance, _ pg.Bytes) (pg.Bytes, error) {
+				if postpone {
+					postpone = false
+					return 0, nil
+				}
+				return inst.Data.Kept.Size(ctx, path)
+			},
 		}
-		// For a new path, at is zero, so its measurement is due at once.
-		at, seen := k.measured[file.Path]
-		switch {
-		case !seen && file.Temporary:
-			at = now // a temporary file is usually removed soon, so postpone its measurement
-		case !k.measuring && found[i].Size == 0 && now.Sub(at) > remeasureAfter:
-			at = now
-			due = append(due, file.Path)
-		}
-		measured[file.Path] = at
-	}
-	k.files = found
-	k.scannedAt = now
-	k.measured = measured
-	if len(due) > 0 {
-		k.measuring = true
-		go k.measure(ctx, inst, due)
-	}
-	return k.files
+	})
+	return k
 }
 
-// measure updates the sizes of the files in paths.
-func (k *keptFiles) measure(ctx context.Context, inst *instance.Instance, paths []string) {
-	sizes := map[string]pg.Bytes{}
-	for _, path := range paths {
-		if size, err := inst.Data.Kept.Size(ctx, path); err == nil {
-			sizes[path] = size
-		}
+func (k *keptFiles) paths() (paths []string) {
+	for _, file := range k.list.Latest().Value {
+		paths = append(paths, file.Path)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.measuring = false
-	k.files = slices.Clone(k.files) // reports share the old slice
-	for i, file := range k.files {
-		k.files[i].Size = max(file.Size, sizes[file.Path])
-	}
+	return paths
 }
 
-// invalidate makes the next call of list scan again.
-func (k *keptFiles) invalidate() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.scannedAt = time.Time{}
+func (k *keptFiles) isTemporary(path string) bool {
+	return slices.ContainsFunc(k.list.Latest().Value, func(f pg.KeptFiles) bool { return f.Path == path && f.Temporary })
 }
 
-// kept returns the unused PostgreSQL data that this host retains.
-func (m *Manager) kept() []pg.KeptFiles {
-	inst := m.Server.Opened()
-	if inst == nil {
-		return nil
+func sizeIntervalAfter(latest local.Result[*instance.Instance, pg.Bytes]) time.Duration {
+	if latest.Value == 0 {
+		return remeasureAfter
 	}
-	return m.keptFiles.list(m.env.Lifetime, inst)
+	return local.Never // nothing writes to retained files
+}
+
+// report sets state.Report.Kept. A size is zero until it has been measured.
+func (k *keptFiles) report(r *state.Report, latest local.Result[*instance.Instance, []pg.KeptFiles]) {
+	r.Kept = slices.Clone(latest.Value)
+	for i, file := range r.Kept {
+		r.Kept[i].Size = k.sizes.Latest(file.Path).Value
+	}
 }
 
 // RemoveKept deletes the retained files that are among paths. It returns an error if the server cannot be opened or a
@@ -114,88 +88,6 @@ func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
 	if err != nil {
 		return err
 	}
-	defer m.keptFiles.invalidate()
+	defer m.kept.list.Refresh(ctx)
 	return inst.Data.Kept.Remove(paths)
-}
-
-// Leftovers returns the directories that this node leaves on its host after its removal from the cluster.
-func (m *Manager) Leftovers() state.Leftovers {
-	wal, _ := filepath.Glob(local.EscapeGlob(m.Server.DataDir()) + ".ram-wal-*")
-	data, _ := filepath.Glob(local.EscapeGlob(m.Server.DataDir()) + ".ram-removed-*") // their names end in a timestamp
-	slices.Sort(data)
-	return state.Leftovers{RamdDir: m.env.StateDir, Data: slices.Concat(wal, m.dirsInWALDir(data), data)}
-}
-
-// dirsInWALDir returns the directories in wal_dir that have the WAL of the given data directories.
-func (m *Manager) dirsInWALDir(dataDirs []string) (found []string) {
-	as, err := m.Server.PostgresUser()
-	if err != nil {
-		return nil // PostgreSQL cannot have files if its user does not exist
-	}
-	for _, dir := range dataDirs {
-		// Any other link may lead to a directory that an operator must not be advised to delete.
-		if wal := datadir.LinkedWAL(as, dir); pg.IsInWALDir(wal) {
-			found = append(found, wal)
-		}
-	}
-	return found
-}
-
-// Abandon is like Retire, but also forgets the start permits that the node has used, because it joins an unrelated Raft
-// group. If it returns an error, it must be repeated.
-func (m *Manager) Abandon(ctx context.Context, id pg.SystemID) error {
-	m.Retire(ctx, id)
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	inst, err := m.Server.Instance(ctx)
-	if err != nil {
-		return err
-	}
-	return inst.History.ForgetStarts()
-}
-
-// Retire stops PostgreSQL and renames its data directory after this node was removed from the cluster while
-// unreachable. It does not touch the data of another cluster, or data that ram has not adopted. It retries until it
-// succeeds or ctx is done.
-func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
-	// No leader assigns anything to a removed node, so it runs the agent's loop on an assignment of its own.
-	a := state.Assignment{Serial: 1, SystemID: id, Duty: state.Retire()}
-	for ctx.Err() == nil {
-		done, err := m.retireStep(ctx, a)
-		if done {
-			return
-		}
-		if err != nil {
-			m.env.Log.Warn().Err(err).
-				Msg("could not stop PostgreSQL and rename its data directory after this node was removed; retrying")
-			clock.Sleep(ctx, time.Second)
-		}
-	}
-}
-
-// retireStep executes the next action of a, the assignment of a removed node. done is set if there is none.
-func (m *Manager) retireStep(ctx context.Context, a state.Assignment) (done bool, err error) {
-	observed, err := m.Observe(ctx, a)
-	// A directory that has lost a disk cannot be read, but its ram.json may still show that it is this node's.
-	isIdentified := observed.Data.Generation != 0
-	if err != nil && !isIdentified {
-		return false, err
-	}
-	isOwnSystem := a.SystemID != 0 && observed.Data.SystemID == a.SystemID
-	if observed.Data.State == pg.DirCluster && !isOwnSystem {
-		m.env.Log.Warn().Stringer("system_id", observed.Data.SystemID).
-			Msg("left the data directory of PostgreSQL as it is, because it may belong to another cluster; " +
-				"move it away before this node joins again")
-		return true, nil
-	}
-	if observed.Data.NotAdopted(observed.Server) {
-		m.env.Log.Info().Msg("left PostgreSQL and its data as they are, because ram has not adopted them")
-		return true, nil
-	}
-	action := nodeplan.NextAction(a, observed)
-	if action.Kind == nodeplan.ActNone {
-		return true, nil
-	}
-	return false, m.Execute(ctx, a, action, func(_, _ pg.Bytes) {})
 }

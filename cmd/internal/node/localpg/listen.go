@@ -6,10 +6,12 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
@@ -19,29 +21,50 @@ import (
 // unboundInterval is how often the addresses that a server has not bound are checked again.
 const unboundInterval = 2 * time.Second
 
-// listenWatcher finds the items of listen_addresses that the server has not bound. Only Observe calls update; report may
-// be called at any time.
+// listenWatcher finds the items of listen_addresses that the server has not bound. It is a part of the observation,
+// because the leader takes a running server without such items for reachable. It is safe for concurrent use.
 type listenWatcher struct {
-	resolver  *transport.Resolver // not that of the nodes, whose names all appear in the configuration
-	checkedAt time.Time
+	resolver *transport.Resolver // not that of the nodes, whose names all appear in the configuration
+	// The subject of check is the PID of the postmaster.
+	check *local.Check[int, []state.UnboundAddress]
+}
 
-	mu sync.Mutex // guards the fields below, which only update changes
-	// unbound belongs to the postmaster pid. It is replaced, never modified.
-	pid     int
-	unbound []state.UnboundAddress
+func newListenWatcher(log zerolog.Logger) listenWatcher {
+	type result = local.Result[int, []state.UnboundAddress]
+	return listenWatcher{
+		resolver: transport.OpenResolver(log, ""),
+		check: local.NewCheck(local.CheckConfig[int, []state.UnboundAddress]{
+			Name: "listen_addresses", Log: log,
+			IntervalAfter: func(latest result) time.Duration {
+				if len(latest.Value) == 0 {
+					return local.Never // a postmaster keeps its sockets
+				}
+				return unboundInterval
+			},
+			Report: func(r *state.Report, latest result) {
+				if latest.Subject == r.Server.PID {
+					r.Unbound = latest.Value
+				}
+			},
+		}),
+	}
 }
 
 // update checks a server once after its start, and again as long as an address is missing. host is the node's.
-func (w *listenWatcher) update(ctx context.Context, server pg.Server, host string) {
-	listens, known := server.Settings[pgconf.ListenSetting]
-	if !known || !server.Guarded {
-		// The server cannot be queried, or was not started by ramd.
-		return
+func (w listenWatcher) update(ctx context.Context, server pg.Server, host string) {
+	if _, known := server.Settings[pgconf.ListenSetting]; !known {
+		return // the server cannot be queried
 	}
-	retryDue := len(w.unbound) > 0 && time.Since(w.checkedAt) >= unboundInterval
-	if server.PID == w.pid && !retryDue {
-		return
+	if !server.Guarded {
+		return // ramd has not started the server
 	}
+	w.check.Update(ctx, server.PID, func(ctx context.Context, _ int, _ []state.UnboundAddress) ([]state.UnboundAddress, error) {
+		return w.findUnbound(ctx, server, host), nil
+	})
+}
+
+func (w listenWatcher) findUnbound(ctx context.Context, server pg.Server, host string) []state.UnboundAddress {
+	listens := server.Settings[pgconf.ListenSetting]
 	var unbound []state.UnboundAddress
 	port, _ := strconv.Atoi(server.Settings[pgconf.PortSetting])
 	isBound := func(addr netip.Addr) bool { return instance.MayListen(server.PID, addr.String(), port) }
@@ -59,15 +82,12 @@ func (w *listenWatcher) update(ctx context.Context, server pg.Server, host strin
 		available := instance.CheckAllAddresses(port, server.PID) == nil
 		unbound = append(unbound, state.UnboundAddress{Address: host, Available: available})
 	}
-	w.checkedAt = time.Now()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.pid, w.unbound = server.PID, unbound
+	return unbound
 }
 
 // addressesOf returns the addresses of an item of listen_addresses, of which the server needs one. It returns none for a
 // wildcard, and for a name that cannot be resolved.
-func (w *listenWatcher) addressesOf(ctx context.Context, item string) []netip.Addr {
+func (w listenWatcher) addressesOf(ctx context.Context, item string) []netip.Addr {
 	switch addr, err := netip.ParseAddr(item); {
 	case item == "*", addr.IsUnspecified():
 		return nil
@@ -83,16 +103,6 @@ func canBind(addrs []netip.Addr, port int) bool {
 		l, err := transport.Listen(transport.Address(addr.String(), port))
 		return err == nil && l.Close() == nil
 	})
-}
-
-// report returns state.Report.Unbound.
-func (w *listenWatcher) report(server pg.Server) []state.UnboundAddress {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if server.PID != w.pid {
-		return nil
-	}
-	return w.unbound
 }
 
 // CheckPrimary returns an error unless the latest observation shows a server that accepts writes and, if allAddresses is

@@ -5,7 +5,8 @@ import (
 	"context"
 	"crypto/rand"
 	"io"
-	"path/filepath"
+	"slices"
+	"sync/atomic"
 
 	"github.com/rs/zerolog"
 
@@ -46,10 +47,6 @@ type Manager struct {
 	Server     *local.Server
 	Lease      *local.Lease
 	Archive    *archive.Archive
-	Disks      *disks.Monitor
-	Backups    *backupcheck.Checker
-	Summarizer *archive.Summarizer
-	Databases  *DatabaseChecker
 	Jobs       jobs.Runner
 	Scratch    *jobs.Scratch
 	Checker    *hostcheck.Checker
@@ -66,19 +63,23 @@ type Manager struct {
 	releaser *release.Releaser
 	walMover walMover
 
-	flushTimer *disks.FlushTimer
+	// These parts measure in the background.
+	disks      *disks.Monitor
+	summarizer *archive.Summarizer
+	kept       *keptFiles
 
 	// These parts are updated by each observation.
 	latest       *local.Latest
 	passwords    *roles.PasswordKeeper
 	certificates *certificates.Keeper
 	needs        *roles.NeedsChecker
-	diagnoser    diagnoser
+	diagnoser    *diagnoser
+	sessions     *sessionSampler
 	promotions   *provision.PromotionWatcher
 	sync         syncWatcher
 	coldStart    *nodeplan.ColdStart
 	walEnd       walEndReader
-	keptFiles    keptFiles
+	leftovers    atomic.Pointer[state.Leftovers]
 	listens      listenWatcher
 	stream       streamWatcher
 
@@ -139,10 +140,12 @@ func New(c Config) *Manager {
 		coldStart:  nodeplan.NewColdStart(rand.Text()),
 		passwords:  roles.NewPasswordKeeper(env),
 		needs:      roles.NewNeedsChecker(env.Log),
-		diagnoser:  diagnoser{log: env.Log, work: workLog{path: filepath.Join(c.DataDir, workLogFile)}},
+		diagnoser:  newDiagnoser(env.Log),
+		sessions:   newSessionSampler(env),
+		stream:     newStreamWatcher(env.Log),
 		promotions: provision.NewPromotionWatcher(env.Log),
 		sync:       syncWatcher{log: env.Log},
-		listens:    listenWatcher{resolver: transport.OpenResolver(c.Logger, "")},
+		listens:    newListenWatcher(env.Log),
 
 		serverAvailable: c.ServerAvailable,
 	}
@@ -153,11 +156,9 @@ func New(c Config) *Manager {
 	})
 	m.walEnd = walEndReader{log: env.Log, done: m.Server.SignalExited}
 	m.Archive = archive.New(env, c.ArchiveLogger, m.Server, m.latest, m.Lease)
-	m.Databases = &DatabaseChecker{log: env.Log, server: m.Server, latest: m.latest}
-	m.Backups = backupcheck.New(env, m.Server, m.latest)
-	m.Summarizer = archive.NewSummarizer(env, m.Server, m.latest)
-	m.Disks = disks.NewMonitor(env, m.Server)
-	m.flushTimer = disks.NewFlushTimer(m.Disks, m.latest)
+	m.summarizer = archive.NewSummarizer(env, m.Server, m.latest)
+	m.disks = disks.NewMonitor(env, m.Server)
+	m.kept = newKeptFiles(env.Log, m.Server)
 	m.Scratch = jobs.NewScratch(env, m.Server)
 	m.Objects = declared.New(env, m.Server, m.latest, policy)
 	m.SlotCopies = slotcopy.New(env, slotcopy.Config{
@@ -191,12 +192,16 @@ func New(c Config) *Manager {
 	return m
 }
 
-// Workers returns the background loops of the server, which the caller must run.
+// Workers returns the background loops and checks of the server. The caller must call it once, and run them.
 func (m *Manager) Workers() []local.Worker {
-	return []local.Worker{
-		m.Objects, m.Disks, m.Backups, m.Databases, m.Archive, m.Summarizer, m.Stager, m.SlotCopies,
-		m.flushTimer, local.Loop(m.Scratch.Run), local.Loop(m.TableStats.Run),
+	workers := []local.Worker{
+		m.Objects, m.Stager, m.SlotCopies, local.Loop(m.Scratch.Run), local.Loop(m.TableStats.Run),
+		m.certificates, m.summarizer, m.kept.list, m.kept.sizes,
+		newDatabaseCheck(m.env.Log, m.Server, m.latest),
+		disks.NewSpeedCheck(m.disks, m.latest),
+		backupcheck.New(m.env, m.Server, m.latest),
 	}
+	return slices.Concat(workers, m.Archive.Workers(), m.disks.Workers())
 }
 
 // Env returns the node's names and paths.

@@ -16,7 +16,6 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/cmd/internal/node/control"
-	"github.com/ramhq/ram/cmd/internal/node/disks"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/upgrade"
@@ -44,6 +43,7 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if observed.Server.State == pg.ServerRunning && m.latest.Observation().Server.State != pg.ServerRunning {
 		go m.serverAvailable(m.env.Lifetime)
 	}
+	m.observeLeftovers(a)
 	m.latest.SetObservation(observed)
 	m.Server.Watch(observed.Server)
 	m.warnAboutServer()
@@ -52,8 +52,8 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 
 // ExpireChecks makes the next Observe repeat the periodic checks of the server. It may be called at any time.
 func (m *Manager) ExpireChecks() {
-	m.diagnoser.expired.Store(true)
-	m.needs.Invalidate()
+	m.diagnoser.expire()
+	m.needs.Expire()
 }
 
 // warnAboutServer updates the warnings about features that the server has started without.
@@ -115,7 +115,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 		err := m.observeReleased(ctx, inst, a, &observed)
 		return observed, err
 	}
-	observed.SlowRetry = m.stream.update(inst.Monitor, a, observed.Server, m.upstreamState(), time.Now())
+	observed.SlowRetry = m.stream.update(ctx, inst.Monitor, a, observed.Server, m.upstreamState())
 	promotedPID, err := m.observeFiles(ctx, inst, a, &observed)
 	if err != nil {
 		return observed, err
@@ -135,13 +135,15 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	observed.SyncEffectiveLSN = m.sync.syncEffectiveLSN(ctx, inst.Replication.EffectiveSyncNames, observed.Server)
 	observed.StuckRestart = m.control.UpdateStuckRestart(a, observed.Server)
 	observed.HasReplacedDataDir = inst.Data.HasReplaced() || m.data.HasPreviousData(inst, a)
-	observed.AppliedSerial, observed.NoSpace = m.control.Applied.Serial(), m.Disks.Full()
+	observed.AppliedSerial, observed.NoSpace = m.control.Applied.Serial(), m.disks.Full()
 	m.PrimaryWAL.advanceSlots(ctx, inst, a, observed)
 	rec := m.env.Record()
 	m.passwords.Update(ctx, inst, rec, a, observed)
 	m.certificates.Update(inst, rec, a, observed)
 	observed.Drift = append(observed.Drift, m.needs.Drift(ctx, inst, rec.Secrets, a, observed)...)
-	m.diagnoser.diagnose(ctx, inst, rec.Spec, a, observed)
+	if found := m.diagnoser.diagnose(ctx, inst, rec.Spec, a, observed); found != nil {
+		m.sessions.sample(ctx, inst, observed.Server, found.Load)
+	}
 	m.diagnoser.addOverrideDrift(rec.Spec, a, &observed)
 	m.Archive.Update(a, observed)
 	m.Upgrades.Update(inst, rec, a, observed)
@@ -212,7 +214,7 @@ func (m *Manager) observeFiles(
 			return 0, err
 		}
 	}
-	observed.SummarizerObstructed = m.Summarizer.Obstructed(inst, a, observed.Data)
+	observed.SummarizerObstructed = m.summarizer.Obstructed(inst, a, observed.Data)
 	observed.WrittenSerial = pgconf.WrittenSerial(observed.Files)
 	if observed.Refusal != "" {
 		// The server's settings cannot be queried.
@@ -361,19 +363,16 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 	return effective
 }
 
-// AddToReport adds to r the state that the Manager's parts have collected, such as that of the archive, the backups,
-// the disks and the periodic checks. r must already describe the server, the current action and the jobs.
-// The Workers add their own results.
+// AddToReport adds the facts that Observe and the agent's actions have collected. r must already describe the server, the
+// current action and the jobs. The Workers add their own results.
 func (m *Manager) AddToReport(r *state.Report) {
 	r.SuperuserRole = m.needs.SuperuserRole()
-	r.Diagnostics, r.Undiagnosed = m.diagnoser.report(r.Server)
-	r.Conditions = append(r.Conditions, m.diagnoser.sessionConditions(r.Server)...)
+	m.diagnoser.addToReport(r)
+	m.sessions.check.AddToReport(r)
 	r.LoginFailure = m.logins.report(r.Server)
-	r.Unbound = m.listens.report(r.Server)
-	r.ReceiverError = m.stream.report()
-	m.certificates.AddToReport(r)
+	m.listens.check.AddToReport(r)
+	m.stream.check.AddToReport(r)
 	m.Upgrades.AddToReport(r)
-	r.FreeSpace, r.Kept = disks.FreeSpace(filepath.Dir(m.Server.DataDir())), m.kept()
 	if r.Activity != nil {
 		r.Activity.Stall = m.data.RestoreStalls.Stall()
 	}
@@ -381,8 +380,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 		r.Jobs[i].Stall = m.Jobs.Stall(r.Jobs[i].ID)
 	}
 	if r.Retired {
-		remains := m.Leftovers()
-		r.Leftovers = &remains
+		r.Leftovers = m.leftovers.Load()
 	}
 }
 
@@ -399,7 +397,7 @@ func (m *Manager) Probe(ctx context.Context) error {
 		// That is no hang, which would keep the agent from renewing the lease.
 		return fmt.Errorf("%w: %w", agent.ErrNoConnection, err)
 	}
-	m.diagnoser.recordWriteProbe(err)
+	m.diagnoser.recordWriteProbe(pid, err)
 	m.logins.record(pid, err, time.Now())
 	switch {
 	case ctx.Err() != nil:

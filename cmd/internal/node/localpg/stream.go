@@ -1,9 +1,12 @@
 package localpg
 
 import (
-	"sync"
+	"context"
 	"time"
 
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
@@ -23,14 +26,32 @@ type receiverLog interface {
 	ReceiverError(since int64) string
 }
 
-// streamWatcher tracks a standby that cannot replicate from its upstream. It is safe for concurrent use.
+// streamWatcher tracks a standby that cannot replicate from its upstream. It is a part of the observation, because the
+// agent slows the retries of such a standby. It is safe for concurrent use.
 type streamWatcher struct {
-	mu     sync.Mutex // guards the fields below
-	outage outage
+	check *local.Check[outage, outageCause]
+}
+
+// outageCause is what the server's log shows about an outage.
+type outageCause struct {
 	// since is when the outage was first observed, and logEnd the size of the log at that time.
-	since, readAt time.Time
-	logEnd        int64
-	reason        string
+	since  time.Time
+	logEnd int64
+	reason string
+}
+
+func newStreamWatcher(log zerolog.Logger) streamWatcher {
+	type result = local.Result[outage, outageCause]
+	return streamWatcher{local.NewCheck(local.CheckConfig[outage, outageCause]{
+		Name: "the log of the WAL receiver", Log: log,
+		IntervalAfter: func(latest result) time.Duration {
+			if latest.Subject == (outage{}) {
+				return local.Never
+			}
+			return reasonInterval
+		},
+		Report: func(r *state.Report, latest result) { r.ReceiverError = latest.Value.reason },
+	})}
 }
 
 // outage identifies a period in which further attempts are unlikely to have another result. The zero value means that
@@ -49,51 +70,37 @@ type upstreamState struct {
 
 // update records an observation, and reports whether the standby should retry slowly. Each outage begins with fast
 // retries.
-func (w *streamWatcher) update(
-	log receiverLog, a state.Assignment, server pg.Server, upstream upstreamState, now time.Time,
+func (w streamWatcher) update(
+	ctx context.Context, log receiverLog, a state.Assignment, server pg.Server, upstream upstreamState,
 ) (slow bool) {
-	var current outage
-	// StopReceiver is set if an operator has stopped replication. A standby that receives its WAL through the local
-	// ramd does not connect to the upstream.
-	shouldStream := a.Duty.Kind == state.DutyFollow && !a.StopReceiver
-	if nodeplan.LacksStream(a, server) && shouldStream && !a.StreamsFromRamd() {
-		current = outage{a.Serial, server.PID, upstream}
-	}
-	w.mu.Lock()
-	previous := w.outage
-	since := w.since
-	logEnd := w.logEnd
-	readAt := w.readAt
-	reason := w.reason
-	w.mu.Unlock()
-	switch { // without the lock, because reports must not wait for the disk
-	case current == outage{}:
-		reason = ""
-	case current != previous:
-		// A new outage begins. Earlier messages in the log do not explain it.
-		since = now
-		readAt = now
-		logEnd = log.LogEnd()
-		reason = ""
-	case now.Sub(readAt) >= reasonInterval:
-		readAt = now
-		reason = log.ReceiverError(logEnd)
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.outage = current
-	w.since = since
-	w.logEnd = logEnd
-	w.readAt = readAt
-	w.reason = reason
-	return current != outage{} && now.Sub(since) >= slowRetryAfter
+	current := outageOf(a, server, upstream)
+	latest := w.check.Update(ctx, current, func(_ context.Context, o outage, cause outageCause) (outageCause, error) {
+		if o == (outage{}) {
+			return outageCause{}, nil
+		}
+		if cause.since.IsZero() {
+			// A new outage begins. Earlier messages in the log do not explain it.
+			return outageCause{since: time.Now(), logEnd: log.LogEnd()}, nil
+		}
+		cause.reason = log.ReceiverError(cause.logEnd)
+		return cause, nil
+	})
+	since := latest.Value.since
+	return !since.IsZero() && time.Since(since) >= slowRetryAfter
 }
 
-// report returns state.Report.ReceiverError.
-func (w *streamWatcher) report() string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.reason
+// outageOf returns the outage that a server is in, or the zero value.
+func outageOf(a state.Assignment, server pg.Server, upstream upstreamState) outage {
+	if a.Duty.Kind != state.DutyFollow || !nodeplan.LacksStream(a, server) {
+		return outage{}
+	}
+	if a.StopReceiver {
+		return outage{} // an operator has stopped replication
+	}
+	if a.StreamsFromRamd() {
+		return outage{} // the standby does not connect to the upstream
+	}
+	return outage{a.Serial, server.PID, upstream}
 }
 
 // upstreamState returns the state of this node's upstream, according to the cluster state and the leader.

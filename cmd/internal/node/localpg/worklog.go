@@ -38,7 +38,7 @@ func (l *workLog) add(w contention.Work) {
 func (m *Manager) RecentWork(since time.Time) ([]contention.Work, error) {
 	var samples []contention.Work
 	for _, suffix := range []string{".1", ""} {
-		text, err := os.ReadFile(m.diagnoser.work.path + suffix)
+		text, err := os.ReadFile(m.sessions.work.path + suffix)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}

@@ -2,11 +2,11 @@ package roles
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/session"
@@ -16,8 +16,7 @@ import (
 
 // needs is the last observed state of the roles and the database that ram requires. Any superuser can change them.
 type needs struct {
-	checkedAt time.Time
-	drift     []state.Drift
+	drift []state.Drift
 	// operatorRole is the superuser role for operators' sessions.
 	operatorRole string
 }
@@ -58,50 +57,56 @@ func neededRoles(inst *instance.Instance, secrets state.Secrets) []session.Role 
 
 // NeedsChecker detects drift of the roles and the database that ram requires. It is safe for concurrent use.
 type NeedsChecker struct {
-	log zerolog.Logger
-
-	mu    sync.Mutex // guards the fields below
-	needs needs
+	// The subject of check is whether the node is assigned to be the primary.
+	check *local.Check[bool, needs]
 }
 
 // NewNeedsChecker returns a NeedsChecker whose first check is due immediately.
 func NewNeedsChecker(log zerolog.Logger) *NeedsChecker {
-	return &NeedsChecker{log: log}
+	return &NeedsChecker{local.NewCheck(local.CheckConfig[bool, needs]{
+		Name: "the roles and the database that ram needs", Log: log, IntervalAfter: needsIntervalAfter,
+	})}
 }
 
-// Drift returns the required objects that were dropped or changed on the primary after the assignment was applied.
+func needsIntervalAfter(latest local.Result[bool, needs]) time.Duration {
+	if isPrimary := latest.Subject; !isPrimary {
+		return local.Never
+	}
+	if latest.Err != nil {
+		return 0 // the next observation retries
+	}
+	return needsInterval
+}
+
+// Drift returns the required objects that were dropped or changed on the primary after the assignment was applied. The
+// agent repairs them in its next action, so it calls Drift as a part of its observation.
 func (nc *NeedsChecker) Drift(
 	ctx context.Context, inst *instance.Instance, secrets state.Secrets, a state.Assignment, observed nodeplan.HostState,
 ) []state.Drift {
 	if a.Role() != state.RolePrimary {
-		nc.setNeeds(needs{})
+		// A standby receives the objects by replication, so it has no result.
+		nc.check.Update(ctx, false, func(context.Context, bool, needs) (needs, error) { return needs{}, nil })
 		return nil
 	}
 	if observed.Server.State != pg.ServerRunning || observed.Server.Recovery {
-		nc.Invalidate() // operators keep their role, because the server may only have missed a probe
+		nc.Expire() // operators keep their role, because the server may only have missed a probe
 		return nil
 	}
-	nc.mu.Lock()
-	seen := nc.needs
-	nc.mu.Unlock()
 	if observed.AppliedSerial < a.Serial {
 		// The agent has yet to apply the assignment, which creates or repairs the objects.
 		return nil
 	}
-	if time.Since(seen.checkedAt) < needsInterval {
-		return seen.drift
+	latest := nc.check.Update(ctx, true, func(ctx context.Context, _ bool, _ needs) (needs, error) {
+		return checkNeeds(ctx, inst, secrets)
+	})
+	if latest.Err != nil {
+		return nil // the earlier drift may have been repaired
 	}
-	seen, err := checkNeeds(ctx, inst, secrets)
-	if err != nil {
-		nc.log.Debug().Err(err).Msg("could not check the roles and the database that ram needs; retrying")
-		return nil
-	}
-	nc.setNeeds(seen)
-	return seen.drift
+	return latest.Value.drift
 }
 
 func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secrets) (needs, error) {
-	seen := needs{checkedAt: time.Now(), operatorRole: pg.Superuser}
+	seen := needs{operatorRole: pg.Superuser}
 	for _, role := range neededRoles(inst, secrets) {
 		have, err := inst.Roles.RoleState(ctx, role)
 		if err != nil {
@@ -135,22 +140,8 @@ func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secr
 	return seen, nil
 }
 
-func (nc *NeedsChecker) setNeeds(seen needs) {
-	nc.mu.Lock()
-	defer nc.mu.Unlock()
-	nc.needs = seen
-}
-
-// Invalidate discards the drift, and makes the next observation check again.
-func (nc *NeedsChecker) Invalidate() {
-	nc.mu.Lock()
-	defer nc.mu.Unlock()
-	nc.needs.drift, nc.needs.checkedAt = nil, time.Time{}
-}
+// Expire makes the next observation check again.
+func (nc *NeedsChecker) Expire() { nc.check.Expire() }
 
 // SuperuserRole returns Report.SuperuserRole.
-func (nc *NeedsChecker) SuperuserRole() string {
-	nc.mu.Lock()
-	defer nc.mu.Unlock()
-	return nc.needs.operatorRole
-}
+func (nc *NeedsChecker) SuperuserRole() string { return nc.check.Latest().Value.operatorRole }

@@ -1,7 +1,10 @@
 package roles
 
 import (
+	"context"
 	"testing"
+
+	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/nodeplan"
@@ -10,7 +13,10 @@ import (
 
 func TestOperatorsKeepTheirRoleWhenThePrimaryMissesAProbe(t *testing.T) {
 	for duty, want := range map[state.DutyKind]string{state.DutyPrimary: pg.OwnSuperuser, state.DutyDetach: ""} {
-		nc := NeedsChecker{needs: needs{operatorRole: pg.OwnSuperuser}}
+		nc := NewNeedsChecker(zerolog.Nop())
+		nc.check.Update(t.Context(), true, func(context.Context, bool, needs) (needs, error) {
+			return needs{operatorRole: pg.OwnSuperuser}, nil
+		})
 		observed := nodeplan.HostState{Server: pg.Server{State: pg.ServerUnresponsive}}
 		nc.Drift(t.Context(), nil, state.Secrets{}, state.Assignment{Duty: state.Duty{Kind: duty}}, observed)
 		if got := nc.SuperuserRole(); got != want {
