@@ -5,6 +5,15 @@ import (
 	"time"
 )
 
+// Encryption is the transport encryption of a connection. The zero value means none.
+type Encryption string
+
+// Kinds of encryption.
+const (
+	EncryptionTLS Encryption = "tls"
+	EncryptionGSS Encryption = "gss"
+)
+
 // Backend is a server process, as pg_stat_activity shows it. Clients choose its texts, so they are untrusted.
 //
 // See https://www.postgresql.org/docs/current/monitoring-stats.html#MONITORING-PG-STAT-ACTIVITY-VIEW.

@@ -135,7 +135,7 @@ func FuzzParseConfNeverPanics(f *testing.F) {
 }
 
 // checkConf compares ParseConf with the server's parsing of the same files.
-func (s *scratch) checkConf(t *testing.T) {
+func (s *testServer) checkConf(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
 	texts := []string{RenderConf("unusual values", unusualSettings)}
 	for _, c := range confCases {
@@ -187,13 +187,13 @@ func confMutation(random *rand.Rand, text string) string {
 }
 
 // fileSettings returns the settings that the server parses from the file. valid is false on a syntax error.
-func (s *scratch) fileSettings(t *testing.T, text string) (entries []ConfEntry, valid bool) {
-	file := filepath.Join(s.data(), "postgresql.conf")
+func (s *testServer) fileSettings(t *testing.T, text string) (entries []ConfEntry, valid bool) {
+	file := filepath.Join(s.Data(), "postgresql.conf")
 	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	// Rows without a line number are settings that were removed from the file.
-	rows, err := s.conn.Query(t.Context(), `
+	rows, err := s.Conn.Query(t.Context(), `
 		SELECT coalesce(name, ''), coalesce(setting, ''), sourceline
 		FROM pg_file_settings WHERE sourceline IS NOT NULL ORDER BY seqno`)
 	if err != nil {

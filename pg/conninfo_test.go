@@ -9,6 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/jackc/pgpassfile"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/ramhq/ram/pg/pgtest/scratch"
 )
 
 func TestConninfoStringHasFixedOrder(t *testing.T) {
@@ -129,13 +131,13 @@ func TestPgxParsesConninfoStringAndURI(t *testing.T) {
 }
 
 // checkConninfo checks that libpq accepts both forms, by connecting with psql.
-func (s *scratch) checkConninfo(t *testing.T) {
+func (s *testServer) checkConninfo(t *testing.T) {
 	psql, err := exec.LookPath("psql")
 	if err != nil {
-		skip(t, "psql is not installed")
+		scratch.Skip(t, "psql is not installed")
 	}
 	for _, application := range []string{"plain", `it's \a "b"`, " a&b=c +d%20#? ", "a,b:c/d"} {
-		info := Conninfo{"host": s.dir, "port": "5432", "user": "postgres", "dbname": "postgres", "application_name": application}
+		info := Conninfo{"host": s.Dir, "port": "5432", "user": "postgres", "dbname": "postgres", "application_name": application}
 		for _, form := range []string{info.String(), info.URI()} {
 			out, err := exec.CommandContext(t.Context(), psql, "-XAt", "-d", form, "-c", "SHOW application_name").CombinedOutput()
 			if got := strings.TrimSuffix(string(out), "\n"); err != nil || got != application {

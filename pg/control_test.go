@@ -11,26 +11,18 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/pgtest/scratch"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
-// skip skips a test whose prerequisite is missing. In CI the test fails instead.
-func skip(t *testing.T, reason string) {
-	t.Helper()
-	if os.Getenv("CI") != "" {
-		t.Fatal(reason)
-	}
-	t.Skip(reason)
-}
-
 // checkControlData compares ParseControlData with the server's own functions.
-func (s *scratch) checkControlData(t *testing.T) {
-	if _, err := s.conn.Exec(t.Context(), "CHECKPOINT"); err != nil {
+func (s *testServer) checkControlData(t *testing.T) {
+	if _, err := s.Conn.Exec(t.Context(), "CHECKPOINT"); err != nil {
 		t.Fatal(err)
 	}
-	content, err := os.ReadFile(filepath.Join(s.data(), "global", "pg_control"))
+	content, err := os.ReadFile(filepath.Join(s.Data(), "global", "pg_control"))
 	if os.IsPermission(err) {
-		skip(t, "pg_control can be read by its owner only")
+		scratch.Skip(t, "pg_control can be read by its owner only")
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +35,7 @@ func (s *scratch) checkControlData(t *testing.T) {
 	var system int64
 	var timeline, previous, recovering int32
 	var checkpoint, redo, recovery, backup string
-	err = s.conn.QueryRow(t.Context(), `
+	err = s.Conn.QueryRow(t.Context(), `
 		SELECT pg_control_version, catalog_version_no, system_identifier, checkpoint_lsn::text, redo_lsn::text, timeline_id, prev_timeline_id,
 			min_recovery_end_lsn::text, min_recovery_end_timeline, backup_start_lsn::text, data_page_checksum_version, bytes_per_wal_segment,
 			extract(epoch FROM checkpoint_time)::bigint
@@ -60,7 +52,7 @@ func (s *scratch) checkControlData(t *testing.T) {
 		}
 	}
 	for name := range got.Settings {
-		want.Settings[name] = s.show(t, name)
+		want.Settings[name] = s.Show(t, name)
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
@@ -71,12 +63,12 @@ func (s *scratch) checkControlData(t *testing.T) {
 }
 
 // checkControlDump checks that the output of pg_controldata parses to want, which was read from the same control file.
-func (s *scratch) checkControlDump(t *testing.T, want ControlData) {
+func (s *testServer) checkControlDump(t *testing.T, want ControlData) {
 	program := filepath.Join(testenv.BinDir(t), "pg_controldata")
 	if _, err := os.Stat(program); err != nil {
-		skip(t, "this installation of PostgreSQL has no pg_controldata")
+		scratch.Skip(t, "this installation of PostgreSQL has no pg_controldata")
 	}
-	dump := exec.Command(program, "-D", s.data())
+	dump := exec.Command(program, "-D", s.Data())
 	dump.Env = []string{"LC_ALL=C"}
 	text, err := dump.Output()
 	if err != nil {
@@ -105,7 +97,7 @@ func TestControlDumpMustBeComplete(t *testing.T) {
 }
 
 // checkDamage checks that modified and truncated control files are rejected.
-func (s *scratch) checkDamage(t *testing.T, content []byte) {
+func (s *testServer) checkDamage(t *testing.T, content []byte) {
 	for name, test := range map[string]struct {
 		damage func(f []byte) []byte
 		want   string
@@ -160,10 +152,10 @@ func pidNotation(p PostmasterPID, err error) string {
 }
 
 // checkPostmasterPID reads the file of the running server.
-func (s *scratch) checkPostmasterPID(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(s.data(), "postmaster.pid"))
+func (s *testServer) checkPostmasterPID(t *testing.T) {
+	text, err := os.ReadFile(filepath.Join(s.Data(), "postmaster.pid"))
 	if os.IsPermission(err) {
-		skip(t, "postmaster.pid can be read by its owner only")
+		scratch.Skip(t, "postmaster.pid can be read by its owner only")
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -173,10 +165,10 @@ func (s *scratch) checkPostmasterPID(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := PostmasterPID{
-		PID: s.pid, DataDir: s.data(), Port: 5432, SocketDir: s.dir, Status: "ready",
+		PID: s.PID, DataDir: s.Data(), Port: 5432, SocketDir: s.Dir, Status: "ready",
 		SharedMemoryKey: got.SharedMemoryKey,
 	}
-	if err := s.conn.QueryRow(t.Context(), "SELECT date_trunc('second', pg_postmaster_start_time())").Scan(&want.StartedAt); err != nil {
+	if err := s.Conn.QueryRow(t.Context(), "SELECT date_trunc('second', pg_postmaster_start_time())").Scan(&want.StartedAt); err != nil {
 		t.Fatal(err)
 	}
 	// The postmaster writes the file shortly before it records pg_postmaster_start_time.

@@ -35,10 +35,10 @@ func FuzzSlotNamesAreValidInPostgreSQL(f *testing.F) {
 }
 
 // checkSlotNames checks that the server accepts the names.
-func (s *scratch) checkSlotNames(t *testing.T) {
+func (s *testServer) checkSlotNames(t *testing.T) {
 	for _, node := range []string{"a", "db-1", "UPPER.example", strings.Repeat("n", 100)} {
 		var created string
-		err := s.conn.QueryRow(t.Context(), "SELECT slot_name FROM pg_create_physical_replication_slot($1)", SlotName(node)).Scan(&created)
+		err := s.Conn.QueryRow(t.Context(), "SELECT slot_name FROM pg_create_physical_replication_slot($1)", SlotName(node)).Scan(&created)
 		if err != nil || created != SlotName(node) {
 			t.Errorf("%s: the server created %q, %v", SlotName(node), created, err)
 		}

@@ -13,8 +13,8 @@ import (
 )
 
 // checkTable compares the table with pg_settings, in both directions.
-func (s *scratch) checkTable(t *testing.T) {
-	rows, err := s.conn.Query(t.Context(), `
+func (s *testServer) checkTable(t *testing.T) {
+	rows, err := s.Conn.Query(t.Context(), `
 		SELECT name, vartype, coalesce(unit, ''), context, coalesce(min_val, ''), coalesce(max_val, ''), enumvals
 		FROM pg_settings WHERE name NOT LIKE '%.%'`)
 	if err != nil {
@@ -26,7 +26,7 @@ func (s *scratch) checkTable(t *testing.T) {
 		&shown.Name, &shown.Type, &shown.Unit, &shown.Context, &shown.Min, &shown.Max, &shown.Enum,
 	}, func() error {
 		names = append(names, shown.Name)
-		known, ok := LookupSetting(shown.Name, s.major)
+		known, ok := LookupSetting(shown.Name, s.Major)
 		if !ok {
 			t.Errorf("%s is missing", shown.Name)
 			return nil
@@ -39,9 +39,9 @@ func (s *scratch) checkTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range SettingNames(s.major) {
+	for _, name := range SettingNames(s.Major) {
 		if !slices.Contains(optionalSettings, name) && !slices.Contains(names, name) {
-			t.Errorf("%s is not a setting of PostgreSQL %d", name, s.major)
+			t.Errorf("%s is not a setting of PostgreSQL %d", name, s.Major)
 		}
 	}
 }
@@ -67,8 +67,8 @@ func asBuilt(shown, known Setting) Setting {
 }
 
 // checkValues sets valid values and mutations of them, and checks that the server agrees with Check and Normalize.
-func (s *scratch) checkValues(t *testing.T) {
-	_, err := s.conn.Exec(t.Context(), `
+func (s *testServer) checkValues(t *testing.T) {
+	_, err := s.Conn.Exec(t.Context(), `
 		CREATE FUNCTION pg_temp.shown(name text, value text) RETURNS text LANGUAGE plpgsql AS $$
 		DECLARE before text := current_setting(name); shown text;
 		BEGIN
@@ -96,12 +96,12 @@ func (s *scratch) checkValues(t *testing.T) {
 	}
 }
 
-func (s *scratch) checkValuesOf(t *testing.T, name string, values []string) {
-	setting, ok := LookupSetting(name, s.major)
+func (s *testServer) checkValuesOf(t *testing.T, name string, values []string) {
+	setting, ok := LookupSetting(name, s.Major)
 	if !ok {
 		t.Fatalf("%s is missing", name)
 	}
-	rows, err := s.conn.Query(t.Context(), "SELECT pg_temp.shown($1, value) FROM unnest($2::text[]) WITH ORDINALITY AS v (value, n) ORDER BY n", name, values)
+	rows, err := s.Conn.Query(t.Context(), "SELECT pg_temp.shown($1, value) FROM unnest($2::text[]) WITH ORDINALITY AS v (value, n) ORDER BY n", name, values)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -61,7 +61,7 @@ func TestParseSyncNames(t *testing.T) {
 }
 
 // checkSyncNames checks that the server accepts what String writes and ParseSyncNames reads.
-func (s *scratch) checkSyncNames(t *testing.T) {
+func (s *testServer) checkSyncNames(t *testing.T) {
 	for _, text := range []string{
 		SyncNames{}.String(),
 		SyncNames{K: 2, Members: []string{"b", "a-1", `x"y`, "ä *"}}.String(),
@@ -69,7 +69,7 @@ func (s *scratch) checkSyncNames(t *testing.T) {
 		"ANY 1 (a,)", "ANY 1 (a b)", "ANY 0 (a)", `ANY 1 ("a)`, "ANY 1 ()", "ANY 1 (a$1)", "ANY 1 ($a)", "ANY 1 (12a)", "ANY 1 (_)",
 	} {
 		_, parsed := ParseSyncNames(text)
-		_, rejected := s.conn.Exec(t.Context(), "ALTER SYSTEM SET synchronous_standby_names = "+quoteLiteral(text))
+		_, rejected := s.Conn.Exec(t.Context(), "ALTER SYSTEM SET synchronous_standby_names = "+quoteLiteral(text))
 		if (parsed == nil) != (rejected == nil) {
 			t.Errorf("%s: the server returned %v, ParseSyncNames %v", text, rejected, parsed)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 )
 
 // The oldest and newest supported major versions of PostgreSQL. Later versions are accepted with a warning.
@@ -87,7 +88,7 @@ func (c *Cluster) validatePostgres(p *problems) {
 	c.validateParameters(p, "postgres.parameters", postgres.Parameters, nil)
 	validateHBA(p, "postgres.hba", postgres.HBA, postgres.Version)
 	for i, line := range postgres.Ident {
-		if err := pg.CheckIdent(line); err != nil {
+		if err := hba.CheckIdent(line); err != nil {
 			p.errorf(indexPath("postgres.ident", i), `write map, system user and role, such as "admins ann postgres"`, "%s", err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 )
 
 // validateParameters checks the parameters of node, or of the postgres block if node is nil. If the PostgreSQL version
@@ -146,14 +147,14 @@ func versionsOf(name string) string {
 func validateHBA(p *problems, at string, lines []string, major int) {
 	for i, line := range lines {
 		linePath := indexPath(at, i)
-		if err := pg.CheckHBA(line, major); err != nil {
+		if err := hba.CheckLine(line, major); err != nil {
 			// The error has the form "problem; remedy", where the remedy is optional.
 			summary, detail, _ := strings.Cut(err.Error(), "; ")
 			if detail == "" {
 				detail = `write type, database, user, address and method, such as "host all all 10.0.0.0/8 scram-sha-256"`
 			}
 			p.errorf(linePath, detail, "%s", summary)
-		} else if pg.TrustsNetwork(line, major) {
+		} else if hba.TrustsNetwork(line, major) {
 			p.warnf(linePath, `write scram-sha-256 instead of trust`,
 				"this line lets clients on the network connect without a password")
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/source/approval"
@@ -24,7 +24,7 @@ func TestLockoutsOfRecentClients(t *testing.T) {
 	next.Postgres.HBA = []string{"host all app 10.0.9.0/24 scram-sha-256"}
 	rec.Spec = &applied
 	client := func(address string, sessions int) state.SeenClient {
-		kind := state.ClientKind{Client: pg.Client{Role: "app", Database: "orders", Address: address}}
+		kind := state.ClientKind{Client: hba.Client{Role: "app", Database: "orders", Address: address}}
 		return state.SeenClient{Kind: kind, Sessions: sessions, Ago: 5 * time.Hour}
 	}
 	planWith := func(b state.HostCheck, clients ...state.SeenClient) planner.Plan {
@@ -114,7 +114,7 @@ func TestPoolersOfAnEarlierReleaseBeginToEnforceHBAWithAPlan(t *testing.T) {
 	next := applied
 	next.Postgres.Parameters = map[string]string{"work_mem": "9MB"}
 	planWith := func(address string) planner.Plan {
-		kind := state.ClientKind{Client: pg.Client{Role: "app", Database: "orders", Address: address}, Route: state.ViaPooler}
+		kind := state.ClientKind{Client: hba.Client{Role: "app", Database: "orders", Address: address}, Route: state.ViaPooler}
 		obs := w.Observed()
 		obs.HostChecks = map[string]state.HostCheck{
 			"a": {Clients: &state.SeenClients{Clients: []state.SeenClient{{Kind: kind, Sessions: 1}}, Period: time.Hour}},

@@ -419,7 +419,7 @@ func (d *reviewer) warnOfIncompatibleHosts() {
 			node += " is unfit to be the primary"
 		}
 		if found := d.obs.Nodes[n.Name].Report.Databases; found != nil && len(found.Incompatibilities) > 0 {
-			problem = pg.DescribeIncompatibilities(found.Incompatibilities)
+			problem = state.DescribeIncompatibilities(found.Incompatibilities)
 		}
 		if problem != "" {
 			d.out.warn("%s: %s", node, problem)

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -50,8 +50,8 @@ func (r *Record) PoolerAdmissionWith(c *spec.Cluster) PoolerAdmission {
 // ClientKind is what sessions have in common if the same rules admit them.
 type ClientKind struct {
 	// Client describes the connection to the server or, with a Route, to the pooler.
-	Client pg.Client `json:"client"`
-	Route  Route     `json:"route,omitempty"`
+	Client hba.Client `json:"client"`
+	Route  Route      `json:"route,omitempty"`
 }
 
 // SeenClient is a kind of session that a node has recently seen.

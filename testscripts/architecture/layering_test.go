@@ -25,7 +25,7 @@ const modulePath = "github.com/ramhq/ram"
 // A name that ends in "/..." stands for everything below it.
 var levels = [][]string{
 	0: {
-		"pg", "pg/base/backoff", "pg/base/clock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson",
+		"pg", "pg/hba", "pg/base/backoff", "pg/base/clock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson",
 		"pg/backup/objstore", "pg/backup/zstdenc",
 		"reconcile/config", "reconcile/monitor", "reconcile/review", "reconcile/routing", "reconcile/source", // only documentation
 	},
@@ -79,6 +79,8 @@ const (
 
 // sameLevel lists the permitted imports within one level.
 var sameLevel = map[string]bool{
+	// A line of pg_hba.conf selects connections by properties that pg defines.
+	"pg/hba -> pg": true,
 	// Recovery and cloning build on the data directory and the programs; Go forbids the cycles.
 	"pg/instance/... -> pg/instance/...": true,
 	// Taking and restoring read and write the archive; Go forbids the cycles.
@@ -135,7 +137,7 @@ func purity(name string) (pure, seeded bool) {
 	switch name {
 	case "reconcile/agent", "reconcile/leader", "reconcile/reconciletest":
 		return false, false
-	case "spec", "pg", "pg/base/backoff", "pg/base/strictjson":
+	case "spec", "pg", "pg/hba", "pg/base/backoff", "pg/base/strictjson":
 		return true, false
 	}
 	return strings.HasPrefix(name, "reconcile/"), name == "reconcile/sim"

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -79,10 +80,10 @@ func keepDrift(a state.Assignment, files, found pg.ConfigFiles) pg.ConfigFiles {
 	files.Auto += keptSettings(a, auto, effective)
 	files.Main += keptSettings(a, appended, effective)
 	if a.DriftPolicy.Keeps(spec.HBAPath, major) {
-		files.HBA = withKeptLines(files.HBA, found.HBA, func(line string) error { return pg.CheckHBA(line, major) })
+		files.HBA = withKeptLines(files.HBA, found.HBA, func(line string) error { return hba.CheckLine(line, major) })
 	}
 	if a.DriftPolicy.Keeps(spec.IdentPath, major) {
-		files.Ident = withKeptLines(files.Ident, found.Ident, pg.CheckIdent)
+		files.Ident = withKeptLines(files.Ident, found.Ident, hba.CheckIdent)
 	}
 	return files
 }
@@ -131,7 +132,7 @@ func withKeptLines(own, found string, check func(line string) error) string {
 
 // rule returns a line of pg_hba.conf or pg_ident.conf without its comment and the surrounding space.
 func rule(line string) string {
-	return strings.TrimSpace(pg.WithoutComment(strings.TrimRight(line, "\r\n")))
+	return strings.TrimSpace(hba.WithoutComment(strings.TrimRight(line, "\r\n")))
 }
 
 // orEdited returns drift or, if a file differs only in comments or order, an entry for the whole file.

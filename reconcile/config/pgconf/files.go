@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -124,7 +125,7 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	// Values that the server has rejected at a reload are replaced by the last working ones.
 	a = host.RejectedReload.Effective(a)
-	hba, ident := peerAuthLines(a, host)
+	peerLines, ident := peerAuthLines(a, host)
 	if host.Admission == state.AdmissionClosed {
 		// A closed primary admits only ram's own roles, until the consumers of its logical slots can miss no commit.
 		a.HBA = closedHBA(a.HBA)
@@ -133,7 +134,7 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 		Main:    mainConf,
 		Managed: pg.RenderConf(managedHeader, managedSettings(a, host)),
 		Auto:    autoConf,
-		HBA:     hbaHeader + hba + strings.Join(host.Addresses.inHBA(a.HBA), "\n") + "\n",
+		HBA:     hbaHeader + peerLines + strings.Join(host.Addresses.inHBA(a.HBA), "\n") + "\n",
 		Ident:   identHeader + ident + joinLines(a.Ident),
 		Standby: a.Role() == state.RoleStandby || host.AwaitingPromotion,
 	}, host.Found)
@@ -219,7 +220,7 @@ func setWALSettings(settings map[string]string, a state.Assignment, host HostVal
 
 // peerAuthLines returns the lines of pg_hba.conf and pg_ident.conf with which ramd logs in locally. A line of
 // pg_hba.conf that the assignment has itself, at a later position, is omitted unless it must come first.
-func peerAuthLines(a state.Assignment, host HostValues) (hba, ident string) {
+func peerAuthLines(a state.Assignment, host HostValues) (hbaText, ident string) {
 	peerRoles := []string{pg.Superuser, pg.OwnSuperuser}
 	previous := ""                 // the superuser from before the adoption
 	if a.KeepsOriginalUpstream() { // ramd's own role reaches the standby only after the primary is adopted
@@ -235,13 +236,13 @@ func peerAuthLines(a state.Assignment, host HostValues) (hba, ident string) {
 		line := peerLine(role)
 		needed := isNew || role == previous || !slices.Contains(a.HBA, line)
 		if needed && len(host.PeerAuthUsers) > 0 {
-			hba += line + "\n"
+			hbaText += line + "\n"
 		}
 		for _, user := range host.PeerAuthUsers {
-			ident += fmt.Sprintf("%s \"%s\" %s\n", pg.IdentMap, user, role)
+			ident += fmt.Sprintf("%s \"%s\" %s\n", hba.IdentMap, user, role)
 		}
 	}
-	return hba, ident
+	return hbaText, ident
 }
 
 // EffectiveHBA returns all lines of pg_hba.conf that ramd writes on an open server which has converged to a spec.
@@ -263,7 +264,7 @@ func joinLines(lines []string) string {
 }
 
 // peerLine returns the line of pg_hba.conf that lets HostValues.PeerAuthUsers log in with a role.
-func peerLine(role string) string { return "local all " + role + " peer map=" + pg.IdentMap }
+func peerLine(role string) string { return "local all " + role + " peer map=" + hba.IdentMap }
 
 // UpstreamConninfo returns the parameters with which a role connects from a standby to its upstream.
 func UpstreamConninfo(a state.Assignment, role, caFile string, known Addresses) pg.Conninfo {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -38,7 +39,7 @@ func SetPlainDefaults(settings map[string]string, major int) {
 // connections the database "all" does not match. They follow those of HBAFor, so the spec's lines take precedence.
 func PlainHBA() []string {
 	return []string{
-		"local replication " + pg.Superuser + " peer map=" + pg.IdentMap,
+		"local replication " + pg.Superuser + " peer map=" + hba.IdentMap,
 		"local replication all scram-sha-256",
 	}
 }

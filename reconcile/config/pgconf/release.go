@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -201,18 +202,18 @@ func (h ReleasedHost) originalValue(name string) (value string, set bool) {
 // releasedAccess returns the texts of pg_hba.conf and pg_ident.conf. Clients authenticate as before, and standbys
 // authenticate as state.StandbyRole. The original file of an adopted server is restored if it has exactly the spec's
 // lines. Otherwise the assigned lines stay, without those for ram's own roles.
-func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba, ident string) {
+func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hbaText, ident string) {
 	lines := slices.DeleteFunc(HBAWithStandbyRole(a.HBA), func(line string) bool { return !hbaNames(line, state.StandbyRole) })
 	if c.ReleaseTo == spec.ReleaseToPatroni {
 		lines = hbaForPatroni(lines)
 	}
-	hba = releasedRole + joinLines(lines) + "\n"
+	hbaText = releasedRole + joinLines(lines) + "\n"
 	ident = joinLines(a.Ident)
 	if host.Original != nil && hasLines(host.Original.Ident, c.Postgres.Ident) {
 		ident = host.Original.Ident
 	}
 	if host.Original != nil && hasLines(host.Original.HBA, c.Postgres.HBA) {
-		return hba + host.Original.HBA, ident
+		return hbaText + host.Original.HBA, ident
 	}
 	peer := "local all " + a.Release().Superuser + " peer"
 	if host.SystemUser != a.Release().Superuser {
@@ -220,16 +221,16 @@ func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba
 		ident = peerMap + " \"" + host.SystemUser + "\" " + a.Release().Superuser + "\n" + ident
 	}
 	rest := slices.DeleteFunc(slices.Clone(a.HBA), func(line string) bool {
-		return strings.Contains(line, "map="+pg.IdentMap) || hbaNames(line, append(OwnRoles(), state.StandbyRole)...)
+		return strings.Contains(line, "map="+hba.IdentMap) || hbaNames(line, append(OwnRoles(), state.StandbyRole)...)
 	})
-	return hba + peer + "\n" + joinLines(rest), ident
+	return hbaText + peer + "\n" + joinLines(rest), ident
 }
 
 // hasLines reports whether a file consists of exactly the given lines, apart from comments and spacing.
 func hasLines(text string, lines []string) bool {
 	var have []string
 	for line := range strings.Lines(text) {
-		if r := normalRule(pg.WithoutComment(line)); r != "" {
+		if r := normalRule(hba.WithoutComment(line)); r != "" {
 			have = append(have, r)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -208,7 +209,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase, poolers state.PoolerAdmission) 
 	pooled := []string{"all all"}
 	if poolers == state.AdmitByHBA {
 		// These lines also admit direct clients on the nodes, so they name only what the poolers need.
-		pooled = pg.PooledNames(c.Postgres.HBA, c.Postgres.Version)
+		pooled = hba.PooledNames(c.Postgres.HBA, c.Postgres.Version)
 	}
 	// Pooled connections come from the nodes. The spec's rules for these addresses take precedence.
 	for _, address := range slices.Compact(addresses) {

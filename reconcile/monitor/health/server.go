@@ -288,7 +288,7 @@ func checkHost(_ *spec.Cluster, r state.Report) List {
 	if slices.ContainsFunc(found, func(x pg.Incompatibility) bool { return x.IndexCount > 0 }) {
 		severity = state.Failure
 	}
-	return condition(severity, pg.DescribeIncompatibilities(found), "")
+	return condition(severity, state.DescribeIncompatibilities(found), "")
 }
 
 func checkSequences(_ *spec.Cluster, r state.Report) List {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -147,7 +148,7 @@ func clearText(c *spec.Cluster) string {
 		return "TLS is off"
 	}
 	for i, line := range c.Postgres.HBA {
-		if pg.AdmitsClearText(line, c.Postgres.Version) {
+		if hba.AdmitsClearText(line, c.Postgres.Version) {
 			return fmt.Sprintf("line %d of hba admits clients from other hosts without encryption", i+1)
 		}
 	}

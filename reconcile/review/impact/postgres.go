@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/spec"
 )
@@ -31,7 +32,7 @@ func (c *comparison) postgres() {
 	if narrowsHBA(c.before, c.after) {
 		c.add(atLogin, object, "can lock out clients that pg_hba.conf admits now")
 	}
-	trusts := func(i int) bool { return pg.TrustsNetwork(is.HBA[i], is.Version) }
+	trusts := func(i int) bool { return hba.TrustsNetwork(is.HBA[i], is.Version) }
 	if slices.ContainsFunc(WideningHBA(c.before, c.after), trusts) {
 		c.add(weakens, object, "admits clients from other hosts without authentication")
 	}
@@ -69,8 +70,8 @@ func narrowsHBA(before, after *spec.Cluster) bool {
 // WideningHBA returns the indexes of the lines in after's hba that may admit a client which cannot log in that way
 // before. Such a line need not be new: one that preceded it may be gone.
 func WideningHBA(before, after *spec.Cluster) (indexes []int) {
-	was := pg.NewHBA(directLines(before), before.Postgres.Version)
-	is := pg.NewHBA(directLines(after), after.Postgres.Version)
+	was := hba.Parse(directLines(before), before.Postgres.Version)
+	is := hba.Parse(directLines(after), after.Postgres.Version)
 	for _, line := range is.Beyond(was) {
 		if i := slices.Index(after.Postgres.HBA, line); i >= 0 {
 			indexes = append(indexes, i)
@@ -90,12 +91,12 @@ func directLines(c *spec.Cluster) []string {
 }
 
 // clientRules returns directLines, and the lines for the poolers' connections.
-func clientRules(c *spec.Cluster) pg.HBA {
+func clientRules(c *spec.Cluster) hba.File {
 	lines := directLines(c)
 	if c.EndpointIsPooled() {
-		for _, names := range pg.PooledNames(c.Postgres.HBA, c.Postgres.Version) {
+		for _, names := range hba.PooledNames(c.Postgres.HBA, c.Postgres.Version) {
 			lines = append(lines, "host "+names+" samenet scram-sha-256")
 		}
 	}
-	return pg.NewHBA(lines, c.Postgres.Version)
+	return hba.Parse(lines, c.Postgres.Version)
 }

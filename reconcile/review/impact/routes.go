@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/spec"
 )
@@ -108,5 +108,5 @@ func (c *comparison) pooler() {
 func narrowsPoolerHBA(before, after *spec.Cluster) bool {
 	was, is := pooling.NewHBA(before).Lines(), pooling.NewHBA(after).Lines()
 	major := after.Postgres.Version
-	return !slices.Equal(was, is) && !pg.NewHBA(is, major).Preserves(pg.NewHBA(was, major))
+	return !slices.Equal(was, is) && !hba.Parse(is, major).Preserves(hba.Parse(was, major))
 }

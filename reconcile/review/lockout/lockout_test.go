@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -50,7 +51,7 @@ func testSpec() *spec.Cluster {
 
 func newWorld() *world {
 	w := &world{before: testSpec(), after: testSpec(), rights: testRights(), poolers: state.AdmitByHBA, format: 7}
-	w.client.Client = pg.Client{Role: "app", Database: "orders", Address: "10.0.3.7", Encryption: pg.EncryptionTLS}
+	w.client.Client = hba.Client{Role: "app", Database: "orders", Address: "10.0.3.7", Encryption: pg.EncryptionTLS}
 	w.obs = state.Observed{Now: start, Nodes: map[string]state.NodeView{}, HostChecks: map[string]state.HostCheck{
 		"a": {
 			Clients: &state.SeenClients{Period: time.Hour, PoolerAddress: "10.0.0.1"},
@@ -78,7 +79,7 @@ func (w *world) record() *state.Record {
 type edit func(*world)
 
 // hba sets the lines of both specs, which are separated by semicolons.
-func hba(before, after string) edit {
+func withHBA(before, after string) edit {
 	return func(w *world) {
 		w.before.Postgres.HBA = strings.Split(before, ";")
 		w.after.Postgres.HBA = strings.Split(after, ";")
@@ -156,34 +157,34 @@ func TestVerdicts(t *testing.T) {
 		want  string
 	}{
 		"no change":                  {nil, ""},
-		"a mistyped network":         {[]edit{hba(open, other)}, "locks: no line"},
-		"a further network":          {[]edit{hba(open, other+";"+open)}, ""},
-		"an earlier reject":          {[]edit{hba(open, "host orders app all reject;"+open)}, "locks: no line"},
-		"already locked out":         {[]edit{hba(other, ""), noLogin}, ""},
-		"another method":             {[]edit{hba(open, "host all all all pam")}, "may: method"},
-		"md5 accepts SCRAM":          {[]edit{hba(open, "host all all all md5")}, ""},
-		"SCRAM does not accept MD5":  {[]edit{hba("host all all all md5", open)}, "may: method"},
-		"trust":                      {[]edit{hba(open, "host all all all trust")}, ""},
-		"trust with a certificate":   {[]edit{hba(open, "hostssl all all all trust clientcert=verify-ca")}, "may: options"},
-		"a host name instead":        {[]edit{hba(open, named)}, "may: host name"},
-		"a host name stays":          {[]edit{hba(named, other+";"+named)}, ""},
-		"another host name is added": {[]edit{hba(named, "host all all samenet scram-sha-256;"+named)}, ""},
-		"the only host name goes":    {[]edit{hba(named, other)}, "locks: no line"},
-		"a host name is rejected":    {[]edit{hba(open, "host all all samenet reject;"+open)}, "may: host name"},
-		"a manual line is reverted":  {[]edit{hba(other, other), keptLine}, "locks: no line"},
-		"a manual line stays":        {[]edit{hba(open, other), keptLine, func(w *world) { w.after.Drift = w.before.Drift }}, ""},
+		"a mistyped network":         {[]edit{withHBA(open, other)}, "locks: no line"},
+		"a further network":          {[]edit{withHBA(open, other+";"+open)}, ""},
+		"an earlier reject":          {[]edit{withHBA(open, "host orders app all reject;"+open)}, "locks: no line"},
+		"already locked out":         {[]edit{withHBA(other, ""), noLogin}, ""},
+		"another method":             {[]edit{withHBA(open, "host all all all pam")}, "may: method"},
+		"md5 accepts SCRAM":          {[]edit{withHBA(open, "host all all all md5")}, ""},
+		"SCRAM does not accept MD5":  {[]edit{withHBA("host all all all md5", open)}, "may: method"},
+		"trust":                      {[]edit{withHBA(open, "host all all all trust")}, ""},
+		"trust with a certificate":   {[]edit{withHBA(open, "hostssl all all all trust clientcert=verify-ca")}, "may: options"},
+		"a host name instead":        {[]edit{withHBA(open, named)}, "may: host name"},
+		"a host name stays":          {[]edit{withHBA(named, other+";"+named)}, ""},
+		"another host name is added": {[]edit{withHBA(named, "host all all samenet scram-sha-256;"+named)}, ""},
+		"the only host name goes":    {[]edit{withHBA(named, other)}, "locks: no line"},
+		"a host name is rejected":    {[]edit{withHBA(open, "host all all samenet reject;"+open)}, "may: host name"},
+		"a manual line is reverted":  {[]edit{withHBA(other, other), keptLine}, "locks: no line"},
+		"a manual line stays":        {[]edit{withHBA(open, other), keptLine, func(w *world) { w.after.Drift = w.before.Drift }}, ""},
 		"a map loses a line": {
-			[]edit{hba(byCertificate, byCertificate), func(w *world) { w.before.Postgres.Ident = []string{"m x app"} }},
+			[]edit{withHBA(byCertificate, byCertificate), func(w *world) { w.before.Postgres.Ident = []string{"m x app"} }},
 			"may: pg_ident.conf",
 		},
 
-		"TLS off with only hostssl":     {[]edit{hba(onlyTLS, onlyTLS), tlsOff}, "locks: TLS is turned off"},
+		"TLS off with only hostssl":     {[]edit{withHBA(onlyTLS, onlyTLS), tlsOff}, "locks: TLS is turned off"},
 		"TLS off":                       {[]edit{tlsOff}, "may: TLS is turned off"},
 		"TLS off for a plain client":    {[]edit{tlsOff, plain}, ""},
-		"hostssl for a TLS client":      {[]edit{hba(open, onlyTLS)}, ""},
-		"hostssl for a plain client":    {[]edit{hba(open, onlyTLS), plain}, "locks: requires TLS"},
-		"hostssl when TLS is turned on": {[]edit{hba(open, onlyTLS), plain, tlsWasOff}, "may: requires TLS"},
-		"hostnossl":                     {[]edit{hba(open, "hostnossl all all all scram-sha-256")}, "may: only without TLS"},
+		"hostssl for a TLS client":      {[]edit{withHBA(open, onlyTLS)}, ""},
+		"hostssl for a plain client":    {[]edit{withHBA(open, onlyTLS), plain}, "locks: requires TLS"},
+		"hostssl when TLS is turned on": {[]edit{withHBA(open, onlyTLS), plain, tlsWasOff}, "may: requires TLS"},
+		"hostnossl":                     {[]edit{withHBA(open, "hostnossl all all all scram-sha-256")}, "may: only without TLS"},
 		"another protocol":              {[]edit{parameter("ssl_min_protocol_version", "TLSv1.2", "TLSv1.3")}, "may: TLS settings"},
 
 		"login = false":        {[]edit{noLogin}, "locks: LOGIN"},
@@ -192,17 +193,17 @@ func TestVerdicts(t *testing.T) {
 		"CONNECT is inherited": {[]edit{noInherit}, "locks: CONNECT"},
 		"a superuser connects": {[]edit{noInherit, superuser}, ""},
 		"a group is left": {
-			[]edit{hba(group, group), superuser, role("sales", func(r *state.RoleRights) { r.MemberOf = nil })}, "locks: no line",
+			[]edit{withHBA(group, group), superuser, role("sales", func(r *state.RoleRights) { r.MemberOf = nil })}, "locks: no line",
 		},
 		"a limit of 0":            {[]edit{role("app", func(r *state.RoleRights) { r.NoConnections = true })}, "locks: limit"},
 		"an expired password":     {[]edit{role("app", func(r *state.RoleRights) { r.ValidUntil = start.Add(-1) })}, "locks: valid_until"},
 		"an expiry next week":     {[]edit{expiresIn(7 * 24 * time.Hour)}, "may: expires at 2026-01-08"},
 		"an expiry in years":      {[]edit{expiresIn(9 * 365 * 24 * time.Hour)}, ""},
 		"a new password":          {[]edit{newPassword}, "may: password"},
-		"an unused password":      {[]edit{newPassword, hba(byCertificate, byCertificate)}, ""},
+		"an unused password":      {[]edit{newPassword, withHBA(byCertificate, byCertificate)}, ""},
 		"REPLICATION is not used": {[]edit{noReplication}, ""},
-		"REPLICATION is used":     {[]edit{noReplication, physical, hba(replication, replication)}, "locks: REPLICATION"},
-		"all is not replication":  {[]edit{physical, hba(replication, open)}, "locks: no line"},
+		"REPLICATION is used":     {[]edit{noReplication, physical, withHBA(replication, replication)}, "locks: REPLICATION"},
+		"all is not replication":  {[]edit{physical, withHBA(replication, open)}, "locks: no line"},
 
 		"another port":       {[]edit{func(w *world) { w.after.Nodes[0].Ports.Postgres++ }}, "locks: port"},
 		"a standby's port":   {[]edit{func(w *world) { w.after.Nodes[1].Ports.Postgres++ }}, "may: on node b, the port"},
@@ -226,14 +227,14 @@ func TestVerdicts(t *testing.T) {
 			"may: limit of the database",
 		},
 
-		"a pooler checks the client's address": {[]edit{pooled, hba(open, other)}, "locks: at the pooler"},
-		"a pooler of format 6 does not":        {[]edit{pooled, upgraded, format6, hba(open, other)}, ""},
-		"a pooler begins to enforce hba":       {[]edit{pooled, upgraded, hba(other, other)}, "locks: at the pooler"},
+		"a pooler checks the client's address": {[]edit{pooled, withHBA(open, other)}, "locks: at the pooler"},
+		"a pooler of format 6 does not":        {[]edit{pooled, upgraded, format6, withHBA(open, other)}, ""},
+		"a pooler begins to enforce hba":       {[]edit{pooled, upgraded, withHBA(other, other)}, "locks: at the pooler"},
 		"that admits the client":               {[]edit{pooled, upgraded}, ""},
-		"a pooler supports no host name":       {[]edit{pooled, hba(open, named)}, "locks: at the pooler"},
-		"a pooler of format 6 requires TLS":    {[]edit{pooled, plain, upgraded, format6, hba(open, onlyTLS)}, "locks: requires TLS"},
-		"the pooler's address is rejected":     {[]edit{pooled, hba(open, "host all app 10.0.0.1/32 reject;"+open)}, "locks: pooler's connection"},
-		"the pooler requires TLS":              {[]edit{pooled, plain, hba(open, onlyTLS)}, "locks: requires TLS, which it does not use, at the pooler"},
+		"a pooler supports no host name":       {[]edit{pooled, withHBA(open, named)}, "locks: at the pooler"},
+		"a pooler of format 6 requires TLS":    {[]edit{pooled, plain, upgraded, format6, withHBA(open, onlyTLS)}, "locks: requires TLS"},
+		"the pooler's address is rejected":     {[]edit{pooled, withHBA(open, "host all app 10.0.0.1/32 reject;"+open)}, "locks: pooler's connection"},
+		"the pooler requires TLS":              {[]edit{pooled, plain, withHBA(open, onlyTLS)}, "locks: requires TLS, which it does not use, at the pooler"},
 		"the pooler loses TLS":                 {[]edit{pooled, tlsOff}, "may: TLS is turned off"},
 		"the pooler connects without TLS":      {[]edit{pooled, plain, tlsOff}, ""},
 		"no pooler":                            {[]edit{pooled, func(w *world) { w.after.Pooler = nil }}, "locks: removed"},
@@ -265,10 +266,10 @@ func TestTheEndOfALockoutIsReported(t *testing.T) {
 		want  []bool // Finding.Certain
 	}{
 		"it was admitted":      {[]edit{parameter("listen_addresses", "10.1.0.1", "*")}, nil},
-		"a line admits it":     {[]edit{hba(other, open)}, []bool{true}},
-		"the pooler admits it": {[]edit{hba(other, open), pooled}, []bool{true}},
-		"a line may admit it":  {[]edit{hba(other, "host all all samenet md5")}, []bool{false}},
-		"it still lacks LOGIN": {[]edit{hba(other, open), role("app", func(r *state.RoleRights) { r.Login = false })}, nil},
+		"a line admits it":     {[]edit{withHBA(other, open)}, []bool{true}},
+		"the pooler admits it": {[]edit{withHBA(other, open), pooled}, []bool{true}},
+		"a line may admit it":  {[]edit{withHBA(other, "host all all samenet md5")}, []bool{false}},
+		"it still lacks LOGIN": {[]edit{withHBA(other, open), role("app", func(r *state.RoleRights) { r.Login = false })}, nil},
 	} {
 		w := newWorld()
 		for _, edit := range c.edits {
@@ -289,7 +290,7 @@ func TestTheClientsOfAllNodesAreCombined(t *testing.T) {
 	role("app", func(r *state.RoleRights) { r.Login = false })(w)
 	w.see("b", state.SeenClient{Kind: w.client, Sessions: 13})
 	// The previous primary has seen a client that has not reconnected since.
-	job := state.ClientKind{Client: pg.Client{Role: "app", Database: "orders"}}
+	job := state.ClientKind{Client: hba.Client{Role: "app", Database: "orders"}}
 	w.see("b", state.SeenClient{Kind: job, Ago: time.Minute})
 	// The server has the pooler's connection instead of the pooled client.
 	behind, relay := w.client, w.client
@@ -335,7 +336,7 @@ func TestACheckThatDidNotFinishHasNotPassed(t *testing.T) {
 }
 
 func TestUnusualNamesAreQuoted(t *testing.T) {
-	got := describe(state.ClientKind{Client: pg.Client{Role: "a\nb", Database: "x y", Address: "fd00::1", Replication: true}})
+	got := describe(state.ClientKind{Client: hba.Client{Role: "a\nb", Database: "x y", Address: "fd00::1", Replication: true}})
 	if want := `"a\nb" from fd00::1 on "x y" for replication`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -39,7 +40,7 @@ func worst(outcomes ...outcome) (found outcome) {
 // change is one node under the current and the proposed spec.
 type change struct {
 	before, after server
-	// poolerAddress is the source of the pooler's connections to PostgreSQL, as in pg.Client.Address.
+	// poolerAddress is the source of the pooler's connections to PostgreSQL, as in hba.Client.Address.
 	poolerAddress string
 	now           time.Time
 	// peaks are the highest numbers of sessions that any node has sampled.
@@ -93,13 +94,13 @@ func (c change) admission(kind state.ClientKind) verdict {
 }
 
 // admission is change.admission for the lines of pg_hba.conf and the expiry of the password.
-func (s server) admission(client pg.Client, now time.Time) verdict {
+func (s server) admission(client hba.Client, now time.Time) verdict {
 	lines := s.match(client)
 	hasExpired := s.rights != nil && expiresBy(s.rights.Roles[client.Role], now)
-	fails := func(line pg.HBAMatch) bool { return isRejection(line) || hasExpired && checksPassword(line) }
+	fails := func(line hba.Match) bool { return isRejection(line) || hasExpired && checksPassword(line) }
 	lacksTLS := client.Encryption == pg.EncryptionTLS && !s.offersTLS
 	switch {
-	case !slices.ContainsFunc(lines, func(line pg.HBAMatch) bool { return !fails(line) }):
+	case !slices.ContainsFunc(lines, func(line hba.Match) bool { return !fails(line) }):
 		return lockedOut
 	case lacksTLS, slices.ContainsFunc(lines, fails):
 		return unknown
@@ -138,14 +139,14 @@ func (c change) throughPooler(kind state.ClientKind) outcome {
 }
 
 // relayed returns the connection that a pooler makes to a server for one of its clients.
-func (c change) relayed(to server, client pg.Client) pg.Client {
+func (c change) relayed(to server, client hba.Client) hba.Client {
 	client.Address = c.poolerAddress
 	client.Encryption = to.poolerEncryption()
 	return client
 }
 
 // reachServer checks that a direct client still finds PostgreSQL where it has connected.
-func (c change) reachServer(client pg.Client) outcome {
+func (c change) reachServer(client hba.Client) outcome {
 	switch {
 	case c.before.node.Ports.Postgres != c.after.node.Ports.Postgres:
 		return outcome{lockedOut, "node " + c.after.node.Name, "the port of the server changes"}
@@ -217,7 +218,7 @@ const (
 // first, and connects without it if the server does not offer it or rejects the login.
 //
 // See https://www.postgresql.org/docs/current/libpq-connect.html#LIBPQ-CONNECT-SSLMODE.
-func (c change) authenticate(client pg.Client) outcome {
+func (c change) authenticate(client hba.Client) outcome {
 	before := c.before.match(client)
 	found := c.compare(before, c.after.match(client))
 	if client.Address == "" || client.Encryption == pg.EncryptionGSS {
@@ -277,12 +278,12 @@ func (c change) password(role string) outcome {
 }
 
 // compare returns the outcome for a client that one of the lines before has admitted, and to which one of the lines
-// after will apply. Both are results of pg.HBA.Match. It considers every pair of lines whose conditions are compatible,
+// after will apply. Both are results of hba.File.Match. It considers every pair of lines whose conditions are compatible,
 // so a host name or samenet causes no doubt unless the change matters for it.
-func (c change) compare(before, after []pg.HBAMatch) outcome {
+func (c change) compare(before, after []hba.Match) outcome {
 	var outcomes []outcome
 	for i, was := range before {
-		if was.Method == pg.MethodReject || hasCondition(before[:i], was.Condition) {
+		if was.Method == hba.MethodReject || hasCondition(before[:i], was.Condition) {
 			continue
 		}
 		for j, next := range after {
@@ -301,22 +302,22 @@ func (c change) compare(before, after []pg.HBAMatch) outcome {
 	return found
 }
 
-func hasCondition(lines []pg.HBAMatch, condition string) bool {
-	return slices.ContainsFunc(lines, func(m pg.HBAMatch) bool { return m.Condition == condition })
+func hasCondition(lines []hba.Match, condition string) bool {
+	return slices.ContainsFunc(lines, func(m hba.Match) bool { return m.Condition == condition })
 }
 
 // compareLines returns the outcome for a client whose line of pg_hba.conf changes from was to next.
 //
 // See https://www.postgresql.org/docs/current/auth-password.html.
-func (c change) compareLines(was, next pg.HBAMatch) outcome {
+func (c change) compareLines(was, next hba.Match) outcome {
 	// The method md5 uses SCRAM for a role that has a SCRAM verifier.
 	keepsMethod := next.Method == was.Method || was.Method == pg.SCRAM && next.Method == "md5"
-	// pg.IdentMap is ram's own map, which the spec does not change.
-	usesIdent := next.Options["map"] != "" && next.Options["map"] != pg.IdentMap
+	// hba.IdentMap is ram's own map, which the spec does not change.
+	usesIdent := next.Options["map"] != "" && next.Options["map"] != hba.IdentMap
 	switch {
-	case next.Method == pg.MethodReject:
+	case next.Method == hba.MethodReject:
 		return outcome{lockedOut, "postgres", "no line of pg_hba.conf admits it"}
-	case next.Method == pg.MethodTrust && len(next.Options) == 0:
+	case next.Method == hba.MethodTrust && len(next.Options) == 0:
 		return outcome{}
 	case !keepsMethod || !maps.Equal(was.Options, next.Options):
 		return outcome{unknown, "postgres", "its authentication method or the options change"}
@@ -331,14 +332,14 @@ func (c change) losesIdent() bool {
 	return slices.ContainsFunc(c.before.spec.Postgres.Ident, isRemoved)
 }
 
-// admits reports whether any line in a result of pg.HBA.Match lets the client authenticate.
-func admits(lines []pg.HBAMatch) bool {
-	return slices.ContainsFunc(lines, func(m pg.HBAMatch) bool { return m.Method != pg.MethodReject })
+// admits reports whether any line in a result of hba.File.Match lets the client authenticate.
+func admits(lines []hba.Match) bool {
+	return slices.ContainsFunc(lines, func(m hba.Match) bool { return m.Method != hba.MethodReject })
 }
 
-func isRejection(line pg.HBAMatch) bool { return line.Method == pg.MethodReject }
+func isRejection(line hba.Match) bool { return line.Method == hba.MethodReject }
 
 // checksPassword reports whether a line uses the password that PostgreSQL stores.
-func checksPassword(line pg.HBAMatch) bool {
+func checksPassword(line hba.Match) bool {
 	return slices.Contains([]string{pg.SCRAM, "md5", "password"}, line.Method)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -29,7 +30,7 @@ func SampleOf(activity pg.Activity) Sample {
 		if !isSession || b.User == "" || isOwn {
 			continue
 		}
-		sample[state.ClientKind{Client: pg.Client{
+		sample[state.ClientKind{Client: hba.Client{
 			Role: b.User, Database: b.Database, Address: b.Client, Encryption: b.Encryption,
 			Replication: b.Type == pg.BackendWALSender,
 		}}]++

@@ -8,13 +8,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 var start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func kindOf(number int) state.ClientKind {
-	return state.ClientKind{Client: pg.Client{Role: "app", Address: fmt.Sprintf("10.0.%d.%d", number/256, number%256)}}
+	return state.ClientKind{Client: hba.Client{Role: "app", Address: fmt.Sprintf("10.0.%d.%d", number/256, number%256)}}
 }
 
 func TestSampleHasOnlyTheSessionsOfClients(t *testing.T) {
@@ -28,8 +29,8 @@ func TestSampleHasOnlyTheSessionsOfClients(t *testing.T) {
 		{Type: "parallel worker", User: "app", Database: "orders"},
 	}})
 	want := Sample{
-		{Client: pg.Client{Role: "app", Database: "orders", Address: "10.0.3.7"}}:                                 2,
-		{Client: pg.Client{Role: "barman", Address: "10.0.3.8", Encryption: pg.EncryptionTLS, Replication: true}}: 1,
+		{Client: hba.Client{Role: "app", Database: "orders", Address: "10.0.3.7"}}:                                 2,
+		{Client: hba.Client{Role: "barman", Address: "10.0.3.8", Encryption: pg.EncryptionTLS, Replication: true}}: 1,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)

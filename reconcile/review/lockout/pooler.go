@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -45,10 +46,10 @@ func IgnoredHBA(rules pooling.HBA, major int, recent []state.SeenClient) []state
 // describeRejected lists some of the recent clients that rules reject. It returns "" if there is none.
 func describeRejected(rules pooling.HBA, major int, recent []state.SeenClient) string {
 	const maxNamed = 3
-	hba := pg.NewHBA(rules.Lines(), major)
+	file := hba.Parse(rules.Lines(), major)
 	var rejected []string
 	for _, seen := range recent {
-		if slices.ContainsFunc(hba.Match(seen.Kind.Client, nil), isRejection) {
+		if slices.ContainsFunc(file.Match(seen.Kind.Client, nil), isRejection) {
 			rejected = append(rejected, describe(seen.Kind))
 		}
 	}

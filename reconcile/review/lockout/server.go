@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -17,7 +18,7 @@ type server struct {
 	node     spec.Node
 	settings map[string]string
 	// hba has the rules of PostgreSQL, and poolerHBA those of the node's poolers.
-	hba, poolerHBA pg.HBA
+	hba, poolerHBA hba.File
 	offersTLS      bool
 	limits         limits
 	// rights is nil if the catalogs are unknown.
@@ -35,10 +36,10 @@ func newServer(c *spec.Cluster, poolers state.PoolerAdmission, n spec.Node, kept
 		}
 	}
 	major := c.Postgres.Version
-	s := server{spec: c, node: n, settings: pgconf.SettingsFor(c, n), hba: pg.NewHBA(lines, major)}
+	s := server{spec: c, node: n, settings: pgconf.SettingsFor(c, n), hba: hba.Parse(lines, major)}
 	ssl, _ := pg.LookupSetting("ssl", major)
 	s.offersTLS = c.ManagesTLS() || ssl.Equal(s.settings["ssl"], "on")
-	s.poolerHBA = pg.NewHBA(poolerRules(s, poolers), major)
+	s.poolerHBA = hba.Parse(poolerRules(s, poolers), major)
 	s.limits = limitsOf(s)
 	return s
 }
@@ -73,7 +74,7 @@ func (s server) poolerPort(route state.Route) int {
 }
 
 // match returns the lines of pg_hba.conf that may apply to a client.
-func (s server) match(c pg.Client) []pg.HBAMatch {
+func (s server) match(c hba.Client) []hba.Match {
 	var groups []string
 	if s.rights != nil {
 		groups = s.closure(c.Role, func(r state.RoleRights) []string { return r.MemberOf })

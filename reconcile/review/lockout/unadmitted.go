@@ -1,7 +1,7 @@
 package lockout
 
 import (
-	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -16,13 +16,13 @@ func UnadmittedRoles(c *spec.Cluster) (names []string) {
 	for _, r := range c.Roles {
 		declared.rights.Roles[r.Name] = state.DeclaredRights(r)
 	}
-	hba := pg.NewHBA(c.Postgres.HBA, c.Postgres.Version)
+	file := hba.Parse(c.Postgres.HBA, c.Postgres.Version)
 	for _, r := range c.Roles {
 		if !r.Login || r.Ensure == spec.Absent {
 			continue
 		}
 		groups := declared.closure(r.Name, func(r state.RoleRights) []string { return r.MemberOf })
-		if !hba.MayAdmit(r.Name, groups) {
+		if !file.MayAdmit(r.Name, groups) {
 			names = append(names, r.Name)
 		}
 	}

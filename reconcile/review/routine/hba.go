@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/review/impact"
 	"github.com/ramhq/ram/spec"
 )
@@ -18,7 +18,7 @@ func (r *review) changesOnlyPasswordRules() bool {
 		if slices.Contains(wasRest, line) && slices.Contains(isRest, line) {
 			return true
 		}
-		rule, _ := pg.ParsePasswordRule(line, r.after.Postgres.Version)
+		rule, _ := hba.ParsePasswordRule(line, r.after.Postgres.Version)
 		if rule.Roles == nil {
 			return false
 		}
@@ -34,8 +34,8 @@ func (r *review) changesOnlyPasswordRules() bool {
 // new service are omitted, because they match no existing client, unless they admit every address without TLS.
 func (r *review) splitHBA(c *spec.Cluster) (ordered, rest []string) {
 	for _, line := range c.Postgres.HBA {
-		line = strings.TrimSpace(pg.WithoutComment(line))
-		rule, isPasswordRule := pg.ParsePasswordRule(line, c.Postgres.Version)
+		line = strings.TrimSpace(hba.WithoutComment(line))
+		rule, isPasswordRule := hba.ParsePasswordRule(line, c.Postgres.Version)
 		hasNames := rule.Roles != nil && rule.Databases != nil
 		isForNewService := hasNames && all(rule.Roles, r.createsRole) && all(rule.Databases, r.createsDatabase)
 		isExposed := rule.Worldwide && !strings.HasPrefix(line, "hostssl")

@@ -7,27 +7,28 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
 // HBA has the rules by which PgBouncer admits clients from the network.
-type HBA []pg.PoolerLine
+type HBA []hba.PoolerLine
 
 // NewHBA returns the rules that enforce the hba of a spec.
 func NewHBA(c *spec.Cluster) HBA {
 	lines, _ := translateHBA(c)
 	// As on the servers, the spec's lines do not apply to ram's own role, with which ramd checks the poolers.
-	own := pg.PoolerLine{Type: "host", Databases: "all", Roles: state.PoolerRole, Method: pg.SCRAM}
+	own := hba.PoolerLine{Type: "host", Databases: "all", Roles: state.PoolerRole, Method: pg.SCRAM}
 	return append(own.AtAllAddresses(), lines...)
 }
 
-func translateHBA(c *spec.Cluster) ([]pg.PoolerLine, []pg.PoolerGap) {
-	return pg.PoolerLines(c.Postgres.HBA, c.Postgres.Version, func() []pg.KnownRole { return knownRoles(c) })
+func translateHBA(c *spec.Cluster) ([]hba.PoolerLine, []hba.PoolerGap) {
+	return hba.PoolerLines(c.Postgres.HBA, c.Postgres.Version, func() []hba.KnownRole { return knownRoles(c) })
 }
 
 // knownRoles returns the declared roles that can log in, and whose memberships are exactly those in the spec.
-func knownRoles(c *spec.Cluster) (known []pg.KnownRole) {
+func knownRoles(c *spec.Cluster) (known []hba.KnownRole) {
 	declared := map[string]spec.Role{}
 	for _, r := range c.Roles {
 		declared[r.Name] = r
@@ -50,14 +51,14 @@ func knownRoles(c *spec.Cluster) (known []pg.KnownRole) {
 			}
 		}
 		if !slices.ContainsFunc(groups, isUncertain) {
-			known = append(known, pg.KnownRole{Name: r.Name, Groups: groups})
+			known = append(known, hba.KnownRole{Name: r.Name, Groups: groups})
 		}
 	}
 	return known
 }
 
-func usesInterfaces(line pg.PoolerLine) bool {
-	return line.Address == pg.SameHost || line.Address == pg.SameNet
+func usesInterfaces(line hba.PoolerLine) bool {
+	return line.Address == hba.SameHost || line.Address == hba.SameNet
 }
 
 // UsesInterfaces reports whether the rules depend on the addresses of the pooler's host.
@@ -71,7 +72,7 @@ func (h HBA) OnHost(interfaces []netip.Prefix) (rules HBA) {
 			continue
 		}
 		for _, network := range interfaces {
-			if line.Address == pg.SameHost {
+			if line.Address == hba.SameHost {
 				network = netip.PrefixFrom(network.Addr(), network.Addr().BitLen())
 			}
 			rules = append(rules, line.At(network))
@@ -104,7 +105,7 @@ func HBAWarnings(c *spec.Cluster) (warnings []string) {
 		warnings = append(warnings, fmt.Sprintf("pooler: hba[%d] has %s, which the poolers do not support; %s",
 			gap.Index, gap.Feature, result))
 	}
-	if !slices.ContainsFunc(lines, func(l pg.PoolerLine) bool { return l.Method != pg.MethodReject }) {
+	if !slices.ContainsFunc(lines, func(l hba.PoolerLine) bool { return l.Method != hba.MethodReject }) {
 		return append(warnings, "pooler: the poolers reject every client: add a line to postgres.hba that admits "+
 			"the applications with a password")
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	running "github.com/ramhq/ram/pg/instance/outside"
 )
 
@@ -110,7 +110,7 @@ func isMethod(word, method string) bool { return word == method || word == "iden
 // linesOf returns the lines of a file that are neither empty nor comments.
 func linesOf(text, file string) (lines []hbaLine) {
 	for i, line := range strings.Split(text, "\n") {
-		if line = strings.Join(strings.Fields(pg.WithoutComment(line)), " "); line != "" {
+		if line = strings.Join(strings.Fields(hba.WithoutComment(line)), " "); line != "" {
 			lines = append(lines, hbaLine{text: line, source: fileLine(file, i+1)})
 		}
 	}

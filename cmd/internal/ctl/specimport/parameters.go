@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/spec"
 )
@@ -200,7 +201,7 @@ func (d *draftBuilder) addHBA() {
 		}
 	}
 	for _, line := range d.primary.ident {
-		if err := pg.CheckIdent(line.text); err != nil {
+		if err := hba.CheckIdent(line.text); err != nil {
 			d.leaveOut("postgres.ident", line.text, line.source, err.Error())
 			continue
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/routing/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -19,8 +20,8 @@ type ClientSample struct {
 
 // ClientCount is the number of connections of one kind.
 type ClientCount struct {
-	Client   pg.Client `json:"client"`
-	Sessions int       `json:"sessions"`
+	Client   hba.Client `json:"client"`
+	Sessions int        `json:"sessions"`
 }
 
 // sampleClients queries the console. A PgBouncer that does not run has no clients.
@@ -51,7 +52,7 @@ func (p *process) sampleClients(ctx context.Context) (ClientSample, error) {
 
 // countClients groups the rows of SHOW CLIENTS.
 func countClients(rows []map[string]string) (kinds []ClientCount) {
-	index := map[pg.Client]int{}
+	index := map[hba.Client]int{}
 	for _, row := range rows {
 		// While PgBouncer looks up a password, the client is listed with the role that runs the query, or with none.
 		isUnauthenticated := row["user"] == state.PoolerRole || row["user"] == "(nouser)"
@@ -59,7 +60,7 @@ func countClients(rows []map[string]string) (kinds []ClientCount) {
 		if isUnauthenticated || isCheck || row["database"] == pooling.ConsoleDatabase {
 			continue
 		}
-		client := pg.Client{Role: row["user"], Database: row["database"], Address: row["addr"]}
+		client := hba.Client{Role: row["user"], Database: row["database"], Address: row["addr"]}
 		if client.Address == "unix" {
 			client.Address = ""
 		}

@@ -1,19 +1,12 @@
-package pg
+package hba
 
 import (
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
-)
 
-// Encryption is the transport encryption of a connection. The zero value means none.
-type Encryption string
-
-// Kinds of encryption.
-const (
-	EncryptionTLS Encryption = "tls"
-	EncryptionGSS Encryption = "gss"
+	"github.com/ramhq/ram/pg"
 )
 
 // Client has the properties of a connection by which pg_hba.conf selects a line.
@@ -22,45 +15,46 @@ type Client struct {
 	// Database is empty for physical replication.
 	Database string `json:"database,omitempty"`
 	// Address is the client's IP address, or empty for a Unix socket. Any other text stands for an unknown IP address.
-	Address    string     `json:"address,omitempty"`
-	Encryption Encryption `json:"encryption,omitempty"`
+	Address    string        `json:"address,omitempty"`
+	Encryption pg.Encryption `json:"encryption,omitempty"`
 	// Replication is set for a physical or logical replication connection.
 	Replication bool `json:"replication,omitempty"`
 }
 
-// Methods of pg_hba.conf that do not depend on the client's credentials.
+// Authentication methods. MethodTrust and MethodReject do not depend on the client's credentials.
 const (
 	MethodTrust  = "trust"
 	MethodReject = "reject"
+	MethodSCRAM  = pg.SCRAM
 )
 
-// HBA is a parsed pg_hba.conf. The zero value has no lines.
-type HBA struct {
+// File is a parsed pg_hba.conf. The zero value has no lines.
+type File struct {
 	rules []hbaRule
 	// lines has the text of each rule.
 	lines []string
 }
 
-// NewHBA parses the lines of pg_hba.conf for a major version. A line that CheckHBA rejects, such as an include
+// Parse parses the lines of pg_hba.conf for a major version. A line that CheckLine rejects, such as an include
 // directive, may match any client, with an unknown method.
-func NewHBA(lines []string, major int) HBA {
-	var hba HBA
+func Parse(lines []string, major int) File {
+	var file File
 	for _, line := range lines {
-		rule, err := parseHBA(line, major)
+		rule, err := parseLine(line, major)
 		switch {
 		case err != nil:
 			rule = hbaRule{unparsed: line}
 		case rule.kind == "": // the line is blank or a comment
 			continue
 		}
-		hba.rules = append(hba.rules, rule)
-		hba.lines = append(hba.lines, line)
+		file.rules = append(file.rules, rule)
+		file.lines = append(file.lines, line)
 	}
-	return hba
+	return file
 }
 
-// HBAMatch is a line of pg_hba.conf that matches a client, or may match it. Its texts may contain secrets.
-type HBAMatch struct {
+// Match is a line of pg_hba.conf that matches a client, or may match it. Its texts may contain secrets.
+type Match struct {
 	// Condition identifies what else must be true for the line to match. It is empty if the line certainly matches.
 	// For one client, equal conditions are either both true or both false.
 	Condition string
@@ -77,24 +71,24 @@ type HBAMatch struct {
 // server's resolver, its network interfaces and its dialect of regular expressions.
 //
 // See https://www.postgresql.org/docs/current/auth-pg-hba-conf.html.
-func (h HBA) Match(c Client, groups []string) []HBAMatch {
-	var matches []HBAMatch
+func (h File) Match(c Client, groups []string) []Match {
+	var matches []Match
 	for _, rule := range h.rules {
 		condition, possible := rule.match(c, groups)
 		if !possible {
 			continue
 		}
-		matches = append(matches, HBAMatch{Condition: condition, Method: rule.method, Options: rule.options})
+		matches = append(matches, Match{Condition: condition, Method: rule.method, Options: rule.options})
 		if condition == "" {
 			return matches
 		}
 	}
-	return append(matches, HBAMatch{Method: MethodReject})
+	return append(matches, Match{Method: MethodReject})
 }
 
 // MayAdmit reports whether a line may let a role authenticate, from some address and for some database. groups is as for
 // Match. It disregards earlier lines that reject the role.
-func (h HBA) MayAdmit(role string, groups []string) bool {
+func (h File) MayAdmit(role string, groups []string) bool {
 	return slices.ContainsFunc(h.rules, func(r hbaRule) bool {
 		namesRole := func(item hbaToken) bool { return r.matchRole(item, Client{Role: role}, groups) != matchesNever }
 		return r.unparsed != "" || r.method != MethodReject && slices.ContainsFunc(r.roles, namesRole)
@@ -117,7 +111,7 @@ func matchesIf(condition bool) fieldMatch {
 	return matchesNever
 }
 
-// match reports whether the rule can match a client, and returns HBAMatch.Condition.
+// match reports whether the rule can match a client, and returns Match.Condition.
 func (r hbaRule) match(c Client, groups []string) (condition string, possible bool) {
 	if r.unparsed != "" {
 		return r.unparsed, true
@@ -155,13 +149,13 @@ func (r hbaRule) matchesTransport(c Client) bool {
 	}
 	switch r.kind {
 	case "hostssl":
-		return c.Encryption == EncryptionTLS
+		return c.Encryption == pg.EncryptionTLS
 	case "hostnossl":
-		return c.Encryption != EncryptionTLS
+		return c.Encryption != pg.EncryptionTLS
 	case "hostgssenc":
-		return c.Encryption == EncryptionGSS
+		return c.Encryption == pg.EncryptionGSS
 	case "hostnogssenc":
-		return c.Encryption != EncryptionGSS
+		return c.Encryption != pg.EncryptionGSS
 	}
 	return r.kind == "host"
 }

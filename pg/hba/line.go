@@ -1,41 +1,42 @@
-package pg
+package hba
 
 import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 )
 
-// CheckHBA returns an error if the given major version of PostgreSQL would reject a line of pg_hba.conf. Blank lines
+// CheckLine returns an error if the given major version of PostgreSQL would reject a line of pg_hba.conf. Blank lines
 // and comments are valid. Only the authentication method is checked against that version; the rest of a line is valid
 // if any version from 13 to 19 accepts it. The server's own check (pg_hba_file_rules) is authoritative; this function
 // cannot detect, for instance, whether the server was built with GSSAPI or LDAP.
 //
-// CheckHBA rejects some constructs that PostgreSQL accepts. Include directives and lists in other files (@file) refer
+// CheckLine rejects some constructs that PostgreSQL accepts. Include directives and lists in other files (@file) refer
 // to files outside the spec. Unterminated quotes, abbreviated IP addresses (10/8, but not 0/0) and host names with
 // unusual characters are probably mistakes.
 //
 // Errors do not contain the values of options, which may be secret.
 //
 // See https://www.postgresql.org/docs/current/auth-pg-hba-conf.html.
-func CheckHBA(line string, major int) error {
-	_, err := parseHBA(line, major)
+func CheckLine(line string, major int) error {
+	_, err := parseLine(line, major)
 	return err
 }
 
-// TrustsNetwork reports whether a line that CheckHBA accepts lets clients from other hosts connect without
+// TrustsNetwork reports whether a line that CheckLine accepts lets clients from other hosts connect without
 // authentication.
 func TrustsNetwork(line string, major int) bool {
-	rule, err := parseHBA(line, major)
+	rule, err := parseLine(line, major)
 	return err == nil && rule.method == "trust" && rule.otherHosts
 }
 
-// AdmitsClearText reports whether a line that CheckHBA accepts lets clients from other hosts connect without encryption.
+// AdmitsClearText reports whether a line that CheckLine accepts lets clients from other hosts connect without encryption.
 func AdmitsClearText(line string, major int) bool {
-	rule, err := parseHBA(line, major)
+	rule, err := parseLine(line, major)
 	if err != nil || rule.method == "reject" {
 		return false
 	}
@@ -54,8 +55,8 @@ type PasswordRule struct {
 
 // ParsePasswordRule returns false if a line is not a PasswordRule.
 func ParsePasswordRule(line string, major int) (PasswordRule, bool) {
-	rule, err := parseHBA(line, major)
-	if err != nil || rule.method != SCRAM || len(rule.options) > 0 {
+	rule, err := parseLine(line, major)
+	if err != nil || rule.method != MethodSCRAM || len(rule.options) > 0 {
 		return PasswordRule{}, false
 	}
 	prefixBytes := 1
@@ -77,10 +78,10 @@ func (f hbaField) names() (names []string) {
 	return names
 }
 
-// parseHBA parses and checks a line. It returns the zero rule for a blank line or a comment. The checks run in the
+// parseLine parses and checks a line. It returns the zero rule for a blank line or a comment. The checks run in the
 // order of the fields; the last two read the options that follow the method.
-func parseHBA(line string, major int) (hbaRule, error) {
-	fields, err := hbaFields(line)
+func parseLine(line string, major int) (hbaRule, error) {
+	fields, err := splitFields(line)
 	if err != nil || len(fields) == 0 {
 		return hbaRule{}, err
 	}
@@ -104,8 +105,8 @@ type hbaToken struct {
 // hbaField is a list of tokens joined by commas.
 type hbaField []hbaToken
 
-// hbaFields splits a line at white space. A comma joins the tokens on both sides, even with white space between them.
-func hbaFields(line string) ([]hbaField, error) {
+// splitFields splits a line at white space. A comma joins the tokens on both sides, even with white space between them.
+func splitFields(line string) ([]hbaField, error) {
 	if strings.ContainsAny(line, "\n\x00") {
 		return nil, errors.New("an hba entry must be one line; write each line as a separate entry")
 	}
@@ -119,7 +120,7 @@ func hbaFields(line string) ([]hbaField, error) {
 		if line == "" || line[0] == '#' {
 			return fields, nil
 		}
-		token, rest, comma, err := hbaNextToken(line)
+		token, rest, comma, err := nextToken(line)
 		if err != nil {
 			return nil, err
 		}
@@ -148,10 +149,10 @@ func WithoutComment(line string) string {
 	return line
 }
 
-// hbaNextToken reads a token, which ends at unquoted white space, a comma or a comment. Inside quotes, a doubled quote
+// nextToken reads a token, which ends at unquoted white space, a comma or a comment. Inside quotes, a doubled quote
 // stands for a literal one. The result comma reports whether a comma ends the token, so that the next one belongs to
 // the same list.
-func hbaNextToken(line string) (token hbaToken, rest string, comma bool, err error) {
+func nextToken(line string) (token hbaToken, rest string, comma bool, err error) {
 	var text strings.Builder
 	quoting, wasQuote := false, false
 	i := 0
@@ -200,7 +201,7 @@ type hbaRule struct {
 	host    hbaToken
 	network netip.Addr
 	mask    []byte
-	// unparsed is the text of a line that NewHBA could not parse. The other fields are zero then. Such a rule may match
+	// unparsed is the text of a line that Parse could not parse. The other fields are zero then. Such a rule may match
 	// any client, and equals only the same text.
 	unparsed string
 }
@@ -278,7 +279,7 @@ func (r *hbaRule) checkAddress() error {
 	case strings.Contains(token.text, "/"):
 		return r.checkCIDR(token.text)
 	}
-	addr, err := parseHBAAddr(token.text)
+	addr, err := parseAddr(token.text)
 	if err != nil {
 		r.otherHosts = token.text != "localhost"
 		return checkHostname(token.text)
@@ -286,10 +287,10 @@ func (r *hbaRule) checkAddress() error {
 	return r.checkMask(addr)
 }
 
-// parseHBAAddr parses an IP address or a mask. PostgreSQL uses getaddrinfo, which also accepts the short forms of
+// parseAddr parses an IP address or a mask. PostgreSQL uses getaddrinfo, which also accepts the short forms of
 // inet_aton(3). The only short form accepted here is zero, as in 0/0. The others are misleading: the address in 10/8 is
 // 0.0.0.10.
-func parseHBAAddr(text string) (netip.Addr, error) {
+func parseAddr(text string) (netip.Addr, error) {
 	if text == "0" || text == "0.0" || text == "0.0.0" {
 		return netip.IPv4Unspecified(), nil
 	}
@@ -307,7 +308,7 @@ func loopbackBits(addr netip.Addr) int {
 
 func (r *hbaRule) checkCIDR(text string) error {
 	host, bits, _ := strings.Cut(text, "/")
-	addr, err := parseHBAAddr(host)
+	addr, err := parseAddr(host)
 	if err != nil {
 		if checkHostname(host) == nil {
 			return fmt.Errorf("address %q: a host name cannot have a mask; omit /%s", text, bits)
@@ -324,12 +325,15 @@ func (r *hbaRule) checkCIDR(text string) error {
 	return nil
 }
 
+var (
+	hostnameCharacters = regexp.MustCompile(`^[A-Za-z0-9_.-]*$`)
+	// numericLabel matches a hexadecimal, octal or decimal number, as in inet_aton(3).
+	numericLabel = regexp.MustCompile(`^(0[xX][[:xdigit:]]+|0[0-7]*|[1-9][0-9]*)$`)
+)
+
 func checkHostname(name string) error {
-	for _, c := range []byte(name) {
-		isPunctuation := c == '_' || c == '-' || c == '.'
-		if !asciiLetter(c) && !decimalDigit(c) && !isPunctuation {
-			return fmt.Errorf("address %q is neither an IP address nor a host name", name)
-		}
+	if !hostnameCharacters.MatchString(name) {
+		return fmt.Errorf("address %q is neither an IP address nor a host name", name)
 	}
 	if name == "" || abbreviatedIP(name) {
 		return fmt.Errorf("address %q is not a complete IP address; write all its parts, such as 10.0.0.0/8", name)
@@ -339,10 +343,12 @@ func checkHostname(name string) error {
 
 // abbreviatedIP reports whether a resolver would read a name as an IP address, as it does with 10.1 and 0x7f.1.
 func abbreviatedIP(name string) bool {
-	return !slices.ContainsFunc(strings.Split(name, "."), func(label string) bool {
-		_, rest, err := scanInteger(label)
-		return err != nil || rest != ""
-	})
+	for label := range strings.SplitSeq(name, ".") {
+		if !numericLabel.MatchString(label) {
+			return false
+		}
+	}
+	return true
 }
 
 // checkMask reads the field after an IP address that has no mask length. If a method follows instead, the mask was
@@ -355,7 +361,7 @@ func (r *hbaRule) checkMask(addr netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	mask, err := parseHBAAddr(token.text)
+	mask, err := parseAddr(token.text)
 	if err != nil {
 		return fmt.Errorf("mask %q is not an IP address; write the address as %s/%d, or a mask such as 255.0.0.0",
 			token.text, addr, addr.BitLen())

@@ -1,4 +1,4 @@
-package pg
+package hba
 
 import (
 	"crypto/ecdsa"
@@ -25,6 +25,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest/scratch"
 	"github.com/ramhq/ram/pg/pgtest/testenv"
 )
 
@@ -46,7 +48,7 @@ func TestHBALinesThatCannotBeEvaluated(t *testing.T) {
 		"host all /^a 11.0.0.0/8 md5":         false,
 		"hostgssenc all all .example.org gss": false,
 	} {
-		matches := NewHBA([]string{line}, 18).Match(client, nil)
+		matches := Parse([]string{line}, 18).Match(client, nil)
 		if got := matches[0].Condition != ""; got != undecided {
 			t.Errorf("%s: got %+v, want undecided = %t", line, matches, undecided)
 		}
@@ -64,14 +66,14 @@ func TestHBAMatchesAsTheServerDoes(t *testing.T) {
 		t.Skip("integration test")
 	}
 	port := testenv.FreePort(t)
-	srv := startScratchOn(t, port, func(data string) []string {
+	srv := &testServer{scratch.StartOn(t, port, func(data string) []string {
 		file := writeCertificate(t, data)
 		return []string{
 			"listen_addresses=127.0.0.1", "port=" + strconv.Itoa(port), "ssl=on", "ssl_cert_file=" + file, "ssl_key_file=" + file,
 		}
-	})
+	})}
 	// ann is a member of staff without inheriting its privileges, and root is a superuser without memberships.
-	if _, err := srv.conn.Exec(t.Context(), `CREATE ROLE staff; CREATE ROLE sales NOINHERIT IN ROLE staff;
+	if _, err := srv.Conn.Exec(t.Context(), `CREATE ROLE staff; CREATE ROLE sales NOINHERIT IN ROLE staff;
 		CREATE ROLE ann NOINHERIT IN ROLE sales; CREATE ROLE bob IN ROLE staff; CREATE ROLE "all";
 		CREATE ROLE root SUPERUSER; CREATE ROLE "+staff"`); err != nil {
 		t.Fatal(err)
@@ -88,12 +90,12 @@ func TestHBAMatchesAsTheServerDoes(t *testing.T) {
 			lines[i] = randomHBALine(random)
 		}
 		srv.loadHBA(t, lines)
-		hba := NewHBA(lines, srv.major)
+		hba := Parse(lines, srv.Major)
 		for range 25 {
 			client := randomClient(random)
 			got := srv.firstResponse(t, port, client)
 			matches := hba.Match(client, hbaGroups[client.Role])
-			if !slices.ContainsFunc(matches, func(m HBAMatch) bool { return m.Method == got }) {
+			if !slices.ContainsFunc(matches, func(m Match) bool { return m.Method == got }) {
 				t.Fatalf("the server chooses %s for %+v, but Match returns %+v:\n%s", got, client, matches, strings.Join(lines, "\n"))
 			}
 			if len(matches) == 1 {
@@ -109,7 +111,7 @@ func TestHBAMatchesAsTheServerDoes(t *testing.T) {
 	}
 }
 
-var hbaProbeMethods = []string{MethodTrust, MethodReject, "password", SCRAM}
+var hbaProbeMethods = []string{MethodTrust, MethodReject, "password", MethodSCRAM}
 
 func pickOne[T any](random *rand.Rand, from ...T) T { return from[random.IntN(len(from))] }
 
@@ -151,7 +153,7 @@ func randomClient(random *rand.Rand) Client {
 	}
 	if random.IntN(6) > 0 {
 		c.Address = randomLoopback(random)
-		c.Encryption = pickOne(random, "", EncryptionTLS)
+		c.Encryption = pickOne(random, "", pg.EncryptionTLS)
 	}
 	return c
 }
@@ -180,17 +182,17 @@ func writeCertificate(t *testing.T, data string) string {
 
 // loadHBA replaces pg_hba.conf. The postmaster accepts no connection between signaling its children and loading the
 // file, so the file is in effect once a session has reloaded.
-func (s *scratch) loadHBA(t *testing.T, lines []string) {
+func (s *testServer) loadHBA(t *testing.T, lines []string) {
 	if diff := cmp.Diff(map[int]string{}, s.hbaErrors(t, lines)); diff != "" {
 		t.Fatalf("the server rejects lines:\n%s\n%s", diff, strings.Join(lines, "\n"))
 	}
 	var before time.Time
-	if err := s.conn.QueryRow(t.Context(), "SELECT pg_conf_load_time(), pg_reload_conf()").Scan(&before, nil); err != nil {
+	if err := s.Conn.QueryRow(t.Context(), "SELECT pg_conf_load_time(), pg_reload_conf()").Scan(&before, nil); err != nil {
 		t.Fatal(err)
 	}
 	testenv.Await(t, func() error {
 		var loaded time.Time
-		err := s.conn.QueryRow(t.Context(), "SELECT pg_conf_load_time()").Scan(&loaded)
+		err := s.Conn.QueryRow(t.Context(), "SELECT pg_conf_load_time()").Scan(&loaded)
 		if err == nil && loaded.Equal(before) {
 			return errors.New("the server has not reloaded")
 		}
@@ -199,7 +201,7 @@ func (s *scratch) loadHBA(t *testing.T, lines []string) {
 }
 
 // firstResponse connects as a client, and returns the method that the server applies.
-func (s *scratch) firstResponse(t *testing.T, port int, c Client) string {
+func (s *testServer) firstResponse(t *testing.T, port int, c Client) string {
 	conn, err := s.dial(port, c)
 	if err != nil {
 		t.Fatal(err)
@@ -227,7 +229,7 @@ func (s *scratch) firstResponse(t *testing.T, port int, c Client) string {
 	case *pgproto3.AuthenticationCleartextPassword:
 		return "password"
 	case *pgproto3.AuthenticationSASL:
-		return SCRAM
+		return MethodSCRAM
 	case *pgproto3.ErrorResponse:
 		if strings.Contains(message.Message, "pg_hba.conf") {
 			return MethodReject
@@ -237,9 +239,9 @@ func (s *scratch) firstResponse(t *testing.T, port int, c Client) string {
 	return ""
 }
 
-func (s *scratch) dial(port int, c Client) (net.Conn, error) {
+func (s *testServer) dial(port int, c Client) (net.Conn, error) {
 	if c.Address == "" {
-		return net.Dial("unix", filepath.Join(s.dir, ".s.PGSQL."+strconv.Itoa(port)))
+		return net.Dial("unix", filepath.Join(s.Dir, ".s.PGSQL."+strconv.Itoa(port)))
 	}
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(c.Address)}}
 	conn, err := dialer.Dial("tcp", "127.0.0.1:"+strconv.Itoa(port))

@@ -1,4 +1,4 @@
-package pg
+package hba
 
 import (
 	"maps"
@@ -9,11 +9,11 @@ import (
 // Preserves reports whether every client that can log in with the rules of before can log in the same way with h. It
 // compares single rules, and does not resolve names or memberships. It may therefore return false for a harmless
 // change, such as splitting a network, but never true for a harmful one.
-func (h HBA) Preserves(before HBA) bool { return len(before.Beyond(h)) == 0 }
+func (h File) Preserves(before File) bool { return len(before.Beyond(h)) == 0 }
 
 // Beyond returns the lines of h by which a client may log in that cannot log in the same way with other. As in
 // Preserves, it may return a line that admits no further client, but omits none that does.
-func (h HBA) Beyond(other HBA) (lines []string) {
+func (h File) Beyond(other File) (lines []string) {
 	for i, rule := range h.rules {
 		earlier := h.rules[:i]
 		isUsed := !slices.ContainsFunc(earlier, func(e hbaRule) bool { return e.covers(rule) })
@@ -25,7 +25,7 @@ func (h HBA) Beyond(other HBA) (lines []string) {
 }
 
 // admitsClientsOf reports whether h admits the clients that match a rule and none of the rules earlier.
-func (h HBA) admitsClientsOf(rule hbaRule, earlier []hbaRule) bool {
+func (h File) admitsClientsOf(rule hbaRule, earlier []hbaRule) bool {
 	for _, next := range h.rules {
 		// An earlier rule has already taken all clients of next.
 		isIrrelevant := slices.ContainsFunc(earlier, func(e hbaRule) bool { return e.covers(next) })
@@ -50,7 +50,7 @@ func (r hbaRule) acceptsCredentialsOf(other hbaRule) bool {
 		return true
 	}
 	// The method md5 uses SCRAM for a role that has a SCRAM verifier.
-	keepsMethod := r.method == other.method || r.method == "md5" && other.method == SCRAM
+	keepsMethod := r.method == other.method || r.method == "md5" && other.method == MethodSCRAM
 	return keepsMethod && maps.Equal(r.options, other.options)
 }
 

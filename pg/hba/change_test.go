@@ -1,10 +1,12 @@
-package pg
+package hba
 
 import (
 	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ramhq/ram/pg"
 )
 
 func TestHBAPreserves(t *testing.T) {
@@ -30,7 +32,7 @@ func TestHBAPreserves(t *testing.T) {
 		{"a rule for a host name is inserted", app, "host all all .example.org reject; " + app, false},
 		{"all does not include replication", "host replication app all md5", "host all app all md5", false},
 	} {
-		before, after := NewHBA(strings.Split(c.before, "; "), 17), NewHBA(strings.Split(c.after, "; "), 17)
+		before, after := Parse(strings.Split(c.before, "; "), 17), Parse(strings.Split(c.after, "; "), 17)
 		if got := after.Preserves(before); got != c.want {
 			t.Errorf("%s: got %t, want %t", c.rule, got, c.want)
 		}
@@ -44,7 +46,7 @@ func TestHBAThatPreservesAnotherAdmitsItsClients(t *testing.T) {
 		return strings.Join([]string{
 			pick("host", "host", "hostssl", "hostnossl"), pick("all", "orders", "sameuser", "replication", "orders,app"),
 			pick("all", "app", "+staff", "bob"), pick("all", "10.0.0.0/8", "10.0.0.0/24", "10.0.1.0/24"),
-			pick(SCRAM, SCRAM, "password", MethodReject),
+			pick(MethodSCRAM, MethodSCRAM, "password", MethodReject),
 		}, " ")
 	}
 	groups := map[string][]string{"app": {"app", "staff"}, "bob": {"bob"}}
@@ -55,7 +57,7 @@ func TestHBAThatPreservesAnotherAdmitsItsClients(t *testing.T) {
 		if i := random.IntN(8); i < len(is) {
 			is = slices.Delete(is, i, i+1)
 		}
-		before, after := NewHBA(was, 17), NewHBA(is, 17)
+		before, after := Parse(was, 17), Parse(is, 17)
 		if !after.Preserves(before) {
 			continue
 		}
@@ -63,7 +65,7 @@ func TestHBAThatPreservesAnotherAdmitsItsClients(t *testing.T) {
 		for range 50 {
 			c := Client{
 				Role: pick("app", "bob"), Database: pick("orders", "app", "other", ""),
-				Address: pick("10.0.0.1", "10.0.1.1", "10.9.0.1", "11.0.0.1"), Encryption: Encryption(pick("", "tls")),
+				Address: pick("10.0.0.1", "10.0.1.1", "10.9.0.1", "11.0.0.1"), Encryption: pg.Encryption(pick("", "tls")),
 			}
 			c.Replication = c.Database == ""
 			had, has := before.Match(c, groups[c.Role])[0].Method, after.Match(c, groups[c.Role])[0].Method

@@ -1,4 +1,4 @@
-package pg
+package hba
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ramhq/ram/pg"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -22,13 +24,13 @@ func TestPoolerLines(t *testing.T) {
 	}{
 		{"local all all peer", "", ""},
 		{"host replication all all md5", "", ""},
-		{`hostssl a,"all",replication "x ""y" 10.1.2.3/8 md5`, `hostssl "a","all" "x ""y"` + network + SCRAM, ""},
-		{"hostnogssenc sameuser all 10.0.0.0 255.0.0.0 trust", "host sameuser all" + network + SCRAM, ""},
+		{`hostssl a,"all",replication "x ""y" 10.1.2.3/8 md5`, `hostssl "a","all" "x ""y"` + network + MethodSCRAM, ""},
+		{"hostnogssenc sameuser all 10.0.0.0 255.0.0.0 trust", "host sameuser all" + network + MethodSCRAM, ""},
 		{"host all all all reject", "host all all 0.0.0.0 0.0.0.0 reject;host all all :: :: reject", ""},
-		{"host all all samenet password", "host all all samenet " + SCRAM, ""},
-		{"host all +staff 10.0.0.0/8 md5", `host all "ann"` + network + SCRAM, "group"},
+		{"host all all samenet password", "host all all samenet " + MethodSCRAM, ""},
+		{"host all +staff 10.0.0.0/8 md5", `host all "ann"` + network + MethodSCRAM, "group"},
 		{"host all app db.example.org md5", "", "host name"},
-		{"host all /^a,bob 10.0.0.0/8 md5", `host all "bob"` + network + SCRAM, "regular expression"},
+		{"host all /^a,bob 10.0.0.0/8 md5", `host all "bob"` + network + MethodSCRAM, "regular expression"},
 		{"host /^a bob 10.0.0.0/8 reject", `host all "bob"` + network + "reject", "regular expression"},
 		{"hostssl all all 10.0.0.0/8 md5 clientcert=verify-full", "hostssl all all" + network + "reject", "password"},
 		{"hostgssenc all all all md5", "", "GSS"},
@@ -51,7 +53,7 @@ func TestPoolerLinesAdmitNoClientThatPostgreSQLRejects(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(from ...string) string { return from[random.IntN(len(from))] }
 	groups := map[string][]string{"app": {"app"}, "ann": {"ann", "sales", "staff"}, "guest": {"guest", "staff"}}
-	needsMore := func(m HBAMatch) bool { return m.Method == MethodReject || m.Method == "pam" }
+	needsMore := func(m Match) bool { return m.Method == MethodReject || m.Method == "pam" }
 	for range 1000 {
 		var lines []string
 		for range 1 + random.IntN(4) {
@@ -60,7 +62,7 @@ func TestPoolerLinesAdmitNoClientThatPostgreSQLRejects(t *testing.T) {
 				pick("all", "all", "shop", "shop,app", "sameuser", "samerole", "replication", "/^s"),
 				pick("all", "app", "ann,guest", "+staff", "+sales,app", "/^a"),
 				pick("all", "all", "10.0.0.0/8", "10.1.0.9/16", "::/0", "db.example.org"),
-				pick("md5", SCRAM, "trust", "reject", "pam"),
+				pick("md5", MethodSCRAM, "trust", "reject", "pam"),
 			}, " "))
 		}
 		translated, gaps := PoolerLines(lines, 17, testRoles)
@@ -71,18 +73,18 @@ func TestPoolerLinesAdmitNoClientThatPostgreSQLRejects(t *testing.T) {
 		for _, names := range PooledNames(lines, 17) {
 			relayText = append(relayText, "host "+names+" all md5")
 		}
-		server, pooler, relay := NewHBA(lines, 17), NewHBA(poolerText, 17), NewHBA(relayText, 17)
+		server, pooler, relay := Parse(lines, 17), Parse(poolerText, 17), Parse(relayText, 17)
 		onlyGroups := !slices.ContainsFunc(gaps, func(g PoolerGap) bool { return !strings.Contains(g.Feature, "group") })
 		for range 20 {
 			client := Client{
 				Role: pick("app", "ann", "guest"), Database: pick("shop", "app", "staff"),
-				Address: pick("10.1.0.1", "10.2.0.1", "192.0.2.1", "fd00::1"), Encryption: Encryption(pick("", "tls")),
+				Address: pick("10.1.0.1", "10.2.0.1", "192.0.2.1", "fd00::1"), Encryption: pg.Encryption(pick("", "tls")),
 			}
 			matches := server.Match(client, groups[client.Role])
-			isPooled := pooler.Match(client, nil)[0].Method == SCRAM
+			isPooled := pooler.Match(client, nil)[0].Method == MethodSCRAM
 			isDirect := !slices.ContainsFunc(matches, needsMore)
 			isExact := len(gaps) == 0 || onlyGroups && client.Role != "guest"
-			isRelayed := slices.ContainsFunc(relay.Match(client, groups[client.Role]), func(m HBAMatch) bool { return !needsMore(m) })
+			isRelayed := slices.ContainsFunc(relay.Match(client, groups[client.Role]), func(m Match) bool { return !needsMore(m) })
 			if isPooled && (!isDirect || !isRelayed) || isExact && isPooled != isDirect {
 				t.Fatalf("%+v: pooled %t, direct %t, relayed %t, with\n%s\nand\n%s", client, isPooled, isDirect, isRelayed,
 					strings.Join(lines, "\n"), strings.Join(poolerText, "\n"))

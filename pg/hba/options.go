@@ -1,4 +1,4 @@
-package pg
+package hba
 
 import (
 	"errors"
@@ -190,7 +190,7 @@ const IdentMap = "ramd"
 // CheckIdent returns an error if a line of pg_ident.conf is malformed or uses IdentMap. Blank lines and comments are
 // valid.
 func CheckIdent(line string) error {
-	fields, err := hbaFields(line)
+	fields, err := splitFields(line)
 	switch {
 	case err != nil || len(fields) == 0:
 		return err

@@ -1,4 +1,4 @@
-package pg
+package hba
 
 import (
 	"fmt"
@@ -18,7 +18,7 @@ type PoolerLine struct {
 	Type, Databases, Roles string
 	// Address is an IP address and its mask, or else SameHost or SameNet, which PgBouncer does not support.
 	Address string
-	// Method is SCRAM or MethodReject.
+	// Method is MethodSCRAM or MethodReject.
 	Method string
 }
 
@@ -121,7 +121,7 @@ func PooledNames(lines []string, major int) (names []string) {
 // pooledRule parses a line without its keyword replication, and reports whether it can match a client of a pooler. The
 // rule is zero if the line matches no ordinary session over the network.
 func pooledRule(line string, major int) (_ hbaRule, isPooled bool) {
-	rule, err := parseHBA(line, major)
+	rule, err := parseLine(line, major)
 	if err != nil {
 		// Its meaning is unknown, so no client may pass it.
 		all := hbaField{{text: "all"}}
@@ -137,7 +137,7 @@ func pooledRule(line string, major int) (_ hbaRule, isPooled bool) {
 
 // admitsPassword reports whether the password that PostgreSQL stores is enough to pass the rule.
 func (r hbaRule) admitsPassword() bool {
-	return slices.Contains([]string{SCRAM, "md5", "password", MethodTrust}, r.method) && len(r.options) == 0
+	return slices.Contains([]string{MethodSCRAM, "md5", "password", MethodTrust}, r.method) && len(r.options) == 0
 }
 
 func (t hbaToken) isGroup() bool { return !t.quoted && strings.HasPrefix(t.text, "+") }
@@ -249,7 +249,7 @@ func (r hbaRule) poolerLines(roles []string) []PoolerLine {
 		line.Type = "host"
 	}
 	if r.admitsPassword() {
-		line.Method = SCRAM
+		line.Method = MethodSCRAM
 	}
 	switch {
 	case line.Databases == "", line.Roles == "", r.hasHostName() && r.admitsPassword():

@@ -1,4 +1,4 @@
-package pg
+package hba
 
 import (
 	"fmt"
@@ -10,9 +10,11 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg/pgtest/scratch"
 )
 
-// hbaCases are lines with the expected error of CheckHBA. stricter marks the lines that CheckHBA rejects although the
+// hbaCases are lines with the expected error of CheckLine. stricter marks the lines that CheckLine rejects although the
 // server accepts them.
 var hbaCases = []struct {
 	line, want string
@@ -109,11 +111,11 @@ var hbaCases = []struct {
 	{line: `local all all peer map="x`, want: "a quoted name has no closing quote; add the double quote", stricter: true},
 }
 
-func TestCheckHBAErrors(t *testing.T) {
+func TestCheckLineErrors(t *testing.T) {
 	for _, c := range hbaCases {
 		t.Run(c.line, func(t *testing.T) {
 			got := ""
-			if err := CheckHBA(c.line, 18); err != nil {
+			if err := CheckLine(c.line, 18); err != nil {
 				got = err.Error()
 			}
 			if got != c.want {
@@ -123,18 +125,18 @@ func TestCheckHBAErrors(t *testing.T) {
 	}
 }
 
-func TestCheckHBARejectsMultipleLines(t *testing.T) {
+func TestCheckLineRejectsMultipleLines(t *testing.T) {
 	for line, want := range map[string]string{
 		"local all all peer\nlocal all all trust": "an hba entry must be one line; write each line as a separate entry",
 		"local all all \\":                        "an hba entry cannot be continued on the next line; remove the backslash at the end",
 	} {
-		if err := CheckHBA(line, 18); err == nil || err.Error() != want {
-			t.Errorf("CheckHBA(%q) returned %v, want the error in the table", line, err)
+		if err := CheckLine(line, 18); err == nil || err.Error() != want {
+			t.Errorf("CheckLine(%q) returned %v, want the error in the table", line, err)
 		}
 	}
 }
 
-func TestCheckHBAMethodsByVersion(t *testing.T) {
+func TestCheckLineMethodsByVersion(t *testing.T) {
 	const oauth, radius = "host all all 10.0.0.0/8 oauth issuer=i scope=s", "host all all 10.0.0.0/8 radius radiusservers=h radiussecrets=s"
 	for _, c := range []struct {
 		line  string
@@ -146,7 +148,7 @@ func TestCheckHBAMethodsByVersion(t *testing.T) {
 		{radius, 18, "<nil>"},
 		{radius, 19, "PostgreSQL 19 has no method radius; use scram-sha-256"},
 	} {
-		if got := fmt.Sprint(CheckHBA(c.line, c.major)); got != c.want {
+		if got := fmt.Sprint(CheckLine(c.line, c.major)); got != c.want {
 			t.Errorf("%s in %d: %s", c.line, c.major, got)
 		}
 	}
@@ -158,26 +160,29 @@ func TestOAuthOptionsAreChecked(t *testing.T) {
 		`host all all 10.0.0.0/8 oauth issuer="https://i"`:                        "method oauth needs the option scope; add it",
 		`host all all ::/0 oauth issuer=i scope=s delegate_ident_mapping=1 map=m`: "method oauth takes map or delegate_ident_mapping; remove one of them",
 	} {
-		if got := fmt.Sprint(CheckHBA(line, 18)); got != want {
+		if got := fmt.Sprint(CheckLine(line, 18)); got != want {
 			t.Errorf("%s: %s", line, got)
 		}
 	}
 }
 
-func TestErrorsOfCheckHBAContainNoSecrets(t *testing.T) {
+func TestErrorsOfCheckLineContainNoSecrets(t *testing.T) {
 	for _, line := range []string{
 		"host all all 10.0.0.0/8 md5 ldapbindpasswd=s3cret",
 		"host all all 10.0.0.0/8 radius radiussecrets=s3cret",
 		"host all all 10.0.0.0/8 ldap ldapbindpasswd=s3cret",
 	} {
-		if err := CheckHBA(line, 18); err == nil || strings.Contains(err.Error(), "s3cret") {
+		if err := CheckLine(line, 18); err == nil || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%s: got error %v, want one without the secret", line, err)
 		}
 	}
 }
 
-// checkHBA compares CheckHBA with the server, for the cases and for mutations of them.
-func (s *scratch) checkHBA(t *testing.T) {
+type testServer struct{ *scratch.Server }
+
+// The lines are the cases, and mutations of them.
+func TestLinesAreValidatedAsByTheServer(t *testing.T) {
+	s := &testServer{scratch.Start(t)}
 	lines, exact := []string{}, len(hbaCases)
 	for _, c := range hbaCases {
 		lines = append(lines, c.line)
@@ -188,16 +193,16 @@ func (s *scratch) checkHBA(t *testing.T) {
 	}
 	rejections := s.hbaErrors(t, lines)
 	for i, line := range lines {
-		err := CheckHBA(line, s.major)
+		err := CheckLine(line, s.Major)
 		rejection, rejected := rejections[i+1]
 		// An error about a feature that is disabled or not compiled in does not indicate an invalid line, and hides any
 		// other error in that line.
 		masked := strings.Contains(rejection, "not supported by this build") || strings.Contains(rejection, "cannot match because")
 		switch {
 		case err == nil && rejected && !masked:
-			t.Errorf("CheckHBA accepts %s\nbut the server rejects it: %s", line, rejection)
+			t.Errorf("CheckLine accepts %s\nbut the server rejects it: %s", line, rejection)
 		case err != nil && !rejected && i < exact && !hbaCases[i].stricter:
-			t.Errorf("%s\nonly CheckHBA rejects the line: %v", line, err)
+			t.Errorf("%s\nonly CheckLine rejects the line: %v", line, err)
 		}
 	}
 }
@@ -215,12 +220,12 @@ func hbaMutation(random *rand.Rand, line string) string {
 }
 
 // hbaErrors returns the server's errors by line number.
-func (s *scratch) hbaErrors(t *testing.T, lines []string) map[int]string {
-	file := filepath.Join(s.data(), "pg_hba.conf")
+func (s *testServer) hbaErrors(t *testing.T, lines []string) map[int]string {
+	file := filepath.Join(s.Data(), "pg_hba.conf")
 	if err := os.WriteFile(file, []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	rows, err := s.conn.Query(t.Context(), "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL")
+	rows, err := s.Conn.Query(t.Context(), "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,13 +242,13 @@ func (s *scratch) hbaErrors(t *testing.T, lines []string) map[int]string {
 	return rejections
 }
 
-func FuzzCheckHBANeverPanics(f *testing.F) {
+func FuzzCheckLineNeverPanics(f *testing.F) {
 	for _, c := range hbaCases {
 		f.Add(c.line)
 	}
 	f.Fuzz(func(t *testing.T, line string) {
-		err := CheckHBA(line, 18)
-		if again := CheckHBA(line+" # comment", 18); err == nil && !strings.HasSuffix(line, `\`) && again != nil {
+		err := CheckLine(line, 18)
+		if again := CheckLine(line+" # comment", 18); err == nil && !strings.HasSuffix(line, `\`) && again != nil {
 			t.Fatalf("a valid line is rejected once it has a comment: %v", again)
 		}
 	})
