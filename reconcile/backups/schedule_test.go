@@ -41,10 +41,16 @@ func scheduled(t *testing.T, at string, b spec.Backup) *scheduler {
 		c.rec.Members[n.Name] = state.Member{Name: n.Name, Incarnation: "1", Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 	}
 	c.obs.Nodes = map[string]state.NodeView{
-		"a": {Reported: true, Reachable: true, Report: state.Report{FreeSpace: pg.TB, Server: pg.Server{State: pg.ServerRunning}}},
-		"b": {Reported: true, Reachable: true, Report: state.Report{FreeSpace: pg.TB, Server: pg.Server{
-			State: pg.ServerRunning, Recovery: true, Receiver: &pg.WALReceiver{Status: "streaming", Host: "h", Port: 5432},
-		}}},
+		"a": {Reported: true, Reachable: true, Report: state.Report{
+			Server:    pg.Server{State: pg.ServerRunning},
+			DiskFacts: state.DiskFacts{FreeSpace: pg.TB},
+		}},
+		"b": {Reported: true, Reachable: true, Report: state.Report{
+			Server: pg.Server{
+				State: pg.ServerRunning, Recovery: true, Receiver: &pg.WALReceiver{Status: "streaming", Host: "h", Port: 5432},
+			},
+			DiskFacts: state.DiskFacts{FreeSpace: pg.TB},
+		}},
 	}
 	c.do(state.Command{AcceptSpec: &state.AcceptSpec{Spec: want, Trigger: state.TriggerApply}})
 	return c

@@ -212,8 +212,11 @@ func TestACleanShutdownCountsInEveryStageOfTheExit(t *testing.T) {
 	for name, stage := range map[string]state.Report{
 		"the postmaster is running": {Server: pg.Server{State: pg.ServerStopping, Guarded: true}},
 		"the postmaster has exited": {Server: pg.Server{State: pg.ServerStopping, Guarded: true, KillingOrphans: true}},
-		"the agent is busy":         {Server: pg.Server{State: pg.ServerStopped}, Activity: &state.Activity{}},
-		"the agent is idle":         {Server: pg.Server{State: pg.ServerStopped}},
+		"the agent is busy": {
+			Server:     pg.Server{State: pg.ServerStopped},
+			AgentFacts: state.AgentFacts{Activity: &state.Activity{}},
+		},
+		"the agent is idle": {Server: pg.Server{State: pg.ServerStopped}},
 	} {
 		s := newCluster(t, "a b c", "b lsn 0/500; c lsn 0/480")
 		slot, b := pg.Slot{Name: "cdc", RestartLSN: 0x400}, s.obs.Nodes["b"]

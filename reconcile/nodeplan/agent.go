@@ -86,13 +86,35 @@ type Stamp struct {
 // and from the agent's latest assignment.
 func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
 	r := state.Report{
-		Serial: stamp.Serial, Epoch: stamp.Epoch, AppliedSerial: h.AppliedSerial,
-		WrittenSerial: h.WrittenSerial, LoadedSerial: h.LoadedSerial, StartedSerial: h.StartedSerial,
-		Data: h.Data, Server: h.Server, UsedStartPermit: h.UsedStartPermit, SyncEffectiveLSN: h.SyncEffectiveLSN,
-		Drift: h.Drift, KeptDrift: h.KeptDrift, Rejected: h.Rejected, ManualPromotion: h.ManuallyPromoted,
-		WALEnd: h.WALEnd, ReleasedTo: h.ReleasedTo, Upgrade: h.Upgrade,
-		StuckRestart: h.StuckRestart, RejectedReload: h.RejectedReload, Admission: h.Admission(),
-		Retired: a.Role() == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
+		Data:   h.Data,
+		Server: h.Server,
+		AgentFacts: state.AgentFacts{
+			Serial:          stamp.Serial,
+			Epoch:           stamp.Epoch,
+			AppliedSerial:   h.AppliedSerial,
+			WrittenSerial:   h.WrittenSerial,
+			LoadedSerial:    h.LoadedSerial,
+			StartedSerial:   h.StartedSerial,
+			UsedStartPermit: h.UsedStartPermit,
+		},
+		ReplicationFacts: state.ReplicationFacts{
+			SyncEffectiveLSN: h.SyncEffectiveLSN,
+			ManualPromotion:  h.ManuallyPromoted,
+			WALEnd:           h.WALEnd,
+			StuckRestart:     h.StuckRestart,
+		},
+		ConfigFacts: state.ConfigFacts{
+			Drift:          h.Drift,
+			KeptDrift:      h.KeptDrift,
+			Rejected:       h.Rejected,
+			RejectedReload: h.RejectedReload,
+		},
+		OperationFacts: state.OperationFacts{
+			ReleasedTo: h.ReleasedTo,
+			Upgrade:    h.Upgrade,
+			Retired:    a.Role() == state.RoleRetired && h.Data.State == pg.DirAbsent && h.Server.State == pg.ServerStopped,
+		},
+		HealthFacts: state.HealthFacts{Admission: h.Admission()},
 	}
 	// The serial is zero until this process has received an assignment.
 	if a.Serial != 0 {

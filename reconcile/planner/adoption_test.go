@@ -57,9 +57,11 @@ func newAdoptionWith(t *testing.T, nodes string) *adopted {
 // externalView returns ramd's report of a server before its adoption.
 func externalView(name string) state.NodeView {
 	r := state.Report{
-		Node: name, Incarnation: name, RecordFormat: state.RecordFormat,
-		Data:   pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 999, Timeline: 1, ControlState: "in production"},
-		Server: pg.Server{State: pg.ServerRunning, PID: 1, Timeline: 1, LSN: 1000, Settings: map[string]string{"max_connections": "100", "port": "5432", "listen_addresses": "*"}},
+		Node:        name,
+		Incarnation: name,
+		Data:        pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 999, Timeline: 1, ControlState: "in production"},
+		Server:      pg.Server{State: pg.ServerRunning, PID: 1, Timeline: 1, LSN: 1000, Settings: map[string]string{"max_connections": "100", "port": "5432", "listen_addresses": "*"}},
+		RamdFacts:   state.RamdFacts{RecordFormat: state.RecordFormat},
 	}
 	if name != "a" {
 		r.Data.Standby, r.Data.ControlState = true, "in archive recovery"

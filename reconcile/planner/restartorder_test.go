@@ -267,10 +267,16 @@ func TestARolloutWaitsUntilTheRestartedServerServes(t *testing.T) {
 		next, blocked bool
 	}{
 		{rule: "it serves", next: true},
-		{rule: "it is being checked", report: state.Report{Unproven: &state.Unproven{}}},
-		{rule: "it rejects connections", report: state.Report{Unproven: fails}, blocked: true},
-		{rule: "it lacks an address", report: state.Report{Unbound: []state.UnboundAddress{{Address: "10.1.1.1"}}}, blocked: true},
-		{rule: "another run has begun", report: state.Report{Unproven: fails}, superseded: true, blocked: true},
+		{rule: "it is being checked", report: state.Report{HealthFacts: state.HealthFacts{Unproven: &state.Unproven{}}}},
+		{rule: "it rejects connections", report: state.Report{
+			HealthFacts: state.HealthFacts{Unproven: fails},
+		}, blocked: true},
+		{rule: "it lacks an address", report: state.Report{
+			HealthFacts: state.HealthFacts{Unbound: []state.UnboundAddress{{Address: "10.1.1.1"}}},
+		}, blocked: true},
+		{rule: "another run has begun", report: state.Report{
+			HealthFacts: state.HealthFacts{Unproven: fails},
+		}, superseded: true, blocked: true},
 	} {
 		w := reconciletest.ConvergedWorld(t, "a b c")
 		if err := w.Accept(reconciletest.MustSpec(t, "a b c; shared_buffers=1GB")); err != nil {

@@ -166,7 +166,9 @@ func TestAChangeOfRamdIsOneEvent(t *testing.T) {
 	rec := reconciletest.ConvergedWorld(t, "a b c").Record
 	before := len(rec.Events)
 	for _, version := range []string{"v1", "v1", "", "v2", "v2"} {
-		obs := state.Observed{Nodes: map[string]state.NodeView{"b": {Report: state.Report{Ramd: version}}}}
+		obs := state.Observed{Nodes: map[string]state.NodeView{"b": {Report: state.Report{
+			RamdFacts: state.RamdFacts{Ramd: version},
+		}}}}
 		if progress := (state.Progress{RamdVersions: state.NewRamdVersions(rec, obs)}); !progress.Empty() {
 			rec = reconciletest.Apply(t, rec, state.Command{Progress: &progress})
 		}

@@ -34,10 +34,14 @@ func TestEmptyAndMissingListsAreEqual(t *testing.T) {
 func TestSignificantChanges(t *testing.T) {
 	base := func() state.Report {
 		return state.Report{
-			SyncEffectiveLSN: 100, NotStreamingFor: time.Millisecond,
-			Pooler: &state.PoolerReport{}, Problem: &state.Problem{}, Archive: &state.ArchiveReport{},
-			UnusableBackups: map[string]state.UnusableBackup{"main": {}},
-			Server:          pg.Server{Senders: []pg.WALSender{{FlushLSN: 10}}, Slots: []pg.Slot{{}}},
+			Server:           pg.Server{Senders: []pg.WALSender{{FlushLSN: 10}}, Slots: []pg.Slot{{}}},
+			ReplicationFacts: state.ReplicationFacts{SyncEffectiveLSN: 100, NotStreamingFor: time.Millisecond},
+			NetworkFacts:     state.NetworkFacts{Pooler: &state.PoolerReport{}},
+			AgentFacts:       state.AgentFacts{Problem: &state.Problem{}},
+			BackupFacts: state.BackupFacts{
+				Archive:         &state.ArchiveReport{},
+				UnusableBackups: map[string]state.UnusableBackup{"main": {}},
+			},
 		}
 	}
 	for name, test := range map[string]struct {

@@ -138,7 +138,10 @@ func (d *downgrade) applyToStruct(v reflect.Value, path string) (changed reflect
 		if name == "" || v.Field(i).IsZero() {
 			continue
 		}
-		if path != "" {
+		switch {
+		case f.Anonymous && f.Tag.Get("json") == "":
+			name = path // JSON has no name for an embedded struct
+		case path != "":
 			name = path + "." + name
 		}
 		// A field that the format lacks becomes zero. Any other is replaced only if something within it has changed.

@@ -44,17 +44,26 @@ func TestInFormatRemovesOnlyNewerFields(t *testing.T) {
 
 func TestFormatRisesWhenEveryMemberSupportsIt(t *testing.T) {
 	rec := &Record{Format: RecordFormat - 1, Members: map[string]Member{"a": {Incarnation: "1"}, "passive": {Incarnation: "1"}}}
-	upgraded := Report{Incarnation: "1", RecordFormat: RecordFormat}
+	upgraded := Report{Incarnation: "1", RamdFacts: RamdFacts{RecordFormat: RecordFormat}}
 	for name, c := range map[string]struct {
 		view NodeView
 		want int
 	}{
-		"upgraded":              {NodeView{Reachable: true, Report: upgraded}, RecordFormat},
-		"newer than the leader": {NodeView{Reachable: true, Report: Report{Incarnation: "1", RecordFormat: RecordFormat + 1}}, RecordFormat},
-		"old":                   {NodeView{Reachable: true, Report: Report{Incarnation: "1", RecordFormat: RecordFormat - 1}}, 0},
-		"unreachable since":     {NodeView{Report: upgraded}, 0},
-		"another incarnation":   {NodeView{Reachable: true, Report: Report{Incarnation: "2", RecordFormat: RecordFormat}}, 0},
-		"never reported":        {NodeView{}, 0},
+		"upgraded": {NodeView{Reachable: true, Report: upgraded}, RecordFormat},
+		"newer than the leader": {NodeView{Reachable: true, Report: Report{
+			Incarnation: "1",
+			RamdFacts:   RamdFacts{RecordFormat: RecordFormat + 1},
+		}}, RecordFormat},
+		"old": {NodeView{Reachable: true, Report: Report{
+			Incarnation: "1",
+			RamdFacts:   RamdFacts{RecordFormat: RecordFormat - 1},
+		}}, 0},
+		"unreachable since": {NodeView{Report: upgraded}, 0},
+		"another incarnation": {NodeView{Reachable: true, Report: Report{
+			Incarnation: "2",
+			RamdFacts:   RamdFacts{RecordFormat: RecordFormat},
+		}}, 0},
+		"never reported": {NodeView{}, 0},
 	} {
 		obs := Observed{Nodes: map[string]NodeView{"a": {Reachable: true, Report: upgraded}, "passive": c.view}}
 		if got := SupportedFormat(rec, obs); got != c.want {
@@ -65,7 +74,10 @@ func TestFormatRisesWhenEveryMemberSupportsIt(t *testing.T) {
 
 func TestAPauseHoldsTheFormat(t *testing.T) {
 	rec := &Record{Format: RecordFormat - 1, Members: map[string]Member{"a": {Incarnation: "1"}}, Pause: &Pause{By: "ann"}}
-	obs := Observed{Nodes: map[string]NodeView{"a": {Reachable: true, Report: Report{Incarnation: "1", RecordFormat: RecordFormat}}}}
+	obs := Observed{Nodes: map[string]NodeView{"a": {Reachable: true, Report: Report{
+		Incarnation: "1",
+		RamdFacts:   RamdFacts{RecordFormat: RecordFormat},
+	}}}}
 	if got := SupportedFormat(rec, obs); got != 0 {
 		t.Errorf("the format rises to %d", got)
 	}

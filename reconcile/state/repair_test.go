@@ -39,10 +39,14 @@ func TestOnlyThePrimarysSuccessInTheSameAttemptEndsARepair(t *testing.T) {
 	done, failed, elsewhere, repeated := repair(2, "done"), repair(2, "failed"), repair(2, "elsewhere"), repair(2, "repeated")
 	rec := &Record{Primary: "a", Repairs: []Repair{done, failed, elsewhere, repeated}}
 	obs := Observed{Nodes: map[string]NodeView{
-		"a": {Report: Report{Repairs: []RepairReport{
-			{ID: done.ID()}, {ID: failed.ID(), Obstacle: "REINDEX failed"}, {ID: repair(1, "repeated").ID()},
-		}}},
-		"b": {Report: Report{Repairs: []RepairReport{{ID: elsewhere.ID()}}}},
+		"a": {Report: Report{
+			OperationFacts: OperationFacts{
+				Repairs: []RepairReport{
+					{ID: done.ID()}, {ID: failed.ID(), Obstacle: "REINDEX failed"}, {ID: repair(1, "repeated").ID()},
+				},
+			},
+		}},
+		"b": {Report: Report{OperationFacts: OperationFacts{Repairs: []RepairReport{{ID: elsewhere.ID()}}}}},
 	}}
 	if err := rec.recordProgress(time.Time{}, Progress{DoneRepairs: DoneRepairs(rec, obs)}); err != nil {
 		t.Fatal(err)

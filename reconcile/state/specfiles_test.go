@@ -38,7 +38,7 @@ func TestAPasswordFileNeverReturnsToAnOlderVersionByItself(t *testing.T) {
 				obs := state.Observed{Nodes: map[string]state.NodeView{}}
 				for i, n := range c.Nodes {
 					version := state.FileVersion(strings.Trim(fields[1][i:i+1], "?"))
-					report := state.Report{Files: map[string]state.FileVersion{path: version}}
+					report := state.Report{ConfigFacts: state.ConfigFacts{Files: map[string]state.FileVersion{path: version}}}
 					obs.Nodes[n.Name] = state.NodeView{Reachable: version != "-", Report: report}
 				}
 				if change := state.PasswordFileChange(rec, obs); change != nil {

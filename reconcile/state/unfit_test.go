@@ -31,8 +31,8 @@ func TestUnfitChange(t *testing.T) {
 				rec.Unfit = state.UnfitNodes{"b": "an earlier reason", "a": "it was unfit before its promotion", "removed": "x"}
 			}
 			obs := state.Observed{Nodes: map[string]state.NodeView{
-				"a": {Reachable: true, Report: state.Report{Databases: test.primary}},
-				"b": {Reachable: true, Report: state.Report{Databases: test.standby}},
+				"a": {Reachable: true, Report: state.Report{HealthFacts: state.HealthFacts{Databases: test.primary}}},
+				"b": {Reachable: true, Report: state.Report{HealthFacts: state.HealthFacts{Databases: test.standby}}},
 			}}
 			if next := state.UnfitChange(rec, obs); next != nil {
 				rec.Unfit = *next

@@ -25,27 +25,42 @@ func TestWorkOfAReport(t *testing.T) {
 		stopsService, ramdBusy bool
 	}{
 		{rule: "no work"},
-		{"a clone", Report{Activity: &clone}, []Work{{Activity: clone, Effect: WorkReplacesData}}, true, true},
-		{"a restart", Report{Activity: &restart}, []Work{{Activity: restart, Effect: WorkBrief}}, false, true},
+		{"a clone", Report{
+			AgentFacts: AgentFacts{Activity: &clone},
+		}, []Work{{Activity: clone, Effect: WorkReplacesData}}, true, true},
+		{"a restart", Report{
+			AgentFacts: AgentFacts{Activity: &restart},
+		}, []Work{{Activity: restart, Effect: WorkBrief}}, false, true},
 		{
 			"the replay of a backlog continues without ramd",
-			Report{NotStreamingFor: time.Minute, Server: pg.Server{ReplayPending: true}},
+			Report{Server: pg.Server{ReplayPending: true}, ReplicationFacts: ReplicationFacts{NotStreamingFor: time.Minute}},
 			[]Work{{Effect: WorkCatchesUp}},
 			true, false,
 		},
 		{
 			"a restore is staged beside the server",
-			Report{Staging: &StagingReport{ID: StagingID{Operation: 7}, Activity: &restore}},
+			Report{
+				OperationFacts: OperationFacts{
+					Staging: &StagingReport{ID: StagingID{Operation: 7}, Activity: &restore},
+				},
+			},
 			background(restore, 7), false, true,
 		},
-		{rule: "a staged copy waits", report: Report{Staging: &StagingReport{State: StagingDone}}},
-		{"a job", Report{Jobs: []JobReport{{ID: 8, Stall: stall}}}, background(Activity{Stall: stall}, 8), false, true},
+		{rule: "a staged copy waits", report: Report{
+			OperationFacts: OperationFacts{Staging: &StagingReport{State: StagingDone}},
+		}},
+		{"a job", Report{
+			BackupFacts: BackupFacts{Jobs: []JobReport{{ID: 8, Stall: stall}}},
+		}, background(Activity{Stall: stall}, 8), false, true},
 		{
 			"a switchover waits for the cache",
-			Report{Node: "b", Cache: &CacheReport{Hot: 2, Cached: 1}},
+			Report{Node: "b", HealthFacts: HealthFacts{Cache: &CacheReport{Hot: 2, Cached: 1}}},
 			background(Activity{Step: StepPrewarm, Done: 1, Total: 2}, 0), false, true,
 		},
-		{rule: "a cache is kept warm without end", report: Report{Node: "c", Cache: &CacheReport{Hot: 2, Cached: 1}}},
+		{rule: "a cache is kept warm without end", report: Report{
+			Node:        "c",
+			HealthFacts: HealthFacts{Cache: &CacheReport{Hot: 2, Cached: 1}},
+		}},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			work := c.report.Work(rec)

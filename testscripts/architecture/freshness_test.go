@@ -37,7 +37,7 @@ func TestLayeringDecisionsDoNotCompareTheSerialsOfReports(t *testing.T) {
 		}
 	}
 	stamps := map[types.Object]bool{}
-	for f := range c.check("reconcile/state").Scope().Lookup("Report").Type().Underlying().(*types.Struct).Fields() {
+	for f := range c.check("reconcile/state").Scope().Lookup("AgentFacts").Type().Underlying().(*types.Struct).Fields() {
 		stamps[f] = strings.HasSuffix(f.Name(), "Serial") || f.Name() == "Epoch"
 	}
 	unused := slices.Clone(stampUsers)

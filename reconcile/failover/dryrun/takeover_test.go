@@ -11,7 +11,9 @@ import (
 )
 
 func TestATakeoverRequiresASharedClusterKey(t *testing.T) {
-	none, old, rotated := state.Report{}, state.Report{KeyID: "1"}, state.Report{KeyID: "2", PreviousKeyID: "1"}
+	var none state.Report
+	old := state.Report{RamdFacts: state.RamdFacts{KeyID: "1"}}
+	rotated := state.Report{RamdFacts: state.RamdFacts{KeyID: "2", PreviousKeyID: "1"}}
 	for _, c := range []struct {
 		name, host    string
 		node, founder state.Report
@@ -19,7 +21,7 @@ func TestATakeoverRequiresASharedClusterKey(t *testing.T) {
 	}{
 		{"the same key", "10.0.0.1", old, old, true},
 		{"a rotation", "10.0.0.1", old, rotated, true},
-		{"another key", "10.0.0.1", old, state.Report{KeyID: "3"}, false},
+		{"another key", "10.0.0.1", old, state.Report{RamdFacts: state.RamdFacts{KeyID: "3"}}, false},
 		{"a missing key", "10.0.0.1", none, old, false},
 		{"no keys", "10.0.0.1", none, none, false},
 		{"no keys on one machine", "127.0.0.2", none, none, true},

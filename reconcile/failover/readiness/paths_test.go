@@ -73,7 +73,9 @@ func measureProbes(duration time.Duration, perform prober) measurement {
 		for _, record := range ending[at] {
 			record()
 		}
-		quality := state.Report{Paths: meter.Results()}.PathTo("a", state.ServiceReplication)
+		quality := state.Report{
+			NetworkFacts: state.NetworkFacts{Paths: meter.Results()},
+		}.PathTo("a", state.ServiceReplication)
 		m.qualities = slices.Compact(append(m.qualities, quality))
 		if quality.Poor() && m.poorAt == 0 {
 			m.poorAt = at
@@ -242,7 +244,9 @@ func TestTheVirtualAddressCountsOnceItHasAcceptedAProbe(t *testing.T) {
 			handshake(&meter, own, start.Add(at), false)
 			handshake(&meter, virtual, start.Add(at), at >= blockedFrom)
 		}
-		if got := (state.Report{Paths: meter.Results()}).PathTo("a", state.ServicePooler); got != want {
+		if got := (state.Report{
+			NetworkFacts: state.NetworkFacts{Paths: meter.Results()},
+		}).PathTo("a", state.ServicePooler); got != want {
 			t.Errorf("with the address blocked from %s on, the path is %q, want %q", blockedFrom, got, want)
 		}
 	}
@@ -260,7 +264,9 @@ func TestAFaultThatFollowsTheVirtualAddressMovesItOnce(t *testing.T) {
 			now = now.Add(interval)
 			handshake(&meter, path, now, isLossy && i%2 == 1)
 		}
-		return state.Report{Paths: meter.Results()}.PathTo(holder, state.ServicePooler).Poor()
+		return state.Report{
+			NetworkFacts: state.NetworkFacts{Paths: meter.Results()},
+		}.PathTo(holder, state.ServicePooler).Poor()
 	}
 	got := []bool{
 		becomesPoor("a", true, time.Minute), becomesPoor("b", true, time.Hour),

@@ -98,7 +98,10 @@ func TestOnlyAWaitForThePoolIsACondition(t *testing.T) {
 		"planned work":  {state.PoolerReport{Server: "a", LongestWait: time.Minute, Held: true}, 0},
 		"a lost server": {state.PoolerReport{Server: "b", LongestWait: time.Minute}, 0},
 	} {
-		report := state.Report{Pooler: &rule.pooler, Server: pg.Server{State: pg.ServerRunning}}
+		report := state.Report{
+			Server:       pg.Server{State: pg.ServerRunning},
+			NetworkFacts: state.NetworkFacts{Pooler: &rule.pooler},
+		}
 		obs := state.Observed{Nodes: map[string]state.NodeView{"a": {Reachable: true, Report: report}}}
 		if got := WaitingClients(&state.Record{}, obs); len(got) != rule.want {
 			t.Errorf("%s: got %+v", name, got)

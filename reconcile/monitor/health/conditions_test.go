@@ -109,9 +109,12 @@ func TestSlotsAreReportedWithTheirUser(t *testing.T) {
 		{pg.Slot{Name: "ram_b", RestartLSN: end - 1<<30}, 1 << 40, feedback, "waits for node b, and retains 1.0 GB of WAL (bring that node back"},
 	} {
 		conditions := health.OfServer(c, state.Report{
-			Node: "a", Diagnostics: &pg.Diagnostics{Horizon: test.horizon},
+			Node:        "a",
 			Server:      pg.Server{State: pg.ServerRunning, LSN: end, Slots: []pg.Slot{test.slot}},
-			FileSystems: []state.FileSystem{{Size: test.disk, Free: test.disk, Contents: []state.DiskUse{state.UseWAL}}},
+			HealthFacts: state.HealthFacts{Diagnostics: &pg.Diagnostics{Horizon: test.horizon}},
+			DiskFacts: state.DiskFacts{
+				FileSystems: []state.FileSystem{{Size: test.disk, Free: test.disk, Contents: []state.DiskUse{state.UseWAL}}},
+			},
 		})
 		if (len(conditions) == 0) != (test.want == "") || test.want != "" && !strings.Contains(conditions[0].Message, test.want) {
 			t.Errorf("%+v: got %+v, want %q", test.slot, conditions, test.want)

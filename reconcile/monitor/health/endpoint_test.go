@@ -27,8 +27,8 @@ func TestEndpointNeedsExactlyOneHolder(t *testing.T) {
 		"its command has not finished ": {{Term: 2, HasAddress: true, Command: state.CommandRunning}, {}},
 	} {
 		obs := state.Observed{Nodes: map[string]state.NodeView{
-			"a": {Reachable: true, Report: state.Report{Endpoint: &reports[0]}},
-			"b": {Reachable: true, Report: state.Report{Endpoint: &reports[1]}},
+			"a": {Reachable: true, Report: state.Report{NetworkFacts: state.NetworkFacts{Endpoint: &reports[0]}}},
+			"b": {Reachable: true, Report: state.Report{NetworkFacts: state.NetworkFacts{Endpoint: &reports[1]}}},
 		}}
 		if got := health.Of(rec, obs, planner.Plan{}, true).Select("endpoint_unavailable").Reasons().String(); !strings.Contains(got, want) || (got == "") != (want == "") {
 			t.Errorf("the problems are %q, want %q", got, want)

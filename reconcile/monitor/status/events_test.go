@@ -133,7 +133,9 @@ func TestATimeWithoutALeaderIsReportedByTheNextOne(t *testing.T) {
 
 // The nodes disregard a brief leadership, so they report both outages as one.
 func TestAnOutageSoonAfterAnotherHasItsOwnEvent(t *testing.T) {
-	view := state.NodeView{Reported: true, Report: state.Report{SincePreviousLeader: time.Hour}}
+	view := state.NodeView{Reported: true, Report: state.Report{
+		RamdFacts: state.RamdFacts{SincePreviousLeader: time.Hour},
+	}}
 	obs := state.Observed{
 		Now:   time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC),
 		Nodes: map[string]state.NodeView{"a": view}, Raft: []state.RaftMember{{Name: "a", Voter: true}},

@@ -15,8 +15,10 @@ func TestOnlyALastingProblemOfTheFallbackEndsTheUpgrade(t *testing.T) {
 		{Text: text, Attempts: 1, Impossible: true}: "node c: " + text,
 	} {
 		p := planner{upgrade: state.Upgrade{Fallback: "c"}, Input: operation.Input{
-			Record:   &state.Record{},
-			Observed: state.Observed{Nodes: map[string]state.NodeView{"c": {Reachable: true, Report: state.Report{Problem: &problem}}}},
+			Record: &state.Record{},
+			Observed: state.Observed{Nodes: map[string]state.NodeView{"c": {Reachable: true, Report: state.Report{
+				AgentFacts: state.AgentFacts{Problem: &problem},
+			}}}},
 		}}
 		if got := p.fallbackFailure(); got != want {
 			t.Errorf("%+v: got %q, want %q", problem, got, want)

@@ -63,8 +63,11 @@ func (m *Model) start(n spec.Node, voter bool) state.Member {
 	m.Observed.Nodes[n.Name] = state.NodeView{
 		Reported: true, Reachable: true, SinceReport: 40 * time.Millisecond,
 		Report: state.Report{
-			Node: n.Name, Incarnation: incarnation, Ramd: "v1.0.0",
-			Data: pg.DataDirectory{State: pg.DirAbsent}, Server: pg.Server{State: pg.ServerStopped},
+			Node:        n.Name,
+			Incarnation: incarnation,
+			Data:        pg.DataDirectory{State: pg.DirAbsent},
+			Server:      pg.Server{State: pg.ServerStopped},
+			RamdFacts:   state.RamdFacts{Ramd: "v1.0.0"},
 		},
 	}
 	m.Observed.Raft = append(m.Observed.Raft, state.RaftMember{Name: n.Name, Incarnation: incarnation, Voter: voter})

@@ -135,7 +135,9 @@ func physical(w *world) {
 func keptLine(w *world) {
 	w.before.Drift = &spec.Drift{Report: []string{spec.HBAPath}}
 	drift := state.Drift{Where: pg.HBAFile, Have: "host all app 10.0.3.7/32 scram-sha-256"}
-	w.obs.Nodes["a"] = state.NodeView{Report: state.Report{KeptDrift: []state.Drift{drift}}}
+	w.obs.Nodes["a"] = state.NodeView{Report: state.Report{
+		ConfigFacts: state.ConfigFacts{KeptDrift: []state.Drift{drift}},
+	}}
 }
 
 func TestVerdicts(t *testing.T) {

@@ -80,7 +80,9 @@ func TestSuccessorHasAWorkingPooler(t *testing.T) {
 		rec, obs := record(), state.Observed{Nodes: map[string]state.NodeView{}}
 		rec.Primary = "c"
 		for _, n := range rec.Spec.Nodes {
-			view := state.NodeView{Reachable: true, Report: state.Report{Pooler: &state.PoolerReport{}, Endpoint: &state.EndpointReport{}}}
+			view := state.NodeView{Reachable: true, Report: state.Report{
+				NetworkFacts: state.NetworkFacts{Pooler: &state.PoolerReport{}, Endpoint: &state.EndpointReport{}},
+			}}
 			if n.Name == "c" {
 				c.change(rec, &view)
 			}
@@ -117,7 +119,7 @@ func TestPooledEndpointLeavesAPoorNetwork(t *testing.T) {
 		rec, obs := record(), state.Observed{Nodes: map[string]state.NodeView{}}
 		rec.Endpoint.Node = c.holder
 		for _, n := range rec.Spec.Nodes {
-			r := state.Report{Pooler: &state.PoolerReport{}, Endpoint: &state.EndpointReport{}}
+			r := state.Report{NetworkFacts: state.NetworkFacts{Pooler: &state.PoolerReport{}, Endpoint: &state.EndpointReport{}}}
 			for _, p := range c.lossy {
 				if p.from == n.Name {
 					r.Paths = append(r.Paths, state.PathResult{Link: state.Link{To: p.to, Service: p.service}, Quality: state.PathLossy})

@@ -87,7 +87,9 @@ func TestAFileOfUnknownOriginIsProposedAfterItsNextEdit(t *testing.T) {
 func TestAnEditNeedsAMajorityOfTheWatchingNodes(t *testing.T) {
 	rec := reconciletest.ConvergedWorld(t, "a b c").Record
 	watching := func(edit string, reachable bool) state.NodeView {
-		return state.NodeView{Reported: true, Reachable: reachable, Report: state.Report{WatchesSpec: true, SpecFileEdit: edit}}
+		return state.NodeView{Reported: true, Reachable: reachable, Report: state.Report{
+			ConfigFacts: state.ConfigFacts{WatchesSpec: true, SpecFileEdit: edit},
+		}}
 	}
 	notWatching := state.NodeView{Reported: true, Reachable: true}
 	for name, c := range map[string]struct {

@@ -45,7 +45,7 @@ var nextFormat = []Edit{
 	{File: "reconcile/state/format.go", Old: fmt.Sprint("RecordFormat = ", state.RecordFormat), New: fmt.Sprint("RecordFormat = ", state.RecordFormat+1)},
 	{File: "spec/cluster.go", Old: "type Cluster struct {", New: "type Cluster struct {\n" + newField("Team", "team")},
 	{File: "spec/hclspec/language.go", Old: `attr("release_to", &c.ReleaseTo),`, New: `attr("release_to", &c.ReleaseTo), attr("team", &c.Team),`},
-	{File: "reconcile/state/observed.go", Old: "type Report struct {", New: "type Report struct {\n" + newField("Rack", "rack")},
+	{File: "reconcile/state/report.go", Old: "type Report struct {", New: "type Report struct {\n" + newField("Rack", "rack")},
 	{File: "reconcile/agent/report.go", Old: "r.Node = a.cfg.Name", New: `r.Rack = "r1"; r.Node = a.cfg.Name`},
 	{File: "reconcile/state/decision.go", Old: "type Candidate struct {", New: "type Candidate struct {\n" + newField("Remark", "remark")},
 	{File: "reconcile/failover/input.go", Old: "c := state.Candidate{", New: `c := state.Candidate{Remark: "only for display",`},

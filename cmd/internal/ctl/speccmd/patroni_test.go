@@ -18,7 +18,9 @@ func TestPatroniStartsOnThePrimaryFirst(t *testing.T) {
 	c.Replication = spec.Replication{Mode: spec.ModeQuorum, OnStandbyLoss: spec.OnStandbyLossDegrade}
 	c.Nodes = []spec.Node{{Name: "a", Priority: 100}, {Name: "b", Priority: 100}, {Name: "w", Witness: true}, {Name: "c"}}
 	node := func(name, releasedTo string) api.NodeInfo {
-		return api.NodeInfo{NodeStatus: status.NodeStatus{Name: name}, Report: state.Report{ReleasedTo: releasedTo}}
+		return api.NodeInfo{NodeStatus: status.NodeStatus{Name: name}, Report: state.Report{
+			OperationFacts: state.OperationFacts{ReleasedTo: releasedTo},
+		}}
 	}
 	nodes := []api.NodeInfo{node("a", "/a/patroni.yml"), node("b", "/b/patroni.yml"), node("w", ""), node("c", "")}
 	text := patroniHandover(c, nodes, "b")
@@ -48,7 +50,9 @@ func TestPatroniStartsOnThePrimaryFirst(t *testing.T) {
 
 func TestReleasedPrimary(t *testing.T) {
 	node := func(name string, standby bool, nodeState status.NodeState) api.NodeInfo {
-		n := api.NodeInfo{NodeStatus: status.NodeStatus{Name: name, State: nodeState}, Report: state.Report{ReleasedTo: "/" + name + "/patroni.yml"}}
+		n := api.NodeInfo{NodeStatus: status.NodeStatus{Name: name, State: nodeState}, Report: state.Report{
+			OperationFacts: state.OperationFacts{ReleasedTo: "/" + name + "/patroni.yml"},
+		}}
 		n.Report.Data = pg.DataDirectory{State: pg.DirCluster, Standby: standby}
 		if nodeState == status.NodeAbsent {
 			n.Report.Data = pg.DataDirectory{State: pg.DirAbsent}

@@ -53,7 +53,10 @@ func TestWhenATransferHasExhaustedTheArchive(t *testing.T) {
 				_, _ = x.fetch(names[request])
 			}
 			time.Sleep(time.Second)
-			r := state.Report{Serial: 7, Transfer: &state.TransferReport{IdleFor: time.Hour}}
+			r := state.Report{
+				AgentFacts:       state.AgentFacts{Serial: 7},
+				ReplicationFacts: state.ReplicationFacts{Transfer: &state.TransferReport{IdleFor: time.Hour}},
+			}
 			if x.addTo(&r); *r.Transfer != c.want {
 				t.Errorf("%s: got %+v, want %+v", c.rule, *r.Transfer, c.want)
 			}

@@ -57,7 +57,11 @@ func TestOnlyNodesThatWatchAFileChangeTheSpec(t *testing.T) {
 		}
 		b.client.Transport(ramdIn(a.start.Node)).(*http.Transport).CloseIdleConnections()
 	}
-	a.leader.Report(state.Report{Node: "b", Incarnation: b.raft.Incarnation(), WatchesSpec: true})
+	a.leader.Report(state.Report{
+		Node:        "b",
+		Incarnation: b.raft.Incarnation(),
+		ConfigFacts: state.ConfigFacts{WatchesSpec: true},
+	})
 	if err := change("b"); err == nil || api.HasStatus(err, http.StatusForbidden) {
 		t.Errorf("a node with --watch, which sends an invalid spec: %v", err)
 	}

@@ -62,7 +62,11 @@ func (m *membership) handlePing(_ context.Context, receiver string) (struct{}, e
 // has their results.
 func (m *membership) checkLinks(ctx context.Context, wanted []state.Link) ([]state.LinkResult, error) {
 	done := make(chan state.Report, 1)
-	go func() { done <- state.Report{Links: m.links.CheckNow(context.WithoutCancel(ctx), wanted)} }()
+	go func() {
+		done <- state.Report{
+			NetworkFacts: state.NetworkFacts{Links: m.links.CheckNow(context.WithoutCancel(ctx), wanted)},
+		}
+	}()
 	select {
 	case r := <-done:
 		m.sensitive.of(m.store.Record()).RedactReport(&r)

@@ -66,8 +66,12 @@ func TestWhenTheLeaderMovesAPooledEndpoint(t *testing.T) {
 				rec.Pause = &state.Pause{}
 			}
 			view := state.NodeView{Reachable: true, Report: state.Report{
-				Pooler: &state.PoolerReport{}, Endpoint: &state.EndpointReport{}, Server: pg.Server{State: pg.ServerRunning},
-				Links: []state.LinkResult{{Link: state.Link{To: "a", Service: state.ServiceReplication}, Error: "refused"}},
+				Server: pg.Server{State: pg.ServerRunning},
+				NetworkFacts: state.NetworkFacts{
+					Pooler:   &state.PoolerReport{},
+					Endpoint: &state.EndpointReport{},
+					Links:    []state.LinkResult{{Link: state.Link{To: "a", Service: state.ServiceReplication}, Error: "refused"}},
+				},
 			}}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()

@@ -80,7 +80,10 @@ func (c fakeCluster) Spec(context.Context) (api.SpecResponse, error) {
 func (c fakeCluster) Nodes(ctx context.Context) (nodes []api.NodeInfo, err error) {
 	s, err := c.Status(ctx)
 	for _, n := range s.Nodes {
-		report := state.Report{KeyID: "k", Server: pg.Server{ReplayLSN: 4, Receiver: &pg.WALReceiver{Status: "streaming", Host: "10.0.0.2", Port: 5432}}}
+		report := state.Report{
+			Server:    pg.Server{ReplayLSN: 4, Receiver: &pg.WALReceiver{Status: "streaming", Host: "10.0.0.2", Port: 5432}},
+			RamdFacts: state.RamdFacts{KeyID: "k"},
+		}
 		if c.withoutKey && n.Name == "b" {
 			report.KeyID = ""
 		}

@@ -228,8 +228,10 @@ func TestAStoppedServerIsNotUp(t *testing.T) {
 func TestPoolersHaveTheirOwnPorts(t *testing.T) {
 	page := NewPage()
 	Node{Record: &state.Record{}, Report: &state.Report{
-		Pooler:     &state.PoolerReport{Clients: 5, Waiting: 2, LongestWait: 1500 * time.Millisecond, Connections: 3},
-		ReadPooler: &state.PoolerReport{Problem: "port 6433 is in use"},
+		NetworkFacts: state.NetworkFacts{
+			Pooler:     &state.PoolerReport{Clients: 5, Waiting: 2, LongestWait: 1500 * time.Millisecond, Connections: 3},
+			ReadPooler: &state.PoolerReport{Problem: "port 6433 is in use"},
+		},
 	}}.AddTo(page.With())
 	var got []string
 	for line := range strings.Lines(text(t, page)) {

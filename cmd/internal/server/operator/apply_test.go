@@ -61,7 +61,11 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 	fsm.Set(w.Record)
 	obs := state.Observed{Nodes: map[string]state.NodeView{}}
 	for name, a := range w.Record.Assignments {
-		obs.Nodes[name] = state.NodeView{Reported: true, Reachable: true, Report: state.Report{Node: name, AppliedSerial: a.Serial, Server: pg.Server{State: pg.ServerRunning}}}
+		obs.Nodes[name] = state.NodeView{Reported: true, Reachable: true, Report: state.Report{
+			Node:       name,
+			Server:     pg.Server{State: pg.ServerRunning},
+			AgentFacts: state.AgentFacts{AppliedSerial: a.Serial},
+		}}
 	}
 	var mu sync.Mutex // guards tried
 	var tried []string

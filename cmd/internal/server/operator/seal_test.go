@@ -81,9 +81,11 @@ func TestASensitiveValueIsHiddenInTheWholeState(t *testing.T) {
 	check(services.Spec.Plan(t.Context(), api.PlanRequest{Spec: markedSpec(t)}))
 
 	report := state.Report{
-		Problem:  &state.Problem{Text: `could not access file "MARKER-1"`},
-		Rejected: &state.RejectedSettings{Reason: "could not bind with MARKER-2"},
-		Drift:    []state.Drift{{Name: "my.key", Have: "MARKER-3", Want: "MARKER-1"}},
+		AgentFacts: state.AgentFacts{Problem: &state.Problem{Text: `could not access file "MARKER-1"`}},
+		ConfigFacts: state.ConfigFacts{
+			Rejected: &state.RejectedSettings{Reason: "could not bind with MARKER-2"},
+			Drift:    []state.Drift{{Name: "my.key", Have: "MARKER-3", Want: "MARKER-1"}},
+		},
 	}
 	rec.SensitiveValues().RedactReport(&report)
 	check(report, nil)
