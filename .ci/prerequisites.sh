@@ -21,7 +21,7 @@ if [[ ${1:-} == --integration ]]; then
     [gpg]=gnupg [ssh-keygen]=openssh-client [strace]=strace [age]=age [python3]=python3
     [javac]=default-jdk-headless [pgbackrest]=pgbackrest [mkfs.ext4]=e2fsprogs [nft]=nftables
     [prometheus-alertmanager]=prometheus-alertmanager [apt-ftparchive]=apt-utils [fusermount3]=fuse3
-    [pgcopydb]=pgcopydb [/usr/include/zstd.h]=libzstd-dev
+    [pgcopydb]=pgcopydb [bindfs]=bindfs [/usr/include/zstd.h]=libzstd-dev
   )
   needs_headers=1
 elif [[ ${1:-} == --compare ]]; then
