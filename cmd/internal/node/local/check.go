@@ -13,7 +13,7 @@ import (
 )
 
 // CheckConfig describes how to measure a fact of type T about a subject of type S. Name is required.
-// Only Check.Run and Check.Refresh use Subject and Measure.
+// Only Check.Run and Check.Refresh use Subject, Trigger and Measure.
 type CheckConfig[S comparable, T any] struct {
 	// Name completes the phrase "the check of", in the log and in errors.
 	Name string
@@ -22,6 +22,9 @@ type CheckConfig[S comparable, T any] struct {
 	// cheap. A new subject discards the result, and is measured at once. While ok is false, nothing is measured, and
 	// the result remains. A nil function means that the subject is always the zero value.
 	Subject func() (subject S, ok bool)
+	// Trigger returns a comparable value that changes whenever the fact may have changed. The subject is then measured at
+	// once, and its result remains until there is a new one. Trigger is called as often as Subject, and may be nil.
+	Trigger func() any
 	Measure MeasureFunc[S, T]
 	// Interval is the pause after a measurement. IntervalAfter replaces it, if the pause depends on the result. A pause
 	// of a second or more is rounded to whole seconds, so that all checks share their wakeups.
@@ -75,6 +78,7 @@ type Check[S comparable, T any] struct {
 	cfg     CheckConfig[S, T]
 	latest  atomic.Pointer[Result[S, T]]
 	expired atomic.Bool
+	trigger atomic.Value // the latest result of CheckConfig.Trigger
 	// interval is the time.Duration from the latest measurement to the next.
 	interval atomic.Int64
 	wake     chan struct{} // wakes Run; capacity 1
@@ -159,10 +163,16 @@ func (c *Check[S, T]) pause() time.Duration {
 // updateSubject calls Update for the configured subject, and reports whether there is one.
 func (c *Check[S, T]) updateSubject(ctx context.Context) bool {
 	subject, ok := c.subject()
-	if ok {
-		c.Update(ctx, subject, c.cfg.Measure)
+	if !ok {
+		return false
 	}
-	return ok
+	if c.cfg.Trigger != nil {
+		if trigger := c.cfg.Trigger(); c.trigger.Swap(trigger) != trigger {
+			c.expired.Store(true)
+		}
+	}
+	c.Update(ctx, subject, c.cfg.Measure)
+	return true
 }
 
 // Update measures the fact about a subject if that is due, and returns the latest result. It stops waiting for the

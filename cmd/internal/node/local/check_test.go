@@ -27,6 +27,7 @@ const (
 // fakeHost is the subject of a check. The fact is the number of successful measurements of the subject.
 type fakeHost struct {
 	pid      atomic.Int64 // zero while there is no subject
+	trigger  atomic.Int64
 	behavior atomic.Int32
 	calls    atomic.Int64
 	resume   chan struct{}
@@ -62,6 +63,7 @@ type seen struct {
 type checkStep struct {
 	pid      int64
 	behavior behavior
+	trigger  int64
 	expire   bool
 	resume   bool
 	wait     time.Duration
@@ -81,6 +83,10 @@ func TestCheck(t *testing.T) {
 		"an expired result is replaced at once": {
 			first,
 			{pid: 1, expire: true, want: seen{Subject: 1, Value: 2, Calls: 2}},
+		},
+		"a trigger causes one measurement, and keeps the result": {
+			first,
+			{pid: 1, trigger: 1, behavior: fail, wait: 3 * second, want: seen{1, 1, 1, "", 2}},
 		},
 		"without a subject, the result remains": {
 			first,
@@ -125,6 +131,7 @@ func runCheckSteps(t *testing.T, steps []checkStep) {
 	check := local.NewCheck(local.CheckConfig[int64, int]{
 		Name:    "the host",
 		Subject: func() (int64, bool) { return host.pid.Load(), host.pid.Load() != 0 },
+		Trigger: func() any { return host.trigger.Load() },
 		Measure: host.measure, Interval: 10 * time.Second, Timeout: 2 * time.Second, Grace: 30 * time.Second,
 	})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -135,6 +142,7 @@ func runCheckSteps(t *testing.T, steps []checkStep) {
 	synctest.Wait()
 	for i, step := range steps {
 		host.pid.Store(step.pid)
+		host.trigger.Store(step.trigger)
 		host.behavior.Store(int32(step.behavior))
 		if step.resume {
 			host.resume <- struct{}{}
