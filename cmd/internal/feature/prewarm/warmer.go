@@ -19,11 +19,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-const (
-	poll = 250 * time.Millisecond
-	// maxReplayBacklog is the amount of received WAL at which loading leaves the disk to replay.
-	maxReplayBacklog = 64 << 20
-)
+// maxReplayBacklog is the amount of received WAL at which loading leaves the disk to replay.
+const maxReplayBacklog = 64 << 20
 
 // The reasons for which loading stops early.
 var (
@@ -98,7 +95,7 @@ func (w *Warmer) cleanUp(ctx context.Context) {
 
 // Run keeps the cache warm until ctx is done. It always returns nil.
 func (w *Warmer) Run(ctx context.Context) error {
-	local.RunTasks(ctx, poll, w.task, func(ctx context.Context, t task) {
+	local.RunTasks(ctx, w.env, w.cfg.Latest, w.task, func(ctx context.Context, t task) {
 		if t.cleanUpPID != 0 {
 			w.cleanUp(ctx)
 			return

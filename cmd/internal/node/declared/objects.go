@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// objectPoll is how often Run evaluates its inputs, which are all in memory.
+	// objectPoll is how often a comparison in progress evaluates its inputs, which are all in memory.
 	objectPoll = 250 * time.Millisecond
 	// objectRetry is the delay after a failure.
 	objectRetry = 5 * time.Second
@@ -82,7 +82,10 @@ func (o *Objects) AddToReport(r *state.Report) {
 func (o *Objects) SetLeaderRevision(revision uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.leaderRevision = revision
+	if o.leaderRevision != revision {
+		o.leaderRevision = revision
+		o.latest.Notify()
+	}
 }
 
 // objectTask holds the inputs of a comparison between the spec and the server's objects. A change to any of them
@@ -158,7 +161,7 @@ func (o *Objects) Run(ctx context.Context) error {
 	var files string
 	var filesVersion uint64 // of the cluster state from which files was computed
 	var handled request
-	for local.Tick(ctx, objectPoll) {
+	for o.env.AwaitChange(ctx, o.latest) {
 		task, rec := o.task()
 		if pid := o.primaryPID(rec); pid != 0 && pid != handled.pid {
 			// Earlier requests were made while the clients were connected to another server.

@@ -34,6 +34,7 @@ type Environment struct {
 	Log           zerolog.Logger
 	Warnings      *logs.Warnings
 	Repositories  repositories.Set
+	RecordChanged func() <-chan struct{} // its channel is closed when Record changes; may be nil
 	CatchUp       *CatchUp
 	Resolver      *transport.Resolver
 	Lifetime      context.Context // for background work; canceled by localpg.Manager.Close

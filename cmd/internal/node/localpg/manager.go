@@ -127,7 +127,7 @@ func New(c Config) *Manager {
 	env := local.Environment{
 		Cluster: c.Spec.Name, Node: c.Node.Name, StateDir: c.DataDir, GuardCommand: c.GuardCommand,
 		Repositories: repositories.New(c.Record, c.DataDir), Resolver: c.Resolver, Lifetime: lifetime,
-		Log: c.Logger, Warnings: c.Warnings, CatchUp: local.NewCatchUp(c.Record),
+		Log: c.Logger, Warnings: c.Warnings, CatchUp: local.NewCatchUp(c.Record), RecordChanged: c.RecordChanged,
 	}
 	env.Repositories.Allow = c.Host.CheckRepository
 	m := &Manager{

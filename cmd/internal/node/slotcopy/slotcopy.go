@@ -139,7 +139,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	var last task
 	var serial uint64
 	var due time.Time
-	for failures := 0; local.Tick(ctx, poll); {
+	for failures := 0; k.env.AwaitChange(ctx, k.latest); {
 		t, a, server := k.task()
 		if t != last {
 			last = t

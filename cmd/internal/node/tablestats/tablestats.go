@@ -12,11 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/nodeplan"
 )
 
-const (
-	poll = time.Second
-	// maxRetryDelay limits the delay before postponed tables are retried.
-	maxRetryDelay = time.Hour
-)
+// maxRetryDelay limits the delay before postponed tables are retried.
+const maxRetryDelay = time.Hour
 
 // Restorer runs package recount whenever the local server may have lost its counters.
 type Restorer struct {
@@ -43,7 +40,7 @@ func (r *Restorer) period() period {
 
 // Run restores the counters until ctx is done. It always returns nil.
 func (r *Restorer) Run(ctx context.Context) error {
-	local.RunTasks(ctx, poll, r.period, func(ctx context.Context, _ period) { r.restore(ctx) })
+	local.RunTasks(ctx, r.env, r.latest, r.period, func(ctx context.Context, _ period) { r.restore(ctx) })
 	return nil
 }
 
