@@ -2,6 +2,7 @@ package compare
 
 import (
 	"math/rand/v2"
+	"slices"
 	"syscall"
 	"time"
 
@@ -49,7 +50,8 @@ var idleSection = section{
 	title: "Idle CPU time",
 	method: "The CPU time of all processes on the three hosts, including PostgreSQL, is measured for `LASTING` without " +
 		"clients, and divided by three.",
-	contenders: endpointContenders,
+	// keepalived starts curl every second, so the comparison needs Patroni without an address too.
+	contenders: slices.Concat([]*contender{ram, earlierRam, patroniDefault}, endpointContenders),
 	metrics:    []metric{{name: idleMetric, title: "CPU time of an idle host", unit: "ms/s"}},
 	rows:       []row{{"idle-cpu", "No clients", (*deployment).measureIdle}},
 }
