@@ -25,8 +25,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Observe implements agent.Host. It also does periodic work that needs no separate action: it advances the slots of a
-// standby, and passes the server's state to the archive.
+// Observe implements agent.Host. It also makes a few routine changes to the host; see maintain.
 func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	observed, err := m.observe(ctx, a)
 	if err != nil {
@@ -136,10 +135,8 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	observed.StuckRestart = m.control.UpdateStuckRestart(a, observed.Server)
 	observed.HasReplacedDataDir = inst.Data.HasReplaced() || m.data.HasPreviousData(inst, a)
 	observed.AppliedSerial, observed.NoSpace = m.control.Applied.Serial(), m.disks.Full()
-	m.PrimaryWAL.advanceSlots(ctx, inst, a, observed)
 	rec := m.env.Record()
-	m.passwords.Update(ctx, inst, rec, a, observed)
-	m.certificates.Update(inst, rec, a, observed)
+	m.maintain(ctx, inst, rec, a, observed) // before the checks, which would take a pending password for drift
 	observed.Drift = append(observed.Drift, m.needs.Drift(ctx, inst, rec.Secrets, a, observed)...)
 	if found := m.diagnoser.diagnose(ctx, inst, rec.Spec, a, observed); found != nil {
 		m.sessions.sample(ctx, inst, observed.Server, found.Load)
@@ -149,6 +146,17 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	m.Upgrades.Update(inst, rec, a, observed)
 	m.control.Settings.LearnStartSettings(a, observed)
 	return observed, nil
+}
+
+// maintain advances the slots, changes the passwords and renews the certificate, if any of that is due. These changes
+// are not actions of the agent, because they are not a part of any assignment: they must continue while the cluster is
+// paused or has no leader. They are not background work either, because they must not overlap with an action.
+func (m *Manager) maintain(
+	ctx context.Context, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState,
+) {
+	m.PrimaryWAL.advanceSlots(ctx, inst, a, observed)
+	m.passwords.Update(ctx, inst, rec, a, observed)
+	m.certificates.Update(inst, rec, a, observed)
 }
 
 // Ping implements agent.Host.
