@@ -86,17 +86,23 @@ func (a *Agent) activeTime() time.Duration {
 	return a.clock.elapsed(time.Now(), 3*a.heartbeatInterval())
 }
 
-// isPrimary reports whether the node sends heartbeats. After rejecting an assignment it cannot start its server, so it
-// sends them only while the server runs, and the leader then detects a failure.
+// isPrimary reports whether the node sends heartbeats.
 func (a *Agent) isPrimary() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	_, granted := nodeplan.LeaseTerm(a.assignment, a.rejected)
-	return granted && (a.rejection == nil || a.needsLease())
+	if _, granted := nodeplan.LeaseTerm(a.assignment, a.rejected); !granted {
+		return false
+	}
+	if a.rejection != nil {
+		// An agent that has rejected its assignment cannot start its server. Its heartbeats therefore end when the server
+		// stops, so that the leader detects a failure.
+		return a.needsLease()
+	}
+	return true
 }
 
-// renewLease sends one heartbeat and passes the new expiry time to the Host. It withholds the renewal while PostgreSQL
-// is unresponsive, so that the lease of such a primary expires, unless it waits for its disks.
+// renewLease sends one heartbeat and passes the new expiry time to the Host. It withholds the renewal from a server that
+// hangs, so that its lease expires. A server that waits for stalled disks does not count as hung.
 func (a *Agent) renewLease(ctx context.Context) {
 	a.mu.Lock()
 	term, granted := nodeplan.LeaseTerm(a.assignment, a.rejected)
@@ -118,7 +124,10 @@ func (a *Agent) renewLease(ctx context.Context) {
 	// The request is also the heartbeat, so it is sent even if the lease is not passed on.
 	until, err := a.requestLease(ctx, term)
 	switch {
-	case err != nil || !needed:
+	case err != nil:
+		// The voters have granted no lease, so the current one runs out.
+	case !needed:
+		// No server runs as the primary.
 	case hangs:
 		guardErr = a.withdrawGrace(ctx)
 	default:
@@ -160,7 +169,10 @@ func (a *Agent) delegateLease(ctx context.Context, term uint64) error {
 	a.leaseMu.Lock()
 	lease := a.lease
 	a.leaseMu.Unlock()
-	if lease.Term != term || !lease.ShouldDelegate(time.Now(), duration) {
+	if lease.Term != term {
+		return nil // the voters have granted no lease for this term
+	}
+	if !lease.ShouldDelegate(time.Now(), duration) {
 		return nil
 	}
 	return a.cfg.Host.DelegateLease(ctx, term, duration)
@@ -171,8 +183,11 @@ func (a *Agent) delegateLease(ctx context.Context, term uint64) error {
 func (a *Agent) withdrawGrace(ctx context.Context) error {
 	a.leaseMu.Lock()
 	defer a.leaseMu.Unlock()
-	if !a.lease.Delegable || !time.Now().Before(a.lease.Until) {
-		return nil
+	if !a.lease.Delegable {
+		return nil // there is nothing to withdraw
+	}
+	if !time.Now().Before(a.lease.Until) {
+		return nil // the guard accepts no lease that has expired
 	}
 	a.lease = liveness.Lease{Term: a.lease.Term, Until: a.lease.Until}
 	return a.cfg.Host.RenewLease(ctx, a.lease)
@@ -187,10 +202,12 @@ func (a *Agent) needsLease() bool {
 			return true
 		}
 	}
-	// A server in an unknown state may be the only working primary. The leader decides whether to replace it.
 	server := a.hostState.Server
-	runsAsPrimary := server.PID != 0 && !server.Recovery
-	return server.State == pg.ServerUnknown || runsAsPrimary
+	if server.State == pg.ServerUnknown {
+		// The server may be the only working primary. The leader decides whether to replace it.
+		return true
+	}
+	return server.PID != 0 && !server.Recovery
 }
 
 var errNoLease = errors.New("no lease: neither the leader nor a majority of the voters confirms that this node is " +
@@ -199,7 +216,8 @@ var errNoLease = errors.New("no lease: neither the leader nor a majority of the 
 // requestLease requests a lease for a term from all voters and returns its expiry time. The lease counts from before
 // the requests were sent (rule S5).
 func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error) {
-	requested := time.Now() // first, so that no lease begins after its duration was replaced
+	// The time is read before the timeouts. A lease could otherwise begin after its duration has been replaced.
+	requested := time.Now()
 	timeouts := a.timeouts()
 	ctx, cancel := context.WithTimeout(ctx, max(timeouts.Detect, 250*time.Millisecond))
 	request := liveness.LeaseRequest{Node: a.cfg.Name, Incarnation: a.cfg.Incarnation, Term: term, LSN: a.primaryLSN()}
@@ -210,7 +228,7 @@ func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error
 		calls.Go(func() {
 			reply, err := a.cfg.Voters.RequestLease(ctx, voter, request)
 			if err != nil {
-				reply = liveness.LeaseReply{}
+				reply = liveness.LeaseReply{} // counts as a refusal
 			}
 			received <- reply
 		})
@@ -229,10 +247,13 @@ func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error
 			break
 		}
 	}
-	// If the leader alone has granted the lease, age is the time since its last contact with a majority.
-	until := requested.Add(timeouts.Lease - age)
-	if !granted || !time.Now().Before(until) {
+	if !granted {
 		return time.Time{}, errNoLease
+	}
+	// If the leader alone has granted the lease, age is the time since the leader's last contact with a majority.
+	until := requested.Add(timeouts.Lease - age)
+	if !time.Now().Before(until) {
+		return time.Time{}, errNoLease // the lease has expired before the responses arrived
 	}
 	return until, nil
 }

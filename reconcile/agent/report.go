@@ -16,7 +16,8 @@ import (
 func (a *Agent) reportLoop(ctx context.Context) error {
 	interval := a.cfg.Interval
 	if a.cfg.Host != nil {
-		interval += interval / 4 // longer than that of the sync loop, which triggers most reports
+		// The sync loop triggers most reports, so this loop's own interval must be longer.
+		interval += interval / 4
 		select {
 		case <-ctx.Done():
 			return nil
@@ -40,8 +41,8 @@ func (a *Agent) reportLoop(ctx context.Context) error {
 			case <-time.After(reportRetryDelay):
 			}
 		default:
-			// false marks a response, which, unlike a push, proves that its sender is still the leader.
-			a.follow(reply, false)
+			const pushed = false // unlike a push, a response proves that its sender is still the leader
+			a.follow(reply, pushed)
 			a.updateJobs(ctx, reply.Jobs)
 		}
 		select {
@@ -150,6 +151,12 @@ var stableHosts = state.StableEqual[nodeplan.HostState]()
 
 // isSignificant reports whether two observations differ enough to require an immediate report.
 func isSignificant(a, b nodeplan.HostState) bool {
-	changed := !stableHosts(&a, &b) || a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN
-	return changed || state.ServerCrossedThreshold(a.Server, b.Server, b.SyncEffectiveLSN)
+	if !stableHosts(&a, &b) {
+		return true
+	}
+	// stableHosts ignores WAL positions, which change all the time. The leader waits only for the following ones.
+	if a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN {
+		return true
+	}
+	return state.ServerCrossedThreshold(a.Server, b.Server, b.SyncEffectiveLSN)
 }

@@ -55,7 +55,8 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 		action = nodeplan.NextAction(assignment, host)
 	}
 	// A partial observation is no failure if it suffices to choose the next action.
-	if err != nil && (!mayAct || action.Kind == nodeplan.ActFail) {
+	hasChosen := mayAct && action.Kind != nodeplan.ActFail
+	if err != nil && !hasChosen {
 		a.recordFailure(nodeplan.Action{Kind: nodeplan.ActFail}, state.CodeObservationFailed,
 			cmp.Or(action.Reason, host.Failure))
 		a.recordHostState(host, stamp)
@@ -82,12 +83,15 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 		return false
 	}
 	more := a.execute(ctx, assignment, host, action)
-	// The remaining actions must not compete with the first clients. A closed primary has no clients yet.
-	if more && action.Kind == nodeplan.ActPromote && action.Admission == state.AdmissionOpen {
+	if !more {
+		return false
+	}
+	if action.Kind == nodeplan.ActPromote && action.Admission == state.AdmissionOpen {
+		// The remaining actions must not compete with the first clients. A closed primary has no clients yet.
 		time.AfterFunc(promoteGrace, a.SyncNow)
 		return false
 	}
-	return more
+	return true
 }
 
 // isPaused reports whether the agent must change nothing. A server that was stopped for a restart is started first.
@@ -101,12 +105,14 @@ func (a *Agent) isPaused(host nodeplan.HostState) bool {
 }
 
 // reportNewStamp reports an observation with a new stamp immediately, even if the host is unchanged: the leader may be
-// waiting for a current observation, for example of an old primary that had stopped before the failover began. After an
-// action, the next observation is reported instead.
+// waiting for a current observation, for example of an old primary that had stopped before the failover began.
 func (a *Agent) reportNewStamp() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.action == nil && a.stamp != a.reportedStamp {
+	if a.action != nil {
+		return // the observation that follows the action is reported instead
+	}
+	if a.stamp != a.reportedStamp {
 		signal(a.reportSignal)
 	}
 }
@@ -159,14 +165,14 @@ func (a *Agent) requeue(ctx context.Context, assignment state.Assignment, host n
 	})
 }
 
-// isTransient reports whether the server is in a state that usually ends soon without an action: it is starting or
-// stopping; a standby is about to connect or to reach the end of its WAL; or a primary has yet to show that its sync
-// set is in effect and that the standbys have received all earlier WAL.
+// isTransient reports whether the server is in a state that usually ends soon without an action.
 func isTransient(a state.Assignment, host nodeplan.HostState) bool {
 	server := host.Server
 	switch {
-	case server.State == pg.ServerStarting, server.State == pg.ServerStopping && !server.KillingOrphans:
+	case server.State == pg.ServerStarting:
 		return true
+	case server.State == pg.ServerStopping:
+		return !server.KillingOrphans // a process that waits for its disk can outlast a kill
 	case server.State != pg.ServerRunning:
 		return false
 	case a.Data.Spooled(), a.FetchesWAL():
@@ -174,11 +180,13 @@ func isTransient(a state.Assignment, host nodeplan.HostState) bool {
 		// received in place of the server). A spool that still receives may last long.
 		return !a.Spools()
 	case server.Recovery && a.Upstream() != nil:
-		return !server.Receiver.Streaming()
+		return !server.Receiver.Streaming() // the standby is about to connect
 	case server.Recovery:
-		return server.Replaying()
+		return server.Replaying() // the standby has no upstream, and is about to reach the end of its WAL
+	case host.SyncEffectiveLSN == 0:
+		return true // the primary has yet to show that its sync set is in effect
 	}
-	return host.SyncEffectiveLSN == 0 || hasStandbyBehind(host)
+	return hasStandbyBehind(host)
 }
 
 // transferReportInterval is the time between the reports of a standby that fetches WAL in a failover.
@@ -189,12 +197,13 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	a.mu.Lock()
 	before := a.hostState
 	switch {
-	// While the server rejects ramd's queries (Refusal), its last known state is reported for a limited time.
 	case host.Refusal == "":
 		a.lastQuery = time.Now()
-	case time.Since(a.lastQuery) > a.maxObservationAge(): // the last successful query is too old to be reported
+	case time.Since(a.lastQuery) > a.maxObservationAge():
+		// The server rejects ramd's queries, and the last successful one is too old to be reported.
 		host = withLastObservation(host, nodeplan.HostState{})
 	default:
+		// The server has only just begun to reject ramd's queries, so its last known state is reported.
 		host = withLastObservation(host, before)
 	}
 	if host.Failure != "" {
@@ -204,13 +213,7 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	if advanced || stamp.Serial != a.stamp.Serial {
 		a.lastAdvance = time.Now()
 	}
-	// The leader raises its epoch when a request waits for a new observation.
-	barrierWaits := stamp.Epoch != a.stamp.Epoch
-	periodicReportDue := !a.hasObserved || time.Since(a.lastReport) > a.cfg.Interval*3/4
-	commitsWait := a.assignment.StreamsFromRamd() && advanced // for the new position
-	transferReportDue := a.assignment.FetchesWAL() && time.Since(a.lastReport) > transferReportInterval
-	positionDue := commitsWait || transferReportDue
-	due := barrierWaits || periodicReportDue || positionDue
+	due := a.isReportDue(stamp, advanced)
 
 	a.hostState = host
 	a.stamp = stamp
@@ -229,6 +232,23 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	if due || isSignificant(before, host) {
 		signal(a.reportSignal)
 	}
+}
+
+// isReportDue reports whether an observation must be reported at once, even if the host has not changed. advanced is set
+// if the observation has a new WAL position. The caller holds mu, and has not stored the observation yet.
+func (a *Agent) isReportDue(stamp nodeplan.Stamp, advanced bool) bool {
+	sinceReport := time.Since(a.lastReport)
+	switch {
+	case !a.hasObserved:
+		return true
+	case stamp.Epoch != a.stamp.Epoch:
+		return true // the leader has raised its epoch, because a request waits for a new observation
+	case a.assignment.StreamsFromRamd() && advanced:
+		return true // commits wait until the leader has the new position
+	case a.assignment.FetchesWAL() && sinceReport > transferReportInterval:
+		return true // a failover waits for the transfer
+	}
+	return sinceReport > a.cfg.Interval*3/4 // the periodic report shares the wakeup of the observation
 }
 
 // withLastObservation returns the state of a host whose server rejects ramd's queries, completed with the last
@@ -254,7 +274,7 @@ func withLastObservation(host, last nodeplan.HostState) nodeplan.HostState {
 func (a *Agent) execute(
 	ctx context.Context, assignment state.Assignment, host nodeplan.HostState, action nodeplan.Action,
 ) bool {
-	// cancel spares the part of the action that uses Committed; abort ends that part too.
+	// An action has two contexts. cancel ends the action, except for the part that uses Committed. abort ends all of it.
 	committed, abort := context.WithCancel(ctx)
 	defer abort()
 	ctx, cancel := context.WithCancel(context.WithValue(committed, committedKey{}, committed))
@@ -274,43 +294,79 @@ func (a *Agent) execute(
 	}
 	a.mu.Unlock()
 	log := a.cfg.Logger.With().Str("act", string(action.Kind)).Uint64("serial", assignment.Serial).Logger()
-	// These three are routine, so they are not logged, and cause no early report if they last long.
-	if action.Kind != nodeplan.ActFinish && action.Kind != nodeplan.ActWrite && action.Kind != nodeplan.ActReplay {
+	if !isRoutine(action) {
 		log.Info().Str("reason", action.Reason).Msg("changing the local PostgreSQL")
 		defer time.AfterFunc(longAction, func() { signal(a.reportSignal) }).Stop()
 	}
 	err := a.executeWithLease(ctx, assignment, host, action)
-
-	a.mu.Lock()
-	a.cancelAction = nil
-	a.abortAction = nil
-	a.action.ended = true
-	// A restart continues after a cancellation, as by a pause, but not after a failure or an abort.
-	aborted := committed.Err() != nil
-	failed := err != nil && ctx.Err() == nil
-	inRestart := a.restarting || isStopToRestart(action)
-	a.restarting = inRestart && !aborted && !failed
-	a.promoted = err == nil && action.Kind == nodeplan.ActPromote
-	started := err == nil && action.Kind == nodeplan.ActStart
-	// A server with standby.signal starts in recovery, and is a primary only after its promotion.
-	a.startedPrimary = started && assignment.Role() == state.RolePrimary && !a.hostState.Data.Standby
-	if a.startedPrimary {
-		a.unansweredSince = a.activeTime() // probes that failed during a slow shutdown do not count against this server
-	}
 	if err == nil {
-		a.failure.Succeeded(action)
-	}
-	a.mu.Unlock()
-	if err == nil {
+		a.endAction(committed, assignment, action, succeeded)
 		return true
 	}
-	a.SyncNow() // to observe the effects of the failed action
 	if ctx.Err() != nil {
+		a.endAction(committed, assignment, action, canceled)
+		a.SyncNow() // to observe what the action has done so far
 		return false
 	}
+	a.endAction(committed, assignment, action, failed)
+	a.SyncNow() // to observe the effects of the failed action
 	log.Warn().Err(err).Msg("an action on the local PostgreSQL failed; retrying")
 	a.recordFailure(action, a.classify(action, err), err.Error())
 	return false
+}
+
+// isRoutine reports whether an action is so common that it is not logged, and causes no early report if it lasts long.
+func isRoutine(action nodeplan.Action) bool {
+	switch action.Kind {
+	case nodeplan.ActFinish, nodeplan.ActWrite, nodeplan.ActReplay:
+		return true
+	default:
+		return false
+	}
+}
+
+// actionResult is how an action has ended.
+type actionResult int
+
+const (
+	succeeded actionResult = iota
+	canceled
+	failed
+)
+
+// endAction records the result of the running action. committed is the context that Committed returned for the action.
+func (a *Agent) endAction(
+	committed context.Context, assignment state.Assignment, action nodeplan.Action, result actionResult,
+) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.cancelAction = nil
+	a.abortAction = nil
+	a.action.ended = true
+	a.promoted = false
+	a.startedPrimary = false
+
+	if isStopToRestart(action) {
+		a.restarting = true
+	}
+	// A restart continues after a cancellation, as by a pause, but not after a failure or an abort.
+	if aborted := committed.Err() != nil; aborted || result == failed {
+		a.restarting = false
+	}
+	if result != succeeded {
+		return
+	}
+
+	a.failure.Succeeded(action)
+	a.promoted = action.Kind == nodeplan.ActPromote
+	if action.Kind != nodeplan.ActStart || assignment.Role() != state.RolePrimary {
+		return
+	}
+	if a.hostState.Data.Standby {
+		return // a server with standby.signal starts in recovery, and is a primary only after its promotion
+	}
+	a.startedPrimary = true
+	a.unansweredSince = a.activeTime() // probes that failed during a slow shutdown do not count against this server
 }
 
 // executeWithLease executes an action once the node has the lease that the action needs.
@@ -325,8 +381,11 @@ func (a *Agent) executeWithLease(
 
 // isStopToRestart reports whether an action stops a server as the first half of a restart.
 func isStopToRestart(action nodeplan.Action) bool {
+	if action.Kind == nodeplan.ActAdopt {
+		return true // an adoption restarts the server under the guard
+	}
 	startFollows := action.Step == state.StepRestart || action.Step == state.StepStart
-	return action.Kind == nodeplan.ActAdopt || (action.Kind == nodeplan.ActStop && startFollows)
+	return action.Kind == nodeplan.ActStop && startFollows
 }
 
 type committedKey struct{}
@@ -369,6 +428,5 @@ func (a *Agent) recordProgress(done, total pg.Bytes) {
 // hasStandbyBehind reports whether a standby has yet to receive WAL that was written before the current sync set took
 // effect. The leader waits until the standbys have received that WAL.
 func hasStandbyBehind(host nodeplan.HostState) bool {
-	isBehind := func(s pg.WALSender) bool { return s.FlushLSN < host.SyncEffectiveLSN }
-	return host.SyncEffectiveLSN != 0 && slices.ContainsFunc(host.Server.Senders, isBehind)
+	return slices.ContainsFunc(host.Server.Senders, func(s pg.WALSender) bool { return s.FlushLSN < host.SyncEffectiveLSN })
 }

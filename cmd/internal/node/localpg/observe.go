@@ -8,11 +8,9 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/cmd/internal/node/control"
@@ -31,9 +29,11 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if err != nil {
 		observed = observed.Partial(err)
 	}
-	// The ID is set until this ramd has seen its server work, because the disks may come from a snapshot.
+	// The disks may come from a snapshot, so the leader checks a node with this ID before it trusts the node's WAL. The ID
+	// is set until this ramd has seen its server work.
 	observed.ColdStartID = m.coldStart.Observe(a, observed.Server)
-	// The leader needs the end of a stopped primary's WAL before it permits a restart. It is read in the background.
+	// The leader permits the restart of a stopped primary only when it knows where the WAL ends. That position is read in
+	// the background.
 	if observed.NeedsWALEnd(a) {
 		observed.WALEnd = m.walEnd.end(m.env.Lifetime, m.Server.Opened(), observed.Data)
 	} else {
@@ -125,9 +125,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if observed.Refusal != "" {
 		return observed, nil
 	}
-	// The PID alone proves nothing: after a reboot another server may have the same one.
-	observed.Promoting = observed.Server.Recovery && observed.Server.PID == promotedPID &&
-		observed.StartedSerial <= observed.UsedStartPermit
+	observed.Promoting = isPromoting(observed, promotedPID)
 	observed.ManuallyPromoted = m.promotions.Detect(ctx, inst, a, observed)
 	m.control.Applied.RestoreAppliedSerial(observed)
 	m.sync.resume(m.control.Applied.Serial())
@@ -146,6 +144,16 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	m.Upgrades.Update(inst, rec, a, observed)
 	m.control.Settings.LearnStartSettings(a, observed)
 	return observed, nil
+}
+
+// isPromoting reports whether the server was asked to promote, and is still in recovery. promotedPID is the postmaster
+// that was last started or promoted as a primary.
+func isPromoting(observed nodeplan.HostState, promotedPID int) bool {
+	if !observed.Server.Recovery || observed.Server.PID != promotedPID {
+		return false
+	}
+	// After a reboot, another server may have the same PID. Such a server was started for a later assignment.
+	return observed.StartedSerial <= observed.UsedStartPermit
 }
 
 // maintain advances the slots, changes the passwords and renews the certificate, if any of that is due. These changes
@@ -230,7 +238,8 @@ func (m *Manager) observeFiles(
 	}
 	// If the server has loaded the assignment's configuration, ramd has written it. Files that then lack the
 	// assignment's serial were changed externally.
-	if a.Serial > 0 && (observed.WrittenSerial == a.Serial || observed.LoadedSerial == a.Serial) {
+	wasWritten := observed.WrittenSerial == a.Serial || observed.LoadedSerial == a.Serial
+	if a.Serial > 0 && wasWritten {
 		paths := m.control.ConfigPaths(inst, a, *observed)
 		observed.Drift, observed.KeptDrift = pgconf.FindDrift(a, paths, observed.Files)
 		observed.FilesOutdated = pgconf.Outdated(a, paths, observed.Files)
@@ -286,91 +295,6 @@ func startedSerialOnDisk(inst *instance.Instance) uint64 {
 	return n
 }
 
-const syncNamesSetting = "synchronous_standby_names"
-
-// syncNames is the last observed value of synchronous_standby_names.
-type syncNames struct {
-	observed bool
-	value    string
-	// effectiveLSN is zero until the value has been observed to be in effect.
-	effectiveLSN pg.LSN
-}
-
-// syncNamesReader is instance.Replication.EffectiveSyncNames.
-type syncNamesReader func(ctx context.Context, checkpoint bool) (names string, end pg.LSN, err error)
-
-// syncWatcher detects when synchronous_standby_names takes effect. Only Observe and Execute call it.
-type syncWatcher struct {
-	log       zerolog.Logger
-	syncNames syncNames
-	// asyncStandby is set from the observation of a standby without that setting until prepareStandby has run.
-	asyncStandby atomic.Bool
-}
-
-// resume must precede each observation. If the previous ramd left no assignment applied, it may have stopped between a
-// reload and the checkpoint, so the server counts as having run without the setting.
-func (w *syncWatcher) resume(appliedSerial uint64) {
-	if !w.syncNames.observed && appliedSerial == 0 {
-		w.syncNames.observed = true
-		w.asyncStandby.Store(true)
-	}
-}
-
-// prepareStandby makes the first commit after a promotion wait for standbys, if the assignment has
-// synchronous_standby_names and the standby has run without it. The checkpointer determines whether commits wait, and a
-// busy one reloads its configuration late. It does so before it serves a request for a checkpoint.
-func (w *syncWatcher) prepareStandby(ctx context.Context, checkpoint func(context.Context) error, a state.Assignment) error {
-	if !w.asyncStandby.Load() || a.Settings[syncNamesSetting] == "" {
-		return nil
-	}
-	err := checkpoint(ctx)
-	w.asyncStandby.Store(err != nil)
-	return err
-}
-
-// syncEffectiveLSN returns the end of WAL at the time when a new session first showed the
-// current synchronous_standby_names of a primary, or zero. By then every walsender uses that
-// value, so commits beyond that position have waited for these standbys.
-func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader, server pg.Server) pg.LSN {
-	if server.State == pg.ServerUnresponsive {
-		// The server keeps its setting, so no checkpoint follows. One would burden a server that is already slow, and
-		// remove the WAL of the disk snapshot for which it may have been frozen.
-		w.syncNames.observed, w.syncNames.effectiveLSN = true, 0
-		return 0
-	}
-	names := server.Settings[syncNamesSetting]
-	isPrimary := server.State == pg.ServerRunning && !server.Recovery
-	isStandby := server.State == pg.ServerRunning && server.Recovery
-	// A standby that has the setting keeps the flag, which prepareStandby clears.
-	if !isStandby || names == "" {
-		w.asyncStandby.Store(isStandby)
-	}
-	last := w.syncNames
-	if isPrimary && last.value == names && last.effectiveLSN != 0 {
-		return last.effectiveLSN
-	}
-	var effective pg.LSN
-	if isPrimary {
-		// A change from no standbys to some is certain to be in effect only after a checkpoint, which read performs.
-		firstNames := last.observed && last.value == "" && names != ""
-		shown, end, err := read(ctx, firstNames)
-		if err != nil {
-			w.log.Debug().Err(err).Msg("could not check whether synchronous_standby_names has taken effect; retrying")
-		} else if shown == names {
-			effective = end
-		}
-	}
-	if server.State != pg.ServerRunning {
-		names = "" // a restarted server begins to wait for standbys again
-	}
-	w.syncNames.observed = true
-	// A primary's new value is stored only once it is in effect, so that a failed check is repeated in full.
-	if effective != 0 || !isPrimary {
-		w.syncNames.value, w.syncNames.effectiveLSN = names, effective
-	}
-	return effective
-}
-
 // AddToReport adds the facts that Observe and the agent's actions have collected. r must already describe the server, the
 // current action and the jobs. The Workers add their own results.
 func (m *Manager) AddToReport(r *state.Report) {
@@ -402,7 +326,7 @@ func (m *Manager) Probe(ctx context.Context) error {
 	pid := m.latest.Observation().Server.PID
 	err := inst.Monitor.WriteProbe(ctx)
 	if errors.Is(err, instance.ErrSuspended) {
-		// That is no hang, which would keep the agent from renewing the lease.
+		// A suspended server must not be reported as hung. After a hang, the agent stops renewing the lease.
 		return fmt.Errorf("%w: %w", agent.ErrNoConnection, err)
 	}
 	m.diagnoser.recordWriteProbe(pid, err)
