@@ -22,7 +22,7 @@ type NextAction struct {
 	// Complete completes a failover with the chosen primary.
 	Complete *state.CompleteFailover
 	// Evict begins a switchover from a primary that is no longer in the spec, has a full disk or poor network paths, or
-	// has lost the endpoint. If it fails, the leader retries with backoff.
+	// has lost the endpoint. If the switchover fails, the leader retries with backoff.
 	Evict *state.BeginFailover
 	// Urgent is set if Evict cannot wait for client transactions.
 	Urgent bool
@@ -36,60 +36,79 @@ type NextAction struct {
 	RevokeLeases bool
 	// WaitingFor is the reason why there is no working primary and no action is possible yet.
 	WaitingFor string
-	// Recovering is set if the next primary is fetching or replaying WAL. That may take long, but needs no operator.
+	// Recovering is set if the next primary is fetching or replaying WAL. The wait may be long, but needs no operator.
 	Recovering bool
 }
 
-// Decide returns the next action. The leader calls it whenever it has observed something new.
+// Decide returns the next action. The leader calls Decide whenever it has observed something new.
 func Decide(rec *state.Record, obs state.Observed) NextAction {
 	initialized := rec.Spec != nil && rec.SystemID != 0
-	// A paused cluster admits no change.
-	if !initialized || !rec.Admits(state.ToChange) {
+	if !initialized {
 		return NextAction{}
 	}
+	if !rec.Admits(state.ToChange) {
+		return NextAction{} // the cluster is paused
+	}
 	abandoned := abandonSwitchover(rec, obs)
-	switch spools := advanceSpools(rec, obs); {
-	case spools != nil:
-		// This precedes a failover, because a node gives no promise until its spool has ended.
+	if spools := advanceSpools(rec, obs); spools != nil {
+		// Spools come before a failover, because a node gives no promise until its spool has ended.
 		return NextAction{Spools: spools}
-	case rec.Failover != nil && rec.Upgrade != nil && !rec.Admits(state.ToFailOver):
-		// The rollback of a major upgrade holds this failover, but needs its fence.
-		return NextAction{RevokeLeases: !obs.Nodes[rec.Failover.OldPrimary].Reachable}
-	case !rec.Admits(state.ToFailOver) && !rec.Releasing(): // a release still restarts its primary
+	}
+	if !rec.Admits(state.ToFailOver) {
 		// An operation such as a restore controls the primary, and forbids failovers.
-		return renewPermit(rec, obs)
+		if rec.Failover != nil && rec.Upgrade != nil {
+			// The rollback of a major upgrade holds this failover, but needs the old primary to be fenced. If the agent
+			// of that primary cannot be reached, its lease must expire.
+			return NextAction{RevokeLeases: !obs.Nodes[rec.Failover.OldPrimary].Reachable}
+		}
+		// A release is the exception: checkPrimary still restarts its primary.
+		if !rec.Releasing() {
+			return renewPermit(rec, obs)
+		}
+	}
+	switch {
 	case rec.Failover == nil:
 		return checkPrimary(rec, obs)
 	case abandoned != nil:
+		// The switchover has waited too long over poor network paths, and continues as a failover.
 		return NextAction{Begin: abandoned}
 	case rec.Failover.Phase == state.PhaseDrain:
 		return awaitShutdown(rec, obs)
 	case rec.Failover.Phase == state.PhaseTransfer:
 		return continueTransfer(rec, obs)
 	}
+	return continueChoice(rec, obs)
+}
+
+// continueChoice decides the next action in state.PhaseChoose. It completes the failover if ChoosePrimary chooses a
+// node. Otherwise it assigns the preparation that the choice requires, or waits.
+func continueChoice(rec *state.Record, obs state.Observed) NextAction {
 	in := GatherInput(rec, obs)
 	decision := ChoosePrimary(in)
-	previous := decision.PromoteDiverged
-	switch {
-	case previous != "" && !startsWithoutRewind(rec, obs, previous):
+	if previous := decision.PromoteDiverged; previous != "" && !startsWithoutRewind(rec, obs, previous) {
 		// A previous primary is to take part with its own data, and is not yet assigned to do so.
 		return NextAction{Begin: promoteDiverged(rec, obs, in, decision)}
-	case decision.Transfer.To != "" && !obs.Nodes[decision.Transfer.To].RunsAsStandby():
-		// It has promised, but fetches nothing until its server runs again.
-		return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead}
-	case decision.Transfer.To != "":
+	}
+	if recipient := decision.Transfer.To; recipient != "" {
 		// The next primary must first fetch WAL from another node or the archive.
+		if !obs.Nodes[recipient].RunsAsStandby() {
+			// The recipient has promised, but fetches nothing until its server runs again.
+			return NextAction{WaitingFor: decision.Reason, RevokeLeases: !in.OldPrimary.Dead}
+		}
 		return NextAction{Begin: beginTransfer(rec, decision.Transfer)}
-	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishesReplay():
+	}
+	replaying := decision.AwaitReplay
+	if replaying != "" && !rec.Assignments[replaying].FinishesReplay() {
 		// The next primary has WAL left to replay, and is not yet assigned to suspend a pause or delay.
-		return NextAction{Begin: requestReplay(rec, decision.AwaitReplay)}
-	case decision.Chosen == "":
+		return NextAction{Begin: requestReplay(rec, replaying)}
+	}
+	if decision.Chosen == "" {
 		oldMayCommit := !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly
-		replayWorks := decision.AwaitReplay != "" && candidateNamed(in, decision.AwaitReplay).Replay == ""
+		replayWorks := replaying != "" && candidateNamed(in, replaying).Replay == ""
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: oldMayCommit, Recovering: replayWorks}
 	}
-	// A brief wait lets that node follow the new primary, and confirm its commits, from the start.
 	if late := latePromise(rec, obs, in, decision.Chosen); late != "" {
+		// A brief wait lets the late standby follow the new primary, and confirm its commits, from the start.
 		return NextAction{WaitingFor: "node " + late + " is about to disconnect from the old primary"}
 	}
 	return NextAction{Complete: complete(rec, obs, in, decision)}
@@ -99,14 +118,17 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 // promoted, a failover begins. Otherwise a stopped primary is restarted.
 func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	assigned := rec.Assignments[rec.Primary]
-	// A released server has been handed over to another manager.
-	released := assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != ""
-	if assigned.Role() != state.RolePrimary || released {
+	if assigned.Role() != state.RolePrimary {
+		return NextAction{}
+	}
+	if assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
+		// The server has been handed over to another manager.
 		return NextAction{}
 	}
 	failure, dead := liveness.PrimaryFailure(rec, obs)
+	restartable := dead && hasIntactData(rec, obs)
 	if rec.Releasing() {
-		return whileReleasing(rec, obs, failure, dead && hasIntactData(rec, obs))
+		return whileReleasing(rec, obs, failure, restartable)
 	}
 	// An adopted primary that has stopped in favor of a standby has not failed.
 	if next := replaceAdoptedPrimary(rec, obs); next != (NextAction{}) {
@@ -126,7 +148,7 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 		next.ProbePrimary = liveness.ShouldProbe(rec, obs)
 		return next
 	}
-	if dead && hasIntactData(rec, obs) {
+	if restartable {
 		return restartOrReplace(rec, obs, failure)
 	}
 	return replacePrimary(rec, obs, failure, dead)
@@ -143,38 +165,53 @@ func replaceRunningPrimary(rec *state.Record, obs state.Observed) NextAction {
 	return NextAction{Evict: cmp.Or(leaveLostEndpoint(rec, obs), evictRemovedPrimary(rec, obs))}
 }
 
-// restartOrReplace decides the next action for a stopped primary that has a data directory.
+// restartOrReplace decides the next action for a stopped primary that has a data directory. failure describes why the
+// primary counts as failed.
 func restartOrReplace(rec *state.Record, obs state.Observed, failure string) NextAction {
-	// checkWAL determines whether it still has all WAL that it wrote, which it may not if its host has restarted.
+	// If its host has restarted, the primary may no longer have all WAL that it wrote.
 	wal := checkWAL(rec, obs)
 	automatic := rec.Spec.Failover.Automatic
 	hasSuccessor := automatic && successorBlocker(rec, obs) == ""
-	switch {
-	// A primary that has lost WAL must not continue its timeline (S4).
-	case wal.State == state.WALBehind && hasSuccessor:
-		return beginFailover(rec, wal.Reason)
-	case wal.State == state.WALBehind && automatic && state.Synchronous(rec.Sync.All()):
-		// Only the missing standbys can prove that no acknowledged write is lost, so the cluster waits for them.
-		return NextAction{WaitingFor: fmt.Sprintf("%s; %s; %s", wal.Reason, successorBlocker(rec, obs), startMissingNodes)}
-	case wal.State == state.WALBehind:
-		return replacePrimary(rec, obs, wal.Reason, true)
 
-	case hasSuccessor && !prefersRestart(rec, obs):
-		return beginFailover(rec, failure)
-	case automatic && !hasSuccessor && anyAwaitingFirstReport(rec, obs):
+	if wal.State == state.WALBehind {
+		// A primary that has lost WAL must not continue its timeline (S4).
+		if hasSuccessor {
+			return beginFailover(rec, wal.Reason)
+		}
+		if automatic && state.Synchronous(rec.Sync.All()) {
+			// Only the missing standbys can prove that no acknowledged write is lost, so the cluster waits for them.
+			blocker := successorBlocker(rec, obs)
+			return NextAction{WaitingFor: fmt.Sprintf("%s; %s; %s", wal.Reason, blocker, startMissingNodes)}
+		}
+		return replacePrimary(rec, obs, wal.Reason, true)
+	}
+
+	if hasSuccessor {
+		if !prefersRestart(rec, obs) {
+			return beginFailover(rec, failure)
+		}
+	} else if automatic && anyAwaitingFirstReport(rec, obs) {
 		// A successor may be among the nodes that have yet to report.
 		return NextAction{WaitingFor: failure + notAllReported}
+	}
 
-	// How it continues depends on what is proven about its WAL.
-	case wal.State == state.WALComplete:
+	// The primary is to continue. The result of the WAL check determines when, and on which timeline.
+	switch wal.State {
+	case state.WALComplete:
 		return NextAction{Restart: restartPrimary(rec, obs)}
-	case wal.State == state.WALPending:
+	case state.WALPending:
 		return NextAction{WaitingFor: failure + "; " + wal.Reason}
-	case wal.State == state.WALAcknowledged:
-		// It has every acknowledged write, but an unseen node may have more WAL, so it needs a new timeline.
+	case state.WALAcknowledged:
+		// The primary has every acknowledged write, but an unseen node may have more WAL on the same timeline.
 		return NextAction{Begin: beginBranch(rec, wal.Reason)}
-	case hasSuccessor, automatic && Expect(rec, obs, state.KindFailover, "", false).Case().PermitsUnproven():
-		// Its WAL is unproven. A failover either replaces it, or gives it a new timeline.
+	}
+
+	// The primary's WAL is unproven: an unseen node may have acknowledged writes that the primary lacks.
+	if hasSuccessor {
+		return beginFailover(rec, wal.Reason)
+	}
+	if automatic && Expect(rec, obs, state.KindFailover, "", false).Case().PermitsUnproven() {
+		// The spec does not guarantee those writes, so a failover may give the primary a new timeline.
 		return beginFailover(rec, wal.Reason)
 	}
 	return NextAction{WaitingFor: wal.Reason + "; " + startMissingNodes}
@@ -182,50 +219,62 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 
 // prefersRestart reports whether a stopped primary is restarted although a standby could replace it.
 func prefersRestart(rec *state.Record, obs state.Observed) bool {
-	// If its host is back before a failover has begun, the standbys have probably restarted too, and may have lost WAL.
-	if obs.Nodes[rec.Primary].Report.ColdStartSinceGrant(rec.Assignments[rec.Primary]) {
+	assigned := rec.Assignments[rec.Primary]
+	if obs.Nodes[rec.Primary].Report.ColdStartSinceGrant(assigned) {
+		// The primary's host is back before a failover has begun. The standbys have then probably restarted too, and
+		// may have lost WAL.
 		return true
 	}
-	// Without a sync quorum a failover may lose writes. With a spool, it waits for the replay of a backlog.
-	costly := !state.Synchronous(rec.Sync.All()) || anySpools(rec)
-	// If a restart has been tried already, another would probably not help.
-	return costly && !rec.Assignments[rec.Primary].Duty.Primary.RestartedInPlace
+	if assigned.Duty.Primary.RestartedInPlace {
+		return false // a restart has been tried already, and another would probably not help
+	}
+	if !state.Synchronous(rec.Sync.All()) {
+		return true // without a sync quorum, a failover may lose writes
+	}
+	// A standby with a spool promises only after it has replayed its backlog, so a failover would be slow.
+	return anySpools(rec)
 }
 
 const notAllReported = "; not every node has reported to this leader yet"
 
-// replacePrimary decides the next action for a failed primary that cannot be restarted. dead is as in PrimaryFailure.
+// replacePrimary decides the next action for a failed primary that cannot be restarted. failure and dead are the
+// results of liveness.PrimaryFailure.
 func replacePrimary(rec *state.Record, obs state.Observed, failure string, dead bool) NextAction {
 	if !rec.Spec.Failover.Automatic {
 		const manual = "failover.automatic is false: ramctrl failover makes a standby the primary"
 		return NextAction{WaitingFor: failure + "; " + cmp.Or(RestoreAdvice(rec, obs), manual)}
 	}
-	switch noSuccessor := successorBlocker(rec, obs); {
-	case noSuccessor == "":
+	blocker := successorBlocker(rec, obs)
+	if blocker == "" {
 		return beginFailover(rec, failure)
-	case dead && anyAwaitingFirstReport(rec, obs):
-		return NextAction{WaitingFor: failure + notAllReported}
-	default:
-		return NextAction{WaitingFor: failure + "; " + cmp.Or(RestoreAdvice(rec, obs), noSuccessor)}
 	}
+	if dead && anyAwaitingFirstReport(rec, obs) {
+		// A successor may be among the nodes that have yet to report.
+		return NextAction{WaitingFor: failure + notAllReported}
+	}
+	return NextAction{WaitingFor: failure + "; " + cmp.Or(RestoreAdvice(rec, obs), blocker)}
 }
 
-// RestoreAdvice returns the next action for a failed primary whose standbys have yet to be cloned after a restore. It
-// returns an empty string if a standby may have the restored data. No decision depends on it.
+// RestoreAdvice returns the operator's next action for a failed primary whose standbys have yet to be cloned after a
+// restore. It returns an empty string if a standby may have the restored data. The result appears only in messages.
 func RestoreAdvice(rec *state.Record, obs state.Observed) string {
 	primary := liveness.MonitoredNode(rec)
-	outdated := false
+	anyOutdated := false
 	for _, n := range rec.DataNodes() {
-		switch view := obs.Nodes[n.Name]; {
-		case n.Name == primary:
-		case view.Reachable && rec.PredatesRestore(view.Report.Data):
-			outdated = true
-		case !view.Reachable || view.Report.Data.State != pg.DirAbsent:
-			// This standby has the restored data, or may have it.
-			return ""
+		if n.Name == primary {
+			continue
+		}
+		view := obs.Nodes[n.Name]
+		switch {
+		case !view.Reachable:
+			return "" // this standby may have the restored data
+		case rec.PredatesRestore(view.Report.Data):
+			anyOutdated = true
+		case view.Report.Data.State != pg.DirAbsent:
+			return "" // this standby has a data directory, which is not known to predate the restore
 		}
 	}
-	if !outdated {
+	if !anyOutdated {
 		return ""
 	}
 	return fmt.Sprintf("no standby has the data of the last restore: if node %s cannot return with that data, run "+
@@ -238,55 +287,77 @@ func beginFailover(rec *state.Record, reason string) NextAction {
 	})}
 }
 
-// renewPermit replaces a permit that an operation has issued, and that a cold start has invalidated before its use. The
-// operation controls the primary's data, so only evidence against that data counts.
+// renewPermit replaces a start permit that an operation has issued, and that a cold start has invalidated before its
+// use. The operation controls the primary's data, so the WAL need not be proven complete. Only evidence of lost WAL
+// prevents the new permit.
 func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 	view := obs.Nodes[rec.Primary]
 	assigned := rec.Assignments[rec.Primary]
-	r := view.Report
-	idle := view.Idle(assigned) && r.Server.State == pg.ServerStopped
-	invalidated := assigned.MayStart(r.UsedStartPermit) && !r.HasValidPermit(assigned)
-	awaitsStart := assigned.Role() == state.RolePrimary && !assigned.Fenced()
-	if !awaitsStart || !idle || !invalidated {
+	report := view.Report
+	if assigned.Role() != state.RolePrimary || assigned.Fenced() {
+		return NextAction{} // the operation has not assigned the primary to run
+	}
+	if !view.Idle(assigned) || report.Server.State != pg.ServerStopped {
+		return NextAction{} // the server runs, or the agent may be starting it
+	}
+	invalidated := assigned.MayStart(report.UsedStartPermit) && !report.HasValidPermit(assigned)
+	if !invalidated {
 		return NextAction{}
 	}
-	// A zero WALEnd means that the agent is still reading the WAL. WALBehind means that the primary has lost some.
-	readsWAL := r.WALEnd != nil && r.WALEnd.LSN == 0
-	if readsWAL || checkWAL(rec, obs).State == state.WALBehind {
-		return NextAction{}
+	if report.WALEnd != nil && report.WALEnd.LSN == 0 {
+		return NextAction{} // the agent is still reading the WAL
+	}
+	if checkWAL(rec, obs).State == state.WALBehind {
+		return NextAction{} // a primary that has lost WAL must not continue its timeline (S4)
 	}
 	return NextAction{Restart: restartPrimary(rec, obs)}
 }
 
+// anyAwaitingFirstReport reports whether a new leader still expects the first report of a data node in the active site.
 func anyAwaitingFirstReport(rec *state.Record, obs state.Observed) bool {
 	return slices.ContainsFunc(rec.DataNodes(), func(n spec.Node) bool {
 		return !rec.Passive(n.Name) && AwaitingFirstReport(rec, obs, n.Name)
 	})
 }
 
-// hasIntactData reports whether the primary has a data directory of the cluster.
+// hasIntactData reports whether the primary has a data directory of the cluster, and that directory is the node's own.
 func hasIntactData(rec *state.Record, obs state.Observed) bool {
 	data := obs.Nodes[rec.Primary].Report.Data
-	return data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.OfAnotherNode()
+	return isClusterData(rec, data) && !data.OfAnotherNode()
+}
+
+// isClusterData reports whether a data directory exists, and has the system identifier of the cluster.
+func isClusterData(rec *state.Record, data pg.DataDirectory) bool {
+	return data.State == pg.DirCluster && data.SystemID == rec.SystemID
 }
 
 // evictRemovedPrimary begins a switchover from a primary that is no longer in the spec. Such a node was promoted only
-// because it had the most WAL. It returns nil until another standby has caught up.
+// because it had the most WAL. The result is nil until a standby has caught up.
 func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFailover {
-	primary := obs.Nodes[rec.Primary]
-	_, inSpec := rec.Spec.Node(rec.Primary)
-	writable := primary.Running() && !primary.Report.Server.Recovery
-	if inSpec || !rec.Spec.Failover.Automatic || !writable {
+	if _, inSpec := rec.Spec.Node(rec.Primary); inSpec {
 		return nil
 	}
-	promotable := func(n spec.Node) bool {
-		standby := obs.Nodes[n.Name].Report.Server
-		eligible := rec.Topology().MayPromote(n) && !rec.Unfit.Has(n.Name)
-		hasSlots := len(rec.Slots.MissingOn(standby)) == 0
-		caughtUp := state.ReplayLag(n.Name, standby, primary.Report.Server) <= MaxSwitchoverLag
-		return eligible && Replicates(rec, obs, n.Name) && hasSlots && caughtUp
+	if !rec.Spec.Failover.Automatic {
+		return nil
 	}
-	if !slices.ContainsFunc(rec.Spec.Nodes, promotable) {
+	primary := obs.Nodes[rec.Primary]
+	writable := primary.Running() && !primary.Report.Server.Recovery
+	if !writable {
+		return nil // a switchover begins with the clean shutdown of a working primary
+	}
+	canSucceed := func(n spec.Node) bool {
+		standby := obs.Nodes[n.Name].Report.Server
+		switch {
+		case !rec.Topology().MayPromote(n), rec.Unfit.Has(n.Name):
+			return false
+		case !Replicates(rec, obs, n.Name):
+			return false // the standby would miss the primary's last WAL
+		case len(rec.Slots.MissingOn(standby)) > 0:
+			return false // the consumers of logical slots could not continue on this standby
+		}
+		return state.ReplayLag(n.Name, standby, primary.Report.Server) <= MaxSwitchoverLag
+	}
+	if !slices.ContainsFunc(rec.Spec.Nodes, canSucceed) {
 		return nil
 	}
 	return begin(rec, state.Failover{
@@ -295,16 +366,18 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 	})
 }
 
-// successorBlocker returns the reason why a failover would probably find no new primary, or an empty string. In that case
-// it is better to keep the failed primary, which may recover. Every reachable standby is expected to promise. Their
-// positions are not final yet, so only the number of promises and the lag count.
+// successorBlocker returns the reason why a failover would probably find no new primary, or an empty string if it would
+// find one. Without a successor it is better to keep the failed primary, which may recover.
+//
+// The prediction assumes that every reachable standby promises. The standbys' positions are not final yet, so only the
+// number of promises and the lag count.
 func successorBlocker(rec *state.Record, obs state.Observed) string {
 	if liveness.CannotBePromoted(rec, obs) {
 		return "" // the primary will never recover, and its own promise may be needed
 	}
 	obs.Nodes = maps.Clone(obs.Nodes)
 	for name, view := range obs.Nodes {
-		view.Report.Problem = nil // it may end with the assignment that caused it
+		view.Report.Problem = nil // a failover replaces the assignment that may have caused the problem
 		obs.Nodes[name] = view
 	}
 	c := newChooser(Expect(rec, obs, state.KindFailover, "", false))
@@ -320,7 +393,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 	case !slices.ContainsFunc(c.promised, isSuccessor):
 		return "no standby can be promoted"
 	case best.Node == rec.Primary:
-		// It is a candidate itself, because it was chosen but has not been promoted yet.
+		// The primary is a candidate itself, because it was chosen but has not been promoted yet.
 		return "the other standbys lack WAL that it has"
 	case objection.Is(promotion.TooFewPromises):
 		return "to lose no acknowledged write, " + wording.Objection(c.in, best, objection)
@@ -336,9 +409,12 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 
 // AwaitingFirstReport reports whether the leader is new and has not yet received a report from a member.
 func AwaitingFirstReport(rec *state.Record, obs state.Observed, node string) bool {
-	_, member := rec.Members[node]
+	if _, isMember := rec.Members[node]; !isMember {
+		return false
+	}
+	// After FirstReportLimit, a node that has not reported counts as unreachable.
 	view := obs.Nodes[node]
-	return member && !view.Reported && view.SinceReport < state.FirstReportLimit
+	return !view.Reported && view.SinceReport < state.FirstReportLimit
 }
 
 // restartPrimary issues a new start permit to the primary.
