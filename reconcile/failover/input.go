@@ -29,30 +29,37 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	in := state.FailoverInput{WaitedFor: obs.Primary.PromisesRequestedFor, WaitLimit: promiseTimeout}
 	in.OldPrimary = oldPrimaryOf(rec, obs)
 	branching := in.OldPrimary.WAL.State == state.WALBranching
-	remainedStandby := neverPromoted(rec, obs) && !branching && in.OldPrimary.Dead
-	in.OldPrimary.PromotionNotStarted = remainedStandby && liveness.PromotionNotStarted(rec, obs, failover.OldPrimary)
+	oldIsStandby := neverPromoted(rec, obs)
+	// A branching old primary is a standby too, but it has been promoted before.
+	if oldIsStandby && !branching && in.OldPrimary.Dead {
+		in.OldPrimary.PromotionNotStarted = liveness.PromotionNotStarted(rec, obs, failover.OldPrimary)
+	}
 	// WithTerms adds the fields that come from the cluster state: the request, the spec and the sync sets.
 	in = in.WithTerms(rec)
 	in.Transfers = endedTransfers(rec, obs)
 	for _, n := range rec.DataNodes() {
-		if n.Name == failover.OldPrimary && branching {
-			n.Priority = max(n.Priority, 1) // it would have been restarted whatever its priority
+		if n.Name == failover.OldPrimary {
+			if !oldIsStandby {
+				continue // only the data directory of a standby can be promoted
+			}
+			if branching {
+				n.Priority = max(n.Priority, 1) // the old primary would have been restarted whatever its priority
+			}
 		}
-		// The old primary is a candidate only if it has the data directory of a standby. Its server may be stopped.
-		if n.Name != failover.OldPrimary || neverPromoted(rec, obs) {
-			in.Nodes = append(in.Nodes, candidateOf(rec, obs, n))
-		}
+		in.Nodes = append(in.Nodes, candidateOf(rec, obs, n))
 	}
 	ready := readiness.During(rec, obs, failover.Kind, failover.OldPrimary)
 	for i, n := range in.Nodes {
 		in.Nodes[i].Unready, in.Nodes[i].Unchecked = ready.Obstacles(n.Node)
-		swapsSites := failover.Kind == state.KindSwitchover && n.Node == failover.Target && rec.Passive(n.Node)
-		if swapsSites && !n.Promised {
+		isSwitchoverTarget := failover.Kind == state.KindSwitchover && n.Node == failover.Target
+		if isSwitchoverTarget && rec.Passive(n.Node) && !n.Promised {
+			// The target is in another site, so the old primary's last WAL must cross the WAN.
 			in.WaitLimit = SwapTimeout
 		}
 		replaysSpool := obs.Nodes[n.Node].Running() && rec.Assignments[n.Node].Data.Spooled()
 		if failover.AcceptLoss && replaysSpool {
-			// A choice without its promise would lose more than necessary, so the limit recedes while it replays.
+			// A choice without this node's promise would lose more than necessary. Adding the time that has passed
+			// keeps the limit from being reached while the node replays.
 			in.WaitLimit += in.WaitedFor
 		}
 	}
@@ -62,13 +69,14 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	}
 	in.Nodes = append(in.Nodes, witnessCandidates(rec, obs)...)
 	if branching {
-		// These are the unseen nodes that could have an acknowledged write which the old primary lacks.
+		// Missing names the unseen nodes that could have an acknowledged write which the old primary lacks.
 		in.OldPrimary.WAL.Missing = missingForProof(rec, obs, in)
 	}
 	return in
 }
 
-// newCandidate returns a node's position and the properties that rank it, without its promise.
+// newCandidate returns a candidate with a node's position and the properties that rank the node. It does not determine
+// whether the node has promised.
 func newCandidate(rec *state.Record, n spec.Node, r state.Report) state.Candidate {
 	assigned := rec.Assignments[n.Name]
 	// Record.DataNodes gives a node that is no longer in the spec the ID zero.
@@ -94,21 +102,26 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	assigned := rec.Assignments[n.Name]
 	report := view.Report
 	candidate := newCandidate(rec, n, report)
-	hasClusterData := report.Data.State == pg.DirCluster && report.Data.SystemID == rec.SystemID && !report.Data.Rewinding
-	outdated := rec.PredatesRestore(report.Data) || rec.OnOldVersion(n.Name)
-	usable := hasClusterData && !outdated && !isCopied(report)
 	unreported := AwaitingFirstReport(rec, obs, n.Name) && !rec.OnOldVersion(n.Name)
-	works := view.Reachable && usable && report.Problem == nil
-	// The failover waits for reachable nodes, so a node counts until it has had time to report to a new leader.
-	candidate.Reachable = assigned.Detached() && (unreported || works)
+	usable := hasUsableData(rec, n.Name, report)
+	// The failover waits for the promises of the candidates that are Reachable. Only a node that is assigned to detach
+	// will give one.
+	if assigned.Detached() {
+		works := view.Reachable && usable && report.Problem == nil
+		// A node also counts until it has had time to report to a new leader.
+		candidate.Reachable = works || unreported
+	}
 
-	// After an observation under an earlier assignment, the node may have received more WAL.
-	detached := assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
+	detached := observedWhileDetached(rec, assigned, view)
 	if detached && needsRewind(rec, view) && report.Activity == nil {
+		// The server is stopped, and no action of its agent is about to start it.
 		candidate.CatchingUp = assigned.Data.State != state.DataComplete
 		return awaitingRepair(candidate, report)
 	}
+	// Once the configuration files name no upstream, no restart of the server can reconnect it.
+	filesHaveNoUpstream := detached && report.HasWritten(assigned)
 	switch {
+	// The node has no data that could take part, or its state is unknown.
 	case assigned.Role() == "":
 		candidate.NotPromisedReason = "it has no data yet"
 	case rec.OnOldVersion(n.Name):
@@ -123,6 +136,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		candidate.NotPromisedReason = "its data directory is a copy that ramd did not create"
 	case !usable:
 		candidate.NotPromisedReason = "it has no usable data directory"
+
+	// The end of the node's WAL cannot be trusted, or is not final.
 	case report.Server.State == pg.ServerRunning && !report.Server.Recovery:
 		candidate.NotPromisedReason = "its PostgreSQL is not running as a standby"
 	case UnverifiedReason(rec, assigned, report) != "":
@@ -135,18 +150,17 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		candidate.NotPromisedReason = "it has not replayed the WAL in its spool yet"
 	case assigned.FetchesWAL():
 		candidate.NotPromisedReason = "it fetches the WAL that it lacks"
-	case detached && report.HasWritten(assigned) && hasRestartedWithoutSession(assigned, report):
-		// It accepts no connections, so it was disconnected by a restart with files that name no upstream.
+
+	// The agent has killed the server in order to detach it. No process that had an upstream is left, which is a
+	// promise.
+	case filesHaveNoUpstream && hasRestartedWithoutSession(assigned, report):
+		// The server accepts no connections, so the agent had no other way to disconnect it.
 		candidate.Promised = true
-	case detached && report.HasWritten(assigned) && isRestartingStuck(assigned, report):
-		// No process that had an upstream is left, and the configuration files name none.
-		candidate.Promised = true
-		candidate.Timeline = max(candidate.Timeline, report.StuckRestart.Timeline)
-		candidate.LSN = max(candidate.LSN, report.StuckRestart.LSN)
-		candidate.Replay = cmp.Or(candidate.Replay, state.ReplayRestarting)
-		if p := report.Problem; p != nil && p.Step == state.StepStart && p.Attempts >= liveness.MaxStartAttempts {
-			candidate.Replay = state.ReplayStuckAgain
-		}
+	case filesHaveNoUpstream && isRestartingStuck(assigned, report):
+		// The server's replay was stuck.
+		candidate = promisedByKill(candidate, report)
+
+	// The usual promise comes from a running standby that has applied its assignment, and has read all of its WAL.
 	case report.Problem != nil:
 		candidate.NotPromisedReason = report.Problem.Text
 	case report.Server.State != pg.ServerRunning && !report.Server.AwaitsSnapshot():
@@ -154,23 +168,64 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	case !detached || !report.HasLoaded(assigned) || !report.HasFinished(assigned):
 		candidate.NotPromisedReason = "it has not disconnected from the old primary yet"
 	case !report.Server.AllWALRead:
-		// Until then, its position may be lower than one that it has confirmed.
+		// Until the server has read all of its WAL, it may report a lower position than one that it has confirmed.
 		candidate.NotPromisedReason = "it has not read all of its WAL yet"
 	default:
 		candidate.Promised = true
 	}
 	if report.Data.Standing != pg.WALProven && !candidate.Promised {
-		// Its position must not make it a follower of the new primary, or a member of the first sync set.
+		// The node's WAL may not be the cluster's (S11). Its position must therefore not make the node a follower of
+		// the new primary, or a member of the first sync set.
 		candidate.Timeline, candidate.LSN = 0, 0
 	}
 	return withoutForeignTimeline(rec, candidate)
 }
 
-// withoutForeignTimeline returns n, unless it is a standby that has promised on a timeline which the cluster never had.
-// That is evidence of divergence, and not of being ahead (S11), so its WAL then cannot be used.
+// hasUsableData reports whether a node's data directory can take part in a failover.
+func hasUsableData(rec *state.Record, node string, r state.Report) bool {
+	switch {
+	case !isClusterData(rec, r.Data):
+		return false
+	case r.Data.Rewinding:
+		return false // pg_rewind has begun to change the directory, and has not finished
+	case rec.PredatesRestore(r.Data), rec.OnOldVersion(node):
+		return false // a restore or a major upgrade has replaced the cluster's data since
+	}
+	return !isCopied(r)
+}
+
+// observedWhileDetached reports whether a node is assigned to have no upstream in the current term, and its latest
+// observation began under that assignment. After an observation under an earlier assignment, the node may have received
+// more WAL.
+func observedWhileDetached(rec *state.Record, assigned state.Assignment, view state.NodeView) bool {
+	return assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
+}
+
+// promisedByKill returns the candidate for a standby that its agent has killed because its replay was stuck. The server
+// may not run again yet, so the end of its WAL comes from the agent's record of the kill.
+func promisedByKill(n state.Candidate, r state.Report) state.Candidate {
+	n.Promised = true
+	n.Timeline = max(n.Timeline, r.StuckRestart.Timeline)
+	n.LSN = max(n.LSN, r.StuckRestart.LSN)
+	n.Replay = cmp.Or(n.Replay, state.ReplayRestarting)
+	failsToStart := r.Problem != nil && r.Problem.Step == state.StepStart
+	if failsToStart && r.Problem.Attempts >= liveness.MaxStartAttempts {
+		// The promise still holds, but a server that does not start cannot be chosen.
+		n.Replay = state.ReplayStuckAgain
+	}
+	return n
+}
+
+// withoutForeignTimeline marks the WAL of a standby as unusable if the standby has promised on a timeline that the
+// cluster never had. Such a timeline is evidence of divergence, and not of being ahead (S11). Any other candidate is
+// returned unchanged.
 func withoutForeignTimeline(rec *state.Record, n state.Candidate) state.Candidate {
-	if !n.Promised || n.NeedsRewind || !rec.NeverHad(n.Timeline) {
+	isPromisedStandby := n.Promised && !n.NeedsRewind
+	if !isPromisedStandby {
 		return n
+	}
+	if !rec.NeverHad(n.Timeline) {
+		return n // the timeline may be one of the cluster's
 	}
 	if rec.Assignments[n.Node].KeepsOwnHistory() {
 		return n // an operator has chosen that timeline
@@ -181,8 +236,8 @@ func withoutForeignTimeline(rec *state.Record, n state.Candidate) state.Candidat
 	return n
 }
 
-// awaitingRepair returns the candidate for a stopped server that must pass rejoin.Verify before it starts. It confirms
-// no commits, which counts as a promise, but its WAL cannot be used.
+// awaitingRepair returns the candidate for a stopped server that must pass rejoin.Verify before it starts. Such a
+// server confirms no commits, which counts as a promise, but its WAL cannot be used.
 func awaitingRepair(n state.Candidate, r state.Report) state.Candidate {
 	n.Promised = true
 	n.NeedsRewind = true
@@ -200,7 +255,7 @@ func awaitingRepair(n state.Candidate, r state.Report) state.Candidate {
 // UnverifiedReason returns why the WAL of a running standby is not known to lie within the cluster's history (S11), or
 // an empty string. Such a standby is no candidate, however far ahead it appears.
 func UnverifiedReason(rec *state.Record, a state.Assignment, r state.Report) string {
-	// No primary is left to compare pending WAL with, so only an operator can choose it.
+	// No primary is left with which pending WAL could be compared, so only an operator can choose such a standby.
 	requested := rec.Failover != nil && rec.Failover.AcceptLoss && rec.Failover.Target == a.Node
 	switch {
 	case r.Data.Standing == pg.WALUnproven:
@@ -215,15 +270,18 @@ func UnverifiedReason(rec *state.Record, a state.Assignment, r state.Report) str
 
 // mayPromiseAfterAll reports whether a failover should wait for a standby that has an UnverifiedReason.
 func mayPromiseAfterAll(rec *state.Record, a state.Assignment, r state.Report) bool {
-	if r.Data.Standing == pg.WALUnproven {
-		return true // its agent is about to stop the server, which counts as a promise
+	switch r.Data.Standing {
+	case pg.WALUnproven:
+		return true // the agent is about to stop the server, which counts as a promise
+	case pg.WALPending:
+		// The shutdown checkpoint of a switchover is pending only until the standby has applied its assignment.
+		return rec.Failover.Kind == state.KindSwitchover && !r.HasFinished(a)
 	}
-	// The shutdown checkpoint of a switchover is pending only until the standby has applied its assignment.
-	return r.Data.Standing == pg.WALPending && rec.Failover.Kind == state.KindSwitchover && !r.HasFinished(a)
+	return false
 }
 
 // NotPromisedReason returns why a standby does not count as disconnected from the old primary in the failover in
-// progress. It returns an empty string if it does, or if no failover is in progress.
+// progress. The result is empty if the standby counts as disconnected, or if no failover is in progress.
 func NotPromisedReason(rec *state.Record, obs state.Observed, node string) string {
 	if rec.Failover == nil {
 		return ""
@@ -235,15 +293,24 @@ func NotPromisedReason(rec *state.Record, obs state.Observed, node string) strin
 	return c.NotPromisedReason
 }
 
-// needsRewind reports whether a reachable node has a stopped server that has run as a primary, or may have. It can no
-// longer acknowledge writes, so its promise counts, but it must be repaired before it can be promoted.
+// needsRewind reports whether a reachable node has a stopped server that has run as a primary, or may have. Such a
+// server can no longer acknowledge writes, so its promise counts, but it must be repaired before it can be promoted.
 func needsRewind(rec *state.Record, view state.NodeView) bool {
-	data := view.Report.Data
 	stopped := view.Reachable && view.Report.Server.State == pg.ServerStopped
-	hasClusterData := data.State == pg.DirCluster && data.SystemID == rec.SystemID
-	// A copy of a primary only has that primary's control file.
-	ranAsPrimary := data.WasPrimary() && !data.Copied
-	return stopped && hasClusterData && (ranAsPrimary || data.Rewinding || data.Standing == pg.WALUnproven)
+	if !stopped {
+		return false
+	}
+	data := view.Report.Data
+	switch {
+	case !isClusterData(rec, data):
+		return false
+	case data.Rewinding:
+		return true // a rewind has begun, and has not finished
+	case data.Standing == pg.WALUnproven:
+		return true // a server without a grant may have written to the directory (S11)
+	}
+	// A copy of a primary has that primary's control file, but has not run as a primary itself.
+	return data.WasPrimary() && !data.Copied
 }
 
 // isCopied reports whether a node's data directory has been replaced with a copied one, which may lack writes
