@@ -28,8 +28,8 @@ type Consent struct {
 	Site string
 }
 
-// WithStored adds the consent that was given earlier for the failover in progress, which may be nil. OldPrimaryStopped
-// counts only together with Loss.
+// WithStored adds the consent that was given earlier for the failover in progress, f, which may be nil.
+// OldPrimaryStopped counts only together with Loss.
 func (c Consent) WithStored(f *state.Failover) Consent {
 	if f != nil {
 		c.Loss = c.Loss || f.AcceptLoss
@@ -58,9 +58,10 @@ func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, c
 	f.Target = cmp.Or(target, f.Target)
 	f.AcceptLoss = consent.Loss
 	f.OldPrimaryStopped = consent.OldPrimaryStopped
-	f.Transfers = nil // their sources may have been repaired, or have received more WAL
+	// Transfers that have ended are tried again, because their sources may have been repaired, or have more WAL now.
+	f.Transfers = nil
 	if kind == state.KindFailover {
-		// This turns a switchover into a failover, which does not wait for a clean shutdown.
+		// A switchover in progress becomes a failover, which does not wait for a clean shutdown.
 		f.Kind = state.KindFailover
 		if f.Phase == state.PhaseDrain {
 			f.Phase = state.PhaseChoose
@@ -80,7 +81,7 @@ func DetachAll(rec *state.Record) []state.Assignment {
 	list := detachAssignments(rec, rec.Term+1, state.Failover{Phase: state.PhaseChoose})
 	list = slices.DeleteFunc(list, state.Assignment.HasWALStore) // state.ResetCluster seals them
 	for i := range list {
-		// Their WAL is discarded, so no position in it has to be reached.
+		// The node's WAL is discarded, so the node need not reach any position in it.
 		list[i].Duty = state.Detach(state.Replay{})
 		list[i].Grant.PromoteLSN = 0
 		list[i].Grant.ResumeLSN = 0
@@ -93,36 +94,51 @@ func DetachAll(rec *state.Record) []state.Assignment {
 // standby without an upstream. While the old primary shuts down cleanly, the standbys keep their
 // upstream, so that they receive everything that it wrote.
 func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state.Assignment {
+	draining := f.Phase == state.PhaseDrain
 	var list []state.Assignment
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
 		a := rec.Assignments[name]
-		drains := f.Phase == state.PhaseDrain
 		// A witness that stores WAL is sealed, which is its form of detaching. Like a standby, it first receives the
 		// WAL of a clean shutdown (the drain).
-		if a.HasWALStore() && !drains && a.Term != term {
+		if a.HasWALStore() && !draining && a.Term != term {
 			list = append(list, a.Sealed(term))
 		}
-		unchanged := a.Detached() && a.Term == term && a.Draining() == drains
-		keepsUpstream := drains && name != f.OldPrimary
-		if !a.HoldsData() || unchanged || keepsUpstream {
+		if !a.HoldsData() {
 			continue
 		}
-		// A node that may be promoted must replay its local WAL without a pause or delay (Finish).
-		var replay state.Replay
-		if rec.Spec != nil {
-			n, inSpec := rec.Spec.Node(name)
-			// A target in a passive site makes the nodes of that site promotable too.
-			replay.Finish = inSpec && (rec.Topology().MayPromote(n) || rec.Topology().Under(f.Target).MayPromote(n))
+		if draining && name != f.OldPrimary {
+			continue // the standby keeps its upstream until the old primary has shut down
 		}
+		if a.Detached() && a.Term == term && a.Draining() == draining {
+			continue // the node has this assignment already
+		}
+		// A node that may be promoted must replay its local WAL without a pause or delay.
+		replay := state.Replay{Finish: mayBePromotedIn(rec, f, name)}
 		a.Serial++
 		a.Term = term
 		a.Duty = state.Detach(replay)
-		if drains {
+		if draining {
 			a.Duty = state.Drain(replay)
 		}
 		list = append(list, a)
 	}
 	return list
+}
+
+// mayBePromotedIn reports whether the spec permits the promotion of a node in the failover f.
+func mayBePromotedIn(rec *state.Record, f state.Failover, node string) bool {
+	if rec.Spec == nil {
+		return false
+	}
+	n, inSpec := rec.Spec.Node(node)
+	if !inSpec {
+		return false
+	}
+	if rec.Topology().MayPromote(n) {
+		return true
+	}
+	// A target in a passive site makes the nodes of that site promotable too.
+	return rec.Topology().Under(f.Target).MayPromote(n)
 }
 
 // awaitShutdown continues a switchover when the old primary has shut down, cannot be reached, or has
@@ -131,12 +147,16 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	f := *rec.Failover
 	old := oldPrimaryOf(rec, obs)
 	stopped := old.Dead || old.ShutDownCleanly
-	// It sends no heartbeats while it shuts down, and probes fail as soon as its postmaster has exited.
+	// The old primary sends no heartbeats while it shuts down, and probes fail as soon as its postmaster has exited.
+	// The node therefore counts as unreachable only if its reports have stopped too.
 	silence := min(obs.Primary.SinceContact, obs.Nodes[f.OldPrimary].SinceReport)
 	unreachable := silence > rec.Spec.Failover.Detect.Std() && obs.Primary.ProbesFailed
 	stalled := obs.Primary.FailoverFor >= shutdownTimeout && !obs.Nodes[f.OldPrimary].ProgressedWithin(shutdownTimeout)
 	if !stopped && !unreachable && !stalled {
-		return NextAction{WaitingFor: fmt.Sprintf("node %s is shutting down", f.OldPrimary), ProbePrimary: liveness.ShouldProbe(rec, obs)}
+		return NextAction{
+			WaitingFor:   fmt.Sprintf("node %s is shutting down", f.OldPrimary),
+			ProbePrimary: liveness.ShouldProbe(rec, obs),
+		}
 	}
 	// Over poor paths, a standby that waited for the shutdown checkpoint might not promise for a long time. The leader
 	// waits instead, so that it can give up; see abandonSwitchover.
@@ -147,21 +167,28 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	}
 	f.Phase = state.PhaseChoose
 	list := detachAssignments(rec, rec.Term, f)
-	// A stopped old primary keeps its assignment: a new one would make the report of its shutdown stale.
-	list = slices.DeleteFunc(list, func(a state.Assignment) bool { return a.Node == f.OldPrimary && stopped })
-	for i := range list {
+	if stopped {
+		// A stopped old primary keeps its assignment: a new one would make the report of its shutdown stale.
+		list = slices.DeleteFunc(list, func(a state.Assignment) bool { return a.Node == f.OldPrimary })
+	}
+	if old.ShutDownCleanly && !leaderWaits {
 		// The standbys receive the shutdown checkpoint before they disconnect.
-		if old.ShutDownCleanly && !leaderWaits && list[i].HoldsData() {
-			list[i].Duty.Replay.CatchUpTo = old.LSN
+		for i := range list {
+			if list[i].HoldsData() {
+				list[i].Duty.Replay.CatchUpTo = old.LSN
+			}
 		}
 	}
 	return NextAction{Begin: &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: list}}
 }
 
 // beginBranch begins a failover in which the stopped primary starts as a standby, in order to continue on a new
-// timeline. It wins ties, so it is replaced only if another node has more WAL or it fails.
+// timeline. The old primary wins ties in that failover, so it is replaced only if it fails or another node has more
+// WAL.
 func beginBranch(rec *state.Record, reason string) *state.BeginFailover {
-	cmd := begin(rec, state.Failover{Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: rec.Primary, Reason: reason})
+	cmd := begin(rec, state.Failover{
+		Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: rec.Primary, Reason: reason,
+	})
 	i := slices.IndexFunc(cmd.Assignments, func(a state.Assignment) bool { return a.Node == rec.Primary })
 	keepOwnHistory(&cmd.Assignments[i])
 	return cmd
@@ -171,13 +198,17 @@ func beginBranch(rec *state.Record, reason string) *state.BeginFailover {
 func keepOwnHistory(a *state.Assignment) {
 	a.Duty = state.Branch(a.Duty.Replay)
 	a.AbandonSpool()
-	a.Data.Source = state.RestoreFrom(a.Restore()) // it has swapped in any staged copy
+	a.Data.Source = state.RestoreFrom(a.Restore()) // a node that was a primary has swapped in any staged copy
 }
 
 // startsWithoutRewind reports whether a previous primary is assigned to start as a standby with the WAL that it has.
 func startsWithoutRewind(rec *state.Record, obs state.Observed, node string) bool {
 	a := rec.Assignments[node]
-	return a.KeepsOwnHistory() || obs.Nodes[node].Report.Data.IsShutDownAt(a.Duty.Replay.HandedOver)
+	if a.KeepsOwnHistory() {
+		return true
+	}
+	// A primary whose successor has received its shutdown checkpoint has not diverged; see promoteDiverged.
+	return obs.Nodes[node].Report.Data.IsShutDownAt(a.Duty.Replay.HandedOver)
 }
 
 // promoteDiverged lets a previous primary take part in the failover with its own history.
@@ -191,7 +222,8 @@ func promoteDiverged(
 	a.Serial++
 	inherited := in.OldPrimary.Inherited
 	if node == inherited.Predecessor && obs.Nodes[node].Report.Data.IsShutDownAt(inherited.Shutdown) {
-		// It has not diverged, so it becomes an ordinary standby, which can fetch the WAL of the later timeline.
+		// The node's successor had received its shutdown checkpoint, so the node has not diverged. It becomes an
+		// ordinary standby, which can fetch the WAL of the later timeline.
 		a.Duty.Replay.HandedOver = inherited.Shutdown
 	} else {
 		keepOwnHistory(&a)

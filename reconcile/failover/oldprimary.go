@@ -24,23 +24,24 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	old.RestartedBefore = liveness.RestartedInTerm(rec, rec.Term-1)
 	switch {
 	case isBranching(rec, obs):
-		old.WAL = state.WALCheck{State: state.WALBranching, Reason: fmt.Sprintf("node %s replays its WAL before it begins a new timeline", name)}
+		reason := fmt.Sprintf("node %s replays its WAL before it begins a new timeline", name)
+		old.WAL = state.WALCheck{State: state.WALBranching, Reason: reason}
 		return old
 	case neverPromoted(rec, obs):
-		return old // it is one of the candidates
+		return old // the node is a standby, and is described as one of the candidates
 	case data.OfAnotherNode(), rec.PredatesRestore(data):
-		return old // the state of the old primary's data is unknown
+		return old // this is not the data that the old primary wrote, so the state of that data is unknown
 	}
-	hasClusterData := data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding
+	startable := isClusterData(rec, data) && !data.Rewinding
 	// A node that has left the cluster cannot be assigned to start again.
 	isMember := rec.Members[name].Name != ""
-	old.DataIntact = old.Dead && hasClusterData && isMember
+	old.DataIntact = old.Dead && startable && isMember
 	if old.DataIntact {
 		old.WAL = checkWAL(rec, obs)
 	}
-	// Its ramd has restarted, and has read the end of the WAL on its disk.
 	if obs.Nodes[name].Report.ColdStart() && old.WAL.State != state.WALBehind {
-		old.LSN = max(old.LSN, old.WAL.End.LSN) // its last heartbeat may be much older
+		// The node's ramd has restarted, and has read the end of the WAL on disk. The last heartbeat may be much older.
+		old.LSN = max(old.LSN, old.WAL.End.LSN)
 	}
 	stopped := old.Dead || shutDown(rec, obs)
 	if stopped && data.ControlState == "shut down" && isLatestShutdown(rec, obs, old.WAL) {
@@ -51,12 +52,12 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	return old
 }
 
-// isLatestShutdown reports whether the shutdown checkpoint of the old primary is the last record that it ever wrote. It
-// is not if its disks have returned to the state after an earlier shutdown. That is possible after a start of its ramd
-// (ColdStart), so the comparison with the other nodes must then have succeeded.
+// isLatestShutdown reports whether the shutdown checkpoint in the old primary's control file is the last record that
+// the node ever wrote. The checkpoint is an older one if the disks have returned to the state after an earlier
+// shutdown.
 func isLatestShutdown(rec *state.Record, obs state.Observed, wal state.WALCheck) bool {
-	r := obs.Nodes[rec.Failover.OldPrimary].Report
-	if r.ColdStart() {
+	if obs.Nodes[rec.Failover.OldPrimary].Report.ColdStart() {
+		// The disks may come from a snapshot, so the comparison with the other nodes must have succeeded.
 		proven := wal.State == state.WALComplete || wal.State == state.WALAcknowledged
 		return proven && wal.End != state.Position{}
 	}
@@ -67,8 +68,10 @@ func isLatestShutdown(rec *state.Record, obs state.Observed, wal state.WALCheck)
 func isBranching(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Failover.OldPrimary]
 	assigned := rec.Assignments[rec.Failover.OldPrimary]
-	isAble := view.Reachable && view.Report.Problem == nil && view.Report.Data.State != pg.DirAbsent
-	return assigned.Duty.Kind == state.DutyBranch && isAble
+	if assigned.Duty.Kind != state.DutyBranch {
+		return false
+	}
+	return view.Reachable && view.Report.Problem == nil && view.Report.Data.State != pg.DirAbsent
 }
 
 // switchPoint returns where a primary's timeline branched off: the end of the node's WAL when it was chosen. It returns
@@ -82,31 +85,41 @@ func switchPoint(rec *state.Record, node string) pg.LSN {
 	return 0
 }
 
-// shutDown reports whether the old primary is shutting down as assigned, or has done so. PostgreSQL marks its control
-// file as shut down once all client sessions have exited and the last WAL record is on disk, while walsenders may still
-// be running. The result must not change in a later stage of the exit, because the new primary may be chosen in any.
+// shutDown reports whether the old primary is shutting down as assigned, or has done so.
+//
+// PostgreSQL marks its control file as shut down once all client sessions have exited and the last WAL record is on
+// disk, while walsenders may still be running. The new primary may be chosen in any later stage of the exit, so the
+// result must be the same in all of them.
 func shutDown(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Failover.OldPrimary]
 	assigned := rec.Assignments[rec.Failover.OldPrimary]
+	assignedToShutDown := assigned.Draining() && assigned.Term == rec.Term
+	if !assignedToShutDown {
+		return false
+	}
+	if view.Freshness(assigned) != state.Current {
+		return false // the observation may show an earlier stop of the server
+	}
 	server := view.Report.Server.State
-	drains := assigned.Draining() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
-	return drains && (server == pg.ServerStopping || server == pg.ServerStopped)
+	return server == pg.ServerStopping || server == pg.ServerStopped
 }
 
-// neverPromoted reports whether the old primary was replaced before its server was promoted. It is
-// then a standby like the others. So is an old primary that is to begin a new timeline.
+// neverPromoted reports whether the old primary was replaced before its server was promoted, and so is a standby like
+// the others. The result is also true for an old primary that has become a standby in order to begin a new timeline.
 func neverPromoted(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Failover.OldPrimary]
 	assigned := rec.Assignments[rec.Failover.OldPrimary]
 	r := view.Report
 	// A watermark is recorded only for a primary that has been seen to accept writes.
 	if rec.PrimaryWatermark().Term != 0 && !assigned.KeepsOwnHistory() {
-		return false // it was promoted, whatever its data directory shows
+		return false // the node was promoted, whatever its data directory shows
 	}
-	detached := assigned.Detached() && assigned.Term == rec.Term && view.Freshness(assigned) == state.Current
+	if !observedWhileDetached(rec, assigned, view) {
+		return false // the agent may have promoted the server since the observation
+	}
 	hasStandbyData := r.Data.State == pg.DirCluster && r.Data.Standby && !r.Data.WasPrimary()
 	acceptsNoWrites := r.Server.State == pg.ServerStopped || r.Server.Recovery
-	return detached && hasStandbyData && acceptsNoWrites
+	return hasStandbyData && acceptsNoWrites
 }
 
 // confirmedDead reports whether the old primary's agent, which holds an assignment of the new term,
@@ -115,14 +128,23 @@ func confirmedDead(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Failover.OldPrimary]
 	assigned := rec.Assignments[rec.Failover.OldPrimary]
 	report := view.Report
-	if assigned.Term != rec.Term || !view.Idle(assigned) {
-		// An action in progress, or one for an earlier assignment, may have started the server since.
+	if assigned.Term != rec.Term {
+		return false // the node's assignment still belongs to its own term
+	}
+	if !view.Idle(assigned) {
+		// An action in progress, or one for an earlier assignment, may have started the server since the observation.
 		return false
 	}
-	// A server that was never promoted is started again as a standby, and may have promised.
 	server := report.Server
+	if server.State == pg.ServerStopped {
+		return true
+	}
+	// A server that was never promoted is started again as a standby. It counts as dead once it has promised, in one of
+	// the following two ways.
+	if hasRestartedWithoutSession(assigned, report) {
+		return true
+	}
 	runsAsStandby := server.State == pg.ServerRunning && server.Recovery
 	detached := assigned.Detached() && report.HasLoaded(assigned) && report.HasFinished(assigned)
-	promised := runsAsStandby && detached && server.AllWALRead
-	return server.State == pg.ServerStopped || promised || hasRestartedWithoutSession(assigned, report)
+	return runsAsStandby && detached && server.AllWALRead
 }
