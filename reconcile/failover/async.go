@@ -14,59 +14,105 @@ import (
 func (c *chooser) chooseByLease() {
 	old := c.in.OldPrimary
 	best := c.best()
-	// unfenced is nil once the old primary can acknowledge no more writes.
-	unfenced := c.rule.Fence()
-	// NoGrounds for ExpiredLease means that the spec permits no loss.
+	if c.awaitsFence() {
+		return // no node is chosen while the old primary may commit (S3)
+	}
+	// For the grounds ExpiredLease, the objection NoGrounds means that the spec permits no loss.
 	leaseObjection := c.verify(best.Node, promotion.ExpiredLease)
 	lossForbidden := leaseObjection.Is(promotion.NoGrounds) && !c.in.AcceptLoss
-	grounds, objection := c.lossless(best)
-	lossless := objection == nil && best.CanBeChosen()
-	// The old primary has a promise only if it runs as a standby, as when it was chosen but never promoted.
-	unpromoted, _ := c.promiseOf(old.Node)
 
 	// If nothing may be lost, only the shutdown checkpoint or the old primary's own promise can change the outcome.
 	promisesMatter := !lossForbidden || c.awaitsSuccessor() || c.isReachable(old.Node)
-	oldBeginsTimeline := old.WAL.State == state.WALBranching
-	oldWALSuffices := len(old.WAL.Missing) == 0 && !c.in.AcceptLoss
-	noTargetRequested := c.in.Kind == state.KindFailover && c.in.Target == ""
-	// A primary that has failed again after such a restart is replaced.
-	mayRetryOld := old.Restartable() && !old.RestartedBefore && noTargetRequested
-
-	switch {
-	// No node is chosen while the old primary may commit (S3).
-	case unfenced.Is(promotion.LeaseValid), unfenced != nil && !c.in.AcceptLoss && c.expectsPromises():
-		c.wait("%s", wording.Objection(c.in, best, unfenced))
-	case unfenced != nil && !c.in.AcceptLoss:
-		c.wait("%s; PostgreSQL on node %s may run without a lease; %s", wording.Objection(c.in, best, unfenced), old.Node,
-			c.promiseAdvice())
-
-	case c.expectsPromises() && promisesMatter:
-		// There is no quorum, so any of them may have the most WAL.
+	if c.expectsPromises() && promisesMatter {
+		// There is no quorum, so any reachable standby may have the most WAL.
 		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
-	case lossless && oldBeginsTimeline && (lossForbidden || oldWALSuffices):
-		// The old primary runs as a standby to begin a new timeline, so the end of its WAL is known. If it may lack writes,
-		// or an operator accepts a loss, the cases that permit a loss decide instead.
-		c.promote(best, grounds, fmt.Sprintf("it has all WAL of node %s", old.Node), "")
+		return
+	}
+	if lossForbidden {
+		c.chooseWithoutLoss(best)
+		return
+	}
+	c.chooseWithPermittedLoss(best, leaseObjection)
+}
 
-	// The spec requires a quorum that was not in effect yet, so only the old primary's WAL has every write (S2).
-	case lossForbidden && lossless && grounds == promotion.ShutdownCheckpoint:
-		c.promote(best, grounds, fmt.Sprintf("it has all WAL that node %s wrote before its clean shutdown", old.Node), "")
-	case lossForbidden && lossless:
-		c.promote(best, grounds,
-			fmt.Sprintf("nothing was written since node %s was chosen, because it was never promoted", old.Node), "")
-	case lossForbidden && old.Restartable():
+// awaitsFence reports whether the choice must wait because the old primary may still acknowledge writes. If so, it
+// records the reason in the decision.
+func (c *chooser) awaitsFence() bool {
+	unfenced := c.rule.Fence()
+	switch {
+	case unfenced == nil:
+		return false
+	case unfenced.Is(promotion.LeaseValid):
+		c.wait("%s", wording.Objection(c.in, c.best(), unfenced))
+
+	// The lease has expired, but the old primary may run without one.
+	case c.in.AcceptLoss:
+		return false // the choice goes on, but promote and branch still apply the rule to its result
+	case c.expectsPromises():
+		// A further promise may fence the old primary, so the operator needs no advice yet.
+		c.wait("%s", wording.Objection(c.in, c.best(), unfenced))
+	default:
+		c.wait("%s; PostgreSQL on node %s may run without a lease; %s", wording.Objection(c.in, c.best(), unfenced),
+			c.in.OldPrimary.Node, c.promiseAdvice())
+	}
+	return true
+}
+
+// chooseWithoutLoss continues chooseByLease if the spec requires a sync quorum that was not in effect yet. Only the old
+// primary's WAL then has every acknowledged write (S2), so the new primary must have all of that WAL.
+func (c *chooser) chooseWithoutLoss(best state.Candidate) {
+	old := c.in.OldPrimary
+	if grounds, objection := c.lossless(best); objection == nil && best.CanBeChosen() {
+		var reason string
+		switch {
+		case old.WAL.State == state.WALBranching:
+			// The old primary runs as a standby to begin a new timeline, so the end of its WAL is known.
+			reason = fmt.Sprintf("it has all WAL of node %s", old.Node)
+		case grounds == promotion.ShutdownCheckpoint:
+			reason = fmt.Sprintf("it has all WAL that node %s wrote before its clean shutdown", old.Node)
+		default:
+			reason = fmt.Sprintf("nothing was written since node %s was chosen, because it was never promoted", old.Node)
+		}
+		c.promote(best, grounds, reason, "")
+		return
+	}
+	if old.Restartable() {
 		c.restartOld("synchronous replication was not active, so only this node is sure to have every acknowledged write")
-	case lossForbidden && unpromoted.ColdStart:
-		// Its data may come from a snapshot, and so only appear never to have been promoted.
+		return
+	}
+	// The old primary has promised only if it runs as a standby, as when it was chosen but never promoted.
+	if unpromoted, _ := c.promiseOf(old.Node); unpromoted.ColdStart {
+		// The old primary's data may come from a snapshot, and so only appear never to have been promoted.
 		c.wait("synchronous replication was not active, and the ramd of node %s has restarted since it was chosen, so its "+
 			"disks may have returned to an earlier state; to continue, run ramctrl failover --accept-data-loss", old.Node)
-	case lossForbidden:
-		c.wait("synchronous replication was not active, so only node %[1]s is sure to have every acknowledged write; "+
-			"start node %[1]s, or accept data loss (ramctrl failover --accept-data-loss)", old.Node)
+		return
+	}
+	c.wait("synchronous replication was not active, so only node %[1]s is sure to have every acknowledged write; "+
+		"start node %[1]s, or accept data loss (ramctrl failover --accept-data-loss)", old.Node)
+}
 
-	// The spec or an operator permits a loss, which a restart of the old primary may still avoid.
-	case !best.CanBeChosen():
+// chooseWithPermittedLoss continues chooseByLease if the spec or an operator permits a loss. A restart of the old
+// primary may still avoid the loss. leaseObjection is the rule's objection to best on the grounds ExpiredLease, or nil.
+func (c *chooser) chooseWithPermittedLoss(best state.Candidate, leaseObjection *promotion.Objection) {
+	old := c.in.OldPrimary
+	if !best.CanBeChosen() {
 		c.restartOldOrPromotePrevious("no standby can be promoted")
+		return
+	}
+	// A branching old primary runs as a standby, so the end of its WAL is known. That WAL has every acknowledged write
+	// unless nodes are missing for the proof.
+	oldWALSuffices := old.WAL.State == state.WALBranching && len(old.WAL.Missing) == 0
+	if oldWALSuffices && !c.in.AcceptLoss {
+		if grounds, objection := c.lossless(best); objection == nil {
+			c.promote(best, grounds, fmt.Sprintf("it has all WAL of node %s", old.Node), "")
+			return
+		}
+	}
+
+	noTargetRequested := c.in.Kind == state.KindFailover && c.in.Target == ""
+	// An old primary that has failed again after a restart is replaced.
+	mayRetryOld := old.Restartable() && !old.RestartedBefore && noTargetRequested
+	switch {
 	case c.in.Kind == state.KindSwitchover && old.Restartable() && !old.EndsWithin(best):
 		c.restartOld(fmt.Sprintf("a switchover must lose nothing, and node %s, the standby with the most WAL, may lack the "+
 			"last writes", best.Node))
@@ -74,6 +120,7 @@ func (c *chooser) chooseByLease() {
 		// The standby is not known to be within max_lag, which is all the loss that the spec permits.
 		c.restartOldOrRequireLoss(wording.Objection(c.in, best, leaseObjection))
 	case mayRetryOld && c.rule.Old.Lag(best.End()) > 0:
+		// The standby is known to lack WAL that the old primary has.
 		c.restartOld("it has every acknowledged write and can be restarted")
 	default:
 		c.chooseDespiteLoss("synchronous replication was not active")
@@ -83,11 +130,17 @@ func (c *chooser) chooseByLease() {
 // awaitsSuccessor reports whether a switchover should wait for a standby with all of the old primary's WAL, or for the
 // requested target.
 func (c *chooser) awaitsSuccessor() bool {
-	if c.in.Kind != state.KindSwitchover || !c.expectsPromises() {
+	if c.in.Kind != state.KindSwitchover {
 		return false
 	}
-	isAwaited := func(n state.Candidate) bool { return n.Node == c.in.Target && n.Reachable && !n.Promised }
-	return !slices.ContainsFunc(c.promised, c.in.HasShutdownCheckpoint) || slices.ContainsFunc(c.in.Nodes, isAwaited)
+	if !c.expectsPromises() {
+		return false
+	}
+	if !slices.ContainsFunc(c.promised, c.in.HasShutdownCheckpoint) {
+		return true // no standby that has promised so far has all of the old primary's WAL
+	}
+	isAwaitedTarget := func(n state.Candidate) bool { return n.Node == c.in.Target && n.Reachable && !n.Promised }
+	return slices.ContainsFunc(c.in.Nodes, isAwaitedTarget)
 }
 
 // chooseDespiteLoss chooses the best standby, or the operator's target if data loss was accepted. circumstance explains
@@ -105,6 +158,7 @@ func (c *chooser) chooseDespiteLoss(circumstance string) {
 	grounds := promotion.ExpiredLease
 	reason := c.bestReason() + "; " + circumstance
 	if target, ready := c.promisedTarget(); c.in.AcceptLoss && ready && chosen.Node != c.in.Target {
+		// The operator accepts data loss, so the target is chosen even if another standby has more WAL.
 		chosen = target
 		reason = "requested by an operator"
 	}

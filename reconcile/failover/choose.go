@@ -32,13 +32,13 @@ import (
 //  15. a node in the zone of the old primary
 //  16. the name that sorts first
 //
-// chooseByPromises and chooseByLease rank the first of these against the old primary, and against waiting. A standby
-// is chosen only after it has fetched and replayed the WAL that it needs.
+// chooseByPromises and chooseByLease compare the first standby in this order with a restart of the old primary, and
+// with waiting. A standby is chosen only after it has fetched and replayed the WAL that it needs.
 func ChoosePrimary(in state.FailoverInput) state.Decision {
 	c := rank(in)
 	c.awaitTransfer()
 	c.awaitReplay()
-	// Each node gets an explanation; false states that the positions are actual, not predicted.
+	// Each node gets an explanation. The argument false means that the positions are actual, and not predicted.
 	c.decision.Nodes = wording.Nodes(in, &c.decision, false)
 	return c.decision
 }
@@ -46,11 +46,15 @@ func ChoosePrimary(in state.FailoverInput) state.Decision {
 // rank chooses on the assumption that all unreplayed WAL is intact.
 func rank(in state.FailoverInput) *chooser {
 	c := rankPromised(in)
-	if c.undecided() && !c.expectsPromises() {
-		c.recallPredecessor()
+	if !c.undecided() {
+		return c
 	}
-	// An old primary that has lost WAL (WALBehind) is considered only when no more promises are expected.
-	if c.undecided() && in.OldPrimary.WAL.State == state.WALBehind && !c.expectsPromises() {
+	if c.expectsPromises() {
+		return c // a further promise may make the following fallbacks unnecessary
+	}
+	c.recallPredecessor()
+	if c.undecided() && in.OldPrimary.WAL.State == state.WALBehind {
+		// An old primary that has lost WAL is considered last.
 		c.chooseLastResort()
 	}
 	return c
@@ -61,14 +65,15 @@ func (c *chooser) undecided() bool {
 	return c.decision.Chosen == "" && c.decision.PromoteDiverged == ""
 }
 
-// rankPromised is rank without the choices that apply only if no other is possible.
+// rankPromised chooses among the nodes that have promised and the old primary. Unlike rank, it neither recalls the old
+// primary's predecessor nor considers an old primary that has lost WAL.
 func rankPromised(in state.FailoverInput) *chooser {
 	c := newChooser(in)
 	old := in.OldPrimary
 	_, oldPromised := c.promiseOf(old.Node)
 	switch awaited := c.storageWaitReason(); {
 	case old.WAL.State == state.WALBranching && !oldPromised:
-		// Without the end of its WAL, it cannot be compared with the standbys.
+		// Until the old primary has reported the end of its WAL, it cannot be compared with the standbys.
 		c.wait("%s", old.WAL.Reason)
 	case in.Site != "":
 		// A site takes over without a majority of the voters.
@@ -82,6 +87,7 @@ func rankPromised(in state.FailoverInput) *chooser {
 		// Every acknowledged write is on a standby, so enough promises prove that none is lost.
 		c.chooseByPromises()
 	default:
+		// The old primary may have committed alone, so promises do not fence it.
 		c.chooseByLease()
 	}
 	return c
@@ -121,15 +127,16 @@ func (c *chooser) verify(node string, g promotion.Grounds) *promotion.Objection 
 	return nil
 }
 
-// lossless returns the grounds on which n has every acknowledged write, or else the most specific objection. An old
-// primary that runs as a standby may be unable to promote, so its WAL counts only when the others have had time.
+// lossless returns the grounds on which n has every acknowledged write, or else the most specific objection.
 func (c *chooser) lossless(n state.Candidate) (promotion.Grounds, *promotion.Objection) {
-	candidates := []promotion.Grounds{promotion.Quorum, promotion.ShutdownCheckpoint}
+	possible := []promotion.Grounds{promotion.Quorum, promotion.ShutdownCheckpoint}
 	if n.Node != "" && !c.expectsPromises() {
-		candidates = append(candidates, promotion.OwnWAL)
+		// OwnWAL relies on an old primary that runs as a standby. That node may be unable to promote, so these grounds
+		// count only when the other standbys have had time to promise.
+		possible = append(possible, promotion.OwnWAL)
 	}
 	var objection *promotion.Objection
-	for _, g := range candidates {
+	for _, g := range possible {
 		o := c.verify(n.Node, g)
 		if o == nil {
 			return g, nil
@@ -156,14 +163,19 @@ func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss s
 	c.decide(state.Decision{Chosen: n.Node, Grounds: g, Reason: reason, PossibleLoss: loss})
 
 	// A choice that the rule admits may still depend on an assumption, which the decision then reports.
-	proofWaived := c.in.AcceptLoss && old.WAL.State == state.WALBranching
-	oldWALUnavailable := !old.DataIntact && !old.ShutDownCleanly && c.rule.Old.WAL < promotion.Acknowledged
-	switch {
-	case g == promotion.OwnWAL && (c.rule.Old.WAL == promotion.Unproven || proofWaived):
-		c.decision.PossibleLoss = fmt.Sprintf("any writes that node %s has lost and only a missing standby has", old.Node)
-	case g == promotion.Quorum && oldWALUnavailable:
-		// Only that WAL could show whether a standby has returned from a snapshot.
-		c.decision.Warning = wording.ColdStart(old.Node, promotion.TrustedAfterColdStart(c.rule, n.Node))
+	switch g {
+	case promotion.OwnWAL:
+		// The choice assumes that the old primary has not lost WAL.
+		proofWaived := c.in.AcceptLoss && old.WAL.State == state.WALBranching
+		if c.rule.Old.WAL == promotion.Unproven || proofWaived {
+			c.decision.PossibleLoss = fmt.Sprintf("any writes that node %s has lost and only a missing standby has", old.Node)
+		}
+	case promotion.Quorum:
+		// The choice assumes that no standby has returned from a snapshot. Only the old primary's WAL could show that.
+		oldWALAvailable := old.DataIntact || old.ShutDownCleanly || c.rule.Old.WAL >= promotion.Acknowledged
+		if !oldWALAvailable {
+			c.decision.Warning = wording.ColdStart(old.Node, promotion.TrustedAfterColdStart(c.rule, n.Node))
+		}
 	}
 }
 
@@ -171,25 +183,31 @@ func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss s
 // otherwise on a new one.
 func (c *chooser) restartOld(reason string) {
 	old := c.in.OldPrimary
-	// The check of its WAL is pending while that WAL is being read, or another node is starting. With accepted data
-	// loss, a starting node is awaited only as long as its promise is.
-	pending := old.WAL.State == state.WALPending
-	endKnown := old.WAL.End != state.Position{}
-	abandonsStandbys := c.in.AcceptLoss && endKnown && !c.expectsPromises()
-	switch {
-	case c.verify(old.Node, promotion.OwnWAL) == nil:
-		// No node has WAL that it lacks.
+	if c.verify(old.Node, promotion.OwnWAL) == nil {
+		// No node has WAL that the old primary lacks.
 		c.decide(state.Decision{Chosen: old.Node, Grounds: promotion.OwnWAL, Reason: reason})
-	case pending && !abandonsStandbys:
-		c.wait("%s", old.WAL.Reason)
-	case c.rule.Old.WAL == promotion.Acknowledged, c.rule.PermitsUnproven():
-		// An unseen node may have WAL that it lacks. On a new timeline, that WAL counts as diverged (S4).
-		c.branchOld()
-	default:
-		c.wait("%s; %s", old.WAL.Reason, startMissingNodes)
+		return
 	}
+	if old.WAL.State == state.WALPending {
+		// The old primary's WAL is being read, or another node is starting. With accepted data loss, a starting node is
+		// awaited only as long as its promise is.
+		endKnown := old.WAL.End != state.Position{}
+		abandonsStandbys := c.in.AcceptLoss && endKnown && !c.expectsPromises()
+		if !abandonsStandbys {
+			c.wait("%s", old.WAL.Reason)
+			return
+		}
+	}
+	if c.rule.Old.WAL == promotion.Acknowledged || c.rule.PermitsUnproven() {
+		// An unseen node may have WAL that the old primary lacks. On a new timeline, that WAL counts as diverged (S4).
+		c.branchOld()
+		return
+	}
+	// An unseen node may have acknowledged writes that the old primary lacks, and their loss is not permitted.
+	c.wait("%s; %s", old.WAL.Reason, startMissingNodes)
 }
 
+// branchOld lets the old primary continue on a new timeline; see branch.
 func (c *chooser) branchOld() {
 	old := c.in.OldPrimary
 	reason := old.WAL.Reason
@@ -199,8 +217,8 @@ func (c *chooser) branchOld() {
 	c.branch(old.Node, fmt.Sprintf("%s; node %s continues on a new timeline", reason, old.Node))
 }
 
-// branch lets a previous primary start as a standby with its own WAL, once the old primary can no longer commit. It
-// then takes part in the choice like any standby.
+// branch lets a previous primary start as a standby with its own WAL, once the old primary can no longer commit. The
+// node then takes part in the choice like any standby.
 func (c *chooser) branch(node, reason string) {
 	if o := c.rule.Fence(); o != nil {
 		c.wait("%s", wording.Objection(c.in, state.Candidate{}, o))
@@ -209,6 +227,7 @@ func (c *chooser) branch(node, reason string) {
 	c.decide(state.Decision{PromoteDiverged: node, Reason: reason})
 }
 
+// decide replaces the decision so far.
 func (c *chooser) decide(d state.Decision) {
 	d.Format = state.FailoverFormat
 	d.Term = c.in.Term
@@ -249,6 +268,7 @@ func (c *chooser) compare(a, b state.Candidate) int {
 
 func highestFirst[T cmp.Ordered](a, b T) int { return cmp.Compare(b, a) }
 
+// trueFirst is a comparison function that sorts true before false.
 func trueFirst(a, b bool) int {
 	switch {
 	case a == b:
@@ -261,8 +281,11 @@ func trueFirst(a, b bool) int {
 
 // expectsPromises reports whether a reachable node may still promise before the timeout.
 func (c *chooser) expectsPromises() bool {
+	if c.in.WaitedFor >= c.in.WaitLimit {
+		return false
+	}
 	mayPromise := func(n state.Candidate) bool { return n.Reachable && !n.Promised && !n.IsBystander() }
-	return c.in.WaitedFor < c.in.WaitLimit && slices.ContainsFunc(c.in.Nodes, mayPromise)
+	return slices.ContainsFunc(c.in.Nodes, mayPromise)
 }
 
 // promisedTarget returns the node that the operator requested, if it has promised and is eligible.
@@ -279,8 +302,11 @@ func (c *chooser) promiseOf(node string) (n state.Candidate, promised bool) {
 	return state.Candidate{}, false
 }
 
+// isReachable reports whether a node has promised, or may still do so.
 func (c *chooser) isReachable(node string) bool {
-	return slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Node == node && (n.Reachable || n.Promised) })
+	return slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool {
+		return n.Node == node && (n.Reachable || n.Promised)
+	})
 }
 
 // wait records that no node is chosen yet, and why.

@@ -14,14 +14,15 @@ func MayHaveLost(rec *state.Record, node string) bool {
 		in := d.Input
 		decision := d.Decision
 		switch {
-		case in.AcceptLoss, decision.PossibleLoss != "", !state.Synchronous(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
-			// The choice permitted a loss, or some commits had waited for no standby.
-			return true
+		case in.AcceptLoss, decision.PossibleLoss != "":
+			return true // the choice permitted a loss
+		case !state.Synchronous(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
+			return true // some commits had waited for no standby
 		case anyColdStart(in):
 			return true // a standby may have lost writes that it acknowledged
 		case in.OldPrimary.Node == node && decision.Chosen != node:
-			return false // it was the primary until then
+			return false // this choice replaced the node, so earlier choices do not concern its writes
 		}
 	}
-	return true // the decision that replaced it is not stored
+	return true // the decision that replaced the node is not stored
 }

@@ -7,14 +7,17 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// recallPredecessor lets the primary before the old one start as a standby with its own WAL, if the choice needs it. That
-// is so if the old primary is lost before a standby has all WAL with which it was chosen. The node then promises and is
-// verified like any other, so a wrong prediction can delay a choice, but cannot make it wrong.
+// recallPredecessor lets the primary before the old one start as a standby with its own WAL. The choice needs that
+// predecessor if the old primary is lost before a standby has all WAL with which the old primary was chosen. The
+// predecessor then promises and is verified like any other node, so a wrong prediction can delay a choice, but cannot
+// make it wrong.
 func (c *chooser) recallPredecessor() {
 	old := c.in.OldPrimary
-	// An old primary that is about to stop can be restarted, which loses nothing and needs no rewind.
-	awaitsStop := old.Reachable && !old.Dead && c.in.WaitedFor < c.in.WaitLimit
-	if _, needed := withPredecessor(c.in); !needed || awaitsStop {
+	if old.Reachable && !old.Dead && c.in.WaitedFor < c.in.WaitLimit {
+		// The old primary is about to stop, and can then be restarted. A restart loses nothing, and needs no rewind.
+		return
+	}
+	if _, needed := withPredecessor(c.in); !needed {
 		return
 	}
 	node := old.Inherited.Predecessor
@@ -27,17 +30,25 @@ func (c *chooser) recallPredecessor() {
 func withPredecessor(in state.FailoverInput) (_ state.FailoverInput, needed bool) {
 	inherited := in.OldPrimary.Inherited
 	i := slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == inherited.Predecessor })
-	// An operator who accepts data loss must name a previous primary, because it may lack any number of writes.
-	if i < 0 || in.AcceptLoss || in.OldPrimary.Restartable() {
+	switch {
+	case i < 0:
 		return in, false
+	case in.AcceptLoss:
+		// An operator who accepts data loss must name a previous primary, because it may lack any number of writes.
+		return in, false
+	case in.OldPrimary.Restartable():
+		return in, false // the old primary can continue itself
 	}
 	n := in.Nodes[i]
-	ranWithoutGrant := n.ManualPromotion || n.ReceivedUpTo != 0 // its WAL is then not the cluster's (S11)
-	unchanged := n.IntactOldPrimary && !ranWithoutGrant && n.Timeline == inherited.End.Timeline
-	if !unchanged || chosenAfterTransfers(in) != "" {
-		return in, false
+	switch {
+	case n.ManualPromotion || n.ReceivedUpTo != 0:
+		return in, false // the predecessor has run without a grant, so its WAL is not the cluster's (S11)
+	case !n.IntactOldPrimary || n.Timeline != inherited.End.Timeline:
+		return in, false // the predecessor's data is no longer as it was at the end of its term
+	case chosenAfterTransfers(in) != "":
+		return in, false // a node can be chosen without the predecessor
 	}
-	// It wrote all WAL of that timeline, so it has as much of it as any other node.
+	// The predecessor wrote all WAL of the inherited timeline, so it has as much of that WAL as any other node.
 	n.LSN = inherited.End.LSN
 	for _, other := range in.Nodes {
 		if other.Promised && other.Timeline == n.Timeline {
@@ -49,7 +60,8 @@ func withPredecessor(in state.FailoverInput) (_ state.FailoverInput, needed bool
 	in.Nodes = slices.Clone(in.Nodes)
 	in.Nodes[i] = n
 	if inherited.Shutdown == 0 {
-		// It may have diverged, and can then fetch no WAL of a later timeline.
+		// Without an inherited shutdown checkpoint, the predecessor may have diverged. It can then fetch no WAL of a
+		// later timeline.
 		return in, rankPromised(in).decision.Chosen == n.Node
 	}
 	return in, chosenAfterTransfers(in) == n.Node

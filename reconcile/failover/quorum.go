@@ -15,29 +15,31 @@ import (
 func (c *chooser) chooseByPromises() {
 	best := c.best()
 	grounds, objection := c.lossless(best)
-	if !best.CanBeChosen() && !objection.Is(promotion.TooFewPromises) {
+	tooFewPromises := objection.Is(promotion.TooFewPromises)
+	if !best.CanBeChosen() && !tooFewPromises {
 		// The rule ignores priorities, so it may admit a node that must not be chosen.
 		objection = &promotion.Objection{Defect: promotion.NotAStandby}
 	}
 	problem := wording.Objection(c.in, best, objection)
-	tooFew := objection.Is(promotion.TooFewPromises)
 	target, targetReady := c.promisedTarget()
 	removed, removedGrounds, hasRemoved := c.removedSuccessor()
-	switch restartable := c.in.OldPrimary.Restartable(); {
+	restartable := c.in.OldPrimary.Restartable()
+	switch {
 	// A reachable node may still promise, which could avoid each of the worse outcomes below.
-	case tooFew && c.expectsPromises():
+	case tooFewPromises && c.expectsPromises():
 		c.wait("%s", problem)
 	case !best.CanBeChosen() && c.expectsPromises():
 		c.wait("the reachable nodes must disconnect from the old primary first; %s", problem)
 
-	case !tooFew && c.in.AcceptLoss && targetReady:
-		// With that consent, the target is chosen even if another standby has more WAL.
+	case !tooFewPromises && c.in.AcceptLoss && targetReady:
+		// The operator accepts data loss, so the target is chosen even if another standby has more WAL.
 		c.promoteWithConsent(target, "requested by an operator")
 	case objection == nil:
+		// This is the usual case: the best standby has every acknowledged write.
 		c.chooseBest(best, grounds)
 
 	// The best standby is not admitted, but these alternatives lose nothing either.
-	case restartable && tooFew:
+	case restartable && tooFewPromises:
 		c.restartOld("it has every acknowledged write and can be restarted; " + problem)
 	case restartable:
 		c.restartOld(problem)
@@ -46,12 +48,16 @@ func (c *chooser) chooseByPromises() {
 			"in the spec, so a switchover to another node follows", "")
 
 	// Any remaining choice may lose writes.
-	case tooFew && !c.in.AcceptLoss:
+	case tooFewPromises && !c.in.AcceptLoss:
 		c.wait("%s; %s", problem, c.promiseAdvice())
 	case c.rule.Fence().Is(promotion.LeaseValid):
-		c.wait("the lease of node %s must expire first, because too few standbys have disconnected from it", c.in.OldPrimary.Node)
-	case tooFew:
+		// The promises do not fence the old primary, and an operator's consent does not either (S1).
+		c.wait("the lease of node %s must expire first, because too few standbys have disconnected from it",
+			c.in.OldPrimary.Node)
+	case tooFewPromises:
 		c.chooseDespiteLoss("an operator accepted data loss: " + problem)
+
+	// Enough standbys have promised, but the best one cannot be promoted, or lacks WAL.
 	case !best.CanBeChosen():
 		c.restartOldOrPromotePrevious(problem)
 	case c.in.AcceptLoss:
@@ -61,25 +67,36 @@ func (c *chooser) chooseByPromises() {
 	}
 }
 
-// chooseBest chooses a standby that has every acknowledged write, unless the old primary may have more, or the operator
-// requested a node that may still catch up.
+// chooseBest chooses best, a standby that has every acknowledged write. The exceptions are an old primary that may have
+// more WAL, and a requested node that may still catch up.
 func (c *chooser) chooseBest(best state.Candidate, grounds promotion.Grounds) {
-	old := c.in.OldPrimary
-	targetMayCatchUp := c.in.Target != "" && c.in.WaitedFor < c.in.WaitLimit && c.isReachable(c.in.Target)
-	switch {
-	case c.oldPrimaryMayHaveMore(best):
+	if c.oldPrimaryMayHaveMore(best) {
 		// The disks of a node that has promised, not necessarily best, may come from a snapshot. Its promise may then
 		// hide lost writes.
 		c.restartOld("it has more WAL than the standbys, and the host of a standby has restarted")
-	case targetMayCatchUp && best.Node != c.in.Target:
-		c.wait("node %s, which an operator requested, must first receive all WAL that node %s has", c.in.Target, best.Node)
-	case c.lacksShutdownCheckpoint(best) && !old.Dead:
-		c.wait("node %s must stop first: no standby has received the last WAL record of its shutdown (at %s)", old.Node, old.LSN)
-	case c.lacksShutdownCheckpoint(best) && old.Restartable():
-		c.restartOld(fmt.Sprintf("no standby has received the last WAL record of its shutdown (at %s)", old.LSN))
-	default:
-		c.promote(best, grounds, c.bestReason(), "")
+		return
 	}
+	target := c.in.Target
+	requestedAnother := target != "" && target != best.Node
+	if requestedAnother && c.in.WaitedFor < c.in.WaitLimit && c.isReachable(target) {
+		// The target wins ties, so it becomes the best standby if it catches up in time.
+		c.wait("node %s, which an operator requested, must first receive all WAL that node %s has", target, best.Node)
+		return
+	}
+	if c.lacksShutdownCheckpoint(best) {
+		// A switchover need not lose any WAL, so it returns to the old primary if possible.
+		old := c.in.OldPrimary
+		if !old.Dead {
+			c.wait("node %s must stop first: no standby has received the last WAL record of its shutdown (at %s)",
+				old.Node, old.LSN)
+			return
+		}
+		if old.Restartable() {
+			c.restartOld(fmt.Sprintf("no standby has received the last WAL record of its shutdown (at %s)", old.LSN))
+			return
+		}
+	}
+	c.promote(best, grounds, c.bestReason(), "")
 }
 
 // removedSuccessor returns a member of a sync set that is no longer in the spec, but has every acknowledged write.
@@ -95,28 +112,32 @@ func (c *chooser) removedSuccessor() (_ state.Candidate, _ promotion.Grounds, fo
 	return state.Candidate{}, "", false
 }
 
+// isRemovedMember reports whether n is a working standby that has left the spec, but is still a member of a sync set.
 func (c *chooser) isRemovedMember(n state.Candidate) bool {
 	isWorkingStandby := !n.NeedsRewind && n.Replay != state.ReplayStuckAgain
 	return n.Removed && isWorkingStandby && c.rule.IsMember(n.Node)
 }
 
-// promoteWithConsent chooses n, which may lack WAL, although there are enough promises.
+// promoteWithConsent chooses n when enough standbys have promised and an operator accepts data loss. If n lacks WAL,
+// the decision describes the loss.
 func (c *chooser) promoteWithConsent(n state.Candidate, reason string) {
-	furthest := c.rule.FurthestMember()
-	switch grounds, objection := c.lossless(n); {
-	case objection == nil:
-		c.promote(n, grounds, reason, "")
-	case furthest.End.After(n.End()) && furthest.End.LSN >= c.in.Confirmed:
-		// That member has every acknowledged write, so its position bounds the loss.
-		c.promote(n, promotion.Consent, reason,
-			fmt.Sprintf("WAL of node %s after %s, at most %s", furthest.Node, n.LSN, n.LSN.Behind(furthest.End.LSN).Human()))
-	default:
-		c.promote(n, promotion.Consent, reason, wording.Loss(c.in.OldPrimary, n))
+	if grounds, objection := c.lossless(n); objection == nil {
+		c.promote(n, grounds, reason, "") // the consent is not needed
+		return
 	}
+	furthest := c.rule.FurthestMember()
+	if furthest.End.After(n.End()) && furthest.End.LSN >= c.in.Confirmed {
+		// The furthest member has every acknowledged write, so its position bounds the loss.
+		lacking := n.LSN.Behind(furthest.End.LSN)
+		loss := fmt.Sprintf("WAL of node %s after %s, at most %s", furthest.Node, n.LSN, lacking.Human())
+		c.promote(n, promotion.Consent, reason, loss)
+		return
+	}
+	c.promote(n, promotion.Consent, reason, wording.Loss(c.in.OldPrimary, n))
 }
 
-// promiseAdvice returns the operator's next action while promises are missing. It mentions data loss only if those of
-// all reachable nodes would not suffice.
+// promiseAdvice returns the operator's next action while promises are missing. The advice mentions data loss only if
+// the promises of all reachable nodes would not suffice.
 func (c *chooser) promiseAdvice() string {
 	in := c.in
 	pending := []string{}
@@ -144,15 +165,20 @@ func (c *chooser) promiseAdvice() string {
 func (c *chooser) bestReason() string {
 	best := c.promised[0]
 	for _, n := range c.promised[1:] {
-		if n.CanBeChosen() && n.Timeline == best.Timeline && n.LSN == best.LSN {
+		if n.CanBeChosen() && n.End() == best.End() {
 			return fmt.Sprintf("it has as much WAL as node %s, and is the preferred standby", n.Node)
 		}
 	}
 	return "it has the most WAL of the standbys that can be promoted"
 }
 
-// lacksShutdownCheckpoint reports whether n lacks the last record of a switchover's old primary.
-// That record holds no acknowledged write, but a switchover need not lose anything.
+// lacksShutdownCheckpoint reports whether n lacks the last record of a switchover's old primary. That record holds no
+// acknowledged write, so the safety rule does not require it.
 func (c *chooser) lacksShutdownCheckpoint(n state.Candidate) bool {
-	return c.in.Kind == state.KindSwitchover && c.in.OldPrimary.ShutDownCleanly && n.LSN <= c.in.OldPrimary.LSN
+	if c.in.Kind != state.KindSwitchover {
+		return false
+	}
+	// old.LSN is where the record begins, so WAL that ends exactly there lacks the record.
+	old := c.in.OldPrimary
+	return old.ShutDownCleanly && n.LSN <= old.LSN
 }

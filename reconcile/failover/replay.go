@@ -11,38 +11,40 @@ import (
 // finish, so the old primary is restarted instead as soon as that is safe.
 func (c *chooser) awaitReplay() {
 	n, promised := c.promiseOf(c.decision.Chosen)
-	old := c.in.OldPrimary
+	if !promised {
+		return // no standby was chosen
+	}
 	wasStuck := n.Replay != ""
-	replayed := n.Unreplayed == 0 && !wasStuck
-	restartLosesNothing := old.Restartable() && c.rule.Old.WAL >= promotion.Acknowledged
-	switch {
-	case !promised, replayed:
-		// No standby was chosen, or it has nothing left to replay.
+	if !wasStuck {
+		if n.Unreplayed != 0 {
+			c.wait("node %s must replay %s of WAL before it can be promoted", n.Node, n.Unreplayed.Human())
+			c.decision.AwaitReplay = n.Node
+		}
 		return
-	case !wasStuck:
-		c.wait("node %s must replay %s of WAL before it can be promoted", n.Node, n.Unreplayed.Human())
-	case c.in.WaitedFor >= c.in.WaitLimit && restartLosesNothing:
+	}
+	old := c.in.OldPrimary
+	restartLosesNothing := old.Restartable() && c.rule.Old.WAL >= promotion.Acknowledged
+	if c.in.WaitedFor >= c.in.WaitLimit && restartLosesNothing {
 		c.restartOld(fmt.Sprintf("WAL replay was stuck on node %s, and has not finished since its restart", n.Node))
 		return
-	default:
-		c.wait("node %s is being restarted because its WAL replay was stuck, and must replay its WAL before it can be "+
-			"promoted; if this persists, see its server log, or start node %s", n.Node, old.Node)
 	}
+	c.wait("node %s is being restarted because its WAL replay was stuck, and must replay its WAL before it can be "+
+		"promoted; if this persists, see its server log, or start node %s", n.Node, old.Node)
 	c.decision.AwaitReplay = n.Node
 }
 
-// setReplay adds the replay state of its server to a candidate.
+// setReplay adds the replay state of a node's server to its candidate.
 func setReplay(c *state.Candidate, rec *state.Record, r state.Report) {
 	server := r.Server
-	// The agent kills and restarts a stuck standby once, which Detaches reports for this failover.
-	restarted := r.StuckRestart.Detaches(rec.Assignments[c.Node])
-	switch {
-	case server.ReplayStuck() && restarted:
-		c.Replay = state.ReplayStuckAgain
-	case server.ReplayStuck():
+	assigned := rec.Assignments[c.Node]
+	if server.ReplayStuck() {
 		c.Replay = state.ReplayRestarting
+		if r.StuckRestart.Detaches(assigned) {
+			// The agent kills and restarts a stuck standby only once, and has done so in this failover.
+			c.Replay = state.ReplayStuckAgain
+		}
 	}
-	c.DamagedUpTo = rec.Assignments[c.Node].DamagedUpTo(server)
+	c.DamagedUpTo = assigned.DamagedUpTo(server)
 	if c.Damaged() {
 		c.LSN = server.ReplayLSN // a promotion would end at the damage
 	} else if server.ReplayPending {
@@ -53,7 +55,11 @@ func setReplay(c *state.Candidate, rec *state.Record, r state.Report) {
 // isRestartingStuck reports whether a detached standby was killed because its replay was stuck, and cannot yet report
 // the end of its WAL as other standbys do.
 func isRestartingStuck(assigned state.Assignment, r state.Report) bool {
-	return r.StuckRestart.Detaches(assigned) && (!r.Server.AllWALRead || !r.HasFinished(assigned))
+	if !r.StuckRestart.Detaches(assigned) {
+		return false
+	}
+	reportsAsUsual := r.Server.AllWALRead && r.HasFinished(assigned)
+	return !reportsAsUsual
 }
 
 // hasRestartedWithoutSession reports whether a standby that accepts no connections was killed after its upstream had

@@ -7,12 +7,17 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// priorityOf returns the Candidate.Priority of a node. In a passive site, only two kinds of nodes are eligible: the one
-// that an operator has requested, and a member of a sync set that still applies. The latter may be the only node with
-// an acknowledged write, until the site that has just become active confirms commits itself.
+// priorityOf returns the Candidate.Priority of a node, which is zero for most nodes in a passive site.
 func priorityOf(rec *state.Record, n spec.Node) int {
-	requested := rec.Failover != nil && rec.Failover.Target == n.Name
-	if !rec.Passive(n.Name) || requested || mayHaveConfirmed(rec, n.Name) {
+	if !rec.Passive(n.Name) {
+		return n.Priority
+	}
+	if rec.Failover != nil && rec.Failover.Target == n.Name {
+		return n.Priority // an operator has requested the node
+	}
+	if mayHaveConfirmed(rec, n.Name) {
+		// The node's site has just become passive. Until the new active site confirms commits itself, this may be the
+		// only node with an acknowledged write.
 		return n.Priority
 	}
 	return 0

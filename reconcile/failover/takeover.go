@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
-// restrictToSite removes the other sites from the input of a takeover. If they return in the meantime, their history
-// may differ from the one in the cluster state.
+// restrictToSite removes the other sites from the input of a takeover. If those sites return in the meantime, their
+// history may differ from the one in the cluster state.
 func restrictToSite(rec *state.Record, in *state.FailoverInput) {
 	in.Nodes = slices.DeleteFunc(in.Nodes, func(n state.Candidate) bool { return n.Passive || n.Removed })
 	if old := in.OldPrimary; old.Node != in.Target {
@@ -21,8 +21,9 @@ func restrictToSite(rec *state.Record, in *state.FailoverInput) {
 	}
 }
 
-// chooseInTakeover chooses the node with the most WAL, once the node that the operator was shown has promised. If that is
-// a primary whose site lost the others during a swap, it first prepares to begin a new timeline.
+// chooseInTakeover chooses the node with the most WAL, once the target has promised. The target is the node that the
+// operator was shown. It may be a primary whose site lost the others during a swap, and then first prepares to begin a
+// new timeline.
 func (c *chooser) chooseInTakeover() {
 	old := c.in.OldPrimary
 	// ready is set if the target has disconnected from the old primary (promised) and can be chosen. To branch is to
@@ -32,7 +33,8 @@ func (c *chooser) chooseInTakeover() {
 	case !ready && old.Dead && old.DataIntact:
 		// restrictToSite leaves DataIntact only if the old primary is the target.
 		c.branch(old.Node, fmt.Sprintf("node %s continues on a new timeline", old.Node))
-	case target.IntactOldPrimary && target.Promotable(): // it was promoted after the site's last log entry
+	case target.IntactOldPrimary && target.Promotable():
+		// The target was promoted after the site's last entry in the Raft log.
 		c.branch(target.Node, fmt.Sprintf("node %s continues on a new timeline", target.Node))
 	case candidateNamed(c.in, c.in.Target).NotPromisedReason == UnverifiedTimeline:
 		c.wait("node %s cannot be chosen, because %s; name its upstream with ramctrl failover --to", c.in.Target,

@@ -8,33 +8,42 @@ import (
 	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
-// avoidsUnfit decides against an unfit standby that no operator has requested, if there may be an alternative that loses
-// nothing: a fit standby that has yet to promise, or the old primary. It reports whether it has done so. A failover
-// restarts the old primary only once, because it may fail again.
+// avoidsUnfit decides against the standby n if it is unfit, and there may be an alternative that loses nothing: a fit
+// standby that has yet to promise, or the old primary. The result is true if avoidsUnfit has made the decision.
 func (c *chooser) avoidsUnfit(n state.Candidate) bool {
-	if n.Unfit == "" || n.Node == c.in.Target {
+	if n.Unfit == "" {
 		return false
 	}
-	isAwaited := func(other state.Candidate) bool {
-		isAlternative := other.Unfit == "" && other.CanBeChosen()
-		return isAlternative && other.Reachable && !other.Promised
+	if n.Node == c.in.Target {
+		return false // an operator has requested this node
 	}
 	old := c.in.OldPrimary
+	// A failover restarts the old primary only once, because that primary may fail again.
 	prefersOld := c.in.Kind == state.KindSwitchover || !old.RestartedBefore
+
+	if c.in.WaitedFor < c.in.WaitLimit {
+		// Whether the old primary can be restarted is known only once it has stopped, and its WAL has been checked.
+		oldUndecided := !old.Dead || old.WAL.State == state.WALPending
+		awaitsOld := prefersOld && old.Reachable && oldUndecided
+		if awaitsOld || slices.ContainsFunc(c.in.Nodes, isFitAndMayPromise) {
+			c.wait("node %s is unfit to be the primary, and another node may still become available", n.Node)
+			return true
+		}
+	}
 	// From Acknowledged on, the old primary is known to have every acknowledged write.
-	restartable := old.Restartable() && c.rule.Old.WAL >= promotion.Acknowledged
-	oldUndecided := !old.Dead || old.WAL.State == state.WALPending
-	awaitsOld := prefersOld && old.Reachable && oldUndecided
-	switch {
-	case c.in.WaitedFor < c.in.WaitLimit && (awaitsOld || slices.ContainsFunc(c.in.Nodes, isAwaited)):
-		c.wait("node %s is unfit to be the primary, and another node may still become available", n.Node)
-	case prefersOld && restartable:
+	restartLosesNothing := old.Restartable() && c.rule.Old.WAL >= promotion.Acknowledged
+	if prefersOld && restartLosesNothing {
 		c.avoided = n.Node
 		c.restartOld(DescribeUnfit(n.Node, n.Unfit))
-	default:
-		return false
+		return true
 	}
-	return true
+	return false
+}
+
+// isFitAndMayPromise reports whether n is a fit standby that could be chosen once its outstanding promise arrives.
+func isFitAndMayPromise(n state.Candidate) bool {
+	isAlternative := n.Unfit == "" && n.CanBeChosen()
+	return isAlternative && n.Reachable && !n.Promised
 }
 
 // DescribeUnfit returns the message for an unfit node, given its entry in state.Record.Unfit.
