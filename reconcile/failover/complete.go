@@ -14,53 +14,23 @@ import (
 
 // complete returns the command that carries out a decision: the chosen node becomes the primary, and the standbys that
 // can follow it unchanged do so immediately. The planner handles the others once the new primary is running.
-func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, decision state.Decision) *state.CompleteFailover {
+func complete(
+	rec *state.Record, obs state.Observed, in state.FailoverInput, decision state.Decision,
+) *state.CompleteFailover {
 	node := decision.Chosen
+	report := obs.Nodes[node].Report
 	cmd := &state.CompleteFailover{Term: rec.Term, Node: node, Decision: state.DecisionRecord{Input: in, Decision: decision}}
-	primary := rec.Assignments[node]
-	primary.Serial++
-	// The permit allows the agent one start or promotion of its server as the primary.
-	primary.PermitStart(obs.Nodes[node].Report)
-	// If a re-clone was assigned but has not happened, keep the existing data directory.
-	present := obs.Nodes[node].Report.Data.Generation
-	if present < primary.Data.Generation && primary.Data.MovedFrom != nil {
-		primary.Server.DataDir = *primary.Data.MovedFrom
-		primary.Data.MovedFrom = nil
-	}
-	// If that directory is lost, a backup must not replace it: the archive may lack acknowledged writes (S2).
-	primary.Data.Generation = present
-	primary.Data.Source = state.DataSource{}
-	// Likewise, a restart that was assigned to the standby must not interrupt the new primary.
-	primary.Restart = obs.Nodes[node].Report.WithdrawnRestart(primary)
-	primary.Term = rec.Term
-	// These settings concern only a standby.
-	primary.StopReceiver = false
-	primary.Delay = 0
-	primary.Data.CascadeTimeline = 0
-	// A stopped server reports no position.
-	primary.Grant.PromoteLSN = cmp.Or(obs.Nodes[node].Report.Server.ReplayLSN, primary.Grant.PromoteLSN)
-	primary.Settings = maps.Clone(primary.Settings)
-	replaces := node != in.OldPrimary.Node
-	chosen, isCandidate := in.Candidate(node)
+
 	// A node in DutyBranch is a previous primary that was started as a standby on its own WAL, without a rewind.
-	branched := primary.Duty.Kind == state.DutyBranch && isCandidate
-	primary.Duty = state.Primary{Branched: branched}.Duty()
-	// Only an old primary that lacks no WAL keeps its timeline and its sync set. It is either restarted, or was never
-	// promoted and is chosen again.
-	if branched || !promotion.MayContinueTimeline(in.Case(), node) {
-		cmd.Timeline = NextTimeline(rec, obs)
-		if mayHideTimeline(rec, obs, in) {
-			cmd.Timeline++
-		}
-		leavesOlderHistory := replaces && branched
-		// The intact WAL of a damaged node may end on an earlier timeline than the one that it reports.
-		mayHaveOtherParent := leavesOlderHistory || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline
-		if mayHaveOtherParent {
-			// The new timeline does not branch from the timeline whose ID precedes it. The planner checks for
-			// divergence on every standby that is more than one timeline behind, so skipping an ID makes it check all
-			// standbys.
-			cmd.Timeline++
-		}
+	_, isCandidate := in.Candidate(node)
+	branched := rec.Assignments[node].Duty.Kind == state.DutyBranch && isCandidate
+	primary := primaryAssignment(rec, node, report, branched)
+
+	// Only an old primary that lacks no WAL keeps its timeline and its sync set. Such a node is either restarted, or
+	// was never promoted and is chosen again.
+	continuesTimeline := !branched && promotion.MayContinueTimeline(in.Case(), node)
+	if !continuesTimeline {
+		cmd.Timeline = timelineToBegin(rec, obs, in, node, branched)
 		primary.Grant.Timeline = cmd.Timeline
 		set := firstSyncSet(rec, obs, in, node)
 		cmd.Sync = &set
@@ -72,16 +42,20 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	}
 	cmd.Assignments = append([]state.Assignment{primary}, witnessAssignments(rec, primary, cmd.Timeline)...)
 	for _, n := range in.Nodes {
-		// A node with a Store is a witness, and has its assignment already.
-		if n.Node == node || n.Store != nil || !canFollow(n, in, node) {
-			continue
+		isWitness := n.Store != nil
+		if n.Node == node || isWitness {
+			continue // the node has its assignment already
+		}
+		if !canFollow(n, in, node) {
+			continue // the planner repairs the node later
 		}
 		a := rec.Assignments[n.Node]
 		a.Serial++
 		a.Grant.PromoteLSN = 0
 		a.Data.CascadeTimeline = 0
-		a.Settings = withMinimumsOf(primary, obs.Nodes[node].Report.Server, a.Settings)
-		// PostgreSQL connects to the new primary only after it has replayed its own WAL.
+		a.Settings = withMinimumsOf(primary, report.Server, a.Settings)
+		// PostgreSQL connects to the new primary only after it has replayed its own WAL. Until then, a pause or delay
+		// of its replay stays suspended.
 		lags := n.Unreplayed > 0 || n.Replay != "" || obs.Nodes[n.Node].Report.Server.ReplayPaused
 		a.Duty = state.Follow{
 			Upstream:     state.UpstreamOf(n.Node, node, primary.Server.Host, primary.Server.Port),
@@ -95,9 +69,66 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	return cmd
 }
 
+// primaryAssignment returns the assignment that makes the chosen node the primary, without a new timeline or sync set.
+// report is the node's latest report. The caller may modify the settings of the result.
+func primaryAssignment(rec *state.Record, node string, report state.Report, branched bool) state.Assignment {
+	primary := rec.Assignments[node]
+	primary.Serial++
+	// The permit allows the agent one start or promotion of its server as the primary.
+	primary.PermitStart(report)
+
+	// If a re-clone was assigned but has not happened, the node keeps the data directory that it has.
+	present := report.Data.Generation
+	if present < primary.Data.Generation && primary.Data.MovedFrom != nil {
+		primary.Server.DataDir = *primary.Data.MovedFrom
+		primary.Data.MovedFrom = nil
+	}
+	primary.Data.Generation = present
+	// If that directory is lost, a backup must not replace it: the archive may lack acknowledged writes (S2).
+	primary.Data.Source = state.DataSource{}
+	// A restart that was assigned to the standby must not interrupt the new primary.
+	primary.Restart = report.WithdrawnRestart(primary)
+	primary.Term = rec.Term
+
+	// These settings concern only a standby.
+	primary.StopReceiver = false
+	primary.Delay = 0
+	primary.Data.CascadeTimeline = 0
+
+	// The agent does not promote a server that has replayed less than PromoteLSN. A stopped server reports no position,
+	// and keeps the earlier value.
+	primary.Grant.PromoteLSN = cmp.Or(report.Server.ReplayLSN, primary.Grant.PromoteLSN)
+	primary.Settings = maps.Clone(primary.Settings)
+	primary.Duty = state.Primary{Branched: branched}.Duty()
+	return primary
+}
+
+// timelineToBegin returns the ID of the new timeline of the chosen node. branched is set if that node is a previous
+// primary which continues with its own WAL.
+func timelineToBegin(rec *state.Record, obs state.Observed, in state.FailoverInput, node string, branched bool) pg.Timeline {
+	timeline := NextTimeline(rec, obs)
+	if mayHideTimeline(rec, obs, in) {
+		timeline++ // an unreachable standby may be using that ID
+	}
+	// If the new timeline may not branch from the one whose ID precedes it, another ID is skipped. The planner checks
+	// for divergence on every standby that is more than one timeline behind, and so checks all standbys then.
+	chosen := candidateNamed(in, node)
+	switch {
+	case branched && node != in.OldPrimary.Node:
+		return timeline + 1 // the node continues an older history than the old primary's
+	case chosen.Damaged():
+		return timeline + 1 // the node's intact WAL may end on an earlier timeline than the one that it reports
+	case chosen.Timeline+1 != timeline:
+		return timeline + 1 // the preceding ID is not that of the node's own timeline
+	}
+	return timeline
+}
+
 // withMinimumsOf returns a copy of a standby's settings in which none of the pgconf.HotStandbyMinimums is lower than on
-// the new primary, whose server has reported running. The two can differ if the failover interrupts a rolling restart.
-// With a lower value, the standby would stop replaying at the promotion, also after its next start.
+// the new primary. running is the state of the new primary's server.
+//
+// The settings of the two nodes can differ if the failover interrupts a rolling restart. With a lower value, the
+// standby would stop replaying at the promotion, also after its next start.
 func withMinimumsOf(primary state.Assignment, running pg.Server, standby map[string]string) map[string]string {
 	major := primary.Server.Version
 	defaults := cmp.Or(running.Defaults, pg.DefaultStandbyMinimum(major))
@@ -109,7 +140,8 @@ func withMinimumsOf(primary state.Assignment, running pg.Server, standby map[str
 	}
 	raised := maps.Clone(standby)
 	for _, name := range pgconf.HotStandbyMinimums {
-		// The primary has its assigned value after its next start.
+		// The standby needs both the value with which the primary runs now, and the one that it has after its next
+		// start.
 		least := assigned(primary.Settings, name)
 		if now, isKnown := pgconf.ParseMinimum(name, running.Settings[name], major); isKnown {
 			least = max(least, now)
@@ -121,8 +153,8 @@ func withMinimumsOf(primary state.Assignment, running pg.Server, standby map[str
 	return raised
 }
 
-// WithdrawStaged completes a list of next assignments, which it may modify, so that no node is left to swap in the
-// staged copy of a restore. A node that has not swapped yet is cloned later.
+// WithdrawStaged returns the next assignments, extended so that no node is left to swap in the staged copy of a
+// restore. A node that has not swapped yet is cloned later. The function may modify next.
 func WithdrawStaged(rec *state.Record, next []state.Assignment) []state.Assignment {
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
 		a := rec.Assignments[name]
@@ -140,6 +172,7 @@ func WithdrawStaged(rec *state.Record, next []state.Assignment) []state.Assignme
 	return next
 }
 
+// candidateNamed returns the named candidate, or the zero Candidate.
 func candidateNamed(in state.FailoverInput, node string) state.Candidate {
 	n, _ := in.Candidate(node)
 	return n
@@ -150,53 +183,61 @@ func candidateNamed(in state.FailoverInput, node string) state.Candidate {
 func NextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
 	last := max(rec.Timeline, 1)
 	for _, view := range obs.Nodes {
-		if id := view.Report.Data.SystemID; id == 0 || id == rec.SystemID { // a major upgrade begins again at timeline 1
-			last = max(last, view.Report.Server.Timeline, view.Report.Data.Timeline)
+		if id := view.Report.Data.SystemID; id != 0 && id != rec.SystemID {
+			continue // the timelines of another system do not count; a major upgrade begins again at timeline 1
 		}
+		last = max(last, view.Report.Server.Timeline, view.Report.Data.Timeline)
 	}
 	return last + 1
 }
 
-// mayHideTimeline reports whether a promotable cascading standby may be on a timeline that no report shows. It would
-// have followed its upstream through a manual promotion, and both nodes would be unreachable.
+// mayHideTimeline reports whether a promotable cascading standby may be on a timeline that no report shows. The standby
+// would have followed its upstream through a manual promotion, and both nodes would be unreachable.
 func mayHideTimeline(rec *state.Record, obs state.Observed, in state.FailoverInput) bool {
 	unreachable := 0
 	cascaded := false
 	for _, n := range in.Nodes {
-		if !obs.Nodes[n.Node].Reachable {
-			unreachable++
-			if n.CanBeChosen() && rec.Assignments[n.Node].Data.CascadeTimeline != 0 {
-				cascaded = true
-			}
+		if obs.Nodes[n.Node].Reachable {
+			continue
+		}
+		unreachable++
+		if n.CanBeChosen() && rec.Assignments[n.Node].Data.CascadeTimeline != 0 {
+			cascaded = true
 		}
 	}
 	return cascaded && unreachable >= 2
 }
 
 // canFollow reports whether n can stream from the chosen node without being rewound.
-//
-// No standby is ahead of the old primary, which has all the WAL that it sent. If the chosen node has the last WAL
-// record of a clean shutdown, no standby can get ahead of the chosen node either, so n can follow even if n has not
-// promised.
-//
-// A node with damaged WAL is left to the planner, which repairs it. If the chosen node has damaged WAL, no standby
-// follows that node before its promotion, because the standby would receive the damaged WAL.
-func canFollow(n state.Candidate, in state.FailoverInput, node string) bool {
+func canFollow(n state.Candidate, in state.FailoverInput, chosenNode string) bool {
 	if n.Store != nil {
-		return n.Reachable && !n.CatchingUp // it discards any diverged WAL itself
+		return n.Reachable && !n.CatchingUp // a witness discards any diverged WAL itself
+	}
+	if n.Damaged() {
+		return false // the planner repairs the node
 	}
 	old := in.OldPrimary
-	chosen, isStandby := in.Candidate(node)
-	if n.Damaged() || chosen.Damaged() {
+	chosen, chosenIsStandby := in.Candidate(chosenNode)
+	if chosen.Damaged() {
+		return false // a standby that followed before the promotion would receive the damaged WAL
+	}
+	if chosenNode == old.Node {
+		// No standby is ahead of an old primary that has all the WAL that it sent. After a cold start, it may lack
+		// some.
+		standbyAfterColdStart := chosenIsStandby && chosen.ColdStart
+		mayLackSentWAL := old.WAL.State == state.WALBranching || standbyAfterColdStart
+		// A predecessor that runs as a standby on its own WAL may be ahead too.
+		if !mayLackSentWAL && !old.Inherited.PredecessorBranches {
+			return n.Promised
+		}
+	}
+	notAhead := n.Timeline == chosen.Timeline && n.LSN <= chosen.LSN
+	if !notAhead {
 		return false
 	}
-	// After a cold start, the old primary may lack WAL that it has sent.
-	mayLackSentWAL := old.WAL.State == state.WALBranching || isStandby && chosen.ColdStart
-	if node == old.Node && !mayLackSentWAL && !old.Inherited.PredecessorBranches {
-		return n.Promised
+	if n.Promised {
+		return true // n is disconnected from the old primary, so its position is final
 	}
-	// A node that has promised is disconnected from the old primary, so its position is final.
-	cannotOvertake := n.Promised || n.Reachable && old.EndsWithin(chosen)
-	notAhead := n.Timeline == chosen.Timeline && n.LSN <= chosen.LSN
-	return cannotOvertake && notAhead
+	// n may still receive WAL. It cannot get ahead only if the chosen node has the last record of a clean shutdown.
+	return n.Reachable && old.EndsWithin(chosen)
 }

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -19,9 +20,9 @@ func AllSyncCandidates(t spec.Topology, primary string) state.SyncSet {
 	return state.SyncSet{K: r.SyncStandbys, Members: t.Under(primary).SyncCandidates(primary)}
 }
 
-// SyncSetAmong returns the sync set of a primary for which only some nodes are available, and whether it has enough
-// members. It has stand-ins only if there are too few sync candidates, and is confined to the primary's zone only if no
-// node of another zone is available.
+// SyncSetAmong returns the sync set of a primary for which only some nodes are available, and whether the set has
+// enough members. The set has stand-ins only if there are too few sync candidates. It is confined to the primary's zone
+// only if no node of another zone is available.
 func SyncSetAmong(t spec.Topology, primary string, available func(node string) bool) (set state.SyncSet, enough bool) {
 	missing := func(name string) bool { return !available(name) }
 	set = AllSyncCandidates(t, primary)
@@ -40,7 +41,8 @@ func UsesStandIns(t spec.Topology, primary string, set state.SyncSet) bool {
 
 // usableSyncSet returns SyncSetAmong the nodes that will follow the chosen node without a rewind.
 func usableSyncSet(rec *state.Record, in state.FailoverInput, chosen string) (set state.SyncSet, enough bool) {
-	// The old primary counts only if the chosen node has its last WAL record, because it then has not diverged.
+	// The old primary counts only if the chosen node has its last WAL record, because the old primary has then not
+	// diverged.
 	follows := map[string]bool{in.OldPrimary.Node: in.HasShutdownCheckpoint(candidateNamed(in, chosen))}
 	for _, n := range in.Nodes {
 		follows[n.Node] = !n.NeedsRewind && !rec.ReplicationSuspended(n.Node) && canFollow(n, in, chosen)
@@ -84,22 +86,24 @@ func BlockingIfEmpty(set state.SyncSet, primary string) state.SyncSet {
 }
 
 // mayHaveDiverged reports whether a node, when it connects to the new primary, may have WAL that the new primary lacks.
-// That is impossible in three cases: the node has stopped replicating and is not ahead; it is a previous primary, which
-// is always rewound first; or it is the old primary, and the new one has all WAL up to its clean shutdown.
 func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
-	i := slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })
-	if i < 0 {
-		// node is the old primary. It may never have been promoted, unless its own sync set was observed to be the only
-		// active set.
+	n, isCandidate := in.Candidate(node)
+	if !isCandidate {
+		// node is the old primary.
 		if in.HasShutdownCheckpoint(candidateNamed(in, primary)) {
-			return false
+			return false // the new primary has all its WAL
 		}
+		// An old primary that was promoted is rewound before it connects. The promotion is certain only if the node's
+		// own sync set was observed to be the only active set.
 		return len(in.PreviousSyncSets) > 0 || !state.Synchronous(in.SyncSets)
 	}
-	if in.Nodes[i].ReceivedUpTo != 0 {
-		return true // it joins once it has passed rejoin.Verify (S11)
+	if n.ReceivedUpTo != 0 {
+		return true // the node joins the sync set once it has passed rejoin.Verify (S11)
 	}
-	return !in.Nodes[i].NeedsRewind && !canFollow(in.Nodes[i], in, primary)
+	if n.NeedsRewind {
+		return false // a previous primary is always rewound before it connects
+	}
+	return !canFollow(n, in, primary)
 }
 
 // promiseDelay is how long a failover waits for further promises once it has enough to choose a primary.
@@ -107,14 +111,14 @@ const promiseDelay = 100 * time.Millisecond
 
 // latePromise returns a standby that will probably promise in a few milliseconds, or an empty string. If the failover
 // completed without that promise, the standby would follow the new primary later, and enter the sync set later still.
-// Commits might have to wait until then. A standby that decides whether commits are stored in two zones is awaited for
-// up to failover.detect.
+// Commits might have to wait until then.
 func latePromise(rec *state.Record, obs state.Observed, in state.FailoverInput, chosen string) string {
 	if chosen == in.OldPrimary.Node {
 		return ""
 	}
 	usable, _ := usableSyncSet(rec, in, chosen)
 	if usable.ConfinedToZone(rec.Topology().Under(chosen), chosen) && in.WaitedFor <= rec.Spec.Failover.Detect.Std() {
+		// A standby of another zone decides whether commits are stored in two zones, so it is awaited longer.
 		return expectedElsewhere(rec, obs, in, chosen)
 	}
 	if in.WaitedFor >= promiseDelay {
@@ -124,17 +128,23 @@ func latePromise(rec *state.Record, obs state.Observed, in state.FailoverInput, 
 	late := ""
 	following := 0
 	for _, n := range in.Nodes {
-		s := obs.Nodes[n.Node].Report.Server
-		_, stopped := rec.StoppedReplication[n.Node]
-		hasReadItsWAL := s.Recovery && s.AllWALRead
-		aboutToPromise := n.Reachable && !n.Promised && hasReadItsWAL
-		switch {
-		case n.Node == chosen || !slices.Contains(candidates.Members, n.Node):
-		case stopped || n.CatchingUp: // it will not stream soon
-		case n.Promised && !n.NeedsRewind && canFollow(n, in, chosen):
-			following++
-		case late == "" && aboutToPromise && mayHaveDiverged(in, chosen, n.Node):
-			late = n.Node
+		if n.Node == chosen || !slices.Contains(candidates.Members, n.Node) {
+			continue // the new primary's commits will not wait for this node
+		}
+		if _, stopped := rec.StoppedReplication[n.Node]; stopped || n.CatchingUp {
+			continue // the node will not stream soon
+		}
+		if n.Promised {
+			if !n.NeedsRewind && canFollow(n, in, chosen) {
+				following++
+			}
+			continue
+		}
+		server := obs.Nodes[n.Node].Report.Server
+		aboutToPromise := n.Reachable && server.Recovery && server.AllWALRead
+		// Without its promise, a standby that may have diverged is left out of the first sync set.
+		if aboutToPromise && mayHaveDiverged(in, chosen, n.Node) {
+			late = cmp.Or(late, n.Node)
 		}
 	}
 	if following >= candidates.K {

@@ -27,15 +27,20 @@ func witnessCandidates(rec *state.Record, obs state.Observed) (list []state.Cand
 		view := obs.Nodes[name]
 		assigned := rec.Assignments[name]
 		wal := rec.StoredWAL(view)
-		open := view.WALStoreState() != ""
-		// A store that is not Complete may lack WAL that it has confirmed, so it is CatchingUp.
 		c := state.Candidate{
-			Node: name, Store: &wal, Timeline: wal.Timeline(), LSN: wal.End,
-			Passive:    rec.Passive(name) && !mayHaveConfirmed(rec, name),
-			CatchingUp: open && !wal.Complete(), ColdStart: view.Report.ColdStart(),
-			Reachable:         assigned.HasWALStore() && (view.Reachable || AwaitingFirstReport(rec, obs, name)),
+			Node: name, Store: &wal, Timeline: wal.Timeline(), LSN: wal.End, ColdStart: view.Report.ColdStart(),
 			NotPromisedReason: witnessBlocker(view, assigned),
 		}
+		// A witness in a passive site is awaited like an active one if commits may have waited for it.
+		c.Passive = rec.Passive(name) && !mayHaveConfirmed(rec, name)
+		// A store that is not Complete may lack WAL that it has confirmed.
+		open := view.WALStoreState() != ""
+		c.CatchingUp = open && !wal.Complete()
+		// As for a standby, the failover also waits for a witness that has had no time to report to a new leader.
+		responds := view.Reachable || AwaitingFirstReport(rec, obs, name)
+		c.Reachable = assigned.HasWALStore() && responds
+
+		// A witness promises by applying DutySeal in the current term.
 		isSealed := assigned.Duty.Kind == state.DutySeal && assigned.Term == rec.Term
 		applied := view.Freshness(assigned) == state.Current && view.Report.HasFinished(assigned)
 		if !isSealed || !applied {
@@ -71,22 +76,27 @@ func witnessPosition(rec *state.Record, obs state.Observed, node string) (state.
 	case !view.Reachable, view.Report.Problem != nil:
 		return state.Position{}, positionUnavailable
 	case s == "", s == state.StoreStreaming:
-		// Its store is not open yet, or may still receive WAL.
+		// The witness's store is not open yet, or may still receive WAL.
 		return position, positionExpected
 	}
 	return position, positionFinal
 }
 
-// witnessAssignments returns the assignments with which the WAL witnesses follow a new primary. None has to be rewound,
-// because each discards diverged WAL before it confirms a commit. timeline is zero for a primary that continues its
-// own. The result is then empty, and the planner reconnects the witnesses.
+// witnessAssignments returns the assignments with which the WAL witnesses follow a new primary. No witness has to be
+// rewound, because each discards diverged WAL before it confirms a commit. timeline is zero for a primary that
+// continues its own.
 func witnessAssignments(rec *state.Record, primary state.Assignment, timeline pg.Timeline) (list []state.Assignment) {
+	if timeline == 0 {
+		return nil // the planner reconnects the witnesses
+	}
 	for _, name := range rec.Spec.WALWitnesses() {
-		if n, _ := rec.Spec.Node(name); rec.Assignments[name].HasWALStore() && timeline != 0 {
-			a := rec.ReceiveFrom(name, primary, timeline, n.MaxStoredWAL())
-			a.Serial++
-			list = append(list, a)
+		if !rec.Assignments[name].HasWALStore() {
+			continue
 		}
+		n, _ := rec.Spec.Node(name)
+		a := rec.ReceiveFrom(name, primary, timeline, n.MaxStoredWAL())
+		a.Serial++
+		list = append(list, a)
 	}
 	return list
 }
