@@ -28,12 +28,14 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	unpromoted := report.Data.ControlState != "" && !report.Data.HasControlFileOfPrimary()
 	switch {
 	case report.Server.State == pg.ServerRunning && !report.Server.Recovery:
-		// It is running, so there is no start to permit.
+		// The primary is running, so there is no start to permit.
 		return result(state.WALComplete, "")
 	case unpromoted && mark.Term != 0:
+		// A watermark is recorded only for a primary that has been seen to accept writes.
 		return result(state.WALBehind, "node %s has the data directory of a standby, although it was promoted"+rolledBack, node)
 	case unpromoted:
-		check.End.Timeline = assigned.Grant.Timeline // no standby may have WAL of a timeline that it has yet to begin
+		// The node has yet to begin its timeline, so no standby may have any WAL of that timeline.
+		check.End.Timeline = assigned.Grant.Timeline
 	case report.WALEnd == nil && !report.ColdStart():
 		// There is no end of WAL to compare, and only a cold start requires one. A snapshot that includes the host's
 		// memory causes no cold start, so a reported end is always compared.
@@ -50,11 +52,16 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	for _, e := range holders {
 		names = append(names, e.Node)
 	}
-	// A node that cannot have confirmed a commit is awaited only briefly, because a new timeline makes it irrelevant.
+	// From here on, starting has only the nodes that are worth waiting for.
 	starting = slices.DeleteFunc(starting, func(name string) bool {
-		neededForProof := completeness == promotion.Unproven && slices.Contains(names, name)
-		needed := rule.IsMember(name) || neededForProof
-		return !needed && !startsShortly(rec, obs, name)
+		if rule.IsMember(name) {
+			return false // the node may have confirmed commits
+		}
+		if completeness == promotion.Unproven && slices.Contains(names, name) {
+			return false // the proof needs the node's position
+		}
+		// Any other node is awaited only briefly, because a new timeline makes its WAL irrelevant.
+		return !startsShortly(rec, obs, name)
 	})
 	switch list := strings.Join(names, ", "); {
 	case completeness == promotion.Complete:
@@ -82,7 +89,7 @@ func startsShortly(rec *state.Record, obs state.Observed, node string) bool {
 	case AwaitingFirstReport(rec, obs, node):
 		return true
 	case view.Report.Activity != nil:
-		// Its agent is running an action, which counts as short until it has taken as long as a promise may.
+		// The node's agent is running an action, which counts as short until it has taken as long as a promise may.
 		return view.Report.Activity.For <= promiseTimeout
 	case view.Running():
 		return !view.Report.Server.Receiver.Streaming() // see standbyPosition for the limit
@@ -117,7 +124,8 @@ func otherHolders(rec *state.Record, obs state.Observed) (c *promotion.Case, sta
 			e.Standing = promotion.Seen
 		}
 		if rec.Assignments[name].Duty.Kind == state.DutyBranch {
-			// It was a previous primary until this failover, and has had no upstream since.
+			// The node was a previous primary until this failover, and has had no upstream since. It has thus confirmed
+			// no commits of the stopped primary.
 			e.Standing = max(e.Standing, promotion.Uninvolved)
 		}
 		c.Holders = append(c.Holders, e)
@@ -130,9 +138,12 @@ func otherHolders(rec *state.Record, obs state.Observed) (c *promotion.Case, sta
 func missingForProof(rec *state.Record, obs state.Observed, in state.FailoverInput) (names []string) {
 	c, _ := otherHolders(rec, obs)
 	for i, e := range c.Holders {
-		if n, _ := in.Candidate(e.Node); n.Promised {
+		if candidateNamed(in, e.Node).Promised {
 			c.Holders[i].Standing = promotion.Promised
-		} else if e.End != (state.Position{}) && e.Standing == promotion.Seen && c.IsMember(e.Node) {
+			continue
+		}
+		hasWAL := e.End != state.Position{}
+		if hasWAL && e.Standing == promotion.Seen && c.IsMember(e.Node) {
 			c.Holders[i].Standing = promotion.Unseen
 		}
 	}
@@ -161,49 +172,55 @@ func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.
 	assigned := rec.Assignments[node]
 	report := view.Report
 	server := view.Report.Server
-	hasClusterData := report.Data.State == pg.DirCluster && report.Data.SystemID == rec.SystemID
-	hasOurData := hasClusterData && !rec.PredatesRestore(report.Data)
 	awaitsRepair := state.NeedsRewind(assigned, report.Data) || report.Data.Generation < assigned.Data.Generation
 	switch {
 	case assigned.HasWALStore():
-		// It is a witness, which stores WAL without PostgreSQL.
+		// The node is a witness, which stores WAL without PostgreSQL.
 		return witnessPosition(rec, obs, node)
 	case assigned.Role() != state.RoleStandby, rec.OnOldVersion(node):
-		return state.Position{}, positionFinal
+		return state.Position{}, positionFinal // the node does not replicate the primary's WAL
 	case AwaitingFirstReport(rec, obs, node):
 		return state.Position{}, positionExpected
 	case !view.Reachable, report.Data.State == pg.DirUnknown:
 		return state.Position{}, positionUnavailable
 	case assigned.Data.Spooled():
-		// Its ramd has received WAL that PostgreSQL has yet to replay.
+		// The node's ramd has received WAL that PostgreSQL has yet to replay.
 		return spoolPosition(view, assigned)
-	case !hasOurData, report.Data.Rewinding, isCopied(report):
+	case !hasUsableData(rec, node, report):
 		return state.Position{}, positionFinal
+
+	// The node's WAL may not be the cluster's (S11), or its data must be repaired.
 	case report.Data.ReceivedUpTo != 0:
 		return state.Position{LSN: report.Data.ReceivedUpTo}, positionUnverified
-	case report.Data.Standing == pg.WALUnproven && report.Problem != nil:
-		return state.Position{}, positionUnavailable
 	case report.Data.Standing == pg.WALUnproven:
-		return state.Position{}, positionExpected // its agent stops the server, and then reads the WAL
+		// The agent stops the server, and then reads the WAL. A problem may keep it from doing so.
+		if report.Problem != nil {
+			return state.Position{}, positionUnavailable
+		}
+		return state.Position{}, positionExpected
 	case report.Data.WasPrimary():
-		return state.Position{}, positionFinal
+		return state.Position{}, positionFinal // a previous primary has not streamed since its own term
 	case report.Data.Standing == pg.WALPending && server.AllWALRead:
 		return state.Position{LSN: server.LSN}, positionUnverified
 	case server.State == pg.ServerStopped && awaitsRepair:
-		return state.Position{}, positionFinal // it starts only after the primary
-	case server.AwaitedWAL != 0: // it is not consistent
+		return state.Position{}, positionFinal // the standby starts only after the primary has
+	case server.AwaitedWAL != 0:
+		// The standby waits for WAL without which it is not consistent.
 		return state.Position{Timeline: report.Data.Timeline, LSN: server.AwaitedWAL}, positionUninvolved
 	}
+
 	position := state.Position{Timeline: server.Timeline, LSN: max(server.LSN, server.DamagedUpTo)}
-	// A standby that has not read all its WAL by then no longer counts as starting.
+	// A standby that has not read all its WAL after promiseTimeout no longer counts as starting.
 	overdue := report.NotStreamingFor > promiseTimeout
 	switch {
 	case server.IsStandby() && server.AllWALRead && !server.Receiver.Streaming():
-		return position, positionFinal
+		return position, positionFinal // the standby has read all its WAL, and receives no more
 	case assigned.Cascaded() && view.StreamingFrom(assigned.Upstream()):
-		return position, positionFinal // it receives only WAL that its upstream has, which is checked too
-	case assigned.AwaitsDelay(server), overdue && view.Running() && !mayHaveConfirmed(rec, node):
-		return position, positionUninvolved // its replay may take hours
+		return position, positionFinal // the standby receives only WAL that its upstream has, which is checked too
+	case assigned.AwaitsDelay(server):
+		return position, positionUninvolved // the delayed replay may take hours
+	case overdue && view.Running() && !mayHaveConfirmed(rec, node):
+		return position, positionUninvolved // the replay may take hours, and no commit has waited for this standby
 	case report.Problem != nil, overdue:
 		return position, positionUnavailable
 	}
@@ -217,14 +234,21 @@ const startMissingNodes = "start the missing standbys, or continue without them 
 // may have lost acknowledged writes that the old primary still has.
 func (c *chooser) oldPrimaryMayHaveMore(best state.Candidate) bool {
 	old := c.in.OldPrimary
-	mayRetryOld := old.Restartable() && !old.RestartedBefore && c.in.Target == ""
-	if !mayRetryOld || !anyColdStart(c.in) {
+	switch {
+	case !old.Restartable():
 		return false
+	case old.RestartedBefore:
+		return false // the old primary has failed again after a restart
+	case c.in.Target != "":
+		return false // an operator has requested a node
+	case !anyColdStart(c.in):
+		return false // only a standby with a cold start can have returned from a snapshot
 	}
 	endUnknown := old.WAL.End == state.Position{}
 	return endUnknown || old.WAL.End.After(best.End())
 }
 
+// anyColdStart reports whether a standby has promised during a cold start. Its disks may then come from a snapshot.
 func anyColdStart(in state.FailoverInput) bool {
 	return slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Promised && n.ColdStart && !n.NeedsRewind })
 }

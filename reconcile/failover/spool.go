@@ -12,21 +12,25 @@ import (
 )
 
 const (
-	// spoolBacklog is the replay backlog, in WAL segments, above which a spool is used. Creating one takes about as long
-	// as replaying a segment, and so does ending it.
+	// spoolBacklog is the replay backlog, in WAL segments, above which a spool is used. Creating a spool takes about as
+	// long as replaying a segment, and so does ending the spool.
 	spoolBacklog = 4
 	// spoolTimeout is how long PostgreSQL may fail to stream from its spool.
 	spoolTimeout = 5 * time.Second
 )
 
+// exceedsSpoolBacklog reports whether a node's replay backlog justifies a spool. The result is false while the node has
+// not reported its segment size.
 func exceedsSpoolBacklog(backlog pg.Bytes, r state.Report) bool {
 	return r.Data.SegmentSize != 0 && backlog > spoolBacklog*r.Data.SegmentSize
 }
 
 // beginSpools gives the lagging followers of a new primary a spool, if too few others can confirm its commits.
 func beginSpools(rec *state.Record, obs state.Observed, cmd *state.CompleteFailover) {
-	// Sync is nil if the old primary continues its timeline.
-	if cmd.Sync == nil || rec.Upgrade != nil {
+	if cmd.Sync == nil {
+		return // the old primary continues its timeline
+	}
+	if rec.Upgrade != nil {
 		return
 	}
 	in := cmd.Decision.Input
@@ -34,16 +38,20 @@ func beginSpools(rec *state.Record, obs state.Observed, cmd *state.CompleteFailo
 	var lagging []*state.Assignment
 	for i := range cmd.Assignments {
 		a := &cmd.Assignments[i]
-		if a.Node == cmd.Node || a.StopReceiver || !slices.Contains(cmd.Sync.Members, a.Node) {
-			continue
+		if a.Node == cmd.Node || !slices.Contains(cmd.Sync.Members, a.Node) {
+			continue // the new primary's commits do not wait for this node
+		}
+		if a.StopReceiver {
+			continue // an operator has stopped the node's replication
 		}
 		switch n := candidateNamed(in, a.Node); {
 		case n.NeedsRewind, n.Replay != "", a.Data.Spooled():
-			// It confirms nothing soon, and a new spool would not change that.
+			// The node confirms nothing soon, and a new spool would not change that.
 		case !exceedsSpoolBacklog(n.Unreplayed, obs.Nodes[a.Node].Report):
 			confirming++
 		case n.Promised && !n.CatchingUp:
-			// The spool begins within the standby's WAL. If that were incomplete, it would confirm a gap (S2).
+			// The spool begins within the standby's WAL. If that WAL were incomplete, the spool would confirm a gap
+			// (S2).
 			lagging = append(lagging, a)
 		}
 	}
@@ -58,14 +66,15 @@ func beginSpools(rec *state.Record, obs state.Observed, cmd *state.CompleteFailo
 	}
 }
 
-// spoolStart returns state.Spool.From. PostgreSQL requests the segment in which its last, incomplete record begins. If
-// the standby has as much WAL as the chosen node, that record begins where the chosen node's replay has ended.
-// Otherwise it is assumed to be shorter than a segment; if it is not, the spool is abandoned.
+// spoolStart returns state.Spool.From. PostgreSQL requests the segment in which its last, incomplete record begins, so
+// the spool must have that segment.
 func spoolStart(standby state.Report, chosen pg.Server) pg.LSN {
 	end := standby.Server.LSN
 	if end >= chosen.ReplayLSN {
+		// The standby has as much WAL as the chosen node, so the record begins where that node's replay has ended.
 		return chosen.ReplayLSN
 	}
+	// The record is assumed to be shorter than a segment. If it is longer, the spool is abandoned.
 	return max(end-pg.LSN(standby.Data.SegmentSize), min(end, chosen.OldestWAL))
 }
 
@@ -96,20 +105,33 @@ func advanceSpool(rec *state.Record, obs state.Observed, node string) state.Assi
 	view := obs.Nodes[node]
 	a := rec.Assignments[node]
 	report := view.Report
-	switch {
-	case !view.HasCurrentSpool(a):
+	if !view.HasCurrentSpool(a) {
 		// The positions of a sealed spool are final only under the assignment that has sealed it.
-	case a.Spools():
+		return a
+	}
+	if a.Spools() {
+		// The spool still receives WAL. It is sealed once it is no longer needed, or cannot help.
 		backlog := report.Server.ReplayLSN.Behind(report.Spool.End)
 		caughtUp := view.Running() && !report.Server.Replaying() && !exceedsSpoolBacklog(backlog, report)
 		if caughtUp || cannotReplaySpool(a, report) || othersConfirm(rec, obs) {
 			a.Duty.Follow.Spool = state.Spool{} // seals the spool
 		}
-	case report.Spool.Confirmed == 0, report.HasReplayedSpool() && report.Spool.Confirmed <= report.Spool.End:
+		return a
+	}
+
+	// The spool is sealed. If it is abandoned, the node lacks WAL that it may have confirmed, so the node's promise
+	// does not count until it has caught up (S2).
+	switch {
+	case report.Spool.Confirmed == 0:
+		// No commit depends on the spool.
+		a.Data.State = state.DataComplete
+	case report.HasReplayedSpool() && report.Spool.Confirmed <= report.Spool.End:
 		// PostgreSQL has all WAL that the spool has confirmed.
 		a.Data.State = state.DataComplete
-	case report.HasReplayedSpool(), cannotReplaySpool(a, report) && mayAbandonSpool(rec, obs):
-		// The node lacks WAL that it may have confirmed, so its promise must not count until it has caught up (S2).
+	case report.HasReplayedSpool():
+		// The spool may have lost WAL that it has confirmed.
+		a.AbandonSpool()
+	case cannotReplaySpool(a, report) && mayAbandonSpool(rec, obs):
 		a.AbandonSpool()
 	}
 	return a
@@ -118,14 +140,19 @@ func advanceSpool(rec *state.Record, obs state.Observed, node string) state.Assi
 // cannotReplaySpool reports whether a standby needs a repair that its spool cannot provide.
 func cannotReplaySpool(a state.Assignment, r state.Report) bool {
 	switch {
-	case r.Problem != nil && r.Server.State != pg.ServerRunning, r.NotStreamingFor > spoolTimeout:
-		return true
-	case r.Data.State != pg.DirCluster, r.Data.Generation < a.Data.Generation, r.Data.WasPrimary(), isCopied(r):
+	case r.Problem != nil && r.Server.State != pg.ServerRunning:
+		return true // the agent fails to get the server running
+	case r.NotStreamingFor > spoolTimeout:
+		return true // the server does not stream from the spool
+	case r.Data.State != pg.DirCluster, r.Data.Generation < a.Data.Generation:
+		return true // the data directory is missing, or is about to be replaced
+	case r.Data.WasPrimary(), isCopied(r):
+		return true // the data directory is no longer that of the standby for which the spool was begun
+	case r.Server.StuckAtDamage():
 		return true
 	}
 	// The agent restarts a stuck standby only once, which StuckRestart records.
-	stuckAgain := r.Server.ReplayStuck() && r.StuckRestart != nil
-	return r.Server.StuckAtDamage() || stuckAgain
+	return r.Server.ReplayStuck() && r.StuckRestart != nil
 }
 
 // mayAbandonSpool reports whether the WAL in a spool is not needed: a working primary has it, or an operator has
@@ -155,7 +182,7 @@ func spoolPosition(view state.NodeView, a state.Assignment) (state.Position, pos
 	spool := view.Report.Spool
 	switch {
 	case !view.HasCurrentSpool(a), a.Spools():
-		return state.Position{}, positionExpected
+		return state.Position{}, positionExpected // the position is final only once the node has sealed its spool
 	case spool.End == pg.UnknownLSN:
 		return state.Position{}, positionUnavailable
 	case spool.Confirmed == pg.UnknownLSN && !cannotReplaySpool(a, view.Report):
@@ -174,7 +201,9 @@ func expectSpoolReplay(rec *state.Record, r state.Report, n *state.Candidate) {
 	n.Spooled = false
 	switch a := rec.Assignments[n.Node]; {
 	case !a.Data.Spooled(), r.Spool == nil, r.Spool.Confirmed == 0:
+		// No spool is known to have confirmed WAL for the node.
 	case r.Spool.Confirmed == pg.UnknownLSN, cannotReplaySpool(a, r):
+		// The spool will be abandoned.
 		n.CatchingUp = true
 	default:
 		n.Timeline = max(n.Timeline, r.Spool.Timeline)
@@ -182,8 +211,8 @@ func expectSpoolReplay(rec *state.Record, r state.Report, n *state.Candidate) {
 	}
 }
 
-// PauseBlocker returns why the cluster should not be paused now, or an empty string. A pause would keep a standby that
-// commits need from returning from its spool to the primary.
+// PauseBlocker returns why the cluster should not be paused now, or an empty string. During a pause, a standby cannot
+// return from its spool to the primary. That matters if commits need the standby.
 func PauseBlocker(rec *state.Record, obs state.Observed) string {
 	if !liveness.RunsAsAssignedPrimary(rec, obs) || othersConfirm(rec, obs) {
 		return ""

@@ -27,25 +27,23 @@ func (c *chooser) recipient() (state.Candidate, bool) {
 		return n, true
 	}
 	if target, ready := c.promisedTarget(); ready && c.in.AcceptLoss {
-		return target, true
+		return target, true // with accepted data loss, the target is chosen whatever its position
+	}
+	best := c.best()
+	if best.CanBeChosen() {
+		return best, true
 	}
 	// A member of a sync set that has left the spec is promoted if no other standby can be.
-	if i := slices.IndexFunc(c.promised, c.isRemovedMember); i >= 0 && !c.best().CanBeChosen() && c.rule.Synchronous() {
+	if i := slices.IndexFunc(c.promised, c.isRemovedMember); i >= 0 && c.rule.Synchronous() {
 		return c.promised[i], true
 	}
-	return c.best(), c.best().CanBeChosen()
+	return best, false
 }
 
-// donors returns the nodes whose WAL continues that of a standby, beginning with the one that has most. Another standby
-// must be on the same timeline, because reports do not show where a later one has branched off.
+// donors returns the nodes that have WAL which continues that of the standby to, beginning with the one that has most.
 func (c *chooser) donors(to state.Candidate) (list []state.Candidate) {
 	for _, n := range c.promised {
-		canSend := n.Reachable && !n.NeedsRewind && !n.Damaged()
-		continues := canSend && n.Timeline == to.Timeline
-		if n.Store != nil {
-			continues = n.Store.Continues(to.Timeline, to.LSN)
-		}
-		if continues && n.IsAheadOf(to) && !to.Damaged() {
+		if n.IsAheadOf(to) && canContinueWAL(n, to) {
 			list = append(list, n)
 		}
 	}
@@ -53,15 +51,23 @@ func (c *chooser) donors(to state.Candidate) (list []state.Candidate) {
 	return list
 }
 
+// canContinueWAL reports whether a node can send WAL that follows the end of a standby's WAL.
+func canContinueWAL(from, to state.Candidate) bool {
+	if to.Damaged() {
+		return false // PostgreSQL streams damaged WAL again only after a restart
+	}
+	if from.Store != nil {
+		return from.Store.Continues(to.Timeline, to.LSN) // from is a witness
+	}
+	canSend := from.Reachable && !from.NeedsRewind && !from.Damaged()
+	// A standby must be on the same timeline, because reports do not show where a later one has branched off.
+	return canSend && from.Timeline == to.Timeline
+}
+
 // sources returns where a standby must fetch WAL, in order of preference. A witness that may have confirmed commits is
-// always a source. The others are used only if the decision would lose WAL, or is withheld because it would.
+// always a source. Other nodes and the archive are sources only if needsAllSources.
 func (c *chooser) sources(to state.Candidate) (list []string) {
-	isAhead := func(n state.Candidate) bool { return !n.NeedsRewind && n.IsAheadOf(to) }
-	lacksWAL := to.Damaged() || to.LSN < c.in.Confirmed || slices.ContainsFunc(c.promised, isAhead)
-	withheld := c.decision.Chosen == "" && lacksWAL && !c.expectsPromises()
-	losesWAL := c.decision.Chosen == to.Node && c.decision.PossibleLoss != ""
-	replayWorks := to.Replay == ""
-	useAll := replayWorks && (withheld || losesWAL)
+	useAll := c.needsAllSources(to)
 	for _, n := range c.donors(to) {
 		confirmingWitness := n.Store != nil && c.rule.IsMember(n.Node)
 		if useAll || confirmingWitness {
@@ -74,29 +80,54 @@ func (c *chooser) sources(to state.Candidate) (list []string) {
 	return list
 }
 
+// needsAllSources reports whether the choice of a standby would lose WAL, or is withheld because it would.
+func (c *chooser) needsAllSources(to state.Candidate) bool {
+	if to.Replay != "" {
+		return false // the standby's replay is stuck, so it could not use more WAL
+	}
+	if c.decision.Chosen == to.Node && c.decision.PossibleLoss != "" {
+		return true
+	}
+	if c.decision.Chosen != "" {
+		return false // the choice loses nothing, or is that of another node
+	}
+	if c.expectsPromises() {
+		return false // a further promise may permit a choice
+	}
+	// No node can be chosen. A transfer helps only if the standby is known to lack WAL.
+	isAhead := func(n state.Candidate) bool { return !n.NeedsRewind && n.IsAheadOf(to) }
+	return to.Damaged() || to.LSN < c.in.Confirmed || slices.ContainsFunc(c.promised, isAhead)
+}
+
 // nextTransfer returns the transfer that must precede the decision, or the zero value. A stalled one is repeated only
 // if no node can be chosen without it.
 func (c *chooser) nextTransfer(to state.Candidate) (retry state.Transfer) {
 	for _, from := range c.sources(to) {
 		t := state.Transfer{From: from, To: to.Node}
-		switch e, ended := c.in.Ended(t); {
-		case !ended:
+		outcome, ended := c.in.Ended(t)
+		if !ended {
 			return t
-		case e.Failure != "" && c.decision.Chosen == "":
+		}
+		stalled := outcome.Failure != ""
+		if stalled && c.decision.Chosen == "" {
 			retry = cmp.Or(retry, t)
 		}
 	}
 	return retry
 }
 
-// awaitTransfer replaces the decision if the next primary must fetch WAL first. If that takes long and the old primary
-// can be restarted, that choice stands.
+// awaitTransfer replaces the decision with a transfer if the next primary must fetch WAL first.
 func (c *chooser) awaitTransfer() {
 	to, found := c.recipient()
-	restartsOld := c.decision.Chosen == c.in.OldPrimary.Node && c.decision.Chosen != to.Node
-	restartStands := restartsOld && c.in.WaitedFor >= c.in.WaitLimit
-	if !found || c.decision.PromoteDiverged != "" || restartStands {
+	if !found {
 		return
+	}
+	if c.decision.PromoteDiverged != "" {
+		return // a previous primary is about to take part, and the choice is then made again
+	}
+	restartsOld := c.decision.Chosen == c.in.OldPrimary.Node && c.decision.Chosen != to.Node
+	if restartsOld && c.in.WaitedFor >= c.in.WaitLimit {
+		return // the failover has waited long enough, so the decision to restart the old primary stands
 	}
 	transfer := c.nextTransfer(to)
 	if transfer.To == "" {
@@ -122,17 +153,23 @@ func (c *chooser) awaitTransfer() {
 
 // describeTransfers adds the outcomes of a standby's transfers to the description of a possible loss.
 func (c *chooser) describeTransfers(to state.Candidate) {
+	if c.decision.PossibleLoss == "" {
+		return
+	}
 	for _, e := range c.in.Transfers {
-		switch {
-		case e.To != c.decision.Chosen || c.decision.PossibleLoss == "":
-		case e.Failure == "":
+		if e.To != c.decision.Chosen {
+			continue
+		}
+		if e.Failure == "" {
+			// Only a transfer from the archive ends without a failure.
 			c.decision.PossibleLoss += fmt.Sprintf(" (node %s has replayed the archive to its end)", to.Node)
-		default:
+		} else {
 			c.decision.PossibleLoss += fmt.Sprintf(" (%s may have more WAL, but %s)", c.sourceName(e.From), e.Failure)
 		}
 	}
 }
 
+// sourceName returns the name of a transfer's source in a message.
 func (c *chooser) sourceName(from string) string {
 	switch {
 	case from == state.FromArchive:
@@ -143,21 +180,27 @@ func (c *chooser) sourceName(from string) string {
 	return "node " + from
 }
 
-// assumeTransfer changes the input of a prediction to that after the transfers from other nodes. The end of the archive
-// is unknown. An operator who names a node and accepts data loss is shown the loss if its transfers stall.
+// assumeTransfer changes the input of a prediction to the input after the transfers from other nodes. It ignores the
+// archive, whose end is unknown.
 func assumeTransfer(in *state.FailoverInput) {
 	if in.AcceptLoss && in.Target != "" {
+		// An operator who names a node and accepts data loss is shown the loss that results if the transfers stall.
 		return
 	}
 	c := newChooser(*in)
 	to, found := c.recipient()
-	for _, n := range c.donors(to) {
-		if _, stalled := in.Ended(state.Transfer{From: n.Node, To: to.Node}); found && !stalled {
-			i := slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == to.Node })
-			in.Nodes[i].Timeline = n.Timeline
-			in.Nodes[i].LSN = n.LSN
-			return
+	if !found {
+		return
+	}
+	for _, donor := range c.donors(to) {
+		if _, stalled := in.Ended(state.Transfer{From: donor.Node, To: to.Node}); stalled {
+			continue
 		}
+		// The donors are sorted, so this one has the most WAL that the standby can get.
+		i := slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == to.Node })
+		in.Nodes[i].Timeline = donor.Timeline
+		in.Nodes[i].LSN = donor.LSN
+		return
 	}
 }
 
@@ -176,11 +219,12 @@ func endedTransfers(rec *state.Record, obs state.Observed) []state.EndedTransfer
 	ended := state.EndedTransfer{Transfer: runningTransfer(rec)}
 	view := obs.Nodes[ended.To]
 	switch r := view.Report; {
-	case r.Transfer == nil, view.Freshness(rec.Assignments[ended.To]) != state.Current, r.Server.ReplayPending:
-		// There is no current report of a transfer, or the standby still has WAL to replay.
-		return rec.Failover.Transfers
+	case r.Transfer == nil, view.Freshness(rec.Assignments[ended.To]) != state.Current:
+		return rec.Failover.Transfers // there is no current report of a transfer
+	case r.Server.ReplayPending:
+		return rec.Failover.Transfers // the standby still has WAL to replay
 	case r.Transfer.Exhausted:
-		// The end of the archive is not a failure.
+		// The transfer has reached the end of the archive, which is not a failure.
 	case r.Transfer.IdleFor < stallTimeout(rec.Failover, ended.From):
 		return rec.Failover.Transfers
 	case r.Transfer.Problem != "":
@@ -192,8 +236,8 @@ func endedTransfers(rec *state.Record, obs state.Observed) []state.EndedTransfer
 	return append(slices.DeleteFunc(slices.Clone(rec.Failover.Transfers), isSame), ended)
 }
 
-// beginTransfer enters state.PhaseTransfer. The recipient streams directly from a source that is a standby. Its ramd
-// provides the WAL of a witness or the archive.
+// beginTransfer enters state.PhaseTransfer. If the source is a standby, the recipient streams from it directly. If the
+// source is a witness or the archive, the recipient's ramd provides the WAL.
 func beginTransfer(rec *state.Record, t state.Transfer) *state.BeginFailover {
 	f := *rec.Failover
 	a := rec.Assignments[t.To]
@@ -213,7 +257,8 @@ func continueTransfer(rec *state.Record, obs state.Observed) NextAction {
 	running := runningTransfer(rec)
 	for i, n := range in.Nodes {
 		if n.Node == running.To {
-			// It gives no promise while it fetches WAL, but ChoosePrimary considers only nodes that have promised.
+			// The recipient gives no promise while it fetches WAL, but ChoosePrimary considers only nodes that have
+			// promised.
 			in.Nodes[i].Promised = n.Reachable && obs.Nodes[n.Node].RunsAsStandby()
 		}
 	}
