@@ -27,10 +27,11 @@ type Prediction struct {
 	OldPrimaryMayCommit bool
 }
 
-// Predict is like ChoosePrimary for the result of Expect. It assumes that all unreplayed WAL is intact.
+// Predict is like ChoosePrimary, but takes the result of Expect. It assumes that all unreplayed WAL is intact.
 func Predict(in state.FailoverInput) Prediction {
 	c := rank(in)
-	c.decision.Nodes = wording.Nodes(in, &c.decision, in.Kind == state.KindSwitchover) // see Expect
+	positionsArePredicted := in.Kind == state.KindSwitchover // see expectCleanShutdown
+	c.decision.Nodes = wording.Nodes(in, &c.decision, positionsArePredicted)
 	p := Prediction{Decision: c.decision, Avoided: c.avoided}
 	if _, objection := c.lossless(c.best()); objection.Is(promotion.TooFewPromises) {
 		p.MissingPromises = wording.Objection(in, c.best(), objection)
@@ -56,69 +57,42 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 		in.OldPrimary.PromotionNotStarted = true
 		in = in.WithTerms(&next) // clears the flag unless the previous decision confirms it
 		if in.OldPrimary.PromotionNotStarted {
-			// It is still a standby, and will promise like the others.
+			// The primary's server is still a standby, and will promise like the others.
 			n, _ := rec.Spec.Node(rec.Primary)
-			n.Name = rec.Primary // it may no longer be in the spec
+			n.Name = rec.Primary // the node may no longer be in the spec
 			in.Nodes = append(in.Nodes, newCandidate(rec, n, obs.Nodes[n.Name].Report))
 		}
 	}
-	old := &in.OldPrimary
-	primary := obs.Nodes[liveness.MonitoredNode(rec)]
-	if primary.Running() {
+	if obs.Nodes[liveness.MonitoredNode(rec)].Running() {
 		in.Confirmed = 0 // the standbys' reports may be older than the watermark
 	}
-	// By the time of the choice, the lease will have expired, and a switchover will have shut the primary down.
-	old.LeaseExpired = true
-	old.ShutDownCleanly = old.ShutDownCleanly || kind == state.KindSwitchover
-	// A reachable agent stops its server. If a failover waits despite accepted data loss, the agent has failed to do so.
-	failedToStop := rec.Failover != nil && rec.Failover.AcceptLoss
-	if primary.Reachable && !failedToStop {
-		data := primary.Report.Data
-		old.Dead = true
-		old.DataIntact = data.State == pg.DirCluster && data.SystemID == rec.SystemID && !data.Rewinding
-		if old.DataIntact && primary.Report.Server.State == pg.ServerStopped && rec.Failover == nil {
-			old.WAL = checkWAL(rec, obs)
-		} else if old.DataIntact && old.WAL.State == state.WALUnchecked {
-			old.WAL.State = state.WALComplete // a server that its agent stops loses no WAL
-		}
-	}
-	end := old.LSN + 1 // beyond the start of the last record, as OldPrimary.EndsWithin requires
+	in.OldPrimary = expectOldPrimary(rec, obs, kind, in.OldPrimary)
+
 	for i, n := range in.Nodes {
 		view := obs.Nodes[n.Node]
 		// Each node that could promise now is assumed to do so, and no other is awaited.
 		n.NotPromisedReason = PromiseBlocker(&next, obs, kind, n.Node)
-		if n.Promised && n.Replay != "" { // its server need not be running
+		if n.Promised && n.Replay != "" {
+			// A standby that was killed because its replay was stuck keeps its promise while its server is down.
 			n.NotPromisedReason = ""
 		}
 		n.Promised = n.NotPromisedReason == ""
 		n.Reachable = n.Promised
-		server := view.Report.Server
-		backlog := server.ReplayLSN.Behind(server.LSN)
-		if server.ReplayLSN != 0 && !n.Damaged() && backlog > MaxSwitchoverLag {
-			n.Unreplayed = backlog // a smaller one may be gone in a moment
+		if server := view.Report.Server; server.ReplayLSN != 0 && !n.Damaged() {
+			// A small backlog does not count, because it may be gone in a moment.
+			if backlog := server.ReplayLSN.Behind(server.LSN); backlog > MaxSwitchoverLag {
+				n.Unreplayed = backlog
+			}
 		}
 		// WAL that ramd has received in place of the server (a spool) is assumed to be replayed.
 		expectSpoolReplay(rec, view.Report, &n)
 		if WillNeedRewind(rec, view) && kind == state.KindFailover {
 			n = awaitingRepair(n, view.Report)
 		}
-		n = withoutForeignTimeline(&next, n)
-		if n.Promised {
-			end = max(end, n.LSN)
-		}
-		in.Nodes[i] = n
+		in.Nodes[i] = withoutForeignTimeline(&next, n)
 	}
 	if kind == state.KindSwitchover {
-		// The old primary stops only after its standbys have received all its WAL, including the last record, so their
-		// current lag only breaks ties.
-		for i := range in.Nodes {
-			if in.Nodes[i].Promised {
-				in.Nodes[i].LSN = end
-			}
-			if n := &in.Nodes[i]; n.Unready == "" && obs.Lags(rec, n.Node) {
-				n.Unready = "it lags behind the primary"
-			}
-		}
+		expectCleanShutdown(rec, obs, &in)
 	}
 	// The old primary's predecessor is assumed to have started, if the choice will need it.
 	if recalled, needed := withPredecessor(in); needed {
@@ -130,6 +104,54 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 	return in
 }
 
+// expectOldPrimary returns the state that the old primary will have by the time of the choice, given its state now.
+func expectOldPrimary(rec *state.Record, obs state.Observed, kind state.FailoverKind, old state.OldPrimary) state.OldPrimary {
+	old.LeaseExpired = true
+	if kind == state.KindSwitchover {
+		old.ShutDownCleanly = true
+	}
+	view := obs.Nodes[liveness.MonitoredNode(rec)]
+	if !view.Reachable {
+		return old // no agent can confirm that the server has stopped
+	}
+	if rec.Failover != nil && rec.Failover.AcceptLoss {
+		// A failover that still waits despite accepted data loss shows that the agent has failed to stop its server.
+		return old
+	}
+	// The agent is reachable, and will stop its server.
+	old.Dead = true
+	old.DataIntact = isClusterData(rec, view.Report.Data) && !view.Report.Data.Rewinding
+	if !old.DataIntact {
+		return old
+	}
+	if view.Report.Server.State == pg.ServerStopped && rec.Failover == nil {
+		old.WAL = checkWAL(rec, obs) // the server has stopped already, so its WAL can be checked now
+	} else if old.WAL.State == state.WALUnchecked {
+		old.WAL.State = state.WALComplete // a server that its agent stops loses no WAL
+	}
+	return old
+}
+
+// expectCleanShutdown changes the candidates of a switchover to their state after the old primary's shutdown. The old
+// primary stops only after its standbys have received all its WAL, including the last record. Every node that promises
+// thus ends at the same position, and its current lag only breaks ties.
+func expectCleanShutdown(rec *state.Record, obs state.Observed, in *state.FailoverInput) {
+	end := in.OldPrimary.LSN + 1 // beyond the start of the last record, as OldPrimary.EndsWithin requires
+	for _, n := range in.Nodes {
+		if n.Promised {
+			end = max(end, n.LSN)
+		}
+	}
+	for i, n := range in.Nodes {
+		if n.Promised {
+			in.Nodes[i].LSN = end
+		}
+		if n.Unready == "" && obs.Lags(rec, n.Node) {
+			in.Nodes[i].Unready = "it lags behind the primary"
+		}
+	}
+}
+
 // PromiseBlocker returns the reason why a node could not give its promise in a failover now, or an empty string.
 func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKind, node string) string {
 	view := obs.Nodes[node]
@@ -137,7 +159,7 @@ func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKi
 	r := view.Report
 	switch {
 	case assigned.HasWALStore():
-		// It is a witness, which stores WAL without PostgreSQL.
+		// The node is a witness, which stores WAL without PostgreSQL.
 		return witnessBlocker(view, assigned)
 	case assigned.Role() == "":
 		return "it has no data yet"
@@ -162,9 +184,15 @@ func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKi
 		return "its PostgreSQL is not running as a standby"
 	case UnverifiedReason(rec, assigned, r) != "":
 		return UnverifiedReason(rec, assigned, r)
-	case kind == state.KindSwitchover && assigned.StopReceiver:
+	}
+	if kind != state.KindSwitchover {
+		return ""
+	}
+	// In a switchover, the standby must also receive the WAL that the old primary writes until its shutdown.
+	if assigned.StopReceiver {
 		return state.ReplicationStopped
-	case kind == state.KindSwitchover && !Replicates(rec, obs, assigned.Node):
+	}
+	if !Replicates(rec, obs, assigned.Node) {
 		return "it does not stream from the primary, so it would lack the last writes"
 	}
 	return ""
@@ -175,7 +203,11 @@ func WillNeedRewind(rec *state.Record, view state.NodeView) bool {
 	if !view.Reachable {
 		return false
 	}
-	return needsRewind(rec, view) || view.Report.ManualPromotion != nil || view.Report.Data.Standing == pg.WALUnproven
+	if needsRewind(rec, view) {
+		return true
+	}
+	// The agent is about to stop a server that was promoted manually, or whose WAL may not be the cluster's (S11).
+	return view.Report.ManualPromotion != nil || view.Report.Data.Standing == pg.WALUnproven
 }
 
 // Replicates reports whether both ends report each replication connection between the primary and a standby. The
@@ -189,9 +221,14 @@ func Replicates(rec *state.Record, obs state.Observed, node string) bool {
 	if !obs.Nodes[node].StreamingFrom(assigned.Upstream()) {
 		return false
 	}
-	// An adopted standby keeps its original application_name until it reconnects, which it does with its own slot.
-	receiver := obs.Nodes[node].Report.Server.Receiver
-	reconnected := !assigned.KeepsOriginalUpstream() && receiver != nil && receiver.Slot == pg.SlotName(node)
-	mayHaveOtherName := assigned.Adoption() != nil && !reconnected
-	return mayHaveOtherName || obs.Nodes[sender].Report.Server.SendsTo(node)
+	if assigned.Adoption() != nil {
+		// An adopted standby keeps its original application_name until it reconnects, which it does with its own slot.
+		// Until then, the sender's report does not list the standby under the node's name.
+		receiver := obs.Nodes[node].Report.Server.Receiver
+		usesOwnSlot := receiver != nil && receiver.Slot == pg.SlotName(node)
+		if assigned.KeepsOriginalUpstream() || !usesOwnSlot {
+			return true
+		}
+	}
+	return obs.Nodes[sender].Report.Server.SendsTo(node)
 }
