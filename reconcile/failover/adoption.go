@@ -8,21 +8,28 @@ import (
 )
 
 // HasSteppedDown reports whether an adopted primary has stopped, and stays stopped so that a standby can replace it.
-// Until the cluster has a system identifier, the primary's agent must confirm this. Afterwards no confirmation is
-// required: the agent does not start the server without a permit, and a restarted agent would not repeat the
-// confirmation.
 func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Primary]
 	assigned := rec.Assignments[rec.Primary]
-	r := view.Report
-	confirmed := rec.SystemID != 0 || r.HasFinished(assigned)
-	stopped := view.Idle(assigned) && r.Server.State == pg.ServerStopped
-	return assigned.StepsDown() && stopped && confirmed
+	if !assigned.StepsDown() {
+		return false
+	}
+	stopped := view.Idle(assigned) && view.Report.Server.State == pg.ServerStopped
+	if !stopped {
+		return false
+	}
+	if rec.SystemID != 0 {
+		// Once the cluster has a system identifier, the agent does not start the server without a permit. No
+		// confirmation is required then, and a restarted agent would not repeat it.
+		return true
+	}
+	// The agent must confirm that it leaves the server stopped.
+	return view.Report.HasFinished(assigned)
 }
 
 // replaceAdoptedPrimary begins the second half of a switchover, once the primary of a newly adopted cluster has stepped
-// down. It does nothing if the standby named in the spec is not running, or if the primary was not shut down cleanly.
-// The primary is then restarted. The zero NextAction leaves the decision to the caller.
+// down. It returns the zero NextAction if no such switchover is due or possible. The caller then decides, and restarts
+// a primary that has stopped.
 func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	primary := rec.Primary
 	// Without a current report, the stopped primary could be taken for a failed one.
@@ -40,9 +47,12 @@ func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	if AwaitingFirstReport(rec, obs, successor) {
 		return NextAction{WaitingFor: fmt.Sprintf("ramd on node %s has yet to report to this leader", successor)}
 	}
+	if stopped.ControlState != "shut down" {
+		return NextAction{} // without a clean shutdown, the successor may lack the last writes
+	}
 	view := obs.Nodes[successor]
 	successorIsStandby := view.Running() && view.Report.Server.Recovery
-	if stopped.ControlState != "shut down" || !successorIsStandby {
+	if !successorIsStandby {
 		return NextAction{}
 	}
 	next := begin(rec, state.Failover{

@@ -8,8 +8,9 @@ import (
 )
 
 // leaveLostEndpoint begins a switchover from a primary that applications cannot reach, because its host cannot hold the
-// address of an endpoint without poolers. It returns nil until the address has expired, so that a brief loss of the
-// carrier moves nothing, and unless the next primary is ready. The old one is not, so switchovers cannot loop.
+// address of an endpoint without poolers. The result is nil until the address has expired, so that a brief loss of the
+// carrier moves nothing. The next primary must be ready to serve the endpoint. The old primary is not, so switchovers
+// cannot loop.
 func leaveLostEndpoint(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	primary := obs.Nodes[rec.Primary]
 	endpoint := primary.Report.Endpoint
@@ -27,14 +28,16 @@ func leaveLostEndpoint(rec *state.Record, obs state.Observed) *state.BeginFailov
 	next := Predict(Expect(rec, obs, state.KindSwitchover, "", false)).Chosen
 	standby := obs.Nodes[next].Report
 	switch {
-	// The next primary must be able to serve the endpoint and the databases, and take over at once with all logical
-	// slots.
-	case standby.Endpoint == nil, !readiness.Of(rec, obs).Can(next, readiness.Serve), rec.Unfit.Has(next):
-		return nil
-	case obs.Lags(rec, next), standby.Server.ReplayStuck(), len(rec.Slots.MissingOn(standby.Server)) > 0:
-		return nil
+	case standby.Endpoint == nil, !readiness.Of(rec, obs).Can(next, readiness.Serve):
+		return nil // the next primary could not serve the endpoint either
+	case rec.Unfit.Has(next):
+		return nil // the next primary could not serve the databases
+	case obs.Lags(rec, next), standby.Server.ReplayStuck():
+		return nil // the next primary could not take over at once
+	case len(rec.Slots.MissingOn(standby.Server)) > 0:
+		return nil // the consumers of logical slots could not continue there
 	case state.ReplayLag(next, standby.Server, primary.Report.Server) > MaxSwitchoverLag:
-		return nil // all writes would stop for its replay, even if the address returns
+		return nil // all writes would stop for the next primary's replay, even if the address returns
 	}
 	return begin(rec, state.Failover{
 		Kind: state.KindSwitchover, Phase: state.PhaseDrain, OldPrimary: rec.Primary, Target: next,

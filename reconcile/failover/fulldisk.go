@@ -9,33 +9,40 @@ import (
 )
 
 // leaveFullDisk begins a switchover from a primary that is about to run out of disk space, before PostgreSQL stops. It
-// returns nil unless the next primary and enough synchronous standbys have free space. A node does not become the
-// primary again until it has free space, and the next one must have room for the files that follow the primary, so
-// switchovers cannot loop.
+// returns nil unless the next primary and enough synchronous standbys have free space.
+//
+// Switchovers cannot loop: a node does not become the primary again until it has free space, and the next primary must
+// have room for the files that follow the primary.
 func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
-	disk, full := obs.Nodes[rec.Primary].Report.FullDisk()
+	primary := obs.Nodes[rec.Primary]
+	disk, full := primary.Report.FullDisk()
 	if !full || !rec.Spec.Failover.Automatic {
 		return nil
 	}
 	if disk.Reserve > 0 {
-		return nil // its ramd has yet to delete the reserve, and PostgreSQL needs that space to shut down
+		return nil // the primary's ramd has yet to delete the reserve, and PostgreSQL needs that space to shut down
+	}
+	if !primary.Running() {
+		return nil // a switchover begins with the clean shutdown of a working primary
 	}
 	// next is the node that a switchover without a target and without accepted data loss would choose.
 	next := Predict(Expect(rec, obs, state.KindSwitchover, "", false)).Chosen
-	primary := obs.Nodes[rec.Primary]
-	standby := obs.Nodes[next].Report.Server
-	hasSuccessor := next != "" && next != rec.Primary
-	if !hasSuccessor || !primary.Running() || rec.Unfit.Has(next) || standby.ReplayStuck() {
-		return nil
+	if next == "" || next == rec.Primary {
+		return nil // no standby could replace the primary
 	}
-	// A heartbeat may be newer than the report.
+	successor := obs.Nodes[next]
+	// A heartbeat may have a newer position than the report.
 	primary.Report.Server.LSN = max(primary.Report.Server.LSN, obs.Primary.LSN)
-	lags := state.Lag(next, standby, primary.Report.Server) > MaxSwitchoverLag
-	if lags {
+	switch {
+	case rec.Unfit.Has(next):
 		return nil
-	}
-	hasSpace := hasRoom(obs.Nodes[next]) && !wouldFillToo(obs.Nodes[next], disk)
-	if !hasSpace || !commitsContinue(rec, obs, next) {
+	case successor.Report.Server.ReplayStuck():
+		return nil // the successor could not be promoted until its replay continues
+	case state.Lag(next, successor.Report.Server, primary.Report.Server) > MaxSwitchoverLag:
+		return nil // clients would wait until the successor has caught up
+	case !hasRoom(successor), wouldFillToo(successor, disk):
+		return nil // the successor would run out of space too
+	case !commitsContinue(rec, obs, next):
 		return nil
 	}
 	return begin(rec, state.Failover{
@@ -44,8 +51,9 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	})
 }
 
-// wouldFillToo reports whether a standby lacks room for the unreplicated files on the primary's full disk. The clients
-// would create them again there, while the old primary deletes its own and becomes a candidate.
+// wouldFillToo reports whether a standby lacks room for the unreplicated files on the primary's full disk. After a
+// switchover, the clients would create those files again on the standby's host. The old primary would delete its own
+// files meanwhile, and so become a candidate for the next switchover.
 func wouldFillToo(standby state.NodeView, full state.FileSystem) bool {
 	return slices.ContainsFunc(standby.Report.FileSystems, func(f state.FileSystem) bool {
 		f.Free -= full.Unreplicated.Total()
@@ -53,12 +61,16 @@ func wouldFillToo(standby state.NodeView, full state.FileSystem) bool {
 	})
 }
 
-// MayTerminateForSpace reports whether a node may terminate the sessions whose temporary files fill its disk. That takes
-// the place of a switchover, which would end all sessions, and so requires the same permission.
+// MayTerminateForSpace reports whether a node may terminate the sessions whose temporary files fill its disk. The
+// termination takes the place of a switchover, which would end all sessions, and so requires the same permission.
 func MayTerminateForSpace(rec *state.Record, node string) bool {
-	return rec.Spec != nil && rec.Primary == node && rec.Spec.Failover.Automatic && rec.Admits(state.ToFailOver)
+	if rec.Spec == nil || rec.Primary != node {
+		return false
+	}
+	return rec.Spec.Failover.Automatic && rec.Admits(state.ToFailOver)
 }
 
+// hasRoom reports whether a reachable node has measured its file systems, and none of them is low on space.
 func hasRoom(view state.NodeView) bool {
 	return view.Reachable && len(view.Report.FileSystems) > 0 && !view.Report.LowDiskSpace()
 }
@@ -85,25 +97,34 @@ func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool
 }
 
 // storageWaitReason returns the reason why a switchover waits for another standby: the best standby that has promised
-// is unready, low on disk space, or has a storage fault. It returns an empty string if no better standby may still promise, or
-// after the timeout.
+// is unready, is low on disk space, or has a storage fault. The result is empty if no better standby may still promise.
 func (c *chooser) storageWaitReason() string {
 	switchoverToAny := c.in.Kind == state.KindSwitchover && c.in.Target == ""
-	timedOut := c.in.WaitedFor >= c.in.WaitLimit
-	if !switchoverToAny || timedOut || len(c.promised) == 0 {
+	if !switchoverToAny {
+		return "" // only a switchover without a target waits for a better standby
+	}
+	if c.in.WaitedFor >= c.in.WaitLimit {
+		return ""
+	}
+	if len(c.promised) == 0 {
 		return ""
 	}
 	best := c.promised[0]
 	for _, n := range c.in.Nodes {
 		mayPromise := n.CanBeChosen() && n.Reachable && !n.Promised
-		if !mayPromise || n.StorageFault != "" {
+		if !mayPromise {
 			continue
+		}
+		if n.StorageFault != "" {
+			continue // a node with a storage fault is never worth the wait
 		}
 		switch {
 		case best.Unready != "" && n.Unready == "":
-			return fmt.Sprintf("node %s, which is ready to be the primary, must first receive all WAL that node %s has", n.Node, best.Node)
+			return fmt.Sprintf("node %s, which is ready to be the primary, must first receive all WAL that node %s has",
+				n.Node, best.Node)
 		case best.StorageFault != "":
-			return fmt.Sprintf("node %s, which has no storage fault, must first receive all WAL that node %s has", n.Node, best.Node)
+			return fmt.Sprintf("node %s, which has no storage fault, must first receive all WAL that node %s has",
+				n.Node, best.Node)
 		case best.LowDiskSpace && !n.LowDiskSpace:
 			return fmt.Sprintf("node %s, which has disk space, must first receive all WAL that node %s has", n.Node, best.Node)
 		}

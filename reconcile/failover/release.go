@@ -11,7 +11,8 @@ import (
 
 // whileReleasing decides the next action during a release, when automatic failover is disabled and an operator may
 // promote a server manually. No lease fences released servers, so the primary is restarted only if no other server can
-// have been promoted. failure is empty while the primary works. canRestart is set if it has stopped and has its data.
+// have been promoted. failure is empty while the primary works. canRestart is set if the primary has stopped and has
+// its data.
 func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRestart bool) NextAction {
 	switch {
 	case failure == "":
@@ -56,9 +57,12 @@ func otherPrimary(rec *state.Record, obs state.Observed) string {
 		released := rec.Assignments[n.Name].Release() != nil
 		switch {
 		case n.Name == rec.Primary:
+			// Only the other nodes matter.
 		case view.Reachable && view.Report.Data.State == pg.DirCluster && !view.Report.Data.Standby:
+			// The data directory has no standby.signal, so the server has been promoted.
 			return fmt.Sprintf("it is not started, because PostgreSQL on node %s is a primary now", n.Name)
 		case released && !view.Reachable:
+			// An operator may promote a released server at any time.
 			return fmt.Sprintf("it is not started, because PostgreSQL on node %s may be a primary now, and its ramd "+
 				"does not respond", n.Name)
 		}
@@ -104,7 +108,10 @@ func ManualPromotionHint(rec *state.Record, obs state.Observed) string {
 	for _, n := range rec.DataNodes() {
 		view := obs.Nodes[n.Name]
 		runsAsStandby := n.Name != rec.Primary && view.Running() && view.Report.Server.Recovery
-		if runsAsStandby && (best == "" || better(n.Name, best)) {
+		if !runsAsStandby {
+			continue
+		}
+		if best == "" || better(n.Name, best) {
 			best = n.Name
 		}
 	}

@@ -8,8 +8,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// RetentionFor returns the WAL that a failover could need from a witness, for the term of its assignment. It is zero for
-// other nodes, for which observe is not called, and unless the primary of that term accepts writes.
+// RetentionFor returns the WAL that a failover could need from a witness, for the term of the witness's assignment. The
+// result is zero unless the primary of that term accepts writes. It is also zero for any other node, and observe is
+// then not called.
 func RetentionFor(rec *state.Record, node string, observe func() state.Observed) pg.WALRetention {
 	if a := rec.Assignments[node]; a.Duty.Kind != state.DutyReceive || a.Term != rec.Term {
 		return pg.WALRetention{}
@@ -23,19 +24,28 @@ func RetentionFor(rec *state.Record, node string, observe func() state.Observed)
 func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 	view := obs.Nodes[rec.Primary]
 	current := view.Freshness(rec.Assignments[rec.Primary]) == state.Current && !rec.PredatesRestore(view.Report.Data)
-	if !current || !view.Running() || view.Report.Server.Recovery {
+	if !current {
+		return pg.WALRetention{} // the report may describe the WAL of another term or history
+	}
+	acceptsWrites := view.Running() && !view.Report.Server.Recovery
+	if !acceptsWrites {
 		return pg.WALRetention{}
 	}
 	topology := rec.Topology()
 	primary := view.Report
 	candidates := topology.SyncCandidates(rec.Primary)
-	// flushed has the position of each such standby, or zero if that is unknown; confirmed has those of the usual
-	// members of the sync set; needed has those from which the primary can still send WAL.
-	var needed, flushed, confirmed []pg.LSN
+	var (
+		flushed   []pg.LSN // the position of each standby that may confirm commits; zero if unknown
+		confirmed []pg.LSN // the same, for the usual members of the sync set only
+		needed    []pg.LSN // the positions from which the primary can still send WAL to those standbys
+	)
 	for _, n := range rec.Spec.Nodes {
+		if !n.HasData() || rec.OnOldVersion(n.Name) {
+			continue // the node is not a standby of the current system
+		}
 		// Commits wait for the previous sync set until that of a new spec has taken effect.
-		counts := topology.MayConfirm(n, rec.Primary) || slices.Contains(rec.Sync.Current.Members, n.Name)
-		if !n.HasData() || !counts || rec.OnOldVersion(n.Name) {
+		mayConfirm := topology.MayConfirm(n, rec.Primary) || slices.Contains(rec.Sync.Current.Members, n.Name)
+		if !mayConfirm {
 			continue
 		}
 		at := flushedOnTimeline(rec, obs, n.Name)
@@ -51,20 +61,24 @@ func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 			needed = append(needed, at)
 		}
 	}
-	// An empty store begins at From. A store removes the WAL before Everywhere, and a full one that before Elsewhere.
+	// An empty store begins at From. Any store removes the WAL before Everywhere, and a full store also removes the WAL
+	// before Elsewhere.
 	keep := pg.WALRetention{
 		Oldest: primary.Server.OldestWAL, From: reachedBy(needed, len(needed)), Everywhere: reachedBy(flushed, len(flushed)),
 		Confirmed: rec.PrimaryWatermark().Confirmed,
 	}
 	keep.Elsewhere = max(keep.Everywhere, reachedBy(confirmed, rec.Spec.Replication.SyncStandbys))
 	if !rec.Assignments[rec.Primary].KeepsOwnHistory() {
-		keep.Elsewhere = max(keep.Elsewhere, primary.Server.SwitchPoint) // another data node has written that WAL
+		// The primary has received the WAL before its promotion from another data node.
+		keep.Elsewhere = max(keep.Elsewhere, primary.Server.SwitchPoint)
 	}
 	if archived := archivedUpTo(primary); rec.Spec.Archive != nil && archived != 0 {
 		keep.Elsewhere = max(keep.Elsewhere, archived)
 		keep.From = cmp.Or(keep.From, max(archived, keep.Oldest))
 	}
-	// A store also confirms the waiting commits that precede it, and a new slot may be ahead of its standby (S2).
+	// A store also confirms the waiting commits that precede its first position. It must therefore not begin after WAL
+	// that is neither confirmed nor stored elsewhere (S2). From could be that high, because a new slot may be ahead of
+	// its standby.
 	keep.From = min(keep.From, cmp.Or(max(keep.Elsewhere, keep.Confirmed, keep.Oldest), keep.From))
 	return keep
 }
@@ -87,6 +101,7 @@ func flushedOnTimeline(rec *state.Record, obs state.Observed, node string) pg.LS
 	return view.Report.Server.LSN
 }
 
+// slotPosition returns the restart position of a standby's replication slot on the primary, or zero if it has none.
 func slotPosition(primary pg.Server, node string) pg.LSN {
 	if i := slices.IndexFunc(primary.Slots, func(s pg.Slot) bool { return s.Name == pg.SlotName(node) }); i >= 0 {
 		return primary.Slots[i].RestartLSN
@@ -94,8 +109,7 @@ func slotPosition(primary pg.Server, node string) pg.LSN {
 	return 0
 }
 
-// archivedUpTo returns a position before which the primary has archived all WAL, or zero. Segments are archived in
-// parallel, so the backlog may precede the latest archived one.
+// archivedUpTo returns a position before which the primary has archived all WAL, or zero if none is known.
 func archivedUpTo(primary state.Report) pg.LSN {
 	archive := primary.Archive
 	if archive == nil || archive.Failure != "" || primary.Data.SegmentSize == 0 {
@@ -106,5 +120,6 @@ func archivedUpTo(primary state.Report) pg.LSN {
 		return 0
 	}
 	start := last.StartLSN(int64(primary.Data.SegmentSize))
+	// Segments are archived in parallel, so the whole backlog may precede the latest archived segment.
 	return start - min(start, pg.LSN(archive.Bytes))
 }

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// confirmLimit is how long a standby may leave WAL unconfirmed before that counts as evidence of its loss. It is
-	// less than reportDue, so that two consecutive reports of the primary suffice.
+	// confirmLimit is how long a standby may leave WAL unconfirmed before the delay counts as evidence that the standby
+	// is lost. The limit is less than reportDue, so that two consecutive reports of the primary suffice.
 	confirmLimit = 750 * time.Millisecond
 	// reportDue is the usual time between two reports of a node.
 	reportDue = time.Second
@@ -31,15 +31,19 @@ func StandbyGone(rec *state.Record, obs state.Observed, node string) bool {
 		return false // the standby may not have had time to connect
 	}
 	detect := rec.Spec.Failover.Detect.Std()
-	// The node has not reported to this leader, so SinceReport counts from the election.
 	if !view.Reported {
+		// The node has not reported to this leader, so SinceReport counts from the election.
 		return view.SinceReport >= max(state.FirstReportLimit, detect)
 	}
-	return view.SinceReport >= max(2*reportDue, detect) || isDisabled(view.Report)
+	if view.SinceReport >= max(2*reportDue, detect) {
+		return true // the node's reports have stopped too
+	}
+	// The node still reports, so only its own report can show that it has failed.
+	return isDisabled(view.Report)
 }
 
 // MayNeedStandIns reports whether commits depend on standbys whose reports are late, but which are not yet unreachable.
-// No event marks the moment at which they are gone, so the leader then plans frequently.
+// No event marks the moment at which StandbyGone becomes true for such a standby, so the leader then plans frequently.
 func MayNeedStandIns(rec *state.Record, obs state.Observed) bool {
 	set := rec.Sync.Target()
 	punctual := 0
@@ -59,34 +63,42 @@ func MayNeedStandIns(rec *state.Record, obs state.Observed) bool {
 func isDisabled(r state.Report) bool {
 	switch {
 	case r.WALStore != nil:
-		// It is a witness, which has only a WAL store.
+		// The node is a witness, which has only a WAL store.
 		return r.WALStore.State == state.StoreFailed
 	case r.Data.State != pg.DirCluster, r.Data.Rewinding:
-		return true
+		return true // the node has no usable data directory
 	case r.Activity != nil && (r.Activity.Step == state.StepClone || r.Activity.Step == state.StepRewind):
-		return true
+		return true // the agent is replacing or repairing the data
 	case r.Server.State == pg.ServerRunning:
-		return !r.Server.Recovery
+		return !r.Server.Recovery // a server that runs as a primary does not replicate
 	case r.Server.State == pg.ServerUnresponsive, r.Server.State == pg.ServerUnknown:
 		return true
 	}
-	// The server is stopped, starting or stopping. A previous primary must be rewound first.
-	return r.Problem != nil || r.Data.WasPrimary()
+	// The server is stopped, starting or stopping.
+	if r.Data.WasPrimary() {
+		return true // a previous primary must be rewound first
+	}
+	return r.Problem != nil
 }
 
 // MayStayInZone reports whether standbys in the primary's zone may stand in although other zones are not known to be
-// lost: the spec prefers availability, or commits do not wait for another zone anyway.
+// lost.
 func MayStayInZone(rec *state.Record) bool {
-	return rec.Spec.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade ||
-		rec.Sync.Target().ConfinedToZone(rec.Topology(), rec.Primary)
+	if rec.Spec.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
+		return true // the spec prefers availability
+	}
+	// If commits do not wait for another zone now, stand-ins lose no guarantee.
+	return rec.Sync.Target().ConfinedToZone(rec.Topology(), rec.Primary)
 }
 
 // OtherZonesLost reports whether only the primary's zone has nodes that can confirm commits. A leader in that zone
-// cannot determine this, so the result is false until it has transferred the leadership.
+// cannot distinguish the loss of the other zones from a stalled link. The result is therefore false while the
+// leadership can still be transferred to another zone.
 func OtherZonesLost(rec *state.Record, obs state.Observed) bool {
 	return otherZonesGone(rec, obs) && !MustLeaveZone(rec, obs)
 }
 
+// otherZonesGone is like OtherZonesLost, but trusts the observations of a leader in any zone.
 func otherZonesGone(rec *state.Record, obs state.Observed) bool {
 	t := rec.Topology()
 	local := t.InZoneOf(rec.Primary)
@@ -102,7 +114,10 @@ func MustLeaveZone(rec *state.Record, obs state.Observed) bool {
 		return false
 	}
 	local := rec.Topology().InZoneOf(rec.Primary)
-	if !local[obs.Leader] || !otherZonesGone(rec, obs) {
+	if !local[obs.Leader] {
+		return false // the leader is outside the primary's zone already
+	}
+	if !otherZonesGone(rec, obs) {
 		return false
 	}
 	better := BetterLeader(rec, obs)
@@ -133,10 +148,15 @@ func BetterLeader(rec *state.Record, obs state.Observed) string {
 	var better []spec.Node
 	for _, m := range obs.Raft {
 		view := obs.Nodes[m.Name]
-		responds := view.Reachable && view.SinceReport < state.FirstReportLimit
 		n, inSpec := rec.Spec.Node(m.Name)
-		canLead := inSpec && m.Voter && responds
-		if canLead && rankAsLeader(rec, obs, m.Name) > own && receivesReports(rec, obs, m.Name) {
+		if !inSpec || !m.Voter {
+			continue
+		}
+		responds := view.Reachable && view.SinceReport < state.FirstReportLimit
+		if !responds {
+			continue
+		}
+		if rankAsLeader(rec, obs, m.Name) > own && receivesReports(rec, obs, m.Name) {
 			better = append(better, n)
 		}
 	}
@@ -146,13 +166,14 @@ func BetterLeader(rec *state.Record, obs state.Observed) string {
 	return slices.MinFunc(better, func(a, b spec.Node) int {
 		return cmp.Or(
 			highestFirst(rankAsLeader(rec, obs, a.Name), rankAsLeader(rec, obs, b.Name)),
-			trueFirst(!a.HasData(), !b.HasData()), // no primary will ever run on its host
+			trueFirst(!a.HasData(), !b.HasData()), // no primary will ever run on a host without data
 			cmp.Compare(a.Name, b.Name),
 		)
 	}).Name
 }
 
-// receivesReports reports whether no connection from or to the API port of a node is known to fail by its fault.
+// receivesReports reports whether a node could receive the other nodes' reports as the leader. The result is false if a
+// connection from or to the node's API port is known to fail, and the fault is the node's.
 func receivesReports(rec *state.Record, obs state.Observed, node string) bool {
 	hasFailed := func(u readiness.Unmet) bool { return u.Need == readiness.Need(state.ServiceAPI) && !u.Unknown }
 	return !slices.ContainsFunc(readiness.Of(rec, obs)[node], hasFailed)
@@ -167,23 +188,28 @@ func rankAsLeader(rec *state.Record, obs state.Observed, node string) leaderRank
 		return onPrimaryHost
 	case zone[rec.Primary]:
 		return inPrimaryZone
-	// The set is empty unless the voters are spread over zones.
-	case len(zone) == 0, slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool { return zone[n.Name] && n.Promotable() }):
+	case len(zone) == 0:
+		return apartFromPrimary // the voters are not spread over zones
+	case slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool { return zone[n.Name] && n.Promotable() }):
 		return apartFromPrimary
 	}
 	return apartFromData
 }
 
 // expectedElsewhere returns a standby outside the zone of the chosen node that has not promised, but shows no sign of
-// failure; or an empty string. A failover pushes an assignment to every node, so a node that works reports at once.
+// failure. It returns an empty string if there is none.
 func expectedElsewhere(rec *state.Record, obs state.Observed, in state.FailoverInput, chosen string) string {
 	t := rec.Topology().Under(chosen)
 	local := t.InZoneOf(chosen)
 	confirmers := t.Confirmers(chosen)
 	for _, n := range in.Nodes {
-		if local[n.Node] || rec.ReplicationSuspended(n.Node) || !slices.Contains(confirmers, n.Node) {
+		if local[n.Node] {
 			continue
 		}
+		if rec.ReplicationSuspended(n.Node) || !slices.Contains(confirmers, n.Node) {
+			continue // the node would not confirm the new primary's commits
+		}
+		// A failover pushes an assignment to every node, so a node that works reports at once.
 		silent := in.WaitedFor >= promiseDelay && obs.Nodes[n.Node].SinceReport > rec.Spec.Failover.Detect.Std()
 		if n.Reachable && !n.Promised && !silent {
 			return n.Node
