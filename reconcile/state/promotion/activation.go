@@ -15,12 +15,12 @@ type Activation struct {
 
 // Proves reports whether every acknowledged write is on k members of a set, and every later one will be (S2).
 //
-// Writes before Since may have been acknowledged under other sets, so k members must have flushed them. Later WAL is
-// acknowledged only by this set: a walsender that sends WAL after the reload reads its new configuration before it
-// processes the reply.
+// Writes before Since may have been acknowledged under other sets, so k members must have flushed those writes. Later
+// WAL is acknowledged only by this set: a walsender that sends WAL after the reload reads its new configuration before
+// it processes the standby's reply.
 func (a Activation) Proves(set SyncSet) bool {
 	if a.Since == 0 {
-		return false
+		return false // the primary has not been seen to use the set
 	}
 	copies := 0
 	for _, member := range set.Members {

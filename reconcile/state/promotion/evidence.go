@@ -5,12 +5,12 @@
 // ARCHITECTURE.md. [CheckWAL] is the part of S4 that concerns a primary whose host has restarted. state.Transition
 // rejects the end of a failover unless Verify admits it.
 //
-// The arguments assume that the [Evidence] is true, and that two holders with WAL at one position of one timeline have
-// the same WAL up to there. [MayContinueTimeline] and package rejoin preserve the latter.
+// The arguments assume that the [Evidence] is true. They also assume that two holders with WAL at one position of one
+// timeline have the same WAL up to there, which [MayContinueTimeline] and package rejoin preserve.
 //
-// A holder is a place that stores WAL, such as a standby. It has promised once it durably accepts no more WAL from the
-// old primary. A sync set is a value of synchronous_standby_names, and Case.EarlierSets are those of the primaries
-// before the old one. One holder covers another if it has all of its WAL.
+// A holder is a place that stores WAL, such as a standby. A holder has promised once it durably accepts no more WAL
+// from the old primary. One holder covers another if it has all WAL that the other has. A sync set is a value of
+// synchronous_standby_names, and Case.EarlierSets are the sync sets of the primaries before the old one.
 package promotion
 
 import (
@@ -44,13 +44,14 @@ const (
 type Standing int
 
 const (
-	// Unseen means that it may have any WAL beyond Evidence.End, and may still confirm commits.
+	// Unseen means that the holder may have any WAL beyond Evidence.End, and may still confirm commits.
 	Unseen Standing = iota
-	// Uninvolved means that it responds and has confirmed no commits, but cannot show the end of its WAL soon.
+	// Uninvolved means that the holder responds and has confirmed no commits, but cannot show the end of its WAL soon.
 	Uninvolved
 	// Seen means that Evidence.End is final for as long as the old primary is stopped.
 	Seen
-	// Promised means that it durably accepts no more WAL from the primary of any earlier term, as in phase 1 of Paxos.
+	// Promised means that the holder durably accepts no more WAL from the primary of any earlier term, as in phase 1 of
+	// Paxos.
 	Promised
 )
 
@@ -59,69 +60,88 @@ type Evidence struct {
 	Node     string
 	Holder   Holder
 	Standing Standing
-	// End is the end of its intact WAL.
+	// End is the end of the holder's intact WAL.
 	End pg.Position
-	// DamagedUpTo is set if it may have confirmed WAL beyond End, up to this position, which it cannot replay.
+	// DamagedUpTo is set if the holder may have confirmed WAL that it cannot replay. That WAL lies between End and this
+	// position.
 	DamagedUpTo pg.LSN
-	// Incomplete is set if it may have confirmed any WAL that it lacks, as after a repair.
+	// Incomplete is set if the holder may have confirmed any WAL that it lacks, as after a repair.
 	Incomplete bool
-	// Replaying is set until it has replayed its WAL. Only replay proves that the WAL is intact: a promotion ends
-	// recovery at the first invalid record, and reports no error.
+	// Replaying is set until the holder has replayed its WAL. Only replay proves that the WAL is intact: a promotion
+	// ends recovery at the first invalid record, and reports no error.
 	Replaying bool
-	// ColdStart is set if it has not received WAL since its ramd started. Its disks may then have returned to an earlier
-	// state, which nothing on its host shows.
+	// ColdStart is set if the holder has not received WAL since its ramd started. Its disks may then have returned to
+	// an earlier state, which nothing on its host shows.
 	ColdStart bool
 }
 
 // covers reports whether e has all WAL that other has, or had before it was damaged.
 func (e Evidence) covers(other Evidence) bool {
-	if other.DamagedUpTo != 0 {
-		// A standby reports the timeline on which replay has stopped. The WAL beyond the damage can be on a later one,
-		// so a higher timeline proves nothing.
-		other.End = pg.Position{Timeline: max(other.End.Timeline, e.End.Timeline), LSN: max(other.End.LSN, other.DamagedUpTo)}
+	if e.DamagedUpTo != 0 {
+		return false // a damaged holder covers no other
 	}
-	return e.DamagedUpTo == 0 && !other.End.After(e.End)
+	needed := other.End
+	if other.DamagedUpTo != 0 {
+		// A standby reports the timeline on which replay has stopped. The WAL beyond the damage can be on a later
+		// timeline, so a higher timeline of e proves nothing, and e must have reached the LSN.
+		needed = pg.Position{Timeline: max(other.End.Timeline, e.End.Timeline), LSN: max(other.End.LSN, other.DamagedUpTo)}
+	}
+	return !needed.After(e.End)
 }
 
-// hasReached reports whether e is a standby on the given timeline or a later one; false for zero. Each primary begins its
-// timeline with every write that was acknowledged on an earlier one, so such a standby has them too.
+// isIntactStandby reports whether e is a standby that can replay all WAL that it has received.
+func (e Evidence) isIntactStandby() bool { return e.Holder == Standby && e.DamagedUpTo == 0 }
+
+// hasReached reports whether e is an intact standby on the timeline t or a later one. Each primary begins its timeline
+// with every write that was acknowledged on an earlier one, so such a standby has those writes too.
 func (e Evidence) hasReached(t pg.Timeline) bool {
-	isIntactStandby := e.Holder == Standby && e.DamagedUpTo == 0
-	return isIntactStandby && t != 0 && e.End.Timeline >= t
+	if t == 0 {
+		return false // the timeline is unknown
+	}
+	return e.isIntactStandby() && e.End.Timeline >= t
 }
 
-// hasWALUpTo reports whether e is a standby whose intact WAL includes a position; false for zero. A later timeline does
-// not count, because it may have branched off before that position.
+// hasWALUpTo reports whether e is an intact standby whose WAL includes the position p.
 func (e Evidence) hasWALUpTo(p pg.Position) bool {
-	isIntactStandby := e.Holder == Standby && e.DamagedUpTo == 0
-	return isIntactStandby && p.Timeline != 0 && e.End.Timeline == p.Timeline && e.End.LSN >= p.LSN
+	if p.Timeline == 0 {
+		return false // the position is unknown
+	}
+	if e.End.Timeline != p.Timeline {
+		return false // even a later timeline may have branched off before p
+	}
+	return e.isIntactStandby() && e.End.LSN >= p.LSN
 }
 
-// Primary is the evidence about the old primary, that of the previous term. If it runs as a standby, because it was
-// never promoted or is to begin a new timeline, it is also among the holders.
+// Primary is the evidence about the old primary, that of the previous term. The old primary runs as a standby if it was
+// never promoted, or is to begin a new timeline. It is then also among the holders.
 type Primary struct {
 	Node string
-	// Dead is set if its agent holds the new term, and no process of its server runs as a primary. LeaseExpired is set
-	// if its lease has certainly expired.
+	// Dead is set if the node's agent holds the new term, and no process of its server runs as a primary. LeaseExpired
+	// is set if the node's lease has certainly expired.
 	Dead, LeaseExpired bool
-	// Timeline is the timeline that it began, and SwitchPoint where; zero if it began none, or that is unknown.
+	// Timeline is the timeline that the old primary began, and SwitchPoint is where that timeline branched off. Each is
+	// zero if the old primary began no timeline, or if the value is unknown.
 	Timeline    pg.Timeline
 	SwitchPoint pg.LSN
-	// Inherited is the end of the WAL with which Verify has admitted it; zero if unknown.
+	// Inherited is the end of the WAL with which Verify has admitted the old primary; zero if unknown.
 	Inherited pg.Position
-	// LSN is its last known position; zero if unknown.
+	// LSN is the old primary's last known position; zero if unknown.
 	LSN pg.LSN
-	// Shutdown is where its shutdown checkpoint begins, if that is the last record that it ever wrote; otherwise zero.
+	// Shutdown is where the old primary's shutdown checkpoint begins. It is zero unless that checkpoint is the last
+	// record that the node ever wrote.
 	Shutdown pg.Position
-	// WAL is how much of its own WAL it is known to have.
+	// WAL is how much of its own WAL the old primary is known to have.
 	WAL Completeness
 }
 
 // PrecedesEnd reports whether WAL that ends at a position includes the last record that the old primary wrote.
 func (p Primary) PrecedesEnd(end pg.Position) bool {
 	shutDownCleanly := p.Dead && p.Shutdown.Timeline != 0
-	// Shutdown is where that record begins, so WAL that ends exactly there lacks it.
-	return shutDownCleanly && end.Timeline == p.Shutdown.Timeline && end.LSN > p.Shutdown.LSN
+	if !shutDownCleanly {
+		return false // the last record is known only after a clean shutdown
+	}
+	// Shutdown is where the last record begins, so WAL that ends exactly there lacks the record.
+	return end.Timeline == p.Shutdown.Timeline && end.LSN > p.Shutdown.LSN
 }
 
 // withinHistory returns e without the WAL that it has received on the inherited timeline after the old primary's
@@ -173,7 +193,10 @@ func synchronous(sets []SyncSet) bool {
 
 // Synchronous reports whether every acknowledged write is on members of the sync sets.
 func (c *Case) Synchronous() bool {
-	return synchronous(c.Sets) && (len(c.EarlierSets) == 0 || synchronous(c.EarlierSets))
+	if len(c.EarlierSets) > 0 && !synchronous(c.EarlierSets) {
+		return false // an earlier primary may have acknowledged writes alone
+	}
+	return synchronous(c.Sets)
 }
 
 // IsMember reports whether a node may have confirmed commits.

@@ -10,26 +10,23 @@ import (
 type Completeness int
 
 const (
-	// Lost means that it has lost WAL, or that its data cannot be used.
+	// Lost means that the primary has lost WAL, or that its data cannot be used.
 	Lost Completeness = iota
-	// Unproven means that nothing shows a loss, but that unseen holders could have acknowledged writes that it lacks.
+	// Unproven means that nothing shows a loss, but that unseen holders could have acknowledged writes which the
+	// primary lacks.
 	Unproven
-	// Acknowledged means that it has every acknowledged write, but that an unseen holder could have more WAL.
+	// Acknowledged means that the primary has every acknowledged write, but that an unseen holder could have more WAL.
 	Acknowledged
-	// Complete means that no holder has WAL that it lacks.
+	// Complete means that no holder has WAL that the primary lacks.
 	Complete
 )
 
-// CheckWAL compares the WAL of a stopped primary with that of all other holders. timeline is the timeline that it was
-// assigned, and flushed a position that it is known to have reached. It also returns the holders that prevent a better
-// result. Of c, only Sets and Holders are used.
-//
-// A primary sends only WAL that it has flushed, so it is Complete unless its disks have returned to an earlier state.
-// After a cold start that must be disproved. An acknowledged write is on k members of a sync set, so one of them is
-// seen unless k are unseen. Without synchronous replication, any holder may have it.
+// CheckWAL compares the WAL of a stopped primary, own, with that of all other holders. timeline is the timeline that
+// the primary was assigned, and flushed is a position that the primary is known to have reached. The second result has
+// the holders that prevent a better Completeness. Of c, only Sets and Holders are used.
 func CheckWAL(c *Case, own Evidence, timeline pg.Timeline, flushed pg.Position) (Completeness, []Evidence) {
 	if flushed.After(own.End) {
-		return Lost, nil
+		return Lost, nil // the primary once had more WAL than it has now
 	}
 	for _, e := range c.Holders {
 		// A higher timeline comes from a manual promotion, so this primary never had that WAL.
@@ -39,8 +36,11 @@ func CheckWAL(c *Case, own Evidence, timeline pg.Timeline, flushed pg.Position) 
 		}
 	}
 	if !own.ColdStart {
+		// A primary sends only WAL that it has flushed. Without a cold start, its disks still have that WAL.
 		return Complete, nil
 	}
+	// The primary's disks may have returned to an earlier state. Only the positions of the other holders can disprove
+	// that.
 	c = c.Against(own)
 	if needed := c.NeededForProof(); len(needed) > 0 {
 		return Unproven, needed
@@ -51,8 +51,9 @@ func CheckWAL(c *Case, own Evidence, timeline pg.Timeline, flushed pg.Position) 
 	return Complete, nil
 }
 
-// Against returns a copy of c in which an Unverified holder is unseen if it may have confirmed WAL that a primary lacks.
-// Its position is no evidence that the primary has lost WAL, and none against that.
+// Against returns a copy of c for the comparison with a primary. In the copy, an Unverified holder is Unseen if it may
+// have confirmed WAL that the primary lacks. The position of such a holder shows neither that the primary has lost WAL,
+// nor that it has lost none.
 func (c *Case) Against(primary Evidence) *Case {
 	next := *c
 	next.Holders = slices.Clone(c.Holders)
@@ -67,9 +68,10 @@ func (c *Case) Against(primary Evidence) *Case {
 // NeededForProof returns the holders that could have an acknowledged write which no seen holder has.
 func (c *Case) NeededForProof() []Evidence {
 	if !synchronous(c.Sets) {
-		return c.below(Uninvolved)
+		return c.below(Uninvolved) // without synchronous replication, any unseen holder may have such a write
 	}
-	// The holders below Uninvolved are unseen, and may have confirmed commits. K of them suffice for a commit.
+	// The holders below Uninvolved are unseen, and may have confirmed commits. An acknowledged write is on K members of
+	// a sync set, so a seen member has the write unless K members are unseen.
 	for _, s := range c.Sets {
 		unseen := slices.DeleteFunc(c.below(Uninvolved), func(e Evidence) bool { return !slices.Contains(s.Members, e.Node) })
 		if len(unseen) >= s.K {
@@ -84,16 +86,22 @@ func (c *Case) below(s Standing) []Evidence {
 	return slices.DeleteFunc(slices.Clone(c.Holders), func(e Evidence) bool { return e.Standing >= s })
 }
 
-// PermitsUnproven reports whether an old primary with Unproven WAL may continue, because the spec does not guarantee
-// that every acknowledged write is on a standby, or an operator accepts the loss.
-func (c *Case) PermitsUnproven() bool { return !synchronous(c.Sets) || c.Degrade || c.AcceptLoss }
+// PermitsUnproven reports whether an old primary with Unproven WAL may continue.
+func (c *Case) PermitsUnproven() bool {
+	if c.AcceptLoss {
+		return true
+	}
+	// In these cases, the spec does not guarantee that every acknowledged write is on a standby.
+	return !synchronous(c.Sets) || c.Degrade
+}
 
 // MayContinueTimeline reports whether a new primary may write to the timeline of the old primary. Otherwise it must
 // begin a timeline that no server has used.
 //
 // PostgreSQL and this package compare only timelines and positions. A holder with other WAL on the same timeline would
-// stream from the new primary, confirm its commits, and could win the next failover without them. Only the old primary
-// can therefore continue, and only if no holder, whether or not it confirms commits, can have WAL that it lacks (S4).
+// stream from the new primary, confirm its commits, and could win the next failover without those commits. Only the old
+// primary can therefore continue its timeline, and only if no holder can have WAL that the old primary lacks (S4). That
+// includes the holders that confirm no commits.
 func MayContinueTimeline(c *Case, node string) bool {
 	return node == c.Old.Node && c.Old.WAL == Complete
 }

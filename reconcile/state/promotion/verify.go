@@ -11,17 +11,19 @@ import (
 type Grounds string
 
 const (
-	// Quorum requires that in each sync set of n members, of which k confirm a commit, n - k + 1 have promised, and that
-	// the node has all their WAL. Fewer than k members remain, so the old primary can commit nothing more. Any k members
-	// include one that has promised, so the node has every acknowledged write (S2). No clock is involved. The
-	// sets of earlier terms need no promises if the node has the WAL with which the old primary was admitted.
+	// Quorum requires that in each sync set of n members, of which k confirm a commit, n - k + 1 have promised, and
+	// that the node has all the WAL of those members. Fewer than k members remain, so the old primary can commit
+	// nothing more. Any k members include one that has promised, so the node has every acknowledged write (S2). No
+	// clock is involved. The sets of earlier terms need no promises if the node has the WAL with which the old primary
+	// was admitted.
 	//
 	// See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION.
 	Quorum Grounds = "quorum"
-	// ShutdownCheckpoint requires that the old primary is dead, and that the node has the last record that it wrote.
+	// ShutdownCheckpoint requires that the old primary is dead, and that the node has the old primary's last record.
 	ShutdownCheckpoint Grounds = "shutdown_checkpoint"
-	// OwnWAL requires that the old primary still has every write that it has acknowledged or inherited. Either it is dead
-	// and is itself the node, or it has promised as a standby and the node has all of its WAL.
+	// OwnWAL requires that the old primary still has every write that it has acknowledged or inherited. Either the old
+	// primary is dead and is itself the node, or the old primary has promised as a standby and the node has all of its
+	// WAL.
 	OwnWAL Grounds = "own_wal"
 	// ExpiredLease requires that commits waited for no standby and the spec permits that, that the old primary can no
 	// longer commit, and that the node is at most max_lag behind it (S3).
@@ -42,7 +44,7 @@ const (
 	MemberAhead      Defect = "member_ahead"       // Objection.Holder may have confirmed WAL that the node lacks
 	LeaseValid       Defect = "lease_valid"        // the old primary may still hold its lease
 	RunsWithoutLease Defect = "runs_without_lease" // the old primary may commit without a lease, with Objection.Set
-	ExceedsMaxLag    Defect = "exceeds_max_lag"    // or the position of the old primary is unknown
+	ExceedsMaxLag    Defect = "exceeds_max_lag"    // the node is too far behind the old primary, or that is unknown
 	// Unfinished means that the node is admissible once it has fetched the archive and replayed its WAL.
 	Unfinished Defect = "unfinished"
 )
@@ -60,6 +62,7 @@ type Objection struct {
 // Is reports whether o, which may be nil, has the given defect.
 func (o *Objection) Is(d Defect) bool { return o != nil && o.Defect == d }
 
+// require returns nil if a condition holds, and otherwise an objection with the given defect.
 func require(condition bool, otherwise Defect) *Objection {
 	if condition {
 		return nil
@@ -78,7 +81,7 @@ func Verify(c *Case, node string, g Grounds) *Objection {
 	var objection *Objection
 	switch {
 	case g == OwnWAL && restartsOld:
-		// It continues its timeline, for which Acknowledged is not enough; see MayContinueTimeline.
+		// A restarted primary continues its timeline, for which Acknowledged is not enough; see MayContinueTimeline.
 		return require(c.Old.Dead && c.Old.WAL == Complete, NoGrounds)
 	case g == OwnWAL:
 		old := c.holder(c.Old.Node)
@@ -135,9 +138,18 @@ func (c *Case) quorum(n Evidence) *Objection {
 	if !c.Synchronous() {
 		return &Objection{Defect: NoGrounds}
 	}
-	// A promise shows nothing about WAL that its holder has lost, unless n has that WAL. lacksNothing covers the rest.
 	shared := c.Old.withinHistory(n)
-	counts := func(e Evidence) bool { return !e.Incomplete && (e.DamagedUpTo == 0 || shared.covers(e)) }
+	// A promise shows nothing about WAL that the member has lost. lacksNothing compares the WAL that the member still
+	// has.
+	counts := func(member Evidence) bool {
+		if member.Incomplete {
+			return false // the member may have confirmed any WAL
+		}
+		if member.DamagedUpTo != 0 {
+			return shared.covers(member) // n must have the WAL that the member cannot replay
+		}
+		return true
+	}
 	if o := c.promises(c.Sets, TooFewPromises, counts); o != nil {
 		return o
 	}
@@ -146,17 +158,23 @@ func (c *Case) quorum(n Evidence) *Objection {
 		return nil
 	}
 	if n.hasWALUpTo(c.Old.Inherited) {
-		// The old primary was admitted because this WAL has those writes, and no earlier primary can add any. Both stay
-		// true whether or not it was promoted. Its own writes were acknowledged under c.Sets.
+		// The old primary was admitted because the inherited WAL has every write of the earlier sets, and because no
+		// earlier primary can add any. Both stay true whether or not the old primary was promoted. Its own writes were
+		// acknowledged under c.Sets.
 		return nil
 	}
-	// A former primary may be the only member with a write that it confirmed before its own term.
-	return c.promises(c.EarlierSets, TooFewPromises, func(e Evidence) bool {
-		return counts(e) && (e.Holder != FormerPrimary || n.hasReached(e.End.Timeline))
+	return c.promises(c.EarlierSets, TooFewPromises, func(member Evidence) bool {
+		if member.Holder == FormerPrimary && !n.hasReached(member.End.Timeline) {
+			// A former primary may be the only member with a write that it confirmed before its own term. n is known to
+			// have that write only once it has reached the former primary's timeline.
+			return false
+		}
+		return counts(member)
 	})
 }
 
-// promises requires that in each set, fewer than k members lack a promise that counts.
+// promises requires that in each set, fewer than k members lack a promise that counts. Otherwise it returns an
+// objection with the given defect. counts is called for the members that have promised.
 func (c *Case) promises(sets []SyncSet, defect Defect, counts func(Evidence) bool) *Objection {
 	for _, set := range sets {
 		objection := Objection{Defect: defect, Set: set}
@@ -169,6 +187,7 @@ func (c *Case) promises(sets []SyncSet, defect Defect, counts func(Evidence) boo
 			objection.Absent = append(objection.Absent, member)
 			onlyDamaged := promised && e.DamagedUpTo != 0 && !e.Incomplete
 			if onlyDamaged {
+				// This member's promise would count if the node had the damaged WAL.
 				objection.Holder = e
 			}
 		}
@@ -180,10 +199,11 @@ func (c *Case) promises(sets []SyncSet, defect Defect, counts func(Evidence) boo
 	return nil
 }
 
-// lacksNothing requires that n has all intact WAL of the members that have promised, and the WAL that the cluster state
-// shows to be confirmed. The latter exposes a member whose disks have returned to an earlier state.
+// lacksNothing requires that n has all intact WAL of the members that have promised, and all WAL that the cluster state
+// shows to be confirmed.
 func (c *Case) lacksNothing(n Evidence) *Objection {
 	if n.End.LSN < c.Confirmed {
+		// The watermark exposes a member whose disks have returned to an earlier state.
 		return &Objection{Defect: BelowWatermark}
 	}
 	if furthest := c.FurthestMember(); furthest.End.After(n.End) {
@@ -198,10 +218,14 @@ func (c *Case) FurthestMember() Evidence {
 	return c.furthest(func(e Evidence) bool { return e.Holder != FormerPrimary && c.IsMember(e.Node) })
 }
 
+// furthest returns the matching holder with the most WAL, among those that have promised and are not damaged.
 func (c *Case) furthest(matches func(Evidence) bool) (furthest Evidence) {
 	for _, e := range c.Holders {
 		intactPromise := e.Standing == Promised && e.DamagedUpTo == 0
-		if intactPromise && e.End.After(furthest.End) && matches(e) {
+		if !intactPromise {
+			continue
+		}
+		if e.End.After(furthest.End) && matches(e) {
 			furthest = e
 		}
 	}
@@ -216,9 +240,10 @@ func (c *Case) hasFetchedArchive(node string) *Objection {
 
 // Fence returns nil if the old primary can acknowledge no more writes (S1).
 //
-// An expired lease does not always suffice. While every commit waits for standbys, a ramd that is stopped cleanly leaves
-// its server running without a lease. Only a running ramd can apply a later set without standbys, so the sets that
-// precede it need their promises, or an operator must confirm that the server is stopped.
+// An expired lease does not always suffice. While every commit waits for standbys, a ramd that is stopped cleanly
+// leaves its server running without a lease. Only a running ramd can apply a later sync set that requires no standby.
+// The sets that precede such a set therefore need their promises, or an operator must confirm that the server is
+// stopped.
 func (c *Case) Fence() *Objection {
 	bestStandby := c.furthest(func(e Evidence) bool { return e.Holder == Standby })
 	noQuorum := c.quorum(bestStandby)
@@ -234,13 +259,14 @@ func (c *Case) Fence() *Objection {
 	case c.AcceptLoss && knownStopped:
 		return nil
 	case noQuorum.Is(TooFewPromises):
+		// Commits waited for standbys, and enough of them remain to confirm more.
 		noQuorum.Defect = RunsWithoutLease
 		return noQuorum
 	case len(c.EarlierSets) > 0 && !synchronous(c.EarlierSets):
-		return nil // it has never been permitted to run without a lease
+		return nil // the old primary has never been permitted to run without a lease
 	}
-	// It may have been left running under the sets that precede the first one without standbys. Each of these must have
-	// too few members left to confirm a commit.
+	// The old primary may have been left running under the sets that precede the first one without standbys. Each of
+	// those sets must have too few members left to confirm a commit.
 	sets := c.Sets
 	if i := slices.IndexFunc(sets, func(s SyncSet) bool { return s.K == 0 }); i >= 0 {
 		sets = sets[:i]
@@ -248,9 +274,10 @@ func (c *Case) Fence() *Objection {
 	return c.promises(sets, RunsWithoutLease, func(e Evidence) bool { return !e.Incomplete })
 }
 
-// TrustedAfterColdStart returns the members with a cold start on whose promises the quorum for a node depends. If the
-// disks of one have returned to a state after Case.Confirmed, the writes that only it and the old primary had are lost.
-// No evidence distinguishes that from a power failure in which the old primary was destroyed.
+// TrustedAfterColdStart returns the members with a cold start on whose promises the quorum for a node depends. The
+// disks of such a member may have returned to an earlier state that is still beyond Case.Confirmed. The writes that
+// only that member and the old primary had are then lost. No evidence distinguishes this case from a power failure in
+// which the old primary was destroyed.
 func TrustedAfterColdStart(c *Case, node string) (names []string) {
 	// Repeat the check as if each of those members had lost WAL.
 	warm := *c
