@@ -33,7 +33,7 @@ type FailoverInput struct {
 	// SyncSets are the sync sets that apply to the old primary's term.
 	SyncSets []SyncSet `json:"sync_sets"`
 	// PreviousSyncSets are the sync sets of earlier terms. They no longer apply once a standby has reached the timeline
-	// that the old primary created, because the old primary had every write that was acknowledged under them.
+	// that the old primary created, because the old primary had every write that was acknowledged under those sets.
 	PreviousSyncSets []SyncSet `json:"previous_sync_sets,omitempty"`
 
 	// Confirmed is Watermark.Confirmed of the old primary: WAL up to it has been acknowledged. Zero if unknown.
@@ -63,10 +63,11 @@ func (in FailoverInput) Candidate(node string) (Candidate, bool) {
 	return Candidate{}, false
 }
 
-// Backlog returns the unreplayed WAL of n that counts in the order of preference. Until WaitLimit has passed, an amount
-// that takes milliseconds to replay does not. Otherwise the timing of two reports would override the priorities.
+// Backlog returns the amount of unreplayed WAL of n that counts in the order of preference.
 func (in FailoverInput) Backlog(n Candidate) pg.Bytes {
 	if n.Unreplayed <= pg.MB && in.WaitedFor < in.WaitLimit {
+		// This amount takes milliseconds to replay. If it counted, the timing of two reports would override the
+		// priorities.
 		return 0
 	}
 	return n.Unreplayed
@@ -76,37 +77,37 @@ func (in FailoverInput) Backlog(n Candidate) pg.Bytes {
 type OldPrimary struct {
 	Node string `json:"node"`
 	Zone string `json:"zone,omitempty"`
-	// Reachable is set if its agent responds.
+	// Reachable is set if the node's agent responds.
 	Reachable bool `json:"reachable,omitempty"`
-	// Dead is set if its agent has received the new term and confirmed that no server process remains. DataIntact is
-	// set if its data directory can then be started again.
+	// Dead is set if the agent has received the new term and confirmed that no server process remains. DataIntact is
+	// set if the data directory can then be started again.
 	Dead       bool `json:"dead"`
 	DataIntact bool `json:"data_intact"`
-	// WAL is the result of comparing its data with the other nodes' and with the watermark.
+	// WAL is the result of comparing the node's WAL with that of the other nodes, and with the watermark.
 	WAL WALCheck `json:"wal,omitzero"`
-	// LeaseExpired is set if its lease has certainly expired.
+	// LeaseExpired is set if the node's lease has certainly expired.
 	LeaseExpired bool `json:"lease_expired"`
-	// Timeline is the timeline that it began as the primary; zero if it began none.
+	// Timeline is the timeline that the node began as the primary; zero if it began none.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	// SwitchPoint is where that timeline branched off from its parent; zero if unknown.
 	SwitchPoint pg.LSN `json:"switch_point,omitempty"`
-	// LSN is its last known WAL position; zero if unknown.
+	// LSN is the node's last known WAL position; zero if unknown.
 	LSN pg.LSN `json:"lsn,omitempty"`
-	// ShutDownCleanly is set if it was shut down cleanly. LSN is then where the last record of its
-	// WAL begins, on EndTimeline.
+	// ShutDownCleanly is set if the server was shut down cleanly. LSN is then where the last record of its WAL begins,
+	// on EndTimeline.
 	ShutDownCleanly bool        `json:"shut_down_cleanly,omitempty"`
 	EndTimeline     pg.Timeline `json:"end_timeline,omitempty"`
-	// PromotionNotStarted is set if its promotion was never started. SyncSets and Timeline are then those of the
-	// preceding term.
+	// PromotionNotStarted is set if the node was chosen as the primary, but its promotion was never started.
+	// FailoverInput.SyncSets and Timeline are then those of the preceding term.
 	PromotionNotStarted bool `json:"promotion_not_started,omitempty"`
-	// Inherited is the WAL with which it was chosen; zero if unknown.
+	// Inherited is the WAL with which the node was chosen as the primary; zero if unknown.
 	Inherited Inheritance `json:"inherited,omitzero" since:"9"`
-	// RestartedBefore is set if it was also restarted at the beginning of its own term.
+	// RestartedBefore is set if the node was also restarted as the primary at the beginning of its own term.
 	RestartedBefore bool `json:"restarted_before,omitempty"`
 }
 
-// Inheritance is the WAL with which a standby was chosen as the primary. It has every write of earlier terms that must be
-// kept. The zero Inheritance proves nothing.
+// Inheritance is the WAL with which a standby was chosen as the primary. That WAL has every write of earlier terms that
+// must be kept. The zero Inheritance proves nothing.
 type Inheritance struct {
 	// Predecessor is the primary that the standby has replaced.
 	Predecessor string `json:"predecessor"`
@@ -119,22 +120,29 @@ type Inheritance struct {
 	PredecessorBranches bool `json:"predecessor_branches,omitempty"`
 }
 
-// Restartable reports whether its server can be started again, on its own timeline or on a new one.
+// Restartable reports whether the old primary's server can be started again, on its own timeline or on a new one.
 func (p OldPrimary) Restartable() bool { return p.Dead && p.DataIntact && p.WAL.State.mayContinue() }
 
-// EndsWithin reports whether n has the last record of a clean shutdown. The last processes of the old server may still
-// be running, but they write no WAL.
+// EndsWithin reports whether the old primary has shut down cleanly, and n has its last WAL record. The last processes
+// of the old server may still be running, but they write no WAL.
 func (p OldPrimary) EndsWithin(n Candidate) bool {
-	sameTimeline := p.EndTimeline == 0 || n.Timeline == p.EndTimeline
-	return p.ShutDownCleanly && sameTimeline && n.LSN > p.LSN
+	if !p.ShutDownCleanly {
+		return false
+	}
+	if p.EndTimeline != 0 && n.Timeline != p.EndTimeline {
+		return false // positions on different timelines cannot be compared
+	}
+	// p.LSN is where the last record begins, so WAL that ends exactly there lacks the record.
+	return n.LSN > p.LSN
 }
 
 // WALCheck is the result of checking whether a stopped primary still has all the WAL that it wrote.
 type WALCheck struct {
 	State WALState `json:"state,omitempty"`
-	// End is the end of its WAL; zero if unknown.
+	// End is the end of the primary's WAL; zero if unknown.
 	End Position `json:"end,omitzero"`
-	// Missing is set in WALBranching if it could lack an acknowledged write, and names the nodes that would show that.
+	// Missing is set in WALBranching if the primary could lack an acknowledged write. It names the nodes whose
+	// positions would show whether the primary does.
 	Missing []string `json:"missing,omitempty"`
 	// Reason explains any state but WALUnchecked and WALComplete.
 	Reason string `json:"reason,omitempty"`
@@ -144,20 +152,23 @@ type WALCheck struct {
 type WALState string
 
 const (
-	// WALUnchecked means that its WAL has not been compared, as while it runs or is unreachable. It permits nothing.
+	// WALUnchecked means that the primary's WAL has not been compared, as while the primary runs or is unreachable.
+	// This state permits nothing.
 	WALUnchecked WALState = ""
 	// WALComplete permits the primary to continue its timeline.
 	WALComplete WALState = "complete"
 	// WALPending means that a position which the check needs will be reported shortly.
 	WALPending WALState = "pending"
-	// WALAcknowledged means that its host has restarted and it has every acknowledged write, but that some node is not
-	// available for the comparison. It may continue only on a new timeline, so that more WAL there counts as diverged.
+	// WALAcknowledged means that the primary's host has restarted and the primary has every acknowledged write, but
+	// that some node is not available for the comparison. The primary may continue only on a new timeline, so that any
+	// further WAL on that node counts as diverged.
 	WALAcknowledged WALState = "acknowledged"
-	// WALUnproven is like WALAcknowledged, but the unavailable nodes could have acknowledged writes that it lacks.
+	// WALUnproven is like WALAcknowledged, but the unavailable nodes could have acknowledged writes that the primary
+	// lacks.
 	WALUnproven WALState = "unproven"
-	// WALBehind means that it has lost WAL. It continues only as a last resort, on a new timeline.
+	// WALBehind means that the primary has lost WAL. It continues only as a last resort, on a new timeline.
 	WALBehind WALState = "behind"
-	// WALBranching means that it is being started as a standby, in order to begin a new timeline.
+	// WALBranching means that the primary is being started as a standby, in order to begin a new timeline.
 	WALBranching WALState = "branching"
 )
 
@@ -174,26 +185,28 @@ type Candidate struct {
 	Passive bool `json:"passive,omitempty"`
 	// Store is set for a WAL witness. Its promise counts, but it is never chosen.
 	Store *pg.StoredWAL `json:"store,omitempty"`
-	// Spooled is set while it has yet to replay the WAL in its spool.
+	// Spooled is set while the node has yet to replay the WAL in its spool.
 	Spooled bool `json:"spooled,omitempty"`
 	// Removed is set for a node that is no longer in the spec. Its promise counts, but it is chosen
 	// only if it may have writes that the others lack.
 	Removed bool `json:"removed,omitempty"`
-	// Reachable is set if its ramd responds and its server is running or starting.
+	// Reachable is set if the node's ramd responds and its server is running or starting. A failover waits for the
+	// promise of such a node.
 	Reachable bool `json:"reachable"`
-	// Promised is set if, in this term, it has disconnected from every earlier primary and reported the end of its WAL.
+	// Promised is set if, in this term, the node has disconnected from every earlier primary and reported the end of
+	// its WAL. Timeline and LSN are then that end.
 	Promised bool        `json:"promised"`
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	LSN      pg.LSN      `json:"lsn,omitempty"`
-	// Unreplayed is how much of its WAL it has yet to replay. It is chosen only when this is zero.
+	// Unreplayed is how much of its WAL the node has yet to replay. A node is chosen only when this amount is zero.
 	Unreplayed pg.Bytes `json:"unreplayed_bytes,omitempty"`
-	// Replay is set if its WAL replay is stuck, or was stuck before the restart that is in progress.
+	// Replay is set if the node's WAL replay is stuck, or was stuck before the restart that is in progress.
 	Replay ReplayState `json:"replay,omitempty"`
-	// DamagedUpTo is set if its WAL is damaged. LSN is then the end of the intact part, and it may have acknowledged
-	// writes up to this position.
+	// DamagedUpTo is set if the node's WAL is damaged. LSN is then the end of the intact part, and the node may have
+	// acknowledged writes up to DamagedUpTo.
 	DamagedUpTo pg.LSN `json:"damaged_up_to,omitempty"`
-	// NeedsRewind is set for a stopped server that has run as a primary, or may have. It counts as having promised,
-	// because it can no longer acknowledge writes, but it cannot be chosen.
+	// NeedsRewind is set for a stopped server that has run as a primary, or may have. Such a node counts as having
+	// promised, because it can no longer acknowledge writes, but it cannot be chosen.
 	NeedsRewind bool `json:"needs_rewind,omitempty"`
 	// IntactOldPrimary is set if NeedsRewind is set and an operator could continue with the node's data.
 	IntactOldPrimary bool `json:"intact_old_primary,omitempty"`
@@ -202,30 +215,31 @@ type Candidate struct {
 	// ReceivedUpTo is set if NeedsRewind is set and a server without a grant may have written the node's WAL (S11). As a
 	// standby, it may have acknowledged writes up to this position.
 	ReceivedUpTo pg.LSN `json:"received_up_to,omitempty" since:"9"`
-	// CatchingUp is set if its data was restored from a backup or had damaged WAL, and has not caught
-	// up. It may lack writes that it acknowledged before, so its promise does not count for a sync set.
+	// CatchingUp is set if the node's data was restored from a backup or had damaged WAL, and has not caught up. The
+	// node may lack writes that it acknowledged before, so its promise does not count for a sync set.
 	CatchingUp bool `json:"catching_up,omitempty"`
-	// Unfit is its entry in Record.Unfit; empty if it is fit. Another node is preferred.
+	// Unfit is the node's entry in Record.Unfit; empty if the node is fit. Another node is preferred.
 	Unfit string `json:"unfit,omitempty"`
-	// MissingSlots are the logical slots of which it has no usable copy. Another node is preferred.
+	// MissingSlots are the logical slots of which the node has no usable copy. Another node is preferred.
 	MissingSlots []string `json:"missing_slots,omitempty"`
-	// ColdStart is set if it has not streamed since its ramd started. If its disks have returned to an earlier state, it
-	// may lack writes that it acknowledged.
+	// ColdStart is set if the node has not streamed since its ramd started. If its disks have returned to an earlier
+	// state, the node may lack writes that it acknowledged.
 	ColdStart bool `json:"cold_start,omitempty"`
-	// Unready describes a failed check of what it needs as the primary, such as a port that other nodes cannot connect
+	// Unready describes a requirement for a primary that the node fails, such as a port that other nodes can connect
 	// to; empty for none. Another node is preferred.
 	Unready string `json:"unready,omitempty"`
-	// Unchecked describes such a check that has no result yet. That lasts only moments, so the node's priority takes
-	// precedence.
+	// Unchecked describes such a requirement whose check has no result yet. A result takes only moments, so the node's
+	// priority takes precedence.
 	Unchecked string `json:"unchecked,omitempty"`
-	// StorageFault is the evidence that its storage or data is damaged; empty for none. Another node is preferred.
+	// StorageFault is the evidence that the node's storage or data is damaged; empty for none. Another node is
+	// preferred.
 	StorageFault string `json:"storage_fault,omitempty"`
-	// SuspectedFault is evidence of such damage that appears only in its log. Any database user can forge a log
-	// message, so the node's priority takes precedence.
+	// SuspectedFault is evidence of such damage that appears only in the server's log. Any database user can forge a
+	// log message, so the node's priority takes precedence.
 	SuspectedFault string `json:"suspected_fault,omitempty"`
 	// LowDiskSpace is set if a disk of the node is almost full. Another node is preferred.
 	LowDiskSpace bool `json:"low_disk_space,omitempty"`
-	// NotPromisedReason is the reason why it has not promised.
+	// NotPromisedReason is the reason why the node has not promised.
 	NotPromisedReason string `json:"not_promised_reason,omitempty"`
 }
 
@@ -283,7 +297,8 @@ type Decision struct {
 	// Grounds are those on which promotion.Verify admits Chosen.
 	Grounds promotion.Grounds `json:"grounds,omitempty"`
 	// PromoteDiverged is a previous primary that should take part in the failover without being rewound. It is set if
-	// no standby can be chosen, and either that node has the WAL that they lack, or an operator has accepted the loss.
+	// no standby can be chosen, and either that node has the WAL that the standbys lack, or an operator has accepted
+	// the loss.
 	PromoteDiverged string `json:"promote_diverged,omitempty"`
 	// Transfer is set if a standby must fetch WAL first.
 	Transfer Transfer `json:"transfer,omitzero"`

@@ -64,8 +64,8 @@ type BeginFailover struct {
 	Assignments []Assignment `json:"assignments,omitempty"`
 }
 
-// CompleteFailover completes a failover: Node becomes the primary of Term. It is rejected unless promotion.Verify admits
-// Node on the grounds in Decision.
+// CompleteFailover completes a failover: Node becomes the primary of Term. The command is rejected unless
+// promotion.Verify admits Node on the grounds in Decision.
 type CompleteFailover struct {
 	Term        uint64       `json:"term"`
 	Node        string       `json:"node"`
@@ -91,14 +91,13 @@ type DecisionRecord struct {
 
 // checkRelease rejects a spec that starts a release that is not admitted, or that changes a release that has begun.
 func (r *Record) checkRelease(next *spec.Cluster) error {
-	// A release hands the servers over to another manager. It can be changed until a node is assigned to release its
-	// server.
-	released := r.ToRelease()
+	// A release hands the servers over to another manager.
 	starts := next.ReleaseTo != "" && !r.Releasing()
-	switch {
-	case starts:
+	if starts {
 		return r.Admit(ToRelease)
-	case len(released) > 0 && next.ReleaseTo != r.Spec.ReleaseTo:
+	}
+	// A release can be changed only until a node is assigned to release its server.
+	if released := r.ToRelease(); len(released) > 0 && next.ReleaseTo != r.Spec.ReleaseTo {
 		return fmt.Errorf("%w: ram has begun to release PostgreSQL on %s", ErrStale, strings.Join(released, ", "))
 	}
 	return nil
@@ -115,23 +114,13 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 		return err
 	}
 	next := cmd.Failover
-	current := r.Failover
-	if next.Phase != PhaseDrain && next.Phase != PhaseChoose && next.Phase != PhaseTransfer {
+	switch next.Phase {
+	case PhaseDrain, PhaseChoose, PhaseTransfer:
+	default:
 		return fmt.Errorf("unknown phase %q of a failover", next.Phase)
 	}
-	if current != nil {
-		// The failover in progress is amended in its own term, so the promises that were given stay valid.
-		if current.Phase != PhaseDrain && next.Phase == PhaseDrain {
-			return fmt.Errorf("%w: the failover has left the phase %s", ErrStale, PhaseDrain)
-		}
-		if next.OldPrimary != current.OldPrimary {
-			return fmt.Errorf("%w: the failover in progress is from node %s", ErrStale, current.OldPrimary)
-		}
-		next.At = current.At
-		next.By = current.By
-		r.reportDiverged(at, cmd)
-		r.Failover = &next
-		return r.assignAll(cmd.Assignments)
+	if r.Failover != nil {
+		return r.amendFailover(at, cmd)
 	}
 	if next.OldPrimary == "" || next.OldPrimary != r.Primary {
 		return fmt.Errorf("%w: node %s is not the primary", ErrStale, next.OldPrimary)
@@ -146,11 +135,30 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 	if next.Kind == KindSwitchover {
 		e.Severity = Info
 		e.Planned = true
-		e.Message = fmt.Sprintf("switchover in progress (term %d): node %s shuts down, then a standby is promoted", r.Term, next.OldPrimary)
+		e.Message = fmt.Sprintf("switchover in progress (term %d): node %s shuts down, then a standby is promoted",
+			r.Term, next.OldPrimary)
 	}
 	r.addEvent(at, e)
 	next.At = at
 	next.By = by
+	r.Failover = &next
+	return r.assignAll(cmd.Assignments)
+}
+
+// amendFailover replaces the failover in progress with the one in cmd. The term does not change, so the promises that
+// were given stay valid.
+func (r *Record) amendFailover(at time.Time, cmd BeginFailover) error {
+	current := r.Failover
+	next := cmd.Failover
+	if current.Phase != PhaseDrain && next.Phase == PhaseDrain {
+		return fmt.Errorf("%w: the failover has left the phase %s", ErrStale, PhaseDrain)
+	}
+	if next.OldPrimary != current.OldPrimary {
+		return fmt.Errorf("%w: the failover in progress is from node %s", ErrStale, current.OldPrimary)
+	}
+	next.At = current.At
+	next.By = current.By
+	r.reportDiverged(at, cmd)
 	r.Failover = &next
 	return r.assignAll(cmd.Assignments)
 }
@@ -167,6 +175,7 @@ func (r *Record) reportDiverged(at time.Time, cmd BeginFailover) {
 	}
 }
 
+// assignAll calls assign for each assignment, and returns the first error.
 func (r *Record) assignAll(list []Assignment) error {
 	for _, a := range list {
 		if err := r.assign(a); err != nil {
@@ -197,15 +206,16 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	oldPrimary := r.Failover.OldPrimary
 	decision := cmd.Decision.Decision
 	planned := r.Failover.Kind == KindSwitchover
-	// The watermark is the recorded WAL position of one term's primary. It stays valid only on the same timeline.
+	// The watermark is the recorded WAL position of one term's primary. It stays valid in the new term only if the old
+	// primary continues its timeline.
 	if cmd.Timeline == 0 && r.PrimaryWatermark().Term != 0 {
-		r.Watermark.Term = r.Term // the old primary continues its timeline
+		r.Watermark.Term = r.Term
 	}
 	r.Primary = cmd.Node
 	r.Failover = nil
 	r.Timeline = max(r.Timeline, cmd.Timeline)
 	r.replaceSyncSets(cmd)
-	// assignAll replaces both of these.
+	// cancelStandbyWork needs the node's assignment and requests as a standby, which assignAll replaces.
 	asStandby := r.Assignments[cmd.Node]
 	requested := r.Requests[cmd.Node]
 	if err := r.assignAll(cmd.Assignments); err != nil {
@@ -233,9 +243,11 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	return r.changeSlots(at, cmd.Slots)
 }
 
-// cancelStandbyWork cancels the restart and the clone that were queued for the new primary while it was a standby. The
-// restart stays requested if mayRestart is set, that is, if a restart of the old primary was also requested. Diff plans
-// another restart if the settings need one.
+// cancelStandbyWork cancels the restart and the clone that were queued for the new primary while it was a standby.
+// asStandby and requested are the node's assignment and requests from that time.
+//
+// The restart stays requested if mayRestart is set, that is, if a restart of the old primary was also requested.
+// planner.Diff plans another restart if the settings need one.
 func (r *Record) cancelStandbyWork(at time.Time, asStandby Assignment, requested Request, mayRestart bool) {
 	node := r.Primary
 	asPrimary := r.Assignments[r.Primary]
@@ -253,7 +265,8 @@ func (r *Record) cancelStandbyWork(at time.Time, asStandby Assignment, requested
 	}
 }
 
-// cancelStep drops a step of the new primary from the current run, which need not contain it yet.
+// cancelStep drops a step of the new primary from the current run. If the run does not have the step yet, the step is
+// added as dropped.
 func (r *Record) cancelStep(at time.Time, kind StepKind, summary string) {
 	if r.Run == nil {
 		return
@@ -274,9 +287,11 @@ func (r *Record) replaceSyncSets(cmd CompleteFailover) {
 	}
 	previous := slices.Concat(cmd.Decision.Input.PreviousSyncSets, cmd.Decision.Input.SyncSets)
 	r.Sync = SyncState{Current: *cmd.Sync}
+	if cmd.Sync.K <= 0 {
+		return // commits wait for no standby, so the earlier sets are dropped
+	}
 	for _, s := range previous {
-		// With K = 0, commits wait for no standby, so the earlier sets are dropped.
-		if cmd.Sync.K > 0 && !containsSyncSet(r.Sync.Previous, s) {
+		if !containsSyncSet(r.Sync.Previous, s) {
 			r.Sync.Previous = append(r.Sync.Previous, s)
 		}
 	}

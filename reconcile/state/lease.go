@@ -28,13 +28,14 @@ func (r *Record) LongestLease() time.Duration { return max(r.EarlierLease, r.Tim
 
 // LeaseReport identifies the duration of the leases that an agent requests.
 type LeaseReport struct {
-	// Revision is the revision whose failover.lease it uses. It never returns to an earlier one.
+	// Revision is the revision whose failover.lease the agent uses. The agent never returns to an earlier revision.
 	Revision uint64 `json:"revision"`
-	// UnchangedFor is how long this process has used no other duration.
+	// UnchangedFor is how long the agent's process has used no other duration.
 	UnchangedFor time.Duration `json:"unchanged_for_ns"`
 }
 
-// ConfirmLease records that the primary of a term holds no longer lease than that of a revision. Both must be current.
+// ConfirmLease records that the primary of Term holds no lease that is longer than the failover.lease of Revision. The
+// command is rejected unless both the term and the revision are current.
 type ConfirmLease struct {
 	Term     uint64 `json:"term"`
 	Revision uint64 `json:"revision"`
@@ -52,6 +53,6 @@ func (r *Record) confirmLease(cmd ConfirmLease) error {
 func (r *Record) acceptLease(next time.Duration) {
 	r.EarlierLease = r.LongestLease()
 	if r.EarlierLease <= next {
-		r.EarlierLease = 0
+		r.EarlierLease = 0 // no lease that the primary may hold is longer than the new one
 	}
 }

@@ -35,30 +35,36 @@ func (in FailoverInput) WithTerms(r *Record) FailoverInput {
 	old.Node = failover.OldPrimary
 	old.Timeline = r.Assignments[failover.OldPrimary].Grant.Timeline
 
-	// The sync set of a standby that was chosen but never promoted has not taken effect, so the terms on which it was
-	// chosen still apply. completeFailover has stored them.
+	// last is the decision of the previous term, as completeFailover has stored it. It is zero if there is none.
 	last, _ := findLast(r.Decisions, func(d DecisionRecord) bool { return d.Input.Term == r.Term-1 })
+	choseOldPrimary := last.Decision.Chosen == old.Node
 	before := last.Input.OldPrimary
-	chosenAsStandby := last.Decision.Chosen == old.Node && before.Node != old.Node
+
+	// The observation PromotionNotStarted counts only for a node that was a standby when it was chosen.
+	chosenAsStandby := choseOldPrimary && before.Node != old.Node
 	old.PromotionNotStarted = old.PromotionNotStarted && chosenAsStandby
 	if old.PromotionNotStarted {
+		// The node's own sync set has never taken effect, so the terms on which the node was chosen still apply.
 		in.SyncSets = last.Input.SyncSets
 		in.PreviousSyncSets = last.Input.PreviousSyncSets
 		old.Timeline = before.Timeline
 		old.SwitchPoint = before.SwitchPoint
 		old.LSN = max(old.LSN, before.LSN)
 	}
+
+	// A term that a restore or an upgrade has begun has no decision, and so inherits nothing.
 	old.Inherited = Inheritance{}
-	if r.Format >= inheritanceFormat && last.Decision.Chosen == old.Node {
+	if r.Format >= inheritanceFormat && choseOldPrimary {
 		old.Inherited = last.inheritance()
 		if old.PromotionNotStarted {
-			old.Inherited = before.Inherited
+			old.Inherited = before.Inherited // the inheritance belongs to the sync sets that were restored above
 		}
 		predecessor := old.Inherited.Predecessor
 		old.Inherited.PredecessorBranches = predecessor != old.Node && r.Assignments[predecessor].Duty.Kind == DutyBranch
 	}
-	// A node that was never seen to accept writes was last seen where it was chosen. A new leader has no report of that.
 	if r.PrimaryWatermark().Term == 0 {
+		// The old primary was never seen to accept writes, so its last known position is the one with which it was
+		// chosen. A new leader has no report with that position.
 		old.LSN = max(old.LSN, old.Inherited.End.LSN)
 	}
 	return in
@@ -72,10 +78,10 @@ func (d DecisionRecord) inheritance() Inheritance {
 	old := d.Input.OldPrimary
 	chosen, isStandby := d.Input.Candidate(d.Decision.Chosen)
 	if !isStandby {
-		return old.Inherited // it was restarted, and has kept its timeline and its sync sets
+		return old.Inherited // the old primary was restarted, and has kept its timeline and its sync sets
 	}
 	if chosen.Damaged() {
-		return Inheritance{} // its intact WAL may end on an earlier timeline than the one that it reports
+		return Inheritance{} // the node's intact WAL may end on an earlier timeline than the one that it reports
 	}
 	inherited := Inheritance{Predecessor: old.Node, End: chosen.End()}
 	if old.EndsWithin(chosen) {
@@ -94,16 +100,18 @@ func (in FailoverInput) Case() *promotion.Case {
 	}
 	c.Old.WAL = in.oldPrimaryWAL()
 	if in.OldPrimary.Inherited.PredecessorBranches {
-		// The old primary's sync set has its predecessor, on the assumption that it is rewound before it runs as a standby.
-		// It could now confirm commits that it lacks (S2), so the old primary needs a new timeline and a new set.
+		// The old primary's sync set includes its predecessor, on the assumption that the predecessor is rewound before
+		// it runs as a standby. The predecessor now runs without a rewind, and could confirm commits that it lacks
+		// (S2). The old primary therefore needs a new timeline and a new sync set.
 		c.Old.WAL = min(c.Old.WAL, promotion.Acknowledged)
 	}
 	for i, n := range in.Nodes {
 		c.Holders[i] = n.evidence()
-		// The archive cannot have more than the old primary wrote before a clean shutdown.
-		hasAll := in.OldPrimary.ShutDownCleanly && c.Old.Lag(n.End()) == 0
-		// Until the node has tried to replay the archive, that counts as another holder of WAL.
-		if in.ArchivePending(n.Node) && !hasAll {
+		if in.OldPrimary.ShutDownCleanly && c.Old.Lag(n.End()) == 0 {
+			continue // the archive cannot have more WAL than the old primary wrote before its clean shutdown
+		}
+		// Until the node has tried to replay the archive, the archive counts as another holder of WAL.
+		if in.ArchivePending(n.Node) {
 			c.Holders = append(c.Holders, promotion.Evidence{Node: n.Node, Holder: promotion.Archive})
 		}
 	}
@@ -118,13 +126,14 @@ func RuleSets(sets []SyncSet) (list []promotion.SyncSet) {
 	return list
 }
 
-// evidence converts a candidate for promotion.Case. Its holder is a standby, unless it is a witness that stores WAL, a
-// former primary, or a standby whose ramd has confirmed WAL that PostgreSQL has yet to replay (Spooled).
+// evidence converts a candidate for promotion.Case. The kind of holder is promotion.Standby, unless the node is a
+// witness that stores WAL, has unverified WAL (S11), is a former primary, or has a spool.
 func (n Candidate) evidence() promotion.Evidence {
 	e := promotion.Evidence{
 		Node: n.Node, End: n.End(), DamagedUpTo: n.DamagedUpTo, ColdStart: n.ColdStart,
+		Replaying: n.Unreplayed != 0 || n.Replay != "",
 		// A manually promoted standby may be the only one with a write that it confirmed earlier.
-		Incomplete: n.CatchingUp || n.ManualPromotion, Replaying: n.Unreplayed != 0 || n.Replay != "",
+		Incomplete: n.CatchingUp || n.ManualPromotion,
 	}
 	switch {
 	case n.Store != nil:
@@ -162,15 +171,22 @@ func (p OldPrimary) Evidence() promotion.Primary {
 // oldPrimaryWAL returns how much of its own WAL the old primary is known to have.
 func (in FailoverInput) oldPrimaryWAL() promotion.Completeness {
 	wal := in.OldPrimary.WAL
-	standby, isStandby := in.Candidate(in.OldPrimary.Node)
+	if wal.State == WALBranching {
+		// Missing names the unseen nodes that could have an acknowledged write which the old primary lacks.
+		if len(wal.Missing) == 0 {
+			return promotion.Acknowledged
+		}
+		return promotion.Unproven
+	}
+	if standby, isStandby := in.Candidate(in.OldPrimary.Node); isStandby {
+		if standby.ColdStart || in.Site != "" {
+			// After a cold start or in a takeover, the node may only appear not to have been promoted.
+			return promotion.Unproven
+		}
+		return promotion.Complete // the node was never promoted, so it has written nothing
+	}
+	// The old primary has the data directory of a primary, and the check of its WAL decides.
 	switch {
-	// Missing names the unseen nodes that could have an acknowledged write which it lacks.
-	case wal.State == WALBranching && len(wal.Missing) == 0:
-		return promotion.Acknowledged
-	case wal.State == WALBranching, isStandby && (standby.ColdStart || in.Site != ""):
-		return promotion.Unproven // it may only appear not to have been promoted
-	case isStandby:
-		return promotion.Complete // it was never promoted, so it has written nothing
 	case !in.OldPrimary.DataIntact, !wal.State.mayContinue():
 		return promotion.Lost
 	case wal.State == WALComplete:

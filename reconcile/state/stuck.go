@@ -23,13 +23,16 @@ func NewStuckRestart(a Assignment, timeline pg.Timeline, end pg.LSN) *StuckResta
 	return &StuckRestart{Term: a.Term, Timeline: timeline, LSN: end}
 }
 
-// Remaining returns r, or nil once the standby streams again, is detached since, or is in another term. r may be nil.
+// Remaining returns r while the record still applies to the standby, and otherwise nil. r may be nil.
 func (r *StuckRestart) Remaining(a Assignment, s pg.Server) *StuckRestart {
-	if r == nil || r.Term != a.Term || s.Receiver.Streaming() {
+	if r == nil || r.Term != a.Term {
 		return nil
 	}
+	if s.Receiver.Streaming() {
+		return nil // the standby works again
+	}
 	if a.Detached() && r.LSN == 0 {
-		return nil // it was killed while it had an upstream, so its promise may need another kill
+		return nil // the standby was killed while it had an upstream, so its promise may need another kill
 	}
 	return r
 }

@@ -58,6 +58,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	case cmd.Pause != nil:
 		err = next.setPause(cmd.At, cmd.By, *cmd.Pause)
 		if begin := cmd.Pause.Failover; err == nil && begin != nil {
+			// The command that ends a pause may begin a failover in the same Raft entry.
 			err = next.beginFailover(cmd.At, cmd.By, *begin)
 		}
 	case cmd.SetReplication != nil:
@@ -108,8 +109,9 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	return &next, nil
 }
 
-// derive updates the fields that follow from the others. before is the state that preceded the command. It returns an
-// error if the result has a field that the cluster's format lacks, which a member with an older ramd could not read.
+// derive updates the fields that follow from the others. before is the state that preceded the command. derive returns
+// an error if the result has a field that the cluster's format lacks, because a member with an older ramd could not
+// read that field.
 func (r *Record) derive(before *Record, at time.Time) error {
 	r.StoppedReplication = withoutEntry(r.StoppedReplication, r.Primary) // a primary has no upstream
 	r.ActiveSite = r.activeSiteIn(r.Spec)
@@ -118,7 +120,7 @@ func (r *Record) derive(before *Record, at time.Time) error {
 		r.EndedArchives = nil // a major upgrade abandons every backlog
 	}
 	if r.SystemID != before.SystemID || r.Upgraded() != before.Upgraded() {
-		// CatalogBackup.RelativeTo depends on both.
+		// CatalogBackup.RelativeTo depends on the system identifier, and on whether the cluster has been upgraded.
 		for repository, c := range r.Catalogs {
 			r.setCatalog(repository, c)
 		}
@@ -173,8 +175,8 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	isNewRevision := r.Spec == nil || r.Spec.Digest() != digest
 	if isNewRevision {
 		r.Revision++
-		// r.Spec is still the previous spec here. Its subscriptions advance each notify block, which therefore receives
-		// no old events of the kinds that the new spec adds.
+		// r.Spec is still the previous spec here. Each notify block skips the events to which the previous spec did not
+		// subscribe it. A block therefore receives no old events of the kinds that the new spec adds.
 		r.skipUnsubscribed()
 		r.forgetRepositories(cmd.Spec)
 		r.acceptLease(cmd.Spec.Failover.Lease.Std())
@@ -206,8 +208,9 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	if len(cmd.Steps) > 0 {
 		r.beginRun(at, by, cmd.Trigger, cmd.Steps)
 		if cmd.Trigger == TriggerApply && !isNewRevision {
-			// The operator has applied the same spec again, so the primary attempts the held statements once more. They
-			// must not come as a side effect of another change.
+			// The operator has applied the same spec again, so the primary attempts the held SQL statements once more.
+			// A new revision does not release those statements, because they must not run as a side effect of another
+			// change.
 			r.LastApply = r.LastRun
 			r.WaitingObjects = nil
 		}
@@ -246,7 +249,7 @@ func (r *Record) raiseFormat(at time.Time, cmd RaiseFormat) error {
 	if cmd.Format <= r.Format || !maps.Equal(cmd.Members, r.Members) {
 		return fmt.Errorf("%w: the cluster has version %d, or other members", ErrStale, r.Format)
 	}
-	// The rise cannot be undone, so a pause holds it like any other change.
+	// A higher format cannot be undone, so a pause blocks it like any other change.
 	if err := r.Admit(ToChange); err != nil {
 		return err
 	}
@@ -287,7 +290,8 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 			return err
 		}
 	}
-	// If the operation enters a phase that forbids failovers, begin its failover first, while that is still permitted.
+	// If the operation enters a phase that forbids failovers, its own failover must begin first, while failovers are
+	// still permitted.
 	if u := change.Operation; change.BeginFailover != nil && u != nil && u.Phase.Locks.Excludes(ToFailOver) {
 		if err := r.beginFailover(at, by, *change.BeginFailover); err != nil {
 			return err
@@ -336,13 +340,13 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 	if err := r.grantPrimary(at, change); err != nil {
 		return err
 	}
-	if change.SystemID != 0 && r.SystemID != 0 && r.SystemID != change.SystemID {
-		return fmt.Errorf("the system identifier of the cluster is %s, not %s", r.SystemID, change.SystemID)
-	}
 	if change.SystemID != 0 {
+		if r.SystemID != 0 && r.SystemID != change.SystemID {
+			return fmt.Errorf("the system identifier of the cluster is %s, not %s", r.SystemID, change.SystemID)
+		}
 		if r.SystemID == 0 {
 			// A cluster that was created from a backup stays isolated from the original's archive_command, endpoint and
-			// notifications until an operator confirms it.
+			// notifications until an operator confirms the copy.
 			r.UnconfirmedCopy = r.Isolated() && change.SourceRepository != ""
 			r.PlainDefaults = r.Assignments[r.Primary].HasPlainDefaults()
 		}
@@ -402,8 +406,8 @@ func (r *Record) grantPrimary(at time.Time, change StateChange) error {
 	return nil
 }
 
-// setSystemID records the system identifier of the cluster, and adds it to the assignments that were issued before it
-// was known. Their serials do not change.
+// setSystemID records the system identifier of the cluster, and adds it to the assignments that were issued before the
+// identifier was known. The serials of those assignments do not change.
 func (r *Record) setSystemID(id pg.SystemID) {
 	r.SystemID = id
 	r.Assignments = maps.Clone(r.Assignments)
@@ -415,13 +419,13 @@ func (r *Record) setSystemID(id pg.SystemID) {
 	}
 }
 
-// assign replaces the assignment (the desired state) of a node. Its serial must be the next one, except that a node's
+// assign replaces the assignment (the desired state) of a node. The serial must be the next one, except that a node's
 // first assignment may have any. Only Record.Primary may be assigned to accept writes (S1).
 func (r *Record) assign(a Assignment) error {
 	before := r.Assignments[a.Node]
 	first := before.Serial == 0 && a.Serial > 0
 	if a.Serial != before.Serial+1 && !first {
-		// Of two decisions that were made from the same state, this rejects the second.
+		// If two decisions were made from the same cluster state, this check rejects the second.
 		return fmt.Errorf("%w: assignment %d of node %s does not follow %d", ErrStale, a.Serial, a.Node, before.Serial)
 	}
 	if _, known := r.Members[a.Node]; !known {
@@ -436,7 +440,7 @@ func (r *Record) assign(a Assignment) error {
 	if r.closesCycle(a) {
 		return fmt.Errorf("%w: node %s receives its WAL through node %s", ErrStale, a.Upstream().Node, a.Node)
 	}
-	// Equal lists share their memory.
+	// If the node has the same pg_hba.conf rules as the primary, both assignments share one list in memory.
 	a.HBA = Intern(a.HBA, r.Assignments[r.Primary].HBA)
 	r.Assignments = withEntry(r.Assignments, a.Node, a)
 
@@ -470,13 +474,13 @@ func (r *Record) setRequest(node string, request Request) {
 }
 
 // changeSync activates the newest sync set, or adds a next one. A sync set is a value of synchronous_standby_names. The
-// earlier ones continue to constrain a failover until the activation.
+// earlier sets continue to constrain a failover until the newest is activated.
 func (r *Record) changeSync(at time.Time, change StateChange) error {
 	if change.ActivateSync != nil {
 		return r.activateSync(at, *change.ActivateSync)
 	}
 	if change.Sync != nil {
-		// The primary may have used the set that is replaced, so a failover still needs its promises (S2).
+		// The primary may have used the set that is replaced, so a failover still needs the promises of that set (S2).
 		if before := r.Sync.Next; before != nil && !containsSyncSet(r.Sync.Superseded, *before) {
 			r.Sync.Superseded = append(slices.Clip(r.Sync.Superseded), *before)
 		}
@@ -491,7 +495,8 @@ func (r *Record) activateSync(at time.Time, cmd ActivateSync) error {
 	if r.Sync.Settled() || !EqualSyncSets(cmd.Set, r.Sync.Target()) {
 		return fmt.Errorf("%w: this is not the next sync set", ErrStale)
 	}
-	// A later primary may have the same set, but has inherited writes about which this evidence shows nothing.
+	// The evidence must be about the current primary. A later primary may have the same set, but has inherited writes
+	// about which the evidence shows nothing.
 	if r.Primary == "" || cmd.Evidence.Term != r.Term {
 		return fmt.Errorf("%w: the sync set was observed in term %d, and the cluster is in term %d", ErrStale,
 			cmd.Evidence.Term, r.Term)
@@ -504,15 +509,17 @@ func (r *Record) activateSync(at time.Time, cmd ActivateSync) error {
 	return nil
 }
 
-// syncEvent returns the event that reports the current sync set. Whether that is a problem is left to package health.
+// syncEvent returns the event that reports the current sync set. Package health decides whether that set is a problem.
 func (r *Record) syncEvent() Event {
 	current := r.Sync.Current
 	e := Event{Kind: EventSync, Severity: Info, Message: "commits wait for no standby"}
 	if current.K > 0 {
 		e.Message = fmt.Sprintf("commits wait for %d of %s", current.K, strings.Join(current.Members, ", "))
 	}
-	// Commits wait for as many standbys as the spec requires, but these may all be in the primary's zone.
-	if r.Spec == nil || r.Spec.Replication.Mode != spec.ModeQuorum || current.K >= r.Spec.Replication.SyncStandbys {
+	requiresQuorum := r.Spec != nil && r.Spec.Replication.Mode == spec.ModeQuorum
+	degraded := requiresQuorum && current.K < r.Spec.Replication.SyncStandbys
+	if !degraded {
+		// Commits wait for as many standbys as the spec requires, but those standbys may all be in the primary's zone.
 		if zone := r.SingleZone(); zone != "" {
 			e.Reason = e.Message
 			e.Message = DescribeSingleZone(zone)

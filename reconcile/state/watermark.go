@@ -10,15 +10,17 @@ import (
 // Position is a position in the WAL of one system.
 type Position = pg.Position
 
-// Watermark records how far the primary of a term has written. A majority stores it, so it survives when the disks of
-// one host return to an earlier state, and reveals that they did. The zero Watermark belongs to no term.
+// Watermark records how far the primary of a term has written. A majority of the voters stores the watermark. It
+// therefore survives when the disks of one host return to an earlier state, and reveals that they did. The zero
+// Watermark belongs to no term.
 type Watermark struct {
 	Term uint64 `json:"term"`
 	// Flushed is a position up to which the primary has flushed its WAL.
 	Flushed Position `json:"flushed"`
 	// Confirmed is a position up to which as many standbys as a commit needs have replayed; zero for none.
 	Confirmed pg.LSN `json:"confirmed,omitempty"`
-	// At is the leader's wall clock when it observed the positions. It only schedules the next Watermark.
+	// At is the leader's wall clock when the leader observed the positions. The time is used only to schedule the next
+	// Watermark.
 	At time.Time `json:"at"`
 }
 
@@ -27,7 +29,7 @@ type Watermark struct {
 func (r *Record) PrimaryWatermark() Watermark {
 	term := r.Term
 	if r.Failover != nil {
-		term--
+		term-- // the failover has begun the next term
 	}
 	if r.Watermark.Term != term {
 		return Watermark{}
