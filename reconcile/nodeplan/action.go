@@ -14,8 +14,8 @@ type HostState struct {
 	Data   pg.DataDirectory
 	Server pg.Server
 	// Refusal is why the running server rejects all of ramd's queries: the login fails, or a setting makes every query
-	// fail. It is empty if the server accepts queries. If it is set, LoadedSerial and AppliedSerial are unknown, and so
-	// are all fields of Server but State, PID and Guarded.
+	// fail. Refusal is empty if the server accepts queries. Otherwise LoadedSerial and AppliedSerial are unknown, and
+	// so are all fields of Server but State, PID and Guarded.
 	Refusal string
 	// Failure is why the observation is incomplete; see Partial. It is empty for a complete observation.
 	Failure string
@@ -72,9 +72,14 @@ type HostState struct {
 
 // mustWrite reports whether the configuration files have yet to be written for an assignment.
 func (h HostState) mustWrite(a state.Assignment) bool {
-	return h.WrittenSerial != a.Serial || h.FilesOutdated || pgconf.WrittenAdmission(h.Files) != WantedAdmission(a, h)
+	if h.WrittenSerial != a.Serial || h.FilesOutdated {
+		return true
+	}
+	// The admission of a primary can change without a new assignment.
+	return pgconf.WrittenAdmission(h.Files) != WantedAdmission(a, h)
 }
 
+// mayStart reports whether the assignment has a valid permit to start the server as the primary.
 func (h HostState) mayStart(a state.Assignment) bool {
 	return a.MayStartAfter(h.UsedStartPermit, h.ColdStartID)
 }
@@ -124,8 +129,8 @@ type Action struct {
 	Reason string
 	// Create and Drop are names of replication slots, for ActSlots.
 	Create, Drop []string
-	// Admission is that of the new primary, for ActPromote. If it is closed, the action first terminates the sessions of
-	// applications, which could otherwise write as soon as recovery has ended.
+	// Admission is that of the new primary, for ActPromote. If the primary is to be closed, the action first terminates
+	// the sessions of applications. Those sessions could otherwise write as soon as recovery has ended.
 	Admission state.Admission
 }
 
@@ -143,8 +148,8 @@ func NextAction(a state.Assignment, host HostState) Action {
 	default:
 		return Action{}
 	}
-	// The first rule that applies decides. An upgrade comes first, because it handles a directory of its other system,
-	// which foreignData would reject.
+	// The first rule that applies decides. An upgrade comes first, because the data directory may belong to the
+	// upgrade's other system, and foreignData would reject that directory.
 	if action, decided := upgrade(a, host); decided {
 		return action
 	}
@@ -160,7 +165,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 	// A late adoption is that of an externally created standby into a cluster that ram already manages.
 	late := isLateAdoption(a, host)
 	if late && a.Detached() {
-		return Action{} // it does not take part in a failover
+		return Action{} // a standby that is not adopted yet does not take part in a failover
 	}
 	if late && !a.Data.CatchingUp() {
 		return Action{} // the adopted directory was replaced, so the leader decides; see leaveCopied
@@ -194,17 +199,19 @@ func NextAction(a state.Assignment, host HostState) Action {
 
 // adjustUnavailable returns the next action for a server that is starting or does not respond.
 func adjustUnavailable(a state.Assignment, host HostState) Action {
+	isStandby := a.Role() == state.RoleStandby
 	unresponsive := host.Server.State == pg.ServerUnresponsive
 	switch {
-	case a.Role() == state.RoleStandby && host.Data.State == pg.DirCluster && !host.Data.Standby:
+	case isStandby && host.Data.State == pg.DirCluster && !host.Data.Standby:
+		// The data directory is not marked as a standby's, so the server would accept writes (S1).
 		return Action{
 			Kind: ActKill, Step: state.StepFailover,
 			Reason: "the server is starting as a primary, but this node is a standby now",
 		}
 	case host.Server.RecoveryAbandoned:
 		return Action{Kind: ActKill, Step: state.StepStart, Reason: "its crash recovery has no startup process, and cannot end"}
-	case host.Suspended && a.Role() == state.RoleStandby:
-		// It was chosen but never promoted. Only a restart ends its lease.
+	case host.Suspended && isStandby:
+		// The node was chosen as the primary, but was never promoted. Only a restart ends the server's lease.
 		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server is suspended, and this node is a standby now"}
 	case host.Suspended:
 		return Action{
@@ -224,16 +231,19 @@ func adjustUnavailable(a state.Assignment, host HostState) Action {
 		}
 	case host.Server.AwaitsSnapshot():
 		return adjustWithoutSession(a, host)
-	// With StopReceiver, an operator has stopped its replication, so new files would provide no upstream.
-	case a.Duty.Kind == state.DutyFollow && !a.StopReceiver && host.mustWrite(a):
-		// It may need WAL from its new upstream to become consistent.
+	}
+	// The server is starting. A standby may need WAL from its new upstream to become consistent. With StopReceiver, an
+	// operator has stopped its replication, so new files would provide no upstream.
+	hasUpstream := a.Duty.Kind == state.DutyFollow && !a.StopReceiver
+	if hasUpstream && host.mustWrite(a) {
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	}
 	return Action{}
 }
 
-// adjustWithoutSession returns the next action for a consistent standby that accepts no connections, possibly for hours.
-// Only a session could show that it has stopped replicating, so it is detached by a restart.
+// adjustWithoutSession returns the next action for a consistent standby that accepts no connections, possibly for
+// hours. Only a session could show that such a standby has stopped replicating, so the standby is detached by a
+// restart.
 func adjustWithoutSession(a state.Assignment, host HostState) Action {
 	if action := stopConflicting(a, host); action.Kind != ActNone {
 		return action
@@ -242,9 +252,11 @@ func adjustWithoutSession(a state.Assignment, host HostState) Action {
 	case host.mustWrite(a):
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	case a.Isolated() && !host.StuckRestart.Detaches(a):
-		// The previous case has removed the upstream from its files, so it does not reconnect after the restart.
+		// The previous case has removed the upstream from the files, so the server does not reconnect after the
+		// restart.
 		return Action{Kind: ActKillStuck, Step: state.StepStart, Reason: "the cluster is choosing a new primary"}
 	case awaitsPromotion(a, host) && host.Server.ReplayLSN >= a.Grant.PromoteLSN:
+		// The server has replayed the WAL with which it was chosen.
 		return promote(a, host)
 	}
 	return Action{}
@@ -253,6 +265,7 @@ func adjustWithoutSession(a state.Assignment, host HostState) Action {
 // foreignData returns the reason why the agent must not touch the data directory (S6), or an
 // empty string.
 func foreignData(a state.Assignment, host HostState) string {
+	isNewCluster := a.SystemID == 0 && a.Adoption() == nil
 	switch {
 	case host.Data.State == pg.DirForeign:
 		return "the data directory is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir"
@@ -267,7 +280,7 @@ func foreignData(a state.Assignment, host HostState) string {
 	case a.Adoption() != nil && host.Data.SystemID != a.Adoption().SystemID:
 		return fmt.Sprintf("the data directory has the system identifier %s, but the spec expects %s: "+
 			"choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption().SystemID)
-	case a.SystemID == 0 && a.Adoption() == nil && host.Data.Generation != a.Data.Generation:
+	case isNewCluster && host.Data.Generation != a.Data.Generation:
 		// A new cluster has no identifier yet, so only the generation shows that this ramd has created the directory.
 		return fmt.Sprintf("the data directory already holds a PostgreSQL cluster (system identifier %s): "+
 			"move it away, or choose another data_dir", host.Data.SystemID)
@@ -276,7 +289,7 @@ func foreignData(a state.Assignment, host HostState) string {
 }
 
 // provideData returns the next action to create the assigned generation of the data directory, or ActNone if that
-// exists.
+// generation exists. The node must be a primary or a standby.
 func provideData(a state.Assignment, host HostState) Action {
 	if host.Data.State == pg.DirCluster && host.Data.Generation >= a.Data.Generation {
 		return Action{}
@@ -284,8 +297,20 @@ func provideData(a state.Assignment, host HostState) Action {
 	if a.Detached() {
 		return Action{} // there is no upstream to clone, and the failover may need the old directory
 	}
-	// A primary is restored only until the cluster has data. If it loses that data later, a standby has newer data.
-	if a.Restore() != nil && (a.Role() == state.RoleStandby || a.SystemID == 0) {
+	if a.Role() == state.RolePrimary && a.SystemID != 0 {
+		// The cluster has data already, so the primary's directory is never created again. After initdb the primary
+		// would be empty, and a standby has newer data than a backup.
+		if host.Data.State == pg.DirCluster {
+			return Action{Kind: ActFail, Reason: state.DataPredateRestore + ": run ramctrl backup restore again"}
+		}
+		return Action{
+			Kind: ActFail,
+			Reason: "the data directory of the primary is missing: " +
+				"put it back, or run ramctrl failover or ramctrl backup restore",
+		}
+	}
+	// From here on, the node is a standby, or the primary of a cluster that has no data yet.
+	if a.Restore() != nil {
 		if host.Server.State != pg.ServerStopped {
 			return Action{Kind: ActStop, Step: state.StepRestore, Reason: "its data is replaced from a backup"}
 		}
@@ -295,17 +320,6 @@ func provideData(a state.Assignment, host HostState) Action {
 		}
 	}
 	if a.Role() == state.RolePrimary {
-		// Only a cluster without data runs initdb. Any other primary would come back empty.
-		if a.SystemID != 0 && host.Data.State == pg.DirCluster {
-			return Action{Kind: ActFail, Reason: state.DataPredateRestore + ": run ramctrl backup restore again"}
-		}
-		if a.SystemID != 0 {
-			return Action{
-				Kind: ActFail,
-				Reason: "the data directory of the primary is missing: " +
-					"put it back, or run ramctrl failover or ramctrl backup restore",
-			}
-		}
 		if host.Server.State != pg.ServerStopped {
 			return Action{Kind: ActStop, Step: state.StepInit, Reason: "data_dir changed before the cluster was initialized"}
 		}
@@ -319,61 +333,80 @@ func provideData(a state.Assignment, host HostState) Action {
 
 // startServer returns the next action for a stopped server.
 func startServer(a state.Assignment, host HostState) Action {
+	if host.Data.State != pg.DirCluster {
+		return Action{}
+	}
+	// An adopted primary may stay stopped in favor of a standby. A primary with unarchived WAL starts again instead,
+	// because no other server would archive that WAL.
+	if a.StepsDown() && !host.Unarchived {
+		if host.AppliedSerial < a.Serial {
+			// The action records once that the primary has stepped down.
+			return Action{Kind: ActStepDown, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
+		}
+		return Action{}
+	}
+	isNewCluster := a.SystemID == 0
+	if isNewCluster && a.HasPlainDefaults() && host.Data.OldDefaults {
+		// No client of the restored cluster may see other defaults than its backup had. The leader corrects the
+		// assignment.
+		return Action{}
+	}
+	// A new cluster cannot fail over, so its primary needs no permit.
+	needsPermit := a.Role() == state.RolePrimary && !isNewCluster
+	if needsPermit && !host.mayStart(a) {
+		// The server may already have been started as a primary with this permit. Only the leader decides whether it
+		// may start again (S4).
+		return Action{}
+	}
 	isStandby := a.Role() == state.RoleStandby
-	needsRewind := isStandby && state.NeedsRewind(a, host.Data)
-	// A primary with unarchived WAL starts again instead, because no other server would archive that WAL.
-	stepsDown := a.StepsDown() && !host.Unarchived
-	wouldStartAsPrimary := isStandby && !host.Data.Standby
-	switch {
-	case host.Data.State != pg.DirCluster:
-		return Action{}
-	case stepsDown && host.AppliedSerial < a.Serial:
-		// An adopted primary stays stopped in favor of a standby, and records that once.
-		return Action{Kind: ActStepDown, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
-	case stepsDown:
-		return Action{}
-	case a.SystemID == 0 && a.HasPlainDefaults() && host.Data.OldDefaults:
-		// No client of the restored cluster may see other defaults than its backup had. The leader corrects the assignment.
-		return Action{}
-	// A new cluster, which has no system identifier yet, needs no permit, because it cannot fail over.
-	case a.Role() == state.RolePrimary && !host.mayStart(a) && a.SystemID != 0:
-		// The server may already have been started as a primary with this permit. Only the leader decides whether it may
-		// start again (S4).
-		return Action{}
-	case isStandby && host.Data.Rewinding:
+	if isStandby && host.Data.Rewinding {
 		return Action{
 			Kind: ActFail, Step: state.StepRewind,
 			Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node",
 		}
-	case state.MustMoveWAL(a, host.Data) && !a.Detached() && !host.WALMoveBlocked:
-		// A failover does not wait for the copy, and no server waits for a disk that it does not use yet. The move
-		// precedes the next case, because it may be the remedy.
+	}
+	// A failover does not wait for a copy of the WAL, and no server waits for a disk that it does not use yet.
+	mayMoveWAL := !a.Detached() && !host.WALMoveBlocked
+	if state.MustMoveWAL(a, host.Data) && mayMoveWAL {
+		// The move precedes the check of free space, because it may be the remedy for a full disk.
 		return Action{Kind: ActMoveWAL, Step: state.StepStart, Reason: "its WAL is not in the assigned wal_dir"}
-	case a.Duty.Kind == state.DutyFollow && host.NoSpace != "":
+	}
+	if a.Duty.Kind == state.DutyFollow && host.NoSpace != "" {
 		// PostgreSQL would exit at the first WAL record that needs space, and pg_rewind would leave the data unusable.
 		// During a failover the node is started regardless.
 		return Action{
 			Kind: ActFail, Step: state.StepStart,
 			Reason: "no space is left on " + host.NoSpace + ": free some, and PostgreSQL starts automatically",
 		}
-	case needsRewind && a.Detached():
-		return Action{} // there is no new primary yet from which it could replicate
-	case needsRewind && host.ManuallyPromoted != nil:
-		// A rewind would discard writes that only this node has (S7). false selects the advice for a cluster that is
-		// not paused.
-		return Action{
-			Kind: ActFail, Step: state.StepRewind,
-			Reason: state.DescribeManualPromotion(a.Node, a.Primary().Node, *host.ManuallyPromoted, false),
-		}
-	case needsRewind:
-		return Action{
-			Kind: ActRewind, Step: state.StepRewind,
-			Reason: "its data may have writes that node " + a.Primary().Node + " does not have",
-		}
-	case host.mustWrite(a) || len(host.Drift) > 0 || wouldStartAsPrimary:
+	}
+	if isStandby && state.NeedsRewind(a, host.Data) {
+		return rewind(a, host)
+	}
+	// Writing the files also marks the data directory as a standby's.
+	wouldStartAsPrimary := isStandby && !host.Data.Standby
+	if host.mustWrite(a) || len(host.Drift) > 0 || wouldStartAsPrimary {
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the server is about to start"}
 	}
 	return Action{Kind: ActStart, Step: state.StepStart, Reason: "the server is stopped and should run"}
+}
+
+// rewind returns the next action for a stopped standby whose WAL must be compared with the primary's before it starts.
+func rewind(a state.Assignment, host HostState) Action {
+	if a.Detached() {
+		return Action{} // there is no new primary yet from which the node could replicate
+	}
+	if host.ManuallyPromoted != nil {
+		// A rewind would discard writes that only this node has (S7).
+		const paused = false // selects the advice for a cluster that is not paused
+		return Action{
+			Kind: ActFail, Step: state.StepRewind,
+			Reason: state.DescribeManualPromotion(a.Node, a.Primary().Node, *host.ManuallyPromoted, paused),
+		}
+	}
+	return Action{
+		Kind: ActRewind, Step: state.StepRewind,
+		Reason: "its data may have writes that node " + a.Primary().Node + " does not have",
+	}
 }
 
 // adjustServer returns the next action for a running server.
@@ -387,12 +420,14 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	notOpenYet := mustPromote || closedPrimary
 	hasSyncSet := host.Server.Settings[pgconf.SyncNamesSetting] == a.Settings[pgconf.SyncNamesSetting]
 	switch {
+	// A server is promoted only once it has replayed the WAL with which it was chosen (S2).
 	case mustPromote && a.MissesPromoteLSN(host.Server):
 		return Action{Kind: ActFail, Step: state.StepFailover, Reason: fmt.Sprintf(
 			"WAL replay ends at %s, but the node was chosen at %s: its WAL is damaged, so it is not promoted",
 			host.Server.ReplayLSN, a.Grant.PromoteLSN)}
 	case mustPromote && host.Server.ReplayLSN < a.Grant.PromoteLSN:
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the server was restarted after it was chosen"}
+
 	case notOpenYet && len(a.UnwantedLogicalSlots(host.Server)) > 0:
 		// Discarded slots are dropped before the first commit, because their consumers would silently miss changes.
 		return Action{
@@ -400,8 +435,8 @@ func adjustServer(a state.Assignment, host HostState) Action {
 			Drop: a.UnwantedLogicalSlots(host.Server),
 		}
 	case mustPromote && admission == state.AdmissionOpen && hasSyncSet:
-		// The server already has the synchronous_standby_names that its first commit needs. It
-		// is promoted before the configuration files are written, because clients are waiting.
+		// The server already has the synchronous_standby_names that its first commit needs. Clients are waiting, so the
+		// promotion comes before the configuration files are written.
 		return promote(a, host)
 	case host.mustWrite(a):
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
@@ -411,9 +446,10 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	case host.LoadedSerial != a.Serial, host.Admission() != admission:
 		return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the configuration files have changed"}
 	case mustPromote:
-		// It has now loaded the sync set and the admission that its first commit needs.
+		// The server has now loaded the sync set and the admission that its first commit needs.
 		return promote(a, host)
 	case admission == state.AdmissionClosed && !host.Server.Recovery:
+		// The new primary admits applications once it has prepared its logical slots.
 		return prepareSlots(a, host)
 	case restartIsDue(a, host):
 		return Action{Kind: ActStop, Step: state.StepRestart, Reason: "the server has to be restarted"}
@@ -423,14 +459,19 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	return maintainServer(a, host)
 }
 
-// restartIsDue reports whether a requested restart is carried out now. It is not if PostgreSQL would reject its settings,
-// or if the node is detached, because the failover may need the server.
+// restartIsDue reports whether a requested restart is carried out now.
 func restartIsDue(a state.Assignment, host HostState) bool {
-	return host.StartedSerial < a.Restart && host.Rejected == nil && !a.Detached()
+	if host.Rejected != nil {
+		return false // PostgreSQL would reject the settings, and so would not start again
+	}
+	if a.Detached() {
+		return false // the failover may need the server
+	}
+	return host.StartedSerial < a.Restart
 }
 
-// stopConflicting returns the next action to stop a server, or its previous manager, that must not keep running under an
-// assignment. It returns the zero Action if both may.
+// stopConflicting returns the next action to stop a running server that conflicts with its assignment, or the zero
+// Action if the server may keep running.
 func stopConflicting(a state.Assignment, host HostState) Action {
 	switch {
 	case a.Draining() && !host.Server.Recovery:
@@ -441,16 +482,19 @@ func stopConflicting(a state.Assignment, host HostState) Action {
 		// PostgreSQL cannot withdraw a request for promotion.
 		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server is being promoted, but this node is a standby now"}
 	case !host.Server.Guarded:
-		// Nothing would enforce its lease.
+		// Without a guard, nothing would enforce the server's lease.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
 	case host.Data.Standing == pg.WALUnproven:
+		// A standby must not confirm commits or serve reads with WAL that may not be the cluster's (S11).
 		return Action{Kind: ActStop, Step: state.StepRewind, Reason: state.UnprovenWAL}
 	case a.Duty.Follow.Rewind && host.Data.RewoundForTerm != a.Term:
+		// The leader has assigned a rewind, which needs a stopped server.
 		return Action{
 			Kind: ActStop, Step: state.StepRewind,
 			Reason: "it has received WAL that node " + a.Primary().Node + " does not have",
 		}
-	case restartsStuck(a, host) && host.mustWrite(a): // it must not start again with its previous upstream
+	case restartsStuck(a, host) && host.mustWrite(a):
+		// The files are written before the kill, so that the server does not start again with its previous upstream.
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	case restartsStuck(a, host):
 		return Action{
@@ -463,25 +507,36 @@ func stopConflicting(a state.Assignment, host HostState) Action {
 
 // maintainServer returns the next action for a running server that has applied its assignment.
 func maintainServer(a state.Assignment, host HostState) Action {
-	restartsForDamage := a.Data.CatchingUp() && a.Upstream() != nil && host.Server.StuckAtDamage()
-	// A WAL receiver briefly reports streaming even if the WAL that it requests is gone. A standby from a backup may
-	// never get further, and until it has caught up, its old directory may have commits that it lacks (S7).
-	replicates := host.Server.Receiver.Streaming() && !a.Data.CatchingUp()
-	switch {
-	// A promotion or the primary's commits wait for its replay, so pauses and conflicting sessions must end.
-	case a.FinishesReplay() && host.Server.Replaying():
+	if a.FinishesReplay() && host.Server.Replaying() {
+		// A promotion or the primary's commits wait for this replay, so pauses and conflicting sessions must end.
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the cluster needs this standby"}
-	case restartsForDamage && host.StartedSerial < a.Serial:
-		// After the restart the server no longer reports how much WAL it had acknowledged, so the leader must set
-		// DataCatchingUp first.
+	}
+	// After a restart the server no longer reports how much WAL it had acknowledged. A restart that repairs damaged WAL
+	// therefore waits until the leader has set DataCatchingUp.
+	restartsForDamage := a.Data.CatchingUp() && a.Upstream() != nil && host.Server.StuckAtDamage()
+	if restartsForDamage && host.StartedSerial < a.Serial {
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
-	case host.HasReplacedDataDir && (a.Role() == state.RolePrimary || replicates):
+	}
+	if host.HasReplacedDataDir && newDataWorks(a, host) {
 		return Action{
 			Kind: ActDeleteReplaced, Step: state.StepClone,
 			Reason: "the new data directory works, so the old one is no longer needed",
 		}
 	}
 	return dropUndeclared(a, host)
+}
+
+// newDataWorks reports whether the data directory of a running server makes the one that it has replaced unnecessary.
+func newDataWorks(a state.Assignment, host HostState) bool {
+	if a.Role() == state.RolePrimary {
+		return true
+	}
+	if a.Data.CatchingUp() {
+		// A WAL receiver briefly reports streaming even if the WAL that it requests is gone, so a standby from a backup
+		// may never catch up. Until it has, its old directory may have commits that the new one lacks (S7).
+		return false
+	}
+	return host.Server.Receiver.Streaming()
 }
 
 // adjustUnqueryable returns the next action for a running server that rejects ramd's queries. The usual cause is the
@@ -507,16 +562,22 @@ func adjustUnqueryable(a state.Assignment, host HostState) Action {
 	return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the server rejects ramd's queries: " + host.Refusal}
 }
 
-// restartsStuck reports whether a standby is killed and started again because its replay is stuck. That is done once,
-// and only if the assignment depends on the startup process: the restart ends all sessions, and may not help.
+// restartsStuck reports whether a standby is killed and started again because its replay is stuck. The restart ends all
+// sessions and may not help, so it is done only once, and only if the assignment depends on the startup process.
 func restartsStuck(a state.Assignment, host HostState) bool {
-	if !host.Server.ReplayStuck() || host.StuckRestart != nil {
+	switch {
+	case !host.Server.ReplayStuck():
 		return false
+	case host.StuckRestart != nil:
+		return false // the agent has restarted the server already
+	case a.Detached() && host.AppliedSerial < a.Serial:
+		return true // only the startup process can show that the standby has detached
+	case restartIsDue(a, host):
+		return true // an ordinary shutdown would hang
+	case a.FinishesReplay() && host.Server.Replaying():
+		return true // a promotion or the primary's commits wait for the replay
 	}
-	detaches := a.Detached() && host.AppliedSerial < a.Serial
-	restarts := restartIsDue(a, host) // a shutdown would hang
-	mustReplay := a.FinishesReplay() && host.Server.Replaying()
-	return detaches || restarts || mustReplay || awaitsPromotion(a, host)
+	return awaitsPromotion(a, host)
 }
 
 // awaitsPromotion reports whether the server has to be promoted.
@@ -532,7 +593,9 @@ func finish(a state.Assignment, host HostState) Action {
 		Reason: "the replication slots are not as assigned", Drop: a.UnwantedSlots(host.Server),
 	}
 	for _, name := range a.Slots {
-		if !slices.ContainsFunc(host.Server.Slots, func(s pg.Slot) bool { return s.Name == name && s.WALStatus != "lost" }) {
+		// A slot that has lost its WAL is created again.
+		isUsable := func(s pg.Slot) bool { return s.Name == name && s.WALStatus != "lost" }
+		if !slices.ContainsFunc(host.Server.Slots, isUsable) {
 			action.Create = append(action.Create, name)
 		}
 	}

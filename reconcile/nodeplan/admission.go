@@ -12,7 +12,7 @@ func WantedAdmission(a state.Assignment, host HostState) state.Admission {
 	case !a.MustPrepareSlots(host.Server, max(host.Server.LSN, host.Data.Checkpoint)):
 		return state.AdmissionOpen
 	case host.Refusal != "":
-		// Its position and its slots are unknown, which is no reason to open it, nor to close it.
+		// The server's position and slots are unknown, which is no reason to open or to close it.
 		return host.Admission()
 	}
 	return state.AdmissionClosed

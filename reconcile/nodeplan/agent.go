@@ -10,19 +10,21 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Accepts reports whether an agent replaces its current assignment with the one that it has received. Pushes and
-// responses may arrive out of order. A push is also ignored until a response to a report of this process has brought an
-// assignment: the push may be stale, and its sender may no longer be the leader (S4).
+// Accepts reports whether an agent replaces its current assignment with the one that it has received. pushed is set if
+// the leader has pushed the assignment, and clear if the assignment came in a response to a report.
 func Accepts(current, received state.Assignment, pushed bool) bool {
 	if pushed && current.Serial == 0 {
+		// No response to a report of this process has brought an assignment yet. The push may be stale, and its sender
+		// may no longer be the leader (S4).
 		return false
 	}
+	// Pushes and responses may arrive out of order.
 	return received.Serial >= current.Serial
 }
 
 // Rejection returns the problem for which an agent does not carry out an assignment, or nil if the assignment is valid
-// or absent. The agent then changes nothing, as in a pause, and does not report the assignment as received. No promise
-// is therefore attributed to it (S2).
+// or absent. After a rejection the agent changes nothing, as in a pause, and does not report the assignment as
+// received. The leader therefore attributes no promise to the node (S2).
 func Rejection(received state.Assignment) *state.Problem {
 	err := received.Validate()
 	if received.Serial == 0 || err == nil {
@@ -33,12 +35,17 @@ func Rejection(received state.Assignment) *state.Problem {
 		strings.ReplaceAll(err.Error(), "\n", "; "))}
 }
 
-// LeaseTerm returns the term for which an agent renews its lease. It reports false unless the node was granted that
-// term: a voter that has yet to apply a term renews the lease of any node (S1). rejected is a later assignment that the
-// agent has rejected, or the zero Assignment. It does not end a grant unless it has another term.
+// LeaseTerm returns the term for which an agent renews its lease, and whether the node was granted the primary role in
+// that term. The agent must check the grant itself, because a voter that has yet to apply a term renews the lease of
+// any node (S1). rejected is a later assignment that the agent has rejected, or the zero Assignment.
 func LeaseTerm(current, rejected state.Assignment) (term uint64, granted bool) {
-	if rejected.Serial != 0 && (rejected.Term != current.Term || rejected.Role() == state.RolePrimary) {
-		current = rejected
+	switch {
+	case rejected.Serial == 0:
+		// There is no rejected assignment.
+	case rejected.Term != current.Term:
+		current = rejected // a new term ends the grant, even if the agent cannot carry out its assignment
+	case rejected.Role() == state.RolePrimary:
+		current = rejected // within one term, a rejected assignment can confirm a grant, but cannot end it
 	}
 	return current.Term, current.Role() == state.RolePrimary
 }
@@ -61,19 +68,35 @@ func upstreamOf(a state.Assignment) string {
 }
 
 // NeedsLease reports whether the agent must obtain a lease from the voters before an action on a host. The assignment
-// alone does not suffice, because it may be out of date. Such an action starts or promotes a primary, or lets it commit
-// without standbys, which may have renewed its current lease after the voters had ceased to (S3).
+// alone does not suffice, because it may be out of date.
 func NeedsLease(a state.Assignment, host HostState, action Action) bool {
+	if a.Role() != state.RolePrimary {
+		return false
+	}
 	switch action.Kind {
 	case ActStart, ActPromote, ActAdopt, ActRelease:
-		return a.Role() == state.RolePrimary
+		return true // these actions start or promote the primary
 	case ActWrite:
-		loaded, known := host.Server.Settings[pgconf.SyncNamesSetting]
-		runsAsPrimary := host.Server.State != pg.ServerStopped && !host.Server.Recovery
-		mayAwaitStandbys := runsAsPrimary && (loaded != "" || !known)
-		return a.Role() == state.RolePrimary && mayAwaitStandbys && a.Settings[pgconf.SyncNamesSetting] == ""
+		// The standbys may have renewed the current lease after the voters had ceased to. That lease does not cover
+		// commits without standbys (S3).
+		return beginsToCommitAlone(a, host)
 	}
 	return false
+}
+
+// beginsToCommitAlone reports whether the files of an assignment may let a running primary commit without standbys
+// for which it has waited so far.
+func beginsToCommitAlone(a state.Assignment, host HostState) bool {
+	runsAsPrimary := host.Server.State != pg.ServerStopped && !host.Server.Recovery
+	if !runsAsPrimary {
+		return false
+	}
+	if a.Settings[pgconf.SyncNamesSetting] != "" {
+		return false // commits will wait for standbys
+	}
+	// If the loaded value is unknown, commits may be waiting for standbys now.
+	loaded, known := host.Server.Settings[pgconf.SyncNamesSetting]
+	return loaded != "" || !known
 }
 
 // Stamp is the serial of an agent's assignment, and its latest epoch, at the beginning of an observation.
@@ -153,28 +176,47 @@ func NewColdStart(id string) *ColdStart { return &ColdStart{id} }
 
 // Observe records an observation of the server, and returns the HostState.ColdStartID for it.
 func (c *ColdStart) Observe(a state.Assignment, s pg.Server) string {
-	// WAL from a spool or a transfer does not come from a working primary.
-	streams := s.Receiver.Streaming() && !a.Data.Spooled() && !a.FetchesWAL()
-	runs := s.State == pg.ServerRunning && s.LSN != 0
-	works := runs && (!s.Recovery || streams)
-	// A server without a guard was started by something else, without a check of its data. It counts only until an
-	// adoption has established the cluster's data.
-	if works && (s.Guarded || a.BeingAdopted()) {
+	if endsColdStart(a, s) {
 		c.id = ""
 	}
 	return c.id
+}
+
+// endsColdStart reports whether a server is seen to work: it runs as a primary, or streams from a working primary.
+func endsColdStart(a state.Assignment, s pg.Server) bool {
+	if s.State != pg.ServerRunning || s.LSN == 0 {
+		return false
+	}
+	if !s.Guarded && !a.BeingAdopted() {
+		// Another program has started the server, without a check of its data. Such a server counts only until an
+		// adoption has established the cluster's data.
+		return false
+	}
+	if !s.Recovery {
+		return true
+	}
+	if a.Data.Spooled() || a.FetchesWAL() {
+		return false // WAL from a spool or a transfer does not come from a working primary
+	}
+	return s.Receiver.Streaming()
 }
 
 // NeedsWALEnd reports whether an observation must include WALEnd: the host has a stopped primary that the leader may
 // restart.
 func (h HostState) NeedsWALEnd(a state.Assignment) bool {
 	stoppedPrimary := h.Server.State == pg.ServerStopped && h.Data.HasControlFileOfPrimary() && !h.Data.Rewinding
-	awaitsPermit := a.Role() == state.RolePrimary && !h.mayStart(a)
-	return stoppedPrimary && (awaitsPermit || a.Detached())
+	if !stoppedPrimary {
+		return false
+	}
+	if a.Detached() {
+		return true // the failover in progress may choose the node again
+	}
+	// The primary waits for a permit to restart in its own term.
+	return a.Role() == state.RolePrimary && !h.mayStart(a)
 }
 
 // Failure is the latest failure of an action or, with ActFail, a state in which no action is possible. The zero Failure
-// means that there is none. An agent discards it when it receives a new assignment, or has nothing left to do.
+// means that there is none. An agent discards its Failure when it receives a new assignment, or has nothing left to do.
 type Failure struct {
 	Action ActionKind
 	state.Problem

@@ -7,9 +7,13 @@ import (
 
 // isCopied reports whether a standby has a copied data directory that the leader has not decided to replace.
 func isCopied(a state.Assignment, host HostState) bool {
-	unusedCopy := host.Data.Copied && !host.Data.Rewinding && host.Server.State == pg.ServerStopped
-	replaced := a.Restore() != nil || a.Data.Replaces != state.ReplacesOwn
-	return a.Role() == state.RoleStandby && unusedCopy && !replaced
+	if a.Role() != state.RoleStandby {
+		return false
+	}
+	if a.Restore() != nil || a.Data.Replaces != state.ReplacesOwn {
+		return false // the leader has assigned a restore or a clone that replaces the directory
+	}
+	return host.Data.Copied && !host.Data.Rewinding && host.Server.State == pg.ServerStopped
 }
 
 // leaveCopied returns the next action for a copied data directory. The directory may lack commits that this node has

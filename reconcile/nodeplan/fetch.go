@@ -7,41 +7,54 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// fetchDelay is how long a standby must have received no WAL before it gets WAL from the backup
-// repository. Most interruptions are shorter, and while PostgreSQL runs restore_command it does
-// not try to connect to its upstream.
+// fetchDelay is how long a standby must have received no WAL before it gets WAL from the backup repository. Most
+// interruptions are shorter, and PostgreSQL does not try to connect to its upstream while it runs restore_command.
 const fetchDelay = time.Second
 
-// MayFetchWAL reports whether PostgreSQL may fetch WAL from the backup repository (restore_command). That is allowed
-// in a transfer from the archive, and for a standby that has an upstream while it is being rewound or has received
-// nothing for fetchDelay (see LacksStream). Any other standby whose replication was stopped, for a failover or by an
-// operator, must not receive WAL. A standby that is being promoted must not wait for the repository.
+// MayFetchWAL reports whether PostgreSQL may fetch WAL from the backup repository (restore_command). notStreamingFor is
+// how long LacksStream has been true.
 func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Duration) bool {
-	if a.FetchesFromArchive() {
-		return true
-	}
-	if a.Duty.Kind != state.DutyFollow || a.Data.Spooled() {
+	switch {
+	case a.FetchesFromArchive():
+		return true // a failover has assigned a transfer from the archive
+	case a.Duty.Kind != state.DutyFollow:
+		// A detached standby must not receive WAL, and one that is being promoted must not wait for the repository.
 		return false
+	case a.Data.Spooled():
+		return false // the standby gets its WAL from the spool
+	case host.Data.Rewinding:
+		return true // pg_rewind may need WAL that the node no longer has
+	case a.StopReceiver:
+		return false // an operator has stopped the standby's replication
 	}
-	streamFails := !a.StopReceiver && LacksStream(a, host.Server) && notStreamingFor >= fetchDelay
-	return host.Data.Rewinding || streamFails
+	return LacksStream(a, host.Server) && notStreamingFor >= fetchDelay
 }
 
-// LacksStream reports whether a server runs as a standby and receives no WAL. A standby that is not yet consistent
-// cannot be queried. For such a standby, the result is false while it replays local WAL, and true once it waits for
-// WAL, which its upstream may no longer have.
-//
-// The result is also false while a standby awaits its delay. If it fetched WAL then, it would always find the next
-// segment in the archive and never stream again, and its slots would retain WAL forever. Nor does a standby lack a
-// stream while it replays the WAL that precedes its spool.
+// LacksStream reports whether a server runs as a standby, and needs WAL that it does not receive.
 func LacksStream(a state.Assignment, s pg.Server) bool {
-	switch s.State {
-	case pg.ServerStarting:
-		consistentButIdle := s.AwaitsSnapshot() && !s.Receiver.Streaming()
-		return a.Role() == state.RoleStandby && (s.AwaitedWAL != 0 || consistentButIdle)
-	case pg.ServerRunning:
-		replaysBeforeSpool := a.Data.Spooled() && s.Replaying()
-		return s.Recovery && !s.Receiver.Streaming() && !a.AwaitsDelay(s) && !replaysBeforeSpool
+	if s.State == pg.ServerStarting {
+		// The server cannot be queried, so only its assignment shows that it is a standby.
+		if a.Role() != state.RoleStandby {
+			return false
+		}
+		if s.AwaitedWAL != 0 {
+			// The standby has replayed its local WAL and is not consistent yet. Its upstream may no longer have the
+			// rest.
+			return true
+		}
+		// A standby that awaits a snapshot is consistent, and should stream.
+		return s.AwaitsSnapshot() && !s.Receiver.Streaming()
 	}
-	return false
+	runsAsStandby := s.State == pg.ServerRunning && s.Recovery
+	switch {
+	case !runsAsStandby, s.Receiver.Streaming():
+		return false
+	case a.AwaitsDelay(s):
+		// If a delayed standby fetched WAL now, it would always find the next segment in the archive. It would never
+		// stream again, and its slots would retain WAL forever.
+		return false
+	case a.Data.Spooled() && s.Replaying():
+		return false // the standby still replays the WAL that precedes its spool
+	}
+	return true
 }

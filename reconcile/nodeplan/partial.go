@@ -29,9 +29,14 @@ func (h HostState) Partial(err error) HostState {
 func actOnPartial(a state.Assignment, host HostState) Action {
 	server := host.Server
 	identified := host.Data.Generation != 0 // by its ram.json
-	// A fence only stops the server, whereas the other actions of a restore give up its directory.
-	if action, _ := restoreCluster(a, host); action.Kind != ActNone && (identified || action.Kind == ActFence) {
-		return action
+	// The fence of a restore only stops the server. The other actions of a restore give up the directory, which must
+	// therefore be this node's.
+	restore, _ := restoreCluster(a, host)
+	if restore.Kind == ActFence {
+		return restore
+	}
+	if restore.Kind != ActNone && identified {
+		return restore
 	}
 	// A node is often removed because one of its disks has failed. Its directory is only renamed.
 	if a.Role() == state.RoleRetired && identified {
@@ -44,7 +49,7 @@ func actOnPartial(a state.Assignment, host HostState) Action {
 	}
 	runsAsPrimary := server.State == pg.ServerRunning && host.Refusal == "" && !server.Recovery
 	if runsAsPrimary && server.Guarded {
-		return adjustServer(a, host) // stops it, because the node is a standby now
+		return adjustServer(a, host) // stops the server, because the node is a standby now
 	}
 	if !identified {
 		return Action{Kind: ActFail, Reason: host.Failure}

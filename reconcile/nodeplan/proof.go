@@ -9,17 +9,25 @@ import (
 // ProofInput returns the part of a rejoin.Host that follows from an assignment and an observation. The caller adds
 // Start, Granted and Scan.
 func ProofInput(a state.Assignment, host HostState) rejoin.Host {
-	followsPrimary := a.Duty.Kind == state.DutyFollow && !a.Cascaded()
-	receiver := host.Server.Receiver
 	return rejoin.Host{
 		Data: host.Data, Server: host.Server, Shutdown: a.Duty.Replay.CatchUpTo,
 		Indirect: a.Cascaded() || isRedirected(host.Files),
-		Direct:   followsPrimary && receiver.Streaming() && receiver.Host == a.Upstream().Host && receiver.Port == a.Upstream().Port,
+		Direct:   streamsFromPrimary(a, host.Server),
 	}
 }
 
+// streamsFromPrimary reports whether a standby is assigned to follow the primary, and streams from the primary's
+// address.
+func streamsFromPrimary(a state.Assignment, s pg.Server) bool {
+	followsPrimary := a.Duty.Kind == state.DutyFollow && !a.Cascaded()
+	if !followsPrimary || !s.Receiver.Streaming() {
+		return false
+	}
+	return s.Receiver.Host == a.Upstream().Host && s.Receiver.Port == a.Upstream().Port
+}
+
 // isRedirected reports whether an operator has configured a source of WAL. ramd sets these parameters only in its own
-// file, and cannot revert the change while it is stopped.
+// file, ram.conf. While ramd is stopped, it cannot revert an operator's change.
 func isRedirected(f pg.ConfigFiles) bool {
 	for _, text := range []string{f.Main, f.Auto} {
 		entries, _ := pg.ParseConf(text) // the lines that parse may have been loaded
