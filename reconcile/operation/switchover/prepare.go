@@ -13,7 +13,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A switchover that cannot begin must not stay pending, because it would then begin when no operator expects it.
+// A switchover that cannot begin must not stay pending, because it would then begin when no operator expects it. These
+// constants limit the delay.
 const (
 	// successorTimeout limits one wait for the successor.
 	successorTimeout = time.Minute
@@ -31,9 +32,9 @@ func isPreparing(op state.Operation) bool {
 	return slices.Contains([]string{prewarm.Name, prepare.Name, awaitSuccessor.Name}, op.Phase.Name)
 }
 
-// planPreparation plans the step that begins the switchover, for as long as the preview permits it. The leader runs the
-// primary's checkpoints and holds the poolers' clients before it commits that step, and reports an obstacle in
-// state.Observed.Postponed.
+// planPreparation plans the step that begins the switchover, for as long as the preview permits the switchover. Before
+// the leader commits that step, it runs the primary's checkpoints and holds the poolers' clients. The leader reports an
+// obstacle to that work in state.Observed.Postponed.
 func planPreparation(in operation.Input, p Params) (r operation.Result) {
 	rec := in.Record
 	if rec.Term >= p.Term {
@@ -42,13 +43,14 @@ func planPreparation(in operation.Input, p Params) (r operation.Result) {
 			fmt.Sprintf("the cluster is in term %d now: see ramctrl events", rec.Term)))
 		return r
 	}
-	if in.In(prewarm) && rec.Admits(state.ToFailOver) { // otherwise the preview ends the switchover
+	// If failovers are not admitted, prewarming is skipped, and the preview below ends the switchover.
+	if in.In(prewarm) && rec.Admits(state.ToFailOver) {
 		return planPrewarming(in)
 	}
 	// A postponement from before this phase concerns another attempt.
 	if postponed := in.Observed.Postponed; postponed != nil && !postponed.At.Before(phaseBegan(in)) {
 		if in.Operation.Kind == ScheduledName {
-			r.Update(in.Interrupt(wait)) // it is retried during Grace
+			r.Update(in.Interrupt(wait)) // planScheduled retries the switchover during Grace
 			return r
 		}
 		return abort(in, postponed.Reason)
@@ -73,6 +75,7 @@ func planPreparation(in operation.Input, p Params) (r operation.Result) {
 	return r
 }
 
+// phaseBegan returns the time at which the operation entered its current phase.
 func phaseBegan(in operation.Input) time.Time {
 	history := in.Operation.History
 	return history[len(history)-1].At
@@ -88,15 +91,25 @@ func mayAwaitSuccessor(in operation.Input, p Params, preview dryrun.Preview) boo
 			waits++
 		}
 	}
-	timedOut := in.In(awaitSuccessor) && obs.Now.Sub(phaseBegan(in)) >= successorTimeout
-	if timedOut || waits > maxSuccessorWaits || !rec.Admits(state.ToFailOver) {
+	if in.In(awaitSuccessor) && obs.Now.Sub(phaseBegan(in)) >= successorTimeout {
+		return false // the current wait has lasted too long
+	}
+	if waits > maxSuccessorWaits {
 		return false
 	}
-	lags := slices.ContainsFunc(preview.Rejections, func(r state.Reason) bool { return r.Code == state.CodeReplicationLag })
-	reconnects := dryrun.AwaitsReconnect(rec, obs) || dryrun.AwaitsSite(rec, obs, p.Site)
+	if !rec.Admits(state.ToFailOver) {
+		return false // a pause or another operation forbids the switchover, whatever the successor does
+	}
+
+	isLag := func(r state.Reason) bool { return r.Code == state.CodeReplicationLag }
+	if slices.ContainsFunc(preview.Rejections, isLag) {
+		return true // the successor may catch up
+	}
+	if dryrun.AwaitsReconnect(rec, obs) || dryrun.AwaitsSite(rec, obs, p.Site) {
+		return true // a node is restarting or reconnecting, or has yet to report
+	}
 	// The request has checked all links, but the reports may not have the results yet.
-	awaitsLinks := len(readiness.Unproven(rec, obs)) > 0
-	return lags || reconnects || awaitsLinks
+	return len(readiness.Unproven(rec, obs)) > 0
 }
 
 // abort ends a switchover that has changed nothing.

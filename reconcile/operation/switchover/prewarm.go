@@ -15,7 +15,7 @@ import (
 const prewarmLimit = 2 * time.Minute
 
 // Prewarms reports whether a node loads the primary's hot blocks. A failover chooses by WAL position, so every standby
-// that may be promoted does. awaited is set if a switchover waits for the node, which may be in a passive site.
+// that may be promoted loads them. awaited is set if a switchover waits for the node, which may be in a passive site.
 func Prewarms(rec *state.Record, node string, server pg.Server, awaited bool) bool {
 	a := rec.Assignments[node]
 	switch {
@@ -59,8 +59,8 @@ func AwaitingCache(rec *state.Record, node string) (id uint64) {
 	return id
 }
 
-// planPrewarming waits until the possible successors have loaded all that they can. It never fails a switchover: the
-// next phase decides whether one is still possible.
+// planPrewarming waits until the possible successors have loaded all the blocks that they can. This phase never fails a
+// switchover: the next phase decides whether the switchover is still possible.
 func planPrewarming(in operation.Input) (r operation.Result) {
 	rec := in.Record
 	id := in.Operation.ID
@@ -69,11 +69,13 @@ func planPrewarming(in operation.Input) (r operation.Result) {
 	for _, n := range rec.Spec.Nodes {
 		view := in.Observed.Nodes[n.Name]
 		cache := view.Report.Cache
-		// The last argument states that a switchover waits for the node, so that it loads the blocks even in a passive
-		// site.
-		loads := view.Reachable && Prewarms(rec, n.Name, view.Report.Server, true)
+		const awaited = true // the node then loads the blocks even in a passive site
+		loads := view.Reachable && Prewarms(rec, n.Name, view.Report.Server, awaited)
 		switch {
-		case AwaitingCache(rec, n.Name) != id, !loads:
+		case AwaitingCache(rec, n.Name) != id:
+			// This switchover cannot choose the node, or a later switchover waits for it.
+		case !loads:
+			// The node loads no blocks, so a wait would not help.
 		case cache.Finished() == id:
 			// The node has ended its loading for this switchover.
 			if cache.Problem != "" {

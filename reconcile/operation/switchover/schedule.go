@@ -25,7 +25,7 @@ const (
 func Scheduled(rec *state.Record) *state.ScheduledSwitchover {
 	op := rec.ActiveOperation(ScheduledName)
 	if op == nil || !op.Phase.Cancel {
-		// It can be canceled exactly until it has begun.
+		// A scheduled switchover can be canceled exactly until it has begun.
 		return nil
 	}
 	p := operation.Params[Params](*op)
@@ -54,23 +54,32 @@ func Schedule(rec *state.Record, to string, at time.Time, by string) state.State
 func planScheduled(in operation.Input, p Params) (r operation.Result) {
 	rec := in.Record
 	late := in.Observed.Now.Sub(p.At)
-	postponed := in.Observed.Postponed
-	// The leader postpones a switchover whose preparation it had to abort. An earlier postponement concerns another
-	// one.
-	attempted := postponed != nil && !postponed.At.Before(p.At)
-	awaitsRetry := attempted && late <= Grace && postponed.Waits(in.Observed.Now)
-	switch {
-	case late < 0, awaitsRetry:
-		return r
-	case attempted && late > Grace:
-		return drop(in, postponed.Reason)
-	case late > Grace:
+	if late < 0 {
+		return r // the switchover is not due yet
+	}
+	// The leader postpones a switchover whose preparation it had to abort. A postponement from before the scheduled
+	// time concerns another switchover.
+	if postponed := in.Observed.Postponed; postponed != nil && !postponed.At.Before(p.At) {
+		if late > Grace {
+			return drop(in, postponed.Reason)
+		}
+		if postponed.Waits(in.Observed.Now) {
+			return r // the next attempt is not due yet
+		}
+	}
+	if late > Grace {
 		return drop(in, fmt.Sprintf("the cluster had no leader at that time, nor in the %s after it", spec.Duration(Grace)))
-	case p.To == "" && rec.Failover == nil && rec.Primary != p.From:
-		// Without a target, its purpose was to replace that primary.
+	}
+	primaryChanged := rec.Failover == nil && rec.Primary != p.From
+	if p.To == "" && primaryChanged {
+		// Without a target, the purpose of the switchover was to replace the node that was the primary then.
 		return drop(in, fmt.Sprintf("the primary has since changed from node %s to node %s", p.From, rec.Primary))
-	case late < dryrun.ReconnectTimeout && (dryrun.AwaitsReconnect(rec, in.Observed) || len(readiness.Unproven(rec, in.Observed)) > 0):
-		return r // the preview would drop it for a condition that is about to end
+	}
+	if late < dryrun.ReconnectTimeout {
+		// The preview would drop the switchover for these conditions, although they are about to end.
+		if dryrun.AwaitsReconnect(rec, in.Observed) || len(readiness.Unproven(rec, in.Observed)) > 0 {
+			return r
+		}
 	}
 	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, failover.Consent{})
 	if preview.Rejected() {
@@ -96,6 +105,7 @@ func drop(in operation.Input, reason string) (r operation.Result) {
 	return r
 }
 
+// cancel implements operation.Kind.Cancel.
 func cancel(in operation.Input, by string) (state.StateChange, error) {
 	u := in.Finish(state.OutcomeCanceled, "canceled by "+by)
 	if in.Operation.Kind == ScheduledName {

@@ -38,7 +38,7 @@ var (
 		Name: "replace-primary", Summary: "replacing the primary",
 		Disruption: state.DisruptsWrites,
 	}
-	// moveVotes follows a change of the active site, which depends on the old one until then.
+	// moveVotes follows a change of the active site. Until the votes have moved, the new site depends on the old one.
 	moveVotes = state.Phase{Name: "move-votes", Summary: "moving the votes to the new site"}
 	rejoin    = state.Phase{
 		Name: "rejoin", Summary: "returning the old primary as a standby",
@@ -71,7 +71,8 @@ type Params struct {
 	Site string `json:"site,omitempty"`
 	// Force is failover.Consent.Unfit.
 	Force bool `json:"force,omitempty"`
-	// At is the scheduled time. Term is the term of the new primary; zero until that time.
+	// At is the scheduled time; zero for an immediate change. Term is the term of the new primary; zero until a
+	// scheduled switchover is due.
 	At   time.Time `json:"at,omitzero"`
 	Term uint64    `json:"term,omitempty"`
 }
@@ -108,9 +109,8 @@ func (p Params) summary() string {
 const stalledAfter = 3 * time.Second
 
 // next plans the current phase. Once the change of the primary has begun, a term other than p.Term means that another
-// change has followed it.
+// change of the primary has followed.
 func next(in operation.Input) (r operation.Result) {
-	rec := in.Record
 	p := operation.Params[Params](in.Operation)
 	switch {
 	case in.In(wait):
@@ -121,23 +121,29 @@ func next(in operation.Input) (r operation.Result) {
 		r.Update(awaitVotes(in, p))
 	case in.In(rejoin):
 		rejoined := hasRejoined(in, p)
-		if rejoined || rec.Term != p.Term {
+		// After another change of the primary, the operation ends without waiting for the old primary.
+		if rejoined || in.Record.Term != p.Term {
 			u := in.Finish(state.OutcomeDone, "")
 			u.Interrupts = !rejoined
 			r.Update(u)
 		}
+	default:
+		return planReplacement(in, p)
+	}
+	return r
+}
+
+// planReplacement plans the phase replace. Package failover does the work, so the phase only reports a choice that has
+// stalled, and ends when the new primary accepts writes.
+func planReplacement(in operation.Input, p Params) (r operation.Result) {
+	rec := in.Record
+	switch {
 	case rec.Term != p.Term:
-		// This case and the following ones are for the phase replace.
 		r.Update(in.Finish(state.OutcomeSuperseded, fmt.Sprintf("the cluster is in term %d now: see ramctrl events",
 			rec.Term)))
 	case rec.Failover != nil:
-		limit := stalledAfter
-		if rec.Failover.Site != "" || rec.Failover.OldPrimaryStopped {
-			limit += liveness.RevocationWait(rec) // this wait needs no operator
-		} else if rec.Failover.Kind == state.KindSwitchover && rec.Passive(rec.Failover.Target) {
-			limit = failover.SwapTimeout
-		}
-		stalled := in.Observed.Primary.PromisesRequestedFor > limit
+		stalled := in.Observed.Primary.PromisesRequestedFor > stallLimit(rec)
+		// A next primary that fetches or replays WAL may take long, but needs no operator.
 		if next := failover.Decide(rec, in.Observed); stalled && next.WaitingFor != "" && !next.Recovering {
 			r.Block("", "there is no primary, and the %s is waiting: %s", rec.Failover.Kind, next.WaitingFor)
 		}
@@ -147,13 +153,28 @@ func next(in operation.Input) (r operation.Result) {
 	return r
 }
 
+// stallLimit returns how long the failover in progress may wait for its choice before the wait is reported as a
+// problem.
+func stallLimit(rec *state.Record) time.Duration {
+	f := rec.Failover
+	if f.Site != "" || f.OldPrimaryStopped {
+		// The failover waits for the old primary's lease to expire, which needs no operator.
+		return stalledAfter + liveness.RevocationWait(rec)
+	}
+	if f.Kind == state.KindSwitchover && rec.Passive(f.Target) {
+		return failover.SwapTimeout // the old primary's last WAL must reach another site
+	}
+	return stalledAfter
+}
+
+// hasRejoined reports whether the old primary serves again, or has left the spec and so is not expected to.
 func hasRejoined(in operation.Input, p Params) bool {
 	_, inSpec := in.Record.Spec.Node(p.From)
 	return !inSpec || in.Serves(p.From)
 }
 
-// conclude returns the update for a primary that accepts writes. The operation fails if that is not the requested node,
-// or is unexpectedly the old primary.
+// conclude returns the update for a new primary that accepts writes. The operation fails if the new primary is not the
+// requested node, or is unexpectedly the old primary.
 func conclude(in operation.Input, p Params) *state.OperationUpdate {
 	var decision state.DecisionRecord
 	for _, d := range in.Record.Decisions {
@@ -164,7 +185,7 @@ func conclude(in operation.Input, p Params) *state.OperationUpdate {
 	primary := in.Record.Primary
 	explain := fmt.Sprintf("ramctrl failover explain %d", decision.Event)
 	update := in.Enter(rejoin)
-	// Continuing on a new timeline, or in a takeover, is a valid outcome for the old primary.
+	// The old primary may validly stay the primary if it was to continue on a new timeline, or in a takeover.
 	mayStayPrimary := decision.Input.OldPrimary.WAL.State == state.WALBranching || decision.Input.Site != ""
 	switch {
 	case primary == p.From && !mayStayPrimary:
