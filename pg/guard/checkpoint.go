@@ -33,9 +33,9 @@ func UntilStalled(ctx context.Context, postmaster int, timeout time.Duration) (_
 	return ctx, func() { cancel(nil) }
 }
 
-// AwaitStuckShutdown returns true once a fast shutdown has made no progress for timeout, and false when ctx is done. The
-// work of the checkpointer counts only after the last session has exited, because it belongs to an ordinary checkpoint
-// until then.
+// AwaitStuckShutdown returns true once a fast shutdown has made no progress for timeout, and false when ctx is done.
+// The checkpointer's work counts as progress only after the last session has exited. Until then, that work belongs to
+// an ordinary checkpoint.
 func AwaitStuckShutdown(ctx context.Context, as sysuser.User, dataDir string, timeout time.Duration) bool {
 	watch, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -58,8 +58,8 @@ func WatchCheckpointer(ctx context.Context, postmaster int, advanced func()) {
 	var previous workSample
 	for clock.Sleep(ctx, sampleInterval) {
 		current := sampleWork(previous.pid)
-		// The checkpointer has not been found yet, or has exited. A new one has no earlier sample for a comparison.
 		if current.pid == 0 {
+			// The checkpointer has not been found yet, or has exited. A new one has no earlier sample for a comparison.
 			current = sampleWork(checkpointerOf(postmaster))
 		} else if current.advancedSince(previous) {
 			advanced()
@@ -117,9 +117,9 @@ func checkpointerOf(postmaster int) int {
 	return 0
 }
 
-// hasEndedSessions reports whether all sessions of a stopping primary have exited. It can then never commit again: the
-// postmaster admits no new session, and does not restart after a crash in a shutdown. The shutdown checkpoint proves
-// that too, while logical consumers are still connected. See PostmasterStateMachine in postmaster.c.
+// hasEndedSessions reports whether all sessions of a stopping primary have exited. The server can then never commit
+// again: the postmaster admits no new session, and does not restart after a crash in a shutdown. See
+// PostmasterStateMachine in postmaster.c.
 func hasEndedSessions(as sysuser.User, dataDir string, postmaster int) bool {
 	if readLock(filepath.Join(dataDir, "postmaster.pid")).Status != "stopping" {
 		return false // the control file may still describe the previous shutdown
@@ -128,6 +128,7 @@ func hasEndedSessions(as sysuser.User, dataDir string, postmaster int) bool {
 	if len(clientProcesses(childrenByParent(postmaster))) == 0 {
 		return true
 	}
+	// Logical consumers may still be connected. The shutdown checkpoint then proves that the sessions have exited.
 	content, _, err := as.ReadFile(filepath.Join(dataDir, "global", "pg_control"))
 	if err != nil {
 		return false

@@ -51,8 +51,8 @@ func (l Login) connect(ctx context.Context) (*pgx.Conn, error) {
 // confirmationsPerLease is how often the standbys are made to confirm a write within the duration of a lease.
 const confirmationsPerLease = 5
 
-// confirmer writes to a primary repeatedly, and reports each write that its synchronous standbys have flushed. These
-// standbys still followed the primary when the write began, so no other node had been promoted by then.
+// confirmer writes to a primary repeatedly, and reports each write that the primary's synchronous standbys have
+// flushed. Those standbys still followed the primary when the write began, so no other node had been promoted by then.
 type confirmer struct {
 	login  atomic.Pointer[Login] // never nil
 	ttl    time.Duration
@@ -61,7 +61,7 @@ type confirmer struct {
 	confirmed chan time.Duration
 	cancel    context.CancelFunc
 	// validUntil is when confirmations cease to renew the lease, on CLOCK_BOOTTIME; zero for never. Only the guard's
-	// loop uses it.
+	// loop uses this field.
 	validUntil time.Duration
 }
 
@@ -74,13 +74,14 @@ func startConfirmer(login Login, ttl time.Duration, logger zerolog.Logger) *conf
 	return c
 }
 
-// stop accepts a nil receiver, as does confirmations.
+// stop ends the confirmer. c may be nil.
 func (c *confirmer) stop() {
 	if c != nil {
 		c.cancel()
 	}
 }
 
+// confirmations returns the channel of the confirmed writes. If c is nil, the channel never delivers a value.
 func (c *confirmer) confirmations() <-chan time.Duration {
 	if c == nil {
 		return nil
@@ -88,7 +89,8 @@ func (c *confirmer) confirmations() <-chan time.Duration {
 	return c.confirmed
 }
 
-// update replaces the login for future connections. A ramd that has just started may not have the password.
+// update replaces the login for future connections. It keeps the previous password if the new login has none, because a
+// ramd that has just started may not have the password.
 func (c *confirmer) update(login Login) {
 	login.Password = cmp.Or(login.Password, c.login.Load().Password)
 	c.login.Store(&login)
@@ -104,6 +106,7 @@ func (c *confirmer) report(ctx context.Context, began time.Duration) {
 // pollInterval is the time between two reads of the standbys' positions, and between two attempts to log in.
 func (c *confirmer) pollInterval() time.Duration { return min(c.ttl/20, 100*time.Millisecond) }
 
+// run opens one session after another until ctx is done. An error is logged only if it differs from the previous one.
 func (c *confirmer) run(ctx context.Context) {
 	logged := ""
 	for {
@@ -191,15 +194,21 @@ func (g *guard) delegate(r request) *Error {
 	return nil
 }
 
-// renewConfirmed extends the lease after a confirmation that the server had no successor at the given time.
+// renewConfirmed extends the lease after the standbys have confirmed a write. began is the time before that write, at
+// which the server thus had no successor.
 func (g *guard) renewConfirmed(began time.Duration) {
 	c := g.confirmer
-	lapsed := c.validUntil != 0 && began > c.validUntil
-	if lapsed || g.hasEnded() || began+c.ttl <= g.lease.until {
+	if c.validUntil != 0 && began > c.validUntil {
+		return // the delegation has lapsed
+	}
+	if g.hasEnded() {
 		return
 	}
+	if began+c.ttl <= g.lease.until {
+		return // the current lease lasts at least as long, and a renewal would replace it
+	}
 	if late := g.lease.renew(clock.SinceBoot(), g.lease.term, c.ttl, began, g.lease.policy); late != nil {
-		return // the next write follows immediately
+		return // the confirmation took longer than a lease, and the next write follows immediately
 	}
 	g.endDoubt()
 }

@@ -89,9 +89,10 @@ func (g *guard) start() error {
 	return nil
 }
 
-// loop handles one event at a time until all server processes have exited. It checks the lease before it handles a
-// signal, a request or a shutdown timeout. After the guard was suspended, several events can be ready at once, and
-// select may pick another one before the expiry of the lease.
+// loop handles one event at a time until all server processes have exited.
+//
+// Before it handles a signal, a request or a shutdown timeout, loop checks the lease with fence. After the guard was
+// suspended, several events can be ready at once, and select may pick another one before the expiry of the lease.
 func (g *guard) loop(signals <-chan os.Signal) {
 	go g.control.serve()
 	feedTicker := time.NewTicker(watchdogFeedInterval)
@@ -139,23 +140,28 @@ func (g *guard) loop(signals <-chan os.Signal) {
 	}
 }
 
-// fence ensures that the server commits nothing after its lease and the grace period. The lease's timer triggers the
-// kill, and the watchdog's ticker the earlier steps.
+// fence ensures that the server commits nothing after its lease and the grace period. During the grace period, the
+// server is first in doubt, and is then shut down. At the end it is killed. The lease's timer calls fence for the kill,
+// and the watchdog's ticker for the earlier steps.
 func (g *guard) fence() {
 	now := clock.SinceBoot()
-	if g.state == Killing || g.server.exit() != nil || !g.lease.expiredAt(now) {
+	if g.state == Killing || g.server.exit() != nil {
+		return // the server is being killed already, or has exited
+	}
+	if !g.lease.expiredAt(now) {
 		return
 	}
 	switch {
 	case g.commitsEnded && !g.stopsForLease:
-		// A kill would prevent no write (S3), and would turn a requested shutdown into a crash.
+		// A requested shutdown has ended all sessions. A kill would prevent no write (S3), and would turn that shutdown
+		// into a crash. The guard's own shutdown is killed nevertheless, because it may wait for unreachable standbys.
 	case now >= g.lease.deadline():
 		g.logger.Warn().Uint64("term", g.lease.term).Msg("the lease has expired")
 		_ = g.kill(endedByLease)
 	case now >= g.lease.shutdownAt() && g.state == Running:
 		g.logger.Warn().Uint64("term", g.lease.term).Msg("the lease has expired, and its grace period is ending")
 		g.stopsForLease = true
-		_ = g.stop(Fast, 0) // the kill at the deadline also covers a failure
+		_ = g.stop(Fast, 0) // if the shutdown fails, the kill at the deadline follows
 	case !g.inDoubt:
 		g.inDoubt = true
 		g.logger.Warn().Uint64("term", g.lease.term).Dur("grace", g.lease.policy.Grace).
@@ -163,12 +169,13 @@ func (g *guard) fence() {
 	}
 }
 
-// hasEnded reports whether it is too late for a renewal.
+// hasEnded reports whether a renewal would come too late: the guard has begun to fence the server, or the server has
+// exited.
 func (g *guard) hasEnded() bool {
 	return g.stopsForLease || g.state == Killing || g.server.exit() != nil
 }
 
-// endDoubt is called after each renewal.
+// endDoubt records that the server has a valid lease again. It is called after each renewal.
 func (g *guard) endDoubt() {
 	if g.inDoubt {
 		g.inDoubt = false
@@ -185,7 +192,8 @@ func (g *guard) renew(r request, policy Policy) *Error {
 	if err := g.lease.renew(clock.SinceBoot(), r.Term, ttl, time.Duration(r.SentNS), policy); err != nil {
 		return err
 	}
-	// ramd may next load a configuration under which the standbys prove nothing (S3).
+	// A renewal by ramd ends the delegation. ramd may next load a configuration in which commits wait for no standby,
+	// and the standbys' confirmations would then prove nothing (S3).
 	g.confirmer.stop()
 	g.confirmer = nil
 	g.watchdog.open()
@@ -193,10 +201,13 @@ func (g *guard) renew(r request, policy Policy) *Error {
 	return nil
 }
 
-// feedWatchdog postpones the reset of the machine, unless the server is being killed or could commit after its deadline.
+// feedWatchdog postpones the reset of the machine for as long as the server is permitted to run.
 func (g *guard) feedWatchdog() {
-	mayRun := g.commitsEnded || clock.SinceBoot() < g.lease.deadline()
-	if g.state != Killing && mayRun {
+	if g.state == Killing {
+		return // if the kill does not succeed, the reset fences the server
+	}
+	// A server that can no longer commit needs no lease.
+	if g.commitsEnded || clock.SinceBoot() < g.lease.deadline() {
 		g.watchdog.feed()
 	}
 }
@@ -290,7 +301,8 @@ func (g *guard) kill(reason string) error {
 	return g.tryKill()
 }
 
-// tryKill sends the kill signals, and schedules a retry while the postmaster is running.
+// tryKill sends the kill signals, and schedules a retry while the postmaster is running. It logs only the first of
+// consecutive failures, and the success that follows them.
 func (g *guard) tryKill() error {
 	g.killRetry = nil
 	err := g.server.kill()
@@ -309,6 +321,7 @@ func (g *guard) tryKill() error {
 	return err
 }
 
+// signalError converts the error of a signal to the postmaster for a response. It returns nil for nil.
 func signalError(err error) *Error {
 	switch err {
 	case nil:

@@ -14,7 +14,7 @@ import (
 type Policy struct {
 	// Delegable permits a Delegation.
 	Delegable bool
-	// Grace is the time after the expiry by which the server has stopped. It is ignored unless Delegable is set.
+	// Grace is how long the server may run after the expiry of the lease. It is ignored unless Delegable is set.
 	Grace time.Duration
 }
 
@@ -62,7 +62,7 @@ func (l *lease) close() { l.alarm.Close() }
 // deadline returns the time at which the server is killed, or zero if there is no lease.
 func (l *lease) deadline() time.Duration { return l.until + l.policy.Grace }
 
-// shutdownAt returns the time at which a fast shutdown begins. It has the last fifth of the grace period.
+// shutdownAt returns the time at which a fast shutdown begins. The shutdown gets the last fifth of the grace period.
 func (l *lease) shutdownAt() time.Duration { return l.deadline() - l.policy.Grace/5 }
 
 // expiredAt reports whether there was a lease and it has expired.
@@ -84,7 +84,8 @@ func (l *lease) renew(now time.Duration, term uint64, ttl, sentAt time.Duration,
 		return &Error{CodeStaleTerm, fmt.Sprintf("the lease belongs to term %d and cannot be renewed for the earlier "+
 			"term %d", l.term, term)}
 	}
-	// A request can wait in the socket. Counting from its receipt would exceed the time that the cluster has granted.
+	// The lease counts from sentAt, because a request can wait in the socket. Counting from its receipt would exceed
+	// the time that the cluster has granted.
 	if sentAt == 0 || sentAt > now {
 		sentAt = now
 	}
@@ -100,6 +101,7 @@ func (l *lease) renew(now time.Duration, term uint64, ttl, sentAt time.Duration,
 	return nil
 }
 
+// setAlarm makes the timer fire at the given time, on CLOCK_BOOTTIME.
 func (l *lease) setAlarm(at time.Duration) error {
 	setting := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(at))}
 	raw, err := l.alarm.SyscallConn()
