@@ -46,8 +46,8 @@ const (
 // already have an empty primary_conninfo. After Detach succeeds, the standby acknowledges nothing more to the old
 // primary until another primary_conninfo is loaded. Detach works even if replay is paused or blocked.
 //
-// It returns ErrNotStandby if the server is not in recovery, and ErrStillConfigured if primary_conninfo is not empty
-// after a reload. It returns ErrReplayStuck if the startup process or the walreceiver hangs; KillStandby then
+// Detach returns ErrNotStandby if the server is not in recovery, and ErrStillConfigured if primary_conninfo is not
+// empty after a reload. It returns ErrReplayStuck if the startup process or the walreceiver hangs; KillStandby then
 // disconnects the standby. All waits are bounded by ctx.
 func (repl *Replication) Detach(ctx context.Context) (end DetachedEnd, err error) {
 	err = repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
@@ -110,7 +110,8 @@ func readConninfoCleared(ctx context.Context, conn *pgx.Conn) (recovery, cleared
 	return recovery, cleared, err
 }
 
-// detach makes the server load the empty primary_conninfo, and waits until it has no walreceiver and cannot start one.
+// detach makes the server load the empty primary_conninfo, and waits until the server has no walreceiver and cannot
+// start one.
 func (f *detacher) detach(ctx context.Context) error {
 	if err := f.process.Reload(); err != nil {
 		return err
@@ -160,7 +161,7 @@ func (repl *Replication) ReconnectUpstream(ctx context.Context) error {
 }
 
 // reloadStartup sends SIGHUP directly to the startup process. The postmaster also forwards the signal on a reload, but
-// confirming that it has done so would require a new session, and forking a backend is slow.
+// only a new session could confirm that the postmaster has done so, and forking a backend is slow.
 func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) error {
 	r, err := readWALReaders(ctx, conn)
 	if err != nil {
@@ -181,11 +182,11 @@ func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) erro
 // it last read. It reloads the configuration only between records, so having sent SIGHUP guarantees nothing. Any of the
 // following observations proves that the startup process will reload before it can start a walreceiver:
 //
-//   - It is waiting to retry. It has stopped the previous walreceiver, and reloads next.
-//   - It was streaming after the signal. It reloads before it starts the next walreceiver.
-//   - It is waiting for recovery_min_apply_delay. It reloads whenever that wait ends.
-//   - Its replay position has advanced twice after the signal. It reloads before each record that it applies.
-//   - It reports that it has paused, in response to a pause request made after the signal.
+//   - The startup process is waiting to retry. It has stopped the previous walreceiver, and reloads next.
+//   - The standby was streaming after the signal. The startup process reloads before it starts the next walreceiver.
+//   - The startup process is waiting for recovery_min_apply_delay. It reloads whenever that wait ends.
+//   - The replay position has advanced twice after the signal. The startup process reloads before each record.
+//   - The startup process reports that it has paused, in response to a pause request made after the signal.
 //
 // See WaitForWALToBecomeAvailable in PostgreSQL's source.
 func (f *detacher) awaitNoReceiver(ctx context.Context) error {
@@ -220,7 +221,7 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 		if r.receiver != 0 {
 			guard.Signal(f.cfg.DataDir, r.receiver, syscall.SIGTERM)
 		} else if r.status == "" && proven {
-			return nil
+			return nil // neither view shows a walreceiver, and the startup process cannot start another
 		}
 		// A startup process that hangs would never provide a proof.
 		if err := f.checkNotStuck(ctx, r.startupSample); err != nil {
@@ -239,12 +240,11 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 	}
 }
 
-// forceReload forces a busy startup process to show that it has reloaded the configuration. It requests a pause of
-// replay, because the startup process also reloads at the point where it reports the pause. Version 13 does not report
-// the pause state, so there forceReload only resumes a paused replay, which then runs until it waits for WAL. If client
-// sessions block replay, forceReload terminates them instead.
+// forceReload forces a busy startup process to show that it has reloaded the configuration. forceReload requests a
+// pause of replay, because the startup process also reloads at the point where it reports the pause.
 func (f *detacher) forceReload(ctx context.Context, r walReaders) error {
 	if r.blocked() {
+		// Client sessions block replay, so the startup process would not reach the point where it pauses.
 		return f.terminateClients(ctx, f.conn, "they blocked WAL replay while the standby was being disconnected from its primary")
 	}
 	f.wasPaused = r.paused
@@ -255,6 +255,7 @@ func (f *detacher) forceReload(ctx context.Context, r walReaders) error {
 		}
 	}
 	if f.cfg.Major < 14 {
+		// Version 13 does not report the pause state. Replay is only resumed, and then runs until it waits for WAL.
 		return nil
 	}
 	f.pauseChanged = true
@@ -315,7 +316,8 @@ FROM (SELECT ` + completeExpression + ` AS complete, ` + standbyTimelineExpressi
 const completeExpression = `(pg_last_wal_receive_lsn() IS NOT NULL OR EXISTS (SELECT FROM pg_stat_activity
   WHERE backend_type = 'startup' AND wait_event IN ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream')))`
 
-// standbyTimelineExpression is a timeline that a standby has reached. Without a WAL receiver it lags behind.
+// standbyTimelineExpression is a timeline that a standby has reached. Without a WAL receiver, the value can be lower
+// than the timeline of the standby's newest WAL.
 const standbyTimelineExpression = `greatest((SELECT received_tli FROM pg_stat_wal_receiver),
   (SELECT timeline_id FROM pg_control_checkpoint()), (SELECT min_recovery_end_timeline FROM pg_control_recovery()))`
 
@@ -323,12 +325,14 @@ const standbyTimelineExpression = `greatest((SELECT received_tli FROM pg_stat_wa
 const namedTimelineExpression = `(SELECT coalesce(('x' || max(substr(name, 1, 8)))::bit(32)::int, 0)
   FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$')`
 
-// newestTimeline returns the timeline of a standby's newest WAL, given the values of standbyTimelineExpression and
-// namedTimelineExpression. A higher name may be a leftover of an abandoned timeline, so the history files decide.
+// newestTimeline returns the timeline of a standby's newest WAL. reached is the value of standbyTimelineExpression, and
+// named that of namedTimelineExpression.
 func (in *installation) newestTimeline(ctx context.Context, reached, named pg.Timeline) (pg.Timeline, error) {
 	if named <= reached {
 		return reached, nil
 	}
+	// A segment with a higher timeline in its name may be a leftover of an abandoned timeline, so the history files
+	// decide.
 	wal, err := in.dir.WAL.Open(ctx, 0)
 	if err != nil {
 		return 0, fmt.Errorf("read the timeline of the standby: %w", err)

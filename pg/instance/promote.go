@@ -29,19 +29,22 @@ const (
 	promotePoll = 10 * time.Millisecond
 	// promoteGrace is how long a promotion may stall before possible blockers are removed.
 	promoteGrace = 100 * time.Millisecond
-	// unexplainedGrace is how long it may wait for an unknown reason before clients are terminated. That is the last resort
-	// before ErrReplayStuck, which would end their sessions too.
+	// unexplainedGrace is how long a promotion may wait for an unknown reason before clients are terminated.
+	// Terminating them is the last resort before ErrReplayStuck, which would end their sessions too.
 	unexplainedGrace = 2 * time.Second
 
 	sqlStateNotInRecovery = "55000" // object_not_in_prerequisite_state
 )
 
-// Promote promotes a running standby and waits until it accepts writes. The standby first replays all its WAL; Promote
-// terminates sessions that block replay. It does nothing if the server is already a primary, and may be repeated after
-// an interruption. If ctx is done first, the error includes the replay position and the wait event. It returns
-// ErrReplayStuck if the startup process hangs; the request for the promotion then remains.
+// Promote promotes a running standby and waits until the server accepts writes. The standby first replays all its WAL,
+// and Promote terminates the sessions that block the replay. Promote does nothing if the server is already a primary,
+// and may be repeated after an interruption.
 //
-// A server that archives should have summarize_wal off. It otherwise waits for its summarizer, and exits if that fails.
+// If ctx is done first, the error includes the replay position and the wait event. The error is ErrReplayStuck if the
+// startup process hangs; the request for the promotion then remains.
+//
+// A server that archives should have summarize_wal off. Otherwise the promotion waits for the WAL summarizer, and the
+// server exits if the summarizer fails.
 func (repl *Replication) Promote(ctx context.Context) error {
 	conn, err := repl.sessions.acquireSession(ctx)
 	if err != nil {
@@ -70,7 +73,7 @@ func (repl *Replication) PromoteBySignal(ctx context.Context) error {
 	// The signal is sent once. After that, signal 0 only checks that the postmaster still exists.
 	for signal := syscall.SIGUSR1; guard.Signal(repl.cfg.DataDir, pid, signal); signal = 0 {
 		if repl.process.readPostmasterPID().Ready() {
-			return repl.Promote(ctx) // it may have become a hot standby just before the request
+			return repl.Promote(ctx) // the server may have become a hot standby just before the request
 		}
 		if err := sleep(ctx, promotePoll); err != nil {
 			return fmt.Errorf("promote: the server does not accept connections yet: %w", err)
@@ -90,15 +93,19 @@ type promotion struct {
 // run requests the promotion and polls until recovery has ended. It does nothing on a primary.
 func (p *promotion) run(ctx context.Context) error {
 	r, err := readWALReaders(ctx, p.conn)
-	if err != nil || !r.recovery {
+	if err != nil {
 		return err
+	}
+	if !r.recovery {
+		return nil // the server is a primary already
 	}
 	p.writeSequences(ctx)
 	begin := time.Now()
 	if err := p.trigger(ctx, r); err != nil {
 		return err
 	}
-	for p.progressedAt = begin; ; {
+	p.progressedAt = begin
+	for {
 		done, err := p.check(ctx)
 		if err != nil {
 			return err
@@ -108,7 +115,8 @@ func (p *promotion) run(ctx context.Context) error {
 			return nil
 		}
 		if err := sleep(ctx, promotePoll); err != nil {
-			return fmt.Errorf("the server is still in recovery at %s and its startup process waits for %q: %w", p.replayed, p.event, err)
+			return fmt.Errorf("the server is still in recovery at %s and its startup process waits for %q: %w",
+				p.replayed, p.event, err)
 		}
 	}
 }
@@ -117,9 +125,11 @@ func (p *promotion) run(ctx context.Context) error {
 const sequencesTimeout = 20 * time.Second
 
 // writeSequences performs a restartpoint if the promotion would otherwise leave an unlogged sequence unusable; see
-// datadir.Sequences.HasUnwritten. A restartpoint needs a new checkpoint record. A switchover always provides one, and
-// after a failover the statement may do nothing. A failure does not prevent the promotion, because CheckDatabases finds
-// the affected sequences afterwards.
+// datadir.Sequences.HasUnwritten.
+//
+// A restartpoint needs a new checkpoint record. A switchover always provides such a record, but after a failover the
+// CHECKPOINT statement may do nothing. A failure does not prevent the promotion, because CheckDatabases finds the
+// affected sequences afterwards.
 func (p *promotion) writeSequences(ctx context.Context) {
 	if !pg.DefectUnloggedSequences.Affects(pg.ParseRelease(p.conn.PgConn().ParameterStatus("server_version"))) {
 		return
@@ -166,7 +176,7 @@ func (p *promotion) execInRecovery(ctx context.Context, statement string) error 
 	return err
 }
 
-// check reports whether the promotion has finished. If it has stalled, check removes possible blockers.
+// check reports whether the promotion has finished. If the promotion has stalled, check removes possible blockers.
 func (p *promotion) check(ctx context.Context) (done bool, err error) {
 	at, err := readPromotionState(ctx, p.conn)
 	if err != nil {
@@ -179,13 +189,15 @@ func (p *promotion) check(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	if at.replayed != p.replayed || at.event != p.event {
-		p.promotionState, p.progressedAt = at, time.Now()
+		// The startup process has made progress.
+		p.promotionState = at
+		p.progressedAt = time.Now()
 		return false, nil
 	}
 	if time.Since(p.progressedAt) < promoteGrace {
 		return false, nil
 	}
-	p.progressedAt = time.Now()
+	p.progressedAt = time.Now() // the next attempt to unblock follows after another promoteGrace
 	return false, p.unblock(ctx)
 }
 
@@ -221,7 +233,7 @@ func (p *promotion) unblock(ctx context.Context) error {
 			return err
 		}
 	}
-	if p.event == "RecoveryPause" { // an operator has paused it again
+	if p.event == "RecoveryPause" { // an operator has paused replay again
 		if err := p.execInRecovery(ctx, "SELECT pg_wal_replay_resume()"); err != nil {
 			return err
 		}
@@ -234,13 +246,14 @@ func (p *promotion) unblock(ctx context.Context) error {
 	return p.process.Reload()
 }
 
-// barrierWaitEvent is the wait for a response from every process of the server. PostgreSQL 19 needs that at the end of
-// each promotion, and 15 and later for the replay of DROP DATABASE.
+// barrierWaitEvent is the wait for a response from every process of the server. PostgreSQL 19 waits for such a barrier
+// at the end of each promotion, and versions from 15 on in the replay of DROP DATABASE.
 const barrierWaitEvent = "ProcSignalBarrier"
 
-// unblockBarrier lets the processes respond that cannot do so by themselves. It resumes those that a signal has stopped,
-// and terminates those whose peer does not read or respond, such as the WAL sender of a throttled backup. The
-// alternative is ErrReplayStuck, and with it a restart that replays all WAL since the last restartpoint.
+// unblockBarrier deals with the processes that cannot respond to a barrier by themselves. It resumes those that a
+// signal has stopped. It terminates those whose peer does not read or respond, such as the WAL sender of a throttled
+// backup. Otherwise the promotion would end with ErrReplayStuck, and the restart that follows would replay all WAL
+// since the last restartpoint.
 func (p *promotion) unblockBarrier(ctx context.Context) error {
 	var pids []int
 	err := p.conn.QueryRow(ctx, `SELECT array_agg(pid), count(pg_terminate_backend(pid)) FILTER (
