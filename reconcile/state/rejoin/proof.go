@@ -5,10 +5,10 @@
 // Each node therefore keeps a [Proof]: a position up to which its WAL is known to be the cluster's. The WAL after that
 // position extends the proof in three ways:
 //
-//   - A standby that ram started has received it from the primary. A power failure does not affect this, and a failover
-//     needs no further step.
-//   - It has no boundary (pg.WALScan.Boundaries), so the server that wrote the proven WAL has also written the rest.
-//   - It is the same as the primary's WAL, byte for byte.
+//   - A standby that ram started has received that WAL from the primary. A power failure does not affect this, and a
+//     failover needs no further step.
+//   - That WAL has no boundary (pg.WALScan.Boundaries), so the server that wrote the proven WAL has also written the rest.
+//   - That WAL is the same as the primary's WAL, byte for byte.
 //
 // [Proof.Observe] applies the first two, which need no other node. [Verify] judges the result of the third, and decides
 // whether a directory follows the primary unchanged, is rewound, or is cloned.
@@ -27,7 +27,8 @@ type Custody string
 const (
 	// Received means that only standbys which ram started have run, and that their WAL came from a primary of the cluster.
 	Received Custody = ""
-	// Relayed is like Received, but the WAL came through another standby. That server could have begun to write.
+	// Relayed is like Received, but the WAL came through another standby. That standby could have begun to write its
+	// own WAL.
 	Relayed Custody = "relayed"
 	// Written means that the server has run as the primary under a grant, and that only ram has started it since.
 	Written Custody = "written"
@@ -99,10 +100,17 @@ func (p Proof) Standing() pg.WALStanding {
 // StandingWith is like Standing, but also accepts a running standby that another program has started, as during a pause,
 // for as long as the proof covers all WAL that it has replayed.
 func (p Proof) StandingWith(s pg.Server) pg.WALStanding {
-	if p.Custody != Broken || p.Boundary != 0 || !s.IsStandby() {
+	startedByOther := p.Custody == Broken && s.IsStandby()
+	if !startedByOther {
 		return p.Standing()
 	}
-	if s.ReplayLSN == 0 || p.End < s.ReplayLSN {
+	if p.Boundary != 0 {
+		return p.Standing() // only a comparison with the primary proves the WAL after a boundary
+	}
+	if s.ReplayLSN == 0 {
+		return pg.WALUnproven // the replay position is unknown
+	}
+	if p.End < s.ReplayLSN {
 		return pg.WALUnproven
 	}
 	return pg.WALProven
@@ -115,10 +123,12 @@ func (p Proof) CompareFrom() pg.LSN { return cmp.Or(p.Boundary, p.End) }
 // broken. It reads the WAL of a stopped server only once.
 func (p Proof) Observe(h Host) Proof {
 	p = p.withStart(h).withRole(h).withReplayed(h, h.MinRecoveryEnd)
-	switch {
-	case h.Server.IsStandby() && h.Server.ReplayLSN != 0:
+	if h.Server.IsStandby() && h.Server.ReplayLSN != 0 {
 		return p.extend(h)
-	case h.Server.State == pg.ServerStopped && p.Standing() == pg.WALUnproven && p.ReceivedUpTo == 0:
+	}
+	// examine sets ReceivedUpTo if the WAL stays unproven, and the next start clears that field.
+	examined := p.ReceivedUpTo != 0
+	if h.Server.State == pg.ServerStopped && p.Standing() == pg.WALUnproven && !examined {
 		return p.examine(h)
 	}
 	return p
@@ -132,11 +142,12 @@ func (p Proof) withStart(h Host) Proof {
 	p.Start = h.Start
 	p.ReceivedUpTo = 0
 	if h.Start == 0 || h.Server.Guarded {
-		return p // no server has run, or ram has started it
+		return p // no server has run, or ram has started the server
 	}
 	return p.broken()
 }
 
+// broken returns the proof with broken custody. A refuted proof stays refuted.
 func (p Proof) broken() Proof {
 	if p.Custody != Refuted {
 		p.Custody = Broken
@@ -149,13 +160,13 @@ func (p Proof) withRole(h Host) Proof {
 	if !h.Data.WasPrimary() {
 		return p.asStandby()
 	}
-	if !h.Granted && h.Data.RewoundForTerm != 0 {
-		return p // it has passed Verify, and keeps the control file of a primary until it starts
-	}
 	if !h.Granted {
-		return p.broken()
+		if h.Data.RewoundForTerm != 0 {
+			return p // the directory has passed Verify, and keeps the control file of a primary until the server starts
+		}
+		return p.broken() // the server has run as a primary without a grant
 	}
-	// The WAL of a running primary is the cluster's history, whatever preceded its grant.
+	// The WAL of a running primary is the cluster's history, whatever preceded its grant. A grant alone proves nothing.
 	isPrimary := h.Server.Guarded && h.Server.State == pg.ServerRunning && !h.Server.Recovery
 	if !isPrimary && p.Standing() == pg.WALUnproven {
 		return p
@@ -163,9 +174,9 @@ func (p Proof) withRole(h Host) Proof {
 	written := Proof{Custody: Written, Start: p.Start}
 	switch {
 	case h.Data.RecoveryTimeline > h.Data.Timeline:
-		// It has been promoted, and its latest checkpoint is still one that it has replayed.
+		// The server has been promoted, and its latest checkpoint is still one that it has replayed.
 	case p.Checkpoint.Timeline == h.Data.Timeline:
-		written.Checkpoint = p.Checkpoint
+		written.Checkpoint = p.Checkpoint // the proof keeps the earliest checkpoint on this timeline
 	default:
 		written.Checkpoint = pg.Position{Timeline: h.Data.Timeline, LSN: h.Data.Checkpoint}
 	}
@@ -176,11 +187,11 @@ func (p Proof) withRole(h Host) Proof {
 func (p Proof) asStandby() Proof {
 	switch {
 	case p.Custody == Written:
-		// ram has rewound it, or has started it as a standby on its own WAL.
+		// ram has rewound the directory, or has started the server as a standby on its own WAL.
 		return Proof{Start: p.Start}
 	case p.Custody == Broken && p.End == 0:
-		// A comparison has no proven position to begin at. The latest WAL proves nothing, because a standby with other
-		// data can have received it. A primary that another program has demoted is such a standby too.
+		// A comparison has no proven position to begin at. Matching WAL at the end proves nothing, because a standby
+		// with other data can have received that WAL. A primary that another program has demoted is such a standby too.
 		return Proof{Custody: Refuted, Start: p.Start}
 	}
 	return p
@@ -188,11 +199,12 @@ func (p Proof) asStandby() Proof {
 
 // extend advances the proof over the WAL of a running standby.
 func (p Proof) extend(h Host) Proof {
-	if p.Custody == Received && !h.Indirect {
-		p.End = h.Server.ReplayLSN
-		return p
-	}
 	if p.Custody == Received {
+		if !h.Indirect {
+			// WAL that comes directly from a primary is proven without a scan.
+			p.End = h.Server.ReplayLSN
+			return p
+		}
 		p.Custody = Relayed
 		p.End = cmp.Or(p.End, h.Server.ReplayLSN) // a new clone has no position yet
 	}
@@ -200,12 +212,13 @@ func (p Proof) extend(h Host) Proof {
 		return p
 	}
 	if p.Boundary != 0 && p.Boundary != h.Shutdown {
-		// The rest of the WAL does not matter until the comparison, provided that the boundary stays.
+		// The WAL after the boundary does not matter until the comparison. The scan only checks that the boundary has
+		// not been overwritten.
 		const twoPages = 16 << 10
 		return p.withScan(h.Scan(p.Boundary, p.Boundary+twoPages), 0, h.Shutdown)
 	}
 	if h.Server.LSN <= p.End {
-		return p.withUpstream(h)
+		return p.withUpstream(h) // there is no new WAL to scan
 	}
 	p = p.withReplayed(h, h.Server.ReplayLSN)
 	if p.Custody == Refuted {
@@ -222,8 +235,14 @@ func (p Proof) extend(h Host) Proof {
 // receiver has then overwritten the records that were replayed.
 func (p Proof) withReplayed(h Host, replayed pg.LSN) Proof {
 	mayBeForeign := p.Custody == Relayed || p.Custody == Broken
-	if !mayBeForeign || p.End == 0 || replayed <= p.End {
+	if !mayBeForeign {
 		return p
+	}
+	if p.End == 0 {
+		return p // a scan has no proven position to begin at
+	}
+	if replayed <= p.End {
+		return p // all replayed WAL is proven
 	}
 	if !h.Scan(p.End, replayed).EndsAt(replayed) {
 		p.Custody = Refuted
@@ -233,7 +252,9 @@ func (p Proof) withReplayed(h Host, replayed pg.LSN) Proof {
 
 // withUpstream ends the scans of a standby that has returned from a cascade to the primary.
 func (p Proof) withUpstream(h Host) Proof {
-	if p.Custody == Relayed && p.Standing() == pg.WALProven && h.Direct && !h.Indirect {
+	relayedWALProven := p.Custody == Relayed && p.Standing() == pg.WALProven
+	streamsOnlyFromPrimary := h.Direct && !h.Indirect
+	if relayedWALProven && streamsOnlyFromPrimary {
 		p.Custody = Received
 	}
 	return p
@@ -242,8 +263,9 @@ func (p Proof) withUpstream(h Host) Proof {
 // withScan advances the proof to the first boundary of a scan that covers End. checkpoint is the one in the control
 // file, and shutdown a boundary that the primary is known to have written. Both may be zero.
 func (p Proof) withScan(scan pg.WALScan, checkpoint, shutdown pg.LSN) Proof {
-	// A WAL receiver begins at the start of a segment, and so overwrites records that the server has replayed.
 	if p.Boundary != 0 && !slices.Contains(scan.Boundaries, p.Boundary) {
+		// The boundary is gone. A WAL receiver begins at the start of a segment, and so overwrites records that the
+		// server has replayed.
 		p.Custody = Refuted
 		return p
 	}
@@ -255,6 +277,7 @@ func (p Proof) withScan(scan pg.WALScan, checkpoint, shutdown pg.LSN) Proof {
 		}
 	}
 	p.Boundary = 0
+	// The scan has found no boundary. It must also have passed the control file's checkpoint, unless that is proven.
 	if checkpoint < p.End || slices.Contains(scan.Checkpoints, checkpoint) {
 		p.End = max(p.End, scan.End)
 		return p
@@ -270,7 +293,9 @@ func (p Proof) examine(h Host) Proof {
 	scan := h.Scan(min(cmp.Or(p.End, checkpoint), checkpoint), 0)
 	hasCheckpoint := slices.Contains(scan.Checkpoints, checkpoint)
 	if hasCheckpoint && scan.End < p.End {
-		p.End, p.Boundary = 0, 0 // the directory is older than the proof, as after the return to a snapshot
+		// The directory is older than the proof, as after the return to a snapshot.
+		p.End = 0
+		p.Boundary = 0
 		p = p.withRole(h)
 	}
 	if p.Custody == Broken && p.End != 0 {
@@ -278,6 +303,7 @@ func (p Proof) examine(h Host) Proof {
 	}
 	onlyReceived := p.Custody == Broken && p.End != 0 && p.Boundary == 0
 	if onlyReceived && hasCheckpoint && !h.Data.WasPrimary() {
+		// The scan is complete and has no boundary, so the other program has run the server only as a standby.
 		return Proof{Start: p.Start, End: p.End}
 	}
 	if !hasCheckpoint {
@@ -293,9 +319,10 @@ func receivedUpTo(d pg.DataDirectory, scan pg.WALScan) pg.LSN {
 	if !d.WasPrimary() || d.ControlState == "in crash recovery" {
 		return scan.End
 	}
-	// It has received nothing since it began to write. Its shutdown checkpoint is a later boundary than that.
+	// The server has received nothing since the boundary at which it began to write.
 	for _, boundary := range slices.Backward(scan.Boundaries) {
-		if d.ControlState != "shut down" || boundary != d.Checkpoint {
+		isFinalShutdown := d.ControlState == "shut down" && boundary == d.Checkpoint
+		if !isFinalShutdown {
 			return boundary
 		}
 	}

@@ -29,8 +29,8 @@ func clone(format string, args ...any) Verdict {
 	return Verdict{Repair: Clone, Reason: fmt.Sprintf(format, args...)}
 }
 
-// Verify decides how a stopped data directory becomes a standby of the primary. c compares its WAL with the primary's,
-// from p.CompareFrom on.
+// Verify decides how a stopped data directory becomes a standby of the primary. c compares the directory's WAL with the
+// primary's, from p.CompareFrom on.
 func Verify(p Proof, c pg.WALComparison) Verdict {
 	switch {
 	case p.Custody == Refuted:
@@ -42,6 +42,8 @@ func Verify(p Proof, c pg.WALComparison) Verdict {
 	case c.Match == pg.WALUnavailable:
 		// Each timeline has one writer, so the positions suffice for WAL that no other server can have written.
 		return Verdict{Repair: Follow}
+
+	// The directory has WAL that the primary lacks.
 	case p.Custody == Broken:
 		return clone("a server that ram did not control has run on it, and its WAL differs from the primary's")
 	case p.Custody != Written:
@@ -53,15 +55,17 @@ func Verify(p Proof, c pg.WALComparison) Verdict {
 // verifyRewind admits pg_rewind only for a server that itself wrote the last checkpoint that both servers have.
 //
 // pg_rewind copies the pages that the WAL since that checkpoint names. A hint, such as the mark of a committed row or
-// of a dead index entry, is logged only if it makes a clean page dirty. Only its own checkpoint has made all pages of a
-// server clean. Pages that were still dirty from replay would keep the hints of the lost transactions.
+// of a dead index entry, is logged only if it makes a clean page dirty. Only a checkpoint that the server has written
+// itself has made all its pages clean. Pages that were still dirty from replay would keep the hints of the lost
+// transactions.
 //
 // See https://www.postgresql.org/docs/current/app-pgrewind.html, and MarkBufferDirtyHint in PostgreSQL's source.
 func verifyRewind(p Proof, c pg.WALComparison) Verdict {
 	if c.Fork.Timeline != c.End.Timeline {
 		return clone("the primary does not descend from its timeline %d", c.End.Timeline)
 	}
-	// Its later checkpoints on the timeline are its own too, so any one before the fork suffices.
+	// p.Checkpoint is the earliest checkpoint that the server is known to have written itself. The later checkpoints on
+	// that timeline are its own too, so it suffices that p.Checkpoint precedes the fork.
 	if p.Checkpoint.Timeline != c.Fork.Timeline || p.Checkpoint.LSN >= c.Fork.LSN {
 		return clone("it was replaced at %s, before its first checkpoint as the primary, so pg_rewind is not safe", c.Fork.LSN)
 	}
@@ -74,7 +78,7 @@ func (p Proof) Repaired(v Verdict, c pg.WALComparison) Proof {
 		return Proof{Start: p.Start}
 	}
 	if p.Custody == Relayed && c.Match == pg.WALUnavailable {
-		return p
+		return p // no WAL was compared, so the proof has not advanced
 	}
 	return Proof{Start: p.Start, End: c.End.LSN}
 }
