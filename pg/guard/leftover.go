@@ -155,13 +155,13 @@ func RemoveStaleLocks(as sysuser.User, dataDir string, sockets ...string) error 
 	for _, socket := range sockets {
 		// Servers can share a socket directory, so the lock file may belong to another one.
 		if lock := readLock(socket + ".lock"); lock.DataDir == "" || lock.DataDir == dataDir {
-			_ = as.Remove(socket + ".lock") // if it remains, PostgreSQL reports it
+			_ = as.Remove(socket + ".lock") // if the file remains, PostgreSQL reports an error
 		}
 	}
 	path := filepath.Join(dataDir, "postmaster.pid")
 	lock := readLock(path)
 	if lock.PID != 0 && !pidInUse(lock.PID) {
-		return nil // PostgreSQL removes it, together with the shared memory that it names
+		return nil // PostgreSQL removes the file, together with the shared memory that the file names
 	}
 	if err := removeLocks(as, path, lock); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -205,9 +205,10 @@ func pidInUse(pid int) bool {
 	return true
 }
 
-// KillLeftovers kills every PostgreSQL process that uses a data directory. It is meant for those that no guard can stop:
-// orphans of a dead postmaster, servers that were started manually, and servers whose guard does not respond. It returns
-// when all have exited, or with an error when ctx is done. It also removes their shared memory if it can be identified.
+// KillLeftovers kills every PostgreSQL process that uses a data directory. It is meant for the processes that no guard
+// can stop: orphans of a dead postmaster, servers that were started manually, and servers whose guard does not respond.
+// It returns when all of them have exited, or with an error when ctx is done. It also removes the server's shared
+// memory if that memory can be identified.
 func KillLeftovers(ctx context.Context, dataDir string) error {
 	for {
 		found, err := Processes(dataDir)
@@ -261,7 +262,7 @@ func Signal(dataDir string, pid int, sig syscall.Signal) (sent bool) {
 	if openErr == nil {
 		defer unix.Close(fd)
 	}
-	// The check follows the opening of the pidfd, so that it cannot pass for an earlier process with this ID.
+	// The pidfd is opened before the check. The signal thus cannot reach a later process that reuses the ID.
 	if !runsOn(dataDir, pid) {
 		return false
 	}

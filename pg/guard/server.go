@@ -129,8 +129,8 @@ func (s *server) reap() {
 	orphans := childrenOf(os.Getpid())
 	leftOneChild := s.status.Exited() && s.cleared == 0 && len(orphans) == 1
 	if leftOneChild && !hasOwnTitle(orphans[0]) {
-		// The only child is the log collector. PostgreSQL starts it first, and a start can fail before the collector
-		// has set its title. A server that admits sessions has further children.
+		// The only child is taken to be the log collector. PostgreSQL starts the collector first, and a start can fail
+		// before the collector has set its title. A server that admits sessions has further children.
 		return
 	}
 	killAll(slices.DeleteFunc(orphans, isLogCollector))

@@ -52,9 +52,9 @@ func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
 	return nil
 }
 
-// readLaunch reads launchFile, and leaves l unchanged if that is missing. It replaces a damaged file with an empty
-// record, which is as safe as its loss: after a cold start (a new ramd process, whose disks may come from a snapshot),
-// no earlier permit is valid.
+// readLaunch reads launchFile, and leaves l unchanged if the file is missing. It replaces a damaged file with an empty
+// record. The replacement is as safe as the loss of the file: after a cold start (a new ramd process, whose disks may
+// come from a snapshot), no earlier permit is valid.
 func (in *installation) readLaunch(l *launch) error {
 	_, err := in.dir.State.Read(launchFile, l)
 	if !errors.Is(err, strictjson.ErrDamaged) {
@@ -69,8 +69,11 @@ func (in *installation) readLaunch(l *launch) error {
 // later timeline indicates a manual promotion; see PromotedManually.
 func (hist *History) RecordStandby(timeline pg.Timeline) error {
 	var l launch
-	if err := hist.readLaunch(&l); err != nil || l.StandbyTimeline == timeline {
+	if err := hist.readLaunch(&l); err != nil {
 		return err
+	}
+	if l.StandbyTimeline == timeline {
+		return nil
 	}
 	l.StandbyTimeline = timeline
 	return hist.dir.State.Write(launchFile, l)
@@ -93,8 +96,11 @@ func (hist *History) ForgetTimelines() error {
 // history of the resulting timeline.
 func (hist *History) PromotedManually(ctx context.Context) (pg.TimelineHistory, bool, error) {
 	var l launch
-	if err := hist.readLaunch(&l); err != nil || l.StandbyTimeline == 0 {
+	if err := hist.readLaunch(&l); err != nil {
 		return pg.TimelineHistory{}, false, err
+	}
+	if l.StandbyTimeline == 0 {
+		return pg.TimelineHistory{}, false, nil // the server has not been seen as a standby since the last RecordStart
 	}
 	h, err := hist.dir.WAL.HistoryIn(ctx, hist.cfg.DataDir)
 	return h, err == nil && h.Timeline > l.StandbyTimeline, err
@@ -159,7 +165,9 @@ func (p *Process) undoPromotion(ctx context.Context) error {
 	// Once the new timeline has begun, it appears in the control file, and crash recovery continues on it.
 	begun := promoted && max(control.Timeline, control.MinRecoveryEndTimeline) >= last.Timeline
 	if control.InRecovery() && !begun {
-		if promoted { // otherwise the timeline's files came from the archive, and a new clone may need them
+		// Only the files of the server's own promotion are removed. Any other files of that timeline came from the
+		// archive, and a new clone may need them.
+		if promoted {
 			if err := history.Remove(p.dir.User, dir, last.Timeline); err != nil {
 				return err
 			}

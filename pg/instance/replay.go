@@ -23,17 +23,19 @@ const delayWaitEvent = "RecoveryApplyDelay"
 // minSegmentSize divides every WAL segment size.
 const minSegmentSize = 1 << 20
 
-// inspectReplay sets ReplayPending and DamagedUpTo for a standby that is not streaming. received is
-// pg_last_wal_receive_lsn(). It reads no files if the standby has replayed exactly the WAL that it received, which is
-// the usual case in a failover. The caller must hold the lock of the cached session. ReplayPending means that complete
-// records remain to be replayed. DamagedUpTo is a position up to which the WAL continues although replay cannot pass an
-// invalid record, or zero.
+// inspectReplay sets ReplayPending and DamagedUpTo for a standby that is not streaming. ReplayPending means that
+// complete records remain to be replayed. DamagedUpTo is a position up to which the WAL continues although replay
+// cannot pass an invalid record, or zero.
+//
+// received is pg_last_wal_receive_lsn(). The caller must hold the lock of the cached session.
 func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg.LSN) error {
 	behind := received > s.ReplayLSN
 	// After a start, a standby has not received any WAL yet, and PostgreSQL reports the start of the requested segment
 	// as the receive position.
-	endUnknown := s.AllWALRead && (received < s.ReplayLSN || received%minSegmentSize == 0)
+	mayBeSegmentStart := received < s.ReplayLSN || received%minSegmentSize == 0
+	endUnknown := s.AllWALRead && mayBeSegmentStart
 	if !behind && !endUnknown {
+		// The standby has replayed the WAL that it received. This is the usual case in a failover, and reads no files.
 		return nil
 	}
 	s.ReplayPending = behind
@@ -53,7 +55,8 @@ func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg
 	case pg.RecordIncomplete:
 		// The received WAL ends within a record, which cannot be replayed unless the rest arrives.
 		s.ReplayPending = false
-		if endUnknown { // received may only be the start of a damaged or missing segment that the standby is requesting
+		if endUnknown {
+			// received may only be the start of a damaged or missing segment that the standby is requesting.
 			s.DamagedUpTo = pg.WALBeyondDamage(wal, s.ReplayLSN)
 		}
 	case pg.RecordDamaged:
@@ -63,7 +66,9 @@ func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg
 			return err
 		}
 		if now.replayed == s.ReplayLSN && now.event == retryWaitEvent {
-			s.ReplayPending, s.DamagedUpTo = false, received
+			// The startup process has found no valid record at the same position.
+			s.ReplayPending = false
+			s.DamagedUpTo = received
 		}
 	}
 	return nil

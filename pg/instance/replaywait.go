@@ -63,7 +63,7 @@ func (s startupSample) wait(state string, major int) pg.ReplayWait {
 	case "CheckpointStart", "CheckpointDone", "RegisterSyncRequest", "WalSummaryReady", "RecoveryEndCommand":
 		return pg.ReplayWaitBusy
 	case "ControlFile", "BufferIO", "BufferIo", "BufferContent", "WALWrite", "TwoPhaseState", "RelationMapping":
-		// Another process holds these during its disk I/O.
+		// Another process holds these locks during its disk I/O.
 		return pg.ReplayWaitBusy
 	}
 	return pg.ReplayWaitHung
@@ -101,7 +101,7 @@ func (in *installation) replayWait(ctx context.Context, s startupSample) (pg.Rep
 	progressed := progress != w.progress
 	waitsForStream := wait == "" && s.event == streamWaitEvent
 	if !progressed && waitsForStream && in.hasNextRecord(ctx, s) {
-		wait = pg.ReplayWaitHung // it waits for WAL that has arrived
+		wait = pg.ReplayWaitHung // the startup process waits for WAL that has arrived
 	}
 	if progressed || wait != w.wait || wait == "" {
 		// Only the same wait without any progress counts, so the measurement begins again.

@@ -17,8 +17,8 @@ import (
 
 // ShutDownForSwitchover shuts down a primary cleanly and returns as soon as the shutdown checkpoint is on disk. No
 // clients are connected by then, but WAL senders may keep running until all standbys have received all WAL. A shutdown
-// that stalls for timeout is escalated as in Stop, even after the call has returned. It does nothing if the server is
-// not running. Call PrepareShutdown first, while the server still has its clients and its lease.
+// that stalls for timeout is escalated as in Stop, even after the call has returned. The call does nothing if the
+// server is not running. Call PrepareShutdown first, while the server still has its clients and its lease.
 //
 // The shutdown checkpoint waits until every logical consumer has confirmed all WAL. The consumers of the slots in
 // disconnect are disconnected instead.
@@ -46,8 +46,8 @@ func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time
 	}
 }
 
-// sendersOf returns the processes that use the given slots. A failure is only logged. It has no timeout of its own,
-// because a slow response costs less than a shutdown that waits for a consumer until the lease expires.
+// sendersOf returns the processes that use the given slots. A failure is only logged. The query has no timeout of its
+// own, because a slow response costs less than a shutdown that waits for a consumer until the lease expires.
 func (repl *Replication) sendersOf(ctx context.Context, slots []string) (pids []int) {
 	if len(slots) == 0 {
 		return nil
@@ -65,13 +65,13 @@ func (repl *Replication) sendersOf(ctx context.Context, slots []string) (pids []
 // shortCheckpoint is a checkpoint duration that clients do not notice.
 const shortCheckpoint = 100 * time.Millisecond
 
-// ErrCheckpoint is returned if the server has accepted a checkpoint, but could not complete it. Its shutdown would
-// then not be clean either.
+// ErrCheckpoint is returned if the server has accepted a checkpoint, but could not complete it. The server's shutdown
+// would then not be clean either.
 var ErrCheckpoint = errors.New("PostgreSQL cannot complete a checkpoint")
 
 // PrepareShutdown performs checkpoints while clients are still active, so that a subsequent shutdown has little to
-// write. Each one writes the buffers that were modified during the previous one, so it is repeated for as long as that
-// makes it shorter.
+// write. Each checkpoint writes the buffers that were modified during the previous one. The checkpoints are therefore
+// repeated for as long as they become shorter.
 //
 // It returns ErrCheckpoint if a checkpoint fails, or makes no progress for stallTimeout. Any other error means that
 // the server cannot be queried, or that ctx is done.
@@ -87,9 +87,11 @@ func (repl *Replication) PrepareShutdown(ctx context.Context, stallTimeout time.
 				return checkpointError(ctx, err)
 			}
 			took := time.Since(began)
+			if took < shortCheckpoint {
+				return nil
+			}
 			// Requiring a gain of a fifth limits the total time to about six times that of the first checkpoint.
-			shortened := previous == 0 || took < previous*4/5
-			if took < shortCheckpoint || !shortened {
+			if previous != 0 && took >= previous*4/5 {
 				return nil
 			}
 			previous = took
@@ -102,7 +104,8 @@ func checkpointError(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); errors.Is(cause, guard.ErrStalled) {
 		return fmt.Errorf("%w: %w", ErrCheckpoint, cause)
 	}
-	// A higher severity means that the session was terminated.
+	// Only the severity ERROR shows that the checkpoint has failed. A higher severity means that the session was
+	// terminated.
 	if reported, ok := errors.AsType[*pgconn.PgError](err); ok && reported.SeverityUnlocalized == "ERROR" {
 		return fmt.Errorf("%w: %s", ErrCheckpoint, reported.Message)
 	}
@@ -112,8 +115,8 @@ func checkpointError(ctx context.Context, err error) error {
 // shutdownPoll is the polling interval during a shutdown and while a standby catches up.
 const shutdownPoll = 2 * time.Millisecond
 
-// catchUpTimeout is how long a standby that lacks the last WAL may receive nothing. It is slightly shorter than the time
-// for which the Raft leader waits for the standbys to detach.
+// catchUpTimeout is how long a standby that lacks the last WAL may receive nothing. The timeout is slightly shorter
+// than the time for which the Raft leader waits for the standbys to detach.
 const catchUpTimeout = 4 * time.Second
 
 // CatchUpTo waits until a standby has received its primary's shutdown checkpoint, which begins at the position last. It
@@ -127,8 +130,11 @@ func (repl *Replication) CatchUpTo(ctx context.Context, last pg.LSN) error {
 			err := conn.QueryRow(ctx, `SELECT coalesce(pg_last_wal_receive_lsn() > $1::pg_lsn, false)
 				OR NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver'),
 				coalesce(pg_last_wal_receive_lsn()::text, '')`, last.String()).Scan(&done, &received)
-			if done || err != nil {
+			if err != nil {
 				return err
+			}
+			if done {
+				return nil // the standby has the checkpoint, or has no walreceiver that could receive it
 			}
 			// The timeout applies only while nothing is received.
 			if received != before {
@@ -146,14 +152,15 @@ func (repl *Replication) CatchUpTo(ctx context.Context, last pg.LSN) error {
 	return nil
 }
 
-// DrainConsumers begins the shutdown of a primary: it rejects new sessions, and terminates the existing ones. It then
-// waits for up to timeout until the consumers of all logical slots have confirmed every commit, and returns the names
-// of the slots for which they have. The caller must complete the shutdown, also after an error.
+// DrainConsumers begins the shutdown of a primary: the server rejects new sessions, and the existing ones are
+// terminated. DrainConsumers then waits for up to timeout until the consumers of all logical slots have confirmed every
+// commit, and returns the names of the slots whose consumers have done so. The caller must complete the shutdown, also
+// after an error.
 func (repl *Replication) DrainConsumers(ctx context.Context, timeout time.Duration) (drained []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*timeout)
 	defer cancel()
 	err = repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		// A smart shutdown waits for this session.
+		// SIGTERM begins a smart shutdown, which waits for this session.
 		if pid, _ := repl.process.postmaster(); !guard.Signal(repl.cfg.DataDir, pid, syscall.SIGTERM) {
 			return errors.New("could not signal the postmaster")
 		}
@@ -168,7 +175,7 @@ func (repl *Replication) DrainConsumers(ctx context.Context, timeout time.Durati
 
 // awaitConsumers implements DrainConsumers for a server that accepts no new sessions. It terminates the clients until
 // none is left, then commits a message whose position follows all their commits, and polls until every logical slot has
-// confirmed that position. At the deadline, it returns the slots that have.
+// confirmed that position. At the deadline, it returns the slots that have confirmed the position so far.
 func awaitConsumers(ctx context.Context, conn *pgx.Conn, deadline time.Time) (drained []string, err error) {
 	var end pg.LSN // follows the last commit of a client; zero while there are clients
 	for done := false; !done && time.Now().Before(deadline); {

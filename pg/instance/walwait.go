@@ -39,13 +39,15 @@ type walWait struct {
 	// receiver is the process ID of the walreceiver, or zero, and receiverSince is when it was first seen.
 	receiver      int
 	receiverSince time.Time
-	// valid describes the WAL that was last found to be valid on the disk, and validatedAt is when. Its Recovery is set
-	// if that WAL suffices for consistency.
-	valid       pg.Server
+	// valid describes the WAL that was last found to be valid on the disk. valid.Recovery is set if that WAL suffices
+	// for consistency.
+	valid pg.Server
+	// validatedAt is the time of the latest validation.
 	validatedAt time.Time
 }
 
-// isReceiving reports whether a walreceiver had lasted for walWaitTime at the last scan. One that fails exits at once.
+// isReceiving reports whether a walreceiver had lasted for walWaitTime at the last scan. A walreceiver that fails exits
+// at once, so one that lasts is receiving WAL.
 func (w *walWait) isReceiving() bool {
 	return w.receiver != 0 && w.scannedAt.Sub(w.receiverSince) >= walWaitTime
 }
@@ -54,25 +56,34 @@ func (w *walWait) isReceiving() bool {
 func (w *walWait) isWaiting(dataDir string) bool {
 	now := time.Now()
 	if now.Sub(w.scannedAt) >= walWaitInterval {
-		w.scannedAt = now
-		reads, sleeping, receiver := findWALReaders(dataDir)
-		if receiver != w.receiver {
-			w.receiver, w.receiverSince = receiver, now
-		}
-		// The validation of WAL starts over with each startup process.
-		if reads.pid != w.reads.pid {
-			w.valid, w.validatedAt = pg.Server{}, time.Time{}
-		}
-		activeTwice := !sleeping && w.awake // once proves nothing; see walWait.awake
-		if reads != w.reads || activeTwice {
-			w.reads, w.since = reads, time.Time{}
-		}
-		w.awake = !sleeping
-		if sleeping && w.since.IsZero() {
-			w.since = now
-		}
+		w.scan(dataDir, now)
 	}
 	return !w.since.IsZero() && now.Sub(w.since) >= walWaitTime
+}
+
+// scan records the state of the server's startup process and walreceiver.
+func (w *walWait) scan(dataDir string, now time.Time) {
+	w.scannedAt = now
+	reads, sleeping, receiver := findWALReaders(dataDir)
+	if receiver != w.receiver {
+		w.receiver = receiver
+		w.receiverSince = now
+	}
+	if reads.pid != w.reads.pid {
+		// The validation of WAL starts over with each startup process.
+		w.valid = pg.Server{}
+		w.validatedAt = time.Time{}
+	}
+	// A wait ends when the process reaches another segment, or is active in two consecutive scans; see walWait.awake.
+	activeTwice := !sleeping && w.awake
+	if reads != w.reads || activeTwice {
+		w.reads = reads
+		w.since = time.Time{}
+	}
+	w.awake = !sleeping
+	if sleeping && w.since.IsZero() {
+		w.since = now
+	}
 }
 
 // startupProcess is a server's startup process at one WAL segment.
@@ -122,19 +133,22 @@ func (i *installation) hasBeenConsistent(ctx context.Context) bool {
 	return err == nil && control.State == "in archive recovery" && control.BackupStart == 0
 }
 
-// describeStarting adds what can be determined about a starting standby that has replayed its local WAL: either the
-// fields that pg.Server.AwaitsSnapshot lists, or AwaitedWAL. If the title of the startup process names no segment, the
-// latter is a position that the server has yet to reach. The caller must hold the lock of the cached session.
+// describeStarting adds the fields of s that can be determined for a starting standby that has replayed its local WAL.
+// A consistent standby gets the fields that pg.Server.AwaitsSnapshot lists, and any other gets AwaitedWAL. The caller
+// must hold the lock of the cached session.
 func (mon *Monitor) describeStarting(ctx context.Context, s *pg.Server) {
 	w := &mon.sessions.cached.walWait
 	if w.isWaiting(mon.cfg.DataDir) {
 		w.waited = w.reads.pid
 	}
+	if w.reads.pid == 0 {
+		return // no startup process was found
+	}
 	// The local WAL has been replayed once the process has waited for more, or a walreceiver is running. A successful
-	// validation shows that an earlier call has found one of these.
+	// validation shows that an earlier call has observed one of these two facts.
 	waited := w.reads.pid == w.waited
-	stillReplaying := !waited && !w.isReceiving() && !w.valid.Recovery
-	if w.reads.pid == 0 || stillReplaying {
+	replayedLocalWAL := waited || w.isReceiving() || w.valid.Recovery
+	if !replayedLocalWAL {
 		return
 	}
 	control, err := mon.dir.Control.Read(ctx)
@@ -152,6 +166,8 @@ func (mon *Monitor) describeStarting(ctx context.Context, s *pg.Server) {
 			s.Receiver = &pg.WALReceiver{Status: "streaming"}
 		}
 	case waited && w.reads.segment == "":
+		// The title of the startup process names no segment, so AwaitedWAL is a position that the server has yet to
+		// reach.
 		s.AwaitedWAL = max(control.MinRecoveryEnd, control.Checkpoint)
 	case waited:
 		s.AwaitedWAL, _ = segmentStart(w.reads.segment, int64(control.SegmentSize)) // zero for an invalid name
@@ -174,14 +190,17 @@ func (w *walWait) validate(ctx context.Context, dir *datadir.Dir, control pg.Con
 	}
 	defer wal.Close()
 	end, state := pg.NewRecordChecker(wal, from, control.SegmentSize).Check(from+validationStep, pg.UnknownLSN)
-	w.validatedAt, w.valid = time.Now(), pg.Server{
-		Timeline: wal.Timeline(), LSN: end,
-		AllWALRead: state != pg.RecordValid,
+	w.validatedAt = time.Now()
+	w.valid = pg.Server{Timeline: wal.Timeline(), LSN: end, AllWALRead: state != pg.RecordValid}
+	if !w.valid.AllWALRead {
+		// While valid WAL remains, that WAL is assumed to suffice for consistency.
+		w.valid.Recovery = true
+		return true
 	}
-	// While valid WAL remains, it is assumed to suffice. Otherwise it must include the checkpoint record and reach the
-	// minimum recovery point.
-	w.valid.Recovery = !w.valid.AllWALRead || end > control.Checkpoint && end >= control.MinRecoveryEnd
-	if w.valid.AllWALRead && w.receiver == 0 { // WAL that is being written looks like damage
+	// The valid WAL must include the checkpoint record, and reach the minimum recovery point.
+	w.valid.Recovery = end > control.Checkpoint && end >= control.MinRecoveryEnd
+	// WAL that a walreceiver is writing looks like damage.
+	if w.receiver == 0 {
 		w.valid.DamagedUpTo = pg.WALBeyondDamage(wal, end)
 	}
 	return w.valid.Recovery
