@@ -47,7 +47,7 @@ func complete(
 			continue // the node has its assignment already
 		}
 		if !canFollow(n, in, node) {
-			continue // the planner repairs the node later
+			continue // the planner handles the node once the new primary is running
 		}
 		a := rec.Assignments[n.Node]
 		a.Serial++

@@ -30,7 +30,7 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	in.OldPrimary = oldPrimaryOf(rec, obs)
 	branching := in.OldPrimary.WAL.State == state.WALBranching
 	oldIsStandby := neverPromoted(rec, obs)
-	// A branching old primary is a standby too, but it has been promoted before.
+	// A branching old primary is a standby too, but only in order to begin a new timeline.
 	if oldIsStandby && !branching && in.OldPrimary.Dead {
 		in.OldPrimary.PromotionNotStarted = liveness.PromotionNotStarted(rec, obs, failover.OldPrimary)
 	}

@@ -216,15 +216,15 @@ const UnprovenWAL = "its WAL has not been shown to be the cluster's"
 // Problem.Impossible; see cloneReason in package planner.
 func NeedsRewind(a Assignment, d pg.DataDirectory) bool {
 	if a.KeepsOwnHistory() {
-		return false // its WAL is to become the cluster's history
+		return false // the node's WAL is to become the cluster's history
 	}
 	if d.Standing == pg.WALUnproven {
 		return true
 	}
 	if d.IsShutDownAt(a.Duty.Replay.HandedOver) {
-		return false // it wrote its WAL under a grant, and its successor was chosen with all of it
+		return false // the node wrote its WAL under a grant, and its successor was chosen with all of that WAL
 	}
-	// It has run as a primary, or has received more WAL than the new primary did.
+	// The server has run as a primary, or has received more WAL than the new primary did.
 	mayHaveDiverged := d.WasPrimary() || a.Duty.Follow.Rewind
 	return mayHaveDiverged && d.RewoundForTerm != a.Term
 }

@@ -57,7 +57,7 @@ func (in FailoverInput) WithTerms(r *Record) FailoverInput {
 	if r.Format >= inheritanceFormat && choseOldPrimary {
 		old.Inherited = last.inheritance()
 		if old.PromotionNotStarted {
-			old.Inherited = before.Inherited // the inheritance belongs to the sync sets that were restored above
+			old.Inherited = before.Inherited // the inheritance of the primary before it still applies too
 		}
 		predecessor := old.Inherited.Predecessor
 		old.Inherited.PredecessorBranches = predecessor != old.Node && r.Assignments[predecessor].Duty.Kind == DutyBranch

@@ -5,9 +5,9 @@ import "github.com/ramhq/ram/pg"
 // Spool makes the ramd of a standby receive the primary's WAL and confirm commits, in place of a PostgreSQL that is
 // still replaying. It requires DataSpooled. The zero Spool receives nothing.
 type Spool struct {
-	// Timeline is the primary's. A server on another timeline is rejected.
+	// Timeline is the primary's timeline. The spool rejects a server on another timeline.
 	Timeline pg.Timeline `json:"timeline"`
-	// From is a position within the standby's own WAL. The spool begins with its segment.
+	// From is a position within the standby's own WAL. The spool begins with the segment of that position.
 	From pg.LSN `json:"from"`
 	// Limit is the maximum size of the spool.
 	Limit pg.Bytes `json:"limit"`
@@ -42,12 +42,13 @@ func (a Assignment) StreamsFromRamd() bool { return a.Data.Spooled() || a.Fetche
 
 // SpoolReport is the state of a standby's spool.
 type SpoolReport struct {
-	// Serial is that of the assignment that the spool carries out. If that seals the spool, the positions are final.
+	// Serial is that of the assignment that the spool carries out. If that assignment seals the spool, the positions
+	// are final.
 	Serial uint64 `json:"serial"`
 	// Timeline and End are the end of the WAL that the spool can serve. End is pg.UnknownLSN if it cannot be read.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	End      pg.LSN      `json:"end,omitempty"`
-	// Confirmed is an upper bound of the WAL that it has confirmed; pg.UnknownLSN if it has lost WAL.
+	// Confirmed is an upper bound of the WAL that the spool has confirmed; pg.UnknownLSN if the spool has lost WAL.
 	Confirmed pg.LSN `json:"confirmed,omitempty"`
 }
 
@@ -69,10 +70,14 @@ func (r Report) HasReplayedSpool() bool {
 	return r.Spool != nil && r.Server.Recovery && r.Server.ReplayLSN >= r.Spool.End
 }
 
-// ReceivesWAL reports whether a node receives WAL from its assigned upstream: as a standby or a witness, or into a spool
-// that confirms commits. For a spool, and a standby that accepts no connections, only the primary shows that.
+// ReceivesWAL reports whether a node receives WAL from its assigned upstream: as a standby or a witness, or into a
+// spool that confirms commits.
 func (o Observed) ReceivesWAL(rec *Record, node string) bool {
 	a := rec.Assignments[node]
-	unqueried := a.Data.Spooled() || o.Nodes[node].Report.Server.AwaitsSnapshot()
-	return o.Nodes[node].StreamingFrom(a.Upstream()) || unqueried && o.Nodes[rec.Primary].Report.Server.ConfirmedBy(node)
+	if o.Nodes[node].StreamingFrom(a.Upstream()) {
+		return true
+	}
+	// For a spool, and for a standby that accepts no connections, only the primary's report shows the stream.
+	onlyPrimaryKnows := a.Data.Spooled() || o.Nodes[node].Report.Server.AwaitsSnapshot()
+	return onlyPrimaryKnows && o.Nodes[rec.Primary].Report.Server.ConfirmedBy(node)
 }

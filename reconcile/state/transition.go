@@ -209,8 +209,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.beginRun(at, by, cmd.Trigger, cmd.Steps)
 		if cmd.Trigger == TriggerApply && !isNewRevision {
 			// The operator has applied the same spec again, so the primary attempts the held SQL statements once more.
-			// A new revision does not release those statements, because they must not run as a side effect of another
-			// change.
+			// Those statements must not run as a side effect of another change.
 			r.LastApply = r.LastRun
 			r.WaitingObjects = nil
 		}

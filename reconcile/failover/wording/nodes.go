@@ -37,18 +37,22 @@ type explainer struct {
 // NotCaughtUp describes state.Candidate.CatchingUp.
 const NotCaughtUp = "its data was restored or repaired and has not caught up, so it may lack acknowledged writes"
 
-// candidateReason returns the first reason why n is not chosen. A node for which the decision waits, or which it
-// prepares, gets the reason of the decision.
+// candidateReason returns the first reason why n is not chosen.
 func (c *explainer) candidateReason(n state.Candidate) string {
 	switch {
 	case n.Node == c.decision.PromoteDiverged, n.Node == c.decision.AwaitReplay, n.Node == c.decision.Transfer.To:
+		// The decision waits for this node, or prepares it.
 		return c.decision.Reason
+
+	// Only a witness has a Store.
 	case n.Store != nil && !n.Promised:
 		return n.NotPromisedReason
 	case n.Store != nil && n.CatchingUp:
 		return "its WAL store is new or damaged, so it may lack acknowledged writes"
 	case n.Store != nil:
 		return fmt.Sprintf("it is a witness, and has the WAL up to %s on timeline %d", n.LSN, n.Timeline)
+
+	// The node is not eligible.
 	case n.ManualPromotion:
 		return "it was promoted manually, and is chosen only if an operator names it and accepts data loss"
 	case n.ReceivedUpTo != 0:
@@ -61,6 +65,8 @@ func (c *explainer) candidateReason(n state.Candidate) string {
 		return n.WhyNeverChosen() + ", so it is never promoted"
 	case n.Replay == state.ReplayStuckAgain:
 		return n.WhyNeverChosen()
+
+	// The node is an eligible standby.
 	case !n.Promised && n.NotPromisedReason != "":
 		return n.NotPromisedReason
 	case !n.Promised:
@@ -75,6 +81,7 @@ func (c *explainer) candidateReason(n state.Candidate) string {
 	return c.notChosenReason(n)
 }
 
+// oldPrimaryReason returns why an old primary that is not among the candidates is not chosen.
 func (c *explainer) oldPrimaryReason() string {
 	switch wal := c.in.OldPrimary.WAL; {
 	case wal.State == state.WALBehind, wal.Reason != "" && c.decision.Chosen == "":
@@ -93,14 +100,13 @@ func (c *explainer) oldPrimaryReason() string {
 
 // notChosenReason compares n with the chosen node, in the order of preference.
 func (c *explainer) notChosenReason(n state.Candidate) string {
-	chosen, promised := c.in.Candidate(c.decision.Chosen)
+	chosen, isStandby := c.in.Candidate(c.decision.Chosen)
 	sameWAL := "it has as much WAL as node " + chosen.Node
 	if c.awaitsCatchUp {
 		sameWAL = "it will receive the same WAL as node " + chosen.Node
 	}
 	switch {
-	case !promised:
-		// The chosen node is not among the standbys.
+	case !isStandby:
 		return "the old primary is restarted"
 	case n.Timeline != chosen.Timeline:
 		return fmt.Sprintf("it is on timeline %d, node %s is on %d", n.Timeline, chosen.Node, chosen.Timeline)
