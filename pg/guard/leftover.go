@@ -68,6 +68,7 @@ func DataDirs() ([]string, error) {
 	return dirs, nil
 }
 
+// worksIn returns a process, and whether it is a live PostgreSQL process whose working directory is dir.
 func worksIn(pid int, dir os.FileInfo) (Process, bool) {
 	stat, ok := readStat(pid)
 	if !ok || !stat.isLivePostgres() {
@@ -180,6 +181,7 @@ func removeLocksOf(as sysuser.User, dataDir string, postmaster int) error {
 	return removeLocks(as, path, lock)
 }
 
+// removeLocks removes postmaster.pid, which is at path and has the content lock, and the lock file of its socket.
 func removeLocks(as sysuser.User, path string, lock pg.PostmasterPID) error {
 	// The socket's lock file is removed first, because postmaster.pid contains its path.
 	socket := filepath.Join(lock.SocketDir, ".s.PGSQL."+strconv.Itoa(lock.Port)+".lock")

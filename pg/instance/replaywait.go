@@ -100,6 +100,7 @@ func (in *installation) replayWait(ctx context.Context, s startupSample) (pg.Rep
 	wait := s.wait(stat.State, in.cfg.Major)
 	progressed := progress != w.progress
 	waitsForStream := wait == "" && s.event == streamWaitEvent
+	// The WAL is read only if replay stands still although it waits for the walreceiver.
 	if !progressed && waitsForStream && in.hasNextRecord(ctx, s) {
 		wait = pg.ReplayWaitHung // the startup process waits for WAL that has arrived
 	}

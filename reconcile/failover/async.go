@@ -139,7 +139,7 @@ func (c *chooser) awaitsSuccessor() bool {
 	if !slices.ContainsFunc(c.promised, c.in.HasShutdownCheckpoint) {
 		return true // no standby that has promised so far has all of the old primary's WAL
 	}
-	isAwaitedTarget := func(n state.Candidate) bool { return n.Node == c.in.Target && n.Reachable && !n.Promised }
+	isAwaitedTarget := func(n state.Candidate) bool { return n.Node == c.in.Target && mayStillPromise(n) }
 	return slices.ContainsFunc(c.in.Nodes, isAwaitedTarget)
 }
 

@@ -152,7 +152,8 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	silence := min(obs.Primary.SinceContact, obs.Nodes[f.OldPrimary].SinceReport)
 	unreachable := silence > rec.Spec.Failover.Detect.Std() && obs.Primary.ProbesFailed
 	stalled := obs.Primary.FailoverFor >= shutdownTimeout && !obs.Nodes[f.OldPrimary].ProgressedWithin(shutdownTimeout)
-	if !stopped && !unreachable && !stalled {
+	waitIsOver := stopped || unreachable || stalled
+	if !waitIsOver {
 		return NextAction{
 			WaitingFor:   fmt.Sprintf("node %s is shutting down", f.OldPrimary),
 			ProbePrimary: liveness.ShouldProbe(rec, obs),

@@ -104,6 +104,7 @@ type chooser struct {
 	avoided string
 }
 
+// newChooser returns a chooser without a decision, in which the nodes that have promised are sorted by preference.
 func newChooser(in state.FailoverInput) *chooser {
 	c := &chooser{in: in, rule: in.Case()}
 	c.promised = slices.DeleteFunc(slices.Clone(in.Nodes), func(n state.Candidate) bool { return !n.Promised })
@@ -168,7 +169,8 @@ func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss s
 		// The choice assumes that the old primary has not lost WAL.
 		proofWaived := c.in.AcceptLoss && old.WAL.State == state.WALBranching
 		if c.rule.Old.WAL == promotion.Unproven || proofWaived {
-			c.decision.PossibleLoss = fmt.Sprintf("any writes that node %s has lost and only a missing standby has", old.Node)
+			c.decision.PossibleLoss = fmt.Sprintf("any writes that node %s has lost and only a missing standby has",
+				old.Node)
 		}
 	case promotion.Quorum:
 		// The choice assumes that no standby has returned from a snapshot. Only the old primary's WAL could show that.
@@ -239,8 +241,10 @@ func (c *chooser) compare(a, b state.Candidate) int {
 	old := c.in.OldPrimary
 	branching := old.WAL.State == state.WALBranching
 	inOldZone := func(n state.Candidate) bool { return n.Zone != "" && n.Zone == old.Zone }
-	// The intact WAL of a damaged node may end on an earlier timeline than the one that it reports.
-	disqualified := func(n state.Candidate) bool { return n.Damaged() && !c.in.AcceptLoss && c.rule.Synchronous() }
+	// Unless writes may be lost anyway, a damaged node ranks after all intact ones, whatever its position. Its intact
+	// WAL may end on an earlier timeline than the one that it reports.
+	mustLoseNothing := c.rule.Synchronous() && !c.in.AcceptLoss
+	disqualified := func(n state.Candidate) bool { return mustLoseNothing && n.Damaged() }
 	return cmp.Or(
 		trueFirst(a.CanBeChosen(), b.CanBeChosen()),
 		trueFirst(!disqualified(a), !disqualified(b)),
@@ -266,6 +270,7 @@ func (c *chooser) compare(a, b state.Candidate) int {
 	)
 }
 
+// highestFirst is a comparison function that sorts in descending order.
 func highestFirst[T cmp.Ordered](a, b T) int { return cmp.Compare(b, a) }
 
 // trueFirst is a comparison function that sorts true before false.
@@ -279,13 +284,20 @@ func trueFirst(a, b bool) int {
 	return 1
 }
 
+// timedOut reports whether the failover has waited for promises as long as it may.
+func (c *chooser) timedOut() bool { return c.in.WaitedFor >= c.in.WaitLimit }
+
+// mayStillPromise reports whether a node has not promised yet, but responds and is expected to.
+func mayStillPromise(n state.Candidate) bool { return n.Reachable && !n.Promised }
+
 // expectsPromises reports whether a reachable node may still promise before the timeout.
 func (c *chooser) expectsPromises() bool {
-	if c.in.WaitedFor >= c.in.WaitLimit {
+	if c.timedOut() {
 		return false
 	}
-	mayPromise := func(n state.Candidate) bool { return n.Reachable && !n.Promised && !n.IsBystander() }
-	return slices.ContainsFunc(c.in.Nodes, mayPromise)
+	// No failover waits for a bystander, which is an ineligible node in a passive site.
+	isAwaited := func(n state.Candidate) bool { return mayStillPromise(n) && !n.IsBystander() }
+	return slices.ContainsFunc(c.in.Nodes, isAwaited)
 }
 
 // promisedTarget returns the node that the operator requested, if it has promised and is eligible.
@@ -305,7 +317,8 @@ func (c *chooser) promiseOf(node string) (n state.Candidate, promised bool) {
 // isReachable reports whether a node has promised, or may still do so.
 func (c *chooser) isReachable(node string) bool {
 	return slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool {
-		return n.Node == node && (n.Reachable || n.Promised)
+		takesPart := n.Reachable || n.Promised
+		return n.Node == node && takesPart
 	})
 }
 

@@ -105,7 +105,9 @@ func primaryAssignment(rec *state.Record, node string, report state.Report, bran
 
 // timelineToBegin returns the ID of the new timeline of the chosen node. branched is set if that node is a previous
 // primary which continues with its own WAL.
-func timelineToBegin(rec *state.Record, obs state.Observed, in state.FailoverInput, node string, branched bool) pg.Timeline {
+func timelineToBegin(
+	rec *state.Record, obs state.Observed, in state.FailoverInput, node string, branched bool,
+) pg.Timeline {
 	timeline := NextTimeline(rec, obs)
 	if mayHideTimeline(rec, obs, in) {
 		timeline++ // an unreachable standby may be using that ID

@@ -281,6 +281,7 @@ func RestoreAdvice(rec *state.Record, obs state.Observed) string {
 		"ramctrl backup restore again, and select a node with --node", primary)
 }
 
+// beginFailover returns the action that begins an automatic failover from the current primary, for the given reason.
 func beginFailover(rec *state.Record, reason string) NextAction {
 	return NextAction{Begin: begin(rec, state.Failover{
 		Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: rec.Primary, Reason: reason,

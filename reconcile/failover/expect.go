@@ -105,7 +105,9 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 }
 
 // expectOldPrimary returns the state that the old primary will have by the time of the choice, given its state now.
-func expectOldPrimary(rec *state.Record, obs state.Observed, kind state.FailoverKind, old state.OldPrimary) state.OldPrimary {
+func expectOldPrimary(
+	rec *state.Record, obs state.Observed, kind state.FailoverKind, old state.OldPrimary,
+) state.OldPrimary {
 	old.LeaseExpired = true
 	if kind == state.KindSwitchover {
 		old.ShutDownCleanly = true

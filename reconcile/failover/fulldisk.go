@@ -103,7 +103,7 @@ func (c *chooser) storageWaitReason() string {
 	if !switchoverToAny {
 		return "" // only a switchover without a target waits for a better standby
 	}
-	if c.in.WaitedFor >= c.in.WaitLimit {
+	if c.timedOut() {
 		return ""
 	}
 	if len(c.promised) == 0 {
@@ -111,7 +111,7 @@ func (c *chooser) storageWaitReason() string {
 	}
 	best := c.promised[0]
 	for _, n := range c.in.Nodes {
-		mayPromise := n.CanBeChosen() && n.Reachable && !n.Promised
+		mayPromise := n.CanBeChosen() && mayStillPromise(n)
 		if !mayPromise {
 			continue
 		}

@@ -45,6 +45,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	}
 	stopped := old.Dead || shutDown(rec, obs)
 	if stopped && data.ControlState == "shut down" && isLatestShutdown(rec, obs, old.WAL) {
+		// The control file shows a clean shutdown, so its checkpoint is the last record of the old primary's WAL.
 		old.ShutDownCleanly = true
 		old.LSN = data.Checkpoint
 		old.EndTimeline = data.Timeline

@@ -13,7 +13,7 @@ import (
 // make it wrong.
 func (c *chooser) recallPredecessor() {
 	old := c.in.OldPrimary
-	if old.Reachable && !old.Dead && c.in.WaitedFor < c.in.WaitLimit {
+	if old.Reachable && !old.Dead && !c.timedOut() {
 		// The old primary is about to stop, and can then be restarted. A restart loses nothing, and needs no rewind.
 		return
 	}

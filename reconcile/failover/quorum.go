@@ -78,7 +78,7 @@ func (c *chooser) chooseBest(best state.Candidate, grounds promotion.Grounds) {
 	}
 	target := c.in.Target
 	requestedAnother := target != "" && target != best.Node
-	if requestedAnother && c.in.WaitedFor < c.in.WaitLimit && c.isReachable(target) {
+	if requestedAnother && !c.timedOut() && c.isReachable(target) {
 		// The target wins ties, so it becomes the best standby if it catches up in time.
 		c.wait("node %s, which an operator requested, must first receive all WAL that node %s has", target, best.Node)
 		return
@@ -144,7 +144,7 @@ func (c *chooser) promiseAdvice() string {
 	in.Nodes = slices.Clone(in.Nodes)
 	// Repeat the choice as if every reachable node had promised, and had replayed the WAL that its ramd holds for it.
 	for i, n := range in.Nodes {
-		if n.Reachable && !n.Promised {
+		if mayStillPromise(n) {
 			in.Nodes[i].Promised = true
 			in.Nodes[i].Spooled = false
 			pending = append(pending, n.Node)

@@ -24,7 +24,7 @@ func (c *chooser) awaitReplay() {
 	}
 	old := c.in.OldPrimary
 	restartLosesNothing := old.Restartable() && c.rule.Old.WAL >= promotion.Acknowledged
-	if c.in.WaitedFor >= c.in.WaitLimit && restartLosesNothing {
+	if c.timedOut() && restartLosesNothing {
 		c.restartOld(fmt.Sprintf("WAL replay was stuck on node %s, and has not finished since its restart", n.Node))
 		return
 	}

@@ -112,12 +112,18 @@ func slotPosition(primary pg.Server, node string) pg.LSN {
 // archivedUpTo returns a position before which the primary has archived all WAL, or zero if none is known.
 func archivedUpTo(primary state.Report) pg.LSN {
 	archive := primary.Archive
-	if archive == nil || archive.Failure != "" || primary.Data.SegmentSize == 0 {
-		return 0
+	if archive == nil || archive.Failure != "" {
+		return 0 // archiving is not known to work
+	}
+	if primary.Data.SegmentSize == 0 {
+		return 0 // the name of a segment cannot be converted to a position
 	}
 	last, err := pg.ParseWALFile(archive.Last)
-	if err != nil || last.Kind != pg.WALSegment || last.Timeline != primary.Server.Timeline {
+	if err != nil {
 		return 0
+	}
+	if last.Kind != pg.WALSegment || last.Timeline != primary.Server.Timeline {
+		return 0 // only a segment of the current timeline shows a position in the primary's WAL
 	}
 	start := last.StartLSN(int64(primary.Data.SegmentSize))
 	// Segments are archived in parallel, so the whole backlog may precede the latest archived segment.

@@ -45,7 +45,8 @@ func usableSyncSet(rec *state.Record, in state.FailoverInput, chosen string) (se
 	// diverged.
 	follows := map[string]bool{in.OldPrimary.Node: in.HasShutdownCheckpoint(candidateNamed(in, chosen))}
 	for _, n := range in.Nodes {
-		follows[n.Node] = !n.NeedsRewind && !rec.ReplicationSuspended(n.Node) && canFollow(n, in, chosen)
+		mayReplicate := !n.NeedsRewind && !rec.ReplicationSuspended(n.Node)
+		follows[n.Node] = mayReplicate && canFollow(n, in, chosen)
 	}
 	return SyncSetAmong(rec.Topology().Under(chosen), chosen, func(name string) bool { return follows[name] })
 }

@@ -126,7 +126,7 @@ func (c *chooser) awaitTransfer() {
 		return // a previous primary is about to take part, and the choice is then made again
 	}
 	restartsOld := c.decision.Chosen == c.in.OldPrimary.Node && c.decision.Chosen != to.Node
-	if restartsOld && c.in.WaitedFor >= c.in.WaitLimit {
+	if restartsOld && c.timedOut() {
 		return // the failover has waited long enough, so the decision to restart the old primary stands
 	}
 	transfer := c.nextTransfer(to)

@@ -21,7 +21,7 @@ func (c *chooser) avoidsUnfit(n state.Candidate) bool {
 	// A failover restarts the old primary only once, because that primary may fail again.
 	prefersOld := c.in.Kind == state.KindSwitchover || !old.RestartedBefore
 
-	if c.in.WaitedFor < c.in.WaitLimit {
+	if !c.timedOut() {
 		// Whether the old primary can be restarted is known only once it has stopped, and its WAL has been checked.
 		oldUndecided := !old.Dead || old.WAL.State == state.WALPending
 		awaitsOld := prefersOld && old.Reachable && oldUndecided
@@ -43,7 +43,7 @@ func (c *chooser) avoidsUnfit(n state.Candidate) bool {
 // isFitAndMayPromise reports whether n is a fit standby that could be chosen once its outstanding promise arrives.
 func isFitAndMayPromise(n state.Candidate) bool {
 	isAlternative := n.Unfit == "" && n.CanBeChosen()
-	return isAlternative && n.Reachable && !n.Promised
+	return isAlternative && mayStillPromise(n)
 }
 
 // DescribeUnfit returns the message for an unfit node, given its entry in state.Record.Unfit.

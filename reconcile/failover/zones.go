@@ -67,8 +67,10 @@ func isDisabled(r state.Report) bool {
 		return r.WALStore.State == state.StoreFailed
 	case r.Data.State != pg.DirCluster, r.Data.Rewinding:
 		return true // the node has no usable data directory
-	case r.Activity != nil && (r.Activity.Step == state.StepClone || r.Activity.Step == state.StepRewind):
-		return true // the agent is replacing or repairing the data
+	case r.Activity != nil && r.Activity.Step == state.StepClone:
+		return true // the agent is replacing the data
+	case r.Activity != nil && r.Activity.Step == state.StepRewind:
+		return true // the agent is repairing the data
 	case r.Server.State == pg.ServerRunning:
 		return !r.Server.Recovery // a server that runs as a primary does not replicate
 	case r.Server.State == pg.ServerUnresponsive, r.Server.State == pg.ServerUnknown:
@@ -179,6 +181,8 @@ func receivesReports(rec *state.Record, obs state.Observed, node string) bool {
 	return !slices.ContainsFunc(readiness.Of(rec, obs)[node], hasFailed)
 }
 
+// rankAsLeader returns how suitable a voter is as the Raft leader. A higher rank is better, because that leader is less
+// likely to be lost together with the primary.
 func rankAsLeader(rec *state.Record, obs state.Observed, node string) leaderRank {
 	zone := rec.Topology().InZoneOf(node)
 	switch {
@@ -211,7 +215,7 @@ func expectedElsewhere(rec *state.Record, obs state.Observed, in state.FailoverI
 		}
 		// A failover pushes an assignment to every node, so a node that works reports at once.
 		silent := in.WaitedFor >= promiseDelay && obs.Nodes[n.Node].SinceReport > rec.Spec.Failover.Detect.Std()
-		if n.Reachable && !n.Promised && !silent {
+		if mayStillPromise(n) && !silent {
 			return n.Node
 		}
 	}

@@ -53,13 +53,18 @@ func LeaseTerm(current, rejected state.Assignment) (term uint64, granted bool) {
 // Interrupts reports whether an action that is running for the current assignment is canceled when the agent accepts
 // the next one. paused is set if the agent must change nothing from now on.
 func Interrupts(current, next state.Assignment, paused bool) bool {
+	if paused {
+		return true
+	}
+	// Only the following changes interrupt an action. It continues through others, such as a change of the settings.
 	otherDuty := next.Role() != current.Role() || next.Draining() != current.Draining()
 	otherUpstream := upstreamOf(next) != upstreamOf(current)
 	otherData := next.Data.Generation != current.Data.Generation
 	otherTask := next.Fenced() != current.Fenced() || next.Upgrade().Interrupts(current.Upgrade())
-	return paused || otherDuty || otherUpstream || otherData || otherTask
+	return otherDuty || otherUpstream || otherData || otherTask
 }
 
+// upstreamOf returns the name of the node from which an assignment replicates, or an empty string.
 func upstreamOf(a state.Assignment) string {
 	if a.Upstream() == nil {
 		return ""

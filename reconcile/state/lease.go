@@ -41,6 +41,7 @@ type ConfirmLease struct {
 	Revision uint64 `json:"revision"`
 }
 
+// confirmLease implements ConfirmLease. From then on, a failover waits only for the lease of the current revision.
 func (r *Record) confirmLease(cmd ConfirmLease) error {
 	if cmd.Term != r.Term || cmd.Revision != r.Revision {
 		return fmt.Errorf("%w: the lease was confirmed for term %d and revision %d", ErrStale, cmd.Term, cmd.Revision)

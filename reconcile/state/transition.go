@@ -291,7 +291,8 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	}
 	// If the operation enters a phase that forbids failovers, its own failover must begin first, while failovers are
 	// still permitted.
-	if u := change.Operation; change.BeginFailover != nil && u != nil && u.Phase.Locks.Excludes(ToFailOver) {
+	forbidsFailovers := change.Operation != nil && change.Operation.Phase.Locks.Excludes(ToFailOver)
+	if change.BeginFailover != nil && forbidsFailovers {
 		if err := r.beginFailover(at, by, *change.BeginFailover); err != nil {
 			return err
 		}
@@ -461,6 +462,7 @@ func (r *Record) assign(a Assignment) error {
 	return nil
 }
 
+// setRequest replaces the pending requests for a node. The zero Request removes the node's entry.
 func (r *Record) setRequest(node string, request Request) {
 	if r.Requests[node] == request {
 		return

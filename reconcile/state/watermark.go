@@ -44,6 +44,7 @@ func (r *Record) NeverHad(t pg.Timeline) bool {
 	return observed != 0 && t > max(observed, r.Timeline)
 }
 
+// setWatermark stores the watermark of the current primary. It rejects one of another term, and any during a failover.
 func (r *Record) setWatermark(w Watermark) error {
 	if w.Term != r.Term || r.Failover != nil {
 		return fmt.Errorf("%w: the watermark belongs to the primary of term %d", ErrStale, w.Term)

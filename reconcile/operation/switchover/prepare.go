@@ -28,6 +28,7 @@ func Preparing(rec *state.Record) bool {
 	return op != nil && isPreparing(*op)
 }
 
+// isPreparing reports whether a switchover is due, and is in one of the phases that precede the change of the term.
 func isPreparing(op state.Operation) bool {
 	return slices.Contains([]string{prewarm.Name, prepare.Name, awaitSuccessor.Name}, op.Phase.Name)
 }
