@@ -66,7 +66,7 @@ type DataDirectory struct {
 	// without it.
 	OldDefaults bool `json:"old_defaults,omitempty" since:"8"`
 	// WALLink is the absolute path to which pg_wal links. It is empty if pg_wal is not a symbolic link.
-	WALLink string `json:"wal_link,omitempty" since:"7"`
+	WALLink string `json:"wal_link,omitempty"`
 }
 
 // RestoredData identifies the result of a restore.
@@ -236,7 +236,7 @@ type Server struct {
 	CrashRecoveryFor time.Duration `json:"crash_recovery_for_ns,omitempty"`
 	// CrashSignal is the signal that caused the crash from which the server recovers; zero if there was none, or if the
 	// log does not show it.
-	CrashSignal int `json:"crash_signal,omitempty" since:"7"`
+	CrashSignal int `json:"crash_signal,omitempty"`
 	// RecoveryAbandoned is set if that recovery has no startup process, and so cannot end. It is not reported to other
 	// nodes.
 	RecoveryAbandoned bool `json:"-" compare:"-"`
@@ -316,7 +316,7 @@ type WALReceiver struct {
 	Slot     string   `json:"slot,omitempty"`
 	Timeline Timeline `json:"timeline,omitempty"`
 	// Blocked is set if the process is stopped or waits for its disk, and so cannot read from the network.
-	Blocked bool `json:"blocked,omitempty" since:"7" compare:"-"`
+	Blocked bool `json:"blocked,omitempty" compare:"-"`
 }
 
 // Streaming reports whether the standby is receiving WAL. It returns false if r is nil.

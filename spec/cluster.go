@@ -93,7 +93,7 @@ type Postgres struct {
 	// change moves the WAL in a rolling restart.
 	//
 	// Default: none; the WAL is in the data directory, unless you have made pg_wal a symbolic link
-	WALDir string `json:"wal_dir,omitempty" since:"7"`
+	WALDir string `json:"wal_dir,omitempty"`
 	// RollbackWindow is how long one standby stays on the old version after a major upgrade, so that ramctrl upgrade
 	// rollback can return to it. The other nodes retain WAL for it meanwhile.
 	//
@@ -190,7 +190,7 @@ type Node struct {
 	// WALDir replaces wal_dir of the postgres block for this node.
 	//
 	// Default: wal_dir of the postgres block
-	WALDir string `json:"wal_dir,omitempty" since:"7"`
+	WALDir string `json:"wal_dir,omitempty"`
 	// MinFreeSpace is the low disk space threshold. If any disk of the node has less free space, status and health
 	// checks show a warning and an event is recorded.
 	//

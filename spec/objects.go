@@ -147,7 +147,7 @@ type Database struct {
 	Parameters map[string]string `json:"parameters,omitempty"`
 
 	// Origin is set only in specs that ram 0.2 has written.
-	Origin *Origin `json:"origin,omitempty" since:"7" spec:"removed"`
+	Origin *Origin `json:"origin,omitempty" spec:"removed"`
 
 	Schemas      []Schema       `json:"schemas,omitempty"`
 	Extensions   []Extension    `json:"extensions,omitempty"`

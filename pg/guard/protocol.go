@@ -122,7 +122,7 @@ type request struct {
 	// Hold is ignored.
 	Hold *Hold `json:"hold,omitempty"`
 	// Login is an argument of opDelegate.
-	Login *Login `json:"login,omitempty" since:"7"`
+	Login *Login `json:"login,omitempty"`
 
 	ignored string // the result of strictjson.DecodeMessage
 }

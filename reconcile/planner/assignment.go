@@ -273,7 +273,7 @@ func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 	if d.hba[phase] == nil {
 		poolers := d.rec.PoolerAdmission
 		if d.preview {
-			poolers = d.rec.PoolerAdmissionWith(d.hbaFor)
+			poolers = state.PoolerAdmissionFor(d.hbaFor)
 		}
 		lines := pgconf.HBAFor(d.hbaFor, phase, poolers)
 		if d.hasPlainDefaults() {

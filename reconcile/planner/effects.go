@@ -23,7 +23,7 @@ func (d *reviewer) addDeclaredEffects() {
 		}
 	}
 	d.addWidenedHBA()
-	beginsEnforcing := d.rec.PoolerAdmission != state.AdmitByHBA && d.rec.PoolerAdmissionWith(d.written) == state.AdmitByHBA
+	beginsEnforcing := d.rec.PoolerAdmission != state.AdmitByHBA && state.PoolerAdmissionFor(d.written) == state.AdmitByHBA
 	if beginsEnforcing && d.rec.Spec.EndpointIsPooled() && d.hasServers() {
 		d.out.addEffect(Effect{
 			Impact: spec.ImpactLockout, Object: "pooler", AtLogin: true,

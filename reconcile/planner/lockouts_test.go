@@ -137,17 +137,15 @@ func TestPoolersOfAnEarlierReleaseBeginToEnforceHBAWithAPlan(t *testing.T) {
 		t.Errorf("an approval is needed for %q, although hba admits the only client", effects)
 	}
 
-	accept := func(format int, c *spec.Cluster) state.PoolerAdmission {
-		current, _ := state.InFormat(rec, format)
-		current.Format = format
-		accepted, err := state.Transition(&current, state.Command{AcceptSpec: &state.AcceptSpec{Spec: c, Base: rec.Revision}})
+	accept := func(c *spec.Cluster) state.PoolerAdmission {
+		accepted, err := state.Transition(&rec, state.Command{AcceptSpec: &state.AcceptSpec{Spec: c, Base: rec.Revision}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return accepted.PoolerAdmission
 	}
-	got := []state.PoolerAdmission{accept(6, &next), accept(7, &applied), accept(7, &next)}
-	if diff := cmp.Diff([]state.PoolerAdmission{state.AdmitAny, state.AdmitAny, state.AdmitByHBA}, got); diff != "" {
+	got := []state.PoolerAdmission{accept(&applied), accept(&next)}
+	if diff := cmp.Diff([]state.PoolerAdmission{state.AdmitAny, state.AdmitByHBA}, got); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -25,9 +25,6 @@ func (d *reviewer) warnOfPooler() {
 	}
 	warnings := pooling.Warnings(d.rec.Spec, d.desired, d.withoutPreparedStatements())
 	d.out.plan.Warnings = append(d.out.plan.Warnings, slices.Concat(warnings, poolerHBAWarnings(d.rec, d.written))...)
-	if d.written.EndpointIsPooled() && d.rec.PoolerAdmissionWith(d.written) != state.AdmitByHBA {
-		d.out.plan.Remark("pooler: the poolers do not enforce hba with this cluster version: upgrade ramd on all nodes")
-	}
 }
 
 // withoutPreparedStatements returns the nodes whose PgBouncer is too old to support prepared statements in transaction

@@ -114,7 +114,7 @@ func poolBlockers(rec *state.Record, obs state.Observed) (blockers []operation.B
 // poolerHBAWarnings returns the differences between the hba of a new spec and the clients that its poolers admit, except
 // those that the current spec has too.
 func poolerHBAWarnings(rec *state.Record, next *spec.Cluster) []string {
-	if rec.PoolerAdmissionWith(next) != state.AdmitByHBA {
+	if state.PoolerAdmissionFor(next) != state.AdmitByHBA {
 		return nil
 	}
 	var known []string

@@ -101,7 +101,6 @@ func TestStatesThatExcludeAReservation(t *testing.T) {
 	}{
 		{"a pause", "b", reconciletest.PauseRecord, "paused"},
 		{"a failover", "b", reconciletest.BeginFailover, "failover_in_progress"},
-		{"an old cluster version", "b", func(rec *state.Record) { rec.Format = state.OldestFormat }, "conflict"},
 		{"the restart of another node", "b", restart("c"), "run_in_progress"},
 		{"the restart of the same node", "b", restart("b"), ""},
 		{"the sync set waits for the same node", "b", awaitsB, ""},

@@ -143,7 +143,7 @@ type Server struct {
 	BinDir  string `json:"bin_dir,omitempty"`
 	User    string `json:"user,omitempty"`
 	DataDir string `json:"data_dir,omitempty"`
-	WALDir  string `json:"wal_dir,omitempty" since:"7"`
+	WALDir  string `json:"wal_dir,omitempty"`
 	Host    string `json:"host"`
 	Port    int    `json:"port"`
 }

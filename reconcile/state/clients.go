@@ -25,7 +25,8 @@ const (
 type PoolerAdmission string
 
 const (
-	// AdmitAny admits it from any address and to any database, as all poolers did before format 7.
+	// AdmitAny admits it from any address and to any database, as the poolers of ram 0.1 did. A cluster that
+	// began with that release keeps this rule until its next revision.
 	AdmitAny PoolerAdmission = ""
 	// AdmitByHBA admits it only if the spec's hba does.
 	AdmitByHBA PoolerAdmission = "hba"
@@ -35,13 +36,10 @@ const (
 // is replaced.
 const PoolerIgnoresHBA ConditionCode = "pooler_ignores_hba"
 
-// poolerHBAFormat is the first format with AdmitByHBA.
-const poolerHBAFormat = 7
-
-// PoolerAdmissionWith returns Record.PoolerAdmission after a spec is accepted as a new revision. A higher format alone
-// does not change it, because only a plan announces which clients are locked out.
-func (r *Record) PoolerAdmissionWith(c *spec.Cluster) PoolerAdmission {
-	if r.Format < poolerHBAFormat || !c.EndpointIsPooled() {
+// PoolerAdmissionFor returns Record.PoolerAdmission after a spec is accepted as a new revision. An upgrade of ramd alone
+// does not change the rule, because only a plan announces which clients are locked out.
+func PoolerAdmissionFor(c *spec.Cluster) PoolerAdmission {
+	if !c.EndpointIsPooled() {
 		return AdmitAny
 	}
 	return AdmitByHBA
@@ -74,7 +72,7 @@ type SeenClients struct {
 	// Problem is why clients that are connected now may be missing; empty if none is.
 	Problem string `json:"problem,omitempty"`
 	// Peaks are the highest numbers in any sample of the period.
-	Peaks SessionCounts `json:"peaks,omitzero" since:"7"`
+	Peaks SessionCounts `json:"peaks,omitzero"`
 }
 
 // SessionCounts are the numbers of sessions that count toward each connection limit.
@@ -109,7 +107,7 @@ type LoginChange struct {
 	// After is nil if no statement has to be executed for the spec.
 	After *LoginRights `json:"after,omitempty"`
 	// Existing describes the objects that exist, and that the spec is the first to declare.
-	Existing ExistingObjects `json:"existing,omitzero" since:"7"`
+	Existing ExistingObjects `json:"existing,omitzero"`
 }
 
 // ExistingObjects has the blocks that would declare objects as they are in the catalogs, without passwords.
@@ -130,9 +128,9 @@ type RoleRights struct {
 	Login       bool `json:"login,omitempty"`
 	Superuser   bool `json:"superuser,omitempty"`
 	Replication bool `json:"replication,omitempty"`
-	CreateDB    bool `json:"createdb,omitempty" since:"7"`
-	CreateRole  bool `json:"createrole,omitempty" since:"7"`
-	BypassRLS   bool `json:"bypassrls,omitempty" since:"7"`
+	CreateDB    bool `json:"createdb,omitempty"`
+	CreateRole  bool `json:"createrole,omitempty"`
+	BypassRLS   bool `json:"bypassrls,omitempty"`
 	// NoConnections is set if the connection limit is zero.
 	NoConnections bool `json:"no_connections,omitempty"`
 	// ValidUntil is when the password expires; zero for never.
@@ -143,8 +141,8 @@ type RoleRights struct {
 	MemberOf []string `json:"member_of,omitempty"`
 	Inherits []string `json:"inherits,omitempty"`
 	// Admin are those of MemberOf that it can grant, and NoSet those to which it cannot SET ROLE.
-	Admin []string `json:"admin,omitempty" since:"7"`
-	NoSet []string `json:"no_set,omitempty" since:"7"`
+	Admin []string `json:"admin,omitempty"`
+	NoSet []string `json:"no_set,omitempty"`
 }
 
 // DeclaredRights returns the rights of a role that matches its block.

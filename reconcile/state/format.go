@@ -14,12 +14,16 @@ import (
 // number as the cluster version. Record.Format is the committed format, which every member writes. It rises when all of
 // them support a newer one (SupportedFormat), and never falls.
 //
-// A format only adds to its predecessor. A field that it adds has a tag such as since:"7", is omitted while it is zero,
+// A format only adds to its predecessor. A field that it adds has a tag such as since:"8", is omitted while it is zero,
 // and stays zero until the cluster has that format. This follows etcd's cluster version; see
 // https://etcd.io/docs/latest/upgrades/upgrading-etcd/.
 const (
-	// OldestFormat is the format of ram 0.1. Lower ones belong to builds that were never released.
-	OldestFormat = 6
+	// firstFormat is the format of ram 0.1. A cluster that began with that release can have such entries in its Raft log
+	// and such a snapshot, whatever its format is now, so they remain readable. Lower formats were never released.
+	firstFormat = 6
+	// OldestFormat is the format of ram 0.2, and the oldest with which this version of ramd runs a cluster. See
+	// CheckRemovedFeatures.
+	OldestFormat = 7
 	// RecordFormat is the newest format that this version of ramd supports, and that of a new cluster.
 	RecordFormat = 9
 )
@@ -27,12 +31,13 @@ const (
 // ErrUnknownFormat is wrapped by errors for a cluster state or log entry that this version of ramd cannot read.
 var ErrUnknownFormat = errors.New("unsupported cluster state format")
 
-// CheckFormat returns an error that wraps ErrUnknownFormat unless this version of ramd reads the format.
+// CheckFormat returns an error that wraps ErrUnknownFormat unless this version of ramd reads log entries and snapshots
+// of the format.
 func CheckFormat(format int) error {
 	switch {
 	case format > RecordFormat:
 		return fmt.Errorf("%w: format %d is newer than format %d of this version", ErrUnknownFormat, format, RecordFormat)
-	case format < OldestFormat:
+	case format < firstFormat:
 		return fmt.Errorf("%w: format %d was written by an unreleased build; restore a backup into a new cluster",
 			ErrUnknownFormat, format)
 	}

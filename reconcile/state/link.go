@@ -54,7 +54,7 @@ type Unproven struct {
 }
 
 // Unserved returns nil if a running server has been seen to serve clients and peers, on all of its addresses. A rolling
-// step requires that of the previous node. Below format 7, only the addresses are known.
+// step requires that of the previous node.
 func (r Report) Unserved() *Unproven {
 	if len(r.Unbound) > 0 {
 		return &Unproven{Error: "it does not listen on " + r.Unbound[0].Address}

@@ -24,15 +24,11 @@ type LogicalSlot struct {
 	Fork SlotFork `json:"fork,omitzero"`
 	// NewSince is when a leader first observed the slot, in Unix seconds, as long as it may be the working slot of a tool.
 	// Standbys do not copy it yet, because each copy costs a restart. It is zero for any other slot.
-	NewSince int64 `json:"new_since,omitempty" since:"7"`
+	NewSince int64 `json:"new_since,omitempty"`
 }
 
-const (
-	// lastingSlotAge is how long a slot must exist before it is copied, if nothing else shows that it is meant to last.
-	lastingSlotAge = time.Minute
-	// newSlotFormat is the first format with LogicalSlot.NewSince.
-	newSlotFormat = 7
-)
+// lastingSlotAge is how long a slot must exist before it is copied, if nothing else shows that it is meant to last.
+const lastingSlotAge = time.Minute
 
 // SlotFork is the position at which the WAL of a new primary has left that of the old one.
 type SlotFork struct {
@@ -182,10 +178,7 @@ func ObservedSlotChange(rec *Record, obs Observed) *SlotChange {
 		if _, known := slots.Named(slot.Name); known || slot.CopiesTable() || dropping {
 			continue
 		}
-		added := LogicalSlot{SlotDefinition: slot.Definition(), State: SlotProtected}
-		if rec.Format >= newSlotFormat {
-			added.NewSince = obs.Now.Unix()
-		}
+		added := LogicalSlot{SlotDefinition: slot.Definition(), State: SlotProtected, NewSince: obs.Now.Unix()}
 		slots = append(slots, added)
 	}
 	var next LogicalSlots

@@ -53,12 +53,12 @@ type PoolerReport struct {
 	// Port is the port on which it listens, or should listen.
 	Port int `json:"port,omitempty"`
 	// Revision is the revision of the spec whose settings it has loaded, or failed to load; zero if unknown.
-	Revision uint64 `json:"revision,omitempty" since:"7"`
+	Revision uint64 `json:"revision,omitempty"`
 	// Version is the PgBouncer version, and Server the node to which it connects its clients.
 	Version string `json:"version,omitempty"`
 	Server  string `json:"server,omitempty"`
 	// OtherServers is ignored. Only ram 0.2 reports it, whose read_port could use several standbys.
-	OtherServers []string `json:"other_servers,omitempty" since:"7"`
+	OtherServers []string `json:"other_servers,omitempty"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`
 	// Clients is the number of connected clients, and Waiting the number of those that wait for a server connection.
@@ -155,12 +155,12 @@ type NodeView struct {
 	// none of the WAL that it lacks. It is zero while the primary accepts no writes.
 	UnconfirmedFor time.Duration `json:"unconfirmed_for_ns,omitempty"`
 	// AwaitingWALFor is how long, as of its last report, nothing on the node's own side has kept it from receiving WAL.
-	AwaitingWALFor time.Duration `json:"awaiting_wal_for_ns,omitempty" since:"7"`
+	AwaitingWALFor time.Duration `json:"awaiting_wal_for_ns,omitempty"`
 	// SinceWALAdvanced is the time from the first to the last of the primary's reports with its present end of WAL. Its
 	// write probes move that, so the reports in between may only have repeated one observation. QuietFor is how long before
 	// that time it has written no more WAL than an idle server does. Both are zero for other nodes.
-	SinceWALAdvanced time.Duration `json:"since_wal_advanced_ns,omitempty" since:"7"`
-	QuietFor         time.Duration `json:"quiet_for_ns,omitempty" since:"7"`
+	SinceWALAdvanced time.Duration `json:"since_wal_advanced_ns,omitempty"`
+	QuietFor         time.Duration `json:"quiet_for_ns,omitempty"`
 	// StreamingFor is the time from the first to the latest of the node's consecutive reports with a streaming WAL
 	// receiver. It is zero while the node does not stream.
 	StreamingFor time.Duration `json:"streaming_for_ns,omitempty"`

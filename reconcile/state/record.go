@@ -16,7 +16,7 @@ import (
 // unchanged parts, so any number of goroutines can read a *Record without locking. The zero Record is a cluster that
 // has not been bootstrapped.
 type Record struct {
-	// Format is the committed format, between OldestFormat and RecordFormat. Version is incremented by each change.
+	// Format is the committed format, at most RecordFormat. Version is incremented by each change.
 	Format  int    `json:"format"`
 	Version uint64 `json:"version,omitempty"`
 	Cluster string `json:"cluster"`
@@ -84,7 +84,7 @@ type Record struct {
 	// Endpoint is the node that serves the spec's endpoint.
 	Endpoint EndpointHolder `json:"endpoint,omitzero"`
 	// PoolerAdmission is the rule by which the poolers of Spec admit clients.
-	PoolerAdmission PoolerAdmission `json:"pooler_admission,omitempty" since:"7"`
+	PoolerAdmission PoolerAdmission `json:"pooler_admission,omitempty"`
 	// Decisions are the latest choices of a primary, oldest first.
 	Decisions []DecisionRecord `json:"decisions,omitempty"`
 
@@ -95,11 +95,11 @@ type Record struct {
 	// StoppedReplication records, by standby, which operator stopped its replication and when.
 	StoppedReplication map[string]Pause `json:"stopped_replication,omitempty"`
 	// Reservation names the node whose host may go down; nil for none.
-	Reservation *Reservation `json:"reservation,omitempty" since:"7"`
+	Reservation *Reservation `json:"reservation,omitempty"`
 	// Unfit holds the standbys whose hosts are unfit for the databases, each with the reason.
 	Unfit UnfitNodes `json:"unfit,omitempty"`
 	// PasswordFiles has the versions of the files that hold the passwords of roles.
-	PasswordFiles PasswordFiles `json:"password_files,omitempty" since:"7"`
+	PasswordFiles PasswordFiles `json:"password_files,omitempty"`
 	// Slots are the logical slots of the primary, and those that are lost.
 	Slots LogicalSlots `json:"slots,omitempty"`
 	// AwaitingApply lists, sorted, the nodes whose data directory location had unexpected contents. They have no data
@@ -113,10 +113,10 @@ type Record struct {
 	// Upgrade is the major upgrade in progress; nil for none.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
 	// Repairs are the objects that major upgrades may have left wrong, oldest first.
-	Repairs []Repair `json:"repairs,omitempty" since:"7"`
+	Repairs []Repair `json:"repairs,omitempty"`
 
 	// Migrations is written only by ram 0.2; see CheckRemovedFeatures.
-	Migrations []Migration `json:"migrations,omitempty" since:"7"`
+	Migrations []Migration `json:"migrations,omitempty"`
 
 	// MinGeneration is the lowest valid generation of a data directory. A directory with a lower generation predates
 	// the last restore of the cluster.

@@ -29,9 +29,16 @@ type Migration struct {
 	Generation uint64 `json:"generation,omitempty"`
 }
 
-// CheckRemovedFeatures returns an error if the cluster is using a feature that this version lacks. ramd must not act on
-// such a state.
+// OldFormatRemedy is the next action for a cluster whose format is below OldestFormat.
+const OldFormatRemedy = "install ram 0.3 on every host, wait until the cluster version has risen, and then upgrade"
+
+// CheckRemovedFeatures returns an error if the cluster is using a format or a feature that this version lacks. ramd must
+// not act on such a state. rec must be the node's latest state: earlier entries of the Raft log may have either.
 func CheckRemovedFeatures(rec *Record) error {
+	if rec.Formed() && rec.Format < OldestFormat {
+		return fmt.Errorf("the cluster has version %d, that of ram 0.1, but this ramd needs at least version %d: %s",
+			rec.Format, OldestFormat, OldFormatRemedy)
+	}
 	if len(rec.Migrations) == 0 {
 		return nil
 	}

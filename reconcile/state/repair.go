@@ -9,9 +9,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// RepairFormat is the first format that has Record.Repairs.
-const RepairFormat = 7
-
 // DeferredRepairFormat is the first format that has the verdict pg.Deferred.
 const DeferredRepairFormat = 9
 

@@ -39,7 +39,7 @@ type RamdFacts struct {
 	Ramd         string `json:"ramd,omitempty"`
 	RecordFormat int    `json:"record_format,omitempty"`
 	// BootID changes with each boot of the node's host; empty if unknown.
-	BootID string `json:"boot_id,omitempty" since:"7"`
+	BootID string `json:"boot_id,omitempty"`
 	// ListenAddress is the address on which the reporting ramd listens.
 	ListenAddress RamdAddress `json:"listen_address,omitzero"`
 	// SincePreviousLeader is the time since the node last observed the previous Raft leader; zero if unknown.
@@ -98,7 +98,7 @@ type HealthFacts struct {
 	// Unbound are the items of listen_addresses on which the running server does not listen.
 	Unbound []UnboundAddress `json:"unbound,omitempty"`
 	// Unproven is set until the running server has been seen to accept new connections of clients and of another node.
-	Unproven *Unproven `json:"unproven,omitempty" since:"7"`
+	Unproven *Unproven `json:"unproven,omitempty"`
 	// LoginFailure is set while the running server rejects every login.
 	LoginFailure *LoginFailure `json:"login_failure,omitempty"`
 
@@ -170,14 +170,14 @@ type ConfigFacts struct {
 	// empty if there is none.
 	CertificateProblem string `json:"certificate_problem,omitempty"`
 	// ExpiringCertificate is the use of that certificate if the problem is its expiry; empty for any other problem.
-	ExpiringCertificate CertificateUse `json:"expiring_certificate,omitempty" since:"7"`
+	ExpiringCertificate CertificateUse `json:"expiring_certificate,omitempty"`
 	// Certificates are the server certificates in use on this node.
 	Certificates []Certificate `json:"certificates,omitempty"`
 	// TLSProblem is why PostgreSQL on this node cannot use TLS as assigned; empty if it can.
 	TLSProblem string `json:"tls_problem,omitempty"`
 
 	// Files has the versions of the node's SpecFilesOf, by path. A file that the node has yet to read has no entry.
-	Files map[string]FileVersion `json:"files,omitempty" since:"7"`
+	Files map[string]FileVersion `json:"files,omitempty"`
 	// WatchesSpec is set if the ramd watches a spec file (ramd start --watch).
 	WatchesSpec bool `json:"watches_spec,omitempty"`
 	// SpecFileEdit is the [spec.Cluster.PublicDigest] of the watched spec file while it has an edit that is not applied
@@ -195,10 +195,10 @@ type NetworkFacts struct {
 	// Links are the node's latest checks of the connections that it needs. A link without an entry has no result yet.
 	Links []LinkResult `json:"links,omitempty"`
 	// Paths are the network paths from this node that are not good.
-	Paths []PathResult `json:"paths,omitempty" since:"7"`
+	Paths []PathResult `json:"paths,omitempty"`
 	// Saturated is set while the host's network carries about as much traffic as it ever has, or its servers cannot
 	// accept connections as fast as they arrive.
-	Saturated bool `json:"saturated,omitempty" since:"7" compare:"-"`
+	Saturated bool `json:"saturated,omitempty" compare:"-"`
 	// ListenProblem is why other hosts cannot reach the address on which ramd listens, with the remedy; empty if no
 	// reason is known.
 	ListenProblem string `json:"listen_problem,omitempty"`
@@ -208,7 +208,7 @@ type NetworkFacts struct {
 	// ReadPooler is the state of the PgBouncer on the pooler's read_port; nil if the spec has none, and on a witness.
 	ReadPooler *PoolerReport `json:"read_pooler,omitempty"`
 	// Pools is the latest check of what Pooler and ReadPooler have cached; nil if Pooler is.
-	Pools *PoolsReport `json:"pools,omitempty" since:"7"`
+	Pools *PoolsReport `json:"pools,omitempty"`
 	// PoolerHook is the state of the hook commands that pause the clients of external poolers; nil on a witness, or if
 	// the spec has no hook.
 	PoolerHook *HookReport `json:"pooler_hook,omitempty"`
@@ -263,7 +263,7 @@ type OperationFacts struct {
 	// UpgradeUnfinished describes the statements of that update that failed; empty if there are none.
 	UpgradeUnfinished string `json:"upgrade_unfinished,omitempty"`
 	// Repairs has the results for those of Record.Repairs that this node has examined as the primary, sorted by ID.
-	Repairs []RepairReport `json:"repairs,omitempty" since:"7"`
+	Repairs []RepairReport `json:"repairs,omitempty"`
 
 	// Staging is the state of the copy that the node stages for a restore; nil if it has no such task.
 	Staging *StagingReport `json:"staging,omitempty"`

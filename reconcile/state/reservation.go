@@ -17,9 +17,6 @@ type Reservation struct {
 	BootID string `json:"boot_id,omitempty"`
 }
 
-// reservationFormat is the format that has added Record.Reservation.
-const reservationFormat = 7
-
 // Reserve grants or renews a reservation.
 type Reserve struct {
 	Reservation Reservation `json:"reservation"`
@@ -54,11 +51,6 @@ func (r Reservation) String() string {
 // AdmitReservation returns a *Conflict if the cluster state alone excludes a reservation for a node, and otherwise nil.
 // Transition enforces it, so only one of several concurrent requests succeeds.
 func (r *Record) AdmitReservation(node string) error {
-	if r.Format < reservationFormat {
-		message := fmt.Sprintf("a reservation needs cluster version %d, but the cluster has version %d: "+
-			"upgrade ramd on every node", reservationFormat, r.Format)
-		return &Conflict{Reason{CodeConflict, message}, "a higher cluster version"}
-	}
 	if r.ReservedForOther(node) {
 		message := fmt.Sprintf("%s: wait until it is back, or run ramctrl nodes reserve %s --release",
 			r.Reservation, r.Reservation.Node)

@@ -13,9 +13,6 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// FilesFormat is the first format in which nodes compare their files and their directories.
-const FilesFormat = 7
-
 // FileKind determines how a file that the spec names is read and compared.
 type FileKind int
 
@@ -154,9 +151,6 @@ func PasswordFileChange(rec *Record, obs Observed) *PasswordFiles {
 
 // NextPasswordFiles returns Record.PasswordFiles after the latest reports. The cluster must have a spec.
 func NextPasswordFiles(rec *Record, obs Observed) PasswordFiles {
-	if rec.Format < FilesFormat {
-		return nil
-	}
 	next := PasswordFiles{}
 	for _, r := range rec.Spec.Roles {
 		if r.PasswordFile == "" || r.Ensure == spec.Absent {

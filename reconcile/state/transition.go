@@ -183,7 +183,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		before := r.Spec
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
 		r.WaitingObjects = r.stillWaiting(cmd.Spec)
-		r.PoolerAdmission = r.PoolerAdmissionWith(cmd.Spec)
+		r.PoolerAdmission = PoolerAdmissionFor(cmd.Spec)
 		r.Spec = cmd.Spec
 		r.PendingObjects = spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
 		r.History = appendRevision(r.History, Revision{

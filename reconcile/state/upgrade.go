@@ -82,7 +82,7 @@ type Upgrade struct {
 	// Pause is the write pause that the latest rehearsal predicts.
 	Pause time.Duration `json:"pause_ns,omitempty"`
 	// Suspects are the objects that it has found. They become Record.Repairs at the switch to the new system.
-	Suspects []pg.Suspect `json:"suspects,omitempty" since:"7"`
+	Suspects []pg.Suspect `json:"suspects,omitempty"`
 	// Attempt identifies one attempt to convert the data. It is zero until the primary is assigned to stop.
 	Attempt uint64 `json:"attempt,omitempty"`
 	// Checkpoint is the shutdown checkpoint of the old primary; zero until it has stopped. Timeline is the highest
@@ -199,7 +199,7 @@ type UpgradeCheck struct {
 	// Pause is the predicted write pause of the cluster; zero unless a rehearsal has succeeded.
 	Pause time.Duration `json:"pause_ns,omitempty"`
 	// Suspects are the objects that may be wrong after the upgrade. Warnings describes them too.
-	Suspects []pg.Suspect `json:"suspects,omitempty" since:"7"`
+	Suspects []pg.Suspect `json:"suspects,omitempty"`
 }
 
 // Redacted returns a copy of the check without sensitive values, or nil for nil. The messages quote PostgreSQL.

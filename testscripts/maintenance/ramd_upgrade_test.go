@@ -48,6 +48,10 @@ func TestRollingUpgrade(t *testing.T) {
 		t.Run(fmt.Sprintf("from release %.12s", revision), func(t *testing.T) {
 			const version = "released"
 			released := build{version, cluster.BuildRelease(t, revision, version)}
+			if revision == release01 {
+				testUpgradeFromFirstRelease(t, released, current)
+				return
+			}
 			t.Run("under load", func(t *testing.T) {
 				testRollingUpgrade(t, released, current, feature{format: state.RecordFormat})
 			})

@@ -146,6 +146,10 @@ func openRecovery(dir string, f recoverFlags) (_ *recovery, err error) {
 		return nil, fmt.Errorf("nothing can be recovered from %s: %w", dir, err)
 	}
 	r.record = m.Record()
+	// This ramd would not start with the recovered state.
+	if err := state.CheckRemovedFeatures(r.record); err != nil {
+		return nil, err
+	}
 	return r, r.identify(f.Options)
 }
 

@@ -42,7 +42,7 @@ type Status struct {
 	// Failover is the failover or switchover in progress; nil for none.
 	Failover *FailoverStatus `json:"failover,omitempty"`
 	// RecentFailover is the latest failover of the last 24 hours; nil for none.
-	RecentFailover *RecentFailover `json:"recent_failover,omitempty" since:"7"`
+	RecentFailover *RecentFailover `json:"recent_failover,omitempty"`
 	// Operations are the operations in progress.
 	Operations []state.Operation `json:"operations,omitempty"`
 	// Upgrade is set while a major upgrade keeps a standby on the old version.

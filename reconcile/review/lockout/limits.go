@@ -93,15 +93,9 @@ func (c change) exceedsLimit(kind state.ClientKind) outcome {
 // peaksOf returns the highest numbers of sessions on any node, since any of them may get these clients.
 func peaksOf(checks map[string]state.HostCheck) (peaks state.SessionCounts) {
 	for _, check := range checks {
-		if check.Clients == nil {
-			continue
+		if check.Clients != nil {
+			peaks = peaks.Max(check.Clients.Peaks)
 		}
-		// Before format 7, a node returns only its present sessions.
-		current := Sample{}
-		for _, seen := range check.Clients.Clients {
-			current[seen.Kind] += seen.Sessions
-		}
-		peaks = peaks.Max(check.Clients.Peaks).Max(current.counts())
 	}
 	return peaks
 }

@@ -100,7 +100,7 @@ func changesOf(rec *state.Record, after *spec.Cluster, obs state.Observed) (node
 		kept := obs.Nodes[next.Name].Report.KeptDrift
 		node := change{
 			before:        newServer(before, rec.PoolerAdmission, current, kept),
-			after:         newServer(after, rec.PoolerAdmissionWith(after), next, kept),
+			after:         newServer(after, state.PoolerAdmissionFor(after), next, kept),
 			poolerAddress: next.Host, now: obs.Now, peaks: peaks,
 		}
 		if recent := obs.HostChecks[next.Name].Clients; recent != nil && recent.PoolerAddress != "" {

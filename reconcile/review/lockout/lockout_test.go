@@ -22,9 +22,8 @@ type world struct {
 	// rights is LoginChange.After.
 	rights state.LoginRights
 	obs    state.Observed
-	// poolers is the rule of the poolers before the change, and format that of the cluster.
+	// poolers is the rule of the poolers before the change.
 	poolers state.PoolerAdmission
-	format  int
 }
 
 func testRights() state.LoginRights {
@@ -50,7 +49,7 @@ func testSpec() *spec.Cluster {
 }
 
 func newWorld() *world {
-	w := &world{before: testSpec(), after: testSpec(), rights: testRights(), poolers: state.AdmitByHBA, format: 7}
+	w := &world{before: testSpec(), after: testSpec(), rights: testRights(), poolers: state.AdmitByHBA}
 	w.client.Client = hba.Client{Role: "app", Database: "orders", Address: "10.0.3.7", Encryption: pg.EncryptionTLS}
 	w.obs = state.Observed{Now: start, Nodes: map[string]state.NodeView{}, HostChecks: map[string]state.HostCheck{
 		"a": {
@@ -65,6 +64,7 @@ func newWorld() *world {
 func (w *world) see(node string, seen state.SeenClient) {
 	clients := w.obs.HostChecks[node].Clients
 	clients.Clients = append(clients.Clients, seen)
+	clients.Peaks = clients.Peaks.Max(Sample{seen.Kind: seen.Sessions}.counts())
 }
 
 func (w *world) check() Result {
@@ -73,7 +73,7 @@ func (w *world) check() Result {
 }
 
 func (w *world) record() *state.Record {
-	return &state.Record{Format: w.format, Spec: w.before, Primary: "a", PoolerAdmission: w.poolers}
+	return &state.Record{Format: state.RecordFormat, Spec: w.before, Primary: "a", PoolerAdmission: w.poolers}
 }
 
 type edit func(*world)
@@ -106,9 +106,8 @@ func pooled(w *world)    { w.client.Route = state.ViaPooler }
 func tlsOff(w *world)    { w.after.Postgres.TLS = spec.TLSOff }
 func tlsWasOff(w *world) { w.before.Postgres.TLS = spec.TLSOff }
 
-// upgraded is a cluster whose poolers do not enforce hba yet. In format6, they cannot begin to.
+// upgraded is a cluster whose poolers do not enforce hba yet.
 func upgraded(w *world) { w.poolers = state.AdmitAny }
-func format6(w *world)  { w.format = 6 }
 
 // peak sets the most sessions that node b has had.
 func peak(sessions int) edit {
@@ -230,11 +229,9 @@ func TestVerdicts(t *testing.T) {
 		},
 
 		"a pooler checks the client's address": {[]edit{pooled, withHBA(open, other)}, "locks: at the pooler"},
-		"a pooler of format 6 does not":        {[]edit{pooled, upgraded, format6, withHBA(open, other)}, ""},
 		"a pooler begins to enforce hba":       {[]edit{pooled, upgraded, withHBA(other, other)}, "locks: at the pooler"},
 		"that admits the client":               {[]edit{pooled, upgraded}, ""},
 		"a pooler supports no host name":       {[]edit{pooled, withHBA(open, named)}, "locks: at the pooler"},
-		"a pooler of format 6 requires TLS":    {[]edit{pooled, plain, upgraded, format6, withHBA(open, onlyTLS)}, "locks: requires TLS"},
 		"the pooler's address is rejected":     {[]edit{pooled, withHBA(open, "host all app 10.0.0.1/32 reject;"+open)}, "locks: pooler's connection"},
 		"the pooler requires TLS":              {[]edit{pooled, plain, withHBA(open, onlyTLS)}, "locks: requires TLS, which it does not use, at the pooler"},
 		"the pooler loses TLS":                 {[]edit{pooled, tlsOff}, "may: TLS is turned off"},

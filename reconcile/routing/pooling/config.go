@@ -61,7 +61,7 @@ type Config struct {
 	// CAFile is the file with the CAs that verify the servers. If it is empty, servers are not verified.
 	CAFile string `json:"ca_file,omitempty"`
 	// HBA is the content of HBAFile. If it is empty, every client with the password of a role is admitted.
-	HBA string `json:"hba,omitempty" since:"7"`
+	HBA string `json:"hba,omitempty"`
 }
 
 // Version is a version of PgBouncer, such as 1.18.

@@ -14,7 +14,7 @@ type Readers struct {
 	// Standbys lists the eligible nodes in order of preference.
 	Standbys []string `json:"standbys"`
 	// Ranks is ignored. Only a ramd of version 0.2 sends it. Without it, a supervisor of that version uses one standby.
-	Ranks map[string]int `json:"ranks,omitempty" since:"7"`
+	Ranks map[string]int `json:"ranks,omitempty"`
 	// MaxLag is the maximum replay lag of a usable standby.
 	MaxLag pg.Bytes `json:"max_lag"`
 }

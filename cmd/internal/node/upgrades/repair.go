@@ -27,7 +27,6 @@ const (
 // addSuspects adds the objects that a rehearsal has found to the result of a check, with a warning for each. format is
 // that of the cluster.
 func addSuspects(check *state.UpgradeCheck, suspects []pg.Suspect, format int) {
-	tracked := format >= state.RepairFormat
 	suspects = slices.Clone(suspects)
 	for i, s := range suspects {
 		if s.Verdict == pg.Deferred && format < state.DeferredRepairFormat {
@@ -35,7 +34,7 @@ func addSuspects(check *state.UpgradeCheck, suspects []pg.Suspect, format int) {
 		}
 	}
 	for _, s := range suspects[:min(len(suspects), maxSuspectWarnings)] {
-		check.Warnings = append(check.Warnings, s.String()+": "+describeAction(s, tracked))
+		check.Warnings = append(check.Warnings, s.String()+": "+describeAction(s))
 	}
 	if more := len(suspects) - maxSuspectWarnings; more > 0 {
 		var total pg.Suspect
@@ -44,11 +43,6 @@ func addSuspects(check *state.UpgradeCheck, suspects []pg.Suspect, format int) {
 		}
 		check.Warnings = append(check.Warnings, fmt.Sprintf("%d more objects may need a repair%s: "+
 			"ramctrl upgrade rehearse -o json and the log of the primary's ramd list them", more, total.DescribeRepairTime()))
-	}
-	if len(suspects) > 0 && !tracked {
-		check.Warnings = append(check.Warnings, fmt.Sprintf("ram neither repairs these objects nor reports them later, "+
-			"because the cluster version is below %d: upgrade ramd on all nodes first", state.RepairFormat))
-		return
 	}
 	check.Suspects = slices.Clone(suspects[:min(len(suspects), maxSuspects)])
 	if more := len(suspects) - maxSuspects; more > 0 {
@@ -59,9 +53,9 @@ func addSuspects(check *state.UpgradeCheck, suspects []pg.Suspect, format int) {
 	}
 }
 
-// describeAction returns what happens to a suspect after the upgrade. tracked is set if the cluster state lists it.
-func describeAction(s pg.Suspect, tracked bool) string {
-	isAutomatic := tracked && (state.Repair{Object: s}).IsAutomatic()
+// describeAction returns what happens to a suspect after the upgrade.
+func describeAction(s pg.Suspect) string {
+	isAutomatic := state.Repair{Object: s}.IsAutomatic()
 	switch {
 	case s.Verdict == pg.Deferred && isAutomatic:
 		return "ram checks it with amcheck after the upgrade, and rebuilds it unless it passes"

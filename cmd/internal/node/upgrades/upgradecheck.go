@@ -296,7 +296,7 @@ func (u *Upgrader) target(ctx context.Context, c *spec.Cluster) (*instance.Insta
 	system := state.System{Version: c.Postgres.Version, BinDir: c.Postgres.BinDir}
 	rec := u.env.Record()
 	libraries := spec.ExtensionLibraries(rec.Spec, c, rec.Libraries, rec.PendingObjects)
-	hba := pgconf.HBAFor(c, u.latest.Assignment().TLS, u.env.Record().PoolerAdmissionWith(c))
+	hba := pgconf.HBAFor(c, u.latest.Assignment().TLS, state.PoolerAdmissionFor(c))
 	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n, libraries...), HBA: hba}
 	if rec.PlainDefaults {
 		pgconf.SetPlainDefaults(to.Settings, c.Postgres.Version)

@@ -57,9 +57,8 @@ type formatTypes struct {
 	Clone      peer.Func[cloneRequest, struct{}]                     `json:"clone"`
 	HotBlocks  peer.Func[prewarm.Request, prewarm.Response]          `json:"hot-blocks"`
 	Requests   requestCalls                                          `json:"requests"`
-
-	FindMarker peer.Func[markerRequest, bool]        `json:"find-marker" since:"7"`
-	Samples    peer.Func[time.Time, []status.Sample] `json:"samples" since:"7"`
+	FindMarker peer.Func[markerRequest, bool]                        `json:"find-marker"`
+	Samples    peer.Func[time.Time, []status.Sample]                 `json:"samples"`
 }
 
 // requestCalls are the calls that the requests of operators make.

@@ -153,6 +153,9 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 		if cluster := responses[n.Name].Cluster; cluster != j.start.Spec.Name {
 			return fmt.Sprintf("node %s at %s belongs to cluster %q: correct the spec", n.Name, n.Host, cluster), nil
 		}
+		if responses[n.Name].RecordFormat < state.OldestFormat {
+			return fmt.Sprintf("node %s runs ram 0.1: %s", n.Name, state.OldFormatRemedy), nil
+		}
 		return j.join(ctx, n, responses), nil
 	}
 	voters := j.start.Spec.Topology().Voters()

@@ -9,9 +9,6 @@ import (
 	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
-// samplesFormat is the first format of the cluster state in which the members handle the call samples.
-const samplesFormat = 7
-
 // samplesAfter handles the call samples. It returns this node's samples that are later than the given time.
 func (m *membership) samplesAfter(_ context.Context, after time.Time) ([]status.Sample, error) {
 	return slices.DeleteFunc(m.leader.Samples(), func(s status.Sample) bool { return !s.At.After(after) }), nil
@@ -24,7 +21,7 @@ func (m *membership) copySamples(ctx context.Context) error {
 	var latest time.Time // on the clock of source
 	for clock.Sleep(ctx, status.SampleInterval) {
 		leader, _, _ := m.raft.Leader()
-		if leader == "" || leader == m.start.Node.Name || m.store.Record().Format < samplesFormat {
+		if leader == "" || leader == m.start.Node.Name {
 			continue
 		}
 		if leader != source {

@@ -59,9 +59,7 @@ func (m *membership) referenceNode(c *spec.Cluster) string {
 	own, inSpec := c.Node(m.start.Node.Name)
 	_, isMember := rec.Members[reference]
 	usesRepositories := inSpec && own.HasData()
-	// An earlier ramd lacks the call for the comparison.
-	canCompare := isMember && rec.Format >= state.FilesFormat
-	if !usesRepositories || !canCompare || reference == own.Name {
+	if !usesRepositories || !isMember || reference == own.Name {
 		return ""
 	}
 	return reference

@@ -38,7 +38,7 @@ func (n *Node) unenforcedHBA(rec *state.Record) []state.Condition {
 	if rec.Spec == nil {
 		return nil
 	}
-	awaitsRevision := rec.PoolerAdmission != rec.PoolerAdmissionWith(rec.Spec)
+	awaitsRevision := rec.PoolerAdmission != state.PoolerAdmissionFor(rec.Spec)
 	pools := n.pools.Load()
 	awaitsSupervisor := rec.PoolerAdmission == state.AdmitByHBA && pools != nil && pools.State == state.PoolsUnsupported
 	if !awaitsRevision && !awaitsSupervisor {

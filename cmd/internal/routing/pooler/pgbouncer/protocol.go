@@ -63,7 +63,7 @@ type Status struct {
 	// Server is the node to which clients are connected.
 	Server string `json:"server,omitempty"`
 	// OtherServers is ignored. A supervisor of ram 0.2 sends it until it has moved its readers to one standby.
-	OtherServers []string `json:"other_servers,omitempty" since:"7"`
+	OtherServers []string `json:"other_servers,omitempty"`
 	// Held is set while clients wait for a planned change of the primary.
 	Held bool `json:"held,omitempty"`
 	// Ignored describes a field of the request or the response that its receiver does not support; empty if there is
@@ -80,7 +80,7 @@ type Load struct {
 	Waiting     int           `json:"waiting,omitempty"`
 	LongestWait time.Duration `json:"longest_wait_ns,omitempty"`
 	// Rejection is PostgreSQL's message if clients wait because it rejects their database or user; otherwise empty.
-	Rejection string `json:"rejection,omitempty" since:"7"`
+	Rejection string `json:"rejection,omitempty"`
 	// Connections is the number of connections to PostgreSQL.
 	Connections int `json:"connections,omitempty"`
 }
@@ -94,7 +94,7 @@ type request struct {
 	// HoldNS is the argument of opHold and opDrain: the time that running transactions have to finish.
 	HoldNS time.Duration `json:"hold_ns,omitempty"`
 	// Refresh is the argument of opRefresh.
-	Refresh *Refresh `json:"refresh,omitempty" since:"7"`
+	Refresh *Refresh `json:"refresh,omitempty"`
 }
 
 const (
@@ -118,7 +118,7 @@ type Response struct {
 	// Clients is the result of opClients.
 	Clients ClientSample `json:"clients,omitzero"`
 	// Pools is the result of opRefresh.
-	Pools Pools  `json:"pools,omitzero" since:"7"`
+	Pools Pools  `json:"pools,omitzero"`
 	Error string `json:"error,omitempty"`
 }
 
