@@ -13,96 +13,28 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// FileKind determines how a file that the spec names is read and compared.
-type FileKind int
-
-// The kinds of files.
-const (
-	// PasswordOfRole is the password_file of a role. Record.PasswordFiles has its versions.
-	PasswordOfRole FileKind = iota
-	// SecretFile is any other file that only its owner may read.
-	SecretFile
-	// PublicFile is a file that all users may read, such as a CA certificate.
-	PublicFile
-	// OwnSecretFile and OwnPublicFile are like the previous two, but each host may have its own.
-	OwnSecretFile
-	OwnPublicFile
-	// ProgramFile is only checked for its presence, because it may depend on the host's architecture.
-	ProgramFile
-)
-
 // SpecFile is a file that the spec expects on several hosts.
 type SpecFile struct {
 	Path string
-	Kind FileKind
-	// Use is the first attribute that names it, such as "password_file of role app".
+	Kind spec.FileKind
+	// Use is the first attribute that names the file, such as "password_file of role app".
 	Use string
 }
 
-// SpecFilesOf returns the files that the spec expects on the host of a node, each path once. It omits the certificates
-// and keys of servers, which differ by design and have their own checks.
+// SpecFilesOf returns the files that the spec expects on the host of a node, each path once.
 func SpecFilesOf(c *spec.Cluster, n spec.Node) (files []SpecFile) {
 	seen := map[string]bool{}
-	add := func(name string, kind FileKind, use string) {
-		// A relative path is in the data directory, and arrives with a clone.
-		if path.IsAbs(name) && !seen[name] {
-			files = append(files, SpecFile{name, kind, use})
+	for _, r := range c.References() {
+		name := r.FileOn(n)
+		if !path.IsAbs(name) {
+			continue // a relative path is in the data directory, and arrives with a clone
+		}
+		if !seen[name] {
+			files = append(files, SpecFile{Path: name, Kind: r.File, Use: r.String()})
 			seen[name] = true
 		}
 	}
-	if n.HasData() {
-		addDataNodeFiles(c, n, add)
-	}
-	// Only a voter can lead, and so fetch and notify.
-	if !c.Topology().Votes(n) {
-		return files
-	}
-	if s := c.Source; s != nil {
-		add(s.TokenFile, SecretFile, "token_file of the source")
-		add(s.WebhookSecretFile, SecretFile, "webhook_secret_file of the source")
-		add(s.CAFile, PublicFile, "ca_file of the source")
-		add(s.SSHKeyFile, OwnSecretFile, "ssh_key_file of the source")
-		add(s.KnownHostsFile, OwnPublicFile, "known_hosts_file of the source")
-	}
-	for _, receiver := range c.Notify {
-		add(receiver.URLFile, SecretFile, "url_file of notify "+receiver.Name)
-		add(receiver.TokenFile, SecretFile, "token_file of notify "+receiver.Name)
-		add(programOf(receiver.Command), ProgramFile, "command of notify "+receiver.Name)
-	}
 	return files
-}
-
-func addDataNodeFiles(c *spec.Cluster, n spec.Node, add func(name string, kind FileKind, use string)) {
-	for _, r := range c.Roles {
-		if r.Ensure != spec.Absent {
-			add(r.PasswordFile, PasswordOfRole, "password_file of role "+r.Name)
-		}
-	}
-	for _, r := range c.Repositories {
-		if r.Encryption != nil && c.WritesTo(r.Name) {
-			add(r.Encryption.KeyFile, SecretFile, "key_file of repository "+r.Name)
-		}
-	}
-	add(c.Postgres.TLSCAFile, PublicFile, "tls_ca_file")
-	for _, name := range []string{"ssl_ca_file", "ssl_crl_file"} {
-		if value := c.PublicParameter(n, name); value != "" {
-			add(value, PublicFile, name)
-		}
-	}
-	if c.Pooler != nil && c.Pooler.Hook != nil {
-		add(programOf(c.Pooler.Hook.Hold), ProgramFile, "hold command of the pooler")
-		add(programOf(c.Pooler.Hook.Resume), ProgramFile, "resume command of the pooler")
-	}
-	if c.Endpoint != nil {
-		add(programOf(c.Endpoint.Command), ProgramFile, "command of the endpoint")
-	}
-}
-
-func programOf(command []string) string {
-	if len(command) == 0 {
-		return ""
-	}
-	return command[0]
 }
 
 // FileVersion identifies the content of a file. It is empty for a file that is missing or unusable.

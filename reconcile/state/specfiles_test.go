@@ -66,3 +66,38 @@ func TestAFileVersionDependsOnTheClustersKey(t *testing.T) {
 		t.Error("a line end changes the version, although the password is the same")
 	}
 }
+
+func TestEachHostNeedsOnlyTheFilesThatItUses(t *testing.T) {
+	c := spec.NewCluster("demo")
+	c.Postgres.Version = 17
+	c.Nodes = []spec.Node{spec.NewNode("a", 1), spec.NewNode("b", 2), spec.NewNode("w", 3)}
+	c.Nodes[1].Parameters = map[string]string{"ssl_ca_file": "/ca-of-b"}
+	c.Nodes[2].Witness = true
+	c.Postgres.Parameters = map[string]string{"ssl_ca_file": "/ca", "ssl_crl_file": "relative", "ssl_key_file": "/own"}
+	c.Roles = []spec.Role{{Name: "app", PasswordFile: "/app"}, {Name: "old", PasswordFile: "/old", Ensure: spec.Absent}}
+	c.Repositories = []spec.Repository{
+		{Name: "main", Encryption: &spec.Encryption{KeyFile: "/key"}},
+		{Name: "unused", Encryption: &spec.Encryption{KeyFile: "/unused"}},
+	}
+	c.Archive = &spec.Archive{Repository: "main"}
+	c.Endpoint = &spec.Endpoint{Command: []string{"/move", "/argument"}}
+	c.Notify = []spec.Notify{{Name: "chat", URLFile: "/url", TokenFile: "/app"}}
+	for node, want := range map[string]string{
+		"a": "/app /key /ca /move /url",
+		"b": "/app /key /ca-of-b /move /url",
+		"w": "/url /app",
+	} {
+		n, _ := c.Node(node)
+		var paths []string
+		for _, file := range state.SpecFilesOf(c, n) {
+			paths = append(paths, file.Path)
+		}
+		if got := strings.Join(paths, " "); got != want {
+			t.Errorf("node %s: got %q, want %q", node, got, want)
+		}
+	}
+	// Only a password has versions in the cluster state, so that use must win.
+	if got := state.SpecFilesOf(c, c.Nodes[0])[0]; got.Kind != spec.PasswordOfRole {
+		t.Errorf("a file that is a password and a token: got %+v, want the kind PasswordOfRole", got)
+	}
+}

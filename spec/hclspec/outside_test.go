@@ -77,7 +77,7 @@ func TestEveryAttributeHasADecisionForUnapprovedSpecs(t *testing.T) {
 	}
 	for path := range undecided {
 		t.Errorf("%s has no decision: add it to this test and, if it names a file, an address, a program or SQL, "+
-			"to approval.Withhold", path)
+			"to spec.Cluster.References", path)
 	}
 }
 
@@ -101,9 +101,13 @@ func decisionFor(t *testing.T, path string) (observed decision) {
 	default:
 		value.SetString(marker)
 	}
+	before := next.Digest()
 	checked, err := json.Marshal(approval.Withhold(current, next, "").Spec)
 	if err != nil {
 		t.Fatal(err)
+	}
+	if next.Digest() != before {
+		t.Errorf("%s: Withhold has modified its argument", path)
 	}
 	observed.isWithheld = !strings.Contains(string(checked), marker)
 	return observed

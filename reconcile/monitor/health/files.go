@@ -87,7 +87,7 @@ func (f *copies) check(current state.FileVersion, primary string) List {
 		}
 	}
 	difference := fmt.Sprintf("%s, differs between the hosts (%s)", title, strings.Join(groups, " / "))
-	mayDiffer := f.Kind == state.OwnSecretFile || f.Kind == state.OwnPublicFile
+	mayDiffer := f.Kind == spec.OwnSecretFile || f.Kind == spec.OwnPublicFile
 	switch lacking := f.nodes[""]; {
 	case slices.Contains(outdated, primary):
 		// The primary can neither set the password, nor revert a manual change of it.

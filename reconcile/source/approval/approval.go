@@ -1,7 +1,7 @@
 // Package approval decides whether a spec that arrives without an operator, from Git or from a watched file, must wait
 // for an approval. It must, unless all its changes are routine, and its plan has no harmful effect and no new warning.
 //
-// Until then, the spec must not act on the outside. A reference is a value that names a file, an address or a program.
+// Until then, the spec must not act on the outside. A [spec.Reference] names a file, an address or a program.
 // [Review] lets the hosts check the references that the current revision lacks only after an approval, or after a plan
 // without them has shown that none is needed.
 package approval
@@ -146,8 +146,12 @@ func causedWarnings(plan planner.Plan, known func() []string) (effects []string)
 // Rejection returns the first reason to reject a plan without asking for an approval. An occupied data directory is
 // none: it needs an approval, so that merely emptying it does not create a server.
 func Rejection(plan planner.Plan) (reason planner.Blocker, found bool) {
-	reason = find(plan.Blocked, func(o planner.Blocker) bool { return o.Rejected && !o.AwaitsApply })
-	return reason, reason.Rejected
+	for _, blocker := range plan.Blocked {
+		if blocker.Rejected && !blocker.AwaitsApply {
+			return blocker, true
+		}
+	}
+	return planner.Blocker{}, false
 }
 
 // Effects returns the effects of accepting next that need approval under the current revision, or nil if it may be

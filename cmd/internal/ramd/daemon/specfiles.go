@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg/base/secretfile"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
@@ -56,24 +57,24 @@ func fileVersions(host hostfile.Host, rec *state.Record, node string) map[string
 // comparedContent returns the part of a file that must be equal on all hosts.
 func comparedContent(host hostfile.Host, file state.SpecFile) (content []byte, isUsable bool) {
 	switch file.Kind {
-	case state.PasswordOfRole:
+	case spec.PasswordOfRole:
 		content, err := host.ReadKeyFile(file.Path)
 		if err != nil {
 			return nil, false
 		}
 		_, err = password.Parse(content)
 		return content, err == nil
-	case state.SecretFile, state.OwnSecretFile:
+	case spec.SecretFile, spec.OwnSecretFile:
 		// The content is only compared, and a backup key is one of ram's own secrets, so ReadKeyFile does not apply. Nor
 		// does the host's policy, from which the key of an existing repository is exempt.
 		content, err := secretfile.Read(file.Path)
 		return content, err == nil
-	case state.PublicFile, state.OwnPublicFile:
+	case spec.PublicFile, spec.OwnPublicFile:
 		if content, err := secretfile.ReadShared(file.Path); err == nil {
 			return content, true
 		}
 		// A list of revoked certificates can be too large to compare, and only PostgreSQL's user may have access.
-	case state.ProgramFile:
+	case spec.ProgramFile:
 	}
 	info, err := os.Stat(file.Path)
 	return nil, err == nil && info.Mode().IsRegular()
