@@ -224,5 +224,5 @@ func blockerOf(b operation.Blocker) Blocker {
 }
 
 func effectOf(e impact.Effect) Effect {
-	return Effect{Impact: e.Impact, Object: e.Object, Text: e.Text, AtLogin: e.AtLogin}
+	return Effect{Kind: e.Kind, Impact: e.Impact, Object: e.Object, Text: e.Text}
 }

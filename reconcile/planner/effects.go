@@ -26,7 +26,7 @@ func (d *reviewer) addDeclaredEffects() {
 	beginsEnforcing := d.rec.PoolerAdmission != state.AdmitByHBA && state.PoolerAdmissionFor(d.written) == state.AdmitByHBA
 	if beginsEnforcing && d.rec.Spec.EndpointIsPooled() && d.hasServers() {
 		d.out.addEffect(Effect{
-			Impact: spec.ImpactLockout, Object: "pooler", AtLogin: true,
+			Kind: state.EffectPossibleLockout, Impact: spec.ImpactLockout, Object: "pooler",
 			Text: "can lock out clients that hba does not admit, because the poolers begin to enforce it",
 		})
 	}
@@ -43,7 +43,7 @@ func (d *reviewer) addWidenedHBA() {
 		return
 	}
 	d.out.addEffect(Effect{
-		Impact: spec.ImpactNone, Object: "postgres", Cleared: true,
+		Kind: state.EffectWiderAccess, Impact: spec.ImpactNone, Object: "postgres", Cleared: true,
 		Text: "can admit further clients, through " + strings.Join(lines, ", "),
 	})
 }

@@ -34,7 +34,7 @@ func fingerprint(p Plan, rec *state.Record, obs state.Observed) string {
 		}
 	}
 	for _, e := range p.Effects {
-		if !e.AtLogin { // see lockoutDigests
+		if !e.Kind.ConcernsLogin() { // see lockoutDigests
 			fmt.Fprintf(hash, "effect %q %q %q\n", e.Impact, e.Object, e.Text)
 		}
 	}
@@ -61,7 +61,7 @@ func fingerprint(p Plan, rec *state.Record, obs state.Observed) string {
 func lockoutDigests(p Plan) string {
 	var digests []string
 	for _, e := range p.Effects {
-		if e.AtLogin && !e.Cleared {
+		if e.Kind.ConcernsLogin() && !e.Cleared {
 			sum := sha256.Sum256([]byte(e.Text))
 			digests = append(digests, hex.EncodeToString(sum[:8]))
 		}

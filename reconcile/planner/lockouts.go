@@ -15,8 +15,8 @@ import (
 const minSampledPeriod = 10 * time.Minute
 
 // checkClients adds an effect for each kind of recent client that the desired spec locks out. If the check is complete
-// and there is none, it clears the declared effects that have AtLogin. Those are the possible lockouts that follow from
-// the two specs alone. A cleared effect is shown, but needs no approval.
+// and there is none, it clears the possible lockouts, which follow from the two specs alone.
+// A cleared effect is shown, but needs no approval.
 func (d *reviewer) checkClients() {
 	// The nodes return their samples of sessions with the host checks, which the leader's periodic plans lack.
 	isLive := d.obs.HostChecks != nil && d.rec.SystemID != 0
@@ -32,7 +32,7 @@ func (d *reviewer) checkClients() {
 	plan := &d.out.plan
 	for i := range plan.Effects {
 		switch e := &plan.Effects[i]; {
-		case !e.AtLogin:
+		case e.Kind != state.EffectPossibleLockout:
 		case len(result.Unchecked) > 0:
 			e.Detail = "the check of recent clients did not finish: " + strings.Join(result.Unchecked, "; ")
 		case len(result.Findings) == 0:
@@ -69,7 +69,10 @@ func admissionEffect(f lockout.Finding) Effect {
 	if !f.Certain {
 		verb = "may admit "
 	}
-	return Effect{Impact: spec.ImpactNone, Object: f.Object, Text: verb + f.Client + " again", Cleared: true, AtLogin: true}
+	return Effect{
+		Kind: state.EffectReadmission, Impact: spec.ImpactNone, Object: f.Object,
+		Text: verb + f.Client + " again", Cleared: true,
+	}
 }
 
 func lockoutEffect(f lockout.Finding) Effect {
@@ -82,7 +85,8 @@ func lockoutEffect(f lockout.Finding) Effect {
 		presence = "last seen " + roundedDuration(f.Ago) + " ago"
 	}
 	return Effect{
-		Impact: spec.ImpactLockout, Object: f.Object, Text: verb + f.Client, Detail: presence + "; " + f.Reason, AtLogin: true,
+		Kind: state.EffectLockout, Impact: spec.ImpactLockout, Object: f.Object,
+		Text: verb + f.Client, Detail: presence + "; " + f.Reason,
 	}
 }
 

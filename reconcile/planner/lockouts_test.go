@@ -97,7 +97,7 @@ func TestLockoutsOfRecentClients(t *testing.T) {
 			if needed := len(effects) > 0; needed != c.needsApproval {
 				t.Errorf("the effects %q need an approval", effects)
 			}
-			isApproved := !slices.ContainsFunc(effects, func(e string) bool { return !slices.Contains(approved, e) })
+			isApproved := !slices.ContainsFunc(effects, func(e state.Effect) bool { return !slices.Contains(approved, e) })
 			if isCurrent := reviewed.Base.Covers(c.plan.Base); isCurrent != c.isCovered || isApproved != c.isCovered {
 				t.Errorf("the reviewed plan is current: %t, its approval applies: %t; want %t", isCurrent, isApproved, c.isCovered)
 			}
@@ -127,7 +127,7 @@ func TestPoolersOfAnEarlierReleaseBeginToEnforceHBAWithAPlan(t *testing.T) {
 		"can lock out clients that hba does not admit, because the poolers begin to enforce it",
 		"locks out app from 10.0.3.7 on orders through the pooler",
 	}
-	if diff := cmp.Diff(want, approval.Effects(&rec, &next, plan)); diff != "" {
+	if diff := cmp.Diff(want, approval.Effects(&rec, &next, plan).Texts()); diff != "" {
 		t.Error(diff)
 	}
 	if !strings.Contains(strings.Join(plan.Warnings, "\n"), "hba[1] has a host name") {

@@ -152,7 +152,7 @@ func (d *builder) addRevocations(r *state.ObjectReport) {
 			}
 			if slices.ContainsFunc(r.Changes, revokes) {
 				d.addEffect(Effect{
-					Impact: spec.ImpactLockout, Object: object,
+					Kind: state.EffectRestriction, Impact: spec.ImpactLockout, Object: object,
 					Text: fmt.Sprintf("revokes privileges that %s has in database %s, but that no block declares", g.Role, db.Name),
 				})
 			}

@@ -207,9 +207,8 @@ type Effect struct {
 	// Cleared is set if the effect is a possible lockout, and a live plan has found that it affects no recently seen
 	// client, or if the effect only admits clients. Such an effect is shown, but needs no approval.
 	Cleared bool `json:"cleared,omitempty"`
-	// AtLogin is set for an effect that concerns only whether a client can log in. No other effect can be cleared,
-	// because the sessions of a client do not show which privileges it needs.
-	AtLogin bool `json:"-"`
+	// Kind is for decisions on the leader, and is not encoded.
+	Kind state.EffectKind `json:"-"`
 }
 
 // Step is one step of a plan, such as cloning a standby or restarting a server.

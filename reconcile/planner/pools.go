@@ -53,7 +53,8 @@ func needsSupervisor(before, after *spec.Cluster) bool {
 	// The two specs do not show whether a new block describes an existing role or database.
 	isNew := func(string) bool { return false }
 	changesSettings := len(pooling.KeptValues(before, after, isNew)) > 0
-	return changesSettings || slices.ContainsFunc(impact.Of(before, after), func(e impact.Effect) bool { return e.AtLogin })
+	mayLockOut := func(e impact.Effect) bool { return e.Kind == state.EffectPossibleLockout }
+	return changesSettings || slices.ContainsFunc(impact.Of(before, after), mayLockOut)
 }
 
 // poolerUpgradeWarnings names the nodes whose poolers need more than a new spec, because an earlier version of ram has started

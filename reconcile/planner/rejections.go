@@ -184,12 +184,12 @@ func withCheckedData(rec *state.Record, obs state.Observed) state.Observed {
 // hostRejections returns the failed host checks, in the order of the spec. A finding is only a warning unless it
 // concerns a change or a node without data: a broken repository must not prevent unrelated changes.
 func (d *reviewer) hostRejections() (rejected []Blocker) {
-	const skipped = "host checks were skipped: "
 	nodesOf := map[string][]string{} // by text
 	var texts []string
 	serious := map[string]bool{}
 	// add records a finding of a node. A text that is serious on any node rejects the spec, and the others are
 	// warnings.
+	isRemark := map[string]bool{} // see Plan.Remark
 	add := func(node, text string, isSerious bool) {
 		if nodesOf[text] == nil {
 			texts = append(texts, text)
@@ -203,7 +203,9 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 	for _, n := range d.nodes {
 		check := d.obs.HostChecks[n.Name]
 		if check.Unchecked != "" {
-			add(n.Name, skipped+check.Unchecked, false)
+			text := "host checks were skipped: " + check.Unchecked
+			add(n.Name, text, false)
+			isRemark[text] = true
 		}
 		if check.Unfinished != "" {
 			add(n.Name, "host checks did not finish: "+check.Unfinished+"; check the host's disks, load and API port, and try again", true)
@@ -255,7 +257,7 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 				Code: state.CodeHostCheckFailed, Node: nodes[0], Object: objectOf[text],
 				Rejected: true, Reason: reason,
 			})
-		case strings.HasPrefix(text, skipped):
+		case isRemark[text]:
 			d.out.plan.Remark(reason)
 		default:
 			d.out.warn("%s", reason)
@@ -391,7 +393,7 @@ func (d *reviewer) compareSurvival(before *spec.Cluster) {
 		worse = []string{"stops spreading commits and votes over zones"}
 	}
 	for _, text := range worse {
-		d.out.addEffect(Effect{Impact: spec.ImpactWeaken, Object: "cluster", Text: text})
+		d.out.addEffect(Effect{Kind: state.EffectWeakening, Impact: spec.ImpactWeaken, Object: "cluster", Text: text})
 	}
 }
 

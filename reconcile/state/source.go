@@ -82,14 +82,22 @@ type Source struct {
 	HeadDigest string `json:"head_digest,omitempty"`
 	// Rejection is the reason why Head cannot be applied. It is checked again after every fetch.
 	Rejection string `json:"rejection,omitempty"`
-	// Unapproved are the effects of Head for which it awaits approval.
-	Unapproved []string `json:"unapproved,omitempty"`
+	// Unapproved has the text of each effect for which Head awaits approval, and UnapprovedKinds has the kinds in the
+	// same order. The kinds are missing if the effects were recorded with a format that lacks them.
+	Unapproved      []string     `json:"unapproved,omitempty"`
+	UnapprovedKinds []EffectKind `json:"unapproved_kinds,omitempty" since:"9"`
 
 	FetchError *FetchError   `json:"fetch_error,omitempty"`
 	Failed     *FailedCommit `json:"failed,omitempty"`
 	Approval   *Approval     `json:"approval,omitempty"`
 	Override   *Override     `json:"override,omitempty"`
 	Suspension *Suspension   `json:"suspension,omitempty"`
+}
+
+// SetUnapproved replaces the effects for which Head awaits approval.
+func (s *Source) SetUnapproved(effects Effects) {
+	s.Unapproved = effects.Texts()
+	s.UnapprovedKinds = effects.Kinds()
 }
 
 // FetchError is the failure of the latest fetch.
@@ -193,7 +201,7 @@ func (r *Record) overrideSource(at time.Time, by string, before *spec.Cluster) {
 	s := &r.Source
 	s.Version++
 	// The effects of the head commit were computed, and approved, relative to the replaced spec.
-	s.Unapproved = nil
+	s.SetUnapproved(nil)
 	s.Approval = nil
 	s.Override = nil
 	// The stored content belongs to the previous allowed_signers setting.

@@ -12,18 +12,18 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
 // Effect is one harmful consequence of a change.
 type Effect struct {
+	Kind   state.EffectKind
 	Impact spec.Impact
 	// Object is the changed object as named in plans, such as "endpoint" or "role app".
 	Object string
 	// Text completes the sentence "The spec ...". It contains no value that can be sensitive.
 	Text string
-	// AtLogin is set for a possible lockout that a comparison with the cluster's recent logins can rule out.
-	AtLogin bool
 }
 
 // Of returns the effects of changing the spec from before to after, without duplicates and in a fixed order. Both specs
@@ -55,11 +55,11 @@ func compare(before, after *spec.Cluster) *comparison {
 
 // These are the kinds of effect, which add completes.
 var (
-	interrupts = Effect{Impact: spec.ImpactInterrupt}
-	locksOut   = Effect{Impact: spec.ImpactLockout}
-	atLogin    = Effect{Impact: spec.ImpactLockout, AtLogin: true}
-	weakens    = Effect{Impact: spec.ImpactWeaken}
-	destroys   = Effect{Impact: spec.ImpactDestroy}
+	interrupts = Effect{Kind: state.EffectInterruption, Impact: spec.ImpactInterrupt}
+	locksOut   = Effect{Kind: state.EffectRestriction, Impact: spec.ImpactLockout}
+	atLogin    = Effect{Kind: state.EffectPossibleLockout, Impact: spec.ImpactLockout}
+	weakens    = Effect{Kind: state.EffectWeakening, Impact: spec.ImpactWeaken}
+	destroys   = Effect{Kind: state.EffectDestruction, Impact: spec.ImpactDestroy}
 )
 
 func (c *comparison) add(e Effect, object, format string, args ...any) {

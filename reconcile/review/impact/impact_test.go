@@ -7,12 +7,13 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/reconcile/review/impact"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
 // Each edit of testdata/base.hcl is checked in both directions. An expectation has one "IMPACT: part of the text" for
-// each effect, separated by "|". "login" stands for a lockout with AtLogin.
+// each effect, separated by "|". "login" stands for state.EffectPossibleLockout.
 func TestEffectsOfEditsAndTheirReverts(t *testing.T) {
 	base, err := os.ReadFile("testdata/base.hcl")
 	if err != nil {
@@ -200,7 +201,7 @@ func check(t *testing.T, what string, effects []impact.Effect, expectation strin
 	for i := 0; matches && i < len(want); i++ {
 		class, text, _ := strings.Cut(want[i], ": ")
 		got := string(effects[i].Impact)
-		if effects[i].AtLogin {
+		if effects[i].Kind == state.EffectPossibleLockout {
 			got = "login"
 		}
 		matches = got == class && strings.Contains(effects[i].Text, text)

@@ -18,13 +18,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Unchecked is the exception for a change that is routine only if the primary's catalogs confirm it.
-const Unchecked = "names roles or databases that the primary could not check"
-
-// Exceptions returns the changes from before to after that are not routine, in a fixed order. Each completes the
-// sentence "The spec ...", and contains no value of an attribute. catalog has the primary's present roles and databases,
-// and is nil if they are unknown.
-func Exceptions(before, after *spec.Cluster, catalog *state.LoginRights) []string {
+// Exceptions returns the changes from before to after that are not routine, in a fixed order. Their texts contain no
+// value of an attribute. catalog has the primary's present roles and databases. If it is nil, they are unknown, and a
+// change that depends on them yields a state.EffectUnchecked.
+func Exceptions(before, after *spec.Cluster, catalog *state.LoginRights) state.Effects {
 	r := &review{before: before, after: after, catalog: catalog}
 	was := *before
 	was.Postgres.Parameters = r.tune("postgres", was.Postgres.Parameters, after.Postgres.Parameters)
@@ -54,12 +51,16 @@ func Exceptions(before, after *spec.Cluster, catalog *state.LoginRights) []strin
 type review struct {
 	before, after *spec.Cluster
 	catalog       *state.LoginRights
-	exceptions    []string
+	exceptions    state.Effects
 }
 
 func (r *review) except(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(r.exceptions, text) {
-		r.exceptions = append(r.exceptions, text)
+	r.add(state.Effect{Kind: state.EffectNotRoutine, Text: fmt.Sprintf(format, args...)})
+}
+
+func (r *review) add(exception state.Effect) {
+	if !slices.Contains(r.exceptions, exception) {
+		r.exceptions = append(r.exceptions, exception)
 	}
 }
 

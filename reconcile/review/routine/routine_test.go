@@ -83,7 +83,7 @@ func check(t *testing.T, before, after *spec.Cluster, want string) {
 	if err := json.Unmarshal(encoded, &stored); err != nil {
 		t.Fatal(err)
 	}
-	got := strings.Join(routine.Exceptions(&stored, after, catalog), "; ")
+	got := strings.Join(routine.Exceptions(&stored, after, catalog).Texts(), "; ")
 	if (got == "") != (want == "") || !strings.Contains(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -212,7 +212,7 @@ func TestANewServiceNeedsTheCatalogs(t *testing.T) {
 		  extension "citext" {}
 		}`)
 	check(t, edited(t), after, "")
-	if got := routine.Exceptions(edited(t), after, nil); !slices.Equal(got, []string{routine.Unchecked}) {
+	if got := routine.Exceptions(edited(t), after, nil); !slices.Equal(got.Kinds(), []state.EffectKind{state.EffectUnchecked}) {
 		t.Errorf("without the catalogs: got %q", got)
 	}
 }

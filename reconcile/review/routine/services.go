@@ -12,7 +12,7 @@ import (
 // existing returns the primary's roles and databases. If they are unknown, it adds an exception and returns none.
 func (r *review) existing() state.LoginRights {
 	if r.catalog == nil {
-		r.except(Unchecked)
+		r.add(state.Effect{Kind: state.EffectUnchecked, Text: "names roles or databases that the primary could not check"})
 		return state.LoginRights{}
 	}
 	return *r.catalog

@@ -19,36 +19,32 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// These effects do not depend on the plan's details. An approval is bound to the text of each effect, so a text must
-// not contain a value that changes over time, such as a size.
-const (
-	effectDisrupts      = "restarts PostgreSQL or interrupts clients"
-	effectChanges       = "changes the spec"
-	effectOutsideWindow = "interrupts clients without waiting for a maintenance window"
-)
-
-// causesWarning precedes the text of a warning.
-const causesWarning = "causes a warning: "
-
-// MayEnd reports whether all of the effects depend on circumstances, so that a later plan may have none. The lockout of
-// a named client is not among those, because a restart of ramd discards the samples that show it.
-func MayEnd(effects []string) bool {
-	return !slices.ContainsFunc(effects, func(e string) bool {
-		isUnverified := e == routine.Unchecked || strings.HasPrefix(e, "can lock out ")
-		mayEnd := isUnverified || e == effectOutsideWindow || strings.HasPrefix(e, causesWarning)
-		return !mayEnd
-	})
+// MayEnd reports whether all of the effects with these kinds depend on circumstances, so that a later plan may have
+// none. It returns false if the kinds are unknown, which an empty list stands for.
+func MayEnd(kinds []state.EffectKind) bool {
+	for _, kind := range kinds {
+		switch kind {
+		case state.EffectUnchecked, state.EffectPossibleLockout: // a later check may finish
+		case state.EffectOutsideWindow: // a window may open
+		case state.EffectWarning: // its cause on a host may be repaired
+		default:
+			// This includes the lockout of a named client. That effect can vanish although the client remains,
+			// because a restart of ramd discards the samples that show it.
+			return false
+		}
+	}
+	return len(kinds) > 0
 }
 
 // maxJoined limits the effects in a message. A spec can lock out hundreds of kinds of client.
 const maxJoined = 20
 
-// Join returns effects as the rest of a sentence that begins with "it", for an event or a status.
-func Join(effects []string) string {
-	if extra := len(effects) - maxJoined; extra > 0 {
-		effects = append(effects[:maxJoined:maxJoined], "has "+state.Count(extra, "further effect")+", which its plan shows")
+// Join returns the texts of effects as the rest of a sentence that begins with "it", for an event or a status.
+func Join(texts []string) string {
+	if extra := len(texts) - maxJoined; extra > 0 {
+		texts = append(texts[:maxJoined:maxJoined], "has "+state.Count(extra, "further effect")+", which its plan shows")
 	}
-	return strings.Join(effects, "; it ")
+	return strings.Join(texts, "; it ")
 }
 
 // levelOf returns require_approval_for, which has its default without a source block.
@@ -75,8 +71,8 @@ type Planner func(*spec.Cluster, Stage) planner.Plan
 // Review returns the plan for next, and its Effects or else the warnings that next causes. permits reports whether a
 // spec with such effects may be applied. If it does and the plan is not rejected, the plan includes all checks.
 func Review(
-	rec *state.Record, next *spec.Cluster, planFor Planner, permits func(effects []string) bool,
-) (plan planner.Plan, effects []string) {
+	rec *state.Record, next *spec.Cluster, planFor Planner, permits func(state.Effects) bool,
+) (plan planner.Plan, effects state.Effects) {
 	if rec.Spec == nil {
 		// An administrator has chosen the first spec by starting ramd.
 		plan = planFor(next, Approved)
@@ -118,26 +114,30 @@ func Forecast(rec *state.Record, next *spec.Cluster, plan planner.Plan, planCurr
 		}
 		return planCurrent()
 	}
-	_, effects := Review(rec, next, planFor, func([]string) bool { return false })
+	_, effects := Review(rec, next, planFor, func(state.Effects) bool { return false })
 	// A plan without a cluster never has the catalogs, which would otherwise make it warn of every new service.
-	if slices.Equal(effects, []string{routine.Unchecked}) {
-		effects = causedWarnings(plan, sync.OnceValue(func() []string { return planCurrent().Warnings }))
+	isUnchecked := func(e state.Effect) bool { return e.Kind == state.EffectUnchecked }
+	if slices.ContainsFunc(effects, isUnchecked) {
+		effects = slices.DeleteFunc(effects, isUnchecked)
+		if len(effects) == 0 {
+			// Review has omitted the warnings, because the spec had another effect.
+			effects = causedWarnings(plan, sync.OnceValue(func() []string { return planCurrent().Warnings }))
+		}
 	}
-	effects = slices.DeleteFunc(effects, func(e string) bool { return e == routine.Unchecked })
 	switch {
 	case len(effects) == 0:
 		return nil
-	case MayEnd(effects):
-		return []string{"this change may wait for approval: it " + Join(effects)}
+	case MayEnd(effects.Kinds()):
+		return []string{"this change may wait for approval: it " + Join(effects.Texts())}
 	}
-	return []string{"this change will wait for approval: it " + Join(effects)}
+	return []string{"this change will wait for approval: it " + Join(effects.Texts())}
 }
 
 // causedWarnings returns an effect for each objection of a plan that is not among the warnings of the current spec.
-func causedWarnings(plan planner.Plan, known func() []string) (effects []string) {
+func causedWarnings(plan planner.Plan, known func() []string) (effects state.Effects) {
 	for _, warning := range plan.Objections() {
 		if !slices.Contains(known(), warning) {
-			effects = append(effects, causesWarning+warning)
+			effects = append(effects, state.Effect{Kind: state.EffectWarning, Text: "causes a warning: " + warning})
 		}
 	}
 	return effects
@@ -155,17 +155,21 @@ func Rejection(plan planner.Plan) (reason planner.Blocker, found bool) {
 }
 
 // Effects returns the effects of accepting next that need approval under the current revision, or nil if it may be
-// applied. plan is the plan for next. Each effect completes the sentence "The spec ...".
-func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects []string) {
+// applied. plan is the plan for next.
+func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects state.Effects) {
+	add := func(kind state.EffectKind, text string) {
+		effects = append(effects, state.Effect{Kind: kind, Text: text})
+	}
 	if plan.Summary.Destructive {
 		for _, destroyed := range plan.Destroyed() {
-			effects = append(effects, "destroys "+destroyed)
+			add(state.EffectDestruction, "destroys "+destroyed)
 		}
 	}
-	for _, o := range plan.Blocked {
+	for _, blocker := range plan.Blocked {
 		// The path of the node's data directory is occupied. Merely removing those files must not start a new server.
-		if o.AwaitsApply {
-			effects = append(effects, fmt.Sprintf("creates a server on %s where other files are: %s", o.Node, o.Reason))
+		if blocker.AwaitsApply {
+			add(state.EffectOccupiedPath,
+				fmt.Sprintf("creates a server on %s where other files are: %s", blocker.Node, blocker.Reason))
 		}
 	}
 	if rec.Spec == nil {
@@ -173,26 +177,29 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 		return effects
 	}
 	// A spec that reverts an earlier change may fail to restore the earlier state, as after the drop of a database.
-	effects = append(effects, planner.UnrestoredEffects(rec, next)...)
+	for _, text := range planner.UnrestoredEffects(rec, next) {
+		add(state.EffectIncompleteRevert, text)
+	}
 	// The levels are destructive, disruptive and all. Each includes the effects of those before it.
 	level := levelOf(rec.Spec)
 	for _, e := range plan.Effects {
-		// Clients recover from an interruption by themselves. Every other effect lasts.
-		isTolerated := e.Impact == spec.ImpactInterrupt && level == spec.ApproveDestructive
-		// A possible lockout is cleared if it affects no client that was seen recently.
-		if !e.Cleared && !isTolerated {
-			effects = append(effects, e.Text)
+		if e.Cleared {
+			continue // the effect harms no client that was seen recently
 		}
+		if e.Kind == state.EffectInterruption && level == spec.ApproveDestructive {
+			continue // clients recover from an interruption by themselves, whereas every other effect lasts
+		}
+		add(e.Kind, e.Text)
 	}
 	effects = append(effects, routine.Exceptions(rec.Spec, next, plan.Catalog())...)
 	if plan.Summary.OutsideWindow {
-		effects = append(effects, effectOutsideWindow)
+		add(state.EffectOutsideWindow, "interrupts clients without waiting for a maintenance window")
 	}
 	if level != spec.ApproveDestructive && disrupts(rec, next, plan) {
-		effects = append(effects, effectDisrupts)
+		add(state.EffectDisruptiveStep, "restarts PostgreSQL or interrupts clients")
 	}
 	if level == spec.ApproveAll {
-		effects = append(effects, effectChanges)
+		add(state.EffectAnyChange, "changes the spec")
 	}
 	return effects
 }
@@ -206,12 +213,21 @@ func disrupts(rec *state.Record, next *spec.Cluster, plan planner.Plan) bool {
 	if healthy, err := preview.Plan(rec.Spec, next); err != nil || slices.ContainsFunc(healthy.Steps, disruptive) {
 		return true
 	}
-	return slices.ContainsFunc(plan.Steps, func(s planner.Step) bool {
-		if !disruptive(s) {
-			return false
+	for _, step := range plan.Steps {
+		if disruptive(step) && !isUnderWay(rec.Run, step) {
+			return true
 		}
-		return rec.Run == nil || !slices.ContainsFunc(rec.Run.Steps, func(known state.RunStep) bool {
-			return known.ID == s.ID && (known.State == state.StepPending || known.State == state.StepRunning)
-		})
+	}
+	return false
+}
+
+// isUnderWay reports whether a run, which may be nil, has yet to complete a step.
+func isUnderWay(run *state.Run, step planner.Step) bool {
+	if run == nil {
+		return false
+	}
+	return slices.ContainsFunc(run.Steps, func(known state.RunStep) bool {
+		isOpen := known.State == state.StepPending || known.State == state.StepRunning
+		return known.ID == step.ID && isOpen
 	})
 }

@@ -23,7 +23,7 @@ func TestASpecWithoutASourceHasTheDefaultLevel(t *testing.T) {
 		"destroys the data on node c": reconciletest.MustSpec(t, "a b"),
 		"changes protect":             unprotected,
 	} {
-		got := strings.Join(approval.Effects(w.Record, next, planner.Diff(next, w.Record, w.Observed())), "; ")
+		got := strings.Join(approval.Effects(w.Record, next, planner.Diff(next, w.Record, w.Observed())).Texts(), "; ")
 		if (got == "") != (want == "") || !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
@@ -52,8 +52,8 @@ func TestAnApprovalCoversThePlansBeforeAndAfterIt(t *testing.T) {
 		return planner.Plan{Effects: []planner.Effect{{Impact: spec.ImpactLockout, Text: text}}}
 	}
 	for isApproved, want := range map[bool]string{false: "before", true: "before after"} {
-		_, effects := approval.Review(w.Record, next, plan, func([]string) bool { return isApproved })
-		if got := strings.Join(effects, " "); got != want {
+		_, effects := approval.Review(w.Record, next, plan, func(state.Effects) bool { return isApproved })
+		if got := strings.Join(effects.Texts(), " "); got != want {
 			t.Errorf("approved = %t: got %q, want %q", isApproved, got, want)
 		}
 	}
@@ -99,10 +99,31 @@ func TestOnlyAWarningThatTheSpecCausesNeedsApproval(t *testing.T) {
 	}
 	for workMem, want := range map[string]string{"8MB": "", "512MB": "causes a warning: node a: work_mem = 512MB"} {
 		next := reconciletest.MustSpec(t, "a b c; shared_buffers=3GB; work_mem="+workMem)
-		reviewed, effects := approval.Review(w.Record, next, plan, func([]string) bool { return true })
-		got := approval.Join(effects)
+		reviewed, effects := approval.Review(w.Record, next, plan, func(state.Effects) bool { return true })
+		got := approval.Join(effects.Texts())
 		if (got == "") != (want == "") || !strings.HasPrefix(got, want) || len(reviewed.Warnings) != 2+len(effects) {
 			t.Errorf("got %q with the warnings %q, want %q", got, reviewed.Warnings, want)
+		}
+	}
+}
+
+func TestTheKindOfAnEffectDecidesAndNotItsText(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	next := reconciletest.MustSpec(t, "a b c; work_mem=8MB")
+	for _, c := range []struct {
+		kind state.EffectKind
+		text string
+		want string
+	}{
+		{state.EffectPossibleLockout, "might exclude clients", "this change may wait"},
+		{state.EffectLockout, "can lock out app", "this change will wait"},
+		{state.EffectRestriction, "causes a warning: none", "this change will wait"},
+		{"", "can lock out clients", "this change will wait"},
+	} {
+		plan := planner.Plan{Effects: []planner.Effect{{Kind: c.kind, Impact: spec.ImpactLockout, Text: c.text}}}
+		got := approval.Forecast(w.Record, next, plan, func() planner.Plan { return planner.Plan{} })
+		if len(got) != 1 || !strings.HasPrefix(got[0], c.want) {
+			t.Errorf("an effect of the kind %q with the text %q: got %q, want %q", c.kind, c.text, got, c.want)
 		}
 	}
 }

@@ -11,11 +11,12 @@ import (
 
 // rewriteEffects returns the effect for which a force-pushed commit needs approval, or nil. Once that commit is
 // applied, it needs no further one.
-func (u *update) rewriteEffects(c Candidate) []string {
+func (u *update) rewriteEffects(c Candidate) state.Effects {
 	if !c.Rewritten || c.Commit.ID == u.rec.Source.Applied.ID {
 		return nil
 	}
-	return []string{fmt.Sprintf("is not a descendant of the applied commit %s (force-push)", u.rec.Source.Applied.Short())}
+	text := fmt.Sprintf("is not a descendant of the applied commit %s (force-push)", u.rec.Source.Applied.Short())
+	return state.Effects{{Kind: state.EffectForcePush, Text: text}}
 }
 
 func (u *update) awaitsApproval() bool {
@@ -23,26 +24,32 @@ func (u *update) awaitsApproval() bool {
 }
 
 // permits reports whether an operator has approved all effects of the commit, if it has any.
-func (u *update) permits(c Candidate, effects []string) bool {
+func (u *update) permits(c Candidate, effects state.Effects) bool {
+	if len(effects) == 0 {
+		return true
+	}
+	// An approval is bound to one commit, and to the texts that the operator has reviewed.
 	given := u.Source.Approval
-	// An approval is bound to one commit, and to the effects that the operator has reviewed.
-	isCovered := given != nil && given.Commit == c.Commit.ID && isSubset(effects, given.Effects)
-	return len(effects) == 0 || isCovered
+	if given == nil || given.Commit != c.Commit.ID {
+		return false
+	}
+	return isSubset(effects.Texts(), given.Effects)
 }
 
 // approved is like permits, and marks a commit that is not permitted as awaiting approval.
-func (u *update) approved(c Candidate, effects []string) bool {
+func (u *update) approved(c Candidate, effects state.Effects) bool {
 	s := &u.Source
 	if u.permits(c, effects) {
 		return true
 	}
 	// The event is recorded once, unless the effects change. A new head clears Unapproved.
-	if !slices.Equal(s.Unapproved, effects) {
+	if !slices.Equal(s.Unapproved, effects.Texts()) {
 		u.commitEvent(s.Head, state.CommitPending, state.Warning, "awaits approval: ramctrl source approve "+c.Commit.Short(),
-			"it "+approval.Join(effects))
+			"it "+approval.Join(effects.Texts()))
 	}
 	s.Rejection = ""
-	s.Unapproved = effects
+	s.SetUnapproved(effects)
+	*s, _ = state.InFormat(*s, u.rec.Format) // a member with an older ramd would reject the kinds
 	s.Approval = nil
 	return false
 }
@@ -68,7 +75,7 @@ func Approve(rec *state.Record, commit string, effects []string, by string) (*st
 		return nil, fmt.Errorf("the effects of commit %s have changed; review them with ramctrl source status", s.Head.Short())
 	}
 	s.Approval = &state.Approval{Commit: s.Head.ID, Effects: s.Unapproved, By: by}
-	s.Unapproved = nil
+	s.SetUnapproved(nil)
 	u.event(state.Info, fmt.Sprintf("commit %s was approved by %s", s.Head.Short(), by), "it "+approval.Join(s.Approval.Effects))
 	return u.command(), nil
 }

@@ -173,7 +173,7 @@ func (u *update) setHead(c Candidate) {
 	s := &u.Source
 	if c.Commit.ID != s.Head.ID {
 		s.Rejection = ""
-		s.Unapproved = nil
+		s.SetUnapproved(nil)
 		s.Approval = nil
 	}
 	s.Head = c.Commit
@@ -190,7 +190,8 @@ func (u *update) reject(reason string) {
 	if u.Source.Rejection == "" {
 		u.commitEvent(u.Source.Head, state.CommitFailure, state.Failure, "is rejected; nothing was changed", reason)
 	}
-	u.Source.Rejection, u.Source.Unapproved = reason, nil
+	u.Source.Rejection = reason
+	u.Source.SetUnapproved(nil)
 }
 
 // consider applies or rejects a commit that has a valid spec, or marks it as awaiting approval.
@@ -218,7 +219,8 @@ func (u *update) consider(c Candidate, plan approval.Planner) {
 		if s.Failed.Commit != c.Commit.ID {
 			u.reject(fmt.Sprintf("it has the same spec as commit %s, which failed: %s", state.ShortID(s.Failed.Commit), s.Failed.Reason))
 		}
-	case u.awaitsApproval() && !approval.MayEnd(s.Unapproved): // planning again would check the hosts after every fetch
+	case u.awaitsApproval() && !approval.MayEnd(s.UnapprovedKinds):
+		// Planning again would check the hosts after every fetch.
 	default:
 		u.apply(c, plan)
 	}
@@ -263,7 +265,7 @@ func (u *update) setApplied(c Candidate) {
 	s.Signers = c.Signers
 	s.HeadDigest = s.Digest
 	s.Rejection = ""
-	s.Unapproved = nil
+	s.SetUnapproved(nil)
 	s.Approval = nil
 	if s.Failed != nil && s.Failed.Digest != s.Digest {
 		s.Failed = nil
@@ -274,7 +276,7 @@ func (u *update) setApplied(c Candidate) {
 func (u *update) apply(c Candidate, planFor approval.Planner) {
 	s := &u.Source
 	rewrite := u.rewriteEffects(c)
-	permits := func(effects []string) bool { return u.permits(c, slices.Concat(rewrite, effects)) }
+	permits := func(effects state.Effects) bool { return u.permits(c, slices.Concat(rewrite, effects)) }
 	plan, effects := approval.Review(u.rec, c.Spec, planFor, permits)
 	reasonsMayRemain := len(effects) > 0 || plan.Rejected() || plan.SkipsHosts()
 	if u.awaitsApproval() && reasonsMayRemain {

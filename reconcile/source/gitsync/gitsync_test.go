@@ -564,3 +564,26 @@ func TestACommitStopsWaitingWhenTheWindowOpens(t *testing.T) {
 	s.settle()
 	s.want(gitsync.Synced, 2, "")
 }
+
+// Without the kinds, nothing shows that the reasons can end by themselves.
+func TestACommitAwaitsApprovalIfTheFormatLacksTheKindsOfItsEffects(t *testing.T) {
+	const base = "a b; window=0 2 * * * for 2h"
+	s := newCluster(t, base, spec.ApproveDestructive)
+	s.w.Record.Format = 8
+	head := gitsync.Candidate{Commit: state.Commit{ID: id(2)}, Base: id(1), Spec: s.spec(base + "; statement_timeout=1min")}
+	for _, now := range []string{"2026-01-31 01:00:00", "2026-01-31 02:20:00"} {
+		obs := s.w.Observed()
+		obs.Now = reconciletest.ParseTime(t, now)
+		obs.HostChecks = map[string]state.HostCheck{"a": {}, "b": {}}
+		plan := func(c *spec.Cluster, _ approval.Stage) planner.Plan { return planner.Diff(c, s.w.Record, obs) }
+		s.propose(gitsync.Decide(s.w.Record, head, plan, obs.Now))
+		s.want(gitsync.AwaitingApproval, 1, "maintenance window")
+	}
+	s.approve(2)
+	s.head = head
+	s.fetch()
+	s.wantCommit(2, state.CommitPending)
+	if got := s.w.Record.Source.Applied.ID; got != id(2) {
+		t.Errorf("after the approval, commit %.7s is applied, want %.7s", got, id(2))
+	}
+}

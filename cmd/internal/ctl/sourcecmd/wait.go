@@ -97,7 +97,7 @@ func (a app) wait(ctx context.Context, commit string, timeout time.Duration) err
 		return err
 	}
 	// Some reasons already name the commit, which the error should not repeat.
-	named := strings.HasPrefix(last.Reason, "commit "+state.ShortID(commit))
+	named := strings.Contains(last.Reason, state.ShortID(commit))
 	switch end.Outcome {
 	case follow.Done:
 		a.Info("Commit %s is applied on all nodes (revision %d).", state.ShortID(commit), last.Revision)

@@ -74,7 +74,7 @@ func (s *SpecFileService) applyOrDefer(
 		return s.planner.plan(ctx, c, ignoreWindows)
 	}
 	// An operator approves a watched file by applying it, so no effect is approved here.
-	hasNone := func(effects []string) bool { return len(effects) == 0 }
+	hasNone := func(effects state.Effects) bool { return len(effects) == 0 }
 	rec := s.store.Record()
 	plan, effects := approval.Review(rec, r.Spec, planFor, hasNone)
 	plan.Locate(positions)
@@ -82,7 +82,7 @@ func (s *SpecFileService) applyOrDefer(
 		return "", checkApply(rec, plan, r)
 	}
 	if len(effects) > 0 {
-		return s.hold(ctx, r, r.By+": it "+approval.Join(effects))
+		return s.hold(ctx, r, r.By+": it "+approval.Join(effects.Texts()))
 	}
 	_, err = s.specs.Apply(ctx, r)
 	if errors.Is(err, state.ErrStale) {
