@@ -4,6 +4,7 @@ import (
 	"flag"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -15,4 +16,17 @@ func TestEncodedNamesDoNotChange(t *testing.T) {
 	reconciletest.CheckEncoding[state.Record](t, "testdata/record.json", *update)
 	reconciletest.CheckEncoding[state.Command](t, "testdata/command.json", *update)
 	reconciletest.CheckEncoding[state.Observed](t, "testdata/observed.json", *update)
+}
+
+// A report has these texts in a field that otherwise has any error, and a ramd of another version compares them.
+func TestTextsThatServeAsCodesNeverChange(t *testing.T) {
+	for _, c := range []struct{ got, want string }{
+		{state.PoolerStarting, "PgBouncer is starting"},
+		{state.LoginHangs, "the login gets no response"},
+		{pg.CannotFork, "the server cannot start a process (see the host's limits on processes and memory)"},
+	} {
+		if c.got != c.want {
+			t.Errorf("got %q, but released versions of ramd send and expect %q", c.got, c.want)
+		}
+	}
 }
