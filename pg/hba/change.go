@@ -49,9 +49,13 @@ func (r hbaRule) acceptsCredentialsOf(other hbaRule) bool {
 	if r.method == MethodTrust && len(r.options) == 0 {
 		return true
 	}
-	// The method md5 uses SCRAM for a role that has a SCRAM verifier.
-	keepsMethod := r.method == other.method || r.method == "md5" && other.method == MethodSCRAM
-	return keepsMethod && maps.Equal(r.options, other.options)
+	if !maps.Equal(r.options, other.options) {
+		return false
+	}
+	if r.method == "md5" && other.method == MethodSCRAM {
+		return true // the method md5 uses SCRAM for a role that has a SCRAM verifier
+	}
+	return r.method == other.method
 }
 
 // covers reports whether r certainly matches every client that other matches.
@@ -59,18 +63,25 @@ func (r hbaRule) covers(other hbaRule) bool {
 	if r.unparsed != "" || other.unparsed != "" {
 		return r.unparsed == other.unparsed
 	}
-	coversKind := r.kind == other.kind || r.kind == "host" && other.kind != "local"
+	// The connection type host matches every TCP connection, with or without encryption.
+	coversTCP := r.kind == "host" && other.kind != "local"
+	coversKind := r.kind == other.kind || coversTCP
 	coversNames := r.databases.covers(other.databases) && r.roles.covers(other.roles)
 	return coversKind && coversNames && r.coversAddress(other)
 }
 
 func (f hbaField) covers(other hbaField) bool {
 	hasAll := slices.ContainsFunc(f, func(t hbaToken) bool { return t.isKeyword("all") })
-	return !slices.ContainsFunc(other, func(t hbaToken) bool {
-		// The keyword all does not match physical replication.
-		isCovered := slices.Contains(f, t) || hasAll && !t.isKeyword("replication")
-		return !isCovered
-	})
+	for _, item := range other {
+		if slices.Contains(f, item) {
+			continue
+		}
+		// The keyword all covers every other item, except that it does not match physical replication.
+		if !hasAll || item.isKeyword("replication") {
+			return false
+		}
+	}
+	return true
 }
 
 func (r hbaRule) coversAddress(other hbaRule) bool {

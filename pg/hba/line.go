@@ -63,7 +63,8 @@ func ParsePasswordRule(line string, major int) (PasswordRule, bool) {
 	if rule.network.Is6() && !rule.network.IsPrivate() {
 		prefixBytes = 4
 	}
-	worldwide := rule.host.isKeyword("all") || rule.network.IsValid() && rule.mask[prefixBytes-1] != 0xff
+	hasShortPrefix := rule.network.IsValid() && rule.mask[prefixBytes-1] != 0xff
+	worldwide := rule.host.isKeyword("all") || hasShortPrefix
 	return PasswordRule{Databases: rule.databases.names(), Roles: rule.roles.names(), Worldwide: worldwide}, true
 }
 
@@ -372,7 +373,9 @@ func (r *hbaRule) checkMask(addr netip.Addr) error {
 	r.network = addr
 	r.mask = mask.AsSlice()
 	// A mask need not be contiguous: any zero bit within the loopback prefix admits other hosts.
-	r.otherHosts = !addr.IsLoopback() || slices.ContainsFunc(mask.AsSlice()[:loopbackBits(addr)/8], func(b byte) bool { return b != 0xff })
+	loopbackMask := r.mask[:loopbackBits(addr)/8]
+	leavesLoopback := slices.ContainsFunc(loopbackMask, func(b byte) bool { return b != 0xff })
+	r.otherHosts = !addr.IsLoopback() || leavesLoopback
 	return nil
 }
 

@@ -87,12 +87,18 @@ func (h File) Match(c Client, groups []string) []Match {
 }
 
 // MayAdmit reports whether a line may let a role authenticate, from some address and for some database. groups is as for
-// Match. It disregards earlier lines that reject the role.
+// Match. MayAdmit disregards earlier lines that reject the role.
 func (h File) MayAdmit(role string, groups []string) bool {
-	return slices.ContainsFunc(h.rules, func(r hbaRule) bool {
-		namesRole := func(item hbaToken) bool { return r.matchRole(item, Client{Role: role}, groups) != matchesNever }
-		return r.unparsed != "" || r.method != MethodReject && slices.ContainsFunc(r.roles, namesRole)
-	})
+	for _, rule := range h.rules {
+		if rule.unparsed != "" {
+			return true // an unparsed line may match any client
+		}
+		namesRole := func(item hbaToken) bool { return rule.matchRole(item, Client{Role: role}, groups) != matchesNever }
+		if rule.method != MethodReject && slices.ContainsFunc(rule.roles, namesRole) {
+			return true
+		}
+	}
+	return false
 }
 
 // fieldMatch is the result of comparing a client with a field of a line, or with one of its items.

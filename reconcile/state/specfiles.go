@@ -50,7 +50,7 @@ func (s Secrets) FileVersion(name string, content []byte) FileVersion {
 }
 
 // PasswordFiles has the versions of the password files of roles, by path. A primary sets a password only from the
-// current version, so that a failover to a host which has missed a change does not undo it.
+// current version. Otherwise a failover to a host that has missed a change of the file would restore the old password.
 type PasswordFiles map[string]PasswordFile
 
 // PasswordFile orders the versions of one file without comparing the clocks of hosts.
@@ -58,8 +58,8 @@ type PasswordFile struct {
 	Current FileVersion `json:"current"`
 	// Retired has the latest versions that were current before, oldest first.
 	Retired []FileVersion `json:"retired,omitempty"`
-	// Baselines has, by node, the first version that it has reported since Current became current, or Current once it
-	// has reported that. Any other version on that node was therefore written later.
+	// Baselines has, by node, the first version that the node has reported since Current became current. Once the node
+	// reports Current, that becomes its baseline. A version that differs from the baseline was therefore written later.
 	Baselines map[string]FileVersion `json:"baselines,omitempty"`
 }
 
@@ -75,7 +75,10 @@ func (files PasswordFiles) Permits(name string, version FileVersion) bool {
 // PasswordFileChange returns the value that Record.PasswordFiles should have, or nil if it has that value.
 func PasswordFileChange(rec *Record, obs Observed) *PasswordFiles {
 	next := NextPasswordFiles(rec, obs)
-	if len(next)+len(rec.PasswordFiles) == 0 || reflect.DeepEqual(next, rec.PasswordFiles) {
+	if len(next) == 0 && len(rec.PasswordFiles) == 0 {
+		return nil // reflect.DeepEqual distinguishes an empty map from nil
+	}
+	if reflect.DeepEqual(next, rec.PasswordFiles) {
 		return nil
 	}
 	return &next
@@ -107,7 +110,8 @@ func NextPasswordFiles(rec *Record, obs Observed) PasswordFiles {
 
 // after returns the versions after the reports of the data nodes. onPrimary is the primary's version, if it is known.
 func (f PasswordFile) after(reported map[string]FileVersion, onPrimary FileVersion) PasswordFile {
-	if onPrimary != "" && onPrimary != f.Current && f.isSucceededBy(onPrimary, reported) {
+	primaryHasAnother := onPrimary != "" && onPrimary != f.Current
+	if primaryHasAnother && f.isSucceededBy(onPrimary, reported) {
 		retired := slices.DeleteFunc(slices.Clone(f.Retired), func(v FileVersion) bool { return v == onPrimary })
 		if f.Current != "" {
 			retired = appendBounded(retired, maxRetiredVersions, f.Current)
@@ -135,20 +139,43 @@ func (f PasswordFile) isSucceededBy(candidate FileVersion, reported map[string]F
 	if f.Current == "" {
 		return true
 	}
-	wasWritten := false // since the current version became current
-	isDisputed := false
-	for node, version := range reported {
-		baseline := f.Baselines[node]
-		wasWritten = wasWritten || version == candidate && baseline != "" && baseline != candidate
-		hasAnother := version != "" && version != candidate
-		mayHaveCurrent := version == "" && baseline == f.Current
-		isDisputed = isDisputed || hasAnother || mayHaveCurrent
+	if !f.wasWrittenLater(candidate, reported) {
+		return false
 	}
 	if slices.Contains(f.Retired, candidate) {
-		// A single host can return to an old file by accident, as from a snapshot. Only all of them mean it.
-		return wasWritten && !isDisputed
+		// A single host can return to an old file by accident, as when it is restored from a snapshot. The return is
+		// deliberate only if no host disagrees.
+		return !f.isDisputed(candidate, reported)
 	}
-	return wasWritten
+	return true
+}
+
+// wasWrittenLater reports whether a node has received a version after the current version became current.
+func (f PasswordFile) wasWrittenLater(candidate FileVersion, reported map[string]FileVersion) bool {
+	for node, version := range reported {
+		baseline := f.Baselines[node]
+		if baseline == "" {
+			continue // the node's first version may have any age
+		}
+		if version == candidate && baseline != candidate {
+			return true
+		}
+	}
+	return false
+}
+
+// isDisputed reports whether a node has another version than candidate, or may still have the current one.
+func (f PasswordFile) isDisputed(candidate FileVersion, reported map[string]FileVersion) bool {
+	for node, version := range reported {
+		if version != "" && version != candidate {
+			return true
+		}
+		// The node's version is unknown now, and was the current one when the node last reported it.
+		if version == "" && f.Baselines[node] == f.Current {
+			return true
+		}
+	}
+	return false
 }
 
 // RepositoryNotShared is the code of a repository whose directory differs from that of the primary.

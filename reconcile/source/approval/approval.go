@@ -1,7 +1,7 @@
 // Package approval decides whether a spec that arrives without an operator, from Git or from a watched file, must wait
-// for an approval. It must, unless all its changes are routine, and its plan has no harmful effect and no new warning.
+// for an approval. A spec needs none if all its changes are routine, and its plan has no harmful effect and no new warning.
 //
-// Until then, the spec must not act on the outside. A [spec.Reference] names a file, an address or a program.
+// An unapproved spec must not act on the outside. A [spec.Reference] names a file, an address or a program.
 // [Review] lets the hosts check the references that the current revision lacks only after an approval, or after a plan
 // without them has shown that none is needed.
 package approval
@@ -69,7 +69,8 @@ const (
 type Planner func(*spec.Cluster, Stage) planner.Plan
 
 // Review returns the plan for next, and its Effects or else the warnings that next causes. permits reports whether a
-// spec with such effects may be applied. If it does and the plan is not rejected, the plan includes all checks.
+// spec with such effects may be applied. If permits returns true and the plan is not rejected, the plan includes all
+// checks.
 func Review(
 	rec *state.Record, next *spec.Cluster, planFor Planner, permits func(state.Effects) bool,
 ) (plan planner.Plan, effects state.Effects) {
@@ -144,7 +145,7 @@ func causedWarnings(plan planner.Plan, known func() []string) (effects state.Eff
 }
 
 // Rejection returns the first reason to reject a plan without asking for an approval. An occupied data directory is
-// none: it needs an approval, so that merely emptying it does not create a server.
+// no such reason. It needs an approval, so that merely emptying the directory does not create a server.
 func Rejection(plan planner.Plan) (reason planner.Blocker, found bool) {
 	for _, blocker := range plan.Blocked {
 		if blocker.Rejected && !blocker.AwaitsApply {
