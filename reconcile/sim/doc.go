@@ -7,8 +7,8 @@
 // unflushed data. Nodes also fail partially: replay lags, WAL and data pages are damaged, I/O and probes fail, backends
 // crash and servers start slowly. Operators change the spec, request failovers and edit configuration files.
 //
-// The simulation calls the production decision functions: failover.Decide, Diff, UpdateRun, Transition, NextAction,
-// FilesFor and FindDrift. There are two drivers. The first simulates the agents and the leader (agent.go and leader.go)
+// The simulation calls the production decision functions: round.Run, Transition, NextAction, FilesFor and
+// FindDrift. There are two drivers. The first simulates the agents and the leader (agent.go, leader.go and round.go)
 // and is fast: Run and Recover schedule all components in a random order determined by a seed, while Rounds and
 // Converge schedule them sequentially, without faults. The second, in loops_test.go, runs the real loops of packages
 // agent and leader in virtual time. It saves the schedule of a failed test, which can then be replayed step by step.

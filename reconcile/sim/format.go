@@ -55,22 +55,27 @@ func (w *World) installRamd(h *host, older bool) {
 	w.startRamd(h)
 }
 
-// raiseFormat raises the format as leader.Leader does, and reports whether it has proposed that. The proposal follows
-// the decision after a delay, in which nodes may join.
-func (w *World) raiseFormat(h *host, rec *state.Record, obs state.Observed) (proposed bool) {
-	switch l := h.ramd.leadership; {
-	case l.raise != nil && w.soon(30):
-		raise := l.raise
-		l.raise = nil
-		w.decide(h, state.Command{RaiseFormat: raise}, "raises the cluster version")
-		return true
-	case l.raise == nil && rec.Format < h.format():
-		if format := state.SupportedFormat(rec, obs); format != 0 {
-			l.raise = &state.RaiseFormat{Format: format, Members: rec.Members}
-			w.rise.decided[l.raise] = w.now
-		}
+// delayRaise keeps a rise of the format for proposeDelayedRaise, so that nodes may join between the decision and the
+// proposal.
+func (w *World) delayRaise(h *host, raise *state.RaiseFormat) {
+	if raise.Format > h.format() {
+		return // the older ramd of this leader does not have that format
 	}
-	return false
+	if l := h.ramd.leadership; l.raise == nil {
+		l.raise = raise
+		w.rise.decided[raise] = w.now
+	}
+}
+
+// proposeDelayedRaise proposes the command of delayRaise after a random delay.
+func (w *World) proposeDelayedRaise(h *host) {
+	l := h.ramd.leadership
+	if l == nil || l.raise == nil || !w.soon(10) {
+		return
+	}
+	raise := l.raise
+	l.raise = nil
+	w.decide(h, state.Command{RaiseFormat: raise}, "raises the cluster version")
 }
 
 // noteFormat records that a leader has received a report.

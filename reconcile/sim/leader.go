@@ -1,13 +1,11 @@
 package sim
 
 import (
-	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
-	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/round"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -20,6 +18,7 @@ type leadership struct {
 	waits   bool
 	reports state.Reports
 	monitor liveness.Monitor
+	memory  round.Memory
 	// probing is the node whose server the other nodes are probing, or empty. probingSince is on the host's clock.
 	probing      string
 	probingSince time.Duration
@@ -77,122 +76,20 @@ func (h *host) sendInstructions(node string, requestedAt time.Duration) {
 	})
 }
 
-// runLeader runs one iteration of the leader, as leader.Leader.Run does. It reports whether the leader was idle.
+// runLeader runs one iteration of each of the leader's loops. It reports whether the leader was idle.
 func (w *World) runLeader(h *host) (idle bool) {
-	if h.appliedRecord().Spec == nil || w.decideAboutPrimary(h) || h.ramd.leadership == nil {
+	l := h.ramd.leadership
+	if h.appliedRecord().Spec == nil {
 		return false
 	}
 	w.followSource(h)
-	if h.ramd.leadership == nil {
+	w.proposeDelayedRaise(h)
+	plan := round.Run(&roundDriver{w: w, h: h}, &l.memory).Plan
+	if plan == nil || w.Record.Pause != nil || len(plan.Blocked) > 0 {
 		return false
-	}
-	rec, obs := h.appliedRecord(), h.observed()
-	if failover.MustLeaveZone(rec, obs) && w.transferLeadership(h, w.byName[failover.BetterLeader(rec, obs)]) {
-		return false
-	}
-	awaitsReports := h.ramd.leadership.waits && !h.ramd.leadership.reports.Complete(rec, h.now())
-	if awaitsReports || !w.soon(30) {
-		return false
-	}
-	if w.raiseFormat(h, rec, obs) {
-		return false
-	}
-	if confirmed := liveness.ConfirmedLease(rec, obs); confirmed != nil {
-		w.decide(h, state.Command{ConfirmLease: confirmed}, "records the lease of the primary")
-		return false
-	}
-	if mark := liveness.NextWatermark(rec, obs); mark != nil {
-		if err := w.propose(h, state.Command{Watermark: mark}); err != nil {
-			w.checkRejection(state.Command{Watermark: mark}, err)
-			return false
-		}
-	}
-	plan := planner.Diff(rec.Spec, rec, obs)
-	w.checkPlan(plan, rec, obs)
-	for _, s := range plan.Steps {
-		if len(s.After) == 0 && s.WaitingFor == "" && !slices.Contains(w.SeenSteps, s.ID) {
-			w.SeenSteps = append(w.SeenSteps, s.ID)
-		}
-	}
-	p := planner.UpdateRun(rec, obs, plan)
-	p.Slots = state.ObservedSlotChange(rec, obs)
-	if !p.Empty() {
-		what := fmt.Sprintf("run %d: began %v, ended %v, all done: %v", p.Run, p.Started, p.Done, p.Finish)
-		if w.decide(h, state.Command{Progress: &p}, what) != nil {
-			return false
-		}
-	}
-	if rec.Pause != nil {
-		return false
-	}
-	for _, s := range planner.ReadySteps(plan) {
-		if h.ramd.leadership == nil || !w.beginStep(h, s) {
-			return false
-		}
 	}
 	finished := len(plan.Steps) == 0 && w.Record.Run == nil
-	return len(plan.Blocked) == 0 && (plan.AwaitsWindow() || finished)
-}
-
-// decideAboutPrimary commits the next failover decision, and reports whether there was one.
-func (w *World) decideAboutPrimary(h *host) bool {
-	rec, obs := h.appliedRecord(), h.observed()
-	if w.mutation.Record != nil {
-		mutated := *rec
-		w.mutation.Record(&mutated)
-		rec = &mutated
-	}
-	next := failover.Decide(rec, obs)
-	if next.ProbePrimary {
-		h.probePrimary(liveness.MonitoredNode(rec))
-	}
-	if next.RevokeLeases {
-		h.revokeLeases(rec.Term)
-	}
-	switch {
-	case next.Begin != nil:
-		w.decide(h, state.Command{BeginFailover: next.Begin},
-			fmt.Sprintf("begins a failover with term %d: %s", next.Begin.Term+1, next.Begin.Failover.Reason))
-	case next.Evict != nil:
-		if !w.chance(2) { // the real leader has a backoff
-			return false
-		}
-		w.decide(h, state.Command{BeginFailover: next.Evict}, "begins a switchover from "+rec.Primary+": "+next.Evict.Failover.Reason)
-	case next.Complete != nil:
-		w.decide(h, state.Command{CompleteFailover: next.Complete},
-			fmt.Sprintf("chooses %s for term %d: %s %+v", next.Complete.Node, next.Complete.Term,
-				next.Complete.Decision.Decision.Reason, next.Complete.Decision.Input.Nodes))
-	case next.Restart != nil:
-		w.decide(h, state.Command{BeginStep: &state.BeginStep{Step: "revive/" + rec.Primary, Change: *next.Restart}},
-			"restarts PostgreSQL on "+rec.Primary)
-	case next.Spools != nil:
-		a := next.Spools.Assignments[0]
-		w.decide(h, state.Command{BeginStep: &state.BeginStep{Step: "spool", Change: *next.Spools}},
-			fmt.Sprintf("advances the spool of %s to %q: %+v", a.Node, a.Data.State, *obs.Nodes[a.Node].Report.Spool))
-	default:
-		return false
-	}
-	return true
-}
-
-// beginStep commits the change of a step. Like the real leader, it changes the Raft membership first. It reports
-// whether the next step may begin.
-func (w *World) beginStep(h *host, s planner.Step) bool {
-	change := *s.Change()
-	var err error
-	switch {
-	case change.Voter != "":
-		err = w.setVoter(h, change.Voter, true)
-	case change.Nonvoter != "":
-		err = w.setVoter(h, change.Nonvoter, false)
-	case change.RemoveMember != "":
-		err = w.removeFromGroup(h, change.RemoveMember)
-	}
-	if err != nil {
-		return false
-	}
-	err = w.decide(h, state.Command{BeginStep: &state.BeginStep{Step: s.ID, Change: change}}, s.ID+" ("+s.Reason+")")
-	return err == nil
+	return finished || plan.AwaitsWindow()
 }
 
 // decide commits a command, and sends the new assignments to their nodes.

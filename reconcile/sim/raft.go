@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/round"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -212,6 +213,7 @@ func (h *host) becomeLeader() {
 	h.ramd.leadership = &leadership{
 		raftTerm: w.raftTerm, waits: w.sequential || w.chance(50),
 		reports: state.Reports{Since: h.now(), UnreachableAfter: w.unreachableAfter},
+		memory:  round.Memory{Began: h.now()},
 	}
 	w.logf("%s is the leader", h.name)
 }

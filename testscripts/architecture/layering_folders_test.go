@@ -9,7 +9,7 @@ import (
 // reconcileFolders lists the folders of reconcile from the bottom up, as ARCHITECTURE.md does.
 var reconcileFolders = []string{
 	"state", "config", "routing", "backups", "nodeplan", "review", "failover", "operation", "planner", "source", "monitor",
-	"reservation", "agent", "leader", "sim", "reconciletest",
+	"reservation", "round", "agent", "leader", "sim", "reconciletest",
 }
 
 // The levels of packages alone would let two folders import each other, through different subpackages.

@@ -52,29 +52,31 @@ var levels = [][]string{
 	10: {"reconcile/planner/preview", "reconcile/monitor/health"},
 	11: {"reconcile/source/approval"},
 	12: {"reconcile/source/gitsync"},
-	13: {"reconcile/monitor/status", "reconcile/reservation", "reconcile/sim"},
-	14: {
+	13: {"reconcile/monitor/status", "reconcile/reservation"},
+	14: {"reconcile/round"},
+	15: {"reconcile/sim"},
+	16: {
 		"spec/hclspec", "raftstore", "pg/guard", "pg/walstore", "pg/backup", "spec/ramdconf",
 		"spec/hostfile",
 	},
-	15: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
-	16: {"pg/instance", "pg/pgraft"},
-	17: {"reconcile/agent", "reconcile/leader"},
-	18: {"cmd/internal/base/..."},
-	19: {"cmd/internal/api", "cmd/internal/catalog", "cmd/internal/routing/pooler/pgbouncer"},
-	20: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
-	21: {"cmd/internal/server/...", "cmd/internal/feature", "cmd/internal/feature/...", "cmd/internal/routing/..."},
-	22: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
-	23: {"cmd/internal/ramd", "cmd/internal/ctl"},
-	24: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
+	17: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
+	18: {"pg/instance", "pg/pgraft"},
+	19: {"reconcile/agent", "reconcile/leader"},
+	20: {"cmd/internal/base/..."},
+	21: {"cmd/internal/api", "cmd/internal/catalog", "cmd/internal/routing/pooler/pgbouncer"},
+	22: {"cmd/internal/render", "cmd/internal/cluster/...", "cmd/internal/node/..."},
+	23: {"cmd/internal/server/...", "cmd/internal/feature", "cmd/internal/feature/...", "cmd/internal/routing/..."},
+	24: {"cmd/internal/ramd/...", "cmd/internal/ctl/..."},
+	25: {"cmd/internal/ramd", "cmd/internal/ctl"},
+	26: {"cmd/ramctrl", "cmd/ramd", "cmd/packages"},
 }
 
 // Packages of the levels from firstIO to lastIO access files, processes and the network. The control loops, on the
 // level loops, must not import those packages. They declare interfaces with the methods that they need.
 const (
-	firstIO = 14
-	lastIO  = 16
-	loops   = 17
+	firstIO = 16
+	lastIO  = 18
+	loops   = 19
 )
 
 // sameLevel lists the permitted imports within one level.

@@ -36,6 +36,8 @@ func TestDriftIsRevertedReportedOrIgnored(t *testing.T) {
 	if len(s.ReportedDrift) != 1 || !s.Converged || len(s.Problems()) > 0 {
 		t.Errorf("reported %+v, converged %v, problems %q", s.ReportedDrift, s.Converged, s.Problems())
 	}
+	rec = new(*rec)
+	rec.Alerts = nil // the simulated leader has already opened the alert
 	var tracker health.Tracker
 	alerts := tracker.Update(rec, obs, s.Conditions, obs.Now)
 	if text := fmt.Sprint(alerts); !strings.Contains(text, "manual changes that are kept: work_mem (ALTER SYSTEM)") || strings.Contains(text, "log_statement") {

@@ -1,6 +1,7 @@
 package status_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,7 +31,11 @@ func eventLines(events []state.Event) string {
 // between any two observations. The next leader may be a build with other wording, so messages are not compared.
 func TestEveryObservationIsReportedOnce(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
-	rec := w.Record
+	rec := new(*w.Record)
+	// The simulated leader has already recorded the start of the servers.
+	rec.Events = slices.DeleteFunc(slices.Clone(rec.Events), func(e state.Event) bool {
+		return e.Topic == state.TopicServer || e.Topic == state.TopicWritable
+	})
 	for _, observe := range []struct{ seen, want string }{
 		{"a stopped; b stopped", ""},
 		{"", "PostgreSQL on node a is running; PostgreSQL on node b is running; node a accepts writes (it is the primary of term 1, on timeline 1)"},
