@@ -4,4 +4,7 @@
 //
 // A Driver supplies the scheduling and the I/O. There are two: the loop in package leader, and the stepwise simulation
 // in package sim. Both therefore run the same phases in the same order.
+//
+// The package also has the rules by which the leader responds to the report of an agent: SenderOf, PauseFor and
+// NeedsQuorum.
 package round

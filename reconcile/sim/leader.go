@@ -50,7 +50,7 @@ func (h *host) receiveReport(m message) {
 	if l == nil {
 		return
 	}
-	if rec.Formed() && rec.Members[m.from].Incarnation != m.report.Incarnation {
+	if round.SenderOf(rec, *m.report) != round.Member {
 		h.handleNonMember(m.from)
 		return
 	}
@@ -59,18 +59,19 @@ func (h *host) receiveReport(m message) {
 	if h.w.hasQuorum(h) { // a majority confirms its leadership
 		from := h.w.byName[m.from]
 		from.grantedAt = from.clock() // the reply also grants a lease; see receiveInstructions
-		h.sendInstructions(m.from, m.requestedAt)
+		h.sendInstructions(m.from, m.requestedAt, round.IsAssigned(*m.report))
 	}
 }
 
 // sendInstructions sends a node its assignment, either in reply to a report or as a push. A deposed leader may push a
-// stale one.
-func (h *host) sendInstructions(node string, requestedAt time.Duration) {
+// stale one. isAssigned is as in round.PauseFor.
+func (h *host) sendInstructions(node string, requestedAt time.Duration, isAssigned bool) {
 	rec := h.appliedRecord()
+	pause := round.PauseFor(rec, node, isAssigned, leaderView{h})
 	h.w.send(message{
 		from: h.name, to: node, requestedAt: requestedAt,
 		instructions: &instructions{
-			assignment: rec.Assignments[node], timeouts: rec.Timeouts(), paused: rec.Pause != nil,
+			assignment: rec.Assignments[node], timeouts: rec.Timeouts(), paused: pause.Paused,
 			retention: failover.RetentionFor(rec, node, h.observed),
 		},
 	})
@@ -84,7 +85,7 @@ func (w *World) runLeader(h *host) (idle bool) {
 	}
 	w.followSource(h)
 	w.proposeDelayedRaise(h)
-	plan := round.Run(&roundDriver{w: w, h: h}, &l.memory).Plan
+	plan := round.Run(&roundDriver{w: w, leaderView: leaderView{h}}, &l.memory).Plan
 	if plan == nil || w.Record.Pause != nil || len(plan.Blocked) > 0 {
 		return false
 	}
@@ -103,7 +104,7 @@ func (w *World) decide(h *host, cmd state.Command, what string) error {
 	w.logf("%s: %s", h.name, what)
 	for _, o := range w.hosts {
 		if h.appliedRecord().Assignments[o.name].Serial != before[o.name].Serial {
-			h.sendInstructions(o.name, 0)
+			h.sendInstructions(o.name, 0, true)
 		}
 	}
 	return nil

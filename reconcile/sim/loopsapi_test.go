@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/reconcile/failover/liveness"
 	"github.com/ramhq/ram/reconcile/leader"
 	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/round"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -30,7 +31,7 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 	err = p.callThrough(ctx, receiver, to, func(o *process) error {
 		responded = true
 		rec := o.record()
-		if rec.Formed() && rec.Members[r.Node].Incarnation != r.Incarnation {
+		if round.SenderOf(rec, r) != round.Member {
 			o.do(effect{Kind: effectNonMember, Node: r.Node})
 			return errNoResponse
 		}
@@ -39,11 +40,13 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 		}
 		// The checks of the World need every report that the leader has, even if it arrived after a partition began.
 		o.do(effect{Kind: effectReport, Report: &r})
-		if !o.w.hasQuorum(o.h) {
+		if round.NeedsQuorum(r, rec.Assignments[r.Node]) && !o.w.hasQuorum(o.h) {
 			return errNoResponse
 		}
+		pause := round.PauseFor(rec, r.Node, round.IsAssigned(r), leaderView{o.h})
 		reply = agent.Instructions{
-			Assignment: rec.Assignments[r.Node], Timeouts: rec.Timeouts(), Paused: rec.Pause != nil, LatestRun: rec.LastRun,
+			Assignment: rec.Assignments[r.Node], Timeouts: rec.Timeouts(), LatestRun: rec.LastRun,
+			Paused: pause.Paused, OtherPrimary: pause.OtherPrimary,
 			Retention: failover.RetentionFor(rec, r.Node, func() state.Observed {
 				return state.Observed{Nodes: o.ramd.leadership.reports.Nodes(rec, o.h.now())}
 			}),

@@ -12,19 +12,22 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// leaderView implements round.View for a host that considers itself the leader.
+type leaderView struct{ h *host }
+
+func (v leaderView) Observed() state.Observed { return v.h.observed() }
+
+func (v leaderView) ReadyToDecide() bool {
+	l := v.h.ramd.leadership
+	return !l.waits || l.reports.Complete(v.h.appliedRecord(), v.h.now())
+}
+
 // roundDriver implements round.Driver for the stepwise driver. Random delays take the place of the timers and backoffs
 // of package leader.
 type roundDriver struct {
+	leaderView
 	w     *World
-	h     *host // the leader
 	phase round.Phase
-}
-
-func (d *roundDriver) Observed() state.Observed { return d.h.observed() }
-
-func (d *roundDriver) ReadyToDecide() bool {
-	l := d.h.ramd.leadership
-	return !l.waits || l.reports.Complete(d.h.appliedRecord(), d.h.now())
 }
 
 func (d *roundDriver) Record() *state.Record {

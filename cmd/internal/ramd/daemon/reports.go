@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover"
-	"github.com/ramhq/ram/reconcile/operation/adopt"
+	"github.com/ramhq/ram/reconcile/round"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -103,12 +103,11 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 		return agent.Instructions{}, err
 	}
 	rec := m.store.Record()
-	if rec.Formed() && r.ClusterID != "" && r.ClusterID != rec.ClusterID { // not status 410, which would retire its data
+	switch round.SenderOf(rec, r) {
+	case round.OtherGroup:
+		// Status 410 would make the node retire its data.
 		return agent.Instructions{}, api.Errorf(http.StatusConflict, "node %s belongs to another Raft group", r.Node)
-	}
-	member, known := rec.Members[r.Node]
-	isMember := known && member.Incarnation == r.Incarnation
-	if rec.Formed() && !isMember {
+	case round.NonMember:
 		// The response makes the node retire its data, so it must not come from a deposed leader's outdated state.
 		if err := m.raft.VerifyLeader(ctx); err != nil {
 			return agent.Instructions{}, errNoLeader
@@ -125,29 +124,24 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 		return agent.Instructions{}, errNoLeader
 	}
 	rec = m.store.Record()
-	// received is zero if the agent has received no assignment since it started.
-	received := r.ReceivedSerial()
-	resp := m.instructionsFor(rec, r.Node, received > 0)
+	resp := m.instructionsFor(rec, r.Node, round.IsAssigned(r))
 	resp.Epoch = m.leader.Epoch()
 	resp.Retention = failover.RetentionFor(rec, r.Node, m.leader.Observed)
 	if r.Server.Recovery || r.Node == rec.Primary {
 		resp.PrimarySlots, resp.PrimaryLSN = m.leader.PrimaryWAL()
 	}
-	if received == resp.Assignment.Serial && received > 0 {
-		return resp, nil // The agent has this assignment already.
+	if !round.NeedsQuorum(r, resp.Assignment) {
+		return resp, nil
 	}
-	// An agent acts on a new assignment only if a majority follows the leader (S4 in ARCHITECTURE.md).
 	if err := m.raft.VerifyLeader(ctx); err != nil {
 		return agent.Instructions{}, errNoLeader
 	}
 	return resp, nil
 }
 
-// instructionsFor returns the instructions for a node. isAssigned is set if its agent has received an assignment since it
-// started.
+// instructionsFor returns the instructions for a node. isAssigned is as in round.PauseFor.
 func (m *membership) instructionsFor(rec *state.Record, node string, isAssigned bool) agent.Instructions {
 	in := m.instructions(rec, node, rec.Assignments[node], isAssigned)
-	in.Paused = in.Paused || rec.Pause != nil
 	in.LatestRun = rec.LastRun
 	in.Revision = rec.Revision
 	in.Version = rec.Version
@@ -155,25 +149,10 @@ func (m *membership) instructionsFor(rec *state.Record, node string, isAssigned 
 	return in
 }
 
-// instructions wraps an assignment for a node. The node must not start the primary of an existing cluster if another
-// node may also be running a primary. A newly started agent therefore waits until this leader has received the other
-// nodes' reports, or has waited long enough for them.
+// instructions wraps an assignment for a node. isAssigned is as in round.PauseFor.
 func (m *membership) instructions(rec *state.Record, node string, a state.Assignment, isAssigned bool) agent.Instructions {
-	in := agent.Instructions{Assignment: a, Timeouts: rec.Timeouts()}
-	adoptsPrimary := rec.SystemID == 0 && rec.Assignments[node].Role() == state.RolePrimary &&
-		state.ExistingData(rec.Spec) != nil
-	if !adoptsPrimary {
-		return in
-	}
-	// The primary is being adopted, so no lease fences it yet. certain is false if the other node is unreachable.
-	other, certain := adopt.OtherPrimary(rec, m.leader.Observed(), node)
-	in.OtherPrimary = certain
-	if other != "" {
-		in.Paused = true
-	} else if !isAssigned {
-		in.Paused = !m.leader.ReadyToDecide()
-	}
-	return in
+	pause := round.PauseFor(rec, node, isAssigned, m.leader)
+	return agent.Instructions{Assignment: a, Timeouts: rec.Timeouts(), Paused: pause.Paused, OtherPrimary: pause.OtherPrimary}
 }
 
 // pushPause sends the pause state to every agent, and waits for the calls to finish.

@@ -15,7 +15,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/routing/pooler"
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/leader"
@@ -104,40 +103,4 @@ func holdWithLateResponse(t *testing.T) []pooling.OpenTransaction {
 	}
 	m.openPoolers()
 	return m.poolers.Hold(t.Context())
-}
-
-// There are no leases between the servers of a cluster that is being adopted.
-func TestAdoptedPrimaryWaitsForReportsOfOtherNodes(t *testing.T) {
-	c := spec.NewCluster("demo")
-	c.Nodes = []spec.Node{{Name: "a"}, {Name: "b"}}
-	c.Bootstrap = &spec.Bootstrap{Existing: &spec.Existing{SystemIdentifier: "7"}}
-	rec := &state.Record{Spec: c, Members: map[string]state.Member{"a": {Name: "a"}, "b": {Name: "b"}}}
-	rec.Assignments = map[string]state.Assignment{"a": {Duty: state.Primary{}.Duty()}}
-	fsm := statestore.NewFSM()
-	fsm.Set(rec)
-	m := &membership{leader: &leading{}}
-	m.leader.Leader = leader.New(leader.Config{
-		Name: "a", Store: noRaft{statestore.New(fsm, nil)}, Group: noGroup{}, Logger: zerolog.Nop(), UnreachableAfter: time.Minute, Interval: time.Minute,
-	})
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- m.leader.Run(ctx) }()
-	defer func() {
-		cancel()
-		<-ended
-	}()
-	for !m.leader.IsRunning() {
-		time.Sleep(time.Millisecond)
-	}
-	if !m.instructionsFor(rec, "a", true).Paused {
-		t.Error("a may start its primary before b has reported whether it was promoted")
-	}
-	m.leader.Report(state.Report{Node: "a", Server: pg.Server{State: pg.ServerRunning}})
-	if running, starting := m.instructionsFor(rec, "a", true), m.instructionsFor(rec, "a", false); running.Paused || !starting.Paused {
-		t.Errorf("while the primary runs and b has not reported, a running ramd is paused: %v, and a starting one: %v", running.Paused, starting.Paused)
-	}
-	m.leader.Report(state.Report{Node: "b", Data: pg.DataDirectory{State: pg.DirCluster, SystemID: 7}})
-	if !m.instructionsFor(rec, "a", true).Paused {
-		t.Error("a may start its primary although b has been promoted")
-	}
 }
