@@ -173,10 +173,16 @@ func (w *World) checkSyncEffective(after *state.Record) {
 // checkGroup checks that a membership change leaves the Raft group a majority, judging by the leader's reports. A group
 // without a majority could never change its membership again.
 func (w *World) checkGroup(leader *host, change string) {
-	received := func(v *host) bool {
-		return v == leader || leader.ramd.leadership.reports.Latest(v.name, leader.now()).Reachable
+	reachable := 0
+	for _, v := range w.hosts {
+		// A voter counts even if it has lost its Raft directory since its report, because no leader can detect that yet.
+		view := leader.ramd.leadership.reports.Latest(v.name, leader.now())
+		hasReported := view.Reachable && view.Report.Incarnation == v.group.id
+		if v.group.voter && (v == leader || hasReported) {
+			reachable++
+		}
 	}
-	if !w.majority(received) {
+	if 2*reachable <= w.voters() {
 		w.violation("Raft has no majority after %s: %+v", change, w.raftMembers())
 	}
 }

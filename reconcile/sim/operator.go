@@ -74,7 +74,7 @@ func (w *World) forceFailover() {
 	unusable := p != nil && (p.disk.state != pg.DirCluster || w.rolledBack && p.server == nil)
 	interrupted := w.contract.lossPending && rec.Failover != nil
 	stuckAfterLoss := w.dataLost && (rec.Failover != nil || unusable)
-	if !stuckAfterLoss && !interrupted && !w.evidenceIsLost() {
+	if !stuckAfterLoss && !interrupted && !w.evidenceIsLost() && !w.proofIsLost() {
 		return
 	}
 	target := ""
@@ -91,6 +91,24 @@ func (w *World) forceFailover() {
 			w.requestFailover(h, state.KindFailover, target, true)
 		}
 	}
+}
+
+// proofIsLost reports whether the primary has had a cold start, and cannot be compared with a previous primary that has
+// lost ramd's directory. That directory had the proof that the node wrote its WAL itself (S11), so the outage lasts until an
+// operator consents.
+func (w *World) proofIsLost() bool {
+	leader := w.quorumLeader()
+	if leader == nil {
+		return false
+	}
+	nodes := leader.observed().Nodes
+	if !nodes[w.Record.Primary].Report.ColdStart() {
+		return false
+	}
+	return slices.ContainsFunc(w.hosts, func(h *host) bool {
+		data := nodes[h.name].Report.Data
+		return h.memberships > 0 && data.HasControlFileOfPrimary() && data.ReceivedUpTo != 0
+	})
 }
 
 // evidenceIsLost reports whether the old primary of a failover has had a cold start, and no quorum can show that its

@@ -53,7 +53,10 @@ func TestCommitsAfterARestoreWithTooFewStagedStandbys(t *testing.T) {
 				w.crashHost(w.byName[name])
 			}
 			w.restoreUntil(t, "a", "start-primary")
-			isSync := func(e state.Event) bool { return e.Kind == state.EventSync }
+			isSync := func(e state.Event) bool {
+				isAlert := e.Topic == state.Topic(state.CodeWritesBlocked)
+				return e.Kind == state.EventSync && !isAlert
+			}
 			before, _ := w.Record.LastEventOf(isSync)
 			w.runFor(t, 1000)
 			if waits := len(w.acks.all) == 0; waits != rule.waits {
