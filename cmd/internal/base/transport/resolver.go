@@ -12,7 +12,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
-	"github.com/ramhq/ram/pg/base/clock"
 )
 
 const (
@@ -23,8 +22,6 @@ const (
 	slowLookup = 2 * time.Second
 	// LookupTimeout limits a lookup. It leaves the system's resolver time to try each of its servers.
 	LookupTimeout = 30 * time.Second
-	// refreshInterval is how often Watch repeats the lookups.
-	refreshInterval = 5 * time.Second
 )
 
 // Resolver resolves the host names of nodes. It keeps the last addresses of each name, so that a cluster continues to
@@ -185,21 +182,16 @@ func (r *Resolver) Refresh(ctx context.Context, hosts []string, wait time.Durati
 	lookups.Wait()
 }
 
-// Watch resolves the names that hosts returns every 5 s until ctx is done, and saves the addresses whenever they have
-// changed. It passes errors of saving to onError, and retries.
-func (r *Resolver) Watch(ctx context.Context, hosts func() []string, onError func(error)) {
-	var saved map[string][]netip.Addr
-	for {
-		r.Refresh(ctx, hosts(), slowLookup)
-		if known := r.Known(); !maps.EqualFunc(known, saved, slices.Equal) {
-			if err := statedir.WriteJSON(r.file, known); err != nil {
-				onError(err)
-			} else {
-				saved = known
-			}
-		}
-		if !clock.Sleep(ctx, refreshInterval) {
-			return
-		}
+// Update resolves the names of hosts again, and saves all known addresses unless they equal saved. It returns the addresses
+// that are now saved, which the caller passes to the next call.
+func (r *Resolver) Update(ctx context.Context, hosts []string, saved map[string][]netip.Addr) (map[string][]netip.Addr, error) {
+	r.Refresh(ctx, hosts, slowLookup)
+	known := r.Known()
+	if maps.EqualFunc(known, saved, slices.Equal) {
+		return saved, nil
 	}
+	if err := statedir.WriteJSON(r.file, known); err != nil {
+		return saved, err
+	}
+	return known, nil
 }

@@ -45,9 +45,9 @@ func TestResolverKeepsLastAddresses(t *testing.T) {
 		respond()
 		check("a negative response keeps the address", true, "10.0.0.3:1")
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		r.Watch(ctx, func() []string { return []string{"db"} }, func(err error) { t.Error(err) })
+		if _, err := r.Update(t.Context(), []string{"db"}, nil); err != nil {
+			t.Error(err)
+		}
 		r = OpenResolver(zerolog.Nop(), file)
 		r.lookup = func(ctx context.Context, _ string) ([]netip.Addr, error) {
 			<-ctx.Done()

@@ -23,9 +23,9 @@ import (
 const maxAuditRead = 32 << 20
 
 // readAudit handles operator.Calls.ReadAudit.
-func (m *membership) readAudit(_ context.Context, r api.AuditRequest) ([]api.AuditEntry, error) {
+func (l *logCalls) readAudit(_ context.Context, r api.AuditRequest) ([]api.AuditEntry, error) {
 	// The additional entry lets the caller detect that there are more.
-	return readAuditFiles(filepath.Join(m.dataDir, auditFile), r.Since, r.Limit+1)
+	return readAuditFiles(filepath.Join(l.dataDir, auditFile), r.Since, r.Limit+1)
 }
 
 // readAuditFiles returns the latest entries of an audit log since the given time, oldest first. It includes rotated

@@ -82,15 +82,14 @@ func (o Options) contradiction(s Start) error {
 // fileInterval is how often ramd rechecks an unusable spec file.
 const fileInterval = 10 * time.Second
 
-// awaitFile clears the problem from the status once the spec file is usable. For a watched file, specwatch does this.
-func (m *membership) awaitFile(ctx context.Context) error {
+// awaitFile calls onUsable once the spec file is usable, unless ctx is done first. For a watched file, specwatch does this.
+func (o Options) awaitFile(ctx context.Context, onUsable func()) {
 	for clock.Sleep(ctx, fileInterval) {
-		if _, err := m.opts.Read(ctx); err == nil {
-			m.agent.SetSpecFileProblem("")
-			return nil
+		if _, err := o.Read(ctx); err == nil {
+			onUsable()
+			return
 		}
 	}
-	return nil
 }
 
 // firstLine returns the message of err, or only the first diagnostic if the spec is invalid.

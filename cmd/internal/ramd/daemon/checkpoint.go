@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/rs/zerolog"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/cmd/internal/node/control"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/pg/instance"
 )
@@ -20,9 +20,11 @@ const checkpointPoll = 14 * time.Second
 
 // checkpointer runs the checkpoints that precede a planned stop of the primary.
 type checkpointer struct {
-	*membership
-	awaitOn peer.Func[struct{}, checkpointResponse]
-	running singleflight.Group
+	log zerolog.Logger
+	// checkpoint prepares the server of this node for a shutdown.
+	checkpoint func(context.Context) error
+	awaitOn    peer.Func[struct{}, checkpointResponse]
+	running    singleflight.Group
 }
 
 // checkpointResponse is the response of checkpointer.await.
@@ -33,9 +35,9 @@ type checkpointResponse struct {
 	Failure string `json:"failure,omitempty"`
 }
 
-func newCheckpointer(m *membership) *checkpointer {
-	c := &checkpointer{membership: m}
-	c.awaitOn = remote(m, "checkpoint", c.await)
+func newCheckpointer(calls peer.Router, checkpoint func(context.Context) error, log zerolog.Logger) *checkpointer {
+	c := &checkpointer{log: log, checkpoint: checkpoint}
+	c.awaitOn = peer.Register(calls, "checkpoint", c.await)
 	return c
 }
 
@@ -82,17 +84,4 @@ func (c *checkpointer) await(ctx context.Context, _ struct{}) (checkpointRespons
 	case <-ctx.Done():
 		return checkpointResponse{}, ctx.Err()
 	}
-}
-
-// checkpoint prepares this node's server for a shutdown.
-func (m *membership) checkpoint(ctx context.Context) error {
-	// A witness has no server.
-	if m.host == nil {
-		return nil
-	}
-	inst, err := m.host.Server.Instance(ctx)
-	if err != nil {
-		return err
-	}
-	return inst.Replication.PrepareShutdown(ctx, control.StopTimeout)
 }

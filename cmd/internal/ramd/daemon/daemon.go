@@ -332,7 +332,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	}
 	stoppedServer := false
 	defer func() {
-		m.close()
+		m.close(d.log)
 		// This comes last, because a successor waits until this node has released the endpoint and closed Raft.
 		if stoppedServer {
 			d.archiveLastWAL(context.WithoutCancel(ctx), m)
@@ -347,51 +347,51 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	// Otherwise, if it holds the virtual address, HandOver starts a process that keeps it until the next membership.
 	var superseded *supersession
 	if errors.As(err, &superseded) || errors.Is(err, errRemoved) || d.stopPostgres.Load() {
-		defer m.endpoint.Release() // after the server has closed its connections
+		defer m.local.endpoint.Release() // after the server has closed its connections
 	} else {
-		m.endpoint.HandOver()
+		m.local.endpoint.HandOver()
 	}
 	switch {
 	case superseded != nil:
 		// Another site has taken over, so a primary on this node must not keep running.
-		return cmp.Or(m.leaveGroup(ctx, superseded), err)
+		return cmp.Or(d.leaveGroup(ctx, m, superseded), err)
 	case errors.As(err, new(*founding)):
 		// This node takes over, and its next membership continues with the running server.
 	case errors.Is(err, errRemoved):
 		remains := state.Leftovers{RamdDir: d.dataDir}
-		if m.witness != nil {
+		if m.local.witness != nil {
 			if err := witness.Remove(d.dataDir); err != nil {
 				d.log.Warn().Err(err).Msg("could not delete the stored WAL, which contains user data; delete it manually")
 			}
 		}
-		if m.host != nil {
-			m.stopPooler(ctx)
+		if m.local.host != nil {
+			m.local.stopPooler(ctx, d.log)
 			// Retire stops PostgreSQL and renames its data directory.
-			m.host.Retire(ctx, m.identity.Get().SystemID)
-			remains = m.host.Leftovers()
+			m.local.host.Retire(ctx, m.identity.Get().SystemID)
+			remains = m.local.host.Leftovers()
 		}
 		note := removal{Cluster: d.start.Spec.Name, At: time.Now().UTC(), Leftovers: remains}
 		if noteErr := statedir.WriteJSON(removalPath(d.dataDir), note); noteErr != nil {
 			d.log.Warn().Err(noteErr).Msg("could not record the removal of this node; ramd status will not list its remaining files")
 		}
-	case m.host == nil:
+	case m.local.host == nil:
 		// A witness has no server.
 	case d.stopPostgres.Load():
 		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopServerTimeout)
 		defer cancel()
 		if liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name) {
-			m.host.LeaveUnattended(stopCtx, m.timeouts().Lease) // the shutdown may outlast the lease
+			m.local.host.LeaveUnattended(stopCtx, failoverTimeouts(d.start.Spec, m.store.Record()).Lease) // the shutdown may outlast the lease
 		}
-		m.stopPooler(stopCtx)
+		m.local.stopPooler(stopCtx, d.log)
 		var stopErr error
-		stoppedServer, stopErr = m.host.StopServer(stopCtx)
+		stoppedServer, stopErr = m.local.host.StopServer(stopCtx)
 		if stopErr != nil {
 			d.setStopWarning("could not stop PostgreSQL; check whether it still runs.\nCause: " + stopErr.Error())
 			return errors.Join(err, fmt.Errorf("stop PostgreSQL: %w", stopErr))
 		}
 	case liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name):
 		// The primary keeps running without ramd. Its guard would otherwise stop it after the lease expires.
-		m.host.LeaveUnattended(context.WithoutCancel(ctx), m.timeouts().Lease)
+		m.local.host.LeaveUnattended(context.WithoutCancel(ctx), failoverTimeouts(d.start.Spec, m.store.Record()).Lease)
 	}
 	return err
 }

@@ -5,33 +5,29 @@ import (
 	"github.com/ramhq/ram/cmd/internal/feature"
 	"github.com/ramhq/ram/cmd/internal/feature/extraction"
 	"github.com/ramhq/ram/cmd/internal/feature/prewarm"
+	"github.com/ramhq/ram/cmd/internal/server/operator"
 )
 
-// openFeatures opens the optional features. No other file of ramd imports one.
+// openFeatures opens the optional features, and makes a data node run their jobs. No other file of ramd imports a feature.
 // The features add to a report in this order.
-func (m *membership) openFeatures() []feature.Hooks {
-	n := feature.Node{Host: m.host, Calls: m.router(), ReportNow: func() { m.agent.ReportNow() }}
-	return []feature.Hooks{
+func openFeatures(n feature.Node) []feature.Hooks {
+	features := []feature.Hooks{
 		prewarm.Open(n),
 		extraction.Open(n),
 	}
-}
-
-// handleFeatureJobs makes a data node run the jobs of the features.
-func (m *membership) handleFeatureJobs() {
-	if m.host == nil {
-		return
+	if n.Host != nil {
+		for _, f := range features {
+			n.Host.Jobs.Handle(f.Jobs)
+		}
 	}
-	for _, f := range m.features {
-		m.host.Jobs.Handle(f.Jobs)
-	}
+	return features
 }
 
 // serveFeatures adds the services of the features to the backend of the API.
-func (m *membership) serveFeatures(backend *api.Backend) {
-	for _, f := range m.features {
+func serveFeatures(features []feature.Hooks, services operator.Services, backend *api.Backend) {
+	for _, f := range features {
 		if f.Serve != nil {
-			f.Serve(m.operator.Core, backend)
+			f.Serve(services.Core, backend)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func formWithTwo(t *testing.T) (a, b *membership) {
 		t.Fatal(err)
 	}
 	form(t, a)
-	if b.joiner.join(t.Context(), a.start.Node, nil); b.identity.Get() != a.identity.Get() {
+	if b.joiner.join(t.Context(), a.joiner.start.Node, nil); b.identity.Get() != a.identity.Get() {
 		t.Fatal("b has not joined")
 	}
 	return a, b
@@ -34,9 +34,9 @@ func formWithTwo(t *testing.T) (a, b *membership) {
 func TestOnlyNodesThatWatchAFileChangeTheSpec(t *testing.T) {
 	a, b := formWithTwo(t)
 	log := &auditor{}
-	a.audit = log
+	a.fileChanges.audit = log
 	change := func(node string) error {
-		return b.client.CallNode(t.Context(), ramdIn(a.start.Node), peer.PathSpecFile, peer.SpecFileChange{Node: node, Apply: api.ApplyRequest{Spec: &spec.Cluster{}}}, nil)
+		return b.peers.client.CallNode(t.Context(), ramdIn(a.joiner.start.Node), peer.PathSpecFile, peer.SpecFileChange{Node: node, Apply: api.ApplyRequest{Spec: &spec.Cluster{}}}, nil)
 	}
 	if err := change("a"); !api.HasStatus(err, http.StatusForbidden) {
 		t.Errorf("b on behalf of a: %v", err)
@@ -55,7 +55,7 @@ func TestOnlyNodesThatWatchAFileChangeTheSpec(t *testing.T) {
 		if err := change("b"); !api.HasStatus(err, http.StatusForbidden) {
 			t.Errorf("a node without --watch: %v", err)
 		}
-		b.client.Transport(ramdIn(a.start.Node)).(*http.Transport).CloseIdleConnections()
+		b.peers.client.Transport(ramdIn(a.joiner.start.Node)).(*http.Transport).CloseIdleConnections()
 	}
 	a.leader.Report(state.Report{
 		Node:        "b",
@@ -79,13 +79,13 @@ func TestOnlyNodesThatWatchAFileChangeTheSpec(t *testing.T) {
 
 func TestMembersCannotActForOtherNodes(t *testing.T) {
 	a, b := formWithTwo(t)
-	to := ramdIn(a.start.Node)
+	to := ramdIn(a.joiner.start.Node)
 	for path, call := range map[string]any{peer.PathReport: state.Report{Node: "c"}, peer.PathLease: liveness.LeaseRequest{Node: "c"}} {
-		if err := b.client.CallMember(t.Context(), to, path, call, nil); !api.HasStatus(err, http.StatusForbidden) {
+		if err := b.peers.client.CallMember(t.Context(), to, path, call, nil); !api.HasStatus(err, http.StatusForbidden) {
 			t.Errorf("%s on behalf of node c: %v", path, err)
 		}
 	}
-	if err := b.client.CallMember(t.Context(), to, peer.PathReport, state.Report{Node: "b"}, nil); api.HasStatus(err, http.StatusForbidden) {
+	if err := b.peers.client.CallMember(t.Context(), to, peer.PathReport, state.Report{Node: "b"}, nil); api.HasStatus(err, http.StatusForbidden) {
 		t.Errorf("a report for the caller's own node: %v", err)
 	}
 }
@@ -94,7 +94,7 @@ func TestMembersCannotActForOtherNodes(t *testing.T) {
 func TestARemovedIncarnationLearnsOfItsRemoval(t *testing.T) {
 	a, b := formWithTwo(t)
 	report := state.Report{Node: "b", Incarnation: "an earlier one"}
-	err := b.client.CallMember(t.Context(), ramdIn(a.start.Node), peer.PathReport, report, nil)
+	err := b.peers.client.CallMember(t.Context(), ramdIn(a.joiner.start.Node), peer.PathReport, report, nil)
 	if !api.HasStatus(err, http.StatusGone) {
 		t.Errorf("got %v, want status %d", err, http.StatusGone)
 	}

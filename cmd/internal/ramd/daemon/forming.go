@@ -59,6 +59,13 @@ type joiner struct {
 	wasMember atomic.Bool
 }
 
+// register registers the calls of nodes that form or join the cluster.
+func (j *joiner) register(server *peer.Server) {
+	server.HandleNodeInfo(j.nodeInfo)
+	peer.Handle(server, peer.PathBootstrap, j.acceptBootstrap)
+	peer.HandleAtLeader(server, peer.PathJoin, j.addMember)
+}
+
 // nodeInfo returns the public description of this ramd.
 func (j *joiner) nodeInfo() peer.NodeInfo {
 	hasState, _ := j.raft.HasState()

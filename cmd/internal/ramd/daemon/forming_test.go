@@ -61,14 +61,14 @@ func openTwo(t testing.TB, keyFiles ...string) (a, b *membership) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { remove(nil); m.close() })
+		t.Cleanup(func() { remove(nil); m.close(zerolog.Nop()) })
 		d.membership.Store(m)
 	}
 	return daemons[0].membership.Load(), daemons[1].membership.Load()
 }
 
 func apiAddress(m *membership) string {
-	return transport.Address(m.start.Node.Host, m.start.Node.Ports.API)
+	return transport.Address(m.joiner.start.Node.Host, m.joiner.start.Node.Ports.API)
 }
 
 // serveAs starts a server that authenticates as a node of m's cluster. The caller closes it.
@@ -90,8 +90,8 @@ func linkTo(t *testing.T, m *membership, servers map[string]*httptest.Server) *l
 		rec.Members[name] = state.Member{Name: name, Host: at.Addr().String(), APIPort: int(at.Port())}
 	}
 	link := &leaderLink{
-		start: m.start, store: statestore.Store{FSM: statestore.NewFSM()}, raft: m.raft, leader: m.link.leader,
-		client: peer.NewClient(http.DefaultClient, m.identity, m.credentials.DialMember), identity: m.identity,
+		start: m.joiner.start, store: statestore.Store{FSM: statestore.NewFSM()}, raft: m.raft, leader: m.link.leader,
+		client: peer.NewClient(http.DefaultClient, m.identity, m.joiner.credentials.DialMember), identity: m.identity,
 	}
 	t.Cleanup(link.client.Close)
 	link.store.Set(&rec)
@@ -126,19 +126,19 @@ func TestOnlyTheJoiningNodeReceivesThePeerToken(t *testing.T) {
 		"with the fingerprint that b publishes": peer.Fingerprint(b.joiner.nonce),
 	} {
 		t.Run(name, func(t *testing.T) {
-			shown, err := b.client.NodeInfo(t.Context(), apiAddress(b))
+			shown, err := b.peers.client.NodeInfo(t.Context(), apiAddress(b))
 			if err != nil {
 				t.Fatal(err)
 			}
 			var response peer.JoinResponse
 			r := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: shown.Incarnation, Nonce: nonce}
-			err = b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, r, &response)
+			err = b.peers.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, r, &response)
 			if !api.HasStatus(err, http.StatusForbidden) || response.Sealed != nil {
 				t.Errorf("an impostor of b got %v, %v", response.Sealed, err)
 			}
 		})
 	}
-	b.joiner.join(t.Context(), a.start.Node, nil)
+	b.joiner.join(t.Context(), a.joiner.start.Node, nil)
 	if b.identity.Get() != a.identity.Get() {
 		t.Error("the real node b did not receive the identity")
 	}
@@ -190,8 +190,8 @@ func TestOnlyTheFounderCanGiveAVoterItsPeerToken(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		r := peer.BootstrapRequest{Cluster: "demo", Founder: "a", Voters: b.start.Spec.Topology().Voters(), Sealed: given.Sealed}
-		return a.client.Call(t.Context(), apiAddress(b), http.MethodPost, peer.PathBootstrap, r, nil)
+		r := peer.BootstrapRequest{Cluster: "demo", Founder: "a", Voters: b.joiner.start.Spec.Topology().Voters(), Sealed: given.Sealed}
+		return a.peers.client.Call(t.Context(), apiAddress(b), http.MethodPost, peer.PathBootstrap, r, nil)
 	}
 	if err := offer(peer.Identity{ClusterID: id.ClusterID, PeerToken: peer.NewSecret()}); !api.HasStatus(err, http.StatusForbidden) || b.identity.Token() != "" {
 		t.Errorf("an impostor of the founder got %v", err)
@@ -221,7 +221,7 @@ func (r *recorder) RoundTrip(request *http.Request) (*http.Response, error) {
 
 func TestPeerTokenOfANewClusterIsSealed(t *testing.T) {
 	a, b := openTwo(t)
-	info, err := a.client.NodeInfo(t.Context(), apiAddress(b))
+	info, err := a.peers.client.NodeInfo(t.Context(), apiAddress(b))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -255,7 +255,7 @@ func TestForwardedRequestIncludesItsOrigin(t *testing.T) {
 func TestReadIsRetriedOnTheNextLeader(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
-	b.joiner.join(t.Context(), a.start.Node, nil)
+	b.joiner.join(t.Context(), a.joiner.start.Node, nil)
 	requested := make(chan struct{})
 	lost := serveAs(a, "a", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		close(requested)
@@ -294,19 +294,19 @@ func TestNodeWithoutRaftDirectoryIsNotRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancelCause(t.Context())
-	b.remove = cancel
-	_, err := b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: b.raft.Incarnation()})
+	b.reporter.remove = cancel
+	_, err := b.reporter.sendReport(t.Context(), state.Report{Node: "b", Incarnation: b.raft.Incarnation()})
 	if !api.HasStatus(err, http.StatusGone) || context.Cause(ctx) != nil {
 		t.Errorf("the report got %v, and the node would remove its PostgreSQL: %v", err, context.Cause(ctx))
 	}
-	b.joiner.join(t.Context(), a.start.Node, nil)
+	b.joiner.join(t.Context(), a.joiner.start.Node, nil)
 	if m := a.store.Record().Members["b"]; m.Incarnation != b.raft.Incarnation() {
 		t.Errorf("the node does not rejoin: %+v", m)
 	}
 	b.joiner.wasMember.Store(true)
 	// A report is canceled when the node learns of a new leader, and b has just joined.
 	for err = context.Canceled; errors.Is(err, context.Canceled); {
-		_, err = b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: "an earlier one"})
+		_, err = b.reporter.sendReport(t.Context(), state.Report{Node: "b", Incarnation: "an earlier one"})
 	}
 	if !api.HasStatus(err, http.StatusGone) || !errors.Is(context.Cause(ctx), errRemoved) {
 		t.Errorf("a removed member does not detect its removal: %v, %v", err, context.Cause(ctx))
@@ -322,27 +322,27 @@ func TestRemovalIsDetectedAfterRotation(t *testing.T) {
 	}
 	b.joiner.wasMember.Store(true)
 	ctx, cancel := context.WithCancelCause(t.Context())
-	b.remove = cancel
+	b.reporter.remove = cancel
 	next := state.Secrets{AdminToken: "x", PeerToken: peer.NewSecret(), Superuser: "x", Replication: "x"}
 	for _, cmd := range []state.Command{
 		{Operate: &state.StateChange{NextSecrets: &next}},
 		{BeginStep: &state.BeginStep{Change: state.StateChange{SecretsVersion: 1}}},
 		{BeginStep: &state.BeginStep{Change: state.StateChange{SecretsVersion: 2}}},
 	} {
-		if b.missedRotation(t.Context(), apiAddress(a)) {
+		if b.reporter.missedRotation(t.Context(), apiAddress(a)) {
 			t.Error("the node considers itself removed while its token is valid")
 		}
 		if err := a.store.Propose(t.Context(), cmd); err != nil {
 			t.Fatal(err)
 		}
-		if err := a.saveIdentity(a.store.Record()); err != nil {
+		if err := a.secrets.saveIdentity(a.store.Record()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	var err error
 	pgtest.WaitFor(t, "a report during which the machine does not stall", func() bool {
 		begun := time.Now()
-		_, err = b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: b.raft.Incarnation()})
+		_, err = b.reporter.sendReport(t.Context(), state.Report{Node: "b", Incarnation: b.raft.Incarnation()})
 		return ctx.Err() != nil || time.Since(begun) < discoveryTimeout
 	})
 	if !isAuthenticationError(err) {

@@ -25,10 +25,10 @@ func FuzzRequestsWithoutAToken(f *testing.F) {
 		f.Fatal(err)
 	}
 	d := &Daemon{log: zerolog.Nop(), audit: audit}
-	d.start = member.start
-	access := localBackend{membership: member, daemon: d}
+	d.start = member.joiner.start
 	member.apiHandler = (&httpapi.Server{
-		Backend: d.backend(member), Access: access, Forward: member.link, Audit: audit, Local: access.localState,
+		Backend: member.backend, Access: tokenHolders{member.store.Record}, Forward: member.link, Audit: audit,
+		Local: member.health.localState,
 	}).Handler()
 	d.membership.Store(member)
 	handler, rec := d.requestHandler(), member.store.Record()

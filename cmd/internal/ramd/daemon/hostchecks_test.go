@@ -9,8 +9,8 @@ import (
 )
 
 func TestHostCheckDoesNotPassWithoutTheClusterState(t *testing.T) {
-	m := &membership{store: statestore.New(statestore.NewFSM(), nil)}
-	if _, err := m.checkHost(t.Context(), &spec.Cluster{}); !errors.Is(err, errNoClusterState) {
+	h := hostChecker{record: statestore.NewFSM().Record}
+	if _, err := h.checkHost(t.Context(), &spec.Cluster{}); !errors.Is(err, errNoClusterState) {
 		t.Errorf("checkHost() = %v, want %v", err, errNoClusterState)
 	}
 }

@@ -11,15 +11,12 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -172,60 +169,4 @@ func keyRejectedMessage(member, node, cluster string) string {
 	return fmt.Sprintf("the ramd of node %[1]s could not be authenticated with the cluster key of the members: "+
 		"copy the key file of node %[2]s, usually %[3]s, to the host of node %[1]s, and restart ramd there",
 		node, member, clusterkey.DefaultPath(cluster))
-}
-
-// fileState holds the fields of state.Report that watchFiles determines.
-type fileState struct {
-	keyID, previousKeyID, certificateProblem string
-	lacksPasswordKey                         bool
-	expiringCertificate                      state.CertificateUse
-	certificates                             []state.Certificate
-}
-
-// filesInterval is how often watchFiles checks the files.
-const filesInterval = time.Second
-
-// watchFiles polls the cluster key and the certificate of the api block until ctx is done. It runs separately from the
-// reports because a file system may hang: the agent builds reports with its lock held, and a primary needs that lock to
-// renew its lease.
-func (m *membership) watchFiles(ctx context.Context) error {
-	var keys []string
-	var ids [2]string
-	for {
-		// During a rotation the file has two keys, the newest first. Reports contain only their IDs.
-		if now := m.start.key.Keys(); !slices.Equal(now, keys) {
-			keys, ids = now, [2]string{}
-			for i, key := range keys[:min(len(keys), len(ids))] {
-				ids[i], _ = transport.CAIDOf(key)
-			}
-		}
-		// The file also has the key that decrypts the spec's passwords, which should match that in the cluster state.
-		inState := m.store.Record().Secrets.PasswordKey
-		files := fileState{
-			keyID: ids[0], previousKeyID: ids[1], certificates: certificatesInUse(m.credentials, time.Now()),
-			lacksPasswordKey: ids[0] != "" && inState != "" && m.start.key.PasswordKey() != inState,
-		}
-		if err := m.credentials.ClientCertificateProblem(); err != nil {
-			files.certificateProblem = err.Error()
-			if errors.As(err, new(transport.ExpiryError)) {
-				files.expiringCertificate = state.ForClients
-			}
-		}
-		m.files.Store(&files)
-		if !local.Tick(ctx, filesInterval) {
-			return nil
-		}
-	}
-}
-
-// certificatesInUse returns the certificates of this ramd; nil before it belongs to a cluster.
-func certificatesInUse(c *transport.Credentials, now time.Time) []state.Certificate {
-	e, err := c.Expiry()
-	if err != nil {
-		return nil
-	}
-	return []state.Certificate{
-		state.NewCertificate(state.ForMembers, "", e.Members, now),
-		state.NewCertificate(state.ForClients, e.File, e.Clients, now),
-	}
 }

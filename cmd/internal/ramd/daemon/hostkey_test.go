@@ -94,7 +94,7 @@ func TestNodeWithTheKeyRejoinsAfterLosingItsDisk(t *testing.T) {
 	form(t, a)
 	for range 2 {
 		request := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: b.raft.Incarnation(), Nonce: b.joiner.nonce}
-		if err := b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, request, nil); err != nil {
+		if err := b.peers.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, request, nil); err != nil {
 			t.Error(err)
 		}
 	}
@@ -161,12 +161,12 @@ func TestAJoiningNodeRejectsAnIdentityOfAnotherCluster(t *testing.T) {
 	a, b := openTwo(t, key, key)
 	form(t, a)
 	responses := map[string]peer.NodeInfo{"a": {HasState: true, CAID: "of another cluster"}}
-	reason := b.joiner.join(t.Context(), a.start.Node, responses)
+	reason := b.joiner.join(t.Context(), a.joiner.start.Node, responses)
 	if b.identity.Token() != "" || !strings.Contains(reason, "identity that does not match") {
 		t.Errorf("b joins: %s", reason)
 	}
 	responses["a"] = a.joiner.nodeInfo()
-	if reason := b.joiner.join(t.Context(), a.start.Node, responses); b.identity.Get() != a.identity.Get() {
+	if reason := b.joiner.join(t.Context(), a.joiner.start.Node, responses); b.identity.Get() != a.identity.Get() {
 		t.Errorf("b does not join: %s", reason)
 	}
 }
@@ -174,7 +174,7 @@ func TestAJoiningNodeRejectsAnIdentityOfAnotherCluster(t *testing.T) {
 func TestALeaderWithoutAKeyAdmitsOnlyLoopbackAddresses(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
-	remote := *a.start.Spec
+	remote := *a.joiner.start.Spec
 	remote.Nodes = slices.Clone(remote.Nodes)
 	remote.Nodes[1].Host = "192.0.2.1"
 	a.joiner.start.Spec = &remote

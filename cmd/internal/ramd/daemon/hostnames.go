@@ -7,11 +7,13 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/detector"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -37,12 +39,19 @@ func localAddress(ctx context.Context, resolver *transport.Resolver, host string
 
 func isExternal(addr netip.Addr) bool { return !addr.IsLoopback() }
 
+// hostNames resolves the host names of the nodes.
+type hostNames struct {
+	start    Start
+	record   func() *state.Record
+	resolver *transport.Resolver
+}
+
 // listenProblem returns state.Report.ListenProblem.
-func (m *membership) listenProblem() string {
-	if !transport.IsLoopback(m.start.address) {
+func (h hostNames) listenProblem() string {
+	if !transport.IsLoopback(h.start.address) {
 		return ""
 	}
-	return loopbackProblem(m.start, hostsOf(m.start, m.store.Record()), m.resolver.Known())
+	return loopbackProblem(h.start, hostsOf(h.start, h.record()), h.resolver.Known())
 }
 
 // loopbackProblem describes a node whose host name has led ramd to a loopback address, if another host of the cluster is
@@ -85,32 +94,46 @@ func hostsOf(start Start, rec *state.Record) []string {
 	return slices.DeleteFunc(slices.Compact(hosts), func(host string) bool { return host == "" })
 }
 
-// watchHostNames keeps the addresses of all nodes up to date until ctx is done.
-func (m *membership) watchHostNames(ctx context.Context) error {
-	m.resolver.Watch(ctx, func() []string { return hostsOf(m.start, m.store.Record()) }, func(err error) {
-		m.log.Debug().Err(err).Msg("could not save the addresses of the nodes; retrying")
+// hostNamesInterval is how often the names are resolved again.
+const hostNamesInterval = 5 * time.Second
+
+// savedAddresses are the addresses of host names that are saved in ramd's directory.
+type savedAddresses = map[string][]netip.Addr
+
+// newCheck returns the check that keeps the addresses of all nodes up to date.
+func (h hostNames) newCheck(log zerolog.Logger) local.Worker {
+	return local.NewCheck(local.CheckConfig[struct{}, savedAddresses]{
+		Name: "the addresses of the nodes", Log: log, Interval: hostNamesInterval,
+		// This check writes a file, so that a ramd that starts during an outage of DNS still finds the other nodes.
+		Measure: func(ctx context.Context, _ struct{}, saved savedAddresses) (savedAddresses, error) {
+			return h.resolver.Update(ctx, hostsOf(h.start, h.record()), saved)
+		},
+		// The resolver has newer results than the check, because each connection repeats a lookup.
+		Report: func(r *state.Report, _ local.Result[struct{}, savedAddresses]) {
+			r.UnresolvedHosts = h.unresolvedHosts()
+			r.ListenProblem = h.listenProblem()
+		},
 	})
-	return nil
 }
 
 // unresolvedHosts returns the value of state.Report.UnresolvedHosts.
-func (m *membership) unresolvedHosts() (hosts []state.UnresolvedHost) {
-	for _, host := range hostsOf(m.start, m.store.Record()) {
-		if m.resolver.Failing(host) {
-			hosts = append(hosts, state.UnresolvedHost{Name: host, HasAddress: len(m.resolver.Known()[host]) > 0})
+func (h hostNames) unresolvedHosts() (hosts []state.UnresolvedHost) {
+	for _, host := range hostsOf(h.start, h.record()) {
+		if h.resolver.Failing(host) {
+			hosts = append(hosts, state.UnresolvedHost{Name: host, HasAddress: len(h.resolver.Known()[host]) > 0})
 		}
 	}
 	return hosts
 }
 
 // awaitPostgres is detector.AwaitPostgres for any address of the server's host.
-func (m *membership) awaitPostgres(ctx context.Context, addr string, connected func()) bool {
-	return detector.AwaitPostgres(ctx, m.resolver.Expand(ctx, addr), connected)
+func (h hostNames) awaitPostgres(ctx context.Context, addr string, connected func()) bool {
+	return detector.AwaitPostgres(ctx, h.resolver.Expand(ctx, addr), connected)
 }
 
 // knownAddresses implements links.PathConfig.Addresses without a lookup, whose delay would count against the path.
-func (m *membership) knownAddresses(host string, port int) (addrs []string) {
-	for _, ip := range m.resolver.Known()[host] {
+func (h hostNames) knownAddresses(host string, port int) (addrs []string) {
+	for _, ip := range h.resolver.Known()[host] {
 		addrs = append(addrs, transport.Address(ip.String(), port))
 	}
 	if len(addrs) == 0 {
@@ -120,6 +143,6 @@ func (m *membership) knownAddresses(host string, port int) (addrs []string) {
 }
 
 // postgresResponds is detector.PostgresResponds for any address of the server's host.
-func (m *membership) postgresResponds(ctx context.Context, addr string) bool {
-	return detector.PostgresResponds(ctx, m.resolver.Expand(ctx, addr)...)
+func (h hostNames) postgresResponds(ctx context.Context, addr string) bool {
+	return detector.PostgresResponds(ctx, h.resolver.Expand(ctx, addr)...)
 }

@@ -56,7 +56,7 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 	}
 	// Without a leader the lease is about to expire, and only a shutdown checkpoint may outlast it.
 	if m := d.membership.Load(); m != nil && d.record().Primary == name && d.hasLeader() {
-		if err := m.checkpoint(ctx); err != nil {
+		if err := m.local.checkpoint(ctx); err != nil {
 			d.log.Warn().Err(err).Msg("could not perform a checkpoint before the shutdown, which may take longer")
 		}
 	}
@@ -67,7 +67,7 @@ func (d *Daemon) prepareHostShutdown(ctx context.Context) {
 // a warning.
 func (d *Daemon) archiveLastWAL(ctx context.Context, m *membership) {
 	d.opts.Service.ExtendTimeout(2 * archive.FinalTimeout)
-	if err := m.host.Archive.Finish(ctx); err != nil {
+	if err := m.local.host.Archive.Finish(ctx); err != nil {
 		d.log.Warn().Err(err).Msg("could not archive the last WAL; keep the data directory until a primary has archived it")
 		d.setStopWarning("the archive, or a copy of it, may lack the last commits. Keep this node's data directory.\n" +
 			"Unless another node takes over, remove the cause and start the cluster. " +
@@ -79,19 +79,19 @@ func (d *Daemon) archiveLastWAL(ctx context.Context, m *membership) {
 // on the primary, while the lease leaves time for a clean shutdown.
 func (d *Daemon) drainPoolers(ctx context.Context) {
 	m := d.membership.Load()
-	if m == nil || m.host == nil { // a witness has no pooler
+	if m == nil || m.local.host == nil { // a witness has no pooler
 		return
 	}
 	if d.record().Primary == d.start.Node.Name {
 		if !d.hasLeader() {
 			return
 		}
-		timeouts := m.timeouts()
+		timeouts := failoverTimeouts(d.start.Spec, m.store.Record())
 		var stop func()
 		ctx, stop = untilLeaderless(ctx, (timeouts.Lease-timeouts.Detect)/2, d.hasLeader)
 		defer stop()
 	}
-	if err := m.pooler.Drain(ctx); err != nil {
+	if err := m.local.pooler.Drain(ctx); err != nil {
 		d.log.Warn().Err(err).Msg("could not drain the clients of PgBouncer; stopping it anyway")
 	}
 }

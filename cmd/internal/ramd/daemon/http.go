@@ -24,7 +24,7 @@ import (
 func (d *Daemon) requestHandler() http.Handler {
 	peers := peer.Handler(func() *peer.Server {
 		if m := d.membership.Load(); m != nil {
-			return m.peerServer
+			return m.peers.server
 		}
 		return nil
 	})
@@ -48,7 +48,7 @@ func (d *Daemon) requestHandler() http.Handler {
 			return
 		}
 		// After a restart, hold the request briefly, so that a health check does not fail for a healthy server.
-		d.awaitMembership(r.Context(), interruptionTimeout, (*membership).hasObservedPostgres)
+		d.awaitMembership(r.Context(), interruptionTimeout, func(m *membership) bool { return m.health.hasObservedPostgres() })
 		handler := starting
 		if m := d.membership.Load(); m != nil {
 			handler = m.apiHandler

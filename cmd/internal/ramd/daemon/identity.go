@@ -9,17 +9,35 @@ import (
 	"time"
 
 	"github.com/google/renameio/v2"
+	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/cmd/internal/base/logs"
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// secretsInterval is how often the admin token file is checked, and rewritten if it is missing or out of date.
+const secretsInterval = 10 * time.Second
+
+// secretsWriter keeps the secrets of the cluster state in the files of ramd's directory.
+type secretsWriter struct {
+	dataDir     string
+	store       statestore.Store
+	identity    *peer.IdentityFile
+	credentials *transport.Credentials
+	reportNow   func()
+	warnings    *logs.Warnings
+	log         zerolog.Logger
+}
+
 // saveSecrets writes the tokens and PostgreSQL's system identifier to the data directory as soon as they are
 // known, and whenever they change.
-func (m *membership) saveSecrets(ctx context.Context) error {
+func (w *secretsWriter) saveSecrets(ctx context.Context) error {
 	type content struct {
 		secrets  state.Secrets
 		version  uint64
@@ -29,10 +47,10 @@ func (m *membership) saveSecrets(ctx context.Context) error {
 	recheck := time.NewTicker(secretsInterval)
 	defer recheck.Stop()
 	for {
-		changed := m.store.Changed()
-		rec := m.store.Record()
+		changed := w.store.Changed()
+		rec := w.store.Record()
 		if now := (content{rec.Secrets, rec.Rotation.Version, rec.SystemID}); rec.Formed() && now != saved {
-			m.warnings.Update(m.log, m.saveIdentity(rec), "could not save the tokens of the cluster",
+			w.warnings.Update(w.log, w.saveIdentity(rec), "could not save the tokens of the cluster",
 				"remove the cause before ramd restarts")
 			saved = now
 		}
@@ -48,25 +66,25 @@ func (m *membership) saveSecrets(ctx context.Context) error {
 }
 
 // saveIdentity writes the tokens, CA certificates and system identifier in the cluster state to disk.
-func (m *membership) saveIdentity(rec *state.Record) error {
-	id := m.identity.Get()
+func (w *secretsWriter) saveIdentity(rec *state.Record) error {
+	id := w.identity.Get()
 	if rec.Rotation.Version < id.SecretsVersion {
 		return nil // this node has just started and is replaying the Raft log
 	}
 	// Save the CAs first: reporting a secrets version implies that this node already trusts its CAs.
-	if err := m.saveCABundle(rec); err != nil {
+	if err := w.saveCABundle(rec); err != nil {
 		return err
 	}
 	changed := identityIn(rec, id) != id
-	if err := m.identity.Update(func(id *peer.Identity) { *id = identityIn(rec, *id) }); err != nil {
+	if err := w.identity.Update(func(id *peer.Identity) { *id = identityIn(rec, *id) }); err != nil {
 		return err
 	}
 	// The admin token contains the ID of the CA that is derived from the identity, so it is saved last.
-	if err := m.saveAdminToken(rec); err != nil {
+	if err := w.saveAdminToken(rec); err != nil {
 		return err
 	}
 	if changed {
-		m.agent.ReportNow()
+		w.reportNow()
 	}
 	return nil
 }
@@ -74,29 +92,29 @@ func (m *membership) saveIdentity(rec *state.Record) error {
 // restoreIdentity restores a missing, damaged or superseded identity file from the cluster state. Without the identity,
 // this node cannot authenticate to other members. The file is superseded if it still has the ID of the Raft group that
 // a takeover has replaced.
-func (m *membership) restoreIdentity(rec *state.Record) error {
-	own := func(g state.SupersededGroup) bool { return g.ClusterID == m.identity.Get().ClusterID }
+func restoreIdentity(identity *peer.IdentityFile, rec *state.Record, dataDir string, log zerolog.Logger) error {
+	own := func(g state.SupersededGroup) bool { return g.ClusterID == identity.Get().ClusterID }
 	if slices.ContainsFunc(rec.Superseded, own) { // this node has just founded the group
-		return m.identity.Update(func(id *peer.Identity) { id.ClusterID = rec.ClusterID })
+		return identity.Update(func(id *peer.Identity) { id.ClusterID = rec.ClusterID })
 	}
-	if m.identity.Token() != "" || !rec.Formed() {
+	if identity.Token() != "" || !rec.Formed() {
 		return nil
 	}
-	m.log.Warn().Str("file", peer.IdentityPath(m.dataDir)).
+	log.Warn().Str("file", peer.IdentityPath(dataDir)).
 		Msg("the cluster identity file is missing or damaged; restoring it from the Raft log")
-	return m.identity.Update(func(id *peer.Identity) { *id = identityIn(rec, peer.Identity{}) })
+	return identity.Update(func(id *peer.Identity) { *id = identityIn(rec, peer.Identity{}) })
 }
 
 // checkIdentity returns an error if this node has Raft state, but its identity is in neither the file nor the cluster
 // state.
-func (m *membership) checkIdentity() error {
-	hasState, err := m.raft.HasState()
-	if err != nil || !hasState || m.identity.Token() != "" {
+func checkIdentity(identity *peer.IdentityFile, raft *raftstore.Store, dataDir string) error {
+	hasState, err := raft.HasState()
+	if err != nil || !hasState || identity.Token() != "" {
 		return err
 	}
 	return fmt.Errorf("%s is missing or damaged, and cannot be restored from %s: "+
 		"rename that directory and restart ramd, so that the node joins its cluster as a new member",
-		peer.IdentityPath(m.dataDir), filepath.Join(m.dataDir, "raft"))
+		peer.IdentityPath(dataDir), filepath.Join(dataDir, "raft"))
 }
 
 // identityIn returns id updated from rec. If id has no peer token, the whole identity is taken from rec.
@@ -121,7 +139,7 @@ func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
 }
 
 // saveCABundle writes the CA certificates with which clients and standbys verify the cluster's servers.
-func (m *membership) saveCABundle(rec *state.Record) error {
+func (w *secretsWriter) saveCABundle(rec *state.Record) error {
 	var secrets []string
 	for _, s := range rec.AcceptedSecrets() {
 		secrets = append(secrets, s.CASecret())
@@ -130,16 +148,16 @@ func (m *membership) saveCABundle(rec *state.Record) error {
 	if err != nil {
 		return err
 	}
-	return updateFile(filepath.Join(m.dataDir, transport.CABundleFile), string(text), 0o644)
+	return updateFile(filepath.Join(w.dataDir, transport.CABundleFile), string(text), 0o644)
 }
 
 // saveAdminToken writes the admin token, including the ID of the cluster's CA.
-func (m *membership) saveAdminToken(rec *state.Record) error {
+func (w *secretsWriter) saveAdminToken(rec *state.Record) error {
 	token := rec.Secrets.AdminToken
-	if ca, err := m.credentials.CAID(); err == nil {
+	if ca, err := w.credentials.CAID(); err == nil {
 		token = transport.JoinToken(token, ca)
 	}
-	return updateFile(filepath.Join(m.dataDir, statedir.AdminToken), token+"\n", 0o600)
+	return updateFile(filepath.Join(w.dataDir, statedir.AdminToken), token+"\n", 0o600)
 }
 
 // updateFile atomically replaces a file, unless it already has that content.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -65,19 +64,4 @@ func (d *Daemon) awaitMembership(ctx context.Context, timeout time.Duration, rea
 		m := d.membership.Load()
 		return m != nil && ready(m)
 	})
-}
-
-// hasObservedPostgres reports whether this ramd has observed its PostgreSQL server and, for a standby, its lag. Responding to
-// health checks earlier would make load balancers take a healthy server out of service.
-func (m *membership) hasObservedPostgres() bool {
-	// A witness has no server. The state of a server is empty until its first observation.
-	if m.host == nil {
-		return true
-	}
-	server := m.agent.CurrentReport().Server
-	if server.State != pg.ServerRunning || !server.Recovery {
-		return server.State != ""
-	}
-	_, known := m.host.PrimaryWAL.ReplayLag(server.ReplayLSN)
-	return known
 }

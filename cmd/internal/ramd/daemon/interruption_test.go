@@ -139,7 +139,7 @@ func TestWaitingForEventsEndsWithTheMembership(t *testing.T) {
 		time.AfterFunc(time.Second, func() { d.endMembership(m, errOldTimeouts) })
 		begin := time.Now()
 		m.operator = operator.New(operator.Config{Store: m.store})
-		b := d.backend(m).Events
+		b := d.backend(m, nil, nil).Events
 		if _, err := b.Events(t.Context(), 0, 0, time.Minute); !errors.Is(err, peer.ErrStarting) || time.Since(begin) != time.Second {
 			t.Errorf("the result after %v is %v", time.Since(begin), err)
 		}

@@ -14,62 +14,72 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// linkChecks checks the connections that this node would need in a failover.
+type linkChecks struct {
+	node      string
+	dataDir   string
+	record    func() *state.Record
+	raft      *raftstore.Store
+	client    peer.Client
+	resolver  *transport.Resolver
+	sensitive *sensitiveCache
+	// checkLogin logs in to this node's server.
+	checkLogin func(context.Context) error
+
+	checker *links.Checker
+	paths   *links.PathMonitor
+	checkOn peer.Func[[]state.Link, []state.LinkResult]
+	retryOn peer.Func[string, struct{}]
+}
+
+// register registers the calls that other members make.
+func (c *linkChecks) register(calls peer.Router) {
+	c.checkOn = peer.Register(calls, "check-links", c.checkLinks)
+	c.retryOn = peer.Register(calls, "retry-links", c.retryLinks)
+	peer.Handle(calls.Server, peer.PathPing, c.handlePing)
+}
+
 // connect implements links.Config.Connect, with the dialers and parameters of the connections that it stands for. A
 // link is a connection that this node would need in a failover: to another node's Raft port, API or PostgreSQL server,
 // or a login to its own server.
-func (m *membership) connect(ctx context.Context, l state.Link) error {
-	rec := m.store.Record()
+func (c *linkChecks) connect(ctx context.Context, l state.Link) error {
+	rec := c.record()
 	member := rec.Members[l.To]
 	switch l.Service {
 	case state.ServiceRaft:
-		return m.raft.CheckConnection(ctx, raftstore.Member{
+		return c.raft.CheckConnection(ctx, raftstore.Member{
 			Name: l.To, Incarnation: member.Incarnation, Address: transport.Address(member.Host, member.RaftPort),
 		})
 	case state.ServiceAPI:
-		return m.client.Ping(ctx, ramdOf(member), member.Incarnation)
+		return c.client.Ping(ctx, ramdOf(member), member.Incarnation)
 	case state.ServiceReplication:
 		// The parameters need no known addresses (nil), because BeginReplication receives those separately.
 		to := rec.Assignments[l.To].Server
-		info := pgconf.ConninfoTo(&state.Upstream{Host: to.Host, Port: to.Port}, rec.Assignments[m.start.Node.Name],
-			state.ReplicationRole, filepath.Join(m.dataDir, transport.CABundleFile), nil)
-		return links.BeginReplication(ctx, info, m.resolver.Expand(ctx, transport.Address(to.Host, to.Port)))
+		info := pgconf.ConninfoTo(&state.Upstream{Host: to.Host, Port: to.Port}, rec.Assignments[c.node],
+			state.ReplicationRole, filepath.Join(c.dataDir, transport.CABundleFile), nil)
+		return links.BeginReplication(ctx, info, c.resolver.Expand(ctx, transport.Address(to.Host, to.Port)))
 	}
 	// The remaining service is state.ServiceLogin.
-	if m.host == nil {
-		return nil // the planner reports a data node whose ramd was started as a witness
-	}
-	return m.host.CheckLogin(ctx)
-}
-
-func (m *membership) newProver() *links.Prover {
-	return links.NewProver(links.ProverConfig{
-		Node: m.start.Node.Name, Record: m.store.Record,
-		// These fields of m are set later.
-		CheckClients: func(ctx context.Context) error { return m.host.CheckClients(ctx) },
-		CheckOn: func(ctx context.Context, node string, wanted []state.Link) ([]state.LinkResult, error) {
-			return m.checkLinksOn(ctx, node, wanted)
-		},
-		OnChange: func() { m.agent.ReportNow() },
-	})
+	return c.checkLogin(ctx)
 }
 
 // handlePing handles peer.PathPing.
-func (m *membership) handlePing(_ context.Context, receiver string) (struct{}, error) {
-	return struct{}{}, peer.CheckReceiver(receiver, m.raft.Incarnation())
+func (c *linkChecks) handlePing(_ context.Context, receiver string) (struct{}, error) {
+	return struct{}{}, peer.CheckReceiver(receiver, c.raft.Incarnation())
 }
 
 // checkLinks handles operator.Calls.CheckLinks. The checks continue if the caller stops waiting, so that the next report
 // has their results.
-func (m *membership) checkLinks(ctx context.Context, wanted []state.Link) ([]state.LinkResult, error) {
+func (c *linkChecks) checkLinks(ctx context.Context, wanted []state.Link) ([]state.LinkResult, error) {
 	done := make(chan state.Report, 1)
 	go func() {
 		done <- state.Report{
-			NetworkFacts: state.NetworkFacts{Links: m.links.CheckNow(context.WithoutCancel(ctx), wanted)},
+			NetworkFacts: state.NetworkFacts{Links: c.checker.CheckNow(context.WithoutCancel(ctx), wanted)},
 		}
 	}()
 	select {
 	case r := <-done:
-		m.sensitive.of(m.store.Record()).RedactReport(&r)
+		c.sensitive.of(c.record()).RedactReport(&r)
 		return r.Links, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -78,19 +88,14 @@ func (m *membership) checkLinks(ctx context.Context, wanted []state.Link) ([]sta
 
 // announceServer makes all members repeat their failed checks of this node, whose server has just become available. A
 // failover may be waiting for it, and would otherwise prefer another node.
-func (m *membership) announceServer(ctx context.Context) {
+func (c *linkChecks) announceServer(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
-	m.retryLinksOn.OnEach(ctx, slices.Collect(maps.Keys(m.store.Record().Members)), m.start.Node.Name)
+	c.retryOn.OnEach(ctx, slices.Collect(maps.Keys(c.record().Members)), c.node)
 }
 
-func (m *membership) retryLinks(_ context.Context, to string) (struct{}, error) {
-	m.links.Retry(to)
-	m.paths.Retry(to)
+func (c *linkChecks) retryLinks(_ context.Context, to string) (struct{}, error) {
+	c.checker.Retry(to)
+	c.paths.Retry(to)
 	return struct{}{}, nil
-}
-
-// currentReport handles operator.Calls.CurrentReport.
-func (m *membership) currentReport(context.Context, struct{}) (state.Report, error) {
-	return m.agent.CurrentReport(), nil
 }

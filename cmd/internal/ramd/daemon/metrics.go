@@ -38,13 +38,13 @@ func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 	own := page.With("cluster", d.start.Spec.Name, "node", d.start.Node.Name)
 	own.With("version", buildinfo.Short()).Gauge("ramd_build_info", "The version of this ramd.", 1)
 	if m := d.membership.Load(); m != nil {
-		n := m.metrics()
+		n := d.nodeMetrics(m)
 		n.Failovers = d.failovers.Count(n.Record.Decisions)
 		n.AddTo(own)
-		if m.host != nil {
+		if m.local.host != nil {
 			// A data node also exports the metrics of Patroni and of postgres_exporter.
-			localBackend{membership: m, daemon: d}.localState().Facts.AddMetrics(page)
-			metrics.AddStatistics(page, own, n.Report.Server, m.host.Statistics(ctx))
+			m.health.localState().Facts.AddMetrics(page)
+			metrics.AddStatistics(page, own, n.Report.Server, m.local.host.Statistics(ctx))
 		}
 		if n.Leads {
 			// Only the leader has the reports of all nodes.
@@ -61,16 +61,16 @@ func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 	return page
 }
 
-// metrics returns the metrics of this node.
-func (m *membership) metrics() metrics.Node {
+// nodeMetrics returns the metrics of this node.
+func (d *Daemon) nodeMetrics(m *membership) metrics.Node {
 	n := metrics.Node{
 		Now: time.Now(), Member: m.raft.IsMember(), Leads: m.leader.Leads(), HasQuorum: m.raft.HasQuorum(), Applied: m.raft.Applied(),
-		LeaderChanges: m.lastLeader.changed(), Record: m.store.Record(), Certificates: certificatesInUse(m.credentials, time.Now()),
+		LeaderChanges: m.lastLeader.changed(), Record: m.store.Record(), Certificates: certificatesInUse(d.credentials, time.Now()),
 	}
-	if m.host != nil {
+	if m.local.host != nil {
 		report := m.agent.CurrentReport().Displayed()
 		n.Report = &report
-		n.Lease = m.host.Lease.Remaining()
+		n.Lease = m.local.host.Lease.Remaining()
 		n.Certificates = report.Certificates
 	}
 	return n

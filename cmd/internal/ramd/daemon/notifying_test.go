@@ -27,16 +27,17 @@ func TestPendingNotificationDoesNotKeepRaftOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := &membership{
-		log: zerolog.Nop(), raft: store, client: peer.NewClient(&http.Client{}, nil, nil),
-		endpointClient: peer.NewClient(&http.Client{}, nil, nil),
-		voter:          &voter{prober: detector.NewProber(func(context.Context, string, func()) bool { return false })},
+		raft: store, leaderLoops: &leaderLoops{}, instructor: &instructor{},
+		peers: peers{client: peer.NewClient(&http.Client{}, nil, nil)},
+		local: localServices{endpointClient: peer.NewClient(&http.Client{}, nil, nil)},
+		voter: &voter{prober: detector.NewProber(func(context.Context, string, func()) bool { return false })},
 	}
 	reported, closed := make(chan struct{}), make(chan struct{})
 	defer close(reported)
-	m.notifying.Go(func() { <-reported })
+	m.leaderLoops.runningNotifiers.Go(func() { <-reported })
 	go func() {
 		defer close(closed)
-		m.close()
+		m.close(zerolog.Nop())
 	}()
 	select {
 	case <-closed:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -22,13 +23,13 @@ func rejectRemovedFeatures(c *spec.Cluster) error {
 
 // watchRemovedFeatures returns an error, which stops ramd, if the cluster has begun to use a removed feature while this
 // data node was unreachable. It returns nil when ctx is done.
-func (m *membership) watchRemovedFeatures(ctx context.Context) error {
+func watchRemovedFeatures(ctx context.Context, store statestore.Store, catchUp *local.CatchUp) error {
 	for local.Tick(ctx, reportInterval) {
 		// A new node replays the whole log, which may contain a migration that has ended.
-		if !m.host.CatchUp.Done() {
+		if !catchUp.Done() {
 			continue
 		}
-		if err := state.CheckRemovedFeatures(m.store.Record()); err != nil {
+		if err := state.CheckRemovedFeatures(store.Record()); err != nil {
 			return err
 		}
 	}

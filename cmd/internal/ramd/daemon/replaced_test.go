@@ -32,7 +32,7 @@ func TestReplacedMachineDoesNotRepresentItsNode(t *testing.T) {
 	}
 
 	// The new machine appears in the Raft configuration before it does in the cluster state.
-	n := b.start.Node
+	n := b.joiner.start.Node
 	next := raftstore.Member{Name: "b", Incarnation: "0123abcd", Address: b.raft.Self().Address}
 	if err := a.raft.AddNonvoter(t.Context(), next); err != nil {
 		t.Fatal(err)
@@ -50,8 +50,8 @@ func TestReplacedMachineDoesNotRepresentItsNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	var log bytes.Buffer
-	a.log = zerolog.New(&log)
-	if a.sendAssignment(t.Context(), "b", agent.Instructions{}); !strings.Contains(log.String(), "for incarnation "+next.Incarnation) {
+	a.instructor.log = zerolog.New(&log)
+	if a.instructor.sendAssignment(t.Context(), "b", agent.Instructions{}); !strings.Contains(log.String(), "for incarnation "+next.Incarnation) {
 		t.Errorf("the old machine accepts the assignment of the new one: %s", log.String())
 	}
 }

@@ -5,23 +5,33 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 )
 
+// sampleCopier copies the leader's samples of the load to the other members.
+type sampleCopier struct {
+	node      string
+	raft      *raftstore.Store
+	leader    *leading
+	samplesOn peer.Func[time.Time, []status.Sample]
+}
+
 // samplesAfter handles the call samples. It returns this node's samples that are later than the given time.
-func (m *membership) samplesAfter(_ context.Context, after time.Time) ([]status.Sample, error) {
-	return slices.DeleteFunc(m.leader.Samples(), func(s status.Sample) bool { return !s.At.After(after) }), nil
+func (c *sampleCopier) samplesAfter(_ context.Context, after time.Time) ([]status.Sample, error) {
+	return slices.DeleteFunc(c.leader.Samples(), func(s status.Sample) bool { return !s.At.After(after) }), nil
 }
 
 // copySamples copies the samples of the Raft leader, so that the page's graphs continue if this node succeeds it. They
 // are not worth an entry in the Raft log. It returns nil when ctx is done.
-func (m *membership) copySamples(ctx context.Context) error {
+func (c *sampleCopier) copySamples(ctx context.Context) error {
 	var source string
 	var latest time.Time // on the clock of source
 	for clock.Sleep(ctx, status.SampleInterval) {
-		leader, _, _ := m.raft.Leader()
-		if leader == "" || leader == m.start.Node.Name {
+		leader, _, _ := c.raft.Leader()
+		if leader == "" || leader == c.node {
 			continue
 		}
 		if leader != source {
@@ -29,10 +39,10 @@ func (m *membership) copySamples(ctx context.Context) error {
 			latest = time.Time{}
 		}
 		call, cancel := context.WithTimeout(ctx, status.SampleInterval)
-		samples, _ := m.samplesOn(call, leader, latest) // the next call includes the samples of a failed one
+		samples, _ := c.samplesOn(call, leader, latest) // the next call includes the samples of a failed one
 		cancel()
 		if len(samples) > 0 {
-			m.leader.MergeSamples(samples)
+			c.leader.MergeSamples(samples)
 			latest = samples[len(samples)-1].At
 		}
 	}

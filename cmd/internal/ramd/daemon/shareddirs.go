@@ -8,16 +8,20 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/hostfile"
 )
 
 const (
 	// sharingTimeout limits the comparison of one directory with another host.
 	sharingTimeout = 4 * time.Second
-	// sharingInterval is the time between the comparisons of watchSharing, until one has succeeded.
+	// sharingInterval is the time between the periodic comparisons, until one has succeeded.
 	sharingInterval = 10 * time.Second
 )
 
@@ -47,16 +51,24 @@ func sharedDirectories(c *spec.Cluster) map[string]string {
 	return directories
 }
 
+// sharing compares the directories of repositories with those that another data node sees.
+type sharing struct {
+	node         string
+	record       func() *state.Record
+	policy       hostfile.Host
+	findMarkerOn peer.Func[markerRequest, bool]
+}
+
 // referenceNode returns the node with which this one compares its directories: the primary, or the first data node of a
 // new cluster. It returns "" if there is nothing to compare.
-func (m *membership) referenceNode(c *spec.Cluster) string {
-	rec := m.store.Record()
+func (s sharing) referenceNode(c *spec.Cluster) string {
+	rec := s.record()
 	reference := rec.Primary
 	nodes := spec.NodesByID(c.Nodes)
 	if first := slices.IndexFunc(nodes, spec.Node.HasData); rec.SystemID == 0 && first >= 0 {
 		reference = nodes[first].Name
 	}
-	own, inSpec := c.Node(m.start.Node.Name)
+	own, inSpec := c.Node(s.node)
 	_, isMember := rec.Members[reference]
 	usesRepositories := inSpec && own.HasData()
 	if !usesRepositories || !isMember || reference == own.Name {
@@ -67,18 +79,18 @@ func (m *membership) referenceNode(c *spec.Cluster) string {
 
 // compareDirectory returns an error that wraps errNotShared if another node does not see what this one writes to the
 // directory of a repository. Any other error means that this is unknown.
-func (m *membership) compareDirectory(ctx context.Context, r spec.Repository, dir, other string) error {
+func (s sharing) compareDirectory(ctx context.Context, r spec.Repository, dir, other string) error {
 	ctx, cancel := context.WithTimeout(ctx, sharingTimeout)
 	defer cancel()
 	// Unlike the check of the policy, this call ends if the file system hangs.
 	if _, err := backup.HasMarker(ctx, dir, "."); err != nil {
 		return err
 	}
-	if err := m.hostPolicy().CheckRepository(r); err != nil {
+	if err := s.policy.CheckRepository(r); err != nil {
 		return err
 	}
 	find := func(marker string) error {
-		found, err := m.findMarkerOn(ctx, other, markerRequest{Directory: dir, Marker: marker})
+		found, err := s.findMarkerOn(ctx, other, markerRequest{Directory: dir, Marker: marker})
 		if err != nil || found {
 			return err
 		}
@@ -92,20 +104,20 @@ func (m *membership) compareDirectory(ctx context.Context, r spec.Repository, di
 	return backup.WithMarker(ctx, dir, find)
 }
 
-// checkSharing returns the findings of a host check about directories that are not shared.
-func (m *membership) checkSharing(ctx context.Context, c *spec.Cluster) (findings []state.HostFinding) {
-	other, directories := m.referenceNode(c), sharedDirectories(c)
+// findings returns the findings of a host check about directories that are not shared.
+func (s sharing) findings(ctx context.Context, c *spec.Cluster) (found []state.HostFinding) {
+	other, directories := s.referenceNode(c), sharedDirectories(c)
 	for _, r := range c.Repositories {
 		if other == "" || directories[r.Name] == "" {
 			continue
 		}
-		err := m.compareDirectory(ctx, r, directories[r.Name], other)
+		err := s.compareDirectory(ctx, r, directories[r.Name], other)
 		if !errors.Is(err, errNotShared) {
 			continue // other checks report a directory or a node that does not work
 		}
 		// A change of any of these objects can begin the writes to the directory, and is then rejected.
 		add := func(object string, attributes ...string) {
-			findings = append(findings, state.HostFinding{Object: object, Attributes: attributes, Text: err.Error()})
+			found = append(found, state.HostFinding{Object: object, Attributes: attributes, Text: err.Error()})
 		}
 		add("repository "+r.Name, "url")
 		if a := c.Archive; a != nil && (a.Repository == r.Name || slices.Contains(a.CopyTo, r.Name)) {
@@ -117,40 +129,52 @@ func (m *membership) checkSharing(ctx context.Context, c *spec.Cluster) (finding
 			}
 		}
 	}
-	return findings
+	return found
 }
 
-// watchSharing reports the directories that are not shared, until ctx is done. It covers the hosts that no plan could
-// check: those that were down, or have joined since. A successful comparison lasts until the primary changes.
-func (m *membership) watchSharing(ctx context.Context) error {
-	type comparison struct{ dir, other string }
-	var results map[comparison]error
-	for clock.Sleep(ctx, sharingInterval) {
-		c := m.store.Record().Spec
-		if c == nil || !m.host.CatchUp.Done() {
+// comparison identifies a directory, and the node with which this node has compared it.
+type comparison struct{ dir, other string }
+
+// sharingState is the result of the periodic comparison of the directories.
+type sharingState struct {
+	// shared has the comparisons that have succeeded. They are not repeated until the primary changes.
+	shared     map[comparison]bool
+	conditions []state.Condition
+}
+
+// newCheck returns the check that reports the directories which are not shared. The check covers the hosts that no plan
+// could check: those that were down, or have joined since.
+func (s sharing) newCheck(catchUp *local.CatchUp, log zerolog.Logger) *local.Check[struct{}, sharingState] {
+	return local.NewCheck(local.CheckConfig[struct{}, sharingState]{
+		Name: "the shared directories", Log: log, Interval: sharingInterval, Measure: s.compareAll,
+		Subject: func() (struct{}, bool) { return struct{}{}, s.record().Spec != nil && catchUp.Done() },
+		Report: func(r *state.Report, latest local.Result[struct{}, sharingState]) {
+			r.Conditions = slices.Concat(r.Conditions, latest.Value.conditions)
+		},
+	})
+}
+
+// compareAll compares the directories of the applied spec, except for those that previous shows to be shared.
+func (s sharing) compareAll(ctx context.Context, _ struct{}, previous sharingState) (sharingState, error) {
+	c := s.record().Spec
+	other, directories := s.referenceNode(c), sharedDirectories(c)
+	next := sharingState{shared: map[comparison]bool{}}
+	for _, r := range c.Repositories {
+		key := comparison{directories[r.Name], other}
+		if key.dir == "" || other == "" {
 			continue
 		}
-		other, directories := m.referenceNode(c), sharedDirectories(c)
-		next := map[comparison]error{}
-		var conditions []state.Condition
-		for _, r := range c.Repositories {
-			key := comparison{directories[r.Name], other}
-			if key.dir == "" || other == "" {
-				continue
-			}
-			err, isKnown := results[key]
-			if !isKnown || err != nil {
-				err = m.compareDirectory(ctx, r, key.dir, other)
-			}
-			next[key] = err
-			if errors.Is(err, errNotShared) {
-				conditions = append(conditions, state.Condition{
-					Code: state.RepositoryNotShared, Subject: r.Name, Severity: state.Failure, Message: err.Error(),
-				})
-			}
+		if previous.shared[key] {
+			next.shared[key] = true
+			continue
 		}
-		results = next
-		m.unshared.Store(&conditions)
+		err := s.compareDirectory(ctx, r, key.dir, other)
+		next.shared[key] = err == nil
+		if errors.Is(err, errNotShared) {
+			next.conditions = append(next.conditions, state.Condition{
+				Code: state.RepositoryNotShared, Subject: r.Name, Severity: state.Failure, Message: err.Error(),
+			})
+		}
 	}
-	return nil
+	return next, nil
 }

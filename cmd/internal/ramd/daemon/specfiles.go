@@ -5,6 +5,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg/base/secretfile"
@@ -13,26 +15,21 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// specFilesInterval is how often watchSpecFiles reads the files.
+// specFilesInterval is how often the files of the spec are read.
 const specFilesInterval = 2 * time.Second
 
-// watchSpecFiles determines state.Report.Files until ctx is done. It has its own loop, because a spec can name a file
-// system that hangs.
-func (m *membership) watchSpecFiles(ctx context.Context) error {
-	host := m.hostPolicy()
-	for {
-		read := make(chan map[string]state.FileVersion, 1)
-		go func() { read <- fileVersions(host, m.store.Record(), m.start.Node.Name) }()
-		select {
-		case <-ctx.Done():
-			return nil
-		case versions := <-read:
-			m.specFiles.Store(&versions)
-		}
-		if !local.Tick(ctx, specFilesInterval) {
-			return nil
-		}
-	}
+// specFileVersions is the value of state.Report.Files.
+type specFileVersions = map[string]state.FileVersion
+
+// newSpecFilesCheck returns the check of the files that the applied spec names.
+func newSpecFilesCheck(node string, record func() *state.Record, policy hostfile.Host, log zerolog.Logger) local.Worker {
+	return local.NewCheck(local.CheckConfig[struct{}, specFileVersions]{
+		Name: "the files of the spec", Log: log, Interval: specFilesInterval,
+		Measure: func(context.Context, struct{}, specFileVersions) (specFileVersions, error) {
+			return fileVersions(policy, record(), node), nil
+		},
+		Report: func(r *state.Report, latest local.Result[struct{}, specFileVersions]) { r.Files = latest.Value },
+	})
 }
 
 // fileVersions returns state.Report.Files for a node.

@@ -8,11 +8,26 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/node/localpg"
+	"github.com/ramhq/ram/cmd/internal/node/witness"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
 var errWitness = api.Errorf(http.StatusConflict, "this node is a witness and has no data")
+
+// streamServer serves the streams that other members open.
+type streamServer struct {
+	host    *localpg.Manager // nil on a witness
+	witness *witness.Service // nil on a data node
+}
+
+func (s streamServer) register(server *peer.Server) {
+	peer.HandleStream(server, peer.PathStagedWAL, s.acceptStagedWAL)
+	peer.HandleStream(server, peer.PathClone, rejectClone)
+	peer.HandleStream(server, peer.PathStoredWAL, s.acceptFetchWAL)
+	peer.HandleStream(server, peer.PathUpgradeBundle, s.acceptBundle)
+}
 
 // cloneRequest is the request with which ram 0.2 and earlier begin a clone.
 type cloneRequest struct {
@@ -28,8 +43,8 @@ func rejectClone(ctx context.Context, _ cloneRequest) (peer.StreamFunc, error) {
 }
 
 // fetchBundle opens the stream on which another node sends the bundle of a major upgrade.
-func (m *membership) fetchBundle(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error) {
-	stream, err := m.client.OpenStream(ctx, ramdOf(m.store.Record().Members[node]), peer.PathUpgradeBundle, attempt)
+func (p peers) fetchBundle(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error) {
+	stream, err := p.client.OpenStream(ctx, ramdOf(p.record().Members[node]), peer.PathUpgradeBundle, attempt)
 	if err != nil {
 		return nil, fmt.Errorf("ramd on node %s: %w", node, err)
 	}
@@ -37,18 +52,18 @@ func (m *membership) fetchBundle(ctx context.Context, node string, attempt uint6
 }
 
 // acceptBundle handles PathUpgradeBundle.
-func (m *membership) acceptBundle(_ context.Context, attempt uint64) (peer.StreamFunc, error) {
-	if m.host == nil {
+func (s streamServer) acceptBundle(_ context.Context, attempt uint64) (peer.StreamFunc, error) {
+	if s.host == nil {
 		return nil, errWitness
 	}
 	return func(ctx context.Context, stream io.ReadWriteCloser) {
-		m.host.Upgrades.ServeBundle(ctx, stream, attempt)
+		s.host.Upgrades.ServeBundle(ctx, stream, attempt)
 	}, nil
 }
 
 // fetchStagedWAL opens the stream on which another node sends the WAL of its staged copy.
-func (m *membership) fetchStagedWAL(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error) {
-	stream, err := m.client.OpenStream(ctx, ramdOf(m.store.Record().Members[node]), peer.PathStagedWAL, b)
+func (p peers) fetchStagedWAL(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error) {
+	stream, err := p.client.OpenStream(ctx, ramdOf(p.record().Members[node]), peer.PathStagedWAL, b)
 	if err != nil {
 		return nil, fmt.Errorf("ramd on node %s: %w", node, err)
 	}
@@ -56,22 +71,22 @@ func (m *membership) fetchStagedWAL(ctx context.Context, node string, b state.St
 }
 
 // acceptStagedWAL handles PathStagedWAL.
-func (m *membership) acceptStagedWAL(_ context.Context, b state.StagedBranch) (peer.StreamFunc, error) {
-	if m.host == nil {
+func (s streamServer) acceptStagedWAL(_ context.Context, b state.StagedBranch) (peer.StreamFunc, error) {
+	if s.host == nil {
 		return nil, errWitness
 	}
-	return func(ctx context.Context, stream io.ReadWriteCloser) { m.host.Stager.ServeWAL(ctx, stream, b) }, nil
+	return func(ctx context.Context, stream io.ReadWriteCloser) { s.host.Stager.ServeWAL(ctx, stream, b) }, nil
 }
 
 // fetchWAL opens the stream on which a witness serves its WAL.
-func (m *membership) fetchWAL(ctx context.Context, node string) (io.ReadWriteCloser, error) {
-	return m.client.OpenStream(ctx, ramdOf(m.store.Record().Members[node]), peer.PathStoredWAL, struct{}{})
+func (p peers) fetchWAL(ctx context.Context, node string) (io.ReadWriteCloser, error) {
+	return p.client.OpenStream(ctx, ramdOf(p.record().Members[node]), peer.PathStoredWAL, struct{}{})
 }
 
 // acceptFetchWAL handles PathStoredWAL.
-func (m *membership) acceptFetchWAL(context.Context, struct{}) (peer.StreamFunc, error) {
-	if m.witness == nil {
+func (s streamServer) acceptFetchWAL(context.Context, struct{}) (peer.StreamFunc, error) {
+	if s.witness == nil {
 		return nil, api.Errorf(http.StatusConflict, "this node is not a witness")
 	}
-	return m.witness.Serve, nil
+	return s.witness.Serve, nil
 }

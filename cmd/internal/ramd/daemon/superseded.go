@@ -13,10 +13,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -99,28 +103,43 @@ const (
 	repositoryTakeoverInterval = 10 * time.Second
 )
 
+// takeoverSearch searches the other nodes and the repositories for the proof of a takeover.
+type takeoverSearch struct {
+	start   Start
+	dataDir string
+	store   statestore.Store
+	raft    *raftstore.Store
+	leader  *leading
+	client  peer.Client
+	log     zerolog.Logger
+	// leftFor is the mark of the takeover for which this node last left a group; empty if there was none.
+	leftFor string
+	// searched is closed after the first search.
+	searched chan struct{}
+}
+
 // watchForTakeover returns a *supersession when it finds that a takeover has superseded this node's Raft group, and nil
-// when ctx is done. It closes m.searched after the first search.
-func (m *membership) watchForTakeover(ctx context.Context) error {
+// when ctx is done. It closes t.searched after the first search.
+func (t *takeoverSearch) watchForTakeover(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	inRepositories := make(chan string, 1)
 	firstRead := make(chan struct{})
 	// An unmounted file system can block a read indefinitely, so nothing waits for this goroutine.
-	go m.searchRepositories(ctx, inRepositories, sync.OnceFunc(func() { close(firstRead) }))
+	go t.searchRepositories(ctx, inRepositories, sync.OnceFunc(func() { close(firstRead) }))
 	limit := time.After(discoveryTimeout)
-	searched := sync.OnceFunc(func() { close(m.searched) })
-	left := m.joiner.superseded.Mark // the takeover for which this node last left a group; empty if there was none
+	searched := sync.OnceFunc(func() { close(t.searched) })
+	left := t.leftFor
 	for first := true; ; first = false {
-		rec := m.store.Record()
+		rec := t.store.Record()
 		hasJoinedNewGroup := left != "" && slices.Contains(rec.SupersededMarks(), left)
-		if hasJoinedNewGroup && os.Remove(supersessionPath(m.dataDir)) == nil {
+		if hasJoinedNewGroup && os.Remove(supersessionPath(t.dataDir)) == nil {
 			// The file has served its purpose. If it cannot be deleted, the next round retries.
 			left = ""
 		}
 		if rec.MayBeSuperseded() {
 			// ramd may have been killed while it was leaving the group.
-			mark := cmp.Or(rec.FencingMarkIn([]string{left}), m.findMark(ctx, rec, m.searcher(first).toSearch(rec)))
+			mark := cmp.Or(rec.FencingMarkIn([]string{left}), t.findMark(ctx, rec, t.searcher(first).toSearch(rec)))
 			// The leader does not begin before the first search has ended, so that search waits briefly for the
 			// repositories.
 			if first && mark == "" {
@@ -133,7 +152,7 @@ func (m *membership) watchForTakeover(ctx context.Context) error {
 				mark = <-inRepositories
 			}
 			if mark != "" {
-				return &supersession{Mark: mark, Nodes: knownAddresses(rec), Started: onlyAddresses(m.start.Spec.Nodes)}
+				return &supersession{Mark: mark, Nodes: knownAddresses(rec), Started: onlyAddresses(t.start.Spec.Nodes)}
 			}
 		}
 		searched()
@@ -145,18 +164,18 @@ func (m *membership) watchForTakeover(ctx context.Context) error {
 
 // searchRepositories sends the first proof of a takeover that it finds in a repository. Every data node searches once,
 // and the primary periodically. It calls searched after each search, and when it returns.
-func (m *membership) searchRepositories(ctx context.Context, found chan<- string, searched func()) {
+func (t *takeoverSearch) searchRepositories(ctx context.Context, found chan<- string, searched func()) {
 	defer searched()
-	if m.host == nil {
+	if !t.start.Node.HasData() {
 		return
 	}
 	var last time.Time
 	for {
-		rec := m.store.Record()
-		isPrimary := rec.Primary == m.start.Node.Name
+		rec := t.store.Record()
+		isPrimary := rec.Primary == t.start.Node.Name
 		due := last.IsZero() || (isPrimary && time.Since(last) >= repositoryTakeoverInterval)
 		if due && rec.MayBeSuperseded() {
-			if mark := m.markInRepositories(ctx, rec); mark != "" {
+			if mark := t.markInRepositories(ctx, rec); mark != "" {
 				found <- mark
 				return
 			}
@@ -170,17 +189,17 @@ func (m *membership) searchRepositories(ctx context.Context, found chan<- string
 }
 
 // markInRepositories returns the first mark in a repository that ends the group of rec, or "".
-func (m *membership) markInRepositories(ctx context.Context, rec *state.Record) string {
+func (t *takeoverSearch) markInRepositories(ctx context.Context, rec *state.Record) string {
 	for _, block := range rec.Spec.Repositories {
 		ctx, cancel := context.WithTimeout(ctx, repositoryTakeoverInterval)
 		marks, err := repositories.TakeoverMarks(ctx, block)
 		cancel()
 		if mark := rec.FencingMarkIn(marks); mark != "" {
-			m.log.Warn().Str("repository", block.Name).Msg("the repository has the proof of a takeover")
+			t.log.Warn().Str("repository", block.Name).Msg("the repository has the proof of a takeover")
 			return mark
 		}
 		if err != nil { // the archiver and the checks of the backups report it
-			m.log.Debug().Err(err).Str("repository", block.Name).Msg("could not search the repository for a takeover")
+			t.log.Debug().Err(err).Str("repository", block.Name).Msg("could not search the repository for a takeover")
 		}
 	}
 	return ""
@@ -210,13 +229,13 @@ type searcher struct {
 	leaderSilence time.Duration
 }
 
-func (m *membership) searcher(first bool) searcher {
-	silence, heard := m.raft.LeaderContact()
+func (t *takeoverSearch) searcher(first bool) searcher {
+	silence, heard := t.raft.LeaderContact()
 	if !heard {
 		silence = math.MaxInt64
 	}
 	return searcher{
-		name: m.start.Node.Name, first: first, leads: m.leader.Leads(), views: m.leader.Observed().Nodes, leaderSilence: silence,
+		name: t.start.Node.Name, first: first, leads: t.leader.Leads(), views: t.leader.Observed().Nodes, leaderSilence: silence,
 	}
 }
 
@@ -241,11 +260,11 @@ func (s searcher) toSearch(rec *state.Record) map[string]state.Member {
 
 // findMark returns the proof that the group of rec was superseded as soon as one of the nodes presents it, or else an
 // empty string.
-func (m *membership) findMark(ctx context.Context, rec *state.Record, nodes map[string]state.Member) (mark string) {
+func (t *takeoverSearch) findMark(ctx context.Context, rec *state.Record, nodes map[string]state.Member) (mark string) {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	query := func(name string) (string, error) {
-		info, err := m.client.NodeInfo(ctx, ramdOf(nodes[name]).Addr)
+		info, err := t.client.NodeInfo(ctx, ramdOf(nodes[name]).Addr)
 		found := rec.FencingMarkIn(info.Superseded)
 		if found != "" {
 			cancel()
@@ -260,22 +279,23 @@ func (m *membership) findMark(ctx context.Context, rec *state.Record, nodes map[
 
 // leaveGroup kills a primary of a superseded group, and records the supersession. The new group has the data directory
 // rewound, unless it is a rival. If an error ends ramd, the guard still enforces the lease.
-func (m *membership) leaveGroup(ctx context.Context, s *supersession) error {
-	m.log.Warn().Msg("a site has taken over: this node leaves its Raft group, and joins the new one as a standby")
+func (d *Daemon) leaveGroup(ctx context.Context, m *membership, s *supersession) error {
+	host := m.local.host
+	d.log.Warn().Msg("a site has taken over: this node leaves its Raft group, and joins the new one as a standby")
 	var killed error
 	// A standby keeps serving reads, unless it is being promoted.
 	isStandby := m.agent.CurrentReport().Server.Recovery
-	if m.host != nil && (!isStandby || m.host.Lease.Remaining() > 0) {
-		killed = m.host.KillServer(context.WithoutCancel(ctx))
+	if host != nil && (!isStandby || host.Lease.Remaining() > 0) {
+		killed = host.KillServer(context.WithoutCancel(ctx))
 	}
-	if err := errors.Join(killed, statedir.WriteJSON(supersessionPath(m.dataDir), s)); err != nil {
+	if err := errors.Join(killed, statedir.WriteJSON(supersessionPath(d.dataDir), s)); err != nil {
 		return fmt.Errorf("leave the Raft group after a takeover: %w", err)
 	}
-	if rec := m.store.Record(); m.host != nil && rec.RivalMarkIn([]string{s.Mark}) != "" {
+	if rec := m.store.Record(); host != nil && rec.RivalMarkIn([]string{s.Mark}) != "" {
 		// The rival has not skipped this group's timelines, so this data could win one of its failovers.
-		m.log.Warn().Msg("two sites have taken over, and the later takeover prevails: this node keeps its data directory " +
+		d.log.Warn().Msg("two sites have taken over, and the later takeover prevails: this node keeps its data directory " +
 			"under another name, and is cloned")
-		return m.host.Abandon(ctx, rec.SystemID)
+		return host.Abandon(ctx, rec.SystemID)
 	}
 	return nil
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/ramhq/ram/reconcile/failover/dryrun"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 const (
@@ -66,26 +67,41 @@ func (r *reservation) offer(founder string, now time.Time) string {
 	return r.founder
 }
 
-func (m *membership) handleSurvey(_ context.Context, r surveyRequest) (surveyResponse, error) {
+// takeovers lets this node found a new Raft group for its site, or support another node in that.
+type takeovers struct {
+	node          string
+	record        func() *state.Record
+	currentSpec   func() *spec.Cluster
+	currentReport func() state.Report
+	raftMembers   func() []state.RaftMember
+	leads         func() bool
+	surveyOn      peer.Func[surveyRequest, surveyResponse]
+	ended         <-chan struct{} // closed when the membership has ended
+
+	reservation reservation
+	foundings   chan *founding // from endWith to awaitFounding
+}
+
+func (t *takeovers) handleSurvey(_ context.Context, r surveyRequest) (surveyResponse, error) {
 	return surveyResponse{
-		Report: m.agent.CurrentReport(), Record: m.store.Record(), Leads: m.leader.Leads(),
-		Founder: m.reservation.offer(r.Founder, time.Now()),
+		Report: t.currentReport(), Record: t.record(), Leads: t.leads(),
+		Founder: t.reservation.offer(r.Founder, time.Now()),
 	}, nil
 }
 
 // survey collects the input of dryrun.PreviewTakeover from all members that respond. It returns an error if it finds a
 // Raft leader or another takeover. The returned cluster state is the newest among the responses.
-func (m *membership) survey(ctx context.Context, r surveyRequest) (*state.Record, state.Observed, error) {
+func (t *takeovers) survey(ctx context.Context, r surveyRequest) (*state.Record, state.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	rec := m.store.Record()
-	obs := state.Observed{Nodes: map[string]state.NodeView{}, Raft: statestore.NewGroup(m.raft).Members(), Now: time.Now().UTC()}
-	for _, result := range m.surveyOn.OnEach(ctx, slices.Sorted(maps.Keys(rec.Members)), r) {
+	rec := t.record()
+	obs := state.Observed{Nodes: map[string]state.NodeView{}, Raft: t.raftMembers(), Now: time.Now().UTC()}
+	for _, result := range t.surveyOn.OnEach(ctx, slices.Sorted(maps.Keys(rec.Members)), r) {
 		member := result.Value
 		switch {
 		case result.Err != nil:
 			continue
-		case member.Founder != "" && member.Founder != m.start.Node.Name, rec.FencingMarkIn(member.Record.SupersededMarks()) != "":
+		case member.Founder != "" && member.Founder != t.node, rec.FencingMarkIn(member.Record.SupersededMarks()) != "":
 			// The member supports another founder, or belongs to a group that has already superseded this one.
 			return nil, obs, api.Conflictf(state.CodeFailoverInProgress, "node %s takes part in another takeover: see ramctrl "+
 				"status, and try again in a minute if there is no primary", result.Node)
@@ -105,24 +121,24 @@ func (m *membership) survey(ctx context.Context, r surveyRequest) (*state.Record
 
 // TakeOver implements api.DaemonService. It surveys the members and previews the takeover. Except in a dry run, it then
 // ends the membership, and returns once this node has founded the new group.
-func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp api.TakeoverResponse, err error) {
-	m, request := b.membership, surveyRequest{}
-	self, _ := m.joiner.currentSpec().Node(m.start.Node.Name)
-	_, knownTarget := m.joiner.currentSpec().Node(r.To)
+func (t *takeovers) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp api.TakeoverResponse, err error) {
+	var request surveyRequest
+	self, _ := t.currentSpec().Node(t.node)
+	_, knownTarget := t.currentSpec().Node(r.To)
 	switch {
 	case r.To != "" && !knownTarget:
 		return resp, api.Errorf(http.StatusNotFound, "the spec has no node %q: see ramctrl status", r.To)
-	case self.Site != r.Site && slices.Contains(m.joiner.currentSpec().Sites(), r.Site):
+	case self.Site != r.Site && slices.Contains(t.currentSpec().Sites(), r.Site):
 		// An unknown site is left to the preview.
 		return resp, api.Errorf(http.StatusBadRequest, "node %s has received the request, but is not in site %s: name a "+
-			"node of that site with --addr", m.start.Node.Name, r.Site)
+			"node of that site with --addr", t.node, r.Site)
 	case !r.DryRun && !r.OldSiteStopped:
 		return resp, api.Conflictf(state.CodePrimaryNotFenced, "stop the old site, and confirm that with old_site_stopped")
 	case !r.DryRun:
 		// Naming the founder reserves the members for this takeover.
 		request.Founder = self.Name
 	}
-	rec, obs, err := m.survey(ctx, request)
+	rec, obs, err := t.survey(ctx, request)
 	if err != nil {
 		return resp, err
 	}
@@ -142,7 +158,7 @@ func (b localBackend) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp
 	}}
 	// The new group continues the numbering of operations with the takeover.
 	resp.Operation = rec.LastOperation + 1
-	return resp, m.endWith(ctx, f)
+	return resp, t.endWith(ctx, f)
 }
 
 // founding is the error that ends a membership, so that this node founds the Raft group of a takeover.
@@ -155,10 +171,10 @@ type founding struct {
 func (f *founding) Error() string { return "site " + f.takeover.Site + " takes over" }
 
 // endWith ends the membership, and waits until the new Raft group is on disk.
-func (m *membership) endWith(ctx context.Context, f *founding) error {
+func (t *takeovers) endWith(ctx context.Context, f *founding) error {
 	select {
-	case m.foundings <- f:
-	case <-m.ended:
+	case t.foundings <- f:
+	case <-t.ended:
 		return api.Conflictf(state.CodeStateChanged, "the cluster has changed in the meantime: see ramctrl status")
 	case <-ctx.Done():
 		return ctx.Err()
@@ -172,9 +188,9 @@ func (m *membership) endWith(ctx context.Context, f *founding) error {
 }
 
 // awaitFounding returns the first *founding, or nil when ctx is done.
-func (m *membership) awaitFounding(ctx context.Context) error {
+func (t *takeovers) awaitFounding(ctx context.Context) error {
 	select {
-	case f := <-m.foundings:
+	case f := <-t.foundings:
 		return f
 	case <-ctx.Done():
 		return nil

@@ -20,6 +20,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
+	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -297,4 +298,19 @@ func (v *voter) noteImpostor(node string, err error) {
 		v.log.Warn().Err(err).Str("of", node).Msg("could not authenticate the server on a member's port: " +
 			"it may be another process, a ramd of another cluster or of an earlier version, or a clock may be wrong")
 	}
+}
+
+// register registers the calls that other members make.
+func (v *voter) register(server *peer.Server) {
+	peer.Handle(server, peer.PathLease, v.grantLease)
+	peer.Handle(server, peer.PathProbe, v.probe)
+	peer.Handle(server, peer.PathRevokeLeases, v.revokeLeases)
+}
+
+// raftStatus describes the Raft group as this node sees it.
+func (v *voter) raftStatus() status.RaftStatus {
+	s := status.RaftStatus{Voters: []string{}, HasQuorum: v.raft.HasQuorum()}
+	s.Leader, _, _ = v.raft.Leader()
+	s.Voters = append(s.Voters, v.Names()...)
+	return s
 }

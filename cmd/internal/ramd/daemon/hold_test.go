@@ -81,26 +81,27 @@ func holdWithLateResponse(t *testing.T) []pooling.OpenTransaction {
 		_, _ = io.WriteString(conn, `{"open": [{"pid": 7}]}`+"\n")
 	}()
 
-	m := &membership{store: statestore.New(fsm, nil), log: zerolog.Nop(), leader: &leading{}, peerServer: peer.NewServer(nil)}
-	m.start.Node.Name = "a"
-	m.pooler = pooler.NewNode(pooler.Config{
+	node := pooler.NewNode(pooler.Config{
 		Node: "a", DataDir: dir, Record: fsm.Record, Logger: zerolog.Nop(),
 		Instance: func(context.Context) (*instance.Instance, error) { return nil, errors.New("this test has no server") },
 	})
-	m.leader.Leader = leader.New(leader.Config{
-		Name: "a", Store: noRaft{m.store}, Group: noGroup{}, Logger: zerolog.Nop(),
+	lead := leader.New(leader.Config{
+		Name: "a", Store: noRaft{statestore.New(fsm, nil)}, Group: noGroup{}, Logger: zerolog.Nop(),
 		UnreachableAfter: time.Minute, Interval: time.Minute,
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- m.leader.Run(ctx) }()
+	go func() { ended <- lead.Run(ctx) }()
 	defer func() {
 		cancel()
 		<-ended
 	}()
-	for !m.leader.Report(state.Report{Node: "a"}) {
+	for !lead.Report(state.Report{Node: "a"}) {
 		time.Sleep(time.Millisecond)
 	}
-	m.openPoolers()
-	return m.poolers.Hold(t.Context())
+	poolers := pooler.NewCluster(pooler.ClusterConfig{
+		Calls: peer.Router{Node: "a", Server: peer.NewServer(nil)}, Record: fsm.Record, Logger: zerolog.Nop(),
+		Observed: lead.Observed, Local: func() *pooler.Node { return node },
+	})
+	return poolers.Hold(t.Context())
 }

@@ -1,0 +1,59 @@
+package daemon
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// leaderFollower informs the other parts of this node when the Raft leader or the primary changes.
+type leaderFollower struct {
+	node       string
+	record     func() *state.Record
+	raft       *raftstore.Store
+	lastLeader *lastLeader
+	voter      *voter
+	reportNow  func()
+}
+
+// leaderSeen returns when this voter last observed a Raft leader, or the zero time if unknown. On a non-voter it
+// returns the current time: such a node may be partitioned for long, or may not have joined yet.
+func (f leaderFollower) leaderSeen() time.Time {
+	now := time.Now()
+	if seen := f.lastLeader.lastSeen(now); slices.ContainsFunc(f.raft.Members(),
+		func(o raftstore.Member) bool { return o.Voter && o.Name == f.node }) {
+		return seen
+	}
+	return now
+}
+
+// saveLeaderInterval is how often a node records on disk that there is a Raft leader.
+const saveLeaderInterval = 5 * time.Second
+
+// followLeader makes the agent report to each new leader immediately, and keeps the voter informed of the current
+// leader and primary.
+func (f leaderFollower) followLeader(ctx context.Context) error {
+	save := time.NewTicker(saveLeaderInterval)
+	defer save.Stop()
+	defer f.lastLeader.save()
+	for {
+		changed := f.raft.Changed()
+		name, _, ok := f.raft.Leader()
+		f.lastLeader.update(name, time.Now())
+		if ok && f.voter.setLeader(name) {
+			f.reportNow()
+		}
+		rec := f.record()
+		f.voter.heartbeats.SetPrimary(rec.Primary, rec.Term)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-save.C:
+			_ = f.lastLeader.save() // on failure, an event may overstate an outage
+		case <-changed:
+		}
+	}
+}

@@ -1,0 +1,146 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/node/localpg"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
+	"github.com/ramhq/ram/cmd/internal/server/patroni"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/raftstore"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/monitor/health"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// healthChecks responds to the health checks of a node with a membership. It implements api.HealthService.
+type healthChecks struct {
+	cluster    string
+	node       spec.Node
+	dataDir    string
+	record     func() *state.Record
+	raft       *raftstore.Store
+	lastLeader *lastLeader
+	agent      *agent.Agent
+	host       *localpg.Manager // nil on a witness
+	// waitsFor returns the reason why this node is not yet a member.
+	waitsFor func() string
+}
+
+// phase returns "joining", "member" or "removed".
+func (c healthChecks) phase() string {
+	switch {
+	case c.raft.IsMember():
+		return "member"
+	case describeRemoval(c.dataDir, c.node.Host) != "":
+		return "removed"
+	}
+	return "joining"
+}
+
+// RamdHealth implements api.HealthService.
+func (c healthChecks) RamdHealth(context.Context) (api.RamdHealth, error) {
+	h := api.RamdHealth{Node: c.node.Name, Cluster: c.cluster, Phase: c.phase()}
+	h.Leader, _, _ = c.raft.Leader()
+	switch {
+	case h.Phase != "member":
+		h.Reason = cmp.Or(c.waitsFor(), "this ramd is not a member of the cluster")
+	case h.Leader == "":
+		h.Reason = "there is no Raft leader: a majority of the voters must be up"
+	}
+	h.Healthy = h.Reason == ""
+	return h, nil
+}
+
+// Health implements api.HealthService.
+func (c healthChecks) Health(context.Context) api.Health { return c.localState().Health }
+
+// localState returns this node's state for health checks. The tag noloadbalance makes the checks for standbys fail, so
+// that load balancers send it no reads.
+func (c healthChecks) localState() httpapi.LocalState {
+	rec := c.record()
+	promoted := c.agent.JustPromoted() // read first, or the report could predate an unnoticed promotion
+	r := c.agent.CurrentReport().Displayed()
+	r.Server.Recovery = r.Server.Recovery && !promoted
+	h := unknownHealth(c.node.Name)
+	h.Facts = patroni.Facts{Node: h.Node, Report: r, Record: rec, LeaderSeen: c.lastLeader.lastSeen(time.Now())}
+	if rec.Spec != nil {
+		n, _ := rec.Spec.Node(h.Node)
+		h.Tags = n.Tags
+	}
+	if rec.OnOldVersion(h.Node) && !majorupgrade.PausesWrites(rec) { // the node lacks all writes since the upgrade
+		h.Tags = map[string]string{"noloadbalance": "true"}
+	}
+	if rec.Assignments[h.Node].Delay != 0 {
+		// A delayed standby has old data by design.
+		h.Tags = map[string]string{"noloadbalance": "true"}
+	}
+	if rec.Unfit.Has(h.Node) { // its queries could fail or return wrong results
+		h.Tags = map[string]string{"noloadbalance": "true"}
+	}
+	if r.Data.Standing == pg.WALUnproven { // the agent stops such a server, but not during a pause (S11)
+		h.Tags = map[string]string{"noloadbalance": "true"}
+	}
+	if !c.node.HasData() {
+		h.Role = state.RoleWitness
+		return h
+	}
+	h.State, h.Running = string(r.Server.State), r.Server.State == pg.ServerRunning
+	if disk, full := r.FullDisk(); full {
+		h.Reason = disk.Name() + " is full"
+	}
+	for _, condition := range health.OfServer(rec.Spec, r) {
+		if condition.Severity == state.Failure && h.Reason == "" {
+			h.Reason = string(condition.Code) // not the message: it names database objects, and health checks need no token
+		}
+	}
+	switch {
+	case h.Running && r.Server.Recovery:
+		h.Role = state.RoleStandby
+		// Commits wait for K of the members of the sync set.
+		h.Sync = rec.Sync.Current.K > 0 && slices.Contains(rec.Sync.Current.Members, h.Node)
+		lag, known := c.host.PrimaryWAL.ReplayLag(r.Server.ReplayLSN)
+		h.Lag, h.LagUnknown = lag, !known
+	case h.Running:
+		h.Role = state.RolePrimary
+	}
+	if r.Admission == state.AdmissionClosed {
+		// A new primary admits only ram's own roles for as long as a logical consumer could miss its commits.
+		h.Running, h.Reason = false, "closed"
+	}
+	if r.LoginFailure != nil { // no new client can use it
+		h.Running, h.Reason = false, "logins_rejected"
+	}
+	if h.Role == state.RolePrimary && c.host.InDoubt() { // another node may have been promoted
+		h.Running, h.Reason = false, "lease_expired"
+	}
+	return h
+}
+
+func unknownHealth(node string) httpapi.LocalState {
+	return httpapi.LocalState{
+		Health: api.Health{Node: node, Role: state.RoleUnknown, State: string(pg.ServerStopped)},
+		Facts:  patroni.Facts{Node: node},
+	}
+}
+
+// hasObservedPostgres reports whether this ramd has observed its PostgreSQL server and, for a standby, its lag. Responding to
+// health checks earlier would make load balancers take a healthy server out of service.
+func (c healthChecks) hasObservedPostgres() bool {
+	// A witness has no server. The state of a server is empty until its first observation.
+	if c.host == nil {
+		return true
+	}
+	server := c.agent.CurrentReport().Server
+	if server.State != pg.ServerRunning || !server.Recovery {
+		return server.State != ""
+	}
+	_, known := c.host.PrimaryWAL.ReplayLag(server.ReplayLSN)
+	return known
+}
