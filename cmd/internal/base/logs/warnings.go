@@ -33,11 +33,19 @@ func (w *Warnings) Update(log zerolog.Logger, err error, problem, remedy string)
 	if w == nil {
 		w = &Warnings{}
 	}
+	// The log may be a file on a disk that hangs, so it is written without the lock, which every report needs.
+	if w.store(err, problem, remedy) {
+		log.Warn().Err(err).Msg(problem + "; " + remedy)
+	}
+}
+
+// store records the result of an attempt, and reports whether it is a failure with a new text.
+func (w *Warnings) store(err error, problem, remedy string) (isNew bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil {
 		delete(w.open, problem)
-		return
+		return false
 	}
 	current, isOpen := w.open[problem]
 	if !isOpen {
@@ -46,12 +54,13 @@ func (w *Warnings) Update(log zerolog.Logger, err error, problem, remedy string)
 	if text := fmt.Sprintf("%s: %v", problem, err); text != current.text {
 		current.text = text
 		current.remedy = remedy
-		log.Warn().Err(err).Msg(problem + "; " + remedy)
+		isNew = true
 	}
 	if w.open == nil {
 		w.open = map[string]warning{}
 	}
 	w.open[problem] = current
+	return isNew
 }
 
 // Lasting returns the problems that have been open for some seconds, sorted, for state.Report.Conditions.

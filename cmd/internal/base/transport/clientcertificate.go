@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ramhq/ram/pg/base/secretfile"
@@ -65,7 +66,7 @@ func (c *Credentials) Expiry() (Expiry, error) {
 // forClients returns the certificate for clients that verify host names.
 func (c *Credentials) forClients(i issuer) *tls.Certificate {
 	if c.files != nil {
-		if cert, _ := c.fromFiles.load(c.files(), time.Now()); cert != nil {
+		if cert := c.fromFiles.current(c.files()); cert != nil {
 			return cert
 		}
 	}
@@ -83,11 +84,66 @@ func isCAID(serverName string) bool {
 
 // loadedCertificate caches the certificate in CertificateFiles. It is safe for concurrent use.
 type loadedCertificate struct {
-	mu      sync.Mutex // guards the fields below
+	// latest is the result of the latest call of load that has returned; nil if there was none.
+	latest atomic.Pointer[certificateOf]
+	// loading is the call of load that current has started, until that call returns.
+	loading atomic.Pointer[pendingLoad]
+
+	mu      sync.Mutex // guards the fields below, and is held during disk I/O
 	files   CertificateFiles
 	changed [2]time.Time // modification times of the files
 	cert    *tls.Certificate
 	problem error
+}
+
+// certificateOf is the certificate that was loaded from files, or nil if they were not usable.
+type certificateOf struct {
+	files CertificateFiles
+	cert  *tls.Certificate
+}
+
+// pendingLoad is a call of loadedCertificate.load in the background.
+type pendingLoad struct {
+	began time.Time
+	done  chan struct{}
+}
+
+// reloadWait is how long handshakes wait for a check of the files, if they could use the previous certificate.
+const reloadWait = 500 * time.Millisecond
+
+// current is like load for a TLS handshake. If the file system hangs, it returns the certificate that was last loaded from
+// the same files, so that health checks still get a response.
+func (l *loadedCertificate) current(files CertificateFiles) *tls.Certificate {
+	if files.Certificate == "" {
+		return nil
+	}
+	previous := l.latest.Load()
+	if previous == nil || previous.files != files {
+		cert, _ := l.load(files, time.Now()) // there is no certificate to fall back to
+		return cert
+	}
+	pending := l.startLoad(files)
+	select {
+	case <-pending.done:
+	case <-time.After(time.Until(pending.began.Add(reloadWait))):
+	}
+	return l.latest.Load().cert
+}
+
+// startLoad calls load in the background, unless such a call is in progress. Each further call would block another thread.
+func (l *loadedCertificate) startLoad(files CertificateFiles) *pendingLoad {
+	pending := &pendingLoad{began: time.Now(), done: make(chan struct{})}
+	for !l.loading.CompareAndSwap(nil, pending) {
+		if other := l.loading.Load(); other != nil {
+			return other
+		}
+	}
+	go func() {
+		_, _ = l.load(files, time.Now()) // ClientCertificateProblem reports the error
+		l.loading.Store(nil)
+		close(pending.done)
+	}()
+	return pending
 }
 
 // readPair is tls.LoadX509KeyPair for untrusted paths from a spec. A path such as /proc/kmsg can neither block ramd nor
@@ -109,6 +165,7 @@ func readPair(files CertificateFiles) (tls.Certificate, error) {
 func (l *loadedCertificate) load(files CertificateFiles, now time.Time) (*tls.Certificate, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	defer func() { l.latest.Store(&certificateOf{files, l.cert}) }()
 	if files != l.files {
 		l.files = files
 		l.changed = [2]time.Time{}

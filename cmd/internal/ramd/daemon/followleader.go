@@ -30,15 +30,9 @@ func (f leaderFollower) leaderSeen() time.Time {
 	return now
 }
 
-// saveLeaderInterval is how often a node records on disk that there is a Raft leader.
-const saveLeaderInterval = 5 * time.Second
-
 // followLeader makes the agent report to each new leader immediately, and keeps the voter informed of the current
 // leader and primary.
 func (f leaderFollower) followLeader(ctx context.Context) error {
-	save := time.NewTicker(saveLeaderInterval)
-	defer save.Stop()
-	defer f.lastLeader.save()
 	for {
 		changed := f.raft.Changed()
 		name, _, ok := f.raft.Leader()
@@ -51,8 +45,6 @@ func (f leaderFollower) followLeader(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-save.C:
-			_ = f.lastLeader.save() // on failure, an event may overstate an outage
 		case <-changed:
 		}
 	}

@@ -57,6 +57,8 @@ type joiner struct {
 	superseded supersession
 	// wasMember is set once this node has been a member. Until then it cannot have been removed.
 	wasMember atomic.Bool
+	// wasRemoved is set if an earlier membership has ended with the removal of this node, until the node has joined again.
+	wasRemoved atomic.Bool
 }
 
 // register registers the calls of nodes that form or join the cluster.
@@ -125,6 +127,7 @@ func (j *joiner) run(ctx context.Context) error {
 		j.log.Info().Msg("this node is a member of the cluster now")
 	}
 	j.setWaitsFor("")
+	j.wasRemoved.Store(false)
 	if err := forgetRemoval(j.dataDir); err != nil {
 		j.log.Warn().Err(err).Msg("could not delete the removal marker of this node")
 	}

@@ -19,11 +19,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// healthChecks responds to the health checks of a node with a membership. It implements api.HealthService.
+// healthChecks responds to the health checks of a node with a membership. It implements api.HealthService. Its
+// methods do no I/O.
 type healthChecks struct {
 	cluster    string
 	node       spec.Node
-	dataDir    string
 	record     func() *state.Record
 	raft       *raftstore.Store
 	lastLeader *lastLeader
@@ -31,6 +31,8 @@ type healthChecks struct {
 	host       *localpg.Manager // nil on a witness
 	// waitsFor returns the reason why this node is not yet a member.
 	waitsFor func() string
+	// wasRemoved reports whether this node was removed from its cluster, and has not joined it again.
+	wasRemoved func() bool
 }
 
 // phase returns "joining", "member" or "removed".
@@ -38,7 +40,7 @@ func (c healthChecks) phase() string {
 	switch {
 	case c.raft.IsMember():
 		return "member"
-	case describeRemoval(c.dataDir, c.node.Host) != "":
+	case c.wasRemoved():
 		return "removed"
 	}
 	return "joining"

@@ -1,11 +1,14 @@
 package daemon
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
 )
 
 // lastLeader tracks how long this node had no Raft leader before the current one. The modification time of a file
@@ -101,4 +104,17 @@ func (l *lastLeader) save() error {
 		return os.WriteFile(l.path, nil, 0o600)
 	}
 	return err
+}
+
+// saveLeaderInterval is how often a node records on disk that there is a Raft leader.
+const saveLeaderInterval = 5 * time.Second
+
+// keepSaving calls save periodically, and once more when ctx is done. It has its own goroutine, so that a disk that hangs
+// does not delay the reaction to a new leader.
+func (l *lastLeader) keepSaving(ctx context.Context) error {
+	for running := true; running; {
+		running = local.Tick(ctx, saveLeaderInterval)
+		_ = l.save() // on failure, an event may overstate an outage
+	}
+	return nil
 }

@@ -185,6 +185,7 @@ func (w *wiring) openJoiner() error {
 			return slices.ContainsFunc(slices.Collect(maps.Values(m.leader.Observed().Nodes)), hasKey)
 		},
 	}
+	m.joiner.wasRemoved.Store(describeRemoval(d.dataDir, d.start.Node.Host) != "")
 	m.joiner.register(m.peers.server)
 	return m.joiner.loadSupersession()
 }
@@ -447,7 +448,7 @@ func (w *wiring) followLeader(notifications *notifier.Notifier) {
 		node: w.d.start.Node.Name, record: m.store.Record, raft: m.raft, lastLeader: m.lastLeader, voter: m.voter,
 		reportNow: w.reportNow,
 	}
-	m.loops = append(m.loops, follower.followLeader, func(ctx context.Context) error {
+	m.loops = append(m.loops, follower.followLeader, m.lastLeader.keepSaving, func(ctx context.Context) error {
 		// The end of the membership does not wait long for a notification.
 		m.leaderLoops.runningNotifiers.Go(func() { notifications.WatchLeader(ctx, follower.leaderSeen) })
 		return nil
@@ -504,8 +505,9 @@ func (w *wiring) openTakeovers() *takeovers {
 func (w *wiring) openAPI(features []feature.Hooks, t *takeovers, source *gitsource.Loop, balancers *clients.Balancers) {
 	d, m := w.d, w.m
 	m.health = healthChecks{
-		cluster: d.start.Spec.Name, node: d.start.Node, dataDir: d.dataDir, record: m.store.Record, raft: m.raft,
+		cluster: d.start.Spec.Name, node: d.start.Node, record: m.store.Record, raft: m.raft,
 		lastLeader: m.lastLeader, agent: m.agent, host: m.local.host, waitsFor: m.joiner.waitsFor.Load,
+wasRemoved: m.joiner.wasRemoved.Load,
 	}
 	m.backend = d.backend(m, features, t)
 	m.apiHandler = (&httpapi.Server{
