@@ -94,10 +94,11 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 		serving, stop := context.WithCancel(ctx)
 		go func() {
 			defer stop()
-			clock.Poll(serving, time.Second, func() bool {
-				configured, _ := d.healthPort()
-				return configured != port
-			})
+			for local.Tick(serving, time.Second) {
+				if configured, _ := d.healthPort(); configured != port {
+					return
+				}
+			}
 		}()
 		// Nodes do not join through this port, so it has no joining credentials (nil).
 		err = d.serveClients(serving, d.credentials.WithTLS(listener, nil), d.requestHandler())

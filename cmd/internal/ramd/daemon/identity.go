@@ -33,6 +33,10 @@ type secretsWriter struct {
 	reportNow   func()
 	warnings    *logs.Warnings
 	log         zerolog.Logger
+
+	// bundle has the certificates of the CAs with bundleSecrets. Deriving them is too expensive for each periodic check.
+	bundle        []byte
+	bundleSecrets []string
 }
 
 // saveSecrets writes the tokens and PostgreSQL's system identifier to the data directory as soon as they are
@@ -144,11 +148,14 @@ func (w *secretsWriter) saveCABundle(rec *state.Record) error {
 	for _, s := range rec.AcceptedSecrets() {
 		secrets = append(secrets, s.CASecret())
 	}
-	text, err := transport.CABundlePEM(slices.Compact(secrets))
-	if err != nil {
-		return err
+	if !slices.Equal(secrets, w.bundleSecrets) {
+		bundle, err := transport.CABundlePEM(slices.Compact(slices.Clone(secrets)))
+		if err != nil {
+			return err
+		}
+		w.bundle, w.bundleSecrets = bundle, secrets
 	}
-	return updateFile(filepath.Join(w.dataDir, transport.CABundleFile), string(text), 0o644)
+	return updateFile(filepath.Join(w.dataDir, transport.CABundleFile), string(w.bundle), 0o644)
 }
 
 // saveAdminToken writes the admin token, including the ID of the cluster's CA.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
-	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -36,7 +36,7 @@ func (d *Daemon) awaitNewAddress(ctx context.Context, listening net.Addr) error 
 		ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host)
 		return ips
 	}
-	for checks := 0; clock.Sleep(ctx, addressInterval); {
+	for checks := 0; local.Tick(ctx, addressInterval); {
 		own, err := net.InterfaceAddrs()
 		if err != nil {
 			continue

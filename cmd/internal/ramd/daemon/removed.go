@@ -24,14 +24,21 @@ func rejectRemovedFeatures(c *spec.Cluster) error {
 // watchRemovedFeatures returns an error, which stops ramd, if the cluster has begun to use a removed feature while this
 // data node was unreachable. It returns nil when ctx is done.
 func watchRemovedFeatures(ctx context.Context, store statestore.Store, catchUp *local.CatchUp) error {
-	for local.Tick(ctx, reportInterval) {
-		// A new node replays the whole log, which may contain a migration that has ended.
-		if !catchUp.Done() {
-			continue
+	// A new node replays the whole log, which may contain a migration that has ended.
+	for !catchUp.Done() {
+		if !local.Tick(ctx, reportInterval) {
+			return nil
 		}
+	}
+	for {
+		changed := store.Changed()
 		if err := state.CheckRemovedFeatures(store.Record()); err != nil {
 			return err
 		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
 	}
-	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/pg/base/clock"
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/monitor/status"
 )
@@ -29,7 +29,7 @@ func (c *sampleCopier) samplesAfter(_ context.Context, after time.Time) ([]statu
 func (c *sampleCopier) copySamples(ctx context.Context) error {
 	var source string
 	var latest time.Time // on the clock of source
-	for clock.Sleep(ctx, status.SampleInterval) {
+	for local.Tick(ctx, status.SampleInterval) {
 		leader, _, _ := c.raft.Leader()
 		if leader == "" || leader == c.node {
 			continue

@@ -156,10 +156,24 @@ func (t *takeoverSearch) watchForTakeover(ctx context.Context) error {
 			}
 		}
 		searched()
-		if !local.Tick(ctx, takeoverInterval) {
+		if !t.awaitNextSearch(ctx) {
 			return nil
 		}
 	}
+}
+
+// awaitNextSearch returns when the next search is due, or false when ctx is done. Most clusters have no sites, and need no
+// timer until their cluster state changes.
+func (t *takeoverSearch) awaitNextSearch(ctx context.Context) bool {
+	changed := t.store.Changed()
+	if !t.store.Record().MayBeSuperseded() {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-changed:
+		}
+	}
+	return local.Tick(ctx, takeoverInterval)
 }
 
 // searchRepositories sends the first proof of a takeover that it finds in a repository. Every data node searches once,
@@ -182,7 +196,7 @@ func (t *takeoverSearch) searchRepositories(ctx context.Context, found chan<- st
 			last = time.Now()
 		}
 		searched()
-		if !local.Tick(ctx, takeoverInterval) {
+		if !t.awaitNextSearch(ctx) {
 			return
 		}
 	}
