@@ -14,7 +14,6 @@ import (
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/monitor/health"
-	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -76,17 +75,7 @@ func (c healthChecks) localState() httpapi.LocalState {
 		n, _ := rec.Spec.Node(h.Node)
 		h.Tags = n.Tags
 	}
-	if rec.OnOldVersion(h.Node) && !majorupgrade.PausesWrites(rec) { // the node lacks all writes since the upgrade
-		h.Tags = map[string]string{"noloadbalance": "true"}
-	}
-	if rec.Assignments[h.Node].Delay != 0 {
-		// A delayed standby has old data by design.
-		h.Tags = map[string]string{"noloadbalance": "true"}
-	}
-	if rec.Unfit.Has(h.Node) { // its queries could fail or return wrong results
-		h.Tags = map[string]string{"noloadbalance": "true"}
-	}
-	if r.Data.Standing == pg.WALUnproven { // the agent stops such a server, but not during a pause (S11)
+	if !health.MayServeReads(rec, h.Node, r) {
 		h.Tags = map[string]string{"noloadbalance": "true"}
 	}
 	if !c.node.HasData() {
@@ -94,14 +83,7 @@ func (c healthChecks) localState() httpapi.LocalState {
 		return h
 	}
 	h.State, h.Running = string(r.Server.State), r.Server.State == pg.ServerRunning
-	if disk, full := r.FullDisk(); full {
-		h.Reason = disk.Name() + " is full"
-	}
-	for _, condition := range health.OfServer(rec.Spec, r) {
-		if condition.Severity == state.Failure && h.Reason == "" {
-			h.Reason = string(condition.Code) // not the message: it names database objects, and health checks need no token
-		}
-	}
+	h.Reason = serverFailure(rec, r)
 	switch {
 	case h.Running && r.Server.Recovery:
 		h.Role = state.RoleStandby
@@ -125,6 +107,20 @@ func (c healthChecks) localState() httpapi.LocalState {
 	return h
 }
 
+// serverFailure returns the most important failure of a node's server, or "".
+func serverFailure(rec *state.Record, r state.Report) string {
+	if disk, full := r.FullDisk(); full {
+		return disk.Name() + " is full"
+	}
+	for _, condition := range health.OfServer(rec.Spec, r) {
+		if condition.Severity == state.Failure {
+			// Health checks need no token, so they omit the message, which names database objects.
+			return string(condition.Code)
+		}
+	}
+	return ""
+}
+
 func unknownHealth(node string) httpapi.LocalState {
 	return httpapi.LocalState{
 		Health: api.Health{Node: node, Role: state.RoleUnknown, State: string(pg.ServerStopped)},
@@ -135,13 +131,16 @@ func unknownHealth(node string) httpapi.LocalState {
 // hasObservedPostgres reports whether this ramd has observed its PostgreSQL server and, for a standby, its lag. Responding to
 // health checks earlier would make load balancers take a healthy server out of service.
 func (c healthChecks) hasObservedPostgres() bool {
-	// A witness has no server. The state of a server is empty until its first observation.
 	if c.host == nil {
-		return true
+		return true // a witness has no server
 	}
 	server := c.agent.CurrentReport().Server
-	if server.State != pg.ServerRunning || !server.Recovery {
-		return server.State != ""
+	if server.State == "" {
+		return false // the server has not been observed yet
+	}
+	isRunningStandby := server.State == pg.ServerRunning && server.Recovery
+	if !isRunningStandby {
+		return true
 	}
 	_, known := c.host.PrimaryWAL.ReplayLag(server.ReplayLSN)
 	return known
