@@ -19,15 +19,13 @@ type leaderFollower struct {
 	reportNow  func()
 }
 
-// leaderSeen returns when this voter last observed a Raft leader, or the zero time if unknown. On a non-voter it
-// returns the current time: such a node may be partitioned for long, or may not have joined yet.
+// leaderSeen returns when this voter last observed a Raft leader, or the zero time if unknown.
 func (f leaderFollower) leaderSeen() time.Time {
 	now := time.Now()
-	if seen := f.lastLeader.lastSeen(now); slices.ContainsFunc(f.raft.Members(),
-		func(o raftstore.Member) bool { return o.Voter && o.Name == f.node }) {
-		return seen
+	if !slices.Contains(f.voter.Names(), f.node) {
+		return now // a non-voter may be partitioned for long, or may not have joined yet
 	}
-	return now
+	return f.lastLeader.lastSeen(now)
 }
 
 // followLeader makes the agent report to each new leader immediately, and keeps the voter informed of the current

@@ -73,18 +73,24 @@ func (p *reporter) sendReport(ctx context.Context, r state.Report) (agent.Instru
 	var resp agent.Instructions
 	wasMember := p.wasMember() // the response to an earlier request may arrive after this node has joined
 	err := p.client.CallMember(ctx, to, peer.PathReport, r, &resp)
+	if err == nil {
+		return resp, nil
+	}
+
 	_, responded := errors.AsType[*api.Error](err)
 	rejectedByLeader := responded && to == leader
-	if err != nil && !rejectedByLeader {
+	if !rejectedByLeader {
 		p.link.route.Failed(time.Now())
 	}
-	if api.HasStatus(err, http.StatusGone) && wasMember {
+	if !wasMember {
+		return resp, err // a node that has yet to join cannot have been removed
+	}
+	if api.HasStatus(err, http.StatusGone) {
 		p.log.Warn().Str("reason", err.Error()).Msg("this node was removed from the cluster")
 		p.remove(errRemoved)
 	}
 	// A node that was removed while it was down can no longer authenticate after a rotation, and gets no status 410.
-	mayBeRemoved := err != nil && !leaderKnown && wasMember
-	if mayBeRemoved && p.missedRotation(ctx, to.Addr) {
+	if !leaderKnown && p.missedRotation(ctx, to.Addr) {
 		p.log.Warn().Msg("this node was removed from the cluster, which has since rotated its tokens")
 		p.remove(errRemoved)
 	}
@@ -100,13 +106,19 @@ func checkSender(ctx context.Context, node string) error {
 }
 
 // missedRotation reports whether the node at addr lists this node's peer token as replaced. A token is listed only
-// after all members have its successor, so a node whose token is listed is no longer a member. The list of a group that
-// this node's has superseded proves nothing. The marks identify the groups that takeovers have superseded.
+// after all members have its successor, so a node whose token is listed is no longer a member.
 func (p *reporter) missedRotation(ctx context.Context, addr string) bool {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	info, err := p.client.NodeInfo(ctx, addr)
-	lacks := func(mark string) bool { return !slices.Contains(info.Superseded, mark) }
-	superseded := slices.ContainsFunc(p.record().SupersededMarks(), lacks)
-	return err == nil && !superseded && slices.Contains(info.Replaced, state.ReplacedMark(p.identity.Token()))
+	if err != nil {
+		return false
+	}
+	// Each takeover adds a mark. A node that lacks a mark belongs to a superseded Raft group, whose list proves nothing.
+	for _, mark := range p.record().SupersededMarks() {
+		if !slices.Contains(info.Superseded, mark) {
+			return false
+		}
+	}
+	return slices.Contains(info.Replaced, state.ReplacedMark(p.identity.Token()))
 }

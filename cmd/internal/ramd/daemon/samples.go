@@ -32,7 +32,7 @@ func (c *sampleCopier) copySamples(ctx context.Context) error {
 	for local.Tick(ctx, status.SampleInterval) {
 		leader, _, _ := c.raft.Leader()
 		if leader == "" || leader == c.node {
-			continue
+			continue // no other node has samples to copy
 		}
 		if leader != source {
 			source = leader

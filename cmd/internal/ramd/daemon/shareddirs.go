@@ -68,11 +68,14 @@ func (s sharing) referenceNode(c *spec.Cluster) string {
 	if first := slices.IndexFunc(nodes, spec.Node.HasData); rec.SystemID == 0 && first >= 0 {
 		reference = nodes[first].Name
 	}
-	own, inSpec := c.Node(s.node)
-	_, isMember := rec.Members[reference]
-	usesRepositories := inSpec && own.HasData()
-	if !usesRepositories || !isMember || reference == own.Name {
+	if reference == s.node {
 		return ""
+	}
+	if own, inSpec := c.Node(s.node); !inSpec || !own.HasData() {
+		return "" // this node uses no repository
+	}
+	if _, isMember := rec.Members[reference]; !isMember {
+		return "" // the reference node has not joined yet
 	}
 	return reference
 }

@@ -101,8 +101,7 @@ func (t *takeovers) survey(ctx context.Context, r surveyRequest) (*state.Record,
 		switch {
 		case result.Err != nil:
 			continue
-		case member.Founder != "" && member.Founder != t.node, rec.FencingMarkIn(member.Record.SupersededMarks()) != "":
-			// The member supports another founder, or belongs to a group that has already superseded this one.
+		case t.isInOtherTakeover(rec, member):
 			return nil, obs, api.Conflictf(state.CodeFailoverInProgress, "node %s takes part in another takeover: see ramctrl "+
 				"status, and try again in a minute if there is no primary", result.Node)
 		case member.Record.ClusterID != rec.ClusterID:
@@ -117,6 +116,15 @@ func (t *takeovers) survey(ctx context.Context, r surveyRequest) (*state.Record,
 		obs.Nodes[result.Node] = state.NodeView{Report: member.Report, Reported: true, Reachable: true}
 	}
 	return rec, obs, nil
+}
+
+// isInOtherTakeover reports whether a member takes part in a takeover that excludes a takeover by this node.
+func (t *takeovers) isInOtherTakeover(rec *state.Record, member surveyResponse) bool {
+	if member.Founder != "" && member.Founder != t.node {
+		return true // the member supports another founder
+	}
+	// The member's Raft group may already have superseded this node's group.
+	return rec.FencingMarkIn(member.Record.SupersededMarks()) != ""
 }
 
 // TakeOver implements api.DaemonService. It surveys the members and previews the takeover. Except in a dry run, it then
