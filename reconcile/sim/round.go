@@ -56,7 +56,8 @@ func (d *roundDriver) Propose(cmd state.Command) error {
 		d.w.checkRejection(cmd, err)
 		return err
 	case p != nil:
-		return d.w.decide(d.h, cmd, fmt.Sprintf("run %d: began %v, ended %v, all done: %v", p.Run, p.Started, p.Done, p.Finish))
+		what := fmt.Sprintf("run %d: began %v, ended %v, all done: %v", p.Run, p.Started, p.Done, p.Finish)
+		return d.w.decide(d.h, cmd, what)
 	}
 	return d.w.decide(d.h, cmd, string(d.phase))
 }

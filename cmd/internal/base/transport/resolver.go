@@ -184,7 +184,9 @@ func (r *Resolver) Refresh(ctx context.Context, hosts []string, wait time.Durati
 
 // Update resolves the names of hosts again, and saves all known addresses unless they equal saved. It returns the addresses
 // that are now saved, which the caller passes to the next call.
-func (r *Resolver) Update(ctx context.Context, hosts []string, saved map[string][]netip.Addr) (map[string][]netip.Addr, error) {
+func (r *Resolver) Update(
+	ctx context.Context, hosts []string, saved map[string][]netip.Addr,
+) (map[string][]netip.Addr, error) {
 	r.Refresh(ctx, hosts, slowLookup)
 	known := r.Known()
 	if maps.EqualFunc(known, saved, slices.Equal) {

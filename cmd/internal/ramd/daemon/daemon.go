@@ -380,7 +380,8 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopServerTimeout)
 		defer cancel()
 		if liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name) {
-			m.local.host.LeaveUnattended(stopCtx, failoverTimeouts(d.start.Spec, m.store.Record()).Lease) // the shutdown may outlast the lease
+			// The shutdown may outlast the lease.
+			m.local.host.LeaveUnattended(stopCtx, failoverTimeouts(d.start.Spec, m.store.Record()).Lease)
 		}
 		m.local.stopPooler(stopCtx, d.log)
 		var stopErr error

@@ -164,7 +164,9 @@ func (i *instructor) pusher(ctx context.Context) func(node string, a state.Assig
 // epochPusher returns a function that sends the epoch of a barrier to a node in the background. A barrier waits for
 // observations that begin after a request. The epoch is the counter that identifies them, and an agent observes its
 // host immediately when it receives a new one. enterEpoch passes an epoch to this node's agent.
-func (i *instructor) epochPusher(ctx context.Context, calls peer.Router, enterEpoch func(state.Epoch)) func(string, state.Epoch) {
+func (i *instructor) epochPusher(
+	ctx context.Context, calls peer.Router, enterEpoch func(state.Epoch),
+) func(node string, epoch state.Epoch) {
 	enterOn := peer.Register(calls, "enter-epoch", func(_ context.Context, epoch state.Epoch) (struct{}, error) {
 		enterEpoch(epoch)
 		return struct{}{}, nil

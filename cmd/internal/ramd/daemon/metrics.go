@@ -65,7 +65,8 @@ func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 func (d *Daemon) nodeMetrics(m *membership) metrics.Node {
 	n := metrics.Node{
 		Now: time.Now(), Member: m.raft.IsMember(), Leads: m.leader.Leads(), HasQuorum: m.raft.HasQuorum(), Applied: m.raft.Applied(),
-		LeaderChanges: m.lastLeader.changed(), Record: m.store.Record(), Certificates: certificatesInUse(d.credentials, time.Now()),
+		LeaderChanges: m.lastLeader.changed(), Record: m.store.Record(),
+		Certificates: certificatesInUse(d.credentials, time.Now()),
 	}
 	if m.local.host != nil {
 		report := m.agent.CurrentReport().Displayed()

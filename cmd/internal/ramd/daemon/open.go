@@ -293,7 +293,8 @@ func (w *wiring) openDataNode(connections *linkChecks, walStore witness.Config) 
 		Logger: d.logs.Component(logs.Pooler), Warnings: &d.warnings,
 	})
 	prover := links.NewProver(links.ProverConfig{
-		Node: name, Record: m.store.Record, CheckClients: n.host.CheckClients, CheckOn: connections.checkOn, OnChange: w.reportNow,
+		Node: name, Record: m.store.Record, CheckClients: n.host.CheckClients, CheckOn: connections.checkOn,
+		OnChange: w.reportNow,
 	})
 	w.workers = append(w.workers, n.host.Workers()...)
 	w.workers = append(w.workers, prover, n.pooler)
@@ -327,7 +328,8 @@ func (w *wiring) openEndpoint(connections *linkChecks) {
 	// The leader moves a pooled endpoint away from a failed holder.
 	m.leaderLoops.deciding = append(m.leaderLoops.deciding, func(ctx context.Context) {
 		n.endpoint.Lead(ctx, endpoint.Leader{
-			Observed: m.leader.Observed, Propose: m.store.Propose, Responds: w.names.postgresResponds, CheckLinks: connections.checkOn,
+			Observed: m.leader.Observed, Propose: m.store.Propose, Responds: w.names.postgresResponds,
+			CheckLinks: connections.checkOn,
 		})
 	})
 }
@@ -507,7 +509,7 @@ func (w *wiring) openAPI(features []feature.Hooks, t *takeovers, source *gitsour
 	m.health = healthChecks{
 		cluster: d.start.Spec.Name, node: d.start.Node, record: m.store.Record, raft: m.raft,
 		lastLeader: m.lastLeader, agent: m.agent, host: m.local.host, waitsFor: m.joiner.waitsFor.Load,
-wasRemoved: m.joiner.wasRemoved.Load,
+		wasRemoved: m.joiner.wasRemoved.Load,
 	}
 	m.backend = d.backend(m, features, t)
 	m.apiHandler = (&httpapi.Server{

@@ -249,7 +249,8 @@ func (t *takeoverSearch) searcher(first bool) searcher {
 		silence = math.MaxInt64
 	}
 	return searcher{
-		name: t.start.Node.Name, first: first, leads: t.leader.Leads(), views: t.leader.Observed().Nodes, leaderSilence: silence,
+		name: t.start.Node.Name, first: first, leads: t.leader.Leads(), views: t.leader.Observed().Nodes,
+		leaderSilence: silence,
 	}
 }
 
