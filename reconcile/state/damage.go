@@ -3,7 +3,10 @@ package state
 import (
 	"fmt"
 	"maps"
+	"strings"
 	"time"
+
+	"github.com/ramhq/ram/pg"
 )
 
 // SurveyFormat is the first format in which standbys read archived WAL back, and the cluster state has surveys.
@@ -12,13 +15,42 @@ const SurveyFormat = 8
 // WALUnread is the condition of a node that has released WAL without reading it back from the archive.
 const WALUnread ConditionCode = "wal_unread"
 
+// DamageKind is the way in which an object of a repository is damaged.
+type DamageKind string
+
+// The kinds of damage.
+const (
+	MissingWAL    DamageKind = "missing_wal"    // the archive lacks a segment or a history file
+	UnreadableWAL DamageKind = "unreadable_wal" // the archive has the file, but not with a usable content
+	MissingBackup DamageKind = "missing_backup" // a backup has disappeared, although no job has deleted it
+	InvalidBackup DamageKind = "invalid_backup" // the repository has the backup, but not with a usable content
+)
+
 // Damage is a retained backup or WAL file that cannot be restored.
 type Damage struct {
+	// Kind is missing_wal, unreadable_wal, missing_backup or invalid_backup. It may be empty before cluster version 9.
+	Kind DamageKind `json:"kind,omitempty" since:"9"`
 	// Object is the ID of the backup, or the name of the WAL file. Reason is a sentence that includes it.
 	Object string `json:"object"`
 	Reason string `json:"reason"`
 	// Minor is set if the object is outside the cluster's present history, or may never have been stored.
 	Minor bool `json:"minor,omitempty"`
+}
+
+// MayBe reports whether the damage is of a kind. Earlier formats have no kinds, so their damage counts as each kind
+// that fits the name of its object.
+func (d Damage) MayBe(kind DamageKind) bool {
+	if d.Kind != "" {
+		return d.Kind == kind
+	}
+	if _, err := pg.ParseWALFile(d.Object); err == nil {
+		return kind == MissingWAL || kind == UnreadableWAL
+	}
+	if strings.HasPrefix(d.Object, "wal/") {
+		// The object has the time at which a timeline began. It is optional, and so never counts as missing.
+		return kind == UnreadableWAL
+	}
+	return kind == MissingBackup || kind == InvalidBackup
 }
 
 // Survey is the damage in one repository, according to a listing and to the verifications so far.
@@ -59,6 +91,7 @@ func (r *Record) setSurvey(at time.Time, repository string, s Survey) {
 		delete(r.Surveys, repository)
 		return
 	}
+	s, _ = InFormat(s, r.Format) // a result from the leader's own node may have newer fields
 	switch before := r.Surveys[repository]; {
 	case s.NeedsBackup && before.NeedsBackup:
 		s.NeededSince = before.NeededSince
@@ -81,7 +114,7 @@ func (s Survey) redacted(redact func(string) string) Survey {
 // of damage, because it may be forged.
 func (b CatalogBackup) Damage() (d Damage, ok bool) {
 	return Damage{
-		Object: b.ID, Reason: "backup " + b.ID + " cannot be restored: " + b.Invalid,
+		Kind: InvalidBackup, Object: b.ID, Reason: "backup " + b.ID + " cannot be restored: " + b.Invalid,
 		Minor: b.UnsupportedFormat || b.OnAbandonedTimeline || b.OtherSystem,
 	}, b.Invalid != "" && !b.Unauthenticated
 }

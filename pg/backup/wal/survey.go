@@ -24,13 +24,12 @@ type Expected struct {
 // Fault is a WAL file that a retained backup needs, and that is missing or unreadable.
 type Fault struct {
 	File, Reason string
+	// Missing is set if the repository lacks the file.
+	Missing bool
 	// Minor is set if only an abandoned timeline needs the file, or if it precedes the whole archive: the backup may be
 	// older than the archive.
 	Minor bool
 }
-
-// MissingFile begins the Reason of a file that is missing.
-const MissingFile = "the archive lacks WAL file "
 
 // Period is the recovery window of a backup along one timeline. Its Gaps do not include uploads in progress.
 type Period struct {
@@ -84,7 +83,7 @@ func SurveyArchive(ctx context.Context, r *backup.Repository, backups []backup.E
 	}
 	lost := expected.lostHistory(known, directories)
 	if lost > oldest {
-		s.add(Fault{File: lost.HistoryFileName(), Reason: MissingFile + lost.HistoryFileName()})
+		s.add(Fault{File: lost.HistoryFileName(), Missing: true, Reason: "the archive lacks WAL file " + lost.HistoryFileName()})
 	}
 	for _, t := range slices.Backward(slices.Compact(timelines)) {
 		for _, e := range backups {
@@ -170,7 +169,7 @@ func (s *Survey) addGaps(p *Period, expected Expected) {
 	all := p.listing.directories
 	for _, g := range p.Gaps {
 		precedesArchive := len(all) == 0 || g.First < all[0].File(all[0].Segments[0])
-		s.add(Fault{File: g.First, Reason: MissingFile + g.String(), Minor: precedesArchive})
+		s.add(Fault{File: g.First, Missing: true, Reason: "the archive lacks WAL file " + g.String(), Minor: precedesArchive})
 	}
 }
 

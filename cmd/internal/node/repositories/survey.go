@@ -76,7 +76,8 @@ func (s Set) RecordDamage(ctx context.Context, name string, o audit.Options) err
 // HasNewGap reports whether found has missing WAL that known lacks. A node may be about to upload that WAL.
 func HasNewGap(found, known []state.Damage) bool {
 	return slices.ContainsFunc(found, func(d state.Damage) bool {
-		return strings.HasPrefix(d.Reason, wal.MissingFile) && !slices.Contains(known, d)
+		isSame := func(k state.Damage) bool { return k.Object == d.Object && k.MayBe(state.MissingWAL) }
+		return d.Kind == state.MissingWAL && !slices.ContainsFunc(known, isSame)
 	})
 }
 
@@ -100,12 +101,14 @@ func (s *Survey) addVanished(rec *state.Record, repository string, listed []List
 	for _, b := range rec.Catalogs[repository].Backups {
 		b.Invalid = vanished
 		if d, ok := b.Damage(); ok {
+			d.Kind = state.MissingBackup
 			candidates = append(candidates, d)
 		}
 	}
 	for _, d := range rec.Surveys[repository].Damage {
 		isInCatalog := slices.ContainsFunc(candidates, func(c state.Damage) bool { return c.Object == d.Object })
-		if strings.HasSuffix(d.Reason, vanished) && !isInCatalog {
+		if d.MayBe(state.MissingBackup) && !isInCatalog {
+			d.Kind = state.MissingBackup
 			d.Minor = true
 			candidates = append(candidates, d)
 		}
@@ -160,7 +163,11 @@ func (s *Survey) addSystem(
 	}
 	s.Archives[system] = archive
 	for _, f := range archive.Faults {
-		s.add(state.Damage{Object: f.File, Reason: f.Reason, Minor: f.Minor || !isOwn})
+		kind := state.UnreadableWAL
+		if f.Missing {
+			kind = state.MissingWAL
+		}
+		s.add(state.Damage{Kind: kind, Object: f.File, Reason: f.Reason, Minor: f.Minor || !isOwn})
 	}
 	if f, ok := archive.FaultAfter(latest.ID); ok {
 		rebuild = errors.New(f.Reason)

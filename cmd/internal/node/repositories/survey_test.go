@@ -250,3 +250,22 @@ func TestWhatCannotBeReadIsNeitherDamagedNorIntact(t *testing.T) {
 	s.must(os.Rename(s.dir+".away", s.dir))
 	s.want("2-2 4-9 damage")
 }
+
+// ram 0.2.0 and 0.3.0 have recorded damage without a kind.
+func TestAVanishedBackupStaysKnownWhateverItsReasonSays(t *testing.T) {
+	for _, kind := range []state.DamageKind{state.MissingBackup, ""} {
+		s := newShelf(t)
+		id := s.rec.Catalogs["main"].Backups[0].ID
+		s.must(s.r.DeleteBackup(t.Context(), id))
+		s.updateCatalog()
+		s.rec.Surveys = map[string]state.Survey{"main": {Damage: []state.Damage{
+			{Kind: kind, Object: id, Reason: "another wording"},
+			{Object: "000000010000000000000003", Reason: "repaired since"},
+			{Object: "wal/history/00000002.began", Reason: "repaired since"},
+		}}}
+		s.want("4-9 minor")
+		if got := s.rec.Surveys["main"].Damage[0].Kind; got != state.MissingBackup {
+			t.Errorf("recorded with kind %q: got kind %q, want %q", kind, got, state.MissingBackup)
+		}
+	}
+}
