@@ -150,12 +150,13 @@ type Restorable struct {
 	Damage  []state.Damage `json:"damage"`
 }
 
-// Period is a range that can be restored without a gap. A target time must precede Until, the last archived commit,
-// unless UntilNow is set.
+// Period is a range of target times that a restore accepts: from Since, and before Until unless UntilNow is set. Until
+// is the last archived commit, or the beginning of the next period. If it equals Since, only the end of the backup can
+// be restored. The periods of one PostgreSQL system in a repository do not overlap in time.
 type Period struct {
 	RecoveryRange
 	Repository string `json:"repository"`
-	// Backup is the ID of the backup with which the period begins.
+	// Backup is the ID of the backup from which a restore to Since starts. From is its end.
 	Backup string `json:"backup"`
 }
 

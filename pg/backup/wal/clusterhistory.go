@@ -52,12 +52,21 @@ func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline
 	if err != nil {
 		return ClusterHistory{}, fmt.Errorf("timelines of the repository: %w", err)
 	}
-	latest := cmp.Or(t, known.latest())
-	// If t is zero, an unreadable file of a later timeline is an error too, because that may be the real latest one.
-	if err := known.check(latest, t == 0); err != nil {
+	history, err := known.clusterHistory(t)
+	if err != nil {
 		return ClusterHistory{}, fmt.Errorf("timelines of the repository: %w", err)
 	}
-	return ClusterHistory{history: known.of(latest), superseded: t != 0}, nil
+	return history, nil
+}
+
+// clusterHistory implements ReadClusterHistory.
+func (h histories) clusterHistory(t pg.Timeline) (ClusterHistory, error) {
+	latest := cmp.Or(t, h.latest())
+	// If t is zero, an unreadable file of a later timeline is an error too, because that may be the real latest one.
+	if err := h.check(latest, t == 0); err != nil {
+		return ClusterHistory{}, err
+	}
+	return ClusterHistory{history: h.of(latest), superseded: t != 0}, nil
 }
 
 // Timeline returns the last timeline of the history, or zero if the history is unknown.

@@ -1,8 +1,9 @@
 // Package wal archives a server's write-ahead log to a repository and fetches it for recovery.
 //
 // An Archiver serves PostgreSQL's archive_command and a Fetcher its restore_command. For each file, PostgreSQL starts a
-// client that connects to a Service on a Unix socket. Expire deletes WAL that no retained backup needs, and
-// FindRecoveryWindow computes how far a backup can be recovered. pg/backup/DESIGN.md gives the rationale.
+// client that connects to a Service on a Unix socket. Expire deletes WAL that no retained backup needs.
+// FindPeriods computes how far each backup can be recovered, and FindRecoveryWindow selects the result for one of them.
+// pg/backup/DESIGN.md gives the rationale.
 //
 // The backlog consists of the files with a .ready status. A marker is a file by which archive_command succeeds without
 // starting ramd. A batch is a delay of one reply, during which the following files get markers. A standby does not

@@ -51,6 +51,29 @@ func (h histories) check(t pg.Timeline, newer bool) error {
 	return nil
 }
 
+// unreadableFrom returns the highest timeline from t on whose history file is unreadable, or zero.
+func (h histories) unreadableFrom(t pg.Timeline) (highest pg.Timeline) {
+	for other := range h.unreadable {
+		if other >= t {
+			highest = max(highest, other)
+		}
+	}
+	return highest
+}
+
+// descendants returns the timeline of a backup and all that descend from the backup's end, the newest first.
+func (h histories) descendants(e backup.Entry) []pg.Timeline {
+	all := []pg.Timeline{e.Timeline}
+	for t, history := range h.known {
+		if t > e.Timeline && history.Contains(e.Timeline, e.StopLSN) {
+			all = append(all, t)
+		}
+	}
+	slices.Sort(all)
+	slices.Reverse(all)
+	return all
+}
+
 // add parses a history file. A file without entries only reserves the timeline ID and is ignored.
 func (h histories) add(t pg.Timeline, text string) {
 	file, err := pg.ParseHistoryFile(t, text)

@@ -25,19 +25,6 @@ type listing struct {
 	size        int64 // of a segment, in bytes
 }
 
-// listFrom returns at least the archived segments of a history from the given number on. size is the segment size in
-// bytes.
-func listFrom(
-	ctx context.Context, r *backup.Repository, history pg.TimelineHistory, number uint64, size int64,
-) (listing, error) {
-	from := ""
-	if number >= minSkipped {
-		from = segmentOf(history, number, size)
-	}
-	directories, err := r.Segments(ctx, from)
-	return listing{directories, history, size}, err
-}
-
 // perDirectory returns the number of segments in a full directory.
 func (l listing) perDirectory() uint64 { return 1 << 32 / uint64(l.size) }
 
@@ -81,19 +68,6 @@ func (l listing) segment(number uint64) reachableSegment {
 
 // file returns the name of a segment along the history.
 func (l listing) file(number uint64) string { return segmentOf(l.history, number, l.size) }
-
-// without returns the listing without one of its segments.
-func (l listing) without(file string) listing {
-	l.directories = slices.Clone(l.directories)
-	for i, d := range l.directories {
-		if d.File(d.Segments[0])[:16] == file[:16] {
-			l.directories[i].Segments = slices.DeleteFunc(slices.Clone(d.Segments),
-				func(s backup.Segment) bool { return d.File(s) == file })
-		}
-	}
-	l.directories = slices.DeleteFunc(l.directories, func(d backup.SegmentDirectory) bool { return len(d.Segments) == 0 })
-	return l
-}
 
 // concurrentListings is the number of prefixes that are listed concurrently.
 const concurrentListings = 16

@@ -74,31 +74,41 @@ type Moment struct {
 func TimelineAt(
 	ctx context.Context, r *backup.Repository, backups []backup.Entry, at Moment,
 ) (t pg.Timeline, abandoned bool, err error) {
-	fail := func(err error) (pg.Timeline, bool, error) {
-		return 0, false, fmt.Errorf("find the timeline of the recovery target: %w", err)
-	}
 	known, err := readHistories(ctx, r)
 	if err != nil {
-		return fail(err)
+		return 0, false, fmt.Errorf("find the timeline of the recovery target: %w", err)
 	}
-	s := newSearch(known, backups)
-	if t = at.Timeline; t == 0 {
-		t, err = s.currentAt(at.Time, func(t pg.Timeline) (time.Time, error) { return readBegan(ctx, r, t) })
+	began := func(t pg.Timeline) (time.Time, error) { return readBegan(ctx, r, t) }
+	list := func() ([]backup.SegmentDirectory, error) { return r.Segments(ctx, "") }
+	t, err = newSearch(known, backups).timelineAt(at, began, list)
+	if err != nil {
+		return 0, false, fmt.Errorf("find the timeline of the recovery target: %w", err)
+	}
+	return t, t < known.latest(), nil
+}
+
+// timelineAt implements TimelineAt. It calls list only if the moment is not on the newest timeline.
+func (s search) timelineAt(at Moment, began beganFunc, list func() ([]backup.SegmentDirectory, error)) (pg.Timeline, error) {
+	t := at.Timeline
+	if t == 0 {
+		var err error
+		if t, err = s.currentAt(at.Time, began); err != nil {
+			return 0, err
+		}
 	}
 	// The history files of t and of all later timelines, which may continue it, must be readable.
-	if err = cmp.Or(err, known.check(t, true)); err != nil {
-		return fail(err)
+	if err := s.check(t, true); err != nil {
+		return 0, err
 	}
-	if t >= known.latest() {
-		return t, false, nil
+	if t >= s.latest() {
+		return t, nil
 	}
-	directories, err := r.Segments(ctx, "")
+	directories, err := list()
 	if err != nil {
-		return fail(err)
+		return 0, err
 	}
 	s.addSegments(directories)
-	t = s.follow(t, at.LSN)
-	return t, t < known.latest(), nil
+	return s.follow(t, at.LSN), nil
 }
 
 // search finds a moment in a tree of timelines. It performs no I/O.

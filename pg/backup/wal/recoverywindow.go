@@ -1,16 +1,13 @@
 package wal
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/base/clock"
 )
 
 // RecoveryWindow is the range of WAL positions to which a backup can be recovered.
@@ -25,11 +22,12 @@ type RecoveryWindow struct {
 	// Until is the time at which the last reachable segment was stored, or zero if the archive does not extend the
 	// backup. All commits in that segment are older, possibly much older.
 	Until time.Time
-	// Gaps are the missing files after To, in order: segments that are followed by existing ones or by the start of
-	// Timeline, and the history file of a later timeline that has segments.
+	// Gaps are the missing or damaged files after To, in order. They do not include uploads in progress.
 	Gaps []Gap
-	// damage, if not nil, is the reason why the first gap is one although the repository has that segment.
-	damage error
+	// UntilNow is set if a running primary extends the window to the present.
+	UntilNow bool
+	// damage, if not empty, is the reason why the first gap is one although the repository has that file.
+	damage string
 
 	// The segments with the numbers first to end-1 are reachable.
 	listing    listing
@@ -83,6 +81,23 @@ func (w RecoveryWindow) StoredSince(t time.Time) RecoveryWindow {
 	return w
 }
 
+// Before returns the window for target times before t, at which a later timeline or backup takes over. Its positions
+// stay the same.
+func (w RecoveryWindow) Before(t time.Time) RecoveryWindow {
+	return RecoveryWindow{
+		Timeline: w.Timeline, From: w.From, To: w.To, Until: t,
+		listing: w.listing, first: w.first, end: w.end,
+	}
+}
+
+// Includes reports whether the window has the WAL of a timeline at a position.
+func (w RecoveryWindow) Includes(t pg.Timeline, at pg.LSN) bool {
+	if at < w.From || at > w.To {
+		return false
+	}
+	return w.listing.history.Contains(t, at)
+}
+
 // Gap is a range of missing WAL files, given by the inclusive file names First and Last.
 type Gap struct{ First, Last string }
 
@@ -108,196 +123,68 @@ func (w RecoveryWindow) CheckGaps(accepted string) error {
 		since = "about " + w.Until.UTC().Format(time.RFC3339)
 	}
 	cause := "it lacks WAL file " + w.Gaps[0].String()
-	if w.damage != nil {
-		cause = w.damage.Error()
+	if w.damage != "" {
+		cause = w.damage
 	}
 	return fmt.Errorf("%w: %s, so recovery would end at LSN %s and lose all "+
 		"commits after %s; put the missing WAL back into the repository", ErrGap, cause, w.To, since)
-}
-
-// FirstMissing returns the name of the file that would extend the window.
-func (w RecoveryWindow) FirstMissing() string {
-	if len(w.Gaps) > 0 {
-		return w.Gaps[0].First
-	}
-	return w.listing.file(w.end)
-}
-
-// gapTimeout is how long AwaitUploads waits.
-const gapTimeout = 10 * time.Second
-
-// AwaitUploads waits for the gaps in a window of the newest timeline to close, because a running primary uploads
-// segments concurrently. If they do, it returns the new window without the gaps that have appeared meanwhile. Otherwise
-// it returns the latest window after gapTimeout. It does not wait if CheckGaps(accepted) succeeds. The errors are
-// those of FindRecoveryWindow and ctx.
-func AwaitUploads(
-	ctx context.Context, r *backup.Repository, e backup.Entry, w RecoveryWindow, accepted string,
-) (_ RecoveryWindow, err error) {
-	if w.CheckGaps(accepted) == nil || w.damage != nil {
-		return w, nil
-	}
-	last := w.Gaps[len(w.Gaps)-1].Last
-	for deadline := time.Now().Add(gapTimeout); time.Now().Before(deadline); {
-		if !clock.Sleep(ctx, 500*time.Millisecond) {
-			return w, ctx.Err()
-		}
-		if w, err = FindRecoveryWindow(ctx, r, e); err != nil {
-			return w, err
-		}
-		if w.damage != nil {
-			break
-		}
-		if len(w.Gaps) == 0 || w.Gaps[0].First > last { // along a history, names sort in the order of recovery
-			w.Gaps = nil
-			break
-		}
-	}
-	return w, nil
 }
 
 // FindRecoveryWindow returns the recovery window of a backup. The window always includes the end of the backup, because
 // a backup contains the WAL needed to reach it. It returns an error if the entry is damaged, a relevant history file is
 // unreadable, or the repository is unavailable.
 func FindRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entry) (RecoveryWindow, error) {
-	return FindRecoveryWindowOn(ctx, r, e, 0)
+	return FindRecoveryWindowOn(ctx, r, e, 0, Uploads{})
 }
 
-// FindRecoveryWindowOn is like FindRecoveryWindow, but follows timeline t. Zero selects the newest timeline that
-// descends from the backup.
-func FindRecoveryWindowOn(ctx context.Context, r *backup.Repository, e backup.Entry, t pg.Timeline) (RecoveryWindow, error) {
+// FindRecoveryWindowOn is like FindRecoveryWindow, but follows timeline t, and allows for uploads in progress. A zero t
+// selects the newest timeline that descends from the backup.
+//
+// The window is one of the periods that FindPeriods returns, except that a standalone backup gets the WAL which the
+// archive still has for it.
+func FindRecoveryWindowOn(
+	ctx context.Context, r *backup.Repository, e backup.Entry, t pg.Timeline, uploads Uploads,
+) (RecoveryWindow, error) {
 	if !pg.ValidSegmentSize(e.SegmentSize) || e.Timeline == 0 || e.StopLSN == 0 {
 		return RecoveryWindow{}, fmt.Errorf("cannot determine how far backup %s can be recovered, "+
 			"because its catalog entry is damaged", e.ID)
 	}
-	window, err := readRecoveryWindow(ctx, r, e, t)
-	if err == nil {
-		err = window.endAtDamage(ctx, r, e.SystemID)
-	}
+	e.Retention.Standalone = false
+	q := Query{Backups: []backup.Entry{e}, Uploads: uploads, Recheck: true, onlyWindows: true}
+	periods, err := FindPeriods(ctx, r, q)
 	if err != nil {
 		return RecoveryWindow{}, fmt.Errorf("recovery window of backup %s: %w", e.ID, err)
 	}
-	return window, nil
+	if unreadable := periods.inventory.histories.unreadableFrom(e.Timeline); unreadable != 0 {
+		cause := periods.inventory.histories.unreadable[unreadable]
+		return RecoveryWindow{}, fmt.Errorf("recovery window of backup %s: %w", e.ID, cause)
+	}
+	p, ok := periods.Of(e.ID, t)
+	if !ok {
+		return RecoveryWindow{}, fmt.Errorf("timeline %d does not descend from backup %s: choose another backup", t, e.ID)
+	}
+	return p.RecoveryWindow, nil
 }
 
-// endAtDamage ends the window at the first segment that a verification has found damaged. It reads that segment again,
-// because no cluster may be left to verify a repair.
-func (w *RecoveryWindow) endAtDamage(ctx context.Context, r *backup.Repository, id pg.SystemID) error {
-	audit, err := r.Audit(ctx)
-	if err != nil {
-		return err
-	}
-	for _, number := range w.damagedSegments(audit) {
-		file := w.listing.file(number)
-		if err := checkStoredSegment(ctx, r, file, id); IsUnusable(err) {
-			w.endBefore(number, file)
-			w.damage = err
-			return nil
-		} else if err != nil {
-			return err
-		}
-	}
-	return nil
+// endAt ends the window before the segment with a number, because a stored file is damaged for a reason.
+func (w *RecoveryWindow) endAt(number uint64, file, reason string) {
+	w.setEnd(number)
+	w.Gaps = []Gap{{file, file}}
+	w.damage = reason
 }
 
-// damagedSegments returns the sorted numbers of the segments in the window that an audit lists.
-func (w RecoveryWindow) damagedSegments(audit backup.Audit) (numbers []uint64) {
-	for file := range audit.Damaged {
-		f, _ := pg.ParseWALFile(file)
-		if n := f.Number(w.listing.size); n >= w.first && n < w.end && w.listing.file(n) == file {
-			numbers = append(numbers, n)
-		}
-	}
-	slices.Sort(numbers)
-	return numbers
-}
-
-// endBefore ends the window before the segment with a number. gap is the file that causes this, or empty.
-func (w *RecoveryWindow) endBefore(number uint64, gap string) {
+// setEnd makes the segments before the one with a number reachable.
+func (w *RecoveryWindow) setEnd(number uint64) {
 	w.end = number
 	w.To, w.Until = w.From, time.Time{}
 	if w.first < w.end {
 		last := w.listing.segment(w.end - 1)
 		w.To, w.Until = last.end, last.at
 	}
-	w.Gaps = nil
-	if gap != "" {
-		w.Gaps = []Gap{{gap, gap}}
-	}
 }
 
-// maxForged limits the number of forged segments that are skipped at the end of the archive.
-const maxForged = 1000
-
-// readRecoveryWindow returns the recovery window up to the last segment that is not forged. An attacker without the key
-// may have appended forged segments. If the window included them, no recovery to its end could complete.
-func readRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entry, t pg.Timeline) (RecoveryWindow, error) {
-	known, err := readHistories(ctx, r)
-	if err != nil {
-		return RecoveryWindow{}, err
-	}
-	history := known.of(cmp.Or(t, newestDescendant(e, known)))
-	// If t is zero, an unreadable history file of a later timeline is an error too, because that may be the newest
-	// descendant.
-	if err := known.check(history.Timeline, t == 0); err != nil {
-		return RecoveryWindow{}, err
-	}
-	listed, err := listFrom(ctx, r, history, uint64(e.StopLSN)/uint64(e.SegmentSize), e.SegmentSize)
-	if err != nil {
-		return RecoveryWindow{}, err
-	}
-	for range maxForged {
-		window := recoveryWindow(e, listed)
-		if t == 0 {
-			window.addMissingHistory(known)
-		}
-		forged, err := window.forgedEnd(ctx, r)
-		if forged == "" || err != nil {
-			return window, err
-		}
-		listed = listed.without(forged)
-	}
-	return RecoveryWindow{}, fmt.Errorf("%w: more than %d segments at the end of the archive; "+
-		"set allow_unauthenticated = true if they are from before the repository had a key, "+
-		"and delete them otherwise", backup.ErrUnauthenticated, maxForged)
-}
-
-// forgedEnd returns the file name of the last segment after the gaps or in the window if it is forged, or an empty
-// string.
-func (w RecoveryWindow) forgedEnd(ctx context.Context, r *backup.Repository) (string, error) {
-	var ends []string
-	if w.afterGaps != "" {
-		ends = append(ends, w.afterGaps)
-	}
-	if w.first < w.end {
-		ends = append(ends, w.listing.file(w.end-1))
-	}
-	for _, file := range ends {
-		name, err := backup.WALName(file)
-		if err != nil {
-			return "", err
-		}
-		if forged, err := r.IsForged(ctx, name); forged || err != nil {
-			return file, err
-		}
-	}
-	return "", nil
-}
-
-// addMissingHistory adds a gap for the newest timeline that follows the window's and has segments, but no history file.
-// Recovery cannot find that timeline, although the cluster may have continued on it.
-func (w *RecoveryWindow) addMissingHistory(known histories) {
-	newest := w.Timeline
-	for _, d := range w.listing.directories {
-		if _, has := known.known[d.Timeline]; d.Timeline > newest && !has {
-			newest, w.afterGaps = d.Timeline, d.File(d.Segments[0])
-		}
-	}
-	if newest > w.Timeline {
-		w.Gaps = append(w.Gaps, Gap{newest.HistoryFileName(), newest.HistoryFileName()})
-	}
-}
-
-// recoveryWindow computes the recovery window of a backup from a listing of the repository.
+// recoveryWindow computes the recovery window of a backup from a listing alone. Its gaps are the missing segments that
+// precede an existing one, or the start of the timeline.
 func recoveryWindow(e backup.Entry, l listing) RecoveryWindow {
 	next := uint64(e.StopLSN) / uint64(e.SegmentSize)
 	window := RecoveryWindow{Timeline: l.history.Timeline, From: e.StopLSN, To: e.StopLSN, listing: l, first: next, end: next}
@@ -315,10 +202,7 @@ func recoveryWindow(e backup.Entry, l listing) RecoveryWindow {
 		}
 		next = end
 	}
-	if window.first < window.end {
-		last := l.segment(window.end - 1)
-		window.To, window.Until = last.end, last.at
-	}
+	window.setEnd(window.end)
 	if len(window.Gaps) > 0 {
 		window.afterGaps = l.file(next - 1)
 	}
@@ -327,17 +211,6 @@ func recoveryWindow(e backup.Entry, l listing) RecoveryWindow {
 		addGap(begin)
 	}
 	return window
-}
-
-// newestDescendant returns the highest timeline that descends from the end of a backup.
-func newestDescendant(e backup.Entry, known histories) pg.Timeline {
-	newest := e.Timeline
-	for t, history := range known.known {
-		if t > newest && history.Contains(e.Timeline, e.StopLSN) {
-			newest = t
-		}
-	}
-	return newest
 }
 
 // segmentOf returns the name of the segment that recovery along a history reads.

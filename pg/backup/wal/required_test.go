@@ -268,7 +268,7 @@ func TestRecoveryWindowOfABackup(t *testing.T) {
 		t.Run(c.rule, func(t *testing.T) {
 			known := parseHistories(historyTexts(t, c.histories))
 			e := entries(t, c.backup)[0]
-			listed := listing{directoriesOf(segments(t, c.stored)), known.of(newestDescendant(e, known)), e.SegmentSize}
+			listed := listing{directoriesOf(segments(t, c.stored)), known.of(known.descendants(e)[0]), e.SegmentSize}
 			if diff := cmp.Diff(c.want, windowNotation(recoveryWindow(e, listed))); diff != "" {
 				t.Error(diff)
 			}
@@ -337,26 +337,6 @@ func TestATimelineWithoutItsHistoryFileIsAGap(t *testing.T) {
 		if err := window.CheckGaps(accepted); (err != nil) != rejected {
 			t.Errorf("CheckGaps(%q) = %v for the gaps %v", accepted, err, window.Gaps)
 		}
-	}
-}
-
-func TestAnUploadInProgressIsNotAGap(t *testing.T) {
-	repo, e := newRepository(t, systemID), entries(t, "1:4-4")[0]
-	store := func(names string) {
-		for _, name := range segments(t, names) {
-			storeFile(t, repo, name, []byte("WAL"))
-		}
-	}
-	store("1:4 1:6")
-	r := openRepository(t, repo)
-	window, err := FindRecoveryWindow(t.Context(), r, e)
-	if err != nil || window.CheckGaps("") == nil {
-		t.Fatalf("window %+v, %v; want a gap", window, err)
-	}
-	store("1:5 1:8")
-	window, err = AwaitUploads(t.Context(), r, e, window, "")
-	if got := windowNotation(window); err != nil || window.To != 7<<20 || window.CheckGaps("") != nil {
-		t.Errorf("got %s, %v; want segments 4 to 6 without a gap", got, err)
 	}
 }
 

@@ -131,7 +131,7 @@ func awaitWAL(ctx context.Context, env *local.Environment, from state.RestoreSou
 	if err := pitr.AwaitArchivedWAL(ctx, repository, entry, from); err != nil || !needsAll {
 		return err
 	}
-	window, err := wal.FindRecoveryWindowOn(ctx, repository, entry, from.Timeline)
+	window, err := wal.FindRecoveryWindowOn(ctx, repository, entry, from.Timeline, wal.Uploads{})
 	if err == nil && window.To < from.ArchivedUpTo {
 		return fmt.Errorf("the archive ends at LSN %s, and the primary has not archived the rest; "+
 			"see ramctrl status, or choose an earlier target", window.To)

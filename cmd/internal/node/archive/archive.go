@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/pg"
@@ -34,6 +35,9 @@ type Archive struct {
 	finishing atomic.Bool
 	// unreadAt is the last time at which WAL was released without having been read back, or nil.
 	unreadAt atomic.Pointer[time.Time]
+
+	// positionReads is for FirstUnarchived.
+	positionReads singleflight.Group
 
 	// service is nil until Run has started one.
 	service atomic.Pointer[walService]

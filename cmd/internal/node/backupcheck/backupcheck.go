@@ -37,7 +37,6 @@ type backupCheck struct {
 // is safe for concurrent use.
 type Checker struct {
 	env    local.Environment
-	server *local.Server
 	latest *local.Latest
 
 	mu              sync.Mutex // guards the fields below
@@ -47,8 +46,8 @@ type Checker struct {
 }
 
 // New returns a Checker, which has no results until Run runs.
-func New(env local.Environment, server *local.Server, latest *local.Latest) *Checker {
-	return &Checker{env: env, server: server, latest: latest}
+func New(env local.Environment, latest *local.Latest) *Checker {
+	return &Checker{env: env, latest: latest}
 }
 
 // Run checks, until ctx is done, that this node can still read the newest backup in each repository. A changed key

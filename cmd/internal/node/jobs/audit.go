@@ -4,15 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/audit"
-	"github.com/ramhq/ram/pg/backup/wal"
-	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -74,24 +71,14 @@ func (r Runner) addSurvey(
 			return err
 		}
 	}
-	known := r.env.Record().Surveys[job.Repository].Damage
-	found, err := r.env.Repositories.Survey(ctx, job.Repository, repository, wal.Expected{})
+	uploads := r.env.Repositories.KnownUploads(ctx, job.Repository)
+	found, err := r.env.Repositories.Survey(ctx, job.Repository, repository, uploads)
 	if err != nil {
 		return err
 	}
 	damage := found.Damage
-	deadline := time.Now().Add(repositories.UploadWait)
-	for repositories.HasNewGap(damage, known) && time.Now().Before(deadline) {
-		if !clock.Sleep(ctx, time.Second) {
-			return ctx.Err()
-		}
-		if found, err = r.env.Repositories.Survey(ctx, job.Repository, repository, wal.Expected{}); err != nil {
-			return err
-		}
-		damage = slices.DeleteFunc(damage, func(d state.Damage) bool { return !slices.Contains(found.Damage, d) })
-	}
 	if !repository.ReadOnly() {
-		// Only the primary's survey requests a backup, because it alone distinguishes a gap from a long backlog.
+		// Only the primary's survey requests a backup, because it always has the position of the uploads.
 		result.Survey = &state.Survey{Damage: damage}
 	}
 	if len(damage) == 0 {

@@ -77,22 +77,22 @@ func (t *restoreTest) findTarget(ctx context.Context) (recovery.Target, error) {
 	if e.Retention.Standalone || e.CheckUsable() != nil {
 		return recovery.Target{}, nil
 	}
-	window, err := wal.FindRecoveryWindow(ctx, t.repository, e)
+	var uploads wal.Uploads
+	if e.SystemID == t.env.Record().SystemID {
+		uploads = t.env.Repositories.KnownUploads(ctx, t.name)
+	}
+	window, err := wal.FindRecoveryWindowOn(ctx, t.repository, e, 0, uploads)
 	if err != nil {
 		return recovery.Target{}, err
 	}
-	// A gap may be an upload in progress. The empty name, here and below, accepts no gap.
-	window, err = wal.AwaitUploads(ctx, t.repository, e, window, "")
-	if err != nil {
-		return recovery.Target{}, err
-	}
-	// The zero sets no time limit.
-	chain, err := wal.VerifyChain(ctx, t.repository, e, window, wal.Target{LSN: e.StopLSN + pg.LSN(maxReplay)}, 0)
+	const noTimeLimit, noAcceptedGap = 0, ""
+	end := wal.Target{LSN: e.StopLSN + pg.LSN(maxReplay)}
+	chain, err := wal.VerifyChain(ctx, t.repository, e, window, end, noTimeLimit)
 	// The node's own server uses the location of a new tablespace.
 	target := recovery.Target{
 		Kind: recovery.TargetLSN, LSN: chain.BeforeTablespace.LSN, Inclusive: true, Timeline: window.Timeline,
 	}
-	return target, cmp.Or(err, chain.Damage, chain.KeyError, window.CheckGaps(""))
+	return target, cmp.Or(err, chain.Damage, chain.KeyError, window.CheckGaps(noAcceptedGap))
 }
 
 func (t *restoreTest) attemptWithWAL(

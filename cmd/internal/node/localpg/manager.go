@@ -113,6 +113,8 @@ type Config struct {
 	// RecordChanged and FetchStagedWAL are as in provision.StagerConfig.
 	RecordChanged  func() <-chan struct{}
 	FetchStagedWAL func(ctx context.Context, node string, b state.StagedBranch) (io.ReadCloser, error)
+	// FirstUnarchived is as in repositories.Set.
+	FirstUnarchived func(ctx context.Context, node string) (string, error)
 	// ReportNow makes the agent send a report. It must not block.
 	ReportNow func()
 	// ServerAvailable is called in a goroutine when a server is observed to run, and the previous observation was not.
@@ -130,6 +132,7 @@ func New(c Config) *Manager {
 		Log: c.Logger, Warnings: c.Warnings, CatchUp: local.NewCatchUp(c.Record), RecordChanged: c.RecordChanged,
 	}
 	env.Repositories.Allow = c.Host.CheckRepository
+	env.Repositories.FirstUnarchived = c.FirstUnarchived
 	m := &Manager{
 		env:        env,
 		cancel:     cancel,
@@ -199,7 +202,7 @@ func (m *Manager) Workers() []local.Worker {
 		m.certificates, m.summarizer, m.kept.list, m.kept.sizes,
 		newDatabaseCheck(m.env.Log, m.Server, m.latest),
 		disks.NewSpeedCheck(m.disks, m.latest),
-		backupcheck.New(m.env, m.Server, m.latest),
+		backupcheck.New(m.env, m.latest),
 	}
 	return slices.Concat(workers, m.Archive.Workers(), m.disks.Workers())
 }

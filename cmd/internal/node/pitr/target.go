@@ -79,7 +79,7 @@ func FindTarget(
 		// The backup contains all WAL up to its own end.
 		return target, wal.RecoveryWindow{}, nil
 	}
-	window, err := wal.FindRecoveryWindowOn(ctx, repository, entry, source.Timeline)
+	window, err := wal.FindRecoveryWindowOn(ctx, repository, entry, source.Timeline, wal.Uploads{})
 	if err != nil {
 		return target, window, fmt.Errorf("find the end of the WAL in the repository: %w", err)
 	}

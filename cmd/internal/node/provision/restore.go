@@ -187,11 +187,9 @@ func checkGaps(ctx context.Context, repository *backup.Repository, entry backup.
 	if a.Role() == state.RoleStandby || a.Restore().Target != (state.RecoveryTarget{}) {
 		return nil
 	}
-	window, err := wal.FindRecoveryWindow(ctx, repository, entry)
-	if err != nil {
-		return fmt.Errorf("find the end of the WAL in the repository: %w", err)
-	}
-	window, err = wal.AwaitUploads(ctx, repository, entry, window, a.Restore().AcceptGap)
+	// The sender's position is not used: this restore ends with the WAL that the repository has now.
+	uploads := wal.Uploads{Wait: wal.UploadWait, Accepted: a.Restore().AcceptGap}
+	window, err := wal.FindRecoveryWindowOn(ctx, repository, entry, 0, uploads)
 	if err != nil {
 		return fmt.Errorf("find the end of the WAL in the repository: %w", err)
 	}

@@ -34,7 +34,7 @@ func (pr *Provisioner) checkTablespaces(
 	if used, _ := inst.Data.Tablespaces.AnyInUse(); !used {
 		return nil
 	}
-	window, err := wal.FindRecoveryWindowOn(ctx, r, e, source.Timeline)
+	window, err := wal.FindRecoveryWindowOn(ctx, r, e, source.Timeline, wal.Uploads{})
 	if err != nil {
 		return err
 	}

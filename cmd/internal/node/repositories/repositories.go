@@ -22,6 +22,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -36,6 +37,10 @@ type Set struct {
 	Retry backup.Retry
 	// System selects the database system whose backups and WAL the Set opens. Zero is the cluster's current one.
 	System pg.SystemID
+	// FirstUnarchived returns the result of archive.Archive.FirstUnarchived on a node. It may be nil.
+	FirstUnarchived func(ctx context.Context, node string) (string, error)
+	// UploadWait is the wal.Uploads.Wait of the repositories that may receive WAL.
+	UploadWait time.Duration
 	// stateDir is a local directory with a marker file for each repository that the cluster uses.
 	stateDir string
 	segments *backup.SegmentCache
@@ -44,7 +49,7 @@ type Set struct {
 // New returns the repositories of the spec in the cluster state. stateDir is a local directory in which the Set records
 // the repositories that the cluster uses. It may be empty if the caller only uses Find.
 func New(record func() *state.Record, stateDir string) Set {
-	return Set{Record: record, stateDir: stateDir, segments: new(backup.SegmentCache)}
+	return Set{Record: record, UploadWait: wal.UploadWait, stateDir: stateDir, segments: new(backup.SegmentCache)}
 }
 
 // Find returns the spec's block for a repository, or an error if there is none. The name may be empty if the spec has

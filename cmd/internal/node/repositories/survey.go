@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -15,48 +13,78 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Survey describes what can be restored from a repository.
-type Survey struct {
+// Restorable describes what can be restored from a repository.
+type Restorable struct {
+	// Survey has the damage.
 	state.Survey
-	// Archives has the WAL of each system.
-	Archives map[*backup.Repository]wal.Survey
+	// Periods has the periods of all systems. Set.Survey omits them.
+	Periods []Period
 	// Rebuild is the reason why a new cluster could not be restored to the present, or nil.
 	Rebuild error
 }
 
-// ErrNoBackup is a value of Survey.Rebuild.
+// ErrNoBackup is a value of Restorable.Rebuild.
 var ErrNoBackup = errors.New("it has no backup yet")
 
 // maxDamage limits the damage of each severity in a survey, which is stored in the cluster state.
 const maxDamage = 20
 
 // Survey lists all systems of an open repository, and combines that with the recorded results of verifications. It reads
-// no segments and no packs. expected describes the WAL of the cluster's own system. Survey returns an error if the
+// no segments and no packs. uploads describes the WAL of the cluster's own system. Survey returns an error if the
 // repository is unavailable, which shows nothing about its content.
-func (s Set) Survey(ctx context.Context, name string, r *backup.Repository, expected wal.Expected) (Survey, error) {
-	rec := s.Record()
-	found := Survey{Archives: map[*backup.Repository]wal.Survey{}, Rebuild: ErrNoBackup}
-	found.CatalogAt = rec.Catalogs[name].At
-	listed, err := s.List(ctx, name, r)
-	if err != nil {
-		return found, err
+func (s Set) Survey(ctx context.Context, name string, r *backup.Repository, uploads wal.Uploads) (Restorable, error) {
+	return s.survey(ctx, name, r, surveyor{uploads: uploads})
+}
+
+// Restorable is like Survey, but also returns the periods, for which it reads the segments at their ends.
+func (s Set) Restorable(ctx context.Context, name string, r *backup.Repository, uploads wal.Uploads) (Restorable, error) {
+	return s.survey(ctx, name, r, surveyor{uploads: uploads, withPeriods: true})
+}
+
+// surveyor collects the result of Set.Survey or Set.Restorable.
+type surveyor struct {
+	uploads     wal.Uploads
+	withPeriods bool
+
+	rec    *state.Record
+	listed []Listed // the backups of all systems
+	found  Restorable
+}
+
+func (s Set) survey(ctx context.Context, name string, r *backup.Repository, v surveyor) (_ Restorable, err error) {
+	v.rec = s.Record()
+	v.found.Rebuild = ErrNoBackup
+	v.found.CatalogAt = v.rec.Catalogs[name].At
+	if v.listed, err = s.List(ctx, name, r); err != nil {
+		return v.found, err
 	}
-	found.addVanished(rec, name, listed)
-	if len(listed) > 0 {
+	v.addVanished(name)
+	if len(v.listed) > 0 {
 		systems, err := r.Systems(ctx)
 		if err != nil {
-			return found, err
+			return v.found, err
 		}
 		for _, system := range systems {
-			if err := found.addSystem(ctx, rec, system, listed, expected); err != nil {
-				return found, err
+			if err := v.addSystem(ctx, system); err != nil {
+				return v.found, err
 			}
 		}
 	}
+	v.found.NeedsBackup = v.found.backupWouldHelp()
+	return v.found, nil
+}
+
+// backupWouldHelp reports whether a backup job would make more of the cluster's history restorable.
+func (r Restorable) backupWouldHelp() bool {
+	if r.Rebuild != nil && len(r.Damage) > 0 {
+		return true
+	}
 	// A backup job also stores damaged history files again.
-	isHistory := func(d state.Damage) bool { return !d.Minor && strings.HasSuffix(d.Object, ".history") }
-	found.NeedsBackup = found.Rebuild != nil && len(found.Damage) > 0 || slices.ContainsFunc(found.Damage, isHistory)
-	return found, nil
+	return slices.ContainsFunc(r.Damage, func(d state.Damage) bool {
+		f, err := pg.ParseWALFile(d.Object)
+		isHistory := err == nil && f.Kind == pg.TimelineHistoryFile
+		return isHistory && !d.Minor
+	})
 }
 
 // RecordDamage reads the suspects of o again after a restore has failed on them, and records their damage as a
@@ -73,107 +101,120 @@ func (s Set) RecordDamage(ctx context.Context, name string, o audit.Options) err
 	return err
 }
 
-// HasNewGap reports whether found has missing WAL that known lacks. A node may be about to upload that WAL.
-func HasNewGap(found, known []state.Damage) bool {
-	return slices.ContainsFunc(found, func(d state.Damage) bool {
-		isSame := func(k state.Damage) bool { return k.Object == d.Object && k.MayBe(state.MissingWAL) }
-		return d.Kind == state.MissingWAL && !slices.ContainsFunc(known, isSame)
-	})
-}
-
-// UploadWait is how long a new gap must last before it counts as damage.
-const UploadWait = 10 * time.Second
-
-func (s *Survey) add(d state.Damage) {
-	similar := slices.DeleteFunc(slices.Clone(s.Damage), func(other state.Damage) bool { return other.Minor != d.Minor })
-	if len(similar) < maxDamage {
-		s.Damage = append(s.Damage, d)
+// add adds damage, unless the survey already has maxDamage of the same severity.
+func (v *surveyor) add(d state.Damage) {
+	similar := 0
+	for _, other := range v.found.Damage {
+		if other.Minor == d.Minor {
+			similar++
+		}
+	}
+	if similar < maxDamage {
+		v.found.Damage = append(v.found.Damage, d)
 	}
 }
 
-// vanished is the reason for a backup that has disappeared.
-const vanished = "its catalog entry is missing"
-
 // addVanished adds the backups that the repository has lost. The next job drops such a backup from the catalog, after which
-// an operator cannot delete it. It then remains as minor damage, until a job deletes a backup that is no older.
-func (s *Survey) addVanished(rec *state.Record, repository string, listed []Listed) {
+// an operator cannot delete it. The backup then remains as minor damage.
+func (v *surveyor) addVanished(repository string) {
 	var candidates []state.Damage
-	for _, b := range rec.Catalogs[repository].Backups {
-		b.Invalid = vanished
+	for _, b := range v.rec.Catalogs[repository].Backups {
+		b.Invalid = "its catalog entry is missing"
 		if d, ok := b.Damage(); ok {
-			d.Kind = state.MissingBackup
 			candidates = append(candidates, d)
 		}
 	}
-	for _, d := range rec.Surveys[repository].Damage {
+	for _, d := range v.rec.Surveys[repository].Damage {
 		isInCatalog := slices.ContainsFunc(candidates, func(c state.Damage) bool { return c.Object == d.Object })
 		if d.MayBe(state.MissingBackup) && !isInCatalog {
-			d.Kind = state.MissingBackup
 			d.Minor = true
 			candidates = append(candidates, d)
 		}
 	}
 	for _, d := range candidates {
-		covers := func(id string) bool { return id == d.Object || d.Minor && id > d.Object }
-		deletes := func(o state.Operation) bool { return o.Job != nil && slices.ContainsFunc(o.Job.Delete, covers) }
-		exists := slices.ContainsFunc(listed, func(e Listed) bool { return e.ID == d.Object })
-		if !exists && !slices.ContainsFunc(rec.Operations, deletes) {
-			s.add(d)
+		exists := slices.ContainsFunc(v.listed, func(e Listed) bool { return e.ID == d.Object })
+		if !exists && !v.wasDeleted(d) {
+			d.Kind = state.MissingBackup
+			v.add(d)
 		}
 	}
 }
 
-// addSystem adds the backups and the WAL of one system. listed has the backups of all systems.
-func (s *Survey) addSystem(
-	ctx context.Context, rec *state.Record, system *backup.Repository, listed []Listed, expected wal.Expected,
-) error {
-	var entries, intact []backup.Entry
+// wasDeleted reports whether a job has deleted a missing backup, or would have done so if the catalog still had it.
+func (v *surveyor) wasDeleted(missing state.Damage) bool {
+	for _, o := range v.rec.Operations {
+		if o.Job == nil {
+			continue
+		}
+		for _, id := range o.Job.Delete {
+			if id == missing.Object {
+				return true
+			}
+			// IDs sort by time. Once a later backup has been deleted, the missing one would have expired too.
+			if missing.Minor && id > missing.Object {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// addSystem adds the backups and the WAL of one system.
+func (v *surveyor) addSystem(ctx context.Context, system *backup.Repository) error {
+	var entries []backup.Entry
 	var history wal.ClusterHistory
-	for _, e := range listed {
+	for _, e := range v.listed {
 		if e.SystemID == system.SystemID() {
 			entries = append(entries, e.Entry)
 			history = e.History
 		}
 	}
-	isOwn := system.SystemID() == rec.SystemID
-	if isOwn {
-		entries = ContinueLatest(entries, history)
-	} else {
-		expected = wal.Expected{}
-	}
-	latest, rebuild := ChooseBackup(entries, state.BackupLatest, state.RecoveryTarget{}, history)
+	// A new cluster chooses its backup without checking that the objects are complete.
+	latest, rebuild := ChooseBackup(ContinueLatest(entries, history), state.BackupLatest, state.RecoveryTarget{}, history)
 	if err := restore.MarkIncomplete(ctx, system, entries); err != nil {
 		return err
 	}
-	for _, e := range entries {
-		d, damaged := CatalogEntry(e, history).RelativeTo(rec).Damage()
+
+	isOwn := system.SystemID() == v.rec.SystemID
+	query := wal.Query{Recheck: v.withPeriods}
+	candidates := entries
+	if isOwn {
+		query.Uploads = v.uploads
+		candidates = ContinueLatest(entries, history)
+	}
+	for _, e := range candidates {
+		d, damaged := CatalogEntry(e, history).RelativeTo(v.rec).Damage()
 		switch {
 		case damaged && e.ID == latest.ID:
 			rebuild = errors.New(d.Reason)
-			s.add(d)
+			v.add(d)
 		case damaged:
-			s.add(d)
+			v.add(d)
 		case !e.Unauthenticated && pg.ValidSegmentSize(e.SegmentSize):
-			intact = append(intact, e)
+			query.Backups = append(query.Backups, e)
 		}
 	}
-	archive, err := wal.SurveyArchive(ctx, system, intact, expected)
+	all, err := wal.FindPeriods(ctx, system, query)
 	if err != nil {
 		return err
 	}
-	s.Archives[system] = archive
-	for _, f := range archive.Faults {
-		kind := state.UnreadableWAL
+	for _, f := range all.Faults {
+		d := state.Damage{Kind: state.UnreadableWAL, Object: f.File, Reason: f.Reason, Minor: f.Minor || !isOwn}
 		if f.Missing {
-			kind = state.MissingWAL
+			d.Kind = state.MissingWAL
 		}
-		s.add(state.Damage{Kind: kind, Object: f.File, Reason: f.Reason, Minor: f.Minor || !isOwn})
+		v.add(d)
 	}
-	if f, ok := archive.FaultAfter(latest.ID); ok {
+	if f, ok := all.FaultAfter(latest.ID); ok {
 		rebuild = errors.New(f.Reason)
 	}
 	if isOwn && len(entries) > 0 {
-		s.Rebuild = rebuild
+		v.found.Rebuild = rebuild
 	}
-	return nil
+	if !v.withPeriods {
+		return nil
+	}
+	periods, err := restorablePeriods(ctx, system, all, entries)
+	v.found.Periods = append(v.found.Periods, periods...)
+	return err
 }

@@ -128,16 +128,15 @@ func (s *shelf) audit(o audit.Options) audit.Result {
 func (s *shelf) want(want string) {
 	s.t.Helper()
 	isSent := func(file string) bool { return file <= pg.SegmentName(2, s.last, 1<<20) }
-	found, err := s.set.Survey(s.t.Context(), "main", s.r, wal.Expected{Timeline: 2, IsSent: isSent})
+	uploads := wal.Uploads{Timeline: 2, IsSent: isSent}
+	found, err := s.set.Survey(s.t.Context(), "main", s.r, uploads)
 	s.must(err)
 	s.rec.Surveys = map[string]state.Survey{"main": found.Survey}
+	listed, err := s.set.Restorable(s.t.Context(), "main", s.r, uploads)
+	s.must(err)
 	var words []string
-	for system, archive := range found.Archives {
-		periods, err := archive.Periods(s.t.Context(), system)
-		s.must(err)
-		for _, p := range periods {
-			words = append(words, fmt.Sprint(p.Backup.Finished.Minute(), "-", p.Until.Minute()))
-		}
+	for _, p := range listed.Periods {
+		words = append(words, fmt.Sprint(p.Since.Minute(), "-", p.Until.Minute()))
 	}
 	for _, d := range found.Damage {
 		if d.Minor {
@@ -185,21 +184,21 @@ func TestDamageLastsUntilTheObjectReadsCorrectly(t *testing.T) {
 func TestAHistoryFileIsNeededToCrossTimelines(t *testing.T) {
 	s := newShelf(t)
 	s.damage("wal/history/*", flipLast)
-	s.want("7-7 2-2 4-4 damage backup")
+	s.want("2-2 4-4 7-7 damage backup")
 	s.damage("wal/history/*", damages["missing"])
-	s.want("7-9 2-4 damage backup")
+	s.want("2-4 7-9 damage backup")
 }
 
 func TestAnAbandonedTimelineHasItsOwnPeriod(t *testing.T) {
 	s := newShelf(t)
 	s.archive(s.r, 1, 5)
-	s.want("2-9") // its commit precedes the switchpoint
 	s.archive(s.r, 1, 6)
-	s.archive(s.r, 1, 7)
-	s.want("2-9 2-7")
-	s.damage("wal/00000001/*/*07.*", flipLast)
+	s.want("2-9") // without its beginning, timeline 2 counts as the current one at all times
+	s.write("wal/history/00000002.began", []byte(minute(7).Add(-time.Second).Format(time.RFC3339)))
+	s.want("2-6 6-9")
+	s.damage("wal/00000001/*/*06.*", flipLast)
 	s.audit(audit.Options{All: true})
-	s.want("2-9 2-6 minor")
+	s.want("2-5 6-9 minor")
 }
 
 func TestDamageEndsWithTheLastBackupThatNeedsTheObject(t *testing.T) {

@@ -59,6 +59,8 @@ type formatTypes struct {
 	Requests   requestCalls                                          `json:"requests"`
 	FindMarker peer.Func[markerRequest, bool]                        `json:"find-marker"`
 	Samples    peer.Func[time.Time, []status.Sample]                 `json:"samples"`
+
+	FirstUnarchived peer.Func[struct{}, string] `json:"first-unarchived" since:"9"`
 }
 
 // requestCalls are the calls that the requests of operators make.

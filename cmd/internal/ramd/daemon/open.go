@@ -57,6 +57,8 @@ type wiring struct {
 
 	policy hostfile.Host
 	names  hostNames
+	// firstUnarchivedOn implements repositories.Set.FirstUnarchived.
+	firstUnarchivedOn func(ctx context.Context, node string) (string, error)
 	// checks and workers are the background loops that add to reports. The checks add their results first, because the
 	// server's part of a report extends some of them. The loops of Raft, the agent and the leader are not workers: they
 	// decide, and some of them end the membership.
@@ -266,6 +268,7 @@ func (w *wiring) openLocalServices(connections *linkChecks) {
 		DataDir: d.dataDir, Record: m.store.Record, Resolver: d.resolver, ReportNow: w.reportNow,
 		ClusterID: func() string { return m.identity.Get().ClusterID }, Logger: d.logs.Component(logs.Agent),
 	}
+	w.firstUnarchivedOn = registerFirstUnarchived(m.peers, func() *localpg.Manager { return n.host })
 	if d.start.Node.HasData() {
 		w.openDataNode(connections, walStore)
 	} else {
@@ -282,7 +285,8 @@ func (w *wiring) openDataNode(connections *linkChecks, walStore witness.Config) 
 		GuardCommand: d.opts.GuardCommand, Env: d.opts.Env, Watchdog: d.opts.Watchdog, Host: w.policy,
 		Record: m.store.Record, RecordChanged: m.store.Changed, Resolver: d.resolver, ReportNow: w.reportNow,
 		FetchStagedWAL: m.peers.fetchStagedWAL, FetchBundle: m.peers.fetchBundle, ServerAvailable: connections.announceServer,
-		Logger: d.logs.Component(logs.Postgres), ArchiveLogger: d.logs.Component(logs.Archive), Warnings: &d.warnings,
+		FirstUnarchived: w.firstUnarchivedOn,
+		Logger:          d.logs.Component(logs.Postgres), ArchiveLogger: d.logs.Component(logs.Archive), Warnings: &d.warnings,
 	})
 	n.spool = witness.NewSpool(walStore,
 		witness.Relay{Instance: n.host.Server.Instance, Dial: m.peers.fetchWAL, Logger: walStore.Logger})
@@ -389,6 +393,7 @@ func (w *wiring) openOperator(connections *linkChecks) *gitsource.Loop {
 	host := m.local.host
 	repos := repositories.New(m.store.Record, d.dataDir)
 	repos.Allow = w.policy.CheckRepository
+	repos.FirstUnarchived = w.firstUnarchivedOn
 	sender := notifier.Sender{
 		Transport: transport.NewExternal(), Host: w.policy, Witness: host == nil,
 		User: commandUser(host, w.policy, m.joiner.currentSpec),

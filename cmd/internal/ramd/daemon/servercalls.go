@@ -165,3 +165,23 @@ func openedInstance(host *localpg.Manager) (*instance.Instance, error) {
 	}
 	return inst, nil
 }
+
+// firstUnarchivedFormat is the first format in which members handle the call of registerFirstUnarchived.
+const firstUnarchivedFormat = 9
+
+// registerFirstUnarchived registers the call that returns how far a primary has archived its WAL, and returns the
+// function that makes the call. host returns nil on a witness.
+func registerFirstUnarchived(p peers, host func() *localpg.Manager) func(context.Context, string) (string, error) {
+	call := peer.Register(p.router(), "first-unarchived", func(ctx context.Context, _ struct{}) (string, error) {
+		if host() == nil {
+			return "", errWitness
+		}
+		return host().Archive.FirstUnarchived(ctx)
+	})
+	return func(ctx context.Context, node string) (string, error) {
+		if node != p.node && p.record().Format < firstUnarchivedFormat {
+			return "", errors.ErrUnsupported // the other node may have an older ramd
+		}
+		return call(ctx, node, struct{}{})
+	}
+}

@@ -108,27 +108,31 @@ func (s *BackupService) Backup(ctx context.Context, name, id string) (api.Backup
 	if entry.Retention.Standalone {
 		// Retention no longer keeps the WAL after this backup, so it can be restored only to its end.
 		detail.Range = recoveryRange(entry, wal.RecoveryWindow{})
-	} else if entry.Damaged == "" {
-		rec := s.store.Record()
-		archive, archives := s.catalog.archiveOf(rec, repository.name)
-		window, err := wal.FindRecoveryWindow(ctx, repository.Repository, entry)
-		detail.Range = recoveryRange(entry, window)
-		// The range extends to the present if its WAL has no gap, leads to the cluster's current timeline, and the
-		// primary can archive the rest.
-		isUnbroken := err == nil && detail.Invalid == "" && detail.Range.Gap == ""
-		leadsToPrimary := entry.SystemID == rec.SystemID && history.ReachableFrom(entry.Timeline, entry.StopLSN)
-		if isUnbroken && leadsToPrimary {
-			detail.Range.UntilNow = archives && archiveProblem(archive, window, entry.SegmentSize) == ""
-		}
+		return detail, nil
 	}
+	if entry.Damaged != "" {
+		return detail, nil
+	}
+	var uploads wal.Uploads
+	if rec := s.store.Record(); entry.SystemID == rec.SystemID {
+		uploads, _ = s.catalog.uploadsTo(ctx, rec, repository.name)
+	}
+	if detail.Invalid != "" {
+		uploads.Archiver = wal.ArchiverUnknown // no further WAL makes this backup lead to the present
+	}
+	// After an error the window is zero, and the backup's end can still be restored.
+	window, _ := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, 0, uploads)
+	detail.Range = recoveryRange(entry, window)
 	return detail, nil
 }
 
 // recoveryRange describes the recovery window of a backup. If found is the zero value, the range is only the backup's
 // end.
 func recoveryRange(e backup.Entry, found wal.RecoveryWindow) *api.RecoveryRange {
-	window := &api.RecoveryRange{From: e.StopLSN, To: e.StopLSN, Timeline: e.Timeline, Since: e.Finished, Until: e.Finished}
-	window.Timeline = cmp.Or(found.Timeline, e.Timeline)
+	window := &api.RecoveryRange{
+		From: e.StopLSN, To: e.StopLSN, Timeline: cmp.Or(found.Timeline, e.Timeline),
+		Since: e.Finished, Until: e.Finished, UntilNow: found.UntilNow,
+	}
 	if found.To > window.To {
 		window.To, window.Until = found.To, found.Until
 	}

@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -175,27 +176,24 @@ func (c *catalog) chooseBackup(
 	if err := branch.CheckBackup(entry, r.Target); err != nil {
 		return reject("%s", err)
 	}
-	archive, archives := c.archiveOf(rec, repository.name) // before listing the WAL; see archiveProblem
-	toEndOfWAL := target == (state.RecoveryTarget{})
-	if toEndOfWAL {
+	if target == (state.RecoveryTarget{}) {
 		// A repository that only receives copies of the archive may lack the latest WAL.
 		primary := c.leader.Observed().Nodes[rec.Primary].Report
 		if warning := copyWarning(rec.Spec, primary.Archive, repository.name); warning != "" {
 			warnings = append(warnings, warning)
 		}
 	}
-	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, branch.Abandoned)
-	if err == nil && archives && toEndOfWAL {
-		// The primary uploads segments concurrently, so a gap may be about to close.
-		found, err = wal.AwaitUploads(ctx, repository.Repository, entry, found, r.AcceptGap)
+	uploads, problem := c.uploadsTo(ctx, rec, repository.name)
+	uploads.Accepted = r.AcceptGap
+	if target.Immediate {
+		uploads.Wait = 0 // the backup has all the WAL that its end needs
 	}
+	if branch.Abandoned != 0 {
+		uploads = wal.Uploads{} // the primary writes to another timeline, even if the repository does not show that yet
+	}
+	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, branch.Abandoned, uploads)
 	if err != nil && !target.Immediate {
 		return reject("%s", err)
-	}
-	problem := archiveProblem(archive, found, entry.SegmentSize)
-	if hasLostItsEnd(archive, found, entry.SegmentSize) {
-		// The primary's next segment would reveal this gap only after the restore has stopped writes.
-		found.Gaps = []wal.Gap{{First: found.FirstMissing(), Last: archive.Last}}
 	}
 	window := recoveryRange(entry, found)
 	// An LSN beyond the archive is reachable only if the primary has already written it.
@@ -207,8 +205,6 @@ func (c *catalog) chooseBackup(
 	if problem != "" {
 		chosen.warnings = append(chosen.warnings, problem)
 	}
-	archivingWorks := archives && problem == ""
-	window.UntilNow = !chosen.abandoned && window.Gap == "" && archivingWorks
 	if reason := unreachable(target, window, time.Now()); reason != "" {
 		return chosenBackup{}, chosen.rejection(reason)
 	}
@@ -253,12 +249,33 @@ func (c *catalog) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 
 // archiveOf reports whether the primary is running and archives its WAL to the repository, and returns its archive
 // report, which may be nil. For a restore, such a primary commits a transaction and archives its
-// remaining WAL. Everything up to that moment can then be restored, unless archiveProblem reports a problem.
+// remaining WAL. Everything up to that moment can then be restored, unless its archiving fails.
 func (c *catalog) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
 	primary := c.leader.Observed().Nodes[rec.Primary]
 	// ToPlan is not admitted during a failover or a release, or while an operation has stopped the servers.
-	if !archivesTo(rec, repository) || !rec.Admits(state.ToPlan) || !primary.Running() {
+	if !repositories.IsArchive(rec, repository) || !rec.Admits(state.ToPlan) || !primary.Running() {
 		return nil, false
 	}
 	return primary.Report.Archive, true
+}
+
+// uploadsTo describes the WAL that the cluster is sending to a repository, and must be called before that is listed.
+// problem is the reason why the primary cannot extend the archive to the present, or empty.
+func (c *catalog) uploadsTo(ctx context.Context, rec *state.Record, repository string) (_ wal.Uploads, problem string) {
+	uploads := c.repositories.KnownUploads(ctx, repository)
+	report, archives := c.archiveOf(rec, repository)
+	if !archives {
+		return uploads, ""
+	}
+	uploads.Archiver = wal.ArchiverWorks
+	if report == nil {
+		return uploads, ""
+	}
+	uploads.Last = report.Last
+	if report.Backlog == 0 || report.Failure == "" {
+		return uploads, ""
+	}
+	uploads.Archiver = wal.ArchiverFails
+	return uploads, fmt.Sprintf("WAL archiving fails, so a restore cannot use the primary's latest WAL (%s waiting): %s",
+		state.Count(report.Backlog, "file"), report.Failure)
 }

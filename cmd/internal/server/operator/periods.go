@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -30,36 +29,16 @@ func (s *BackupService) addRestorable(ctx context.Context, name string, all *api
 		return err
 	}
 	defer repository.Close()
-	rec := s.store.Record()
-	report, archives := s.catalog.archiveOf(rec, name) // before listing the WAL; see archiveProblem
-	found, err := s.repositories.Survey(ctx, name, repository.Repository, wal.Expected{})
+	uploads, _ := s.catalog.uploadsTo(ctx, s.store.Record(), name)
+	found, err := s.repositories.Restorable(ctx, name, repository.Repository, uploads)
 	if err != nil {
 		return unavailable(err)
 	}
 	all.Damage = append(all.Damage, found.Damage...)
-	for system, archive := range found.Archives {
-		periods, err := archive.Periods(ctx, system)
-		if err != nil {
-			return unavailable(err)
-		}
-		reachesPresent := false
-		for _, p := range periods {
-			if reachesPresent && !p.Abandoned {
-				continue // a later backup, whose WAL is not archived yet
-			}
-			period := api.Period{Repository: name, Backup: p.Backup.ID}
-			period.RecoveryRange = *recoveryRange(p.Backup, p.RecoveryWindow)
-			// Only the primary's survey shows that the end of the archive is missing.
-			isNext := func(d state.Damage) bool { return d.Object == p.FirstMissing() }
-			if slices.ContainsFunc(rec.Surveys[name].Damage, isNext) {
-				period.Gap = p.FirstMissing()
-			}
-			continues := !p.Abandoned && !p.Backup.Retention.Standalone && system.SystemID() == rec.SystemID
-			archivingWorks := archives && archiveProblem(report, p.RecoveryWindow, p.Backup.SegmentSize) == ""
-			period.UntilNow = continues && period.Gap == "" && archivingWorks
-			reachesPresent = reachesPresent || period.UntilNow
-			all.Periods = append(all.Periods, period)
-		}
+	for _, p := range found.Periods {
+		window := recoveryRange(p.Backup, p.RecoveryWindow)
+		window.Since, window.Until = p.Since, p.Until
+		all.Periods = append(all.Periods, api.Period{RecoveryRange: *window, Repository: name, Backup: p.Backup.ID})
 	}
 	return nil
 }

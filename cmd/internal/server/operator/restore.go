@@ -174,7 +174,7 @@ func (s *RestoreService) prepareSource(
 	// primary's latest writes are included, so the second case uses a position that is already archived.
 	if _, archives := s.catalog.archiveOf(rec, repository.name); archives && chosen.needsLatestWAL(r.Target) {
 		source.ArchivedUpTo = s.endOfWAL(ctx, rec.Primary, r.DryRun)
-	} else if r.Target == (state.RecoveryTarget{}) && chosen.needsLatestWAL(r.Target) && archivesTo(rec, repository.name) {
+	} else if r.Target == (state.RecoveryTarget{}) && chosen.needsLatestWAL(r.Target) && repositories.IsArchive(rec, repository.name) {
 		source.ArchivedUpTo = chosen.window.From // a primary may be back before the restore is committed
 	}
 	info := s.catalog.backupInfo(repository.name, chosen.entry, wal.ClusterHistory{})
@@ -214,10 +214,6 @@ func (s *RestoreService) storeLostWAL(ctx context.Context, rec *state.Record, re
 	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
 	defer cancel()
 	s.callStoreLostWAL.OnEach(ctx, nodes, last) // the checks that follow find any WAL that is still missing
-}
-
-func archivesTo(rec *state.Record, repository string) bool {
-	return rec.Spec != nil && rec.Spec.Archive != nil && rec.Spec.Archive.Repository == repository
 }
 
 // endOfWAL returns the end of the primary's WAL, and has it archived except in a dry run. If that fails, it returns the
@@ -391,36 +387,6 @@ func copyWarning(c *spec.Cluster, a *state.ArchiveReport, repository string) str
 	}
 	return fmt.Sprintf("recovery ends with the copy of the WAL in repository %s, which %s: to recover everything, use "+
 		"repository %s", repository, lacks, c.Archive.Repository)
-}
-
-// archiveProblem returns the reason why the primary cannot extend a recovery window to the present, or an empty string.
-// The report must have been obtained before the window was computed.
-func archiveProblem(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSize int64) string {
-	if a == nil {
-		return ""
-	}
-	if a.Backlog > 0 && a.Failure != "" {
-		return fmt.Sprintf("WAL archiving fails, so a restore cannot use the primary's latest WAL (%s waiting): %s",
-			state.Count(a.Backlog, "file"), a.Failure)
-	}
-	if hasLostItsEnd(a, window, segmentSize) {
-		return fmt.Sprintf("WAL segment %s was archived, but the repository no longer has a usable copy", a.Last)
-	}
-	return ""
-}
-
-// hasLostItsEnd reports whether the primary has archived a segment beyond the end of a window without gaps, which must
-// have been lost since. The arguments are as in archiveProblem.
-func hasLostItsEnd(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSize int64) bool {
-	if a == nil {
-		return false
-	}
-	last, err := pg.ParseWALFile(a.Last)
-	if err != nil || last.Kind != pg.WALSegment {
-		return false
-	}
-	continuesWindow := last.Timeline == window.Timeline && len(window.Gaps) == 0
-	return continuesWindow && last.StartLSN(segmentSize)+pg.LSN(segmentSize) > window.To
 }
 
 // unverifiedWarning returns the warning for a chain with unread segments.

@@ -73,27 +73,6 @@ func TestRestoreIsRejectedUnlessTheWALLeadsToItsTarget(t *testing.T) {
 	}
 }
 
-func TestArchiveProblem(t *testing.T) {
-	window := wal.RecoveryWindow{Timeline: 2, To: 5 << 24}
-	for _, c := range []struct {
-		rule   string
-		report state.ArchiveReport
-		want   string
-	}{
-		{"a backlog is not a problem", state.ArchiveReport{Backlog: 3, Last: "000000020000000000000004"}, ""},
-		{"a failure", state.ArchiveReport{Backlog: 3, Failure: "disk full"}, "(3 files waiting): disk full"},
-		{"a segment that has disappeared", state.ArchiveReport{Last: "000000020000000000000005"}, "no longer has"},
-		{"a segment of another timeline is ignored", state.ArchiveReport{Last: "000000010000000000000009"}, ""},
-	} {
-		t.Run(c.rule, func(t *testing.T) {
-			got := archiveProblem(&c.report, window, 1<<24)
-			if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
-				t.Errorf("got %q, want %q", got, c.want)
-			}
-		})
-	}
-}
-
 func TestARestoreFromACopyOfTheWALWarnsOfItsBacklog(t *testing.T) {
 	c := &spec.Cluster{Archive: &spec.Archive{Repository: "main", CopyTo: []string{"near", "far"}}}
 	report := &state.ArchiveReport{Destinations: []state.DestinationReport{{Name: "near"}, {Name: "far", Backlog: 4, Oldest: time.Hour}}}
