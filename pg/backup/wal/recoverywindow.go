@@ -76,7 +76,8 @@ func (w RecoveryWindow) EndOf(target Target) pg.LSN {
 // StoredSince returns the window without the leading segments that were stored before t.
 func (w RecoveryWindow) StoredSince(t time.Time) RecoveryWindow {
 	for w.first < w.end && w.listing.segment(w.first).at.Before(t) {
-		w.From, w.first = w.listing.segment(w.first).end, w.first+1
+		w.From = w.listing.segment(w.first).end
+		w.first++
 	}
 	return w
 }
@@ -145,7 +146,8 @@ func FindRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entr
 func FindRecoveryWindowOn(
 	ctx context.Context, r *backup.Repository, e backup.Entry, t pg.Timeline, uploads Uploads,
 ) (RecoveryWindow, error) {
-	if !pg.ValidSegmentSize(e.SegmentSize) || e.Timeline == 0 || e.StopLSN == 0 {
+	hasPosition := e.Timeline != 0 && e.StopLSN != 0
+	if !hasPosition || !pg.ValidSegmentSize(e.SegmentSize) {
 		return RecoveryWindow{}, fmt.Errorf("cannot determine how far backup %s can be recovered, "+
 			"because its catalog entry is damaged", e.ID)
 	}

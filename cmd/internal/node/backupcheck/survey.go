@@ -112,8 +112,10 @@ func (b *Checker) survey(ctx context.Context, rec *state.Record, block spec.Repo
 	case errors.Is(err, backup.ErrNotFound):
 		// Survey distinguishes a new repository from an unmounted one.
 		return b.env.Repositories.Survey(ctx, block.Name, repository, uploads)
-	case err != nil, owner.ClusterID != rec.ClusterID:
+	case err != nil:
 		return found, err
+	case owner.ClusterID != rec.ClusterID:
+		return found, nil // the owner surveys its own repository
 	}
 	if found, err = b.env.Repositories.Survey(ctx, block.Name, repository, uploads); err != nil {
 		return found, err

@@ -132,9 +132,6 @@ func (c *catalog) backupInfo(repository string, e backup.Entry, history wal.Clus
 func (c *catalog) chooseBackup(
 	ctx context.Context, rec *state.Record, repository namedRepository, r api.RestoreRequest,
 ) (chosenBackup, error) {
-	reject := func(format string, args ...any) (chosenBackup, error) {
-		return chosenBackup{}, api.Conflictf(state.CodeBackupUnusable, format, args...)
-	}
 	entries, err := c.repositories.Backups(ctx, repository.name, repository.Repository)
 	if err != nil {
 		return chosenBackup{}, err
@@ -142,84 +139,117 @@ func (c *catalog) chooseBackup(
 	if err := restore.MarkIncomplete(ctx, repository.Repository, entries); err != nil {
 		return chosenBackup{}, unavailable(err)
 	}
-	target := r.Target
-	if target.RestorePoint != "" {
-		point, ok := rec.FindRestorePoint(target.RestorePoint)
-		if !ok {
-			return reject("ram has written no restore point %q, or only before a major upgrade: "+
-				"see ramctrl events for the names; for one that was written in SQL give its LSN (--to-lsn)", target.RestorePoint)
-		}
-		target = state.RecoveryTarget{LSN: point.LSN}
+	target, err := resolveRestorePoint(rec, r.Target)
+	if err != nil {
+		return chosenBackup{}, err
 	}
 	branch, err := repositories.BranchOf(ctx, repository.Repository, entries, rec, r.Target)
-	needsBranch := r.Target.IsMoment() || !repositories.IsBackupID(r.Backup)
-	if err != nil && len(entries) > 0 && needsBranch {
-		// The timelines cannot be read. That matters for a time or a restore point, and for finding the latest backup.
-		// Without any backup, ChooseBackup returns the better error.
+	// If the repository has no backup, ChooseBackup returns the better error.
+	if err != nil && len(entries) > 0 && needsTimelines(r) {
 		return chosenBackup{}, err
 	}
 	entry, err := repositories.ChooseBackup(entries, r.Backup, target, branch.ClusterHistory)
 	if err != nil {
-		return reject("%s", explainNoBackup(ctx, repository.Repository, r, err))
+		return chosenBackup{}, backupUnusable(explainNoBackup(ctx, repository.Repository, r, err))
 	}
 	if entry.SystemID != rec.SystemID {
-		return reject("%s", repositories.OtherSystemError(entry))
+		return chosenBackup{}, backupUnusable(repositories.OtherSystemError(entry))
 	}
-	var warnings []string
-	if warning := repositories.VerificationWarning(entry); warning != "" {
-		warnings = append(warnings, warning)
-	}
+
+	chosen := chosenBackup{entry: entry}
+	chosen.warn(repositories.VerificationWarning(entry))
 	if entry.Retention.Standalone {
-		// Retention no longer keeps the WAL after this backup, so it can be restored only to its end.
-		return chosenBackup{entry: entry, window: recoveryRange(entry, wal.RecoveryWindow{}), warnings: warnings}, nil
+		// Retention no longer keeps the WAL after this backup, so the backup can be restored only to its end.
+		chosen.window = recoveryRange(entry, wal.RecoveryWindow{})
+		return chosen, nil
 	}
 	if err := branch.CheckBackup(entry, r.Target); err != nil {
-		return reject("%s", err)
+		return chosenBackup{}, backupUnusable(err)
 	}
-	if target == (state.RecoveryTarget{}) {
+	chosen.timeline = branch.Abandoned
+	chosen.abandoned = chosen.timeline != 0 || !branch.ReachableFrom(entry.Timeline, entry.StopLSN)
+	if err := c.findWAL(ctx, rec, repository, r, target, &chosen); err != nil {
+		return chosenBackup{}, err
+	}
+	return chosen, nil
+}
+
+// backupUnusable returns the API error for a request that no backup can satisfy.
+func backupUnusable(err error) error { return api.Conflictf(state.CodeBackupUnusable, "%s", err) }
+
+// resolveRestorePoint replaces a restore point with its LSN, and returns any other target unchanged.
+func resolveRestorePoint(rec *state.Record, target state.RecoveryTarget) (state.RecoveryTarget, error) {
+	if target.RestorePoint == "" {
+		return target, nil
+	}
+	point, ok := rec.FindRestorePoint(target.RestorePoint)
+	if !ok {
+		return target, backupUnusable(fmt.Errorf("ram has written no restore point %q, or only before a major upgrade: "+
+			"see ramctrl events for the names; for one that was written in SQL give its LSN (--to-lsn)", target.RestorePoint))
+	}
+	return state.RecoveryTarget{LSN: point.LSN}, nil
+}
+
+// needsTimelines reports whether the backup for a request cannot be chosen without the repository's timelines.
+func needsTimelines(r api.RestoreRequest) bool {
+	if r.Target.IsMoment() {
+		return true // the moment may be on an abandoned timeline
+	}
+	// The latest backup is the newest one that is not on an abandoned timeline.
+	return !repositories.IsBackupID(r.Backup)
+}
+
+// findWAL adds the archived WAL that follows the chosen backup, and returns an error if that WAL does not lead to the
+// target. target is that of the request, with an LSN in place of a restore point.
+func (c *catalog) findWAL(
+	ctx context.Context, rec *state.Record, repository namedRepository, r api.RestoreRequest, target state.RecoveryTarget,
+	chosen *chosenBackup,
+) error {
+	if toEndOfWAL := target == (state.RecoveryTarget{}); toEndOfWAL {
 		// A repository that only receives copies of the archive may lack the latest WAL.
 		primary := c.leader.Observed().Nodes[rec.Primary].Report
-		if warning := copyWarning(rec.Spec, primary.Archive, repository.name); warning != "" {
-			warnings = append(warnings, warning)
-		}
+		chosen.warn(copyWarning(rec.Spec, primary.Archive, repository.name))
 	}
 	uploads, problem := c.uploadsTo(ctx, rec, repository.name)
+	chosen.warn(problem)
 	uploads.Accepted = r.AcceptGap
 	if target.Immediate {
 		uploads.Wait = 0 // the backup has all the WAL that its end needs
 	}
-	if branch.Abandoned != 0 {
+	if chosen.timeline != 0 {
 		uploads = wal.Uploads{} // the primary writes to another timeline, even if the repository does not show that yet
 	}
-	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, entry, branch.Abandoned, uploads)
+	found, err := wal.FindRecoveryWindowOn(ctx, repository.Repository, chosen.entry, chosen.timeline, uploads)
 	if err != nil && !target.Immediate {
-		return reject("%s", err)
+		return backupUnusable(err)
 	}
-	window := recoveryRange(entry, found)
+	chosen.window = recoveryRange(chosen.entry, found)
+
 	// An LSN beyond the archive is reachable only if the primary has already written it.
-	if written := c.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
-		return reject("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
+	written := c.writtenLSN(ctx, r.Target.LSN)
+	if r.Target.LSN > max(written, chosen.window.To) {
+		return backupUnusable(fmt.Errorf("%s cannot be reached: the primary has written WAL to LSN %s so far",
+			r.Target, written))
 	}
-	chosen := chosenBackup{entry: entry, window: window, warnings: warnings, timeline: branch.Abandoned}
-	chosen.abandoned = chosen.timeline != 0 || !branch.ReachableFrom(entry.Timeline, entry.StopLSN)
-	if problem != "" {
-		chosen.warnings = append(chosen.warnings, problem)
-	}
-	if reason := unreachable(target, window, time.Now()); reason != "" {
-		return chosenBackup{}, chosen.rejection(reason)
+	if reason := unreachable(target, chosen.window, time.Now()); reason != "" {
+		return chosen.rejection(reason)
 	}
 	if !target.Immediate {
-		chosen.archived, chosen.goal = found, wal.Target{LSN: target.LSN, Time: target.Time}
+		chosen.archived = found
+		chosen.goal = wal.Target{LSN: target.LSN, Time: target.Time}
 	}
-	return chosen, nil
+	return nil
 }
 
 // explainNoBackup returns a more specific error if a backup with another system identifier could reach the target.
 // Otherwise it returns cause, the error of ChooseBackup.
 func explainNoBackup(ctx context.Context, own *backup.Repository, r api.RestoreRequest, cause error) error {
 	other, err := repositories.LocateForNewCluster(ctx, own, state.RestoreSource{Backup: r.Backup, Target: r.Target})
-	if err != nil || other.SystemID() == own.SystemID() || r.Target.RestorePoint != "" {
+	if err != nil || other.SystemID() == own.SystemID() {
 		return cause
+	}
+	if r.Target.RestorePoint != "" {
+		return cause // a known restore point belongs to the cluster's own system
 	}
 	entries, err := other.Backups(ctx)
 	if err != nil {
@@ -238,8 +268,9 @@ func explainNoBackup(ctx context.Context, own *backup.Repository, r api.RestoreR
 func (c *catalog) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 	var written pg.LSN
 	await(ctx, c.leader, 3*time.Second, func(obs state.Observed) bool {
-		v := obs.Nodes[c.store.Record().Primary]
-		if written = v.Report.Server.LSN; !v.Running() || v.Report.Server.Recovery {
+		primary := obs.Nodes[c.store.Record().Primary]
+		written = primary.Report.Server.LSN
+		if !primary.Running() || primary.Report.Server.Recovery {
 			written = max(written, least)
 		}
 		return written >= least
@@ -251,9 +282,15 @@ func (c *catalog) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 // report, which may be nil. For a restore, such a primary commits a transaction and archives its
 // remaining WAL. Everything up to that moment can then be restored, unless its archiving fails.
 func (c *catalog) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
+	if !repositories.IsArchive(rec, repository) {
+		return nil, false
+	}
+	if !rec.Admits(state.ToPlan) {
+		// A failover or a release is in progress, or an operation has stopped the servers.
+		return nil, false
+	}
 	primary := c.leader.Observed().Nodes[rec.Primary]
-	// ToPlan is not admitted during a failover or a release, or while an operation has stopped the servers.
-	if !repositories.IsArchive(rec, repository) || !rec.Admits(state.ToPlan) || !primary.Running() {
+	if !primary.Running() {
 		return nil, false
 	}
 	return primary.Report.Archive, true

@@ -307,6 +307,13 @@ type chosenBackup struct {
 	chain wal.Chain
 }
 
+// warn adds a warning, unless it is empty.
+func (c *chosenBackup) warn(warning string) {
+	if warning != "" {
+		c.warnings = append(c.warnings, warning)
+	}
+}
+
 // checkComplete returns an error if objects that a restore needs are known to be missing. An extraction does not need
 // this check, because it may not read them, and stops no server.
 func (c *chosenBackup) checkComplete(r api.RestoreRequest) error {
