@@ -33,8 +33,8 @@ func TestPostgreSQLArchivesABacklog(t *testing.T) {
 	if n := d.stored(t); n != 0 {
 		t.Errorf("a node without a confirmed role has archived %d segments", n)
 	}
-	if b := d.State(); b.Backlog < 200 || b.Bytes < 200<<20 || b.Oldest <= 0 {
-		t.Errorf("State() = %+v, want a backlog of at least 200 segments", b)
+	if b := d.Backlog(); b.Files < 200 || b.Bytes < 200<<20 || b.Oldest <= 0 {
+		t.Errorf("Backlog() = %+v, want at least 200 segments", b)
 	}
 	d.role.set(Primary)
 	waitFor(t, "the backlog in the repository", func() bool { return d.stored(t) >= 200 })
@@ -121,8 +121,8 @@ func TestPostgreSQLRunsWithoutRepositoryAndWithoutRamd(t *testing.T) {
 	waitFor(t, "the archiver's error", func() bool {
 		return strings.Contains(s.log(), "is its file system mounted?") || strings.Contains(s.log(), "ram.json")
 	})
-	if state := d.State(); state.Error == "" || state.Backlog < 10 {
-		t.Errorf("State() = %+v, want an error and a backlog of at least 10 segments", state)
+	if state, backlog := d.State(), d.Backlog(); state.Error == "" || backlog.Files < 10 {
+		t.Errorf("got %+v and %+v, want an error and a backlog of at least 10 segments", state, backlog)
 	}
 	if err := os.Rename(d.repo+".away", d.repo); err != nil {
 		t.Fatal(err)
@@ -156,7 +156,7 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	before := d.stored(t)
 	s.switchWAL(t, 2)
 	// An earlier failure of the command may concern the last segment of the base backup.
-	waitFor(t, "the standby to receive both segments", func() bool { return f.State().Backlog >= 2 })
+	waitFor(t, "the standby to receive both segments", func() bool { return f.Backlog().Files >= 2 })
 	logged := len(standby.log())
 	waitFor(t, "the standby to run archive_command", func() bool {
 		return strings.Contains(standby.log()[logged:], ErrNotYetArchived.Error())
@@ -164,14 +164,13 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	if n := f.stored(t); n != before {
 		t.Errorf("%d segments were archived", n-before)
 	}
-	waiting := f.State()
-	if waiting.Backlog == 0 || waiting.Error != "" {
-		t.Errorf("State() = %+v on the standby, want a backlog and no error", waiting)
+	if state, backlog := f.State(), f.Backlog(); backlog.Files == 0 || state.Error != "" {
+		t.Errorf("got %+v and %+v on the standby, want a backlog and no error", state, backlog)
 	}
 	d.role.set(Primary)
 	waitFor(t, "the primary to archive", func() bool { return d.stored(t) >= before+2 })
 	s.switchWAL(t, 1)
-	waitFor(t, "the standby's backlog to be empty", func() bool { return f.State().Backlog == 0 })
+	waitFor(t, "the standby's backlog to be empty", func() bool { return f.Backlog().Files == 0 })
 
 	other := newEmptyServer(t)
 	other.run(t, "pg_basebackup", "-D", other.data(), "-h", standby.dir, "-p", "5432", "-U", "postgres", "-c", "fast", "--no-sync", "-R")
@@ -190,10 +189,10 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	standby.switchWAL(t, 2)
 	waitFor(t, "the new timeline in the repository", func() bool {
 		all := strings.Join(names(t, repo, "wal/"), " ")
-		return strings.Contains(all, "00000002.history") && strings.Contains(all, "00000002000000") && f.State().Backlog == 0
+		return strings.Contains(all, "00000002.history") && strings.Contains(all, "00000002000000") && f.Backlog().Files == 0
 	})
 	waitFor(t, "the other standby to release the WAL of both timelines", func() bool {
-		return strings.HasPrefix(o.State().Last, "00000002000000") && o.State().Backlog == 0
+		return strings.HasPrefix(o.State().Last, "00000002000000") && o.Backlog().Files == 0
 	})
 	other.signal(t, syscall.SIGINT)
 	standby.signal(t, syscall.SIGINT)
