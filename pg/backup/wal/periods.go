@@ -241,7 +241,9 @@ type lostHistory struct {
 	firstSegment string
 }
 
-func (l lostHistory) gap() Gap { return Gap{l.timeline.HistoryFileName(), l.timeline.HistoryFileName()} }
+func (l lostHistory) gap() Gap {
+	return Gap{l.timeline.HistoryFileName(), l.timeline.HistoryFileName()}
+}
 
 // lostHistory returns the newest timeline that has segments or is the primary's, but has no readable history file.
 func (inv inventory) lostHistory(uploads Uploads) (lost lostHistory) {

@@ -145,6 +145,10 @@ func (s *randomRepository) damage() (isIntact bool) {
 		s.must(err)
 		s.must(os.Remove(path))
 		how := []string{"removed", "truncated", "truncated and repaired"}[s.random.IntN(3)]
+		if how == "truncated and repaired" && filepath.Base(path) == "backup.json" {
+			// The verification would skip the WAL of that backup, and only a restore finds damage that is not recorded.
+			how = "truncated"
+		}
 		if how != "removed" {
 			s.must(os.WriteFile(path, content[:len(content)/2], 0o600))
 		}
