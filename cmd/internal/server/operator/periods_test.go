@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -203,6 +204,9 @@ func TestTheListShowsATimeExactlyIfARestoreAcceptsIt(t *testing.T) {
 	outcomes := map[bool]int{}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			// Each request opens the repository with new pools of buffers, which outlive a garbage collection. Without this
+			// call they would count as live data, and make the collections ever rarer.
+			runtime.GC()
 			s := newRandomRepository(t, seed)
 			isIntact := s.damage()
 			services := s.services()
