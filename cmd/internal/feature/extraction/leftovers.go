@@ -70,25 +70,37 @@ const cleanInterval = 5 * time.Second
 // clean removes expired dumps and the leftovers of failed extractions until ctx is done. It always returns nil.
 func (x *extractor) clean(ctx context.Context) error {
 	x.env.CatchUp.Wait(ctx)
-	dropped := map[string]bool{}
-	unmounted := false
+	done := cleaned{databases: map[string]bool{}}
 	for clock.Sleep(ctx, cleanInterval) {
 		inst := x.server.Opened()
 		if inst == nil {
 			continue
 		}
-		err := errors.Join(x.removeExpiredDumps(inst), x.dropStagingDatabases(ctx, inst, dropped))
-		if !unmounted {
-			// A child that was killed together with the previous ramd has left its mount.
-			err = errors.Join(err, opening.RemoveAbandoned(ctx, inst.SystemUser()))
-			unmounted = true
-		}
+		err := x.removeLeftovers(ctx, inst, &done)
 		if ctx.Err() == nil {
 			x.env.Warnings.Update(x.env.Log, err, "could not remove the leftovers of an extraction",
 				"remove the cause, and ramd retries")
 		}
 	}
 	return nil
+}
+
+// cleaned has the leftovers that were removed, and need no further attempt.
+type cleaned struct {
+	databases map[string]bool
+	mounts    bool
+}
+
+// removeLeftovers makes one attempt to remove each leftover that is not in done, and adds those that it removes.
+func (x *extractor) removeLeftovers(ctx context.Context, inst *instance.Instance, done *cleaned) error {
+	err := errors.Join(x.removeExpiredDumps(inst), x.dropStagingDatabases(ctx, inst, done.databases))
+	if done.mounts {
+		return err
+	}
+	// A child that was killed together with the previous ramd has left its mount.
+	mountErr := opening.RemoveAbandoned(ctx, inst.SystemUser())
+	done.mounts = mountErr == nil
+	return errors.Join(err, mountErr)
 }
 
 func (x *extractor) removeExpiredDumps(inst *instance.Instance) (err error) {

@@ -2,6 +2,8 @@ package extraction
 
 import (
 	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"testing"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/pg/base/sysuser"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -41,5 +44,41 @@ func TestOnlyExpiredDumpsAreRemoved(t *testing.T) {
 		if diff := cmp.Diff(step.want, left); diff != "" {
 			t.Errorf("files %s (-want +got):\n%s", step.rule, diff)
 		}
+	}
+}
+
+func TestAFailedRemovalOfAnAbandonedMountIsRetried(t *testing.T) {
+	n := pgtest.New(t, "a")
+	must := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// The path of t.TempDir is too long for a socket, so it would not be searched.
+	parent, err := os.MkdirTemp("", "ram")
+	must(err)
+	t.Cleanup(func() { os.RemoveAll(parent) })
+	t.Setenv("TMPDIR", parent)
+	abandoned := filepath.Join(parent, "ram-open-AAAAAAAAAAAA")
+	// A directory is not removed while a server appears to run in it.
+	inUse := filepath.Join(abandoned, "data")
+	pidFile := filepath.Join(inUse, "postmaster.pid")
+	must(os.Chmod(parent, 0o755), os.MkdirAll(inUse, 0o755), os.WriteFile(pidFile, fmt.Appendln(nil, os.Getpid()), 0o644))
+	t.Chdir(inUse)
+
+	var x extractor
+	x.env.Node = "a"
+	x.env.Repositories.Record = func() *state.Record { return &state.Record{} }
+	var done cleaned
+	for attempt := 1; attempt <= 2; attempt++ {
+		if err := x.removeLeftovers(t.Context(), n.Instance, &done); !errors.Is(err, sysuser.ErrInUse) {
+			t.Errorf("attempt %d while the directory is in use: got %v, want %v", attempt, err, sysuser.ErrInUse)
+		}
+	}
+	must(os.Remove(pidFile))
+	must(x.removeLeftovers(t.Context(), n.Instance, &done))
+	if _, err := os.Lstat(abandoned); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("after the repair, %s has the error %v, want %v", abandoned, err, fs.ErrNotExist)
 	}
 }
