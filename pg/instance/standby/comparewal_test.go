@@ -218,3 +218,27 @@ func TestCopiesOnTheSameTimelineAreComparedByContent(t *testing.T) {
 	followUnchanged(t, unchanged, a)
 	wantFollows(t, unchanged, a, 1)
 }
+
+func TestTheControlFileIdentifiesItsCheckpointRecord(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	n := pgtest.StartPrimary(t)
+	n.MustStop(t)
+	control, err := n.Data.Control.Read(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	wal, err := n.Data.WAL.Open(t.Context(), control.Checkpoint)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer wal.Close()
+	if control.CheckpointTime == 0 || !pg.HasCheckpointOf(wal, control) {
+		t.Errorf("the WAL lacks the checkpoint of %+v, want it there", control)
+	}
+	control.CheckpointTime++
+	if pg.HasCheckpointOf(wal, control) {
+		t.Errorf("the WAL has the checkpoint of %+v, want only the one that is a second older", control)
+	}
+}
