@@ -23,7 +23,7 @@ done
 ((${#versions[@]} > 0)) || versions=(13 19)
 export is_soak=${soak_flags[*]:+1} # the download runs in a new shell
 
-readonly nightly='|TestMajorUpgradeFrom18To19$|TestFailoverWithStuckStandby$|TestRestoreAroundStatements|RetainedDeadTuples|ForTwentyRounds'
+readonly nightly='|TestMajorUpgradeFrom18To19$|TestFailoverWithStuckStandby$|TestRestoreAroundStatements|RetainedDeadTuples|ShutdownTimeoutOfWAL|ForTwentyRounds'
 readonly run=${RUN:-TestOneVersion\$|TestOpenEqualsRestore\$${RAM_TEST_NIGHTLY:+$nightly}}
 readonly download_timeout=600 # seconds, for one version
 readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test${is_soak:+/soak}

@@ -37,6 +37,9 @@ type HostValues struct {
 	// in a cluster without the plain defaults. It is set once no ram 0.2 can return, which would report it as drift.
 	DataDir       string
 	AddsCopyCheck bool
+	// AwaitsLastWAL applies AwaitLastWAL to primary_conninfo. It is set once no ram 0.3 can return, which would report
+	// that option as drift.
+	AwaitsLastWAL bool
 	// SocketDir is the socket directory that ramd uses. UnusableSocketDirs are the spec's directories in which
 	// PostgreSQL could not create a socket at its last start.
 	SocketDir          string
@@ -95,7 +98,8 @@ include 'ram.conf'
 
 // Outdated reports whether ramd wrote the files for assignment a under other conditions: with another version of libpq
 // or of the server, with other addresses, another retry interval or another state of the summarizer, before a new cluster
-// had its roles, before a primary was opened, or before copyCheck. Such files are not drift, but must be written again.
+// had its roles, before a primary was opened, or before copyCheck or AwaitLastWAL. Such files are not drift, but must be
+// written again.
 func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	if have == FilesFor(a, host) {
 		return false
@@ -106,6 +110,7 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 	host.SlowRetry = written[retrySetting] == slowRetry
 	host.PausesSummarizer = written[SummarizeSetting] == "off"
 	host.AddsCopyCheck = strings.HasPrefix(written[restoreCommandSetting], copyCheckPrefix)
+	host.AwaitsLastWAL = strings.Contains(written["primary_conninfo"], shutdownTimeoutSetting)
 	// The assignment of a new cluster has no system identifier; see peerAuthLines.
 	asNew := a
 	asNew.SystemID = 0
@@ -299,6 +304,9 @@ func replicationConninfo(from *state.Upstream, a state.Assignment, host HostValu
 	// These timeouts detect a lost upstream within seconds. With the defaults of TCP, that can take two hours.
 	info["connect_timeout"], info["tcp_user_timeout"] = "5", "10000"
 	SetSenderTimeout(info, a.Settings)
+	if host.AwaitsLastWAL {
+		AwaitLastWAL(info, a.Server.Version) // a standby has the version of its upstream
+	}
 	return info.String()
 }
 

@@ -204,3 +204,21 @@ func TestAStandbyRequestsASenderTimeoutUnlessTheSpecHasOne(t *testing.T) {
 		t.Errorf("the connection overrides the spec:\n%s", conf)
 	}
 }
+
+func TestAStandbyMakesAShutdownWaitWhateverTheSpecSets(t *testing.T) {
+	const option = "-c wal_sender_shutdown_timeout=-1"
+	for version, want := range map[int]bool{18: false, 19: true, 20: true} {
+		a := standbyAssignment()
+		a.Server.Version = version
+		a.Settings["wal_sender_timeout"], a.Settings["tcp_user_timeout"] = "5min", "0"
+		host := pgconf.HostValues{AwaitsLastWAL: true}
+		if conf := pgconf.FilesFor(a, host).Managed; strings.Contains(conf, option) != want {
+			t.Errorf("version %d: the connection has the option: %t, want %t\n%s", version, !want, want, conf)
+		}
+		old := pgconf.FilesFor(a, pgconf.HostValues{})
+		drift, _ := pgconf.FindDrift(a, host, old)
+		if got := pgconf.Outdated(a, host, old); got != want || len(drift) > 0 {
+			t.Errorf("version %d: the files of ram 0.3 are outdated: %t, with the drift %v; want %t and none", version, got, drift, want)
+		}
+	}
+}

@@ -134,6 +134,27 @@ func SetSenderTimeout(info pg.Conninfo, settings map[string]string) {
 	}
 }
 
+const (
+	shutdownTimeoutSetting = "wal_sender_shutdown_timeout"
+	// shutdownTimeoutMajor is the first version of PostgreSQL with that setting.
+	shutdownTimeoutMajor = 19
+	// AwaitsLastWALFormat is the first format in which a cluster has HostValues.AwaitsLastWAL.
+	AwaitsLastWALFormat = 9
+)
+
+// AwaitLastWAL makes a server that shuts down send all its WAL over a node's own replication connection, because a
+// switchover needs the shutdown checkpoint. major is the version of that server. It must be called after SetSenderTimeout.
+//
+// An option of the connection overrides the configuration files and the settings of roles, which still apply to other
+// replication clients. ramd has its own limits for a shutdown that makes no progress.
+//
+// See https://www.postgresql.org/docs/19/runtime-config-replication.html#GUC-WAL-SENDER-SHUTDOWN-TIMEOUT.
+func AwaitLastWAL(info pg.Conninfo, major int) {
+	if major >= shutdownTimeoutMajor {
+		info["options"] = strings.TrimSpace(info["options"] + " -c " + shutdownTimeoutSetting + "=-1")
+	}
+}
+
 // SetLoginTimeout sets authentication_timeout unless the spec does. An unauthenticated client occupies a connection
 // slot, so with PostgreSQL's default of a minute, idle connections could lock out all clients.
 func SetLoginTimeout(settings map[string]string) {

@@ -84,6 +84,7 @@ func (env *Environment) FixedConfigPaths(inst *instance.Instance) pgconf.HostVal
 	return pgconf.HostValues{
 		DataDir:        inst.DataDir(),
 		AddsCopyCheck:  env.Record().Format >= state.PlainDefaultsFormat,
+		AwaitsLastWAL:  env.Record().Format >= pgconf.AwaitsLastWALFormat,
 		SocketDir:      inst.SocketDir(),
 		Passfile:       inst.PasswordFile(),
 		Certificate:    inst.CertificateFile(),

@@ -202,7 +202,9 @@ func (c Config) source(a state.Assignment) walstore.Source {
 	info := pgconf.UpstreamConninfo(a, state.ReplicationRole, filepath.Join(c.DataDir, transport.CABundleFile), nil)
 	info["application_name"] = pg.ApplicationName(a.Node)
 	// A witness has no settings of its own.
-	pgconf.SetSenderTimeout(info, c.Record().Assignments[duty.Upstream.Node].Settings)
+	upstream := c.Record().Assignments[duty.Upstream.Node]
+	pgconf.SetSenderTimeout(info, upstream.Settings)
+	pgconf.AwaitLastWAL(info, upstream.Server.Version)
 	return walstore.Source{
 		Conninfo: info, Password: c.Record().Secrets.Replication, Slot: duty.Upstream.Slot,
 		SystemID: a.SystemID, Timeline: duty.Timeline, Generation: duty.Generation, Limit: duty.Limit,
