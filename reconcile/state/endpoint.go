@@ -29,7 +29,7 @@ const (
 	HolderFailed   MoveCause = "does not serve it"
 	HolderStops    MoveCause = "is about to stop"
 	HolderOutdated MoveCause = "cannot follow the change of the primary, because its ramd does not respond"
-	HolderCutOff   MoveCause = "cannot connect to the primary"
+	HolderUnusable MoveCause = "does not lead new clients to the primary"
 	HolderLossy    MoveCause = "has a network that loses or delays packets"
 )
 

@@ -9,11 +9,9 @@ package endpoint
 
 import (
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 // Grant is the leader's response to a heartbeat. The zero Grant is no response.
@@ -121,119 +119,4 @@ func RoundAt(held, lease time.Duration) Round {
 		return Round{Tickle: true, Pause: min(max(held, 100*time.Millisecond), time.Second)}
 	}
 	return Round{Tickle: held < lease+5*time.Minute, Probe: true, Pause: 5 * time.Second}
-}
-
-// MayMove reports whether the leader can move the endpoint. An endpoint without poolers moves only with the primary.
-func MayMove(rec *state.Record) bool {
-	return rec.Endpoint.Node != "" && rec.Spec.EndpointIsPooled()
-}
-
-// Evidence is what the leader has observed about the holder of a pooled endpoint.
-type Evidence struct {
-	// SinceService is the time since a heartbeat or a probe last showed that it serves the endpoint.
-	SinceService time.Duration
-	// SinceHeartbeat is the time since its latest heartbeat, from which the following fields are.
-	SinceHeartbeat time.Duration
-	// Primary is the primary in its cluster state, to which its pooler leads; empty if there is none or it is unknown.
-	Primary string
-	// Leaving is set if its pooler is about to be stopped.
-	Leaving bool
-}
-
-// CauseToMove returns why a pooled endpoint must move, or an empty cause.
-func CauseToMove(rec *state.Record, e Evidence) state.MoveCause {
-	detect := rec.Timeouts().Detect
-	switch {
-	case e.Leaving: // an operator's action, which a pause does not prevent
-		return state.HolderStops
-	case rec.Pause != nil:
-		return ""
-	case e.SinceService >= detect:
-		return state.HolderFailed
-	case e.SinceHeartbeat >= detect && rec.Primary != "" && e.Primary != rec.Primary:
-		// A pooler works without its ramd, but only with the same primary. An earlier move would close the connections
-		// at each restart of ramd.
-		return state.HolderOutdated
-	}
-	return ""
-}
-
-// MayBeCutOff reports whether the holder of a pooled endpoint appears to lack a connection to a working primary that
-// could replace it. Reports may be outdated, so the caller must confirm that with new checks.
-func MayBeCutOff(rec *state.Record, obs state.Observed) bool {
-	if rec.Pause != nil || !obs.Nodes[rec.Primary].Running() || Successor(rec, obs) != rec.Primary {
-		return false
-	}
-	holder := obs.Nodes[rec.Endpoint.Node]
-	linkFails := slices.ContainsFunc(holder.Report.Links, func(l state.LinkResult) bool {
-		return l.To == rec.Primary && l.Service == state.ServiceReplication && l.Error != ""
-	})
-	// Sessions are checked far more often than links, but also fail for other reasons.
-	sessionFails := holder.Report.Endpoint != nil && holder.Report.Endpoint.SessionError != ""
-	return holder.Reachable && (linkFails || sessionFails)
-}
-
-// BetterConnected returns the node to which a pooled endpoint moves because of the holder's network, or "". Clients need
-// a good path to the holder's pooler, and the pooler one to the primary. A fault at the primary is left to the failover.
-func BetterConnected(rec *state.Record, obs state.Observed) string {
-	holder := rec.Endpoint.Node
-	if rec.Pause != nil || rec.Primary == "" || obs.Nodes[holder].Saturated() {
-		return ""
-	}
-	othersReachPrimary := slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool {
-		isThird := n.Name != holder && n.Name != rec.Primary && !rec.Passive(n.Name)
-		return isThird && obs.WellConnected(n.Name, rec.Primary)
-	})
-	farFromPrimary := othersReachPrimary && obs.Nodes[holder].Report.PathTo(rec.Primary, state.ServiceReplication).Poor()
-	farFromClients := len(obs.PoorlyReached(holder, state.ServicePooler)) > 0
-	if !farFromPrimary && !farFromClients {
-		return ""
-	}
-	successor := Successor(rec, obs)
-	if successor == "" {
-		return ""
-	}
-	// If the holder's pooler is cut off by a firewall that all hosts have, or by a stall, the successor's is too.
-	for name, view := range obs.Nodes {
-		doubtsSuccessor := view.Report.PathTo(successor, state.ServicePooler) != state.PathGood
-		if !farFromPrimary && name != holder && view.Reachable && doubtsSuccessor {
-			return ""
-		}
-	}
-	return successor
-}
-
-// Successor returns the node that replaces a failed holder, or "" if no other node has a working pooler. It avoids a
-// node with a poor network, and otherwise prefers the primary: applications then depend on one host instead of two.
-func Successor(rec *state.Record, obs state.Observed) (successor string) {
-	best := 0
-	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
-		view := obs.Nodes[n.Name]
-		pooler := view.Report.Pooler
-		host := view.Report.Endpoint
-		poolerWorks := pooler != nil && pooler.Problem == ""
-		hostCanHold := host != nil && host.Problem == ""
-		usable := view.Reachable && poolerWorks && hostCanHold
-		if !usable || n.Name == rec.Endpoint.Node || !rec.MayHoldEndpoint(n.Name) {
-			continue
-		}
-		if rank := rankAsHolder(rec, obs, n.Name); rank > best {
-			successor = n.Name
-			best = rank
-		}
-	}
-	return successor
-}
-
-// rankAsHolder returns a positive number that is higher for a better holder.
-func rankAsHolder(rec *state.Record, obs state.Observed, node string) int {
-	switch {
-	case obs.PoorlyConnected(rec, node), len(obs.PoorlyReached(node, state.ServicePooler)) > 0:
-		return 1
-	case node == rec.Primary:
-		return 4
-	case obs.Nodes[node].Report.PathTo(rec.Primary, state.ServiceReplication).Poor():
-		return 2
-	}
-	return 3
 }

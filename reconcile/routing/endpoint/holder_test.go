@@ -94,45 +94,6 @@ func TestSuccessorHasAWorkingPooler(t *testing.T) {
 	}
 }
 
-func TestPooledEndpointLeavesAPoorNetwork(t *testing.T) {
-	const postgres, pooler = state.ServiceReplication, state.ServicePooler
-	type path struct {
-		from, to string
-		service  state.Service
-	}
-	for _, c := range []struct {
-		rule, holder, want string
-		lossy              []path
-	}{
-		{"all paths are good", "b", "", nil},
-		{"the holder reaches the primary poorly", "b", "a", []path{{"b", "a", postgres}}},
-		{"all nodes do", "b", "", []path{{"b", "a", postgres}, {"c", "a", postgres}}},
-		{"the others reach its pooler poorly", "b", "a", []path{{"a", "b", pooler}, {"c", "b", pooler}}},
-		{"only one does", "b", "", []path{{"c", "b", pooler}}},
-		{"the holder is a lossy primary", "a", "b", []path{
-			{"b", "a", pooler}, {"c", "a", pooler}, {"b", "a", postgres}, {"c", "a", postgres},
-		}},
-		{"a firewall separates all poolers", "b", "", []path{
-			{"a", "b", pooler}, {"c", "b", pooler}, {"b", "a", pooler}, {"c", "a", pooler}, {"a", "c", pooler}, {"b", "c", pooler},
-		}},
-	} {
-		rec, obs := record(), state.Observed{Nodes: map[string]state.NodeView{}}
-		rec.Endpoint.Node = c.holder
-		for _, n := range rec.Spec.Nodes {
-			r := state.Report{NetworkFacts: state.NetworkFacts{Pooler: &state.PoolerReport{}, Endpoint: &state.EndpointReport{}}}
-			for _, p := range c.lossy {
-				if p.from == n.Name {
-					r.Paths = append(r.Paths, state.PathResult{Link: state.Link{To: p.to, Service: p.service}, Quality: state.PathLossy})
-				}
-			}
-			obs.Nodes[n.Name] = state.NodeView{Reachable: true, Report: r}
-		}
-		if got := BetterConnected(rec, obs); got != c.want {
-			t.Errorf("%s: node %q, want %q", c.rule, got, c.want)
-		}
-	}
-}
-
 func TestEndpointFollowsThePrimaryUnlessItIsPooled(t *testing.T) {
 	apply := func(rec *state.Record, cmd state.Command) (state.EndpointHolder, error) {
 		rec.Format, rec.Cluster, rec.ClusterID = state.RecordFormat, "demo", "id"

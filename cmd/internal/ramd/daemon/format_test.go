@@ -26,6 +26,7 @@ import (
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/operation/switchover"
+	"github.com/ramhq/ram/reconcile/routing/endpoint"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -60,7 +61,8 @@ type formatTypes struct {
 	FindMarker peer.Func[markerRequest, bool]                        `json:"find-marker"`
 	Samples    peer.Func[time.Time, []status.Sample]                 `json:"samples"`
 
-	FirstUnarchived peer.Func[struct{}, string] `json:"first-unarchived" since:"9"`
+	FirstUnarchived peer.Func[struct{}, string]                      `json:"first-unarchived" since:"9"`
+	ComparePoolers  peer.Func[endpoint.Comparison, endpoint.Finding] `json:"compare-poolers" since:"9"`
 }
 
 // requestCalls are the calls that the requests of operators make.

@@ -275,7 +275,7 @@ func (w *wiring) openLocalServices(connections *linkChecks) {
 		n.witness = witness.New(walStore)
 	}
 	streamServer{host: n.host, witness: n.witness}.register(m.peers.server)
-	w.openEndpoint(connections)
+	w.openEndpoint()
 }
 
 func (w *wiring) openDataNode(connections *linkChecks, walStore witness.Config) {
@@ -312,7 +312,7 @@ func (w *wiring) checkCommand(program string) error {
 }
 
 // openEndpoint creates this node's part of the endpoint. A witness only receives heartbeats, because it may lead.
-func (w *wiring) openEndpoint(connections *linkChecks) {
+func (w *wiring) openEndpoint() {
 	d, m, n := w.d, w.m, &w.m.local
 	receive := func(ctx context.Context, h endpoint.Heartbeat) (endpoint.Reply, error) {
 		return n.endpoint.Receive(ctx, h)
@@ -329,11 +329,11 @@ func (w *wiring) openEndpoint(connections *linkChecks) {
 	if n.host != nil {
 		w.workers = append(w.workers, n.endpoint)
 	}
+	compare := peer.Register(m.peers.router(), "compare-poolers", n.endpoint.Compare)
 	// The leader moves a pooled endpoint away from a failed holder.
 	m.leaderLoops.deciding = append(m.leaderLoops.deciding, func(ctx context.Context) {
 		n.endpoint.Lead(ctx, endpoint.Leader{
-			Observed: m.leader.Observed, Propose: m.store.Propose, Responds: w.names.postgresResponds,
-			CheckLinks: connections.checkOn,
+			Observed: m.leader.Observed, Propose: m.store.Propose, Responds: w.names.postgresResponds, Compare: compare,
 		})
 	})
 }

@@ -2,7 +2,7 @@ package endpoint
 
 import (
 	"context"
-	"slices"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
@@ -46,49 +46,85 @@ type Leader struct {
 	Propose  func(context.Context, state.Command) error
 	// Responds reports whether a server or pooler responds at host:port.
 	Responds func(ctx context.Context, addr string) bool
-	// CheckLinks makes a node check connections now, and returns the results of all its links.
-	CheckLinks func(ctx context.Context, node string, links []state.Link) ([]state.LinkResult, error)
+	// Compare calls Node.Compare on a member, which may be this node.
+	Compare func(ctx context.Context, node string, c endpoint.Comparison) (endpoint.Finding, error)
 }
 
 // Lead moves a pooled endpoint whenever its holder cannot keep it, until ctx is done. Only the Raft leader calls it.
 func (n *Node) Lead(ctx context.Context, l Leader) {
+	var comparisons sync.WaitGroup
+	defer comparisons.Wait()
+	var watch endpoint.Watch
 	for ctx.Err() == nil {
 		changed := n.cfg.Changed()
-		if rec := n.cfg.Record(); endpoint.MayMove(rec) {
-			clock.Sleep(ctx, n.checkHolder(ctx, rec, l))
+		rec := n.cfg.Record()
+		if !endpoint.MayMove(rec) {
+			select {
+			case <-ctx.Done():
+			case <-changed:
+			}
 			continue
 		}
-		select {
-		case <-ctx.Done():
-		case <-changed:
+		detect := rec.Timeouts().Detect
+		if n.evidence(rec.Endpoint).SinceService >= detect/2 {
+			// No recent heartbeat shows that the holder serves, but its pooler may work without ramd.
+			n.probeHolder(ctx, rec, l)
+			// A failover may have ended during the probe, and its new primary is the best successor.
+			rec = n.cfg.Record()
 		}
+		if !endpoint.MayMove(rec) {
+			continue
+		}
+		evidence := n.evidence(rec.Endpoint)
+		step := watch.Next(rec, l.Observed(), evidence, time.Now())
+		if step.Compare != nil {
+			comparisons.Go(func() { n.comparePoolers(ctx, rec, *step.Compare, l) })
+		}
+		if step.Move != nil {
+			l.move(ctx, step.Move)
+		}
+		// The next probe is due when the holder has been silent for half of failover.detect.
+		pause := max(detect/2-evidence.SinceService, detect/10)
+		if evidence.Leaving {
+			pause = detect / 10 // the holder waits for a successor
+		}
+		clock.Sleep(ctx, pause)
 	}
 }
 
-// checkHolder moves the endpoint if necessary, and returns the time until the next check.
-func (n *Node) checkHolder(ctx context.Context, rec *state.Record, l Leader) time.Duration {
-	detect := rec.Timeouts().Detect
-	if n.evidence(rec.Endpoint).SinceService >= detect/2 {
-		// No recent heartbeat shows that the holder serves, but its pooler may work without ramd.
-		n.probeHolder(ctx, rec, l)
+// move proposes a move. It ignores an error, because endpoint.Watch repeats the decision while its cause lasts.
+func (l Leader) move(ctx context.Context, move *state.MoveEndpoint) {
+	_ = l.Propose(ctx, state.Command{At: time.Now().UTC(), MoveEndpoint: move})
+}
+
+// comparePoolers sends a comparison to its observers, and moves the endpoint if their findings require it. rec is the
+// cluster state for which the comparison was requested.
+func (n *Node) comparePoolers(ctx context.Context, rec *state.Record, c endpoint.Comparison, l Leader) {
+	// The request and its response take time too.
+	limited, cancel := context.WithTimeout(ctx, c.Duration()+rec.Timeouts().Detect)
+	defer cancel()
+	var mu sync.Mutex // guards findings
+	findings := map[string]endpoint.Finding{}
+	var calls sync.WaitGroup
+	for _, observer := range endpoint.Observers(rec, l.Observed()) {
+		calls.Go(func() {
+			finding, err := l.Compare(limited, observer, c)
+			if err != nil {
+				return // an observer that does not respond has no vote
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			findings[observer] = finding
+		})
 	}
-	evidence := n.evidence(rec.Endpoint)
-	cause := endpoint.CauseToMove(rec, evidence)
-	ramdResponds := evidence.SinceHeartbeat < detect/2 // isCutOff needs it for a check
-	if cause == "" && ramdResponds && n.isCutOff(ctx, rec, l) {
-		cause = state.HolderCutOff
+	calls.Wait()
+	move := endpoint.Conclude(rec, n.cfg.Record(), l.Observed(), c, findings)
+	if move == nil {
+		return
 	}
-	if cause == "" && endpoint.BetterConnected(rec, l.Observed()) != "" {
-		cause = state.HolderLossy
-	}
-	if cause == "" {
-		return max(detect/2-evidence.SinceService, detect/10)
-	}
-	if to := endpoint.Successor(n.cfg.Record(), l.Observed()); to != "" {
-		move := state.MoveEndpoint{From: rec.Endpoint, To: to, Cause: cause}
-		_ = l.Propose(ctx, state.Command{At: time.Now().UTC(), MoveEndpoint: &move}) // the next check retries
-	}
-	return detect / 10
+	n.cfg.Logger.Warn().Str("holder", c.Holder).Interface("findings", findings).
+		Msg("clients cannot use the pooler that holds the endpoint")
+	l.move(ctx, move)
 }
 
 // probeHolder records whether the holder's pooler responds, as it does while only its ramd is down.
@@ -103,49 +139,4 @@ func (n *Node) probeHolder(ctx context.Context, rec *state.Record, l Leader) {
 	if l.Responds(ctx, transport.Address(host, rec.Spec.EndpointPort(holder))) {
 		n.setAlive(rec.Endpoint)
 	}
-}
-
-const (
-	// cutOffInterval is the minimum time between two checks of isCutOff.
-	cutOffInterval = 3 * time.Second
-	// cutOffTimeout limits one. It covers two attempts to connect that time out.
-	cutOffTimeout = 10 * time.Second
-)
-
-// cutOffCheckIsDue returns true at most once in cutOffInterval.
-func (n *Node) cutOffCheckIsDue() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if time.Since(n.cutOffCheckedAt) < cutOffInterval {
-		return false
-	}
-	n.cutOffCheckedAt = time.Now()
-	return true
-}
-
-// isCutOff reports whether the holder cannot connect to the primary's server, although that accepts sessions.
-func (n *Node) isCutOff(ctx context.Context, rec *state.Record, l Leader) bool {
-	if rec.Endpoint.Node == rec.Primary || !n.cutOffCheckIsDue() || !endpoint.MayBeCutOff(rec, l.Observed()) {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, cutOffTimeout)
-	defer cancel()
-	check := func(from string, service state.Service) (works, fails bool) {
-		link := state.Link{To: rec.Primary, Service: service}
-		results, err := l.CheckLinks(ctx, from, []state.Link{link})
-		i := slices.IndexFunc(results, func(r state.LinkResult) bool { return r.Link == link })
-		if err != nil || i < 0 {
-			return false, false
-		}
-		return results[i].Error == "", results[i].Error != ""
-	}
-	// The primary must work before and after the attempt. Otherwise it may have been starting, or have just been lost.
-	if works, _ := check(rec.Primary, state.ServiceLogin); !works {
-		return false
-	}
-	if _, fails := check(rec.Endpoint.Node, state.ServiceReplication); !fails {
-		return false
-	}
-	works, _ := check(rec.Primary, state.ServiceLogin)
-	return works && n.cfg.Record().Term == rec.Term
 }

@@ -92,8 +92,6 @@ type Node struct {
 	// alive is the latest holder that was known to serve the endpoint, and aliveAt is when.
 	alive   state.EndpointHolder
 	aliveAt time.Time
-	// cutOffCheckedAt is when this node, as the leader, last checked the holder's connection to the primary.
-	cutOffCheckedAt time.Time
 }
 
 // NewNode returns a Node that does nothing until Run is called.

@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/routing/endpoint"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -24,7 +25,7 @@ func pooledCluster() *state.Record {
 	c.Nodes = []spec.Node{spec.NewNode("a", 1), spec.NewNode("b", 2)}
 	c.Endpoint, c.Pooler = &spec.Endpoint{Address: "192.0.2.10"}, new(spec.NewPooler())
 	return &state.Record{
-		Spec: c, Primary: "a", Endpoint: state.EndpointHolder{Node: "b", Term: 2},
+		Format: state.RecordFormat, Spec: c, Primary: "a", Endpoint: state.EndpointHolder{Node: "b", Term: 2},
 		Members: map[string]state.Member{"a": {}, "b": {}},
 	}
 }
@@ -46,7 +47,7 @@ func TestWhenTheLeaderMovesAPooledEndpoint(t *testing.T) {
 		// follows is the primary in the holder's heartbeats. If silent is set, it sends only one.
 		follows                           string
 		silent, responds, leaving, paused bool
-		// failing are the nodes whose new connections to the primary fail. The holder's report always has a failure.
+		// failing are the nodes whose poolers let clients wait. The holder's report always has a failed link.
 		failing []string
 		want    state.MoveCause
 	}{
@@ -57,7 +58,8 @@ func TestWhenTheLeaderMovesAPooledEndpoint(t *testing.T) {
 		{name: "unless the primary has changed", follows: "b", silent: true, responds: true, want: state.HolderOutdated},
 		{name: "not while its ramd is about to follow", follows: "b"},
 		{name: "on request, even in a pause", follows: "a", leaving: true, paused: true, want: state.HolderStops},
-		{name: "if it cannot reach the primary", follows: "a", failing: []string{"b"}, want: state.HolderCutOff},
+		{name: "if it cannot reach the primary", follows: "a", failing: []string{"b"}, want: state.HolderUnusable},
+		{name: "without waiting for a comparison", follows: "a", silent: true, failing: []string{"b"}, want: state.HolderFailed},
 		{name: "unless the primary is at fault", follows: "a", failing: []string{"a", "b"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -79,12 +81,14 @@ func TestWhenTheLeaderMovesAPooledEndpoint(t *testing.T) {
 			leader := Leader{
 				Observed: func() state.Observed { return state.Observed{Nodes: map[string]state.NodeView{"a": view, "b": view}} },
 				Responds: func(context.Context, string) bool { return rule.responds },
-				CheckLinks: func(_ context.Context, node string, links []state.Link) ([]state.LinkResult, error) {
-					result := state.LinkResult{Link: links[0]}
-					if slices.Contains(rule.failing, node) {
-						result.Error = "refused"
-					}
-					return []state.LinkResult{result}, nil
+				Compare: func(ctx context.Context, _ string, c endpoint.Comparison) (endpoint.Finding, error) {
+					return compare(ctx, c, func(ctx context.Context, node string) error {
+						if !slices.Contains(rule.failing, node) {
+							return nil
+						}
+						<-ctx.Done()
+						return ctx.Err()
+					}), ctx.Err()
 				},
 				Propose: func(_ context.Context, cmd state.Command) error {
 					got = cmd.MoveEndpoint.Cause

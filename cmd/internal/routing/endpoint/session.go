@@ -17,6 +17,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 const (
@@ -96,16 +97,13 @@ const writableQuery = `SELECT pg_catalog.pg_is_in_recovery(),
 FROM pg_catalog.pg_settings WHERE name OPERATOR(pg_catalog.=) 'default_transaction_read_only'`
 
 // trySession returns an error unless a new connection through the endpoint gets a writable session.
-func (n *Node) trySession(ctx context.Context, rec *state.Record) (err error) {
+func (n *Node) trySession(ctx context.Context, rec *state.Record) error {
 	ctx, cancel := context.WithTimeout(ctx, sessionTimeout)
 	defer cancel()
-	var conn *pgx.Conn
-	for _, secrets := range rec.AcceptedSecrets() { // there are two during a rotation
-		conn, err = n.connect(ctx, rec, secrets)
-		if err == nil {
-			break
-		}
-	}
+	own, _ := rec.Spec.Node(n.cfg.Node)
+	conn, err := n.logIn(ctx, rec, own, func(config *pgx.ConnConfig) {
+		useVirtualAddress(config, rec.Spec.Endpoint.AddressIn(own.Site), own.Host)
+	})
 	if err != nil {
 		return err
 	}
@@ -126,36 +124,51 @@ func (n *Node) trySession(ctx context.Context, rec *state.Record) (err error) {
 	return nil
 }
 
-// connect logs in at the endpoint's address or, if it has none, at this node's. It sends none of pg.SessionSettings,
-// which would hide the defaults that applications get.
-func (n *Node) connect(ctx context.Context, rec *state.Record, secrets state.Secrets) (*pgx.Conn, error) {
+// logIn logs in at the port on which a node would serve the endpoint. route may change the addresses of the connection.
+// logIn sends none of pg.SessionSettings, which would hide the defaults that applications get.
+func (n *Node) logIn(
+	ctx context.Context, rec *state.Record, target spec.Node, route func(*pgx.ConnConfig),
+) (conn *pgx.Conn, err error) {
 	role := pg.OwnSuperuser
-	password := secrets.Superuser
 	if rec.Spec.EndpointIsPooled() { // a pooler admits no superuser
 		role = state.PoolerRole
-		password = secrets.Pooler()
 	}
-	own, _ := rec.Spec.Node(n.cfg.Node)
-	server := &state.Upstream{Host: own.Host, Port: rec.Spec.EndpointPort(own)}
+	server := &state.Upstream{Host: target.Host, Port: rec.Spec.EndpointPort(target)}
 	caFile := filepath.Join(n.cfg.DataDir, transport.CABundleFile)
-	info := pgconf.ConninfoTo(server, rec.Assignments[own.Name], role, caFile, nil)
+	info := pgconf.ConninfoTo(server, rec.Assignments[n.cfg.Node], role, caFile, nil)
 	info["dbname"] = pg.Database
 	config, err := pgx.ParseConfig(info.String())
 	if err != nil {
 		return nil, err
 	}
-	config.Password = password
 	config.RequireAuth = pg.SCRAM
 	config.RuntimeParams = map[string]string{"application_name": "ramd endpoint check"}
 	config.DefaultQueryExecMode = pgx.QueryExecModeExec // an older PgBouncer has no prepared statements
+	route(config)
 
-	if virtual := rec.Spec.Endpoint.AddressIn(own.Site); virtual.IsValid() {
-		config.LookupFunc = func(context.Context, string) ([]string, error) { return []string{virtual.String()}, nil }
-		// The kernel would use the virtual address as the source too, and pg_hba.conf may list only the node's.
-		if source, err := netip.ParseAddr(own.Host); err == nil && source.Is4() == virtual.Is4() {
-			dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}
-			config.DialFunc = dialer.DialContext
+	for _, secrets := range rec.AcceptedSecrets() { // there are two during a rotation
+		config.Password = secrets.Superuser
+		if role == state.PoolerRole {
+			config.Password = secrets.Pooler()
+		}
+		conn, err = pgx.ConnectConfig(ctx, config)
+		if err == nil {
+			break
 		}
 	}
-	return pgx.ConnectConfig(ctx, config)
+	return conn, err
+}
+
+// useVirtualAddress makes a connection go from this node's host to the virtual address. It does nothing for the zero
+// address.
+func useVirtualAddress(config *pgx.ConnConfig, virtual netip.Addr, ownHost string) {
+	if !virtual.IsValid() {
+		return
+	}
+	config.LookupFunc = func(context.Context, string) ([]string, error) { return []string{virtual.String()}, nil }
+	// The kernel would use the virtual address as the source too, and pg_hba.conf may list only the node's.
+	if source, err := netip.ParseAddr(ownHost); err == nil && source.Is4() == virtual.Is4() {
+		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}
+		config.DialFunc = dialer.DialContext
+	}
 }
