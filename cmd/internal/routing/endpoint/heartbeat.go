@@ -29,6 +29,9 @@ type Reply struct {
 	Version int64 `json:"version,omitempty"`
 	// Grant is zero unless the receiver is the leader.
 	Grant endpoint.Grant `json:"grant,omitzero"`
+	// Replaced is the latest term in which the receiver has seen a node other than the sender serve the endpoint. The
+	// successor's own heartbeats may be unable to reach a holder that was replaced because of its network.
+	Replaced uint64 `json:"replaced,omitempty" since:"9"`
 }
 
 // peerState is the exchange of heartbeats with one member. Node.mu guards it.
@@ -118,6 +121,7 @@ func (n *Node) send(ctx context.Context, to string, h sentHeartbeat, timeouts st
 		return
 	}
 	p.confirmed = reply.Version
+	n.noteReplaced(reply.Replaced)
 
 	grant := reply.Grant
 	before := n.grant
@@ -143,10 +147,8 @@ func (n *Node) Receive(_ context.Context, h Heartbeat) (reply Reply, _ error) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if h.Serving && h.Holder.Node != n.cfg.Node && h.Holder.Term > n.replaced {
-		// A successor serves the endpoint, so this node may have to release the address.
-		n.replaced = h.Holder.Term
-		n.decideAgain()
+	if h.Serving && h.Holder.Node != n.cfg.Node {
+		n.noteReplaced(h.Holder.Term)
 	}
 	p := n.peer(h.Holder.Node)
 	p.received = h
@@ -156,7 +158,20 @@ func (n *Node) Receive(_ context.Context, h Heartbeat) (reply Reply, _ error) {
 		p.connections = h.Connections
 	}
 	reply.Version = p.version
+	for name, other := range n.peers {
+		if name != h.Holder.Node && other.received.Serving {
+			reply.Replaced = max(reply.Replaced, other.received.Holder.Term)
+		}
+	}
 	return reply, nil
+}
+
+// noteReplaced records that another node has served the endpoint in a term. The caller holds mu.
+func (n *Node) noteReplaced(term uint64) {
+	if term > n.replaced {
+		n.replaced = term
+		n.decideAgain() // this node may have to release the address
+	}
 }
 
 // connectionsOfOthers returns the connections that the other members had when they last held the address.

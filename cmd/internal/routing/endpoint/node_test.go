@@ -158,6 +158,23 @@ func TestHeartbeatsCarryTheLeaseAndNewConnections(t *testing.T) {
 	})
 }
 
+func TestAnOldHolderLearnsOfItsSuccessorFromAThirdNode(t *testing.T) {
+	for serving, want := range map[bool]endpoint.Action{true: endpoint.Release, false: endpoint.Expire} {
+		outdated, current := pooledCluster(), pooledCluster()
+		current.Endpoint = state.EndpointHolder{Node: "c", Term: 3}
+		leader, old := member("a", current), member("b", outdated)
+		old.served = outdated.Endpoint.Term
+		old.cfg.Send = func(ctx context.Context, _ string, h Heartbeat) (Reply, error) { return leader.Receive(ctx, h) }
+
+		_, _ = leader.Receive(t.Context(), Heartbeat{Holder: current.Endpoint, Serving: serving})
+		old.sendHeartbeats(t.Context(), outdated, true)
+		old.calls.Wait()
+		if got, _ := endpoint.Decide(outdated, old.host(outdated), time.Now()); got != want {
+			t.Errorf("the successor serves: %t; the old holder's action is %s, want %s", serving, got, want)
+		}
+	}
+}
+
 func TestEmptySegment(t *testing.T) {
 	for _, c := range []struct {
 		from, to string
