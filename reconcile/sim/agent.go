@@ -88,6 +88,7 @@ func (h *host) report() state.Report {
 	r.Lease = h.ramd.timeouts.Report(h.now())
 	h.reportUpgrade(&r)
 	h.reportCache(&r)
+	h.reportEndpoint(&r)
 	r.Staging, r.Links = h.ramd.staging, h.checkLinks()
 	r.Paths = h.ramd.paths.meter.Results()
 	h.reportWALStore(&r)

@@ -45,4 +45,9 @@ type Mutation struct {
 	StartWithGap bool
 	// CountTwice gives it two connections under one name.
 	CountTwice bool
+
+	// TrustHeartbeats makes the leader compare no poolers, whatever it suspects of the endpoint's holder.
+	TrustHeartbeats bool
+	// TrustCandidates makes every candidate pass a comparison of poolers.
+	TrustCandidates bool
 }

@@ -72,6 +72,7 @@ func (w *World) step() {
 		}
 		w.check()
 	}
+	w.runEndpoint()
 	w.checkServers()
 	w.runElections()
 }

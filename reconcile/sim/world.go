@@ -53,6 +53,8 @@ type World struct {
 	git      *gitRemote  // nil unless FollowGit was called
 	rise     *formatRise // nil unless AllowRamdUpgrades was called
 
+	endpoint *pooledEndpoint // nil unless the spec has one
+
 	records      []*state.Record // records[i] is the cluster state after i commands
 	raftTerm     uint64          // distinct from the primary's term
 	uncommitted  *uncommitted
