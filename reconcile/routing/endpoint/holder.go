@@ -51,44 +51,86 @@ const (
 )
 
 // Decide returns a node's action and, for Hold, the end of its lease. rec may be outdated, as it is while a new process
-// replays its log, so it never suffices to take the address, nor to remove one that an earlier process has added.
+// replays its log. The cluster state alone therefore never suffices to take the address, nor to remove one that an earlier
+// process has added.
 func Decide(rec *state.Record, h Host, now time.Time) (action Action, until time.Time) {
-	granted := h.Grant.Holder
-	holdsByState := rec.Endpoint.Node == h.Node
-	// A grant that is older than the cluster state denies nothing.
-	denied := granted.Term > 0 && granted.Term >= rec.Endpoint.Term && granted.Node != h.Node
-	notTheHolder := denied || !holdsByState
-	hasServed := h.Served > 0
-	successorServes := hasServed && h.Replaced > h.Served
-	switch {
-	case !hasServed && denied:
-		return Release, time.Time{} // an earlier process may have left the address
-	case successorServes && notTheHolder:
+	if mustRelease(rec, h) {
 		return Release, time.Time{}
-	case hasServed && rec.Endpoint.Node != "" && addressOf(rec, rec.Endpoint.Node) != addressOf(rec, h.Node):
-		// The endpoint has moved to a site with another address.
-		return Release, time.Time{} // no successor would reset the connections that it accepts meanwhile
-	case notTheHolder:
-		// Until the next holder serves, this host refuses connections. If no host had the address, they would be
-		// dropped, and clients would retry them only after a second.
+	}
+	if !isHolder(rec, h) {
+		// Until the next holder serves, this host refuses connections. If no host had the address, the connections would
+		// be dropped, and clients would retry them only after a second.
 		return Expire, time.Time{}
 	}
-	// A node begins to serve only with the leader's revision, because an earlier spec may have another address.
-	hasCurrentSpec := h.Grant.Revision == rec.Revision
-	servesAlready := h.Served == granted.Term
-	if granted == rec.Endpoint && (servesAlready || hasCurrentSpec) {
-		until = h.Grant.Until
-	}
-	// The primary's lease is renewed even while it has no leader. A leader that it cannot reach may have moved a pooled
-	// endpoint, though.
-	mayHaveMoved := h.Contested && MayMove(rec)
-	if rec.Primary == h.Node && h.PrimaryLease.After(until) && !mayHaveMoved {
-		until = h.PrimaryLease
-	}
+	until = leaseOf(rec, h)
 	if !until.After(now) {
 		return Expire, time.Time{}
 	}
 	return Hold, until
+}
+
+// isDenied reports whether the leader has named another node as the holder.
+func isDenied(rec *state.Record, h Host) bool {
+	granted := h.Grant.Holder
+	// No leader has responded, or its response is older than the cluster state.
+	if granted.Term == 0 || granted.Term < rec.Endpoint.Term {
+		return false
+	}
+	return granted.Node != h.Node
+}
+
+// isHolder reports whether the cluster state names the node as the holder, and the leader does not contradict it.
+func isHolder(rec *state.Record, h Host) bool {
+	return rec.Endpoint.Node == h.Node && !isDenied(rec, h)
+}
+
+// mustRelease reports whether the node removes the address now, instead of leaving it to its lifetime.
+func mustRelease(rec *state.Record, h Host) bool {
+	// This process has never served the endpoint, but an earlier process may have left the address.
+	if h.Served == 0 {
+		return isDenied(rec, h)
+	}
+	successorServes := h.Replaced > h.Served
+	if successorServes && !isHolder(rec, h) {
+		return true
+	}
+	if rec.Endpoint.Node == "" {
+		return false
+	}
+	// If the endpoint has moved to a site with another address, no successor takes this one. Nothing would then reset the
+	// connections that this host accepts until the address expires.
+	return addressOf(rec, rec.Endpoint.Node) != addressOf(rec, h.Node)
+}
+
+// leaseOf returns until when the holder may keep the address: the later of the leader's grant and its lease as the
+// primary. It returns the zero time if neither counts.
+func leaseOf(rec *state.Record, h Host) time.Time {
+	granted := grantedUntil(rec, h)
+	if rec.Primary != h.Node {
+		return granted
+	}
+	// The primary's lease is renewed even without a leader. If another host has the address, a leader that the primary
+	// cannot reach may have moved a pooled endpoint, so that lease does not count.
+	if h.Contested && MayMove(rec) {
+		return granted
+	}
+	if h.PrimaryLease.After(granted) {
+		return h.PrimaryLease
+	}
+	return granted
+}
+
+// grantedUntil returns the end of the leader's grant, or the zero time if the grant does not count.
+func grantedUntil(rec *state.Record, h Host) time.Time {
+	if h.Grant.Holder != rec.Endpoint {
+		return time.Time{}
+	}
+	// A node begins to serve only with the leader's revision, because an earlier spec may have another address.
+	servesAlready := h.Served == rec.Endpoint.Term
+	if !servesAlready && h.Grant.Revision != rec.Revision {
+		return time.Time{}
+	}
+	return h.Grant.Until
 }
 
 // addressOf returns the virtual address of a node's site, or the zero Addr.

@@ -11,21 +11,22 @@ import (
 
 // Heartbeat is sent to the other members by a node that is, or may be, the holder.
 type Heartbeat struct {
-	// Holder is the sender, with the term in its cluster state. Serving is set if clients can use it.
+	// Holder is the sender, with the term in its cluster state. Serving is set if the sender serves the endpoint, and its
+	// server or pooler runs.
 	Holder  state.EndpointHolder `json:"holder"`
 	Serving bool                 `json:"serving,omitempty"`
 	// Primary and Leaving are as in endpoint.Evidence.
 	Primary string `json:"primary,omitempty"`
 	Leaving bool   `json:"leaving,omitempty"`
 	// Version identifies Connections, which are all connections to the sender's virtual address. Both are zero if the
-	// receiver has that version, or does not need it.
+	// receiver has that version, or cannot become the holder.
 	Version     int64        `json:"version,omitempty"`
 	Connections []Connection `json:"connections,omitempty"`
 }
 
 // Reply is the response to a Heartbeat.
 type Reply struct {
-	// Version is that of the sender's connections which the receiver has.
+	// Version identifies the list of the sender's connections that the receiver has stored.
 	Version int64 `json:"version,omitempty"`
 	// Grant is zero unless the receiver is the leader.
 	Grant endpoint.Grant `json:"grant,omitzero"`
@@ -76,27 +77,25 @@ func (n *Node) sendHeartbeats(ctx context.Context, rec *state.Record, serving bo
 	n.sent.Primary = rec.Primary
 	n.sent.Leaving = n.leaving.Load()
 	if n.tenure != nil && n.held.IsValid() {
-		// This node is serving a virtual address. The version changes only with the list of its connections.
-		connections, err := n.connections.list(n.held)
-		n.cfg.Warnings.Update(n.cfg.Logger, err, "could not list the connections to the endpoint, which may hang if this host is lost",
-			"load the kernel module tcp_diag")
-		if err == nil && (n.sent.Version == 0 || !slices.Equal(connections, n.sent.Connections)) {
-			n.sent.Version = n.sent.at.UnixNano()
-			n.sent.Connections = connections
-		}
+		n.listConnections()
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, member := range rec.Spec.Nodes {
-		mayHold := member.HasData() && n.held.IsValid() && rec.Spec.Endpoint.AddressIn(member.Site) == n.held
-		peer := n.peer(member.Name)
-		heartbeat := n.sent
-		_, joined := rec.Members[member.Name]
-		// A member in a passive site needs heartbeats only if it could take this address.
-		uninvolved := rec.Passive(member.Name) && !mayHold
-		if peer.pending || !joined || uninvolved {
+		if _, joined := rec.Members[member.Name]; !joined {
 			continue
 		}
+		peer := n.peer(member.Name)
+		// Heartbeats must not pile up for a member that does not respond.
+		if peer.pending {
+			continue
+		}
+		// A member in a passive site needs heartbeats only if it could take this address.
+		mayHold := member.HasData() && n.held.IsValid() && rec.Spec.Endpoint.AddressIn(member.Site) == n.held
+		if rec.Passive(member.Name) && !mayHold {
+			continue
+		}
+		heartbeat := n.sent
 		// Only a possible successor needs the connections, in order to reset them.
 		needsConnections := mayHold && member.Name != n.cfg.Node && peer.confirmed != heartbeat.Version
 		if !needsConnections {
@@ -109,6 +108,24 @@ func (n *Node) sendHeartbeats(ctx context.Context, rec *state.Record, serving bo
 	return interval
 }
 
+// listConnections puts the connections to the virtual address, which this node must serve, into the next heartbeat.
+func (n *Node) listConnections() {
+	connections, err := n.connections.list(n.held)
+	n.cfg.Warnings.Update(n.cfg.Logger, err, "could not list the connections to the endpoint, which may hang if this host is lost",
+		"load the kernel module tcp_diag")
+	if err != nil {
+		return
+	}
+	// The version changes only with the list, so that a member receives each list once.
+	hasVersion := n.sent.Version != 0
+	if hasVersion && slices.Equal(connections, n.sent.Connections) {
+		return
+	}
+	n.sent.Version = n.sent.at.UnixNano()
+	n.sent.Connections = connections
+}
+
+// send sends one heartbeat to a member, and records the reply.
 func (n *Node) send(ctx context.Context, to string, h sentHeartbeat, timeouts state.Timeouts) {
 	ctx, cancel := context.WithTimeout(ctx, max(timeouts.Detect, time.Second))
 	defer cancel()

@@ -11,6 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// setAlive records that a holder serves the endpoint now. It ignores a holder whose successor has been seen.
 func (n *Node) setAlive(holder state.EndpointHolder) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -127,7 +128,7 @@ func (n *Node) comparePoolers(ctx context.Context, rec *state.Record, c endpoint
 	l.move(ctx, move)
 }
 
-// probeHolder records whether the holder's pooler responds, as it does while only its ramd is down.
+// probeHolder records whether the holder's pooler responds. A pooler keeps working while the ramd of its host is down.
 func (n *Node) probeHolder(ctx context.Context, rec *state.Record, l Leader) {
 	ctx, cancel := context.WithTimeout(ctx, rec.Timeouts().Detect/2)
 	defer cancel()

@@ -80,7 +80,7 @@ type Node struct {
 	expires       time.Time // when the kernel removes held
 	sent          sentHeartbeat
 	connections   connectionCache
-	// assigned is the latest holder in the cluster state, and assignedAt is when Run first saw it.
+	// assigned is the latest holder in the cluster state, and assignedAt is when Run first saw that holder.
 	assigned   state.EndpointHolder
 	assignedAt time.Time
 
@@ -89,7 +89,7 @@ type Node struct {
 	grant    endpoint.Grant
 	replaced uint64 // see endpoint.Host
 	peers    map[string]*peerState
-	// alive is the latest holder that was known to serve the endpoint, and aliveAt is when.
+	// alive is the latest holder that was known to serve the endpoint. aliveAt is the time of that evidence.
 	alive   state.EndpointHolder
 	aliveAt time.Time
 }
