@@ -3,9 +3,9 @@ package backupcheck
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -14,96 +14,131 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// surveyTimeout limits one survey.
-const surveyTimeout = 5 * time.Minute
+const (
+	// surveyTimeout limits one survey.
+	surveyTimeout = 5 * time.Minute
+	// inconclusiveInterval is the delay before a survey without a result is repeated.
+	inconclusiveInterval = 5 * time.Second
+)
 
 // surveyed is the primary's latest result for one repository.
 type surveyed struct {
-	subject string // identifies the repository, its key, the latest operation and the timeline
 	survey  *state.Survey
 	problem *state.RebuildProblem
-	next    time.Time // time of the next survey
 	// failed is set if the repository could not be listed. That is a problem only if it happens twice in a row.
 	failed bool
 }
 
-// surveyAll updates the results for all repositories, by name, and publishes them. Only the primary has any.
-func (b *Checker) surveyAll(ctx context.Context, results map[string]surveyed) {
-	rec, host := b.env.Record(), b.latest.Observation()
-	isPrimary := rec.Primary == b.env.Node && host.Server.State == pg.ServerRunning && !host.Server.Recovery
-	var blocks []spec.Repository
-	if isPrimary && rec.Spec != nil && rec.SystemID == host.Data.SystemID {
-		blocks = rec.Spec.Repositories
-	} else {
-		clear(results)
+// The subject of a survey is the URL of the repository.
+type surveyResult = local.Result[string, surveyed]
+
+// surveyedByPrimary returns the names of the repositories that this node surveys. Only the primary surveys any.
+func surveyedByPrimary(env local.Environment, latest *local.Latest) []string {
+	rec, host := env.Record(), latest.Observation()
+	if rec.Primary != env.Node || rec.SystemID != host.Data.SystemID {
+		return nil
 	}
-	var problem *state.RebuildProblem
-	surveys := map[string]state.Survey{}
-	for _, block := range blocks {
-		now := b.surveyIfDue(ctx, rec, block, results[block.Name])
-		results[block.Name] = now
-		if now.survey != nil {
-			surveys[block.Name] = *now.survey
-		}
-		// Only one problem is reported. The wait for the first backup is the least important.
-		isReplaceable := problem == nil || problem.NoBackup
-		if now.problem != nil && isReplaceable {
-			problem = now.problem
-		}
+	if host.Server.State != pg.ServerRunning || host.Server.Recovery {
+		return nil
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.rebuildProblem = problem
-	b.surveys = surveys
+	return repositoryNames(env)
 }
 
-// surveyIfDue surveys a repository, unless the previous result is still valid.
-func (b *Checker) surveyIfDue(ctx context.Context, rec *state.Record, block spec.Repository, before surveyed) surveyed {
-	subject := fmt.Sprint(rec.Revision, repositories.KeyFileVersion(block), rec.LastOperation, len(rec.ActiveOperations()),
-		rec.SystemID, b.latest.Observation().Server.Timeline)
-	pruning := rec.LockedBy(state.LockBackups) != nil
-	isCurrent := subject == before.subject && time.Now().Before(before.next)
-	if pruning || isCurrent {
-		return before
+// surveyInputs has the values after whose change a survey may have another result.
+type surveyInputs struct {
+	revision, lastOperation uint64
+	activeOperations        int
+	keyVersion              string
+	timeline                pg.Timeline
+}
+
+// surveyCheck returns the check that finds what can be restored from a repository.
+func surveyCheck(env local.Environment, latest *local.Latest, name string) local.CheckConfig[string, surveyed] {
+	return local.CheckConfig[string, surveyed]{
+		Name: "repository " + name, Log: env.Log, Timeout: surveyTimeout,
+		Subject: func() (string, bool) {
+			rec := env.Record()
+			block, inSpec := repositoryIn(rec, name)
+			mayPrune := rec.LockedBy(state.LockBackups) != nil
+			return block.URL, inSpec && !mayPrune
+		},
+		Trigger: func() any {
+			rec := env.Record()
+			block, _ := repositoryIn(rec, name)
+			return surveyInputs{
+				revision: rec.Revision, lastOperation: rec.LastOperation, activeOperations: len(rec.ActiveOperations()),
+				keyVersion: repositories.KeyFileVersion(block), timeline: latest.Observation().Server.Timeline,
+			}
+		},
+		Measure: func(ctx context.Context, _ string, previous surveyed) (surveyed, error) {
+			return surveyAgain(ctx, env, name, previous)
+		},
+		IntervalAfter: surveyIntervalAfter,
+		Report:        func(r *state.Report, latest surveyResult) { latest.Value.addTo(r, name) },
 	}
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
-	defer cancel()
-	found, err := b.survey(ctx, rec, block)
-	// A job may have deleted objects meanwhile.
-	if errors.Is(err, repositories.ErrPositionUnknown) || b.env.Record().LastOperation != rec.LastOperation {
-		return before
+}
+
+// surveyAgain surveys a repository. It returns an error if the survey is inconclusive, so that the previous result remains.
+func surveyAgain(ctx context.Context, env local.Environment, name string, previous surveyed) (surveyed, error) {
+	rec := env.Record()
+	block, inSpec := repositoryIn(rec, name)
+	if !inSpec {
+		return surveyed{}, errors.New("the repository has left the spec")
 	}
-	now := surveyed{subject: subject, failed: err != nil}
-	switch {
-	case err == nil:
-		now.survey = &found.Survey
-		now.problem = rebuildProblem(rec, block.Name, found)
-	case before.failed && repositories.IsArchive(rec, block.Name):
-		now.problem = &state.RebuildProblem{Reason: err.Error()}
-	default:
-		// A single outage is not reported, and a destination reports its own.
-		b.env.Log.Debug().Err(err).Str("repository", block.Name).Msg("could not survey a repository; retrying")
-		now.problem = before.problem
+	found, err := survey(ctx, env, rec, block)
+	if errors.Is(err, repositories.ErrPositionUnknown) {
+		return surveyed{}, err
 	}
-	interval := repositories.ListInterval(block)
-	if now.failed || now.problem != nil {
-		interval = min(interval, retryBackupAfter)
+	if env.Record().LastOperation != rec.LastOperation {
+		return surveyed{}, errors.New("a job may have deleted objects during the survey")
 	}
-	now.next = time.Now().Add(interval)
-	return now
+	if err == nil {
+		return surveyed{survey: &found.Survey, problem: rebuildProblem(rec, name, found)}, nil
+	}
+	if previous.failed && repositories.IsArchive(rec, name) {
+		return surveyed{failed: true, problem: &state.RebuildProblem{Reason: err.Error()}}, nil
+	}
+	// A single outage is not reported, and a destination reports its own.
+	env.Log.Debug().Err(err).Str("repository", name).Msg("could not survey a repository; retrying")
+	return surveyed{failed: true, problem: previous.problem}, nil
+}
+
+func surveyIntervalAfter(latest surveyResult) time.Duration {
+	if latest.Err != nil {
+		return inconclusiveInterval
+	}
+	interval := repositories.ListInterval(spec.Repository{URL: latest.Subject})
+	if latest.Value.failed || latest.Value.problem != nil {
+		return min(interval, retryInterval) // a repair should be noticed soon
+	}
+	return interval
+}
+
+// addTo adds the result for a repository to a report.
+func (s surveyed) addTo(r *state.Report, repository string) {
+	if s.survey != nil {
+		r.Surveys = with(r.Surveys, repository, *s.survey)
+	}
+	if s.problem == nil {
+		return
+	}
+	// A report has only one problem. The wait for the first backup is the least important.
+	if r.Rebuild == nil || r.Rebuild.NoBackup {
+		r.Rebuild = s.problem
+	}
 }
 
 var errOtherSystem = errors.New("its newest backup is from before a major upgrade or its rollback")
 
 // survey returns an empty result for a repository that the cluster only reads.
-func (b *Checker) survey(ctx context.Context, rec *state.Record, block spec.Repository) (repositories.Restorable, error) {
+func survey(ctx context.Context, env local.Environment, rec *state.Record, block spec.Repository) (repositories.Restorable, error) {
 	var found repositories.Restorable
 	found.CatalogAt = rec.Catalogs[block.Name].At
-	uploads, err := b.env.Repositories.Uploads(ctx, block.Name)
+	uploads, err := env.Repositories.Uploads(ctx, block.Name)
 	if err != nil || block.AsOf != "" {
 		return found, err
 	}
-	repository, err := b.env.Repositories.Open(ctx, block.Name)
+	repository, err := env.Repositories.Open(ctx, block.Name)
 	if err != nil {
 		return found, err
 	}
@@ -111,13 +146,13 @@ func (b *Checker) survey(ctx context.Context, rec *state.Record, block spec.Repo
 	switch owner, err := repository.Owner(ctx); {
 	case errors.Is(err, backup.ErrNotFound):
 		// Survey distinguishes a new repository from an unmounted one.
-		return b.env.Repositories.Survey(ctx, block.Name, repository, uploads)
+		return env.Repositories.Survey(ctx, block.Name, repository, uploads)
 	case err != nil:
 		return found, err
 	case owner.ClusterID != rec.ClusterID:
 		return found, nil // the owner surveys its own repository
 	}
-	if found, err = b.env.Repositories.Survey(ctx, block.Name, repository, uploads); err != nil {
+	if found, err = env.Repositories.Survey(ctx, block.Name, repository, uploads); err != nil {
 		return found, err
 	}
 	newest, err := repositories.LocateForNewCluster(ctx, repository, state.RestoreSource{})

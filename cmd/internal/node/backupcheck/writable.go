@@ -1,60 +1,86 @@
 package backupcheck
 
 import (
-	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"time"
 
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
-// writeCheck is the result of a standby's test write to a repository.
-type writeCheck struct {
-	err   error
-	since time.Time // time of err
-	next  time.Time // time of the next test
-}
+const (
+	cannotWrite       = "this standby cannot write to a repository"
+	cannotWriteRemedy = "check its mount, space and credentials; restart ramd if the warning outlasts the repair"
+)
 
-// errorLifetime is how long an error stands for later ones. Each may name another request, and would be logged again.
-const errorLifetime = 5 * time.Minute
+const (
+	// writeGrace is how long test writes must fail before that is reported. A retry resolves most failures sooner.
+	writeGrace = 10 * time.Second
+	// writeLogInterval is the least time between two log entries for failed writes.
+	writeLogInterval = 5 * time.Minute
+)
 
-// checkWrites warns if this node is a standby that could not take a backup, or archive after a failover. It returns
-// the results by URL, given the previous ones.
-func (b *Checker) checkWrites(ctx context.Context, before map[string]writeCheck) map[string]writeCheck {
-	c := b.env.Record().Spec
-	if c == nil {
+// The subject of a write check is the URL of the repository.
+type writeResult = local.Result[string, struct{}]
+
+// writtenByStandby returns the names of the repositories that this node must be able to write to as a standby, in order
+// to take a backup, or to archive after a failover.
+func writtenByStandby(env local.Environment, latest *local.Latest) (names []string) {
+	if latest.Assignment().Role() != state.RoleStandby {
 		return nil
 	}
-	results := map[string]writeCheck{}
-	var failure error
-	for _, r := range c.Repositories {
-		if c.WritesTo(r.Name) && b.latest.Assignment().Role() == state.RoleStandby {
-			results[r.URL] = b.writeIfDue(ctx, r, before[r.URL])
-			failure = cmp.Or(failure, results[r.URL].err)
+	for _, name := range repositoryNames(env) {
+		if env.Record().Spec.WritesTo(name) {
+			names = append(names, name)
 		}
 	}
-	if ctx.Err() == nil {
-		b.env.Warnings.Update(b.env.Log, failure, "this standby cannot write to a repository",
-			"check its mount, space and credentials; restart ramd if the warning outlasts the repair")
-	}
-	return results
+	return names
 }
 
-func (b *Checker) writeIfDue(ctx context.Context, r spec.Repository, before writeCheck) writeCheck {
-	if time.Now().Before(before.next) {
-		return before
+// writeCheck returns the check that this node can write to a repository. Only a write shows that, so the check stores
+// and deletes a small object.
+func writeCheck(env local.Environment, name string) local.CheckConfig[string, struct{}] {
+	log := env.Log.Sample(&zerolog.BurstSampler{Burst: 1, Period: writeLogInterval})
+	return local.CheckConfig[string, struct{}]{
+		Name: "a write to repository " + name, Log: env.Log, Timeout: accessTimeout, Grace: writeGrace,
+		Subject: func() (string, bool) {
+			r, inSpec := repositoryIn(env.Record(), name)
+			return r.URL, inSpec
+		},
+		Measure: func(ctx context.Context, _ string, _ struct{}) (struct{}, error) {
+			err := env.Repositories.TestWrite(ctx, name, env.Node)
+			if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
+				log.Warn().Err(err).Msg(cannotWrite + "; " + cannotWriteRemedy)
+			}
+			return struct{}{}, err
+		},
+		IntervalAfter: func(latest writeResult) time.Duration {
+			interval := repositories.ListInterval(spec.Repository{URL: latest.Subject})
+			if latest.Failures > 0 {
+				return interval / 10
+			}
+			return interval
+		},
+		Report: reportWriteFailure,
 	}
-	ctx, cancel := context.WithTimeout(ctx, backupCheckTimeout)
-	defer cancel()
-	interval := repositories.ListInterval(r)
-	if err := b.env.Repositories.TestWrite(ctx, r.Name, b.env.Node); err != nil {
-		retry := writeCheck{err: err, since: time.Now(), next: time.Now().Add(interval / 10)}
-		if time.Since(before.since) < errorLifetime {
-			retry.err, retry.since = before.err, before.since
-		}
-		return retry
+}
+
+func reportWriteFailure(r *state.Report, latest writeResult) {
+	if latest.Err == nil {
+		return
 	}
-	return writeCheck{next: time.Now().Add(interval)}
+	if slices.ContainsFunc(r.Conditions, func(c state.Condition) bool { return c.Subject == cannotWrite }) {
+		return // the subject identifies a condition, so only the first repository is reported
+	}
+	r.Conditions = append(r.Conditions, state.Condition{
+		Code: state.RamdWarning, Subject: cannotWrite, Severity: state.Warning,
+		Message: fmt.Sprintf("%s: %v", cannotWrite, latest.Err), Remedy: cannotWriteRemedy,
+	})
 }

@@ -202,9 +202,8 @@ func (m *Manager) Workers() []local.Worker {
 		m.certificates, m.summarizer, m.kept.list, m.kept.sizes,
 		newDatabaseCheck(m.env.Log, m.Server, m.latest),
 		disks.NewSpeedCheck(m.disks, m.latest),
-		backupcheck.New(m.env, m.latest),
 	}
-	return slices.Concat(workers, m.Archive.Workers(), m.disks.Workers())
+	return slices.Concat(workers, m.Archive.Workers(), m.disks.Workers(), backupcheck.Workers(m.env, m.latest))
 }
 
 // Env returns the node's names and paths.

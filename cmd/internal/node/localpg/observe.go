@@ -305,6 +305,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	m.listens.check.AddToReport(r)
 	m.stream.check.AddToReport(r)
 	m.Upgrades.AddToReport(r)
+	m.reportIsolation(r)
 	if r.Activity != nil {
 		r.Activity.Stall = m.data.RestoreStalls.Stall()
 	}
@@ -313,6 +314,20 @@ func (m *Manager) AddToReport(r *state.Report) {
 	}
 	if r.Retired {
 		r.Leftovers = m.leftovers.Load()
+	}
+}
+
+// reportIsolation adds the condition of a cluster that was created from a backup. Such a cluster suspends its
+// archive_command, endpoint and notifications until an operator ends that isolation.
+func (m *Manager) reportIsolation(r *state.Report) {
+	rec := m.env.Record()
+	if !rec.UnconfirmedCopy || rec.Primary != m.env.Node {
+		return
+	}
+	if state.ActsOnOutside(rec.Spec) {
+		r.Conditions = append(r.Conditions, state.Condition{
+			Code: state.IsolatedCopy, Severity: state.Warning, Message: state.IsolationReason, Remedy: state.IsolationRemedy,
+		})
 	}
 }
 
