@@ -88,6 +88,7 @@ type Meter struct {
 // measuredPath is a path with its recent probes.
 type measuredPath struct {
 	Path
+	comparison
 	connections, exchanges series
 	watched                bool
 	// unproven is set until a path that is watched for comparison has its first result. If a fault ends on all servers at
@@ -204,6 +205,7 @@ func (m *Meter) TakeDue(now time.Time) (due []Check, wait time.Duration) {
 		if !p.watched {
 			p.unproven = compares && !p.CarriesCommits
 			p.closed = true
+			p.comparison = comparison{}
 		}
 		p.watched = p.CarriesCommits || compares || isFaulty(p)
 		if !p.watched {
@@ -216,7 +218,9 @@ func (m *Meter) TakeDue(now time.Time) (due []Check, wait time.Duration) {
 		// A login depends on the load, and so gets as long as the primary's own test commit.
 		schedule(&p.connections, m.connectIntervalOf(p), Check{p.Path, true, m.timeouts.Lease})
 		interval := m.timeouts.Detect
-		if m.wasLate(p, now) {
+		// A successor's path is probed as often as the current one, because it would otherwise lose fewer probes.
+		isComparedWithLate := func(current *measuredPath) bool { return p.mayReplace(current) && m.wasLate(current, now) }
+		if m.wasLate(p, now) || slices.ContainsFunc(m.paths, isComparedWithLate) {
 			interval /= fastExchanges
 		}
 		schedule(&p.exchanges, interval, Check{p.Path, false, timeout})
@@ -261,17 +265,19 @@ func (m *Meter) Record(check Check, probe Probe) {
 	if p.Virtual && m.mayFollowAddress(p, probe) {
 		return
 	}
+	failed := probe.Outcome == Lost
 	switch {
 	case probe.Outcome == Closed:
 		p.closed = true
 	case probe.Outcome == Answered, probe.Outcome == Refused: // a refusal has crossed the network in both directions
 		// The end of an outage is no sign of a lossy path.
 		wasLost := s.last.Outcome == Lost && !m.keepsFailing(*s)
-		m.addResponse(p, probe, wasLost)
+		failed = m.addResponse(p, probe, wasLost)
 	case probe.Outcome == Lost && !check.Connects:
 		p.lateAt = probe.Ended
 	}
 	s.add(probe)
+	m.compare(p, probe, failed)
 	if m.qualityOf(p).Poor() {
 		p.poorAt = probe.Ended
 	}
@@ -279,13 +285,13 @@ func (m *Meter) Record(check Check, probe Probe) {
 
 // addResponse judges the network by a response. That takes both a delay, which load causes too, and evidence from the
 // kernel, which a harmless reordering of packets causes too. wasLost is set if the previous probe had no response.
-func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) {
+func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) (isDisturbed bool) {
 	isFaster := probe.RoundTrip > 0 && probe.RoundTrip < p.fastest
 	isFastest := p.fastest == 0 || isFaster
 	if isFastest || probe.Ended.Sub(p.timelyAt) >= newRouteAfter {
 		p.fastest = probe.RoundTrip
 	}
-	limit := p.fastest + max(m.timeouts.Detect/10, minLateness)
+	limit := m.roundTripLimit(p)
 	isLate := wasLost || probe.Ended.Sub(probe.Sent) > p.fastest+minLateness // less than a retransmission timeout
 	if isLate {
 		p.lateAt = probe.Ended
@@ -296,7 +302,7 @@ func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) {
 	wasLate := m.wasLate(p, probe.Ended)
 	isDelayed := isLate && probe.RoundTrip > limit
 	awaitedRetransmission := wasLate && probe.Retransmitted
-	isDisturbed := wasLost || isDelayed || awaitedRetransmission
+	isDisturbed = wasLost || isDelayed || awaitedRetransmission
 	p.disturbed = latest(append(p.disturbed, isDisturbed), lossWindow)
 	if !wasLate && !slices.Contains(latest(p.disturbed, minRun), true) {
 		p.disturbed = nil
@@ -306,6 +312,12 @@ func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) {
 	isMostlyDisturbed := count > minRun && 2*count >= len(p.disturbed)
 	staysLossy := p.lossy && count >= lossyUntil
 	p.lossy = count >= lossyAt || isMostlyDisturbed || staysLossy
+	return isDisturbed
+}
+
+// roundTripLimit returns the longest round trip of a path that does not count as a delay.
+func (m *Meter) roundTripLimit(p *measuredPath) time.Duration {
+	return p.fastest + max(m.timeouts.Detect/10, minLateness)
 }
 
 func countTrue(responses []bool) (count int) {
@@ -332,10 +344,28 @@ func (m *Meter) mayFollowAddress(p *measuredPath, probe Probe) bool {
 	return onProbation || hasAlwaysFailed
 }
 
+// hasFailed reports whether the latest exchange or the latest new connection has failed.
+func (p *measuredPath) hasFailed() bool {
+	if p.exchanges.failures > 0 {
+		return true
+	}
+	// A refusal does not count, because the server may be restarting.
+	return p.connections.failures > 0 && p.connections.last.Outcome != Refused
+}
+
+// qualityOf returns the quality of a path. The path to a possible successor is good only if it is also better than the
+// current one.
 func (m *Meter) qualityOf(p *measuredPath) state.PathQuality {
+	quality := m.ownQualityOf(p)
+	if quality == state.PathGood && m.lacksLead(p) {
+		return state.PathSuspect
+	}
+	return quality
+}
+
+// ownQualityOf returns the quality of a path according to its own probes.
+func (m *Meter) ownQualityOf(p *measuredPath) state.PathQuality {
 	isRefused := p.connections.last.Outcome == Refused
-	cannotConnect := p.connections.failures > 0 && !isRefused // the server may be restarting
-	hasFailed := p.exchanges.failures > 0 || cannotConnect
 	// One stall must not keep a standby from replacing a faulty primary for long.
 	hasRecovered := !p.CarriesCommits && countTrue(p.disturbed) < minRun && countTrue(latest(p.disturbed, 2*minRun)) == 0
 	switch {
@@ -345,7 +375,7 @@ func (m *Meter) qualityOf(p *measuredPath) state.PathQuality {
 		return state.PathBlocked
 	case p.lossy:
 		return state.PathLossy
-	case p.unproven, hasFailed, countTrue(p.disturbed) > 0 && !hasRecovered:
+	case p.unproven, p.hasFailed(), countTrue(p.disturbed) > 0 && !hasRecovered:
 		return state.PathSuspect
 	}
 	return state.PathGood

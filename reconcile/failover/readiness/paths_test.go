@@ -1,6 +1,7 @@
 package readiness_test
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -22,6 +23,9 @@ type measurement struct {
 	qualities []state.PathQuality // of the path to the primary, without repetitions
 	poorAt    time.Duration       // when that path first was poor
 	probes    map[string]int      // new connections, by node
+	// betterAt is when the path to the standby first was good while that to the primary was poor, and betterFor the total
+	// time for which it was.
+	betterAt, betterFor time.Duration
 }
 
 // measure runs a Meter. network returns the round trip to the primary at a time, or zero if a packet is lost.
@@ -31,7 +35,12 @@ func measure(duration time.Duration, network func(at time.Duration) time.Duratio
 
 // measureApart is like measure, but established connections have their own network.
 func measureApart(duration time.Duration, network, established func(at time.Duration) time.Duration) measurement {
-	return measureProbes(duration, func(c readiness.Check, at time.Duration) (readiness.Probe, time.Duration) {
+	return measureProbes(duration, over(network, established))
+}
+
+// over returns the prober of a path on which new and established connections have the given networks.
+func over(network, established func(at time.Duration) time.Duration) prober {
+	return func(c readiness.Check, at time.Duration) (readiness.Probe, time.Duration) {
 		send := established
 		if c.Connects {
 			send = network
@@ -43,13 +52,19 @@ func measureApart(duration time.Duration, network, established func(at time.Dura
 			}
 		}
 		return readiness.Probe{Outcome: readiness.Lost}, c.Timeout
-	})
+	}
 }
 
-// prober returns the result and the duration of a check of the primary.
+// prober returns the result and the duration of a check.
 type prober func(c readiness.Check, at time.Duration) (readiness.Probe, time.Duration)
 
 func measureProbes(duration time.Duration, perform prober) measurement {
+	return measureBoth(duration, perform, func(readiness.Check, time.Duration) (readiness.Probe, time.Duration) {
+		return readiness.Probe{Outcome: readiness.Answered}, time.Millisecond
+	})
+}
+
+func measureBoth(duration time.Duration, ofPrimary, ofStandby prober) measurement {
 	var meter readiness.Meter
 	meter.SetPaths([]readiness.Path{toPrimary, toStandby}, state.Timeouts{Detect: time.Second, Lease: 5 * time.Second})
 	m := measurement{probes: map[string]int{}}
@@ -62,10 +77,11 @@ func measureProbes(duration time.Duration, perform prober) measurement {
 			if c.Connects {
 				m.probes[c.To]++
 			}
-			probe, took := readiness.Probe{Outcome: readiness.Answered}, time.Millisecond
+			perform := ofStandby
 			if c.Path == toPrimary {
-				probe, took = perform(c, at)
+				perform = ofPrimary
 			}
+			probe, took := perform(c, at)
 			probe.Sent, probe.Ended = start.Add(at), start.Add(at+took)
 			end := at + took.Truncate(step)
 			ending[end] = append(ending[end], func() { meter.Record(c, probe) })
@@ -73,9 +89,12 @@ func measureProbes(duration time.Duration, perform prober) measurement {
 		for _, record := range ending[at] {
 			record()
 		}
-		quality := state.Report{
-			NetworkFacts: state.NetworkFacts{Paths: meter.Results()},
-		}.PathTo("a", state.ServiceReplication)
+		report := state.Report{NetworkFacts: state.NetworkFacts{Paths: meter.Results()}}
+		quality := report.PathTo("a", state.ServiceReplication)
+		if quality.Poor() && report.PathTo("c", state.ServiceReplication) == state.PathGood {
+			m.betterAt = cmp.Or(m.betterAt, at)
+			m.betterFor += step
+		}
 		m.qualities = slices.Compact(append(m.qualities, quality))
 		if quality.Poor() && m.poorAt == 0 {
 			m.poorAt = at
@@ -179,6 +198,61 @@ func TestANewDelayMakesAPathPoor(t *testing.T) {
 	})
 	if m.poorAt == 0 {
 		t.Errorf("the path was only %q", m.qualities)
+	}
+}
+
+// delaying returns a network whose round trip changes for a minute.
+func delaying(usual, during time.Duration) prober {
+	network := func(at time.Duration) time.Duration {
+		if at >= faultAt && at < faultAt+time.Minute {
+			return during
+		}
+		return usual
+	}
+	return over(network, network)
+}
+
+func TestAStandbyIsBetterOnlyIfItsRoundTripIsShorter(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		primary, standby prober
+		want             bool
+	}{
+		"only the primary is slow":          {delaying(ms, 160*ms), delaying(ms, ms), true},
+		"both are slow":                     {delaying(ms, 160*ms), delaying(ms, 160*ms), false},
+		"both are very slow":                {delaying(ms, 450*ms), delaying(ms, 450*ms), false},
+		"the standby is a little less slow": {delaying(ms, 200*ms), delaying(ms, 150*ms), false},
+		"the standby is distant":            {delaying(ms, 160*ms), delaying(200*ms, 200*ms), false},
+		"it is distant, but faster":         {delaying(ms, 400*ms), delaying(200*ms, 200*ms), true},
+	} {
+		m := measureBoth(2*time.Minute, c.primary, c.standby)
+		if got := m.betterAt != 0; got != c.want || m.poorAt == 0 {
+			t.Errorf("%s: the primary was poor after %s, and the standby better after %s; want better: %t",
+				name, m.poorAt, m.betterAt, c.want)
+		}
+	}
+}
+
+func TestAStandbyIsBetterOnlyIfItLosesFewerPackets(t *testing.T) {
+	lossy := func(seed uint64, share float64) prober {
+		network := losing(seed, share, time.Minute)
+		return over(network, network)
+	}
+	for _, share := range []float64{0.05, 0.1, 0.2, 0.5} {
+		const seeds = 100
+		var byChance time.Duration
+		for seed := range uint64(seeds) {
+			byChance += measureBoth(2*time.Minute, lossy(seed, share), lossy(seeds+seed, share)).betterFor
+			m := measureBoth(2*time.Minute, lossy(seed, share), lossy(0, 0))
+			if m.poorAt != 0 && (m.betterAt == 0 || m.betterAt > m.poorAt+10*time.Second) {
+				t.Errorf("loss %g, seed %d: poor after %s, but a sound standby was better only after %s",
+					share, seed, m.poorAt, m.betterAt)
+			}
+		}
+		// A change of primary needs that chance on two nodes at the same time.
+		if limit := seeds * time.Minute / 200; byChance > limit {
+			t.Errorf("loss %g on both paths: the standby was better for %s, want at most %s", share, byChance, limit)
+		}
 	}
 }
 
