@@ -249,7 +249,7 @@ func (mon *Monitor) probeStopped(ctx context.Context) (pg.Server, error) {
 
 // queryServer runs query in the cached session, or in a new one if there is none. It retries once in a new session if
 // the cached session fails or the new one is terminated, because neither shows that the server has a problem: any
-// superuser can call pg_terminate_backend.
+// superuser can call pg_terminate_backend, and a single backend may be suspended.
 func (mon *Monitor) queryServer(ctx context.Context, postmaster int, names []string) (pg.Server, error) {
 	m := &mon.sessions.cached
 	// A session with a fallback role is replaced periodically, so that the preferred role is tried again.
@@ -257,7 +257,13 @@ func (mon *Monitor) queryServer(ctx context.Context, postmaster int, names []str
 		m.drop()
 	}
 	wasCached := m.conn != nil
-	result, err := mon.connectAndQuery(ctx, postmaster, names)
+	firstCtx := ctx
+	if wasCached {
+		var cancel context.CancelFunc
+		firstCtx, cancel = cancelIfSuspended(ctx, m.conn)
+		defer cancel()
+	}
+	result, err := mon.connectAndQuery(firstCtx, postmaster, names)
 	if err == nil || ctx.Err() != nil {
 		return result, err
 	}

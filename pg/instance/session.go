@@ -3,6 +3,7 @@ package instance
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -124,12 +125,33 @@ func (ss *Sessions) acquireSession(ctx context.Context) (*pgx.Conn, error) {
 	}
 	m.unlock()
 	if conn != nil {
-		if conn.Ping(ctx) == nil {
+		pingCtx, cancel := cancelIfSuspended(ctx, conn)
+		defer cancel()
+		if conn.Ping(pingCtx) == nil {
 			return conn, nil
 		}
 		session.Close(conn)
 	}
 	return ss.login().Connect(ctx)
+}
+
+// cancelIfSuspended returns a context that also ends if the backend of conn is suspended, as by SIGSTOP or a debugger.
+// Such a backend shows nothing about the server, and the caller needs its remaining time for another session. A backend
+// that is merely slow is awaited, because a new one would be slower.
+func cancelIfSuspended(ctx context.Context, conn *pgx.Conn) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	pid := int(conn.PgConn().PID())
+	// The delay spares the usual query the reading of /proc.
+	check := time.AfterFunc(suspensionPoll, func() {
+		// See "state" in proc_pid_stat(5).
+		if stat, err := processStat(pid); err == nil && strings.EqualFold(stat.State, "T") {
+			cancel()
+		}
+	})
+	return ctx, func() {
+		check.Stop()
+		cancel()
+	}
 }
 
 // releaseSession makes conn the cached session, or closes it. IsReusable rejects a session in template1, and after a

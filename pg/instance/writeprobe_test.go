@@ -89,6 +89,15 @@ func TestWriteProbe(t *testing.T) {
 			t.Errorf("%v, want context.DeadlineExceeded", err)
 		}
 	})
+	t.Run("a suspended backend of ramd is no hung server", func(t *testing.T) {
+		pgtest.Probe(t, a)
+		pid := int(a.Monitor.SessionPID())
+		pgtest.Kill(t, pid, syscall.SIGSTOP)
+		defer pgtest.Kill(t, pid, syscall.SIGCONT)
+		if got := pgtest.Probe(t, a).State; got != pg.ServerRunning {
+			t.Errorf("the server is %s, want running", got)
+		}
+	})
 	t.Run("a hung commit is detected although sessions respond", func(t *testing.T) {
 		// commit_delay delays each commit right before it is flushed, like a slow disk.
 		a.Write(t, pgtest.Files("commit_delay = 100000", "commit_siblings = 0", "fsync = on"))

@@ -30,8 +30,9 @@ type Host interface {
 	// DelegateLease lets the synchronous standbys renew a delegable lease of a term. Both the delegation and each
 	// renewal last for the given duration. It may be called at any time.
 	DelegateLease(ctx context.Context, term uint64, duration time.Duration) error
-	// Probe opens a new session and performs a write. An error means that the server did not respond; it is
-	// ErrNoConnection if the connection failed before ctx was done. Probe may be called at any time.
+	// Probe performs a write, in a session that no concurrent call uses. The error is ErrRejected if the server has
+	// responded with an error, and ErrNoConnection if the connection failed before ctx was done. Any other error means
+	// that the server did not respond. Probe may be called at any time.
 	Probe(ctx context.Context) error
 	// Ping returns the state of the server without changing anything, or pg.ServerUnresponsive when ctx ends first. It
 	// is called while Execute runs.
@@ -57,6 +58,9 @@ func (e markedError) Unwrap() []error { return []error{e.error, e.kind} }
 // ErrNoConnection marks an inconclusive error of Host.Probe: the connection failed, so the server may or may not be
 // hung.
 var ErrNoConnection = errors.New("no connection to the local PostgreSQL")
+
+// ErrRejected marks an error of Host.Probe with which the server has responded. Such a server does not hang.
+var ErrRejected = errors.New("the local PostgreSQL has rejected the probe")
 
 // LeaderClient sends reports to the Raft leader.
 type LeaderClient interface {
@@ -177,6 +181,8 @@ type Agent struct {
 	// activeTime.
 	probeUnanswered bool
 	unansweredSince time.Duration
+	// probeFailed is set if the latest probe that has ended had no response.
+	probeFailed bool
 	// cancelAction cancels the running action, except for the part that Committed protects; abortAction cancels the
 	// whole action. Both are nil if no action is running.
 	cancelAction, abortAction context.CancelFunc

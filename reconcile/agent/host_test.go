@@ -35,6 +35,8 @@ type host struct {
 	probeErr     error
 	// probeDelay is how long Probe takes. It must be set before the agent runs.
 	probeDelay time.Duration
+	// probe, unless it is nil, replaces Probe. It must be set before the agent runs.
+	probe func(context.Context) error
 	// observeGate, unless it is nil, delays each return of Observe until it receives from it.
 	observeGate chan struct{}
 	// errs are the errors that actions return. Actions in blocking run until their context is done. durations overrides
@@ -141,7 +143,10 @@ func (h *host) DelegateLease(context.Context, uint64, time.Duration) error {
 	return errors.New("the cluster state of these tests permits no delegation")
 }
 
-func (h *host) Probe(context.Context) error {
+func (h *host) Probe(ctx context.Context) error {
+	if h.probe != nil {
+		return h.probe(ctx)
+	}
 	time.Sleep(h.probeDelay)
 	h.mu.Lock()
 	defer h.mu.Unlock()

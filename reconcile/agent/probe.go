@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -17,7 +18,7 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 		if a.hasRunningPrimary() {
 			a.beginProbe()
 			probeCtx, cancel := context.WithTimeout(ctx, max(a.timeouts().Lease, time.Second))
-			err := a.cfg.Host.Probe(probeCtx)
+			err := a.probe(probeCtx)
 			timedOut := errors.Is(probeCtx.Err(), context.DeadlineExceeded)
 			cancel()
 			hangs := err != nil && !errors.Is(err, ErrNoConnection)
@@ -41,6 +42,44 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// probe tests whether a client could commit. It returns nil if the server has responded, and otherwise an error of
+// Host.Probe.
+//
+// The backend of one session may be stuck while the server serves all its clients. If the first attempt has no response,
+// probe therefore makes further attempts, which open their own sessions.
+func (a *Agent) probe(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var committed atomic.Bool
+	for _, delay := range a.furtherAttemptDelays() {
+		a.background.Go(func() {
+			// Only a commit counts. The clients of a server that hangs use up its connections, and it then rejects logins.
+			if clock.Sleep(ctx, delay) && a.cfg.Host.Probe(ctx) == nil {
+				committed.Store(true)
+				cancel()
+			}
+		})
+	}
+	err := a.cfg.Host.Probe(ctx)
+	if committed.Load() || errors.Is(err, ErrRejected) {
+		return nil
+	}
+	return err
+}
+
+// furtherAttemptDelays returns when a probe makes its further attempts, counted from its first one.
+func (a *Agent) furtherAttemptDelays() []time.Duration {
+	a.mu.Lock()
+	hasFailed := a.probeFailed
+	a.mu.Unlock()
+	if hasFailed {
+		// Each attempt occupies a connection until a stalled disk returns, and the first now has a new session too.
+		return nil
+	}
+	lease := a.timeouts().Lease
+	return []time.Duration{min(slowProbe/2, lease/4), lease / 2}
 }
 
 // maxProbeSleep is the longest time for which the probe loop does not notice that the lease was shortened.
@@ -94,6 +133,7 @@ func (a *Agent) beginProbe() {
 func (a *Agent) recordProbe(succeeded bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.probeFailed = !succeeded
 	if succeeded {
 		a.probeUnanswered = false
 		return

@@ -331,8 +331,8 @@ func (m *Manager) reportIsolation(r *state.Report) {
 	}
 }
 
-// Probe implements agent.Host by attempting a write. A server that rejects the login or the write counts as responsive.
-// A failure of the connection matches agent.ErrNoConnection, unless ctx is done.
+// Probe implements agent.Host by attempting a write. A rejection of the login or the write matches agent.ErrRejected. A
+// failure of the connection matches agent.ErrNoConnection, unless ctx is done.
 func (m *Manager) Probe(ctx context.Context) error {
 	inst := m.Server.Opened()
 	if inst == nil {
@@ -344,13 +344,16 @@ func (m *Manager) Probe(ctx context.Context) error {
 		// A suspended server must not be reported as hung. After a hang, the agent stops renewing the lease.
 		return fmt.Errorf("%w: %w", agent.ErrNoConnection, err)
 	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return err // a concurrent call may have recorded a result, which this one must not replace
+	}
 	m.diagnoser.recordWriteProbe(pid, err)
 	m.logins.record(pid, err, time.Now())
 	switch {
-	case ctx.Err() != nil:
+	case err == nil, ctx.Err() != nil:
 		return err
-	case err == nil, errors.As(err, new(*pgconn.PgError)):
-		return nil
+	case errors.As(err, new(*pgconn.PgError)):
+		return fmt.Errorf("%w: %w", agent.ErrRejected, err)
 	}
 	return fmt.Errorf("%w: %w", agent.ErrNoConnection, err)
 }
