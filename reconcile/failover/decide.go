@@ -135,11 +135,11 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 		return next
 	}
 	sendsHeartbeats := obs.Primary.SinceContact <= rec.Spec.Failover.Detect.Std()
-	if obs.Primary.StandbyDisksStalled && sendsHeartbeats && !dead {
-		// A failover could not complete before the disks return, and would then kill a primary that works again.
+	if obs.Primary.StandbysStalled && sendsHeartbeats && !dead {
+		// A failover could not complete before the standbys respond, and would then kill a primary that works again.
 		next := NextAction{ProbePrimary: liveness.ShouldProbe(rec, obs)}
 		if failure != "" {
-			next.WaitingFor = failure + "; the disks of the standbys have stalled too: check the storage of the hosts"
+			next.WaitingFor = failure + "; the standbys do not respond either: check the storage and the load of the hosts"
 		}
 		return next
 	}

@@ -179,9 +179,9 @@ func TestAStallOfAllDisksDelaysOnlyTheFailoverFromALivePrimary(t *testing.T) {
 		begins     bool
 	}{
 		{"only the primary stalls", "", state.PrimaryHealth{}, true},
-		{"all disks stall", "", state.PrimaryHealth{StandbyDisksStalled: true}, false},
-		{"its server exits meanwhile", "a stopped", state.PrimaryHealth{StandbyDisksStalled: true}, true},
-		{"its host is lost", "", state.PrimaryHealth{StandbyDisksStalled: true, SinceContact: time.Minute}, true},
+		{"all disks stall", "", state.PrimaryHealth{StandbysStalled: true}, false},
+		{"its server exits meanwhile", "a stopped", state.PrimaryHealth{StandbysStalled: true}, true},
+		{"its host is lost", "", state.PrimaryHealth{StandbysStalled: true, SinceContact: time.Minute}, true},
 	} {
 		s := newCluster(t, "a b c", c.seen)
 		withView("a", func(v *state.NodeView) { v.Report.UnresponsiveFor = time.Minute })(s)

@@ -52,8 +52,8 @@ type Config struct {
 	// Push sends a new assignment to its node immediately. It must not block. If the push fails, the node receives the
 	// assignment in the response to its next report.
 	Push func(node string, a state.Assignment)
-	// FlushDisks performs a test write to the disks of a data node, and returns when ctx is done at the latest. It may be
-	// nil.
+	// FlushDisks performs a test write to the disks of a data node, and then awaits the response of its server to a new
+	// session. It returns when ctx is done at the latest. It may be nil.
 	FlushDisks func(ctx context.Context, node string) error
 	// PushEpoch sends the epoch of a barrier to a node immediately. It must not block. If it is nil or fails, the node
 	// receives the epoch in the response to its next report.

@@ -87,7 +87,7 @@ func (o *observer) observed(rec *state.Record) (obs state.Observed) {
 		obs.Primary = o.monitor.Health(rec, now, sinceContact, lsn)
 		o.mu.Unlock()
 	}
-	obs.Primary.StandbyDisksStalled = o.disks.Stalled(now, rec.Timeouts().Lease)
+	obs.Primary.StandbysStalled = o.disks.Stalled(now, rec.Timeouts().Lease)
 	return obs
 }
 

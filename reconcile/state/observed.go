@@ -239,9 +239,9 @@ type PrimaryHealth struct {
 	// probe that was never sent does not count as failed. If the leader itself was stalled, it must therefore send
 	// probes before it can conclude that they have failed.
 	ProbesFailed bool `json:"probes_failed,omitempty"`
-	// StandbyDisksStalled is set if no standby completes a test write either, or has only just done so; see
-	// liveness.DiskWatch.
-	StandbyDisksStalled bool `json:"-"`
+	// StandbysStalled is set while the primary is slow, and no standby completes a test write and responds to a new
+	// session either. It outlasts that by a lease; see liveness.DiskWatch.
+	StandbysStalled bool `json:"-"`
 	// LSN is the primary's last reported WAL position.
 	LSN pg.LSN `json:"lsn,omitempty"`
 	// FailoverFor is the time since this leader first observed the failover in progress.

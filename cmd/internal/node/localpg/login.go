@@ -38,6 +38,17 @@ func (m *Manager) CheckLogin(ctx context.Context) error {
 	return err
 }
 
+// CheckResponse applies to a standby the test that an unresponsive primary fails. It returns when the disks have
+// completed a test write and the server has responded to a new session, or when ctx is done. A rejected login is a
+// response. It may be called at any time.
+func (m *Manager) CheckResponse(ctx context.Context) error {
+	if err := m.FlushDisks(ctx); err != nil {
+		return err
+	}
+	m.Ping(ctx)
+	return ctx.Err()
+}
+
 // CheckClients is like CheckLogin, but also returns an error if only a superuser, such as ramd's role, could log in. A
 // server whose connections are taken by applications does serve them.
 func (m *Manager) CheckClients(ctx context.Context) error {

@@ -78,12 +78,12 @@ func (n *localServices) checkLogin(ctx context.Context) error {
 	return n.host.CheckLogin(ctx)
 }
 
-// flushDisks performs the test write of leader.Config.FlushDisks.
+// flushDisks performs the test write and the login of leader.Config.FlushDisks.
 func (n *localServices) flushDisks(ctx context.Context, _ struct{}) (struct{}, error) {
 	if n.host == nil {
 		return struct{}{}, errors.New("this ramd was started as a witness")
 	}
-	return struct{}{}, n.host.FlushDisks(ctx)
+	return struct{}{}, n.host.CheckResponse(ctx)
 }
 
 // checkpoint prepares this node's server for a shutdown.
