@@ -29,6 +29,8 @@ type LinkResult struct {
 	Link
 	// Error is empty if the connection was established.
 	Error string `json:"error,omitempty"`
+	// Rejected is set if Error is a response of the other end, so that neither the network nor a firewall is the cause.
+	Rejected bool `json:"rejected,omitempty" since:"9"`
 }
 
 // LoginFailure is an error with which a server has rejected at least two logins in a row, and which is neither about

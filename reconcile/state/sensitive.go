@@ -214,7 +214,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.ReceiverError, r.ListenProblem = redact(r.ReceiverError), redact(r.ListenProblem)
 	r.Unproven = edited(r.Unproven, func(u *Unproven) { u.Error = redact(u.Error) })
 	r.LoginFailure = edited(r.LoginFailure, func(f *LoginFailure) { f.Error = redact(f.Error) })
-	r.Links = mapped(r.Links, func(l LinkResult) LinkResult { return LinkResult{l.Link, redact(l.Error)} })
+	r.Links = mapped(r.Links, func(l LinkResult) LinkResult { return LinkResult{l.Link, redact(l.Error), l.Rejected} })
 	r.Paths = mapped(r.Paths, func(p PathResult) PathResult { return PathResult{p.Link, p.Quality, redact(p.Error)} })
 	r.Unbound = mapped(r.Unbound, func(u UnboundAddress) UnboundAddress { return UnboundAddress{redact(u.Address), u.Available} })
 	r.WALStore = edited(r.WALStore, func(w *WALStoreReport) { w.Problem = redact(w.Problem) })

@@ -110,7 +110,7 @@ func Unproven(rec *state.Record, obs state.Observed) map[string][]state.Link {
 	for node, links := range Checkable(rec, obs) {
 		results := resultsOf(obs.Nodes[node].Report)
 		for _, l := range links {
-			if failure, known := results[l]; !known || failure != "" {
+			if result, known := results[l]; !known || result.Error != "" {
 				all[node] = append(all[node], l)
 			}
 		}
@@ -124,11 +124,12 @@ var pathErrors = map[state.PathQuality]string{
 	state.PathBlocked: "the network drops or rejects all packets, or the large ones (MTU)",
 }
 
-// resultsOf returns the error of each link that a node has checked.
-func resultsOf(r state.Report) map[state.Link]string {
-	results := make(map[state.Link]string, len(r.Links))
+// resultsOf returns the result of each link that a node has checked. A link with a poor path has failed.
+func resultsOf(r state.Report) map[state.Link]state.LinkResult {
+	results := make(map[state.Link]state.LinkResult, len(r.Links))
 	for _, l := range r.Links {
-		results[l.Link] = cmp.Or(l.Error, pathErrors[r.PathTo(l.To, l.Service)])
+		l.Error = cmp.Or(l.Error, pathErrors[r.PathTo(l.To, l.Service)])
+		results[l.Link] = l
 	}
 	return results
 }

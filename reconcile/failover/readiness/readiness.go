@@ -193,12 +193,12 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 	for _, from := range slices.Sorted(maps.Keys(checkable)) {
 		results := resultsOf(obs.Nodes[from].Report)
 		for _, l := range checkable[from] {
-			failure, known := results[l]
-			switch c := (check{from, state.LinkResult{Link: l, Error: failure}}); {
+			result, known := results[l]
+			switch {
 			case !known:
-				unknown = append(unknown, c)
-			case failure != "":
-				failed = append(failed, c)
+				unknown = append(unknown, check{from, state.LinkResult{Link: l}})
+			case result.Error != "":
+				failed = append(failed, check{from, result})
 			default:
 				// A path that has begun to lose packets does not show that the connecting node is sound.
 				if obs.Nodes[from].Report.PathTo(l.To, l.Service) == state.PathGood {
@@ -212,6 +212,7 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 		port := ports[c.Service]
 		need := Need(c.Service)
 		path := obs.Nodes[c.from].Report.Path(c.Link)
+		remedy := remedyFor(c.LinkResult, isReached[end{c.To, c.Service}])
 		switch {
 		case c.Service == state.ServiceLogin:
 			// This link is a node's login to its own server. If the server rejects all logins, ownFaults has reported
@@ -231,13 +232,8 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 				lacks = slices.Concat(lacks, port.incoming)
 			}
 			r.add(c.from, Unmet{Need: need, Lacks: lacks, Peer: c.To, Message: fmt.Sprintf(
-				"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, blockedRemedy)})
+				"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, remedy)})
 		default:
-			remedy := blockedRemedy
-			// A port that accepts another node has a listener, so only a firewall can have refused the connection.
-			if isRefused(c.LinkResult) && !isReached[end{c.To, c.Service}] {
-				remedy = refusedRemedy
-			}
 			r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(
 				"node %s cannot connect to its %s: %s; %s", c.from, port.name, c.Error, remedy)})
 		}
@@ -245,6 +241,18 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 	for _, c := range unknown {
 		r.addUnknown(c, isReached[end{c.To, c.Service}])
 	}
+}
+
+// remedyFor returns the next action for a failed connection. othersConnect is set if another node reaches the same port.
+func remedyFor(failed state.LinkResult, othersConnect bool) string {
+	if failed.Rejected {
+		return rejectedRemedy
+	}
+	// A port that accepts another node has a listener, so only a firewall can have refused the connection.
+	if isRefused(failed) && !othersConnect {
+		return refusedRemedy
+	}
+	return blockedRemedy
 }
 
 // addUnknown adds a link without a result. It counts against the node that has yet to check it, and also against the
@@ -271,14 +279,15 @@ func (r Result) add(node string, u Unmet) { r[node] = append(r[node], u) }
 
 // One of these ends the message about a failed connection, after a semicolon.
 const (
-	blockedRemedy = "check the firewalls, and host and ports in the spec"
-	hangRemedy    = "check the load and the log of the server, and the MTU of the network"
-	refusedRemedy = "check that the node is running, and listens on the host and ports in the spec"
+	blockedRemedy  = "check the firewalls, and host and ports in the spec"
+	hangRemedy     = "check the load and the log of the server, and the MTU of the network"
+	refusedRemedy  = "check that the node is running, and listens on the host and ports in the spec"
+	rejectedRemedy = "the server has responded, so correct that error; its log may have details"
 )
 
 // CauseAndRemedy returns the two parts of the message about a failed connection. The remedy is empty for other messages.
 func (u Unmet) CauseAndRemedy() (cause, remedy string) {
-	for _, remedy := range []string{blockedRemedy, hangRemedy, refusedRemedy} {
+	for _, remedy := range []string{blockedRemedy, hangRemedy, refusedRemedy, rejectedRemedy} {
 		if cause, found := strings.CutSuffix(u.Message, "; "+remedy); found {
 			return cause, remedy
 		}

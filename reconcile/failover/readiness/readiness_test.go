@@ -68,3 +68,32 @@ func TestTwoNonVotersDoNotCheckEachOther(t *testing.T) {
 		t.Errorf("node f checks %v", readiness.Links(rec, "f"))
 	}
 }
+
+func TestAnErrorOfTheServerIsNotBlamedOnAFirewall(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	const failure = "FATAL: out of shared memory (SQLSTATE 53200)"
+	for _, seen := range []string{
+		"b cannot-reach a replication",
+		"b cannot-reach a replication; c cannot-reach a replication",
+		"b cannot-reach a replication, cannot-reach c replication",
+		"b cannot-reach a api",
+	} {
+		obs := reconciletest.Observe(t, w, seen)
+		for _, view := range obs.Nodes {
+			for i, l := range view.Report.Links {
+				if l.Error != "" {
+					view.Report.Links[i] = state.LinkResult{Link: l.Link, Error: failure, Rejected: true}
+				}
+			}
+		}
+		all := slices.Concat(slices.Collect(maps.Values(readiness.Of(w.Record, obs)))...)
+		if len(all) == 0 {
+			t.Errorf("%s: all needs are met", seen)
+		}
+		for _, u := range all {
+			if cause, remedy := u.CauseAndRemedy(); !strings.Contains(cause, failure) || !strings.Contains(remedy, "has responded") {
+				t.Errorf("%s: got %q, want the error of the server and its remedy", seen, u.Message)
+			}
+		}
+	}
+}

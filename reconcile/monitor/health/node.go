@@ -74,8 +74,8 @@ var nodeRules = []rule{
 	},
 	{
 		code:    connectionFailing,
-		meaning: "New connections between two nodes fail, as when a firewall blocks a port.",
-		remedy:  "[Open the port](messages.md#cannot-connect-to-its) that the message names.",
+		meaning: "New connections between two nodes fail: a server rejects them, or a firewall blocks a port.",
+		remedy:  "[Correct the error, or open the port](messages.md#cannot-connect-to-its) that the message names.",
 		onNode:  checkConnections, failsNode: true, kind: state.EventNode, delay: retryDelay, planned: plannedTransition,
 		endDelay: retryDelay,
 	},

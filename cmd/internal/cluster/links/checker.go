@@ -204,6 +204,7 @@ func (e *entry) record(began time.Time, err error) {
 	switch {
 	case err == nil:
 		e.Error = ""
+		e.Rejected = false
 		e.failures = 0
 		delay = Interval
 	case e.known && e.failures == 0:
@@ -211,6 +212,7 @@ func (e *entry) record(began time.Time, err error) {
 		e.failures++
 	default:
 		e.Error = err.Error()
+		e.Rejected = isRejection(err)
 		e.failures++
 		if e.failures > fastRetries {
 			delay = slowRetryDelay

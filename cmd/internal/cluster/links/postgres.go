@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -77,11 +76,11 @@ func startTLS(conn net.Conn, config *tls.Config, required bool) (net.Conn, error
 		encrypted := tls.Client(conn, config)
 		return encrypted, encrypted.Handshake()
 	case response[0] == 'E':
-		return nil, errors.New(pg.CannotFork)
+		return nil, rejection{pg.CannotFork}
 	case response[0] != 'N':
-		return nil, errors.New("the server is not PostgreSQL")
+		return nil, rejection{"the server is not PostgreSQL"}
 	case required:
-		return nil, errors.New("the server does not offer TLS")
+		return nil, rejection{"the server does not offer TLS"}
 	}
 	return conn, nil
 }
@@ -106,7 +105,7 @@ func awaitAuthentication(conn net.Conn, user string) error {
 	case pgproto3.AuthenticationResponseMessage:
 		return nil
 	case *pgproto3.ErrorResponse:
-		return pgconn.ErrorResponseToPgError(m)
+		return rejectionOf(m)
 	}
 	return fmt.Errorf("unexpected response %T", message)
 }
