@@ -14,6 +14,9 @@ import (
 // shutdownTimeout is how long a switchover waits for a shutdown of the old primary that makes no progress.
 const shutdownTimeout = 20 * time.Second
 
+// ReasonRequested is the state.Failover.Reason of a failover or switchover that ram has not decided by itself.
+const ReasonRequested = "requested by an operator"
+
 // Consent lists the risks that an operator accepts for a failover.
 type Consent struct {
 	// Loss accepts that acknowledged writes may be lost.
@@ -51,7 +54,7 @@ func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, c
 		return begin(rec, state.Failover{
 			Kind: kind, Phase: phase, OldPrimary: rec.Primary, Target: target,
 			AcceptLoss: consent.Loss, OldPrimaryStopped: consent.OldPrimaryStopped,
-			Reason: "requested by an operator",
+			Reason: ReasonRequested,
 		})
 	}
 	f := *rec.Failover

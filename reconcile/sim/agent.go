@@ -90,7 +90,7 @@ func (h *host) report() state.Report {
 	h.reportCache(&r)
 	h.reportEndpoint(&r)
 	r.Staging, r.Links = h.ramd.staging, h.checkLinks()
-	r.Paths = h.ramd.paths.meter.Results()
+	r.Paths = h.reportPaths()
 	h.reportWALStore(&r)
 	h.reportTransfer(&r)
 	h.keepSlotCopy(&r)

@@ -94,6 +94,7 @@ func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
 	}
 	if cmd.BeginFailover != nil {
 		w.logf("a failover begins with term %d and the sync sets %+v", after.Term, after.Sync.All())
+		w.checkReplacementIsNeeded(before, cmd.BeginFailover.Failover)
 	}
 	if e := cmd.CompleteFailover; e != nil {
 		w.failovers++

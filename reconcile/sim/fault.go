@@ -317,6 +317,9 @@ func (w *World) repairNet() {
 	clear(w.blocked)
 	clear(w.firewalled)
 	clear(w.lossy)
+	for _, h := range w.hosts {
+		h.latency = 0
+	}
 }
 
 // repairHost repairs the faults of a host, but not those of its links.

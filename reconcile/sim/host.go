@@ -38,6 +38,10 @@ type host struct {
 	slotsFail        bool   // a closed primary can neither skip WAL nor create a slot
 	upgradeFault     UpgradeFault
 	olderRamd        bool // its ramd supports only the previous format
+	// latency delays the packets that it sends to other hosts.
+	latency time.Duration
+	// backendsSuspendedAt is when the backends of its ramd were last suspended; zero for never.
+	backendsSuspendedAt time.Duration
 	// noticedAt is when a leader or the primary last had contact with the host, and lostAt is when the host was last
 	// considered lost; see noteLost.
 	noticedAt, lostAt time.Duration

@@ -231,6 +231,7 @@ func (w *World) canReport(h *host) bool {
 // checkServers checks all servers after an event.
 func (w *World) checkServers() {
 	w.noteLost()
+	w.noteReasonToReplace(w.Record.Primary)
 	for name := range w.restarting {
 		if w.isServing(w.byName[name]) {
 			delete(w.restarting, name)

@@ -60,6 +60,7 @@ type process struct {
 	stopped       chan struct{} // closed when Leader.Run has returned
 	resumed       chan struct{} // closed when a suspension ends; nil unless a loop waits for that
 	primaryFailed bool          // the leader was woken by missing heartbeats
+	sessionFrom   time.Duration // when the session that the next probe takes was opened
 }
 
 // runRealLoops replaces the simulated agents and leaders of a World with the real ones. The caller must call stop.
@@ -132,7 +133,7 @@ func (l *realLoops) start(h *host) *process {
 			r.Diagnostics = h.diagnostics()
 			if l.w.measuresPaths && h.ramd == p.ramd {
 				r.Links = h.checkLinks()
-				r.Paths = p.ramd.paths.meter.Results()
+				r.Paths = h.reportPaths()
 			}
 			p.addWALStore(r)
 		},
@@ -297,7 +298,7 @@ func (p *process) transmit(ctx context.Context, from, to string) error {
 	if !w.reaches(from, to) || p.random.IntN(100) < w.lossPercent {
 		return p.awaitTimeout(ctx)
 	}
-	delay := time.Millisecond*time.Duration(1+p.random.IntN(10)) + w.lossDelay(from, to, p.random)
+	delay := time.Millisecond*time.Duration(1+p.random.IntN(10)) + w.latency(from, to) + w.lossDelay(from, to, p.random)
 	if w.lossPercent > 0 && p.random.IntN(10) == 0 {
 		delay += tick * time.Duration(p.random.IntN(100))
 	}

@@ -301,6 +301,15 @@ func (l localHost) DelegateLease(ctx context.Context, term uint64, duration time
 func (l localHost) Probe(ctx context.Context) error {
 	err := l.lock(ctx)
 	defer l.mu.Unlock()
+	// A probe takes the session of the previous one, so a concurrent probe opens its own.
+	opened := l.sessionFrom
+	if !l.w.mutation.OneSession {
+		l.sessionFrom = l.w.now
+	}
+	suspendedAt := l.h.backendsSuspendedAt
+	for err == nil && opened < suspendedAt && l.w.now < suspendedAt+backendSuspension {
+		err = l.pause(ctx, tick)
+	}
 	for err == nil && l.h.server != nil && l.h.server.hung {
 		if l.h.server.suspended {
 			return agent.ErrNoConnection

@@ -37,6 +37,13 @@ type Mutation struct {
 	// GrantAnyTerm makes voters grant leases for any term.
 	GrantAnyTerm bool
 
+	// NoComparison makes a node report the path to a standby as good unless it is poor by its own history.
+	NoComparison bool
+	// OnlyPathsToPrimary makes a node report every path to a standby as good.
+	OnlyPathsToPrimary bool
+	// OneSession makes all probes of the local server use the session that ramd has open.
+	OneSession bool
+
 	// ConfirmBeforeFlush makes a WAL witness confirm WAL that it has only written.
 	ConfirmBeforeFlush bool
 	// KeepFlushPosition makes it report its position on the previous timeline to a new primary.

@@ -117,7 +117,7 @@ func (w *World) send(m message) {
 		return
 	}
 	if m.from != m.to {
-		m.due += tick*time.Duration(w.random.IntN(2)) + w.lossDelay(m.from, m.to, w.random)
+		m.due += tick*time.Duration(w.random.IntN(2)) + w.latency(m.from, m.to) + w.lossDelay(m.from, m.to, w.random)
 		if w.lossPercent > 0 && w.chance(10) {
 			m.due += tick * time.Duration(w.random.IntN(100))
 		}

@@ -74,9 +74,13 @@ func (h *host) perform(c readiness.Check) (_ readiness.Probe, took time.Duration
 	if isPartitioned || !target.up || w.firewalled[connection{h.name, c.To, c.Service}] {
 		return readiness.Probe{Outcome: readiness.Lost}, c.Timeout
 	}
-	took = w.lossDelay(h.name, c.To, w.random) + w.lossDelay(c.To, h.name, w.random)
+	roundTrip := w.roundTrip(h.name, c.To)
+	lossDelay := w.lossDelay(h.name, c.To, w.random) + w.lossDelay(c.To, h.name, w.random)
+	took = roundTrip + lossDelay
+	retransmitted := lossDelay > 0
 	if arrival, isPending := p.arrivals[c.Link]; isPending && !c.Connects {
 		took = max(arrival-h.clock(), tick)
+		retransmitted = true
 	}
 	switch {
 	case took > c.Timeout && !c.Connects:
@@ -85,13 +89,30 @@ func (h *host) perform(c readiness.Check) (_ readiness.Probe, took time.Duration
 		}
 		p.arrivals[c.Link] = h.clock() + took
 		return readiness.Probe{Outcome: readiness.Lost}, c.Timeout
-	case took > c.Timeout, took > 0 && !c.LogsIn:
+	case took > c.Timeout, retransmitted && !c.LogsIn:
 		return readiness.Probe{Outcome: readiness.Lost}, c.Timeout
 	case c.Connects && c.LogsIn && target.cannotFork:
 		return readiness.Probe{Outcome: readiness.Failed, Error: pg.CannotFork}, took
 	}
 	delete(p.arrivals, c.Link)
-	return readiness.Probe{Outcome: readiness.Answered, Retransmitted: took > 0}, took
+	return readiness.Probe{Outcome: readiness.Answered, Retransmitted: retransmitted, RoundTrip: baseRoundTrip + roundTrip}, took
+}
+
+// baseRoundTrip is what the kernel measures on a link without a delay.
+const baseRoundTrip = time.Millisecond
+
+// reportPaths returns state.Report.Paths.
+func (h *host) reportPaths() []state.PathResult {
+	mutation := h.w.mutation
+	return slices.DeleteFunc(h.ramd.paths.meter.Results(), func(p state.PathResult) bool {
+		if p.To == h.w.Record.Primary {
+			return false
+		}
+		if mutation.NoComparison {
+			return !p.Quality.Poor()
+		}
+		return mutation.OnlyPathsToPrimary
+	})
 }
 
 // limitProcesses makes the server of a host reject new clients. Its replication continues.

@@ -140,7 +140,8 @@ func (w *World) receiveWAL(h *host, r *receiver) {
 		d.flushed = len(d.wal)
 	}
 	if w.soon(80) {
-		r.sender.replies = append(r.sender.replies, reply{d.flushed, w.now + w.delay(0, 2), false})
+		due := w.now + w.delay(0, 2) + w.roundTrip(h.name, r.from.name)
+		r.sender.replies = append(r.sender.replies, reply{d.flushed, due, false})
 	}
 }
 

@@ -90,6 +90,8 @@ type World struct {
 	// tampered is set after a manual change to a server that the leader cannot foresee. It disables some invariant
 	// checks.
 	tampered bool
+	// replaceableAt is when there last was a reason to replace the primary; see noteReasonToReplace.
+	replaceableAt time.Duration
 	// measuresPaths is set by MeasurePaths.
 	measuresPaths bool
 	// skipChecks disables the expensive checks: encoding, log replay and node order.
