@@ -20,9 +20,7 @@ const (
 )
 
 // crashFailure returns the reason to replace a primary whose postmaster is recovering from the crash of a child
-// process. It returns an empty string if the primary is not recovering or should be given more time. With an active
-// sync quorum, a failover loses nothing, and is faster than crash recovery unless the standbys have more WAL to replay
-// than the primary. Without a sync quorum, only crash recovery is sure to keep every acknowledged write.
+// process. It returns an empty string if the primary is not recovering or should be given more time.
 func crashFailure(rec *state.Record, obs state.Observed) string {
 	name := rec.Primary
 	server := obs.Nodes[name].Report.Server
@@ -36,8 +34,10 @@ func crashFailure(rec *state.Record, obs state.Observed) string {
 	if server.Crashes >= crashLoop {
 		return fmt.Sprintf("PostgreSQL on node %s has crashed %d times in a row", name, server.Crashes) + signal
 	}
+	// Without a sync quorum, only crash recovery is sure to keep every acknowledged write.
 	timeout := lossyRecoveryTimeout
 	if state.Synchronous(rec.Sync.All()) {
+		// A failover loses nothing, so the faster way to a working primary is taken.
 		if !recoveryIsFaster(rec, obs) {
 			return fmt.Sprintf("a PostgreSQL process on node %s has crashed", name) + signal
 		}
@@ -54,10 +54,12 @@ func crashFailure(rec *state.Record, obs state.Observed) string {
 func recoveryIsFaster(rec *state.Record, obs state.Observed) bool {
 	checkpoint := obs.Nodes[rec.Primary].Report.Data.Checkpoint
 	for _, n := range rec.Spec.Nodes {
+		if n.Name == rec.Primary || !rec.Topology().MayPromote(n) {
+			continue
+		}
 		view := obs.Nodes[n.Name]
-		replayed := view.Running() && view.Report.Server.ReplayLSN.Behind(checkpoint) <= replayMargin
-		if n.Name != rec.Primary && rec.Topology().MayPromote(n) && replayed {
-			return false
+		if view.Running() && view.Report.Server.ReplayLSN.Behind(checkpoint) <= replayMargin {
+			return false // this standby has replayed up to the checkpoint
 		}
 	}
 	return true

@@ -33,78 +33,211 @@ const MaxStartAttempts = 3
 //	no heartbeat, and no other node can reach the primary            failover.detect    1s
 //	no heartbeat since the primary was chosen, and no promotion      failover.lease     5s
 //
-// The standbys' client check replaces none of these. It acts only if two nodes agree and a better primary exists, and
-// it excuses the errors of a server that restarts.
-//
-// An observation counts only if it is current. The agent's timers count as soon as it has received the
-// latest assignment, because a host that hangs completes no further observation. A stopped server counts
-// only if the agent has no valid permit to start it: otherwise the agent is about to start it. During a
-// planned restart, a server that is slow or unresponsive is no evidence, but a missing heartbeat is.
+// The standbys' client check replaces no row of this table. That check acts only if two nodes agree and a better primary
+// exists, and it excuses the errors of a server that restarts.
 func PrimaryFailure(rec *state.Record, obs state.Observed) (reason string, dead bool) {
-	name := rec.Primary
-	limits := rec.Spec.Failover
-	view := obs.Nodes[name]
-	assigned := rec.Assignments[name]
-	report := view.Report
-	// received: the agent holds its latest assignment. current: its observation began under that assignment. idle: it
-	// has also begun no action since.
-	received := view.HasReceived(assigned)
-	current := view.Freshness(assigned) == state.Current
-	idle := view.Idle(assigned)
-	stopped := report.Server.State == pg.ServerStopped
-	startFailed := report.Problem != nil && report.Problem.Attempts >= MaxStartAttempts
-	restarting := received && inPlannedRestart(assigned, report)
-	runsStartAction := report.Activity != nil && report.Activity.Step == state.StepStart
-	starting := received && !restarting && runsStartAction
-	unreadable := current && report.Data.State == pg.DirUnknown
-	unreadableStandby := unreadable && report.Server.Recovery
-	// While KillingOrphans is set, the postmaster has exited and only its children remain.
-	exited := stopped || report.Server.KillingOrphans
-	slowStart := starting && report.Activity.For >= limits.Lease.Std()
-	crash := crashFailure(rec, obs)
-	switch {
-	case restarting && report.Activity.For >= limits.RestartLimit():
-		return fmt.Sprintf("the planned restart of PostgreSQL on node %s has exceeded failover.restart_timeout (%s)",
-			name, spec.Duration(limits.RestartLimit())), false
-	case idle && stopped && report.Data.State == pg.DirAbsent:
-		return fmt.Sprintf("the data directory of node %s is gone", name), true
-	case idle && stopped && unreadable:
-		return fmt.Sprintf("PostgreSQL on node %s has stopped, and its data directory cannot be read", name), true
-	case idle && stopped && rec.PredatesRestore(report.Data):
-		// It is not reported as dead, because a dead primary with a data directory may be restarted.
-		return fmt.Sprintf("node %s cannot start: %s", name, state.DataPredateRestore), false
-	case received && report.UnknownFor >= limits.Lease.Std():
-		return fmt.Sprintf("the state of PostgreSQL on node %s has been unknown for %s", name, limits.Lease), false
-	case idle && exited && !report.HasValidPermit(assigned):
-		return fmt.Sprintf("PostgreSQL on node %s has stopped", name), true
-	case runsBehindWatermark(rec, obs):
-		return fmt.Sprintf("PostgreSQL on node %s has lost WAL that it had written up to %s", name, rec.PrimaryWatermark().Flushed), false
-	case current && crash != "":
-		return crash, false
-	case received && !restarting && report.UnresponsiveFor >= limits.Lease.Std():
-		return fmt.Sprintf("PostgreSQL on node %s has not responded for %s", name, limits.Lease), false
-	case slowStart && state.Synchronous(rec.Sync.All()) && !RestartedInTerm(rec, rec.Term):
-		// Without a quorum, a failover could lose writes. And if one has just chosen this node again, another would
-		// probably only interrupt its recovery.
-		return fmt.Sprintf("PostgreSQL on node %s has been starting for more than %s", name, limits.Lease), false
-	case idle && stopped && startFailed:
-		return fmt.Sprintf("PostgreSQL on node %s cannot be started: %s", name, report.Problem.Text), true
-	case (PromotionNotStarted(rec, obs, name) || unreadableStandby) && startFailed:
-		return fmt.Sprintf("PostgreSQL on node %s cannot be promoted: %s", name, report.Problem.Text), false
-	case CannotBePromoted(rec, obs):
-		return fmt.Sprintf("PostgreSQL on node %s cannot replay the WAL for which it was chosen", name), false
-	case obs.Primary.SinceContact > limits.Detect.Std() && obs.Primary.ProbesFailed:
-		// Missing heartbeats alone may only mean that its ramd is being restarted.
-		return fmt.Sprintf("no heartbeat from node %s for more than %s, and no other node can reach its PostgreSQL",
-			name, limits.Detect), false
-	case obs.Primary.SinceContact > limits.Lease.Std() && !view.Reachable && promotionUnseen(rec, obs):
-		return fmt.Sprintf("no heartbeat from node %s since it was chosen, and its PostgreSQL has not been promoted", name), false
+	p := primary{
+		rec: rec, obs: obs, name: rec.Primary, limits: rec.Spec.Failover,
+		assigned: rec.Assignments[rec.Primary], view: obs.Nodes[rec.Primary],
+	}
+	// The first failure that applies gives the reason.
+	for _, check := range []func(*primary) failure{
+		(*primary).overdueRestart, (*primary).lostData, (*primary).unknownState, (*primary).exit, (*primary).lostWAL,
+		(*primary).crash, (*primary).hang, (*primary).slowStart, (*primary).failedStart, (*primary).failedPromotion,
+		(*primary).silence,
+	} {
+		if found := check(&p); found.reason != "" {
+			return found.reason, found.dead
+		}
 	}
 	return "", false
 }
 
+// primary is the leader's evidence about the primary. Each of its methods that returns a failure checks one kind.
+type primary struct {
+	rec      *state.Record
+	obs      state.Observed
+	name     string
+	limits   spec.Failover
+	assigned state.Assignment
+	view     state.NodeView
+}
+
+// failure is the result of PrimaryFailure. The zero value means that a check has found none.
+type failure struct {
+	reason string
+	dead   bool
+}
+
+// failed returns the failure of a server that may still run.
+func failed(format string, args ...any) failure { return failure{reason: fmt.Sprintf(format, args...)} }
+
+// died returns the failure of a server that has stopped.
+func died(format string, args ...any) failure {
+	return failure{reason: fmt.Sprintf(format, args...), dead: true}
+}
+
+// timersCount reports whether the agent's timers are evidence, which they are as soon as the agent has its latest
+// assignment. The leader cannot wait for an observation under that assignment, because a host that hangs completes none.
+func (p *primary) timersCount() bool { return p.view.HasReceived(p.assigned) }
+
+// isCurrent reports whether the agent's observation began under its latest assignment.
+func (p *primary) isCurrent() bool { return p.view.Freshness(p.assigned) == state.Current }
+
+// isStopped reports whether a current observation shows a stopped server, and the agent has begun no action since.
+func (p *primary) isStopped() bool {
+	return p.view.Idle(p.assigned) && p.view.Report.Server.State == pg.ServerStopped
+}
+
+// isRestarting reports whether a planned restart is in progress. A slow or unresponsive server is then no evidence of a
+// failure, but a missing heartbeat still is.
+func (p *primary) isRestarting() bool {
+	return p.timersCount() && inPlannedRestart(p.assigned, p.view.Report)
+}
+
+// hasUnreadableData reports whether a current observation has failed to read the data directory.
+func (p *primary) hasUnreadableData() bool {
+	return p.isCurrent() && p.view.Report.Data.State == pg.DirUnknown
+}
+
+// hasNoAttemptsLeft reports whether the agent's action has failed MaxStartAttempts times.
+func (p *primary) hasNoAttemptsLeft() bool {
+	problem := p.view.Report.Problem
+	return problem != nil && problem.Attempts >= MaxStartAttempts
+}
+
+func (p *primary) overdueRestart() failure {
+	if !p.isRestarting() || p.view.Report.Activity.For < p.limits.RestartLimit() {
+		return failure{}
+	}
+	return failed("the planned restart of PostgreSQL on node %s has exceeded failover.restart_timeout (%s)",
+		p.name, spec.Duration(p.limits.RestartLimit()))
+}
+
+// lostData detects a stopped server without a data directory on which it could start.
+func (p *primary) lostData() failure {
+	if !p.isStopped() {
+		return failure{}
+	}
+	data := p.view.Report.Data
+	if data.State == pg.DirAbsent {
+		return died("the data directory of node %s is gone", p.name)
+	}
+	if p.hasUnreadableData() {
+		return died("PostgreSQL on node %s has stopped, and its data directory cannot be read", p.name)
+	}
+	if p.rec.PredatesRestore(data) {
+		// The server is not reported as dead, because a dead primary with a data directory may be restarted.
+		return failed("node %s cannot start: %s", p.name, state.DataPredateRestore)
+	}
+	return failure{}
+}
+
+// unknownState detects a server that its agent cannot observe. The health checks of such a node fail.
+func (p *primary) unknownState() failure {
+	if !p.timersCount() || p.view.Report.UnknownFor < p.limits.Lease.Std() {
+		return failure{}
+	}
+	return failed("the state of PostgreSQL on node %s has been unknown for %s", p.name, p.limits.Lease)
+}
+
+// exit detects a postmaster that has exited.
+func (p *primary) exit() failure {
+	report := p.view.Report
+	// While KillingOrphans is set, the postmaster has exited and only its children remain.
+	hasExited := report.Server.State == pg.ServerStopped || report.Server.KillingOrphans
+	if !hasExited || !p.view.Idle(p.assigned) {
+		return failure{}
+	}
+	if report.HasValidPermit(p.assigned) {
+		return failure{} // the agent is about to start the server
+	}
+	return died("PostgreSQL on node %s has stopped", p.name)
+}
+
+func (p *primary) lostWAL() failure {
+	if !runsBehindWatermark(p.rec, p.obs) {
+		return failure{}
+	}
+	return failed("PostgreSQL on node %s has lost WAL that it had written up to %s", p.name, p.rec.PrimaryWatermark().Flushed)
+}
+
+func (p *primary) crash() failure {
+	if !p.isCurrent() {
+		return failure{}
+	}
+	return failure{reason: crashFailure(p.rec, p.obs)}
+}
+
+// hang detects a running server in which no new session completes a commit.
+func (p *primary) hang() failure {
+	if !p.timersCount() || p.isRestarting() {
+		return failure{}
+	}
+	if p.view.Report.UnresponsiveFor < p.limits.Lease.Std() {
+		return failure{}
+	}
+	return failed("PostgreSQL on node %s has not responded for %s", p.name, p.limits.Lease)
+}
+
+// slowStart detects an unplanned start that takes longer than a failover would.
+func (p *primary) slowStart() failure {
+	if !p.timersCount() || p.isRestarting() {
+		return failure{}
+	}
+	activity := p.view.Report.Activity
+	isStarting := activity != nil && activity.Step == state.StepStart
+	if !isStarting || activity.For < p.limits.Lease.Std() {
+		return failure{}
+	}
+	if !state.Synchronous(p.rec.Sync.All()) {
+		return failure{} // a failover could lose writes
+	}
+	if RestartedInTerm(p.rec, p.rec.Term) {
+		// A failover has just chosen this node again. Another failover would probably only interrupt its recovery.
+		return failure{}
+	}
+	return failed("PostgreSQL on node %s has been starting for more than %s", p.name, p.limits.Lease)
+}
+
+func (p *primary) failedStart() failure {
+	if !p.isStopped() || !p.hasNoAttemptsLeft() {
+		return failure{}
+	}
+	return died("PostgreSQL on node %s cannot be started: %s", p.name, p.view.Report.Problem.Text)
+}
+
+// failedPromotion detects a chosen primary that will remain a standby.
+func (p *primary) failedPromotion() failure {
+	// PromotionNotStarted needs the data directory. If that is unreadable, only the server shows that it is a standby.
+	isUnreadableStandby := p.hasUnreadableData() && p.view.Report.Server.Recovery
+	isStandby := PromotionNotStarted(p.rec, p.obs, p.name) || isUnreadableStandby
+	if isStandby && p.hasNoAttemptsLeft() {
+		return failed("PostgreSQL on node %s cannot be promoted: %s", p.name, p.view.Report.Problem.Text)
+	}
+	if CannotBePromoted(p.rec, p.obs) {
+		return failed("PostgreSQL on node %s cannot replay the WAL for which it was chosen", p.name)
+	}
+	return failure{}
+}
+
+// silence detects a host that is lost. Missing heartbeats alone may only mean that its ramd is being restarted.
+func (p *primary) silence() failure {
+	silentFor := p.obs.Primary.SinceContact
+	if silentFor > p.limits.Detect.Std() && p.obs.Primary.ProbesFailed {
+		return failed("no heartbeat from node %s for more than %s, and no other node can reach its PostgreSQL",
+			p.name, p.limits.Detect)
+	}
+	// The server of a chosen primary responds to probes even if no ramd is left to promote it.
+	hasNoRamd := silentFor > p.limits.Lease.Std() && !p.view.Reachable
+	if hasNoRamd && promotionUnseen(p.rec, p.obs) {
+		return failed("no heartbeat from node %s since it was chosen, and its PostgreSQL has not been promoted", p.name)
+	}
+	return failure{}
+}
+
 // Restarts reports whether the primary's agent is stopping, starting or promoting its server, or has yet to report on
-// its latest permit. Its standbys cannot confirm commits meanwhile, and PrimaryFailure limits the duration.
+// its latest permit. The standbys cannot confirm commits meanwhile. PrimaryFailure limits how long that may take.
 func Restarts(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Primary]
 	if !view.Reachable {
@@ -152,11 +285,15 @@ func ProbeAfter(detect time.Duration) time.Duration { return detect / 3 }
 // heartbeat is missing, so no stall of less than this time causes a failover.
 func ProbeTimeout(detect time.Duration) time.Duration { return detect * 4 / 5 }
 
-// ProbesConclusive reports whether a round of probes without a response shows that the primary has failed. failed of
-// the voters other than the primary have reported a failure, and the others have not responded to the leader. The fault
-// may then be in the leader's own network, so a majority is needed until the primary has been silent for a lease.
+// ProbesConclusive reports whether a round of probes without a response shows that the primary has failed. voters is the
+// number of voters other than the primary, and failed the number of those that have reported a failure. The remaining
+// voters have not responded to the leader. silence is the time since the primary's last heartbeat.
 func ProbesConclusive(failed, voters int, silence, lease time.Duration) bool {
-	return 2*failed > voters || silence > lease
+	if 2*failed > voters {
+		return true
+	}
+	// Without a majority, the fault may be in the leader's own network. The leader waits for a lease in that case.
+	return silence > lease
 }
 
 // PromotionNotStarted reports whether a node was chosen as the primary, but its agent has not started the promotion
@@ -178,7 +315,8 @@ func RestartedInTerm(rec *state.Record, term uint64) bool {
 		return false
 	}
 	last := rec.Decisions[len(rec.Decisions)-1]
-	return last.Input.Term == term && last.Decision.Chosen == last.Input.OldPrimary.Node
+	choseOldPrimary := last.Decision.Chosen == last.Input.OldPrimary.Node
+	return last.Input.Term == term && choseOldPrimary
 }
 
 // CannotBePromoted reports whether the chosen primary was restarted before its promotion, and can no longer replay the

@@ -8,19 +8,21 @@ import (
 // flushInterval is the least time between two test writes of a DiskWatch.
 const flushInterval = time.Second
 
-// maxSlowWrites is the number of consecutive overdue writes after which disks that complete them count as slow, and no longer
-// as stalled. They would otherwise postpone the replacement of a hung primary forever.
+// maxSlowWrites is the number of consecutive writes that may complete late before the disks count as slow, and no longer
+// as stalled. Slow disks would otherwise postpone the replacement of a hung primary forever.
 const maxSlowWrites = 3
 
 // DiskWatch times test writes to disks while the primary does not respond. A restart cannot help a server that waits for
-// its disk, and a failover cannot help if the disks of the standbys have stalled too.
+// its disk, and a failover cannot help if the standbys have stalled too.
 //
 // All times are readings of one monotonic clock (S5). The zero value has seen no stall. It is safe for concurrent use.
 type DiskWatch struct {
 	mu      sync.Mutex // guards the fields below
 	pending bool
-	// began is when the latest write began, and recovered when the latest one that had stalled ended.
-	began, recovered time.Time
+	// began is when the latest write began.
+	began time.Time
+	// recovered is when the latest overdue write ended.
+	recovered time.Time
 	// slowWrites counts the consecutive overdue writes that were completed.
 	slowWrites int
 }
@@ -62,7 +64,7 @@ func (w *DiskWatch) Stalled(now time.Time, lease time.Duration) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.slowWrites >= maxSlowWrites && w.followsStall(lease) {
-		return false
+		return false // the disks are only slow
 	}
 	return w.isOverdue(now, lease) || now.Sub(w.recovered) < lease
 }

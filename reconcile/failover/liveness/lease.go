@@ -46,17 +46,19 @@ func HeartbeatInterval(detect time.Duration) time.Duration { return max(detect/4
 func ReplyToLease(
 	rec *state.Record, r LeaseRequest, highestTerm uint64, uptime, lease time.Duration,
 ) (reply LeaseReply, asLeader bool) {
-	// A request of a later term is not rejected, because this voter's cluster state may lag.
-	notThePrimary := rec.Term == r.Term && rec.Primary != r.Node
-	if r.Term < highestTerm || notThePrimary {
+	if r.Term < highestTerm {
+		return LeaseReply{Term: highestTerm}, false
+	}
+	// The sender is checked only for the term of this voter's cluster state. For a later term, that state may lag.
+	if rec.Term == r.Term && rec.Primary != r.Node {
 		return LeaseReply{Term: highestTerm}, false
 	}
 	return LeaseReply{Term: highestTerm, Voter: uptime > LeaseExpiryWait(lease)}, rec.Term == r.Term
 }
 
 // LeaseGranted reports whether the replies renew a lease. This requires a majority of the voters, or the leader alone.
-// The leader suffices because it has seen every term that a majority has committed. The start of the lease is the time
-// at which the request was sent, minus age.
+// The leader suffices because it has seen every term that a majority has committed. The lease begins at the time at
+// which the request was sent, minus age.
 func LeaseGranted(replies []LeaseReply, voters int) (granted bool, age time.Duration) {
 	renewing := 0
 	for _, r := range replies {
@@ -161,25 +163,26 @@ func ConfirmedLease(rec *state.Record, obs state.Observed) *state.ConfirmLease {
 		return nil
 	}
 	used := obs.Nodes[rec.Primary].Report.Lease
-	if used.Revision != rec.Revision || used.UnchangedFor <= LeaseExpiryWait(rec.EarlierLease) {
-		return nil
+	if used.Revision != rec.Revision {
+		return nil // the primary has yet to receive the lower duration
+	}
+	if used.UnchangedFor <= LeaseExpiryWait(rec.EarlierLease) {
+		return nil // a longer lease may still be valid
 	}
 	return &state.ConfirmLease{Term: rec.Term, Revision: rec.Revision}
 }
 
 // MayRunWithoutLease reports whether PostgreSQL on a node may keep running without a lease from the voters, according to
 // its ramd's latest cluster state.
-//
-// In quorum mode it may: no standby is promoted until enough standbys have stopped replicating from the primary. In
-// async mode only the lease prevents two primaries, so ramd must be running again before the lease expires. A
-// single-member cluster is an exception, because no other ramd can promote a standby.
 func MayRunWithoutLease(rec *state.Record, node string) bool {
 	if rec.Spec == nil || rec.Primary != node || rec.Failover != nil {
 		return false
 	}
 	if len(rec.Members) == 1 {
-		return true
+		return true // no other ramd can promote a standby
 	}
+	// In quorum mode, no standby is promoted until enough standbys have stopped replicating from the primary. In async
+	// mode only the lease prevents two primaries, so ramd must be running again before the lease expires.
 	return rec.Spec.Replication.Mode == spec.ModeQuorum && state.Synchronous(rec.Sync.All())
 }
 
@@ -224,6 +227,7 @@ func isDelegable(rec *state.Record, term uint64, a state.Assignment, previous Le
 		// A switchover has begun since the request, and its shutdown may outlast the lease.
 		return wasDelegable
 	case rec.Term == term && rec.Assignments[a.Node].Serial >= a.Serial:
+		// The cluster state is at least as recent as the assignment.
 		return MayRunWithoutLease(rec, a.Node)
 	}
 	// The cluster state and the assignment are of different ages. The assignment can end the permission, but cannot give
@@ -232,7 +236,7 @@ func isDelegable(rec *state.Record, term uint64, a state.Assignment, previous Le
 }
 
 // ShouldDelegate reports whether the standbys should renew a lease of the given duration, because the voters have not
-// done so for a third of it. That is longer than HeartbeatInterval, and leaves time for a confirmation.
+// renewed it for a third of that duration. A third exceeds HeartbeatInterval, and leaves time for a confirmation.
 func (l Lease) ShouldDelegate(now time.Time, duration time.Duration) bool {
 	return l.Delegable && l.Until.Sub(now) < duration*2/3
 }
@@ -240,5 +244,9 @@ func (l Lease) ShouldDelegate(now time.Time, duration time.Duration) bool {
 // HandsOverAtShutdown reports whether a node requests a switchover before its host shuts down. Without automatic
 // failover, only an operator changes the primary.
 func HandsOverAtShutdown(rec *state.Record, node string) bool {
-	return rec.Spec != nil && rec.Primary == node && rec.Spec.Failover.Automatic && len(rec.DataNodes()) > 1
+	if rec.Spec == nil || rec.Primary != node {
+		return false
+	}
+	hasStandby := len(rec.DataNodes()) > 1
+	return rec.Spec.Failover.Automatic && hasStandby
 }

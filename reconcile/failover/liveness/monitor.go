@@ -35,7 +35,8 @@ func MonitoredNode(rec *state.Record) string {
 // The durations of a failover count from the first call that sees it.
 func (m *Monitor) Health(rec *state.Record, now time.Time, sinceContact time.Duration, lsn pg.LSN) state.PrimaryHealth {
 	health := state.PrimaryHealth{SinceContact: sinceContact, LSN: lsn}
-	if rec.Spec != nil && m.probedNode == MonitoredNode(rec) && !m.probesFailedAt.IsZero() {
+	probesHaveFailed := m.probedNode == MonitoredNode(rec) && !m.probesFailedAt.IsZero()
+	if rec.Spec != nil && probesHaveFailed {
 		// An older failure shows nothing about the present state of the server.
 		health.ProbesFailed = now.Sub(m.probesFailedAt) < rec.Spec.Failover.Detect.Std()
 	}
@@ -44,6 +45,7 @@ func (m *Monitor) Health(rec *state.Record, now time.Time, sinceContact time.Dur
 		return health
 	}
 	if m.term != rec.Term {
+		// This leader sees the failover for the first time.
 		m.term = rec.Term
 		m.since = now
 		m.promisesRequestedSince = time.Time{}

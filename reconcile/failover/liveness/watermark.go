@@ -16,21 +16,25 @@ func NextWatermark(rec *state.Record, obs state.Observed) *state.Watermark {
 	view := obs.Nodes[rec.Primary]
 	last := rec.PrimaryWatermark()
 	server := view.Report.Server
-	// The wall clock may have been set back, or differ from that of the previous leader.
-	recent := obs.Now.Sub(last.At).Abs() < WatermarkInterval
-	if rec.Failover != nil || !RunsAsAssignedPrimary(rec, obs) || recent {
+	if rec.Failover != nil || !RunsAsAssignedPrimary(rec, obs) {
+		return nil
+	}
+	// The age can be negative: the wall clock may have been set back, or differ from that of the previous leader.
+	if obs.Now.Sub(last.At).Abs() < WatermarkInterval {
 		return nil
 	}
 	next := state.Watermark{
 		Term: rec.Term, At: obs.Now, Flushed: state.Position{Timeline: server.Timeline, LSN: server.LSN},
 		Confirmed: max(last.Confirmed, confirmedLSN(rec, server)),
 	}
-	confirmedMore := next.Flushed == last.Flushed && next.Confirmed > last.Confirmed
-	advanced := next.Flushed.After(last.Flushed) || confirmedMore
-	if !advanced {
-		return nil
+	if next.Flushed.After(last.Flushed) {
+		return &next
 	}
-	return &next
+	// The standbys can still catch up after the primary has become idle.
+	if next.Flushed == last.Flushed && next.Confirmed > last.Confirmed {
+		return &next
+	}
+	return nil
 }
 
 // RunsAsAssignedPrimary reports whether the primary's latest report shows its WAL position in the current term.
@@ -38,17 +42,29 @@ func RunsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Primary]
 	assigned := rec.Assignments[rec.Primary]
 	r := view.Report
-	writable := view.Running() && !r.Server.Recovery && r.Server.Guarded && r.Server.LSN != 0
-	hasAssignedData := r.Data.SystemID == rec.SystemID && r.Data.Generation >= assigned.Data.Generation
-	// A permit stays unused if it arrives during a start, and its use is forgotten if ramd loses its directory.
-	applied := r.FinishedSince(assigned.Grant.StartPermit) && r.Server.Timeline >= assigned.Grant.Timeline
-	permitted := r.UsedStartPermit >= assigned.Grant.StartPermit || applied
-	return writable && hasAssignedData && view.Freshness(assigned) == state.Current && permitted
+	if view.Freshness(assigned) != state.Current {
+		return false
+	}
+	acceptsWrites := view.Running() && !r.Server.Recovery
+	if !acceptsWrites || !r.Server.Guarded {
+		return false
+	}
+	if r.Server.LSN == 0 {
+		return false // the server has rejected the agent's query
+	}
+	if r.Data.SystemID != rec.SystemID || r.Data.Generation < assigned.Data.Generation {
+		return false // the server runs on other data than the assigned
+	}
+	if r.UsedStartPermit >= assigned.Grant.StartPermit {
+		return true
+	}
+	// A permit stays unused if it arrives during a start, and its use is forgotten if ramd loses its directory. The
+	// finished assignment and the timeline then show that the server runs in this term.
+	return r.FinishedSince(assigned.Grant.StartPermit) && r.Server.Timeline >= assigned.Grant.Timeline
 }
 
-// confirmedLSN returns the position that as many standbys as a commit needs have replayed, or zero. Unlike their flush
-// positions, it is never within a record, so they reach it again after a restart.
-// A WAL witness or a spool confirms only whole records.
+// confirmedLSN returns the position that as many standbys as a commit needs have replayed, or zero. Unlike a flush
+// position, a replay position is never within a record, so a standby reaches it again after a restart.
 func confirmedLSN(rec *state.Record, primary pg.Server) pg.LSN {
 	sync := rec.Sync
 	var replayed []pg.LSN
@@ -57,6 +73,7 @@ func confirmedLSN(rec *state.Record, primary pg.Server) pg.LSN {
 		switch i := slices.IndexFunc(primary.Senders, isMember); {
 		case i < 0:
 		case rec.Assignments[member].HasWALStore(), rec.Assignments[member].Spools():
+			// A WAL witness or a spool replays nothing, but confirms only whole records.
 			replayed = append(replayed, primary.Senders[i].FlushLSN)
 		default:
 			replayed = append(replayed, primary.Senders[i].ReplayLSN)
@@ -73,10 +90,15 @@ func confirmedLSN(rec *state.Record, primary pg.Server) pg.LSN {
 }
 
 // runsBehindWatermark reports whether the running primary has less WAL than it once had, as when a snapshot that
-// includes its memory is resumed. A delayed report must not count, so the heartbeats must agree, and have had time to
-// pass the watermark.
+// includes its memory is resumed.
 func runsBehindWatermark(rec *state.Record, obs state.Observed) bool {
 	mark := rec.PrimaryWatermark()
-	reported := max(obs.Nodes[rec.Primary].Report.Server.LSN, obs.Primary.LSN)
-	return RunsAsAssignedPrimary(rec, obs) && reported < mark.Flushed.LSN && obs.Now.Sub(mark.At) > WatermarkInterval
+	if !RunsAsAssignedPrimary(rec, obs) {
+		return false
+	}
+	if obs.Now.Sub(mark.At) <= WatermarkInterval {
+		return false // the heartbeats may not have passed the watermark yet
+	}
+	// A report can be delayed, so the position in the latest heartbeat counts too.
+	return max(obs.Nodes[rec.Primary].Report.Server.LSN, obs.Primary.LSN) < mark.Flushed.LSN
 }
