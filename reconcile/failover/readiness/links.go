@@ -71,7 +71,11 @@ func (m mesh) linksOf(node string) (links []state.Link) {
 // hasManagedServer reports whether a node is assigned a server with ram's roles and pg_hba.conf.
 func (m mesh) hasManagedServer(node string) bool {
 	a := m.rec.Assignments[node]
-	return m.rec.SystemID != 0 && a.HoldsData() && !a.BeingAdopted() && !m.rec.Releasing()
+	if m.rec.SystemID == 0 || !a.HoldsData() {
+		return false
+	}
+	// Another manager has configured a server that is being adopted, and will configure one that is being released.
+	return !a.BeingAdopted() && !m.rec.Releasing()
 }
 
 // Checkable returns, by node, the links whose result matters now: both ramds report, and the server that the link leads
@@ -159,8 +163,7 @@ func RamdRefuses(obs state.Observed, node string) bool {
 }
 
 // APIIsBlocked reports whether at least two reachable nodes can connect to the Raft port of a node but not to its API
-// port, and none can connect to the latter. The failure of a single node could be its own fault, and that of both ports
-// may date from an outage that has ended. A refusal only shows that the ramd was not running at the time.
+// port, and no node can connect to the API port.
 func APIIsBlocked(obs state.Observed, node string) bool {
 	api := state.Link{To: node, Service: state.ServiceAPI}
 	reachesRaft := state.LinkResult{Link: state.Link{To: node, Service: state.ServiceRaft}}
@@ -170,15 +173,19 @@ func APIIsBlocked(obs state.Observed, node string) bool {
 			if !view.Reachable || l.Link != api {
 				continue
 			}
-			if l.Error == "" || isRefused(l) {
+			if l.Error == "" {
 				return false
 			}
+			if isRefused(l) {
+				return false // a refusal only shows that the ramd was not running at the time
+			}
+			// A failure of both ports may date from an outage that has ended.
 			if slices.Contains(view.Report.Links, reachesRaft) {
 				failures++
 			}
 		}
 	}
-	return failures >= 2
+	return failures >= 2 // the failure of a single node could be its own fault
 }
 
 // Passed returns state.Report.Links for a node whose connections all work. It is for models of a cluster.

@@ -7,23 +7,25 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The times between new connections, of which a firewall may admit only 30 a minute. A path gets 8, and about 20 at most.
+// The times between two new connections on a path. A firewall may admit only 30 connections a minute. A good path gets 8
+// a minute, and a faulty one at most about 20.
 const (
 	connectInterval = 7500 * time.Millisecond
-	loggedInterval  = 30 * time.Second
+	// loggedInterval applies if the server logs each login.
+	loggedInterval = 30 * time.Second
 	// shortInterval applies while no session measures the path.
 	shortInterval = 3 * time.Second
 )
 
 const (
-	// minRun is the least number of probes that make a path blocked, or good again. Two may span a long time only because
-	// this process was suspended.
+	// minRun is the least number of consecutive probes that make a path blocked, or good again. Two probes do not suffice,
+	// because this process may have been suspended between them.
 	minRun = 3
-	// cleanPeriod is the multiple of failover.detect for which a delay keeps a path under suspicion. Meanwhile it gets
-	// fastExchanges per failover.detect, instead of one.
+	// cleanPeriod is the multiple of failover.detect for which a delay keeps a path under suspicion. Meanwhile the path
+	// gets fastExchanges exchanges per failover.detect, instead of one.
 	cleanPeriod, fastExchanges = 3, 20
 	// A path is lossy if the network has disturbed lossyAt of the last lossWindow responses, as a loss of 3% of the
-	// packets does. A stall disturbs only one. The path stays lossy down to lossyUntil.
+	// packets does. A stall disturbs only one response. The path stays lossy while at least lossyUntil are disturbed.
 	lossWindow, lossyAt, lossyUntil = 40, 6, 2
 	// minLateness is the least delay, beyond a path's fastest round trip, that counts.
 	minLateness = 100 * time.Millisecond
@@ -74,14 +76,16 @@ type Probe struct {
 	RoundTrip     time.Duration
 }
 
-// Meter decides when the paths of one node are checked, and derives their quality from the results. It always watches the
-// paths that carry commits or are not good. While one is both, it watches all, so that the leader can compare them.
+// Meter decides when the paths of one node are checked, and derives their quality from the results. A Meter always
+// watches the paths that carry commits, and those that are not good. While a path that carries commits is not good, the
+// Meter watches all paths, so that the leader can compare the possible successors.
 //
 // All times are readings of one monotonic clock (S5). The zero Meter has no paths. It is not safe for concurrent use.
 type Meter struct {
 	timeouts state.Timeouts
 	paths    []*measuredPath
-	// virtualPoorAt is when the virtual address was last poor on a previous holder, or has lost a probe soon after that.
+	// virtualPoorAt is the beginning of the probation of the virtual address: when the address was last poor on a previous
+	// holder, or has lost a probe during a probation.
 	virtualPoorAt time.Time
 }
 
@@ -91,18 +95,18 @@ type measuredPath struct {
 	comparison
 	connections, exchanges series
 	watched                bool
-	// unproven is set until a path that is watched for comparison has its first result. If a fault ends on all servers at
-	// once, the primary's verdict may be the last to change, so it is also set for the first login that works again.
+	// unproven is set until a path that is watched for comparison has its first result; see also mayHaveRecoveredFirst.
 	unproven bool
-	// closed is set from the end of its session until the next attempt to connect.
+	// closed is set from the end of the path's session until the next attempt to connect.
 	closed bool
 	// disturbed holds, for the latest responses, whether the network has delayed them.
 	disturbed []bool
 	lossy     bool
 	fastest   time.Duration // the shortest round trip so far; zero if none is known
-	// timelyAt and lateAt are the ends of the last probes without and with a delay, and poorAt that of the last one which
-	// left the path poor.
-	timelyAt, lateAt, poorAt time.Time
+	// timelyAt is the end of the last probe without a delay, and lateAt the end of the last probe with one.
+	timelyAt, lateAt time.Time
+	// poorAt is the end of the last probe that left the path poor.
+	poorAt time.Time
 }
 
 // series is the state of either kind of Check on one path.
@@ -110,7 +114,7 @@ type series struct {
 	running bool
 	sentAt  time.Time
 	last    Probe
-	// failures is the number of the latest probes that have failed, of which the first was sent at failingSince.
+	// failures counts the consecutive failed probes up to last. failingSince is when the first of those was sent.
 	failures     int
 	failingSince time.Time
 }
@@ -135,7 +139,8 @@ func (m *Meter) keepsFailing(s series) bool {
 	return s.failures >= minRun && s.last.Ended.Sub(s.failingSince) >= m.blockedAfter()
 }
 
-// blockedAfter leaves time for a failover within two leases, and exceeds any stall that the heartbeats tolerate.
+// blockedAfter returns how long all probes must fail before a path is blocked. That time permits a failover within two
+// leases, and exceeds any stall that the heartbeats tolerate.
 func (m *Meter) blockedAfter() time.Duration { return max(m.timeouts.Lease*3/5, 2*m.timeouts.Detect) }
 
 // SetPaths replaces the paths and the timeouts. A path keeps its history unless its address has changed.
@@ -149,8 +154,9 @@ func (m *Meter) SetPaths(paths []Path, timeouts state.Timeouts) {
 		measured[i].Path = p
 	}
 	for _, p := range m.paths {
-		isRemoved := !slices.Contains(measured, p)
-		if p.Virtual && isRemoved && p.poorAt.After(m.virtualPoorAt) {
+		// The virtual address has a new path on each holder, but its probation must outlast the move.
+		addressHasMoved := p.Virtual && !slices.Contains(measured, p)
+		if addressHasMoved && p.poorAt.After(m.virtualPoorAt) {
 			m.virtualPoorAt = p.poorAt
 		}
 	}
@@ -203,6 +209,7 @@ func (m *Meter) TakeDue(now time.Time) (due []Check, wait time.Duration) {
 	timeout := max(m.timeouts.Detect/2, 3*minLateness)
 	for _, p := range m.paths {
 		if !p.watched {
+			// The path may be watched from now on, and has no session and no current result yet.
 			p.unproven = compares && !p.CarriesCommits
 			p.closed = true
 			p.comparison = comparison{}
@@ -217,21 +224,32 @@ func (m *Meter) TakeDue(now time.Time) (due []Check, wait time.Duration) {
 		}
 		// A login depends on the load, and so gets as long as the primary's own test commit.
 		schedule(&p.connections, m.connectIntervalOf(p), Check{p.Path, true, m.timeouts.Lease})
-		interval := m.timeouts.Detect
-		// A successor's path is probed as often as the current one, because it would otherwise lose fewer probes.
-		isComparedWithLate := func(current *measuredPath) bool { return p.mayReplace(current) && m.wasLate(current, now) }
-		if m.wasLate(p, now) || slices.ContainsFunc(m.paths, isComparedWithLate) {
-			interval /= fastExchanges
-		}
-		schedule(&p.exchanges, interval, Check{p.Path, false, timeout})
+		schedule(&p.exchanges, m.exchangeIntervalOf(p, now), Check{p.Path, false, timeout})
 	}
 	return due, wait
 }
 
+// exchangeIntervalOf returns the time between two exchanges in the session of a path.
+func (m *Meter) exchangeIntervalOf(p *measuredPath, now time.Time) time.Duration {
+	fast := m.timeouts.Detect / fastExchanges
+	if m.wasLate(p, now) {
+		return fast // a rate of loss needs many probes
+	}
+	for _, current := range m.paths {
+		// A successor's path is probed as often as the current one, because it would otherwise lose fewer probes.
+		if p.mayReplace(current) && m.wasLate(current, now) {
+			return fast
+		}
+	}
+	return m.timeouts.Detect
+}
+
+// wasLate reports whether a path has had a delay within cleanPeriod.
 func (m *Meter) wasLate(p *measuredPath, now time.Time) bool {
 	return now.Sub(p.lateAt) < cleanPeriod*m.timeouts.Detect
 }
 
+// connectIntervalOf returns the time between two new connections on a path.
 func (m *Meter) connectIntervalOf(p *measuredPath) time.Duration {
 	isOfWitness := !p.LogsIn && p.Service == state.ServiceReplication
 	switch {
@@ -257,8 +275,7 @@ func (m *Meter) Record(check Check, probe Probe) {
 	s := &p.exchanges
 	if check.Connects {
 		s = &p.connections
-		primaryFails := func(q *measuredPath) bool { return q != p && q.CarriesCommits && q.connections.failures > 0 }
-		p.unproven = s.failures > 0 && s.last.Outcome != Refused && slices.ContainsFunc(m.paths, primaryFails)
+		p.unproven = m.mayHaveRecoveredFirst(p)
 		p.closed = false
 	}
 	s.running = false
@@ -283,36 +300,69 @@ func (m *Meter) Record(check Check, probe Probe) {
 	}
 }
 
-// addResponse judges the network by a response. That takes both a delay, which load causes too, and evidence from the
-// kernel, which a harmless reordering of packets causes too. wasLost is set if the previous probe had no response.
-func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) (isDisturbed bool) {
-	isFaster := probe.RoundTrip > 0 && probe.RoundTrip < p.fastest
-	isFastest := p.fastest == 0 || isFaster
-	if isFastest || probe.Ended.Sub(p.timelyAt) >= newRouteAfter {
-		p.fastest = probe.RoundTrip
+// mayHaveRecoveredFirst reports whether the next connection on a path proves nothing, even if it works. If a fault ends on
+// all servers at once, the path that carries commits may be the last to show it. The first connection after a failure
+// therefore does not count while that path still fails.
+func (m *Meter) mayHaveRecoveredFirst(p *measuredPath) bool {
+	if !p.cannotConnect() {
+		return false
 	}
-	limit := m.roundTripLimit(p)
-	isLate := wasLost || probe.Ended.Sub(probe.Sent) > p.fastest+minLateness // less than a retransmission timeout
+	return slices.ContainsFunc(m.paths, func(current *measuredPath) bool {
+		return current != p && current.CarriesCommits && current.connections.failures > 0
+	})
+}
+
+// addResponse judges the network by a response, and reports whether the network has disturbed it. wasLost is set if the
+// previous probe had no response.
+func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) (isDisturbed bool) {
+	p.learnRoundTrip(probe)
+	// minLateness is less than a retransmission timeout, so every retransmission makes a response late.
+	isLate := wasLost || probe.Ended.Sub(probe.Sent) > p.fastest+minLateness
 	if isLate {
 		p.lateAt = probe.Ended
 	}
-	if probe.RoundTrip <= limit {
+	hasLongRoundTrip := probe.RoundTrip > m.roundTripLimit(p)
+	if !hasLongRoundTrip {
 		p.timelyAt = probe.Ended
 	}
 	wasLate := m.wasLate(p, probe.Ended)
-	isDelayed := isLate && probe.RoundTrip > limit
+	// A disturbance takes both a delay and evidence from the kernel. Load causes a delay too, and a harmless reordering of
+	// packets looks like a retransmission.
+	isDelayed := isLate && hasLongRoundTrip
 	awaitedRetransmission := wasLate && probe.Retransmitted
 	isDisturbed = wasLost || isDelayed || awaitedRetransmission
 	p.disturbed = latest(append(p.disturbed, isDisturbed), lossWindow)
 	if !wasLate && !slices.Contains(latest(p.disturbed, minRun), true) {
-		p.disturbed = nil
+		p.disturbed = nil // the fault has ended
 	}
-	count := countTrue(p.disturbed)
-	// At a high rate of loss, each response takes long.
-	isMostlyDisturbed := count > minRun && 2*count >= len(p.disturbed)
-	staysLossy := p.lossy && count >= lossyUntil
-	p.lossy = count >= lossyAt || isMostlyDisturbed || staysLossy
+	p.lossy = p.isLossy()
 	return isDisturbed
+}
+
+// learnRoundTrip updates the path's fastest round trip.
+func (p *measuredPath) learnRoundTrip(probe Probe) {
+	switch {
+	case p.fastest == 0:
+		p.fastest = probe.RoundTrip
+	case probe.Ended.Sub(p.timelyAt) >= newRouteAfter:
+		p.fastest = probe.RoundTrip // the delay has become the usual round trip
+	case probe.RoundTrip > 0:
+		p.fastest = min(p.fastest, probe.RoundTrip)
+	}
+}
+
+// isLossy returns the next value of p.lossy, according to the latest responses.
+func (p *measuredPath) isLossy() bool {
+	count := countTrue(p.disturbed)
+	if count >= lossyAt {
+		return true
+	}
+	// At a high rate of loss each response takes long, so fewer suffice if half of all responses are disturbed.
+	if count > minRun && 2*count >= len(p.disturbed) {
+		return true
+	}
+	// The lower threshold keeps the verdict from changing with each response.
+	return p.lossy && count >= lossyUntil
 }
 
 // roundTripLimit returns the longest round trip of a path that does not count as a delay.
@@ -332,25 +382,37 @@ func countTrue(responses []bool) (count int) {
 func latest(responses []bool, n int) []bool { return responses[max(0, len(responses)-n):] }
 
 // mayFollowAddress reports whether a probe of the virtual address must be ignored, because its fault may follow the address
-// to any holder. A firewall may admit only applications to it, so it counts once it has accepted a probe. After it was poor
-// on another holder, it counts once it has lost no probe for the time of a probation.
+// to any holder. A failed probe during a probation begins that probation again.
 func (m *Meter) mayFollowAddress(p *measuredPath, probe Probe) bool {
 	failed := probe.Outcome != Answered
-	onProbation := probe.Sent.Sub(m.virtualPoorAt) < probation
-	if onProbation && failed {
-		m.virtualPoorAt = probe.Sent
+	if probe.Sent.Sub(m.virtualPoorAt) < probation {
+		// The address was poor on another holder, and counts again only after a whole probation without a failure.
+		if failed {
+			m.virtualPoorAt = probe.Sent
+		}
+		return true
 	}
-	hasAlwaysFailed := failed && p.timelyAt.IsZero()
-	return onProbation || hasAlwaysFailed
+	// A firewall may admit only applications to the address, so failures count only once it has accepted a probe.
+	return failed && p.timelyAt.IsZero()
+}
+
+// cannotConnect reports whether the latest new connection has failed. A refusal does not count, because the server may be
+// restarting.
+func (p *measuredPath) cannotConnect() bool {
+	return p.connections.failures > 0 && p.connections.last.Outcome != Refused
 }
 
 // hasFailed reports whether the latest exchange or the latest new connection has failed.
-func (p *measuredPath) hasFailed() bool {
-	if p.exchanges.failures > 0 {
-		return true
+func (p *measuredPath) hasFailed() bool { return p.exchanges.failures > 0 || p.cannotConnect() }
+
+// wasRecentlyDisturbed reports whether disturbed responses keep a path under suspicion.
+func (p *measuredPath) wasRecentlyDisturbed() bool {
+	count := countTrue(p.disturbed)
+	if p.CarriesCommits || count >= minRun {
+		return count > 0
 	}
-	// A refusal does not count, because the server may be restarting.
-	return p.connections.failures > 0 && p.connections.last.Outcome != Refused
+	// One stall must not keep a standby from replacing a faulty primary for long, so only its latest responses count.
+	return countTrue(latest(p.disturbed, 2*minRun)) > 0
 }
 
 // qualityOf returns the quality of a path. The path to a possible successor is good only if it is also better than the
@@ -366,8 +428,6 @@ func (m *Meter) qualityOf(p *measuredPath) state.PathQuality {
 // ownQualityOf returns the quality of a path according to its own probes.
 func (m *Meter) ownQualityOf(p *measuredPath) state.PathQuality {
 	isRefused := p.connections.last.Outcome == Refused
-	// One stall must not keep a standby from replacing a faulty primary for long.
-	hasRecovered := !p.CarriesCommits && countTrue(p.disturbed) < minRun && countTrue(latest(p.disturbed, 2*minRun)) == 0
 	switch {
 	case isRefused && m.keepsFailing(p.connections):
 		return state.PathRefused
@@ -375,7 +435,7 @@ func (m *Meter) ownQualityOf(p *measuredPath) state.PathQuality {
 		return state.PathBlocked
 	case p.lossy:
 		return state.PathLossy
-	case p.unproven, p.hasFailed(), countTrue(p.disturbed) > 0 && !hasRecovered:
+	case p.unproven, p.hasFailed(), p.wasRecentlyDisturbed():
 		return state.PathSuspect
 	}
 	return state.PathGood
@@ -391,7 +451,7 @@ func (m *Meter) Results() (results []state.PathResult) {
 		}
 		i := slices.IndexFunc(results, func(r state.PathResult) bool { return r.Link == p.Link })
 		switch {
-		case result.Quality == state.PathGood:
+		case result.Quality == state.PathGood: // a report omits the good paths
 		case i < 0:
 			results = append(results, result)
 		case results[i].Quality == state.PathSuspect:

@@ -34,8 +34,10 @@ func Paths(rec *state.Record, node string) (paths []Path) {
 	servers := mesh{rec: rec}
 	for _, n := range rec.Spec.Nodes {
 		isOwn := n.Name == node
-		isOwnPrimary := isOwn && node == primary
-		if isOwnPrimary || rec.Passive(n.Name) || !servers.hasManagedServer(n.Name) {
+		if isOwn && node == primary {
+			continue // the agent's write probe checks the primary on its own host
+		}
+		if rec.Passive(n.Name) || !servers.hasManagedServer(n.Name) {
 			continue
 		}
 		server := rec.Assignments[n.Name].Server
@@ -87,17 +89,21 @@ type Traffic struct {
 func (t *Traffic) Add(s TrafficSample) {
 	last := t.last
 	t.last = s
-	if last.At.IsZero() || !s.At.After(last.At) || s.Bytes < last.Bytes {
-		return
+	if last.At.IsZero() || !s.At.After(last.At) {
+		return // a rate needs two samples at different times
+	}
+	if s.Bytes < last.Bytes {
+		return // an interface has been removed
 	}
 	rate := float64(s.Bytes-last.Bytes) / s.At.Sub(last.At).Seconds()
 	t.peak = max(t.peak, rate)
-	if rate >= max(t.peak/2, minSaturatedRate) || s.Overflows > last.Overflows {
+	isNearPeak := rate >= max(t.peak/2, minSaturatedRate)
+	if isNearPeak || s.Overflows > last.Overflows {
 		t.saturatedAt = s.At
 	}
 }
 
-// Saturated returns state.Report.Saturated. It stays set until the paths have had time to become good again.
+// Saturated returns state.Report.Saturated. The result stays true until the paths have had time to become good again.
 func (t *Traffic) Saturated(now time.Time, detect time.Duration) bool {
 	return !t.saturatedAt.IsZero() && now.Sub(t.saturatedAt) < (cleanPeriod+2)*detect
 }

@@ -183,63 +183,82 @@ type end struct {
 	service state.Service
 }
 
-// addLinks adds the links that have failed or have no result. A failure counts against the node that could not be
-// reached, unless other nodes reach it and the connecting node reaches none.
-func (r Result) addLinks(rec *state.Record, obs state.Observed) {
-	var failed, unknown []check
-	connects := map[end]bool{}
-	isReached := map[end]bool{}
+// linkChecks is the results of all links that can be checked now.
+type linkChecks struct {
+	failed, unknown []check
+	// connects has the nodes that have reached some node over a good path, and isReached those that some node has reached.
+	connects, isReached map[end]bool
+}
+
+func collectChecks(rec *state.Record, obs state.Observed) linkChecks {
+	all := linkChecks{connects: map[end]bool{}, isReached: map[end]bool{}}
 	checkable := Checkable(rec, obs)
 	for _, from := range slices.Sorted(maps.Keys(checkable)) {
-		results := resultsOf(obs.Nodes[from].Report)
+		report := obs.Nodes[from].Report
+		results := resultsOf(report)
 		for _, l := range checkable[from] {
 			result, known := results[l]
-			switch {
-			case !known:
-				unknown = append(unknown, check{from, state.LinkResult{Link: l}})
-			case result.Error != "":
-				failed = append(failed, check{from, result})
-			default:
-				// A path that has begun to lose packets does not show that the connecting node is sound.
-				if obs.Nodes[from].Report.PathTo(l.To, l.Service) == state.PathGood {
-					connects[end{from, l.Service}] = true
-				}
-				isReached[end{l.To, l.Service}] = true
+			if !known {
+				all.unknown = append(all.unknown, check{from, state.LinkResult{Link: l}})
+				continue
+			}
+			if result.Error != "" {
+				all.failed = append(all.failed, check{from, result})
+				continue
+			}
+			all.isReached[end{l.To, l.Service}] = true
+			// A path that has begun to lose packets does not show that the connecting node is sound.
+			if report.PathTo(l.To, l.Service) == state.PathGood {
+				all.connects[end{from, l.Service}] = true
 			}
 		}
 	}
-	for _, c := range failed {
-		port := ports[c.Service]
-		need := Need(c.Service)
-		path := obs.Nodes[c.from].Report.Path(c.Link)
-		remedy := remedyFor(c.LinkResult, isReached[end{c.To, c.Service}])
-		switch {
-		case c.Service == state.ServiceLogin:
-			// This link is a node's login to its own server. If the server rejects all logins, ownFaults has reported
-			// that.
-			if obs.Nodes[c.from].Report.LoginFailure == nil {
-				r.add(c.from, Unmet{Need: need, Lacks: port.incoming, Message: "its ramd cannot open a new session: " + c.Error})
-			}
-		case path.Rejected(), c.Error == pg.CannotFork:
-			r.add(c.To, Unmet{Need: NeedLogin, Lacks: port.incoming, Message: describeLogin(c.To, cmp.Or(path.Error, c.Error))})
-		case path.Error != "":
-			r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(
-				"node %s reaches its %s, but %s; %s", c.from, port.name, path.Error, hangRemedy)})
-		case isReached[end{c.To, c.Service}] && !connects[end{c.from, c.Service}]:
-			lacks := port.outgoing
-			if path.Quality == state.PathLossy {
-				// Unlike a firewall's rule, a loss of packets affects the connections that the node accepts too.
-				lacks = slices.Concat(lacks, port.incoming)
-			}
-			r.add(c.from, Unmet{Need: need, Lacks: lacks, Peer: c.To, Message: fmt.Sprintf(
-				"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, remedy)})
-		default:
-			r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(
-				"node %s cannot connect to its %s: %s; %s", c.from, port.name, c.Error, remedy)})
-		}
+	return all
+}
+
+// addLinks adds the links that have failed or have no result.
+func (r Result) addLinks(rec *state.Record, obs state.Observed) {
+	all := collectChecks(rec, obs)
+	for _, c := range all.failed {
+		r.addFailed(c, obs.Nodes[c.from].Report, all)
 	}
-	for _, c := range unknown {
-		r.addUnknown(c, isReached[end{c.To, c.Service}])
+	for _, c := range all.unknown {
+		r.addUnknown(c, all.isReached[end{c.To, c.Service}])
+	}
+}
+
+// addFailed adds a failed link to the node at the end that is at fault. report is that of the connecting node.
+func (r Result) addFailed(c check, report state.Report, all linkChecks) {
+	port := ports[c.Service]
+	need := Need(c.Service)
+	path := report.Path(c.Link)
+	othersConnect := all.isReached[end{c.To, c.Service}]
+	remedy := remedyFor(c.LinkResult, othersConnect)
+	switch {
+	case c.Service == state.ServiceLogin:
+		// This link is a node's login to its own server. If the server rejects all logins, ownFaults has reported that.
+		if report.LoginFailure == nil {
+			r.add(c.from, Unmet{Need: need, Lacks: port.incoming, Message: "its ramd cannot open a new session: " + c.Error})
+		}
+	case path.Rejected(), c.Error == pg.CannotFork:
+		// The server's error applies to every client.
+		r.add(c.To, Unmet{Need: NeedLogin, Lacks: port.incoming, Message: describeLogin(c.To, cmp.Or(path.Error, c.Error))})
+	case path.Error != "":
+		// The server accepts connections, but does not respond.
+		r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(
+			"node %s reaches its %s, but %s; %s", c.from, port.name, path.Error, hangRemedy)})
+	case othersConnect && !all.connects[end{c.from, c.Service}]:
+		// Other nodes reach the port, and the connecting node reaches no node. The fault is at the connecting node.
+		lacks := port.outgoing
+		if path.Quality == state.PathLossy {
+			// Unlike a firewall's rule, a loss of packets affects the connections that the node accepts too.
+			lacks = slices.Concat(lacks, port.incoming)
+		}
+		r.add(c.from, Unmet{Need: need, Lacks: lacks, Peer: c.To, Message: fmt.Sprintf(
+			"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, remedy)})
+	default:
+		r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(
+			"node %s cannot connect to its %s: %s; %s", c.from, port.name, c.Error, remedy)})
 	}
 }
 
@@ -255,8 +274,8 @@ func remedyFor(failed state.LinkResult, othersConnect bool) string {
 	return blockedRemedy
 }
 
-// addUnknown adds a link without a result. It counts against the node that has yet to check it, and also against the
-// other end unless some node has reached that.
+// addUnknown adds a link without a result. The link counts against the node that has yet to check it. It also counts
+// against the node at the other end, unless reached is set because some node has reached that port.
 func (r Result) addUnknown(c check, reached bool) {
 	port := ports[c.Service]
 	u := Unmet{Need: Need(c.Service), Lacks: port.incoming, Unknown: true, Message: "its logins have not been checked yet"}
