@@ -30,15 +30,7 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	if primary.Reachable {
 		stalledFor -= primary.SinceWALAdvanced // an agent that is busy repeats its last observation
 	}
-	// A load slows the confirmations down, but does not stop them.
-	causedByLoad := primary.Saturated() && stalledFor < rec.Spec.Failover.Detect.Std()
-	reason, fault := poorPaths(rec, obs, rec.Primary)
-	// A restart has its own limit, and may have removed the cause.
-	isRestarting := primary.Report.Activity != nil && liveness.Restarts(rec, obs)
-	hasJustStarted := primary.NewlyWritable && primary.Reachable // the last report may be of any age
-	excusedByRestart := fault.Error != "" && (hasJustStarted || isRestarting)
-	excusedByLoad := causedByLoad && !fault.Rejected()
-	if reason != "" && !excusedByLoad && !excusedByRestart {
+	if reason, fault := poorPaths(rec, obs, rec.Primary); reason != "" && !isExcused(rec, obs, fault, stalledFor) {
 		r := replacement{rec: rec, obs: obs, reason: reason}
 		if r.lastWALCanArrive(unconfirmedFor) {
 			return r.switchOver()
@@ -52,8 +44,27 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	if !isLimited || stalledFor < limit {
 		return NextAction{}
 	}
-	reason = fmt.Sprintf("too few standbys have confirmed the commits of node %s for %s", rec.Primary, spec.Duration(limit))
+	reason := fmt.Sprintf("too few standbys have confirmed the commits of node %s for %s", rec.Primary, spec.Duration(limit))
 	return replacement{rec: rec, obs: obs, reason: reason, awaitedFor: limit}.failOver()
+}
+
+// isExcused reports whether a load or a restart explains the poor paths to the primary. fault is as in poorPaths, and
+// stalledFor is how long too few standbys have confirmed WAL.
+func isExcused(rec *state.Record, obs state.Observed, fault state.PathResult, stalledFor time.Duration) bool {
+	primary := obs.Nodes[rec.Primary]
+	// A load slows the confirmations down, but does not stop them. Nor does it make the server reject logins.
+	hasLoad := primary.Saturated() && stalledFor < rec.Spec.Failover.Detect.Std()
+	if hasLoad && !fault.Rejected() {
+		return true
+	}
+	if fault.Error == "" {
+		return false // a restart of the server does not affect the network
+	}
+	if primary.Report.Activity != nil && liveness.Restarts(rec, obs) {
+		return true // a restart has its own time limit
+	}
+	// A restart that has just ended may have removed the cause. The last report of an unreachable node may be of any age.
+	return primary.NewlyWritable && primary.Reachable
 }
 
 // replacement is the attempt to replace a primary that still runs.
@@ -61,13 +72,13 @@ type replacement struct {
 	rec    *state.Record
 	obs    state.Observed
 	reason string
-	// awaitedFor is how long the successor and its standbys must have been able to receive WAL. Otherwise a stall may be
-	// theirs, and about to end.
+	// awaitedFor is how long the successor and its standbys must have been able to receive WAL. Otherwise these nodes may
+	// have caused the stall themselves, and it may be about to end.
 	awaitedFor time.Duration
 }
 
 // lastWALCanArrive reports whether a switchover is possible: the primary's ramd reports, and its standbys still confirm
-// WAL. Established connections may do so although new ones are blocked, but only if they show no stall at all.
+// WAL.
 func (r replacement) lastWALCanArrive(unconfirmedFor time.Duration) bool {
 	isBlocked := func(name string) bool {
 		return r.obs.Nodes[name].Report.PathTo(r.rec.Primary, state.ServiceReplication) == state.PathBlocked
@@ -76,6 +87,7 @@ func (r replacement) lastWALCanArrive(unconfirmedFor time.Duration) bool {
 		return false
 	}
 	if slices.ContainsFunc(r.rec.Topology().Confirmers(r.rec.Primary), isBlocked) {
+		// Established connections can outlive a rule that blocks new ones. They count only if they show no stall at all.
 		return unconfirmedFor == 0
 	}
 	return unconfirmedFor < r.rec.Spec.Failover.Detect.Std()
@@ -83,7 +95,8 @@ func (r replacement) lastWALCanArrive(unconfirmedFor time.Duration) bool {
 
 // switchOver begins a switchover, unless it would find no better primary.
 func (r replacement) switchOver() NextAction {
-	// Without a sync quorum it cannot become a failover, and each attempt that fails restarts the primary.
+	// Without a sync quorum, a switchover cannot become a failover. Each attempt that fails restarts the primary, so there
+	// is only one.
 	if !state.Synchronous(r.rec.Sync.All()) && liveness.RestartedInTerm(r.rec, r.rec.Term) {
 		return NextAction{}
 	}
@@ -96,8 +109,8 @@ func (r replacement) switchOver() NextAction {
 	})}
 }
 
-// failOver begins a failover, unless there is no better primary. It may first have to choose another node that has more
-// WAL, which is then replaced in turn.
+// failOver begins a failover, unless there is no better primary. The failover may have to choose a node with more WAL than
+// the better one. That node is then replaced in turn.
 func (r replacement) failOver() NextAction {
 	// Without a sync quorum, clients that still reach the primary would lose their commits.
 	isQuiet := r.obs.Nodes[r.rec.Primary].QuietFor >= r.rec.Spec.Failover.Lease.Std()
@@ -105,8 +118,11 @@ func (r replacement) failOver() NextAction {
 		return NextAction{}
 	}
 	target, chosen := r.successor(state.KindFailover)
-	if chosen == "" || chosen == r.rec.Primary || successorBlocker(r.rec, r.obs) != "" {
+	if chosen == "" || chosen == r.rec.Primary {
 		return NextAction{}
+	}
+	if successorBlocker(r.rec, r.obs) != "" {
+		return NextAction{} // the failover could not complete
 	}
 	return NextAction{Begin: begin(r.rec, state.Failover{
 		Kind: state.KindFailover, Phase: state.PhaseChoose, OldPrimary: r.rec.Primary, Target: target, Reason: r.reason,
@@ -114,7 +130,7 @@ func (r replacement) failOver() NextAction {
 }
 
 // successor returns the target that leads to a better primary, and the node that would then be chosen. The target is
-// empty if the usual choice is such a node. Both are empty if there is none.
+// empty if the usual choice is a better primary. Both results are empty if no node is a better primary.
 func (r replacement) successor(kind state.FailoverKind) (target, chosen string) {
 	in := Expect(r.rec, r.obs, kind, "", false)
 	// Without a sync quorum and a target, a failover restarts an old primary that has more WAL by then.
@@ -144,7 +160,7 @@ func commitsUnconfirmedFor(rec *state.Record, obs state.Observed) time.Duration 
 	for i, name := range set.Members {
 		silences[i] = obs.Nodes[name].UnconfirmedFor
 		if primary := obs.Nodes[rec.Primary]; !primary.Reachable {
-			// Only the standbys can show it.
+			// Without reports of the primary, only the standbys' own reports show a stall.
 			silences[i] = min(obs.Nodes[name].Report.NotStreamingFor, primary.SinceReport)
 		}
 	}
@@ -153,8 +169,9 @@ func commitsUnconfirmedFor(rec *state.Record, obs state.Observed) time.Duration 
 }
 
 // poorPaths describes the paths to a primary if too few standbys have a usable one, and otherwise returns an empty
-// string. fault is one of them that has an error of the server, if any.
+// string. fault is a poor path with an error of the server, if there is one.
 func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason string, fault state.PathResult) {
+	// from has the nodes that find their path poor. The nodes in cutOff have only failed a check of their link.
 	var from, witnesses, cutOff []string
 	for _, n := range rec.Spec.Nodes {
 		path := obs.Nodes[n.Name].Report.Path(state.Link{To: primary, Service: state.ServiceReplication})
@@ -175,9 +192,12 @@ func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason st
 		return "", fault
 	}
 	from = append(from, cutOff...) // a single check of a link is too little evidence by itself
-	// A witness does not log in, and has too few probes for a rate of loss. It can only contradict a fault of the network.
 	for _, name := range witnesses {
-		if fault.Rejected() || obs.Nodes[name].Report.PathTo(primary, state.ServiceReplication) == state.PathSuspect {
+		if fault.Rejected() {
+			// A witness does not log in, so its good path does not contradict an error of the server.
+			from = append(from, name)
+		} else if obs.Nodes[name].Report.PathTo(primary, state.ServiceReplication) == state.PathSuspect {
+			// A witness has too few probes for a rate of loss, so its doubt counts as agreement.
 			from = append(from, name)
 		}
 	}
@@ -221,12 +241,15 @@ func standbysPerCommit(rec *state.Record) int {
 // stallLimit returns how long commits may stall before the primary is replaced. isLimited is false if that would not end
 // the stall.
 func stallLimit(rec *state.Record, obs state.Observed) (limit time.Duration, isLimited bool) {
-	if rec.Sync.Target().K == 0 || liveness.Restarts(rec, obs) {
-		return 0, false
+	if rec.Sync.Target().K == 0 {
+		return 0, false // commits wait for no standby
+	}
+	if liveness.Restarts(rec, obs) {
+		return 0, false // a restart has its own time limit
 	}
 	lease := rec.Spec.Failover.Lease.Std()
 	if slices.ContainsFunc(readiness.Of(rec, obs)[rec.Primary], stopsCommits) {
-		return lease, true // the cause is on its host
+		return lease, true // the cause is on the primary's host
 	}
 	if len(rec.Sync.Previous) > 0 {
 		return 0, false // no commit has completed in this term, so the cause has followed the primary
@@ -248,13 +271,18 @@ func stallLimit(rec *state.Record, obs state.Observed) (limit time.Duration, isL
 // primary.
 func (r replacement) isBetterPrimary(node string) bool {
 	rec, obs := r.rec, r.obs
-	isStandby := node != "" && node != rec.Primary
-	// The cause may be in the spec or in the WAL, and there may be no other data node to show that.
-	passesOwnCheck := obs.Nodes[node].Report.PathTo(node, state.ServiceReplication) == state.PathGood
-	canServe := passesOwnCheck && !rec.Unfit.Has(node)
-	if !isStandby || !canServe || !r.awaitsWAL(node) {
+	if node == "" || node == rec.Primary {
 		return false
 	}
+	// A fault in the spec or in the WAL affects every server. With only two data nodes, only the standby's check of its own
+	// server can show such a fault.
+	if obs.Nodes[node].Report.PathTo(node, state.ServiceReplication) != state.PathGood {
+		return false
+	}
+	if rec.Unfit.Has(node) || !r.awaitsWAL(node) {
+		return false
+	}
+	// The group is the standby and its peers: the nodes, other than the primary, to which it is well connected.
 	isPeer := func(name string) bool {
 		isThird := name != rec.Primary && name != node
 		return isThird && obs.WellConnected(node, name)
@@ -268,8 +296,10 @@ func (r replacement) isBetterPrimary(node string) bool {
 	}
 	topology := rec.Topology()
 	standbys := slices.DeleteFunc(topology.Confirmers(node), func(name string) bool {
-		canConfirm := r.awaitsWAL(name) || r.awaitsData(name)
-		return !isPeer(name) || !canConfirm || !ready.Can(name, readiness.Confirm)
+		if !isPeer(name) || !ready.Can(name, readiness.Confirm) {
+			return true
+		}
+		return !r.awaitsWAL(name) && !r.awaitsData(name)
 	})
 	if !r.keepsZones(node, standbys) {
 		return false
@@ -287,23 +317,28 @@ func (r replacement) isBetterPrimary(node string) bool {
 // stopsCommits reports whether a primary with an unmet need could not commit. Other needs, such as the
 // endpoint, are not worth an outage.
 func stopsCommits(u readiness.Unmet) bool {
-	isConnection := u.Peer != ""
-	essential := []readiness.Need{readiness.NeedLogin, readiness.NeedDisk, readiness.NeedCertificate}
-	isEssential := isConnection || slices.Contains(essential, u.Need)
-	cannotServe := !u.Unknown && slices.Contains(u.Lacks, readiness.Serve)
-	return isEssential && cannotServe
+	if u.Unknown || !slices.Contains(u.Lacks, readiness.Serve) {
+		return false
+	}
+	if u.Peer != "" {
+		return true // a connection has failed
+	}
+	return slices.Contains([]readiness.Need{readiness.NeedLogin, readiness.NeedDisk, readiness.NeedCertificate}, u.Need)
 }
 
-// keepsZones reports whether commits may depend on a new primary and its standbys as far as zones are concerned. A
-// stalled link between two zones does not justify commits that only one of them stores, so the nodes of the other zones
-// must then be cut off from a third party too.
+// keepsZones reports whether commits may depend on a new primary and its standbys as far as zones are concerned.
 func (r replacement) keepsZones(primary string, standbys []string) bool {
 	topology := r.rec.Topology()
 	local := topology.InZoneOf(primary)
 	isRemote := func(name string) bool { return !local[name] }
-	if !topology.SurvivesZone() || MayStayInZone(r.rec) || slices.ContainsFunc(standbys, isRemote) {
+	if !topology.SurvivesZone() || MayStayInZone(r.rec) {
+		return true // commits need no second zone
+	}
+	if slices.ContainsFunc(standbys, isRemote) {
 		return true
 	}
+	// A stalled link between two zones does not justify commits that only one zone stores. Each remote standby must
+	// therefore also be cut off from a node outside the new primary's zone.
 	remains := func(name string) bool {
 		return isRemote(name) && !slices.ContainsFunc(r.obs.PoorlyReached(name, state.ServiceReplication), isRemote)
 	}
@@ -320,8 +355,8 @@ func (r replacement) awaitsWAL(node string) bool {
 	return !view.Report.Server.Replaying() && view.AwaitingWALFor >= r.awaitedFor
 }
 
-// awaitsData reports whether a standby must be cloned or rewound, which fails over its poor path to the primary, but
-// would succeed from a successor.
+// awaitsData reports whether a standby must be cloned or rewound, and has a poor path to the primary. The repair would
+// then succeed only from a successor.
 func (r replacement) awaitsData(node string) bool {
 	view, assigned := r.obs.Nodes[node], r.rec.Assignments[node]
 	needsClone := assigned.Role() == state.RoleStandby && view.Report.Data.State == pg.DirAbsent
@@ -335,12 +370,15 @@ func (r replacement) awaitsData(node string) bool {
 const switchoverLimit = 2
 
 // switchesOverPoorPaths reports whether the switchover in progress may do without the old primary's last WAL, because the
-// network may not deliver it. With a sync quorum, that WAL has no acknowledged commit.
+// network may not deliver that WAL.
 func switchesOverPoorPaths(rec *state.Record, obs state.Observed) bool {
 	f := rec.Failover
 	withinSite := f != nil && f.Kind == state.KindSwitchover && !rec.Passive(f.Target)
-	if !withinSite || !rec.Spec.Failover.Automatic || !state.Synchronous(rec.Sync.All()) {
+	if !withinSite || !rec.Spec.Failover.Automatic {
 		return false
+	}
+	if !state.Synchronous(rec.Sync.All()) {
+		return false // the last WAL may have acknowledged commits
 	}
 	reason, _ := poorPaths(rec, obs, f.OldPrimary)
 	return reason != ""
