@@ -20,10 +20,11 @@ type Prober struct {
 	mu      sync.Mutex // guards the fields below, and those of the probe
 	closed  bool
 	current *probe // the running probe, or nil
-	// last is the latest probe that the server has answered or refused, and streak the series of those with its result.
+	// last is the latest probe that the server has answered or refused.
+	last *probe
+	// streak is the series of consecutive probes with the same result as last.
+	streak transport.Streak
 	// requestedAt is when a result was last requested.
-	last        *probe
-	streak      transport.Streak
 	requestedAt time.Time
 }
 
@@ -101,27 +102,29 @@ func (p *Prober) failureTime(of *probe) time.Time {
 func (p *Prober) StartProbe(address string, timeout time.Duration) { p.start(address, timeout) }
 
 // start returns the running probe of the server, after starting one if necessary. It returns nil after Close.
-//
-// Heartbeats are missing for as long as the primary's ramd is down. To spare a firewall's limit on new connections, start
-// then returns the last probe while its streak holds.
 func (p *Prober) start(address string, timeout time.Duration) *probe {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return nil
 	}
-	// A pause of the requests shows that a heartbeat has arrived, so this silence may have another cause.
-	continues := p.last != nil && p.last.address == address && time.Since(p.requestedAt) <= timeout/2
+	isSameServer := p.last != nil && p.last.address == address
+	// A pause of the requests shows that a heartbeat has arrived, so the present silence may have another cause.
+	isSameSilence := time.Since(p.requestedAt) <= timeout/2
 	p.requestedAt = time.Now()
-	if !continues {
+	if !isSameServer || !isSameSilence {
 		p.streak = transport.Streak{}
 	}
 	if p.streak.Holds() {
+		// Heartbeats are missing for as long as the primary's ramd is down. Repeating the last result spares a firewall's
+		// limit on new connections.
 		return p.last
 	}
-	// This covers the longest call of Probe.
+	// lifetime covers the longest call of Probe.
 	lifetime := 2*timeout + timeout/4
-	if p.current != nil && p.current.address == address && p.current.unused.Stop() {
+	probesThisServer := p.current != nil && p.current.address == address
+	// Stop returns false if the timer has already canceled the probe.
+	if probesThisServer && p.current.unused.Stop() {
 		p.current.unused.Reset(lifetime)
 		return p.current
 	}
@@ -171,11 +174,11 @@ func (p *Prober) finish(ended *probe, responded bool) {
 	ended.responded = responded
 	close(ended.done)
 	if p.current != ended {
-		return
+		return // a later probe has replaced it
 	}
 	p.current = nil
 	if !wasAwaited {
-		return // it was canceled, and has no result
+		return // the probe was canceled, and has no result
 	}
 	if p.last != nil && p.last.responded != responded {
 		p.streak = transport.Streak{}
