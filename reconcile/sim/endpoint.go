@@ -15,8 +15,6 @@ type pooledEndpoint struct {
 	leadsTo map[string]string
 	// dropsLarge has the hosts whose pooler receives only small packets from the network.
 	dropsLarge map[string]bool
-	// roundTrip is the time of each round trip in a client's check between two hosts.
-	roundTrip time.Duration
 
 	// holder is the node to which the following fields apply. betterAt is when each node last served more clients than the
 	// holder, and failingAt is when the holder was last about to fail all its clients.
@@ -152,13 +150,8 @@ func (w *World) passesCheck(client, pooler *host, limit time.Duration) bool {
 	if !w.leadsToPrimary(client, pooler) || !primary.server.writable() {
 		return false
 	}
-	var takes time.Duration
-	if client != pooler {
-		takes += loginRoundTrips * w.endpoint.roundTrip
-	}
-	if pooler != primary {
-		takes += (loginRoundTrips + 1) * w.endpoint.roundTrip // the pooler has no idle connection to the server
-	}
+	// The pooler may have no idle connection, and must then log in to the server too.
+	takes := loginRoundTrips * (w.roundTrip(client.name, pooler.name) + w.roundTrip(pooler.name, primary.name))
 	return takes <= limit
 }
 

@@ -53,8 +53,8 @@ func withoutRamd(inject func(*World, *host)) func(*World, *host) {
 	}
 }
 
-func slowChecks(roundTrip time.Duration) func(*World, *host) {
-	return withoutRamd(func(w *World, _ *host) { w.endpoint.roundTrip = roundTrip })
+func evenlySlow(roundTrip time.Duration) func(*World, *host) {
+	return func(w *World, _ *host) { w.slowDownNetwork(roundTrip) }
 }
 
 // endpointFault is a lasting fault, which inject applies for the holder.
@@ -81,9 +81,10 @@ var endpointFaults = []endpointFault{
 			w.endpoint.dropsLarge[h.name] = true
 		}
 	}), 0},
-	// The holder just exceeds its timeout, and the primary's pooler takes less than half as long.
-	{"the network is evenly slow", "b", slowChecks(300 * time.Millisecond), 0},
-	{"it is very slow", "b", slowChecks(2 * time.Second), 0},
+	{"the network is evenly slow", "b", evenlySlow(160 * time.Millisecond), 0},
+	{"so it is if the primary is the holder", "a", evenlySlow(160 * time.Millisecond), 0},
+	// The holder just exceeds its timeout, and the primary's pooler takes half as long.
+	{"it is slower, and the holder has no ramd", "b", withoutRamd(evenlySlow(320 * time.Millisecond)), 0},
 }
 
 // run returns an error if the fault breaks the rule for a move, or causes another number of moves in half a minute.
