@@ -95,7 +95,8 @@ func checkBlocks[T any](v objectRules, outer, kind string, blocks []T, headerOf 
 		case h.ensure == Absent:
 			v.errorf(at, "remove renamed_from", "an absent %s cannot be renamed", kind)
 		case taken[h.renamedFrom]:
-			v.errorf(at, "apply the rename first, and reuse the name in a later revision",
+			v.errorf(at, "apply the rename first; a later revision can remove renamed_from and reuse the name, "+
+				"so a swap needs a third name",
 				"another %s block uses the name %q", kind, h.renamedFrom)
 		}
 		v.identifier(at, h.renamedFrom)

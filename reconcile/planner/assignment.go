@@ -41,7 +41,7 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		Config: state.Config{
 			Server:      state.ServerOf(d.desired, n),
 			Settings:    d.settingsFor(n),
-			Ident:       d.desired.Postgres.Ident,
+			Ident:       d.hbaFor.Postgres.Ident,
 			DriftPolicy: d.desired.Drift.Policy(),
 			TLSCAFile:   tlsrollout.CAFile(d.desired),
 		},

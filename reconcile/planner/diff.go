@@ -65,7 +65,9 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 // planSteps runs the passes that add steps. Ordinary planning is suspended during a failover, and during some phases of
 // operations.
 func planSteps(c *cluster, out *builder) {
-	targets := &assigner{cluster: c, preview: out.isPreview(), hbaFor: c.desired, hba: map[state.TLSPhase][]string{}}
+	targets := &assigner{
+		cluster: c, preview: out.isPreview(), hbaFor: c.rec.WithPreviousNames(c.desired), hba: map[state.TLSPhase][]string{},
+	}
 	operations := &operationPlanner{cluster: c, out: out, targets: targets, pending: c.activeOperations()}
 	if c.rec.Failover != nil {
 		out.planFailover()
@@ -84,7 +86,7 @@ func planSteps(c *cluster, out *builder) {
 	reached, admitted := members.planNewAddresses()
 	c.setDesired(reached)
 	c.primary = c.firstPrimary()
-	targets.hbaFor = admitted
+	targets.hbaFor = c.rec.WithPreviousNames(admitted)
 	targets.tls = tlsrollout.Choose(c.desired, c.rec, c.obs)
 
 	if slices.ContainsFunc(operations.pending, func(op activeOperation) bool { return op.exclusive }) {

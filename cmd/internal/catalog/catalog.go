@@ -346,7 +346,7 @@ var transient = []string{"XX000", "55P03", "40P01", "40001", "42P01", "42883"}
 
 // commit executes a batch as one transaction. If a statement fails, commit returns the statements to retry. For a batch
 // of roles, these are the statements for the other roles. For a batch within a database there are none, because the
-// changes to a database must be atomic.
+// changes to a database must be atomic. So must the renames of roles and databases.
 func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest []objects.Statement) {
 	at := batch[0]
 	err := e.attempt(ctx, batch, &at)
@@ -377,7 +377,8 @@ func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest
 		// An error that is not the server's, such as a lost connection, concerns the whole batch. The exception is a
 		// password that cannot be obtained, which concerns only its role.
 		affectsAll := !fromServer && at.PasswordOf == ""
-		failed := s.Path == at.Path || s.Database != "" || affectsAll
+		isAtomic := s.Database != "" || s.Phase == objects.PhaseRenames
+		failed := s.Path == at.Path || isAtomic || affectsAll
 		e.failedPaths[s.Path] = e.failedPaths[s.Path] || failed
 		return failed
 	})

@@ -218,6 +218,7 @@ func TestObjectsOnARealServer(t *testing.T) {
 	s.part("accepted drift has an empty plan", acceptedDrift)
 	s.part("impossible declarations are conflicts", impossibleDeclarations)
 	s.part("the update of an extension keeps the privileges on its objects", updatedExtension)
+	s.part("a role and a database are renamed together or not at all", renamesAreAtomic)
 	s.part("unusual names, renames, publications and slots", unusualNames)
 	s.part("a database that a migration has closed stays closed", closedByMigration)
 	s.part("import has an empty plan", importRoundTrip)

@@ -256,6 +256,8 @@ func (d *differ) diffDatabase(want spec.Database, have database, inside *content
 	path, name := spec.DatabasePath(want.Name), ident(have.Name)
 	if inside.Error != "" {
 		d.unreadable(want, inside.Error)
+		// The other renames must not happen without this one.
+		d.renameDatabase(want, have)
 		return
 	}
 	s := &scope{differ: d, db: want, name: have.Name, owner: have.Owner, have: inside}
@@ -274,11 +276,18 @@ func (d *differ) diffDatabase(want spec.Database, have database, inside *content
 	}
 	// Drops and renames of the contents come last in the database's transaction.
 	d.plan.Statements = append(d.plan.Statements, s.last...)
-	if have.Name != want.Name {
-		// The scope has no database, because a session cannot rename its own. addExclusive holds the statement while
-		// the database is in use.
-		rename := (&scope{differ: d}).statement(PhaseRenames, path, "ALTER DATABASE %s RENAME TO %s", name, ident(want.Name))
-		rename.renames = true
-		d.addExclusive(rename, exclusiveUse{database: have.Name, action: "rename", users: have.preventsRename()})
+	d.renameDatabase(want, have)
+}
+
+// renameDatabase adds the statement that gives a database its declared name, unless it has that name.
+func (d *differ) renameDatabase(want spec.Database, have database) {
+	if have.Name == want.Name {
+		return
 	}
+	// The scope has no database, because a session cannot rename its own. addExclusive holds the statement while the
+	// database is in use.
+	rename := (&scope{differ: d}).statement(PhaseRenames, spec.DatabasePath(want.Name),
+		"ALTER DATABASE %s RENAME TO %s", ident(have.Name), ident(want.Name))
+	rename.renames = true
+	d.addExclusive(rename, exclusiveUse{database: have.Name, action: "rename", users: have.preventsRename()})
 }

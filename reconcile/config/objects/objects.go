@@ -173,7 +173,7 @@ const (
 
 // Standalone reports whether each statement of the phase runs in a separate transaction.
 func (p Phase) Standalone() bool {
-	return p == PhaseCreateDatabases || p == PhaseDropDatabases || p >= PhaseRenames
+	return p == PhaseCreateDatabases || p == PhaseDropDatabases || p == PhaseSlots
 }
 
 // Statement is one SQL statement of a plan.
@@ -205,6 +205,8 @@ type Statement struct {
 	found, have string
 	// renames is set if the statement gives its object the declared name.
 	renames bool
+	// setsSearchPath is set if the statement applies a declared search_path, which may name a renamed schema.
+	setsSearchPath bool
 	// exclusive is nil unless the statement fails while its database is in use; see Plan.Hold.
 	exclusive *exclusiveUse
 }
@@ -229,6 +231,8 @@ type Plan struct {
 	// Undeclared has the paths of objects that exist without a block, in the server and in declared databases.
 	Undeclared []string
 
+	// withheld has the statements that Hold has removed only because another rename is held.
+	withheld []Statement
 	// differ has the input of Diff, for Logins.
 	differ *differ
 }

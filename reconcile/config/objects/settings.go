@@ -45,6 +45,7 @@ func (s *scope) diffSettings(phase Phase, path, target string, want map[string]s
 		if strings.HasPrefix(clause, "SET ") && !strings.HasPrefix(clause, `SET "role" `) {
 			alter.Trial = "ALTER DATABASE template0 " + clause
 		}
+		alter.setsSearchPath = strings.HasPrefix(clause, `SET "search_path" `) && !alter.Drift
 		s.add(alter)
 	}
 }

@@ -153,7 +153,7 @@ func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) st
 		a.Server.Version = system.Version
 		a.Server.BinDir = system.BinDir
 		a.Settings = p.settingsOn(system, n)
-		a.HBA = pgconf.HBAFor(system.Spec(p.Written), a.TLS, p.Record.PoolerAdmission)
+		a.HBA = pgconf.HBAFor(p.Record.WithPreviousNames(system.Spec(p.Written)), a.TLS, p.Record.PoolerAdmission)
 		if p.Record.PlainDefaults {
 			a.HBA = append(a.HBA, pgconf.PlainHBA()...)
 		}

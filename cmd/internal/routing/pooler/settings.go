@@ -57,7 +57,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 		return s, errors.New("this node has no PostgreSQL yet")
 	}
 	if rec.PoolerAdmission == state.AdmitByHBA {
-		rules, err := hbaOf(rec.Spec)
+		rules, err := hbaOf(rec.WithPreviousNames(rec.Spec))
 		if err != nil {
 			return s, err
 		}
