@@ -309,9 +309,12 @@ func marksOf(c *spec.Cluster) map[string]marks {
 func (a *Attribute) mask(before, after marks) {
 	name := strings.TrimPrefix(a.Name, "parameters.")
 	isLine := strings.HasSuffix(a.Name, "]") && a.Old != a.New
+	// The index of a removed line may belong to another line afterwards, and that of an added line before.
+	wasMarked := a.Action != ActionCreate && before.has(a.Name)
+	isMarked := a.Action != ActionDestroy && after.has(a.Name)
 	movedAndMarked := isLine && slices.Contains(slices.Collect(maps.Values(after)), a.Old)
-	hideOld := before.has(a.Name) || spec.IsPlaceholder(a.Old) || spec.LooksSecret(name, a.Old) || movedAndMarked
-	hideNew := after.has(a.Name) || spec.IsPlaceholder(a.New) || spec.LooksSecret(name, a.New)
+	hideOld := wasMarked || spec.IsPlaceholder(a.Old) || spec.LooksSecret(name, a.Old) || movedAndMarked
+	hideNew := isMarked || spec.IsPlaceholder(a.New) || spec.LooksSecret(name, a.New)
 	a.Sensitive = hideOld || hideNew
 	hideBoth := a.Sensitive && !isLine
 	if hideOld || hideBoth {
@@ -327,7 +330,15 @@ func attributeChanges(before, after attributes, oldMarks, newMarks marks) []Attr
 	names := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(after))
 	slices.SortFunc(names, compareAttributes)
 	var list []Attribute
+	compared := map[string]bool{} // the lists
 	for _, name := range slices.Compact(names) {
+		if of := listOf(name); of != "" {
+			if !compared[of] {
+				list = append(list, listChanges(of, before.elements(of, oldMarks), after.elements(of, newMarks))...)
+			}
+			compared[of] = true
+			continue
+		}
 		a := Attribute{Action: ActionUpdate, Name: name, Old: before[name], New: after[name]}
 		_, existed := before[name]
 		_, wanted := after[name]

@@ -34,6 +34,11 @@ func changeLines(changes []planner.Change) string {
 	return strings.Join(lines, "\n")
 }
 
+// hbaLines returns the notation for one line of hba for each of some databases.
+func hbaLines(databases string) string {
+	return "hba local " + strings.ReplaceAll(databases, " ", " all md5; hba local ") + " all md5"
+}
+
 func TestChangesShowTheirDisruption(t *testing.T) {
 	for _, rule := range []struct{ name, before, after, want string }{
 		{"nothing", "a b", "a b", ""},
@@ -45,6 +50,14 @@ func TestChangesShowTheirDisruption(t *testing.T) {
 		{"one node", "a b", "a(shared_buffers=1GB) b", "~+ node a parameters.shared_buffers:  -> 1GB # restart"},
 		{"the port", "a b", "a b(port=6000)", "~~ node b ports.postgres: 5432 -> 6000 # restart"},
 		{"a line of pg_hba.conf", "a b", "a b; hba host all all 10.0.0.0/8 md5", "~+ postgres hba[0]:  -> host all all 10.0.0.0/8 md5 # reload"},
+		{"a deleted line", "a b; " + hbaLines("x y z"), "a b; " + hbaLines("x z"), "~- postgres hba[1]: local y all md5 ->  # reload"},
+		{"an inserted line", "a b; " + hbaLines("x z"), "a b; " + hbaLines("y x z"), "~+ postgres hba[0]:  -> local y all md5 # reload"},
+		{"one of two equal lines", "a b; " + hbaLines("x y x z"), "a b; " + hbaLines("y x z"), "~- postgres hba[0]: local x all md5 ->  # reload"},
+		{"a changed line", "a b; " + hbaLines("x y z"), "a b; " + hbaLines("x w z"), "~~ postgres hba[1]: local y all md5 -> local w all md5 # reload"},
+		{
+			"a moved line", "a b; " + hbaLines("x y z"), "a b; " + hbaLines("y z x"),
+			"~- postgres hba[0]: local x all md5 ->  # reload\n~+ postgres hba[2]:  -> local x all md5 # reload",
+		},
 		{"a priority", "a b", "a b(priority=1)", "~~ node b priority: 100 -> 1"},
 		{"the number of synchronous standbys", "a b c", "a b c; k=2", "~~ replication sync_standbys: 1 -> 2"},
 		{"a parameter with a password", "a b; my.password=one", "a b; my.password=two", "~~ postgres parameters.my.password: (sensitive) -> (sensitive) # reload"},
@@ -153,7 +166,16 @@ func TestAPlanMasksMarkedValues(t *testing.T) {
 		},
 		{
 			"a rule before a sensitive one is shown", rule, "postgres.hba[0]", "; hba local all all trust" + rule, "postgres.hba[1]",
-			"~~ postgres hba[0]: (sensitive) -> local all all trust # reload\n~+ postgres hba[1]:  -> (sensitive) # reload",
+			"~+ postgres hba[0]:  -> local all all trust # reload",
+		},
+		{
+			"a sensitive rule that moves", rule + "; " + hbaLines("x y"), "postgres.hba[0]", "; " + hbaLines("x y") + rule, "postgres.hba[2]",
+			"~- postgres hba[0]: (sensitive) ->  # reload\n~+ postgres hba[2]:  -> (sensitive) # reload",
+		},
+		{
+			"a rule that moves and gets a mark", "; hba local all all trust" + rule, "", rule, "postgres.hba[0]",
+			"~- postgres hba[0]: local all all trust ->  # reload\n~+ postgres hba[0]:  -> (sensitive) # reload\n" +
+				"~- postgres hba[1]: (sensitive) ->  # reload",
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {

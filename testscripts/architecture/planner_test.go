@@ -15,7 +15,7 @@ import (
 // earlier ones. reconcile/planner/DESIGN.md describes the parts.
 var plannerParts = [][]string{
 	{"doc", "plan", "fingerprint"},
-	{"changes", "derived", "revert", "waitingrenames", "objectchanges", "revisions"},
+	{"listchanges", "changes", "derived", "revert", "waitingrenames", "objectchanges", "revisions"},
 	{"cluster", "cluster_backups", "cluster_data", "cluster_drift", "cluster_replication", "cluster_settings", "cluster_tree", "cluster_witness"},
 	{"pools"},
 	{"run"},
