@@ -508,6 +508,15 @@ func (g Grant) describe() string {
 	return text
 }
 
+// CronExtension creates CronSchema for its functions and tables.
+const CronExtension, CronSchema = "pg_cron", "cron"
+
+// ExtensionCreates reports whether a declared extension creates a schema, which therefore needs no block.
+func (d Database) ExtensionCreates(schema string) bool {
+	isCron := func(e Extension) bool { return e.Name == CronExtension && e.Ensure != Absent }
+	return schema == CronSchema && slices.ContainsFunc(d.Extensions, isCron)
+}
+
 // PendingObjects returns the paths of the objects that must be applied when the spec changes from before, which may be
 // nil, to after. These are the objects whose declaration changes, and the objects in pending that are still declared.
 // The paths of PendingResets follow.

@@ -357,7 +357,7 @@ func (v objectRules) schemaReference(at string, d Database, name string) {
 	switch i := slices.IndexFunc(d.Schemas, func(s Schema) bool { return s.Name == name }); {
 	case i >= 0 && d.Schemas[i].Ensure == Absent:
 		v.errorf(at, "remove the reference, or keep the schema", "schema %q is absent", name)
-	case i < 0 && name != "public":
+	case i < 0 && name != "public" && !d.ExtensionCreates(name):
 		v.errorf(at, "correct the name, or add a schema block", "schema %q is not declared in database %q", name, d.Name)
 	}
 }

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -28,11 +29,34 @@ func TestPgCron(t *testing.T) {
 		t.Skip("missing: pg_cron needs a PostgreSQL from Debian's packages")
 	}
 	declared := undeclared
-	declared.Cluster += "database \"shop\" {\n  extension \"pg_cron\" {}\n}\n"
+	declared.Cluster += `role "app" {}
+role "reports" {}
+database "shop" {
+  owner = "app"
+  extension "pg_cron" {}
+  grant {
+    role       = "reports"
+    on         = "schema"
+    schema     = "cron"
+    privileges = ["usage"]
+  }
+}
+`
 	c := cluster.NewHealthy(t, declared)
 	// A job for @reboot runs at the next start of the server. Any other would wait for up to a minute.
 	queryIn(t, c, "shop", "SELECT cron.schedule('@reboot', 'SELECT 42')::text")
 
+	c.Part("the owner of the database and a grantee can schedule jobs", func(t *testing.T) {
+		conn := c.ConnectTo("a", "shop")
+		defer conn.Close(t.Context())
+		for _, role := range []string{"app", "reports"} {
+			schedule := fmt.Sprintf(
+				"BEGIN; ALTER ROLE %s LOGIN; SET ROLE %[1]s; SELECT cron.schedule('@reboot', 'SELECT 1'); ROLLBACK", role)
+			if _, err := conn.Exec(t.Context(), schedule); err != nil {
+				t.Fatalf("%s: %v", schedule, err)
+			}
+		}
+	})
 	c.Part("a database with pg_cron can be extracted", func(t *testing.T) {
 		c.BackUp()
 		job := c.Extract("--database", "shop", "--trust-owners")
@@ -56,7 +80,7 @@ func TestPgCron(t *testing.T) {
 	})
 	c.Part("pg_cron moves to another database", func(t *testing.T) {
 		moved := undeclared
-		moved.Cluster += "database \"jobs\" {\n  extension \"pg_cron\" {}\n}\n"
+		moved.Cluster += "database \"jobs\" {\n  schema \"cron\" {}\n  extension \"pg_cron\" {}\n}\n"
 		r := c.Apply(moved.String())
 		cluster.CheckContains(t, r.Stdout+r.Stderr, "create extensions on node a", "restart PostgreSQL on node a  # cron.database_name")
 		queryIn(t, c, "jobs", "SELECT count(*)::text FROM cron.job")

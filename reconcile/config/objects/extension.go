@@ -129,6 +129,35 @@ func (s *scope) createExtension(want spec.Extension, waiting map[string]bool) {
 		// comment, which only a superuser can restore.
 		s.add(s.statement(PhaseContents, path, "COMMENT ON EXTENSION %s IS NULL", ident(want.Name)))
 	}
+	if want.Name == spec.CronExtension {
+		s.grantCron(create)
+	}
+}
+
+// grantCron lets the owner of the database schedule jobs, which run with that role's own privileges. create is the
+// statement that creates pg_cron.
+//
+// See https://github.com/citusdata/pg_cron#setting-up-pg_cron.
+func (s *scope) grantCron(create Statement) {
+	decides := func(g spec.Grant) bool {
+		return s.role(g.Role) == s.owner && g.On == spec.OnSchema && g.Schema == spec.CronSchema
+	}
+	if s.owner == s.server().Superuser || slices.ContainsFunc(s.db.Grants, decides) {
+		return
+	}
+	grant := s.statement(PhaseContents, create.Path, "GRANT USAGE ON SCHEMA %s TO %s", ident(spec.CronSchema), ident(s.owner))
+	grant.AfterRestart = create.AfterRestart
+	s.add(grant)
+}
+
+// awaitsExtension reports whether a schema that does not exist will be created by a declared extension. If so, the
+// object at path, which needs the schema, stays pending until a later comparison finds the schema.
+func (s *scope) awaitsExtension(path, schema string) bool {
+	if !s.db.ExtensionCreates(schema) {
+		return false
+	}
+	s.unfinished[path] = true
+	return true
 }
 
 // alterExtension adds the statements that change the version and schema of an extension. If PostgreSQL would reject a

@@ -219,7 +219,9 @@ func (s *scope) targets() (targets []*target) {
 		path, key := s.db.Path("grant", g.Role), [3]string{g.Role, g.On, g.Schema}
 		schema, exists := s.schemas[g.Schema]
 		if !exists && g.On != spec.OnDatabase {
-			s.warn("%s has no effect, because schema %s does not exist", path, g.Schema)
+			if !s.awaitsExtension(path, g.Schema) {
+				s.warn("%s has no effect, because schema %s does not exist", path, g.Schema)
+			}
 			continue
 		}
 		t := byKey[key]

@@ -115,6 +115,8 @@ func (schemas) diff(s *scope) {
 				s.addLast(destructive(drop, s.describeDependents("schema", want.Name)))
 			}
 			continue
+		case !exists && s.awaitsExtension(path, want.Name):
+			continue // the extension's script would fail if the schema existed
 		case !exists:
 			s.warnOfNoRename(path, want.RenamedFrom)
 			have = schema{Name: want.Name, Owner: cmp.Or(owner, s.owner)}
