@@ -157,16 +157,18 @@ func (d Destination) SwitchWAL(ctx context.Context) (pg.LSN, error) {
 type role struct {
 	oid  uint32
 	name string
+	// recreated is set if this extraction has created the role of that name on the primary.
+	recreated bool
 }
 
 // ownerQuery returns the name of the role with OID $1 if that name is still $2, and otherwise the name of the bootstrap
-// superuser. A new role of the same name must not gain access to the data.
-const ownerQuery = `SELECT pg_get_userbyid(coalesce((SELECT oid FROM pg_roles WHERE oid = $1 AND rolname::text = $2), 10))`
+// superuser. A new role of the same name must not gain access to the data, unless $3 is true.
+const ownerQuery = `SELECT pg_get_userbyid(coalesce((SELECT oid FROM pg_roles WHERE (oid = $1 OR $3) AND rolname::text = $2), 10))`
 
 // finish sets the owner and the comment of a new object. object is in SQL syntax, such as "TABLE t".
 func (d Destination) finish(ctx context.Context, conn *pgx.Conn, object string, original role) error {
 	var owner string
-	if err := conn.QueryRow(ctx, ownerQuery, original.oid, original.name).Scan(&owner); err != nil {
+	if err := conn.QueryRow(ctx, ownerQuery, original.oid, original.name, original.recreated).Scan(&owner); err != nil {
 		return err
 	}
 	_, err := conn.Exec(ctx, fmt.Sprintf("ALTER %[1]s OWNER TO %[2]s; COMMENT ON %[1]s IS %[3]s",

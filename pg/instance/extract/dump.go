@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -140,11 +141,18 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 	if err := e.prepareCopy(ctx); err != nil {
 		return err
 	}
+	created, err := e.createMissingRoles(ctx)
+	if err != nil {
+		return err
+	}
+	e.warn("roles that no longer existed were created, without login or memberships; declare them in the spec to use them",
+		slices.Clone(created))
+	owner.recreated = slices.Contains(created, owner.name)
 	defer func() {
 		if err != nil {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
 			defer cancel()
-			err = errors.Join(fmt.Errorf("load %s: %w", d.Name, err), d.DropStaging(ctx))
+			err = errors.Join(fmt.Errorf("load %s: %w", d.Name, err), d.DropStaging(ctx), d.dropRoles(ctx, created))
 		}
 	}()
 	if err := d.DropStaging(ctx); err != nil { // a killed run may have left it

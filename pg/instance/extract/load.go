@@ -195,7 +195,7 @@ func (l *loader) createTable(ctx context.Context, t table, name string) (list st
 		list = " (" + strings.Join(names, ", ") + ")"
 	}
 	// finish sets the owner and the comment.
-	return list, l.Destination.finish(ctx, l.primary, "TABLE "+name, role{t.OwnerOID, t.Owner})
+	return list, l.Destination.finish(ctx, l.primary, "TABLE "+name, role{oid: t.OwnerOID, name: t.Owner})
 }
 
 // copyRows appends the rows of one recovered table, given with its column list, to a table on the primary.
