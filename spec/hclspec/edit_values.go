@@ -55,11 +55,22 @@ type piece struct {
 }
 
 // expression returns the new text of a value. The argument written is nil if the source lacks the attribute, and have
-// is nil if the old encoding lacks it. A literal list or map is edited element by element, and a computed map is
-// wrapped in merge(). Any other value is replaced as a whole. It returns errSensitive if a sensitive value would have
-// to be written; the encoding has a variable in its place.
+// is nil if the old encoding lacks it. A literal list or map is edited element by element, as is a literal list that
+// ends a call of concat(). A computed map is wrapped in merge(), and a computed list that only grows at its end in
+// concat(). Any other value is replaced as a whole. It returns errSensitive if a sensitive value would have to be
+// written; the encoding has a variable in its place.
 func (e *editor) expression(written, have, want *hclsyntax.Attribute) (string, error) {
 	wanted, isMap, isCollection := elementsOf(want.Expr)
+	if isCollection && written != nil && have == nil && !isMap {
+		// The written list is empty, but may be computed or have comments.
+		literal, _, isLiteral := elementsOf(written.Expr)
+		if !isLiteral && len(written.Expr.Variables()) > 0 {
+			return e.concatenated(written.Expr, wanted)
+		}
+		if at := written.Expr.Range(); isLiteral && len(literal) == 0 && at.Start.Line < at.End.Line {
+			return e.rewrite(written.Expr, nil, e.listPieces(nil, nil, wanted), isMap)
+		}
+	}
 	if isCollection && written != nil && have != nil {
 		old, _, _ := elementsOf(have.Expr)
 		literal, _, isLiteral := elementsOf(written.Expr)
@@ -71,6 +82,15 @@ func (e *editor) expression(written, have, want *hclsyntax.Attribute) (string, e
 		case isLiteral && len(literal) == len(old):
 			// The written elements correspond to the old values by position.
 			return e.rewrite(written.Expr, literal, e.listPieces(literal, old, wanted), isMap)
+		}
+		if last, elements := lastConcatenated(written.Expr); last != nil && len(elements) <= len(old) {
+			if computed := len(old) - len(elements); e.beginsWith(wanted, old[:computed]) {
+				text, err := e.rewrite(last, elements, e.listPieces(elements, old[computed:], wanted[computed:]), isMap)
+				return e.replacedIn(written.Expr, last.Range(), text), err
+			}
+		}
+		if e.beginsWith(wanted, old) {
+			return e.concatenated(written.Expr, wanted[len(old):])
 		}
 	}
 	if len(want.Expr.Variables()) > 0 {
@@ -151,6 +171,47 @@ func (e *editor) merged(written hclsyntax.Expression, have, want []element) (str
 	return fmt.Sprintf("merge(%s, { %s })", e.text(written), strings.Join(changes, ", ")), nil
 }
 
+// beginsWith reports whether the first elements of an encoded list equal those of prefix.
+func (e *editor) beginsWith(list, prefix []element) bool {
+	isEqual := func(a, b element) bool { return e.equal(a.value, b.value) }
+	return len(list) >= len(prefix) && slices.EqualFunc(list[:len(prefix)], prefix, isEqual)
+}
+
+// lastConcatenated returns the last argument of a call of concat() and its elements, if that is a literal list.
+// Otherwise the expression is nil.
+func lastConcatenated(expr hclsyntax.Expression) (hclsyntax.Expression, []element) {
+	call, isCall := expr.(*hclsyntax.FunctionCallExpr)
+	if !isCall || call.Name != "concat" || call.ExpandFinal || len(call.Args) == 0 {
+		return nil, nil
+	}
+	last := call.Args[len(call.Args)-1]
+	elements, _, isLiteral := elementsOf(last)
+	if !isLiteral {
+		return nil, nil
+	}
+	return last, elements
+}
+
+// replacedIn returns the text of an expression in which one part is replaced.
+func (e *editor) replacedIn(expr hclsyntax.Expression, part hcl.Range, text string) string {
+	whole := expr.Range()
+	source := e.files[whole.Filename].Text
+	return string(source[whole.Start.Byte:part.Start.Byte]) + text + string(source[part.End.Byte:whole.End.Byte])
+}
+
+// concatenated returns a call of concat() that appends elements to a computed list.
+func (e *editor) concatenated(written hclsyntax.Expression, added []element) (string, error) {
+	var texts []string
+	for i := range added {
+		text, err := e.pieceText(piece{wanted: &added[i]})
+		if err != nil {
+			return "", err
+		}
+		texts = append(texts, text)
+	}
+	return fmt.Sprintf("concat(%s, [%s])", e.text(written), strings.Join(texts, ", ")), nil
+}
+
 // rewrite returns the text of a literal list or map with its elements replaced by pieces. If no two elements share a
 // line, it keeps the comments above each element and at the end of its line.
 func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces []piece, isMap bool) (string, error) {
@@ -166,6 +227,9 @@ func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces
 		tail = lineEnd(layout, el.at.End.Byte)
 	}
 	ownLines = ownLines && tail < whole.End.Byte
+	if !ownLines && !isMap && onlyAppends(written, pieces) {
+		return e.appended(literal, written[len(written)-1], pieces[len(written):])
+	}
 	var parts []string
 	for _, p := range pieces {
 		code, err := e.pieceText(p)
@@ -198,6 +262,27 @@ func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces
 		return "{ " + strings.Join(parts, ", ") + " }", nil
 	}
 	return "[" + strings.Join(parts, ", ") + "]", nil
+}
+
+// onlyAppends reports whether pieces begin with all the written elements of a list, of which there is at least one.
+func onlyAppends(written []element, pieces []piece) bool {
+	if len(written) == 0 || len(pieces) < len(written) {
+		return false
+	}
+	return !slices.ContainsFunc(pieces[:len(written)], func(p piece) bool { return p.written == nil })
+}
+
+// appended returns the text of a literal list with further elements directly after its last one.
+func (e *editor) appended(literal hclsyntax.Expression, last element, added []piece) (string, error) {
+	text := e.textAt(last.at)
+	for _, p := range added {
+		code, err := e.pieceText(p)
+		if err != nil {
+			return "", err
+		}
+		text += ", " + code
+	}
+	return e.replacedIn(literal, last.at, text), nil
 }
 
 // pieceText returns the source text of an element. A changed item of a map keeps its key as it was written.
