@@ -44,10 +44,26 @@ func AdmitsClearText(line string, major int) bool {
 	return rule.otherHosts && !encrypted
 }
 
+// RejectsEverywhere reports whether a line that CheckLine accepts has the method reject, and is not limited to some
+// addresses.
+func RejectsEverywhere(line string, major int) bool {
+	rule, err := parseLine(line, major)
+	if err != nil || rule.method != MethodReject {
+		return false
+	}
+	if rule.network.IsValid() {
+		return slices.Max(rule.mask) == 0
+	}
+	return rule.kind == "local" || rule.host.isKeyword("all")
+}
+
 // PasswordRule is a line of pg_hba.conf with the method scram-sha-256 and no options.
 type PasswordRule struct {
 	// Databases and Roles are nil if the field has a keyword, a group or a regular expression.
 	Databases, Roles []string
+	// Address is the address field, followed by a space and the mask if that is a separate field. It is empty for a
+	// Unix socket.
+	Address string
 	// Worldwide is set for the address all, and for a network with a prefix of fewer than 8 bits, or fewer than 32
 	// for public IPv6 addresses, which is more than a provider usually has.
 	Worldwide bool
@@ -65,7 +81,13 @@ func ParsePasswordRule(line string, major int) (PasswordRule, bool) {
 	}
 	hasShortPrefix := rule.network.IsValid() && rule.mask[prefixBytes-1] != 0xff
 	worldwide := rule.host.isKeyword("all") || hasShortPrefix
-	return PasswordRule{Databases: rule.databases.names(), Roles: rule.roles.names(), Worldwide: worldwide}, true
+	address := rule.host.text
+	if mask, hasMask := netip.AddrFromSlice(rule.mask); hasMask && !strings.Contains(address, "/") {
+		address += " " + mask.String()
+	}
+	return PasswordRule{
+		Databases: rule.databases.names(), Roles: rule.roles.names(), Address: address, Worldwide: worldwide,
+	}, true
 }
 
 // names returns the items of a field, or nil if one of them is not a plain name.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 
 	"github.com/google/renameio/v2"
@@ -21,9 +20,9 @@ import (
 func (a app) specCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "spec",
-		Short: "Format, import or pull specs, show drift and history, or roll back",
+		Short: "Add a service, format, import or pull specs, show drift, or roll back",
 	}
-	cmd.AddCommand(a.pullCommand())
+	cmd.AddCommand(a.addServiceCommand(), a.pullCommand())
 	return cmd
 }
 
@@ -62,7 +61,7 @@ values are neither compared nor written.`,
 			return cli.Usagef("no spec was given, and there is no ./cluster.hcl: " +
 				"specify the file or directory to update with ramctrl spec pull SPEC")
 		}
-		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() && !info.IsDir() {
+		if !isEditable(path) {
 			return cli.Usagef("%q is not a file or directory: specify the existing spec to update", path)
 		}
 		return a.pull(ctx, path, f, force)
@@ -107,9 +106,9 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 	return a.write(ctx, path, f, loaded, current)
 }
 
-// write updates the files to match the current spec, and changes as little of their text as possible.
-func (a app) write(ctx context.Context, path string, f specFlags, loaded specfile.Loaded, current api.SpecResponse) error {
-	evaluate := func(sources []hclspec.Source) (*spec.Cluster, error) {
+// evaluator returns a function that evaluates the spec at path as if its files had the given text.
+func (a app) evaluator(ctx context.Context, path string, f specFlags) func([]hclspec.Source) (*spec.Cluster, error) {
+	return func(sources []hclspec.Source) (*spec.Cluster, error) {
 		opts := a.specOptions(path, f)
 		opts.Overlay = map[string][]byte{}
 		for _, source := range sources {
@@ -124,6 +123,11 @@ func (a app) write(ctx context.Context, path string, f specFlags, loaded specfil
 		}
 		return edited.Spec, nil
 	}
+}
+
+// write updates the files to match the current spec, and changes as little of their text as possible.
+func (a app) write(ctx context.Context, path string, f specFlags, loaded specfile.Loaded, current api.SpecResponse) error {
+	evaluate := a.evaluator(ctx, path, f)
 	sources, err := editSources(loaded, current.Spec, evaluate)
 	isSingleFile := len(loaded.Sources) == 1 && len(loaded.Modules) == 0
 	if err != nil && !errors.Is(err, hclspec.ErrGenerated) && isSingleFile {
