@@ -14,12 +14,17 @@ import (
 )
 
 // Import returns an otherwise default spec with role and database blocks for a server of the given major version. The
-// blocks match the server: anything that they cannot express is omitted, and described in notes. Passwords are never
-// imported. The blocks grant nothing that does not exist already, not even on objects that are created later. The errors
-// are those of Observe and read.
+// blocks match the server, and whatever they omit either means the same in a new cluster or is named in notes. Passwords
+// are never imported. The blocks grant nothing that does not exist already, not even on objects that are created later.
+// The errors are those of Observe and read.
 func Import(major int, read Reader) (c *spec.Cluster, notes []string, err error) {
 	im := importer{c: spec.NewCluster("")}
 	im.c.Postgres.Version = major
+	var bootstrap []struct{ Name string }
+	if err := read("", []Query{{Into: &bootstrap, SQL: "SELECT pg_get_userbyid(10) AS name"}}); err != nil {
+		return nil, nil, err
+	}
+	im.superuser = bootstrap[0].Name
 	// Each step adds blocks to im.c, and Observe then reads the catalogs that those blocks need.
 	for _, step := range []func(){im.cluster, im.contents, im.grants} {
 		im.catalog, err = Observe(im.c, read)
@@ -41,6 +46,8 @@ type importer struct {
 	c       *spec.Cluster
 	catalog *Catalog
 	notes   []string
+	// superuser is the name of the bootstrap superuser. It is empty unless a whole server is imported.
+	superuser string
 }
 
 func (im *importer) note(format string, args ...any) {
@@ -49,10 +56,23 @@ func (im *importer) note(format string, args ...any) {
 
 // reference returns the name of a role if a block can refer to it, and otherwise an empty string.
 func (im *importer) reference(name string) string {
+	if name == pg.Superuser && im.hasOrdinaryPostgres() {
+		// In a new cluster the name denotes the superuser, whose rights a member or a function would then have.
+		return ""
+	}
 	if spec.Referable(name) || slices.ContainsFunc(im.c.Roles, func(r spec.Role) bool { return r.Name == name }) {
 		return name
 	}
 	return ""
+}
+
+// hasOrdinaryPostgres reports whether the role with the name of ram's superuser is not a superuser on the server.
+func (im *importer) hasOrdinaryPostgres() bool {
+	if im.superuser == "" {
+		return false // the blocks are for the server that they describe
+	}
+	r, exists := find(im.catalog.Roles, pg.Superuser, "")
+	return exists && !r.Superuser
 }
 
 // unless returns a pointer to value, or nil if value equals the default.
@@ -129,8 +149,9 @@ func (p publication) unsupported() string {
 
 // cluster adds a block for each role and database that a spec can declare.
 func (im *importer) cluster() {
-	im.roles(im.catalog.Server[0].Superuser)
-	template, _ := find(im.catalog.Databases, "template0", "")
+	im.roles(im.superuser)
+	im.noteRoles()
+	im.noteTemplate()
 	for _, d := range im.catalog.Databases {
 		if slices.Contains([]string{pg.Database, "template0", "template1"}, d.Name) {
 			continue
@@ -139,7 +160,7 @@ func (im *importer) cluster() {
 			im.note("%s is omitted, because it does not allow connections", spec.DatabasePath(d.Name))
 			continue
 		}
-		im.c.Databases = append(im.c.Databases, im.database(d, template))
+		im.c.Databases = append(im.c.Databases, im.database(d))
 	}
 }
 
@@ -157,17 +178,22 @@ func (im *importer) roles(superuser string) {
 	}
 }
 
-// database returns the block for a database, without its contents. A locale is omitted if template has it.
-func (im *importer) database(d, template database) spec.Database {
+// database returns the block for a database, without its contents. The block always states the encoding and the locale,
+// because their defaults differ between clusters.
+func (im *importer) database(d database) spec.Database {
 	path := spec.DatabasePath(d.Name)
 	im.noteSecrets(path, d.Settings)
-	differing := func(value, byDefault string) string { return valueOr(unless(value, byDefault), "") }
-	return spec.Database{
+	block := spec.Database{
 		Name: d.Name, Owner: im.owner(path, d.Owner), Encoding: d.Encoding,
-		LCCollate: differing(d.LCCollate, template.LCCollate), LCCtype: differing(d.LCCtype, template.LCCtype),
-		ICULocale: d.ICULocale, BuiltinLocale: d.BuiltinLocale, Tablespace: differing(d.Tablespace, "pg_default"),
+		ICULocale: d.ICULocale, BuiltinLocale: d.BuiltinLocale, Tablespace: valueOr(unless(d.Tablespace, "pg_default"), ""),
 		ConnectionLimit: unless(d.ConnectionLimit, -1), Parameters: importSettings(d.Settings),
 	}
+	if d.LCCollate == d.LCCtype {
+		block.Locale = d.LCCollate
+	} else {
+		block.LCCollate, block.LCCtype = d.LCCollate, d.LCCtype
+	}
+	return block
 }
 
 // memberships adds the observed memberships in the included roles to a block. It omits those that PostgreSQL has
@@ -207,14 +233,19 @@ func (im *importer) contents() {
 				declared[s.Name] = true
 			}
 		}
+		if !declared["public"] {
+			im.note("%s does not exist, but a new database has it", db.Path("schema", "public"))
+		}
 		for _, e := range have.Extensions {
+			if e.Name == "plpgsql" {
+				continue
+			}
 			if !declared[e.Schema] {
 				// Without a block for that schema, the attribute is left unmanaged.
+				im.note("%s: its schema %s is omitted, because no block declares it", db.Path("extension", e.Name), e.Schema)
 				e.Schema = ""
 			}
-			if e.Name != "plpgsql" {
-				db.Extensions = append(db.Extensions, spec.Extension{Name: e.Name, Schema: e.Schema})
-			}
+			db.Extensions = append(db.Extensions, spec.Extension{Name: e.Name, Schema: e.Schema})
 		}
 		for _, p := range have.Publications {
 			if reason := p.unsupported(); reason != "" {
