@@ -84,6 +84,14 @@ type Postgres struct {
 	//
 	// Allowed: 13 to 19
 	Version int `json:"version"`
+	// Locale is the operating system's locale with which a new cluster is created. It determines the order of text, and the
+	// formats of numbers and dates, in every database that names no other. It cannot change afterwards, and every data
+	// node must have it. Adopted or restored data keeps its own.
+	//
+	// Allowed: "C", or a locale for UTF-8, such as "en_US.UTF-8"
+	//
+	// Default: "C.UTF-8", which sorts "Zebra" before "apple"
+	Locale string `json:"locale,omitempty" since:"9"`
 	// BinDir is the directory that contains the PostgreSQL binaries, such as postgres and initdb.
 	//
 	// Default: the distribution's directory for this version, then PATH
@@ -131,6 +139,9 @@ type Postgres struct {
 	// or certificate name, and the role that this user may connect as.
 	Ident []string `json:"ident,omitempty"`
 }
+
+// InitialLocale returns Locale, or its default.
+func (p Postgres) InitialLocale() string { return cmp.Or(p.Locale, pg.Locale) }
 
 // RollbackLimit returns RollbackWindow, or its default.
 func (p Postgres) RollbackLimit() time.Duration { return cmp.Or(p.RollbackWindow.Std(), time.Hour) }

@@ -127,7 +127,7 @@ type Database struct {
 	Encoding string `json:"encoding,omitempty"`
 	// Locale is the default of LCCollate and LCCtype.
 	//
-	// Default: that of template0
+	// Default: that of template0, which is the locale in the postgres block
 	Locale string `json:"locale,omitempty"`
 	// LCCollate is the operating system's locale for the sort order.
 	LCCollate string `json:"lc_collate,omitempty"`

@@ -12,6 +12,9 @@ import (
 	"github.com/ramhq/ram/pg/hba"
 )
 
+// localePattern matches the locales that initdb accepts together with the encoding UTF8.
+var localePattern = regexp.MustCompile(`^(C|POSIX|[A-Za-z][\w-]*\.(?i:utf-?8)(@\w+)?)$`)
+
 // The oldest and newest supported major versions of PostgreSQL. Later versions are accepted with a warning.
 const (
 	MinVersion = pg.OldestKnownMajor
@@ -70,6 +73,10 @@ func (c *Cluster) validatePostgres(p *problems) {
 		p.errorf("postgres.bin_dir",
 			`write an absolute path, such as "/usr/lib/postgresql/15/bin", or omit it if PostgreSQL is in its default location`,
 			"bin_dir %q is not an absolute path", postgres.BinDir)
+	}
+	if postgres.Locale != "" && !localePattern.MatchString(postgres.Locale) {
+		p.errorf("postgres.locale", `write a name with its encoding, such as "en_US.UTF-8"`,
+			"%q is not a locale for UTF-8", postgres.Locale)
 	}
 	validateWALDir(p, "postgres.wal_dir", postgres.WALDir)
 	switch {

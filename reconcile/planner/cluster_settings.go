@@ -27,7 +27,7 @@ func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
 	pgconf.KeepCronDatabase(settings, d.rec.Assignments[d.rec.Primary].Settings, d.libraries)
 	pgconf.SetLoginTimeout(settings)
 	if d.hasPlainDefaults() {
-		pgconf.SetPlainDefaults(settings, c.Postgres.Version)
+		pgconf.SetPlainDefaults(settings, c.Postgres)
 	}
 	if d.rec.Format < state.PlainDefaultsFormat {
 		pgconf.KeepOldTimeouts(settings)

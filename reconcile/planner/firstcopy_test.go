@@ -121,6 +121,31 @@ func TestOnlyNewHostProblemsRejectASpec(t *testing.T) {
 	}
 }
 
+func TestTheLocaleCannotChangeOnceThereIsData(t *testing.T) {
+	for _, test := range []struct {
+		was, is           string
+		hasData, rejected bool
+	}{
+		{"", "en_US.UTF-8", true, true},
+		{"en_US.UTF-8", "", true, true},
+		{"en_US.UTF-8", "sv_SE.UTF-8", true, true},
+		{"en_US.UTF-8", "en_US.utf8", true, false},
+		{"", "C.UTF-8", true, false},
+		{"en_US.UTF-8", "sv_SE.UTF-8", false, false},
+	} {
+		rec := *reconciletest.ConvergedWorld(t, "a b c").Record
+		before, desired := *rec.Spec, *rec.Spec
+		before.Postgres.Locale, desired.Postgres.Locale = test.was, test.is
+		rec.Spec = &before
+		if !test.hasData {
+			rec.SystemID = 0
+		}
+		if got := planner.Rejections(&rec, &desired); (len(got) > 0) != test.rejected {
+			t.Errorf("%+v: got the rejections %+v", test, got)
+		}
+	}
+}
+
 func TestHostAndDataDirectoryMayChange(t *testing.T) {
 	rec := reconciletest.ConvergedWorld(t, "a b c").Record
 	desired := *rec.Spec

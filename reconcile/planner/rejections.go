@@ -42,6 +42,9 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 			reject(state.CodeUnsupportedChange, "", "postgres.user cannot change from %q to %q, because the data "+
 				"directories belong to %[1]q", before.Postgres.User, desired.Postgres.User)
 		}
+		if reason := localeRejection(rec, desired); reason != "" {
+			reject(state.CodeUnsupportedChange, "", "%s", reason)
+		}
 		if reason := checkSlotChanges(before.Slots, desired.Slots); reason != "" {
 			reject(state.CodeUnsupportedChange, "", "%s", reason)
 		}
@@ -81,6 +84,18 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 		}
 	}
 	return append(rejected, revertedRenames(rec, desired)...)
+}
+
+// localeRejection returns the reason to reject another locale for a cluster that has data, or an empty string.
+func localeRejection(rec *state.Record, desired *spec.Cluster) string {
+	was, is := rec.Spec.Postgres.InitialLocale(), desired.Postgres.InitialLocale()
+	// The C library takes "en_US.UTF-8" and "en_US.utf8" for the same locale.
+	same := strings.EqualFold(strings.ReplaceAll(was, "-", ""), strings.ReplaceAll(is, "-", ""))
+	if same || rec.SystemID == 0 {
+		return ""
+	}
+	return fmt.Sprintf("postgres.locale cannot change to %q, because the cluster's data exists already: "+
+		"revert it, and set locale in the block of a new database instead", is)
 }
 
 // siteRejection returns the reason to reject a spec that swaps the sites by moving the primary into a passive one, or an
@@ -334,6 +349,9 @@ func (d *reviewer) addWarnings() {
 	d.compareSurvival(before)
 	d.warnOfDestinations()
 	d.warnOfIsolation()
+	if d.rec.SystemID == 0 && d.desired.Bootstrap != nil && d.desired.Postgres.Locale != "" {
+		d.out.plan.Remark("restored or adopted data keeps its own locale, so postgres.locale should name that one")
+	}
 	if before == nil {
 		return
 	}

@@ -90,6 +90,7 @@ func sourceMembers(s *spec.Source) []member {
 func postgresMembers(p *spec.Postgres) []member {
 	return []member{
 		attr("version", &p.Version).required("the major version, such as version = 15"),
+		attr("locale", &p.Locale),
 		attr("bin_dir", &p.BinDir),
 		attr("wal_dir", &p.WALDir),
 		attr("user", &p.User),

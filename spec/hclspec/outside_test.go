@@ -35,7 +35,7 @@ var decisions = map[decision]string{
 		postgres.hba postgres.ident role.parameters database.parameters database.role_settings.parameters
 		database.extension.preload
 		source.branch source.tag source.path source.var_files source.allowed_signers source.require_approval_for
-		postgres.tls node.zone node.site node.upstream node.tags
+		postgres.locale postgres.tls node.zone node.site node.upstream node.tags
 		replication.mode replication.survive replication.on_standby_loss replication.clone_from
 		api.allow api.block pooler.mode pooler.hold_timeout_action endpoint.names slot.plugin slot.database
 		repository.compression repository.storage_class repository.wal_storage_class repository.as_of

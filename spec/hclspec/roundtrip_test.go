@@ -28,6 +28,7 @@ func (d generator) cluster() *spec.Cluster {
 	c := spec.NewCluster(pick(d, "demo", "a", "orders-2"))
 	c.Postgres.Version = 13 + d.IntN(6)
 	c.Postgres.BinDir = pick(d, "", "/usr/lib/postgresql/15/bin")
+	c.Postgres.Locale = pick(d, "", "sv_SE.UTF-8")
 	c.Postgres.WALDir = pick(d, "", "/mnt/wal")
 	c.Postgres.TLS = pick(d, "", "on", "off")
 	c.Postgres.User = pick(d, "postgres", "pg")

@@ -15,17 +15,17 @@ const TextSearchSetting = "default_text_search_config"
 
 // SetPlainDefaults adds the plain defaults that settings lack; see state.Record.PlainDefaults. They are the values that
 // initdb writes to postgresql.conf, which ram replaces, and the log prefix of Debian's packages.
-func SetPlainDefaults(settings map[string]string, major int) {
+func SetPlainDefaults(settings map[string]string, postgres spec.Postgres) {
 	defaults := map[string]string{
 		pg.PlainDefaultsSetting: "on",
 		TextSearchSetting:       "pg_catalog.english",
-		"lc_messages":           pg.Locale,
-		"lc_monetary":           pg.Locale,
-		"lc_numeric":            pg.Locale,
-		"lc_time":               pg.Locale,
+		"lc_messages":           pg.Locale, // the log stays in English
+		"lc_monetary":           postgres.InitialLocale(),
+		"lc_numeric":            postgres.InitialLocale(),
+		"lc_time":               postgres.InitialLocale(),
 		"log_line_prefix":       "%m [%p] %q%u@%d ",
 	}
-	if major < 15 {
+	if postgres.Version < 15 {
 		defaults["shared_buffers"] = "128MB" // the built-in default of these versions is 8 MB
 	}
 	for name, value := range defaults {

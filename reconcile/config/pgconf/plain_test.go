@@ -6,12 +6,15 @@ import (
 
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 func TestTheSpecOverridesPlainDefaults(t *testing.T) {
 	settings := map[string]string{"log_line_prefix": "", "lc_time": "C"}
-	pgconf.SetPlainDefaults(settings, 14)
-	for name, want := range map[string]string{"log_line_prefix": "", "lc_time": "C", "shared_buffers": "128MB"} {
+	pgconf.SetPlainDefaults(settings, spec.Postgres{Version: 14, Locale: "sv_SE.UTF-8"})
+	for name, want := range map[string]string{
+		"log_line_prefix": "", "lc_time": "C", "lc_numeric": "sv_SE.UTF-8", "lc_messages": "C.UTF-8", "shared_buffers": "128MB",
+	} {
 		if settings[name] != want {
 			t.Errorf("%s is %q, want %q", name, settings[name], want)
 		}
@@ -20,7 +23,7 @@ func TestTheSpecOverridesPlainDefaults(t *testing.T) {
 
 func TestWantsDefaultSocket(t *testing.T) {
 	plain := map[string]string{}
-	pgconf.SetPlainDefaults(plain, 18)
+	pgconf.SetPlainDefaults(plain, spec.Postgres{Version: 18})
 	none := maps.Clone(plain)
 	none["unix_socket_directories"] = ""
 	for rule, c := range map[string]struct {

@@ -31,6 +31,24 @@ func (h *Result) tryPasswords(ck *Checker, c *spec.Cluster) {
 	}
 }
 
+// checkLocale returns an error if this host lacks a locale. An empty name needs none. The server validates lc_time like
+// the locale of a database, and with -C it only prints the value, so it needs no data directory.
+func checkLocale(ctx context.Context, locale string, programs program.Runner) error {
+	if locale == "" {
+		return nil
+	}
+	args := []string{"-C", "lc_time", "-c", "lc_time=" + locale, "-c", "config_file=" + os.DevNull, "-D", "/"}
+	err := programs.Run(ctx, program.Command{Program: "postgres", Args: args})
+	if err == nil {
+		return nil
+	}
+	if strings.Contains(err.Error(), `invalid value for parameter "lc_time"`) {
+		return fmt.Errorf("the locale %s is not installed: run the playbook, install Debian's package locales-all, "+
+			"or correct the name", locale)
+	}
+	return fmt.Errorf("check the locale %s: %w", locale, err)
+}
+
 // tryExtensions checks that the declared extensions are installed on this host. A standby that lacks an extension would
 // replicate normally, and fail only after its promotion.
 func (h *Result) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.Node, programs program.Runner) {

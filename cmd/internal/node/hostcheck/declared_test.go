@@ -3,6 +3,7 @@ package hostcheck
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -52,5 +53,18 @@ func TestOnlyAMissingOutputPluginIsAFinding(t *testing.T) {
 	found.checkPlugins(t.Context(), c, node, moved)
 	if len(found.Findings) > 0 {
 		t.Errorf("a moved installation: %+v", found.Findings)
+	}
+}
+
+func TestOnlyAMissingLocaleIsAFinding(t *testing.T) {
+	programs := pgtest.New(t, "a").Programs
+	for _, locale := range []string{"", "C", "C.UTF-8", "C.utf8"} {
+		if err := checkLocale(t.Context(), locale, programs); err != nil {
+			t.Errorf("%q: got %v, want no error", locale, err)
+		}
+	}
+	const missing, want = "no_SUCH.UTF-8", "is not installed"
+	if err := checkLocale(t.Context(), missing, programs); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("%s: got %v, want an error with %q", missing, err, want)
 	}
 }

@@ -129,6 +129,7 @@ func (h *Result) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, 
 	programs.Binaries, err = ck.findPrograms(state.ServerOf(c, n), programs.User)
 	h.Add(err, "postgres", "bin_dir", "version")
 	if err == nil {
+		h.Add(checkLocale(ctx, c.Postgres.Locale, programs), "postgres", "locale")
 		h.tryExtensions(ctx, c, n, programs)
 		h.checkPlugins(ctx, c, n, programs)
 		h.checkUpgrade(ctx, ck, c)

@@ -40,5 +40,7 @@ func (pr *Provisioner) Init(ctx context.Context, inst *instance.Instance, a stat
 			return err
 		}
 	}
-	return inst.Init(ctx, datadir.InitOptions{Generation: a.Data.Generation, Files: pr.env.InitialConfig(inst, a)})
+	return inst.Init(ctx, datadir.InitOptions{
+		Generation: a.Data.Generation, Locale: c.Postgres.Locale, Files: pr.env.InitialConfig(inst, a),
+	})
 }

@@ -299,7 +299,7 @@ func (u *Upgrader) target(ctx context.Context, c *spec.Cluster) (*instance.Insta
 	hba := pgconf.HBAFor(c, u.latest.Assignment().TLS, state.PoolerAdmissionFor(c))
 	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n, libraries...), HBA: hba}
 	if rec.PlainDefaults {
-		pgconf.SetPlainDefaults(to.Settings, c.Postgres.Version)
+		pgconf.SetPlainDefaults(to.Settings, c.Postgres)
 	}
 	to.Databases = c.Databases
 	for _, slot := range rec.Slots.Protected() {
