@@ -32,7 +32,7 @@ automatically. From any other host, set --addr or RAM_ADDR to a comma-separated
 list of node addresses, and provide a token: either a copy of admin.token from a
 ramd data directory, or one created by "ramctrl secrets token create". Pass the
 token file with --token-file or RAM_TOKEN_FILE, or set RAM_TOKEN to the token or
-its path.
+its path. On a node of several clusters, select one with RAM_CLUSTER=NAME.
 
 Exit codes: 0 success, 1 error, 2 invalid usage.`,
 		Example: `  ramctrl validate cluster.hcl

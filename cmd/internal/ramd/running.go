@@ -80,7 +80,7 @@ func (l *localRamd) findDataDir() (string, error) {
 	}
 	if l.SpecPath == "" {
 		return "", errUsage{errors.New("could not determine which ramd to use: " +
-			"give the --data-dir that it was started with, or its --spec and --node")}
+			"give the --data-dir that it was started with, or its --spec and --node, or set RAM_CLUSTER")}
 	}
 	s, err := l.Read(context.Background())
 	if err != nil {
@@ -119,12 +119,10 @@ func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 	return dir, r, nil
 }
 
-// runningIn returns the data directories of the ramds that run below a directory.
+// runningIn returns the data directories of the ramds that run below a directory, in the selected cluster if any.
 func runningIn(parent string) []string {
 	var running []string
-	pidFiles, _ := filepath.Glob(statedir.RunningPath(filepath.Join(parent, "*", "*")))
-	for _, file := range pidFiles {
-		dir := filepath.Dir(file)
+	for _, dir := range statedir.List(parent, os.Getenv(statedir.ClusterVariable)) {
 		if r, err := daemon.FindRunning(dir); err == nil && daemon.HoldsLock(r.PID, dir) {
 			running = append(running, dir)
 		}

@@ -3,6 +3,7 @@
 package statedir
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -64,12 +65,23 @@ func AddressIn(dataDir string) string {
 	return r.Address
 }
 
-// Only returns the data directory of the only ramd running below parent, or "" if there is not exactly one.
-func Only(parent string) string {
-	files, _ := filepath.Glob(RunningPath(filepath.Join(parent, "*", "*")))
-	found := ""
+// ClusterVariable is the environment variable that selects a cluster on a host with the ramds of several.
+const ClusterVariable = "RAM_CLUSTER"
+
+// List returns the data directories below parent in which a ramd of the named cluster has run. An empty name selects
+// every cluster.
+func List(parent, cluster string) (dirs []string) {
+	files, _ := filepath.Glob(RunningPath(filepath.Join(parent, cmp.Or(cluster, "*"), "*")))
 	for _, file := range files {
-		dir := filepath.Dir(file)
+		dirs = append(dirs, filepath.Dir(file))
+	}
+	return dirs
+}
+
+// Only returns the only directory of List in which a ramd is running, or "" if there is not exactly one.
+func Only(parent, cluster string) string {
+	found := ""
+	for _, dir := range List(parent, cluster) {
 		if AddressIn(dir) == "" {
 			continue
 		}

@@ -117,11 +117,16 @@ func (a *App) addrs() []string {
 	}
 	// A ramd listens only on the address of its node. Any user can read that address, also from a ramd that runs as root.
 	if a.Sys.StateDir != "" {
-		if dir := cmp.Or(statedir.Only(a.Sys.StateDir), statedir.Only(statedir.System)); dir != "" {
+		if dir := cmp.Or(a.localRamd(a.Sys.StateDir), a.localRamd(statedir.System)); dir != "" {
 			return []string{cmp.Or(statedir.AddressIn(dir), defaultAddr)}
 		}
 	}
 	return []string{defaultAddr}
+}
+
+// localRamd returns the directory of the ramd below parent that commands use by default, or "" if there is none.
+func (a *App) localRamd(parent string) string {
+	return statedir.Only(parent, a.Sys.Env(statedir.ClusterVariable))
 }
 
 // TokenIsPending reports whether the token file is missing from the directory of a running ramd, which writes it when it
@@ -151,7 +156,7 @@ func (a *App) tokenPath() (path, token string) {
 	if path = a.Sys.Env("RAM_TOKEN_FILE"); path != "" || a.Sys.StateDir == "" {
 		return path, ""
 	}
-	if dir := statedir.Only(a.Sys.StateDir); dir != "" {
+	if dir := a.localRamd(a.Sys.StateDir); dir != "" {
 		return filepath.Join(dir, statedir.AdminToken), ""
 	}
 	return "", ""
@@ -176,6 +181,10 @@ func (a *App) token() (string, error) {
 	path, token := a.tokenPath()
 	if token != "" {
 		return token, nil
+	}
+	if path == "" && a.Sys.StateDir != "" && len(statedir.List(a.Sys.StateDir, "")) > 1 {
+		return "", errors.New("no token: this host has the directories of several ramds; select a running one with " +
+			statedir.ClusterVariable + "=NAME or --token-file")
 	}
 	if path == "" {
 		return "", errors.New("no token: set --token-file or RAM_TOKEN_FILE to the admin.token in a ramd data directory, " +
