@@ -7,4 +7,3 @@ ram:
   vars:
     ram_cluster: orders
     ram_package_dir: "{{ playbook_dir }}/../../bin/packages"
-    ram_other_packages: [postgresql-15] # the version in the spec

@@ -6,6 +6,8 @@
   hosts: ram
   become: true
   gather_facts: false
+  environment: &cluster
+    RAM_CLUSTER: "{{ ram_cluster }}" # selects the ramd on a host with several
   serial: 1 # keeps the order of the inventory, because a group lists its hosts in the order of their results
   any_errors_fatal: true
   tasks:
@@ -24,6 +26,7 @@
   hosts: ram_others:ram_primary
   become: true
   gather_facts: false
+  environment: *cluster
   serial: 1
   any_errors_fatal: true
   tasks:

@@ -7,6 +7,8 @@
   hosts: ram
   become: true
   gather_facts: false
+  environment: &cluster
+    RAM_CLUSTER: "{{ ram_cluster }}" # selects the ramd on a host with several
   any_errors_fatal: true
   tasks:
     - name: Check the host
@@ -19,6 +21,7 @@
   hosts: ram
   become: true
   gather_facts: false
+  environment: *cluster
   serial: 1
   any_errors_fatal: true
   tasks:
@@ -32,5 +35,6 @@
   hosts: ram
   become: true
   gather_facts: false
+  environment: *cluster
   any_errors_fatal: true
   roles: [ram]

@@ -124,6 +124,8 @@ type validatedSpec struct {
 	Diagnostics hclspec.Diagnostics `json:"diagnostics"`
 	// Survival is what a healthy cluster with this spec survives.
 	Survival survival.Table `json:"survival,omitempty"`
+	// Needs is set for a valid spec.
+	Needs *hostNeeds `json:"needs,omitempty"`
 	// Checklist is set for a valid spec with --checklist.
 	Checklist *checklistResult `json:"checklist,omitempty"`
 	// Error is set when the spec could not be read at all.
@@ -193,6 +195,7 @@ func validated(s fleet.Spec) validatedSpec {
 		v.Valid = true
 		v.Cluster = s.Cluster.Name
 		v.Digest = s.Cluster.PublicDigest()
+		v.Needs = needsOf(s.Cluster)
 		v.Survival = survival.Of(s.Cluster.Topology())
 	}
 	return v

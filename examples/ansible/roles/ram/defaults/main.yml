@@ -12,11 +12,21 @@ ram_apt_url: ""
 # That repository's public key on the control node, a copy of bin/packages/apt/ram.asc.
 ram_apt_key: "{{ playbook_dir }}/ram.asc"
 
-# Further Debian packages, such as postgresql-17 and pgbouncer. They are installed if missing. Only patch.yml upgrades them.
+# Debian packages besides those that the spec needs, such as the next major version of PostgreSQL. All are installed if
+# missing. Only patch.yml upgrades them.
 ram_other_packages: []
+
+# PostgreSQL's apt repository, which is added if the host's sources lack a package postgresql-VERSION. Empty forbids that.
+ram_pgdg_url: https://apt.postgresql.org/pub/repos/apt
+
+# That repository's public key on the hosts. Debian's package postgresql-common has it.
+ram_pgdg_key: /usr/share/postgresql-common/pgdg/apt.postgresql.org.asc
 
 # The spec on the control node, as a single file. It is empty if the cluster is installed from Git.
 ram_spec: "{{ '' if 'RAMD_GIT_URL' in ram_environment else playbook_dir ~ '/' ~ ram_cluster ~ '.hcl' }}"
+
+# The file on the control node from which the role derives the needs of the hosts. With Git, it may be missing.
+ram_needs_spec: "{{ ram_spec or playbook_dir ~ '/' ~ ram_cluster ~ '.hcl' }}"
 
 # The node's PostgreSQL port in the spec, or 0 for a witness. The installation fails if a cluster of Debian uses it.
 ram_postgres_port: 5432
@@ -42,7 +52,10 @@ ram_client_dir: "{{ playbook_dir }}/secrets"
 # The directory on the control node with the cluster's keys. Its files may be encrypted with Ansible Vault.
 ram_secrets_dir: "{{ playbook_dir }}/secrets/{{ ram_cluster }}"
 
-# The files to install in /etc/ram with mode 0600.
+# The directory on the hosts for these files, except for the cluster key. Clusters that share a host need different ones.
+ram_secrets_dest: /etc/ram
+
+# The files to install there with mode 0600.
 ram_secrets: "{{ query('ansible.builtin.fileglob', ram_secrets_dir ~ '/*') }}"
 
 # Whether to replace a secret that differs on a host. The host keeps the old file as NAME.PID.TIME~.

@@ -1,7 +1,7 @@
+# An upgrade of the package and a reboot affect every cluster of the host, so they set ram_checked to all of them.
+
 - name: Wait until the cluster is healthy
-  ansible.builtin.command: ramctrl health
-  register: ram_health
-  until: ram_health.rc == 0
-  retries: "{{ ram_timeout | int // 2 }}"
-  delay: 2
-  changed_when: false
+  ansible.builtin.import_tasks: wait.yml
+  vars:
+    ram_awaited: the cluster is healthy
+    ram_probe: for name in {{ ram_checked | default([ram_cluster]) | join(' ') }}; do RAM_CLUSTER=$name ramctrl health || exit; done

@@ -17,3 +17,13 @@
 - name: Record its version, which is empty if it is not installed
   ansible.builtin.set_fact:
     ram_installed_version: "{{ ram_query.stdout.split()[1] if ram_query.stdout.startswith('installed ') else '' }}"
+
+- name: List the running ramds
+  ansible.builtin.command: systemctl list-units --state=active --plain --no-legend ramd@*.service
+  register: ram_units
+  check_mode: false
+  changed_when: false
+
+- name: Record their clusters
+  ansible.builtin.set_fact:
+    ram_host_clusters: "{{ ([ram_cluster] + ram_units.stdout | regex_findall('ramd@([a-z0-9-]+)[.]service')) | unique }}"

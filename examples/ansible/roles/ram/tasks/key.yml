@@ -2,7 +2,7 @@
 
 - name: Look for the key on the hosts
   ansible.builtin.stat:
-    path: /etc/ram/{{ ram_key.file }}
+    path: "{{ ram_key.dir }}/{{ ram_key.file }}"
     get_checksum: false
   register: ram_key_file
 
@@ -23,13 +23,13 @@
 
     - name: Generate the key
       ansible.builtin.command:
-        cmd: "{{ ram_key.command }} /etc/ram/{{ ram_key.file }}"
-        creates: /etc/ram/{{ ram_key.file }}
+        cmd: "{{ ram_key.command }} {{ ram_key.dir }}/{{ ram_key.file }}"
+        creates: "{{ ram_key.dir }}/{{ ram_key.file }}"
       delegate_to: "{{ ram_holder }}"
 
     - name: Read the key
       ansible.builtin.slurp:
-        src: /etc/ram/{{ ram_key.file }}
+        src: "{{ ram_key.dir }}/{{ ram_key.file }}"
       delegate_to: "{{ ram_holder }}"
       register: ram_key_content
       no_log: true

@@ -1,4 +1,4 @@
-# Installs what is missing on the hosts of a cluster. It never upgrades or restarts a running cluster; see upgrade.yml.
+# Installs what is missing on the hosts of a cluster. It never restarts PostgreSQL. For upgrades, see upgrade.yml.
 
 - name: Inspect the host
   ansible.builtin.import_tasks: inspect.yml
@@ -57,19 +57,24 @@
   ansible.builtin.meta: end_host
   when: ansible_check_mode and ram_installed_version | length == 0
 
-- name: Install the other packages
-  ansible.builtin.apt:
-    name: "{{ ['logrotate'] + ram_other_packages }}"
-    cache_valid_time: 86400
+- name: Install what the spec needs
+  ansible.builtin.import_tasks: needs.yml
 
 - name: Select the names of the commands
   ansible.builtin.import_tasks: commands.yml
 
+- name: Create the directory of the secrets
+  ansible.builtin.file:
+    path: "{{ ram_secrets_dest }}"
+    state: directory
+    mode: "0755"
+  when: ram_secrets_dest != '/etc/ram'
+
 - name: Create the keys that the control node lacks
   ansible.builtin.include_tasks: key.yml
   loop:
-    - { file: "{{ ram_cluster }}.key", command: "{{ ram_commands.keygen }}" }
-    - { file: backup.key, command: ramctrl backup keygen --out }
+    - { file: "{{ ram_cluster }}.key", dir: /etc/ram, command: "{{ ram_commands.keygen }}" }
+    - { file: backup.key, dir: "{{ ram_secrets_dest }}", command: ramctrl backup keygen --out }
   loop_control:
     loop_var: ram_key
     label: "{{ ram_key.file }}"
@@ -78,7 +83,7 @@
 - name: Install the secrets
   ansible.builtin.copy:
     src: "{{ item }}"
-    dest: /etc/ram/{{ item | basename }}
+    dest: "{{ '/etc/ram' if item | basename == ram_cluster ~ '.key' else ram_secrets_dest }}/{{ item | basename }}"
     mode: "0600"
     force: "{{ ram_replace_secrets }}"
     backup: true # a replaced key may be the only one that decrypts a backup
@@ -90,7 +95,7 @@
 - name: Compare the secrets
   ansible.builtin.copy:
     src: "{{ item }}"
-    dest: /etc/ram/{{ item | basename }}
+    dest: "{{ '/etc/ram' if item | basename == ram_cluster ~ '.key' else ram_secrets_dest }}/{{ item | basename }}"
   loop: "{{ ram_secrets }}"
   check_mode: true
   register: ram_compared
@@ -102,7 +107,7 @@
     that: ram_different | length == 0
     quiet: true
     fail_msg: >-
-      These files differ in /etc/ram of the host: {{ ram_different | join(', ') }}. Copy the host's files to the control
+      These files differ in {{ ram_secrets_dest }} of the host: {{ ram_different | join(', ') }}. Copy the host's files to the control
       node. Only if you have changed them there on purpose, replace them with -e ram_replace_secrets=true.
   vars:
     # With --check, the files that would be installed still differ.
@@ -177,15 +182,25 @@
       vars:
         ram_reason: "{{ (ram_started.stdout | from_json).reason | default('') }}"
 
+- name: Let ramd hold the virtual address
+  ansible.builtin.import_tasks: capabilities.yml
+  when: not ansible_check_mode and ram_needs.virtual_address
+
 - name: Initialize the cluster
   when: not ansible_check_mode
   run_once: true
   block:
-    - name: Wait until the cluster has formed; ramd status on each host shows what it waits for
+    - name: Wait until the cluster has formed
+      ansible.builtin.import_tasks: wait.yml
+      vars:
+        ram_awaited: the cluster has formed
+        ram_probe: ramctrl status >/dev/null 2>&1 || { ramd status; false; }
+
+    - name: Query the revision
       ansible.builtin.command: ramctrl status -o json
       register: ram_status
       until: ram_status.rc == 0
-      retries: "{{ ram_timeout | int // 2 }}"
+      retries: 5
       delay: 2
       changed_when: false
 

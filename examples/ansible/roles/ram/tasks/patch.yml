@@ -18,6 +18,8 @@
   block:
     - name: Require a healthy cluster before the host is changed
       ansible.builtin.import_tasks: health.yml
+      vars:
+        ram_checked: "{{ ram_host_clusters }}"
 
     # The primary may have changed since the hosts were ordered.
     - name: Find the host's role
@@ -52,7 +54,8 @@
   rescue:
     # The next run begins with another host, which would have to wait until the reservation expires.
     - name: Release the host's turn
-      ansible.builtin.command: ramctrl nodes reserve --release
+      ansible.builtin.command: env RAM_CLUSTER={{ item }} ramctrl nodes reserve --release
+      loop: "{{ ram_host_clusters }}"
       changed_when: true
 
     - name: End the run
@@ -69,7 +72,8 @@
 
     # The reservation ends when the node has reported from the new boot that it is healthy, and that its poolers work.
     - name: Wait until the node is back, and the cluster is healthy
-      ansible.builtin.command: ramctrl health -o json
+      ansible.builtin.command: env RAM_CLUSTER={{ item }} ramctrl health -o json
+      loop: "{{ ram_host_clusters }}"
       register: ram_health
       until: >-
         ram_health.rc == 0

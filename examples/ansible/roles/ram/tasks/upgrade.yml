@@ -16,6 +16,10 @@
 # With --check, the package was not copied, and only that task shows that it differs.
 - name: Upgrade the host
   when: not ansible_check_mode and ram_installed_version | length > 0 and ram_installed_version != ram_offered_version
+  vars:
+    # A cluster that is being added to the host cannot be healthy yet.
+    ram_checked: "{{ ram_host_clusters if ram_is_set_up else ram_host_clusters[1:] }}"
+    ram_is_set_up: "{{ ram_service.stdout_lines | intersect(['ActiveState=active', 'UnitFileState=enabled']) | length > 0 }}"
   block:
     - name: Query the service
       ansible.builtin.command: systemctl show --property ActiveState,UnitFileState ramd@{{ ram_cluster }}
@@ -25,13 +29,13 @@
     # Replacing a ramd that is down cannot harm the cluster, and may be the repair.
     - name: Require a healthy cluster before stopping a ramd
       ansible.builtin.import_tasks: health.yml
-      when: "'ActiveState=active' in ram_service.stdout_lines"
+      when: "'ActiveState=active' in ram_service.stdout_lines or not ram_is_set_up"
 
     - name: Install the package
       ansible.builtin.import_tasks: install.yml
 
     - name: Check the new ramd, unless the host is not set up yet
-      when: ram_service.stdout_lines | intersect(['ActiveState=active', 'UnitFileState=enabled']) | length > 0
+      when: ram_is_set_up
       block:
         - name: Start the service
           ansible.builtin.systemd:
@@ -59,5 +63,5 @@
           delay: 2
           changed_when: false
 
-        - name: Require a healthy cluster before the next host
-          ansible.builtin.import_tasks: health.yml
+    - name: Require a healthy cluster before the next host
+      ansible.builtin.import_tasks: health.yml
