@@ -1,7 +1,7 @@
 #!/bin/bash
 # Tests the deb package and examples/ansible on three machines with systemd, SSH and a private network. The playbook
-# installs the cluster of ramctrl init, and patch.yml updates PostgreSQL and reboots its machines. The playbook replaces
-# that cluster with one from an apt repository that follows Git, and upgrades that. The script then restarts, upgrades,
+# installs two clusters of ramctrl init, and patch.yml updates PostgreSQL and reboots their machines. The playbook
+# replaces them with one from an apt repository that follows Git, and upgrades that. The script then restarts, upgrades,
 # reboots and removes ram on the primary's machine. PostgreSQL must keep running except during the reboot and the
 # removal, and a load balancer's connections must never be refused. Both must begin with a switchover.
 #
@@ -53,13 +53,14 @@ prepare_update() {
 }
 
 # prepare_root installs an SSH server, and a user with sudo for Ansible. The machines cannot reach Debian's mirror, so
-# they get a local source with the package that the playbook adds to the host's.
+# they get a local source with the packages that the playbook adds to the host's.
 prepare_root() {
   DEBIAN_FRONTEND=noninteractive chroot "$root" sh -euc '
     apt-get -q install -y --no-install-recommends needrestart openssh-server python3-apt sudo
-    dpkg --purge --force-depends logrotate
+    added="logrotate locales-all pgbouncer postgresql-15-repack"
+    dpkg --purge --force-depends $added
     mkdir -p /srv/packages/partial
-    apt-get -q install -y --no-install-recommends --download-only -o Dir::Cache::archives=/srv/packages logrotate
+    apt-get -q install -y --no-install-recommends --download-only -o Dir::Cache::archives=/srv/packages $added
     cd /srv/packages && dpkg-scanpackages . >Packages
     rm -rf /etc/apt/sources.list.d/* /var/lib/apt/lists/* /usr/sbin/policy-rc.d
     echo "deb [trusted=yes] file:/srv/packages ./" >/etc/apt/sources.list
@@ -176,6 +177,7 @@ publish() {
 }
 
 serve_repository() {
+  [[ -z ${web_server:-} ]] || return 0
   mkdir "$work/www"
   nsenter --net="/run/netns/$network" python3 -m http.server --bind 10.0.0.1 --directory "$work/www" 8000 >/dev/null 2>&1 &
   web_server=$!
@@ -198,7 +200,7 @@ clean_up() {
 on() {
   local name=$1
   shift
-  nsenter -t "${init[$name]}" -a -- "$@"
+  RAM_CLUSTER=${cluster:-orders} nsenter -t "${init[$name]}" -a -- "$@"
 }
 
 # sql STATEMENT runs the statement as a superuser on machine a.
@@ -267,14 +269,14 @@ hang_ramd() {
   return 1
 }
 
-# playbook ARGUMENT... runs playbook.yml or $book in $project, with as much output as a user might request. The output
-# of the last run is in $work/play, and that of all runs in $work/plays.
+# playbook ARGUMENT... runs playbook.yml or $book in $project for inventory.yml or $inventory, with as much output as a user
+# might request. The output of the last run is in $work/play, and that of all runs in $work/plays.
 playbook() {
   local status=0
   LC_ALL=C.UTF-8 ANSIBLE_HOME=$work/ansible ANSIBLE_PIPELINING=1 ANSIBLE_NOCOLOR=1 ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3 \
     nsenter --net="/run/netns/$network" ansible-playbook -vvv --diff --user deploy --private-key "$work/ssh-key" \
     --ssh-common-args "-F none -o UserKnownHostsFile=$work/known_hosts" "${variables[@]}" "$@" \
-    -i "$project/inventory.yml" "$project/${book:-playbook.yml}" </dev/null >"$work/play" 2>&1 || status=$?
+    -i "$project/${inventory:-inventory.yml}" "$project/${book:-playbook.yml}" </dev/null >"$work/play" 2>&1 || status=$?
   cat "$work/play" >>"$work/plays"
   return "$status"
 }
@@ -378,6 +380,60 @@ check_installation() {
   say "the playbook neither replaced nor regenerated a key"
 }
 
+# publish_pgdg serves a stand-in for PostgreSQL's apt repository, with an empty package postgresql-18, and gives the
+# machines its key.
+publish_pgdg() {
+  local name suite
+  suite=$(on a sh -c '. /etc/os-release && echo "$VERSION_CODENAME-pgdg"')
+  mkdir -p "$work"/pgdg/package/DEBIAN
+  printf '%s\n' 'Package: postgresql-18' 'Version: 18' "Architecture: $(dpkg --print-architecture)" 'Maintainer: ram' \
+    'Description: PostgreSQL' >"$work/pgdg/package/DEBIAN/control"
+  dpkg-deb --build "$work/pgdg/package" "$work/pgdg" >/dev/null
+  XDG_CONFIG_HOME=$work APT_KEY='' cmd/packages/apt-repository.sh "$work/pgdg" >/dev/null
+  mv "$work/pgdg/apt/dists/stable" "$work/pgdg/apt/dists/$suite"
+  serve_repository
+  ln -s "$work/pgdg/apt" "$work/www/pgdg"
+  for name in a b c; do on "$name" tee /etc/pgdg.asc <"$work/pgdg/apt/ram.asc" >/dev/null; done
+}
+
+# check_second_cluster adds a cluster to the same machines, whose spec needs packages and a virtual address.
+check_second_cluster() {
+  local inventory=inventory-staging.yml cluster=staging servers session uri=$project/secrets/staging/client/app.uri
+  local variables=(-e ram_pgdg_url=http://10.0.0.1:8000/pgdg -e '{ram_other_packages: [postgresql-18]}')
+  servers=$(postmasters)
+  ! on a test -e /etc/apt/sources.list.d/ram-pgdg.list || fail "PostgreSQL's repository was added for Debian's own version"
+  bin/ramctrl init "$project" --name staging --hosts 10.0.0.11,10.0.0.12,10.0.0.13 --postgres 15 --locale en_US.UTF-8 \
+    --timezone Asia/Tokyo --endpoint 10.0.0.10 --memory 256MB --cpus 1 --disk 10GB --clients 10.0.0.0/24 \
+    --backup-url file:///mnt/backups/staging >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "ramctrl init failed"; }
+  sed -i '/extension "pg_prewarm"/a extension "pg_repack" {}' "$project/staging.hcl"
+  publish_pgdg
+  play_fails "Fetch the list of PostgreSQL's packages" # the stand-in lacks the signature of the real repository
+  variables+=(-e ram_pgdg_key=/etc/pgdg.asc)
+  play
+  on c dpkg-query --show postgresql-18 >/dev/null || fail "the package from PostgreSQL's repository is missing"
+  grep -q '@10.0.0.10:' "$uri" || fail "the application does not use the endpoint: $(cat "$uri")"
+  session=$(nsenter --net="/run/netns/$network" psql "$(cat "$uri")" -wqXAt -c "
+    SELECT 'apple' < 'Zebra', current_setting('timezone'), datcollate FROM pg_database WHERE datname = 'template1'")
+  [[ $session == 't|Asia/Tokyo|en_US.UTF-8' ]] || fail "the session of the second cluster has: $session"
+  [[ $(postmasters) == "$servers" && $(as_application 'SELECT 1') == 1 ]] || fail "the first cluster was disturbed"
+  expect_capabilities none 'in the cluster without an endpoint'
+  say "the playbook added a second cluster with a locale, an endpoint and an extension"
+
+  # Machine c is now like a new one. The role does not know its needs without the spec.
+  on c sh -c 'rm -r /etc/systemd/system/ramd@staging.service.d && systemctl daemon-reload && systemctl restart ramd@staging'
+  for _ in $(seq 60); do
+    on a ramctrl health >"$work/log" || ! grep -q NET_ADMIN "$work/log" || break
+    sleep 1
+  done
+  play_fails 'Wait until the cluster is healthy' -e ram_needs_spec=/missing -e ram_timeout=20
+  grep -q 'item=waiting: ' "$work/play" && grep -q NET_ADMIN "$work/play" ||
+    { show_play; fail "the playbook does not print what it waits for"; }
+  play
+  play
+  [[ $(grep -c ' changed=0 ' "$work/play") == 3 ]] || { show_play; fail "the last run has changed something"; }
+  say "the playbook gave a machine its missing endpoint.conf"
+}
+
 # check_extraction checks that the unit lets ramd mount a backup. Otherwise an extraction would restore all of it.
 check_extraction() {
   local ramd run mounted=
@@ -454,6 +510,7 @@ check_patching() {
   old=$(sql 'SHOW server_version')
   sed -i '/^cluster /a pooler {}' "$project/orders.hcl"
   play
+  [[ $(on c systemctl is-active pgbouncer) == inactive ]] || fail "Debian's PgBouncer runs"
   on a ramctrl apply /etc/ram/orders.hcl --auto-approve --allow-destroy >"$work/log" 2>&1 ||
     { cat "$work/log" >&2; fail "the poolers cannot be added"; }
   offer_update
@@ -520,6 +577,16 @@ check_logs() {
   each journalctl --no-pager --all -o export >"$work/journals"
   ! grep -lF -f "$work/patterns" "$work/plays" "$work/journals" || fail "a key was logged"
   say "no key was logged"
+}
+
+remove_second_cluster() {
+  local name cluster=staging
+  on a ramctrl health >"$work/log" || { cat "$work/log" >&2; fail "patch.yml did not wait for the second cluster"; }
+  on a ramctrl pause >/dev/null
+  for name in a b c; do
+    on "$name" sh -c 'systemctl disable -q ramd@staging && ramd stop --postgres && rm -r /var/lib/ram/staging /etc/ram/staging*' \
+      >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the second cluster cannot be removed"; }
+  done
 }
 
 remove_cluster() {
@@ -607,7 +674,9 @@ main() {
   for name in a b c; do on "$name" systemctl start ssh || fail "the SSH server does not start"; done
   check_installation
   check_extraction
+  check_second_cluster
   check_patching
+  remove_second_cluster
   check_environment
   install_from_git
   on a ramctrl source wait --commit "$(on a git -C /srv/databases rev-parse HEAD)" --timeout 3m >"$work/log" 2>&1 ||

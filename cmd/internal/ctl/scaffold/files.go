@@ -36,13 +36,37 @@ type file struct {
 
 // Paths within the directory. The templates and the role's defaults name them too.
 const (
-	inventoryFile   = "inventory.yml"
-	playbookFile    = "playbook.yml"
-	packagesDir     = "packages"
-	secretsDir      = "secrets"
-	environmentFile = secretsDir + "/environment.yml"
-	uriFile         = secretsDir + "/app.uri" // the playbook writes it
+	playbookFile     = "playbook.yml"
+	roleDefaultsFile = "roles/ram/defaults/main.yml"
+	packagesDir      = "packages"
+	secretsDir       = "secrets"
 )
+
+// layout has the paths of one cluster. All but HostSecrets are within the directory.
+type layout struct {
+	Inventory, Environment string
+	// Client is the directory in which the playbook saves the connection string.
+	Client string
+	// HostSecrets is the directory of the passwords and the backup key on the hosts.
+	HostSecrets string
+}
+
+// IsAdded reports whether the cluster joins others in the directory.
+func (o options) IsAdded() bool { return o.directory.hasPlaybook }
+
+// Paths returns the role's default paths for the first cluster, and paths with the cluster's name for a later one.
+func (o options) Paths() layout {
+	if !o.IsAdded() {
+		return layout{
+			Inventory: "inventory.yml", Environment: path.Join(secretsDir, "environment.yml"),
+			Client: secretsDir, HostSecrets: "/etc/ram",
+		}
+	}
+	return layout{
+		Inventory: "inventory-" + o.Name + ".yml", Environment: path.Join(secretsDir, "environment-"+o.Name+".yml"),
+		Client: path.Join(secretsDir, o.Name, "client"), HostSecrets: path.Join("/etc/ram", o.Name),
+	}
+}
 
 func (o options) specFile() string { return o.Name + ".hcl" }
 
@@ -87,34 +111,47 @@ func (o options) spec() (generatedSpec, error) {
 	return generatedSpec{text: text, cluster: cluster, warnings: diagnostics}, nil
 }
 
-// clusterFiles returns the files whose names depend on the options: the spec, and a new password.
-func (o options) clusterFiles(s generatedSpec) []file {
-	return []file{
-		{o.specFile(), 0o644, s.text},
-		{path.Join(secretsDir, o.Name, "app.password"), 0o600, []byte(rand.Text() + "\n")},
-	}
+// templated is a file whose content comes from a template.
+type templated struct {
+	path, template string
+	mode           fs.FileMode
 }
 
-// commonFiles returns the files that have the same names for any options. version is that of ramctrl.
-func (o options) commonFiles(version string) ([]file, error) {
+func (o options) renderAll(list ...templated) ([]file, error) {
 	var files []file
-	for _, t := range []struct {
-		path, template string
-		mode           fs.FileMode
-	}{
-		{".gitignore", "gitignore.tmpl", 0o644}, // first, so that no secret is ever written without it
-		{".github/workflows/plan.yml", "plan.yml.tmpl", 0o644},
-		{inventoryFile, "inventory.yml.tmpl", 0o644},
-		{environmentFile, "environment.yml.tmpl", 0o600},
-	} {
+	for _, t := range list {
 		content, err := o.render(t.template)
 		if err != nil {
 			return nil, err
 		}
 		files = append(files, file{t.path, t.mode, content})
 	}
+	return files, nil
+}
+
+// clusterFiles returns the files that each cluster has: the inventory, the environment, the spec, and a new password.
+func (o options) clusterFiles(s generatedSpec) ([]file, error) {
+	files, err := o.renderAll(
+		templated{o.Paths().Inventory, "inventory.yml.tmpl", 0o644},
+		templated{o.Paths().Environment, "environment.yml.tmpl", 0o600},
+	)
+	return append(files,
+		file{o.specFile(), 0o644, s.text},
+		file{path.Join(secretsDir, o.Name, "app.password"), 0o600, []byte(rand.Text() + "\n")},
+	), err
+}
+
+// commonFiles returns the files that all clusters of a directory share. version is that of ramctrl.
+func commonFiles(version string) ([]file, error) {
+	files, err := options{}.renderAll(
+		templated{".gitignore", "gitignore.tmpl", 0o644}, // first, so that no secret is ever written without it
+		templated{".github/workflows/plan.yml", "plan.yml.tmpl", 0o644},
+	)
+	if err != nil {
+		return nil, err
+	}
 	// The embedded examples are copied without their top directories.
-	err := fs.WalkDir(examples.Files, ".", func(name string, entry fs.DirEntry, err error) error {
+	err = fs.WalkDir(examples.Files, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/spec"
@@ -21,8 +22,12 @@ type options struct {
 	BackupURL string
 	// Environment holds variables for ramd, which may be secret.
 	Environment map[string]string
+	// Locale and TimeZone are empty for ram's defaults, and Endpoint is nil for none.
+	Locale, TimeZone string
+	Endpoint         *spec.Endpoint
 
-	hosts []string
+	directory directory
+	hosts     []string
 	// zones has one entry for each host, or none.
 	zones   []string
 	disk    pg.Bytes
@@ -64,8 +69,17 @@ func questions(lookupEnv func(string) (string, bool)) []question {
 			fallback: "each host is a zone", set: (*options).setZones,
 		},
 		{
-			flag: "postgres", text: "major `VERSION` of PostgreSQL; Debian 12 has 15, and Debian 13 has 17",
+			flag: "postgres", text: "major `VERSION` of PostgreSQL; if Debian lacks it, it comes from apt.postgresql.org",
 			example: "17", set: func(o *options, answer string) error { return parseCount(&o.Version, answer) },
+		},
+		{
+			flag: "locale", text: "`LOCALE` of the databases, which cannot change later: that of a language sorts " +
+				"apple before Zebra, while C.UTF-8 is faster and sorts Zebra first",
+			example: "en_US.UTF-8", fallback: pg.Locale, set: (*options).setLocale,
+		},
+		{
+			flag: "timezone", text: "time `ZONE` of sessions and of the backup schedule", example: "Europe/Stockholm",
+			fallback: "UTC", set: (*options).setTimeZone,
 		},
 		{
 			flag: "memory", text: "`SIZE` of the memory that PostgreSQL may use on each host", example: "16GB",
@@ -82,6 +96,12 @@ func questions(lookupEnv func(string) (string, bool)) []question {
 		{
 			flag: "clients", text: "`NETWORKS` from which applications and this machine connect",
 			example: "10.0.0.0/16", set: (*options).setClients,
+		},
+		{
+			flag: "endpoint", text: "unused `ADDRESS` in the hosts' subnet that follows the primary, and any DNS names " +
+				"for it; drivers that accept only one host need it, but most clouds cannot move it",
+			example: "10.0.0.10,orders.db.example.org", fallback: "none", set: (*options).setEndpoint,
+			applies: func(o options) bool { return len(o.hosts) > 1 },
 		},
 		{
 			flag: "backup-url", text: "`URL` of a bucket for backups, or file:// and a directory that all hosts mount",
@@ -124,6 +144,9 @@ func (o *options) setName(name string) error {
 	}
 	if reason, reserved := reservedNames[name]; reserved {
 		return fmt.Errorf("/etc/ram/%s: choose another name", reason)
+	}
+	if o.directory.has(name) {
+		return fmt.Errorf("the directory already has a cluster %s: choose another name", name)
 	}
 	o.Name = name
 	return nil
@@ -190,7 +213,47 @@ func (o *options) setClients(answer string) error {
 	return nil
 }
 
+func (o *options) setLocale(locale string) error {
+	o.Locale = locale
+	return nil
+}
+
+func (o *options) setTimeZone(name string) error {
+	// Go takes "Local" for the zone of this machine, and PostgreSQL has no such name.
+	if _, err := time.LoadLocation(name); err != nil || name == "Local" {
+		return fmt.Errorf("%q is not a time zone: give a name such as Europe/Stockholm", name)
+	}
+	o.TimeZone = name
+	return nil
+}
+
+func (o *options) setEndpoint(answer string) error {
+	o.Endpoint = &spec.Endpoint{}
+	var addresses []string
+	for _, host := range splitList(answer) {
+		if _, err := netip.ParseAddr(host); err == nil {
+			addresses = append(addresses, host)
+		} else {
+			o.Endpoint.Names = append(o.Endpoint.Names, host)
+		}
+	}
+	// Nothing that init sets up would lead a name without an address to the primary.
+	if len(addresses) != 1 {
+		return errors.New("list one IP address, and any names for it")
+	}
+	o.Endpoint.Address = addresses[0]
+	for _, host := range splitList(answer) {
+		if other := o.directory.clusterAt(host); other != "" {
+			return fmt.Errorf("cluster %s uses %s: choose another", other, host)
+		}
+	}
+	return nil
+}
+
 func (o *options) setBackupURL(url string) error {
+	if other := o.directory.clusterWithRepository(url); other != "" {
+		return fmt.Errorf("cluster %s has its backups there: choose another directory or prefix", other)
+	}
 	o.BackupURL = url
 	return nil
 }
@@ -255,6 +318,14 @@ func (o options) Nodes() []spec.Node {
 		nodes = append(nodes, spec.Node{Name: name, Host: host, Zone: zone})
 	}
 	return nodes
+}
+
+// OwnPorts returns the ports of all nodes, or nil if they have the default ones.
+func (o options) OwnPorts() *spec.Ports {
+	if ports := o.directory.freePorts(o.hosts); ports != defaultPorts() {
+		return &ports
+	}
+	return nil
 }
 
 // hbaKeywords have a special meaning in the database field of pg_hba.conf, unless they are quoted.

@@ -33,6 +33,9 @@ plans pull requests. The application's password and ram's deb packages go to
 subdirectories that Git ignores. The command contacts no host and overwrites no
 file. It prints the command that installs the cluster.
 
+In a directory that it has written before, init adds a cluster, such as staging,
+with its own spec, inventory and secrets. On shared hosts it gets other ports.
+
 If a required flag is missing, init prompts for the values that were not given.
 Without a terminal, that is an error. Lists are separated by commas.`,
 		Example: `  ramctrl init databases
@@ -77,20 +80,27 @@ type result struct {
 // initialize writes the directory. given holds the values of the questions' flags, by name.
 func (a app) initialize(ctx context.Context, dir string, given map[string]string, packageDir string) error {
 	// Report what can be known already, before the user has answered any question.
-	packages, err := findPackages(packageDir)
+	existing, err := readDirectory(ctx, dir)
 	if err != nil {
 		return err
 	}
-	// The names of these files do not depend on the answers, so placeholders suffice to detect a conflict.
-	files, err := placeholders().commonFiles(buildinfo.Version)
-	if err != nil {
-		return err
+	if existing.hasPlaybook && packageDir != "" {
+		return cli.Usagef("invalid --packages: all clusters of %s share its packages; omit the flag", dir)
 	}
-	if err := checkAbsent(dir, files); err != nil {
+	var common, packages []file
+	if !existing.hasPlaybook {
+		if packages, err = findPackages(packageDir); err != nil {
+			return err
+		}
+		if common, err = commonFiles(buildinfo.Version); err != nil {
+			return err
+		}
+	}
+	if err := checkAbsent(dir, common); err != nil {
 		return err
 	}
 
-	o, err := a.collect(ctx, given)
+	o, err := a.collect(ctx, given, existing)
 	if err != nil {
 		return err
 	}
@@ -98,22 +108,25 @@ func (a app) initialize(ctx context.Context, dir string, given map[string]string
 	if err != nil {
 		return err
 	}
-	files, err = o.commonFiles(buildinfo.Version)
+	own, err := o.clusterFiles(s)
 	if err != nil {
 		return err
 	}
-	files = slices.Concat(files, o.clusterFiles(s), packages)
+	files := slices.Concat(common, own, packages)
 	if err := writeAll(dir, files); err != nil {
 		return err
 	}
 
+	for _, path := range existing.unread {
+		a.Warn("%s is not a valid spec by itself, so check that %s has other ports and another repository.", path, o.specFile())
+	}
 	fmt.Fprint(a.Sys.Stderr, s.warnings.Text(a.Style().Color))
-	r := result{Format: cli.OutputFormat, Directory: dir, Checklist: checklist.Check(s.cluster), Next: nextCommands(dir)}
+	r := result{Format: cli.OutputFormat, Directory: dir, Checklist: checklist.Check(s.cluster), Next: o.nextCommands(dir)}
 	for _, f := range files {
 		r.Files = append(r.Files, f.path)
 	}
 	slices.Sort(r.Files)
-	return a.Show(r, r.text(o, len(packages) > 0))
+	return a.Show(r, r.text(o, o.IsAdded() || len(packages) > 0))
 }
 
 // findPackages returns the packages in dir, which must have one. If dir is empty, it returns any that make packages has
@@ -137,7 +150,7 @@ func findPackages(dir string) ([]file, error) {
 }
 
 // collect returns the options from the flags in given and, if a required one is missing, from the terminal.
-func (a app) collect(ctx context.Context, given map[string]string) (options, error) {
+func (a app) collect(ctx context.Context, given map[string]string, existing directory) (options, error) {
 	all := questions(a.Sys.LookupEnv)
 	var missing []string
 	for _, q := range all {
@@ -152,6 +165,7 @@ func (a app) collect(ctx context.Context, given map[string]string) (options, err
 	}
 
 	o := placeholders()
+	o.directory = existing
 	for _, q := range all {
 		var err error
 		value, isGiven := given[q.flag]
@@ -194,11 +208,11 @@ func (a app) ask(ctx context.Context, o options, q question) (options, error) {
 	}
 }
 
-func nextCommands(dir string) []string {
+func (o options) nextCommands(dir string) []string {
 	in := func(name string) string { return shellQuote(filepath.Join(dir, name)) }
 	return []string{
-		fmt.Sprintf("ansible-playbook -i %s %s", in(inventoryFile), in(playbookFile)),
-		fmt.Sprintf(`psql "$(cat %s)"`, in(uriFile)),
+		fmt.Sprintf("ansible-playbook -i %s %s", in(o.Paths().Inventory), in(playbookFile)),
+		fmt.Sprintf(`psql "$(cat %s)"`, in(o.Paths().Client+"/app.uri")),
 	}
 }
 
@@ -214,16 +228,27 @@ func shellQuote(word string) string {
 // text describes the directory and the next steps.
 func (r result) text(o options, hasPackages bool) string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "Wrote %s, which is ready to commit:\n\n", r.Directory)
-	for _, row := range [][2]string{
-		{o.specFile(), "the spec"},
-		{inventoryFile, "the hosts, for playbook.yml and roles/"},
-		{".github/", "the workflow that plans pull requests; complete install-ramctrl.sh for it"},
-		{secretsDir + "/", "passwords and keys; Git ignores them, so keep a copy elsewhere"},
-	} {
-		fmt.Fprintf(&text, "  %-*s  %s\n", max(len(inventoryFile), len(o.specFile())), row[0], row[1])
+	rows := [][2]string{{o.specFile(), "the spec"}, {o.Paths().Inventory, "the hosts, for playbook.yml and roles/"}}
+	if o.IsAdded() {
+		fmt.Fprintf(&text, "Added the cluster %s to %s:\n\n", o.Name, r.Directory)
+	} else {
+		fmt.Fprintf(&text, "Wrote %s, which is ready to commit:\n\n", r.Directory)
+		rows = append(rows, [2]string{".github/", "the workflow that plans pull requests; complete install-ramctrl.sh for it"})
+	}
+	rows = append(rows, [2]string{secretsDir + "/", "passwords and keys; Git ignores them, so keep a copy elsewhere"})
+	for _, row := range rows {
+		fmt.Fprintf(&text, "  %-*s  %s\n", max(len(o.Paths().Inventory), len(o.specFile())), row[0], row[1])
 	}
 	text.WriteString("\n")
+	if o.Locale == "" {
+		fmt.Fprintf(&text, "Its locale sorts Zebra before apple. To sort as in a language, set locale in %s before the "+
+			"installation.\n\n", o.specFile())
+	}
+	if ports := o.OwnPorts(); ports != nil {
+		fmt.Fprintf(&text, "Another cluster may share its hosts, so it has the ports %d, %d, %d and %d. Open them in the "+
+			"firewall.\nOn such a host, select a cluster as in: sudo RAM_CLUSTER=%s ramctrl status\n\n",
+			ports.Postgres, ports.Raft, ports.API, ports.Metrics, o.Name)
+	}
 	if len(r.Checklist) > 0 {
 		text.WriteString(render.Checklist(o.specFile(), r.Checklist, nil) + "\n")
 	}
@@ -233,7 +258,7 @@ func (r result) text(o options, hasPackages bool) string {
 	}
 	if o.usesBucket() && len(o.Environment) == 0 {
 		fmt.Fprintf(&text, "Unless the hosts have access to the bucket, put its credentials in %s.\n\n",
-			filepath.Join(r.Directory, environmentFile))
+			filepath.Join(r.Directory, o.Paths().Environment))
 	}
 	text.WriteString("Install the cluster, with --user if your SSH user on the hosts has another name:\n\n")
 	fmt.Fprintf(&text, "  %s\n\n", r.Next[0])

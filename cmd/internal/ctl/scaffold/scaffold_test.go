@@ -74,6 +74,7 @@ func TestEveryVariantMeetsTheChecklist(t *testing.T) {
 		"--hosts fd00::1,fd00::2,fd00::3 --clients fd00::/64,10.0.3.7,10.1.2.3/16",
 		"--hosts 127.0.0.1,127.0.0.2,127.0.0.3",
 		"--hosts h1,h2,h3,h4,h5", "--hosts h1,h2,h3,h4,h5 --zones x,y,z,x,y",
+		"--locale sv_SE.UTF-8 --timezone Europe/Stockholm --endpoint 10.0.0.10", "--endpoint a.example.org,fd00::9,b.example.org",
 		"--memory 256MB --cpus 1 --disk 2GB", "--memory 4TB --cpus 256 --disk 100TB",
 		"--backup-url s3://backups/orders?region=eu-north-1 --backup-env KEY",
 		"--backup-url gs://backups/orders", "--backup-url azblob://backups/orders", `--backup-url file:///mnt/${a}"b`,
@@ -91,7 +92,7 @@ func TestEveryVariantMeetsTheChecklist(t *testing.T) {
 			var inventory struct {
 				RAM struct{ Hosts, Vars map[string]any }
 			}
-			readYAML(t, &inventory, dir, inventoryFile)
+			readYAML(t, &inventory, dir, "inventory.yml")
 			for _, n := range c.Nodes {
 				if _, listed := inventory.RAM.Hosts[n.Host]; !listed {
 					t.Errorf("the inventory lacks %s", n.Host)
@@ -102,6 +103,64 @@ func TestEveryVariantMeetsTheChecklist(t *testing.T) {
 				t.Errorf("the inventory has %v", vars)
 			}
 		})
+	}
+}
+
+func TestTheSpecHasTheLocaleTheTimeZoneAndTheEndpoint(t *testing.T) {
+	dir := t.TempDir()
+	operator(t).Run(t.Context(), arguments(dir, "--locale sv_SE.UTF-8 --timezone Asia/Tokyo --endpoint db.example.org,10.0.0.10")...)
+	c := readSpec(t, dir)
+	got := append([]string{c.Postgres.Locale, c.Parameter(c.Nodes[0], "timezone"), c.Backups[0].Timezone}, c.EndpointHosts()...)
+	if want := []string{"sv_SE.UTF-8", "Asia/Tokyo", "Asia/Tokyo", "db.example.org", "10.0.0.10"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestFurtherClustersShareNoPortAndNoFile(t *testing.T) {
+	dir := t.TempDir()
+	operator(t).Run(t.Context(), arguments(dir, "--endpoint 10.0.0.10")...)
+	for flags, want := range map[string]string{
+		"--name orders": "--name: the directory already has a cluster orders",
+		"--name staging --backup-url file:///mnt/backups/": "--backup-url: cluster orders has its backups there",
+		"--name staging --endpoint 10.0.0.10":              "--endpoint: cluster orders uses 10.0.0.10",
+	} {
+		if got := operator(t).Run(t.Context(), arguments(dir, flags)...); got.Code != 2 || !strings.Contains(got.Stderr, want) {
+			t.Errorf("%s: got %+v, want the error %q", flags, got, want)
+		}
+	}
+	for _, test := range []struct {
+		name, hosts string
+		want        spec.Ports
+	}{
+		{"staging", "10.0.0.13,10.0.0.14,10.0.0.15", spec.Ports{Postgres: 5433, API: 8081, Raft: 7401, Metrics: 9091}},
+		{"apart", "10.0.1.1,10.0.1.2,10.0.1.3", spec.Ports{Postgres: 5432, API: 8080, Raft: 7400, Metrics: 9090}},
+		{"named", "db1,db2,db3", spec.Ports{Postgres: 5434, API: 8082, Raft: 7402, Metrics: 9092}},
+	} {
+		flags := "--name " + test.name + " --hosts " + test.hosts + " --backup-url file:///mnt/" + test.name
+		if got := operator(t).Run(t.Context(), arguments(dir, flags)...); got.Code != 0 || got.Stderr != "" {
+			t.Fatalf("%s: %+v", flags, got)
+		}
+		text := read(t, dir, test.name+".hcl")
+		c, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "spec.hcl", Text: text}}, hclspec.Options{})
+		if len(diagnostics) > 0 {
+			t.Fatal(diagnostics)
+		}
+		for _, n := range c.Nodes {
+			if n.Ports != test.want {
+				t.Errorf("%s: node %s has the ports %+v, want %+v", flags, n.Name, n.Ports, test.want)
+			}
+		}
+		var inventory struct{ RAM struct{ Vars map[string]any } }
+		readYAML(t, &inventory, dir, "inventory-"+test.name+".yml")
+		want := "/etc/ram/" + test.name
+		for _, got := range []any{
+			inventory.RAM.Vars["ram_secrets_dest"], filepath.Dir(c.Roles[0].PasswordFile),
+			filepath.Dir(c.Repositories[0].Encryption.KeyFile),
+		} {
+			if got != want {
+				t.Errorf("%s: got secrets in %v, want %s", flags, got, want)
+			}
+		}
 	}
 }
 
@@ -143,7 +202,7 @@ func TestSecretsArePrivate(t *testing.T) {
 	var r result
 	ctltest.DecodeOnly(t, got.Stdout, &r)
 
-	const passwordFile = "secrets/orders/app.password"
+	const passwordFile, environmentFile = "secrets/orders/app.password", "secrets/environment.yml"
 	password := strings.TrimSpace(string(read(t, dir, passwordFile)))
 	if len(password) < 20 || strings.Contains(string(read(t, other, passwordFile)), password) {
 		t.Errorf("the password %q is not random", password)
@@ -182,6 +241,11 @@ func TestInvalidValuesWriteNothing(t *testing.T) {
 		"--hosts a,b,c:5432":             "--hosts: ",
 		"--zones north,south":            "--zones: list one zone for each of the 3 hosts",
 		"--postgres 9":                   "--postgres: ",
+		"--locale en_US":                 `--locale: "en_US" is not a locale for UTF-8`,
+		"--timezone Europe/Stokholm":     "--timezone: ",
+		"--timezone Local":               "--timezone: ",
+		"--endpoint db.example.org":      "--endpoint: list one IP address",
+		"--endpoint 10.0.0.11":           `--endpoint: "10.0.0.11" already denotes node a`,
 		"--memory 16":                    "--memory: 16B is too small",
 		"--cpus 0":                       "--cpus: ",
 		"--disk 1.5TB":                   "--disk: size",
@@ -205,10 +269,11 @@ func TestInvalidValuesWriteNothing(t *testing.T) {
 func TestPromptsEqualFlags(t *testing.T) {
 	prompted, flagged := t.TempDir(), t.TempDir()
 	o := operator(t)
-	o.Run(t.Context(), arguments(flagged, "")...)
+	o.Run(t.Context(), arguments(flagged, "--locale sv_SE.UTF-8 --timezone Asia/Tokyo --endpoint 10.0.0.10")...)
 
 	// The memory needs three attempts, the zones are left empty, and a directory needs no credentials.
-	answers := "orders\n10.0.0.11, 10.0.0.12, 10.0.0.13\n\n17\n\n16\n16GB\n500GB\n10.0.0.0/16\nfile:///mnt/backups\n"
+	answers := "orders\n10.0.0.11, 10.0.0.12, 10.0.0.13\n\n17\nsv_SE.UTF-8\nAsia/Tokyo\n\n16\n16GB\n500GB\n" +
+		"10.0.0.0/16\n10.0.0.10\nfile:///mnt/backups\n"
 	o.Input = &answers
 	got := o.Run(t.Context(), "init", prompted, "--cpus", "4")
 	if got.Code != 0 || strings.Count(got.Stdout, "Not valid") != 2 {
@@ -277,7 +342,7 @@ func TestAFailureRemovesTheNewFiles(t *testing.T) {
 
 func TestTheWorkflowInstallsTheSameRelease(t *testing.T) {
 	for version, want := range map[string]string{"v1.2.0": "v1.2.0", "v1.2.0-5-g0123abc": "main", "v1.2.0-dev": "main"} {
-		files, err := placeholders().commonFiles(version)
+		files, err := commonFiles(version)
 		if err != nil {
 			t.Fatal(err)
 		}
