@@ -19,7 +19,10 @@ func (w *World) checkFenced(old, chosen *host) {
 	}
 	var following []string
 	for _, h := range w.hosts {
-		if !h.hasLeft(old) && slices.Contains(w.acks.lastSet.Members, h.application()) {
+		if h.hasLeft(old) || h.divergedWithin(chosen, old) {
+			continue
+		}
+		if slices.Contains(w.acks.lastSet.Members, h.application()) {
 			following = append(following, h.name)
 		}
 	}
@@ -39,6 +42,15 @@ func (h *host) hasLeft(old *host) bool {
 	info, _ := pg.ParseConninfo(configured(h.disk.files)["primary_conninfo"])
 	connected := h.server != nil && h.server.receiver != nil && h.server.receiver.from == old
 	return h.disk.state == pg.DirCluster && info["host"] != old.addr && !connected
+}
+
+// divergedWithin reports whether a host has stopped for good at a point of the old primary's WAL that the chosen node has
+// too. Its configuration may still name the old primary, but no agent starts a server on stray WAL; see checkStart.
+func (h *host) divergedWithin(chosen, old *host) bool {
+	if !h.disk.hasStrayWAL || h.server != nil {
+		return false
+	}
+	return commonWAL(&h.disk, &old.disk) <= commonWAL(&chosen.disk, &old.disk)
 }
 
 // checkReplayed checks that the chosen node has replayed its WAL. Replay can end early at a damaged record.
