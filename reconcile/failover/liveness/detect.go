@@ -150,7 +150,8 @@ func (p *primary) exit() failure {
 		return failure{}
 	}
 	if report.HasValidPermit(p.assigned) {
-		return failure{} // the agent is about to start the server
+		// The agent has the leader's unused permission for one start, and so is about to start the server.
+		return failure{}
 	}
 	return died("PostgreSQL on node %s has stopped", p.name)
 }
@@ -180,7 +181,8 @@ func (p *primary) hang() failure {
 	return failed("PostgreSQL on node %s has not responded for %s", p.name, p.limits.Lease)
 }
 
-// slowStart detects an unplanned start that takes longer than a failover would.
+// slowStart detects an unplanned start that has lasted for failover.lease, and so takes longer than a failover would.
+// It reports a failure only while every commit waits for synchronous standbys.
 func (p *primary) slowStart() failure {
 	if !p.timersCount() || p.isRestarting() {
 		return failure{}
@@ -207,7 +209,8 @@ func (p *primary) failedStart() failure {
 	return died("PostgreSQL on node %s cannot be started: %s", p.name, p.view.Report.Problem.Text)
 }
 
-// failedPromotion detects a chosen primary that will remain a standby.
+// failedPromotion detects a chosen primary that will remain a standby: its promotion has failed MaxStartAttempts times,
+// or its replay has ended before the position for which it was chosen.
 func (p *primary) failedPromotion() failure {
 	// PromotionNotStarted needs the data directory. If that is unreadable, only the server shows that it is a standby.
 	isUnreadableStandby := p.hasUnreadableData() && p.view.Report.Server.Recovery
@@ -265,6 +268,7 @@ func promotionUnseen(rec *state.Record, obs state.Observed) bool {
 			continue
 		}
 		if view.Report.Server.Timeline >= rec.Assignments[rec.Primary].Grant.Timeline {
+			// This node has followed the promotion.
 			return false
 		}
 		othersRun = true

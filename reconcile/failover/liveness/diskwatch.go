@@ -43,6 +43,8 @@ func (w *DiskWatch) Begin(now time.Time) bool {
 func (w *DiskWatch) End(now time.Time, lease time.Duration, completed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	// A write is overdue if it has taken half a lease. Writes that keep completing late show disks that are slow rather
+	// than stalled, so slowWrites counts them for Stalled.
 	overdue := w.isOverdue(now, lease)
 	switch {
 	case !overdue || !completed:

@@ -47,6 +47,7 @@ func ReplyToLease(
 	rec *state.Record, r LeaseRequest, highestTerm uint64, uptime, lease time.Duration,
 ) (reply LeaseReply, asLeader bool) {
 	if r.Term < highestTerm {
+		// The sender is the primary of an earlier term.
 		return LeaseReply{Term: highestTerm}, false
 	}
 	// The sender is checked only for the term of this voter's cluster state. For a later term, that state may lag.
@@ -160,6 +161,7 @@ func (t *TimeoutTracker) Report(now time.Time) state.LeaseReport {
 // used that duration until every longer lease has expired, including one that an earlier ramd left with the guard.
 func ConfirmedLease(rec *state.Record, obs state.Observed) *state.ConfirmLease {
 	if rec.EarlierLease == 0 {
+		// No earlier spec has a longer failover.lease that could still apply.
 		return nil
 	}
 	used := obs.Nodes[rec.Primary].Report.Lease
@@ -219,7 +221,9 @@ func BypassesStandbys(rec *state.Record, settings []pg.RoleSetting) bool {
 	})
 }
 
-// isDelegable returns Lease.Delegable for NextLease.
+// isDelegable returns Lease.Delegable for NextLease: whether the confirmations of the synchronous standbys may renew
+// the lease of term in place of the voters. That is safe only while MayRunWithoutLease holds. The node's copy of the
+// cluster state, rec, can lag behind its assignment, a. The result then depends on the previous lease.
 func isDelegable(rec *state.Record, term uint64, a state.Assignment, previous Lease) bool {
 	wasDelegable := previous.Term == term && previous.Delegable
 	switch {

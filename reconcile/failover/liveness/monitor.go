@@ -33,6 +33,8 @@ func MonitoredNode(rec *state.Record) string {
 
 // Health returns the health of MonitoredNode, given the age of its last heartbeat and the end of WAL in that heartbeat.
 // The durations of a failover count from the first call that sees it.
+//
+// Health must be called regularly, because it also starts and resets the timers of the Monitor.
 func (m *Monitor) Health(rec *state.Record, now time.Time, sinceContact time.Duration, lsn pg.LSN) state.PrimaryHealth {
 	health := state.PrimaryHealth{SinceContact: sinceContact, LSN: lsn}
 	probesHaveFailed := m.probedNode == MonitoredNode(rec) && !m.probesFailedAt.IsZero()
@@ -54,6 +56,8 @@ func (m *Monitor) Health(rec *state.Record, now time.Time, sinceContact time.Dur
 	}
 	health.FailoverFor = now.Sub(m.since)
 	if m.promisesRequestedSince.IsZero() && rec.Failover.Phase != state.PhaseDrain {
+		// The standbys are assigned to disconnect (to promise) only after the clean shutdown of a switchover, the
+		// drain.
 		m.promisesRequestedSince = now
 	}
 	if !m.promisesRequestedSince.IsZero() {

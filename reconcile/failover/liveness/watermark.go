@@ -11,7 +11,10 @@ import (
 // WatermarkInterval is the time between two watermarks of a primary that writes WAL.
 const WatermarkInterval = 5 * time.Second
 
-// NextWatermark returns the watermark that the leader should record now, or nil.
+// NextWatermark returns the watermark that the leader should record now, or nil. A watermark stores in the cluster
+// state how far the primary has flushed its WAL, and how far enough standbys have confirmed it. It later reveals a host
+// whose disks have returned to a snapshot. One is recorded at most every WatermarkInterval, and only if a position has
+// advanced.
 func NextWatermark(rec *state.Record, obs state.Observed) *state.Watermark {
 	view := obs.Nodes[rec.Primary]
 	last := rec.PrimaryWatermark()
@@ -37,7 +40,9 @@ func NextWatermark(rec *state.Record, obs state.Observed) *state.Watermark {
 	return nil
 }
 
-// RunsAsAssignedPrimary reports whether the primary's latest report shows its WAL position in the current term.
+// RunsAsAssignedPrimary reports whether a current report shows that the primary runs as assigned: ram has started its
+// server, on the assigned data and for the current term, and that server accepts writes. The WAL position in the report
+// is then known, and belongs to the current term.
 func RunsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Primary]
 	assigned := rec.Assignments[rec.Primary]
@@ -46,6 +51,8 @@ func RunsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
 		return false
 	}
 	acceptsWrites := view.Running() && !r.Server.Recovery
+	// Guarded is set if the postmaster is a child of ram's guard process, which enforces the lease. Any other server
+	// was not started by ram.
 	if !acceptsWrites || !r.Server.Guarded {
 		return false
 	}
@@ -55,6 +62,8 @@ func RunsAsAssignedPrimary(rec *state.Record, obs state.Observed) bool {
 	if r.Data.SystemID != rec.SystemID || r.Data.Generation < assigned.Data.Generation {
 		return false // the server runs on other data than the assigned
 	}
+	// A permit is the leader's permission for one start or promotion, and is identified by the serial of the assignment
+	// that gave it. The agent records the last permit that it has used.
 	if r.UsedStartPermit >= assigned.Grant.StartPermit {
 		return true
 	}
@@ -72,6 +81,7 @@ func confirmedLSN(rec *state.Record, primary pg.Server) pg.LSN {
 		isMember := func(s pg.WALSender) bool { return s.Application == pg.ApplicationName(member) }
 		switch i := slices.IndexFunc(primary.Senders, isMember); {
 		case i < 0:
+			// The member is not connected to the primary.
 		case rec.Assignments[member].HasWALStore(), rec.Assignments[member].Spools():
 			// A WAL witness or a spool replays nothing, but confirms only whole records.
 			replayed = append(replayed, primary.Senders[i].FlushLSN)
@@ -85,12 +95,13 @@ func confirmedLSN(rec *state.Record, primary pg.Server) pg.LSN {
 	if !sync.Settled() || k == 0 || len(replayed) < k {
 		return 0
 	}
+	// The k-th highest position is the highest that k members have reached.
 	slices.Sort(replayed)
 	return min(replayed[len(replayed)-k], primary.LSN)
 }
 
-// runsBehindWatermark reports whether the running primary has less WAL than it once had, as when a snapshot that
-// includes its memory is resumed.
+// runsBehindWatermark reports whether the running primary has less WAL than the leader has recorded for it (the
+// watermark), as when a snapshot that includes its memory is resumed.
 func runsBehindWatermark(rec *state.Record, obs state.Observed) bool {
 	mark := rec.PrimaryWatermark()
 	if !RunsAsAssignedPrimary(rec, obs) {

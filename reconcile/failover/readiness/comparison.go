@@ -25,7 +25,9 @@ type comparison struct {
 	lead int
 }
 
-// compare adds a probe of p to the comparison. failed is set if the probe was lost or disturbed.
+// compare adds a probe of p to the comparison. failed is set if the probe was lost or disturbed. If p leads to the
+// primary or to the endpoint's pooler, each failure updates the lead of the paths to the possible successors: the
+// number of consecutive failures of p at which such a path did better.
 func (m *Meter) compare(p *measuredPath, probe Probe, failed bool) {
 	if probe.RoundTrip > 0 {
 		p.roundTrip = probe.RoundTrip
@@ -67,6 +69,7 @@ func (m *Meter) doesBetter(successor, current *measuredPath) bool {
 		return false
 	}
 	if !m.isSlow(current) {
+		// The current path has failed by a loss rather than by its round trip, so a probe that has passed suffices.
 		return true
 	}
 	// The round trips themselves are compared, because the successor's usual one may date from this fault.
@@ -75,6 +78,9 @@ func (m *Meter) doesBetter(successor, current *measuredPath) bool {
 
 // lacksLead reports whether a path is compared with a lossy or slow one, and has not done better for long enough. The lead
 // grows only while the current path still fails, so it is not gained when a fault ends on all paths at once.
+//
+// The current path leads to the primary or to the endpoint's pooler. A successor's lead is the number of consecutive
+// failures of the current path at which the successor's path did better.
 func (m *Meter) lacksLead(successor *measuredPath) bool {
 	// The first failure only begins the comparison, so a sound path has this lead as soon as the current one is lossy.
 	needed := lossyAt - 1

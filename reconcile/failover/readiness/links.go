@@ -24,6 +24,8 @@ type mesh struct {
 	hubs  []string
 }
 
+// newMesh returns the nodes that check connections, which are the members that are in the spec and not retired. The
+// mesh is empty without a spec.
 func newMesh(rec *state.Record) mesh {
 	m := mesh{rec: rec}
 	if rec.Spec == nil {
@@ -58,6 +60,7 @@ func (m mesh) linksOf(node string) (links []state.Link) {
 	for _, n := range m.nodes {
 		includesHub := isHub || slices.Contains(m.hubs, n.Name)
 		if n.Name == node || !includesHub {
+			// A pair is checked only if one of its nodes votes, or would vote if its site were active (a hub).
 			continue
 		}
 		links = append(links, state.Link{To: n.Name, Service: state.ServiceRaft}, state.Link{To: n.Name, Service: state.ServiceAPI})
@@ -144,6 +147,8 @@ func isRefused(l state.LinkResult) bool { return strings.Contains(l.Error, "conn
 
 // RamdRefuses reports whether a node's host refuses connections to the API port, and no reachable node fails to
 // connect to it for another reason.
+//
+// The host is then up, but its ramd does not listen. A single failure of another kind makes the result false.
 func RamdRefuses(obs state.Observed, node string) bool {
 	api := state.Link{To: node, Service: state.ServiceAPI}
 	refuses := false

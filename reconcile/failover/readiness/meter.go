@@ -119,6 +119,8 @@ type series struct {
 	failingSince time.Time
 }
 
+// add records a probe as the latest of the series, and updates the run of consecutive failures. A probe that has not
+// failed ends the run.
 func (s *series) add(probe Probe) {
 	// A refusal may only mean that the server is stopped, so it does not add up with other failures.
 	continues := s.failures > 0 && (probe.Outcome == Refused) == (s.last.Outcome == Refused)
@@ -196,6 +198,7 @@ func (m *Meter) TakeDue(now time.Time) (due []Check, wait time.Duration) {
 	schedule := func(s *series, interval time.Duration, check Check) {
 		switch elapsed := now.Sub(s.sentAt); {
 		case s.running:
+			// The previous check of this series has not been recorded yet.
 		case elapsed < interval:
 			wait = min(wait, interval-elapsed)
 		default:
@@ -205,6 +208,8 @@ func (m *Meter) TakeDue(now time.Time) (due []Check, wait time.Duration) {
 		}
 	}
 	isFaulty := func(p *measuredPath) bool { return m.qualityOf(p) != state.PathGood }
+	// While the path to the primary or to the endpoint's pooler is not good, all paths are watched, so that the leader
+	// can compare the possible successors.
 	compares := slices.ContainsFunc(m.paths, func(p *measuredPath) bool { return p.CarriesCommits && isFaulty(p) })
 	timeout := max(m.timeouts.Detect/2, 3*minLateness)
 	for _, p := range m.paths {
@@ -219,6 +224,7 @@ func (m *Meter) TakeDue(now time.Time) (due []Check, wait time.Duration) {
 			continue
 		}
 		if !p.LogsIn {
+			// The path gets only TCP handshakes, so it has no session for exchanges.
 			schedule(&p.connections, m.connectIntervalOf(p), Check{p.Path, true, timeout})
 			continue
 		}
@@ -256,17 +262,20 @@ func (m *Meter) connectIntervalOf(p *measuredPath) time.Duration {
 	case m.keepsFailing(p.connections):
 		return connectInterval // a host that is down needs only enough attempts to notice its return
 	case isOfWitness, p.closed:
+		// No session measures the path, so only new connections do.
 		return shortInterval
 	case p.connections.failures > 0:
 		// The margin ensures that minRun attempts span blockedAfter.
 		return min(max(m.blockedAfter(), shortInterval)/(minRun-1)+minLateness, connectInterval)
 	case p.connections.last.Logged && p.exchanges.failures == 0:
+		// The server logs each login, and the open session shows that the path works.
 		return loggedInterval
 	}
 	return connectInterval
 }
 
-// Record adds the result of a check. It ignores a path that SetPaths has removed.
+// Record adds the result of a check to the history of its path, from which the path's quality follows. It ignores a
+// path that SetPaths has removed.
 func (m *Meter) Record(check Check, probe Probe) {
 	p := m.find(check.Path)
 	if p == nil {
@@ -280,8 +289,10 @@ func (m *Meter) Record(check Check, probe Probe) {
 	}
 	s.running = false
 	if p.Virtual && m.mayFollowAddress(p, probe) {
+		// A fault of the endpoint's virtual address itself must not count against the node that holds the address.
 		return
 	}
+	// failed is set if the network has lost or disturbed the probe. An error of the server does not count here.
 	failed := probe.Outcome == Lost
 	switch {
 	case probe.Outcome == Closed:
@@ -291,6 +302,7 @@ func (m *Meter) Record(check Check, probe Probe) {
 		wasLost := s.last.Outcome == Lost && !m.keepsFailing(*s)
 		failed = m.addResponse(p, probe, wasLost)
 	case probe.Outcome == Lost && !check.Connects:
+		// An exchange without a response counts as a delay, which makes the next exchanges more frequent.
 		p.lateAt = probe.Ended
 	}
 	s.add(probe)
@@ -316,7 +328,8 @@ func (m *Meter) mayHaveRecoveredFirst(p *measuredPath) bool {
 // previous probe had no response.
 func (m *Meter) addResponse(p *measuredPath, probe Probe, wasLost bool) (isDisturbed bool) {
 	p.learnRoundTrip(probe)
-	// minLateness is less than a retransmission timeout, so every retransmission makes a response late.
+	// A response is late if it takes minLateness longer than the path's fastest round trip. minLateness is less than a
+	// retransmission timeout, so every retransmission makes a response late.
 	isLate := wasLost || probe.Ended.Sub(probe.Sent) > p.fastest+minLateness
 	if isLate {
 		p.lateAt = probe.Ended
@@ -383,6 +396,9 @@ func latest(responses []bool, n int) []bool { return responses[max(0, len(respon
 
 // mayFollowAddress reports whether a probe of the virtual address must be ignored, because its fault may follow the address
 // to any holder. A failed probe during a probation begins that probation again.
+//
+// The virtual address is the endpoint's, and its holder is the node that serves it. The probation is the time for which
+// the address must work after it was poor on a previous holder.
 func (m *Meter) mayFollowAddress(p *measuredPath, probe Probe) bool {
 	failed := probe.Outcome != Answered
 	if probe.Sent.Sub(m.virtualPoorAt) < probation {
@@ -425,7 +441,9 @@ func (m *Meter) qualityOf(p *measuredPath) state.PathQuality {
 	return quality
 }
 
-// ownQualityOf returns the quality of a path according to its own probes.
+// ownQualityOf returns the quality of a path according to its own probes, without the comparison with other paths. The
+// path is refused or blocked if its probes keep failing, and lossy if the network disturbs many of them. It is suspect
+// after a recent failure, or while it still lacks a result that counts.
 func (m *Meter) ownQualityOf(p *measuredPath) state.PathQuality {
 	isRefused := p.connections.last.Outcome == Refused
 	switch {

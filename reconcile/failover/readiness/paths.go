@@ -37,6 +37,7 @@ func Paths(rec *state.Record, node string) (paths []Path) {
 		if isOwn && node == primary {
 			continue // the agent's write probe checks the primary on its own host
 		}
+		// Only a server in the active site, with ram's roles and pg_hba.conf, is measured.
 		if rec.Passive(n.Name) || !servers.hasManagedServer(n.Name) {
 			continue
 		}
@@ -85,7 +86,8 @@ type Traffic struct {
 	saturatedAt time.Time
 }
 
-// Add records the next sample.
+// Add records the next sample. The host counts as saturated at that time if its traffic since the previous sample is at
+// least half of its highest rate so far and at least minSaturatedRate, or if a queue of new connections has overflowed.
 func (t *Traffic) Add(s TrafficSample) {
 	last := t.last
 	t.last = s

@@ -117,7 +117,9 @@ func (r Result) Without(lost ...string) Result {
 	return rest
 }
 
-// ownFaults returns the unmet needs that follow from a node's own report.
+// ownFaults returns the unmet needs that follow from a node's own report, each with the abilities that the node lacks
+// as a result: to vote, to confirm commits, to serve as the primary, or to hold the endpoint. It returns nil for a node
+// that does not report.
 func ownFaults(c *spec.Cluster, a state.Assignment, view state.NodeView) (unmet []Unmet) {
 	if !view.Reachable {
 		return nil
@@ -190,6 +192,8 @@ type linkChecks struct {
 	connects, isReached map[end]bool
 }
 
+// collectChecks sorts the links that can be checked now into failed ones and those without a result. Of the links that
+// work, it records only the two ends, from which addFailed determines the end that is at fault for a failed link.
 func collectChecks(rec *state.Record, obs state.Observed) linkChecks {
 	all := linkChecks{connects: map[end]bool{}, isReached: map[end]bool{}}
 	checkable := Checkable(rec, obs)
@@ -229,6 +233,7 @@ func (r Result) addLinks(rec *state.Record, obs state.Observed) {
 
 // addFailed adds a failed link to the node at the end that is at fault. report is that of the connecting node.
 func (r Result) addFailed(c check, report state.Report, all linkChecks) {
+	// port has the abilities that a node loses if it cannot accept (incoming) or make (outgoing) such connections.
 	port := ports[c.Service]
 	need := Need(c.Service)
 	path := report.Path(c.Link)
@@ -257,6 +262,7 @@ func (r Result) addFailed(c check, report state.Report, all linkChecks) {
 		r.add(c.from, Unmet{Need: need, Lacks: lacks, Peer: c.To, Message: fmt.Sprintf(
 			"it cannot connect to the %s of node %s: %s; %s", port.name, c.To, c.Error, remedy)})
 	default:
+		// Nothing points to the connecting node, so the fault counts against the node with the port.
 		r.add(c.To, Unmet{Need: need, Lacks: port.incoming, Peer: c.from, Message: fmt.Sprintf(
 			"node %s cannot connect to its %s: %s; %s", c.from, port.name, c.Error, remedy)})
 	}
