@@ -7,7 +7,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// HasSteppedDown reports whether an adopted primary has stopped, and stays stopped so that a standby can replace it.
+// HasSteppedDown reports whether the primary of an existing cluster that ram adopts has stopped, and stays stopped so
+// that the standby which the spec names can replace it.
 func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Primary]
 	assigned := rec.Assignments[rec.Primary]
@@ -55,6 +56,8 @@ func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	if !successorIsStandby {
 		return NextAction{}
 	}
+	// The primary has shut down already, so the switchover skips that phase, and the standbys are assigned to
+	// disconnect at once.
 	next := begin(rec, state.Failover{
 		Kind: state.KindSwitchover, Phase: state.PhaseChoose, OldPrimary: rec.Primary, Target: successor,
 		Reason: fmt.Sprintf("the spec makes node %s the primary when the cluster is adopted", successor),

@@ -11,6 +11,9 @@ import (
 
 // chooseByLease ranks the nodes when synchronous replication was not active: in async mode, or while a sync set required
 // no standby. The old primary may be the only node with an acknowledged write, and may still accept more.
+//
+// A standby has promised once it has durably disconnected from the old primary and reported the end of its WAL. The
+// result is a choice or a reason to wait, and is stored in c.decision.
 func (c *chooser) chooseByLease() {
 	old := c.in.OldPrimary
 	best := c.best()
@@ -63,6 +66,7 @@ func (c *chooser) awaitsFence() bool {
 func (c *chooser) chooseWithoutLoss(best state.Candidate) {
 	old := c.in.OldPrimary
 	if grounds, objection := c.lossless(best); objection == nil && best.CanBeChosen() {
+		// best is proven to have every acknowledged write. The switch only selects the explanation.
 		var reason string
 		switch {
 		case old.WAL.State == state.WALBranching:
@@ -114,6 +118,7 @@ func (c *chooser) chooseWithPermittedLoss(best state.Candidate, leaseObjection *
 	mayRetryOld := old.Restartable() && !old.RestartedBefore && noTargetRequested
 	switch {
 	case c.in.Kind == state.KindSwitchover && old.Restartable() && !old.EndsWithin(best):
+		// The standby is not known to have the old primary's shutdown checkpoint.
 		c.restartOld(fmt.Sprintf("a switchover must lose nothing, and node %s, the standby with the most WAL, may lack the "+
 			"last writes", best.Node))
 	case !c.in.AcceptLoss && leaseObjection != nil:
@@ -127,8 +132,9 @@ func (c *chooser) chooseWithPermittedLoss(best state.Candidate, leaseObjection *
 	}
 }
 
-// awaitsSuccessor reports whether a switchover should wait for a standby with all of the old primary's WAL, or for the
-// requested target.
+// awaitsSuccessor reports whether a switchover should wait for another standby to disconnect from the old primary and
+// report the end of its WAL (to promise): either for one with all of the old primary's WAL, or for the requested
+// target. The result is false once the wait has timed out.
 func (c *chooser) awaitsSuccessor() bool {
 	if c.in.Kind != state.KindSwitchover {
 		return false
@@ -148,6 +154,7 @@ func (c *chooser) awaitsSuccessor() bool {
 func (c *chooser) chooseDespiteLoss(circumstance string) {
 	if !c.best().CanBeChosen() {
 		if c.intactPreviousPrimary() != "" {
+			// A primary of an earlier term still has its data, so an operator has one more option.
 			c.restartOldOrPromotePrevious("no standby can be promoted")
 		} else {
 			c.wait("no standby can be promoted; start a standby or node %s", c.in.OldPrimary.Node)

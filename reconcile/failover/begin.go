@@ -49,6 +49,7 @@ func BeginRequested(rec *state.Record, kind state.FailoverKind, target string, c
 	if rec.Failover == nil {
 		phase := state.PhaseChoose
 		if kind == state.KindSwitchover {
+			// In this phase the primary shuts down cleanly, while the standbys still stream from it.
 			phase = state.PhaseDrain
 		}
 		return begin(rec, state.Failover{
@@ -96,6 +97,8 @@ func DetachAll(rec *state.Record) []state.Assignment {
 // detachAssignments returns the assignments for a term without a primary: every data node becomes a
 // standby without an upstream. While the old primary shuts down cleanly, the standbys keep their
 // upstream, so that they receive everything that it wrote.
+//
+// The result has only the assignments that change.
 func detachAssignments(rec *state.Record, term uint64, f state.Failover) []state.Assignment {
 	draining := f.Phase == state.PhaseDrain
 	var list []state.Assignment
@@ -144,8 +147,9 @@ func mayBePromotedIn(rec *state.Record, f state.Failover, node string) bool {
 	return rec.Topology().Under(f.Target).MayPromote(n)
 }
 
-// awaitShutdown continues a switchover when the old primary has shut down, cannot be reached, or has
-// made no progress for shutdownTimeout. It does not wait for the last processes of the old server.
+// awaitShutdown decides the next action while the old primary of a switchover shuts down. It waits until that server
+// has stopped, cannot be reached, or has made no progress for shutdownTimeout. It then enters state.PhaseChoose, in
+// which the standbys disconnect. It does not wait for the last processes of the old server.
 func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 	f := *rec.Failover
 	old := oldPrimaryOf(rec, obs)
@@ -162,9 +166,11 @@ func awaitShutdown(rec *state.Record, obs state.Observed) NextAction {
 			ProbePrimary: liveness.ShouldProbe(rec, obs),
 		}
 	}
-	// Over poor paths, a standby that waited for the shutdown checkpoint might not promise for a long time. The leader
-	// waits instead, so that it can give up; see abandonSwitchover.
+	// Usually each standby waits for the shutdown checkpoint before it disconnects. If the network to the old primary
+	// is faulty, that could take very long. The leader then waits instead, so that it can give up; see
+	// abandonSwitchover.
 	leaderWaits := old.ShutDownCleanly && switchesOverPoorPaths(rec, obs)
+	// After a clean shutdown, old.LSN is where the shutdown checkpoint begins.
 	hasCheckpoint := func(name string) bool { return obs.Nodes[name].Report.Server.LSN > old.LSN }
 	if leaderWaits && !slices.ContainsFunc(rec.Topology().Confirmers(f.OldPrimary), hasCheckpoint) {
 		return NextAction{WaitingFor: fmt.Sprintf("no standby has received the last WAL of node %s yet", f.OldPrimary)}
@@ -215,7 +221,9 @@ func startsWithoutRewind(rec *state.Record, obs state.Observed, node string) boo
 	return obs.Nodes[node].Report.Data.IsShutDownAt(a.Duty.Replay.HandedOver)
 }
 
-// promoteDiverged lets a previous primary take part in the failover with its own history.
+// promoteDiverged returns the command that starts decision.PromoteDiverged, the primary of an earlier term, as a
+// standby on its own WAL and without a rewind. The command promotes nothing yet: the node becomes a candidate in the
+// next choice.
 func promoteDiverged(
 	rec *state.Record, obs state.Observed, in state.FailoverInput, decision state.Decision,
 ) *state.BeginFailover {
@@ -224,6 +232,7 @@ func promoteDiverged(
 	f.Reason = decision.Reason
 	a := rec.Assignments[node]
 	a.Serial++
+	// inherited describes the WAL with which the old primary was chosen, and the primary that it replaced then.
 	inherited := in.OldPrimary.Inherited
 	if node == inherited.Predecessor && obs.Nodes[node].Report.Data.IsShutDownAt(inherited.Shutdown) {
 		// The node's successor had received its shutdown checkpoint, so the node has not diverged. It becomes an

@@ -43,7 +43,9 @@ func ChoosePrimary(in state.FailoverInput) state.Decision {
 	return c.decision
 }
 
-// rank chooses on the assumption that all unreplayed WAL is intact.
+// rank makes the preliminary decision, on the assumption that all unreplayed WAL is intact. It first considers the
+// standbys that have disconnected from the old primary (promised), and a restart of the old primary. If that yields no
+// node and no further promise is expected, it tries two fallbacks.
 func rank(in state.FailoverInput) *chooser {
 	c := rankPromised(in)
 	if !c.undecided() {
@@ -52,6 +54,7 @@ func rank(in state.FailoverInput) *chooser {
 	if c.expectsPromises() {
 		return c // a further promise may make the following fallbacks unnecessary
 	}
+	// The primary before the old one may still have the WAL that the standbys lack.
 	c.recallPredecessor()
 	if c.undecided() && in.OldPrimary.WAL.State == state.WALBehind {
 		// An old primary that has lost WAL is considered last.
@@ -65,20 +68,23 @@ func (c *chooser) undecided() bool {
 	return c.decision.Chosen == "" && c.decision.PromoteDiverged == ""
 }
 
-// rankPromised chooses among the nodes that have promised and the old primary. Unlike rank, it neither recalls the old
-// primary's predecessor nor considers an old primary that has lost WAL.
+// rankPromised chooses among the old primary and the nodes that have promised: they have durably disconnected from the
+// old primary, and reported the end of their WAL. Unlike rank, it neither recalls the old primary's predecessor nor
+// considers an old primary that has lost WAL.
 func rankPromised(in state.FailoverInput) *chooser {
 	c := newChooser(in)
 	old := in.OldPrimary
 	_, oldPromised := c.promiseOf(old.Node)
 	switch awaited := c.storageWaitReason(); {
 	case old.WAL.State == state.WALBranching && !oldPromised:
-		// Until the old primary has reported the end of its WAL, it cannot be compared with the standbys.
+		// The old primary is starting as a standby, in order to begin a new timeline. Until it has reported the end of
+		// its WAL, it cannot be compared with the other standbys.
 		c.wait("%s", old.WAL.Reason)
 	case in.Site != "":
 		// A site takes over without a majority of the voters.
 		c.chooseInTakeover()
 	case c.targetIsManuallyPromoted():
+		// An operator accepts data loss in order to keep the writes of a node that was promoted without ram.
 		c.chooseManuallyPromoted()
 	case awaited != "":
 		// A switchover waits briefly for a standby in a better condition than the best one so far.
@@ -128,7 +134,9 @@ func (c *chooser) verify(node string, g promotion.Grounds) *promotion.Objection 
 	return nil
 }
 
-// lossless returns the grounds on which n has every acknowledged write, or else the most specific objection.
+// lossless returns the grounds (the argument) on which n has every acknowledged write, or else the most specific
+// objection. The possible grounds are that enough synchronous standbys have disconnected from the old primary, that n
+// has the old primary's shutdown checkpoint, and that n has all WAL of an old primary that runs as a standby.
 func (c *chooser) lossless(n state.Candidate) (promotion.Grounds, *promotion.Objection) {
 	possible := []promotion.Grounds{promotion.Quorum, promotion.ShutdownCheckpoint}
 	if n.Node != "" && !c.expectsPromises() {
@@ -151,7 +159,9 @@ func (c *chooser) lossless(n state.Candidate) (promotion.Grounds, *promotion.Obj
 	return "", objection
 }
 
-// promote chooses a standby, unless the rule objects or a fit node is preferred. loss is Decision.PossibleLoss.
+// promote records the standby n as the choice, on the grounds g. If the safety rule objects, it records a wait instead.
+// If n is unfit (its host fails a requirement of the databases), avoidsUnfit may decide otherwise. loss describes the
+// writes that may be lost, and is empty for none.
 func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss string) {
 	old := c.in.OldPrimary
 	if o := c.verify(n.Node, g); o != nil {
@@ -167,6 +177,7 @@ func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss s
 	switch g {
 	case promotion.OwnWAL:
 		// The choice assumes that the old primary has not lost WAL.
+		// With accepted data loss, an old primary may begin a new timeline before it is compared with all standbys.
 		proofWaived := c.in.AcceptLoss && old.WAL.State == state.WALBranching
 		if c.rule.Old.WAL == promotion.Unproven || proofWaived {
 			c.decision.PossibleLoss = fmt.Sprintf("any writes that node %s has lost and only a missing standby has",
@@ -181,8 +192,9 @@ func (c *chooser) promote(n state.Candidate, g promotion.Grounds, reason, loss s
 	}
 }
 
-// restartOld continues with an old primary that is restartable: on its own timeline if the rule permits that, and
-// otherwise on a new one.
+// restartOld continues with an old primary that has stopped and has its data: on its own timeline if the safety rule
+// permits that, and otherwise on a new one. If nodes that have not shown the end of their WAL (unseen nodes) prevent
+// both, it records a wait.
 func (c *chooser) restartOld(reason string) {
 	old := c.in.OldPrimary
 	if c.verify(old.Node, promotion.OwnWAL) == nil {
@@ -239,6 +251,7 @@ func (c *chooser) decide(d state.Decision) {
 // compare implements the order of preference that ChoosePrimary documents.
 func (c *chooser) compare(a, b state.Candidate) int {
 	old := c.in.OldPrimary
+	// A branching old primary runs as a standby only in order to continue on a new timeline.
 	branching := old.WAL.State == state.WALBranching
 	inOldZone := func(n state.Candidate) bool { return n.Zone != "" && n.Zone == old.Zone }
 	// Unless writes may be lost anyway, a damaged node ranks after all intact ones, whatever its position. Its intact

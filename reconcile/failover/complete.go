@@ -30,8 +30,10 @@ func complete(
 	// was never promoted and is chosen again.
 	continuesTimeline := !branched && promotion.MayContinueTimeline(in.Case(), node)
 	if !continuesTimeline {
+		// The chosen node is promoted to a timeline whose ID the cluster assigns.
 		cmd.Timeline = timelineToBegin(rec, obs, in, node, branched)
 		primary.Grant.Timeline = cmd.Timeline
+		// The new synchronous_standby_names applies from the first commit.
 		set := firstSyncSet(rec, obs, in, node)
 		cmd.Sync = &set
 		pgconf.SetSyncSet(primary.Settings, set)
@@ -51,6 +53,7 @@ func complete(
 		}
 		a := rec.Assignments[n.Node]
 		a.Serial++
+		// The node follows the new primary directly, so any state from an earlier choice or cascade is obsolete.
 		a.Grant.PromoteLSN = 0
 		a.Data.CascadeTimeline = 0
 		a.Settings = withMinimumsOf(primary, report.Server, a.Settings)
@@ -70,14 +73,16 @@ func complete(
 }
 
 // primaryAssignment returns the assignment that makes the chosen node the primary, without a new timeline or sync set.
-// report is the node's latest report. The caller may modify the settings of the result.
+// report is the node's latest report. branched is set if the node is a previous primary that continues with its own
+// WAL. The caller may modify the settings of the result.
 func primaryAssignment(rec *state.Record, node string, report state.Report, branched bool) state.Assignment {
 	primary := rec.Assignments[node]
 	primary.Serial++
 	// The permit allows the agent one start or promotion of its server as the primary.
 	primary.PermitStart(report)
 
-	// If a re-clone was assigned but has not happened, the node keeps the data directory that it has.
+	// A re-clone is assigned by raising the generation, the version number of the data directory. If that has not been
+	// carried out, the node keeps the directory that it has.
 	present := report.Data.Generation
 	if present < primary.Data.Generation && primary.Data.MovedFrom != nil {
 		primary.Server.DataDir = *primary.Data.MovedFrom
@@ -155,8 +160,9 @@ func withMinimumsOf(primary state.Assignment, running pg.Server, standby map[str
 	return raised
 }
 
-// WithdrawStaged returns the next assignments, extended so that no node is left to swap in the staged copy of a
-// restore. A node that has not swapped yet is cloned later. The function may modify next.
+// WithdrawStaged returns the next assignments, extended so that no node is left to swap in a staged copy: the data
+// directory that a restore has prepared beside the one in use. A node that has not swapped yet is cloned later. The
+// function may modify next.
 func WithdrawStaged(rec *state.Record, next []state.Assignment) []state.Assignment {
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
 		a := rec.Assignments[name]
@@ -165,6 +171,7 @@ func WithdrawStaged(rec *state.Record, next []state.Assignment) []state.Assignme
 		}
 		i := slices.IndexFunc(next, func(n state.Assignment) bool { return n.Node == name })
 		if i < 0 {
+			// The node has no new assignment yet, so its current one is issued again.
 			a.Serial++
 			i = len(next)
 			next = append(next, a)
@@ -204,16 +211,19 @@ func mayHideTimeline(rec *state.Record, obs state.Observed, in state.FailoverInp
 		}
 		unreachable++
 		if n.CanBeChosen() && rec.Assignments[n.Node].Data.CascadeTimeline != 0 {
+			// The node has streamed from another standby, and its WAL is not yet known to be the primary's.
 			cascaded = true
 		}
 	}
 	return cascaded && unreachable >= 2
 }
 
-// canFollow reports whether n can stream from the chosen node without being rewound.
+// canFollow reports whether n is certain to be able to stream from the chosen node without being rewound or repaired. A
+// node that has Promised has disconnected from the old primary, and reported the end of its WAL.
 func canFollow(n state.Candidate, in state.FailoverInput, chosenNode string) bool {
 	if n.Store != nil {
-		return n.Reachable && !n.CatchingUp // a witness discards any diverged WAL itself
+		// n is a witness, which discards any diverged WAL itself. While it is CatchingUp, its store is new or damaged.
+		return n.Reachable && !n.CatchingUp
 	}
 	if n.Damaged() {
 		return false // the planner repairs the node
@@ -224,11 +234,11 @@ func canFollow(n state.Candidate, in state.FailoverInput, chosenNode string) boo
 		return false // a standby that followed before the promotion would receive the damaged WAL
 	}
 	if chosenNode == old.Node {
-		// No standby is ahead of an old primary that has all the WAL that it sent. After a cold start, it may lack
-		// some.
+		// No standby is ahead of an old primary that has all the WAL that it sent. After a restart of its ramd (a cold
+		// start), its disks may come from an older snapshot, and lack some.
 		standbyAfterColdStart := chosenIsStandby && chosen.ColdStart
 		mayLackSentWAL := old.WAL.State == state.WALBranching || standbyAfterColdStart
-		// A predecessor that runs as a standby on its own WAL may be ahead too.
+		// The primary before the old one may be ahead too, if it runs as a standby on its own WAL.
 		if !mayLackSentWAL && !old.Inherited.PredecessorBranches {
 			return n.Promised
 		}

@@ -51,7 +51,8 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	}
 	abandoned := abandonSwitchover(rec, obs)
 	if spools := advanceSpools(rec, obs); spools != nil {
-		// Spools come before a failover, because a node gives no promise until its spool has ended.
+		// A spool is WAL that a standby's ramd has received in place of PostgreSQL. Spools come before a failover,
+		// because such a standby cannot take part in the choice until its spool has ended.
 		return NextAction{Spools: spools}
 	}
 	if !rec.Admits(state.ToFailOver) {
@@ -61,8 +62,11 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 			// of that primary cannot be reached, its lease must expire.
 			return NextAction{RevokeLeases: !obs.Nodes[rec.Failover.OldPrimary].Reachable}
 		}
-		// A release is the exception: checkPrimary still restarts its primary.
+		// A release, in which ram hands the servers over to another manager, is the exception: checkPrimary still
+		// restarts its primary.
 		if !rec.Releasing() {
+			// The leader only renews the permission to start the primary, if a restart of ramd has invalidated the one
+			// that the operation gave.
 			return renewPermit(rec, obs)
 		}
 	}
@@ -73,8 +77,10 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 		// The switchover has waited too long over poor network paths, and continues as a failover.
 		return NextAction{Begin: abandoned}
 	case rec.Failover.Phase == state.PhaseDrain:
+		// The old primary of a switchover is shutting down cleanly.
 		return awaitShutdown(rec, obs)
 	case rec.Failover.Phase == state.PhaseTransfer:
+		// The next primary is fetching WAL that it lacks.
 		return continueTransfer(rec, obs)
 	}
 	return continueChoice(rec, obs)
@@ -103,7 +109,10 @@ func continueChoice(rec *state.Record, obs state.Observed) NextAction {
 		return NextAction{Begin: requestReplay(rec, replaying)}
 	}
 	if decision.Chosen == "" {
+		// While the old primary may still commit, the voters stop renewing its lease, so that the lease expires during
+		// the wait.
 		oldMayCommit := !in.OldPrimary.Dead && !in.OldPrimary.ShutDownCleanly
+		// Candidate.Replay is empty unless the replay is stuck. A replay that advances needs no operator.
 		replayWorks := replaying != "" && candidateNamed(in, replaying).Replay == ""
 		return NextAction{WaitingFor: decision.Reason, RevokeLeases: oldMayCommit, Recovering: replayWorks}
 	}
@@ -114,8 +123,9 @@ func continueChoice(rec *state.Record, obs state.Observed) NextAction {
 	return NextAction{Complete: complete(rec, obs, in, decision)}
 }
 
-// checkPrimary decides the next action while there is a primary. If the primary has failed and a standby could be
-// promoted, a failover begins. Otherwise a stopped primary is restarted.
+// checkPrimary decides the next action while no failover is in progress. A primary that has failed is replaced if a
+// standby could be promoted, or is restarted if it has stopped; restartOrReplace decides when both are possible. A
+// primary that has not failed may be replaced too; see replaceRunningPrimary.
 func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	assigned := rec.Assignments[rec.Primary]
 	if assigned.Role() != state.RolePrimary {
@@ -125,9 +135,11 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 		// The server has been handed over to another manager.
 		return NextAction{}
 	}
+	// failure is empty unless the primary has failed. dead is set if its agent confirms that the server has stopped.
 	failure, dead := liveness.PrimaryFailure(rec, obs)
 	restartable := dead && hasIntactData(rec, obs)
 	if rec.Releasing() {
+		// ram is handing the servers over to another manager, so there is no automatic failover.
 		return whileReleasing(rec, obs, failure, restartable)
 	}
 	// An adopted primary that has stopped in favor of a standby has not failed.
@@ -136,7 +148,8 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	}
 	sendsHeartbeats := obs.Primary.SinceContact <= rec.Spec.Failover.Detect.Std()
 	if obs.Primary.StandbysStalled && sendsHeartbeats && !dead {
-		// A failover could not complete before the standbys respond, and would then kill a primary that works again.
+		// The primary is slow, but no standby completes a test write and responds to a new session either. A failover
+		// could not complete before the standbys respond, and would then kill a primary that works again.
 		next := NextAction{ProbePrimary: liveness.ShouldProbe(rec, obs)}
 		if failure != "" {
 			next.WaitingFor = failure + "; the standbys do not respond either: check the storage and the load of the hosts"
@@ -165,8 +178,9 @@ func replaceRunningPrimary(rec *state.Record, obs state.Observed) NextAction {
 	return NextAction{Evict: cmp.Or(leaveLostEndpoint(rec, obs), evictRemovedPrimary(rec, obs))}
 }
 
-// restartOrReplace decides the next action for a stopped primary that has a data directory. failure describes why the
-// primary counts as failed.
+// restartOrReplace decides the next action for a stopped primary that has a data directory: a failover, a restart on
+// the same timeline, a restart on a new one, or a wait. failure describes why the primary counts as failed. An unseen
+// node is one that has not shown the end of its WAL.
 func restartOrReplace(rec *state.Record, obs state.Observed, failure string) NextAction {
 	// If its host has restarted, the primary may no longer have all WAL that it wrote.
 	wal := checkWAL(rec, obs)
@@ -183,6 +197,7 @@ func restartOrReplace(rec *state.Record, obs state.Observed, failure string) Nex
 			blocker := successorBlocker(rec, obs)
 			return NextAction{WaitingFor: fmt.Sprintf("%s; %s; %s", wal.Reason, blocker, startMissingNodes)}
 		}
+		// No failover can begin, so replacePrimary only describes the wait.
 		return replacePrimary(rec, obs, wal.Reason, true)
 	}
 
@@ -231,14 +246,16 @@ func prefersRestart(rec *state.Record, obs state.Observed) bool {
 	if !state.Synchronous(rec.Sync.All()) {
 		return true // without a sync quorum, a failover may lose writes
 	}
-	// A standby with a spool promises only after it has replayed its backlog, so a failover would be slow.
+	// A standby whose ramd receives WAL in its place (a spool) takes part in a failover only after it has replayed its
+	// backlog, so the failover would be slow.
 	return anySpools(rec)
 }
 
 const notAllReported = "; not every node has reported to this leader yet"
 
-// replacePrimary decides the next action for a failed primary that cannot be restarted. failure and dead are the
-// results of liveness.PrimaryFailure.
+// replacePrimary decides the next action for a failed primary that cannot be restarted. It begins a failover if
+// failover.automatic is set and a standby could be promoted. Otherwise it waits, with advice for an operator. failure
+// and dead are the results of liveness.PrimaryFailure.
 func replacePrimary(rec *state.Record, obs state.Observed, failure string, dead bool) NextAction {
 	if !rec.Spec.Failover.Automatic {
 		const manual = "failover.automatic is false: ramctrl failover makes a standby the primary"
@@ -288,9 +305,10 @@ func beginFailover(rec *state.Record, reason string) NextAction {
 	})}
 }
 
-// renewPermit replaces a start permit that an operation has issued, and that a cold start has invalidated before its
-// use. The operation controls the primary's data, so the WAL need not be proven complete. Only evidence of lost WAL
-// prevents the new permit.
+// renewPermit issues a new start permit, the leader's permission for one start of the primary, while an operation such
+// as a restore controls the primary. That is necessary if the primary's ramd has restarted (a cold start) before it
+// used the operation's permit, which is invalid from then on. The operation controls the primary's data, so the WAL
+// need not be proven complete. Only evidence of lost WAL prevents the new permit.
 func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 	view := obs.Nodes[rec.Primary]
 	assigned := rec.Assignments[rec.Primary]
@@ -301,6 +319,7 @@ func renewPermit(rec *state.Record, obs state.Observed) NextAction {
 	if !view.Idle(assigned) || report.Server.State != pg.ServerStopped {
 		return NextAction{} // the server runs, or the agent may be starting it
 	}
+	// The permit is unused, but was issued for an earlier ramd process.
 	invalidated := assigned.MayStart(report.UsedStartPermit) && !report.HasValidPermit(assigned)
 	if !invalidated {
 		return NextAction{}
@@ -333,12 +352,14 @@ func isClusterData(rec *state.Record, data pg.DataDirectory) bool {
 }
 
 // evictRemovedPrimary begins a switchover from a primary that is no longer in the spec. Such a node was promoted only
-// because it had the most WAL. The result is nil until a standby has caught up.
+// because it had the most WAL. The result is nil until a standby has caught up, and always if failover.automatic is
+// false.
 func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	if _, inSpec := rec.Spec.Node(rec.Primary); inSpec {
 		return nil
 	}
 	if !rec.Spec.Failover.Automatic {
+		// The removed node stays the primary until an operator requests a switchover.
 		return nil
 	}
 	primary := obs.Nodes[rec.Primary]
@@ -350,6 +371,8 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 		standby := obs.Nodes[n.Name].Report.Server
 		switch {
 		case !rec.Topology().MayPromote(n), rec.Unfit.Has(n.Name):
+			// The spec forbids the promotion, or the host fails a requirement of the databases, such as a collation
+			// version.
 			return false
 		case !Replicates(rec, obs, n.Name):
 			return false // the standby would miss the primary's last WAL
@@ -385,6 +408,8 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 	c.rule.Confirmed = 0 // the standbys' reports may be older than the watermark
 	_, _, hasRemoved := c.removedSuccessor()
 	best := c.best()
+	// objection is why best may lack an acknowledged write. lease is why best could not be promoted even with the loss
+	// that the spec permits, once the old primary's lease has expired.
 	_, objection := c.lossless(best)
 	lease := promotion.Verify(c.rule, best.Node, promotion.ExpiredLease)
 	isSuccessor := func(n state.Candidate) bool { return n.CanBeChosen() && n.Node != rec.Primary }
@@ -397,10 +422,12 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 		// The primary is a candidate itself, because it was chosen but has not been promoted yet.
 		return "the other standbys lack WAL that it has"
 	case objection.Is(promotion.TooFewPromises):
+		// Too few synchronous standbys are available to prove that one of them has every acknowledged write.
 		return "to lose no acknowledged write, " + wording.Objection(c.in, best, objection)
 	case c.rule.Synchronous():
 		return "" // the remaining objections concern only a choice by lease
 	case lease.Is(promotion.NoGrounds):
+		// The spec permits no loss.
 		return "synchronous replication is not active, so only this node has every acknowledged write"
 	case lease.Is(promotion.ExceedsMaxLag):
 		return wording.Objection(c.in, best, lease) + "; to accept data loss: ramctrl failover --accept-data-loss"

@@ -22,6 +22,7 @@ func leaveLostEndpoint(rec *state.Record, obs state.Observed) *state.BeginFailov
 	// A pooled endpoint moves to another node without a switchover.
 	addressFollowsPrimary := rec.Spec.Endpoint.HasAddress() && !rec.Spec.EndpointIsPooled()
 	if !addressFollowsPrimary || !rec.Spec.Failover.Automatic {
+		// Either a switchover would not move the address, or only an operator may change the primary.
 		return nil
 	}
 	// next is the node that a switchover without a target and without accepted data loss would choose.

@@ -38,11 +38,14 @@ func Predict(in state.FailoverInput) Prediction {
 	}
 	p.Quorum = c.rule.Synchronous() && p.MissingPromises == ""
 	c.rule.OldPrimaryStopped = false // Expect has only assumed the operator's confirmation
+	// Fence returns an objection unless the old primary is certain to acknowledge no more writes.
 	p.OldPrimaryMayCommit = c.rule.Fence() != nil
 	return p
 }
 
-// Expect returns the input that ChoosePrimary will have for a request once every reachable node has promised.
+// Expect predicts the input that ChoosePrimary will have for a request, once every reachable node has promised: it has
+// disconnected from the old primary, and reported the end of its WAL. If a failover is in progress, the request amends
+// it. Expect changes neither rec nor obs.
 func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, target string, acceptLoss bool) state.FailoverInput {
 	// The input is gathered from a copy of the cluster state in which the failover has begun.
 	next := *rec
@@ -54,6 +57,7 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 	in := GatherInput(&next, obs)
 	in.WaitedFor = in.WaitLimit // so that the choice does not wait for further promises
 	if rec.Failover == nil && liveness.PromotionNotStarted(rec, obs, rec.Primary) {
+		// The current primary was chosen, but its agent has not requested the promotion yet.
 		in.OldPrimary.PromotionNotStarted = true
 		in = in.WithTerms(&next) // clears the flag unless the previous decision confirms it
 		if in.OldPrimary.PromotionNotStarted {
@@ -64,7 +68,9 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 		}
 	}
 	if obs.Nodes[liveness.MonitoredNode(rec)].Running() {
-		in.Confirmed = 0 // the standbys' reports may be older than the watermark
+		// Confirmed is a position that a successor must have reached. While the primary runs, the standbys' reports may
+		// be older than that position.
+		in.Confirmed = 0
 	}
 	in.OldPrimary = expectOldPrimary(rec, obs, kind, in.OldPrimary)
 
@@ -87,6 +93,7 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 		// WAL that ramd has received in place of the server (a spool) is assumed to be replayed.
 		expectSpoolReplay(rec, view.Report, &n)
 		if WillNeedRewind(rec, view) && kind == state.KindFailover {
+			// The node will be stopped for a repair. It then confirms no commits, but cannot be chosen either.
 			n = awaitingRepair(n, view.Report)
 		}
 		in.Nodes[i] = withoutForeignTimeline(&next, n)
@@ -108,6 +115,7 @@ func Expect(rec *state.Record, obs state.Observed, kind state.FailoverKind, targ
 func expectOldPrimary(
 	rec *state.Record, obs state.Observed, kind state.FailoverKind, old state.OldPrimary,
 ) state.OldPrimary {
+	// The choice waits for the expiry if it depends on it.
 	old.LeaseExpired = true
 	if kind == state.KindSwitchover {
 		old.ShutDownCleanly = true
@@ -154,7 +162,9 @@ func expectCleanShutdown(rec *state.Record, obs state.Observed, in *state.Failov
 	}
 }
 
-// PromiseBlocker returns the reason why a node could not give its promise in a failover now, or an empty string.
+// PromiseBlocker returns the reason why a node could not give its promise in a failover now, or an empty string. To
+// promise is to disconnect durably from the old primary, and to report the end of the WAL. For a switchover, a standby
+// must also accept connections and stream.
 func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKind, node string) string {
 	view := obs.Nodes[node]
 	assigned := rec.Assignments[node]
@@ -185,6 +195,7 @@ func PromiseBlocker(rec *state.Record, obs state.Observed, kind state.FailoverKi
 	case !r.Server.Recovery:
 		return "its PostgreSQL is not running as a standby"
 	case UnverifiedReason(rec, assigned, r) != "":
+		// The node's WAL is not known to lie within the cluster's history.
 		return UnverifiedReason(rec, assigned, r)
 	}
 	if kind != state.KindSwitchover {
@@ -212,8 +223,10 @@ func WillNeedRewind(rec *state.Record, view state.NodeView) bool {
 	return view.Report.ManualPromotion != nil || view.Report.Data.Standing == pg.WALUnproven
 }
 
-// Replicates reports whether both ends report each replication connection between the primary and a standby. The
-// standby's report alone may predate a restart of the primary.
+// Replicates reports whether a standby streams from the primary, directly or through a cascade. Both ends must report
+// each connection, because the standby's report alone may predate a restart of the primary. The exception is an adopted
+// standby (one that existed before ram managed the cluster) that still uses its original connection settings. Its own
+// report suffices.
 func Replicates(rec *state.Record, obs state.Observed, node string) bool {
 	assigned := rec.Assignments[node]
 	sender := rec.SenderOf(node)

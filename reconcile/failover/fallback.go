@@ -42,6 +42,7 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 		// A node that can be promoted may still promise.
 		c.wait("the reachable nodes must disconnect from the old primary first; %s", problem)
 	case mayUsePrevious && c.in.Target == previous:
+		// The node starts as a standby without a rewind, and can then be chosen.
 		c.branch(previous, fmt.Sprintf("%s: node %s, a previous primary, continues with its own data", problem, previous))
 	default:
 		c.wait("%s; %s, or lose everything that was written since node %[3]s was the primary (ramctrl failover "+
@@ -86,7 +87,9 @@ func (c *chooser) chooseManuallyPromoted() {
 		fmt.Sprintf("an operator chose to keep the writes made on node %s since it was promoted manually", c.in.Target))
 }
 
-// chooseLastResort decides when no node has been chosen, and the old primary has lost WAL.
+// chooseLastResort decides when no node has been chosen, and the old primary is known to have lost WAL that it wrote,
+// as after the restore of a snapshot. The old primary continues, on a new timeline, only if an operator accepts data
+// loss and no standby can be promoted. Otherwise the failover waits.
 func (c *chooser) chooseLastResort() {
 	old := c.in.OldPrimary
 	oldCanBranch := old.Dead && old.DataIntact
@@ -104,6 +107,9 @@ func (c *chooser) chooseLastResort() {
 
 // intactPreviousPrimary returns a previous primary with intact data: the operator's target, or else the one with the
 // highest timeline. It returns an empty string if there is none.
+//
+// A previous primary was the primary in an earlier term, and has not been rewound since. It counts only if it has
+// stopped, and its priority permits a promotion.
 func (c *chooser) intactPreviousPrimary() string {
 	var latest state.Candidate
 	for _, n := range c.promised {

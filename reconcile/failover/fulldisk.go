@@ -9,10 +9,10 @@ import (
 )
 
 // leaveFullDisk begins a switchover from a primary that is about to run out of disk space, before PostgreSQL stops. It
-// returns nil unless the next primary and enough synchronous standbys have free space.
+// returns nil unless failover.automatic is set, and the next primary and enough synchronous standbys have free space.
 //
 // Switchovers cannot loop: a node does not become the primary again until it has free space, and the next primary must
-// have room for the files that follow the primary.
+// have room for the unreplicated files, such as temporary ones, that clients would create again there.
 func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	primary := obs.Nodes[rec.Primary]
 	disk, full := primary.Report.FullDisk()
@@ -20,6 +20,7 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 		return nil
 	}
 	if disk.Reserve > 0 {
+		// The reserve is a file that ramd keeps in order to free space when the disk is full.
 		return nil // the primary's ramd has yet to delete the reserve, and PostgreSQL needs that space to shut down
 	}
 	if !primary.Running() {
@@ -35,6 +36,7 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	primary.Report.Server.LSN = max(primary.Report.Server.LSN, obs.Primary.LSN)
 	switch {
 	case rec.Unfit.Has(next):
+		// The successor's host fails a requirement of the databases, such as a collation version.
 		return nil
 	case successor.Report.Server.ReplayStuck():
 		return nil // the successor could not be promoted until its replay continues
@@ -43,6 +45,7 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	case !hasRoom(successor), wouldFillToo(successor, disk):
 		return nil // the successor would run out of space too
 	case !commitsContinue(rec, obs, next):
+		// Too few synchronous standbys have space, so the successor's commits would block too.
 		return nil
 	}
 	return begin(rec, state.Failover{
@@ -75,8 +78,8 @@ func hasRoom(view state.NodeView) bool {
 	return view.Reachable && len(view.Report.FileSystems) > 0 && !view.Report.LowDiskSpace()
 }
 
-// commitsContinue reports whether a new primary would have enough synchronous standbys with free disk space. Otherwise
-// writes would block there too.
+// commitsContinue reports whether commits would complete with the named node as the new primary. If they wait for
+// synchronous standbys, enough of those must stream now, and have free disk space.
 func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool {
 	replication := rec.Spec.Replication
 	// In these modes, commits do not block for lack of standbys.
@@ -96,8 +99,9 @@ func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool
 	return standbys >= replication.SyncStandbys
 }
 
-// storageWaitReason returns the reason why a switchover waits for another standby: the best standby that has promised
-// is unready, is low on disk space, or has a storage fault. The result is empty if no better standby may still promise.
+// storageWaitReason returns the reason why a switchover waits for another standby. It waits if the best standby that
+// has disconnected from the old primary (promised) fails a readiness check, is low on disk space, or has a storage
+// fault, and a standby without that defect may still promise. Otherwise the result is empty.
 func (c *chooser) storageWaitReason() string {
 	switchoverToAny := c.in.Kind == state.KindSwitchover && c.in.Target == ""
 	if !switchoverToAny {

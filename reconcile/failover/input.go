@@ -30,7 +30,8 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	in.OldPrimary = oldPrimaryOf(rec, obs)
 	branching := in.OldPrimary.WAL.State == state.WALBranching
 	oldIsStandby := neverPromoted(rec, obs)
-	// A branching old primary is a standby too, but only in order to begin a new timeline.
+	// A branching old primary is a standby too, but only in order to begin a new timeline. An old primary that was
+	// never promoted counts as Dead once it has stopped, or has disconnected like the other standbys.
 	if oldIsStandby && !branching && in.OldPrimary.Dead {
 		in.OldPrimary.PromotionNotStarted = liveness.PromotionNotStarted(rec, obs, failover.OldPrimary)
 	}
@@ -50,12 +51,15 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	}
 	ready := readiness.During(rec, obs, failover.Kind, failover.OldPrimary)
 	for i, n := range in.Nodes {
+		// These are a failed and a missing check of what a primary needs. Both only break ties.
 		in.Nodes[i].Unready, in.Nodes[i].Unchecked = ready.Obstacles(n.Node)
 		isSwitchoverTarget := failover.Kind == state.KindSwitchover && n.Node == failover.Target
 		if isSwitchoverTarget && rec.Passive(n.Node) && !n.Promised {
 			// The target is in another site, so the old primary's last WAL must cross the WAN.
 			in.WaitLimit = SwapTimeout
 		}
+		// A spool is WAL that the node's ramd has confirmed, but its server has yet to replay. The node promises
+		// (reports the final end of its WAL) only after that replay.
 		replaysSpool := obs.Nodes[n.Node].Running() && rec.Assignments[n.Node].Data.Spooled()
 		if failover.AcceptLoss && replaysSpool {
 			// A choice without this node's promise would lose more than necessary. Adding the time that has passed
@@ -95,8 +99,9 @@ func newCandidate(rec *state.Record, n spec.Node, r state.Report) state.Candidat
 	return c
 }
 
-// candidateOf returns a data node as a candidate, with its promise or the reason why it has given none. S2 depends on
-// this function, because promotion.Verify trusts every promise.
+// candidateOf returns a data node as a candidate, with its promise or the reason why it has given none. A node has
+// promised if it can receive no more WAL from the old primary, even after a restart, and the end of its WAL is known.
+// No acknowledged write is lost (S2) only if this function is right, because promotion.Verify trusts every promise.
 func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candidate {
 	view := obs.Nodes[n.Name]
 	assigned := rec.Assignments[n.Name]
@@ -114,7 +119,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 
 	detached := observedWhileDetached(rec, assigned, view)
 	if detached && needsRewind(rec, view) && report.Activity == nil {
-		// The server is stopped, and no action of its agent is about to start it.
+		// The server is stopped and must be repaired, and no action of its agent is about to start it. It confirms no
+		// commits, which counts as a promise.
 		candidate.CatchingUp = assigned.Data.State != state.DataComplete
 		return awaitingRepair(candidate, report)
 	}
@@ -133,6 +139,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	case rec.PredatesRestore(report.Data):
 		candidate.NotPromisedReason = state.DataPredateRestore
 	case isCopied(report):
+		// The copy may lack writes that the node has acknowledged.
 		candidate.NotPromisedReason = "its data directory is a copy that ramd did not create"
 	case !usable:
 		candidate.NotPromisedReason = "it has no usable data directory"
@@ -147,6 +154,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 		candidate.Reachable = false // no promise will come soon, so the failover must not wait for one
 		candidate.NotPromisedReason = "it is delayed, and has not read all of its WAL yet"
 	case assigned.Data.Spooled():
+		// The node's ramd has confirmed WAL that the server's position does not include yet.
 		candidate.NotPromisedReason = "it has not replayed the WAL in its spool yet"
 	case assigned.FetchesWAL():
 		candidate.NotPromisedReason = "it fetches the WAL that it lacks"
@@ -230,14 +238,16 @@ func withoutForeignTimeline(rec *state.Record, n state.Candidate) state.Candidat
 	if rec.Assignments[n.Node].KeepsOwnHistory() {
 		return n // an operator has chosen that timeline
 	}
+	// The promise still counts, but the node cannot be chosen. Its position only bounds what it may have confirmed.
 	n.NeedsRewind = true
 	n.ReceivedUpTo = max(n.LSN, n.DamagedUpTo)
 	n.LSN = 0
 	return n
 }
 
-// awaitingRepair returns the candidate for a stopped server that must pass rejoin.Verify before it starts. Such a
-// server confirms no commits, which counts as a promise, but its WAL cannot be used.
+// awaitingRepair returns the candidate for a stopped server, such as a previous primary, whose WAL must be compared
+// with the next primary's (rejoin.Verify) before it starts. Such a server confirms no commits, which counts as a
+// promise, but its WAL cannot be used.
 func awaitingRepair(n state.Candidate, r state.Report) state.Candidate {
 	n.Promised = true
 	n.NeedsRewind = true
@@ -246,7 +256,8 @@ func awaitingRepair(n state.Candidate, r state.Report) state.Candidate {
 	n.Timeline = max(r.Data.Timeline, r.Data.RecoveryTimeline)
 	n.LSN = 0
 	if r.Data.Standing == pg.WALUnproven {
-		// In a prediction, the server may still be running.
+		// A server that ram did not control may have written to the directory. ReceivedUpTo bounds the commits that the
+		// node may have confirmed. In a prediction, the server may still be running.
 		n.ReceivedUpTo = cmp.Or(r.Data.ReceivedUpTo, r.Server.LSN)
 	}
 	return n
@@ -255,10 +266,12 @@ func awaitingRepair(n state.Candidate, r state.Report) state.Candidate {
 // UnverifiedReason returns why the WAL of a running standby is not known to lie within the cluster's history (S11), or
 // an empty string. Such a standby is no candidate, however far ahead it appears.
 func UnverifiedReason(rec *state.Record, a state.Assignment, r state.Report) string {
-	// No primary is left with which pending WAL could be compared, so only an operator can choose such a standby.
+	// The WAL of a cascading standby is pending until it has been compared with the primary's. In a failover no primary
+	// is left for that, so only an operator can choose such a standby.
 	requested := rec.Failover != nil && rec.Failover.AcceptLoss && rec.Failover.Target == a.Node
 	switch {
 	case r.Data.Standing == pg.WALUnproven:
+		// A server that ram did not control may have written to the data directory.
 		return state.UnprovenWAL
 	case a.HasUnverifiedTimeline(r.Server):
 		return UnverifiedTimeline
@@ -307,7 +320,8 @@ func needsRewind(rec *state.Record, view state.NodeView) bool {
 	case data.Rewinding:
 		return true // a rewind has begun, and has not finished
 	case data.Standing == pg.WALUnproven:
-		return true // a server without a grant may have written to the directory (S11)
+		// A server that ram did not control may have written to the directory (S11).
+		return true
 	}
 	// A copy of a primary has that primary's control file, but has not run as a primary itself.
 	return data.WasPrimary() && !data.Copied

@@ -7,8 +7,9 @@ import (
 )
 
 // MayHaveLost reports whether a node may have acknowledged writes that the current primary lacks. It examines each
-// choice of a primary since the node was last the primary, and returns false only if all of them were based on the
-// promises of a sync quorum.
+// choice of a primary since the node was last the primary, beginning with the latest. It returns false only if in all
+// of them every commit had waited for synchronous standbys, no loss was permitted, and the standbys' positions could be
+// trusted.
 func MayHaveLost(rec *state.Record, node string) bool {
 	for _, d := range slices.Backward(rec.Decisions) {
 		in := d.Input
@@ -19,7 +20,9 @@ func MayHaveLost(rec *state.Record, node string) bool {
 		case !state.Synchronous(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
 			return true // some commits had waited for no standby
 		case anyColdStart(in):
-			return true // a standby may have lost writes that it acknowledged
+			// A standby had not streamed since its ramd started, so its disks may come from an older snapshot, and lack
+			// writes that it acknowledged.
+			return true
 		case in.OldPrimary.Node == node && decision.Chosen != node:
 			return false // this choice replaced the node, so earlier choices do not concern its writes
 		}

@@ -9,7 +9,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// oldPrimaryOf returns the state of the old primary of the failover in progress.
+// oldPrimaryOf returns the state of the old primary of the failover in progress: whether it can still commit, whether
+// it could be started again, and where its WAL ends.
 func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	name := rec.Failover.OldPrimary
 	n, _ := rec.Spec.Node(name)
@@ -24,6 +25,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	old.RestartedBefore = liveness.RestartedInTerm(rec, rec.Term-1)
 	switch {
 	case isBranching(rec, obs):
+		// The node runs as a standby on its own WAL, so neither a restart nor its last shutdown is of interest.
 		reason := fmt.Sprintf("node %s replays its WAL before it begins a new timeline", name)
 		old.WAL = state.WALCheck{State: state.WALBranching, Reason: reason}
 		return old
@@ -37,6 +39,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	isMember := rec.Members[name].Name != ""
 	old.DataIntact = old.Dead && startable && isMember
 	if old.DataIntact {
+		// A restart also requires that the node still has all WAL that it wrote.
 		old.WAL = checkWAL(rec, obs)
 	}
 	if obs.Nodes[name].Report.ColdStart() && old.WAL.State != state.WALBehind {
@@ -111,20 +114,25 @@ func neverPromoted(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Failover.OldPrimary]
 	assigned := rec.Assignments[rec.Failover.OldPrimary]
 	r := view.Report
-	// A watermark is recorded only for a primary that has been seen to accept writes.
+	// A watermark (a WAL position in the cluster state) is recorded only for a primary that has been seen to accept
+	// writes. Such a node is validly a standby again only if it was assigned to start as one on its own WAL, which
+	// KeepsOwnHistory shows.
 	if rec.PrimaryWatermark().Term != 0 && !assigned.KeepsOwnHistory() {
 		return false // the node was promoted, whatever its data directory shows
 	}
 	if !observedWhileDetached(rec, assigned, view) {
 		return false // the agent may have promoted the server since the observation
 	}
+	// Data.Standby shows only that standby.signal exists. WasPrimary uses the control file, which shows whether the
+	// last server on the directory ran as a primary.
 	hasStandbyData := r.Data.State == pg.DirCluster && r.Data.Standby && !r.Data.WasPrimary()
 	acceptsNoWrites := r.Server.State == pg.ServerStopped || r.Server.Recovery
 	return hasStandbyData && acceptsNoWrites
 }
 
-// confirmedDead reports whether the old primary's agent, which holds an assignment of the new term,
-// has confirmed that no process of the old server is left.
+// confirmedDead reports whether the old primary's agent, which holds an assignment of the new term, has confirmed that
+// its server cannot act as the primary: the server has stopped, or is a standby that has disconnected and found the end
+// of its WAL.
 func confirmedDead(rec *state.Record, obs state.Observed) bool {
 	view := obs.Nodes[rec.Failover.OldPrimary]
 	assigned := rec.Assignments[rec.Failover.OldPrimary]
@@ -140,11 +148,12 @@ func confirmedDead(rec *state.Record, obs state.Observed) bool {
 	if server.State == pg.ServerStopped {
 		return true
 	}
-	// A server that was never promoted is started again as a standby. It counts as dead once it has promised, in one of
-	// the following two ways.
+	// A server that was never promoted is started again as a standby. It counts as dead once it has disconnected, in
+	// one of two ways. If it accepts no connections, its agent has killed and restarted it without an upstream.
 	if hasRestartedWithoutSession(assigned, report) {
 		return true
 	}
+	// Otherwise the running server has loaded a configuration without an upstream.
 	runsAsStandby := server.State == pg.ServerRunning && server.Recovery
 	detached := assigned.Detached() && report.HasLoaded(assigned) && report.HasFinished(assigned)
 	return runsAsStandby && detached && server.AllWALRead

@@ -25,13 +25,16 @@ func (c *chooser) recallPredecessor() {
 		"primary before it, starts as a standby with its own WAL", old.Node, node)})
 }
 
-// withPredecessor returns the input that is expected once the old primary's predecessor has promised as a standby. needed
-// is set if that node would then be chosen, and no node can be chosen without it.
+// withPredecessor returns the input that is expected once the predecessor, the primary before the old one, has started
+// as a standby on its own WAL and reported the end of that WAL. needed is set if that node would then be chosen, and no
+// node can be chosen without it. The returned input is meaningful only if needed is set.
 func withPredecessor(in state.FailoverInput) (_ state.FailoverInput, needed bool) {
+	// inherited describes the WAL with which the old primary was chosen.
 	inherited := in.OldPrimary.Inherited
 	i := slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == inherited.Predecessor })
 	switch {
 	case i < 0:
+		// The predecessor is unknown, or takes no part in this failover.
 		return in, false
 	case in.AcceptLoss:
 		// An operator who accepts data loss must name a previous primary, because it may lack any number of writes.
@@ -42,7 +45,9 @@ func withPredecessor(in state.FailoverInput) (_ state.FailoverInput, needed bool
 	n := in.Nodes[i]
 	switch {
 	case n.ManualPromotion || n.ReceivedUpTo != 0:
-		return in, false // the predecessor has run without a grant, so its WAL is not the cluster's (S11)
+		// A server that ram did not control may have run on the predecessor's data, so that WAL may not be the
+		// cluster's (S11).
+		return in, false
 	case !n.IntactOldPrimary || n.Timeline != inherited.End.Timeline:
 		return in, false // the predecessor's data is no longer as it was at the end of its term
 	case chosenAfterTransfers(in) != "":

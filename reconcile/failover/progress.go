@@ -20,6 +20,9 @@ const rejectedLeases = 6
 
 // restoreProgress replaces a primary that shows no failure, but through which commits do not complete at their normal
 // rate. It does so only if a successor would do better. See "The progress rule" in DESIGN.md.
+//
+// There are two causes: the other nodes find their network paths to the primary poor, or too few standbys confirm the
+// primary's WAL for too long. The result is the zero NextAction if neither applies, or if failover.automatic is false.
 func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	if !rec.Spec.Failover.Automatic {
 		return NextAction{}
@@ -33,10 +36,12 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	if reason, fault := poorPaths(rec, obs, rec.Primary); reason != "" && !isExcused(rec, obs, fault, stalledFor) {
 		r := replacement{rec: rec, obs: obs, reason: reason}
 		if r.lastWALCanArrive(unconfirmedFor) {
+			// The standbys can still receive the WAL of a clean shutdown, so nothing need be lost.
 			return r.switchOver()
 		}
 		return r.failOver()
 	}
+	// The paths are no reason, so only a stall remains. No limit for a stall is shorter than a lease.
 	if stalledFor < rec.Spec.Failover.Lease.Std() {
 		return NextAction{}
 	}
@@ -48,8 +53,9 @@ func restoreProgress(rec *state.Record, obs state.Observed) NextAction {
 	return replacement{rec: rec, obs: obs, reason: reason, awaitedFor: limit}.failOver()
 }
 
-// isExcused reports whether a load or a restart explains the poor paths to the primary. fault is as in poorPaths, and
-// stalledFor is how long too few standbys have confirmed WAL.
+// isExcused reports whether a load or a restart explains the poor paths to the primary, so that the primary is not
+// replaced. fault has the server's error if the nodes reach the server but cannot use it, and is zero for a fault of
+// the network. stalledFor is how long too few standbys have confirmed WAL.
 func isExcused(rec *state.Record, obs state.Observed, fault state.PathResult, stalledFor time.Duration) bool {
 	primary := obs.Nodes[rec.Primary]
 	// A load slows the confirmations down, but does not stop them. Nor does it make the server reject logins.
@@ -79,6 +85,8 @@ type replacement struct {
 
 // lastWALCanArrive reports whether a switchover is possible: the primary's ramd reports, and its standbys still confirm
 // WAL.
+//
+// unconfirmedFor is how long too few standbys have confirmed WAL.
 func (r replacement) lastWALCanArrive(unconfirmedFor time.Duration) bool {
 	isBlocked := func(name string) bool {
 		return r.obs.Nodes[name].Report.PathTo(r.rec.Primary, state.ServiceReplication) == state.PathBlocked
@@ -113,6 +121,7 @@ func (r replacement) switchOver() NextAction {
 // the better one. That node is then replaced in turn.
 func (r replacement) failOver() NextAction {
 	// Without a sync quorum, clients that still reach the primary would lose their commits.
+	// A primary is quiet if it writes no more WAL than an idle server does.
 	isQuiet := r.obs.Nodes[r.rec.Primary].QuietFor >= r.rec.Spec.Failover.Lease.Std()
 	if !state.Synchronous(r.rec.Sync.All()) && !isQuiet {
 		return NextAction{}
@@ -138,6 +147,8 @@ func (r replacement) successor(kind state.FailoverKind) (target, chosen string) 
 	if chosen := Predict(in).Chosen; !needsTarget && r.isBetterPrimary(chosen) {
 		return "", chosen
 	}
+	// The standbys are tried as targets, in the order of preference. A target only wins ties in WAL, so another node
+	// may still be chosen.
 	for _, n := range newChooser(in).promised {
 		if n.CanBeChosen() && r.isBetterPrimary(n.Node) {
 			return n.Node, Predict(Expect(r.rec, r.obs, kind, n.Node, false)).Chosen
@@ -164,12 +175,15 @@ func commitsUnconfirmedFor(rec *state.Record, obs state.Observed) time.Duration 
 			silences[i] = min(obs.Nodes[name].Report.NotStreamingFor, primary.SinceReport)
 		}
 	}
+	// A commit needs K confirmations, so the K-th shortest silence determines the stall.
 	slices.Sort(silences)
 	return silences[set.K-1]
 }
 
-// poorPaths describes the paths to a primary if too few standbys have a usable one, and otherwise returns an empty
-// string. fault is a poor path with an error of the server, if there is one.
+// poorPaths describes the network paths to a primary's PostgreSQL if one node finds its path poor, another has evidence
+// that agrees, and too few standbys have a usable path. Otherwise reason is empty. A path is poor if it loses many
+// packets, or if the connections over it keep failing. fault is a poor path with an error of the server, if there is
+// one.
 func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason string, fault state.PathResult) {
 	// from has the nodes that find their path poor. The nodes in cutOff have only failed a check of their link.
 	var from, witnesses, cutOff []string
@@ -177,6 +191,7 @@ func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason st
 		path := obs.Nodes[n.Name].Report.Path(state.Link{To: primary, Service: state.ServiceReplication})
 		switch {
 		case !obs.Nodes[n.Name].Reachable:
+			// The node's last report may be of any age.
 		case path.Quality.Poor():
 			from = append(from, n.Name)
 			if path.Error != "" {
@@ -212,6 +227,7 @@ func poorPaths(rec *state.Record, obs state.Observed, primary string) (reason st
 		usable = topology.SpanningMembers(primary, usable) // the others may not confirm commits alone
 	}
 	if len(usable) >= max(standbysPerCommit(rec), 1) {
+		// Enough standbys can still confirm commits.
 		return "", fault
 	}
 	if fault.Error != "" {
@@ -251,6 +267,7 @@ func stallLimit(rec *state.Record, obs state.Observed) (limit time.Duration, isL
 	if slices.ContainsFunc(readiness.Of(rec, obs)[rec.Primary], stopsCommits) {
 		return lease, true // the cause is on the primary's host
 	}
+	// The sync sets of earlier terms are kept until the primary is observed to use its own.
 	if len(rec.Sync.Previous) > 0 {
 		return 0, false // no commit has completed in this term, so the cause has followed the primary
 	}
@@ -261,6 +278,7 @@ func stallLimit(rec *state.Record, obs state.Observed) (limit time.Duration, isL
 		return reachesPort && view.Report.NotStreamingFor > 0
 	}
 	if slices.ContainsFunc(rec.Sync.Target().Members, isRejected) {
+		// ramd usually repairs the cause, such as a missing slot or a changed password, and gets time for that.
 		return rejectedLeases * lease, true
 	}
 	return lease, true
@@ -280,6 +298,7 @@ func (r replacement) isBetterPrimary(node string) bool {
 		return false
 	}
 	if rec.Unfit.Has(node) || !r.awaitsWAL(node) {
+		// The host fails a requirement of the databases, or the standby may have caused the stall itself.
 		return false
 	}
 	// The group is the standby and its peers: the nodes, other than the primary, to which it is well connected.
@@ -295,6 +314,8 @@ func (r replacement) isBetterPrimary(node string) bool {
 		return false
 	}
 	topology := rec.Topology()
+	// standbys are the peers that could confirm the new primary's commits: at once, or after a repair that only the
+	// poor path to the present primary prevents.
 	standbys := slices.DeleteFunc(topology.Confirmers(node), func(name string) bool {
 		if !isPeer(name) || !ready.Can(name, readiness.Confirm) {
 			return true
@@ -326,7 +347,9 @@ func stopsCommits(u readiness.Unmet) bool {
 	return slices.Contains([]readiness.Need{readiness.NeedLogin, readiness.NeedDisk, readiness.NeedCertificate}, u.Need)
 }
 
-// keepsZones reports whether commits may depend on a new primary and its standbys as far as zones are concerned.
+// keepsZones reports whether commits may depend on a new primary and its standbys as far as zones are concerned. If
+// commits must be stored in two zones, that takes a standby in another zone, or evidence that the standbys of the other
+// zones are lost.
 func (r replacement) keepsZones(primary string, standbys []string) bool {
 	topology := r.rec.Topology()
 	local := topology.InZoneOf(primary)
@@ -386,6 +409,9 @@ func switchesOverPoorPaths(rec *state.Record, obs state.Observed) bool {
 
 // abandonSwitchover turns a switchover over poor paths into a failover if it takes too long, or would restart the old
 // primary. It returns nil in any other case.
+//
+// Poor paths are a faulty network between the other nodes and the old primary. Unlike a switchover, a failover does not
+// wait for the old primary's last WAL to cross that network.
 func abandonSwitchover(rec *state.Record, obs state.Observed) *state.BeginFailover {
 	if !switchesOverPoorPaths(rec, obs) {
 		return nil

@@ -12,6 +12,10 @@ import (
 
 // chooseByPromises ranks the nodes when synchronous replication was active. The best standby comes first if it has every
 // acknowledged write, then the old primary, then a removed node, and last the choices that need an operator's consent.
+//
+// A standby has promised once it has durably disconnected from the old primary and reported the end of its WAL. With
+// too few promises, the remaining standbys could still confirm the old primary's commits, or have a write that the best
+// standby lacks. A removed node has left the spec, but may have confirmed commits before that.
 func (c *chooser) chooseByPromises() {
 	best := c.best()
 	grounds, objection := c.lossless(best)
@@ -67,8 +71,9 @@ func (c *chooser) chooseByPromises() {
 	}
 }
 
-// chooseBest chooses best, a standby that has every acknowledged write. The exceptions are an old primary that may have
-// more WAL, and a requested node that may still catch up.
+// chooseBest chooses best, a standby that has every acknowledged write. There are three exceptions: an old primary that
+// may have more WAL is restarted, a requested node that may still catch up is awaited, and a switchover returns to the
+// old primary if best lacks the shutdown checkpoint.
 func (c *chooser) chooseBest(best state.Candidate, grounds promotion.Grounds) {
 	if c.oldPrimaryMayHaveMore(best) {
 		// The disks of a node that has promised, not necessarily best, may come from a snapshot. Its promise may then
@@ -125,6 +130,8 @@ func (c *chooser) promoteWithConsent(n state.Candidate, reason string) {
 		c.promote(n, grounds, reason, "") // the consent is not needed
 		return
 	}
+	// furthest is the synchronous standby with the most WAL. c.in.Confirmed is a position that is known to have been
+	// acknowledged.
 	furthest := c.rule.FurthestMember()
 	if furthest.End.After(n.End()) && furthest.End.LSN >= c.in.Confirmed {
 		// The furthest member has every acknowledged write, so its position bounds the loss.
@@ -133,11 +140,13 @@ func (c *chooser) promoteWithConsent(n state.Candidate, reason string) {
 		c.promote(n, promotion.Consent, reason, loss)
 		return
 	}
+	// No standby's position bounds the loss, so the description uses the old primary's.
 	c.promote(n, promotion.Consent, reason, wording.Loss(c.in.OldPrimary, n))
 }
 
-// promiseAdvice returns the operator's next action while promises are missing. The advice mentions data loss only if
-// the promises of all reachable nodes would not suffice.
+// promiseAdvice returns the operator's next action while too few standbys have disconnected from the old primary
+// (promised). The advice mentions data loss only if no reachable node has yet to promise, or if the promises of all of
+// them would not suffice.
 func (c *chooser) promiseAdvice() string {
 	in := c.in
 	pending := []string{}

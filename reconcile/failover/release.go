@@ -9,10 +9,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// whileReleasing decides the next action during a release, when automatic failover is disabled and an operator may
-// promote a server manually. No lease fences released servers, so the primary is restarted only if no other server can
-// have been promoted. failure is empty while the primary works. canRestart is set if the primary has stopped and has
-// its data.
+// whileReleasing decides the next action during a release, in which ram hands the servers over to another manager.
+// Automatic failover is then disabled, and an operator may promote a server manually. No lease fences released servers,
+// so the primary is restarted only if no other server can have been promoted. failure is empty while the primary works.
+// canRestart is set if the primary has stopped and has its data.
 func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRestart bool) NextAction {
 	switch {
 	case failure == "":
@@ -33,6 +33,9 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 // RestartDuringRelease returns the change that restarts a stopped primary on an operator's request during a release, or
 // the reason why that is not possible. The request is not stored, because it could otherwise start the primary after an
 // operator has promoted another server.
+//
+// In a release, ram hands the servers over to another manager. nodes are those that the operator has named, which must
+// be only the primary. Unlike whileReleasing, this function does not check for another primary.
 func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string) (change *state.StateChange, blocker string) {
 	assigned := rec.Assignments[rec.Primary]
 	released := assigned.Release() != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != ""
@@ -83,7 +86,9 @@ func PromotedDuringRelease(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// ManualPromotionHint returns instructions for obtaining a primary during a release.
+// ManualPromotionHint returns instructions for obtaining a primary during a release, in which ram hands the servers
+// over to another manager and performs no failover. If a promotion is necessary, the instructions name the running
+// standby with the most WAL.
 func ManualPromotionHint(rec *state.Record, obs state.Observed) string {
 	// No node has been assigned to release its server yet, so the release can still be undone.
 	if len(rec.ToRelease()) == 0 {

@@ -9,6 +9,8 @@ import (
 
 // awaitReplay postpones the choice of a standby until it has replayed its WAL. A standby that was stuck may never
 // finish, so the old primary is restarted instead as soon as that is safe.
+//
+// Only replay proves that WAL is intact: a promotion ends recovery at the first invalid record, without an error.
 func (c *chooser) awaitReplay() {
 	n, promised := c.promiseOf(c.decision.Chosen)
 	if !promised {
@@ -23,6 +25,7 @@ func (c *chooser) awaitReplay() {
 		return
 	}
 	old := c.in.OldPrimary
+	// From Acknowledged on, the old primary is known to have every acknowledged write.
 	restartLosesNothing := old.Restartable() && c.rule.Old.WAL >= promotion.Acknowledged
 	if c.timedOut() && restartLosesNothing {
 		c.restartOld(fmt.Sprintf("WAL replay was stuck on node %s, and has not finished since its restart", n.Node))
@@ -33,7 +36,8 @@ func (c *chooser) awaitReplay() {
 	c.decision.AwaitReplay = n.Node
 }
 
-// setReplay adds the replay state of a node's server to its candidate.
+// setReplay adds the replay state of a node's server to its candidate: whether the replay is stuck, whether the WAL is
+// damaged, and how much of it is left to replay.
 func setReplay(c *state.Candidate, rec *state.Record, r state.Report) {
 	server := r.Server
 	assigned := rec.Assignments[c.Node]

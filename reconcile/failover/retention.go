@@ -21,6 +21,9 @@ func RetentionFor(rec *state.Record, node string, observe func() state.Observed)
 // retention computes the positions of pg.WALRetention from the primary and the standbys that may confirm commits. It
 // accepts only a standby's own report as evidence of a copy, because a replication slot can be dropped and created
 // again at a later position.
+//
+// The positions determine where the WAL store of a witness begins, and which WAL it may remove. The result is zero
+// unless a current report shows that the primary accepts writes.
 func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 	view := obs.Nodes[rec.Primary]
 	current := view.Freshness(rec.Assignments[rec.Primary]) == state.Current && !rec.PredatesRestore(view.Report.Data)
@@ -73,6 +76,7 @@ func retention(rec *state.Record, obs state.Observed) pg.WALRetention {
 		keep.Elsewhere = max(keep.Elsewhere, primary.Server.SwitchPoint)
 	}
 	if archived := archivedUpTo(primary); rec.Spec.Archive != nil && archived != 0 {
+		// The archive is a copy too. If no standby's position is known, an empty store begins where the archive ends.
 		keep.Elsewhere = max(keep.Elsewhere, archived)
 		keep.From = cmp.Or(keep.From, max(archived, keep.Oldest))
 	}

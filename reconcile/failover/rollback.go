@@ -13,6 +13,10 @@ import (
 
 // checkWAL determines whether the stopped primary, or the old primary of a failover, still has all WAL that it wrote. It
 // applies promotion.CheckWAL, but first waits for the positions that will be reported shortly.
+//
+// WAL can be missing if the host's disks have returned to a snapshot. That is possible after any start of ramd (a cold
+// start). The evidence is the WAL of the other nodes, and the watermark: a position of the primary that the leader has
+// recorded in the cluster state. The result has a Reason unless its State is WALComplete.
 func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	node := liveness.MonitoredNode(rec)
 	report := obs.Nodes[node].Report
@@ -47,6 +51,7 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	}
 	rule, starting := otherHolders(rec, obs)
 	own := promotion.Evidence{End: check.End, ColdStart: report.ColdStart()}
+	// holders are the nodes that prevent a better result: they have more WAL, or have not shown the end of theirs.
 	completeness, holders := promotion.CheckWAL(rule, own, assigned.Grant.Timeline, mark.Flushed)
 	var names []string
 	for _, e := range holders {
@@ -83,7 +88,8 @@ func checkWAL(rec *state.Record, obs state.Observed) state.WALCheck {
 	}
 }
 
-// startsShortly reports whether a node that has not shown the end of its WAL is in a state that lasts for seconds at most.
+// startsShortly reports whether a node that has not shown the end of its WAL is in a state that lasts for seconds at
+// most, so that the check of a stopped primary's WAL should wait for the node.
 func startsShortly(rec *state.Record, obs state.Observed, node string) bool {
 	switch view := obs.Nodes[node]; {
 	case AwaitingFirstReport(rec, obs, node):
@@ -99,7 +105,8 @@ func startsShortly(rec *state.Record, obs state.Observed, node string) bool {
 	}
 }
 
-// otherHolders returns the evidence about all nodes but the stopped primary, and the names of those that are starting.
+// otherHolders returns how much WAL each data node and WAL witness other than the stopped primary is known to have, as
+// the input of promotion.CheckWAL. starting has the nodes that are expected to show the end of their WAL soon.
 func otherHolders(rec *state.Record, obs state.Observed) (c *promotion.Case, starting []string) {
 	c = &promotion.Case{Sets: state.RuleSets(rec.Sync.CurrentTerm())}
 	var names []string
@@ -119,6 +126,7 @@ func otherHolders(rec *state.Record, obs state.Observed) (c *promotion.Case, sta
 		case positionExpected:
 			starting = append(starting, name)
 		case positionUninvolved:
+			// The node has confirmed no commits, but cannot show the end of its WAL soon.
 			e.Standing = promotion.Uninvolved
 		case positionFinal:
 			e.Standing = promotion.Seen
@@ -133,8 +141,9 @@ func otherHolders(rec *state.Record, obs state.Observed) (c *promotion.Case, sta
 	return c, starting
 }
 
-// missingForProof returns WALCheck.Missing for an old primary that has become a standby. The choice compares it only
-// with the nodes that have promised, so any other member counts as seen only if it has no WAL.
+// missingForProof returns WALCheck.Missing for an old primary that has become a standby: the nodes that could have an
+// acknowledged write which the old primary lacks. The choice compares the old primary only with the nodes that have
+// disconnected from it (promised), so any other member of a sync set counts as seen only if it has no WAL.
 func missingForProof(rec *state.Record, obs state.Observed, in state.FailoverInput) (names []string) {
 	c, _ := otherHolders(rec, obs)
 	for i, e := range c.Holders {
@@ -167,6 +176,9 @@ const (
 
 // standbyPosition returns how much WAL a standby is known to have while the primary is stopped. The position is zero
 // and final for a node that has no usable WAL of the primary's timeline.
+//
+// The second result shows how far the position can be trusted: it is final, is expected soon, is unavailable, is only
+// an upper bound (unverified), or belongs to a node that has confirmed no commits (uninvolved).
 func standbyPosition(rec *state.Record, obs state.Observed, node string) (state.Position, positionProgress) {
 	view := obs.Nodes[node]
 	assigned := rec.Assignments[node]
@@ -242,7 +254,8 @@ func (c *chooser) oldPrimaryMayHaveMore(best state.Candidate) bool {
 	case c.in.Target != "":
 		return false // an operator has requested a node
 	case !anyColdStart(c.in):
-		return false // only a standby with a cold start can have returned from a snapshot
+		// Only a standby that has not streamed since its ramd started can have returned from a snapshot.
+		return false
 	}
 	endUnknown := old.WAL.End == state.Position{}
 	return endUnknown || old.WAL.End.After(best.End())

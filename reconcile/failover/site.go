@@ -7,7 +7,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// priorityOf returns the Candidate.Priority of a node, which is zero for most nodes in a passive site.
+// priorityOf returns the Candidate.Priority of a node. A node in a passive site (one without the primary) gets zero, so
+// that it is never chosen, unless an operator has requested it or it may have confirmed commits.
 func priorityOf(rec *state.Record, n spec.Node) int {
 	if !rec.Passive(n.Name) {
 		return n.Priority

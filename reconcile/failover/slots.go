@@ -31,6 +31,8 @@ func SlotsAfter(rec *state.Record, obs state.Observed, in state.FailoverInput, d
 	node := decision.Chosen
 	old := in.OldPrimary
 	server := obs.Nodes[node].Report.Server
+	// fork.LSN is where the new timeline branches off, and fork.ResumeLSN the furthest position that a consumer is
+	// assumed to have.
 	fork := slotFork(in, node, obs.Nodes[node].Report)
 	hasAllWAL := old.EndsWithin(candidateNamed(in, node))
 	// With synchronized_standby_slots, the consumer of a slot with the option failover receives only WAL that every
@@ -54,6 +56,7 @@ func SlotsAfter(rec *state.Record, obs state.Observed, in state.FailoverInput, d
 			slots[i] = s.Lose(state.SlotDiscarded, "its consumer may be far beyond %s, where the WAL of node %s ended",
 				fork.LSN, node)
 		default:
+			// The slot is kept, and the new primary commits nothing before ResumeLSN.
 			slots[i].Fork = fork
 			slots[i].Fork.ResumeLSN = max(fork.ResumeLSN, s.Fork.ResumeLSN)
 		}
@@ -82,8 +85,9 @@ func slotFork(in state.FailoverInput, node string, report state.Report) state.Sl
 	return fork
 }
 
-// handOverSlots adds the consequences of SlotsAfter to the assignment of the new primary. It returns the change of the
-// slots, or nil if there is none.
+// handOverSlots adds the consequences of SlotsAfter to the assignment of the new primary: the position before which it
+// must commit nothing (ResumeLSN), and the logical slots that it must drop. It returns the change of the slots, or nil
+// if there is none.
 func handOverSlots(
 	rec *state.Record, obs state.Observed, in state.FailoverInput, decision state.Decision, primary *state.Assignment,
 ) *state.SlotChange {
@@ -93,6 +97,7 @@ func handOverSlots(
 		// The forks of earlier failovers count too, because an earlier primary may not have reached their ResumeLSN.
 		primary.Grant.ResumeLSN = max(primary.Grant.ResumeLSN, s.Fork.ResumeLSN)
 		if s.State != state.SlotProtected {
+			// The slot is lost or being reset, so its consumer must not continue from the copy on the new primary.
 			drop := append(slices.Clip(primary.DropSlots), s.Name)
 			primary.DropSlots = slices.Compact(slices.Sorted(slices.Values(drop)))
 		}

@@ -25,7 +25,11 @@ func exceedsSpoolBacklog(backlog pg.Bytes, r state.Report) bool {
 	return r.Data.SegmentSize != 0 && backlog > spoolBacklog*r.Data.SegmentSize
 }
 
-// beginSpools gives the lagging followers of a new primary a spool, if too few others can confirm its commits.
+// beginSpools gives the lagging followers of a new primary a spool, if too few others can confirm its commits. It
+// modifies the assignments in cmd.
+//
+// PostgreSQL connects to a new primary only after it has replayed its own WAL. With a spool, the standby's ramd
+// receives and confirms the new WAL meanwhile. No spool begins during a major upgrade.
 func beginSpools(rec *state.Record, obs state.Observed, cmd *state.CompleteFailover) {
 	if cmd.Sync == nil {
 		return // the old primary continues its timeline
@@ -48,6 +52,7 @@ func beginSpools(rec *state.Record, obs state.Observed, cmd *state.CompleteFailo
 		case n.NeedsRewind, n.Replay != "", a.Data.Spooled():
 			// The node confirms nothing soon, and a new spool would not change that.
 		case !exceedsSpoolBacklog(n.Unreplayed, obs.Nodes[a.Node].Report):
+			// The node has little or nothing to replay, and so connects to the new primary soon.
 			confirming++
 		case n.Promised && !n.CatchingUp:
 			// The spool begins within the standby's WAL. If that WAL were incomplete, the spool would confirm a gap
@@ -100,7 +105,9 @@ func advanceSpools(rec *state.Record, obs state.Observed) *state.StateChange {
 	return &state.StateChange{Revision: rec.Revision, Assignments: list}
 }
 
-// advanceSpool returns the assignment of a node with the next state of its spool.
+// advanceSpool returns the assignment of a node with the next state of its spool, which holds the WAL that ramd has
+// received and confirmed in place of a lagging standby. A spool is first sealed, so that it receives no more WAL. It
+// then ends once PostgreSQL has replayed it, or is abandoned. The assignment is unchanged if no step is due.
 func advanceSpool(rec *state.Record, obs state.Observed, node string) state.Assignment {
 	view := obs.Nodes[node]
 	a := rec.Assignments[node]
@@ -132,12 +139,14 @@ func advanceSpool(rec *state.Record, obs state.Observed, node string) state.Assi
 		// The spool may have lost WAL that it has confirmed.
 		a.AbandonSpool()
 	case cannotReplaySpool(a, report) && mayAbandonSpool(rec, obs):
+		// The standby needs a repair, and a working primary has the spool's WAL or an operator accepts its loss.
 		a.AbandonSpool()
 	}
 	return a
 }
 
-// cannotReplaySpool reports whether a standby needs a repair that its spool cannot provide.
+// cannotReplaySpool reports whether a standby needs a repair before it could replay its spool, the WAL that its ramd
+// has received for it.
 func cannotReplaySpool(a state.Assignment, r state.Report) bool {
 	switch {
 	case r.Problem != nil && r.Server.State != pg.ServerRunning:
@@ -149,6 +158,7 @@ func cannotReplaySpool(a state.Assignment, r state.Report) bool {
 	case r.Data.WasPrimary(), isCopied(r):
 		return true // the data directory is no longer that of the standby for which the spool was begun
 	case r.Server.StuckAtDamage():
+		// The replay cannot get past damaged WAL.
 		return true
 	}
 	// The agent restarts a stuck standby only once, which StuckRestart records.
@@ -177,7 +187,8 @@ func othersConfirm(rec *state.Record, obs state.Observed) bool {
 	return rec.Sync.Settled() && confirming >= set.K
 }
 
-// spoolPosition is like standbyPosition, for a standby with a spool.
+// spoolPosition is like standbyPosition, for a standby with a spool: WAL that its ramd has received in place of
+// PostgreSQL. The position is the end of the spool.
 func spoolPosition(view state.NodeView, a state.Assignment) (state.Position, positionProgress) {
 	spool := view.Report.Spool
 	switch {
@@ -196,23 +207,27 @@ func anySpools(rec *state.Record) bool {
 	return slices.ContainsFunc(rec.Sync.Current.Members, func(name string) bool { return rec.Assignments[name].Spools() })
 }
 
-// expectSpoolReplay changes a candidate in a prediction to its state after its spool has ended.
+// expectSpoolReplay changes a candidate in a prediction to its state after its spool has ended. A spool is WAL that the
+// node's ramd has received and confirmed in place of PostgreSQL.
 func expectSpoolReplay(rec *state.Record, r state.Report, n *state.Candidate) {
 	n.Spooled = false
 	switch a := rec.Assignments[n.Node]; {
 	case !a.Data.Spooled(), r.Spool == nil, r.Spool.Confirmed == 0:
 		// No spool is known to have confirmed WAL for the node.
 	case r.Spool.Confirmed == pg.UnknownLSN, cannotReplaySpool(a, r):
-		// The spool will be abandoned.
+		// The spool may have lost WAL, or cannot be replayed. It will be abandoned, and the node may then lack writes
+		// that it has confirmed.
 		n.CatchingUp = true
 	default:
+		// PostgreSQL will replay the whole spool.
 		n.Timeline = max(n.Timeline, r.Spool.Timeline)
 		n.LSN = max(n.LSN, r.Spool.End)
 	}
 }
 
-// PauseBlocker returns why the cluster should not be paused now, or an empty string. During a pause, a standby cannot
-// return from its spool to the primary. That matters if commits need the standby.
+// PauseBlocker returns why the cluster should not be paused now, or an empty string. After a failover, a lagging
+// standby may stream from a spool, in which its ramd receives the primary's WAL. During a pause, that standby cannot
+// return from its spool to the primary. That matters only if a running primary needs the standby for its commits.
 func PauseBlocker(rec *state.Record, obs state.Observed) string {
 	if !liveness.RunsAsAssignedPrimary(rec, obs) || othersConfirm(rec, obs) {
 		return ""

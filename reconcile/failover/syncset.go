@@ -60,6 +60,8 @@ func usableSyncSet(rec *state.Record, in state.FailoverInput, chosen string) (se
 // findings/diverged-standby-confirms-commits.sh demonstrates this.
 func firstSyncSet(rec *state.Record, obs state.Observed, in state.FailoverInput, primary string) state.SyncSet {
 	t := rec.Topology().Under(primary)
+	// usable has the nodes that can follow at once. It is used only if it needs stand-ins: nodes other than the usual
+	// members, such as one in the primary's zone.
 	if usable, enough := usableSyncSet(rec, in, primary); enough && UsesStandIns(t, primary, usable) {
 		// Commits are confined to one zone only if no standby of another is about to promise.
 		if !usable.ConfinedToZone(t, primary) || expectedElsewhere(rec, obs, in, primary) == "" {
@@ -99,7 +101,9 @@ func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 		return len(in.PreviousSyncSets) > 0 || !state.Synchronous(in.SyncSets)
 	}
 	if n.ReceivedUpTo != 0 {
-		return true // the node joins the sync set once it has passed rejoin.Verify (S11)
+		// A server that ram did not control may have written the node's WAL. The node joins the sync set once it has
+		// passed rejoin.Verify (S11).
+		return true
 	}
 	if n.NeedsRewind {
 		return false // a previous primary is always rewound before it connects
@@ -110,9 +114,10 @@ func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 // promiseDelay is how long a failover waits for further promises once it has enough to choose a primary.
 const promiseDelay = 100 * time.Millisecond
 
-// latePromise returns a standby that will probably promise in a few milliseconds, or an empty string. If the failover
-// completed without that promise, the standby would follow the new primary later, and enter the sync set later still.
-// Commits might have to wait until then.
+// latePromise returns a standby for which the failover should wait briefly, or an empty string. Such a standby will
+// probably promise (disconnect from the old primary, and report the end of its WAL) in a few milliseconds. If the
+// failover completed without that promise, the standby would follow the new primary later, and enter the sync set later
+// still. Commits might have to wait until then.
 func latePromise(rec *state.Record, obs state.Observed, in state.FailoverInput, chosen string) string {
 	if chosen == in.OldPrimary.Node {
 		return ""

@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
-// restrictToSite removes the other sites from the input of a takeover. If those sites return in the meantime, their
-// history may differ from the one in the cluster state.
+// restrictToSite removes the other sites from the input of a takeover, a failover within a site that has formed its own
+// Raft group. If those sites return in the meantime, their history may differ from the one in the cluster state.
 func restrictToSite(rec *state.Record, in *state.FailoverInput) {
 	in.Nodes = slices.DeleteFunc(in.Nodes, func(n state.Candidate) bool { return n.Passive || n.Removed })
 	if old := in.OldPrimary; old.Node != in.Target {
@@ -24,6 +24,9 @@ func restrictToSite(rec *state.Record, in *state.FailoverInput) {
 // chooseInTakeover chooses the node with the most WAL, once the target has promised. The target is the node that the
 // operator was shown. It may be a primary whose site lost the others during a swap, and then first prepares to begin a
 // new timeline.
+//
+// A takeover is a failover to a site that cannot reach a majority of the voters, so the writes of other sites may be
+// lost. A swap is a switchover to another site.
 func (c *chooser) chooseInTakeover() {
 	old := c.in.OldPrimary
 	// ready is set if the target has disconnected from the old primary (promised) and can be chosen. To branch is to

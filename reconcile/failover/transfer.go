@@ -21,7 +21,8 @@ func stallTimeout(f *state.Failover, from string) time.Duration {
 	return 5 * time.Second
 }
 
-// recipient returns the standby that would become the primary, and whether there is one.
+// recipient returns the standby that would become the primary, and so is the one to fetch any missing WAL, and whether
+// there is one. Only standbys that have disconnected from the old primary (promised) are considered.
 func (c *chooser) recipient() (state.Candidate, bool) {
 	if n, promised := c.promiseOf(c.decision.Chosen); promised {
 		return n, true
@@ -80,7 +81,8 @@ func (c *chooser) sources(to state.Candidate) (list []string) {
 	return list
 }
 
-// needsAllSources reports whether the choice of a standby would lose WAL, or is withheld because it would.
+// needsAllSources reports whether the choice of a standby would lose WAL, or is withheld because it would. The standby
+// should then fetch WAL from every node that has more, and from the archive.
 func (c *chooser) needsAllSources(to state.Candidate) bool {
 	if to.Replay != "" {
 		return false // the standby's replay is stuck, so it could not use more WAL
@@ -94,13 +96,15 @@ func (c *chooser) needsAllSources(to state.Candidate) bool {
 	if c.expectsPromises() {
 		return false // a further promise may permit a choice
 	}
-	// No node can be chosen. A transfer helps only if the standby is known to lack WAL.
+	// No node can be chosen. A transfer helps only if the standby is known to lack WAL: its own is damaged, ends before
+	// a position that was acknowledged, or ends before that of another node.
 	isAhead := func(n state.Candidate) bool { return !n.NeedsRewind && n.IsAheadOf(to) }
 	return to.Damaged() || to.LSN < c.in.Confirmed || slices.ContainsFunc(c.promised, isAhead)
 }
 
-// nextTransfer returns the transfer that must precede the decision, or the zero value. A stalled one is repeated only
-// if no node can be chosen without it.
+// nextTransfer returns the transfer that must precede the decision, or the zero value. In a transfer, the standby to
+// fetches WAL from another standby, a witness or the archive. The result is the first source that has not been tried to
+// its end. A stalled transfer is repeated only if no node can be chosen without it.
 func (c *chooser) nextTransfer(to state.Candidate) (retry state.Transfer) {
 	for _, from := range c.sources(to) {
 		t := state.Transfer{From: from, To: to.Node}
@@ -116,7 +120,8 @@ func (c *chooser) nextTransfer(to state.Candidate) (retry state.Transfer) {
 	return retry
 }
 
-// awaitTransfer replaces the decision with a transfer if the next primary must fetch WAL first.
+// awaitTransfer replaces the decision with a transfer if the next primary must first fetch WAL from another standby, a
+// witness or the archive.
 func (c *chooser) awaitTransfer() {
 	to, found := c.recipient()
 	if !found {
@@ -131,6 +136,7 @@ func (c *chooser) awaitTransfer() {
 	}
 	transfer := c.nextTransfer(to)
 	if transfer.To == "" {
+		// No transfer is due, so the decision stands.
 		c.describeTransfers(to)
 		return
 	}
@@ -180,8 +186,8 @@ func (c *chooser) sourceName(from string) string {
 	return "node " + from
 }
 
-// assumeTransfer changes the input of a prediction to the input after the transfers from other nodes. It ignores the
-// archive, whose end is unknown.
+// assumeTransfer changes the input of a prediction as if the next primary had fetched the WAL that other standbys and
+// witnesses have. It ignores the archive, whose end is unknown.
 func assumeTransfer(in *state.FailoverInput) {
 	if in.AcceptLoss && in.Target != "" {
 		// An operator who names a node and accepts data loss is shown the loss that results if the transfers stall.
@@ -194,6 +200,7 @@ func assumeTransfer(in *state.FailoverInput) {
 	}
 	for _, donor := range c.donors(to) {
 		if _, stalled := in.Ended(state.Transfer{From: donor.Node, To: to.Node}); stalled {
+			// A transfer from a node is recorded as ended only if it has stalled.
 			continue
 		}
 		// The donors are sorted, so this one has the most WAL that the standby can get.
@@ -214,7 +221,8 @@ func runningTransfer(rec *state.Record) state.Transfer {
 	return state.Transfer{}
 }
 
-// endedTransfers returns FailoverInput.Transfers, which include the running transfer if it has come to an end.
+// endedTransfers returns FailoverInput.Transfers: the outcomes of the attempts to fetch WAL for the next primary in
+// this failover. They include the running transfer if it has reached the end of the archive, or has stalled.
 func endedTransfers(rec *state.Record, obs state.Observed) []state.EndedTransfer {
 	ended := state.EndedTransfer{Transfer: runningTransfer(rec)}
 	view := obs.Nodes[ended.To]
@@ -232,6 +240,7 @@ func endedTransfers(rec *state.Record, obs state.Observed) []state.EndedTransfer
 	default:
 		ended.Failure = fmt.Sprintf("no WAL arrives from it (see the server log of node %s)", ended.To)
 	}
+	// A transfer that was repeated replaces its earlier outcome.
 	isSame := func(o state.EndedTransfer) bool { return o.Transfer == ended.Transfer }
 	return append(slices.DeleteFunc(slices.Clone(rec.Failover.Transfers), isSame), ended)
 }
@@ -250,10 +259,13 @@ func beginTransfer(rec *state.Record, t state.Transfer) *state.BeginFailover {
 	return &state.BeginFailover{Term: rec.Term, Failover: f, Assignments: []state.Assignment{a}}
 }
 
-// continueTransfer waits as long as ChoosePrimary would request the same transfer. It then returns to
-// state.PhaseChoose, in which the standby promises again. The safety of a choice thus never depends on a transfer.
+// continueTransfer decides the next action while the next primary fetches WAL that it lacks from another standby, a
+// witness or the archive. It waits as long as ChoosePrimary would request the same transfer. It then returns to
+// state.PhaseChoose, in which the standby disconnects from the source and reports the end of its WAL (promises) again.
+// The safety of a choice thus never depends on a transfer.
 func continueTransfer(rec *state.Record, obs state.Observed) NextAction {
 	in := GatherInput(rec, obs)
+	// running.To is the recipient. It is empty if no node is assigned to fetch WAL, and the phase then ends.
 	running := runningTransfer(rec)
 	for i, n := range in.Nodes {
 		if n.Node == running.To {
@@ -263,6 +275,8 @@ func continueTransfer(rec *state.Record, obs state.Observed) NextAction {
 		}
 	}
 	if d := ChoosePrimary(in); running.To != "" && d.Transfer == running {
+		// ChoosePrimary requests a transfer that has ended only in order to repeat one that has stalled. That wait
+		// needs an operator, and so does not count as Recovering.
 		_, stalled := in.Ended(running)
 		return NextAction{WaitingFor: d.Reason, RevokeLeases: !in.OldPrimary.Dead, Recovering: !stalled}
 	}

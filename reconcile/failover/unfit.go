@@ -10,6 +10,9 @@ import (
 
 // avoidsUnfit decides against the standby n if it is unfit, and there may be an alternative that loses nothing: a fit
 // standby that has yet to promise, or the old primary. The result is true if avoidsUnfit has made the decision.
+//
+// A standby is unfit if its host fails a requirement of the databases, such as a collation version. The decision is
+// then a wait or a restart of the old primary. Without an alternative, the result is false, and n is chosen after all.
 func (c *chooser) avoidsUnfit(n state.Candidate) bool {
 	if n.Unfit == "" {
 		return false

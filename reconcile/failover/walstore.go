@@ -21,7 +21,9 @@ func walWitnesses(rec *state.Record) []string {
 	return slices.Compact(names)
 }
 
-// witnessCandidates returns the WAL witnesses as candidates that are never chosen.
+// witnessCandidates returns the WAL witnesses as candidates that are never chosen. A witness has no PostgreSQL, but
+// stores WAL and confirms commits. The choice therefore needs its promise to accept no more WAL from the old primary,
+// and the end of its WAL.
 func witnessCandidates(rec *state.Record, obs state.Observed) (list []state.Candidate) {
 	for _, name := range walWitnesses(rec) {
 		view := obs.Nodes[name]
@@ -91,6 +93,7 @@ func witnessAssignments(rec *state.Record, primary state.Assignment, timeline pg
 	}
 	for _, name := range rec.Spec.WALWitnesses() {
 		if !rec.Assignments[name].HasWALStore() {
+			// The witness has not been assigned to store WAL yet.
 			continue
 		}
 		n, _ := rec.Spec.Node(name)

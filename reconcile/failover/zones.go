@@ -25,6 +25,7 @@ const (
 func StandbyGone(rec *state.Record, obs state.Observed, node string) bool {
 	view := obs.Nodes[node]
 	if view.UnconfirmedFor <= confirmLimit {
+		// The primary has received a confirmation recently, or awaits none.
 		return false
 	}
 	if obs.Nodes[rec.Primary].NewlyWritable {
@@ -44,6 +45,9 @@ func StandbyGone(rec *state.Record, obs state.Observed, node string) bool {
 
 // MayNeedStandIns reports whether commits depend on standbys whose reports are late, but which are not yet unreachable.
 // No event marks the moment at which StandbyGone becomes true for such a standby, so the leader then plans frequently.
+//
+// A stand-in is a standby, such as one in the primary's zone, that confirms commits only while too few of the usual
+// synchronous standbys work. The result is false unless commits must survive the loss of a zone.
 func MayNeedStandIns(rec *state.Record, obs state.Observed) bool {
 	set := rec.Sync.Target()
 	punctual := 0
@@ -59,7 +63,8 @@ func MayNeedStandIns(rec *state.Record, obs state.Observed) bool {
 	return late > 0 && punctual < set.K && rec.Topology().SurvivesZone()
 }
 
-// isDisabled reports whether a node needs more than a start and a connection in order to replicate.
+// isDisabled reports whether a node's own report shows that it needs more than a start and a connection in order to
+// replicate, such as a clone, a rewind or the repair of a fault.
 func isDisabled(r state.Report) bool {
 	switch {
 	case r.WALStore != nil:
@@ -110,7 +115,10 @@ func otherZonesGone(rec *state.Record, obs state.Observed) bool {
 	return t.SurvivesZone() && !slices.ContainsFunc(t.Confirmers(rec.Primary), remainsElsewhere)
 }
 
-// MustLeaveZone reports whether commits wait for the transfer of the Raft leadership to BetterLeader.
+// MustLeaveZone reports whether commits wait for the transfer of the Raft leadership to BetterLeader. That is the case
+// if the standbys of all other zones appear lost to a leader in the primary's zone. Such a leader cannot distinguish
+// their loss from a stalled link, so a leader in another zone must decide whether local standbys may confirm commits
+// instead.
 func MustLeaveZone(rec *state.Record, obs state.Observed) bool {
 	if rec.Spec == nil || MayStayInZone(rec) {
 		return false
@@ -200,8 +208,9 @@ func rankAsLeader(rec *state.Record, obs state.Observed, node string) leaderRank
 	return apartFromData
 }
 
-// expectedElsewhere returns a standby outside the zone of the chosen node that has not promised, but shows no sign of
-// failure. It returns an empty string if there is none.
+// expectedElsewhere returns a standby outside the zone of the chosen node that has not disconnected from the old
+// primary (promised) yet, but shows no sign of failure. With that standby, the new primary's commits could be stored in
+// two zones. The result is empty if there is none.
 func expectedElsewhere(rec *state.Record, obs state.Observed, in state.FailoverInput, chosen string) string {
 	t := rec.Topology().Under(chosen)
 	local := t.InZoneOf(chosen)

@@ -10,6 +10,7 @@ import (
 // the standbys will reach in a switchover; the reason in the decision is then adjusted.
 func Nodes(in state.FailoverInput, decision *state.Decision, awaitsCatchUp bool) (list []state.NodeDecision) {
 	if _, standby := in.Candidate(decision.Chosen); standby && awaitsCatchUp {
+		// The original reason compares positions that are only predicted.
 		decision.Reason = "it is the preferred standby, and will receive all WAL of the primary"
 	}
 	c := &explainer{in, decision, awaitsCatchUp}
@@ -81,7 +82,8 @@ func (c *explainer) candidateReason(n state.Candidate) string {
 	return c.notChosenReason(n)
 }
 
-// oldPrimaryReason returns why an old primary that is not among the candidates is not chosen.
+// oldPrimaryReason returns why an old primary that is not among the candidates is not chosen. It is a candidate only
+// while it runs as a standby.
 func (c *explainer) oldPrimaryReason() string {
 	switch wal := c.in.OldPrimary.WAL; {
 	case wal.State == state.WALBehind, wal.Reason != "" && c.decision.Chosen == "":
@@ -98,7 +100,8 @@ func (c *explainer) oldPrimaryReason() string {
 	return "it was the primary; its PostgreSQL is not confirmed stopped"
 }
 
-// notChosenReason compares n with the chosen node, in the order of preference.
+// notChosenReason returns why the eligible standby n has lost to the chosen node. The cases follow the order of
+// preference of failover.ChoosePrimary, so the result names the first criterion that decides.
 func (c *explainer) notChosenReason(n state.Candidate) string {
 	chosen, isStandby := c.in.Candidate(c.decision.Chosen)
 	sameWAL := "it has as much WAL as node " + chosen.Node
