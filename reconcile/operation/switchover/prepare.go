@@ -62,6 +62,7 @@ func planPreparation(in operation.Input, p Params) (r operation.Result) {
 	preview := dryrun.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, consent)
 	switch {
 	case preview.Rejected() && mayAwaitSuccessor(in, p, preview):
+		// The obstacle, such as a lag of the successor, is likely to end soon.
 		if !in.In(awaitSuccessor) {
 			r.Update(in.Interrupt(awaitSuccessor))
 		}
@@ -96,6 +97,7 @@ func mayAwaitSuccessor(in operation.Input, p Params, preview dryrun.Preview) boo
 		return false // the current wait has lasted too long
 	}
 	if waits > maxSuccessorWaits {
+		// The successor keeps falling behind, and the switchover must not stay pending.
 		return false
 	}
 	if !rec.Admits(state.ToFailOver) {
@@ -123,7 +125,8 @@ func abort(in operation.Input, reason string) (r operation.Result) {
 	return r
 }
 
-// beginStep returns the step that revokes the primary role.
+// beginStep returns the step that begins the switchover: it revokes the primary role, and moves the operation to the
+// phase replace.
 func beginStep(in operation.Input, p Params, consent failover.Consent, preview dryrun.Preview) operation.Step {
 	rec := in.Record
 	begin := failover.BeginRequested(rec, state.KindSwitchover, p.To, consent)

@@ -24,6 +24,7 @@ func Prewarms(rec *state.Record, node string, server pg.Server, awaited bool) bo
 	case rec.Primary == "", a.Duty.Kind != state.DutyFollow, !server.IsStandby():
 		return false // in a failover, replay needs the disk
 	case !nodeplan.InService(a), !nodeplan.InService(rec.Assignments[rec.Primary]):
+		// An adoption, a release, a restore or an upgrade is working on one of the two servers.
 		return false
 	case awaited:
 		return true
@@ -59,8 +60,9 @@ func AwaitingCache(rec *state.Record, node string) (id uint64) {
 	return id
 }
 
-// planPrewarming waits until the possible successors have loaded all the blocks that they can. This phase never fails a
-// switchover: the next phase decides whether the switchover is still possible.
+// planPrewarming waits until the possible successors have loaded all the primary's hot blocks that they can, for at
+// most prewarmLimit. It plans one step for each node that is still loading, and enters the phase prepare once there is
+// none. This phase never fails a switchover: the next phase decides whether the switchover is still possible.
 func planPrewarming(in operation.Input) (r operation.Result) {
 	rec := in.Record
 	id := in.Operation.ID

@@ -85,6 +85,7 @@ func planScheduled(in operation.Input, p Params) (r operation.Result) {
 	if preview.Rejected() {
 		return drop(in, preview.Rejections.String())
 	}
+	// From here on, the operation proceeds like an immediate switchover, which expects to begin the next term.
 	p.From = rec.Primary
 	p.Term = rec.Term + 1
 	u := in.Enter(firstPhase(rec, in.Observed))
@@ -136,7 +137,7 @@ func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
 }
 
 // PreviewScheduled is dryrun.PreviewOf for a switchover at a later time. Current blockers may be resolved by then, so
-// they are only warnings.
+// they are only warnings. Only an error of CheckScheduled rejects the request, and it replaces all warnings.
 func PreviewScheduled(rec *state.Record, obs state.Observed, to string, at, now time.Time) dryrun.Preview {
 	p := dryrun.PreviewOf(rec, obs, state.KindSwitchover, to, failover.Consent{})
 	p.At = at

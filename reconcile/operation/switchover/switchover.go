@@ -86,10 +86,12 @@ func Start(
 		p := Params{From: rec.Primary, To: to, Site: consent.Site, Force: consent.Unfit, Term: rec.Term + 1}
 		phase := firstPhase(rec, obs)
 		if consent.ColdCache {
+			// The operator accepts a successor with a cold cache, so prewarming is skipped.
 			phase = prepare
 		}
 		return state.StateChange{Operation: operation.Start(Name, phase, p.summary(), p)}
 	}
+	// A failover needs no preparation, so the same change starts the operation and revokes the primary role.
 	begin := failover.BeginRequested(rec, kind, to, consent)
 	p := Params{From: begin.Failover.OldPrimary, To: to, Site: consent.Site, Term: rec.Term + 1}
 	if rec.Failover != nil {
@@ -118,12 +120,14 @@ func next(in operation.Input) (r operation.Result) {
 	case isPreparing(in.Operation):
 		return planPreparation(in, p)
 	case in.In(moveVotes):
+		// Another site has become active, and the Raft votes have yet to move there.
 		r.Update(awaitVotes(in, p))
 	case in.In(rejoin):
 		rejoined := hasRejoined(in, p)
 		// After another change of the primary, the operation ends without waiting for the old primary.
 		if rejoined || in.Record.Term != p.Term {
 			u := in.Finish(state.OutcomeDone, "")
+			// The phase is shown as not completed if the old primary has not returned as a standby.
 			u.Interrupts = !rejoined
 			r.Update(u)
 		}
@@ -175,6 +179,9 @@ func hasRejoined(in operation.Input, p Params) bool {
 
 // conclude returns the update for a new primary that accepts writes. The operation fails if the new primary is not the
 // requested node, or is unexpectedly the old primary.
+//
+// Otherwise the operation continues with moving the Raft votes if another site has become active, or waits for the old
+// primary to return as a standby, or is done if it has returned already.
 func conclude(in operation.Input, p Params) *state.OperationUpdate {
 	var decision state.DecisionRecord
 	for _, d := range in.Record.Decisions {
