@@ -152,6 +152,7 @@ func DeclaredRights(block spec.Role) RoleRights {
 		CreateDB: block.CreateDB, CreateRole: block.CreateRole, BypassRLS: block.BypassRLS,
 		NoConnections: block.ConnectionLimit != nil && *block.ConnectionLimit == 0,
 	}
+	// A value that is not a time, such as an empty one, means that the password never expires.
 	if until, err := time.Parse(time.RFC3339, block.ValidUntil); err == nil {
 		r.ValidUntil = until.UTC()
 	}

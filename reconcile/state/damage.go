@@ -85,6 +85,8 @@ func (r *Record) recordSurvey(at time.Time, cmd RecordSurvey) error {
 	return nil
 }
 
+// setSurvey stores the damage that a survey has found in a backup repository. Record.Surveys has only damaged
+// repositories, so a survey without damage removes the entry, as does any survey in a format that lacks the field.
 func (r *Record) setSurvey(at time.Time, repository string, s Survey) {
 	if len(s.Damage) == 0 || r.Format < SurveyFormat {
 		r.Surveys = maps.Clone(r.Surveys)
@@ -92,6 +94,7 @@ func (r *Record) setSurvey(at time.Time, repository string, s Survey) {
 		return
 	}
 	s, _ = InFormat(s, r.Format) // a result from the leader's own node may have newer fields
+	// NeededSince keeps the time of the first of the consecutive surveys that call for a new backup.
 	switch before := r.Surveys[repository]; {
 	case s.NeedsBackup && before.NeedsBackup:
 		s.NeededSince = before.NeededSince

@@ -89,9 +89,10 @@ type DecisionRecord struct {
 	Decision Decision      `json:"decision"`
 }
 
-// checkRelease rejects a spec that starts a release that is not admitted, or that changes a release that has begun.
+// checkRelease returns an error if the next spec may not set or change release_to. A release hands the servers over to
+// another manager, such as Patroni.
 func (r *Record) checkRelease(next *spec.Cluster) error {
-	// A release hands the servers over to another manager.
+	// A release cannot start during a failover, or during an operation with which it conflicts.
 	starts := next.ReleaseTo != "" && !r.Releasing()
 	if starts {
 		return r.Admit(ToRelease)
@@ -110,6 +111,8 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 	if cmd.Term != r.Term {
 		return fmt.Errorf("%w: the failover was decided in term %d, and the cluster is in term %d", ErrStale, cmd.Term, r.Term)
 	}
+	// A failover is refused during a pause, once the spec releases the servers to another manager, and in the phases of
+	// operations that forbid it.
 	if err := r.Admit(ToFailOver); err != nil {
 		return err
 	}
@@ -145,11 +148,12 @@ func (r *Record) beginFailover(at time.Time, by string, cmd BeginFailover) error
 	return r.assignAll(cmd.Assignments)
 }
 
-// amendFailover replaces the failover in progress with the one in cmd. The term does not change, so the promises that
-// were given stay valid.
+// amendFailover replaces the failover in progress with the one in cmd, but keeps its start time and author. The term
+// does not change, so the standbys' promises to accept no more WAL from the old primary stay valid.
 func (r *Record) amendFailover(at time.Time, cmd BeginFailover) error {
 	current := r.Failover
 	next := cmd.Failover
+	// In PhaseDrain the standbys are still connected to the old primary, so a failover cannot return to that phase.
 	if current.Phase != PhaseDrain && next.Phase == PhaseDrain {
 		return fmt.Errorf("%w: the failover has left the phase %s", ErrStale, PhaseDrain)
 	}
@@ -163,7 +167,8 @@ func (r *Record) amendFailover(at time.Time, cmd BeginFailover) error {
 	return r.assignAll(cmd.Assignments)
 }
 
-// reportDiverged adds an event for each previous primary that now takes part in the failover.
+// reportDiverged adds an event for each previous primary that cmd newly assigns to continue with its own WAL, instead
+// of being rewound. It must be called before the assignments of cmd are applied.
 func (r *Record) reportDiverged(at time.Time, cmd BeginFailover) {
 	for _, a := range cmd.Assignments {
 		if a.KeepsOwnHistory() && !r.Assignments[a.Node].KeepsOwnHistory() {
@@ -191,6 +196,7 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	switch {
 	case r.Failover == nil || cmd.Term != r.Term:
 		return fmt.Errorf("%w: no failover is in progress in term %d", ErrStale, cmd.Term)
+	// A zero Timeline means that the old primary continues its own. A new timeline must never have been assigned.
 	case cmd.Timeline != 0 && cmd.Timeline <= r.Timeline:
 		return fmt.Errorf("%w: timeline %d has been used", ErrStale, cmd.Timeline)
 	}
@@ -198,7 +204,8 @@ func (r *Record) completeFailover(at time.Time, cmd CompleteFailover) error {
 	if err := r.Admit(ToChange); err != nil {
 		return err
 	}
-	// The command is trusted only for its observations. The sync sets and the consent come from the cluster state.
+	// The command is trusted only for its observations. The sync sets, and an operator's consent to data loss, come
+	// from the cluster state.
 	cmd.Decision.Input = cmd.Decision.Input.WithTerms(r)
 	if err := admitPrimary(cmd); err != nil {
 		return err
@@ -254,6 +261,7 @@ func (r *Record) cancelStandbyWork(at time.Time, asStandby Assignment, requested
 	// A restart or clone may have been assigned already. The assignment as the primary withdraws it by lowering
 	// Restart, or the version number (generation) of the data directory.
 	restartWithdrawn := asPrimary.Restart < asStandby.Restart
+	// restart is set if the standby had a restart ahead of it, whether only requested or already assigned.
 	restart := requested.Restart || restartWithdrawn
 	r.setRequest(node, Request{Restart: restart && mayRestart})
 	if restart && !mayRestart {
@@ -279,8 +287,8 @@ func (r *Record) cancelStep(at time.Time, kind StepKind, summary string) {
 	r.updateRun(at, p)
 }
 
-// replaceSyncSets makes the new primary's sync set current. The previous sets continue to apply until enough members of
-// the new set have every write acknowledged in earlier terms.
+// replaceSyncSets makes the new primary's sync set (its synchronous_standby_names) current. The previous sets continue
+// to apply to the next failover until enough members of the new set have every write acknowledged in earlier terms.
 func (r *Record) replaceSyncSets(cmd CompleteFailover) {
 	if cmd.Sync == nil {
 		return // the primary and its sync set stay the same

@@ -136,12 +136,14 @@ func (d *downgrade) apply(v reflect.Value, path string) (changed reflect.Value) 
 	return changed
 }
 
+// applyToStruct is apply for a struct: it returns a copy of v without the fields that d.format lacks, at any depth, or
+// the zero Value if v has none. It adds each removed field to d.removed. path is the JSON path of v.
 func (d *downgrade) applyToStruct(v reflect.Value, path string) (changed reflect.Value) {
 	for i := range v.NumField() {
 		f := v.Type().Field(i)
 		name := jsonName(f)
 		if name == "" || v.Field(i).IsZero() {
-			continue
+			continue // the field is not encoded, or has nothing to remove
 		}
 		switch {
 		case f.Anonymous && f.Tag.Get("json") == "":

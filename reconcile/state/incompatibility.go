@@ -8,13 +8,15 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// DescribeIncompatibilities describes the first entries of a list, each with its first indexes, and ends with the
-// remedies. It returns an empty string for an empty list.
+// DescribeIncompatibilities returns a message about the requirements of the databases that a host fails, such as a
+// missing file or another collation version. It describes the first three entries of the list, each with up to three
+// affected indexes, and ends with the remedies for the whole list. It returns an empty string for an empty list.
 func DescribeIncompatibilities(list []pg.Incompatibility) string {
 	const maxShown = 3
 	var parts []string
 	for _, x := range list[:min(len(list), maxShown)] {
 		text := x.String()
+		// IndexCount is the number of all affected indexes, which may exceed that of the names.
 		if names := x.Indexes[:min(len(x.Indexes), maxShown)]; len(names) == x.IndexCount && len(names) > 0 {
 			text += fmt.Sprintf(" (affected indexes: %s)", strings.Join(names, ", "))
 		} else if len(names) > 0 {

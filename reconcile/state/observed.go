@@ -306,7 +306,9 @@ func (o Observed) NeedsRestartToStream(rec *Record, node string) bool {
 	case !view.Running(), !server.Binaries.ServerReplaced(), server.Binaries.Installed == "":
 		return false
 	case assigned.Upstream() == nil, assigned.StopReceiver, !view.Report.HasLoaded(assigned), server.Replaying():
-		return false // it does not try to connect
+		// The standby does not try to connect: it has no upstream, an operator has stopped its replication, it has yet
+		// to load its configuration, or it still replays local WAL.
+		return false
 	}
 	return o.StreamLost(node, rec.Primary)
 }
@@ -315,17 +317,19 @@ func (o Observed) NeedsRestartToStream(rec *Record, node string) bool {
 // connection.
 const receiverHangLimit = 15 * time.Second
 
-// ReceiverHangs reports whether a standby still shows a connection that its upstream has long since closed. A new
-// connection does not count, because the upstream's report may be older.
+// ReceiverHangs reports whether the WAL receiver of a standby hangs: the standby still shows a connection that its
+// upstream has long since closed. A new connection does not count, because the upstream's report may be older.
 func (o Observed) ReceiverHangs(rec *Record, standby string) bool {
 	sender := rec.SenderOf(standby)
 	view := o.Nodes[standby]
 	upstream := o.Nodes[sender]
+	// An adopted standby with its original primary_conninfo, and one that is handed over to another manager, may use an
+	// application_name by which the upstream's report does not identify it.
 	if a := rec.Assignments[standby]; a.KeepsOriginalUpstream() || a.Release() != nil {
-		return false // it may replicate under another application name
+		return false
 	}
 	if view.Report.Spool != nil {
-		return false // its connection is to the local ramd
+		return false // the standby streams from its local ramd, which receives the WAL in its place
 	}
 	// An upstream that is down or not yet promoted is not expected to have a WAL sender for the standby.
 	promoting := sender == rec.Primary && upstream.Report.Server.Recovery

@@ -8,8 +8,12 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// WithTerms returns in with the fields that the cluster state determines: the request, the spec, the sync sets and the
-// watermark. A failover must be in progress. Only the remaining fields, which are observations, depend on the leader.
+// WithTerms returns in with the conditions of the choice, which the cluster state determines: the request, the spec,
+// the sync sets and the watermark (the old primary's last recorded WAL position). A failover must be in progress. Only
+// the remaining fields, which are observations, depend on the leader.
+//
+// The old primary is the one that this failover replaces. If its own promotion never began, the conditions of the
+// failover that chose it still apply.
 func (in FailoverInput) WithTerms(r *Record) FailoverInput {
 	failover := r.Failover
 	replication := r.Spec.Replication
@@ -35,7 +39,8 @@ func (in FailoverInput) WithTerms(r *Record) FailoverInput {
 	old.Node = failover.OldPrimary
 	old.Timeline = r.Assignments[failover.OldPrimary].Grant.Timeline
 
-	// last is the decision of the previous term, as completeFailover has stored it. It is zero if there is none.
+	// last is the decision of the previous failover, as completeFailover has stored it. It is zero if there is none.
+	// before describes the primary that the previous failover replaced.
 	last, _ := findLast(r.Decisions, func(d DecisionRecord) bool { return d.Input.Term == r.Term-1 })
 	choseOldPrimary := last.Decision.Chosen == old.Node
 	before := last.Input.OldPrimary
@@ -52,7 +57,8 @@ func (in FailoverInput) WithTerms(r *Record) FailoverInput {
 		old.LSN = max(old.LSN, before.LSN)
 	}
 
-	// A term that a restore or an upgrade has begun has no decision, and so inherits nothing.
+	// The inheritance is the WAL with which the old primary was chosen. A term that a restore or an upgrade has begun
+	// has no decision, and so inherits nothing.
 	old.Inherited = Inheritance{}
 	if r.Format >= inheritanceFormat && choseOldPrimary {
 		old.Inherited = last.inheritance()
@@ -60,6 +66,7 @@ func (in FailoverInput) WithTerms(r *Record) FailoverInput {
 			old.Inherited = before.Inherited // the inheritance of the primary before it still applies too
 		}
 		predecessor := old.Inherited.Predecessor
+		// In DutyBranch, the primary before the old one runs as a standby on its own WAL, without a rewind.
 		old.Inherited.PredecessorBranches = predecessor != old.Node && r.Assignments[predecessor].Duty.Kind == DutyBranch
 	}
 	if r.PrimaryWatermark().Term == 0 {
@@ -90,7 +97,8 @@ func (d DecisionRecord) inheritance() Inheritance {
 	return inherited
 }
 
-// Case returns the part of the input on which the safety of a promotion depends.
+// Case converts the input to that of promotion.Verify, the safety rule for a new primary. The result has only the facts
+// on which safety depends. Its holders are the places that store WAL: every candidate, and the archive.
 func (in FailoverInput) Case() *promotion.Case {
 	c := &promotion.Case{
 		Sets: RuleSets(in.SyncSets), EarlierSets: RuleSets(in.PreviousSyncSets), Confirmed: in.Confirmed,
@@ -102,7 +110,8 @@ func (in FailoverInput) Case() *promotion.Case {
 	if in.OldPrimary.Inherited.PredecessorBranches {
 		// The old primary's sync set includes its predecessor, on the assumption that the predecessor is rewound before
 		// it runs as a standby. The predecessor now runs without a rewind, and could confirm commits that it lacks
-		// (S2). The old primary therefore needs a new timeline and a new sync set.
+		// (S2). The old primary therefore needs a new timeline and a new sync set, which any value below Complete
+		// enforces.
 		c.Old.WAL = min(c.Old.WAL, promotion.Acknowledged)
 	}
 	for i, n := range in.Nodes {
@@ -129,6 +138,8 @@ func RuleSets(sets []SyncSet) (list []promotion.SyncSet) {
 // evidence converts a candidate for promotion.Case. The kind of holder is promotion.Standby, unless the node is a
 // witness that stores WAL, has unverified WAL (S11), is a former primary, or has a spool.
 func (n Candidate) evidence() promotion.Evidence {
+	// Incomplete marks a node that may lack writes which it has confirmed. A node that is catching up was restored from
+	// a backup, or had damaged WAL.
 	e := promotion.Evidence{
 		Node: n.Node, End: n.End(), DamagedUpTo: n.DamagedUpTo, ColdStart: n.ColdStart,
 		Replaying: n.Unreplayed != 0 || n.Replay != "",
@@ -139,6 +150,8 @@ func (n Candidate) evidence() promotion.Evidence {
 	case n.Store != nil:
 		e.Holder = promotion.WALWitness
 	case n.ReceivedUpTo != 0:
+		// A server that ram did not control may have written the node's WAL, so none of that WAL is usable. The node
+		// may still have confirmed commits up to ReceivedUpTo.
 		e.Holder = promotion.Unverified
 		e.End = Position{}
 		e.DamagedUpTo = n.ReceivedUpTo
@@ -151,7 +164,7 @@ func (n Candidate) evidence() promotion.Evidence {
 		e.Holder = promotion.Spool
 	}
 	if n.Promised {
-		e.Standing = promotion.Promised
+		e.Standing = promotion.Promised // the node accepts no more WAL from the old primary
 	}
 	return e
 }
@@ -168,16 +181,19 @@ func (p OldPrimary) Evidence() promotion.Primary {
 	return e
 }
 
-// oldPrimaryWAL returns how much of its own WAL the old primary is known to have.
+// oldPrimaryWAL returns how much of its own WAL the old primary is known to have. A host that returns from a snapshot,
+// for example, has lost WAL that its primary had written.
 func (in FailoverInput) oldPrimaryWAL() promotion.Completeness {
 	wal := in.OldPrimary.WAL
 	if wal.State == WALBranching {
-		// Missing names the unseen nodes that could have an acknowledged write which the old primary lacks.
+		// The old primary is being started as a standby, in order to begin a new timeline. Missing names the unseen
+		// nodes that could have an acknowledged write which the old primary lacks.
 		if len(wal.Missing) == 0 {
 			return promotion.Acknowledged
 		}
 		return promotion.Unproven
 	}
+	// Otherwise the old primary is a candidate only if it was chosen, but appears never to have been promoted.
 	if standby, isStandby := in.Candidate(in.OldPrimary.Node); isStandby {
 		if standby.ColdStart || in.Site != "" {
 			// After a cold start or in a takeover, the node may only appear not to have been promoted.

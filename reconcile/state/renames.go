@@ -21,10 +21,11 @@ func (r *Record) WithPreviousNames(c *spec.Cluster) *spec.Cluster {
 	var ident []string
 	extended := *c.MapValues(func(v spec.Value) spec.Value {
 		switch {
-		case v.Sensitive():
+		case v.Sensitive(): // left unchanged
 		case v.Name == spec.HBAValue:
 			v.Text = aliases.ExtendLine(v.Text)
 		case v.Name == spec.IdentValue:
+			// An hba line can list both names, but an ident line has one role, so the previous name needs another line.
 			if line := aliases.IdentLine(v.Text); line != "" {
 				ident = append(ident, line)
 			}
@@ -32,7 +33,8 @@ func (r *Record) WithPreviousNames(c *spec.Cluster) *spec.Cluster {
 		return v
 	})
 	extended.Postgres.Ident = slices.Concat(c.Postgres.Ident, ident)
-	// The rules of poolers list the declared members of a group.
+	// The rules of poolers list the declared members of a group, so each renamed role is declared under its previous
+	// name too.
 	extended.Roles = slices.Clone(c.Roles)
 	for _, role := range c.Roles {
 		if previous := aliases.Roles[role.Name]; previous != "" {
@@ -50,9 +52,11 @@ func (r *Record) unfinishedRenames(c *spec.Cluster) hba.Aliases {
 	if !renamesRole && !renamesDatabase {
 		return hba.Aliases{}
 	}
-	// A rename that reverts drift, as after a restore, waits without being pending.
+	// PendingObjects are the changed declarations that the primary has yet to apply. A rename that reverts a manual
+	// change or a restore is not among those, but is in WaitingObjects while the primary holds it back.
 	unfinished := slices.Concat(r.PendingObjects, r.WaitingObjects)
 	if c != r.Spec {
+		// c is a proposed spec, so the objects that it would change are unfinished too.
 		unfinished = spec.PendingObjects(r.Spec, c, unfinished)
 	}
 	aliases := hba.Aliases{Databases: map[string]string{}, Roles: map[string]string{}}

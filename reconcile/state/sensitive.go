@@ -21,8 +21,9 @@ type SensitiveValues struct {
 
 type namedValue struct{ name, text string }
 
-// SensitiveValues returns the sensitive values of the stored revisions. A value that is unmarked in the current spec is
-// public, even if earlier revisions marked it. The cost grows with the size of the history.
+// SensitiveValues returns the sensitive values of the stored revisions: those that a spec marks, and those that look
+// like secrets. A mark of an earlier revision does not count if the current spec has the same value unmarked. The cost
+// grows with the size of the history.
 func (r *Record) SensitiveValues() *SensitiveValues {
 	s := &SensitiveValues{current: r.Spec, values: map[namedValue]bool{}}
 	marked := map[namedValue]bool{}
@@ -82,6 +83,7 @@ func (s *SensitiveValues) Source(c *spec.Cluster, source string) string {
 		return "" // the text predates the mark, and may contain any part of the value, for example in a variable's default
 	}
 	for _, v := range c.Values() {
+		// The text may have the value literally, or with the escapes of a quoted string.
 		quoted := strconv.Quote(v.Text)
 		written := strings.Contains(source, v.Text) || strings.Contains(source, quoted[1:len(quoted)-1])
 		if written && len(v.Text) >= minSourceMatch && v.Sensitive() {
@@ -117,6 +119,7 @@ func (s *SensitiveValues) Proposal(p *ProposedSpec, hide func(*spec.Cluster) *sp
 // assignment returns an assignment with spec.Mask in place of each sensitive value.
 func (s *SensitiveValues) assignment(a Assignment) Assignment {
 	mask := func(name, text string) string {
+		// Only the presence of the key counts. The entry is false for a value that merely looks like a secret.
 		if _, sensitive := s.values[namedValue{name, text}]; sensitive {
 			return spec.Mask
 		}
@@ -275,10 +278,12 @@ func (r *Record) Redacted() *Record {
 	out.Spec, out.PendingSpec = r.Spec.Redacted(), s.Proposal(r.PendingSpec, (*spec.Cluster).Redacted)
 	out.Source = r.Source.redacted()
 	out.History = nil
-	for old := range r.RevisionsBackward() { // a digest covers the complete spec
+	// History stores the roles and databases of earlier revisions as deltas. RevisionsBackward expands them, because
+	// each digest is computed again without the sensitive values, and must cover the complete spec.
+	for old := range r.RevisionsBackward() {
 		out.History = append(out.History, s.Revision(old, (*spec.Cluster).Redacted))
 	}
-	slices.Reverse(out.History)
+	slices.Reverse(out.History) // oldest first, as in r
 	out.Reverted, out.Assignments = mapped(r.Reverted, s.redactReverted), maps.Clone(r.Assignments)
 	for node, a := range out.Assignments {
 		out.Assignments[node] = s.assignment(a)

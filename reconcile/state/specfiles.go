@@ -84,7 +84,9 @@ func PasswordFileChange(rec *Record, obs Observed) *PasswordFiles {
 	return &next
 }
 
-// NextPasswordFiles returns Record.PasswordFiles after the latest reports. The cluster must have a spec.
+// NextPasswordFiles returns Record.PasswordFiles after the latest reports. The cluster must have a spec. For the
+// password file of each role, it determines which content is the current one. A file is omitted until the primary has
+// reported a version of it.
 func NextPasswordFiles(rec *Record, obs Observed) PasswordFiles {
 	next := PasswordFiles{}
 	for _, r := range rec.Spec.Roles {
@@ -108,7 +110,9 @@ func NextPasswordFiles(rec *Record, obs Observed) PasswordFiles {
 	return next
 }
 
-// after returns the versions after the reports of the data nodes. onPrimary is the primary's version, if it is known.
+// after returns f updated with the version of the file that each data node reports, which is empty if it is unknown.
+// onPrimary is the primary's entry. Only the primary's version can become the current one, and only if it is known to
+// be later: a new primary may have missed a change of the file.
 func (f PasswordFile) after(reported map[string]FileVersion, onPrimary FileVersion) PasswordFile {
 	primaryHasAnother := onPrimary != "" && onPrimary != f.Current
 	if primaryHasAnother && f.isSucceededBy(onPrimary, reported) {
@@ -118,6 +122,8 @@ func (f PasswordFile) after(reported map[string]FileVersion, onPrimary FileVersi
 		}
 		f = PasswordFile{Current: onPrimary, Retired: retired}
 	}
+	// A node's baseline is the first version that it reports, and is replaced only by the current one. Any other
+	// version that the node reports afterwards is therefore known to have been written later.
 	baselines := map[string]FileVersion{}
 	for node, version := range reported {
 		if f.Baselines[node] == "" || version == f.Current {
@@ -134,10 +140,11 @@ func (f PasswordFile) after(reported map[string]FileVersion, onPrimary FileVersi
 	return f
 }
 
-// isSucceededBy reports whether a version is known to be later than the current one.
+// isSucceededBy reports whether candidate, a version of the password file, is known to be later than the current one.
+// reported has the version on each data node.
 func (f PasswordFile) isSucceededBy(candidate FileVersion, reported map[string]FileVersion) bool {
 	if f.Current == "" {
-		return true
+		return true // the file is new
 	}
 	if !f.wasWrittenLater(candidate, reported) {
 		return false
@@ -150,7 +157,8 @@ func (f PasswordFile) isSucceededBy(candidate FileVersion, reported map[string]F
 	return true
 }
 
-// wasWrittenLater reports whether a node has received a version after the current version became current.
+// wasWrittenLater reports whether the file on some node has changed to candidate after the current version became
+// current. A node's baseline is the version that it had before such a change.
 func (f PasswordFile) wasWrittenLater(candidate FileVersion, reported map[string]FileVersion) bool {
 	for node, version := range reported {
 		baseline := f.Baselines[node]

@@ -23,7 +23,8 @@ func NewStuckRestart(a Assignment, timeline pg.Timeline, end pg.LSN) *StuckResta
 	return &StuckRestart{Term: a.Term, Timeline: timeline, LSN: end}
 }
 
-// Remaining returns r while the record still applies to the standby, and otherwise nil. r may be nil.
+// Remaining returns r while the record still applies to the standby, and otherwise nil. r may be nil. A nil result
+// permits the agent to kill the standby again.
 func (r *StuckRestart) Remaining(a Assignment, s pg.Server) *StuckRestart {
 	if r == nil || r.Term != a.Term {
 		return nil
@@ -31,8 +32,10 @@ func (r *StuckRestart) Remaining(a Assignment, s pg.Server) *StuckRestart {
 	if s.Receiver.Streaming() {
 		return nil // the standby works again
 	}
+	// A failover now needs the final end of the standby's WAL. The standby was killed while it had an upstream, so r
+	// lacks that position, and another kill may be needed.
 	if a.Detached() && r.LSN == 0 {
-		return nil // the standby was killed while it had an upstream, so its promise may need another kill
+		return nil
 	}
 	return r
 }

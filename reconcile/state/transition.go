@@ -115,6 +115,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 func (r *Record) derive(before *Record, at time.Time) error {
 	r.StoppedReplication = withoutEntry(r.StoppedReplication, r.Primary) // a primary has no upstream
 	r.ActiveSite = r.activeSiteIn(r.Spec)
+	// The endpoint, the cluster's address for applications, follows the primary unless a pooler may keep it.
 	r.placeEndpoint(at)
 	if r.SystemID != before.SystemID {
 		r.EndedArchives = nil // a major upgrade abandons every backlog
@@ -125,10 +126,13 @@ func (r *Record) derive(before *Record, at time.Time) error {
 			r.setCatalog(repository, c)
 		}
 	}
+	// Newer fields of events and other mere descriptions are dropped, so that they cannot make a command fail.
 	r.dropNewerDiagnostics()
 	return r.checkFields()
 }
 
+// bootstrap implements Bootstrap: it forms the cluster with its first members, in the newest format that this ramd
+// supports. The cluster has no spec and no primary yet.
 func (r *Record) bootstrap(at time.Time, cmd Bootstrap) error {
 	if r.Formed() {
 		return fmt.Errorf("%w: cluster %q has already been formed", ErrStale, r.Cluster)
@@ -152,7 +156,8 @@ func (r *Record) bootstrap(at time.Time, cmd Bootstrap) error {
 }
 
 // acceptSpec implements AcceptSpec. A spec that differs from the current one becomes the next revision. Any accepted
-// spec, even an unchanged one, ends the waits for an operator's apply, and begins a run if its plan has steps.
+// spec, even an unchanged one, ends the waits for an operator's apply, and begins a run (one execution of a plan) if
+// its plan has steps. The error wraps ErrStale if another revision was accepted since the spec was planned.
 func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	if cmd.Spec == nil {
 		return errors.New("the command contains no spec")
@@ -181,10 +186,14 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.forgetRepositories(cmd.Spec)
 		r.acceptLease(cmd.Spec.Failover.Lease.Std())
 		before := r.Spec
+		// The library of an extension stays preloaded after its block is removed, because that does not drop the
+		// extension.
 		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
+		// A rename or drop that the primary holds back keeps waiting only if the new spec leaves its block unchanged.
 		r.WaitingObjects = r.stillWaiting(cmd.Spec)
 		r.PoolerAdmission = PoolerAdmissionFor(cmd.Spec)
 		r.Spec = cmd.Spec
+		// The primary has yet to apply the SQL objects whose declarations have changed.
 		r.PendingObjects = spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
 		r.History = appendRevision(r.History, Revision{
 			Number: r.Revision, Digest: digest, Spec: cmd.Spec, Source: cmd.Source,
@@ -202,6 +211,8 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 			r.overrideSource(at, by, before)
 		}
 	}
+	// Two things wait for an apply: a destructive edit of a watched spec file, and the nodes whose data directory
+	// location had unexpected contents.
 	r.PendingSpec = nil
 	r.AwaitingApply = nil
 	r.updateSchedules(at)
@@ -218,7 +229,8 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 }
 
 // addMember implements AddMember. An incarnation identifies a ramd's data directory, so a known name with another
-// incarnation is a node that has lost that directory.
+// incarnation is a node that has lost that directory. Such a node replaces its earlier entry. A ramd that does not
+// support the cluster's format is rejected.
 func (r *Record) addMember(at time.Time, cmd AddMember) error {
 	m := cmd.Member
 	if m.Name == "" || m.Incarnation == "" {
@@ -230,7 +242,7 @@ func (r *Record) addMember(at time.Time, cmd AddMember) error {
 	}
 	before, known := r.Members[m.Name]
 	if known && before == m {
-		return nil
+		return nil // the command is a repetition
 	}
 	r.Members = withEntry(r.Members, m.Name, m)
 	// Absent lists the nodes that were removed while they were unreachable.
@@ -243,7 +255,8 @@ func (r *Record) addMember(at time.Time, cmd AddMember) error {
 	return nil
 }
 
-// raiseFormat implements RaiseFormat. The members must be those whose support of the format was checked.
+// raiseFormat implements RaiseFormat: it raises the cluster version, which determines the fields that the nodes may
+// write and exchange. The members must be those whose support of the format was checked.
 func (r *Record) raiseFormat(at time.Time, cmd RaiseFormat) error {
 	if cmd.Format <= r.Format || !maps.Equal(cmd.Members, r.Members) {
 		return fmt.Errorf("%w: the cluster has version %d, or other members", ErrStale, r.Format)
@@ -281,9 +294,12 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 	return r.applyChange(at, "ramd", change)
 }
 
-// applyOperationChange applies the parts of a change that only operations make.
+// applyOperationChange applies the parts of a change that only operations make. An operation is a multi-step workflow,
+// such as a restore or a major upgrade. Each part is skipped if it is not set. After an error, Transition discards the
+// partly changed state.
 func (r *Record) applyOperationChange(at time.Time, by string, change StateChange) error {
-	// The grounds are checked against the state in which the change was planned, before the operation leaves its phase.
+	// A reset begins the term of a primary with other data, without a failover. Its grounds, the evidence that permits
+	// this, are checked against the state in which the change was planned, before the operation leaves its phase.
 	if reset := change.Reset; reset != nil {
 		if err := admitOnGrounds(reset.Primary, reset.Grounds, r.resetRequirements(change)); err != nil {
 			return err
@@ -296,7 +312,7 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 		if err := r.beginFailover(at, by, *change.BeginFailover); err != nil {
 			return err
 		}
-		change.BeginFailover = nil
+		change.BeginFailover = nil // so that the failover is not begun again below
 	}
 	if change.Operation != nil {
 		if err := r.updateOperation(at, by, *change.Operation); err != nil {
@@ -306,7 +322,8 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	if change.BeginRun != "" && r.Run == nil {
 		r.beginRun(at, by, change.BeginRun, nil)
 	}
-	// RestartFor ties a restart to the operation, whose end withdraws it. An earlier request keeps its owner.
+	// RestartFor ties a restart to the operation, whose end withdraws the restart. A restart that was requested earlier
+	// keeps its owner.
 	for _, node := range change.RequestRestart {
 		if request := r.Requests[node]; !request.Restart {
 			request.Restart = true
@@ -340,6 +357,7 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 	if err := r.grantPrimary(at, change); err != nil {
 		return err
 	}
+	// The change records the system identifier of a new cluster. It cannot replace one that is already known.
 	if change.SystemID != 0 {
 		if r.SystemID != 0 && r.SystemID != change.SystemID {
 			return fmt.Errorf("the system identifier of the cluster is %s, not %s", r.SystemID, change.SystemID)
@@ -348,6 +366,7 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 			// A cluster that was created from a backup stays isolated from the original's archive_command, endpoint and
 			// notifications until an operator confirms the copy.
 			r.UnconfirmedCopy = r.Isolated() && change.SourceRepository != ""
+			// Whether the servers have the settings of a plain initdb is decided now, and never changes.
 			r.PlainDefaults = r.Assignments[r.Primary].HasPlainDefaults()
 		}
 		r.setSystemID(change.SystemID)
@@ -357,14 +376,15 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 		if err := r.assign(a); err != nil {
 			return err
 		}
-		r.addReverted(at, a.Node, change.Reverts)
+		r.addReverted(at, a.Node, change.Reverts) // logs the manual changes that the assignment reverts
 	}
 	if err := r.changeSync(at, change); err != nil {
 		return err
 	}
 	if change.RemoveMember != "" {
 		if change.Unreachable {
-			// The node has not learned of its removal, so its site could still take over.
+			// The node has not learned of its removal, so its site could still take over, that is, form a second Raft
+			// group.
 			r.addAbsent(change.RemoveMember)
 		}
 		r.removeMember(at, change.RemoveMember, change.Leftovers)
@@ -394,6 +414,7 @@ func (r *Record) grantPrimary(at time.Time, change StateChange) error {
 	if g.Term != r.Term+1 {
 		return fmt.Errorf("%w: term %d does not follow term %d", ErrStale, g.Term, r.Term)
 	}
+	// The command must name its grounds, the reason why the node may become the primary, and meet their requirements.
 	if err := admitOnGrounds(g.Node, g.Grounds, r.grantRequirements(change)); err != nil {
 		return err
 	}
@@ -420,7 +441,8 @@ func (r *Record) setSystemID(id pg.SystemID) {
 }
 
 // assign replaces the assignment (the desired state) of a node. The serial must be the next one, except that a node's
-// first assignment may have any. Only Record.Primary may be assigned to accept writes (S1).
+// first assignment may have any. Only Record.Primary may be assigned to accept writes (S1). An assignment that would
+// make standbys stream from each other in a cycle is rejected.
 func (r *Record) assign(a Assignment) error {
 	before := r.Assignments[a.Node]
 	first := before.Serial == 0 && a.Serial > 0
@@ -474,14 +496,16 @@ func (r *Record) setRequest(node string, request Request) {
 	r.Requests = withEntry(r.Requests, node, request)
 }
 
-// changeSync activates the newest sync set, or adds a next one. A sync set is a value of synchronous_standby_names. The
-// earlier sets continue to constrain a failover until the newest is activated.
+// changeSync activates the newest sync set, or adds a next one, or does nothing if the change has neither. A sync set
+// is a value of synchronous_standby_names. The earlier sets continue to constrain a failover until the newest is
+// activated.
 func (r *Record) changeSync(at time.Time, change StateChange) error {
 	if change.ActivateSync != nil {
 		return r.activateSync(at, *change.ActivateSync)
 	}
 	if change.Sync != nil {
-		// The primary may have used the set that is replaced, so a failover still needs the promises of that set (S2).
+		// The primary may have acknowledged commits under the pending set that is replaced. A failover must therefore
+		// still take the members of that set into account (S2).
 		if before := r.Sync.Next; before != nil && !containsSyncSet(r.Sync.Superseded, *before) {
 			r.Sync.Superseded = append(slices.Clip(r.Sync.Superseded), *before)
 		}
@@ -493,6 +517,7 @@ func (r *Record) changeSync(at time.Time, change StateChange) error {
 // activateSync makes the newest sync set the only one, if the evidence shows that enough of its members have every
 // acknowledged write (S2).
 func (r *Record) activateSync(at time.Time, cmd ActivateSync) error {
+	// If the state is settled, only one set applies, and there is nothing to activate.
 	if r.Sync.Settled() || !EqualSyncSets(cmd.Set, r.Sync.Target()) {
 		return fmt.Errorf("%w: this is not the next sync set", ErrStale)
 	}
@@ -510,7 +535,9 @@ func (r *Record) activateSync(at time.Time, cmd ActivateSync) error {
 	return nil
 }
 
-// syncEvent returns the event that reports the current sync set. Package health decides whether that set is a problem.
+// syncEvent returns the event that reports the current sync set: how many standbys a commit waits for, and which. The
+// message points out fewer standbys than the spec requires, and standbys that are all in one zone. The severity is
+// always Info, because package health decides whether the set is a problem.
 func (r *Record) syncEvent() Event {
 	current := r.Sync.Current
 	e := Event{Kind: EventSync, Severity: Info, Message: "commits wait for no standby"}
@@ -535,6 +562,9 @@ func (r *Record) syncEvent() Event {
 	return e
 }
 
+// removeMember deletes a node from the cluster state, with its assignment, its requests and its reservation for
+// maintenance. It does nothing for an unknown node. leftovers describes the files that remain on the host, for the
+// event.
 func (r *Record) removeMember(at time.Time, node, leftovers string) {
 	if _, known := r.Members[node]; !known {
 		return
@@ -552,6 +582,9 @@ func (r *Record) removeMember(at time.Time, node, leftovers string) {
 	})
 }
 
+// setPause implements SetPause: it pauses or resumes the cluster. During a pause, ram changes no server and begins no
+// failover. A command for the state that the cluster already has does nothing, so the first pause keeps its author and
+// reason. Resuming is never refused.
 func (r *Record) setPause(at time.Time, by string, cmd SetPause) error {
 	if cmd.Paused == (r.Pause != nil) {
 		return nil
@@ -559,6 +592,7 @@ func (r *Record) setPause(at time.Time, by string, cmd SetPause) error {
 	message := "the cluster is resumed"
 	r.Pause = nil
 	if cmd.Paused {
+		// A pause is refused only while a major upgrade has stopped all writes, because it would prolong that outage.
 		if err := r.Admit(ToPause); err != nil {
 			return err
 		}
@@ -569,8 +603,9 @@ func (r *Record) setPause(at time.Time, by string, cmd SetPause) error {
 	return nil
 }
 
-// requestAction stores an operator's request for each node, and begins a run. The planner turns the requests into
-// steps, and assign removes those that are fulfilled.
+// requestAction stores an operator's request to restart, reload or re-clone (reinit) each of the named nodes, and
+// begins a run. The planner turns the requests into steps, and assign removes those that are fulfilled. The whole
+// command is rejected if it names a node without PostgreSQL, or a reinit of the primary.
 func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error {
 	// A reinit from a backup conflicts with a job that deletes backups.
 	if err := r.AdmitRebuild(cmd.Restore); err != nil {
@@ -593,7 +628,8 @@ func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error
 		switch cmd.Trigger {
 		case TriggerRestart:
 			request.Restart = true
-			// The restart is now the operator's, even if an operation has requested one too.
+			// The restart is now the operator's, so the end of an operation that has also requested one does not
+			// withdraw it.
 			request.RestartFor = 0
 		case TriggerReload:
 			request.Reload = true

@@ -24,6 +24,9 @@ const (
 // CheckWAL compares the WAL of a stopped primary, own, with that of all other holders. timeline is the timeline that
 // the primary was assigned, and flushed is a position that the primary is known to have reached. The second result has
 // the holders that prevent a better Completeness. Of c, only Sets and Holders are used.
+//
+// A holder is a place that stores WAL, such as a standby. A cold start means that the primary has not been seen to work
+// since its ramd started, so its disks may come from an older snapshot.
 func CheckWAL(c *Case, own Evidence, timeline pg.Timeline, flushed pg.Position) (Completeness, []Evidence) {
 	if flushed.After(own.End) {
 		return Lost, nil // the primary once had more WAL than it has now
@@ -32,7 +35,7 @@ func CheckWAL(c *Case, own Evidence, timeline pg.Timeline, flushed pg.Position) 
 		// A higher timeline comes from a manual promotion, so this primary never had that WAL.
 		sameHistory := e.End.Timeline <= max(own.End.Timeline, timeline)
 		if sameHistory && e.End.After(own.End) {
-			return Lost, []Evidence{e}
+			return Lost, []Evidence{e} // the holder has received WAL that the primary no longer has
 		}
 	}
 	if !own.ColdStart {
@@ -43,17 +46,17 @@ func CheckWAL(c *Case, own Evidence, timeline pg.Timeline, flushed pg.Position) 
 	// that.
 	c = c.Against(own)
 	if needed := c.NeededForProof(); len(needed) > 0 {
-		return Unproven, needed
+		return Unproven, needed // an acknowledged write may be only on holders whose WAL is unknown
 	}
 	if unseen := c.below(Seen); len(unseen) > 0 {
-		return Acknowledged, unseen
+		return Acknowledged, unseen // those holders can have more WAL, but no acknowledged write that is lost
 	}
 	return Complete, nil
 }
 
-// Against returns a copy of c for the comparison with a primary. In the copy, an Unverified holder is Unseen if it may
-// have confirmed WAL that the primary lacks. The position of such a holder shows neither that the primary has lost WAL,
-// nor that it has lost none.
+// Against returns a copy of c for the comparison with a primary. An Unverified holder has WAL that may not be the
+// cluster's. In the copy, such a holder is Unseen if it may have confirmed WAL that the primary lacks. Its position
+// shows neither that the primary has lost WAL, nor that it has lost none.
 func (c *Case) Against(primary Evidence) *Case {
 	next := *c
 	next.Holders = slices.Clone(c.Holders)
@@ -65,7 +68,9 @@ func (c *Case) Against(primary Evidence) *Case {
 	return &next
 }
 
-// NeededForProof returns the holders that could have an acknowledged write which no seen holder has.
+// NeededForProof returns the unseen holders, those whose end of WAL is unknown, that could have an acknowledged write
+// which no seen holder has. With synchronous replication, these are the unseen members of the first sync set that has
+// too many of them. An empty result means that the seen holders suffice to show a loss.
 func (c *Case) NeededForProof() []Evidence {
 	if !synchronous(c.Sets) {
 		return c.below(Uninvolved) // without synchronous replication, any unseen holder may have such a write

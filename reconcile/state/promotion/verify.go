@@ -70,7 +70,10 @@ func require(condition bool, otherwise Defect) *Objection {
 	return &Objection{Defect: otherwise}
 }
 
-// Verify returns nil if a node may become the primary on the given grounds, and otherwise the first objection.
+// Verify returns nil if a node may become the primary on the given grounds, and otherwise the first objection. The
+// grounds name the argument for the safety of the choice; see the constants of Grounds. Except for a restart of the old
+// primary, all grounds require a standby that has promised to accept no more WAL from the old primary, and has replayed
+// its WAL.
 func Verify(c *Case, node string, g Grounds) *Objection {
 	candidate := c.holder(node)
 	isStandby := require(candidate.Holder == Standby && candidate.Standing == Promised, NotAStandby)
@@ -84,6 +87,7 @@ func Verify(c *Case, node string, g Grounds) *Objection {
 		// A restarted primary continues its timeline, for which Acknowledged is not enough; see MayContinueTimeline.
 		return require(c.Old.Dead && c.Old.WAL == Complete, NoGrounds)
 	case g == OwnWAL:
+		// The old primary runs as a standby, and the node, which may be the old primary itself, has all of its WAL.
 		old := c.holder(c.Old.Node)
 		// Unproven means that no loss is known, but that unreachable nodes could have writes which the old primary
 		// lacks.
@@ -97,6 +101,7 @@ func Verify(c *Case, node string, g Grounds) *Objection {
 		)
 	case g == Quorum:
 		objection = cmp.Or(
+			// So many synchronous standbys have promised that every acknowledged write is on one of them.
 			c.quorum(candidate),
 			isStandby,
 			require(candidate.DamagedUpTo == 0, DamagedWAL),
@@ -104,11 +109,14 @@ func Verify(c *Case, node string, g Grounds) *Objection {
 		)
 	case g == ShutdownCheckpoint:
 		objection = cmp.Or(
+			// The old primary has shut down cleanly, and the node has its last WAL record.
 			require(c.Old.PrecedesEnd(candidate.End), NoGrounds),
 			isStandby,
 			c.lacksNothing(candidate),
 		)
 	case g == ExpiredLease:
+		// Commits did not wait for standbys, and the spec accepts the loss of up to max_lag. Fence requires that the
+		// old primary can no longer commit.
 		specPermitsLoss := c.Async || c.Degrade
 		// Without a position of the old primary, nothing bounds the loss.
 		withinLag := c.Old.LSN != 0 && c.Old.Lag(candidate.End) <= c.MaxLag
@@ -121,6 +129,7 @@ func Verify(c *Case, node string, g Grounds) *Objection {
 		)
 	case g == Consent:
 		objection = cmp.Or(
+			// An operator accepts any loss, but the old primary must still be unable to commit.
 			require(c.AcceptLoss, NoGrounds),
 			isStandby,
 			c.Fence(),
@@ -133,11 +142,15 @@ func Verify(c *Case, node string, g Grounds) *Objection {
 	return cmp.Or(objection, require(!candidate.Replaying, Unfinished))
 }
 
-// quorum requires enough promises for n in every sync set that applies.
+// quorum returns nil if the candidate n has enough promises in every sync set (value of synchronous_standby_names) that
+// applies. A member has promised once it accepts no more WAL from the old primary. The promises suffice if the
+// remaining members are too few to have confirmed a commit. The sets of earlier primaries apply unless n is known to
+// have their writes.
 func (c *Case) quorum(n Evidence) *Objection {
 	if !c.Synchronous() {
-		return &Objection{Defect: NoGrounds}
+		return &Objection{Defect: NoGrounds} // a write may have been acknowledged without any standby
 	}
+	// shared is n without any WAL that may differ from the old primary's.
 	shared := c.Old.withinHistory(n)
 	// A promise shows nothing about WAL that the member has lost. lacksNothing compares the WAL that the member still
 	// has.
@@ -173,13 +186,15 @@ func (c *Case) quorum(n Evidence) *Objection {
 	})
 }
 
-// promises requires that in each set, fewer than k members lack a promise that counts. Otherwise it returns an
-// objection with the given defect. counts is called for the members that have promised.
+// promises returns nil if in each sync set, fewer than K members lack a promise that counts, so that these members
+// cannot have confirmed a commit alone. Otherwise it returns an objection with the given defect, for the first set that
+// fails. counts is called for the members that have promised to accept no more WAL from the old primary.
 func (c *Case) promises(sets []SyncSet, defect Defect, counts func(Evidence) bool) *Objection {
 	for _, set := range sets {
 		objection := Objection{Defect: defect, Set: set}
 		for _, member := range set.Members {
 			e := c.holder(member)
+			// A Spool gives no promise: its ramd has confirmed WAL that its server has yet to replay.
 			promised := e.Standing == Promised && e.Holder != Spool
 			if promised && counts(e) {
 				continue
@@ -245,6 +260,8 @@ func (c *Case) hasFetchedArchive(node string) *Objection {
 // The sets that precede such a set therefore need their promises, or an operator must confirm that the server is
 // stopped.
 func (c *Case) Fence() *Objection {
+	// The quorum is checked for the standby with the most WAL, which is the most likely to pass. noQuorum is the
+	// objection, and so is nil if there is a quorum.
 	bestStandby := c.furthest(func(e Evidence) bool { return e.Holder == Standby })
 	noQuorum := c.quorum(bestStandby)
 	knownStopped := c.OldPrimaryStopped || c.Old.Shutdown != pg.Position{}
@@ -263,7 +280,9 @@ func (c *Case) Fence() *Objection {
 		noQuorum.Defect = RunsWithoutLease
 		return noQuorum
 	case len(c.EarlierSets) > 0 && !synchronous(c.EarlierSets):
-		return nil // the old primary has never been permitted to run without a lease
+		// Running without a lease requires that all sync sets, including the earlier ones, wait for standbys. The old
+		// primary has therefore never been permitted to.
+		return nil
 	}
 	// The old primary may have been left running under the sets that precede the first one without standbys. Each of
 	// those sets must have too few members left to confirm a commit.
@@ -274,10 +293,10 @@ func (c *Case) Fence() *Objection {
 	return c.promises(sets, RunsWithoutLease, func(e Evidence) bool { return !e.Incomplete })
 }
 
-// TrustedAfterColdStart returns the members with a cold start on whose promises the quorum for a node depends. The
-// disks of such a member may have returned to an earlier state that is still beyond Case.Confirmed. The writes that
-// only that member and the old primary had are then lost. No evidence distinguishes this case from a power failure in
-// which the old primary was destroyed.
+// TrustedAfterColdStart returns the members with a cold start that have promised, if the quorum for a node depends on
+// them, and otherwise nil. Such a member has not received WAL since its ramd started, so its disks may have returned to
+// an earlier state that is still beyond Case.Confirmed. The writes that only that member and the old primary had are
+// then lost. No evidence distinguishes this case from a power failure in which the old primary was destroyed.
 func TrustedAfterColdStart(c *Case, node string) (names []string) {
 	// Repeat the check as if each of those members had lost WAL.
 	warm := *c
@@ -289,7 +308,7 @@ func TrustedAfterColdStart(c *Case, node string) (names []string) {
 		}
 	}
 	if warm.quorum(c.holder(node)) == nil {
-		return nil
+		return nil // the other members form a quorum
 	}
 	return names
 }

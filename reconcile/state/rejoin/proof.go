@@ -97,15 +97,18 @@ func (p Proof) Standing() pg.WALStanding {
 	return pg.WALUnproven
 }
 
-// StandingWith is like Standing, but also accepts a running standby that another program has started, as during a pause,
-// for as long as the proof covers all WAL that it has replayed.
+// StandingWith returns whether the node's WAL is known to be the cluster's. Unlike Standing, it also accepts a running
+// standby that another program has started, as during a pause, for as long as the proof covers all WAL that the standby
+// has replayed.
 func (p Proof) StandingWith(s pg.Server) pg.WALStanding {
 	startedByOther := p.Custody == Broken && s.IsStandby()
 	if !startedByOther {
 		return p.Standing()
 	}
 	if p.Boundary != 0 {
-		return p.Standing() // only a comparison with the primary proves the WAL after a boundary
+		// A boundary is a record with which a primary starts or stops, so the standby itself may have written the WAL
+		// after it. Only a comparison with the primary proves that WAL.
+		return p.Standing()
 	}
 	if s.ReplayLSN == 0 {
 		return pg.WALUnproven // the replay position is unknown
@@ -155,7 +158,9 @@ func (p Proof) broken() Proof {
 	return p
 }
 
-// withRole records whether the server has written WAL, and whether it had a grant for that.
+// withRole updates the custody from the role in the control file: it records whether the server has written WAL as a
+// primary, and whether it had a grant for that. A server has a grant if ram has started or promoted it as the primary.
+// Writing with a grant yields Written, and writing without one yields Broken.
 func (p Proof) withRole(h Host) Proof {
 	if !h.Data.WasPrimary() {
 		return p.asStandby()
@@ -166,11 +171,13 @@ func (p Proof) withRole(h Host) Proof {
 		}
 		return p.broken() // the server has run as a primary without a grant
 	}
-	// The WAL of a running primary is the cluster's history, whatever preceded its grant. A grant alone proves nothing.
+	// The WAL of a primary that runs under ram's guard process is the cluster's history, whatever preceded its grant. A
+	// grant alone proves nothing, so unproven WAL stays unproven until then.
 	isPrimary := h.Server.Guarded && h.Server.State == pg.ServerRunning && !h.Server.Recovery
 	if !isPrimary && p.Standing() == pg.WALUnproven {
 		return p
 	}
+	// Verify permits pg_rewind only after a checkpoint that the server has written itself, so the proof records one.
 	written := Proof{Custody: Written, Start: p.Start}
 	switch {
 	case h.Data.RecoveryTimeline > h.Data.Timeline:
@@ -187,7 +194,8 @@ func (p Proof) withRole(h Host) Proof {
 func (p Proof) asStandby() Proof {
 	switch {
 	case p.Custody == Written:
-		// ram has rewound the directory, or has started the server as a standby on its own WAL.
+		// ram has rewound the directory, or has started the server as a standby on its own WAL. The proof begins again,
+		// with the zero Custody, Received.
 		return Proof{Start: p.Start}
 	case p.Custody == Broken && p.End == 0:
 		// A comparison has no proven position to begin at. Matching WAL at the end proves nothing, because a standby
@@ -197,7 +205,9 @@ func (p Proof) asStandby() Proof {
 	return p
 }
 
-// extend advances the proof over the WAL of a running standby.
+// extend advances End, the position up to which the WAL is known to be the cluster's, over the WAL of a running
+// standby. WAL from a primary is trusted. Other WAL is scanned, and is proven up to its first boundary, a record with
+// which a primary starts or stops. From there on, another server may have written the WAL.
 func (p Proof) extend(h Host) Proof {
 	if p.Custody == Received {
 		if !h.Indirect {
@@ -205,12 +215,14 @@ func (p Proof) extend(h Host) Proof {
 			p.End = h.Server.ReplayLSN
 			return p
 		}
+		// The WAL may now come from another standby, which could have been promoted, so the scans begin.
 		p.Custody = Relayed
 		p.End = cmp.Or(p.End, h.Server.ReplayLSN) // a new clone has no position yet
 	}
 	if p.Custody == Refuted {
 		return p
 	}
+	// The primary's own shutdown checkpoint in a switchover is the only boundary that needs no comparison.
 	if p.Boundary != 0 && p.Boundary != h.Shutdown {
 		// The WAL after the boundary does not matter until the comparison. The scan only checks that the boundary has
 		// not been overwritten.
@@ -231,9 +243,11 @@ func (p Proof) extend(h Host) Proof {
 	return p.withScan(h.Scan(p.End, h.Server.LSN), checkpoint, h.Shutdown).withUpstream(h)
 }
 
-// withReplayed refutes the proof if the standby has replayed up to a position at which none of its records ends. A WAL
-// receiver has then overwritten the records that were replayed.
+// withReplayed refutes the proof, so that the node must be cloned, if the standby has replayed up to a position at
+// which none of the records in its WAL ends. A WAL receiver has then overwritten the records that were replayed, and
+// the data files may have changes that the cluster never made.
 func (p Proof) withReplayed(h Host, replayed pg.LSN) Proof {
+	// Only WAL that came through another standby, or from a server that ram did not control, needs the check.
 	mayBeForeign := p.Custody == Relayed || p.Custody == Broken
 	if !mayBeForeign {
 		return p
@@ -260,8 +274,12 @@ func (p Proof) withUpstream(h Host) Proof {
 	return p
 }
 
-// withScan advances the proof to the first boundary of a scan that covers End. checkpoint is the one in the control
-// file, and shutdown a boundary that the primary is known to have written. Both may be zero.
+// withScan advances End, the proven position, to the first boundary of a scan that covers End, or to the end of a scan
+// without one. A boundary is a record with which a primary starts or stops, so another server may have written the WAL
+// after it. The proof is refuted if the scan lacks a record that the WAL must have.
+//
+// checkpoint is the one in the control file, and shutdown a boundary that the primary is known to have written. Both
+// may be zero.
 func (p Proof) withScan(scan pg.WALScan, checkpoint, shutdown pg.LSN) Proof {
 	if p.Boundary != 0 && !slices.Contains(scan.Boundaries, p.Boundary) {
 		// The boundary is gone. A WAL receiver begins at the start of a segment, and so overwrites records that the
@@ -287,15 +305,19 @@ func (p Proof) withScan(scan pg.WALScan, checkpoint, shutdown pg.LSN) Proof {
 	return p
 }
 
-// examine reads the WAL of a stopped server after custody was broken, and restores custody if no server has written.
+// examine reads the WAL of a stopped server after custody was broken, that is, after a server has run that ram did not
+// control. If the WAL shows that this server has only been a standby, the WAL is proven again. Otherwise examine sets
+// ReceivedUpTo, an upper bound of the WAL that the node may have confirmed, for use in a failover.
 func (p Proof) examine(h Host) Proof {
 	checkpoint := h.Data.Checkpoint
+	// The scan begins at the proven position or at the latest checkpoint, whichever is earlier, and has no limit.
 	scan := h.Scan(min(cmp.Or(p.End, checkpoint), checkpoint), 0)
 	hasCheckpoint := slices.Contains(scan.Checkpoints, checkpoint)
 	if hasCheckpoint && scan.End < p.End {
 		// The directory is older than the proof, as after the return to a snapshot.
 		p.End = 0
 		p.Boundary = 0
+		// Without a proven position, withRole refutes the proof of a standby.
 		p = p.withRole(h)
 	}
 	if p.Custody == Broken && p.End != 0 {
@@ -303,7 +325,8 @@ func (p Proof) examine(h Host) Proof {
 	}
 	onlyReceived := p.Custody == Broken && p.End != 0 && p.Boundary == 0
 	if onlyReceived && hasCheckpoint && !h.Data.WasPrimary() {
-		// The scan is complete and has no boundary, so the other program has run the server only as a standby.
+		// The scan is complete and has no boundary (a record with which a primary starts or stops), so the other
+		// program has run the server only as a standby. The custody becomes Received.
 		return Proof{Start: p.Start, End: p.End}
 	}
 	if !hasCheckpoint {
@@ -313,18 +336,20 @@ func (p Proof) examine(h Host) Proof {
 	return p
 }
 
-// receivedUpTo returns pg.DataDirectory.ReceivedUpTo, given a scan that includes the latest checkpoint.
+// receivedUpTo returns an upper bound of the WAL that a stopped server has received as a standby, as opposed to WAL
+// that it has written itself. The scan must include the latest checkpoint.
 func receivedUpTo(d pg.DataDirectory, scan pg.WALScan) pg.LSN {
-	// Only a server that has completed its recovery has certainly written a boundary.
+	// Only a server that has completed its recovery has certainly written a boundary, the record with which it began to
+	// write. Any other may have received all of its WAL.
 	if !d.WasPrimary() || d.ControlState == "in crash recovery" {
 		return scan.End
 	}
-	// The server has received nothing since the boundary at which it began to write.
+	// The server has received nothing since the last boundary, other than the checkpoint of its final shutdown.
 	for _, boundary := range slices.Backward(scan.Boundaries) {
 		isFinalShutdown := d.ControlState == "shut down" && boundary == d.Checkpoint
 		if !isFinalShutdown {
 			return boundary
 		}
 	}
-	return d.Checkpoint
+	return d.Checkpoint // no such boundary was scanned; the server wrote this checkpoint after it began to write
 }

@@ -30,13 +30,15 @@ func clone(format string, args ...any) Verdict {
 }
 
 // Verify decides how a stopped data directory becomes a standby of the primary. c compares the directory's WAL with the
-// primary's, from p.CompareFrom on.
+// primary's, from p.CompareFrom on. p.Custody records who can have written that WAL. Only a former primary that ram
+// alone has run (Written) is ever rewound. Any other directory follows unchanged, or is cloned.
 func Verify(p Proof, c pg.WALComparison) Verdict {
 	switch {
 	case p.Custody == Refuted:
 		return clone("a server that ram did not control may have written to it, and its WAL can no longer show otherwise")
 	case c.Match == pg.WALMatches:
 		return Verdict{Repair: Follow}
+	// WALUnavailable means that the timelines and positions fit, but that a server has removed WAL to be compared.
 	case c.Match == pg.WALUnavailable && p.Standing() != pg.WALProven:
 		return clone("a server that ram did not control may have written to it, and the WAL that would show that was removed")
 	case c.Match == pg.WALUnavailable:
@@ -61,6 +63,7 @@ func Verify(p Proof, c pg.WALComparison) Verdict {
 //
 // See https://www.postgresql.org/docs/current/app-pgrewind.html, and MarkBufferDirtyHint in PostgreSQL's source.
 func verifyRewind(p Proof, c pg.WALComparison) Verdict {
+	// c.End is the end of the directory's WAL, and c.Fork is where the primary's history leaves that WAL.
 	if c.Fork.Timeline != c.End.Timeline {
 		return clone("the primary does not descend from its timeline %d", c.End.Timeline)
 	}
