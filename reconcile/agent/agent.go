@@ -309,6 +309,8 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 	if !nodeplan.Accepts(a.latestAssignment(), next, pushed) {
 		return
 	}
+	// During an adoption, another server has turned out to be a primary, and no lease stops either of the two. Even the
+	// part of an action that a pause would let finish is aborted.
 	if in.OtherPrimary {
 		a.restarting = false // a server that was stopped for a restart must now stay down
 		if a.abortAction != nil {
@@ -328,9 +330,11 @@ func (a *Agent) follow(in Instructions, pushed bool) {
 		return
 	}
 	if a.cancelAction != nil && nodeplan.Interrupts(a.assignment, next, in.Paused) {
+		// The running action is no longer wanted, but gets a moment to finish by itself.
 		time.AfterFunc(cancelGrace, a.cancelAction)
 	}
 	if next.Serial != a.assignment.Serial {
+		// ramd's own receiving or relaying of WAL starts again with the new assignment.
 		if a.cancelWAL != nil {
 			a.cancelWAL()
 		}
@@ -366,14 +370,15 @@ func (a *Agent) reject(next state.Assignment, problem *state.Problem) {
 	signal(a.leaseSignal)
 }
 
-// enterEpoch requests an observation if the epoch is new. The caller holds mu.
+// enterEpoch requests an observation if the epoch is new. The leader raises its epoch when a request must wait for
+// observations that begin after that request. The caller holds mu.
 func (a *Agent) enterEpoch(epoch state.Epoch) {
 	if a.epoch.Reaches(epoch) {
 		return
 	}
 	a.epoch = epoch
 	if a.cfg.ExpireChecks != nil {
-		a.cfg.ExpireChecks()
+		a.cfg.ExpireChecks() // the observation must not reuse earlier results
 	}
 	if a.cfg.Host == nil {
 		signal(a.reportSignal) // a witness has no host to observe

@@ -61,7 +61,8 @@ func (a *Agent) leaseLoop(ctx context.Context) error {
 				continue
 			}
 		}
-		a.activeTime() // keeps the clock of active time running
+		// activeTime counts a long gap between two calls as a suspension of the process, so it is called regularly.
+		a.activeTime()
 		select {
 		case slots <- struct{}{}:
 			renewals.Go(func() {
@@ -103,6 +104,9 @@ func (a *Agent) isPrimary() bool {
 
 // renewLease sends one heartbeat and passes the new expiry time to the Host. It withholds the renewal from a server that
 // hangs, so that its lease expires. A server that waits for stalled disks does not count as hung.
+//
+// The lease is the time for which the primary may accept writes. The guard, the parent process of PostgreSQL, stops the
+// server when the lease and any grace period have expired.
 func (a *Agent) renewLease(ctx context.Context) {
 	a.mu.Lock()
 	term, granted := nodeplan.LeaseTerm(a.assignment, a.rejected)
@@ -113,12 +117,14 @@ func (a *Agent) renewLease(ctx context.Context) {
 		return // the assignment has just changed
 	}
 	if unresponsive > 0 {
+		// The test distinguishes a server that hangs from one that waits for its disks.
 		a.testDisks(ctx)
 	}
 	lease := a.timeouts().Lease
 	hangs := unresponsive > lease && !a.disks.Stalled(time.Now(), lease)
 	var guardErr error
 	if needed && !hangs {
+		// If the voters are late, the synchronous standbys may renew the lease in their place.
 		guardErr = a.delegateLease(ctx, term)
 	}
 	// The request is also the heartbeat, so it is sent even if the lease is not passed on.
@@ -129,6 +135,7 @@ func (a *Agent) renewLease(ctx context.Context) {
 	case !needed:
 		// No server runs as the primary.
 	case hangs:
+		// The new lease is withheld, and the server may not outlast the current one.
 		guardErr = a.withdrawGrace(ctx)
 	default:
 		guardErr = a.passLease(ctx, term, until)
@@ -178,8 +185,9 @@ func (a *Agent) delegateLease(ctx context.Context, term uint64) error {
 	return a.cfg.Host.DelegateLease(ctx, term, duration)
 }
 
-// withdrawGrace makes the guard kill the server when its current lease expires. If no standby replaces a server that
-// hangs, only a restart can repair it.
+// withdrawGrace makes the guard kill the server when its current lease expires, without the grace period and the
+// renewals by standbys that a delegable lease permits. If no standby replaces a server that hangs, only a restart can
+// repair it.
 func (a *Agent) withdrawGrace(ctx context.Context) error {
 	a.leaseMu.Lock()
 	defer a.leaseMu.Unlock()
@@ -197,6 +205,7 @@ func (a *Agent) withdrawGrace(ctx context.Context) error {
 // replay WAL first, which may take longer than a lease. The caller holds mu.
 func (a *Agent) needsLease() bool {
 	if a.action != nil {
+		// The host is not observed during an action, and these steps may start or promote the server.
 		switch a.action.step {
 		case state.StepStart, state.StepAdopt, state.StepRelease, state.StepFailover:
 			return true
@@ -214,7 +223,8 @@ var errNoLease = errors.New("no lease: neither the leader nor a majority of the 
 	"the primary; check that ramd runs on the other nodes and can be reached")
 
 // requestLease requests a lease for a term from all voters and returns its expiry time. The lease counts from before
-// the requests were sent (rule S5).
+// the requests were sent (rule S5). requestLease returns as soon as a majority or the leader has granted the lease. The
+// error is errNoLease if neither does in time.
 func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error) {
 	// The time is read before the timeouts. A lease could otherwise begin after its duration has been replaced.
 	requested := time.Now()

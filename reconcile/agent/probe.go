@@ -12,7 +12,8 @@ import (
 )
 
 // probeLoop detects a primary that accepts connections but does not respond to queries, or cannot write. It is a
-// separate loop because a probe may take as long as a lease.
+// separate loop because a probe may take as long as a lease. The results determine unresponsiveFor, which is reported
+// to the leader, and from which renewLease decides to withhold the lease.
 func (a *Agent) probeLoop(ctx context.Context) error {
 	for {
 		if a.hasRunningPrimary() {
@@ -32,7 +33,9 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 			// A failed connection is no evidence of a hang, so it also ends the time without a response.
 			a.recordProbe(!hangs)
 			if timedOut && ctx.Err() == nil {
-				continue // during a pause, a server that has recovered would still count as unresponsive
+				// The next probe begins at once. During a sleep, a server that has recovered would still count as
+				// unresponsive.
+				continue
 			}
 		} else {
 			// There is no primary that could be unresponsive.
@@ -63,6 +66,7 @@ func (a *Agent) probe(ctx context.Context) error {
 		})
 	}
 	err := a.cfg.Host.Probe(ctx)
+	// A server that rejects the first attempt with an error has responded, and so does not hang.
 	if committed.Load() || errors.Is(err, ErrRejected) {
 		return nil
 	}
@@ -75,7 +79,8 @@ func (a *Agent) furtherAttemptDelays() []time.Duration {
 	hasFailed := a.probeFailed
 	a.mu.Unlock()
 	if hasFailed {
-		// Each attempt occupies a connection until a stalled disk returns, and the first now has a new session too.
+		// The previous probe has failed, so this one makes no further attempts. Each would occupy a connection
+		// until a stalled disk returns, and the first attempt now has a new session anyway.
 		return nil
 	}
 	lease := a.timeouts().Lease

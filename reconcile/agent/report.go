@@ -10,9 +10,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// reportLoop sends a report to the leader when something has changed, and at every interval.
-// The first report follows the first observation. When nothing changes, the sync loop triggers
-// the reports, so that the process wakes up once for both.
+// reportLoop sends a report to the leader when something has changed, and at every interval. The first report follows
+// the first observation. When nothing changes, the sync loop triggers the reports, so that the process wakes up once
+// for both. The leader's response has the node's assignment and jobs, which reportLoop passes on. The loop ends only
+// with ctx.
 func (a *Agent) reportLoop(ctx context.Context) error {
 	interval := a.cfg.Interval
 	if a.cfg.Host != nil {
@@ -78,21 +79,24 @@ func (a *Agent) CurrentReport() state.Report {
 	return r
 }
 
-// ownReport returns the part of a report that the agent itself determines.
+// ownReport returns the part of a report that the agent itself determines: the latest observation of the host, the
+// running action, the current problem and the jobs. If an observation hangs, the server is reported as unknown instead
+// of in its last state.
 func (a *Agent) ownReport() state.Report {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	host := a.hostState
 	overdue := a.observationOverdue()
 	if overdue {
-		// Report only the facts that do not become outdated.
+		// Report only the facts that do not become outdated: the last used permission to start as the primary, the
+		// identity of this process, and whether the server was handed over to another manager.
 		host = nodeplan.HostState{UsedStartPermit: host.UsedStartPermit, ColdStartID: host.ColdStartID}.Partial(errOverdue)
 		host.ReleasedTo = a.hostState.ReleasedTo
 	}
 	// The stamp identifies the assignment and the leader's epoch at the beginning of the observation.
 	stamp := a.stamp
 	if a.cfg.Host == nil {
-		stamp = a.nextStamp() // the report itself is the observation
+		stamp = a.nextStamp() // a witness has no host to observe, so the report itself is the observation
 	}
 	r := host.Report(stamp, a.assignment)
 	r.Node = a.cfg.Name
@@ -154,7 +158,9 @@ func isSignificant(a, b nodeplan.HostState) bool {
 	if !stableHosts(&a, &b) {
 		return true
 	}
-	// stableHosts ignores WAL positions, which change all the time. The leader waits only for the following ones.
+	// stableHosts ignores WAL positions, which change all the time. The leader waits only for those of the data
+	// directory, for the one at which the current synchronous_standby_names took effect, and for a few thresholds, such
+	// as a standby reaching that position.
 	if a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN {
 		return true
 	}

@@ -31,11 +31,13 @@ func (a *Agent) syncLoop(ctx context.Context) error {
 }
 
 // syncOnce observes the host once and executes at most one action. It reports whether the caller should call it again
-// immediately.
+// immediately. That is so after a successful action other than the promotion of a primary that admits clients, and if
+// the instructions have changed meanwhile. A failure is recorded for the next report.
 func (a *Agent) syncOnce(ctx context.Context) bool {
 	a.mu.Lock()
 	assignment, stamp := a.assignment, a.nextStamp()
 	a.observingSince = time.Now()
+	// lastKnown is the start of Report.UnknownFor, should this observation fail.
 	if a.hostState.Server.State != pg.ServerUnknown {
 		a.lastKnown = a.activeTime() // exclude the duration of any action since the last observation
 	}
@@ -47,7 +49,7 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 	}
 	defer a.firstObservationOnce.Do(func() { close(a.firstObservation) })
 	if err != nil {
-		host = host.Partial(err)
+		host = host.Partial(err) // keep the facts that are valid without a readable data directory
 	}
 	mayAct := assignment.Serial > 0 && !a.isPaused(host) // the serial is zero until a live leader assigns one (S4)
 	var action nodeplan.Action
@@ -74,12 +76,13 @@ func (a *Agent) syncOnce(ctx context.Context) bool {
 	switch {
 	case action.Kind == nodeplan.ActNone:
 		a.clearFailure()
+		// Nothing is to be done, but a server that is starting or connecting is observed again soon.
 		a.requeue(ctx, assignment, host)
 		return false
 	case action.Kind == nodeplan.ActFail:
 		a.recordFailure(action, state.CodeActionFailed, action.Reason)
 		return false
-	case a.inBackoff(action):
+	case a.inBackoff(action): // the action has failed, and its next attempt is not due yet
 		return false
 	}
 	more := a.execute(ctx, assignment, host, action)
@@ -144,7 +147,8 @@ const (
 	maxRequeues = 50
 )
 
-// requeue schedules an early observation if the server is in a transient state.
+// requeue schedules an early observation if the server is in a transient state. It stops doing so after maxRequeues
+// consecutive observations of such a state, which leaves the regular interval.
 func (a *Agent) requeue(ctx context.Context, assignment state.Assignment, host nodeplan.HostState) {
 	if !isTransient(assignment, host) {
 		a.requeues = 0
@@ -155,6 +159,7 @@ func (a *Agent) requeue(ctx context.Context, assignment state.Assignment, host n
 		return
 	}
 	delay := requeueDelay
+	// A standby with a spool streams from its local ramd, and so does not connect to the primary.
 	if host.Server.Recovery && assignment.Upstream() != nil && !assignment.Data.Spooled() {
 		delay = standbyRequeueDelay
 	}
@@ -184,7 +189,7 @@ func isTransient(a state.Assignment, host nodeplan.HostState) bool {
 	case server.Recovery:
 		return server.Replaying() // the standby has no upstream, and is about to reach the end of its WAL
 	case host.SyncEffectiveLSN == 0:
-		return true // the primary has yet to show that its sync set is in effect
+		return true // no session has shown yet that the primary's synchronous_standby_names is in effect
 	}
 	return hasStandbyBehind(host)
 }
@@ -192,7 +197,8 @@ func isTransient(a state.Assignment, host nodeplan.HostState) bool {
 // transferReportInterval is the time between the reports of a standby that fetches WAL in a failover.
 const transferReportInterval = 50 * time.Millisecond
 
-// recordHostState stores an observation, and wakes the report loop if a report is due.
+// recordHostState stores an observation, and wakes the report loop if a report is due. stamp identifies the assignment
+// and the leader's epoch with which the observation began.
 func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	a.mu.Lock()
 	before := a.hostState
@@ -207,9 +213,11 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 		host = withLastObservation(host, before)
 	}
 	if host.Failure != "" {
+		// The observation is incomplete, and lacks whether the server was handed over to another manager.
 		host.ReleasedTo = before.ReleasedTo // a released server must never appear to be managed again
 	}
 	advanced := host.Server.LSN != before.Server.LSN || host.Server.ReplayLSN != before.Server.ReplayLSN
+	// A transfer of WAL in a failover is reported as idle since lastAdvance. A new assignment resets that time.
 	if advanced || stamp.Serial != a.stamp.Serial {
 		a.lastAdvance = time.Now()
 	}
@@ -219,6 +227,7 @@ func (a *Agent) recordHostState(host nodeplan.HostState, stamp nodeplan.Stamp) {
 	a.stamp = stamp
 	a.hasObserved = true
 	a.observingSince = time.Time{}
+	// These two flags only bridge the time from an action to its next observation.
 	a.promoted = false
 	a.startedPrimary = false
 	if a.action != nil && a.action.ended { // this observation shows its result
@@ -244,6 +253,7 @@ func (a *Agent) isReportDue(stamp nodeplan.Stamp, advanced bool) bool {
 	case stamp.Epoch != a.stamp.Epoch:
 		return true // the leader has raised its epoch, because a request waits for a new observation
 	case a.assignment.StreamsFromRamd() && advanced:
+		// The standby replays WAL that its local ramd serves, from its spool or from a witness.
 		return true // commits wait until the leader has the new position
 	case a.assignment.FetchesWAL() && sinceReport > transferReportInterval:
 		return true // a failover waits for the transfer
@@ -255,6 +265,7 @@ func (a *Agent) isReportDue(stamp nodeplan.Stamp, advanced bool) bool {
 // successful observation of the same server. Without such an observation, the control file shows whether the server is
 // a primary.
 func withLastObservation(host, last nodeplan.HostState) nodeplan.HostState {
+	// The same PID shows that the server has not been restarted since.
 	if last.Server.State == pg.ServerRunning && last.Server.PID == host.Server.PID {
 		host.Server = last.Server
 		host.SyncEffectiveLSN = last.SyncEffectiveLSN
@@ -270,7 +281,9 @@ func withLastObservation(host, last nodeplan.HostState) nodeplan.HostState {
 	return host
 }
 
-// execute executes an action on the observed host. It reports whether to continue immediately with the next one.
+// execute executes an action on the observed host, and records its result. It reports whether to observe the host again
+// immediately: true if the action has succeeded, or was skipped because of a pause or a new assignment, and false if it
+// has failed or was canceled.
 func (a *Agent) execute(
 	ctx context.Context, assignment state.Assignment, host nodeplan.HostState, action nodeplan.Action,
 ) bool {
@@ -280,6 +293,7 @@ func (a *Agent) execute(
 	ctx, cancel := context.WithCancel(context.WithValue(committed, committedKey{}, committed))
 	defer cancel()
 	a.mu.Lock()
+	// A pause does not prevent the start that completes a restart.
 	paused := a.paused && !a.restarting
 	if paused || a.assignment.Serial != assignment.Serial {
 		a.mu.Unlock()
@@ -296,6 +310,7 @@ func (a *Agent) execute(
 	log := a.cfg.Logger.With().Str("act", string(action.Kind)).Uint64("serial", assignment.Serial).Logger()
 	if !isRoutine(action) {
 		log.Info().Str("reason", action.Reason).Msg("changing the local PostgreSQL")
+		// An action that lasts is reported as in progress.
 		defer time.AfterFunc(longAction, func() { signal(a.reportSignal) }).Stop()
 	}
 	err := a.executeWithLease(ctx, assignment, host, action)
@@ -346,6 +361,7 @@ func (a *Agent) endAction(
 	a.promoted = false
 	a.startedPrimary = false
 
+	// While restarting is set, even a paused agent starts the server again.
 	if isStopToRestart(action) {
 		a.restarting = true
 	}
@@ -358,6 +374,7 @@ func (a *Agent) endAction(
 	}
 
 	a.failure.Succeeded(action)
+	// promoted and startedPrimary make the server count as a running primary until the next observation.
 	a.promoted = action.Kind == nodeplan.ActPromote
 	if action.Kind != nodeplan.ActStart || assignment.Role() != state.RolePrimary {
 		return

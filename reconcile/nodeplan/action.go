@@ -137,16 +137,19 @@ type Action struct {
 // NextAction returns the next action that brings a host closer to its assignment. The agent executes it, observes the
 // host, and calls NextAction again. No state is kept between calls, so every action may be interrupted at any point
 // (S9). The assignment must have been confirmed by a live leader since the agent's process started (S4).
+//
+// An assignment is the desired state of the node. The zero Action means that there is nothing to do, or that the node
+// must wait.
 func NextAction(a state.Assignment, host HostState) Action {
 	if host.Failure != "" {
-		return actOnPartial(a, host)
+		return actOnPartial(a, host) // the observation of the host is incomplete
 	}
 	switch a.Role() {
 	case state.RoleRetired:
 		return retire(a, host)
 	case state.RolePrimary, state.RoleStandby:
 	default:
-		return Action{}
+		return Action{} // the node has no PostgreSQL, or no assignment yet
 	}
 	// The first rule that applies decides. An upgrade comes first, because the data directory may belong to the
 	// upgrade's other system, and foreignData would reject that directory.
@@ -157,7 +160,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActFail, Reason: reason}
 	}
 	if a.Release() != nil {
-		return release(a, host)
+		return release(a, host) // the server is handed over to another manager
 	}
 	if action, decided := restoreCluster(a, host); decided {
 		return action
@@ -167,10 +170,12 @@ func NextAction(a state.Assignment, host HostState) Action {
 	if late && a.Detached() {
 		return Action{} // a standby that is not adopted yet does not take part in a failover
 	}
+	// The leader assigns a late adoption together with DataCatchingUp.
 	if late && !a.Data.CatchingUp() {
 		return Action{} // the adopted directory was replaced, so the leader decides; see leaveCopied
 	}
 	if late || a.BeingAdopted() {
+		// Once ramd has begun to restart the server under its own control, the ordinary rules below apply.
 		if action, begun := adopt(a, host); !begun {
 			return action
 		}
@@ -188,7 +193,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 		return startServer(a, host)
 	case pg.ServerRunning:
 		if host.Refusal != "" {
-			return adjustUnqueryable(a, host)
+			return adjustUnqueryable(a, host) // the server rejects ramd's queries
 		}
 		return adjustServer(a, host)
 	case pg.ServerStarting, pg.ServerUnresponsive:
@@ -197,7 +202,9 @@ func NextAction(a state.Assignment, host HostState) Action {
 	return Action{}
 }
 
-// adjustUnavailable returns the next action for a server that is starting or does not respond.
+// adjustUnavailable returns the next action for a server that is starting or does not respond. The zero Action waits
+// for a starting server. A server is suspended if the guard, its supervisor process, keeps it from serving because its
+// lease as the primary has expired.
 func adjustUnavailable(a state.Assignment, host HostState) Action {
 	isStandby := a.Role() == state.RoleStandby
 	unresponsive := host.Server.State == pg.ServerUnresponsive
@@ -230,6 +237,7 @@ func adjustUnavailable(a state.Assignment, host HostState) Action {
 			Reason: "PostgreSQL accepts connections but does not respond: check its log and the host's disk",
 		}
 	case host.Server.AwaitsSnapshot():
+		// The standby is consistent, but accepts no connections until a transaction on the primary has ended.
 		return adjustWithoutSession(a, host)
 	}
 	// The server is starting. A standby may need WAL from its new upstream to become consistent. With StopReceiver, an
@@ -252,8 +260,8 @@ func adjustWithoutSession(a state.Assignment, host HostState) Action {
 	case host.mustWrite(a):
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	case a.Isolated() && !host.StuckRestart.Detaches(a):
-		// The previous case has removed the upstream from the files, so the server does not reconnect after the
-		// restart.
+		// A failover requires that the standby receives no more WAL, and no kill has achieved that yet. The previous
+		// case has removed the upstream from the files, so the server does not reconnect after the restart.
 		return Action{Kind: ActKillStuck, Step: state.StepStart, Reason: "the cluster is choosing a new primary"}
 	case awaitsPromotion(a, host) && host.Server.ReplayLSN >= a.Grant.PromoteLSN:
 		// The server has replayed the WAL with which it was chosen.
@@ -262,15 +270,15 @@ func adjustWithoutSession(a state.Assignment, host HostState) Action {
 	return Action{}
 }
 
-// foreignData returns the reason why the agent must not touch the data directory (S6), or an
-// empty string.
+// foreignData returns the reason why the agent must not touch the data directory (S6), or an empty string. Such a
+// directory has other files, another major version, or the data of another cluster.
 func foreignData(a state.Assignment, host HostState) string {
 	isNewCluster := a.SystemID == 0 && a.Adoption() == nil
 	switch {
 	case host.Data.State == pg.DirForeign:
 		return "the data directory is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir"
 	case host.Data.State != pg.DirCluster:
-		return ""
+		return "" // the directory has no PostgreSQL data to protect
 	case a.Server.Version != 0 && host.Data.Version != a.Server.Version:
 		return fmt.Sprintf("the data directory was created by PostgreSQL %d, but this node runs version %d: "+
 			"move it away, or choose another data_dir", host.Data.Version, a.Server.Version)
@@ -278,6 +286,7 @@ func foreignData(a state.Assignment, host HostState) string {
 		return fmt.Sprintf("the data directory belongs to another PostgreSQL cluster (system identifier %s, this "+
 			"cluster has %s): move it away", host.Data.SystemID, a.SystemID)
 	case a.Adoption() != nil && host.Data.SystemID != a.Adoption().SystemID:
+		// The node is to adopt an existing server, but has the data of another one.
 		return fmt.Sprintf("the data directory has the system identifier %s, but the spec expects %s: "+
 			"choose another data_dir, or correct bootstrap.existing", host.Data.SystemID, a.Adoption().SystemID)
 	case isNewCluster && host.Data.Generation != a.Data.Generation:
@@ -288,8 +297,10 @@ func foreignData(a state.Assignment, host HostState) string {
 	return ""
 }
 
-// provideData returns the next action to create the assigned generation of the data directory, or ActNone if that
-// generation exists. The node must be a primary or a standby.
+// provideData returns the next action to create the assigned generation of the data directory, by initdb, a restore or
+// a clone. The generation is a version number, which the leader raises to have a directory replaced. provideData
+// returns ActNone if that generation exists, and for a standby without an upstream, as in a failover. The node must be
+// a primary or a standby.
 func provideData(a state.Assignment, host HostState) Action {
 	if host.Data.State == pg.DirCluster && host.Data.Generation >= a.Data.Generation {
 		return Action{}
@@ -331,7 +342,9 @@ func provideData(a state.Assignment, host HostState) Action {
 	return Action{Kind: ActClone, Step: state.StepClone, Reason: "the node must be cloned"}
 }
 
-// startServer returns the next action for a stopped server.
+// startServer returns the next action for a stopped server: the first preparation that is still needed, such as a
+// rewind or new configuration files, and finally the start. The zero Action leaves the server stopped until the leader
+// sends another assignment.
 func startServer(a state.Assignment, host HostState) Action {
 	if host.Data.State != pg.DirCluster {
 		return Action{}
@@ -351,7 +364,8 @@ func startServer(a state.Assignment, host HostState) Action {
 		// assignment.
 		return Action{}
 	}
-	// A new cluster cannot fail over, so its primary needs no permit.
+	// A permit is the leader's permission for one start as the primary. A new cluster cannot fail over, so its primary
+	// needs none.
 	needsPermit := a.Role() == state.RolePrimary && !isNewCluster
 	if needsPermit && !host.mayStart(a) {
 		// The server may already have been started as a primary with this permit. Only the leader decides whether it
@@ -365,7 +379,8 @@ func startServer(a state.Assignment, host HostState) Action {
 			Reason: "pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node",
 		}
 	}
-	// A failover does not wait for a copy of the WAL, and no server waits for a disk that it does not use yet.
+	// The WAL stays in place during a failover (Detached), which must not wait for a copy, and while it cannot move to
+	// the assigned wal_dir. The server then starts without the move.
 	mayMoveWAL := !a.Detached() && !host.WALMoveBlocked
 	if state.MustMoveWAL(a, host.Data) && mayMoveWAL {
 		// The move precedes the check of free space, because it may be the remedy for a full disk.
@@ -391,6 +406,7 @@ func startServer(a state.Assignment, host HostState) Action {
 }
 
 // rewind returns the next action for a stopped standby whose WAL must be compared with the primary's before it starts.
+// ActRewind makes that comparison, and runs pg_rewind only if it is needed and safe.
 func rewind(a state.Assignment, host HostState) Action {
 	if a.Detached() {
 		return Action{} // there is no new primary yet from which the node could replicate
@@ -409,7 +425,12 @@ func rewind(a state.Assignment, host HostState) Action {
 	}
 }
 
-// adjustServer returns the next action for a running server.
+// adjustServer returns the next action for a running server. The first case that applies decides. In general, a
+// conflicting server is stopped, the configuration is written and loaded, a chosen standby is promoted, and a requested
+// restart follows.
+//
+// The admission is whether a primary is open to applications. A new primary stays closed while a logical replication
+// consumer could miss its commits. A serial is the version of an assignment.
 func adjustServer(a state.Assignment, host HostState) Action {
 	if action := stopConflicting(a, host); action.Kind != ActNone {
 		return action
@@ -441,7 +462,8 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	case host.mustWrite(a):
 		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	case a.Isolated() && host.AppliedSerial < a.Serial:
-		// The files were written first, because they make the promise durable.
+		// A failover needs the standby's promise to accept no more WAL from the old primary. The files, which have no
+		// upstream, were written first, because they make the promise durable.
 		return Action{Kind: ActDetach, Step: state.StepFailover, Reason: "the cluster is choosing a new primary"}
 	case host.LoadedSerial != a.Serial, host.Admission() != admission:
 		return Action{Kind: ActReload, Step: state.StepConfigure, Reason: "the configuration files have changed"}
@@ -471,12 +493,15 @@ func restartIsDue(a state.Assignment, host HostState) bool {
 }
 
 // stopConflicting returns the next action to stop a running server that conflicts with its assignment, or the zero
-// Action if the server may keep running.
+// Action if the server may keep running. The guard is the parent process with which ramd starts PostgreSQL. It stops a
+// primary whose lease has expired.
 func stopConflicting(a state.Assignment, host HostState) Action {
 	switch {
 	case a.Draining() && !host.Server.Recovery:
+		// The old primary of a switchover shuts down cleanly, so that its standbys receive all of its WAL.
 		return Action{Kind: ActShutDown, Step: state.StepFailover, Reason: "a switchover to another node has begun"}
 	case a.Role() == state.RoleStandby && !host.Server.Recovery:
+		// The node has lost the primary role, or was promoted manually. It must accept no more writes (S1).
 		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server runs as a primary, but this node is a standby now"}
 	case a.Role() == state.RoleStandby && host.Promoting:
 		// PostgreSQL cannot withdraw a request for promotion.
@@ -505,14 +530,17 @@ func stopConflicting(a state.Assignment, host HostState) Action {
 	return Action{}
 }
 
-// maintainServer returns the next action for a running server that has applied its assignment.
+// maintainServer returns the next action for a running server that has applied its assignment. It unblocks a replay
+// that the cluster waits for, restarts a standby with damaged WAL, and then removes a replaced data directory and
+// undeclared slots.
 func maintainServer(a state.Assignment, host HostState) Action {
 	if a.FinishesReplay() && host.Server.Replaying() {
 		// A promotion or the primary's commits wait for this replay, so pauses and conflicting sessions must end.
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the cluster needs this standby"}
 	}
 	// After a restart the server no longer reports how much WAL it had acknowledged. A restart that repairs damaged WAL
-	// therefore waits until the leader has set DataCatchingUp.
+	// therefore waits until the leader has set DataCatchingUp, with which failovers do not rely on the node. The
+	// comparison of the serials permits one restart per assignment.
 	restartsForDamage := a.Data.CatchingUp() && a.Upstream() != nil && host.Server.StuckAtDamage()
 	if restartsForDamage && host.StartedSerial < a.Serial {
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
@@ -541,7 +569,8 @@ func newDataWorks(a state.Assignment, host HostState) bool {
 
 // adjustUnqueryable returns the next action for a running server that rejects ramd's queries. The usual cause is the
 // server's configuration, so the assigned configuration is written and reloaded unconditionally. The control file shows
-// whether the server is a primary.
+// whether the server is a primary. As in stopConflicting, a primary that has lost its role is stopped first, and so is
+// a server without ramd's guard process, which enforces the lease.
 func adjustUnqueryable(a state.Assignment, host HostState) Action {
 	switch {
 	case a.Draining() && host.Data.WasPrimary():
@@ -571,7 +600,7 @@ func restartsStuck(a state.Assignment, host HostState) bool {
 	case host.StuckRestart != nil:
 		return false // the agent has restarted the server already
 	case a.Detached() && host.AppliedSerial < a.Serial:
-		return true // only the startup process can show that the standby has detached
+		return true // a failover waits for the standby to disconnect, which only the startup process can show
 	case restartIsDue(a, host):
 		return true // an ordinary shutdown would hang
 	case a.FinishesReplay() && host.Server.Replaying():
@@ -586,7 +615,8 @@ func awaitsPromotion(a state.Assignment, host HostState) bool {
 }
 
 // finish returns the last actions for an assignment, which need a running server. They set up the replication slots
-// and, on the primary, the replication role.
+// and, on the primary, the replication role. ActFinish follows once the slots are as assigned, and marks the assignment
+// as applied.
 func finish(a state.Assignment, host HostState) Action {
 	action := Action{
 		Kind: ActSlots, Step: state.StepConfigure,
@@ -605,7 +635,8 @@ func finish(a state.Assignment, host HostState) Action {
 	return Action{Kind: ActFinish, Step: state.StepConfigure}
 }
 
-// dropUndeclared drops the inactive slots of a standby that the spec does not declare, if DropUndeclaredSlots is set.
+// dropUndeclared returns the action that drops the inactive slots of a standby that the spec does not declare. It
+// returns the zero Action if there are none, on a primary, and unless DropUndeclaredSlots is set.
 func dropUndeclared(a state.Assignment, host HostState) Action {
 	if !a.DropUndeclaredSlots || !host.Server.Recovery {
 		return Action{}
@@ -625,6 +656,7 @@ func dropUndeclared(a state.Assignment, host HostState) Action {
 // retire returns the next action on a node that was removed from the spec: stop PostgreSQL,
 // then rename the data directory.
 func retire(a state.Assignment, host HostState) Action {
+	// During a major upgrade, the cluster has two system identifiers.
 	ownSystem := host.Data.SystemID == a.SystemID || a.Upgrade().Involves(host.Data.SystemID)
 	ofAnotherCluster := host.Data.State == pg.DirCluster && !ownSystem
 	if host.Data.State == pg.DirForeign || ofAnotherCluster {

@@ -38,6 +38,9 @@ func Rejection(received state.Assignment) *state.Problem {
 // LeaseTerm returns the term for which an agent renews its lease, and whether the node was granted the primary role in
 // that term. The agent must check the grant itself, because a voter that has yet to apply a term renews the lease of
 // any node (S1). rejected is a later assignment that the agent has rejected, or the zero Assignment.
+//
+// A term numbers the primaries, and the lease is the time for which the primary may accept writes. An agent rejects an
+// assignment that its version of ramd cannot carry out.
 func LeaseTerm(current, rejected state.Assignment) (term uint64, granted bool) {
 	switch {
 	case rejected.Serial == 0:
@@ -72,8 +75,8 @@ func upstreamOf(a state.Assignment) string {
 	return a.Upstream().Node
 }
 
-// NeedsLease reports whether the agent must obtain a lease from the voters before an action on a host. The assignment
-// alone does not suffice, because it may be out of date.
+// NeedsLease reports whether the agent must obtain a lease, the voters' confirmation that the node is still the
+// primary, before an action on a host. The assignment alone does not suffice, because it may be out of date.
 func NeedsLease(a state.Assignment, host HostState, action Action) bool {
 	if a.Role() != state.RolePrimary {
 		return false
@@ -111,7 +114,8 @@ type Stamp struct {
 }
 
 // Report returns the parts of a report that follow from the observation of a host, from the stamp of that observation,
-// and from the agent's latest assignment.
+// and from the agent's latest assignment. The stamp has the serial (version) of the assignment with which the
+// observation began.
 func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
 	r := state.Report{
 		Data:   h.Data,
@@ -144,11 +148,13 @@ func (h HostState) Report(stamp Stamp, a state.Assignment) state.Report {
 		},
 		HealthFacts: state.HealthFacts{Admission: h.Admission()},
 	}
-	// The serial is zero until this process has received an assignment.
+	// ColdStartID identifies a ramd process that has yet to see its server work. It is reported only once the process
+	// has received an assignment; until then the serial is zero.
 	if a.Serial != 0 {
 		r.ColdStartID = h.ColdStartID
 	}
 	if a.Serial != stamp.Serial {
+		// A later assignment has arrived since the observation began.
 		r.PendingSerial = a.Serial
 		r.Retired = false // a clone for the earlier assignment may still create the directory
 	}
@@ -187,7 +193,8 @@ func (c *ColdStart) Observe(a state.Assignment, s pg.Server) string {
 	return c.id
 }
 
-// endsColdStart reports whether a server is seen to work: it runs as a primary, or streams from a working primary.
+// endsColdStart reports whether a server is seen to work: it runs as a primary, or streams from a working primary. That
+// ends the cold start, the time after the start of ramd in which the host's disks may come from an older snapshot.
 func endsColdStart(a state.Assignment, s pg.Server) bool {
 	if s.State != pg.ServerRunning || s.LSN == 0 {
 		return false
@@ -200,14 +207,16 @@ func endsColdStart(a state.Assignment, s pg.Server) bool {
 	if !s.Recovery {
 		return true
 	}
+	// The standby streams WAL that its own ramd has stored (a spool), or that it fetches in a failover. That WAL does
+	// not come from a working primary.
 	if a.Data.Spooled() || a.FetchesWAL() {
-		return false // WAL from a spool or a transfer does not come from a working primary
+		return false
 	}
 	return s.Receiver.Streaming()
 }
 
 // NeedsWALEnd reports whether an observation must include WALEnd: the host has a stopped primary that the leader may
-// restart.
+// restart. The leader first compares that position with the other nodes, to detect lost WAL (S4).
 func (h HostState) NeedsWALEnd(a state.Assignment) bool {
 	stoppedPrimary := h.Server.State == pg.ServerStopped && h.Data.HasControlFileOfPrimary() && !h.Data.Rewinding
 	if !stoppedPrimary {

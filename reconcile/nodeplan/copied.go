@@ -5,7 +5,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// isCopied reports whether a standby has a copied data directory that the leader has not decided to replace.
+// isCopied reports whether a stopped standby has a copied data directory, one that this node's ramd did not create, and
+// the leader has not decided to replace that directory.
 func isCopied(a state.Assignment, host HostState) bool {
 	if a.Role() != state.RoleStandby {
 		return false

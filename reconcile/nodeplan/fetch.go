@@ -12,7 +12,8 @@ import (
 const fetchDelay = time.Second
 
 // MayFetchWAL reports whether PostgreSQL may fetch WAL from the backup repository (restore_command). notStreamingFor is
-// how long LacksStream has been true.
+// how long LacksStream has been true. Except in a failover or a rewind, only a standby that has received no WAL for
+// fetchDelay may.
 func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Duration) bool {
 	switch {
 	case a.FetchesFromArchive():
@@ -21,7 +22,7 @@ func MayFetchWAL(a state.Assignment, host HostState, notStreamingFor time.Durati
 		// A detached standby must not receive WAL, and one that is being promoted must not wait for the repository.
 		return false
 	case a.Data.Spooled():
-		return false // the standby gets its WAL from the spool
+		return false // the local ramd receives the primary's WAL, and serves it to the standby
 	case host.Data.Rewinding:
 		return true // pg_rewind may need WAL that the node no longer has
 	case a.StopReceiver:
@@ -42,7 +43,7 @@ func LacksStream(a state.Assignment, s pg.Server) bool {
 			// rest.
 			return true
 		}
-		// A standby that awaits a snapshot is consistent, and should stream.
+		// A standby that awaits a snapshot accepts no connections yet, but is consistent, and should stream.
 		return s.AwaitsSnapshot() && !s.Receiver.Streaming()
 	}
 	runsAsStandby := s.State == pg.ServerRunning && s.Recovery
@@ -54,7 +55,7 @@ func LacksStream(a state.Assignment, s pg.Server) bool {
 		// stream again, and its slots would retain WAL forever.
 		return false
 	case a.Data.Spooled() && s.Replaying():
-		return false // the standby still replays the WAL that precedes its spool
+		return false // the standby replays its own WAL first, and then the WAL that its ramd has stored (the spool)
 	}
 	return true
 }

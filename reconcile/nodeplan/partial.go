@@ -26,6 +26,10 @@ func (h HostState) Partial(err error) HostState {
 // actOnPartial returns the next action on a host whose data directory cannot be read. The error may be transient and
 // the system identifier is unknown (S6), so only two things are done. An old primary is stopped. A data directory that
 // its ram.json identifies as this node's is set aside, if the node is removed or has been assigned a newer generation.
+//
+// ram.json is ramd's file in the data directory. Its generation is the directory's version number, which the leader
+// raises to have the directory replaced. If nothing can be done, the result is ActFail with the error of the
+// observation.
 func actOnPartial(a state.Assignment, host HostState) Action {
 	server := host.Server
 	identified := host.Data.Generation != 0 // by its ram.json
@@ -47,6 +51,7 @@ func actOnPartial(a state.Assignment, host HostState) Action {
 		// manager.
 		return Action{Kind: ActFail, Reason: host.Failure}
 	}
+	// Recovery is known only if the server accepts ramd's queries. Guarded shows that ramd has started the server.
 	runsAsPrimary := server.State == pg.ServerRunning && host.Refusal == "" && !server.Recovery
 	if runsAsPrimary && server.Guarded {
 		return adjustServer(a, host) // stops the server, because the node is a standby now
