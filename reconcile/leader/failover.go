@@ -23,7 +23,9 @@ func (d *driver) MonitorPrimary(rec *state.Record, next failover.NextAction) {
 	}
 }
 
-// Decide implements round.Driver.
+// Decide implements round.Driver: it commits a decision about the primary, and pushes the new assignments to their
+// nodes. It returns false if the command fails, or if an eviction (an automatic switchover) or a restart of the primary
+// must wait for its preparation or its backoff. The next round then derives the decision again.
 func (d *driver) Decide(rec *state.Record, decision round.Decision) (committed bool) {
 	if decision.Kind == round.EvictPrimary && !d.readyToEvict(d.ctx, rec, decision) {
 		return false
@@ -41,7 +43,8 @@ func (d *driver) Decide(rec *state.Record, decision round.Decision) (committed b
 }
 
 // readyToEvict reports whether an automatic switchover may begin now. Such a switchover may fail, and is retried with
-// backoff.
+// backoff. The first calls start the preparation in the background and return false: checkpoints on the primary, and
+// then a hold of the poolers' clients.
 func (l *leadership) readyToEvict(ctx context.Context, rec *state.Record, eviction round.Decision) bool {
 	key := "evict/" + eviction.Command.BeginFailover.Failover.OldPrimary
 	now := time.Now()
@@ -52,6 +55,7 @@ func (l *leadership) readyToEvict(ctx context.Context, rec *state.Record, evicti
 	if eviction.Urgent {
 		need = urgent
 	}
+	// An earlier planned change was aborted by a failed checkpoint or by open transactions, and its retry is not due.
 	if need == optional && l.postponedFor(rec).Waits(now) {
 		return false
 	}
@@ -85,7 +89,9 @@ func (l *leadership) logDecision(rec *state.Record, d round.Decision) {
 		log.Warn().Str("node", d.Assignments[0].Node).Msg("PostgreSQL on the primary has exited; restarting it")
 	case round.AdvanceSpools:
 		for _, a := range d.Assignments {
-			if a.Data.CatchingUp() { // the spool was abandoned
+			// A spool holds the WAL that ramd has confirmed for a standby which was still replaying. Only its
+			// abandonment, which leaves the standby in DataCatchingUp, is logged.
+			if a.Data.CatchingUp() {
 				log.Warn().Str("node", a.Node).Msg("the standby cannot replay its WAL spool, and must receive that WAL again")
 			}
 		}
@@ -133,13 +139,14 @@ const (
 )
 
 // untilFailureCheck returns the time until a missing heartbeat, or the duration of a failover, may lead to another
-// decision.
+// decision. Run starts a round after that time, unless an event starts one earlier.
 func (l *leadership) untilFailureCheck() time.Duration {
 	rec := l.cfg.Store.Record()
 	if l.cfg.Peers == nil || rec.Spec == nil || rec.Pause != nil {
-		return maxFailureCheck
+		return maxFailureCheck // no heartbeats are monitored, or no failover can begin
 	}
 	detect := rec.Spec.Failover.Detect.Std()
+	// In PhaseTransfer, the next primary fetches WAL from another node or the archive.
 	if rec.Failover != nil && rec.Failover.Phase == state.PhaseTransfer {
 		return minFailureCheck // a report with only a new WAL position does not wake the leader
 	}

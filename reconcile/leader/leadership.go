@@ -37,7 +37,8 @@ type leadership struct {
 }
 
 // Run leads the cluster until ctx is done, and then returns nil. The caller must cancel ctx when the Raft leadership is
-// lost.
+// lost. Each iteration runs one round of decisions (round.Run), and then waits for an event. Reports and backoffs are
+// kept only for the duration of the call, so each leadership begins without them.
 func (l *Leader) Run(ctx context.Context) error {
 	began := time.Now()
 	o := &observer{
@@ -47,7 +48,7 @@ func (l *Leader) Run(ctx context.Context) error {
 	l.observer.Store(o)
 	defer o.calls.Wait()
 	defer l.observer.Store(nil)
-	l.postponed.Store(nil)
+	l.postponed.Store(nil) // forget a planned change that an earlier leadership has postponed
 	l.cfg.Logger.Info().Msg("this node is now the Raft leader")
 	defer l.cfg.Logger.Info().Msg("this node is no longer the Raft leader")
 
@@ -64,22 +65,24 @@ func (l *Leader) Run(ctx context.Context) error {
 	for cause := stateChanged; ; {
 		// The channel is taken before the cluster state is read, so that no change is missed.
 		changed := l.cfg.Store.Changed()
-		lead.changeWanted = false
+		lead.changeWanted = false // a round that still wants a planned stop of the primary sets this again
 		result := round.Run(&driver{leadership: &lead, ctx: ctx, cause: cause}, &lead.memory)
 		cause = stateChanged
 		if result.Repeat {
+			// A decision about the primary was committed, and clients may be waiting for the next one.
 			continue
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-o.changed:
+		case <-o.changed: // a significant report, or a call of Wake
 		case <-changed:
 		case <-lead.replan:
 		case <-time.After(lead.untilFailureCheck()):
 			cause = failureCheckDue
 		case <-ticker.C:
 			cause = intervalElapsed
+			// A leader that receives no reports can complete no failover, so it passes the leadership on.
 			lead.resignWithoutReports(ctx)
 		}
 	}

@@ -32,8 +32,8 @@ func (d *driver) BeginSteps(steps []planner.Step) error {
 // repeats the call.
 func (l *leadership) beginStep(ctx context.Context, step planner.Step) error {
 	change := step.Change()
-	// A step that only records an observation needs no backoff. It is logged at debug level, since the step that led to
-	// the observation was already logged.
+	// A step that only records an observation (that a sync set is in effect, or the system identifier) needs no
+	// backoff. It is logged at debug level, since the step that led to the observation was already logged.
 	recordsOnly := change.ActivateSync != nil || change.SystemID != 0
 	level := zerolog.DebugLevel
 	if !recordsOnly {
@@ -43,6 +43,8 @@ func (l *leadership) beginStep(ctx context.Context, step planner.Step) error {
 		if !l.limiter.allows(key, time.Now()) {
 			return nil
 		}
+		// A stop of the primary first needs checkpoints and a hold of the poolers' clients, which run in the
+		// background.
 		if need, stops := stopsPrimary(rec, step); stops && !l.readyToStop(ctx, rec, need) {
 			return nil
 		}
@@ -57,14 +59,15 @@ func (l *leadership) beginStep(ctx context.Context, step planner.Step) error {
 		return err
 	}
 	if change.BeginFailover != nil {
-		l.lastDecision = time.Now()
+		l.lastDecision = time.Now() // begins the quiet period of MayPlan
 	}
 	l.push(change.AllAssignments())
 	return nil
 }
 
-// changeKey identifies a step together with its change, for the backoff. The serials of the
-// assignments are left out, because they grow with each attempt.
+// changeKey identifies a step together with its change, so that the backoff recognizes a repetition. The serials
+// (versions) of the assignments are left out, because they grow with each attempt. Restart and StartPermit are serials
+// too, and ColdStartID differs with each ramd process.
 func changeKey(step string, c state.StateChange) string {
 	c.Assignments = slices.Clone(c.Assignments)
 	for i := range c.Assignments {

@@ -50,7 +50,9 @@ func (r *round) computePlan() outcome {
 // been created during that period, and so do not yet include the period's duration.
 const leaderlessPeriod = 10 * time.Second
 
-// recordProgress commits the progress of the run, and the observations that the cluster state keeps.
+// recordProgress commits the progress of the run (the execution of the current plan), and the observations that the
+// cluster state keeps, such as the logical slots, alerts and events. All of them share one command, which is omitted if
+// nothing has changed. A failure to commit ends the round.
 func (r *round) recordProgress() outcome {
 	rec, obs, now := r.rec, r.obs, r.driver.Now()
 	progress := planner.UpdateRun(rec, obs, r.plan)
@@ -71,10 +73,11 @@ func (r *round) recordProgress() outcome {
 	return r.propose(state.Command{Progress: &progress})
 }
 
-// endReservation ends the reservation of a host that has returned from its maintenance, or has taken too long.
+// endReservation ends the reservation of a host that has returned from its maintenance, or has taken too long. A
+// reservation permits one host to go down. The round ends if the reserved node has changed since the plan was computed.
 func (r *round) endReservation() outcome {
-	// The run now has the plan's steps, which exclude a new reservation. A reservation that was committed before the steps
-	// makes the plan obsolete.
+	// recordProgress has added the plan's steps to the run, and those exclude a new reservation from now on. A
+	// reservation that was committed before the steps makes the plan obsolete.
 	if r.driver.Record().ReservedNode() != r.rec.ReservedNode() {
 		return end
 	}
@@ -94,6 +97,7 @@ func (r *round) updateJob() outcome {
 	if ending != nil {
 		return r.propose(state.Command{EndJob: ending})
 	}
+	// A job that is due waits if it would delay an operation, or back up a server that is about to restart.
 	if begin != nil && !r.plan.Postpones(begin.Job) {
 		return r.propose(state.Command{BeginJob: begin})
 	}

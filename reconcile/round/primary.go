@@ -33,7 +33,8 @@ type Decision struct {
 	Urgent bool
 }
 
-// decideAboutPrimary checks the primary, and commits the next decision of a failover if there is one.
+// decideAboutPrimary checks the primary, and commits the next decision of a failover if there is one. After a commit,
+// the next round begins immediately. Otherwise this round continues, even if the driver has postponed a decision.
 func (r *round) decideAboutPrimary() outcome {
 	rec := r.driver.Record()
 	if !hasSpec(rec) {
@@ -48,7 +49,8 @@ func (r *round) decideAboutPrimary() outcome {
 	return proceed
 }
 
-// decisionIn returns the decision that next contains, if any.
+// decisionIn converts the result of failover.Decide to the command that the leader commits. found is false if next has
+// no decision, for example because it only requests probes or waits.
 func decisionIn(next failover.NextAction) (d Decision, found bool) {
 	switch {
 	case next.Begin != nil:
@@ -58,6 +60,7 @@ func decisionIn(next failover.NextAction) (d Decision, found bool) {
 		command := state.Command{CompleteFailover: next.Complete}
 		return Decision{Kind: CompleteFailover, Command: command, Assignments: next.Complete.Assignments}, true
 	case next.Evict != nil:
+		// An eviction is a switchover from a working primary. It has its own kind, so that a driver can postpone it.
 		command := state.Command{BeginFailover: next.Evict}
 		return Decision{Kind: EvictPrimary, Command: command, Assignments: next.Evict.Assignments, Urgent: next.Urgent}, true
 	case next.Restart != nil:

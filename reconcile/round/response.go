@@ -63,12 +63,14 @@ func PauseFor(rec *state.Record, node string, isAssigned bool, view View) Pause 
 }
 
 // adoptionPause keeps a node from starting the primary of an existing cluster while another node may run a primary too.
-// No lease fences these servers until the adoption has ended, and an operator may have promoted any of them.
+// No lease fences these servers until the adoption has ended, and an operator may have promoted any of them. isAssigned
+// is set if the node's agent has received an assignment since it started.
 func adoptionPause(rec *state.Record, node string, isAssigned bool, view View) Pause {
 	if rec.Assignments[node].Role() != state.RolePrimary || !adopt.Pending(rec, rec.Spec) {
 		return Pause{}
 	}
 	if other, certain := adopt.OtherPrimary(rec, view.Observed(), node); other != "" {
+		// certain is false if the other node is unreachable, and so only may have been promoted.
 		return Pause{Paused: true, OtherPrimary: certain}
 	}
 	if isAssigned {

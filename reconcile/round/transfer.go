@@ -14,7 +14,8 @@ type Transfer struct {
 	LeavesZone bool
 }
 
-// moveLeadership transfers the Raft leadership if another voter would be a better leader.
+// moveLeadership transfers the Raft leadership if another voter would be a better leader. It does nothing during a
+// pause. A successful transfer ends the round, because this node no longer leads.
 func (r *round) moveLeadership() outcome {
 	if !r.driver.MayTransfer() {
 		return proceed
@@ -30,12 +31,15 @@ func (r *round) moveLeadership() outcome {
 	return proceed
 }
 
-// nextLeader returns the transfer that should happen now, if any. readyToDecide is as in View.
+// nextLeader returns the transfer of the Raft leadership that should happen now, if any. A better leader is mainly one
+// that is less likely to be lost together with the primary, because the failover would then wait for an election.
+// readyToDecide is set once the members have had time to report to this leader.
 func nextLeader(rec *state.Record, obs state.Observed, readyToDecide bool) (t Transfer, found bool) {
 	to := failover.BetterLeader(rec, obs)
 	if to == "" {
 		return Transfer{}, false
 	}
+	// The target must have reported its latest assignment.
 	if !obs.Nodes[to].HasReceived(rec.Assignments[to]) {
 		// A primary that has just failed still counts as reachable. Raft accepts no command until a transfer to that node
 		// has timed out, which would delay the end of the failover.
@@ -47,7 +51,8 @@ func nextLeader(rec *state.Record, obs state.Observed, readyToDecide bool) (t Tr
 		return t, true
 	}
 	// The remaining moves only prepare for a failure, so they wait until the cluster is idle. A run that waits for a
-	// maintenance window counts as idle.
+	// maintenance window counts as idle. LeavesZone is the exception: commits wait until the leadership has left the
+	// primary's zone.
 	runIsActive := rec.Run != nil && rec.Run.Window == nil
 	isIdle := readyToDecide && !runIsActive
 	if !isIdle && !t.LeavesZone {

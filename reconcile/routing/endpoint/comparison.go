@@ -59,7 +59,8 @@ func Observers(rec *state.Record, obs state.Observed) (observers []string) {
 }
 
 // Winner returns the candidate to which the endpoint moves, or "" if it stays. findings has an entry for each observer
-// that has responded.
+// that has responded. The endpoint moves only if no observer other than the current holder could use the holder's
+// pooler, and at least two could use the candidate's. The first such candidate wins.
 func (c Comparison) Winner(findings map[string]Finding) string {
 	votes := map[string]int{}
 	for observer, finding := range findings {
@@ -81,11 +82,12 @@ func (c Comparison) Winner(findings map[string]Finding) string {
 	return ""
 }
 
-// comparisonFor returns the Comparison that can show whether clients can use the holder. It returns nil while there is no
-// reason to doubt that, so a healthy cluster makes no checks.
+// comparisonFor returns the Comparison that can show whether clients can use the holder, the node that serves the
+// endpoint. It returns nil while there is no reason to doubt that, so a healthy cluster makes no checks. It also
+// returns nil if no other node could take the endpoint.
 func comparisonFor(rec *state.Record, obs state.Observed, e Evidence) *Comparison {
 	if rec.Format < comparisonFormat {
-		return nil
+		return nil // a member may run an older ramd, which cannot perform the checks
 	}
 	// Without a primary, every pooler would fail.
 	if rec.Primary == "" || !isUnderSuspicion(rec, obs, e) {
@@ -104,18 +106,20 @@ func comparisonFor(rec *state.Record, obs state.Observed, e Evidence) *Compariso
 	}
 }
 
-// isUnderSuspicion reports whether clients may be unable to use the holder. Its heartbeats do not refute that: they are
-// small, and pass neither through its pooler nor to the primary.
+// isUnderSuspicion reports whether clients may be unable to use the holder, the node whose pooler serves the endpoint.
+// A true result only leads to a Comparison, not to a move. The holder's heartbeats do not refute the suspicion: they
+// are small, and pass neither through its pooler nor to the primary.
 func isUnderSuspicion(rec *state.Record, obs state.Observed, e Evidence) bool {
 	name := rec.Endpoint.Node
 	holder := obs.Nodes[name]
 	if !holder.Reachable {
 		return true
 	}
-	// Its pooler leads to the primary of its own cluster state, which may no longer be updated.
+	// The holder's pooler leads to the primary in the holder's own cluster state, which may no longer be updated.
 	if e.Primary != rec.Primary {
 		return true
 	}
+	// The holder's own test connection gets no writable session.
 	if endpointReport(obs, name).SessionError != "" {
 		return true
 	}
@@ -124,13 +128,14 @@ func isUnderSuspicion(rec *state.Record, obs state.Observed, e Evidence) bool {
 	if slices.ContainsFunc(holder.Report.Links, hasFailed) {
 		return true
 	}
-	// A load makes paths poor too, and would follow the endpoint.
+	// The remaining signs are poor network paths. A high load causes those too, and would follow the endpoint.
 	if holder.Saturated() {
 		return false
 	}
 	if holder.Report.Path(toPrimary).Quality.Poor() {
 		return true
 	}
-	// The fault of a host's network usually affects all its ports.
+	// At least two nodes have a poor path to the holder's PostgreSQL. The fault of a host's network usually affects all
+	// its ports, and so the pooler too.
 	return len(obs.PoorlyReached(name, state.ServiceReplication)) > 0
 }

@@ -50,9 +50,10 @@ const (
 	Expire Action = "expire"
 )
 
-// Decide returns a node's action and, for Hold, the end of its lease. rec may be outdated, as it is while a new process
-// replays its log. The cluster state alone therefore never suffices to take the address, nor to remove one that an earlier
-// process has added.
+// Decide returns whether a node serves the endpoint's address (Hold), removes it (Release), or stops renewing it
+// (Expire). For Hold, until is the end of the node's lease on the address. rec may be outdated, as it is while a new
+// process replays its log. The cluster state alone therefore never suffices to take the address, nor to remove one that
+// an earlier process has added.
 func Decide(rec *state.Record, h Host, now time.Time) (action Action, until time.Time) {
 	if mustRelease(rec, h) {
 		return Release, time.Time{}
@@ -63,6 +64,7 @@ func Decide(rec *state.Record, h Host, now time.Time) (action Action, until time
 		return Expire, time.Time{}
 	}
 	until = leaseOf(rec, h)
+	// The cluster state names this node, but neither the leader nor a lease as the primary confirms that now.
 	if !until.After(now) {
 		return Expire, time.Time{}
 	}
@@ -84,9 +86,11 @@ func isHolder(rec *state.Record, h Host) bool {
 	return rec.Endpoint.Node == h.Node && !isDenied(rec, h)
 }
 
-// mustRelease reports whether the node removes the address now, instead of leaving it to its lifetime.
+// mustRelease reports whether the node removes the address now, instead of leaving it to its lifetime. h.Served and
+// h.Replaced are terms of the endpoint, which increase with each change of its holder.
 func mustRelease(rec *state.Record, h Host) bool {
-	// This process has never served the endpoint, but an earlier process may have left the address.
+	// This process has never served the endpoint, but an earlier process may have left the address. The address is
+	// removed only once the leader has named another holder.
 	if h.Served == 0 {
 		return isDenied(rec, h)
 	}
@@ -94,6 +98,7 @@ func mustRelease(rec *state.Record, h Host) bool {
 	if successorServes && !isHolder(rec, h) {
 		return true
 	}
+	// There is no holder whose address could be compared.
 	if rec.Endpoint.Node == "" {
 		return false
 	}
@@ -109,8 +114,8 @@ func leaseOf(rec *state.Record, h Host) time.Time {
 	if rec.Primary != h.Node {
 		return granted
 	}
-	// The primary's lease is renewed even without a leader. If another host has the address, a leader that the primary
-	// cannot reach may have moved a pooled endpoint, so that lease does not count.
+	// The primary's lease is renewed even without a leader. If another host has responded for the address, a leader
+	// that the primary cannot reach may have moved a pooled endpoint, so that lease does not count.
 	if h.Contested && MayMove(rec) {
 		return granted
 	}
@@ -120,10 +125,11 @@ func leaseOf(rec *state.Record, h Host) time.Time {
 	return granted
 }
 
-// grantedUntil returns the end of the leader's grant, or the zero time if the grant does not count.
+// grantedUntil returns until when the leader's response to a heartbeat permits the node to hold the address, or the
+// zero time if that grant does not count.
 func grantedUntil(rec *state.Record, h Host) time.Time {
 	if h.Grant.Holder != rec.Endpoint {
-		return time.Time{}
+		return time.Time{} // there is no grant, or it names another holder or term than the node's cluster state
 	}
 	// A node begins to serve only with the leader's revision, because an earlier spec may have another address.
 	servesAlready := h.Served == rec.Endpoint.Term

@@ -17,8 +17,8 @@ func Successor(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// successors returns the nodes that could replace the holder, the best one first. Equal nodes are in the order of their
-// IDs.
+// successors returns the nodes that could replace the holder of the endpoint, the best one first: the other data nodes
+// of the active site that report a working pooler. Equal nodes are in the order of their IDs.
 func successors(rec *state.Record, obs state.Observed) (nodes []string) {
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
 		if n.Name == rec.Endpoint.Node || !rec.MayHoldEndpoint(n.Name) {
@@ -43,7 +43,9 @@ func canServe(view state.NodeView) bool {
 	return view.Reachable && poolerWorks && hostCanHold
 }
 
-// rankAsHolder returns a number that is higher for a better holder.
+// rankAsHolder returns a number that is higher for a better holder of the endpoint. The primary is best, because its
+// pooler needs no other host. A node with a fault in its own network is worst, even if it is the primary. Among the
+// others, a poor path to the primary counts against a node.
 func rankAsHolder(rec *state.Record, obs state.Observed, node string) int {
 	switch {
 	case hasPoorNetwork(rec, obs, node):

@@ -55,9 +55,13 @@ type Watch struct {
 	nextComparison time.Time
 }
 
-// Next returns the leader's next action. MayMove must be true. A move that fails is returned again by the next call.
+// Next returns the leader's next action: a move of the endpoint, a check of its holder (the node that serves it)
+// against possible successors, or the zero Step. A holder that stops, is silent or has a poor network is replaced
+// without that check, if there is a successor. MayMove must be true. A move that fails is returned again by the next
+// call.
 func (w *Watch) Next(rec *state.Record, obs state.Observed, e Evidence, now time.Time) Step {
 	if w.holder != rec.Endpoint || w.term != rec.Term {
+		// The timers concern the previous holder or primary.
 		*w = Watch{holder: rec.Endpoint, term: rec.Term}
 	}
 	// An operator stops the holder, so a pause does not prevent the move.
@@ -121,10 +125,10 @@ func causeOfSilence(rec *state.Record, e Evidence) state.MoveCause {
 		return state.HolderFailed
 	}
 	if e.SinceHeartbeat < detect {
-		return ""
+		return "" // the holder's ramd still sends heartbeats
 	}
-	// A pooler works without its ramd, but only with the same primary. An earlier move would close the connections at each
-	// restart of ramd.
+	// The holder still serves, but its ramd is silent. A pooler works without its ramd, but cannot follow a change of
+	// the primary. A move before such a change would close the connections at each restart of ramd.
 	if rec.Primary != "" && e.Primary != rec.Primary {
 		return state.HolderOutdated
 	}
@@ -132,7 +136,9 @@ func causeOfSilence(rec *state.Record, e Evidence) state.MoveCause {
 }
 
 // betterConnected returns the node to which the endpoint moves because of the holder's network, or "". Clients need a
-// good path to the holder's pooler, and the pooler needs one to the primary.
+// good path to the holder's pooler, and the pooler needs one to the primary. Far means that a path is poor: it loses or
+// delays packets. A poor path to the primary must last before it counts, which w.farSince tracks. The successor must
+// have a good path where the holder has a poor one.
 func (w *Watch) betterConnected(rec *state.Record, obs state.Observed, now time.Time) string {
 	holder := rec.Endpoint.Node
 	// A load that saturates the holder's network would follow the endpoint.
@@ -148,6 +154,7 @@ func (w *Watch) betterConnected(rec *state.Record, obs state.Observed, now time.
 	}
 	// The holder may only be the first to notice a fault of the whole network, so the others get time for their probes.
 	staysFar := isFar && now.Sub(w.farSince) >= witnessProbeInterval+rec.Timeouts().Detect
+	// The other nodes stand in for the clients: at least two of them have a poor path to the holder's pooler.
 	farFromClients := len(obs.PoorlyReached(holder, state.ServicePooler)) > 0
 	if !staysFar && !farFromClients {
 		return ""

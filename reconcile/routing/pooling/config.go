@@ -145,12 +145,14 @@ func (c Config) Text(to Server, v Version) string {
 	return text.String()
 }
 
+// setTimeouts passes PgBouncer's timeouts and TCP keepalive settings to set.
 func (c Config) setTimeouts(set func(name string, value any)) {
 	seconds := func(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
 	// PgBouncer treats a login that a planned change interrupts as failed. By default it would retry after 15 s, and
 	// reject all clients until then.
 	set("server_login_retry", "0.1")
 	if c.LongWait > 0 {
+		// During a major upgrade, queries wait in the pooler for the upgraded primary.
 		set("query_wait_timeout", seconds(c.LongWait))
 	}
 	// With the default timeout, unauthenticated clients could lock out others for a minute. The timeout must still
@@ -177,6 +179,8 @@ func (c Config) TLSText() string {
 	return text.String()
 }
 
+// setTLS passes PgBouncer's TLS settings to set: those for its clients if it has a certificate, and those for its
+// connections to PostgreSQL.
 func (c Config) setTLS(set func(name string, value any)) {
 	if c.Certificate != "" {
 		mode := "allow"
@@ -187,10 +191,13 @@ func (c Config) setTLS(set func(name string, value any)) {
 		set("client_tls_cert_file", c.Certificate)
 		set("client_tls_key_file", c.Key)
 		// Client certificates are optional. By default PgBouncer would verify them against all system CAs. It would
-		// reload those CAs at each change of server, while clients wait.
+		// reload those CAs at each change of server, while clients wait. Without a CAFile, the pooler's own certificate
+		// serves as a small substitute.
 		set("client_tls_ca_file", cmp.Or(c.CAFile, c.Certificate))
 	}
 	if c.CAFile == "" {
+		// TLS is off, or its rollout has not reached the phase in which this node verifies the servers
+		// (state.TLSVerified). A server may then have no certificate.
 		set("server_tls_sslmode", "prefer")
 		return
 	}
@@ -199,7 +206,8 @@ func (c Config) setTLS(set func(name string, value any)) {
 }
 
 // RequiresTLS reports whether lines of pg_hba.conf admit remote clients only with TLS. PostgreSQL cannot enforce that
-// for pooled clients, because it sees only the pooler's connection.
+// for pooled clients, because it sees only the pooler's connection. The result is true if at least one line admits
+// remote clients, and every such line is hostssl.
 func RequiresTLS(hba []string) bool {
 	required := false
 	for _, line := range hba {

@@ -27,7 +27,9 @@ func translateHBA(c *spec.Cluster) ([]hba.PoolerLine, []hba.PoolerGap) {
 	return hba.PoolerLines(c.Postgres.HBA, c.Postgres.Version, func() []hba.KnownRole { return knownRoles(c) })
 }
 
-// knownRoles returns the declared roles that can log in, and whose memberships are exactly those in the spec.
+// knownRoles returns the declared roles that can log in, and whose memberships are exactly those in the spec. Each role
+// comes with its direct and indirect groups, including itself. PgBouncer's rules cannot refer to memberships, so a
+// +group of pg_hba.conf is translated to a list of these roles.
 func knownRoles(c *spec.Cluster) (known []hba.KnownRole) {
 	declared := map[string]spec.Role{}
 	for _, r := range c.Roles {
@@ -36,6 +38,7 @@ func knownRoles(c *spec.Cluster) (known []hba.KnownRole) {
 	isUncertain := func(name string) bool {
 		// From PostgreSQL 16 on, a role with CREATEROLE becomes a member of each role that it creates.
 		joinsCreated := declared[name].CreateRole && c.Postgres.Version >= 16
+		// The drift policy may also keep manual changes to the role, such as a further membership.
 		return joinsCreated || c.Drift.Keeps(spec.RolePath(name), c.Postgres.Version)
 	}
 	for _, r := range c.Roles {
@@ -43,6 +46,7 @@ func knownRoles(c *spec.Cluster) (known []hba.KnownRole) {
 			continue
 		}
 		groups := []string{r.Name}
+		// groups grows during the loop, until it has the indirect memberships too.
 		for i := 0; i < len(groups); i++ {
 			for _, m := range declared[groups[i]].AllMemberships() {
 				if !slices.Contains(groups, m.Name) {
@@ -64,7 +68,8 @@ func usesInterfaces(line hba.PoolerLine) bool {
 // UsesInterfaces reports whether the rules depend on the addresses of the pooler's host.
 func (h HBA) UsesInterfaces() bool { return slices.ContainsFunc(h, usesInterfaces) }
 
-// OnHost returns the rules for a host whose interfaces have the given addresses and prefix lengths.
+// OnHost returns the rules for a host whose interfaces have the given addresses and prefix lengths. Each line with
+// samehost or samenet becomes one line per interface: for the interface's own address, or for its network.
 func (h HBA) OnHost(interfaces []netip.Prefix) (rules HBA) {
 	for _, line := range h {
 		if !usesInterfaces(line) {
@@ -94,11 +99,14 @@ func (h HBA) Lines() []string {
 // Text returns Config.HBA.
 func (h HBA) Text() string { return strings.Join(h.Lines(), "\n") + "\n" }
 
-// HBAWarnings describes the clients that poolers which enforce the hba of a spec treat differently than it states.
+// HBAWarnings describes the clients that poolers which enforce the hba of a spec treat differently than it states. The
+// last warning is always present: either the poolers admit no client, or their own connections widen the access to
+// PostgreSQL.
 func HBAWarnings(c *spec.Cluster) (warnings []string) {
 	lines, gaps := translateHBA(c)
 	for _, gap := range gaps {
 		result := "they reject the clients that need this line: connect those directly to PostgreSQL"
+		// A line that rejects clients is applied to more of them, so that the poolers admit none that it excludes.
 		if gap.Widened {
 			result = "they reject every client that this line could match: put the lines for pooled clients before it"
 		}
