@@ -62,6 +62,8 @@ func (ar *Archive) Workers() []local.Worker { return []local.Worker{ar, ar.backl
 // Run moves WAL between PostgreSQL and the repository until ctx is done, and then returns nil. It retries until it
 // can create the directory for its socket, which requires PostgreSQL's system user to exist.
 func (ar *Archive) Run(ctx context.Context) error {
+	// An earlier ramd may have released WAL without reading it back from the archive. The warning about that must
+	// survive the restart.
 	if info, err := os.Stat(ar.unreadFile()); err == nil {
 		ar.unreadAt.Store(new(info.ModTime()))
 	}
@@ -89,6 +91,8 @@ func (ar *Archive) warnUnserved(err error) {
 		"remove the cause, and ramd retries")
 }
 
+// runWALService creates a WAL service for the current spec, and runs it until it fails, must be restarted
+// (errRepositoryChanged), or ctx is done.
 func (ar *Archive) runWALService(ctx context.Context) error {
 	inst, err := ar.server.Instance(ctx)
 	if err != nil {
@@ -122,7 +126,8 @@ func (ar *Archive) wakeArchiver() {
 	}()
 }
 
-// Update passes the server's state to the WAL service.
+// Update passes the agent's assignment and observation to the WAL service, which enables or disables restore_command
+// accordingly. That depends in part on how long a standby has needed WAL without streaming it.
 func (ar *Archive) Update(a state.Assignment, observed nodeplan.HostState) {
 	now := time.Now()
 	ar.observedSystem.Store(uint64(observed.Data.SystemID))
@@ -157,6 +162,7 @@ func (ar *Archive) role() wal.Role {
 	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal
 		return wal.NoRole
 	case ar.finishing.Load():
+		// Finish archives the WAL that a primary has left when it stopped together with ramd, and needs no lease.
 		return wal.Primary
 	case stopping, a.Role() == state.RoleRetired, a.Detached():
 		// Archiving must not delay a shutdown. A retired node is leaving the cluster, and a detached one has no

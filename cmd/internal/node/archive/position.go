@@ -23,6 +23,7 @@ func (a *Archive) FirstUnarchived(ctx context.Context) (string, error) {
 	}
 }
 
+// readFirstUnarchived implements FirstUnarchived. It lists pg_wal/archive_status, and so may block on a disk.
 func (a *Archive) readFirstUnarchived() (string, error) {
 	host := a.latest.Observation()
 	if host.Server.State != pg.ServerRunning || host.Server.Recovery {
@@ -37,6 +38,7 @@ func (a *Archive) readFirstUnarchived() (string, error) {
 		return "", err
 	}
 	archived, err := wal.ArchivedUpTo(user, a.server.WALDir(), host.Server.LSN, size)
+	// The position is zero while a history file is waiting. The empty name reports that without an error.
 	if err != nil || archived == 0 {
 		return "", err
 	}

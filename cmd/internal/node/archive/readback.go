@@ -60,7 +60,9 @@ func (ar *Archive) wasReadAfter(at time.Time) bool {
 	return found
 }
 
-// reportUnread reports unread WAL until a later verification has read the whole archive.
+// reportUnread adds a warning if this node has let PostgreSQL remove WAL before its archived copy was read back, which
+// happens on a nearly full disk. The warning lasts until a later verification has read the whole archive, or the spec
+// has no archive.
 func (ar *Archive) reportUnread(r *state.Report) {
 	at := ar.unreadAt.Load()
 	if at == nil || ar.wasReadAfter(*at) {

@@ -71,6 +71,7 @@ func (f summarizerFailures) after(err error, now time.Time) summarizerFailures {
 		pause := backoff.Delay(minSummarizerPause, maxSummarizerPause, f.count)
 		return summarizerFailures{count: f.count + 1, message: err.Error(), retryAt: now.Add(pause)}
 	}
+	// A single success right after the pause is not enough to reset the backoff.
 	if err == nil && now.Sub(f.retryAt) >= minSummarizerPause {
 		return summarizerFailures{}
 	}
@@ -79,7 +80,8 @@ func (f summarizerFailures) after(err error, now time.Time) summarizerFailures {
 
 func (f summarizerFailures) pausesAt(now time.Time) bool { return now.Before(f.retryAt) }
 
-// Obstructed returns nodeplan.HostState.SummarizerObstructed.
+// Obstructed reports whether the server must run without the WAL summarizer that its assignment enables: the summarizer
+// has failed recently, or pg_wal lacks a segment that it needs. The result is nodeplan.HostState.SummarizerObstructed.
 func (s *Summarizer) Obstructed(inst *instance.Instance, a state.Assignment, data pg.DataDirectory) bool {
 	if !pgconf.Summarizes(a) || data.SegmentSize == 0 {
 		return false

@@ -82,10 +82,12 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 	if err != nil {
 		return nil, err
 	}
+	// restore_command begins disabled. update enables it when the server needs WAL from the archive.
 	return s, s.restore.Disable()
 }
 
-// openForWriting opens the archive's repository.
+// openForWriting opens the archive's repository. It returns errRepositoryChanged if the spec has changed so that a file
+// which this service archived now would never reach one of the further destinations.
 func (s *walService) openForWriting(ctx context.Context) (*backup.Repository, error) {
 	if s.skipsDestination(s.repositories.Record().Spec) {
 		return nil, errRepositoryChanged
@@ -100,10 +102,13 @@ func (s *walService) servesData() bool {
 	return s.repositories.System == s.archive.assignedSystem() && (observed == 0 || observed == s.repositories.System)
 }
 
-// role returns the local server's role in archiving. It is called frequently.
+// role returns the local server's role in archiving, as Archive.role does. It withholds a role that uses the repository
+// if there is no repository, if the data directory is of another system than this service, or if the destinations may
+// be out of date. It is called frequently.
 func (s *walService) role() wal.Role {
 	role := s.archive.role()
-	// The spec of an earlier cluster state may name another repository.
+	// Until a restarted ramd has caught up with the Raft log, its spec may be an earlier one that names another
+	// repository.
 	outdated := s.skipsDestination(s.repositories.Record().Spec) || !s.archive.env.CatchUp.Done()
 	if role == wal.Stopping || role == wal.ExternalPrimary {
 		// Neither role uploads files, so the repository does not matter.
@@ -200,9 +205,12 @@ func (s *walService) awaitRepositoryChange(ctx context.Context) error {
 		if !reflect.DeepEqual(targetsOf(s.repositories.Record().Spec), initial) {
 			return errRepositoryChanged
 		}
+		// A major upgrade or its rollback changes the system identifier, and each system has its own part of a
+		// repository.
 		if s.repositories.System != s.archive.assignedSystem() {
 			return errRepositoryChanged
 		}
+		// PostgreSQL's commands cannot connect to a deleted socket. The next service creates it again.
 		if _, err := os.Lstat(filepath.Join(s.archive.env.RunDir(), local.WALSocket)); errors.Is(err, fs.ErrNotExist) {
 			return errRepositoryChanged
 		}
@@ -214,12 +222,16 @@ const rewindLimit = time.Minute
 
 // fetch serves one restore_command within a limited time, whatever the state of the repository.
 func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
+	// The files of another system have the same names.
 	if !s.servesData() {
 		return nil, wal.ErrNoRole
 	}
+	// In a failover, the next primary may first replay the archive. That transfer tracks the requests, in order to
+	// detect the end of the archive.
 	if t := s.transfer.Load(); t != nil {
 		return t.fetch(name)
 	}
+	// pg_rewind does not repeat a request, so this one waits for the download, up to rewindLimit.
 	if s.rewinding.Load() {
 		ctx, cancel := context.WithTimeoutCause(ctx, rewindLimit, errSlowArchive)
 		defer cancel()
@@ -267,20 +279,26 @@ func (s *walService) open(ctx context.Context, name string) (*os.File, error) {
 func (s *walService) isAbandoned(ctx context.Context, name string, file *os.File) bool {
 	info, err := file.Stat()
 	rec := s.repositories.Record()
+	// The cluster's timeline does not apply to another system, such as that of a standby which a major upgrade has left
+	// on the old version.
 	if err != nil || s.rewinding.Load() || rec.SystemID != s.repositories.System {
 		return false
 	}
-	// The old site of a takeover may have archived more WAL, and timelines of its own. Only the history of a later
-	// timeline shows which of its files are ours.
+	// In a takeover, one site has continued without the others. The old site may have archived more WAL, and timelines
+	// of its own, up to the timeline superseded (zero without a takeover). Only the history of a later timeline shows
+	// which of its files are ours.
 	superseded := rec.LastSupersededTimeline()
 	f, err := pg.ParseWALFile(name)
 	suspect := err == nil && f.Timeline <= superseded
+	// The newest history in the repository decides, because that of the current timeline may not be archived yet.
+	// Timeline 1 has no history file.
 	for t := rec.Timeline; t > max(1, superseded); t-- {
 		if history, known := s.historyOf(ctx, t); known {
 			return history.IsAbandoned(name, info.Size()) || suspect && !history.ReachableFrom(f.Timeline, 0)
 		}
 	}
-	// The repository may belong to a rival takeover, whose history files would lead a standby to its timelines.
+	// No history is available, so every file that the old site may have written is rejected. The repository may also
+	// belong to a rival takeover, whose history files would lead a standby to its timelines.
 	mayBeRivals := superseded > 0 && f.Kind == pg.TimelineHistoryFile
 	return suspect || mayBeRivals
 }
@@ -300,6 +318,7 @@ func (s *walService) historyOf(ctx context.Context, t pg.Timeline) (wal.ClusterH
 		return wal.ClusterHistory{}, false
 	}
 	history, known, err := wal.ParseClusterHistory(t, string(text))
+	// A file without entries only reserves the timeline ID. No failure is cached, so the next call reads again.
 	if err != nil || !known {
 		return wal.ClusterHistory{}, false
 	}

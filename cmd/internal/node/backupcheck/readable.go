@@ -57,6 +57,7 @@ func newestBackupIn(rec *state.Record, name string) (newestBackup, bool) {
 	}
 	r, inSpec := repositoryIn(rec, name)
 	newest, hasBackup := rec.Catalogs[name].Newest()
+	// The zero subject replaces the previous one, which discards a finding about a backup that is gone.
 	if !inSpec || !hasBackup {
 		return newestBackup{}, true
 	}
@@ -65,8 +66,9 @@ func newestBackupIn(rec *state.Record, name string) (newestBackup, bool) {
 	}, true
 }
 
-// unusableBecause returns what the result of a read shows about the backup. It returns an error that shows nothing about
-// the backup unchanged, so that an earlier finding remains.
+// unusableBecause classifies the error of reading a backup. An error that shows the backup to be unusable becomes a
+// finding. Any other, such as an outage of the repository, is returned as an error, so that the check keeps its earlier
+// finding.
 func unusableBecause(err error) (state.UnusableBackup, error) {
 	switch {
 	case errors.Is(err, backup.ErrUnauthenticated):

@@ -32,7 +32,8 @@ type surveyed struct {
 // The subject of a survey is the URL of the repository.
 type surveyResult = local.Result[string, surveyed]
 
-// surveyedByPrimary returns the names of the repositories that this node surveys. Only the primary surveys any.
+// surveyedByPrimary returns the names of the repositories that this node surveys, that is, lists to find what can be
+// restored. It returns none unless this node runs the primary, on a data directory of the cluster's current system.
 func surveyedByPrimary(env local.Environment, latest *local.Latest) []string {
 	rec, host := env.Record(), latest.Observation()
 	if rec.Primary != env.Node || rec.SystemID != host.Data.SystemID {
@@ -78,7 +79,9 @@ func surveyCheck(env local.Environment, latest *local.Latest, name string) local
 	}
 }
 
-// surveyAgain surveys a repository. It returns an error if the survey is inconclusive, so that the previous result remains.
+// surveyAgain surveys a repository. It returns an error if the survey is inconclusive, so that the previous result
+// remains. A repository that cannot be listed is not an error: the result is then marked as failed, and becomes a
+// problem if the archive's repository fails twice in a row.
 func surveyAgain(ctx context.Context, env local.Environment, name string, previous surveyed) (surveyed, error) {
 	rec := env.Record()
 	block, inSpec := repositoryIn(rec, name)
@@ -86,6 +89,7 @@ func surveyAgain(ctx context.Context, env local.Environment, name string, previo
 		return surveyed{}, errors.New("the repository has left the spec")
 	}
 	found, err := survey(ctx, env, rec, block)
+	// Without the primary's position in archiving, an upload in progress would look like a lost file.
 	if errors.Is(err, repositories.ErrPositionUnknown) {
 		return surveyed{}, err
 	}
@@ -98,7 +102,8 @@ func surveyAgain(ctx context.Context, env local.Environment, name string, previo
 	if previous.failed && repositories.IsArchive(rec, name) {
 		return surveyed{failed: true, problem: &state.RebuildProblem{Reason: err.Error()}}, nil
 	}
-	// A single outage is not reported, and a destination reports its own.
+	// A single outage is not reported. The outage of a repository that receives copies of the WAL is reported with the
+	// state of that destination.
 	env.Log.Debug().Err(err).Str("repository", name).Msg("could not survey a repository; retrying")
 	return surveyed{failed: true, problem: previous.problem}, nil
 }
@@ -130,7 +135,8 @@ func (s surveyed) addTo(r *state.Report, repository string) {
 
 var errOtherSystem = errors.New("its newest backup is from before a major upgrade or its rollback")
 
-// survey returns an empty result for a repository that the cluster only reads.
+// survey lists a repository, and returns what can be restored from it. The result is empty for a repository that the
+// cluster only reads: a view of an earlier time (as_of), or the repository of another cluster.
 func survey(ctx context.Context, env local.Environment, rec *state.Record, block spec.Repository) (repositories.Restorable, error) {
 	var found repositories.Restorable
 	found.CatalogAt = rec.Catalogs[block.Name].At
@@ -155,6 +161,8 @@ func survey(ctx context.Context, env local.Environment, rec *state.Record, block
 	if found, err = env.Repositories.Survey(ctx, block.Name, repository, uploads); err != nil {
 		return found, err
 	}
+	// A new cluster is restored from the system with the newest backup. After a major upgrade or its rollback, that is
+	// not the running system until another backup has been taken.
 	newest, err := repositories.LocateForNewCluster(ctx, repository, state.RestoreSource{})
 	if err == nil && newest.SystemID() != repository.SystemID() {
 		found.Rebuild = errOtherSystem
@@ -162,7 +170,9 @@ func survey(ctx context.Context, env local.Environment, rec *state.Record, block
 	return found, err
 }
 
-// rebuildProblem returns the reason why a repository that receives WAL does not lead to the present, or nil.
+// rebuildProblem returns the reason why a new cluster could not be restored to the present from a repository, or nil.
+// Only repositories that receive WAL can have that problem: the archive's, and one with a copy of the archive if a new
+// backup would repair it.
 func rebuildProblem(rec *state.Record, repository string, found repositories.Restorable) *state.RebuildProblem {
 	if found.Rebuild == nil {
 		return nil

@@ -63,6 +63,7 @@ func writeCheck(env local.Environment, name string) local.CheckConfig[string, st
 		},
 		IntervalAfter: func(latest writeResult) time.Duration {
 			interval := repositories.ListInterval(spec.Repository{URL: latest.Subject})
+			// Retry sooner, so that a repair is noticed soon.
 			if latest.Failures > 0 {
 				return interval / 10
 			}

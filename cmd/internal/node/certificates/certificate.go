@@ -77,7 +77,8 @@ func NewKeeper(env local.Environment, latest *local.Latest) *Keeper {
 	return k
 }
 
-// Update renews the certificate of a running server when due, and has it verified that the server presents it.
+// Update renews the certificate of a running server when due, and publishes the status for reports. A background check
+// then verifies, by connecting, that the server presents that certificate.
 func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
 	previous := *k.status.Load()
 	var next status
@@ -96,7 +97,8 @@ func (k *Keeper) Update(inst *instance.Instance, rec *state.Record, a state.Assi
 	}
 }
 
-// statusWithoutTLS returns the status of a server that is not assigned to use TLS.
+// statusWithoutTLS returns the status of a server that is not assigned to use TLS. Such a server needs no certificate,
+// so the status has the current version of the secrets, and delays no rotation.
 func statusWithoutTLS(
 	previous status, inst *instance.Instance, rec *state.Record, a state.Assignment, server pg.Server,
 ) status {
@@ -121,7 +123,11 @@ func statusWithoutServer(previous status, rec *state.Record) status {
 	return next
 }
 
-// renew renews the certificate of a running server if that is due, and returns the new status.
+// renew renews the certificate of a running server if that is due, and returns the new status. The previous status
+// remains if the renewal fails, or the server has not loaded the configuration of its assignment.
+//
+// The version in the status advances only once the server is verified to present the certificate, so that a rotation of
+// the secrets waits for this server. An operator-provided certificate (a.TLSCAFile is set) is exempt from that.
 func (k *Keeper) renew(
 	previous status, inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState,
 ) status {
@@ -186,10 +192,13 @@ func (k *Keeper) AddToReport(r *state.Report) {
 	r.Certificates = slices.Concat(r.Certificates, current.inUse)
 }
 
-// Ensure ensures that the server has a certificate for its addresses from the cluster's CA. It returns the certificate
-// and whether it was replaced. If reread is set, it reads the file even if the cache is fresh. An operator-provided
-// certificate is only read, and reread does not apply to it. With an error, current is the cached certificate, if there
-// is one.
+// Ensure ensures that the server's certificate file has a certificate for its addresses from the cluster's CA. It
+// issues a new one if the file is missing or damaged, lacks a name, is from another CA, or is due for renewal. It
+// returns the certificate and whether it was replaced, and does not reload the server. With an error, current is the
+// cached certificate, if there is one.
+//
+// The result is cached for certificateInterval. reread bypasses the cache, so that a deleted file is replaced at once.
+// An operator-provided certificate (a.TLSCAFile is set) is only read, and reread does not apply to it.
 func (k *Keeper) Ensure(
 	inst *instance.Instance, a state.Assignment, reread bool,
 ) (current transport.ServerCertificate, replaced bool, err error) {
@@ -199,11 +208,13 @@ func (k *Keeper) Ensure(
 	now := time.Now()
 	rec := k.env.Record()
 	f := &k.certificateFile
+	// purpose is the cache key. It is computed again at the end, because certificateNames depends on f.names.
 	purpose := func() string { return strings.Join(append(k.certificateNames(a), rec.Secrets.CASecret()), "\n") }
 	known := f.purpose == purpose() && now.Sub(f.checkedAt) < certificateInterval
 	if known && !reread {
 		return f.current, false, nil
 	}
+	// A missing file reads as empty, and is then replaced like a damaged one.
 	text, _, err := inst.SystemUser().ReadFile(inst.CertificateFile())
 	switch {
 	case err != nil:
@@ -217,7 +228,8 @@ func (k *Keeper) Ensure(
 	if err != nil {
 		return f.current, false, err
 	}
-	// During a rotation of the secrets, the current certificate may be from the previous CA.
+	// During a rotation of the secrets, the current certificate may be from the previous CA. That CA also cross-signs
+	// the new one, so that clients which trust only the previous CA accept the new certificate.
 	before := transport.Replaced{Certificate: f.current}
 	if previous := rec.Rotation.Previous; previous != nil && previous.CASecret() != rec.Secrets.CASecret() {
 		before.CA, err = transport.NewCA([]byte(previous.CASecret()))
@@ -247,7 +259,9 @@ func (k *Keeper) Ensure(
 	return f.current, replaced, nil
 }
 
-// operatorCertificate returns the operator-provided certificate and whether it has changed.
+// operatorCertificate returns the operator-provided certificate and whether it has changed. It reads the files at most
+// once per certificateInterval. An unusable certificate is not an error: the reason is stored in
+// k.certificateFile.problem for the node's report.
 func (k *Keeper) operatorCertificate(
 	inst *instance.Instance, a state.Assignment,
 ) (current transport.ServerCertificate, replaced bool, err error) {

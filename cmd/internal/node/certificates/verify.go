@@ -52,6 +52,7 @@ func (k *Keeper) verify(ctx context.Context, t target) error {
 		return nil
 	}
 	current := k.status.Load()
+	// The certificate in current.expected belongs to the newer target.
 	if current.target != t {
 		return errors.New("the server or its certificate has changed")
 	}

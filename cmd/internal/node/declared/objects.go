@@ -168,6 +168,7 @@ func (o *Objects) Run(ctx context.Context) error {
 			handled = latestRequest(rec, pid)
 		}
 		if task == (objectTask{}) {
+			// There is no work, so the cached catalogs and the reported result no longer apply.
 			last = task
 			o.catalogs.Reset()
 			o.setReport(nil, objects.Plan{})

@@ -154,7 +154,9 @@ type fileSystem struct {
 	device  uint64
 }
 
-// fileSystems returns the space and the uses of every file system that the node uses.
+// fileSystems returns the space and the uses of every file system that the node uses. Directories on one device share
+// an entry, and those that cannot be measured are omitted. Only the file systems of the data directory and of pg_wal
+// have a reserve, the file that ramd deletes when the disk is full.
 func (d *Monitor) fileSystems() []fileSystem {
 	var list []fileSystem
 	index := map[uint64]int{} // by device
@@ -178,6 +180,7 @@ func (d *Monitor) fileSystems() []fileSystem {
 				list[i].Free += list[i].Reserve
 			}
 		}
+		// Only a read-only mount of PostgreSQL's own directories counts.
 		if dir.use != state.UseBackups && dir.use != state.UseRamd && isReadOnly(dir.path) {
 			list[i].ReadOnly = true
 		}
@@ -193,6 +196,7 @@ func (d *Monitor) fileSystems() []fileSystem {
 	for i := range list {
 		f := &list[i]
 		f.MinFree = minFree
+		// When space is low, the report names the directories that an operator could delete.
 		if f.Free < f.WarnBelow() {
 			f.OldDirectories = d.oldDirectories(*f)
 		}
@@ -207,6 +211,7 @@ func (d *Monitor) oldDirectories(f fileSystem) []string {
 	if slices.Contains(f.Contents, state.UseData) {
 		return dirs
 	}
+	// The directories themselves are beside the data directory, on another file system. Only their pg_wal may be here.
 	return slices.DeleteFunc(dirs, func(dir string) bool {
 		wal := measure(filepath.Join(dir, "pg_wal"))
 		return !wal.valid || wal.device != f.device

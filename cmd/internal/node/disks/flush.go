@@ -56,12 +56,13 @@ func NewSpeedCheck(monitor *Monitor, latest *local.Latest) local.Worker {
 	})
 }
 
-// measureIfBusy returns no speeds for a server that is stopped or idle.
+// measureIfBusy measures the disks if the server's WAL position has moved since the previous call, or a disk was slow
+// then. Otherwise, and for a stopped server, it returns no speeds and forgets the recent measurements.
 func (t *flushTimer) measureIfBusy(ctx context.Context, _ struct{}, previous []state.DiskSpeed) ([]state.DiskSpeed, error) {
 	server := t.latest.Observation().Server
 	// Without a server, the directories may be about to be replaced.
 	runs := server.State == pg.ServerRunning || server.State == pg.ServerUnresponsive
-	// A disk that has driven the clients away has not recovered.
+	// A slow disk may be the reason why no client writes, so an idle server does not show that the disk has recovered.
 	wasSlow := slices.ContainsFunc(previous, func(s state.DiskSpeed) bool { return s.Latest >= state.SlowFlush })
 	isIdle := server.LSN == t.position && !wasSlow
 	t.position = server.LSN
@@ -98,6 +99,7 @@ func (t *flushTimer) measure(ctx context.Context) (speeds []state.DiskSpeed) {
 			speed.Path = target // as for wal_dir
 		}
 		recent := append(t.recent[device], took)
+		// The fastest of the consecutive measurements counts, so one slow measurement is not a sustained delay.
 		if len(recent) == sustainedMeasurements {
 			speed.Sustained = slices.Min(recent)
 			recent = recent[1:]
@@ -135,6 +137,7 @@ func timeFlushes(as sysuser.User, dir string) (time.Duration, error) {
 		return 0, err
 	}
 	defer f.Close()
+	// The open file needs no name, and its space is freed even if ramd is killed.
 	if err := as.Remove(path); err != nil {
 		return 0, err
 	}

@@ -78,10 +78,12 @@ func (h *history) add(f state.FileSystem, relieved bool, now time.Time) time.Dur
 	return idleDiskInterval
 }
 
-// measureUnreplicated sets f.Unreplicated and h.files. A database may have a million files, so they are listed only
-// while space is low, and again only if the disk is full or its free space has changed by a tenth. A smaller change
-// waits for a minute; without that, a scan during the growth of a file could remain the last. Unreplicated files are
-// those that no standby has, such as temporary files.
+// measureUnreplicated sets f.Unreplicated and h.files, the sizes of the files that no standby has: temporary files and
+// unlogged tables.
+//
+// A database may have a million files, so they are listed only while space is low, and again only if the disk is full
+// or its free space has changed by a tenth. A change by a hundredth waits for a minute; without that, a scan during the
+// growth of a file could remain the last.
 func (d *Monitor) measureUnreplicated(f *fileSystem, h *history) {
 	unloggedBefore := h.files.Unlogged
 	as, err := d.server.PostgresUser()
@@ -93,6 +95,7 @@ func (d *Monitor) measureUnreplicated(f *fileSystem, h *history) {
 	case f.IsFull(), change > f.Free/10, change > f.Free/100 && time.Since(h.scannedAt) > time.Minute:
 		h.scannedAt = time.Now()
 		h.files, h.freeAtScan = datadir.MeasureUnreplicated(as, d.server.DataDir(), f.device), f.Free
+		// The baseline stays fixed while the disk is full, so that culprits finds the files that have grown since.
 		if !f.IsFull() || h.baseline == nil {
 			h.baseline = new(h.files)
 		}
@@ -124,8 +127,10 @@ func (h *history) culprits(needed pg.Bytes, terminated, now time.Time) (files da
 	return growing, false
 }
 
-// relieve terminates the sessions whose temporary files have filled a file system. It reports whether there were any,
-// or may yet be. It adds the sessions to recent.
+// relieve terminates the sessions whose temporary files have filled a file system, and adds them to recent. It reports
+// whether sessions were terminated or may yet be, in which case the caller delays the report of a full disk. It does
+// nothing unless the disk is full because of temporary files, and this node is a primary that may fail over
+// automatically.
 func (d *Monitor) relieve(ctx context.Context, f state.FileSystem, h *history, recent *terminations) bool {
 	excess, inst := f.TemporaryExcess(), d.server.Opened()
 	// Terminating sessions takes the place of a switchover, so it requires a primary that may fail over.

@@ -58,6 +58,7 @@ func (h *Result) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.Node
 		if !isExtension || o.Absent {
 			continue
 		}
+		// The directories are looked up at the first extension, so a spec without extensions runs no program.
 		if dirs == nil {
 			dir, err := pgraft.Directory(ctx, programs)
 			if err != nil {
@@ -74,8 +75,11 @@ func (h *Result) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.Node
 }
 
 // findExtension returns an error unless dirs contain the control file of an extension and a script for its version.
+// Only the first directory with the control file counts. The version is not checked if the spec names none, or if that
+// directory has no scripts of the extension.
 func findExtension(dirs []string, e spec.Extension) error {
 	for _, dir := range dirs {
+		// An item of extension_control_path that is not absolute, such as $system, names no directory by itself.
 		if _, err := os.Stat(filepath.Join(dir, e.Name+".control")); err != nil || !filepath.IsAbs(dir) {
 			continue
 		}

@@ -89,6 +89,7 @@ func (r Runner) addSurvey(
 	if job.All {
 		return err
 	}
+	// A job that has read only a part of the repository succeeds, with the damage as a warning.
 	result.Warning = err.Error()
 	return nil
 }

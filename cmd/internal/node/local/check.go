@@ -152,7 +152,8 @@ func (c *Check[S, T]) Run(ctx context.Context) error {
 	}
 }
 
-// pause returns the time from one update to the next.
+// pause returns the time from one update to the next. Even with a long interval, Run wakes at every tick, to look for a
+// new subject or trigger. Update then determines whether a measurement is due.
 func (c *Check[S, T]) pause() time.Duration {
 	if interval := time.Duration(c.interval.Load()); interval < checkTick {
 		return interval
@@ -160,7 +161,8 @@ func (c *Check[S, T]) pause() time.Duration {
 	return untilTick(checkTick)
 }
 
-// updateSubject calls Update for the configured subject, and reports whether there is one.
+// updateSubject calls Update for the configured subject, and reports whether there is one. A changed result of
+// CheckConfig.Trigger makes the measurement due at once.
 func (c *Check[S, T]) updateSubject(ctx context.Context) bool {
 	subject, ok := c.subject()
 	if !ok {
@@ -185,6 +187,7 @@ func (c *Check[S, T]) Update(ctx context.Context, subject S, measure MeasureFunc
 		return c.Latest()
 	}
 	result := c.Latest()
+	// A result about another subject, such as an earlier postmaster, must not be visible during the measurement.
 	if subject != result.Subject {
 		result = Result[S, T]{Subject: subject}
 		c.latest.Store(new(result))
@@ -228,7 +231,8 @@ func (c *Check[S, T]) intervalAfter(latest Result[S, T]) time.Duration {
 	return c.cfg.Interval
 }
 
-// resultAfter returns the result that follows from the previous one and a measurement that has just ended.
+// resultAfter returns the result that follows from the previous one and a measurement that has just ended. A failure
+// keeps the previous value, and sets Err only once the failures have lasted for CheckConfig.Grace.
 func (c *Check[S, T]) resultAfter(previous Result[S, T], measured outcome[T], began time.Time) Result[S, T] {
 	if measured.err == nil {
 		return Result[S, T]{Subject: previous.Subject, Value: measured.value, MeasuredAt: began, Took: time.Since(began)}
@@ -250,7 +254,8 @@ func (c *Check[S, T]) resultAfter(previous Result[S, T], measured outcome[T], be
 // cancelWait is how long a canceled measurement may take to return. Its own error is more specific than ErrHang.
 const cancelWait = 100 * time.Millisecond
 
-// call calls measure in another goroutine, because no context can interrupt a system call.
+// call calls measure in another goroutine, because no context can interrupt a system call. If measure has not returned
+// cancelWait after the timeout or the end of ctx, call abandons it and returns ErrHang.
 func (c *Check[S, T]) call(ctx context.Context, measure MeasureFunc[S, T], previous Result[S, T]) outcome[T] {
 	if c.cfg.Timeout > 0 {
 		var cancel context.CancelFunc

@@ -31,7 +31,8 @@ func NewCheckSet[S comparable, T any](names func() []string, config func(name st
 	return s
 }
 
-// Run implements Worker.
+// Run implements Worker. Every second, it starts a Check for each new name, and stops those whose names have left the
+// list. It returns nil when ctx is done and all checks have returned.
 func (s *CheckSet[S, T]) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()

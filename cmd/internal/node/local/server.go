@@ -106,7 +106,8 @@ func (s *Server) Close() {
 	}
 }
 
-// Watch ensures that the exit of an observed server, and the crash of a primary, are signaled.
+// Watch ensures that Exited is signaled when the observed server exits and, for a running primary, when one of its
+// processes crashes. The agent then observes the host at once. Repeated calls start no further goroutines.
 func (s *Server) Watch(observed pg.Server) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -131,8 +132,12 @@ func (s *Server) PostgresUser() (sysuser.User, error) {
 	return sysuser.LookUp(s.configuredServer().User)
 }
 
-// InstanceFor returns the instance for want, or for the configured server if want is zero. While a server runs, the
-// instance that started it is kept, because only that instance can stop it. One of the wrong major version is replaced.
+// InstanceFor returns the instance for want, or for the configured server if want is zero. An instance is ramd's handle
+// for one combination of binaries, directories and address. Opening one starts no server, but attaches to a server that
+// already runs.
+//
+// While a server runs, the instance that started it is kept even if want differs, because only that instance can stop
+// it. An instance of another major version than the data directory is replaced nevertheless.
 func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.Instance, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,6 +149,7 @@ func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.
 	secrets, _ := s.secrets()
 	current := s.opened.Load()
 	if current != nil {
+		// The password and the role for ramd's logins can change while the instance stays the same.
 		current.inst.Sessions.SetSuperuserPassword(secrets.Superuser)
 		current.inst.Sessions.SetExternalRole(s.outsideRole())
 		if current.serves(ctx, want) {
@@ -155,6 +161,7 @@ func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.
 		return nil, err
 	}
 	inst.Sessions.SetExternalRole(s.outsideRole())
+	// The host remembers the user and paths that its policy has allowed, except during a major upgrade.
 	if !upgrading { // a rollback needs the old programs
 		s.policy.rememberUsed(want)
 	}
@@ -175,7 +182,8 @@ func (s *Server) InstanceFor(ctx context.Context, want state.Server) (*instance.
 	return inst, nil
 }
 
-// serves reports whether the opened instance is to be used for want.
+// serves reports whether the opened instance is to be used for want: it was opened for want, or its server still runs
+// and has not been superseded by a major upgrade of the data directory.
 func (o *openedInstance) serves(ctx context.Context, want state.Server) bool {
 	if o.server == want {
 		return true
@@ -213,6 +221,7 @@ func (s *Server) open(want state.Server) (*instance.Instance, error) {
 func (s *Server) InstanceOfVersion(
 	ctx context.Context, major int,
 ) (inst *instance.Instance, release func(), err error) {
+	// The local server's own instance is shared, so release must not close it.
 	if inst, err = s.Instance(ctx); err != nil || s.Address().Version == major {
 		return inst, func() {}, err
 	}

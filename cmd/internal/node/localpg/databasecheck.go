@@ -72,6 +72,8 @@ type incompleteCheck struct{ found *pg.DatabaseCheck }
 
 func (e incompleteCheck) Error() string { return e.found.Error }
 
+// databasesIntervalAfter returns the pause before the next check of the databases. It is shorter after a failure or a
+// finding, and longer if the check itself was slow.
 func databasesIntervalAfter(latest databasesResult) time.Duration {
 	pause := min(databaseCheckPause*latest.Took, maxDatabaseCheckPause)
 	if latest.Failures > 0 {

@@ -64,6 +64,8 @@ func newDiagnoser(log zerolog.Logger) *diagnoser {
 	}
 }
 
+// diagnoseIntervalAfter returns the pause before the next check of the server. It is short until there is a first
+// result, and while commits wait for standbys.
 func diagnoseIntervalAfter(latest local.Result[int, diagnosis]) time.Duration {
 	found := latest.Value.found
 	switch {
@@ -112,6 +114,7 @@ func (dg *diagnoser) diagnose(
 		})
 		return diagnosis{found: &found}, err
 	})
+	// Each successful check allocates its findings, so the same pointer means that there is no new result.
 	if latest.Value.found == before.Value.found {
 		return nil
 	}
@@ -136,6 +139,7 @@ func (dg *diagnoser) addToReport(r *state.Report) {
 	if latest.Subject != r.Server.PID {
 		return // the server has been restarted since
 	}
+	// The first check has yet to succeed, and has not failed for long enough to be reported.
 	if latest.Value.found == nil && latest.Err == nil {
 		r.Undiagnosed = r.Server.State == pg.ServerRunning
 		return
@@ -150,6 +154,7 @@ func (dg *diagnoser) addToReport(r *state.Report) {
 	if !r.Server.Recovery {
 		d.WriteError = dg.writeErrorOf(r.Server.PID)
 	}
+	// The stored findings must not be modified, so the secrets are masked in a copy.
 	d.RoleSettings = slices.Clone(d.RoleSettings)
 	for i, s := range d.RoleSettings {
 		if spec.LooksSecret(s.Name, s.Value) {

@@ -27,6 +27,8 @@ type keptFiles struct {
 	sizes *local.CheckSet[*instance.Instance, pg.Bytes] // by path
 }
 
+// newKeptFiles returns the checks that list the retained files, such as old data directories, and measure the size of
+// each once. The caller must run both. A size of zero counts as unknown, and is measured again after remeasureAfter.
 func newKeptFiles(log zerolog.Logger, server *local.Server) *keptFiles {
 	opened := func() (*instance.Instance, bool) {
 		inst := server.Opened()

@@ -63,6 +63,9 @@ func (w listenWatcher) update(ctx context.Context, server pg.Server, host string
 	})
 }
 
+// findUnbound returns the items of listen_addresses on which the server does not listen. PostgreSQL starts as long as
+// it can bind one item, and never retries the others. Available is set for an item that could be bound now. host is the
+// node's address in the spec.
 func (w listenWatcher) findUnbound(ctx context.Context, server pg.Server, host string) []state.UnboundAddress {
 	listens := server.Settings[pgconf.ListenSetting]
 	var unbound []state.UnboundAddress

@@ -32,6 +32,7 @@ func (m *Manager) CheckLogin(ctx context.Context) error {
 	if fault := session.LoginFault(err); fault != "" {
 		return errors.New(fault)
 	}
+	// The server has responded, and its reason is temporary or concerns only this role.
 	if errors.As(err, new(*pgconn.PgError)) {
 		return nil
 	}

@@ -230,6 +230,8 @@ func (c Config) server() state.Server {
 	// The applied spec may have been corrected since ramd was started.
 	if applied := rec.Spec; applied != nil {
 		if n, ok := applied.Node(c.Node.Name); ok && n.HasData() {
+			// The binaries are those of the running system, because the spec names the new version before a major
+			// upgrade has run.
 			server, running := state.ServerOf(applied, n), rec.System()
 			server.Version, server.BinDir = running.Version, running.BinDir
 			return server

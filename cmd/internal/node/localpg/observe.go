@@ -23,7 +23,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Observe implements agent.Host. It also makes a few routine changes to the host; see maintain.
+// Observe implements agent.Host. It returns the state of the server and its files, and publishes that state to the
+// other goroutines. With an error, the result still has the facts that do not depend on the data directory. Observe
+// also makes a few routine changes to the host; see maintain.
 func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	observed, err := m.observe(ctx, a)
 	if err != nil {
@@ -39,6 +41,7 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	} else {
 		m.walEnd.reset()
 	}
+	// The server has just become available, so the other nodes should repeat their failed checks of it.
 	if observed.Server.State == pg.ServerRunning && m.latest.Observation().Server.State != pg.ServerRunning {
 		go m.serverAvailable(m.env.Lifetime)
 	}
@@ -55,7 +58,8 @@ func (m *Manager) ExpireChecks() {
 	m.needs.Expire()
 }
 
-// warnAboutServer updates the warnings about features that the server has started without.
+// warnAboutServer raises or clears the warnings about problems that only a restart of the server resolves: a missing
+// socket, a guard (the postmaster's parent process) of another version, and an unusable watchdog.
 func (m *Manager) warnAboutServer() {
 	var sockets, watchdog, version error
 	if dirs := m.control.Settings.Saved().UnusableSocketDirs; len(dirs) > 0 {
@@ -95,6 +99,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	probe, cancel := context.WithTimeout(ctx, control.ProbeTimeout)
 	defer cancel()
 	observed.Server, err = inst.Monitor.Probe(probe, pgconf.WatchedSettings())
+	// Only a guard of version 0.2 suspends a primary whose lease has expired. That server then seems to hang.
 	observed.Suspended = observed.Server.State == pg.ServerUnresponsive && inst.Process.Suspended(probe)
 	m.listens.update(ctx, observed.Server, a.Server.Host)
 	observed.Server.Settings = m.control.Settings.RestoreListenName(observed.Server.Settings)
@@ -122,6 +127,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	if err := m.data.Prover.Observe(ctx, inst, a, &observed); err != nil {
 		return observed, err
 	}
+	// The remaining facts need queries, which the server rejects.
 	if observed.Refusal != "" {
 		return observed, nil
 	}
@@ -136,6 +142,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	rec := m.env.Record()
 	m.maintain(ctx, inst, rec, a, observed) // before the checks, which would take a pending password for drift
 	observed.Drift = append(observed.Drift, m.needs.Drift(ctx, inst, rec.Secrets, a, observed)...)
+	// The sessions are sampled only together with a new diagnosis, which supplies the count of commits.
 	if found := m.diagnoser.diagnose(ctx, inst, rec.Spec, a, observed); found != nil {
 		m.sessions.sample(ctx, inst, observed.Server, found.Load)
 	}
@@ -152,7 +159,8 @@ func isPromoting(observed nodeplan.HostState, promotedPID int) bool {
 	if !observed.Server.Recovery || observed.Server.PID != promotedPID {
 		return false
 	}
-	// After a reboot, another server may have the same PID. Such a server was started for a later assignment.
+	// After a reboot, another server may have the same PID. Such a server was started for a later assignment than the
+	// one that permitted the last promotion. Both values are serial numbers of assignments.
 	return observed.StartedSerial <= observed.UsedStartPermit
 }
 
@@ -213,6 +221,8 @@ func (m *Manager) Statistics(ctx context.Context) []instance.Statistic {
 func (m *Manager) observeFiles(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState,
 ) (promotedPID int, err error) {
+	// ramd writes the serial number of an assignment into the configuration. The server's settings thus show which
+	// assignment it has loaded, and for which one it was started.
 	observed.LoadedSerial = control.SerialIn(observed.Server, pgconf.SerialSetting)
 	observed.StartedSerial = control.SerialIn(observed.Server, pgconf.StartedSetting)
 	observed.UsedStartPermit, promotedPID, err = inst.History.LastStart()
@@ -247,13 +257,15 @@ func (m *Manager) observeFiles(
 	saved := m.control.Settings.Saved()
 	observed.Rejected, observed.RejectedReload = saved.Rejected.Report(a), saved.RejectedReload.Report(a)
 	m.walMover.observe(inst, a, observed)
+	// ram is adopting a server that it has not created, so the observation includes the state of that adoption.
 	if a.Adoption() != nil {
 		return promotedPID, adopt.Observe(inst, a, observed)
 	}
 	return promotedPID, nil
 }
 
-// observeReleased completes the observation of a server that is being released.
+// observeReleased completes the observation of a server that is being released, that is, handed over from ram to
+// systemd, Patroni or a plain command. Once the release is done, ramd only inspects the data directory.
 func (m *Manager) observeReleased(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState,
 ) (err error) {
@@ -306,12 +318,14 @@ func (m *Manager) AddToReport(r *state.Report) {
 	m.stream.check.AddToReport(r)
 	m.Upgrades.AddToReport(r)
 	m.reportIsolation(r)
+	// A restore or a job that makes no progress reports its stall.
 	if r.Activity != nil {
 		r.Activity.Stall = m.data.RestoreStalls.Stall()
 	}
 	for i := range r.Jobs {
 		r.Jobs[i].Stall = m.Jobs.Stall(r.Jobs[i].ID)
 	}
+	// The node is leaving the cluster. The leader shows the operator which directories remain on its host.
 	if r.Retired {
 		r.Leftovers = m.leftovers.Load()
 	}
@@ -324,6 +338,7 @@ func (m *Manager) reportIsolation(r *state.Report) {
 	if !rec.UnconfirmedCopy || rec.Primary != m.env.Node {
 		return
 	}
+	// A spec without any of those has nothing to suspend, and needs no warning.
 	if state.ActsOnOutside(rec.Spec) {
 		r.Conditions = append(r.Conditions, state.Condition{
 			Code: state.IsolatedCopy, Severity: state.Warning, Message: state.IsolationReason, Remedy: state.IsolationRemedy,

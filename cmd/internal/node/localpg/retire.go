@@ -45,8 +45,9 @@ func (m *Manager) dirsInWALDir(dataDirs []string) (found []string) {
 	return found
 }
 
-// Abandon is like Retire, but also forgets the start permits that the node has used, because it joins an unrelated Raft
-// group. If it returns an error, it must be repeated.
+// Abandon is like Retire, but also forgets the start permits that the node has used. Those are the serial numbers of
+// the assignments with which it was started as a primary, and mean nothing in the unrelated Raft group that it joins.
+// If Abandon returns an error, it must be repeated.
 func (m *Manager) Abandon(ctx context.Context, id pg.SystemID) error {
 	m.Retire(ctx, id)
 	if ctx.Err() != nil {
@@ -78,7 +79,8 @@ func (m *Manager) Retire(ctx context.Context, id pg.SystemID) {
 	}
 }
 
-// retireStep executes the next action of a, the assignment of a removed node. done is set if there is none.
+// retireStep executes the next action of a, the assignment of a removed node. done is set if there is none, or if the
+// data directory must be left alone: it may belong to another cluster, or ram has neither created nor adopted it.
 func (m *Manager) retireStep(ctx context.Context, a state.Assignment) (done bool, err error) {
 	observed, err := m.Observe(ctx, a)
 	// A directory that has lost a disk cannot be read, but its ram.json may still show that it is this node's.

@@ -68,8 +68,9 @@ type upstreamState struct {
 	primaryRuns bool
 }
 
-// update records an observation, and reports whether the standby should retry slowly. Each outage begins with fast
-// retries.
+// update records an observation, and reports whether the standby should retry slowly, because it has failed to stream
+// for slowRetryAfter. A new assignment, a restart or a change of the upstream begins a new outage, with fast retries.
+// During an outage, update also searches the server's log for the reason.
 func (w streamWatcher) update(
 	ctx context.Context, log receiverLog, a state.Assignment, server pg.Server, upstream upstreamState,
 ) (slow bool) {
@@ -89,7 +90,8 @@ func (w streamWatcher) update(
 	return !since.IsZero() && time.Since(since) >= slowRetryAfter
 }
 
-// outageOf returns the outage that a server is in, or the zero value.
+// outageOf returns the outage that a server is in. It returns the zero value unless the server is a standby that is
+// assigned to stream from another node, and does not.
 func outageOf(a state.Assignment, server pg.Server, upstream upstreamState) outage {
 	if a.Duty.Kind != state.DutyFollow || !nodeplan.LacksStream(a, server) {
 		return outage{}

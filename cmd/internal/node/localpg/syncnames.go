@@ -83,6 +83,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, read syncNamesReader
 // primaryEffectiveLSN implements syncEffectiveLSN for a running primary whose setting has the value names.
 func (w *syncWatcher) primaryEffectiveLSN(ctx context.Context, read syncNamesReader, names string) pg.LSN {
 	last := w.syncNames
+	// This value is already known to be in effect, and the earliest such position remains valid.
 	if last.value == names && last.effectiveLSN != 0 {
 		return last.effectiveLSN
 	}

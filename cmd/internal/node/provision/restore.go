@@ -184,6 +184,7 @@ func explainGap(err error, window wal.RecoveryWindow) error {
 // checkGaps returns an error if the restore of a primary to the end of the archive would stop at a gap that was not
 // accepted. PostgreSQL takes a missing file for the end of the WAL. A standby can stream the rest.
 func checkGaps(ctx context.Context, repository *backup.Repository, entry backup.Entry, a state.Assignment) error {
+	// With a recovery target, PostgreSQL itself fails if the WAL ends before that target.
 	if a.Role() == state.RoleStandby || a.Restore().Target != (state.RecoveryTarget{}) {
 		return nil
 	}

@@ -22,7 +22,8 @@ type Period struct {
 // restorablePeriods returns the periods of one system, oldest first. They do not overlap in time. entries are all of
 // the system's backups. It returns an error if the repository is unavailable.
 //
-// For each era, it selects the timeline, the backup and the window with the functions that a restore uses.
+// An era is a range of target times for which a restore chooses the same timeline and backup. For each era,
+// restorablePeriods selects the timeline, the backup and the window with the functions that a restore uses.
 func restorablePeriods(ctx context.Context, r *backup.Repository, all wal.Periods, entries []backup.Entry) ([]Period, error) {
 	var periods []Period
 	commits := wal.NewCommitFinder(r)
@@ -37,10 +38,13 @@ func restorablePeriods(ctx context.Context, r *backup.Repository, all wal.Period
 			return nil, err
 		}
 		p := Period{Backup: chosen.Backup, Since: era.Since, RecoveryWindow: chosen.RecoveryWindow}
+		// Recovery reaches a target time only if a commit or abort follows it.
 		p.Until = lastCommit
+		// The WAL ends before the era begins, so no time in the era can be restored.
 		if !p.extendsBeyond(era.Since) {
 			continue
 		}
+		// For later times, a restore chooses the backup and the timeline of the next era.
 		if i+1 < len(eras) && p.extendsBeyond(eras[i+1].Since) {
 			p.RecoveryWindow = p.Before(eras[i+1].Since)
 		}
@@ -51,8 +55,9 @@ func restorablePeriods(ctx context.Context, r *backup.Repository, all wal.Period
 	return periods, nil
 }
 
-// choosePeriod returns the backup and the window of a restore to a time in an era; ok is false if it is rejected before
-// it gets that far.
+// choosePeriod returns the backup and the recovery window that a restore to a time in an era would use. ok is false if
+// such a restore would be rejected: the era's timeline cannot be determined, no backup precedes the era, or the chosen
+// backup is not intact.
 func choosePeriod(all wal.Periods, entries []backup.Entry, era wal.Era) (_ wal.Period, ok bool) {
 	if era.Err != nil {
 		return wal.Period{}, false
@@ -81,7 +86,8 @@ func appendPeriod(periods []Period, p Period) []Period {
 	return periods
 }
 
-// appendBackupEnds appends an empty period for each intact backup whose end is in none of the periods.
+// appendBackupEnds appends an empty period for each intact backup whose end is in none of the periods. A backup
+// contains the WAL up to its own end, so that point can be restored even without the archive.
 func appendBackupEnds(periods []Period, all wal.Periods, entries []backup.Entry) []Period {
 	for _, e := range entries {
 		own, isIntact := all.Of(e.ID, 0)

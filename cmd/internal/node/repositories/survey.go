@@ -51,8 +51,10 @@ type surveyor struct {
 	found  Restorable
 }
 
+// survey implements Survey and Restorable.
 func (s Set) survey(ctx context.Context, name string, r *backup.Repository, v surveyor) (_ Restorable, err error) {
 	v.rec = s.Record()
+	// addSystem replaces this value if the cluster's own system has a backup.
 	v.found.Rebuild = ErrNoBackup
 	v.found.CatalogAt = v.rec.Catalogs[name].At
 	if v.listed, err = s.List(ctx, name, r); err != nil {
@@ -76,6 +78,7 @@ func (s Set) survey(ctx context.Context, name string, r *backup.Repository, v su
 
 // backupWouldHelp reports whether a backup job would make more of the cluster's history restorable.
 func (r Restorable) backupWouldHelp() bool {
+	// Damage prevents a restore to the present, and a new backup would not depend on the damaged objects.
 	if r.Rebuild != nil && len(r.Damage) > 0 {
 		return true
 	}
@@ -119,11 +122,13 @@ func (v *surveyor) add(d state.Damage) {
 func (v *surveyor) addVanished(repository string) {
 	var candidates []state.Damage
 	for _, b := range v.rec.Catalogs[repository].Backups {
+		// Each backup that the cluster state lists is a candidate. The last loop drops those that still exist.
 		b.Invalid = "its catalog entry is missing"
 		if d, ok := b.Damage(); ok {
 			candidates = append(candidates, d)
 		}
 	}
+	// A backup that the previous survey has found missing may have left the catalog since.
 	for _, d := range v.rec.Surveys[repository].Damage {
 		isInCatalog := slices.ContainsFunc(candidates, func(c state.Damage) bool { return c.Object == d.Object })
 		if d.MayBe(state.MissingBackup) && !isInCatalog {
@@ -159,7 +164,9 @@ func (v *surveyor) wasDeleted(missing state.Damage) bool {
 	return false
 }
 
-// addSystem adds the backups and the WAL of one system.
+// addSystem adds the damage of the backups and the WAL of one system, and its periods if those are requested. A system
+// is the data with one system identifier; each major upgrade begins a new one. Only the cluster's current system sets
+// Restorable.Rebuild, and faults in the WAL of any other are minor.
 func (v *surveyor) addSystem(ctx context.Context, system *backup.Repository) error {
 	var entries []backup.Entry
 	var history wal.ClusterHistory
@@ -169,7 +176,8 @@ func (v *surveyor) addSystem(ctx context.Context, system *backup.Repository) err
 			history = e.History
 		}
 	}
-	// A new cluster chooses its backup without checking that the objects are complete.
+	// latest is the backup from which a new cluster would be restored, and rebuild the reason why that would fail. A
+	// new cluster chooses its backup without checking that the objects are complete, so MarkIncomplete comes later.
 	latest, rebuild := ChooseBackup(ContinueLatest(entries, history), state.BackupLatest, state.RecoveryTarget{}, history)
 	if err := restore.MarkIncomplete(ctx, system, entries); err != nil {
 		return err
@@ -179,6 +187,8 @@ func (v *surveyor) addSystem(ctx context.Context, system *backup.Repository) err
 	query := wal.Query{Recheck: v.withPeriods}
 	candidates := entries
 	if isOwn {
+		// Only the current system still receives WAL. Its latest backup also needs the WAL after it if a later timeline
+		// continues that backup, even if retention has marked it as standalone.
 		query.Uploads = v.uploads
 		candidates = ContinueLatest(entries, history)
 	}
@@ -191,6 +201,7 @@ func (v *surveyor) addSystem(ctx context.Context, system *backup.Repository) err
 		case damaged:
 			v.add(d)
 		case !e.Unauthenticated && pg.ValidSegmentSize(e.SegmentSize):
+			// Only an intact and authentic backup can begin a period.
 			query.Backups = append(query.Backups, e)
 		}
 	}

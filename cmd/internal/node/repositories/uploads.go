@@ -33,6 +33,7 @@ func (s Set) Uploads(ctx context.Context, name string) (wal.Uploads, error) {
 	}
 	rec := s.Record()
 	uploads := wal.Uploads{Wait: s.UploadWait}
+	// A listing need not wait for a file that the previous survey has already found missing.
 	for _, d := range rec.Surveys[block.Name].Damage {
 		if d.MayBe(state.MissingWAL) {
 			uploads.Lost = append(uploads.Lost, d.Object)

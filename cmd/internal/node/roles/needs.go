@@ -45,6 +45,7 @@ func EnsureNeeds(ctx context.Context, inst *instance.Instance, rec *state.Record
 			return err
 		}
 	}
+	// After the restore of an older backup, the role postgres may have a password that a rotation has since replaced.
 	if err := replaceRetiredPassword(ctx, inst, rec); err != nil {
 		return err
 	}
@@ -105,6 +106,8 @@ func (nc *NeedsChecker) Drift(
 	return latest.Value.drift
 }
 
+// checkNeeds queries the primary for the roles and the database that ram requires, and returns each one that is missing
+// or changed as drift. It also determines the superuser role for operators' sessions.
 func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secrets) (needs, error) {
 	seen := needs{operatorRole: pg.Superuser}
 	for _, role := range neededRoles(inst, secrets) {
