@@ -41,9 +41,11 @@ func newCheckpointer(calls peer.Router, checkpoint func(context.Context) error, 
 	return c
 }
 
-// prepareShutdown implements leader.Config.PrepareShutdown. It has the primary perform checkpoints, and waits for them.
-// It returns an error, which prevents the planned stop, only if a checkpoint has failed or stalled.
+// prepareShutdown implements leader.Config.PrepareShutdown. It has the primary perform checkpoints, and waits for them,
+// so that the shutdown checkpoint is short. It returns an error, which prevents the planned stop, only if a checkpoint
+// has failed or stalled. If the call fails for another reason, the stop proceeds without the checkpoints.
 func (c *checkpointer) prepareShutdown(ctx context.Context, primary string) error {
+	// running is set if the previous call has reported a checkpoint in progress. One failed call is then retried.
 	running := false
 	for {
 		response, err := c.awaitOn(ctx, primary, struct{}{})
@@ -72,6 +74,7 @@ func (c *checkpointer) prepareShutdown(ctx context.Context, primary string) erro
 
 // await starts the checkpoints of this node's server unless they are running, and waits for up to checkpointPoll.
 func (c *checkpointer) await(ctx context.Context, _ struct{}) (checkpointResponse, error) {
+	// The checkpoints outlive this call, and the caller's next call waits for the same ones.
 	ended := c.running.DoChan("", func() (any, error) { return nil, c.checkpoint(context.WithoutCancel(ctx)) })
 	select {
 	case result := <-ended:

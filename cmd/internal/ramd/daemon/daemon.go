@@ -102,7 +102,9 @@ func Run(ctx context.Context, opts Options, output *logs.Log) error {
 	return runAs(ctx, opts, moved, output)
 }
 
-// runAs runs the node of s. It returns a listenError before it has opened the Raft directory or touched PostgreSQL.
+// runAs locks ramd's directory, creates the Daemon for the node of s, and runs it until ctx is done or it fails. If it
+// cannot listen on the node's address, it returns a listenError before it has opened the Raft directory or touched
+// PostgreSQL, so the caller can retry with another address.
 func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err error) {
 	dataDir, err := opts.ChooseDataDir(s)
 	if err != nil {
@@ -157,8 +159,11 @@ func runAs(ctx context.Context, opts Options, s Start, output *logs.Log) (err er
 	d.setUpCredentials(running)
 	d.limits = clients.NewLimits(d.requestRules)
 	d.logStart()
+	// A warning about the previous stop of ramd no longer applies.
 	d.setStopWarning("")
 	defer func() { d.log.Info().Err(err).Msg("ramd has stopped") }()
+	// When the whole host shuts down, a primary first switches over, and the node gives up the endpoint. When only ramd
+	// stops, PostgreSQL keeps its role.
 	defer context.AfterFunc(ctx, func() {
 		defer cancel()
 		if opts.Service.HostIsStopping(running) {
@@ -314,6 +319,7 @@ func (d *Daemon) runMemberships(ctx context.Context) error {
 			takeover.result <- d.foundGroup(takeover)
 			err = nil
 		}
+		// These two errors only require Raft to be reopened. Any other is fatal.
 		if err != nil && !errors.Is(err, errOldTimeouts) && !errors.Is(err, raftstore.ErrOverwritten) {
 			return err
 		}
@@ -321,8 +327,9 @@ func (d *Daemon) runMemberships(ctx context.Context) error {
 	return nil
 }
 
-// runMembership runs one membership. Depending on why it has ended, it then stops PostgreSQL or leaves it running. The
-// error is that of membership.run, unless opening or cleaning up has failed.
+// runMembership runs one membership, the period from opening the Raft directory to closing it. Depending on why the
+// membership has ended, it then stops PostgreSQL or leaves it running. The error is that of membership.run, unless
+// opening or cleaning up has failed.
 func (d *Daemon) runMembership(ctx context.Context) error {
 	memberCtx, remove := context.WithCancelCause(ctx)
 	defer remove(nil)
@@ -358,6 +365,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	case errors.As(err, new(*founding)):
 		// This node takes over, and its next membership continues with the running server.
 	case errors.Is(err, errRemoved):
+		// The node was removed from the cluster. It stops its services, and records which files remain on the host.
 		remains := state.Leftovers{RamdDir: d.dataDir}
 		if m.local.witness != nil {
 			if err := witness.Remove(d.dataDir); err != nil {
@@ -377,6 +385,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	case m.local.host == nil:
 		// A witness has no server.
 	case d.stopPostgres.Load():
+		// PostgreSQL was requested to stop together with ramd.
 		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopServerTimeout)
 		defer cancel()
 		if liveness.MayRunWithoutLease(m.store.Record(), d.start.Node.Name) {

@@ -57,7 +57,8 @@ func (f *fileChanges) applyFileChange(ctx context.Context, change peer.SpecFileC
 	return waitsFor, err
 }
 
-// mayChangeSpec returns an error if a node does not watch a spec file.
+// mayChangeSpec returns an error unless the edit comes from the node that it names, and that node's latest report shows
+// that its ramd watches a spec file (--watch).
 func (f *fileChanges) mayChangeSpec(ctx context.Context, node string) error {
 	if err := checkSender(ctx, node); err != nil {
 		return err

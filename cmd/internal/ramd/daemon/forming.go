@@ -94,7 +94,8 @@ const (
 	discoveryTimeout = time.Second
 )
 
-// run returns when this node is a member.
+// run repeats joinOrBootstrap until this node is a member of the Raft group, and meanwhile publishes what it waits for.
+// It returns nil when the node is a member or ctx is done.
 func (j *joiner) run(ctx context.Context) error {
 	for first := true; !j.raft.IsMember(); first = false {
 		if !first && !clock.Sleep(ctx, joinInterval) {
@@ -153,6 +154,8 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 	wasSuperseded := j.superseded.Mark != ""
 	if len(members) > 0 || wasSuperseded {
 		// A cluster exists. A node that has left a superseded group must not form another, even if no member responds.
+		// A group is superseded when one site has taken over and founded a new one. Nodes of the old group may still
+		// respond, and must not be joined.
 		members = j.inNewestGroup(members, responses)
 		if len(members) == 0 {
 			return "a site has taken over, and none of its nodes responds", nil
@@ -183,6 +186,7 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 				"ram on all nodes", name, info.RecordFormat, state.RecordFormat), nil
 		}
 	}
+	// Only the first voter bootstraps, so that two nodes cannot form a group each.
 	if founder := voters[0]; founder != j.start.Node.Name {
 		return fmt.Sprintf("waiting for node %s to form the cluster", founder), nil
 	}
@@ -226,6 +230,7 @@ func (j *joiner) bootstrap(ctx context.Context, responses map[string]peer.NodeIn
 	if id.ClusterID == "" {
 		id = peer.Identity{ClusterID: peer.NewSecret()[:16], PeerToken: peer.NewSecret()}
 	}
+	// Each voter queries this node for the fingerprint, to verify that the request has come from this address.
 	j.bootstrapFingerprint.Store(peer.Fingerprint(id.PeerToken))
 	voters := j.start.Spec.Topology().Voters()
 	var members []raftstore.Member
@@ -239,6 +244,7 @@ func (j *joiner) bootstrap(ctx context.Context, responses map[string]peer.NodeIn
 			m = j.raft.Self()
 			m.Voter = true
 		} else {
+			// The identity contains the peer token, so it is encrypted with the voter's public key.
 			given, err := peer.SealIdentity(id, responses[name].JoinKey)
 			if err != nil {
 				return fmt.Sprintf("node %s presented an invalid key: %s", name, err), nil
@@ -323,7 +329,8 @@ func (j *joiner) join(ctx context.Context, member spec.Node, responses map[strin
 }
 
 // addMember handles a JoinRequest on the leader. The node must be in the spec, and the ramd at the node's address must
-// confirm that it made the request.
+// confirm that it made the request. addMember adds the node to the Raft group as a non-voter, and to the cluster state.
+// It returns the cluster's identity, encrypted for that ramd.
 func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (resp peer.JoinResponse, err error) {
 	rec := j.store.Record()
 	if !rec.Formed() {
@@ -355,6 +362,7 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (resp peer.J
 		return resp, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, "+
 			"does not confirm the join request: if this persists, check host and ports.api of the node", addr, r.Node)
 	}
+	// The node could not read the cluster state, whose format is newer than any that it supports.
 	if info.RecordFormat < rec.Format {
 		return resp, api.Errorf(http.StatusConflict,
 			"the ramd of node %s is too old for this cluster: install version %s on it", r.Node, buildinfo.Short())

@@ -18,8 +18,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// healthChecks responds to the health checks of a node with a membership. It implements api.HealthService. Its
-// methods do no I/O.
+// healthChecks responds to the health checks of a node with a membership. It implements api.HealthService. Its methods
+// neither read a disk nor query PostgreSQL. Only on a primary without a known lease, they query the guard.
 type healthChecks struct {
 	cluster    string
 	node       spec.Node
@@ -68,6 +68,7 @@ func (c healthChecks) localState() httpapi.LocalState {
 	rec := c.record()
 	promoted := c.agent.JustPromoted() // read first, or the report could predate an unnoticed promotion
 	r := c.agent.CurrentReport().Displayed()
+	// A report shows a promotion only after the next observation, for which load balancers should not wait.
 	r.Server.Recovery = r.Server.Recovery && !promoted
 	h := unknownHealth(c.node.Name)
 	h.Facts = patroni.Facts{Node: h.Node, Report: r, Record: rec, LeaderSeen: c.lastLeader.lastSeen(time.Now())}
@@ -75,6 +76,8 @@ func (c healthChecks) localState() httpapi.LocalState {
 		n, _ := rec.Spec.Node(h.Node)
 		h.Tags = n.Tags
 	}
+	// The standby is delayed, on an old major version, unfit for the databases, or has WAL that may not be the
+	// cluster's.
 	if !health.MayServeReads(rec, h.Node, r) {
 		h.Tags = map[string]string{"noloadbalance": "true"}
 	}

@@ -46,6 +46,7 @@ func (h hostChecker) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 		// compare its host, so the checks would pass without evidence. The leader repeats the call.
 		return check, errNoClusterState
 	}
+	// A witness has no server, pooler or endpoint to check.
 	if h.host != nil {
 		check = h.host.Checker.CheckHost(ctx, c)
 		check.Findings = append(check.Findings, h.pooler.CheckHook(c)...)

@@ -34,6 +34,7 @@ func localAddress(ctx context.Context, resolver *transport.Resolver, host string
 	if len(addrs) == 0 {
 		return ""
 	}
+	// IndexFunc returns -1 if all addresses are loopback ones, and the first is then used.
 	return addrs[max(0, slices.IndexFunc(addrs, isExternal))].String()
 }
 

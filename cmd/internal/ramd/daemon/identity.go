@@ -87,6 +87,7 @@ func (w *secretsWriter) saveIdentity(rec *state.Record) error {
 	if err := w.saveAdminToken(rec); err != nil {
 		return err
 	}
+	// The report has the version of the saved secrets, for which a rotation waits.
 	if changed {
 		w.reportNow()
 	}
@@ -121,7 +122,8 @@ func checkIdentity(identity *peer.IdentityFile, raft *raftstore.Store, dataDir s
 		peer.IdentityPath(dataDir), filepath.Join(dataDir, "raft"))
 }
 
-// identityIn returns id updated from rec. If id has no peer token, the whole identity is taken from rec.
+// identityIn returns id updated from rec. If id has no peer token, the whole identity is taken from rec. Otherwise the
+// tokens are replaced only by those of a later rotation, because rec may be older than the file.
 func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
 	if rec.SystemID != 0 {
 		id.SystemID = rec.SystemID

@@ -34,7 +34,9 @@ type instructor struct {
 	pushes sync.WaitGroup // the pushes in progress
 }
 
-// handleReport handles an agent's report on the leader.
+// handleReport handles an agent's report on the leader. It stores the report, and responds with the node's assignment
+// and jobs. A sender that is no longer a member gets status 410, which makes it stop PostgreSQL and rename its data
+// directory. errNoLeader means that this node has lost its leadership, or cannot confirm it.
 func (i *instructor) handleReport(ctx context.Context, r state.Report) (agent.Instructions, error) {
 	if err := checkSender(ctx, r.Node); err != nil {
 		return agent.Instructions{}, err
@@ -62,11 +64,14 @@ func (i *instructor) handleReport(ctx context.Context, r state.Report) (agent.In
 	}
 	rec = i.store.Record()
 	resp := i.instructionsFor(rec, r.Node, round.IsAssigned(r))
+	// A new epoch makes the agent observe its host at once. Retention is the WAL that a witness must keep.
 	resp.Epoch = i.leader.Epoch()
 	resp.Retention = failover.RetentionFor(rec, r.Node, i.leader.Observed)
 	if r.Server.Recovery || r.Node == rec.Primary {
 		resp.PrimarySlots, resp.PrimaryLSN = i.leader.PrimaryWAL()
 	}
+	// A deposed leader may repeat the assignment that the agent already has. A new one requires that a majority
+	// confirms this leader (S4 in ARCHITECTURE.md).
 	if !round.NeedsQuorum(r, resp.Assignment) {
 		return resp, nil
 	}

@@ -44,11 +44,13 @@ func openLastLeader(dataDir string) *lastLeader {
 func (l *lastLeader) update(name string, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// The leader of the previous call counts as seen until now.
 	if l.name != "" {
 		l.seen = now
 	}
 	if name != "" && name != l.name {
 		// A new leadership begins.
+		// After a brief leader, the outage still counts from the leader before it; see briefLeadership.
 		lastWasBrief := l.seen.Sub(l.began) < briefLeadership
 		if l.previous.IsZero() || !lastWasBrief {
 			l.previous = l.seen
@@ -77,6 +79,7 @@ func (l *lastLeader) sincePrevious(now time.Time) time.Duration {
 	if l.name == "" || l.previous.IsZero() {
 		return 0
 	}
+	// Zero is reserved for an unknown time.
 	return max(now.Sub(l.previous), 1)
 }
 

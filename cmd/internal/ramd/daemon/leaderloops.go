@@ -27,7 +27,9 @@ type leaderLoops struct {
 	runningDeciders, runningNotifiers sync.WaitGroup
 }
 
-// lead runs the loops while this node is the Raft leader.
+// lead runs the leader's main loop and its further loops until ctx is done, which happens when this node loses its
+// leadership. It first waits until this node has searched for a takeover by another site, and creates the cluster state
+// of a new cluster.
 func (l *leaderLoops) lead(ctx context.Context) error {
 	select {
 	case <-l.searched: // a site that returns after a takeover must not start its primary

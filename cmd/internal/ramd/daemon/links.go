@@ -79,6 +79,7 @@ func (c *linkChecks) checkLinks(ctx context.Context, wanted []state.Link) ([]sta
 	}()
 	select {
 	case r := <-done:
+		// The results are wrapped in a report only so that secrets are removed from their error messages.
 		c.sensitive.of(c.record()).RedactReport(&r)
 		return r.Links, nil
 	case <-ctx.Done():

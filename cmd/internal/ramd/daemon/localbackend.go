@@ -116,7 +116,8 @@ func (s daemonService) TakeOver(ctx context.Context, r api.TakeoverRequest) (api
 	return s.takeovers.TakeOver(ctx, r)
 }
 
-// Info implements api.DaemonService.
+// Info implements api.DaemonService. It describes this ramd and its host from local state, so it works without a
+// leader.
 func (s daemonService) Info(ctx context.Context) (api.Info, error) {
 	d := s.daemon
 	info := api.Info{

@@ -38,7 +38,8 @@ type logCalls struct {
 	collectorLookup singleflight.Group
 }
 
-// readLogs handles operator.Calls.ReadLogs.
+// readLogs handles operator.Calls.ReadLogs. It returns the requested lines of this node's logs, with secrets masked. A
+// witness has only ramd's log. A server log that cannot be located is named in Unread, and is not an error.
 func (l *logCalls) readLogs(_ context.Context, r api.LogsRequest) (api.LogsResponse, error) {
 	files := logfiles.WithRotated(api.LogRamd, filepath.Join(l.dataDir, recentLogFile))
 	var unread []string

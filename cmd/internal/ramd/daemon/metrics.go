@@ -33,6 +33,8 @@ func (l metricsErrorLog) Println(v ...any) {
 	l.log.Debug().Str("error", fmt.Sprint(v...)).Msg("metrics are incomplete")
 }
 
+// metricsPage collects the metrics for one scrape. Without a membership, as while Raft is reopened, the page has only
+// those of the process.
 func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 	page := metrics.NewPage()
 	own := page.With("cluster", d.start.Spec.Name, "node", d.start.Node.Name)

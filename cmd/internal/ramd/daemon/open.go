@@ -117,6 +117,7 @@ func (w *wiring) openRaft() (timeouts raftstore.Timeouts, err error) {
 	d.identity.Store(m.identity)
 	fsm := statestore.NewFSM()
 	dialer := memberDialer{start: d.start.Spec, record: fsm.Record, gitHead: d.gitHead.Load, resolver: d.resolver}
+	// lost is the reason why this member has no usable identity.
 	var lost error
 	m.raft, err = raftstore.Open(raftstore.Config{
 		Dir: filepath.Join(d.dataDir, "raft"), Cluster: d.start.Spec.Name, Name: n.Name,
@@ -172,6 +173,8 @@ func (w *wiring) checkRecord() error {
 	return restore.CheckNotHeld(w.m.store.Record())
 }
 
+// openJoiner creates the joiner, which forms or joins the cluster. The joiner resumes from the files that record an
+// earlier removal of this node, or a takeover by another site.
 func (w *wiring) openJoiner() error {
 	d, m := w.d, w.m
 	key, err := peer.NewJoinKey()
@@ -243,6 +246,8 @@ func (w *wiring) openChecks() {
 	)
 }
 
+// openLinks creates the checks of this node's connections: the links that it would need in a failover, and the quality
+// of its network paths to the data nodes.
 func (w *wiring) openLinks() *linkChecks {
 	d, m, name := w.d, w.m, w.d.start.Node.Name
 	c := &linkChecks{
@@ -278,6 +283,9 @@ func (w *wiring) openLocalServices(connections *linkChecks) {
 	w.openEndpoint()
 }
 
+// openDataNode creates the services that only a node with PostgreSQL has: the server's manager, the spool that receives
+// WAL for a standby which is still replaying after a failover, the pooler, and the check that the server could serve
+// clients.
 func (w *wiring) openDataNode(connections *linkChecks, walStore witness.Config) {
 	d, m, n, name := w.d, w.m, &w.m.local, w.d.start.Node.Name
 	n.host = localpg.New(localpg.Config{
@@ -311,7 +319,8 @@ func (w *wiring) checkCommand(program string) error {
 	return w.policy.CheckCommand(program, isWitness)
 }
 
-// openEndpoint creates this node's part of the endpoint. A witness only receives heartbeats, because it may lead.
+// openEndpoint creates this node's part of the endpoint, the cluster's one address for applications. A witness never
+// serves that address. It only receives the heartbeats of the node that does, because a witness may be the leader.
 func (w *wiring) openEndpoint() {
 	d, m, n := w.d, w.m, &w.m.local
 	receive := func(ctx context.Context, h endpoint.Heartbeat) (endpoint.Reply, error) {
@@ -338,7 +347,8 @@ func (w *wiring) openEndpoint() {
 	})
 }
 
-// openAgent creates the agent. remove ends the membership.
+// openAgent creates the agent, which reports this host's state to the leader and carries out its assignment. remove
+// ends the membership when the leader responds that this node was removed.
 func (w *wiring) openAgent(balancers *clients.Balancers, remove context.CancelCauseFunc) {
 	d, m, n := w.d, w.m, &w.m.local
 	m.reporter = &reporter{
@@ -367,6 +377,7 @@ func (w *wiring) openAgent(balancers *clients.Balancers, remove context.CancelCa
 			d.sensitive.of(m.store.Record()).RedactReport(r)
 		},
 	}
+	// A witness has no server, so its agent only stores WAL.
 	if n.host == nil {
 		cfg.FollowWAL = n.witness.Follow
 	} else {
@@ -484,6 +495,7 @@ func (w *wiring) watchSpecFile() {
 		m.loops = append(m.loops, func(ctx context.Context) error { return specwatch.Run(ctx, watch) })
 	case d.start.problem != "":
 		m.loops = append(m.loops, func(ctx context.Context) error {
+			// The spec file was unusable when ramd started. The report shows that problem until the file is repaired.
 			d.opts.awaitFile(ctx, func() { m.agent.SetSpecFileProblem("") })
 			return nil
 		})

@@ -52,6 +52,8 @@ func (r reopener) awaitNewTimeouts(ctx context.Context) error {
 		}
 		rec = r.store.Record()
 		stillDiffer := raftTimeouts(r.start.Spec, rec) != r.opened
+		// Reopening interrupts ramd's work, and must not add to an outage of the group. Otherwise the node waits for
+		// another turn.
 		if stillDiffer && r.currentReport().RamdIsIdle(rec) && r.raft.HasQuorum() {
 			r.log.Info().Msg("failover.detect has changed: reopening Raft with new timeouts")
 			return errOldTimeouts

@@ -79,6 +79,7 @@ func (p *reporter) sendReport(ctx context.Context, r state.Report) (agent.Instru
 
 	_, responded := errors.AsType[*api.Error](err)
 	rejectedByLeader := responded && to == leader
+	// The receiver is unreachable, or could not forward the report. A later report may go through another node.
 	if !rejectedByLeader {
 		p.link.route.Failed(time.Now())
 	}

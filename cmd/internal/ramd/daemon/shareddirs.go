@@ -65,6 +65,7 @@ func (s sharing) referenceNode(c *spec.Cluster) string {
 	rec := s.record()
 	reference := rec.Primary
 	nodes := spec.NodesByID(c.Nodes)
+	// A cluster without a system identifier has no data yet.
 	if first := slices.IndexFunc(nodes, spec.Node.HasData); rec.SystemID == 0 && first >= 0 {
 		reference = nodes[first].Name
 	}
@@ -80,12 +81,13 @@ func (s sharing) referenceNode(c *spec.Cluster) string {
 	return reference
 }
 
-// compareDirectory returns an error that wraps errNotShared if another node does not see what this one writes to the
-// directory of a repository. Any other error means that this is unknown.
+// compareDirectory creates a marker in the directory of a repository, and has another node look for it. It returns an
+// error that wraps errNotShared if that node does not see the marker. Any other error means that this is unknown.
 func (s sharing) compareDirectory(ctx context.Context, r spec.Repository, dir, other string) error {
 	ctx, cancel := context.WithTimeout(ctx, sharingTimeout)
 	defer cancel()
-	// Unlike the check of the policy, this call ends if the file system hangs.
+	// This call only tests that the file system responds. Unlike the check of the policy below, it ends with ctx if the
+	// file system hangs.
 	if _, err := backup.HasMarker(ctx, dir, "."); err != nil {
 		return err
 	}
@@ -103,7 +105,8 @@ func (s sharing) compareDirectory(ctx context.Context, r spec.Repository, dir, o
 	if err := backup.WithMarker(ctx, dir, find); !errors.Is(err, errNotShared) {
 		return err
 	}
-	// The first marker is in a parent directory if the repository was created at the same time.
+	// A miss is confirmed by a second attempt. If the repository was created at the same time, the first marker is in a
+	// parent directory, where the other node no longer looks.
 	return backup.WithMarker(ctx, dir, find)
 }
 

@@ -32,7 +32,8 @@ func newSpecFilesCheck(node string, record func() *state.Record, policy hostfile
 	})
 }
 
-// fileVersions returns state.Report.Files for a node.
+// fileVersions returns state.Report.Files for a node: a version of each file that the spec names, by which the leader
+// compares the files of the hosts. The version of a missing or unusable file is empty.
 func fileVersions(host hostfile.Host, rec *state.Record, node string) map[string]state.FileVersion {
 	if rec.Spec == nil {
 		return nil
@@ -51,7 +52,8 @@ func fileVersions(host hostfile.Host, rec *state.Record, node string) map[string
 	return versions
 }
 
-// comparedContent returns the part of a file that must be equal on all hosts.
+// comparedContent returns the part of a file that must be equal on all hosts, and whether the file is usable. A
+// program, and a public file that cannot be read, have no such part: they need only exist as regular files.
 func comparedContent(host hostfile.Host, file state.SpecFile) (content []byte, isUsable bool) {
 	switch file.Kind {
 	case spec.PasswordOfRole:

@@ -73,6 +73,7 @@ func (j *joiner) loadSupersession() error {
 	if err != nil {
 		return fmt.Errorf("another site has taken over, so make sure that the other nodes of this site are stopped; %w", err)
 	}
+	// The joiner gets a copy of the startup spec, because other parts share the original.
 	known := *j.start.Spec
 	known.Nodes, j.start.Spec = j.superseded.nodesWith(known.Nodes), &known
 	return nil
@@ -137,8 +138,10 @@ func (t *takeoverSearch) watchForTakeover(ctx context.Context) error {
 			// The file has served its purpose. If it cannot be deleted, the next round retries.
 			left = ""
 		}
+		// Only a cluster with sites, or with removed nodes that could still take over, needs the search.
 		if rec.MayBeSuperseded() {
-			// ramd may have been killed while it was leaving the group.
+			// A mark is the proof of a takeover. The saved one counts too, because ramd may have been killed while it
+			// was leaving the group.
 			mark := cmp.Or(rec.FencingMarkIn([]string{left}), t.findMark(ctx, rec, t.searcher(first).toSearch(rec)))
 			// The leader does not begin before the first search has ended, so that search waits briefly for the
 			// repositories.
@@ -254,8 +257,10 @@ func (t *takeoverSearch) searcher(first bool) searcher {
 	}
 }
 
-// toSearch returns the members and absent nodes that the node queries, by name. The primary does not rely on other nodes
-// to stop it. A follower queries none, because it loses its leader if there was a takeover.
+// toSearch returns the members and absent nodes that the node queries for the proof of a takeover, by name. The node
+// queries all others in its first search, while it has no leader, and if it is the primary, which does not rely on
+// other nodes to stop it. Otherwise the leader queries those that do not report, and a follower queries none, because
+// it loses its leader if there was a takeover.
 func (s searcher) toSearch(rec *state.Record) map[string]state.Member {
 	hasLeader := s.leads || s.leaderSilence < takeoverInterval
 	all := s.first || !hasLeader || rec.Primary == s.name
@@ -298,7 +303,7 @@ func (d *Daemon) leaveGroup(ctx context.Context, m *membership, s *supersession)
 	host := m.local.host
 	d.log.Warn().Msg("a site has taken over: this node leaves its Raft group, and joins the new one as a standby")
 	var killed error
-	// A standby keeps serving reads, unless it is being promoted.
+	// A standby keeps serving reads, unless it is being promoted, which its lease shows.
 	isStandby := m.agent.CurrentReport().Server.Recovery
 	if host != nil && (!isStandby || host.Lease.Remaining() > 0) {
 		killed = host.KillServer(context.WithoutCancel(ctx))
@@ -307,7 +312,8 @@ func (d *Daemon) leaveGroup(ctx context.Context, m *membership, s *supersession)
 		return fmt.Errorf("leave the Raft group after a takeover: %w", err)
 	}
 	if rec := m.store.Record(); host != nil && rec.RivalMarkIn([]string{s.Mark}) != "" {
-		// The rival has not skipped this group's timelines, so this data could win one of its failovers.
+		// This group and the new one are rivals: each was founded by a takeover, and neither from the other. The rival
+		// has not skipped this group's timelines, so this data could win one of its failovers.
 		d.log.Warn().Msg("two sites have taken over, and the later takeover prevails: this node keeps its data directory " +
 			"under another name, and is cloned")
 		return host.Abandon(ctx, rec.SystemID)

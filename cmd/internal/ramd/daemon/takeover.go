@@ -111,6 +111,7 @@ func (t *takeovers) survey(ctx context.Context, r surveyRequest) (*state.Record,
 			return nil, obs, api.Conflictf(state.CodeConflict, "node %s is the Raft leader, so no takeover is needed: use "+
 				"ramctrl switchover --site, or ramctrl failover --site", result.Node)
 		case member.Record.Version > rec.Version:
+			// The new group starts from the newest cluster state that any responding member has.
 			rec = member.Record
 		}
 		obs.Nodes[result.Node] = state.NodeView{Report: member.Report, Reported: true, Reachable: true}
@@ -127,8 +128,9 @@ func (t *takeovers) isInOtherTakeover(rec *state.Record, member surveyResponse) 
 	return rec.FencingMarkIn(member.Record.SupersededMarks()) != ""
 }
 
-// TakeOver implements api.DaemonService. It surveys the members and previews the takeover. Except in a dry run, it then
-// ends the membership, and returns once this node has founded the new group.
+// TakeOver implements api.DaemonService. In a takeover, a site without a majority of the voters continues in a new Raft
+// group. TakeOver surveys the members and previews the result. Except in a dry run, it then ends the membership, and
+// returns once this node has founded the new group.
 func (t *takeovers) TakeOver(ctx context.Context, r api.TakeoverRequest) (resp api.TakeoverResponse, err error) {
 	var request surveyRequest
 	self, _ := t.currentSpec().Node(t.node)
@@ -215,6 +217,7 @@ func (d *Daemon) foundGroup(f *founding) (err error) {
 	defer func() { err = errors.Join(err, old.Close()) }()
 	t := f.takeover
 	group, err := old.CreateGroup(transport.Address(t.Founder.Host, t.Founder.RaftPort), func(self raftstore.Member) ([]byte, error) {
+		// The new Raft directory gives the founder a new incarnation, which the initial cluster state must contain.
 		t.Founder.Incarnation, t.Founder.JoinedAt = self.Incarnation, t.At
 		rec, err := t.Record(f.from)
 		if err != nil {

@@ -74,6 +74,8 @@ func (v *voter) monitor(ctx context.Context) error {
 		if wasSilent {
 			wait = v.probeSilentPrimary(detect, interval)
 		}
+		// Each heartbeat of the primary postpones this alarm by the second argument, so a healthy cluster causes no
+		// wakeups.
 		v.heartbeats.WakeAfter(wait, liveness.ProbeAfter(detect)+time.Millisecond)
 		select {
 		case <-ctx.Done():
@@ -147,7 +149,9 @@ func (v *voter) setLeader(name string) (changed bool) {
 	return true
 }
 
-// grantLease handles a heartbeat, with which the primary renews its lease.
+// grantLease handles a heartbeat, with which the primary renews its lease, the time for which it may accept writes. It
+// records the heartbeat as a sign of life, and liveness.ReplyToLease decides the reply. It returns an error if the
+// sender is not a current member, or the request was meant for an earlier incarnation of this voter.
 func (v *voter) grantLease(ctx context.Context, r liveness.LeaseRequest) (liveness.LeaseReply, error) {
 	if err := checkSender(ctx, r.Node); err != nil {
 		return liveness.LeaseReply{}, err
@@ -181,6 +185,7 @@ func (v *voter) verifyLeadership(ctx context.Context) (verified bool, age time.D
 	if age := v.raft.SinceQuorumContact(); age < recentContact {
 		return true, age
 	}
+	// Without a recent contact, the leader must exchange a round of messages with the voters.
 	if v.raft.VerifyLeader(ctx) != nil {
 		return false, 0
 	}
