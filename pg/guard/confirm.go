@@ -171,7 +171,9 @@ func (c *confirmer) awaitConfirmedWrite(ctx context.Context, conn *pgx.Conn) err
 	return ctx.Err()
 }
 
-// delegate executes opDelegate.
+// delegate executes opDelegate. From then on, the guard renews the lease itself whenever the synchronous standbys
+// confirm a write, until ramd's next renewal or, if the request has one, its timeout. The request is rejected unless
+// ramd's latest renewal was for the same term and permitted a delegation.
 func (g *guard) delegate(r request) *Error {
 	ttl := time.Duration(r.TTLMS) * time.Millisecond
 	switch {
@@ -207,6 +209,7 @@ func (g *guard) renewConfirmed(began time.Duration) {
 	if began+c.ttl <= g.lease.until {
 		return // the current lease lasts at least as long, and a renewal would replace it
 	}
+	// The new lease counts from before the write, not from its confirmation (S5 in ARCHITECTURE.md).
 	if late := g.lease.renew(clock.SinceBoot(), g.lease.term, c.ttl, began, g.lease.policy); late != nil {
 		return // the confirmation took longer than a lease, and the next write follows immediately
 	}

@@ -69,6 +69,7 @@ func (g *guard) start() error {
 	if err := os.Remove(cfg.ExitFile); err != nil && !os.IsNotExist(err) {
 		return err
 	}
+	// The first lease counts from when ramd spawned this process. A standby starts without a lease.
 	if cfg.Lease != 0 {
 		late := g.lease.renew(clock.SinceBoot(), cfg.Term, cfg.Lease, time.Duration(cfg.SpawnedNS), Policy{})
 		if late != nil {
@@ -128,6 +129,7 @@ func (g *guard) loop(signals <-chan os.Signal) {
 			g.fence()
 			g.escalateStop()
 		case <-g.shutdown.advanced:
+			// The checkpointer has made progress, so the timeout of the shutdown begins again.
 			if g.stallTimeout > 0 {
 				g.escalate = time.After(g.stallTimeout)
 			}
@@ -140,9 +142,10 @@ func (g *guard) loop(signals <-chan os.Signal) {
 	}
 }
 
-// fence ensures that the server commits nothing after its lease and the grace period. During the grace period, the
-// server is first in doubt, and is then shut down. At the end it is killed. The lease's timer calls fence for the kill,
-// and the watchdog's ticker for the earlier steps.
+// fence ensures that the server commits nothing after its lease and the grace period, because another node may then be
+// promoted. During the grace period, the server is first in doubt, that is, it runs and a renewal is still accepted,
+// and is then shut down. At the end it is killed. The lease's timer calls fence for the kill, and the watchdog's ticker
+// for the earlier steps.
 func (g *guard) fence() {
 	now := clock.SinceBoot()
 	if g.state == Killing || g.server.exit() != nil {
@@ -214,6 +217,7 @@ func (g *guard) feedWatchdog() {
 
 // execute runs a request and returns the response.
 func (g *guard) execute(r request) message {
+	// The status reports fields of a request that this guard, which may be older than ramd, has ignored.
 	g.cfg.ignored = cmp.Or(r.ignored, g.cfg.ignored)
 	var err *Error
 	switch r.Op {

@@ -175,6 +175,7 @@ func RemoveStaleLocks(as sysuser.User, dataDir string, sockets ...string) error 
 func removeLocksOf(as sysuser.User, dataDir string, postmaster int) error {
 	path := filepath.Join(dataDir, "postmaster.pid")
 	lock := readLock(path)
+	// The postmaster has removed its file, or the file belongs to another server.
 	if lock.PID != postmaster {
 		return nil
 	}

@@ -74,7 +74,8 @@ func (h histories) descendants(e backup.Entry) []pg.Timeline {
 	return all
 }
 
-// add parses a history file. A file without entries only reserves the timeline ID and is ignored.
+// add parses the history file of timeline t, and records the history of t and the origins of t and its ancestors. A
+// malformed file is recorded as unreadable. A file without entries only reserves the timeline ID and is ignored.
 func (h histories) add(t pg.Timeline, text string) {
 	file, err := pg.ParseHistoryFile(t, text)
 	if err != nil {

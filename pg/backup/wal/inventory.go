@@ -61,9 +61,13 @@ type beginning struct {
 	err error
 }
 
+// readInventory lists the segments of a repository, and reads its history files, its recorded damage and, unless
+// q.onlyWindows is set, the times at which its timelines began. It returns an error if the repository is unavailable.
+// An unreadable history file or time is recorded in the result instead.
 func readInventory(ctx context.Context, r *backup.Repository, q Query) (inv inventory, err error) {
 	from := ""
 	if e := q.Backups[0]; q.onlyWindows {
+		// No window needs the segments before the end of the oldest backup. Skipping them pays only if there are many.
 		if number := uint64(e.StopLSN) / uint64(e.SegmentSize); number >= minSkipped {
 			from = pg.SegmentName(e.Timeline, number, e.SegmentSize)
 		}
@@ -98,6 +102,7 @@ func readInventory(ctx context.Context, r *backup.Repository, q Query) (inv inve
 func (inv inventory) without(file string) inventory {
 	var kept []backup.SegmentDirectory
 	for _, d := range inv.directories {
+		// The names of the segments in one directory share their first 16 digits.
 		if d.File(d.Segments[0])[:16] == file[:16] {
 			isFile := func(s backup.Segment) bool { return d.File(s) == file }
 			d.Segments = slices.DeleteFunc(slices.Clone(d.Segments), isFile)
@@ -120,7 +125,9 @@ type rechecker struct {
 	read       map[string]error // the results of checkStoredSegment
 }
 
-// computePeriods corrects the inventory until the segments at which its periods end agree with it.
+// computePeriods is like the function computePeriods, but reads the segments at which the periods end. It drops a
+// forged segment from the inventory, corrects the recorded damage of the others, and repeats until nothing changes. It
+// returns an error after maxForged forged segments.
 func (c rechecker) computePeriods(ctx context.Context, inv inventory, backups []backup.Entry, u Uploads) (Periods, error) {
 	for skipped := 0; skipped < maxForged; {
 		periods := computePeriods(inv, backups, u)
@@ -186,6 +193,7 @@ func (c rechecker) correctDamage(ctx context.Context, periods Periods, damaged m
 			delete(damaged, file)
 			changed = true
 		case !IsUnusable(result):
+			// The read has failed for a reason that shows nothing about the segment, such as an outage.
 			return false, result
 		case result.Error() != reason:
 			damaged[file] = result.Error()

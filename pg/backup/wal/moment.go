@@ -151,6 +151,7 @@ type beganFunc func(pg.Timeline) (time.Time, error)
 // currentAt returns the highest timeline that had begun at a time. The errors are those of began.
 func (s search) currentAt(at time.Time, began beganFunc) (pg.Timeline, error) {
 	first := pg.Timeline(1)
+	// first is the result if no timeline with a known parent had begun.
 	if len(s.origins) == 0 { // an adopted cluster may never have archived its history files
 		for _, e := range s.backups {
 			first = max(first, e.Timeline)
@@ -185,6 +186,8 @@ func (s search) hadBegun(t pg.Timeline, at time.Time, began beganFunc) (bool, er
 func (s search) follow(t pg.Timeline, least pg.LSN) pg.Timeline {
 	for {
 		last, hasWAL := s.continuation(t, least)
+		// Without WAL of t, the search continues with its parent, unless the caller has named a position on t, or t was
+		// not created by a promotion.
 		origin := s.origins[t]
 		if hasWAL || least != 0 || origin.Reason != pg.ReasonPromotion {
 			return last

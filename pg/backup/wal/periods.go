@@ -85,6 +85,7 @@ func computePeriods(inv inventory, backups []backup.Entry, uploads Uploads) Peri
 	}
 	ps.addUnreadableHistories(oldest)
 	lost := inv.lostHistory(uploads)
+	// The newest timeline has no history file, so no recovery can follow it.
 	if lost.timeline > max(oldest, inv.histories.latest()) {
 		ps.addMissing(lost.gap(), false)
 	}
@@ -130,7 +131,9 @@ func (p *Period) noteListedEnds() {
 	}
 }
 
-// judgeGaps replaces the gaps that the listing shows with the real ones, and adds their faults.
+// judgeGaps replaces the gaps that the listing shows with the real ones, and adds their faults. It drops the files that
+// are still being uploaded, and adds those whose loss no listing shows: the newest segments, and the history file of a
+// later timeline.
 func (ps *Periods) judgeGaps(p *Period, lost lostHistory, uploads Uploads) {
 	// An abandoned timeline receives no uploads. Its gaps are no faults, because a primary that is lost during concurrent
 	// uploads leaves some.
@@ -155,12 +158,14 @@ func (ps *Periods) judgeSegments(p *Period, lost lostHistory, uploads Uploads) {
 		switch {
 		case !uploads.inProgress(g.First):
 			p.Gaps = append(p.Gaps, g)
+			// A gap before the whole archive is minor, because the backup may be older than the archive.
 			ps.addMissing(g, ps.inventory.beginsAfter(g.First))
 		case uploads.Archiver == ArchiverFails:
 			// The primary still has the files, so they are not lost. But a restore cannot expect them either.
 			p.Gaps = append(p.Gaps, g)
 		}
 	}
+	// A listing cannot show that the newest segments are lost. lostEnd detects that, unless there is an earlier gap.
 	if len(listed) > 0 {
 		return
 	}

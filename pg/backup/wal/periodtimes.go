@@ -83,6 +83,7 @@ func (f CommitFinder) LastCommit(ctx context.Context, p Period) (time.Time, erro
 	for end := p.end; end > p.first; end-- {
 		file, periodEnd := p.listing.file(end-1), p.listing.file(p.end-1)
 		if _, wasRead := f.last[file]; !wasRead {
+			// No commit in this segment or an earlier one can be later than its upload, so that time is an upper bound.
 			if f.spent[periodEnd] > commitSearchLimit {
 				return p.listing.segment(end - 1).at, nil
 			}

@@ -151,6 +151,7 @@ func FindRecoveryWindowOn(
 		return RecoveryWindow{}, fmt.Errorf("cannot determine how far backup %s can be recovered, "+
 			"because its catalog entry is damaged", e.ID)
 	}
+	// Retention no longer keeps the WAL after a standalone backup, but a restore may use what is left.
 	e.Retention.Standalone = false
 	q := Query{Backups: []backup.Entry{e}, Uploads: uploads, Recheck: true, onlyWindows: true}
 	periods, err := FindPeriods(ctx, r, q)

@@ -65,6 +65,7 @@ func (a *Archiver) AwaitBacklog(ctx context.Context) error {
 		return err
 	}
 	for len(ready) > 0 {
+		// PostgreSQL renames the .ready file once the WAL file has been archived.
 		if _, err := a.cfg.User.Lstat(filepath.Join(statusDir(dir), ready[0]+readySuffix)); errors.Is(err, fs.ErrNotExist) {
 			ready = ready[1:]
 			continue
@@ -103,6 +104,7 @@ func (a *Archiver) Flush(ctx context.Context, timeout time.Duration, archived fu
 	if err != nil {
 		return err
 	}
+	// The files that were pushed above may still be marked as ready.
 	missing = slices.DeleteFunc(missing, func(file string) bool { return slices.Contains(ready, file) })
 	return a.pushEach(ctx, missing, timeout, archived)
 }

@@ -59,7 +59,9 @@ func (u Uploads) inProgress(file string) bool {
 	return u.awaited != "" && file > u.awaited
 }
 
-// lostEnd returns the gap after a window whose listing shows none, if the next segment is known to have been stored.
+// lostEnd detects the loss of the newest segments, which no listing shows as a gap. w must have no gaps. ok is set if
+// the segment after w is known to have been stored: it does not follow u.Last, the sender has finished with it, or, if
+// the sender's position is unknown, the cluster state already records its loss.
 func (u Uploads) lostEnd(w RecoveryWindow) (_ Gap, ok bool) {
 	next := w.listing.file(w.end)
 	if last, err := pg.ParseWALFile(u.Last); err == nil && last.Kind == pg.WALSegment {
@@ -90,6 +92,7 @@ func awaitUploads(ctx context.Context, u Uploads, find func(Uploads) (Periods, e
 		if last == "" || !time.Now().Before(deadline) {
 			return periods, nil
 		}
+		// Only the gaps of the first result are awaited. Under load, each listing could otherwise show a new one.
 		if u.awaited == "" {
 			u.awaited = last
 		}
@@ -102,6 +105,7 @@ func awaitUploads(ctx context.Context, u Uploads, find func(Uploads) (Periods, e
 // lastNewGap returns the last file of the gaps that are worth waiting for, or an empty string if there are none.
 func (u Uploads) lastNewGap(faults []Fault) (last string) {
 	for _, f := range faults {
+		// An operator has accepted this gap, so the caller waits for none.
 		if f.File == u.Accepted {
 			return ""
 		}
