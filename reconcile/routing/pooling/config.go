@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -208,11 +209,11 @@ func (c Config) setTLS(set func(name string, value any)) {
 // RequiresTLS reports whether lines of pg_hba.conf admit remote clients only with TLS. PostgreSQL cannot enforce that
 // for pooled clients, because it sees only the pooler's connection. The result is true if at least one line admits
 // remote clients, and every such line is hostssl.
-func RequiresTLS(hba []string) bool {
+func RequiresTLS(lines []string) bool {
 	required := false
-	for _, line := range hba {
-		fields := strings.Fields(line)
-		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
+	for _, line := range lines {
+		fields := strings.Fields(hba.WithoutComment(line))
+		if len(fields) == 0 {
 			continue
 		}
 		admitsRemoteClients := fields[0] != "local" && fields[len(fields)-1] != "reject"

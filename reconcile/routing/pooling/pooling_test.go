@@ -114,6 +114,8 @@ func TestPoolersRequireTLSWhenPostgreSQLDoes(t *testing.T) {
 		{"hostssl all all all scram-sha-256; hostnossl all all all reject; local all all peer", true},
 		{"hostssl all app all scram-sha-256; host all ann 10.0.0.1/32 scram-sha-256", false},
 		{"host all all all scram-sha-256", false},
+		{"hostssl all all all scram-sha-256; hostnossl all all all reject # no clear text", true},
+		{"hostssl all all all scram-sha-256; host all all all scram-sha-256 # was reject", false},
 	} {
 		if got := pooling.RequiresTLS(strings.Split(test.hba, "; ")); got != test.want {
 			t.Errorf("%q: %v", test.hba, got)
