@@ -212,6 +212,8 @@ func (n node) outdatedReason(isStandby bool) string {
 		return fmt.Sprintf("its WAL receiver hangs, and %s sends it no WAL: run ramctrl nodes restart %s", senderTitle, n.name)
 	case !isStandby, assigned.Delay != 0:
 		// The remaining cases concern standbys that must stream at all times.
+	case sender.Running() && sender.Report.Server.LSN == 0:
+		// The upstream rejects the queries of its ramd, so its report shows no connections at all.
 	case sender.Running() && sender.SinceReport < age && !sender.Report.Server.SendsTo(n.name):
 		// The upstream's report is newer than the standby's own.
 		return senderTitle + " sends it no WAL"

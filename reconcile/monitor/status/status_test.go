@@ -416,6 +416,20 @@ func TestAnOldReportDoesNotShowThatANodeIsHealthy(t *testing.T) {
 	}
 }
 
+// The report of a primary that rejects the queries of its ramd lists no WAL senders.
+func TestAnOldReportOfAStandbyCountsIfThePrimaryCannotBeQueried(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	obs := reconciletest.Observe(t, w, "")
+	a, b := obs.Nodes["a"], obs.Nodes["b"]
+	a.Report.Server = pg.Server{State: pg.ServerRunning, PID: a.Report.Server.PID}
+	b.SinceReport = a.SinceReport + time.Second
+	obs.Nodes["a"], obs.Nodes["b"] = a, b
+	s := status.Of(w.Record, obs, planner.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
+	if got := s.Nodes[1].Reason; got != "" {
+		t.Errorf("the standby is unhealthy because %q, want no reason", got)
+	}
+}
+
 func TestStatusExplainsWhyTLSIsOff(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	rec, obs := *w.Record, w.Observed()

@@ -290,7 +290,7 @@ func (c *Controller) reload(ctx context.Context, inst *instance.Instance, a stat
 	case loaded:
 		return nil
 	case rejection != nil:
-		return fmt.Errorf("PostgreSQL still rejects ramd's queries after a configuration reload: %w", rejection)
+		return fmt.Errorf("PostgreSQL rejects ramd's queries, and a reload of its configuration has not helped: %w", rejection)
 	}
 	return fmt.Errorf("PostgreSQL did not load its new configuration within %s: see %s", reloadTimeout, inst.LogFile())
 }
