@@ -3,6 +3,7 @@
 package scaffold
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/review/checklist"
+	"github.com/ramhq/ram/spec"
 )
 
 type app struct{ *cli.App }
@@ -166,6 +168,13 @@ func (a app) collect(ctx context.Context, given map[string]string, existing dire
 
 	o := placeholders()
 	o.directory = existing
+	if len(existing.clusters) > 0 {
+		// A staging cluster that sorts text differently, or has another time zone, would hide the bugs of an application.
+		first := existing.clusters[0]
+		o.Locale, o.TimeZone = first.Postgres.Locale, first.Parameter(spec.Node{}, "timezone")
+		setFallback(all, "locale", o.Locale)
+		setFallback(all, "timezone", o.TimeZone)
+	}
 	for _, q := range all {
 		var err error
 		value, isGiven := given[q.flag]
@@ -184,6 +193,12 @@ func (a app) collect(ctx context.Context, given map[string]string, existing dire
 		}
 	}
 	return o, nil
+}
+
+// setFallback replaces the default that the prompt of a question shows, unless value is empty.
+func setFallback(questions []question, flag, value string) {
+	i := slices.IndexFunc(questions, func(q question) bool { return q.flag == flag })
+	questions[i].fallback = cmp.Or(value, questions[i].fallback)
 }
 
 // ask prompts until the answer is valid, and returns o with it.

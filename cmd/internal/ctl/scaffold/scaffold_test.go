@@ -352,3 +352,25 @@ func TestTheWorkflowInstallsTheSameRelease(t *testing.T) {
 		}
 	}
 }
+
+func TestAFurtherClusterSortsAndTellsTheTimeLikeTheFirst(t *testing.T) {
+	dir := t.TempDir()
+	operator(t).Run(t.Context(), arguments(dir, "--locale sv_SE.UTF-8 --timezone Asia/Tokyo")...)
+	for _, test := range []struct{ name, flags, want string }{
+		{"staging", "", "sv_SE.UTF-8 Asia/Tokyo"},
+		{"test", " --locale C.UTF-8 --timezone UTC", "C.UTF-8 UTC"},
+	} {
+		flags := "--name " + test.name + " --backup-url file:///mnt/" + test.name + test.flags
+		if got := operator(t).Run(t.Context(), arguments(dir, flags)...); got.Code != 0 {
+			t.Fatalf("%s: %+v", flags, got)
+		}
+		text := read(t, dir, test.name+".hcl")
+		c, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "spec.hcl", Text: text}}, hclspec.Options{})
+		if len(diagnostics) > 0 {
+			t.Fatal(diagnostics)
+		}
+		if got := c.Postgres.InitialLocale() + " " + c.Parameter(c.Nodes[0], "timezone"); got != test.want {
+			t.Errorf("%s: got %s, want %s", flags, got, test.want)
+		}
+	}
+}
