@@ -145,6 +145,8 @@ func TestTheArchiveKeepsUpWithStopsAndChangesOfThePrimary(t *testing.T) {
 		c.CheckHealthy()
 	})
 	stopStandbys := func(primary string) {
+		// A primary that has only just been promoted gets the grace period of its lease with the next renewal.
+		c.AwaitRenewal(primary, 0)
 		c.Signal(syscall.SIGUSR1, cluster.Except(cluster.ABC, primary)...)
 		awaitMetrics(c, primary, "no lease", func(text []byte) bool {
 			return !strings.Contains(string(text), "ramd_lease_remaining_seconds")
