@@ -75,7 +75,9 @@ func surveyCheck(env local.Environment, latest *local.Latest, name string) local
 			return surveyAgain(ctx, env, name, previous)
 		},
 		IntervalAfter: surveyIntervalAfter,
-		Report:        func(r *state.Report, latest surveyResult) { latest.Value.addTo(r, name) },
+		Report: func(r *state.Report, latest surveyResult) {
+			currentSurvey(latest, repositories.IsArchive(env.Record(), name)).addTo(r, name)
+		},
 	}
 }
 
@@ -117,6 +119,18 @@ func surveyIntervalAfter(latest surveyResult) time.Duration {
 		return min(interval, retryInterval) // a repair should be noticed soon
 	}
 	return interval
+}
+
+// currentSurvey returns what a report may state about a repository. isArchive is set for the repository of the archive.
+func currentSurvey(latest surveyResult, isArchive bool) surveyed {
+	if !errors.Is(latest.Err, local.ErrHang) {
+		return latest.Value
+	}
+	// The repository cannot be read, so its earlier survey no longer counts.
+	if isArchive {
+		return surveyed{problem: &state.RebuildProblem{Reason: latest.Err.Error() + ": check its mount"}}
+	}
+	return surveyed{problem: latest.Value.problem} // a destination reports its own outage
 }
 
 // addTo adds the result for a repository to a report.
