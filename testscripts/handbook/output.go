@@ -28,6 +28,8 @@ var omissions = []replacement{
 	{regexp.MustCompile(`(?m)^PostgreSQL \S+ has \d+ known defect.*\n\n`), ""},
 	{regexp.MustCompile(`(?m)^  \w+ .* \[(known_defects|disk_space)\b.*\n`), ""},
 	{regexp.MustCompile(`\nConditions:\n(\n|$)`), "$1"},
+	// An extraction names a commit only if it has replayed one, which depends on the time since the backup.
+	{regexp.MustCompile(`, as of the commit at \S+\.\n`), ".\n"},
 	// The checkout may have uncommitted changes, such as those of an update.
 	{regexp.MustCompile(`(\(commit [0-9a-f]+)-dirty`), "$1"},
 	{regexp.MustCompile(`(?m) +$`), ""},
