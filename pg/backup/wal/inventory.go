@@ -26,8 +26,10 @@ type Query struct {
 	onlyWindows bool
 }
 
-// FindPeriods determines how far each backup can be recovered along each timeline. It returns an error if the repository
-// is unavailable, or has more than maxForged forged segments.
+// FindPeriods determines how far each backup can be recovered along each timeline. A new gap may be an upload in
+// progress, so FindPeriods lists the archive again until such gaps close or q.Uploads.Wait has elapsed. With q.Recheck,
+// it also reads the segments at which periods end, skips forged ones, and corrects the recorded damage of the others. It
+// returns an error if the repository is unavailable, or once it has skipped maxForged forged segments.
 func FindPeriods(ctx context.Context, r *backup.Repository, q Query) (Periods, error) {
 	if len(q.Backups) == 0 {
 		return Periods{}, nil

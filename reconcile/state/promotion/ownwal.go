@@ -70,7 +70,8 @@ func (c *Case) Against(primary Evidence) *Case {
 
 // NeededForProof returns the unseen holders, those whose end of WAL is unknown, that could have an acknowledged write
 // which no seen holder has. With synchronous replication, these are the unseen members of the first sync set that has
-// too many of them. An empty result means that the seen holders suffice to show a loss.
+// too many of them. An empty result means that every acknowledged write is on a seen holder. A comparison with those
+// holders then shows whether the old primary has lost a write, for example because its disks came from a snapshot.
 func (c *Case) NeededForProof() []Evidence {
 	if !synchronous(c.Sets) {
 		return c.below(Uninvolved) // without synchronous replication, any unseen holder may have such a write

@@ -295,12 +295,14 @@ func (m *Manager) StopServer(ctx context.Context) (stopped bool, _ error) {
 	}
 	stopRejecting := m.Archive.RejectRequests(ctx, inst.SystemUser())
 	defer stopRejecting()
-	// A successor waits until the server has exited, and has every acknowledged write.
+	// The successor waits until the server has exited, so a stuck shutdown is killed. That loses nothing, because the
+	// successor has every acknowledged write.
 	if rec := m.env.Record(); liveness.HandsOverAtShutdown(rec, m.env.Node) && liveness.MayRunWithoutLease(rec, m.env.Node) {
 		watch, cancel := context.WithCancel(ctx)
 		defer cancel()
 		go m.killIfStuck(watch, inst, rec.Timeouts().Lease)
 	}
+	// The poolers first move their read-only clients to other servers.
 	err = m.control.StopWithoutReaders(ctx, inst)
 	return err == nil, err
 }
