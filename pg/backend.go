@@ -111,8 +111,11 @@ func (a Activity) Blockers() map[int]Backend {
 			if !exists || RootBlocker(blockers, candidate).PID == waiter.PID {
 				continue
 			}
-			if chosen == nil || chosen.WaitsForLock() && !candidate.WaitsForLock() {
+			switch {
+			case chosen == nil:
 				chosen = &candidate
+			case chosen.WaitsForLock() && !candidate.WaitsForLock():
+				chosen = &candidate // the candidate holds its lock, whereas the other is only ahead in the queue
 			}
 		}
 		if chosen != nil {

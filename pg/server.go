@@ -273,7 +273,8 @@ func (s Server) AwaitsSnapshot() bool { return s.State == ServerStarting && s.Re
 
 // IsStandby reports whether the server is a consistent standby, whether or not it accepts connections.
 func (s Server) IsStandby() bool {
-	return s.Recovery && (s.State == ServerRunning || s.State == ServerStarting)
+	isUp := s.State == ServerRunning || s.State == ServerStarting
+	return s.Recovery && isUp
 }
 
 // Replaying reports whether a running standby is not streaming and either has local WAL left to replay or has replay

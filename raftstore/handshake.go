@@ -218,7 +218,11 @@ func (e endpoint) clientHandshake(conn io.ReadWriter, to string, secret []byte) 
 
 // accepts reports whether secret is currently valid.
 func (e endpoint) accepts(secret []byte) bool {
-	return hmac.Equal(secret, e.secret()) || e.otherSecret != nil && hmac.Equal(secret, e.otherSecret())
+	if hmac.Equal(secret, e.secret()) {
+		return true
+	}
+	// Two secrets are valid during a rotation.
+	return e.otherSecret != nil && hmac.Equal(secret, e.otherSecret())
 }
 
 // verifiedSecret returns the valid secret that matches the server's proof, or nil if none does. During a secret rotation,

@@ -66,7 +66,8 @@ const repeatInterval = time.Minute
 func (s *zerologSink) isRedundant(msg string, args []any) bool {
 	for i := 0; i+1 < len(args); i += 2 {
 		var rejected *rejectedError
-		if err, ok := args[i+1].(error); ok && (errors.As(err, &rejected) || errors.Is(err, net.ErrClosed)) {
+		err, _ := args[i+1].(error) // nil for any other value
+		if errors.As(err, &rejected) || errors.Is(err, net.ErrClosed) {
 			return true
 		}
 		if key := args[i]; key == "peer" || key == "target" || key == "remote" {

@@ -120,7 +120,8 @@ func (c *Client) record(m message) (last bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// A response that was sent before the postmaster exited may arrive after the event that reports the exit.
-	if m.Status != nil && (c.last.Exit == nil || m.Status.Exit != nil) {
+	isOutdated := m.Status != nil && m.Status.Exit == nil && c.last.Exit != nil
+	if m.Status != nil && !isOutdated {
 		if m.Status.Exit != nil && c.last.Exit == nil {
 			close(c.postmasterGone)
 		}

@@ -92,7 +92,8 @@ func readBlock(id int, dataDir string) (control uint32, ours bool, err error) {
 	isAt := func(at int) bool {
 		return len(block) >= at+16 && order.Uint64(block[at:]) == stat.Dev && order.Uint64(block[at+8:]) == stat.Ino
 	}
-	ours = order.Uint32(block) == blockMagic && (isAt(atDevice) || isAt(atDevice19)) // up to version 18, and from 19
+	namesDirectory := isAt(atDevice) || isAt(atDevice19) // up to version 18, and from 19
+	ours = order.Uint32(block) == blockMagic && namesDirectory
 	return order.Uint32(block[atControl:]), ours, nil
 }
 

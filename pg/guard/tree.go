@@ -64,7 +64,10 @@ type procStat struct {
 }
 
 func (s procStat) isLivePostgres() bool {
-	return s.state != 'Z' && (s.command == "postgres" || s.command == "postmaster")
+	if s.state == 'Z' {
+		return false // a zombie has exited
+	}
+	return s.command == "postgres" || s.command == "postmaster"
 }
 
 func readStat(pid int) (procStat, bool) {
@@ -89,7 +92,10 @@ func readStat(pid int) (procStat, bool) {
 // CLUSTER_NAME: logger". The titles of sessions have more words.
 func isLogCollector(pid int) bool {
 	rest, found := strings.CutPrefix(titleOf(pid), "postgres: ")
-	return found && (rest == "logger" || strings.HasSuffix(rest, ": logger"))
+	if !found {
+		return false
+	}
+	return rest == "logger" || strings.HasSuffix(rest, ": logger")
 }
 
 // hasOwnTitle reports whether a child of the postmaster has replaced the command line that it has inherited.

@@ -66,7 +66,8 @@ func (r *hbaRule) checkOptionValue(name, value string) error {
 	switch name {
 	case "clientcert":
 		// The method cert always verifies the name in the certificate, so PostgreSQL rejects verify-ca with it.
-		if value != "verify-full" && (value != "verify-ca" || r.method == "cert") {
+		verifiesOnlyCA := value == "verify-ca" && r.method != "cert"
+		if value != "verify-full" && !verifiesOnlyCA {
 			return oneOf(name, "verify-full", "verify-ca (not with method cert)")
 		}
 	case "clientname":
@@ -96,8 +97,11 @@ func (r *hbaRule) checkOptionValue(name, value string) error {
 // ldapURL reports whether a text looks like ldap://host:port/base?attribute?scope?filter.
 func ldapURL(text string) bool {
 	scheme, rest, found := strings.Cut(text, "://")
+	if !found {
+		return false
+	}
 	parts := strings.Split(rest, "?")
-	isLDAP := found && (scheme == "ldap" || scheme == "ldaps")
+	isLDAP := scheme == "ldap" || scheme == "ldaps"
 	validScope := len(parts) < 3 || slices.Contains([]string{"", "base", "one", "sub"}, parts[2])
 	return isLDAP && len(parts) <= 4 && validScope
 }
@@ -151,9 +155,9 @@ func (r *hbaRule) need(names ...string) error {
 // bind.
 func (r *hbaRule) checkLDAP() error {
 	direct := r.has("ldapprefix", "ldapsuffix")
-	search := r.has("ldapbasedn", "ldapbinddn", "ldapbindpasswd", "ldapsearchattribute", "ldapsearchfilter")
+	search := r.has("ldapbasedn", "ldapbinddn", "ldapbindpasswd", "ldapsearchattribute", "ldapsearchfilter", "ldapurl")
 	switch {
-	case direct && (search || r.has("ldapurl")):
+	case direct && search:
 		return fmt.Errorf("method ldap either searches (ldapbasedn, ...) or binds directly (ldapprefix, ldapsuffix); " +
 			"remove the options of one of the two")
 	case !direct && !r.has("ldapbasedn", "ldapurl"):

@@ -196,9 +196,13 @@ func linesOfRole(rules []hbaRule, role KnownRole) (lines []PoolerLine) {
 		for _, item := range rule.roles {
 			match = max(match, rule.matchRole(item, Client{Role: role.Name}, role.Groups))
 		}
-		if match == matchesAlways || match == matchesMaybe && !rule.admitsPassword() {
-			lines = append(lines, rule.poolerLines(name)...)
+		if match == matchesNever {
+			continue
 		}
+		if match == matchesMaybe && rule.admitsPassword() {
+			continue // the pooler must not admit a role that the server might reject
+		}
+		lines = append(lines, rule.poolerLines(name)...)
 	}
 	return append(lines, PoolerLine{Type: "host", Databases: "all", Roles: name[0], Method: MethodReject}.AtAllAddresses()...)
 }

@@ -337,13 +337,16 @@ func (c *databaseChecker) checkSequences(ctx context.Context, conn *pgx.Conn, da
 			break
 		}
 		_, err := conn.Exec(ctx, "SELECT pg_sequence_last_value($1::text::regclass)", name)
+		if err == nil {
+			continue
+		}
 		server, fromServer := errors.AsType[*pgconn.PgError](err)
-		switch {
-		case err != nil && !fromServer:
+		if !fromServer {
 			return err
+		}
 		// read_seq_tuple is the routine that rejects an invalid page of a sequence. Other errors of the server are
 		// ignored.
-		case fromServer && (server.Routine == "read_seq_tuple" || server.Code == sqlStateDataCorrupted):
+		if server.Routine == "read_seq_tuple" || server.Code == sqlStateDataCorrupted {
 			c.found.BrokenSequences = append(c.found.BrokenSequences, pg.BrokenSequence{Database: database, Name: name})
 		}
 	}

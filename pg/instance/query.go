@@ -231,7 +231,10 @@ func scanServer(row pgx.Row) (server pg.Server, details serverDetails, err error
 // isBlocked reports whether a process is stopped, or waits for a disk. See "state" in proc_pid_stat(5).
 func isBlocked(pid int) bool {
 	stat, err := processStat(pid)
-	return err == nil && (stat.State == "T" || stat.State == "t" || stat.State == "D")
+	if err != nil {
+		return false
+	}
+	return stat.State == "T" || stat.State == "t" || stat.State == "D"
 }
 
 func scanSender(row pgx.CollectableRow) (s pg.WALSender, err error) {
@@ -272,8 +275,9 @@ func (m *cachedSession) refreshSettings(
 		}
 		s.names, s.loadedAt = slices.Clone(names), loadedAt
 	}
-	pendingOutdated := !loadedAt.Equal(s.pendingOf)
-	if due || (pendingOutdated && !urgent) {
+	// A reload changes which settings await a restart. That query is slow, so an urgent observation omits it.
+	rereadsAfterReload := !loadedAt.Equal(s.pendingOf) && !urgent
+	if due || rereadsAfterReload {
 		if err := m.readPending(ctx, oldest); err != nil {
 			return err
 		}

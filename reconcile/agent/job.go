@@ -77,8 +77,10 @@ func (a *Agent) runJob(ctx context.Context, r *runningJob) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r.report.Outcome, r.report.Result = state.OutcomeDone, result
+	// A canceled job can fail with any error, such as that of a killed subprocess.
+	isCanceled := errors.Is(err, context.Canceled) || ctx.Err() != nil
 	switch {
-	case err != nil && (errors.Is(err, context.Canceled) || ctx.Err() != nil):
+	case err != nil && isCanceled:
 		r.report.Outcome = state.OutcomeCanceled
 		log.Info().Msg("job canceled")
 	case err != nil:

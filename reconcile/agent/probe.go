@@ -110,11 +110,15 @@ func (a *Agent) probeInterval() time.Duration { return max(a.timeouts().Lease/2,
 func (a *Agent) hasRunningPrimary() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if a.assignment.Role() != state.RolePrimary {
+		return false
+	}
+	if a.startedPrimary || a.promoted {
+		return true // the last observation is older than this start or promotion
+	}
 	server := a.hostState.Server
 	runs := server.State == pg.ServerRunning || server.State == pg.ServerUnresponsive
-	observedAsPrimary := runs && !server.Recovery
-	becamePrimary := a.startedPrimary || a.promoted
-	return a.assignment.Role() == state.RolePrimary && (observedAsPrimary || becamePrimary)
+	return runs && !server.Recovery
 }
 
 // recordResponse records a successful write probe.

@@ -62,8 +62,11 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 // role. It is empty if the server has the assigned role.
 func OtherRole(a state.Assignment, host HostState) string {
 	queryable := host.Server.State == pg.ServerRunning && host.Refusal == ""
-	seemsPrimary := !host.Data.Standby || queryable && !host.Server.Recovery
-	seemsStandby := host.Data.Standby || queryable && host.Server.Recovery
+	runsAsPrimary := queryable && !host.Server.Recovery
+	runsAsStandby := queryable && host.Server.Recovery
+	// The signal file and the running server can disagree. Either is enough to leave the server untouched.
+	seemsPrimary := !host.Data.Standby || runsAsPrimary
+	seemsStandby := host.Data.Standby || runsAsStandby
 	switch {
 	case a.Role() == state.RoleStandby && seemsPrimary:
 		return fmt.Sprintf("PostgreSQL is a primary now, but was to be adopted as a standby of %s: ram leaves it "+

@@ -25,7 +25,8 @@ func SlotsToAdvance(a state.Assignment, s pg.Server, needed map[string]pg.LSN) (
 			continue
 		}
 		target, known := needed[slot.Name]
-		if s.Recovery && (!known || s.ReplayLSN < target) {
+		followsReplay := !known || s.ReplayLSN < target
+		if s.Recovery && followsReplay {
 			// PostgreSQL advances a standby's slot only up to the replay position.
 			target = s.ReplayLSN
 		}

@@ -244,7 +244,10 @@ func (d *assigner) noLongerDeclared(a, current state.Assignment) []string {
 	// Once the primary has dropped a slot, a client may create another with that name.
 	earlier := slices.DeleteFunc(slices.Clone(d.slotsToDrop(current)), func(name string) bool {
 		s, known := d.rec.Slots.Named(name)
-		return known && (!s.Declared || d.obs.Nodes[current.Node].HasApplied(current))
+		if !known {
+			return false
+		}
+		return !s.Declared || d.obs.Nodes[current.Node].HasApplied(current)
 	})
 	for _, list := range [][]string{current.Slots, logical, earlier, beforeAdoption} {
 		for _, name := range list {

@@ -35,7 +35,10 @@ type RebuildProblem struct {
 // Newest returns the newest backup in the catalog from which the cluster can be restored; ok is false if there is none.
 func (c Catalog) Newest() (newest CatalogBackup, ok bool) {
 	for _, b := range c.Backups {
-		if b.Useful() && (!ok || b.Finished.After(newest.Finished)) {
+		if !b.Useful() {
+			continue
+		}
+		if !ok || b.Finished.After(newest.Finished) {
 			newest, ok = b, true
 		}
 	}

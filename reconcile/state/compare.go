@@ -50,7 +50,10 @@ func equalFor(t reflect.Type, ignored []reflect.Type) equalFunc {
 	case reflect.Pointer:
 		elem := equalFor(t.Elem(), ignored)
 		return func(a, b reflect.Value) bool {
-			return a.IsNil() == b.IsNil() && (a.IsNil() || elem(a.Elem(), b.Elem()))
+			if a.IsNil() || b.IsNil() {
+				return a.IsNil() == b.IsNil()
+			}
+			return elem(a.Elem(), b.Elem())
 		}
 	case reflect.Interface, reflect.Func:
 		panic("state: cannot compare values of type " + t.String())

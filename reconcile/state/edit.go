@@ -274,7 +274,8 @@ func (e edit) applyToMap(v reflect.Value) (reflect.Value, error) {
 }
 
 func (l listEdit) applyTo(v reflect.Value) (reflect.Value, error) {
-	if l.Drop < 0 || l.Drop > 0 && l.Drop >= v.Len() {
+	dropsBeyondEnd := l.Drop > 0 && l.Drop >= v.Len() // zero drops no element, so it is valid for an empty list
+	if l.Drop < 0 || dropsBeyondEnd {
 		return v, fmt.Errorf("change drops element %d of %d", l.Drop, v.Len())
 	}
 	v = withoutInner(v, l.Drop)

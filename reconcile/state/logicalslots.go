@@ -108,7 +108,11 @@ func (l LogicalSlots) ToDrop(primary pg.Server) (names []string) {
 	for _, s := range l {
 		slot, found := primary.LogicalSlot(s.Name)
 		unusable := found && slotDefect(primary, slot) != ""
-		if s.State == SlotDiscarded || s.State == SlotResetting && unusable {
+		switch {
+		case s.State == SlotDiscarded:
+			names = append(names, s.Name)
+		case s.State == SlotResetting && unusable:
+			// A usable slot of this name is one that a client has created since the reset, and must stay.
 			names = append(names, s.Name)
 		}
 	}
@@ -205,6 +209,7 @@ func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays
 	removedFromSpec := s.Declared && !declared
 	// A slot that exists after its drop was applied is a new one, which a client has created.
 	dropApplied := view.HasApplied(assigned) && slices.Contains(assigned.DropSlots, s.Name)
+	wasDropped := !found || dropApplied
 	lossNeedsNoReport := s.State == SlotResetting || removedFromSpec
 	switch {
 	case !found && lossNeedsNoReport:
@@ -213,7 +218,7 @@ func (s LogicalSlot) observe(rec *Record, obs Observed) (next LogicalSlot, stays
 		// A client has created it again.
 		s.State = SlotProtected
 		s.Reason = ""
-	case s.State == SlotDiscarded && (!found || dropApplied):
+	case s.State == SlotDiscarded && wasDropped:
 		s.State = SlotLost
 	}
 	switch {

@@ -264,7 +264,10 @@ func (v NodeView) RunsAsStandby() bool { return v.Reachable && v.Report.Server.I
 
 // KnownUnreachable reports whether the node is unreachable, and has had enough time to report to a new leader.
 func (v NodeView) KnownUnreachable() bool {
-	return !v.Reachable && (v.Reported || v.SinceReport >= FirstReportLimit)
+	if v.Reachable {
+		return false
+	}
+	return v.Reported || v.SinceReport >= FirstReportLimit
 }
 
 // StreamingFrom reports whether the node is a standby, or a WAL witness that has caught up, that receives WAL from
@@ -289,7 +292,8 @@ func (v NodeView) Follows(a Assignment) bool {
 		return v.Running() && v.Report.Server.Recovery && !v.Report.Server.Receiver.Streaming()
 	}
 	if s := v.Report.Server; a.Delay != 0 && a.Upstream() != nil {
-		return v.Running() && (s.Receiver.Streaming() || a.AwaitsDelay(s))
+		replicates := s.Receiver.Streaming() || a.AwaitsDelay(s)
+		return v.Running() && replicates
 	}
 	return v.StreamingFrom(a.Upstream())
 }

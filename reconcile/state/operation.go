@@ -273,8 +273,8 @@ func (r *Record) withdrawRestarts(id uint64) {
 // apply changes the operation as an update specifies, without any check.
 func (o *Operation) apply(at time.Time, u OperationUpdate) {
 	entersPhase := u.Phase.Name != "" && u.Phase.Name != o.Phase.Name
-	leavesPhase := len(o.History) > 0 && (entersPhase || u.Outcome != "")
-	if leavesPhase && u.Interrupts {
+	leavesPhase := entersPhase || u.Outcome != ""
+	if leavesPhase && u.Interrupts && len(o.History) > 0 {
 		o.History = slices.Clone(o.History) // the previous Record shares the list
 		o.History[len(o.History)-1].Interrupted = true
 	}

@@ -144,7 +144,9 @@ func (o Observed) PoorlyConnected(rec *Record, node string) bool {
 		}
 		for other := range o.Nodes {
 			isThird := other != node && other != n.Name && !rec.Passive(other)
-			othersConnect = othersConnect || isThird && o.WellConnected(other, n.Name)
+			if isThird && o.WellConnected(other, n.Name) {
+				othersConnect = true
+			}
 		}
 	}
 	return othersConnect

@@ -18,8 +18,10 @@ func (r *Record) TopologyOf(c *spec.Cluster) spec.Topology {
 // ReplicationSuspended reports whether a standby intentionally receives no WAL: an operator has stopped its replication,
 // or a major upgrade keeps it on the old version.
 func (r *Record) ReplicationSuspended(node string) bool {
-	_, stopped := r.StoppedReplication[node]
-	return stopped || node != "" && r.OnOldVersion(node)
+	if _, stopped := r.StoppedReplication[node]; stopped {
+		return true
+	}
+	return node != "" && r.OnOldVersion(node)
 }
 
 // ConfinedToZone returns spec.Topology.ConfinesToZone for the set.

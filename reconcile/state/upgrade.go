@@ -35,9 +35,11 @@ func (s System) Spec(c *spec.Cluster) *spec.Cluster {
 	supported := func(parameters map[string]string) map[string]string {
 		parameters = maps.Clone(parameters)
 		maps.DeleteFunc(parameters, func(name, value string) bool {
+			if strings.Contains(name, ".") || strings.EqualFold(name, "role") {
+				return false // pg_settings lacks these parameters, so they cannot be checked
+			}
 			setting, known := pg.LookupSetting(name, s.Version)
-			unlisted := strings.Contains(name, ".") || strings.EqualFold(name, "role") // pg_settings lacks these
-			return !unlisted && (!known || setting.Check(value) != nil)
+			return !known || setting.Check(value) != nil
 		})
 		return parameters
 	}
@@ -177,7 +179,10 @@ func (t *UpgradeTask) Involves(id pg.SystemID) bool {
 
 // Interrupts reports whether t cancels the conversion that was begun for an earlier task. Either task may be nil.
 func (t *UpgradeTask) Interrupts(earlier *UpgradeTask) bool {
-	converts := earlier != nil && (earlier.Stage == UpgradeConvert || earlier.Stage == UpgradeLink)
+	if earlier == nil {
+		return false
+	}
+	converts := earlier.Stage == UpgradeConvert || earlier.Stage == UpgradeLink
 	if !converts {
 		return false
 	}
@@ -255,7 +260,9 @@ func (r *Record) RunningSpec(c *spec.Cluster) *spec.Cluster {
 // UpgradeFor returns the value that Record.Upgrade would have after the spec next is accepted. next may be r.Spec.
 func (r *Record) UpgradeFor(next *spec.Cluster) *Upgrade {
 	switch u := r.Upgrade; {
-	case u != nil && (u.Halted == "" || u.To.Version == next.Postgres.Version):
+	case u != nil && u.Halted == "":
+		return u
+	case u != nil && u.To.Version == next.Postgres.Version:
 		// A halted upgrade stays halted while the spec has its version. Otherwise every revision would repeat it.
 		return u
 	case r.SystemID != 0 && r.Spec != nil && next.Postgres.Version > r.System().Version:

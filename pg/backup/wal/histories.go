@@ -44,7 +44,8 @@ func (h histories) latest() (latest pg.Timeline) {
 // later timelines, which may descend from t.
 func (h histories) check(t pg.Timeline, newer bool) error {
 	for _, other := range slices.Sorted(maps.Keys(h.unreadable)) {
-		if other == t || newer && other > t {
+		mayDescend := newer && other > t
+		if other == t || mayDescend {
 			return h.unreadable[other]
 		}
 	}

@@ -150,8 +150,12 @@ func ArchivedUpTo(as sysuser.User, dir string, written pg.LSN, size int64) (pg.L
 func backlogBytes(as sysuser.User, dir string, ready []string) pg.Bytes {
 	var segments, size int64
 	for _, file := range ready {
-		if f, err := pg.ParseWALFile(file); err != nil || f.Kind != pg.WALSegment && f.Kind != pg.PartialWALSegment {
+		f, err := pg.ParseWALFile(file)
+		if err != nil {
 			continue
+		}
+		if f.Kind != pg.WALSegment && f.Kind != pg.PartialWALSegment {
+			continue // history files have only a few bytes
 		}
 		segments++
 		if size == 0 {

@@ -44,8 +44,10 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 		Program: "pg_rewind", Env: []string{"PGPASSFILE=" + passfile, pg.RequireSCRAMVariable}, Args: args,
 		Line: func(text string) bool {
 			copied := reportProgress(text, o.Progress)
-			if !begun && (copied || strings.Contains(text, "need to copy")) {
-				begun = true // pg_rewind prints this right before its first change
+			// pg_rewind prints "need to copy" right before its first change.
+			changesFiles := copied || strings.Contains(text, "need to copy")
+			if changesFiles && !begun {
+				begun = true
 				d.Failpoint("rewinding")
 			}
 			// Keep only warnings and errors for the error message.

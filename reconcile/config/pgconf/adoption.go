@@ -82,7 +82,8 @@ func AdoptionEffects(a state.Assignment, found pg.ExistingServer, forwards bool)
 	if forwards && found.Archives() {
 		lines = append(lines, "the spec's archive_command keeps receiving all WAL: ramd runs it for each file in the archive")
 	}
-	keepsCommand := found.Archives() && (forwards || a.Settings[archiveCommandSetting] != "")
+	specHasCommand := forwards || a.Settings[archiveCommandSetting] != ""
+	keepsCommand := found.Archives() && specHasCommand
 	if lost := lostVariables(found.Environment); len(lost) > 0 && keepsCommand {
 		lines = append(lines, "archive_command loses the environment variables "+strings.Join(lost, ", ")+
 			": if the command needs any of them, set them in the command")

@@ -108,9 +108,15 @@ func keptSettings(a state.Assignment, text string, effective map[string]string) 
 		if setting, known := pg.LookupSetting(name, major); known {
 			valid = setting.Check(value) == nil
 		}
-		assigned, isAssigned := a.Settings[name]
-		accepted := isAssigned && (sameValue(name, assigned, value, major) || sameValue(name, assigned, effective[name], major))
-		if valid && !accepted && a.DriftPolicy.Keeps(spec.ParametersPath+name, major) {
+		if !valid {
+			continue
+		}
+		if assigned, isAssigned := a.Settings[name]; isAssigned {
+			if sameValue(name, assigned, value, major) || sameValue(name, assigned, effective[name], major) {
+				continue // the spec has adopted the value
+			}
+		}
+		if a.DriftPolicy.Keeps(spec.ParametersPath+name, major) {
 			kept.WriteString(line)
 		}
 	}
@@ -123,7 +129,11 @@ func withKeptLines(own, found string, check func(line string) error) string {
 	text, accepted := own+keptLinesMarker, rulesOf(own)
 	_, appended, _ := strings.Cut(found, keptLinesMarker)
 	for line := range strings.Lines(appended) {
-		if r := rule(line); r == "" || check(r) == nil && !accepted[normalRule(r)] {
+		r := rule(line)
+		switch {
+		case r == "": // a comment or an empty line
+			text += line
+		case check(r) == nil && !accepted[normalRule(r)]:
 			text += line
 		}
 	}

@@ -198,7 +198,8 @@ func setWALSettings(settings map[string]string, a state.Assignment, host HostVal
 		settings[spec.DelayParameter] = fmt.Sprintf("%dms", a.Delay.Std().Milliseconds())
 	}
 	// A failover or waiting commits need the replay, or the server has been chosen for promotion, so no delay applies.
-	if a.FinishesReplay() || a.Role() == state.RolePrimary && a.Grant.PromoteLSN != 0 {
+	isChosen := a.Role() == state.RolePrimary && a.Grant.PromoteLSN != 0
+	if a.FinishesReplay() || isChosen {
 		delete(settings, spec.DelayParameter)
 	}
 	if a.KeepsOwnHistory() {

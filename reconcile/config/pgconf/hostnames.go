@@ -79,7 +79,10 @@ func (f ListenFallback) apply(listens string) string { return replaceLast(listen
 
 // replaceLast replaces the last item of listen_addresses, which is the node's host, if it is from.
 func replaceLast(listens, from, to string) string {
-	if from != "" && (listens == from || strings.HasSuffix(listens, ","+from)) {
+	if from == "" {
+		return listens
+	}
+	if listens == from || strings.HasSuffix(listens, ","+from) {
 		return strings.TrimSuffix(listens, from) + to
 	}
 	return listens

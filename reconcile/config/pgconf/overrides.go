@@ -104,9 +104,12 @@ func overrideOf(c *spec.Cluster, s pg.RoleSetting) (o Override, matters bool) {
 	}
 	makesDatabaseReadOnly := o.ReadOnly && s.Role == ""
 	affectsAllRoles := s.Global() || makesDatabaseReadOnly
+	if conflicts {
+		return o, true
+	}
 	// A setting without a conflict matters only if it applies to all roles and the spec lacks it. Global means ALTER
 	// ROLE ALL.
-	return o, conflicts || (!inSpec && affectsAllRoles)
+	return o, !inSpec && affectsAllRoles
 }
 
 // IsReadOnly reports whether a setting, named in lower case, makes new transactions read-only.

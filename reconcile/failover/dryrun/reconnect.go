@@ -44,7 +44,12 @@ func AwaitsReconnect(rec *state.Record, obs state.Observed) bool {
 func restartPending(rec *state.Record, obs state.Observed, node string) bool {
 	view := obs.Nodes[node]
 	assigned := rec.Assignments[node]
-	works := view.Reachable && view.Report.Problem == nil
+	if !view.Reachable || view.Report.Problem != nil {
+		return false // the node may never complete the restart
+	}
+	if !view.Report.AwaitsRestart(assigned) {
+		return false
+	}
 	justRequested := assigned.Restart == assigned.Serial
-	return works && view.Report.AwaitsRestart(assigned) && (view.Running() || justRequested)
+	return view.Running() || justRequested
 }

@@ -116,7 +116,8 @@ func (p *previewer) checkKeys(founder string) {
 func canRejoin(host string, node, founder state.Report) bool {
 	if node.KeyID == "" || founder.KeyID == "" {
 		addr, _ := netip.ParseAddr(host) // a name gives the zero address
-		return node.KeyID == founder.KeyID && (host == "localhost" || addr.IsLoopback())
+		isLoopback := host == "localhost" || addr.IsLoopback()
+		return node.KeyID == founder.KeyID && isLoopback
 	}
 	return node.KeyID == founder.KeyID || node.KeyID == founder.PreviousKeyID || node.PreviousKeyID == founder.KeyID
 }

@@ -187,5 +187,8 @@ func isWritten(c *spec.Cluster, repository string) bool {
 	if slices.ContainsFunc(c.Backups, func(b spec.Backup) bool { return b.Repository == repository }) {
 		return true
 	}
-	return c.Archive != nil && (c.Archive.Repository == repository || slices.Contains(c.Archive.CopyTo, repository))
+	if c.Archive == nil {
+		return false
+	}
+	return c.Archive.Repository == repository || slices.Contains(c.Archive.CopyTo, repository)
 }

@@ -97,7 +97,13 @@ func (c change) admission(kind state.ClientKind) verdict {
 func (s server) admission(client hba.Client, now time.Time) verdict {
 	lines := s.match(client)
 	hasExpired := s.rights != nil && expiresBy(s.rights.Roles[client.Role], now)
-	fails := func(line hba.Match) bool { return isRejection(line) || hasExpired && checksPassword(line) }
+	fails := func(line hba.Match) bool {
+		if isRejection(line) {
+			return true
+		}
+		// VALID UNTIL applies only to the password, so other methods still admit the role.
+		return hasExpired && checksPassword(line)
+	}
 	lacksTLS := client.Encryption == pg.EncryptionTLS && !s.offersTLS
 	switch {
 	case !slices.ContainsFunc(lines, func(line hba.Match) bool { return !fails(line) }):
@@ -111,9 +117,11 @@ func (s server) admission(client hba.Client, now time.Time) verdict {
 // readmission returns how certain it is that the change ends the lockout of a client: the outcome that its revert has.
 func (c change) readmission(seen state.SeenClient) outcome {
 	current := c.admission(seen.Kind)
-	// A connected client is presumably admitted.
-	if current == unaffected || current == unknown && seen.Sessions > 0 {
+	if current == unaffected {
 		return outcome{}
+	}
+	if current == unknown && seen.Sessions > 0 {
+		return outcome{} // a connected client is presumably admitted
 	}
 	revert := c
 	revert.before, revert.after = c.after, c.before
@@ -191,8 +199,8 @@ func (c change) removedItems(setting string) []string {
 }
 
 func isLoopback(host string) bool {
-	address, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && address.IsLoopback()
+	address, _ := netip.ParseAddr(host) // a name gives the zero address
+	return host == "localhost" || address.IsLoopback()
 }
 
 // reachPooler checks that a pooled client still finds a pooler where it has connected.
@@ -311,7 +319,8 @@ func hasCondition(lines []hba.Match, condition string) bool {
 // See https://www.postgresql.org/docs/current/auth-password.html.
 func (c change) compareLines(was, next hba.Match) outcome {
 	// The method md5 uses SCRAM for a role that has a SCRAM verifier.
-	keepsMethod := next.Method == was.Method || was.Method == pg.SCRAM && next.Method == "md5"
+	staysSCRAM := was.Method == pg.SCRAM && next.Method == "md5"
+	keepsMethod := next.Method == was.Method || staysSCRAM
 	// hba.IdentMap is ram's own map, which the spec does not change.
 	usesIdent := next.Options["map"] != "" && next.Options["map"] != hba.IdentMap
 	switch {

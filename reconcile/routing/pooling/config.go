@@ -70,7 +70,10 @@ type Version struct{ Major, Minor int }
 
 // AtLeast reports whether the version is the given one or a later one.
 func (v Version) AtLeast(major, minor int) bool {
-	return v.Major > major || v.Major == major && v.Minor >= minor
+	if v.Major != major {
+		return v.Major > major
+	}
+	return v.Minor >= minor
 }
 
 // KeepsPreparedStatements reports whether clients can use protocol-level prepared statements in transaction mode.

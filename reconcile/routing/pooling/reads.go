@@ -56,8 +56,11 @@ func delayed(c *spec.Cluster, n spec.Node) bool {
 	}
 	const name = spec.DelayParameter
 	delay := c.Parameter(n, name)
+	if delay == "" {
+		return false
+	}
 	setting, known := pg.LookupSetting(name, c.Postgres.Version)
-	return delay != "" && (!known || !setting.Equal(delay, "0"))
+	return !known || !setting.Equal(delay, "0")
 }
 
 // maxStall is how long a lagging standby may make no progress. Its replication may have stopped, and with few writes
@@ -95,7 +98,10 @@ func (r Readers) Server(seen []Observation, p Progress, current Server) Server {
 // permits reports whether a lag is acceptable. To avoid flapping, a standby that clients are not using yet may have
 // only half of MaxLag.
 func (r Readers) permits(lag pg.Bytes, inUse bool) bool {
-	return lag <= r.MaxLag/2 || inUse && lag <= r.MaxLag
+	if inUse {
+		return lag <= r.MaxLag
+	}
+	return lag <= r.MaxLag/2
 }
 
 // isStandby reports whether the server responded and is a standby.

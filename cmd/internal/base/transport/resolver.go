@@ -151,8 +151,11 @@ func (r *Resolver) Failing(host string) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.failed[host] {
+		return true
+	}
 	lookup, isPending := r.pending[host]
-	return r.failed[host] || isPending && time.Since(lookup.began) >= slowLookup
+	return isPending && time.Since(lookup.began) >= slowLookup
 }
 
 // Expand returns addr (host:port) once for each address that Lookup finds for its host, or unchanged if there is none.

@@ -197,7 +197,8 @@ func handleCall(r *http.Request, s *Server, path string, body []byte) (any, erro
 		return nil, err
 	}
 	call, ok := s.calls[path]
-	if !ok || call.atLeader && !s.leader.Leads() {
+	needsForwarding := call.atLeader && !s.leader.Leads()
+	if !ok || needsForwarding {
 		// Only HTTP requests can be forwarded to the leader. For this status, Client.CallMember repeats the call over
 		// HTTP.
 		return nil, api.Errorf(http.StatusMisdirectedRequest, "this ramd does not serve %s over a persistent connection: use HTTP", path)

@@ -105,7 +105,12 @@ func hbaOptions(lines []string, number int, method string) (options []string) {
 }
 
 // isMethod reports whether word names method. PostgreSQL treats ident as peer for local connections.
-func isMethod(word, method string) bool { return word == method || word == "ident" && method == "peer" }
+func isMethod(word, method string) bool {
+	if word == "ident" && method == "peer" {
+		return true
+	}
+	return word == method
+}
 
 // linesOf returns the lines of a file that are neither empty nor comments.
 func linesOf(text, file string) (lines []hbaLine) {

@@ -98,8 +98,12 @@ func (s *walService) openForWriting(ctx context.Context) (*backup.Repository, er
 // servesData reports whether the service is for the system of the local data directory. If it is not, no file may be
 // archived or fetched: WAL file names repeat after a major upgrade, and a history file does not identify its system.
 func (s *walService) servesData() bool {
+	if s.repositories.System != s.archive.assignedSystem() {
+		return false
+	}
+	// Until a data directory has been observed, the assignment alone decides.
 	observed := pg.SystemID(s.archive.observedSystem.Load())
-	return s.repositories.System == s.archive.assignedSystem() && (observed == 0 || observed == s.repositories.System)
+	return observed == 0 || observed == s.repositories.System
 }
 
 // role returns the local server's role in archiving, as Archive.role does. It withholds a role that uses the repository
@@ -123,7 +127,10 @@ func (s *walService) role() wal.Role {
 // skipsDestination reports whether a file that the service archived according to the current spec would never reach one
 // of the destinations. Such a service is about to be restarted.
 func (s *walService) skipsDestination(current *spec.Cluster) bool {
-	return current.ForwardsToCommand() && !s.spec.ForwardsToCommand() || len(s.spec.DestinationsToDrain(current)) > 0
+	if current.ForwardsToCommand() && !s.spec.ForwardsToCommand() {
+		return true // the service was started before the spec had an archive_command
+	}
+	return len(s.spec.DestinationsToDrain(current)) > 0
 }
 
 // repository returns the name of the repository that WAL is archived to, or an empty string.
@@ -293,9 +300,15 @@ func (s *walService) isAbandoned(ctx context.Context, name string, file *os.File
 	// The newest history in the repository decides, because that of the current timeline may not be archived yet.
 	// Timeline 1 has no history file.
 	for t := rec.Timeline; t > max(1, superseded); t-- {
-		if history, known := s.historyOf(ctx, t); known {
-			return history.IsAbandoned(name, info.Size()) || suspect && !history.ReachableFrom(f.Timeline, 0)
+		history, known := s.historyOf(ctx, t)
+		if !known {
+			continue
 		}
+		if history.IsAbandoned(name, info.Size()) {
+			return true
+		}
+		// A timeline that the old site began by itself is not in this history at all.
+		return suspect && !history.ReachableFrom(f.Timeline, 0)
 	}
 	// No history is available, so every file that the old site may have written is rejected. The repository may also
 	// belong to a rival takeover, whose history files would lead a standby to its timelines.

@@ -242,7 +242,9 @@ func (c *Controller) TryStart(ctx context.Context, inst *instance.Instance, a st
 	if err := c.checkNewSockets(server, a); err != nil {
 		return err.Error(), nil
 	}
-	if a.TLSCAFile == "" && (current.TLS == state.TLSOff || current.TLSCAFile != "") {
+	needsOwnCertificate := a.TLSCAFile == "" // no operator's certificate is assigned
+	hasOwnCertificate := current.TLS != state.TLSOff && current.TLSCAFile == ""
+	if needsOwnCertificate && !hasOwnCertificate {
 		a.TLS = state.TLSOff // the server gets its certificate when the settings are written
 	}
 	paths := c.ConfigPaths(inst, a, observed)
@@ -279,8 +281,9 @@ func (c *Controller) checkNewSockets(server pg.Server, a state.Assignment) error
 		return known && running != a.Settings[name]
 	}
 	newPort := changes(pgconf.PortSetting)
+	newSockets := newPort || changes(pgconf.ListenSetting)
 	switch {
-	case pgconf.ListensOnAll(a.Settings[pgconf.ListenSetting]) && (newPort || changes(pgconf.ListenSetting)):
+	case newSockets && pgconf.ListensOnAll(a.Settings[pgconf.ListenSetting]):
 		return instance.CheckAllAddresses(a.Server.Port, server.PID)
 	case newPort:
 		return instance.CheckPort(c.env.Resolver.Address(a.Server.Host), a.Server.Port)

@@ -267,8 +267,11 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	}
 	o.recordStatements(done)
 	failed := err != nil || len(plan.Problems) > 0
-	if ctx.Err() != nil || failed && o.wasInterrupted(ctx, task, err) {
+	if ctx.Err() != nil {
 		return 0
+	}
+	if failed && o.wasInterrupted(ctx, task, err) {
+		return 0 // the failure is not one of the objects, so it is not reported
 	}
 	waiting := plan.Waiting()
 	if err != nil {

@@ -167,7 +167,8 @@ func (p *Prover) RecordStart(inst *instance.Instance) {
 	next.Starting = false
 	start, err := inst.Data.LastStart()
 	lostInPowerFailure := inst.Data.LastCommandLine() == "" // PostgreSQL does not flush the file
-	if err == nil && (startedByRam(inst) || lostInPowerFailure) {
+	isAnnouncedStart := startedByRam(inst) || lostInPowerFailure
+	if err == nil && isAnnouncedStart {
 		next.Proof.Start = start
 		next.Proof.ReceivedUpTo = 0
 	}

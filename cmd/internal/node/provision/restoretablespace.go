@@ -84,7 +84,10 @@ func newTablespace(d *datadir.Dir, e backup.Entry) (location string, created tim
 	}
 	for _, name := range slices.Sorted(maps.Keys(links)) {
 		info, err := d.User.Lstat(filepath.Join(d.Path, "pg_tblspc", name))
-		if err == nil && (location == "" || info.ModTime().Before(created)) {
+		if err != nil {
+			continue // the tablespace may have been dropped meanwhile
+		}
+		if location == "" || info.ModTime().Before(created) {
 			location, created = links[name], info.ModTime()
 		}
 	}

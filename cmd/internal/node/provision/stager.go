@@ -101,8 +101,10 @@ func (s *Stager) discardUnused() bool {
 	var err error
 	// A copy beside a previous location of the data directory can never be activated.
 	moved := s.inst.DataDir() != current.DataDir()
-	if id, exists := s.inst.Data.Restore.Operation(); exists && (moved || restore.MayDiscard(env.Record(), env.Node, id)) {
-		err = s.inst.Recovery.Staged().Discard()
+	if id, exists := s.inst.Data.Restore.Operation(); exists {
+		if moved || restore.MayDiscard(env.Record(), env.Node, id) {
+			err = s.inst.Recovery.Staged().Discard()
+		}
 	}
 	env.Warnings.Update(env.Log, err, "could not remove the staged data of a restore", "remove the cause, and ramd retries")
 	if err != nil {

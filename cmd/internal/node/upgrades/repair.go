@@ -176,8 +176,8 @@ func examine(
 	}
 	defer session.Close(conn)
 	obstacle = work(ctx, conn, object)
-	if obstacle != nil && (conn.IsClosed() || ctx.Err() != nil) {
-		return nil, obstacle
+	if conn.IsClosed() || ctx.Err() != nil {
+		return nil, obstacle // a failure of an interrupted session proves nothing about the object
 	}
 	return obstacle, nil
 }

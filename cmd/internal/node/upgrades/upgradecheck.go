@@ -134,9 +134,13 @@ func (u *Upgrader) Update(inst *instance.Instance, rec *state.Record, a state.As
 // readyForCheck reports whether a node can begin the check that the leader has requested. The primary's check includes
 // a rehearsal, so it waits for the server to run, for example after a restart of the host.
 func readyForCheck(primary bool, observed nodeplan.HostState) bool {
-	server := observed.Server
-	runsAsPrimary := server.State == pg.ServerRunning && !server.Recovery
-	return observed.Upgrade.Progress == "" && (!primary || runsAsPrimary)
+	if observed.Upgrade.Progress != "" {
+		return false // an upgrade of this data directory has begun
+	}
+	if !primary {
+		return true
+	}
+	return observed.Server.State == pg.ServerRunning && !observed.Server.Recovery
 }
 
 func (u *Upgrader) cleanUp(ctx context.Context, inst *instance.Instance) {

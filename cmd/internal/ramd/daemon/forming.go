@@ -317,7 +317,8 @@ func (j *joiner) join(ctx context.Context, member spec.Node, responses map[strin
 	// The response itself is not authenticated. The members' CA is derived from the peer token, so its ID verifies it.
 	ca, err := transport.CAIDOf(id.PeerToken)
 	hasClusterKey := j.joining != nil
-	if err != nil || (hasClusterKey && ca != responses[member.Name].CAID) {
+	hasOtherCA := hasClusterKey && ca != responses[member.Name].CAID
+	if err != nil || hasOtherCA {
 		return fmt.Sprintf("node %s at %s returned a cluster identity that does not match its CA: "+
 			"check that ramd listens on ports.api of each node", member.Name, member.Host)
 	}

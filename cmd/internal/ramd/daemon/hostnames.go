@@ -59,8 +59,10 @@ func (h hostNames) listenProblem() string {
 // on the network. Debian's installer maps a machine's name to 127.0.1.1. known has the addresses of names.
 func loopbackProblem(s Start, hosts []string, known map[string][]netip.Addr) string {
 	isElsewhere := func(host string) bool {
-		addr, err := netip.ParseAddr(host)
-		return err == nil && isExternal(addr) || slices.ContainsFunc(known[host], isExternal)
+		if addr, err := netip.ParseAddr(host); err == nil && isExternal(addr) {
+			return true
+		}
+		return slices.ContainsFunc(known[host], isExternal)
 	}
 	if !slices.ContainsFunc(hosts, isElsewhere) {
 		return ""

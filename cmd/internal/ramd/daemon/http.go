@@ -119,7 +119,11 @@ func (d *Daemon) healthPort() (port int, mayListen bool) {
 func healthPort(rec *state.Record, started *spec.Cluster, node string) (port int, mayListen bool) {
 	c := cmp.Or(rec.Spec, started)
 	n, _ := c.Node(node)
-	return n.Ports.Health, n.Ports.Health != 0 && (rec.SystemID != 0 || state.ExistingData(c) == nil)
+	if n.Ports.Health == 0 {
+		return 0, false
+	}
+	awaitsAdoption := rec.SystemID == 0 && state.ExistingData(c) != nil
+	return n.Ports.Health, !awaitsAdoption
 }
 
 // requestTimeout limits the time to read a request, to handle it, and to keep a connection idle. It exceeds the longest

@@ -89,8 +89,8 @@ func (l *leaderLink) await(ctx context.Context) (peer.Node, bool) {
 		name, _, known := l.raft.Leader()
 		ramd, ok := l.ramd()
 		// Raft may have elected this node before its leader's loop has begun.
-		isReady := known && (name != l.start.Node.Name || l.Leads())
-		if ok && isReady {
+		isStarting := name == l.start.Node.Name && !l.Leads()
+		if ok && known && !isStarting {
 			return ramd, true
 		}
 		select {

@@ -49,7 +49,8 @@ func (l *logCalls) readLogs(_ context.Context, r api.LogsRequest) (api.LogsRespo
 			files = append(files, logfiles.WithRotated(api.LogPooler, path)...)
 		}
 	}
-	if l.host != nil && (r.Source == "" || r.Source == api.LogPostgres) {
+	wantsServerLog := r.Source == "" || r.Source == api.LogPostgres
+	if l.host != nil && wantsServerLog {
 		server, missing := l.serverLogs()
 		files = append(files, server...)
 		if missing != "" {

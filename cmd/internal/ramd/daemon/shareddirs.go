@@ -126,8 +126,10 @@ func (s sharing) findings(ctx context.Context, c *spec.Cluster) (found []state.H
 			found = append(found, state.HostFinding{Object: object, Attributes: attributes, Text: err.Error()})
 		}
 		add("repository "+r.Name, "url")
-		if a := c.Archive; a != nil && (a.Repository == r.Name || slices.Contains(a.CopyTo, r.Name)) {
-			add("archive", "repository", "copy_to")
+		if a := c.Archive; a != nil {
+			if a.Repository == r.Name || slices.Contains(a.CopyTo, r.Name) {
+				add("archive", "repository", "copy_to")
+			}
 		}
 		for _, b := range c.Backups {
 			if b.Repository == r.Name {

@@ -190,7 +190,8 @@ func (t *takeoverSearch) searchRepositories(ctx context.Context, found chan<- st
 	for {
 		rec := t.store.Record()
 		isPrimary := rec.Primary == t.start.Node.Name
-		due := last.IsZero() || (isPrimary && time.Since(last) >= repositoryTakeoverInterval)
+		repeats := isPrimary && time.Since(last) >= repositoryTakeoverInterval
+		due := last.IsZero() || repeats
 		if due && rec.MayBeSuperseded() {
 			if mark := t.markInRepositories(ctx, rec); mark != "" {
 				found <- mark
@@ -305,8 +306,10 @@ func (d *Daemon) leaveGroup(ctx context.Context, m *membership, s *supersession)
 	var killed error
 	// A standby keeps serving reads, unless it is being promoted, which its lease shows.
 	isStandby := m.agent.CurrentReport().Server.Recovery
-	if host != nil && (!isStandby || host.Lease.Remaining() > 0) {
-		killed = host.KillServer(context.WithoutCancel(ctx))
+	if host != nil {
+		if !isStandby || host.Lease.Remaining() > 0 {
+			killed = host.KillServer(context.WithoutCancel(ctx))
+		}
 	}
 	if err := errors.Join(killed, statedir.WriteJSON(supersessionPath(d.dataDir), s)); err != nil {
 		return fmt.Errorf("leave the Raft group after a takeover: %w", err)

@@ -227,7 +227,8 @@ func (n *Node) host(rec *state.Record) endpoint.Host {
 func (n *Node) hold(ctx context.Context, rec *state.Record, a *address, until time.Time) error {
 	// Other programs are notified of each renewal, so the lifetime is replaced only after a noticeable change.
 	lifetimeChanged := until.Sub(n.expires).Abs() > min(time.Second, rec.Timeouts().Lease/5)
-	if a.ip.IsValid() && (!a.added || lifetimeChanged) {
+	needsRenewal := !a.added || lifetimeChanged
+	if a.ip.IsValid() && needsRenewal {
 		if err := a.renew(time.Until(until)); err != nil {
 			return err
 		}
@@ -340,7 +341,8 @@ func (n *Node) CheckSpec(c *spec.Cluster) (findings []state.HostFinding) {
 	a, err := n.checkHost(c.Endpoint, own.Site)
 	current := n.cfg.Record().Spec
 	// The current address is not probed, because its holder would respond.
-	isNew := a.ip.IsValid() && (current == nil || current.Endpoint.AddressIn(own.Site) != a.ip)
+	isCurrent := current != nil && current.Endpoint.AddressIn(own.Site) == a.ip
+	isNew := a.ip.IsValid() && !isCurrent
 	if err == nil && isNew && probes(c.Endpoint.Command) {
 		var other string
 		other, err = a.probe()
@@ -364,7 +366,10 @@ func (n *Node) setReport(r *state.EndpointReport) {
 	before := n.report
 	n.report = r
 	n.mu.Unlock()
-	if r != nil && (before == nil || *before != *r) {
+	if r == nil {
+		return
+	}
+	if before == nil || *before != *r {
 		n.cfg.ReportNow()
 	}
 }

@@ -444,7 +444,9 @@ func unreachable(t state.RecoveryTarget, window *api.RecoveryRange, now time.Tim
 	switch {
 	case t.Time.After(now):
 		return fmt.Sprintf("%s is in the future; %s", t, possible)
-	case !window.UntilNow && (t.Time.After(window.Until) || t.LSN > window.To):
+	case window.UntilNow:
+		return "" // the primary archives the rest of the WAL
+	case t.Time.After(window.Until) || t.LSN > window.To:
 		return fmt.Sprintf("%s cannot be reached: %s", t, possible)
 	}
 	return ""
