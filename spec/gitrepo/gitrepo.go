@@ -61,7 +61,8 @@ func (r *Repo) command(ctx context.Context, program string, args ...string) *exe
 	cmd.Env = r.env
 	cmd.WaitDelay = outputDelay
 	// Without a controlling terminal, neither git nor ssh can prompt.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: r.user, Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: r.user}
+	killWithParent(cmd.SysProcAttr)
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.Stderr = &limitedBuffer{limit: maxStderrBytes}
 	return cmd

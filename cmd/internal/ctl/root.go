@@ -10,7 +10,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/backupcmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/clustercmd"
-	"github.com/ramhq/ram/cmd/internal/ctl/devcluster"
 	"github.com/ramhq/ram/cmd/internal/ctl/failovercmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/nodecmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/operationcmd"
@@ -58,7 +57,7 @@ func commands(a *cli.App) []*cobra.Command {
 		clustercmd.Commands(a), clustercmd.PauseCommands(a), clustercmd.SecretsCommands(a),
 		[]*cobra.Command{
 			scaffold.Command(a), failovercmd.Explain(a), backupcmd.Command(a),
-			operationcmd.Command(a), devcluster.Command(a), versionCommand(a), completionCommand(a),
+			operationcmd.Command(a), devCommand(a), versionCommand(a), completionCommand(a),
 			{Use: "connect", Short: "Open a psql session, or print a connection string"},
 			{Use: "tools", Short: "Write a bug report, test notifications, or configure other software"},
 		},

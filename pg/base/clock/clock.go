@@ -4,8 +4,6 @@ package clock
 import (
 	"context"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // Sleep returns true after d, or false if ctx is done first.
@@ -42,14 +40,4 @@ func PollFor(ctx context.Context, timeout, interval time.Duration, done func() b
 		return succeeded || isLast
 	})
 	return succeeded
-}
-
-// SinceBoot returns the time since boot (CLOCK_BOOTTIME). It is the same in all processes and, unlike the monotonic
-// clock of package time, includes time spent suspended.
-func SinceBoot() time.Duration {
-	var now unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
-		panic("CLOCK_BOOTTIME: " + err.Error()) // available since Linux 2.6.39
-	}
-	return time.Duration(now.Nano())
 }

@@ -1,3 +1,3 @@
-// Package session logs in to the local PostgreSQL server as a superuser, and creates and checks the password verifiers
-// that PostgreSQL stores.
+// Package session logs in to the local PostgreSQL server as a superuser, reads its rules of client authentication, and
+// creates and checks the password verifiers that PostgreSQL stores.
 package session

@@ -3,6 +3,7 @@ package backupcmd
 import (
 	"context"
 	"os"
+	"runtime"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -10,7 +11,6 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/base/recoveryflags"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
-	"github.com/ramhq/ram/cmd/internal/ctl/devcluster"
 )
 
 func (a app) openCommand() *cobra.Command {
@@ -27,6 +27,9 @@ func (a app) dropsCommand() *cobra.Command {
 
 // execRamd replaces this process with ramd's command of the same name. Only ramd links the drivers of object stores.
 func (a app) execRamd(_ context.Context, cmd *cobra.Command, args []string) error {
+	if runtime.GOOS != "linux" {
+		return cli.NeedsLinux(cmd.CommandPath())
+	}
 	if cmd.Flags().Changed("addr") {
 		return cli.Usagef("%s runs on this host: replace --addr with --repository URL", cmd.CommandPath())
 	}
@@ -34,7 +37,7 @@ func (a app) execRamd(_ context.Context, cmd *cobra.Command, args []string) erro
 	if err != nil {
 		return err
 	}
-	ramd, err := devcluster.FindRamd(self, a.Sys.Env("PATH"))
+	ramd, err := cli.FindRamd(self, a.Sys.Env("PATH"))
 	if err != nil {
 		return err
 	}

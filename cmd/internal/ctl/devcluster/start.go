@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -26,23 +25,6 @@ type started struct {
 	// exited is closed when the process has exited, after err is set.
 	exited chan struct{}
 	err    error
-}
-
-// FindRamd returns the path of the ramd binary next to ramctrl, or else the first one in PATH.
-func FindRamd(ramctrl, path string) (string, error) {
-	if real, err := filepath.EvalSymlinks(ramctrl); err == nil {
-		ramctrl = real
-	}
-	for _, dir := range append([]string{filepath.Dir(ramctrl)}, filepath.SplitList(path)...) {
-		candidate := filepath.Join(dir, "ramd")
-		info, err := os.Stat(candidate)
-		isProgram := err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0
-		if isProgram && filepath.IsAbs(dir) {
-			return candidate, nil
-		}
-	}
-	return "", fmt.Errorf("ramd is neither in the directory of ramctrl (%s) nor in PATH: "+
-		"install both in one directory, or run make build", filepath.Dir(ramctrl))
 }
 
 // start runs a ramd in a new session, so that it outlives this process.

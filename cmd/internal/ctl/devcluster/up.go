@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -59,7 +60,7 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	if err != nil {
 		return err
 	}
-	program, err := FindRamd(self, d.Sys.Env("PATH"))
+	program, err := cli.FindRamd(self, d.Sys.Env("PATH"))
 	if err != nil {
 		return err
 	}

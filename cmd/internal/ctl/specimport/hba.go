@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg/hba"
-	running "github.com/ramhq/ram/pg/instance/outside"
+	"github.com/ramhq/ram/pg/instance/session"
 )
 
 // hbaLine is a line of pg_hba.conf or pg_ident.conf. In a line of pg_hba.conf, @file references are expanded.
@@ -24,7 +24,7 @@ const readFileQuery = "SELECT coalesce(pg_read_file($1, 0, 10000000, true), '')"
 // readHBA reads the rules of pg_hba.conf, in the order in which the server matches them, and the lines of
 // pg_ident.conf. The options of each rule are taken from the text of its file.
 func (s *server) readHBA(ctx context.Context, conn *pgx.Conn) error {
-	rules, err := running.HBARules(ctx, conn, s.major)
+	rules, err := session.HBARules(ctx, conn, s.major)
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/outside"
+	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/state"
@@ -340,7 +341,7 @@ func ReadSettings(
 	if err != nil {
 		return found, err
 	}
-	rules, err := outside.HBARules(ctx, conn, major)
+	rules, err := session.HBARules(ctx, conn, major)
 	for _, r := range rules {
 		if r.Error == "" {
 			found.HBA = append(found.HBA, r.Text)
