@@ -21,6 +21,13 @@ builds:
     targets: [linux_arm64]
     skip: '{{ not (contains .Env.ARCHITECTURES "arm64") }}'
   - { <<: *arm64, id: ramctrl-arm64, main: ./cmd/ramctrl, binary: ramctrl }
+  # ramd needs Linux.
+  - id: ramctrl-macos
+    main: ./cmd/ramctrl
+    binary: ramctrl
+    targets: [darwin_amd64, darwin_arm64]
+    skip: '{{ not (contains .Env.ARCHITECTURES "macos") }}'
+    ldflags: ["{{ .Env.RAM_LDFLAGS }}"]
 
 snapshot:
   version_template: "{{ .Env.PACKAGE_VERSION }}"
@@ -111,7 +118,8 @@ nfpms:
           - fuse3
 
 archives:
-  - builds_info: &reproducible { owner: root, group: root, mtime: "{{ .Env.DATE }}" }
+  - ids: [ramd-amd64, ramctrl-amd64, ramd-arm64, ramctrl-arm64]
+    builds_info: &reproducible { owner: root, group: root, mtime: "{{ .Env.DATE }}" }
     files:
       - { src: LICENSE, info: *reproducible }
       - { src: bin/manuals/NOTICE, strip_parent: true, info: *reproducible }
@@ -119,6 +127,15 @@ archives:
       - { src: "cmd/packages/ramd@.service", strip_parent: true, info: *reproducible }
       - { src: "bin/manuals/man/*", dst: man, info: *reproducible }
       - { src: "bin/manuals/completions/*", dst: completions, info: *reproducible }
+  - id: macos
+    ids: [ramctrl-macos]
+    name_template: "ramctrl_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
+    builds_info: *reproducible
+    files:
+      - { src: LICENSE, info: *reproducible }
+      - { src: CHANGELOG.md, info: *reproducible }
+      - { src: "bin/manuals/man/ramctrl*", dst: man, info: *reproducible }
+      - { src: "bin/manuals/completions/*ramctrl*", dst: completions, info: *reproducible }
 
 # Syft lists the modules in the binaries of each archive, in the SPDX format. The packages have the same binaries.
 sboms:

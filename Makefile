@@ -93,7 +93,8 @@ build: ## static bin/ramd and bin/ramctrl
 # are ordered by their time.
 DEV_BUILD       = .$(subst :,,$(subst -,,$(DATE)))$(addprefix .,$(subst -,.,$(COMMIT)))
 PACKAGE_VERSION = $(subst -,~,$(VERSION:v%=%))$(if $(filter %-dev,$(VERSION)),$(DEV_BUILD))
-ARCHITECTURES   = amd64 arm64
+# amd64 and arm64 are for Linux. macos selects ramctrl for both architectures of macOS.
+ARCHITECTURES   = amd64 arm64 macos
 GORELEASER      = ARCHITECTURES='$(ARCHITECTURES)' PACKAGE_VERSION='$(PACKAGE_VERSION)' DATE='$(DATE)' \
                   RAM_LDFLAGS='$(LDFLAGS)' .ci/goreleaser.sh
 
@@ -236,9 +237,9 @@ integration-caches: integration-prerequisites
 # go tool would ignore the build flags in GOFLAGS, and so compile the standard library once more.
 .PHONY: check
 check: export GOGC := 400
-check: check-format check-vet check-static check-layering check-mod check-workflows check-stable check-pins ## gofumpt, go vet, staticcheck, layering, go.mod tidy, actionlint, oasdiff, records of releases
+check: check-format check-vet check-macos check-static check-layering check-mod check-workflows check-stable check-pins ## gofumpt, go vet, ramctrl for macOS, staticcheck, layering, go.mod tidy, actionlint, oasdiff, records of releases
 
-.PHONY: check-format check-vet check-static check-layering check-mod check-workflows check-stable check-pins
+.PHONY: check-format check-vet check-macos check-static check-layering check-mod check-workflows check-stable check-pins
 check-format:
 	@echo 'check: gofumpt'
 	@unformatted=$$(go run mvdan.cc/gofumpt -l .); \
@@ -247,6 +248,20 @@ check-format:
 check-vet:
 	@echo 'check: go vet'
 	@go vet ./...
+
+# The tests need Linux, and go vet has no flag that omits them. An overlay therefore hides their files.
+OWN_PACKAGE  = {{with .Module}}{{if .Main}}{{$$.ImportPath}}{{end}}{{end}}
+HIDDEN_TESTS = {{range .TestGoFiles}}"{{$$.Dir}}/{{.}}":"" {{end}}{{range .XTestGoFiles}}"{{$$.Dir}}/{{.}}":"" {{end}}
+
+check-macos:
+	@echo 'check: ramctrl for macOS'
+	@export GOOS=darwin GOARCH=arm64; overlay=$$(mktemp); trap 'rm -f "$$overlay"' EXIT; \
+	  go build -o /dev/null ./cmd/ramctrl; \
+	  packages=$$(go list -deps -f '$(OWN_PACKAGE)' ./cmd/ramctrl); \
+	  hidden=$$(go list -f '$(HIDDEN_TESTS)' $$packages | tr -d '\n' | sed 's/:"" "/:"","/g'); \
+	  echo "{\"Replace\": {$$hidden}}" >"$$overlay"; \
+	  go vet -overlay "$$overlay" $$packages
+	@GOOS=darwin GOARCH=amd64 go build -o /dev/null ./cmd/ramctrl
 
 check-static:
 	@echo 'check: staticcheck'

@@ -53,3 +53,17 @@ jobs:
           name: logs-${{ strategy.job-index }}
           path: /tmp/test*/**/*.log
           if-no-files-found: ignore
+
+  # .ci/run only cross-compiles ramctrl for macOS.
+  macos:
+    name: ramctrl on macOS
+    runs-on: macos-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+      - run: CGO_ENABLED=0 go build -o bin/ ./cmd/ramctrl
+      - run: .ci/offline.sh bin/ramctrl
