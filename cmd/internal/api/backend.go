@@ -65,6 +65,13 @@ type PageService interface {
 	Overview(ctx context.Context, zone *time.Location) (Overview, error)
 	// Preview describes the effect of an action. node is empty if the action applies to no node or to all nodes.
 	Preview(ctx context.Context, action Action, node string) (PreviewResponse, error)
+	// Pending returns the next change of the cluster. With an admin token, the hosts check a commit that awaits approval.
+	Pending(ctx context.Context) (PendingChange, error)
+	// BackupOverview lists all repositories.
+	BackupOverview(ctx context.Context) (BackupOverview, error)
+	// RecoveryCommands returns no error for a moment that cannot be restored; the response has the reason. repository
+	// may be empty if the spec has only one.
+	RecoveryCommands(ctx context.Context, repository string, m Moment) (RecoveryCommands, error)
 }
 
 // SpecService reads, plans and applies the spec.

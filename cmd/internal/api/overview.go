@@ -6,16 +6,28 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/monitor/status"
+	"github.com/ramhq/ram/reconcile/state/access"
 )
 
-// Overview is the content of the live page. Its strings are ramctrl output, including ANSI color escape sequences.
+// Overview is the state of the cluster for the live page. Verdict, Notes, the lines of Backups and the State of a node
+// are ramctrl output, including ANSI color escape sequences.
 type Overview struct {
 	Status status.Status `json:"status"`
-	// Token is the name of the request's token. CanOperate is set if the token's role is operator or higher.
-	Token      string `json:"token"`
-	CanOperate bool   `json:"can_operate"`
-	// Verdict summarizes the health of the cluster in a few words.
+	// Token is the name of the request's token, and Role its role. CanOperate is set if that is operator or higher.
+	Token      string      `json:"token"`
+	Role       access.Role `json:"role"`
+	CanOperate bool        `json:"can_operate"`
+	// Verdict summarizes the health of the cluster in a few words, and Tone is its severity.
 	Verdict string `json:"verdict"`
+	Tone    Tone   `json:"tone"`
+	// Endpoint lists the names and the address of the endpoint, each with the primary's port; empty if the spec has none.
+	Endpoint string `json:"endpoint,omitempty"`
+	// Pending is empty if no change is pending. Otherwise it is an opaque key that changes with the response of /pending.
+	Pending string `json:"pending,omitempty"`
+	// Rollout is the run in progress, or else the last one; omitted if there has been none.
+	Rollout *Rollout `json:"rollout,omitempty"`
+	// Drift lists the manual changes that were recently reverted, followed by those that the nodes have last reported.
+	Drift []status.NodeDrift `json:"drift"`
 	// Nodes are in the order of those in Status.
 	Nodes []OverviewNode `json:"nodes"`
 	// Backups is empty if the spec has no repository.
@@ -32,11 +44,24 @@ type Overview struct {
 	Samples []status.Sample `json:"samples,omitempty"`
 }
 
+// Tone is the severity of a text: "good", "warn", "bad", or empty for none.
+type Tone string
+
+// The values of Tone.
+const (
+	ToneGood Tone = "good"
+	ToneWarn Tone = "warn"
+	ToneBad  Tone = "bad"
+)
+
 // OverviewNode holds the details that the live page shows for a node in addition to its status.
 type OverviewNode struct {
 	Name string `json:"name"`
 	// API is the host:port of the node's ramd; empty until it is a member.
 	API string `json:"api"`
+	// Address is the host:port of its PostgreSQL, and Pooler that of its pooler. Each is empty if the node has none.
+	Address string `json:"address"`
+	Pooler  string `json:"pooler,omitempty"`
 	// Upstream is the node from which a standby should receive WAL. Streams is set if it does.
 	Upstream string `json:"upstream"`
 	Streams  bool   `json:"streams"`

@@ -21,8 +21,8 @@ var Routes = []Route{
 	logsRoute.route, BugReportRoute.route,
 
 	SpecRoute.route, HistoryRoute.route, RevisionRoute.route, revisionDiffRoute.route, PlanRoute.route,
-	ApplyRoute.route, ObservedRoute.route, TokensRoute.route, CreateTokenRoute.route, RotateTokenRoute.route,
-	RevokeTokenRoute.route, auditRoute.route, CredentialsRoute.route,
+	PendingRoute.route, ApplyRoute.route, ObservedRoute.route, TokensRoute.route, CreateTokenRoute.route,
+	RotateTokenRoute.route, RevokeTokenRoute.route, auditRoute.route, CredentialsRoute.route,
 
 	DriftRoute.route, OperationsRoute.route, OperationRoute.route, CancelOperationRoute.route, UpgradeMinorRoute.route,
 	RehearseUpgradeRoute.route, FinalizeUpgradeRoute.route, RollBackUpgradeRoute.route, RetryUpgradeRoute.route,
@@ -39,7 +39,7 @@ var Routes = []Route{
 	preflightRoute.route, failoverRoute.route, switchoverRoute.route, CancelSwitchoverRoute.route, TakeOverRoute.route,
 	decisionRoute.route,
 
-	backupsRoute.route, backupRoute.route, restorableRoute.route,
+	backupsRoute.route, backupRoute.route, restorableRoute.route, BackupOverviewRoute.route, recoveryCommandsRoute.route,
 	CreateBackupRoute.route, VerifyBackupRoute.route, DeleteBackupsRoute.route,
 	KeepBackupRoute.route, RetentionRoute.route, RestorePointRoute.route, RestoreRoute.route,
 	ExtractRoute.route, DeleteDumpRoute.route, ClaimRepositoryRoute.route, dumpRoute.route,
@@ -189,6 +189,11 @@ var (
 	PlanRoute = body(SpecService.Plan, Route{
 		Path: "/plan", Role: Viewer, ServedBy: Leader, Idempotent: true,
 		Summary: "Return the plan for a spec without applying it.",
+		wait:    planTime,
+	})
+	PendingRoute = read(PageService.Pending, Route{
+		Path: "/pending", Role: Viewer, ServedBy: Leader, Internal: true,
+		Summary: "Return the change that is not applied yet, with its plan and the reasons why it waits.",
 		wait:    planTime,
 	})
 	// ApplyRoute fails with ErrStalePlan if the cluster has changed since the Base of the request, and with ErrConflict
@@ -420,6 +425,17 @@ var (
 		Summary: "List the periods that can be restored, and the damage that limits them.",
 		// The server lists the whole archive.
 		wait: time.Minute,
+	})
+	BackupOverviewRoute = read(PageService.BackupOverview, Route{
+		Path: "/backup/overview", Role: Viewer, ServedBy: Leader, Internal: true,
+		Summary: "Return the restorable periods, gaps, backups and restore points of each repository.",
+		wait:    time.Minute,
+	})
+	recoveryCommandsRoute = query(recoveryCommands, Route{
+		Path: "/backup/commands", Role: Viewer, ServedBy: Leader, Internal: true,
+		Query:   []string{"repository", "time", "point", "backup"},
+		Summary: "Return the commands that open and restore a time, a restore point or the end of a backup.",
+		wait:    time.Minute,
 	})
 	CreateBackupRoute = body(JobService.CreateBackup, Route{
 		Path: "/backup", Role: Operator, ServedBy: Leader,

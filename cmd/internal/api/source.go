@@ -57,7 +57,7 @@ type ApproveCommitRequest struct {
 
 // RevisionDiff is the difference between two revisions.
 type RevisionDiff struct {
-	// From and To are the revisions, without their specs and inputs.
+	// From and To are the revisions, without their specs and inputs. Revision 0 is the state before the first spec.
 	From state.Revision `json:"from"`
 	To   state.Revision `json:"to"`
 	// Changes are the differences between the evaluated specs.

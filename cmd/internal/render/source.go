@@ -80,6 +80,10 @@ func RevisionDiff(d api.RevisionDiff, style Style) string {
 	var out strings.Builder
 	r := planText{out: &out, style: style}
 	for i, revision := range []state.Revision{d.From, d.To} {
+		if revision.Number == 0 {
+			r.printf("--- no spec\n")
+			continue
+		}
 		origin := oneLine("by " + revision.By)
 		if revision.Origin != nil {
 			origin = "commit " + commitLine(revision.Origin.Commit)

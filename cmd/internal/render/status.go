@@ -309,13 +309,22 @@ func list(out *strings.Builder, head string, lines []string) {
 // Overview returns the content of the web page for a status and the pending plan, worded as in [Status] and [Plan].
 func Overview(s status.Status, p planner.Plan, style Style) api.Overview {
 	o := api.Overview{Status: s, Verdict: pageVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
+	o.Tone = toneOf(pageVerdict(s, Style{Color: true}))
+	o.Endpoint = endpointAddresses(s)
 	o.Status.Conditions = s.Causes().WithoutAdvancingRun()
 	for _, n := range s.Nodes {
 		state := statusState(n)
-		o.Nodes = append(o.Nodes, api.OverviewNode{
+		node := api.OverviewNode{
 			Name: n.Name, State: style.paint(state.ink, state.text),
 			Lag: lag(n, n.ReplayLagBytes), Note: note(n),
-		})
+		}
+		if n.Port != 0 {
+			node.Address = address(n.Host, n.Port)
+		}
+		if n.Pooler != nil && n.Pooler.Port != 0 {
+			node.Pooler = address(n.Host, n.Pooler.Port)
+		}
+		o.Nodes = append(o.Nodes, node)
 	}
 	if s.Backups != nil {
 		for _, line := range statusBackupLines(s.Backups, style) {
@@ -323,7 +332,6 @@ func Overview(s status.Status, p planner.Plan, style Style) api.Overview {
 		}
 	}
 	var notes strings.Builder
-	statusEndpoint(&notes, s.Endpoint)
 	statusOperations(&notes, s)
 	statusFailover(&notes, s, style)
 	statusSites(&notes, s.Sites, style)
@@ -331,6 +339,39 @@ func Overview(s status.Status, p planner.Plan, style Style) api.Overview {
 	statusKept(&notes, s)
 	o.Notes, o.Plan = strings.Trim(notes.String(), "\n"), Plan(p, style)
 	return o
+}
+
+// toneOf returns the most severe color of a text with ANSI escapes.
+func toneOf(text string) api.Tone {
+	switch {
+	case strings.Contains(text, string(red)):
+		return api.ToneBad
+	case strings.Contains(text, string(yellow)):
+		return api.ToneWarn
+	case strings.Contains(text, string(green)):
+		return api.ToneGood
+	}
+	return ""
+}
+
+// endpointAddresses returns api.Overview.Endpoint.
+func endpointAddresses(s status.Status) string {
+	if s.Endpoint == nil {
+		return ""
+	}
+	port := 0
+	for _, n := range s.Nodes {
+		if n.Name == s.Primary {
+			port = n.Port
+		}
+	}
+	var addresses []string
+	for _, host := range append(slices.Clone(s.Endpoint.Names), s.Endpoint.Address) {
+		if host != "" {
+			addresses = append(addresses, address(host, port))
+		}
+	}
+	return strings.Join(addresses, ", ")
 }
 
 // Gauges returns the use of a node's connections and disks, for the web page. It is empty for an unreachable node.

@@ -49,6 +49,18 @@ func (m *methods) Preview(_ context.Context, _ api.Action, _ string) (api.Previe
 	return record[api.PreviewResponse](m, "Preview")
 }
 
+func (m *methods) Pending(_ context.Context) (api.PendingChange, error) {
+	return record[api.PendingChange](m, "Pending")
+}
+
+func (m *methods) BackupOverview(_ context.Context) (api.BackupOverview, error) {
+	return record[api.BackupOverview](m, "BackupOverview")
+}
+
+func (m *methods) RecoveryCommands(_ context.Context, _ string, _ api.Moment) (api.RecoveryCommands, error) {
+	return record[api.RecoveryCommands](m, "RecoveryCommands")
+}
+
 func (m *methods) Replication(_ context.Context) (status.Replication, error) {
 	return record[status.Replication](m, "Replication")
 }

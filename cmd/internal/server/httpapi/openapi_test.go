@@ -46,7 +46,7 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 var topics = []struct{ name, about, paths string }{
 	{"cluster", "Status, events and maintenance of the cluster and its nodes.", "status nodes overview preview events runs observed barrier restart reload reinit clean reserve pause resume cluster replication notify sessions logs bug-report"},
 	{"node", "The ramd that receives the request.", "info stop health node log-level"},
-	{"spec", "The desired state of the cluster, its history and plans.", "spec history drift plan apply"},
+	{"spec", "The desired state of the cluster, its history and plans.", "spec history drift plan pending apply"},
 	{"source", "The Git branch that the cluster follows.", "source"},
 	{"failover", "Failover and switchover.", "preflight failover switchover takeover decisions"},
 	{"operation", "Multi-step operations, such as restores and upgrades.", "operations upgrade"},
@@ -66,6 +66,9 @@ var parameters = map[string]object{
 	"id":                  {{"description", "The ID of a backup, or latest; for a commit, its ID or at least the first seven digits."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},
 	"action":              {{"description", "The action to preview."}, {"schema", object{{"type", "string"}, {"enum", []string{"switchover", "restart", "pause", "resume", "backup"}}}}, {"example", "restart"}},
 	"zone":                {{"description", "The time zone for formatted times, in minutes east of UTC."}, {"schema", object{{"type", "integer"}}}, {"example", 60}},
+	"time":                {{"description", "The time to restore. The default is the present."}, {"schema", object{{"type", "string"}, {"format", "date-time"}}}, {"example", "2026-11-22T13:05:00Z"}},
+	"point":               {{"description", "The name of a restore point, which replaces time."}, {"schema", object{{"type", "string"}}}, {"example", "before-migration"}},
+	"backup":              {{"description", "The ID of a backup, whose end replaces time and point."}, {"schema", object{{"type", "string"}}}, {"example", "20261122T030000Z-daily"}},
 	"cause":               {{"description", "The operation to preview."}, {"schema", object{{"type", "string"}, {"enum", []string{"failover", "switchover"}}}}, {"example", "switchover"}},
 	"from":                {{"description", "The number of the revision to compare with."}, {"schema", object{{"type", "integer"}, {"minimum", 1}}}, {"example", 6}},
 	"after":               {{"description", "The number of the last event received. Without it, the latest events are returned."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},

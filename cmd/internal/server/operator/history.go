@@ -40,6 +40,9 @@ func (s *HistoryService) RevisionDiff(_ context.Context, from, to uint64) (api.R
 	sensitive := rec.SensitiveValues()
 	var stored, shown [2]state.Revision
 	for i, number := range []uint64{from, to} {
+		if i == 0 && number == 0 {
+			continue // the first revision is compared with no spec
+		}
 		var found bool
 		if stored[i], found = rec.FindRevision(number); !found {
 			return api.RevisionDiff{}, api.Errorf(http.StatusNotFound, "there is no revision %d: see ramctrl spec history", number)

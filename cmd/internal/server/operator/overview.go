@@ -32,6 +32,8 @@ type PageService struct {
 	specs     *SpecService
 	failover  *FailoverService
 	jobs      *JobService
+	backups   *BackupService
+	hosts     *hostChecker
 }
 
 // Overview implements api.PageService. The live page polls Overview, so the plan skips the host checks.
@@ -43,6 +45,11 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 		current.Survival = survival.Now(rec, obs) // for the headline
 	}
 	isPlanned := s.leader.Leads() && raft.HasQuorum
+	pending := ""
+	if isPlanned {
+		pending = s.pendingKey(rec, plan)
+	}
+	rollout := s.latestRollout(rec, plan)
 	if isPlanned && rec.Spec == nil {
 		// No spec has been applied yet. Show what the first apply would do.
 		plan = planner.Diff(s.startSpec, rec, obs)
@@ -50,6 +57,7 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 	style := render.Style{Color: true, Zone: zone, Now: time.Now()}
 	o := render.Overview(current, plan, style)
 	o.Samples = s.leader.Samples()
+	o.Pending, o.Rollout, o.Drift = pending, rollout, status.DriftOf(rec, obs)
 	o.History = render.RecentHistory(rec.History, style)
 	if current.Source != nil {
 		pending := pendingPlan(s.gitSource.Head(), rec, obs)
@@ -59,7 +67,7 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 		o.Plan = "Not known without a leader."
 	}
 	holder := api.HolderIn(ctx)
-	o.Token, o.CanOperate = holder.Token, holder.Role.Includes(access.Operator)
+	o.Token, o.Role, o.CanOperate = holder.Token, holder.Role, holder.Role.Includes(access.Operator)
 	for i, n := range o.Nodes {
 		o.Nodes[i].Gauges = render.Gauges(obs.Nodes[n.Name])
 		if m, is := rec.Members[n.Name]; is {

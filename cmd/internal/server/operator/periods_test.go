@@ -215,6 +215,8 @@ func TestTheListShowsATimeExactlyIfARestoreAcceptsIt(t *testing.T) {
 			if isIntact && len(list.Damage) > 0 {
 				t.Errorf("an intact repository has the damage %+v", list.Damage)
 			}
+			content, err := services.Page.readRepository(t.Context(), "main", time.Now())
+			s.must(err)
 			for n := range randomMinutes {
 				for _, second := range []time.Duration{0, 1, 40} {
 					at := randomMinute(n).Add(second * time.Second)
@@ -225,6 +227,11 @@ func TestTheListShowsATimeExactlyIfARestoreAcceptsIt(t *testing.T) {
 						t.Errorf("%s is in %d periods, and a restore returns %v", at.Format(time.TimeOnly), listings, err)
 					}
 					outcomes[err == nil]++
+					// The page also offers the end of a backup that no period includes.
+					commands := content.Commands(api.Moment{Time: at})
+					if strings.Contains(commands.Restore, "--to-time") != (err == nil) {
+						t.Errorf("%s: the page offers %+v, and a restore returns %v", at.Format(time.TimeOnly), commands, err)
+					}
 				}
 			}
 			if t.Failed() {

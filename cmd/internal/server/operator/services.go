@@ -132,7 +132,7 @@ func New(c Config) Services {
 	}
 	s.Page = &PageService{
 		store: c.Store, leader: c.Leader, gitSource: c.GitSource, startSpec: c.StartSpec, raft: c.Raft,
-		status: s.Status, specs: s.Spec, failover: s.Failover, jobs: s.Jobs,
+		status: s.Status, specs: s.Spec, failover: s.Failover, jobs: s.Jobs, backups: s.Backups, hosts: hosts,
 	}
 	return s
 }
