@@ -54,11 +54,11 @@ type OverviewBackup struct {
 	Started  time.Time `json:"started"`
 	Finished time.Time `json:"finished"`
 	// Size is the size of the files, Stored that of the backup's objects in the repository, and Added the part of Stored
-	// that the backup does not share with earlier ones.
-	Size   pg.Bytes `json:"size"`
-	Stored pg.Bytes `json:"stored"`
-	Added  pg.Bytes `json:"added"`
-	Method string   `json:"method"`
+	// that the backup does not share with earlier ones. All three are in bytes.
+	Size   int64  `json:"size"`
+	Stored int64  `json:"stored"`
+	Added  int64  `json:"added"`
+	Method string `json:"method"`
 	// Verification is the result of the latest verification, if there was one.
 	Verification *BackupVerification `json:"verification,omitempty"`
 	// Note is a problem or a restriction of the backup, and Tone its severity.

@@ -35,7 +35,7 @@ func (r Repository) Overview() api.RepositoryOverview {
 		note := backupNote(b)
 		o.Backups = append(o.Backups, api.OverviewBackup{
 			ID: b.ID, Name: b.Name, Node: b.Node, Started: b.Started, Finished: b.Finished,
-			Size: b.Size, Stored: b.Stored, Added: b.Added, Method: state.DescribeMethod(b.Method),
+			Size: int64(b.Size), Stored: int64(b.Stored), Added: int64(b.Added), Method: state.DescribeMethod(b.Method),
 			Verification: b.Verification, Note: note.text, Tone: toneOf(string(note.ink)),
 		})
 	}
