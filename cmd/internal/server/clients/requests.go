@@ -109,6 +109,11 @@ func (l *Limits) Handler(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+		if strings.HasPrefix(r.URL.Path, page.Prefix) {
+			// A browser requests all files of the web interface at once, and does not retry one that is rejected.
+			next.ServeHTTP(w, r)
+			return
+		}
 		l.serveLimited(w, r, l.client(from, rules.RateLimit), next)
 	})
 }

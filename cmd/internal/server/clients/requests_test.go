@@ -114,6 +114,7 @@ func TestRequestsAreRateLimitedByAddress(t *testing.T) {
 			t.Errorf("Retry-After is %q", after)
 		}
 		want("health checks", s.count(500, "10.1.0.1", "/primary", ""), 500, 0)
+		want("files of the web interface", s.count(500, "10.1.0.1", "/page/main.js", ""), 500, 0)
 		want("join requests", s.count(60, "10.1.0.3", peer.PathJoin, ""), 50, 10)
 		want("requests of members", s.count(500, "10.1.0.3", peer.PathLease, ""), 500, 0)
 		want("paths without a version", s.count(60, "10.1.0.4", "/api/cluster/status", ""), 50, 10)
