@@ -9,19 +9,36 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
-// orPage serves the live page to browsers and passes other requests to health. Remote clients are redirected to https,
-// because a page loaded in clear text could have been modified to steal the token.
+// addPage adds the files of the web interface, and the paths of its views. orPage serves the Overview.
+func (s *Server) addPage(mux *http.ServeMux) {
+	mux.HandleFunc("GET "+page.Prefix, page.ServeFile)
+	if s.Nodes == nil {
+		return
+	}
+	for _, path := range page.ViewPaths {
+		mux.HandleFunc("GET "+path, s.servePage)
+	}
+}
+
+// orPage serves the web interface to browsers and passes other requests to health.
 func (s *Server) orPage(health http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case s.Nodes == nil || !page.IsRequested(r):
+		if s.Nodes == nil || !page.IsRequested(r) {
 			health(w, r)
-		case s.InClearText != nil && s.InClearText(r):
-			http.Redirect(w, r, "https://"+r.Host+"/", http.StatusTemporaryRedirect)
-		default:
-			page.Serve(w, r, s.Nodes())
+			return
 		}
+		s.servePage(w, r)
 	}
+}
+
+// servePage serves the web interface. Remote clients are redirected to https, because a page loaded in clear text could
+// have been modified to steal the token.
+func (s *Server) servePage(w http.ResponseWriter, r *http.Request) {
+	if s.InClearText != nil && s.InClearText(r) {
+		http.Redirect(w, r, "https://"+r.Host+r.URL.RequestURI(), http.StatusTemporaryRedirect)
+		return
+	}
+	page.Serve(w, r, s.Nodes())
 }
 
 // withCORS adds CORS headers that let the live page of one node read the responses of another node. No other origin is

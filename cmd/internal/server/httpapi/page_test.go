@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path"
 	"regexp"
 	"strings"
 	"testing"
@@ -54,10 +55,26 @@ func TestBrowsersGetThePageAndLoadBalancersTheHealth(t *testing.T) {
 	}
 }
 
+func TestEachViewHasItsOwnURL(t *testing.T) {
+	overview := requestPage(false, http.MethodGet, "/", browser)
+	for _, path := range []string{"/changes", "/backups?at=2027-01-05T03:00:00Z", "/activity"} {
+		w := requestPage(false, http.MethodGet, path, browser)
+		if w.Code != http.StatusOK || w.Body.String() != overview.Body.String() {
+			t.Errorf("%s: HTTP %d, %q", path, w.Code, w.Body)
+		}
+		const policy = "Content-Security-Policy"
+		if got, want := w.Header().Get(policy), overview.Header().Get(policy); got != want {
+			t.Errorf("%s has the policy %q, want %q", path, got, want)
+		}
+	}
+}
+
 func TestThePageIsNotServedInClearText(t *testing.T) {
-	w := requestPage(true, http.MethodGet, "/", browser)
-	if w.Code != http.StatusTemporaryRedirect || w.Header().Get("Location") != "https://10.0.0.11:8080/" {
-		t.Errorf("HTTP %d, %v", w.Code, w.Header())
+	for _, path := range []string{"/", "/changes?revision=3", "/backups", "/activity"} {
+		w := requestPage(true, http.MethodGet, path, browser)
+		if w.Code != http.StatusTemporaryRedirect || w.Header().Get("Location") != "https://10.0.0.11:8080"+path {
+			t.Errorf("%s: HTTP %d, %v", path, w.Code, w.Header())
+		}
 	}
 }
 
@@ -74,14 +91,20 @@ func TestPagePolicyForbidsOtherOrigins(t *testing.T) {
 }
 
 // references matches the resources that a file of the page loads through HTML attributes and module imports.
-var references = regexp.MustCompile(`(?:src|href)="([^"]*)"|from "\./([^"]*)"`)
+var references = regexp.MustCompile(`(?:src|href)="([^"]*)"|from "(\.[^"]*)"`)
 
 // outside matches references to other sites, and inline code or styles.
 var outside = regexp.MustCompile(`https?://[^$]|@import|\burl\(|innerHTML|eval\(|<style|\sstyle=|\son[a-z]+=|<script[^>]*>[^<]`)
 
 func TestFilesOfThePage(t *testing.T) {
 	files := os.DirFS("../page/files")
-	names, err := fs.Glob(files, "*")
+	var names []string
+	err := fs.WalkDir(files, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() {
+			names = append(names, name)
+		}
+		return err
+	})
 	if err != nil || len(names) < 5 {
 		t.Fatalf("files: %v, %v", names, err)
 	}
@@ -94,13 +117,13 @@ func TestFilesOfThePage(t *testing.T) {
 		}
 		size += len(text)
 		for _, found := range references.FindAllStringSubmatch(string(text), -1) {
-			path := "/" + found[1]
+			url := "/" + found[1]
 			if found[2] != "" {
-				path = page.Prefix + found[2]
+				url = path.Join(page.Prefix, path.Dir(name), found[2])
 			}
-			loaded[strings.TrimPrefix(path, page.Prefix)] = true
-			if w := requestPage(false, http.MethodGet, path, nil); w.Code != http.StatusOK || w.Header().Get("X-Content-Type-Options") != "nosniff" {
-				t.Errorf("%s loads %s: HTTP %d, %v", name, path, w.Code, w.Header())
+			loaded[strings.TrimPrefix(url, page.Prefix)] = true
+			if w := requestPage(false, http.MethodGet, url, nil); w.Code != http.StatusOK || w.Header().Get("X-Content-Type-Options") != "nosniff" {
+				t.Errorf("%s loads %s: HTTP %d, %v", name, url, w.Code, w.Header())
 			}
 		}
 		if what := outside.FindString(strings.ReplaceAll(string(text), "http://www.w3.org/2000/svg", "")); what != "" {
@@ -112,7 +135,7 @@ func TestFilesOfThePage(t *testing.T) {
 			t.Errorf("nothing loads %s", name)
 		}
 	}
-	if size > 50_000 {
+	if size > 200_000 {
 		t.Errorf("the page has %d bytes", size)
 	}
 	if w := requestPage(false, http.MethodGet, page.Prefix+"nothing.js", nil); w.Code != http.StatusNotFound {

@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
 // Server serves operators and load balancers.
@@ -70,7 +69,7 @@ func (s *Server) Handler() http.Handler {
 	}
 	s.addHealthChecks(mux)
 	s.addPatroniPaths(mux)
-	mux.HandleFunc("GET "+page.Prefix, page.ServeFile)
+	s.addPage(mux)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		allowed := allowedMethods(mux, r)
 		if len(allowed) == 0 {

@@ -1,5 +1,6 @@
-// Package page embeds and serves the static files of the live page. The page gets all its data from the API, with the
-// user's token.
+// Package page embeds and serves the static files of the web interface. The page gets all its data from the API, with
+// the user's token. The files are served as they are written, without a build step; files/main.js is the place to start
+// reading them.
 package page
 
 import (
@@ -15,8 +16,12 @@ import (
 	"time"
 )
 
-// Prefix is the path prefix of the page's files, except for index.html, which is served at /.
+// Prefix is the path prefix of the page's files, except for index.html, which is served at / and at ViewPaths.
 const Prefix = "/page/"
+
+// ViewPaths are the paths of the views other than the Overview, which is at /. All of them serve the same document,
+// whose script selects the view.
+var ViewPaths = []string{"/changes", "/backups", "/activity"}
 
 //go:embed files
 var embedded embed.FS
@@ -29,9 +34,9 @@ var types = map[string]string{
 	".js": "text/javascript; charset=utf-8", ".svg": "image/svg+xml",
 }
 
-// IsRequested reports whether r is a browser's request for the page. Load balancers and monitors use the same path as a
-// health check. Some of them accept HTML, such as Uptime Kuma and Java's HttpURLConnection, but only browsers identify
-// themselves as Mozilla.
+// IsRequested reports whether r is a browser's request for the Overview. Load balancers and monitors use the same path
+// as a health check. Some of them accept HTML, such as Uptime Kuma and Java's HttpURLConnection, but only browsers
+// identify themselves as Mozilla.
 func IsRequested(r *http.Request) bool {
 	isBrowser := strings.Contains(r.Header.Get("Accept"), "text/html") && strings.HasPrefix(r.UserAgent(), "Mozilla/")
 	return r.Method == http.MethodGet && r.URL.Path == "/" && isBrowser

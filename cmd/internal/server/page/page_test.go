@@ -8,7 +8,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -32,52 +34,129 @@ func open(t *testing.T) *browser.Page {
 	return browser.Open(t, program)
 }
 
-// ramd is a fake ramd that serves the page as node a. It sets Overview.Verdict to the number of polls received.
+// ramd is a fake ramd that serves the page as node a. It sets Overview.Verdict to the number of polls received. Its
+// other routes do not respond until respond has been called for them.
 type ramd struct {
 	other  string // host:port of node b
 	events chan state.Event
 	fail   func(http.ResponseWriter, *http.Request) // handles the second poll; nil for a normal response
+
+	mu        sync.Mutex
+	overview  api.Overview        // the fields that a test has set with change
+	responses map[string]any      // by route; an error, or JSON as a string
+	requests  map[string][]string // the bodies of the requests, by route
 }
 
 func (d *ramd) start(t *testing.T) *httptest.Server {
+	d.responses, d.requests = map[string]any{}, map[string][]string{}
 	mux := http.NewServeMux()
 	server := httptest.NewUnstartedServer(mux)
 	own := server.Listener.Addr().String()
-	polls := make(chan int, 1)
-	polls <- 0
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { page.Serve(w, r, []string{own, d.other}) })
+	d.overview = api.Overview{
+		Status: status.Status{
+			Cluster: "demo", Raft: status.RaftStatus{Voters: []string{"a", "b"}, HasQuorum: true}, Nodes: []status.NodeStatus{},
+		},
+		Nodes: []api.OverviewNode{{Name: "a", API: own}, {Name: "b", API: d.other}}, Backups: []api.OverviewLine{},
+	}
+	for _, path := range append([]string{"/{$}"}, page.ViewPaths...) {
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { page.Serve(w, r, []string{own, d.other}) })
+	}
 	mux.HandleFunc("GET "+page.Prefix, page.ServeFile)
 	mux.HandleFunc("GET /api/v1/health", func(http.ResponseWriter, *http.Request) {})
-	mux.HandleFunc("GET /api/v1/overview", func(w http.ResponseWriter, r *http.Request) {
-		poll := 1 + <-polls
-		polls <- poll
-		if poll == 2 && d.fail != nil {
-			d.fail(w, r)
-			return
-		}
-		api.WriteData(w, api.Overview{
-			Status:  status.Status{Cluster: "demo", Raft: status.RaftStatus{Voters: []string{"a", "b"}}, Nodes: []status.NodeStatus{}},
-			Verdict: fmt.Sprint(poll), Nodes: []api.OverviewNode{{Name: "a", API: own}, {Name: "b", API: d.other}}, Backups: []api.OverviewLine{},
-		})
-	})
-	mux.HandleFunc("GET /api/v1/events", func(w http.ResponseWriter, r *http.Request) {
-		for {
-			_ = http.NewResponseController(w).Flush()
-			select {
-			case event := <-d.events:
-				text, _ := json.Marshal(event)
-				fmt.Fprintf(w, "data: %s\n\n", text)
-			case <-r.Context().Done():
-				return
-			}
-		}
-	})
+	mux.HandleFunc("GET /api/v1/overview", d.serveOverview)
+	mux.HandleFunc("GET /api/v1/events", d.serveEvents)
+	mux.HandleFunc("/api/v1/", d.serveRoute)
 	server.Start()
 	t.Cleanup(func() {
 		server.CloseClientConnections()
 		server.Close()
 	})
 	return server
+}
+
+// record notes a request, and returns its route.
+func (d *ramd) record(r *http.Request) string {
+	body, _ := io.ReadAll(r.Body)
+	route := strings.TrimPrefix(r.URL.Path, api.Prefix)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.requests[route] = append(d.requests[route], string(body))
+	return route
+}
+
+// received returns the bodies of the requests for a route.
+func (d *ramd) received(route string) []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Clone(d.requests[route])
+}
+
+// respond sets the response of a route: an error, or its data as a string of JSON.
+func (d *ramd) respond(route string, response any) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.responses[route] = response
+}
+
+// change edits the overview.
+func (d *ramd) change(edit func(*api.Overview)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	edit(&d.overview)
+}
+
+func (d *ramd) serveOverview(w http.ResponseWriter, r *http.Request) {
+	poll := len(d.received(d.record(r)))
+	if poll == 2 && d.fail != nil {
+		d.fail(w, r)
+		return
+	}
+	d.change(func(o *api.Overview) {
+		o.Verdict = fmt.Sprint(poll)
+		api.WriteData(w, o)
+	})
+}
+
+func (d *ramd) serveEvents(w http.ResponseWriter, r *http.Request) {
+	for {
+		_ = http.NewResponseController(w).Flush()
+		select {
+		case event := <-d.events:
+			text, _ := json.Marshal(event)
+			fmt.Fprintf(w, "data: %s\n\n", text)
+		case <-r.Context().Done():
+			return
+		}
+	}
+}
+
+func (d *ramd) serveRoute(w http.ResponseWriter, r *http.Request) {
+	route := d.record(r)
+	for r.Context().Err() == nil {
+		d.mu.Lock()
+		response := d.responses[route]
+		d.mu.Unlock()
+		switch response := response.(type) {
+		case error:
+			api.WriteError(w, response)
+			return
+		case string:
+			api.WriteData(w, json.RawMessage(response))
+			return
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+// awaitText waits until an element contains a text.
+func awaitText(p *browser.Page, selector, text string) {
+	p.Await(selector+" shows "+text, fmt.Sprintf("document.querySelector(%q)?.textContent.includes(%q)", selector, text))
+}
+
+// awaitPolls waits until the page has shown the results of some more polls.
+func awaitPolls(p *browser.Page, count int) {
+	const poll = "Number(document.querySelector('#verdict').textContent)"
+	p.Await("the page keeps polling", fmt.Sprintf("%s >= %s + %d", poll, p.Eval(poll), count))
 }
 
 func logIn(p *browser.Page, url string) {
@@ -131,18 +210,118 @@ func TestATokenGoesToOtherHostsOverTLSOnly(t *testing.T) {
 	}
 }
 
-func TestAHiddenPageDoesNotPollOnEachEvent(t *testing.T) {
+func TestAHiddenPageDoesNotPoll(t *testing.T) {
 	p := open(t)
 	d := &ramd{events: make(chan state.Event)}
 	logIn(p, d.start(t).URL)
-	p.Eval("Object.defineProperty(document, 'hidden', { value: true })")
-	const events = 20
-	for seq := range uint64(events) {
+	// The requests are counted in the page, because one may be on its way to the server now.
+	p.Eval("Object.defineProperty(document, 'hidden', { value: true, configurable: true })")
+	p.Eval("(window.requests = 0, window.send = fetch, window.fetch = (...args) => (requests++, send(...args)))")
+	for seq := range uint64(20) { // this takes longer than two intervals of the poll
 		d.events <- state.Event{Seq: seq + 1, At: time.Now(), Severity: state.Info, Message: "something happens"}
 		p.Await("the event is shown", fmt.Sprintf("document.querySelectorAll('#events li').length == %d", seq+1))
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(250 * time.Millisecond)
 	}
-	if p.Eval("Number(document.querySelector('#verdict').textContent) < 10") != "true" {
-		t.Errorf("the page polled %s times for %d events", p.Eval("document.querySelector('#verdict').textContent"), events)
+	if got := p.Eval("requests"); got != "0" {
+		t.Errorf("the hidden page has sent %s requests", got)
 	}
+	p.Eval("Object.defineProperty(document, 'hidden', { value: false })")
+	awaitPolls(p, 1)
+}
+
+// pendingCommit returns the response of /pending for a commit that awaits approval.
+func pendingCommit(id, subject, effect string) string {
+	return fmt.Sprintf(`{"kind": "commit", "title": "Awaiting approval", "reasons": [],
+		"commit": {"id": %[1]q, "author": "Ann", "subject": %[2]q}, "approval": {"commit": %[1]q, "effects": [%[3]q]}}`,
+		id, subject, effect)
+}
+
+func TestApproveCoversTheCommitInTheDialog(t *testing.T) {
+	p := open(t)
+	d := &ramd{}
+	url := d.start(t).URL
+	const hostile = `<img src=x onerror="document.title='run'">`
+	d.change(func(o *api.Overview) { o.Pending = "first" })
+	d.respond("/pending", pendingCommit("1111111", hostile, "restarts the primary"))
+	logIn(p, url+"/changes")
+	awaitText(p, "#waiting", hostile)
+	p.Eval("document.querySelector('button[aria-label=Approve]').click()")
+	awaitText(p, "#dialog", "Restarts the primary")
+
+	d.respond("/pending", pendingCommit("2222222", "drop it", "drops database app"))
+	d.change(func(o *api.Overview) { o.Pending = "second" })
+	awaitText(p, "#waiting", "drop it")
+	awaitText(p, "#dialog", hostile)
+	d.respond("/source/approve", api.Errorf(http.StatusConflict, "another commit awaits approval"))
+	p.Eval("document.querySelector('#dialog-go').click()")
+	awaitText(p, "#dialog-error", "Another commit awaits approval")
+
+	want := []string{`{"commit":"1111111","effects":["restarts the primary"]}`}
+	if got := d.received("/source/approve"); !slices.Equal(got, want) {
+		t.Errorf("the page approves %q, want %q", got, want)
+	}
+	if p.Eval("document.querySelector('#dialog-go').hidden") != "true" {
+		t.Error("the dialog offers the rejected approval again")
+	}
+}
+
+// locks returns the response of /activity/locks for sessions that can be canceled.
+func locks(pids ...int) string {
+	var sessions []string
+	for _, pid := range pids {
+		sessions = append(sessions, fmt.Sprintf(`{"node": "a", "pid": %d, "depth": 0, "blocks": 1, "summary": "active",
+			"cancel": {"label": "Cancel", "prompt": "Cancel it?", "path": "/sessions/a/%[1]d/cancel", "body": {}}}`, pid))
+	}
+	return `{"sessions": [` + strings.Join(sessions, ",") + `]}`
+}
+
+func TestTheFocusStaysWithItsSession(t *testing.T) {
+	p := open(t)
+	d := &ramd{}
+	url := d.start(t).URL
+	d.respond("/activity/locks", locks(101, 102))
+	logIn(p, url+"/activity")
+	awaitText(p, "#blocking", "102")
+	const label = "Cancel the statement of session 102"
+	p.Eval(fmt.Sprintf("document.querySelector('button[aria-label=%q]').focus()", label))
+
+	d.respond("/activity/locks", locks(102, 103, 101))
+	awaitText(p, "#blocking", "103")
+	if got := p.Eval("document.activeElement.ariaLabel"); got != label {
+		t.Errorf("after a refresh, the focus is on %q, want %q", got, label)
+	}
+}
+
+func TestAPanelShowsTheStateOfItsData(t *testing.T) {
+	p := open(t)
+	d := &ramd{}
+	url := d.start(t).URL
+	d.respond("/activity/sizes", api.Errorf(http.StatusServiceUnavailable, "the measurement timed out"))
+	d.respond("/activity/statements", api.Errorf(http.StatusForbidden, "this needs the role admin"))
+	logIn(p, url+"/activity")
+	awaitText(p, "#blocking [aria-busy=true]", "Loading")
+	awaitText(p, "#sizes", "The measurement timed out")
+	awaitText(p, "#statements", "lacks the right")
+
+	d.respond("/activity/locks", locks())
+	awaitText(p, "#blocking:not(.old)", "No session waits for a lock")
+	d.respond("/activity/locks", api.Errorf(http.StatusServiceUnavailable, "node a does not respond"))
+	awaitText(p, "#blocking.old", "Old data from")
+	awaitText(p, "#blocking.old", "Node a does not respond")
+	d.respond("/activity/locks", locks(101))
+	awaitText(p, "#blocking:not(.old)", "101")
+
+	d.change(func(o *api.Overview) { o.Status.Raft.HasQuorum = false })
+	awaitText(p, "#connection", "no contact with a Raft quorum")
+
+	// More time has passed than the page waits before it retries a cheap route.
+	awaitPolls(p, 2)
+	for _, route := range []string{"/activity/sizes", "/activity/statements"} {
+		if got := len(d.received(route)); got != 1 {
+			t.Errorf("%s was requested %d times without the user's request", route, got)
+		}
+	}
+	d.respond("/activity/sizes", `{"node": "a", "bytes": 1536, "databases": []}`)
+	p.Eval("document.querySelector('#refresh').click()")
+	awaitText(p, "#sizes", "1.5 kB on node a")
 }

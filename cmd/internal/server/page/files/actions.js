@@ -1,92 +1,67 @@
-// Operator actions. Each is confirmed after the same preview that ramctrl shows.
-import { $, element, show } from "./text.js";
+// The operator's actions on the cluster and its nodes. Each is confirmed after the same preview that ramctrl shows.
 import { ResponseError, get, post } from "./cluster.js";
+import { actionButton, offer, offerChange, openDialog, showContent, showError } from "./dialog.js";
+import { $, element } from "./dom.js";
+import { second } from "./format.js";
+import { withQuery } from "./readings.js";
 
-// Each action has a label, and a function that builds its request body.
+/** The actions by the name of their route. body returns the request for a node and the preview that was confirmed. */
 const actions = {
-  switchover: { label: "Switch over", body: (node, preview) => ({ to: node, term: preview.term }) },
-  restart: { label: "Restart", body: (node) => ({ nodes: [node] }) },
-  pause: { label: "Pause", body: () => ({ reason: $("reason").value }) },
-  resume: { label: "Resume", body: () => ({}) },
-  backup: { label: "Back up", body: () => ({}) },
+  switchover: {
+    text: "Switch over",
+    title: (node) => `Switch over to ${node}`,
+    body: (node, preview) => ({ to: node, term: preview.term }),
+  },
+  restart: {
+    text: "Restart",
+    title: (node) => `Restart ${node}`,
+    body: (node) => ({ nodes: [node] }),
+  },
+  pause: {
+    text: "Pause",
+    fields: reasonField,
+    body: () => ({ reason: $("reason").value }),
+  },
+  resume: { text: "Resume", body: () => ({}) },
+  backup: { text: "Back up", body: () => ({}) },
 };
 
-const dialog = $("dialog");
-let latestPreview = 0; // counts previews, so that a late response does not replace a newer one
-
-// fill shows buttons for actions on a node, or on the cluster if node is empty.
-export function fill(place, names, node = "") {
-  const wanted = names.join();
-  if (place.wanted === wanted) return;
-  place.wanted = wanted;
-  place.replaceChildren(
-    ...names.map((name) => {
-      const { label } = actions[name];
-      const button = element("button", { type: "button", "aria-label": node ? `${label}${name === "switchover" ? " to" : ""} ${node}` : label }, `${label}…`);
-      button.addEventListener("click", () => prepare(name, node));
-      return button;
-    }),
-  );
+function reasonField() {
+  const input = element("input", { id: "reason", maxlength: 200, autocomplete: "off" });
+  return element("label", { class: "field" }, "Reason", input);
 }
 
-function explain(error) {
-  if (error instanceof ResponseError) return error.message;
-  return "No response. The request may still have been accepted: check the events before you retry.";
-}
+const titleOf = (action, node) => action.title?.(node) ?? action.text;
 
-async function prepare(name, node) {
-  const number = ++latestPreview;
+/** Returns the button for an action on a node, or on the cluster if node is undefined. */
+export function buttonFor(name, node) {
   const action = actions[name];
-  const title = node ? `${action.label}${name === "switchover" ? " to" : ""} ${node}` : action.label;
-  show($("dialog-title"), title);
-  show($("dialog-prompt"), "Loading the preview…");
-  show($("dialog-error"), "");
-  $("dialog-text").hidden = $("dialog-go").hidden = true;
-  $("dialog-reason").hidden = name !== "pause";
-  if (!dialog.open) dialog.showModal();
+  return actionButton({
+    text: action.text,
+    label: titleOf(action, node),
+    kind: node ? "small" : "",
+    onclick: () => preview(name, node),
+  });
+}
+
+async function preview(name, node) {
+  const action = actions[name];
+  const title = titleOf(action, node);
+  const reload = () => preview(name, node);
+  const isCurrent = openDialog(title);
   try {
-    const preview = await get(`preview/${name}?node=${encodeURIComponent(node)}`, 20_000);
-    if (number !== latestPreview) return;
-    show($("dialog-text"), preview.text);
-    $("dialog-text").hidden = !preview.text;
-    show($("dialog-prompt"), preview.prompt || "The cluster rejects this for the reasons above.");
-    offer(title, preview.prompt && (() => execute(name, action.body(node, preview), () => prepare(name, node))));
+    const shown = await get(withQuery(`preview/${name}`, { node }), 25 * second);
+    if (!isCurrent()) return;
+    if (!shown.prompt) {
+      showContent({ text: shown.text, prompt: "The cluster rejects this for the reasons above." });
+      return;
+    }
+    showContent({ details: action.fields?.(), text: shown.text, prompt: shown.prompt });
+    offerChange(title, () => post(name, action.body(node, shown)), reload);
   } catch (error) {
-    if (number !== latestPreview) return;
-    show($("dialog-prompt"), "");
-    show($("dialog-error"), error instanceof ResponseError ? error.message : "No response. Nothing was changed.");
-    offer("Try again", () => prepare(name, node));
+    if (!isCurrent()) return;
+    showContent({});
+    showError(error instanceof ResponseError ? error.message : "No response. Nothing was changed.");
+    offer("Try again", reload);
   }
 }
-
-// offer shows the confirmation button, or hides it if there is no function to call.
-function offer(label, act) {
-  const go = $("dialog-go");
-  go.hidden = !act;
-  go.disabled = false;
-  go.textContent = label;
-  go.onclick = act;
-  $("dialog-cancel").textContent = act ? "Cancel" : "Close";
-  if (!dialog.contains(document.activeElement)) $("dialog-cancel").focus();
-}
-
-async function execute(name, body, again) {
-  const number = latestPreview;
-  $("dialog-go").disabled = true;
-  show($("dialog-error"), "");
-  try {
-    await post(name, body);
-    if (number === latestPreview) dialog.close();
-  } catch (error) {
-    if (number !== latestPreview) return;
-    show($("dialog-error"), explain(error));
-    offer("Reload preview", again);
-  }
-}
-
-dialog.querySelector("form").addEventListener("submit", (submitted) => {
-  submitted.preventDefault(); // Enter in the reason field
-  if (!$("dialog-go").hidden) $("dialog-go").click();
-});
-$("dialog-cancel").addEventListener("click", () => dialog.close());
-dialog.addEventListener("close", () => latestPreview++);

@@ -1,20 +1,27 @@
-// Requests to the cluster. The token stays in this tab, and is sent only in the Authorization header, which other sites cannot
-// make a browser send.
+// Requests to the cluster. The token stays in this tab, and is sent only in the Authorization header, which other sites
+// cannot make a browser send.
 
 const home = new URL("api/v1/", document.baseURI).href;
-const timeout = 6000; // milliseconds; a node waits for a new leader for up to five seconds
 
-let base = home;
-let others = []; // the same paths on the other nodes
+/** The default timeout in milliseconds. A node waits for a new leader for up to five seconds. */
+const defaultTimeout = 6000;
+
+let base = home; // the API to which requests go
+let others = []; // the APIs of the other nodes
 let stream = new AbortController();
+let clockOffset = 0; // milliseconds by which the cluster's clock is ahead of the browser's
 
+/** The user's token. */
 export const token = {
   get: () => sessionStorage.getItem("token"),
   set: (text) => sessionStorage.setItem("token", text),
   forget: () => sessionStorage.removeItem("token"),
 };
 
-// ResponseError is an error response from the cluster.
+/** Returns the time on the cluster's clock in Unix milliseconds. The browser's clock may be wrong. */
+export const now = () => Date.now() + clockOffset;
+
+/** An error response from the cluster, with its HTTP status. */
 export class ResponseError extends Error {
   constructor(status, message) {
     super(message);
@@ -22,85 +29,107 @@ export class ResponseError extends Error {
   }
 }
 
-// NoResponseError indicates that a node sent no response, or an incomplete one.
+/** Indicates that a node sent no response, or an incomplete one. */
 export class NoResponseError extends Error {
-  constructor(message, node) {
-    super(message);
-    this.node = node;
+  constructor(api, cause) {
+    super(`${new URL(api).host} is not responding`, { cause });
+    this.api = api;
   }
 
-  // isStale is set if the page has since switched to another node.
-  get isStale() {
-    return this.node !== base;
+  /** Reports whether the page has since switched to another node. */
+  get isObsolete() {
+    return this.api !== base;
   }
 }
 
-const noResponseFrom = (node) => (error) => {
-  throw new NoResponseError(error.message, node);
+const noResponseFrom = (api) => (cause) => {
+  throw new NoResponseError(api, cause);
 };
 
-async function send(path, accept, options) {
+/** Sends a request, and returns the response if it has succeeded. */
+async function send(api, path, accept, options) {
   const headers = { Accept: accept, Authorization: `Bearer ${token.get()}` };
   if (options.body) headers["Content-Type"] = "application/json";
-  return fetch(base + path, { headers, cache: "no-store", credentials: "omit", ...options }).catch(noResponseFrom(base));
+  const request = { headers, cache: "no-store", credentials: "omit", ...options };
+  const response = await fetch(api + path, request).catch(noResponseFrom(api));
+  if (!response.ok) {
+    const envelope = await response.json().catch(() => ({}));
+    throw new ResponseError(response.status, envelope.message || `HTTP ${response.status}`);
+  }
+  return response;
 }
 
-async function errorIn(response) {
-  const body = await response.json().catch(() => ({}));
-  return new ResponseError(response.status, body.message || `HTTP ${response.status}`);
+async function call(path, options) {
+  const api = base;
+  const response = await send(api, path, "application/json", options);
+  const envelope = await response.json().catch(noResponseFrom(api));
+  clockOffset = Date.parse(envelope.timestamp) - Date.now();
+  return envelope.data;
 }
 
-async function dataFrom(node, response) {
-  if (!response.ok) throw await errorIn(response);
-  return (await response.json().catch(noResponseFrom(node))).data;
+/** Returns the data of a route. The timeout is in milliseconds. It throws a ResponseError or a NoResponseError. */
+export function get(path, timeout = defaultTimeout) {
+  return call(path, { signal: AbortSignal.timeout(timeout) });
 }
 
-// get and post return the response data. A POST is never retried.
-export const get = async (path, limit = timeout) => dataFrom(base, await send(path, "application/json", { signal: AbortSignal.timeout(limit) }));
-export const post = async (path, body) => dataFrom(base, await send(path, "application/json", { method: "POST", body: JSON.stringify(body) }));
+/** Sends a change, and returns the data of the response. It throws like get, and never retries. */
+export function post(path, body) {
+  return call(path, { method: "POST", body: JSON.stringify(body) });
+}
 
-// follow streams the events after a given number to a callback, until the connection closes.
+/** Passes the events after a sequence number to onEvent, until the connection closes or stopFollowing is called. */
 export async function follow(after, onEvent) {
   stream = new AbortController();
-  const response = await send(`events?after=${after}&limit=60`, "text/event-stream", { signal: stream.signal });
-  if (!response.ok) throw await errorIn(response);
+  const response = await send(base, `events?after=${after}&limit=60`, "text/event-stream", { signal: stream.signal });
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  for (let text = ""; ; ) {
+  let incomplete = "";
+  while (true) {
     const { done, value } = await reader.read();
     if (done) return;
-    const messages = (text + value).split("\n\n");
-    text = messages.pop();
+    const messages = (incomplete + value).split("\n\n");
+    incomplete = messages.pop();
     for (const message of messages) {
       const data = message.split("\n").find((line) => line.startsWith("data: "));
-      if (data) onEvent(JSON.parse(data.slice(6)));
+      if (data) onEvent(JSON.parse(data.slice("data: ".length)));
     }
   }
 }
 
-// schemeOf returns the URL scheme for another node. The token crosses a network only over TLS, even if this page was loaded locally over http.
-const schemeOf = (address) => (/^(127(\.\d+){3}|\[::1\]|localhost):/.test(address) ? location.protocol : "https:");
+/** Closes the stream of events. */
+export const stopFollowing = () => stream.abort();
 
-// setNodes records the addresses of the other nodes.
-export function setNodes(addresses) {
-  others = addresses.filter((a) => a && a !== location.host).map((a) => `${schemeOf(a)}//${a}/api/v1/`);
+/** Returns the API of another node. The token crosses a network only over TLS, even if this page was loaded without. */
+function apiOf(address) {
+  const isLoopback = /^(127(\.\d+){3}|\[::1\]|localhost):/.test(address);
+  const scheme = isLoopback ? location.protocol : "https:";
+  return `${scheme}//${address}/api/v1/`;
 }
 
+/** Records the host:port of each node's ramd. */
+export function setNodes(addresses) {
+  others = addresses.filter((address) => address && address !== location.host).map(apiOf);
+}
+
+/** Returns the host:port to which requests go. */
 export const currentHost = () => new URL(base).host;
+
+/** Reports whether requests go to a node other than the one that served the page. */
 export const usesOtherNode = () => base !== home;
 
-function switchTo(next) {
-  base = next;
-  stream.abort();
+function switchTo(api) {
+  base = api;
+  stopFollowing();
 }
 
-// switchToNext switches to the next node.
+/** Sends further requests to the next node. */
 export function switchToNext() {
   const all = [home, ...others];
   switchTo(all[(all.indexOf(base) + 1) % all.length]);
 }
 
-// switchBack switches back to the node that served this page once it responds.
+/** Returns to the node that served the page, if it responds. */
 export async function switchBack() {
-  const response = await fetch(home + "health", { signal: AbortSignal.timeout(timeout), credentials: "omit" }).catch(() => null);
+  const request = { signal: AbortSignal.timeout(defaultTimeout), credentials: "omit" };
+  const response = await fetch(home + "health", request).catch(() => null);
   if (response?.ok && usesOtherNode()) switchTo(home);
 }

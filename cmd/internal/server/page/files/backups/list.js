@@ -1,0 +1,59 @@
+// The backups of a repository with their sizes, its restore points and its gaps.
+import { element } from "../dom.js";
+import { ago, bytes, counted, duration, exactly, millis, sentence } from "../format.js";
+import { panel } from "../panel.js";
+import { badge, faint, list, part, table, time } from "../widgets.js";
+import { targetLink } from "./target.js";
+
+const columns = [
+  { title: "Finished", class: "wide", cell: description },
+  {
+    title: "Took",
+    class: "number optional",
+    cell: (backup) => duration(millis(backup.finished) - millis(backup.started)),
+  },
+  { title: "Size", class: "number", cell: (backup) => bytes(backup.size) },
+  { title: "Stored", class: "number optional", cell: (backup) => bytes(backup.stored) },
+  { title: "Added", class: "number optional", cell: (backup) => bytes(backup.added) },
+  { title: "Verified", cell: verified },
+];
+
+/** Returns the panel for a repository of the reading of /backup/overview. */
+export function listPanel(reading, { name, backups, points, gaps }) {
+  const tools = faint(`${counted(backups.length, "backup")} in ${name}`);
+  return panel({ id: "backup-list", title: "Backups", reading, tools }, () => [
+    table({ label: "Backups, newest first", columns, rows: backups.toReversed(), keyOf: (backup) => backup.id }),
+    part("Restore points", list("points", points.map(point).reverse())),
+    part("Gaps", list("gaps", gaps.map(gap).reverse())),
+  ]);
+}
+
+function description({ id, name, node, finished, method, note, tone, verification }) {
+  const chooser = targetLink({ backup: id }, exactly(finished));
+  const origin = `${name} on ${node}, ${method}`;
+  return [
+    element("p", { class: "one-line", title: `${id}: ${origin}` }, chooser, " ", faint(origin)),
+    note && element("p", { class: `small ${tone ?? "faint"}` }, note),
+    verification?.error && element("p", { class: "small bad" }, verification.error),
+  ];
+}
+
+function verified({ verification }) {
+  if (!verification) return faint("no");
+  return verification.ok ? badge("good", time(verification.at, ago)) : badge("bad", "failed");
+}
+
+function point({ name, at }) {
+  return element(
+    "li",
+    { "data-key": `${name} ${at}` },
+    targetLink({ point: name }, name),
+    " ",
+    faint(time(at, exactly)),
+  );
+}
+
+function gap({ since, until, reason }) {
+  const period = element("span", { class: "bad" }, time(since, exactly), " to ", time(until, exactly));
+  return element("li", {}, period, " ", faint(sentence(reason)));
+}

@@ -1,0 +1,30 @@
+// The Changes view: what is about to change, and what has?
+import { element } from "../dom.js";
+import { driftPanel } from "./drift.js";
+import { historyPanel } from "./history.js";
+import { rolloutPanel } from "./rollout.js";
+import { waitingPanel } from "./waiting.js";
+
+/** The view, as main.js describes it. */
+export const changesView = {
+  name: "changes",
+  title: "Changes",
+  path: "/changes",
+  draw,
+  news(overview) {
+    if (overview.pending) return "a change is waiting";
+    return isRollingOut(overview) && "a rollout is in progress";
+  },
+};
+
+const isRollingOut = (overview) => overview.rollout?.state === "running";
+
+function draw(reading) {
+  const present = [waitingPanel(reading), reading.data.rollout && rolloutPanel(reading)];
+  // A long plan must not push a rollout that is in progress off the screen.
+  if (isRollingOut(reading.data)) present.reverse();
+  return [
+    element("div", { class: "column" }, present),
+    element("div", { class: "column" }, historyPanel(reading), driftPanel(reading)),
+  ];
+}

@@ -1,0 +1,71 @@
+// Panels: the titled boxes of which the views consist. A panel shows the state of its data, so that every view treats
+// loading, errors and old data alike.
+import { NoResponseError, ResponseError } from "./cluster.js";
+import { classes, element } from "./dom.js";
+import { moment, sentence } from "./format.js";
+import { icon } from "./icons.js";
+import { badge, callout, faint, placeholder, spoken } from "./widgets.js";
+
+/**
+ * Returns a panel. tools are shown beside the title. content is called with the data of the reading, once there is any.
+ * Until then the panel shows why it has no data, or that it is loading, with the text progress if that takes long.
+ */
+export function panel({ id, title, reading, tools, progress }, content) {
+  const attributes = {
+    id,
+    class: classes("panel", reading.isOld && "old"),
+    "aria-labelledby": `${id}-title`,
+  };
+  const heading = element("h2", { id: `${id}-title` }, title);
+  const age = reading.isOld && badge("warn", icon("clock"), `Old data from ${moment(reading.readAt)}`);
+  return element(
+    "section",
+    attributes,
+    element("div", { class: "panel-head" }, heading, age, element("div", { class: "tools" }, tools)),
+    element("div", { class: "panel-body" }, whenRead(reading, content, progress)),
+  );
+}
+
+/** Returns the content for the data of a reading, or else the reason why there is none. */
+export function whenRead(reading, content, progress) {
+  if (reading.data === undefined) {
+    return reading.error ? failure(reading.error) : skeleton(progress);
+  }
+  // The banner of the page explains a lost connection once for all panels.
+  const needsReason = reading.error instanceof ResponseError;
+  return [needsReason && callout("warn", sentence(reading.error.message)), content(reading.data)];
+}
+
+/** Returns what stands in for content that is being loaded. progress is a text for a long wait, or undefined. */
+export function skeleton(progress) {
+  const lines = [1, 2, 3].map(() => element("div"));
+  const text = progress ? faint(progress) : spoken("Loading…");
+  return element("div", { class: "skeleton", "aria-busy": "true" }, text, lines);
+}
+
+function failure(error) {
+  const reason = sentence(error.message);
+  if (error instanceof NoResponseError) return placeholder("warn", "No response", reason);
+  if (error.status === 403) return placeholder("lock", "Your token lacks the right to see this", reason);
+  if (error.status === 503) return placeholder("warn", "Not available at the moment", reason);
+  return placeholder("bad", "This could not be read", reason);
+}
+
+/** Returns a button that requests readings again, and the time of the oldest one after the text label. */
+export function refresher(id, label, readings) {
+  const isLoading = readings.some((reading) => reading.isLoading);
+  const times = readings.map((reading) => reading.readAt).filter(Boolean);
+  const onclick = () => {
+    if (!isLoading) readings.forEach((reading) => reading.refresh());
+  };
+  return [
+    times.length > 0 && element("span", { class: "faint small" }, `${label} ${moment(Math.min(...times))}`),
+    // A disabled button would lose the focus.
+    element(
+      "button",
+      { id, type: "button", class: "small", "aria-disabled": isLoading && "true", onclick },
+      icon(isLoading ? "running" : "refresh"),
+      "Refresh",
+    ),
+  ];
+}
