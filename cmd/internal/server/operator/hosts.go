@@ -67,6 +67,10 @@ func (h *hostChecker) checkMembers(ctx context.Context, c, checked *spec.Cluster
 	defer cancel()
 	var nodes []string
 	rec, views := h.store.Record(), h.leader.Observed().Nodes
+	// The plan rejects the spec of another cluster, and a check would write to that cluster's repositories.
+	if rec.Formed() && c.Name != rec.Cluster {
+		return nil
+	}
 	for name := range rec.Members {
 		if _, wanted := c.Node(name); wanted && views[name].Reachable {
 			nodes = append(nodes, name)
