@@ -3,6 +3,7 @@ package hclspec
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
@@ -30,7 +31,8 @@ type Result struct {
 	// be a variable whose value is in one of these files.
 	SourceVarFiles []string `json:"source_var_files,omitempty"`
 	// Positions maps the title of each of [spec.Cluster.Objects] to its position, as "file:line:column". A grant has
-	// the position of its database.
+	// the position of its database. It also has the parts that only a server can check: "slot NAME", "postgres.locale",
+	// and each parameter by its [spec.Value.Path].
 	Positions map[string]string `json:"positions,omitempty"`
 }
 
@@ -60,17 +62,44 @@ func Evaluate(sources []Source, opts Options) Result {
 	if result.Diagnostics.HasErrors() {
 		return result
 	}
+	// The source map has the names of parameters as they were written.
+	result.Positions = r.positions(c)
 	c.NormalizeParameterNames()
 	result.Cluster, result.Variables = c, r.publicVariables()
-	if c.HasObjects() {
-		result.Positions = map[string]string{}
-	}
+	return result
+}
+
+// positions returns Result.Positions.
+func (r *reader) positions(c *spec.Cluster) map[string]string {
+	paths := map[string]string{} // by key in the result
 	for _, o := range c.Objects() {
-		if at, found := r.sourceMap.find(o.Path); found {
-			result.Positions[o.Title] = formatPosition(at)
+		paths[o.Title] = o.Path
+	}
+	for _, slot := range c.Slots {
+		paths["slot "+slot.Name] = "slot." + slot.Name
+	}
+	if c.Postgres.Locale != "" {
+		paths["postgres.locale"] = "postgres.locale"
+	}
+	for name := range c.Postgres.Parameters {
+		paths[spec.ParametersPath+strings.ToLower(name)] = spec.ParametersPath + name
+	}
+	for _, n := range c.Nodes {
+		for name := range n.Parameters {
+			prefix := "node." + n.Name + ".parameters."
+			paths[prefix+strings.ToLower(name)] = prefix + name
 		}
 	}
-	return result
+	if len(paths) == 0 {
+		return nil
+	}
+	positions := map[string]string{}
+	for key, path := range paths {
+		if at, found := r.sourceMap.find(path); found {
+			positions[key] = formatPosition(at)
+		}
+	}
+	return positions
 }
 
 func (r *reader) parseSyntax(sources []Source) bool {
