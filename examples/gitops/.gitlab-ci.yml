@@ -27,6 +27,14 @@ plan:
         curl --silent --show-error --fail --output /dev/null --header @- --data-urlencode body@plan.md \
           "$CI_API_V4_URL/projects/$CI_MERGE_REQUEST_PROJECT_ID/merge_requests/$CI_MERGE_REQUEST_IID/notes"
 
+# PostgreSQL detects what a plan cannot, such as a misspelled library, extension or time zone.
+try:
+  stage: plan
+  rules:
+    - if: $CI_PIPELINE_SOURCE == "merge_request_event"
+  script:
+    - ./try-specs.sh clusters/*
+
 staging:
   stage: staging
   environment: staging

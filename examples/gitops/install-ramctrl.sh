@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds ramctrl into the directory $1. It needs git and Go.
+# Builds ramctrl, and ramd for ramctrl dev, into the directory $1. It needs git and Go.
 set -eu
 # The Git URL or the absolute path of your copy of ram's source, and the commit, tag or branch that your clusters run.
 repository=
@@ -10,4 +10,4 @@ trap 'rm -rf "$source"' EXIT
 git -C "$source" init --quiet
 git -C "$source" fetch --quiet --depth 1 "$repository" "$revision"
 git -C "$source" checkout --quiet FETCH_HEAD
-go build -C "$source" -o "$1/ramctrl" ./cmd/ramctrl
+go build -C "$source" -o "$1/" ./cmd/ramctrl ./cmd/ramd

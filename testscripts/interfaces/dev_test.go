@@ -49,15 +49,21 @@ func (d *devCluster) tryDev(verb string, args ...string) cluster.Result {
 	return d.Ctl(append([]string{"dev", verb, "--dir", d.dir}, args...)...)
 }
 
-// ctl runs ramctrl in the environment that "dev env" prints.
-func (d *devCluster) ctl(args ...string) string {
+// tryCtl runs ramctrl in the environment that "dev env" prints.
+func (d *devCluster) tryCtl(args ...string) cluster.Result {
 	d.t.Helper()
 	values := map[string]string{}
 	for line := range strings.Lines(d.dev("env")) {
 		name, value, _ := strings.Cut(strings.TrimSpace(strings.TrimPrefix(line, "export ")), "=")
 		values[name] = value
 	}
-	r := d.Ctl(append([]string{"--addr", values["RAM_ADDR"], "--token-file", values["RAM_TOKEN_FILE"]}, args...)...)
+	return d.Ctl(append([]string{"--addr", values["RAM_ADDR"], "--token-file", values["RAM_TOKEN_FILE"]}, args...)...)
+}
+
+// ctl is like tryCtl for a command that must succeed, and returns its output.
+func (d *devCluster) ctl(args ...string) string {
+	d.t.Helper()
+	r := d.tryCtl(args...)
 	if r.Code != 0 {
 		d.t.Fatalf("ramctrl %s: %s\n%s", strings.Join(args, " "), r, d.dev("status"))
 	}
@@ -200,6 +206,18 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 			d.t.Errorf("d has %q in the table, want 1", got)
 		}
 	})
+	part("up rejects a later edit that leaves this machine or the dev directory", func() {
+		edited := cluster.ThreeNodes.With("d")
+		edited.Node = map[string]string{"c": `data_dir = "/var/lib/postgresql/c"`}
+		d.WriteSpec("specs", strings.ReplaceAll(edited.String(), "@b", "10.1.2.3"))
+		r := d.tryDev("up", d.spec)
+		for _, part := range []string{"node b has host 10.1.2.3", "node c has data_dir /var/lib/postgresql/c"} {
+			if r.Code != 1 || !strings.Contains(r.Stderr, part) {
+				d.t.Errorf("%q is missing from: %s", part, r)
+			}
+		}
+		d.WriteSpec("specs", cluster.ThreeNodes.With("d").String())
+	})
 	part("down --keep stops everything, and up resumes with the data", func() {
 		d.dev("down", "--keep")
 		d.CheckNoProcess("dev")
@@ -283,16 +301,10 @@ func TestDevRejects(t *testing.T) {
 			},
 		},
 		{
-			"hosts that are not this machine",
-			strings.ReplaceAll(cluster.ThreeNodes.String(), "@b", "10.1.2.3"),
-			[]string{"up", d.spec, "--dir", d.dir},
-			[]string{"node b has host 10.1.2.3", "loopback", "127.0.0."},
-		},
-		{
-			"data directories that dev down could not remove",
+			"--watch for a spec that needs a copy",
 			placed.String(),
-			[]string{"up", d.spec, "--dir", d.dir},
-			[]string{"node b has data_dir /var/lib/postgresql/b", "remove data_dir"},
+			[]string{"up", d.spec, "--watch", "--dir", d.dir},
+			[]string{"--watch would apply the spec itself", "omit --watch"},
 		},
 		{
 			"a spec that is not valid",

@@ -57,7 +57,7 @@ func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*
 // waitError returns the error for an interrupted or timed-out await.
 func (p *clusterDir) waitError(ctx context.Context, run []*started, reason string) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
-		return fmt.Errorf("interrupted while waiting; the ramds keep running (%s)", reason)
+		return fmt.Errorf("interrupted while waiting: %s", reason)
 	}
 	var tails strings.Builder
 	for _, s := range run {

@@ -27,9 +27,9 @@ func Command(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a local cluster for development and testing",
-		Long: `Run every node of a spec on this machine, with one ramd per node on the loopback
-address given in the spec. The cluster uses real ramd and PostgreSQL processes,
-so plan, apply and all other commands work as they do in production.
+		Long: `Run every node of a spec on this machine, with one ramd per node on a loopback
+address. The cluster uses real ramd and PostgreSQL processes, so plan, apply and
+all other commands work as they do in production.
 
 All data is stored in one directory, which "ramctrl dev down" deletes. The
 default is /var/lib/ram-dev/CLUSTER for root and ~/.local/state/ram-dev/CLUSTER
@@ -45,7 +45,7 @@ for other users; override it with --dir.`,
 }
 
 func (d *dev) upCommand() *cobra.Command {
-	f := upFlags{timeout: time.Minute}
+	f := upFlags{timeout: 5 * time.Minute}
 	cmd := &cobra.Command{
 		Use:   "up SPEC",
 		Short: "Start a dev cluster",
@@ -54,9 +54,18 @@ cluster to form. Running nodes are not affected, so you can rerun this command
 to start a node that was added to the spec or killed. Omitted flags keep their
 values from the previous run.
 
-This does not create the PostgreSQL servers: run "ramctrl apply" next, or add
---watch to apply the spec automatically.`,
+A spec that names other hosts, repositories, commands or other targets, as that
+of a production cluster does, runs as an empty local copy. The copy has loopback
+addresses, free ports, little memory, local repositories and new passwords, and
+no Git source, endpoint, notifications or commands. ramctrl lists each
+replacement, applies the copy, and waits until the cluster matches it. If that
+fails, the exit code is 1, and a new cluster is stopped and deleted. Rerun the
+command to apply a change of the spec.
+
+Any other spec runs as it is written, and its PostgreSQL servers are not created
+yet: run "ramctrl apply" next, or add --watch to apply the spec automatically.`,
 		Example: `  ramctrl dev up examples/quickstart.hcl
+  ramctrl dev up examples/production.hcl
   ramctrl dev up --watch cluster.hcl
   ramctrl dev up --var version=16 --dir /tmp/try examples/five-nodes.hcl`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -69,7 +78,7 @@ This does not create the PostgreSQL servers: run "ramctrl apply" next, or add
 	cmd.Flags().StringArrayVar(&f.vars, "var", nil, "set a spec variable as `NAME=VALUE` (repeatable; use --var-file for secrets)")
 	cmd.Flags().StringArrayVar(&f.varFiles, "var-file", nil, "load variable values from `FILE` (repeatable)")
 	cmd.Flags().BoolVar(&f.watch, "watch", false, "apply the spec whenever its file changes")
-	cmd.Flags().DurationVar(&f.timeout, "timeout", f.timeout, "`TIME` to wait for the cluster to form")
+	cmd.Flags().DurationVar(&f.timeout, "timeout", f.timeout, "`TIME` to wait for the cluster")
 	f.given = cmd.Flags().Changed
 	cmd.RunE = d.Do(func(ctx context.Context, _ *cobra.Command, args []string) error { return d.up(ctx, args[0], f) })
 	return cmd

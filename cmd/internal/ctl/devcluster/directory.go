@@ -28,6 +28,8 @@ type savedState struct {
 	VarFiles []string `json:"var_files,omitempty"`
 	Watch    bool     `json:"watch,omitempty"`
 	Nodes    []member `json:"nodes"`
+	// Copy is nil if the cluster runs Spec as it is written, and not a local copy of it.
+	Copy *placement `json:"copy,omitempty"`
 }
 
 // member is a node for which dev up has started a ramd.
@@ -179,7 +181,7 @@ func (p *clusterDir) nodeDirs() ([]string, error) {
 	}
 	var names []string
 	for _, e := range entries {
-		if e.IsDir() {
+		if e.IsDir() && e.Name() != copyDir {
 			names = append(names, e.Name())
 		}
 	}

@@ -22,8 +22,8 @@ const (
 	guardProcess kind = "guard"
 	// pooler is the process that runs PgBouncer. PgBouncer exits when this process does.
 	pooler kind = "pooler"
-	// program is a PostgreSQL program that builds a data directory.
-	program kind = "program"
+	// dataDirProgram is a PostgreSQL program that builds a data directory.
+	dataDirProgram kind = "program"
 )
 
 // process is a process of a dev cluster, as identified through /proc. A ramd or a PostgreSQL program belongs to the
@@ -78,7 +78,7 @@ func (p *clusterDir) identify(pid int) (process, bool) {
 		for _, arg := range args {
 			// The path may follow the name of an option, as in --pgdata=/path.
 			if i := strings.IndexByte(arg, '/'); i >= 0 {
-				q.kind = program
+				q.kind = dataDirProgram
 				q.node = p.nodeOf(arg[i:])
 				if q.node != "" {
 					return q, true

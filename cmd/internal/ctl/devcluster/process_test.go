@@ -95,7 +95,7 @@ func TestSignalIgnoresUnrelatedProcesses(t *testing.T) {
 		{"a guard that logs elsewhere", filepath.Join(root, "guard.log"), []string{"ramd", "guard"}, ""},
 		{"a pooler that logs to a node's directory", filepath.Join(p.data("a"), "pgbouncer-read.log"), []string{"ramd", "pooler", "read"}, pooler},
 		{"a pooler that logs elsewhere", filepath.Join(root, "pgbouncer.log"), []string{"ramd", "pooler", "write"}, ""},
-		{"a program that builds a data directory there", "", []string{"/usr/bin/initdb", "x", "--pgdata=" + data}, program},
+		{"a program that builds a data directory there", "", []string{"/usr/bin/initdb", "x", "--pgdata=" + data}, dataDirProgram},
 		{"a program that builds a data directory elsewhere", "", []string{"/usr/bin/initdb", "x", "--pgdata=" + root}, ""},
 		{"a process that reads a log there", "", []string{"less", "x", p.log("a")}, ""},
 	} {

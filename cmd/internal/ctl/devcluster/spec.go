@@ -17,31 +17,32 @@ import (
 )
 
 // load reads a spec. If it is invalid, load prints the diagnostics to standard error and returns an error.
-func (d *dev) load(ctx context.Context, path string, f upFlags) (*spec.Cluster, error) {
+func (d *dev) load(ctx context.Context, path string, f upFlags) (specfile.Loaded, error) {
 	if path == specfile.Stdin {
-		return nil, errors.New("the ramds cannot read the spec from standard input: write it to a file")
+		return specfile.Loaded{}, errors.New("the ramds cannot read the spec from standard input: write it to a file")
 	}
 	loaded, diagnostics, err := specfile.Load(ctx, []string{path}, specfile.Options{
 		Vars: f.vars, VarFiles: f.varFiles, Root: specfile.WorkTree(path), LookupEnv: d.Sys.LookupEnv,
 	})
 	if err != nil {
-		return nil, err
+		return loaded, err
 	}
 	// ramctrl plan shows the warnings.
 	if diagnostics.HasErrors() {
 		fmt.Fprintln(d.Sys.Stderr, diagnostics.Text(d.Style().Color))
-		return nil, errors.New("the spec has errors, so nothing was started: correct the errors above")
+		return loaded, errors.New("the spec has errors, so nothing was started: correct the errors above")
 	}
-	return loaded.Spec, nil
+	return loaded, nil
 }
 
-// checkRunnable verifies that all nodes of the spec can run on this machine in dir.
+// checkRunnable verifies that all nodes of the spec can run on this machine in dir. Only a spec that was edited after its
+// dev cluster had begun to run it without a copy can have other hosts or directories.
 func checkRunnable(c *spec.Cluster, dir string) error {
 	var problems []error
 	for _, n := range c.Nodes {
 		if !transport.IsLoopback(n.Host) {
 			problems = append(problems, fmt.Errorf("node %s has host %s, but a dev cluster can only use loopback "+
-				"addresses: use an address such as 127.0.0.%d in a copy of the spec", n.Name, n.Host, 10+n.ID))
+				"addresses: use an address such as 127.0.0.%d, or run ramctrl dev down first", n.Name, n.Host, 10+n.ID))
 		}
 		if n.DataDir != "" {
 			problems = append(problems, fmt.Errorf("node %s has data_dir %s, but a dev cluster keeps its data in %s, "+

@@ -67,9 +67,14 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 
 func (p *clusterDir) arguments(node string) []string {
 	args := []string{
-		"start", "--spec", p.Spec, "--node", node, "--data-dir", p.data(node),
+		"start", "--node", node, "--data-dir", p.data(node),
 		"--host-file", p.hostFile(), "--log-format", "text", "--key-file", p.keyFile(),
 	}
+	// A copy is one file without variables. Its ramds never read the original.
+	if p.Copy != nil {
+		return append(args, "--spec", p.copyFile())
+	}
+	args = append(args, "--spec", p.Spec)
 	if root := specfile.WorkTree(p.Spec); root != "" {
 		args = append(args, "--spec-root", root)
 	}

@@ -13,9 +13,11 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/devcluster/localcopy"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/specfile"
 )
 
 type upFlags struct {
@@ -48,11 +50,21 @@ func (d *dev) withSavedFlags(path string, f upFlags) upFlags {
 	return f
 }
 
-// up starts the ramds that are not running, and waits for the cluster to form.
+// upResult is the JSON output of dev up.
+type upResult struct {
+	Format int `json:"format"`
+	// Cluster is the name in the spec, and Dir the directory of the dev cluster.
+	Cluster string `json:"cluster"`
+	Dir     string `json:"dir"`
+	// Replaced is empty if the spec runs as it is written.
+	Replaced []localcopy.Replacement `json:"replaced"`
+}
+
+// up starts the ramds that are not running, and waits for the cluster to form. If the spec cannot safely run on this
+// machine as it is written, up runs a copy, and also applies that copy.
 func (d *dev) up(ctx context.Context, path string, f upFlags) error {
-	began := time.Now()
 	f = d.withSavedFlags(path, f)
-	cluster, err := d.load(ctx, path, f)
+	original, err := d.load(ctx, path, f)
 	if err != nil {
 		return err
 	}
@@ -64,26 +76,143 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	if err != nil {
 		return err
 	}
-	p, err := d.prepareDir(cluster, path, f)
+	p, isNew, err := d.openFor(original.Spec.Name, path, f)
 	if err != nil {
 		return err
+	}
+	copied := p.chooseCopy(original.Spec, isNew)
+	if err := d.check(ctx, p, original, copied); err != nil {
+		return err
+	}
+	if isNew {
+		if p, err = create(p.dir, p.savedState); err != nil {
+			return err
+		}
 	}
 	release, err := p.lock()
 	if err != nil {
 		return err
 	}
 	defer release()
-	fresh := !p.formed()
-	run, err := d.startMissing(p, cluster, program)
-	if err != nil {
-		return errors.Join(err, d.removeIfUnused(p))
-	}
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
-	waiting, err := d.await(ctx, p, cluster, run, fresh)
+	result := upResult{Format: reportFormat, Cluster: p.Cluster, Dir: p.dir, Replaced: []localcopy.Replacement{}}
+	if copied == nil {
+		err = d.form(ctx, p, original.Spec, program)
+	} else {
+		result.Replaced = copied.Replaced
+		err = d.runCopy(ctx, p, original, *copied, program)
+	}
 	if err != nil {
-		return fmt.Errorf("%w\nTo remove what was started, run: %s\nTo try again, run: %s", err,
-			d.devCommand("down", p), d.devCommand("up", p))
+		return d.afterFailure(ctx, p, isNew, err)
+	}
+	d.printNextSteps(p)
+	return d.PrintResult(result)
+}
+
+// openFor returns the dev cluster for the spec at path, with the flags of this invocation. If the directory has none, it
+// returns a new one that is not saved yet, and sets isNew.
+func (d *dev) openFor(cluster, path string, f upFlags) (p *clusterDir, isNew bool, err error) {
+	dir, err := d.directory(cluster)
+	if err != nil {
+		return nil, false, err
+	}
+	now := savedState{Cluster: cluster, Vars: f.vars, Watch: f.watch}
+	now.Spec, err = filepath.Abs(path)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, file := range f.varFiles {
+		abs, err := filepath.Abs(file)
+		if err != nil {
+			return nil, false, err
+		}
+		now.VarFiles = append(now.VarFiles, abs)
+	}
+	p, err = open(dir)
+	if errors.Is(err, errNoCluster) {
+		return &clusterDir{dir: dir, savedState: now}, true, nil
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	if p.Cluster != cluster || !sameFile(path, p.Spec) {
+		return nil, false, fmt.Errorf("%s contains the dev cluster %s of another spec, %s: "+
+			"remove it with ramctrl dev down --dir %s, or choose another directory with --dir",
+			dir, p.Cluster, p.Spec, shellWord(dir))
+	}
+	// The saved nodes are kept. startMissing saves the new values.
+	p.Spec = now.Spec
+	p.Vars = now.Vars
+	p.VarFiles = now.VarFiles
+	p.Watch = now.Watch
+	return p, false, nil
+}
+
+// chooseCopy returns the copy of the spec that the dev cluster runs, or nil if it runs the spec itself. That choice is
+// made once, because a cluster cannot change its name.
+func (p *clusterDir) chooseCopy(original *spec.Cluster, isNew bool) *localcopy.Copy {
+	if p.Copy != nil {
+		return new(copyOf(original, p.dir, p.Copy))
+	}
+	if !isNew {
+		return nil
+	}
+	at := &placement{Hosts: map[string]string{}, Ports: map[int]int{}}
+	copied := copyOf(original, p.dir, at)
+	if !copied.IsRequired() {
+		return nil
+	}
+	p.Copy = at
+	return &copied
+}
+
+// check runs the checks that do not need the directory. copied is nil if the spec runs as it is written.
+func (d *dev) check(ctx context.Context, p *clusterDir, original specfile.Loaded, copied *localcopy.Copy) error {
+	if copied == nil {
+		return checkRunnable(original.Spec, p.dir)
+	}
+	if p.Watch {
+		return errors.New("--watch would apply the spec itself, but it names hosts or targets outside a dev cluster: " +
+			"omit --watch, and run ramctrl dev up again after each change")
+	}
+	if err := checkRunnable(copied.Spec, p.dir); err != nil {
+		return err
+	}
+	return checkLibraries(ctx, original, copied.Spec)
+}
+
+// runCopy forms a cluster from the copy of a spec, and applies the copy.
+func (d *dev) runCopy(ctx context.Context, p *clusterDir, original specfile.Loaded, c localcopy.Copy, program string) error {
+	began := time.Now()
+	if err := d.printReplaced(p.Spec, c.Replaced); err != nil {
+		return err
+	}
+	copied, err := p.writeCopy(ctx, c)
+	if err != nil {
+		return fmt.Errorf("write the copy of the spec: %w", err)
+	}
+	if err := d.form(ctx, p, copied.Spec, program); err != nil {
+		return err
+	}
+	if err := d.applyCopy(ctx, p, original, copied); err != nil {
+		return err
+	}
+	d.Info("%s", d.Style().Good("The cluster matches the copy, after "+render.Elapsed(time.Since(began))+"."))
+	return nil
+}
+
+// form starts the ramds that are not running, and waits for the cluster to form.
+func (d *dev) form(ctx context.Context, p *clusterDir, c *spec.Cluster, program string) error {
+	began := time.Now()
+	fresh := !p.formed()
+	run, err := d.startMissing(p, c, program)
+	if err != nil {
+		return err
+	}
+	waiting, err := d.await(ctx, p, c, run, fresh)
+	if err != nil {
+		return err
 	}
 	switch took := render.Elapsed(time.Since(began)); {
 	case len(run) == 0:
@@ -93,52 +222,37 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	default:
 		d.Info("%s", d.Style().Good(fmt.Sprintf("%s started after %s.", state.Count(len(run), "ramd"), took)))
 	}
+	// A copy is applied next.
+	if p.Copy != nil {
+		return nil
+	}
 	for _, name := range waiting {
 		d.Info("Node %s becomes a member when you apply a spec that contains it.", name)
 	}
-	d.printNextSteps(p)
 	return nil
 }
 
-// prepareDir opens or creates the cluster's directory. It first runs the checks that do not need the directory.
-func (d *dev) prepareDir(c *spec.Cluster, path string, f upFlags) (*clusterDir, error) {
-	dir, err := d.directory(c.Name)
-	if err != nil {
-		return nil, err
-	}
-	if err := checkRunnable(c, dir); err != nil {
-		return nil, err
-	}
-	now := savedState{Cluster: c.Name, Vars: f.vars, Watch: f.watch}
-	now.Spec, err = filepath.Abs(path)
-	if err != nil {
-		return nil, err
-	}
-	for _, file := range f.varFiles {
-		abs, err := filepath.Abs(file)
-		if err != nil {
-			return nil, err
+// afterFailure removes a dev cluster that has nothing worth keeping, and returns cause with the next action. isNew is
+// set if this invocation has created the cluster.
+func (d *dev) afterFailure(ctx context.Context, p *clusterDir, isNew bool, cause error) error {
+	// A pipeline must not be left with processes. A copy from an earlier run may have data, so it is kept.
+	if isNew && p.Copy != nil {
+		_, err := p.stop(context.WithoutCancel(ctx), false)
+		if err == nil {
+			err = d.remove(p)
 		}
-		now.VarFiles = append(now.VarFiles, abs)
+		if err != nil {
+			return fmt.Errorf("%w\nThe dev cluster could not be removed: %w\nTry again with: %s", cause, err,
+				d.devCommand("down", p))
+		}
+		return fmt.Errorf("%w\nThe dev cluster was stopped and deleted; nothing is left running", cause)
 	}
-	p, err := open(dir)
-	if errors.Is(err, errNoCluster) {
-		return create(dir, now)
+	// The directory has only the state file if no ramd was ever started in it.
+	if entries, err := os.ReadDir(p.dir); err == nil && len(entries) == 1 {
+		return errors.Join(cause, d.remove(p))
 	}
-	if err != nil {
-		return nil, err
-	}
-	if p.Cluster != c.Name || !sameFile(path, p.Spec) {
-		return nil, fmt.Errorf("%s contains the dev cluster %s of another spec, %s: "+
-			"remove it with ramctrl dev down --dir %s, or choose another directory with --dir",
-			dir, p.Cluster, p.Spec, shellWord(dir))
-	}
-	// The saved nodes are kept. startMissing saves the new values.
-	p.Spec = now.Spec
-	p.Vars = now.Vars
-	p.VarFiles = now.VarFiles
-	p.Watch = now.Watch
-	return p, nil
+	return fmt.Errorf("%w\nTo remove what was started, run: %s\nTo try again, run: %s", cause,
+		d.devCommand("down", p), d.devCommand("up", p))
 }
 
 // startMissing starts a ramd for each node whose ramd is not running. If any of their ports is in use, it starts
@@ -202,21 +316,17 @@ func (p *clusterDir) addNodes(c *spec.Cluster) {
 	}
 }
 
-// removeIfUnused deletes the directory if it contains only the state file, that is, if no ramd was ever started in it.
-func (d *dev) removeIfUnused(p *clusterDir) error {
-	entries, err := os.ReadDir(p.dir)
-	if err != nil || len(entries) != 1 {
-		return nil
-	}
-	return d.remove(p)
-}
-
 func (d *dev) printNextSteps(p *clusterDir) {
 	path := relativePath(p.Spec)
 	lines := [][2]string{{fmt.Sprintf(`eval "$(%s)"`, d.command("dev", "env", path)), "connect ramctrl in this shell to the cluster"}}
-	if p.Watch {
+	switch {
+	case p.Copy != nil:
+		lines = append(lines,
+			[2]string{d.command("connect", "psql"), "open a session on the primary"},
+			[2]string{d.command("dev", "up", path), "apply a change of the spec"})
+	case p.Watch:
 		lines = append(lines, [2]string{d.command("status", "--watch"), "watch the cluster being set up"})
-	} else {
+	default:
 		lines = append(lines,
 			[2]string{d.command(append([]string{"plan", path}, p.variables()...)...), "show what would be done"},
 			[2]string{d.command(append([]string{"apply", path}, p.variables()...)...), "apply the spec"})

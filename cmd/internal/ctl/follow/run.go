@@ -46,15 +46,7 @@ func (r RunResult) Print(a *cli.App) error {
 // Run follows result.Run until it finishes or is stuck, and prints the outcome. It returns an error unless the run
 // succeeds or waits for a maintenance window.
 func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, timeout time.Duration) error {
-	w := runWatcher{run: result.Run, stuckAfter: a.Timing.Stuck, view: NewProgress(a)}
-	poller := Poller[api.RunResponse]{
-		View: w.view, Every: a.Timing.Poll, Timeout: timeout, UnknownFor: a.Timing.Election,
-		Fetch:         func(ctx context.Context) (api.RunResponse, error) { return api.RunRoute.Call(ctx, client, w.run) },
-		Read:          w.read,
-		OnUnavailable: func() { w.stuck = blockerTimer{} },
-	}
-	end := poller.Run(ctx)
-	w.view.End()
+	end, w := watch(ctx, a, client, result.Run, timeout)
 	// The watcher follows a superseded run to its successor, which may belong to another revision. Its success is then
 	// not that of the revision that the command has applied.
 	result.Revision = cmp.Or(result.Revision, w.last.Run.Revision)
@@ -89,6 +81,25 @@ func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, 
 		return result.Print(a)
 	}
 	return cmp.Or(result.Print(a), runError(w.run, end))
+}
+
+// Watch is like Run without a timeout, but prints only the progress. It returns the outcome and the last response.
+func Watch(ctx context.Context, a *cli.App, client *api.Client, run uint64) (Result, api.RunResponse) {
+	end, w := watch(ctx, a, client, run, 0)
+	return end, w.last
+}
+
+func watch(ctx context.Context, a *cli.App, client *api.Client, run uint64, timeout time.Duration) (Result, *runWatcher) {
+	w := &runWatcher{run: run, stuckAfter: a.Timing.Stuck, view: NewProgress(a)}
+	poller := Poller[api.RunResponse]{
+		View: w.view, Every: a.Timing.Poll, Timeout: timeout, UnknownFor: a.Timing.Election,
+		Fetch:         func(ctx context.Context) (api.RunResponse, error) { return api.RunRoute.Call(ctx, client, w.run) },
+		Read:          w.read,
+		OnUnavailable: func() { w.stuck = blockerTimer{} },
+	}
+	end := poller.Run(ctx)
+	w.view.End()
+	return end, w
 }
 
 // reportUpgrade prints what is left for the operator to do, if the steps of a run include a major upgrade.

@@ -158,8 +158,10 @@ func commonFiles(version string) ([]file, error) {
 		content, err := examples.Files.ReadFile(name)
 		_, withinExample, _ := strings.Cut(name, "/")
 		copied := file{withinExample, 0o644, content}
-		if withinExample == "install-ramctrl.sh" {
+		if path.Ext(name) == ".sh" {
 			copied.mode = 0o755
+		}
+		if withinExample == "install-ramctrl.sh" {
 			copied.content = pinRevision(content, version)
 		}
 		files = append(files, copied)

@@ -35,3 +35,15 @@ jobs:
           if [ -s plan.md ] && [ "$FORK" != true ]; then
             gh pr comment "$NUMBER" --body-file plan.md --edit-last --create-if-none
           fi
+
+  # PostgreSQL detects what a plan cannot, such as a misspelled library, extension or time zone.
+  try:
+    runs-on: ubuntu-latest
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/ramctrl
+      - run: ./try-specs.sh clusters/*
