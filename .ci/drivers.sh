@@ -14,9 +14,6 @@ readonly python_drivers=(python=3.11 psycopg=3.3.3 asyncpg=0.31.0)
 
 source "$(dirname "${BASH_SOURCE[0]}")/provide.sh" drivers
 
-# name_of ITEM...: prints a directory name that changes with the pinned versions.
-name_of() { (IFS=_ && echo "${*//[=@:]/-}"); }
-
 provide_npm
 provide "$(name_of "${node_drivers[@]}")" from_npm "${node_drivers[@]}"
 ln -sfn "$(type -P node)" "$cache/node"

@@ -38,6 +38,7 @@ nav:
       - examples/guides/adopt.md
       - examples/guides/migration.md
       - examples/guides/applications.md
+      - examples/guides/frameworks.md
       - examples/guides/pooling.md
       - examples/guides/roles-and-databases.md
       - examples/guides/gitops.md

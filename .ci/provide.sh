@@ -31,6 +31,9 @@ provide() {
   PATH=$dir/bin:$PATH
 }
 
+# name_of ITEM...: prints a directory name that changes with the pinned versions.
+name_of() { (IFS=_ && echo "${*//[=@:]/-}"); }
+
 from_conda() { "$conda" create --yes --override-channels --channel conda-forge --prefix "$@"; }
 
 from_npm() { npm install --global --ignore-scripts --no-audit --no-fund --before "$npm_before" --prefix "$@"; }
