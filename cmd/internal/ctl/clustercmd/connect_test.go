@@ -158,6 +158,19 @@ func TestDSNUsesTheEndpoint(t *testing.T) {
 	}
 }
 
+// See findings/knex-timeout-loses-later-writes.sh.
+func TestDSNWarnsOfTheQueryTimeoutOfNodePostgres(t *testing.T) {
+	f, s := newCluster(t), ctltest.Spec()
+	s.Endpoint = &spec.Endpoint{Address: "10.0.0.10"}
+	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
+	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "dsn", "--driver", "node-postgres")
+	for _, want := range []string{"keepAliveInitialDelayMillis", "release(true)", "Do not use query_timeout with Knex"} {
+		if !strings.Contains(got.Stderr, want) {
+			t.Errorf("the advice lacks %q: %+v", want, got)
+		}
+	}
+}
+
 func TestApplicationsAreSpreadOverThePoolers(t *testing.T) {
 	first := map[string]bool{}
 	for _, application := range []string{"app@orders", "app@billing", "report@orders", "shop@shop", "wiki@wiki"} {

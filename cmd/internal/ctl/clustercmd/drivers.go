@@ -239,7 +239,11 @@ func forNodePostgres(e destination) (s connectionString, err error) {
 	delete(info, "target_session_attrs")
 	delete(info, "connect_timeout")
 	s.text = info.URI()
-	s.notes = append(s.notes, e.timeoutNotes("Pass connectionTimeoutMillis and query_timeout to node-postgres; "+
-		"statement_timeout does not end the wait.")...)
+	s.notes = append(s.notes, e.timeoutNotes("Pass connectionTimeoutMillis, keepAlive and keepAliveInitialDelayMillis "+
+		"to node-postgres; statement_timeout does not end the wait.")...)
+	// See findings/knex-timeout-loses-later-writes.sh.
+	s.notes = append(s.notes, "Only query_timeout ends a wait while sending, but it leaves the transaction open, so that "+
+		"later writes can be lost. After it expires, discard the connection with release(true). Do not use query_timeout "+
+		"with Knex, which reuses the connection.")
 	return s, nil
 }
