@@ -98,6 +98,12 @@ func (d *ramd) respond(route string, response any) {
 	d.responses[route] = response
 }
 
+func (d *ramd) response(route string) any {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.responses[route]
+}
+
 // change edits the overview.
 func (d *ramd) change(edit func(*api.Overview)) {
 	d.mu.Lock()
@@ -109,6 +115,10 @@ func (d *ramd) serveOverview(w http.ResponseWriter, r *http.Request) {
 	poll := len(d.received(d.record(r)))
 	if poll == 2 && d.fail != nil {
 		d.fail(w, r)
+		return
+	}
+	if err, fails := d.response("/overview").(error); fails {
+		api.WriteError(w, err)
 		return
 	}
 	d.change(func(o *api.Overview) {
@@ -133,10 +143,7 @@ func (d *ramd) serveEvents(w http.ResponseWriter, r *http.Request) {
 func (d *ramd) serveRoute(w http.ResponseWriter, r *http.Request) {
 	route := d.record(r)
 	for r.Context().Err() == nil {
-		d.mu.Lock()
-		response := d.responses[route]
-		d.mu.Unlock()
-		switch response := response.(type) {
+		switch response := d.response(route).(type) {
 		case error:
 			api.WriteError(w, response)
 			return
@@ -248,9 +255,9 @@ func TestApproveCoversTheCommitInTheDialog(t *testing.T) {
 	p.Eval("document.querySelector('button[aria-label=Approve]').click()")
 	awaitText(p, "#dialog", "Restarts the primary")
 
-	d.respond("/pending", pendingCommit("2222222", "drop it", "drops database app"))
+	d.respond("/pending", pendingCommit("2222222", "drop \u202eit", "drops database app"))
 	d.change(func(o *api.Overview) { o.Pending = "second" })
-	awaitText(p, "#waiting", "drop it")
+	awaitText(p, "#waiting", `drop \u202eit`) // the character that would reverse the text is spelled out
 	awaitText(p, "#dialog", hostile)
 	d.respond("/source/approve", api.Errorf(http.StatusConflict, "another commit awaits approval"))
 	p.Eval("document.querySelector('#dialog-go').click()")
@@ -323,5 +330,26 @@ func TestAPanelShowsTheStateOfItsData(t *testing.T) {
 	}
 	d.respond("/activity/sizes", `{"node": "a", "bytes": 1536, "databases": []}`)
 	p.Eval("document.querySelector('#refresh').click()")
-	awaitText(p, "#sizes", "1.5 kB on node a")
+	awaitText(p, "#sizes:not(.old)", "1.5 kB on node a")
+
+	// The sizes are not polled, so only the overview reveals that they cannot be refreshed.
+	d.respond("/overview", api.Errorf(http.StatusServiceUnavailable, "ramd is stopping"))
+	awaitText(p, "#connection", "ramd is stopping")
+	awaitText(p, "#sizes.old", "Old data from")
+}
+
+// A browser opens only six connections to a host, and the Activity view has five routes that do not respond here.
+func TestLeavingAViewEndsItsRequests(t *testing.T) {
+	p := open(t)
+	d := &ramd{}
+	logIn(p, d.start(t).URL+"/changes")
+	p.Eval("(window.signals = [], window.send = fetch, window.fetch = (url, options) => " +
+		"(url.includes('/activity/') && signals.push(options.signal), send(url, options)))")
+	p.Eval(`document.querySelector('nav a[href="/activity"]').click()`)
+	p.Await("the view requests its routes", "signals.length == 5")
+	p.Eval("history.back()")
+	p.Await("the previous view is shown", "document.querySelector('#view-changes')")
+	if got := p.Eval("signals.filter((signal) => !signal.aborted).length"); got != "0" {
+		t.Errorf("%s requests of the Activity view are still in progress", got)
+	}
 }

@@ -67,9 +67,13 @@ async function call(path, options) {
   return envelope.data;
 }
 
-/** Returns the data of a route. The timeout is in milliseconds. It throws a ResponseError or a NoResponseError. */
-export function get(path, timeout = defaultTimeout) {
-  return call(path, { signal: AbortSignal.timeout(timeout) });
+/**
+ * Returns the data of a route. The timeout is in milliseconds, and the optional signal ends the request earlier. It
+ * throws a ResponseError or a NoResponseError.
+ */
+export function get(path, timeout = defaultTimeout, signal) {
+  const signals = [AbortSignal.timeout(timeout), signal].filter(Boolean);
+  return call(path, { signal: AbortSignal.any(signals) });
 }
 
 /** Sends a change, and returns the data of the response. It throws like get, and never retries. */

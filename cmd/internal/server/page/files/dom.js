@@ -57,7 +57,13 @@ function toNodes(children) {
   return children
     .flat(Infinity)
     .filter((child) => isPresent(child) && child !== "")
-    .map((child) => (child instanceof Node ? child : document.createTextNode(child)));
+    .map((child) => (child instanceof Node ? child : document.createTextNode(withoutReordering(String(child)))));
+}
+
+/** Spells out the control characters that reorder text, with which a commit could look like another one. */
+function withoutReordering(text) {
+  const spelled = (control) => `\\u${control.charCodeAt(0).toString(16)}`;
+  return text.replace(/[\u202a-\u202e\u2066-\u2069]/g, spelled);
 }
 
 /**

@@ -15,6 +15,9 @@ const locale = "en-US";
 /** Returns a time as Unix milliseconds. */
 export const millis = (time) => new Date(time).getTime();
 
+/** Returns the milliseconds by which the browser's time zone is ahead of UTC at a time. */
+export const zoneOffset = (time) => -new Date(time).getTimezoneOffset() * minute;
+
 /** Formats a number with separators, as in "12,345". */
 export const count = (value) => Math.round(value).toLocaleString(locale);
 
@@ -85,6 +88,14 @@ function formatter(options) {
   return (time) => format.format(millis(time));
 }
 
+/** Is like formatter, but adds the year unless it is the current one. */
+function formatterWithYear(options) {
+  const short = formatter(options);
+  const long = formatter({ year: "numeric", ...options });
+  const yearOf = (time) => new Date(time).getFullYear();
+  return (time) => (yearOf(time) === yearOf(now()) ? short(time) : long(time));
+}
+
 const dateParts = { month: "short", day: "numeric" };
 const minuteParts = { hour: "2-digit", minute: "2-digit" };
 const secondParts = { ...minuteParts, second: "2-digit" };
@@ -96,10 +107,10 @@ export const date = formatter(dateParts);
 export const clock = formatter(minuteParts);
 
 /** Formats a time as "Jan 5, 14:03". */
-export const dateAndClock = formatter({ ...dateParts, ...minuteParts });
+export const dateAndClock = formatterWithYear({ ...dateParts, ...minuteParts });
 
 /** Formats a time as "Jan 5, 14:03:27". */
-export const exactly = formatter({ ...dateParts, ...secondParts });
+export const exactly = formatterWithYear({ ...dateParts, ...secondParts });
 
 /** Formats a time as "Jan 5, 2027, 14:03:27 GMT+1". */
 export const inFull = formatter({ year: "numeric", ...dateParts, ...secondParts, timeZoneName: "short" });

@@ -7,7 +7,10 @@ import { redraw } from "./screen.js";
 const retryInterval = 10_000;
 
 /** The milliseconds for which a reading is kept after it was last on the screen. */
-const keepUnused = 5 * 60_000;
+const keepUnused = 15_000;
+
+/** The age in milliseconds at which the data of a costly route, which is not polled, counts as old. */
+const costlyLifetime = 5 * 60_000;
 
 /** The latest result of a route. */
 class Reading {
@@ -17,10 +20,10 @@ class Reading {
   readAt;
   /** The error of the last request; undefined if it has succeeded. */
   error;
-  isLoading = false;
   /** Set from the time that the data was not refreshed in time until the next response. */
   isOverdue = false;
 
+  request; // the AbortController of the request in progress
   finishedAt = -Infinity; // when the last request ended, on the clock of performance.now
   shownAt = 0; // when read last returned the reading, on the same clock
   isExpired = false; // set if the next request is due regardless of the interval
@@ -30,10 +33,17 @@ class Reading {
     this.options = options;
   }
 
+  /** Reports whether a request is in progress. */
+  get isLoading() {
+    return this.request !== undefined;
+  }
+
   /** Reports whether there is data that may no longer be true. */
   get isOld() {
     if (this.data === undefined) return false;
-    return Boolean(this.error || this.isOverdue || this.options.dependsOn?.isOld);
+    if (this.error || this.isOverdue) return true;
+    // Most routes are polled rarely or never, so their own requests would not reveal a lost connection in time.
+    return this !== heartbeat && heartbeat.isOld;
   }
 
   /** Requests the route again, as soon as no request is in progress. */
@@ -42,6 +52,7 @@ class Reading {
     redraw();
   }
 
+  /** The milliseconds from the end of a request to the next one. */
   get interval() {
     const { every = Infinity, isCostly } = this.options;
     // A costly request that has failed may have timed out, and repeating it would add to the load of the server.
@@ -49,9 +60,14 @@ class Reading {
     return isRetried ? Math.min(every, retryInterval) : every;
   }
 
+  /** The age in milliseconds at which the data counts as old. A poll may be late once. */
+  get lifetime() {
+    return this.options.isCostly ? costlyLifetime : 2 * this.interval + 5000;
+  }
+
   loadIfDue() {
     const age = performance.now() - this.finishedAt;
-    if (!this.isOverdue && age > 2 * this.interval + 5000 && this.data !== undefined) {
+    if (!this.isOverdue && age > this.lifetime) {
       this.isOverdue = true;
       redraw();
     }
@@ -60,37 +76,48 @@ class Reading {
   }
 
   async load() {
-    this.isLoading = true;
+    const request = new AbortController();
+    this.request = request;
     this.isExpired = false;
     if (this.interval > retryInterval) redraw(); // a button for refreshing shows the progress
     try {
-      this.data = await get(this.path, this.options.timeout);
+      this.data = await get(this.path, this.options.timeout, request.signal);
       this.readAt = now();
       this.error = undefined;
     } catch (error) {
+      if (request.signal.aborted) return;
       this.error = error;
     }
-    this.isLoading = false;
+    this.request = undefined;
     this.isOverdue = false;
     this.finishedAt = performance.now();
     this.options.onResult?.(this);
     redraw();
   }
+
+  /** Ends the request in progress, if there is one. It is sent again while the reading is on the screen. */
+  abort() {
+    if (!this.isLoading) return;
+    this.request.abort();
+    this.request = undefined;
+    this.isExpired = true;
+  }
 }
 
 const readings = new Map(); // by path and subject
 const shown = new Set(); // the readings that are on the screen
+let heartbeat; // the reading that has the option isHeartbeat
 
 /**
  * Returns the reading of a route, and keeps it up to date while it is on the screen. The options are:
  *
  * - every: the milliseconds between two requests. Without it, the route is requested once.
  * - timeout: the milliseconds after which a request fails.
- * - isCostly: a request that has failed is not retried automatically.
+ * - isCostly: only the user repeats the request, even if it has failed.
  * - followsEvents: the route is also requested after each event of the cluster.
  * - version: the route is also requested when this string changes. The previous data is shown meanwhile.
  * - subject: a string that identifies what the route describes. The data of another subject is never returned.
- * - dependsOn: the reading from which version or subject is taken. While its data is old, so is that of this one.
+ * - isHeartbeat: while the data of this route is old, so is all other data. It must be read before the others.
  * - onResult: a function that is called with the reading after each request.
  */
 export function read(path, options = {}) {
@@ -101,6 +128,7 @@ export function read(path, options = {}) {
   reading.options = options;
   reading.shownAt = performance.now();
   shown.add(reading);
+  if (options.isHeartbeat) heartbeat = reading;
   return reading;
 }
 
@@ -115,6 +143,9 @@ export function track(draw) {
   shown.clear();
   draw();
   for (const [key, reading] of readings) {
+    if (shown.has(reading)) continue;
+    // A browser opens only six connections to a host. Slow requests that are no longer needed could occupy them all.
+    reading.abort();
     if (performance.now() - reading.shownAt > keepUnused) readings.delete(key);
   }
   loadDue();
@@ -127,8 +158,16 @@ export function refreshAfterChange() {
   }
 }
 
-/** Discards all data. The responses to requests in progress are not shown. */
+/** Ends all requests in progress, so that they are sent again. It is for a node that has stopped responding. */
+export function abortRequests() {
+  for (const reading of readings.values()) {
+    reading.abort();
+  }
+}
+
+/** Discards all data, and ends the requests in progress. */
 export function forgetReadings() {
+  abortRequests();
   readings.clear();
   shown.clear();
 }

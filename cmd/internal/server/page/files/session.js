@@ -4,24 +4,17 @@ import { NoResponseError, setNodes, switchBack, switchToNext, token, usesOtherNo
 import { $, render } from "./dom.js";
 import { followEvents, forgetEvents } from "./events.js";
 import { second, sentence } from "./format.js";
-import { forgetReadings, read } from "./readings.js";
+import { abortRequests, forgetReadings, read } from "./readings.js";
 import { redraw } from "./screen.js";
-
-/** The reading of the overview for the current token; undefined while there is no token. */
-let current;
 
 /** Returns the reading of the overview, or undefined if the user has not entered a token. */
 export function readOverview() {
+  if (!token.get()) return undefined;
   const zone = -new Date().getTimezoneOffset();
-  const options = { every: 2 * second, followsEvents: true, onResult };
-  current = token.get() ? read(`overview?zone=${zone}`, options) : undefined;
-  return current;
+  return read(`overview?zone=${zone}`, { every: 2 * second, followsEvents: true, isHeartbeat: true, onResult });
 }
 
-function onResult(reading) {
-  // The response is for a token that the user has since replaced.
-  if (reading !== current) return;
-  const { data, error } = reading;
+function onResult({ data, error }) {
   if (!error) {
     setNodes(data.nodes.map((node) => node.api));
     followEvents();
@@ -32,13 +25,15 @@ function onResult(reading) {
     logOut(error.message);
     return;
   }
-  if (error instanceof NoResponseError && !error.isObsolete) switchToNext();
+  if (error instanceof NoResponseError && !error.isObsolete) {
+    switchToNext();
+    abortRequests();
+  }
   if (!data) render($("login-error"), sentence(error.message), " Retrying…");
 }
 
 /** Discards the token and the cluster's data. */
 function forget() {
-  current = undefined;
   token.forget();
   forgetReadings();
   forgetEvents();

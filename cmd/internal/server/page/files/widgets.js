@@ -1,6 +1,6 @@
 // Small elements that several views use. A tone is "good", "info", "warn", "bad" or "faint".
 import { link, urlWith } from "./address.js";
-import { classes, element } from "./dom.js";
+import { element } from "./dom.js";
 import { inFull, moment, percent } from "./format.js";
 import { icon } from "./icons.js";
 
@@ -78,14 +78,16 @@ export function scroller(label, ...content) {
 }
 
 /**
- * Returns a table. Each column has a title, a function cell that returns the content for a row, and optionally a class:
- * "number" aligns it to the right, "wide" gives it the spare width, and "optional" hides it on a phone. keyOf returns a
- * string that identifies a row.
+ * Returns a table. keyOf returns a string that identifies a row. Each column has:
+ *
+ * - title, and optionally help, which explains it in a tooltip.
+ * - cell: a function that returns the content for a row.
+ * - class, optionally: "number" aligns it right, "wide" gives it the spare width, and "optional" hides it on a phone.
  */
 export function table({ label, columns, rows, keyOf }) {
-  const heading = (column) => element("th", { scope: "col", class: classes(column.class) }, column.title);
+  const heading = (column) => element("th", { scope: "col", class: column.class, title: column.help }, column.title);
   const line = (row) => {
-    const cells = columns.map((column) => element("td", { class: classes(column.class) }, column.cell(row)));
+    const cells = columns.map((column) => element("td", { class: column.class }, column.cell(row)));
     return element("tr", { "data-key": keyOf(row) }, cells);
   };
   const head = element("thead", {}, element("tr", {}, columns.map(heading)));

@@ -16,7 +16,7 @@ function draw(overviewReading) {
   const overview = overviewReading.data;
   // Without a node, the routes describe the primary, so their data is void once there is another one.
   const node = parameter("node") || undefined;
-  const options = { subject: node ?? overview.status.primary, dependsOn: overviewReading, isCostly: true };
+  const options = { subject: node ?? overview.status.primary, isCostly: true };
   const statements = readStatements(node, options);
   const sizes = readSizes(node, options);
   const refresh = refresher("refresh", "Statements and sizes read at", [statements, sizes]);

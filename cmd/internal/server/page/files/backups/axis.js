@@ -5,6 +5,7 @@ import { TimeScale } from "../charts/scale.js";
 import { timeAfterKey } from "../charts/slider.js";
 import { classes, element } from "../dom.js";
 import { day, exactly, hour, millis, percent, second } from "../format.js";
+import { redraw } from "../screen.js";
 import { choice } from "../widgets.js";
 import { choose, chooseTime, chosenTime } from "./target.js";
 
@@ -22,6 +23,14 @@ const chosenSpan = () => spans.find(({ name }) => name === parameter("span")) ??
 export function spanChoice() {
   const options = spans.map(({ name, label }) => [name, label]);
   return choice({ label: "Time range", name: "span", options, current: chosenSpan().name });
+}
+
+/** The time that a click would choose; undefined unless the pointer is over the axis. */
+let pointedAt;
+
+function pointAt(time) {
+  pointedAt = time;
+  redraw();
 }
 
 function scaleOf(repository, now) {
@@ -50,7 +59,9 @@ export function axis(repository, now) {
     onpointermove: (pointer) => {
       const isDragging = pointer.buttons === 1;
       if (isDragging) chooseTime(scale.timeUnder(pointer));
+      pointAt(isDragging ? undefined : scale.timeUnder(pointer));
     },
+    onpointerleave: () => pointAt(undefined),
     onkeydown: (key) => {
       const to = timeAfterKey(key, scale, position, Math.max(scale.length / 200, second));
       if (to !== undefined) chooseTime(to);
@@ -62,7 +73,8 @@ export function axis(repository, now) {
     "div",
     attributes,
     rows.map(([, items]) => element("div", { class: "lane" }, items)),
-    chosen !== undefined && scale.includes(chosen) && handle(chosen, scale),
+    pointedAt !== undefined && handle(scale, pointedAt, "pointed"),
+    chosen !== undefined && scale.includes(chosen) && handle(scale, chosen, "chosen"),
   );
   const laneNames = element("div", { class: "lane-names", "aria-hidden": "true" }, names);
   return [element("div", { class: "timeline" }, laneNames, slider, scale.labels(8)), legend(symbols)];
@@ -120,8 +132,12 @@ function marker(scale, at, kind, text, target) {
   });
 }
 
-function handle(at, scale) {
+function handle(scale, at, kind) {
   // Shifting the label by its own position keeps it within the axis at both ends.
   const style = { translate: `-${percent(scale.fractionOf(at))}` };
-  return element("span", { class: "handle", style: scale.styleAt(at) }, element("span", { style }, exactly(at)));
+  return element(
+    "span",
+    { class: `handle ${kind}`, style: scale.styleAt(at) },
+    element("span", { style }, exactly(at)),
+  );
 }

@@ -1,7 +1,7 @@
 // The commands that open or restore the chosen target. The page never restores anything itself.
 import { copyable } from "../copy.js";
 import { element } from "../dom.js";
-import { exactly, minute, sentence } from "../format.js";
+import { exactly, minute, sentence, zoneOffset } from "../format.js";
 import { panel, skeleton, whenRead } from "../panel.js";
 import { read, withQuery } from "../readings.js";
 import { callout, code, part, placeholder } from "../widgets.js";
@@ -47,7 +47,7 @@ function timeField(chosen) {
 
 /** Returns a time as the value of a datetime-local field, which is in the browser's time zone. */
 function localTime(time) {
-  const shifted = new Date(time - new Date(time).getTimezoneOffset() * minute);
+  const shifted = new Date(time + zoneOffset(time));
   return shifted.toISOString().slice(0, "2006-01-02T15:04:05".length);
 }
 

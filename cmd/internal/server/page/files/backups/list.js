@@ -2,7 +2,7 @@
 import { element } from "../dom.js";
 import { ago, bytes, counted, duration, exactly, millis, sentence } from "../format.js";
 import { panel } from "../panel.js";
-import { badge, faint, list, part, table, time } from "../widgets.js";
+import { badge, faint, list, part, scroller, table, time } from "../widgets.js";
 import { targetLink } from "./target.js";
 
 const columns = [
@@ -12,9 +12,19 @@ const columns = [
     class: "number optional",
     cell: (backup) => duration(millis(backup.finished) - millis(backup.started)),
   },
-  { title: "Size", class: "number", cell: (backup) => bytes(backup.size) },
-  { title: "Stored", class: "number optional", cell: (backup) => bytes(backup.stored) },
-  { title: "Added", class: "number optional", cell: (backup) => bytes(backup.added) },
+  { title: "Size", help: "The size of the files", class: "number", cell: (backup) => bytes(backup.size) },
+  {
+    title: "Stored",
+    help: "The size in the repository",
+    class: "number optional",
+    cell: (backup) => bytes(backup.stored),
+  },
+  {
+    title: "Added",
+    help: "The stored part that earlier backups do not share",
+    class: "number optional",
+    cell: (backup) => bytes(backup.added),
+  },
   { title: "Verified", cell: verified },
 ];
 
@@ -23,9 +33,14 @@ export function listPanel(reading, { name, backups, points, gaps }) {
   const tools = faint(`${counted(backups.length, "backup")} in ${name}`);
   return panel({ id: "backup-list", title: "Backups", reading, tools }, () => [
     table({ label: "Backups, newest first", columns, rows: backups.toReversed(), keyOf: (backup) => backup.id }),
-    part("Restore points", list("points", points.map(point).reverse())),
-    part("Gaps", list("gaps", gaps.map(gap).reverse())),
+    listPart("Restore points", points.map(point)),
+    listPart("Gaps", gaps.map(gap)),
   ]);
+}
+
+/** Returns the items newest first under a title, or nothing if there are none. */
+function listPart(title, items) {
+  return items.length > 0 && part(title, scroller(title, list("moments", items.reverse())));
 }
 
 function description({ id, name, node, finished, method, note, tone, verification }) {

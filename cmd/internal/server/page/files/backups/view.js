@@ -5,7 +5,7 @@ import { element } from "../dom.js";
 import { exactly, minute, sentence } from "../format.js";
 import { panel, refresher } from "../panel.js";
 import { read } from "../readings.js";
-import { callout, choice, facts, placeholder, time } from "../widgets.js";
+import { callout, choice, code, facts, placeholder, time } from "../widgets.js";
 import { axis, spanChoice } from "./axis.js";
 import { commandsPanel } from "./commands.js";
 import { listPanel } from "./list.js";
@@ -18,12 +18,14 @@ const axisPanel = { id: "restorable", title: "Restorable periods" };
 function draw(overviewReading) {
   const overview = overviewReading.data;
   const status = overview.status.backups;
-  if (!status) return panel({ ...axisPanel, reading: overviewReading }, noRepository);
+  if (!status) {
+    return panel({ ...axisPanel, reading: overviewReading }, overview.status.revision ? noRepository : noSpec);
+  }
 
   // The route lists the whole archive, so it is requested when the overview shows a change, and otherwise rarely.
-  const version = `${status.count} ${status.last?.id} ${status.last_verified} ${status.running?.length}`;
-  const options = { version, every: 5 * minute, timeout: 2 * minute, dependsOn: overviewReading };
-  const reading = read("backup/overview", options);
+  const { primary, raft } = overview.status;
+  const version = [primary, raft.has_quorum, status.count, status.last_verified, status.running?.length].join();
+  const reading = read("backup/overview", { version, every: 2 * minute, timeout: 2 * minute });
   const repositories = reading.data?.repositories ?? [];
   const repository = repositories.find(({ name }) => name === parameter("repository")) ?? repositories[0];
   const hasBackups = repository?.backups.length > 0;
@@ -36,6 +38,10 @@ function draw(overviewReading) {
     panel({ ...axisPanel, reading, tools }, ({ now }) => [contents(repository, now), schedule(overview.backups)]),
     hasBackups && [commandsPanel(reading, repository), listPanel(reading, repository)],
   ];
+}
+
+function noSpec() {
+  return placeholder("backups", "This cluster has no backups", "No spec has been applied yet.");
 }
 
 function noRepository() {
@@ -54,7 +60,7 @@ function contents(repository, now) {
   if (error) return placeholder("bad", `Repository ${name} cannot be read`, sentence(error));
   const damages = damage.map((text) => callout("bad", sentence(text)));
   if (backups.length === 0) {
-    const advice = "No moment can be restored before the first backup. Take one with ramctrl backup create.";
+    const advice = ["No moment can be restored until one is taken, as with ", code("ramctrl backup create"), "."];
     return [damages, placeholder("backups", `Repository ${name} has no backup yet`, advice)];
   }
   return [answer(periods, repository.gaps), damages, axis(repository, now)];

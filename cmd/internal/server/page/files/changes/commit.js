@@ -1,12 +1,9 @@
 // A Git commit.
 import { element } from "../dom.js";
-import { badge } from "../widgets.js";
+import { badge, faint } from "../widgets.js";
 
 /** Returns the abbreviated ID of a commit, as ramctrl prints it. */
 export const commitId = (id) => element("code", { class: "commit-id", title: id }, id.slice(0, 10));
-
-/** Returns text that must not reorder its neighbors, as right-to-left control characters in it could. */
-export const isolated = (text) => element("bdi", {}, text);
 
 /** Returns the subject of a commit, with its ID and author below. */
 export function commitSummary({ id, subject, author, signer, tag }) {
@@ -14,7 +11,7 @@ export function commitSummary({ id, subject, author, signer, tag }) {
     "p",
     { class: "origin" },
     commitId(id),
-    isolated(author),
+    faint(author),
     tag && badge("faint", tag),
     signer && badge("good", `signed by ${signer}`),
   );

@@ -15,7 +15,7 @@ export function driftPanel(reading) {
   return panel({ id: "drift", title: "Drift", reading }, ({ drift, status }) => {
     if (drift?.length > 0) return scroller("Manual changes", list("rows", drift.map(item).reverse()));
     if (!status.raft.has_quorum) return nothing("warn", "Without a quorum, manual changes are unknown.");
-    return nothing("good", "No manual change is in effect, or was reverted recently.");
+    return nothing("good", "No manual changes are in effect, and none were reverted recently.");
   });
 }
 

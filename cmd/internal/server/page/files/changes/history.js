@@ -5,13 +5,13 @@ import { ago, counted } from "../format.js";
 import { panel, whenRead } from "../panel.js";
 import { read } from "../readings.js";
 import { badge, faint, list, nothing, placeholder, scroller, time } from "../widgets.js";
-import { commitId, isolated } from "./commit.js";
+import { commitId } from "./commit.js";
 import { diff } from "./diff.js";
 
 /** Returns the panel for the reading of the overview. */
 export function historyPanel(overviewReading) {
   const current = overviewReading.data.status.revision;
-  const reading = read("history", { version: current, dependsOn: overviewReading });
+  const reading = read("history", { version: current });
   const tools = reading.data?.length > 0 && faint(counted(reading.data.length, "revision"));
   return panel({ id: "history", title: "History", reading, tools }, (revisions) => {
     if (!revisions?.length) {
@@ -24,14 +24,14 @@ export function historyPanel(overviewReading) {
 }
 
 function item({ number, at, by, message, origin }, isCurrent, isChosen) {
-  const author = origin ? [commitId(origin.commit.id), isolated(origin.commit.author)] : isolated(by);
+  const author = origin ? [commitId(origin.commit.id), faint(origin.commit.author)] : faint(by);
   const summary = link(
     urlWith({ revision: isChosen ? 0 : number }), // no revision has the number 0
     { "data-revision": number, "aria-expanded": String(isChosen) },
     element("span", { class: "number" }, number),
     element("span", { class: "bold" }, origin?.commit.subject || message || `Revision ${number}`),
     element("span", { class: "when" }, isCurrent && badge("info", "current"), time(at, ago)),
-    element("span", { class: "origin" }, author, origin?.approved_by && isolated(`approved by ${origin.approved_by}`)),
+    element("span", { class: "origin" }, author, origin?.approved_by && faint(`approved by ${origin.approved_by}`)),
   );
   return element("li", { "data-key": number }, summary, isChosen && revisionDiff(number));
 }

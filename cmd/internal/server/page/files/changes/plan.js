@@ -2,15 +2,17 @@
 import { element } from "../dom.js";
 import { capital, sentence } from "../format.js";
 import { icon } from "../icons.js";
-import { callout, faint, list, part } from "../widgets.js";
+import { callout, faint, list, part, scroller } from "../widgets.js";
 import { diff } from "./diff.js";
 
 /** Returns the parts of a plan. */
 export function planParts({ changes, effects, steps, blocked, warnings }) {
+  // A long diff must not push the steps off the screen.
+  const difference = changes?.length > 0 && scroller("Changes to the spec", diff(changes));
   return [
     blocked?.map(({ reason }) => callout("bad", sentence(reason))),
     part("Effects", list("effects", (effects ?? []).map(effect))),
-    part("Changes to the spec", diff(changes)),
+    part("Changes to the spec", difference),
     part("Steps", steps?.length > 0 && element("ol", { class: "steps planned" }, steps.map(step))),
     warnings?.map((warning) => callout("warn", sentence(warning))),
   ];

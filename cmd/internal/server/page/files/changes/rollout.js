@@ -10,17 +10,17 @@ const stepIcons = { pending: "pending", running: "running", done: "good", skippe
 
 /** Returns the panel for the reading of an overview that has a rollout. */
 export function rolloutPanel(reading) {
-  const { rollout } = reading.data;
+  const { rollout, status } = reading.data;
   const title = rollout.state === "running" ? "Rollout" : "Latest rollout";
-  return panel({ id: "rollout", title, reading, tools: outcome(rollout) }, () => [
+  return panel({ id: "rollout", title, reading, tools: outcome(rollout, status.raft) }, () => [
     progress(rollout),
     rollout.problems.map((problem) => callout("bad", sentence(problem))),
     element("ol", { class: "steps" }, rollout.steps.map(step)),
   ]);
 }
 
-function outcome({ state, problems }) {
-  if (state === "running") return badge("info", "In progress");
+function outcome({ state, problems }, raft) {
+  if (state === "running") return raft.has_quorum ? badge("info", "In progress") : badge("warn", "Last known state");
   if (state === "superseded") return badge("faint", "Superseded");
   return problems.length > 0 ? badge("bad", "Ended with problems") : badge("good", "Done");
 }
@@ -37,7 +37,7 @@ function progress(rollout) {
       "span",
       {},
       `Revision ${revision} `,
-      faint(`run ${run}`, by && ` by ${by}`, ", started ", time(started, ago)),
+      faint(`· run ${run}`, by && ` by ${by}`, ", started ", time(started, ago)),
     ),
     faint(`${done} of ${counted(steps.length, "step")} done in ${elapsed(rollout.elapsed_ns)}`),
   );

@@ -22,7 +22,7 @@ const isRollingOut = (overview) => overview.rollout?.state === "running";
 function draw(reading) {
   const present = [waitingPanel(reading), reading.data.rollout && rolloutPanel(reading)];
   // A long plan must not push a rollout that is in progress off the screen.
-  if (isRollingOut(reading.data)) present.reverse();
+  if (reading.data.pending && isRollingOut(reading.data)) present.reverse();
   return [
     element("div", { class: "column" }, present),
     element("div", { class: "column" }, historyPanel(reading), driftPanel(reading)),

@@ -1,12 +1,11 @@
 // The change that has not been applied yet, and its approval.
 import { post } from "../cluster.js";
-import { copyable } from "../copy.js";
 import { actionButton, offerChange, openDialog, showContent } from "../dialog.js";
 import { element } from "../dom.js";
 import { ago, capital, minute, sentence } from "../format.js";
 import { panel } from "../panel.js";
 import { read } from "../readings.js";
-import { badge, callout, code, facts, list, nothing, part, time } from "../widgets.js";
+import { badge, callout, code, facts, faint, list, nothing, part, time } from "../widgets.js";
 import { commitId, commitSummary } from "./commit.js";
 import { diff } from "./diff.js";
 import { effect, planParts } from "./plan.js";
@@ -16,14 +15,20 @@ export function waitingPanel(overviewReading) {
   const { pending: subject, status } = overviewReading.data;
   const title = "Next change";
   if (!subject) {
-    return panel({ id: "next", title, reading: overviewReading }, () => [nothingWaits(status), source(status.source)]);
+    return panel({ id: "next", title, reading: overviewReading }, () => [
+      nothingWaits(status),
+      sourceFacts(status.source),
+    ]);
   }
   // The route checks the hosts, so it is not polled. The overview shows when its result has changed.
-  const reading = read("pending", { subject, timeout: 2 * minute, dependsOn: overviewReading });
+  const reading = read("pending", { subject, timeout: 2 * minute });
   const pending = reading.data;
-  const tools = pending?.title && badge(pending.tone || "info", pending.title);
+  const tools = pending?.title && [
+    faint("Planned ", time(reading.readAt, ago)),
+    badge(pending.tone || "info", pending.title),
+  ];
   return panel({ id: "waiting", title, reading, tools }, () => {
-    return [pending.kind ? description(reading) : nothingWaits(status), source(status.source)];
+    return [pending.kind ? description(reading, status.source) : nothingWaits(status), sourceFacts(status.source)];
   });
 }
 
@@ -35,7 +40,7 @@ function nothingWaits(status) {
   return nothing("good", "No change is waiting.");
 }
 
-function description(reading) {
+function description(reading, source) {
   const { commit, by, reasons, summary, plan, approval, command, tone } = reading.data;
   const mayApprove = approval && !reading.isOld;
   const head = element(
@@ -48,13 +53,17 @@ function description(reading) {
   const reason = (text) => element("p", {}, sentence(text));
   return [
     head,
-    reasons.length > 0 && callout(tone || "info", reasons.map(reason)),
+    summary && element("p", {}, sentence(summary)),
+    command && !approval && nextStep(command, source),
+    part("Why it has not been applied", reasons.length > 0 && callout(tone || "info", reasons.map(reason))),
     plan && planParts(plan),
-    summary && element("p", { class: "bold" }, sentence(summary)),
-    command &&
-      !approval &&
-      part("In a terminal", copyable({ id: "command-next", label: "Copy the command", text: command })),
   ];
+}
+
+/** Returns the command that moves the change on, for a user who has no button for it. */
+function nextStep(command, source) {
+  if (source?.state === "awaiting_approval") return nothing("lock", "Only an admin can approve it: ", code(command));
+  return nothing("arrow", "Next step: ", code(command));
 }
 
 /** Opens the dialog. The request is taken from the same response as the text, even if a newer one arrives. */
@@ -74,7 +83,7 @@ function confirmApproval(reading) {
   offerChange("Approve", () => post("source/approve", approval).finally(() => reading.refresh()));
 }
 
-function source(status) {
+function sourceFacts(status) {
   if (!status) return element("p", { class: "footnote" }, "This cluster follows no Git repository.");
   const pairs = [
     ["Repository", code(status.url)],

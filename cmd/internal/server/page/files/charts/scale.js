@@ -1,6 +1,6 @@
 // The axes of charts.
 import { element } from "../dom.js";
-import { clock, date, day, hour, millis, minute, percent, second } from "../format.js";
+import { clock, date, day, hour, millis, minute, percent, second, zoneOffset } from "../format.js";
 
 /** The distances between two labels of a time axis, from which the smallest that fits is used. */
 const tickSteps = [
@@ -45,11 +45,11 @@ export class TimeScale {
   /** Returns a row of at most maxCount labels, at round times of the browser's time zone. */
   labels(maxCount) {
     const step = tickSteps.find((length) => this.length / length <= maxCount) ?? tickSteps.at(-1);
-    const zone = -new Date(this.end).getTimezoneOffset() * minute;
+    const zone = zoneOffset(this.start);
     const last = this.end - 0.035 * this.length; // a later label would stick out
     const labels = [];
     for (let local = Math.ceil((this.start + zone) / step) * step; local - zone <= last; local += step) {
-      const at = local - zone;
+      const at = local - zoneOffset(local - zone); // daylight saving time may begin or end on the axis
       const isMidnight = local % day === 0;
       labels.push(element("span", { style: this.styleAt(at) }, isMidnight ? date(at) : clock(at)));
     }

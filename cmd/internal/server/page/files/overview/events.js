@@ -2,11 +2,12 @@
 import { element } from "../dom.js";
 import { events } from "../events.js";
 import { panel } from "../panel.js";
-import { faint, list, nothing, scroller, time, toneOf } from "../widgets.js";
+import { badge, faint, list, nothing, scroller, time, toneOf } from "../widgets.js";
 
 /** Returns the panel. The events are as old as the reading of the overview, which uses the same node. */
 export function eventsPanel(reading) {
-  return panel({ id: "events", title: "Events", reading }, () => {
+  const tools = !reading.data.status.raft.has_quorum && badge("warn", "Not updated without a quorum");
+  return panel({ id: "events", title: "Events", reading, tools }, () => {
     if (events.length === 0) return nothing("clock", "No events have been received.");
     return scroller("Latest events", list("rows", events.map(item)));
   });
