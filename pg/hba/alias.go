@@ -17,8 +17,18 @@ var databaseKeywords = []string{"all", "sameuser", "samerole", "samegroup", "rep
 // ExtendLine returns a line of pg_hba.conf in which each name is followed by its alias. The rest of the text is
 // unchanged, as is a line that cannot be parsed. Regular expressions are not evaluated.
 func (a Aliases) ExtendLine(line string) string {
+	return a.rewrite(line, func(name, alias string) string { return name + "," + alias })
+}
+
+// RenameLine is like ExtendLine, but replaces each name with its alias.
+func (a Aliases) RenameLine(line string) string {
+	return a.rewrite(line, func(_, alias string) string { return alias })
+}
+
+// rewrite replaces each item of the database and role fields that has an alias with the result of combine.
+func (a Aliases) rewrite(line string, combine func(name, alias string) string) string {
 	const databaseField, roleField = 1, 2
-	var extended strings.Builder
+	var rewritten strings.Builder
 	rest := line
 	for field := 0; field <= roleField; {
 		next := strings.TrimLeft(rest, " \t\r,")
@@ -33,7 +43,9 @@ func (a Aliases) ExtendLine(line string) string {
 		if continues {
 			end-- // the comma
 		}
-		extended.WriteString(rest[:end])
+		start := len(rest) - len(next)
+		rewritten.WriteString(rest[:start])
+		item := rest[start:end]
 		rest = rest[end:]
 		alias := ""
 		switch field {
@@ -43,13 +55,14 @@ func (a Aliases) ExtendLine(line string) string {
 			alias = a.ofRole(token)
 		}
 		if alias != "" {
-			extended.WriteString("," + alias)
+			item = combine(item, alias)
 		}
+		rewritten.WriteString(item)
 		if !continues {
 			field++
 		}
 	}
-	return extended.String() + rest
+	return rewritten.String() + rest
 }
 
 // IdentLine returns a line of pg_ident.conf that maps the same users to the alias of the line's role. It returns an

@@ -29,6 +29,18 @@ func TestExtendLine(t *testing.T) {
 	}
 }
 
+func TestRenameLine(t *testing.T) {
+	for line, want := range map[string]string{
+		"host shop clerk 10.0.0.0/8 md5 # shop": "host orders app 10.0.0.0/8 md5 # shop",
+		`local  a, "shop",b +clerk,c reject`:    `local  a, orders,b +app,c reject`,
+		"host clerk shop clerk md5":             "host clerk shop clerk md5",
+	} {
+		if got := aliases.RenameLine(line); got != want {
+			t.Errorf("RenameLine(%q) = %q, want %q", line, got, want)
+		}
+	}
+}
+
 func TestIdentLine(t *testing.T) {
 	for line, want := range map[string]string{
 		"certs web clerk": `"certs" "web" app`,
