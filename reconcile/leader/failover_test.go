@@ -277,7 +277,7 @@ func TestAnEventReportsBlockedWrites(t *testing.T) {
 	leadConverged(t, &peers{}, []string{"b", "c"}, func(s *store) {
 		count := func() (events int) {
 			for _, e := range s.Record().Events {
-				if strings.HasPrefix(e.Message, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate") {
+				if strings.HasPrefix(e.Message, "WRITES WAIT: commits need any 1 of the standbys b, c, but none of them is replicating") {
 					events++
 				}
 			}

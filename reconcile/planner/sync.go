@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
@@ -275,12 +274,7 @@ func (d *syncPlanner) activationOf(current state.Assignment, set state.SyncSet) 
 	return activation
 }
 
-func describeSyncSet(s state.SyncSet) string {
-	if s.K == 0 {
-		return "commits wait for no standby"
-	}
-	return fmt.Sprintf("commits wait for any %d of the standbys %s", s.K, strings.Join(s.Members, ", "))
-}
+func describeSyncSet(s state.SyncSet) string { return "commits wait for " + state.DescribeStandbys(s) }
 
 // StopReplicationBlocker returns why an operator may not stop replication to a node, or an empty string. Stopping is
 // rejected if commits would wait for a lagging standby. It is also rejected if they would wait indefinitely, unless the

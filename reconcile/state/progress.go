@@ -26,7 +26,7 @@ func (r *Record) beginRun(at time.Time, by string, trigger Trigger, steps []RunS
 	r.addEvent(at, Event{
 		Kind: EventRun, Severity: Info,
 		Message: fmt.Sprintf("run %d started", r.LastRun),
-		Reason:  fmt.Sprintf("%s by %s", trigger, by),
+		Reason:  trigger.describe(by),
 	})
 }
 

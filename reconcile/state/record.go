@@ -5,6 +5,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -307,6 +308,20 @@ type SyncSet struct {
 
 // EqualSyncSets reports whether two sync sets are equal. Their members must be sorted.
 func EqualSyncSets(a, b SyncSet) bool { return a.K == b.K && slices.Equal(a.Members, b.Members) }
+
+// DescribeStandbys returns the standbys that must confirm a commit, as in "standby b" or "any 1 of the standbys b, c".
+func DescribeStandbys(s SyncSet) string {
+	members := strings.Join(s.Members, ", ")
+	switch {
+	case s.K == 0:
+		return "no standby"
+	case s.K == 1 && len(s.Members) == 1:
+		return "standby " + members
+	case s.K == len(s.Members):
+		return "all of the standbys " + members
+	}
+	return fmt.Sprintf("any %d of the standbys %s", s.K, members)
+}
 
 // Synchronous reports whether there are sync sets, and each makes commits wait for a standby.
 func Synchronous(sets []SyncSet) bool {

@@ -63,6 +63,23 @@ const (
 	TriggerRelease   Trigger = "release"
 )
 
+// describe returns the reason for the event of a new revision or run. by is the author of the command.
+func (t Trigger) describe(by string) string {
+	switch t {
+	case TriggerApply:
+		return "applied by " + by
+	case TriggerWatch:
+		return "a watched spec file has changed (" + by + ")"
+	case TriggerSource:
+		return "the Git source has a new commit"
+	case TriggerReconcile:
+		return "the nodes do not match their desired state"
+	case TriggerRotate:
+		return "a rotation of the secrets was requested by " + by
+	}
+	return "the " + string(t) + " was requested by " + by
+}
+
 // Run is one execution of a plan. It is only a history of the steps taken and their reasons: the next step always
 // follows from a new plan, never from the run.
 type Run struct {

@@ -202,7 +202,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.addEvent(at, Event{
 			Kind: EventSpec, Severity: Info,
 			Message: fmt.Sprintf("revision %d accepted", r.Revision),
-			Reason:  fmt.Sprintf("%s by %s", cmd.Trigger, by),
+			Reason:  cmd.Trigger.describe(by),
 		})
 		r.beginNotified()
 		r.updateEndedArchives(at)
@@ -540,10 +540,7 @@ func (r *Record) activateSync(at time.Time, cmd ActivateSync) error {
 // always Info, because package health decides whether the set is a problem.
 func (r *Record) syncEvent() Event {
 	current := r.Sync.Current
-	e := Event{Kind: EventSync, Severity: Info, Message: "commits wait for no standby"}
-	if current.K > 0 {
-		e.Message = fmt.Sprintf("commits wait for %d of %s", current.K, strings.Join(current.Members, ", "))
-	}
+	e := Event{Kind: EventSync, Severity: Info, Message: "commits wait for " + DescribeStandbys(current)}
 	requiresQuorum := r.Spec != nil && r.Spec.Replication.Mode == spec.ModeQuorum
 	degraded := requiresQuorum && current.K < r.Spec.Replication.SyncStandbys
 	if !degraded {

@@ -30,7 +30,7 @@ func TestDivergedStandbyDoesNotConfirmCommits(t *testing.T) {
 		cause(node)
 		c.Until("commits wait only for "+standby, func() bool {
 			return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool {
-				return e.Message == "commits wait for 1 of "+standby
+				return e.Message == "commits wait for standby "+standby
 			})
 		})
 	}

@@ -66,7 +66,7 @@ func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 		Nodes:        []string{"a", "b", "w"}, Witnesses: []string{"w"},
 		Cluster: "notify \"page\" {\n  url = \"" + receiver.URL + "\"\n}\n",
 	})
-	const waits = "WRITES WAIT: commits need 1 of b, and 0 of them replicate"
+	const waits = "WRITES WAIT: commits need standby b, which is not replicating"
 	seq := c.LastEvent()
 	c.KillTree("b")
 	c.Await("status reports the blocked writes", func(status.Status) error { return c.Health().FailedWith(waits) })

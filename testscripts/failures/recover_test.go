@@ -130,7 +130,7 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 	c.Part("the known state and the possible loss are shown", func(t *testing.T) {
 		cluster.CheckContains(t, runRecover(t, c, survivor),
 			"Node "+survivor+" of cluster test", "revision 1, nodes a, b, c", "this node, of term 1", survivor+" (this node)",
-			"commits       wait for 1 of "+strings.Join(lost, ", "), "ago",
+			"commits       wait for any 1 of the standbys "+strings.Join(lost, ", "), "ago",
 			"Acknowledged writes, if the lost nodes promoted another node",
 			strings.Join(lost, " or ")+" started again", "is the only voter of cluster test now", "raft.lost-1", "identity-")
 		again := runRecover(t, c, survivor)

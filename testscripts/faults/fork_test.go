@@ -103,7 +103,7 @@ func (c *Cluster) awaitSoleSyncStandby(seq uint64, node string) {
 	c.T().Helper()
 	c.Until("commits wait for node "+node+" alone", func() bool {
 		return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool {
-			return e.Kind == state.EventSync && e.Message == "commits wait for 1 of "+node
+			return e.Kind == state.EventSync && e.Message == "commits wait for standby "+node
 		})
 	})
 }

@@ -79,7 +79,9 @@ func (c *Cluster) stallLink(w *Writer, own, other []string) {
 	c.Net.Split(own, other)
 	limit := w.Acknowledged() + 1 // one may have been confirmed already
 	c.Await("the standbys of the other zone have lost their connections", func(s status.Status) error {
-		if !strings.Contains(s.WritesWait, "0 of them replicate") {
+		noneReplicates := strings.Contains(s.WritesWait, "none of them is replicating") ||
+			strings.Contains(s.WritesWait, "which is not replicating")
+		if !noneReplicates {
 			return fmt.Errorf("the problems are %q", s.Problems())
 		}
 		return nil

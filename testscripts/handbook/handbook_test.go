@@ -213,7 +213,7 @@ func TestALostHostMayHaveBeenTheRaftLeader(t *testing.T) {
   error    node a: its ramd does not respond [node_unreachable, for 13s]
 `
 	const leader = `  a     unknown  unreachable  10.0.0.11:5432         -  -            -    -  -    never
-  error    node a: its ramd has not reported yet [node_unreachable, for 12s]
+  error    node a: its ramd has not reported to the current Raft leader [node_unreachable, for 12s]
 `
 	if diff := cmp.Diff(normalize(follower), normalize(leader)); diff != "" {
 		t.Errorf("(-follower +leader):\n%s", diff)

@@ -99,7 +99,7 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	}
 	c.Until("ramctrl nodes replication status shows the stop", func() bool {
 		shown := c.CtlOK("replication", "status")
-		return strings.Contains(shown, "commits wait for 1 of b.") && strings.Contains(shown, "stopped by an operator")
+		return strings.Contains(shown, "commits wait for standby b.") && strings.Contains(shown, "stopped by an operator")
 	})
 	c.Exec("a", "CREATE TABLE while_c_waits ()")
 	c.CtlOK("restart", "c", "--auto-approve")

@@ -95,7 +95,7 @@ func describeSync(rec *state.Record) string {
 	var sets []string
 	for _, s := range rec.Sync.All() {
 		if s.K > 0 {
-			sets = append(sets, fmt.Sprintf("%d of %s", s.K, strings.Join(s.Members, ", ")))
+			sets = append(sets, state.DescribeStandbys(s))
 		}
 	}
 	if len(sets) == 0 {

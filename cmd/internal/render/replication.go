@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/monitor/status"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Replication formats the replication status of the standbys, and the WAL retained by the primary's slots.
@@ -75,7 +76,8 @@ func commitsWaitFor(r status.Replication) string {
 	case r.SyncStandbys == 0:
 		return fmt.Sprintf("Primary %s: commits do not wait for a standby.", r.Primary)
 	}
-	return fmt.Sprintf("Primary %s: commits wait for %d of %s.", r.Primary, r.SyncStandbys, strings.Join(r.Synchronous, ", "))
+	set := state.SyncSet{K: r.SyncStandbys, Members: r.Synchronous}
+	return fmt.Sprintf("Primary %s: commits wait for %s.", r.Primary, state.DescribeStandbys(set))
 }
 
 func receiver(s status.StandbyStatus) cell {

@@ -67,7 +67,7 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 		{"b", pg.Diagnostics{XID: aged(21e8)}, "", ""}, // the primary reports it
 		{"a", pg.Diagnostics{MultiXact: aged(21e8)}, "multixact IDs", ""},
 		{"a", pg.Diagnostics{WriteError: "test error"}, "rejects writes: test error", ""},
-		{"a", pg.Diagnostics{CommitWait: time.Minute}, "no confirmation for 1m", ""},
+		{"a", pg.Diagnostics{CommitWait: time.Minute}, "a commit has waited 1m", ""},
 		{"b", pg.Diagnostics{ChecksumFailures: 1, ChecksumDatabase: "shop"}, "ramctrl nodes reinit b", ""},
 		{"b", pg.Diagnostics{LoggedFault: "an I/O error"}, "", "has logged an I/O error"},
 		{"a", pg.Diagnostics{Stopped: []pg.ServerProcess{{PID: 7, Type: "checkpointer"}}}, "kill -CONT 7", ""},

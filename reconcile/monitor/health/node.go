@@ -100,7 +100,7 @@ func checkReports(c *cluster) (found List) {
 		switch {
 		case n.view.Reported:
 		case c.hasQuorum:
-			message = "its ramd has not reported yet"
+			message = "its ramd has not reported to the current Raft leader"
 		default:
 			message = "its state is not known without a Raft leader"
 		}

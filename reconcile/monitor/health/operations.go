@@ -121,7 +121,7 @@ func checkRepairs(c *cluster) List {
 		parts = append(parts, fmt.Sprintf("and %d more", more))
 	}
 	return warning("queries may return wrong results after the major upgrade: "+strings.Join(parts, "; "),
-		"ramctrl upgrade acknowledge lists the objects that need you, and can accept them as they are")
+		"ramctrl upgrade acknowledge lists the objects that need a manual repair, and can accept them as they are")
 }
 
 // OfReceiver returns the condition of a notify block whose deliveries fail. Only the notifier has that state, so Of does

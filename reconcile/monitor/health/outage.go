@@ -154,7 +154,7 @@ func checkCommits(c *cluster) List {
 	if reason == "" || !c.hasQuorum {
 		return nil
 	}
-	remedy := "start the others, or see their conditions"
+	remedy := "start the missing standbys, or see their conditions"
 	if stopped := replicationStopped(rec); stopped != "" {
 		remedy += ". An operator " + stopped
 	}
@@ -176,13 +176,18 @@ const commitWaitLimit = 10 * time.Second
 // commit.
 func BlockedWritesReason(rec *state.Record, obs state.Observed) string {
 	set, replicating := AwaitedStandbys(rec, rec.Sync.Target()), SyncStandbysOf(rec, obs).Replicating
-	primary, members := obs.Nodes[rec.Primary], strings.Join(set.Members, ", ")
+	primary := obs.Nodes[rec.Primary]
+	needed := "commits need " + state.DescribeStandbys(set)
 	switch d := primary.Report.Diagnostics; {
 	case !primary.Running():
+	case replicating < set.K && len(set.Members) == 1:
+		return needed + ", which is not replicating"
+	case replicating < set.K && replicating == 0:
+		return needed + ", but none of them is replicating"
 	case replicating < set.K:
-		return fmt.Sprintf("commits need %d of %s, and %d of them replicate", set.K, members, replicating)
+		return fmt.Sprintf("%s, but replication reaches only %d of them", needed, replicating)
 	case d != nil && d.CommitWait >= commitWaitLimit:
-		return fmt.Sprintf("commits need %d of %s, and one has had no confirmation for %s", set.K, members,
+		return fmt.Sprintf("%s, and a commit has waited %s for its confirmation", needed,
 			spec.Duration(d.CommitWait.Round(time.Second)))
 	}
 	return ""

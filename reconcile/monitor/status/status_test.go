@@ -49,7 +49,7 @@ func TestStatusDescribesNodes(t *testing.T) {
 		{"asynchronous replication", "a b; async", "", true, "a primary running; b standby running async"},
 		{"a standby with priority 0 is not synchronous", "a b c(priority=0)", "", true, "a primary running; b standby running quorum; c standby running async"},
 		{"an unreachable node", "a b", "b silent", false, "a primary running; b unknown unreachable unhealthy: its ramd does not respond"},
-		{"a node that has not reported", "a b", "b unheard", false, "a primary running; b unknown unreachable unhealthy: its ramd has not reported yet"},
+		{"a node that has not reported", "a b", "b unheard", false, "a primary running; b unknown unreachable unhealthy: its ramd has not reported to the current Raft leader"},
 		{"a stopped server", "a b", "b stopped", false, "a primary running; b unknown stopped unhealthy: PostgreSQL is stopped"},
 		{"a starting server", "a b", "b starting", false, "a primary running; b unknown starting unhealthy: PostgreSQL is starting"},
 		{"an unresponsive server", "a b", "b hung", false, "a primary running; b unknown starting unhealthy: PostgreSQL does not respond"},
@@ -215,13 +215,13 @@ func TestStatusWarns(t *testing.T) {
 		prepare          func(*state.Record)
 		want             string
 	}{
-		{"writes wait because an operator has stopped replication", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their conditions. An operator has stopped replication to c; to resume it, run ramctrl nodes replication start c"},
+		{"writes wait because an operator has stopped replication", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need any 1 of the standbys b, c, but none of them is replicating: start the missing standbys, or see their conditions. An operator has stopped replication to c; to resume it, run ramctrl nodes replication start c"},
 		{"synchronous replication is off", "a b c", "", reconciletest.AllowDegraded, "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade)"},
 		{"synchronous replication is not on yet", "a b c", "", reconciletest.WithoutSyncQuorum, "SYNCHRONOUS REPLICATION IS NOT ON YET"},
 		{"too few synchronous standbys", "a b c", "", two, "SYNCHRONOUS REPLICATION IS REDUCED: commits wait for 1 standby, but sync_standbys is 2"},
 		{"no warning in async mode", "a b c; async", "", reconciletest.WithoutSyncQuorum, ""},
-		{"writes wait", "a b c", "b idle; c silent; a without-sender c", func(*state.Record) {}, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate"},
-		{"writes wait for the first standby after a failover", "a b c", "b idle; c idle", noneConfirms, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate"},
+		{"writes wait", "a b c", "b idle; c silent; a without-sender c", func(*state.Record) {}, "WRITES WAIT: commits need any 1 of the standbys b, c, but none of them is replicating"},
+		{"writes wait for the first standby after a failover", "a b c", "b idle; c idle", noneConfirms, "WRITES WAIT: commits need any 1 of the standbys b, c, but none of them is replicating"},
 		{"the cluster is paused", "a b c", "", reconciletest.PauseRecord, "paused by ann: nothing is changed and no failover happens until ramctrl resume"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

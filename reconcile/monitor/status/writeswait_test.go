@@ -8,7 +8,7 @@ import (
 )
 
 func TestAClusterWhoseWritesWaitIsNotHealthy(t *testing.T) {
-	const want = "WRITES WAIT: commits need 1 of b, and 0 of them replicate: start the others, or see their conditions"
+	const want = "WRITES WAIT: commits need standby b, which is not replicating: start the missing standbys, or see their conditions"
 	for seen, waits := range map[string]bool{
 		"":                             false,
 		"b silent; a without-sender b": true,

@@ -25,7 +25,7 @@ func TestReplicationStatus(t *testing.T) {
 			Copies: []string{"b"}, MissingOn: []string{"c"},
 		}, {Slot: pg.Slot{Name: "search"}, Logical: true, Problem: "it is lost"}},
 	})
-	want := `Primary a: commits wait for 1 of b.
+	want := `Primary a: commits wait for standby b.
 
 STANDBY  RECEIVER                FROM  SYNC    RECEIVED   REPLAYED   RECEIVE LAG  REPLAY LAG  REPLAY DELAY
 b        streaming               a     quorum  0/5000060  0/5000000          0 B        96 B       0.0021s

@@ -206,9 +206,9 @@ func isBackupFault(err error) bool {
 }
 
 func describeChecks(c recovery.Checked) string {
-	pages := "pages were not checked, since the cluster has no checksums"
-	if c.Checksums {
-		pages = fmt.Sprintf("%d pages", c.Pages)
+	if !c.Checksums {
+		return fmt.Sprintf("restored to LSN %s, checked %d indexes but no pages, because the cluster has no data checksums",
+			c.LSN, c.Indexes)
 	}
-	return fmt.Sprintf("restored to LSN %s, checked %s and %d indexes", c.LSN, pages, c.Indexes)
+	return fmt.Sprintf("restored to LSN %s, checked %d pages and %d indexes", c.LSN, c.Pages, c.Indexes)
 }
