@@ -24,7 +24,7 @@ type AuditEntry struct {
 	Client string `json:"client,omitempty"`
 	Method string `json:"method"`
 	Path   string `json:"path"`
-	// Action is the route's summary.
+	// Action is the route's summary, followed in parentheses by the objects that the request names.
 	Action string `json:"action,omitempty"`
 	// Status is the HTTP status of the response, and Result the error message, if any.
 	Status int    `json:"status"`

@@ -1,9 +1,11 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
 	"reflect"
 	"strings"
 
@@ -14,7 +16,9 @@ import (
 // client is the sender of a request.
 type client struct {
 	access.Holder
-	claim string // unverified identity; empty until the body is decoded
+	// These are empty until the body is decoded.
+	claim   string // the unverified identity
+	subject string // the objects that the request names
 }
 
 type clientKey struct{}
@@ -77,6 +81,28 @@ func (c *client) setAuthor(request any) {
 	by.SetString(fmt.Sprintf("%s (%s)", c.Token, c.claim))
 }
 
+// setSubject stores the fields of a request that are set and have the tag audit, whose value is the noun for the field.
+// request is a pointer.
+func (c *client) setSubject(request any) {
+	v := reflect.ValueOf(request).Elem()
+	if v.Kind() != reflect.Struct {
+		return
+	}
+	var parts []string
+	for field, value := range v.Fields() {
+		noun := field.Tag.Get("audit")
+		if noun == "" || value.IsZero() {
+			continue
+		}
+		text := fmt.Sprint(value.Interface())
+		if list, isList := value.Interface().([]string); isList {
+			text = strings.Join(list, ", ")
+		}
+		parts = append(parts, noun+" "+text)
+	}
+	c.subject = strings.Join(parts, "; ")
+}
+
 // HasToken reports whether a request carries a token, valid or not.
 func HasToken(r *http.Request) bool {
 	_, err := r.Cookie(TokenCookie)
@@ -103,6 +129,16 @@ func WithHolder(ctx context.Context, holder access.Holder) context.Context {
 	return context.WithValue(ctx, clientKey{}, &client{Holder: holder})
 }
 
-// ClaimIn returns the unverified author (the field By) of the request with this context. It is empty until the route
-// has decoded the body.
-func ClaimIn(ctx context.Context) string { return clientIn(ctx).claim }
+// UserHeader has ClientConfig.User, escaped as in a URL's query.
+const UserHeader = "X-Ram-User"
+
+// ClaimOf returns the unverified author of a request: the field By once the route has decoded the body, or else the
+// UserHeader. It is empty if the request has neither.
+func ClaimOf(r *http.Request) string {
+	user, _ := url.QueryUnescape(r.Header.Get(UserHeader)) // a malformed header names nobody
+	return cmp.Or(clientIn(r.Context()).claim, user)
+}
+
+// SubjectIn returns the objects that the request with this context names in its body, such as "commit 3f9c2a1". It is
+// empty until the route has decoded the body.
+func SubjectIn(ctx context.Context) string { return clientIn(ctx).subject }

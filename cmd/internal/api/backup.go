@@ -44,7 +44,7 @@ type VerifyBackupRequest struct {
 type DeleteBackupsRequest struct {
 	Repository string `json:"repository,omitempty"`
 	// Backups are the IDs of the backups to delete.
-	Backups []string `json:"backups"`
+	Backups []string `json:"backups" audit:"backups"`
 	By      string   `json:"by,omitempty"`
 }
 
@@ -52,7 +52,7 @@ type DeleteBackupsRequest struct {
 type KeepBackupRequest struct {
 	Repository string `json:"repository,omitempty"`
 	// Backup is an ID, "latest", or a name, which selects the newest backup with that name.
-	Backup string `json:"backup"`
+	Backup string `json:"backup" audit:"backup"`
 	// Until replaces the previous time. If it is omitted, only the retention policy keeps the backup.
 	Until time.Time `json:"until,omitzero"`
 	By    string    `json:"by,omitempty"`
@@ -74,7 +74,7 @@ type RetainedBackup struct {
 
 // RestorePointRequest creates a named restore point.
 type RestorePointRequest struct {
-	Name string `json:"name"`
+	Name string `json:"name" audit:"name"`
 	By   string `json:"by,omitempty"`
 }
 

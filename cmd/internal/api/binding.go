@@ -174,6 +174,7 @@ func decodeBody(r *http.Request, in any) error {
 		}
 	}
 	clientIn(r.Context()).setAuthor(in)
+	clientIn(r.Context()).setSubject(in)
 	return authorizeFields(r.Context(), in)
 }
 

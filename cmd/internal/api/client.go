@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"sync"
 	"time"
 
@@ -38,6 +39,8 @@ type ClientConfig struct {
 	// CurrentToken reloads the token, which may have been rotated. It is called when the cluster rejects the token, or
 	// when no server can be verified against the token's CA. It may be nil.
 	CurrentToken func() (string, error)
+	// User names the person who runs the client, for the audit log. It may be empty.
+	User string
 	// RetryFor is how long an idempotent request is retried while the cluster has no leader, as during an election. The
 	// period begins again when a change of leader is first reported. If it is zero, each address is tried once.
 	RetryFor time.Duration
@@ -226,11 +229,11 @@ func (c *Client) try(ctx context.Context, addr string, call call, body []byte, o
 	c.mu.Lock()
 	auth := c.auth
 	c.mu.Unlock()
-	url := auth.scheme + "://" + addr + Prefix + call.path
+	target := auth.scheme + "://" + addr + Prefix + call.path
 	if call.query != "" {
-		url += "?" + call.query
+		target += "?" + call.query
 	}
-	request, err := http.NewRequestWithContext(ctx, call.method, url, bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, call.method, target, bytes.NewReader(body))
 	if err != nil {
 		return fmt.Errorf("request to %s: %w", addr, err)
 	}
@@ -240,6 +243,9 @@ func (c *Client) try(ctx context.Context, addr string, call call, body []byte, o
 	}
 	if auth.token != "" {
 		request.Header.Set("Authorization", "Bearer "+auth.token)
+	}
+	if c.config.User != "" {
+		request.Header.Set(UserHeader, url.QueryEscape(c.config.User))
 	}
 	response, err := auth.http.Do(request)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 // FailoverRequest starts a failover or a switchover.
 type FailoverRequest struct {
 	// To is the node that becomes the primary. If it is empty, ram chooses the best one.
-	To string `json:"to,omitempty"`
+	To string `json:"to,omitempty" audit:"to node"`
 	// Site is a passive site that becomes the active one. To must then be empty, or a node of that site.
 	Site string `json:"site,omitempty"`
 	// AcceptLoss permits a failover that loses acknowledged writes. It needs the role admin.
@@ -52,7 +52,7 @@ type FailoverResponse struct {
 // TakeoverRequest makes a site active although it cannot reach a majority of the voters.
 type TakeoverRequest struct {
 	// Site is the surviving site. The node that receives the request must be in it.
-	Site string `json:"site"`
+	Site string `json:"site" audit:"site"`
 	// OldSiteStopped confirms that no other site accepts writes, and accepts the loss of the writes that Site lacks. It is
 	// required unless DryRun is set.
 	OldSiteStopped bool `json:"old_site_stopped,omitempty"`

@@ -31,7 +31,7 @@ type AddNodeRequest struct {
 	// Node is the number or the name of the new node. Given a number, such as 4, the node is named after the first
 	// label of the hostname. If that label is not a valid name, the node is named node4. Given a name, the node gets
 	// the next number.
-	Node     NodeRef `json:"node_id"`
+	Node     NodeRef `json:"node_id" audit:"node"`
 	Hostname string  `json:"hostname,omitempty"`
 	// Address is the address at which the other nodes reach the new node. It defaults to the hostname.
 	Address string `json:"address,omitempty"`
@@ -45,14 +45,14 @@ type AddNodeRequest struct {
 // RemoveNodeRequest removes a node in a new revision of the spec. The node's data directory is renamed and stays on its
 // host.
 type RemoveNodeRequest struct {
-	Node    NodeRef `json:"node_id"`
+	Node    NodeRef `json:"node_id" audit:"node"`
 	Message string  `json:"message,omitempty"`
 	By      string  `json:"by,omitempty"`
 }
 
 // ReplicationRequest stops or resumes replication to a standby.
 type ReplicationRequest struct {
-	Node NodeRef `json:"node_id"`
+	Node NodeRef `json:"node_id" audit:"node"`
 	By   string  `json:"by,omitempty"`
 }
 
@@ -64,7 +64,7 @@ func setReplication(stopped bool) func(NodeService, context.Context, Replication
 
 // ResetSlotRequest resets a logical slot that is lost.
 type ResetSlotRequest struct {
-	Slot string `json:"slot"`
+	Slot string `json:"slot" audit:"slot"`
 	By   string `json:"by,omitempty"`
 }
 

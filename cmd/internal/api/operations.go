@@ -22,7 +22,7 @@ type OperationResponse struct {
 
 // CancelOperationRequest cancels an operation.
 type CancelOperationRequest struct {
-	ID uint64 `json:"id"`
+	ID uint64 `json:"id" audit:"operation"`
 	// DryRun only checks that the operation can be canceled.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`

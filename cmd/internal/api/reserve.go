@@ -11,7 +11,7 @@ const MaxReservation = 7 * 24 * time.Hour
 
 // ReserveRequest requests the permission for a node's host to go down.
 type ReserveRequest struct {
-	Node string `json:"node"`
+	Node string `json:"node" audit:"node"`
 	// For is the time after which the reservation expires. It must be positive, and at most MaxReservation.
 	For time.Duration `json:"for_ns"`
 	// AcceptDowntime grants the reservation even if commits would stop until the host is back.
@@ -31,6 +31,6 @@ type ReserveResponse struct {
 
 // EndReservationRequest ends the reservation of a node. It has no effect if the node has none.
 type EndReservationRequest struct {
-	Node string `json:"node"`
+	Node string `json:"node" audit:"node"`
 	By   string `json:"by,omitempty"`
 }

@@ -48,7 +48,7 @@ type ResumeSourceRequest struct {
 // ApproveCommitRequest approves the commit that awaits approval.
 type ApproveCommitRequest struct {
 	// Commit is the commit's ID, or at least the first seven digits.
-	Commit string `json:"commit"`
+	Commit string `json:"commit" audit:"commit"`
 	// Effects are the effects that the operator reviewed. The request is rejected if the commit has other effects. If
 	// the field is omitted, the effects in the source's status are approved.
 	Effects []string `json:"effects,omitempty"`

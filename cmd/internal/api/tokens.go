@@ -25,8 +25,8 @@ type TokenInfo struct {
 
 // CreateTokenRequest creates a token.
 type CreateTokenRequest struct {
-	Name string      `json:"name"`
-	Role access.Role `json:"role"`
+	Name string      `json:"name" audit:"token"`
+	Role access.Role `json:"role" audit:"role"`
 	// ValidFor is the lifetime of the token, such as 2160h. If it is omitted, the token does not expire.
 	ValidFor spec.Duration `json:"valid_for,omitempty"`
 	By       string        `json:"by,omitempty"`
@@ -34,7 +34,7 @@ type CreateTokenRequest struct {
 
 // RotateTokenRequest replaces a token with a new one of the same name and role.
 type RotateTokenRequest struct {
-	Name string `json:"name"`
+	Name string `json:"name" audit:"token"`
 	// KeepOld is how long the old token stays valid, such as 24h. If it is omitted, the old token expires immediately.
 	KeepOld spec.Duration `json:"keep_old,omitempty"`
 	By      string        `json:"by,omitempty"`
@@ -48,6 +48,6 @@ type TokenResponse struct {
 
 // RevokeTokenRequest revokes a token.
 type RevokeTokenRequest struct {
-	Name string `json:"name"`
+	Name string `json:"name" audit:"token"`
 	By   string `json:"by,omitempty"`
 }

@@ -88,6 +88,7 @@ func (a *App) ClientWith(token string) (*api.Client, error) {
 
 func (a *App) client(config api.ClientConfig) (*api.Client, error) {
 	config.RetryFor, config.Transport = a.Timing.Election, a.Transport
+	config.User = a.Sys.User
 	client, err := api.NewClient(config)
 	if err != nil {
 		return nil, UsageError{err.Error()}

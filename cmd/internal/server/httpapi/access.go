@@ -89,11 +89,15 @@ func isAudited(r api.Route, request *http.Request, status int) bool {
 // token.
 func (s *Server) audit(route api.Route, r *http.Request, who string, err error) {
 	entry := api.AuditEntry{
-		At: time.Now().UTC(), Who: who, By: api.ClaimIn(r.Context()), Remote: r.RemoteAddr, Client: r.Header.Get(api.ClientHeader),
+		At: time.Now().UTC(), Who: who, By: api.ClaimOf(r), Remote: r.RemoteAddr, Client: r.Header.Get(api.ClientHeader),
 		Method: r.Method, Path: r.URL.Path, Action: route.Summary, Status: api.HTTPStatus(err),
 	}
+	subject := api.SubjectIn(r.Context())
 	if pid := r.PathValue("pid"); pid != "" {
-		entry.Action = fmt.Sprintf("%s (PID %s on node %s).", strings.TrimSuffix(route.Summary, "."), pid, r.PathValue("node"))
+		subject = fmt.Sprintf("PID %s on node %s", pid, r.PathValue("node"))
+	}
+	if subject != "" {
+		entry.Action = fmt.Sprintf("%s (%s).", strings.TrimSuffix(route.Summary, "."), subject)
 	}
 	if err != nil {
 		entry.Result = err.Error()

@@ -79,6 +79,31 @@ func TestAuditRecordsTheAction(t *testing.T) {
 	}
 }
 
+func TestAuditNamesTheUserAndTheObject(t *testing.T) {
+	r := &recorder{}
+	backend := api.Backend{Source: &methods{}, Logs: &methods{}}
+	s := httptest.NewServer((&Server{Backend: backend, Access: r, Forward: r, Audit: r}).Handler())
+	defer s.Close()
+	const user = "åsa as root@db1"
+	for _, token := range []string{"t0ken", "wrong"} {
+		client, err := api.NewClient(api.ClientConfig{Addrs: []string{s.URL}, Token: token, User: user})
+		if err != nil {
+			t.Fatal(err)
+		}
+		// Only the entries matter. Neither request has the field By.
+		_ = api.ApproveCommitRoute.Call(t.Context(), client, api.ApproveCommitRequest{Commit: "3f9c2a1"})
+		_, _ = client.AuditLog(t.Context(), api.AuditRequest{Limit: 1})
+	}
+	if len(r.audit) != 4 || r.audit[0].Action != "Approve the commit that awaits approval (commit 3f9c2a1)." {
+		t.Fatalf("audited: %+v", r.audit)
+	}
+	for _, entry := range r.audit {
+		if entry.By != user {
+			t.Errorf("got the user %q, want %q: %+v", entry.By, user, entry)
+		}
+	}
+}
+
 // A client such as curl reads the response only after it has sent the whole body.
 func TestOversizedBodyGetsErrorResponse(t *testing.T) {
 	_, server, _ := serve(t)
