@@ -46,6 +46,7 @@ Exit codes: 0 success, 1 error, 2 invalid usage.`,
 	a.AddFlags(root)
 	root.AddCommand(commands(a)...)
 	moveCommands(root, commands(a))
+	addListCommands(root)
 	arrangeHelp(root)
 	return root
 }
@@ -62,6 +63,24 @@ func commands(a *cli.App) []*cobra.Command {
 			{Use: "tools", Short: "Write a bug report, test notifications, or configure other software"},
 		},
 	)
+}
+
+// addListCommands gives the subcommand list to each command that lists objects by itself, because the other groups of
+// commands, such as backup, have one.
+func addListCommands(root *cobra.Command) {
+	for _, name := range []string{"nodes", "sessions", "events"} {
+		group := subcommand(root, name)
+		list := &cobra.Command{
+			Use:     "list",
+			Short:   "List the " + name + `, as "ramctrl ` + name + `" does`,
+			Long:    group.Long,
+			Example: "  ramctrl " + name + " list",
+			Args:    cobra.NoArgs,
+			RunE:    group.RunE,
+		}
+		list.Flags().AddFlagSet(group.Flags())
+		group.AddCommand(list)
+	}
 }
 
 // arrangeHelp lists the commands by task, the daily ones first.

@@ -24,6 +24,8 @@ func TestStableOutputOfCommands(t *testing.T) {
 		{"status", "GET /status", `{"nodes": [{"name": "a"}]}`, "primary nodes.name"},
 		{"health", "GET /status", `{"conditions": [{"code": "no_primary", "severity": "error", "message": "no primary"}]}`, "cluster healthy paused problems.code problems.message"},
 		{"nodes", "GET /nodes", `[{"name": "a"}]`, "nodes.name nodes.voter"},
+		{"nodes list", "GET /nodes", `[{"name": "a"}]`, "nodes.name nodes.voter"},
+		{"events list --limit 5", "GET /events", `{"events": [{"seq": 1}]}`, "seq severity"},
 		{"events", "GET /events", `{"events": [{"seq": 1}]}`, "seq severity"},
 		{"audit", "GET /audit", `{"entries": [{"node": "a"}]}`, "at who"},
 		{"replication status", "GET /replication/status", `{"standbys": [{}]}`, "primary standbys.node"},
