@@ -34,9 +34,7 @@ func newBuilder(c *cluster) *builder {
 		Spec:     c.desired.Digest(),
 		Changes:  []Change{}, Steps: []Step{}, Blocked: []Blocker{}, Warnings: []string{},
 	}
-	if logins := c.obs.HostChecks[c.rec.Primary].Logins; logins != nil {
-		plan.catalog = &logins.Before
-	}
+	plan.catalog = c.obs.HostChecks[c.rec.Primary].Logins
 	for name := range c.rec.Members {
 		check, isChecked := c.obs.HostChecks[name]
 		plan.skipsHosts = plan.skipsHosts || !isChecked || check.Unchecked != ""

@@ -35,8 +35,8 @@ type Plan struct {
 	// Blocked lists the problems that prevent progress, with reasons for the operator.
 	Blocked  []Blocker `json:"blocked"`
 	Warnings []string  `json:"warnings"`
-	// Defects has one line if the running release of PostgreSQL has known defects. It does not depend on the spec, and
-	// Diff does not set it.
+	// Defects has one line if the running release of PostgreSQL has known defects. It does not depend on the spec, so
+	// Diff does not set it, and only the JSON output has it.
 	Defects []string `json:"defects,omitempty"`
 	// Undeclared lists the paths of roles, databases, and objects in declared databases that exist but have no block.
 	Undeclared []string `json:"undeclared,omitempty"`
@@ -56,7 +56,7 @@ type Plan struct {
 	// remarks are those of Warnings that Remark has added.
 	remarks []string
 	// catalog and skipsHosts are the results of Catalog and SkipsHosts.
-	catalog    *state.LoginRights
+	catalog    *state.LoginChange
 	skipsHosts bool
 }
 
@@ -72,8 +72,8 @@ func (p Plan) Objections() []string {
 	return slices.DeleteFunc(slices.Clone(p.Warnings), func(text string) bool { return slices.Contains(p.remarks, text) })
 }
 
-// Catalog returns the primary's present roles and databases, or nil if no host check has read them.
-func (p Plan) Catalog() *state.LoginRights { return p.catalog }
+// Catalog returns the primary's present objects, or nil if no host check has read them.
+func (p Plan) Catalog() *state.LoginChange { return p.catalog }
 
 // SkipsHosts reports whether the host checks lack a member of the cluster, so that warnings may be missing.
 func (p Plan) SkipsHosts() bool { return p.skipsHosts }

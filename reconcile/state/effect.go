@@ -29,6 +29,8 @@ const (
 	EffectOccupiedPath EffectKind = "occupied_path"
 	// EffectIncompleteRevert reverts an earlier change of the spec without restoring the earlier state.
 	EffectIncompleteRevert EffectKind = "incomplete_revert"
+	// EffectRename renames a role, a database or a schema, or withdraws a rename that is held.
+	EffectRename EffectKind = "rename"
 	// EffectNotRoutine is a change that is not among the routine ones.
 	EffectNotRoutine EffectKind = "not_routine"
 	// EffectUnchecked is a change that is routine only if the primary's catalogs, which are unknown, confirm it.

@@ -35,7 +35,7 @@ const routineInNewBlocks = `
 func TestEveryAttributeWaitsUnlessItIsListed(t *testing.T) {
 	for _, f := range specFields() {
 		check := func(where string, before, after *spec.Cluster, listed string) {
-			exceptions := routine.Exceptions(before, after, &state.LoginRights{})
+			exceptions := routine.Exceptions(before, after, routine.Facts{Catalog: &state.LoginChange{}})
 			if want := slices.Contains(strings.Fields(listed), f.path()); (len(exceptions) == 0) != want {
 				t.Errorf("%s in %s: got the exceptions %q, want routine = %t", f.path(), where, exceptions, want)
 			}
@@ -74,6 +74,8 @@ func labeledCluster() *spec.Cluster {
 	const nightly = "0 1 * * *"
 	c := defaultCluster()
 	c.Postgres.Version = 17
+	c.Postgres.Resources = spec.Resources{Memory: 8 << 30, CPUs: 4}
+	c.Nodes[0].Resources = c.Postgres.Resources
 	c.Archive.Repository = "main"
 	c.Backups[0].Repository = "main"
 	c.Backups[0].Schedule = nightly
@@ -83,6 +85,7 @@ func labeledCluster() *spec.Cluster {
 	db := &c.Databases[0]
 	db.Name = "orders"
 	db.ConnectionLimit = new(10)
+	db.Schemas[0].Name = "sales"
 	db.Extensions[0].Name = "citext"
 	return c
 }

@@ -252,15 +252,15 @@ func (g gitScenario) override(t *testing.T) {
 		g.AwaitSource(gitsync.OutOfSync, "overridden by admin")
 	}
 	cluster.CheckContains(t, g.CtlOK("plan", filepath.Join(g.Repo.Dir, cluster.GitSpecDir)), "No changes")
-	apply("20MB")
+	apply("12MB")
 	g.Repo.Commit("a change for another cluster")
 	g.SyncTo(gitsync.OutOfSync, "overridden by admin")
-	cluster.CheckContains(t, g.CtlOK("source", "status"), "Not applied from commit", `"20MB" -> "7MB"`)
+	cluster.CheckContains(t, g.CtlOK("source", "status"), "Not applied from commit", `"12MB" -> "7MB"`)
 	g.CtlOK("source", "resume", "--auto-approve")
 	g.AwaitSource(gitsync.Synced, "")
 	g.CheckShown("work_mem", cluster.Everywhere("7MB"))
 
-	apply("21MB")
+	apply("13MB")
 	g.Sync(g.commitWorkMem("8MB"))
 	g.AwaitSource(gitsync.Synced, "")
 	g.CheckShown("work_mem", cluster.Everywhere("8MB"))

@@ -175,10 +175,12 @@ func TestAnUnapprovedCommitDoesNotActOnTheOutside(t *testing.T) {
 // checkRoutine adds a service with the block of its role app, and then commits changes that must wait.
 func checkRoutine(g *cluster.GitCluster, role string) {
 	others := g.Blocks + role
+	kept := "" // the contents of the database that later parts keep
 	declare := func(contents string) {
 		g.Blocks = others + "database \"shop\" {\nowner = \"app\"\nschema \"sales\" {}\nextension \"citext\" {}\n" +
 			"grant {\nrole = \"public\"\non = \"database\"\nprivileges = []\n}\n" +
-			"grant {\nrole = \"public\"\non = \"tables\"\nschema = \"sales\"\nprivileges = [\"select\"]\n}\n" + contents + "\n}\n"
+			"grant {\nrole = \"public\"\non = \"tables\"\nschema = \"sales\"\nprivileges = [\"select\"]\n}\n" +
+			kept + contents + "\n}\n"
 	}
 	const hba = "hba = [\"hostssl shop app 10.1.0.0/16 scram-sha-256\"]\n"
 	g.Part("a new service and its tuning need no approval", func(*testing.T) {
@@ -189,13 +191,43 @@ func checkRoutine(g *cluster.GitCluster, role string) {
 		declare(`parameters = { work_mem = "16MB" }`)
 		g.Sync(g.Commit("tune it"))
 	})
+	g.Part("logging, a new schema and a trusted extension need no approval", func(t *testing.T) {
+		g.Spec.Parameters = "log_connections = true\nlog_statement = \"ddl\"\nlog_line_prefix = \"%m %a \""
+		kept = "parameters = { work_mem = \"16MB\" }\nschema \"audit\" { owner = \"app\" }\nextension \"pg_trgm\" {}\n"
+		declare("")
+		g.Sync(g.Commit("log more, and add a schema and an extension"))
+		g.CheckValue("SHOW log_statement", "ddl")
+		g.ExecIn("a", "shop", "CREATE TABLE audit.searches AS SELECT public.similarity('ram', 'ram')")
+	})
+	g.Part("the change of the effective value decides", func(t *testing.T) {
+		const locks = "max_locks_per_transaction = 128"
+		g.Spec.Node = map[string]string{"a": `parameters = { shared_buffers = "256MB" }`}
+		g.Spec.Parameters = locks
+		g.Sync(g.Commit("raise two values"))
+
+		g.Spec.Node = map[string]string{"a": `parameters = { shared_buffers = "16MB" }`}
+		g.Commit("mistype shared_buffers")
+		g.SyncTo(gitsync.AwaitingApproval, "lowers node.a.parameters.shared_buffers to less than half")
+		g.CheckValue("SHOW shared_buffers", "256MB")
+
+		g.Spec.Node = map[string]string{"a": `parameters = { shared_buffers = "256MB" }`}
+		g.Spec.Parameters = ""
+		removal := g.Commit("remove max_locks_per_transaction")
+		g.SyncTo(gitsync.AwaitingApproval, "removes postgres.parameters.max_locks_per_transaction, which lowers its value")
+		g.CheckValue("SHOW max_locks_per_transaction", "128")
+		g.CtlOK("source", "approve", removal[:7], "--auto-approve")
+		g.AwaitCommit(removal)
+		cluster.CheckContains(t, g.CtlOK("events", "audit"), "(commit "+removal+")")
+	})
 	g.Part("other changes wait with their reasons", func(*testing.T) {
 		g.Exec("a", "CREATE ROLE legacy")
+		g.ExecIn("a", "shop", "CREATE SCHEMA archive")
 		g.ExecIn("a", "shop", "CREATE TABLE public.keyless (n int); CREATE EXTENSION dblink SCHEMA public")
 		for reason, c := range map[string]struct{ postgres, parameters, contents, blocks string }{
 			"changes postgres.ident":                    {postgres: `ident = ["admins ann postgres"]`},
 			"parameters.autovacuum":                     {parameters: "autovacuum = false"},
 			"adds database.shop.publication.p":          {contents: `publication "p" { all_tables = true }`},
+			"database.shop.schema.archive.owner":        {contents: `schema "archive" { owner = "app" }`},
 			"role legacy, which already exists":         {blocks: `role "legacy" {}`},
 			"database postgres, which already exists":   {blocks: `database "postgres" {}`},
 			"causes a warning: role bi can log in only": {blocks: `role "bi" { login = true }`},

@@ -145,7 +145,7 @@ func revertIsApplied(t *testing.T, s *server, first, second *spec.Cluster) bool 
 	// A revert that is not routine needs an approval like any other commit, but must then restore the objects too.
 	isDeclared := func(effect string) bool {
 		isEffect := slices.ContainsFunc(plan(commit(first)).Effects, func(e planner.Effect) bool { return e.Text == effect })
-		return isEffect || slices.Contains(routine.Exceptions(rec.Spec, commit(first), nil).Texts(), effect)
+		return isEffect || slices.Contains(routine.Exceptions(rec.Spec, commit(first), routine.Facts{}).Texts(), effect)
 	}
 	held := update.Source.Unapproved
 	onlyDeclaredEffects := len(held) > 0 && len(slices.DeleteFunc(slices.Clone(held), isDeclared)) == 0

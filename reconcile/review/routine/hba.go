@@ -53,5 +53,5 @@ func (r *review) splitHBA(c *spec.Cluster) (ordered, rest []string) {
 }
 
 func (r *review) isOrdinaryRole(name string) bool {
-	return !spec.ReservedRole(name) && !impact.HasPowers(r.existing().Roles, name)
+	return !spec.ReservedRole(name) && !impact.HasPowers(r.existing().Before.Roles, name)
 }

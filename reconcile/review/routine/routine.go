@@ -4,6 +4,9 @@
 // then remains is an exception, so an attribute that this package does not mention is never routine, not even in a new
 // block. In each function, was is the copy that receives the changes, and is belongs to the new spec.
 //
+// The effective value of a parameter is the one that a session gets: from the block with the highest precedence that
+// sets it, or else ram's or PostgreSQL's default. An addition or a removal therefore changes it like any other edit.
+//
 // A routine change still waits if its plan has a harmful effect or causes a warning; see package approval.
 package routine
 
@@ -18,14 +21,25 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Exceptions returns the changes from before to after that are not routine, in a fixed order. Their texts contain no
-// value of an attribute. catalog has the primary's present roles and databases. If it is nil, they are unknown, and a
-// change that depends on them yields a state.EffectUnchecked.
-func Exceptions(before, after *spec.Cluster, catalog *state.LoginRights) state.Effects {
-	r := &review{before: before, after: after, catalog: catalog}
-	was := *before
+// Facts describe the cluster that has the current spec. The zero value stands for a cluster of which nothing is known.
+type Facts struct {
+	// Catalog has the primary's present objects. If it is nil, a change that depends on them yields a
+	// state.EffectUnchecked.
+	Catalog *state.LoginChange
+	// Working is the previous revision if the rollout of the current one has failed, and otherwise nil.
+	Working *spec.Cluster
+}
+
+// Exceptions returns the changes from before to after that are not routine, in a fixed order that begins with the
+// renames. Their texts contain no value of an attribute.
+func Exceptions(before, after *spec.Cluster, facts Facts) state.Effects {
+	r := &review{after: after, catalog: facts.Catalog}
+	r.before = r.withRenames(before, after)
+	was := *r.before
+	r.judgeEffectiveValues(facts.Working)
 	was.Postgres.Parameters = r.tune("postgres", was.Postgres.Parameters, after.Postgres.Parameters)
-	resize(&was.Postgres.Resources, after.Postgres.Resources)
+	was.Postgres.Resources.Memory = after.Postgres.Resources.Memory
+	was.Postgres.Resources.CPUs = after.Postgres.Resources.CPUs
 	if r.changesOnlyPasswordRules() {
 		was.Postgres.HBA = after.Postgres.HBA
 	}
@@ -49,8 +63,9 @@ func Exceptions(before, after *spec.Cluster, catalog *state.LoginRights) state.E
 
 // review is the state of one call of Exceptions.
 type review struct {
+	// before is the result of withRenames.
 	before, after *spec.Cluster
-	catalog       *state.LoginRights
+	catalog       *state.LoginChange
 	exceptions    state.Effects
 }
 
@@ -67,10 +82,7 @@ func (r *review) add(exception state.Effect) {
 // eachBlock returns a copy of the labeled blocks was, after calling accept for each block of is. For a new block, accept
 // receives a zero value, and sets its name if the addition is routine.
 func eachBlock[T any](was, is []T, accept func(was *T, is T)) []T {
-	blocks := map[string]T{}
-	for _, block := range was {
-		blocks[label(reflect.ValueOf(block))] = block
-	}
+	blocks := byName(was)
 	for _, next := range is {
 		name := label(reflect.ValueOf(next))
 		block := blocks[name]
@@ -80,6 +92,15 @@ func eachBlock[T any](was, is []T, accept func(was *T, is T)) []T {
 		}
 	}
 	return slices.Collect(maps.Values(blocks)) // compareLists sorts them
+}
+
+// byName returns labeled blocks by their labels.
+func byName[T any](list []T) map[string]T {
+	blocks := make(map[string]T, len(list))
+	for _, block := range list {
+		blocks[label(reflect.ValueOf(block))] = block
+	}
+	return blocks
 }
 
 // keptBlock is like eachBlock for an optional block, whose addition is not routine.
@@ -105,17 +126,8 @@ func (r *review) node(was *spec.Node, is spec.Node) {
 	was.ID = is.ID
 	was.Workers = is.Workers
 	was.Parameters = r.tune("node."+is.Name, was.Parameters, is.Parameters)
-	resize(&was.Resources, is.Resources)
-}
-
-// resize accepts resources that are at most halved. The plan warns of values that exceed those of a host.
-func resize(was *spec.Resources, is spec.Resources) {
-	if 2*is.Memory >= was.Memory {
-		was.Memory = is.Memory
-	}
-	if 2*is.CPUs >= was.CPUs {
-		was.CPUs = is.CPUs
-	}
+	was.Resources.Memory = is.Resources.Memory
+	was.Resources.CPUs = is.Resources.CPUs
 }
 
 // pooler accepts limits that are at most halved. The plan has an effect if clients may exceed them.

@@ -9,11 +9,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// existing returns the primary's roles and databases. If they are unknown, it adds an exception and returns none.
-func (r *review) existing() state.LoginRights {
+// existing returns the primary's objects. If they are unknown, it adds an exception and returns none.
+func (r *review) existing() state.LoginChange {
 	if r.catalog == nil {
-		r.add(state.Effect{Kind: state.EffectUnchecked, Text: "names roles or databases that the primary could not check"})
-		return state.LoginRights{}
+		r.add(state.Effect{Kind: state.EffectUnchecked, Text: "names objects that the primary could not check"})
+		return state.LoginChange{}
 	}
 	return *r.catalog
 }
@@ -24,7 +24,7 @@ func (r *review) createsRole(name string) bool {
 	if slices.ContainsFunc(r.before.Roles, isNamed) || !slices.ContainsFunc(r.after.Roles, isNamed) {
 		return false
 	}
-	_, exists := r.existing().Roles[name]
+	_, exists := r.existing().Before.Roles[name]
 	return !exists
 }
 
@@ -34,15 +34,18 @@ func (r *review) createsDatabase(name string) bool {
 	if slices.ContainsFunc(r.before.Databases, isNamed) || !slices.ContainsFunc(r.after.Databases, isNamed) {
 		return false
 	}
-	_, exists := r.existing().Databases[name]
+	_, exists := r.existing().Before.Databases[name]
 	return !exists
 }
 
 func (r *review) role(was *spec.Role, is spec.Role) {
 	switch {
 	case was.Name != "":
-	case is.RenamedFrom != "", is.Ensure == spec.Absent:
+	case is.Ensure == spec.Absent:
 		return
+	case is.RenamedFrom != "":
+		r.add(renameOf("role ", is.RenamedFrom, is.Name)) // the current spec does not declare the role
+		*was = is
 	case r.createsRole(is.Name):
 		*was = spec.Role{
 			Name: is.Name, Ensure: is.Ensure, Login: is.Login, Inherit: is.Inherit, Password: is.Password,
@@ -73,8 +76,12 @@ func (r *review) database(was *spec.Database, is spec.Database) {
 	isNew := was.Name == ""
 	switch {
 	case !isNew:
-	case is.RenamedFrom != "", is.Ensure == spec.Absent:
+		r.addContents(was, is)
+	case is.Ensure == spec.Absent:
 		return
+	case is.RenamedFrom != "":
+		r.add(renameOf("database ", is.RenamedFrom, is.Name)) // the current spec does not declare the database
+		*was = is
 	case r.createsDatabase(is.Name):
 		*was = spec.Database{
 			Name: is.Name, Ensure: is.Ensure, Owner: is.Owner, Encoding: is.Encoding, Locale: is.Locale,
@@ -97,6 +104,49 @@ func (r *review) database(was *spec.Database, is spec.Database) {
 		old.Name = next.Name
 		old.Parameters = r.tune(is.Path("role_settings", next.Name), old.Parameters, next.Parameters)
 	})
+}
+
+// addContents accepts what a new database may have in an existing one too: schemas with their grants, and extensions.
+func (r *review) addContents(was *spec.Database, is spec.Database) {
+	// found describes the objects that exist already. The first block for one of them can alter it.
+	found := func() spec.Database { return byName(r.existing().Existing.Databases)[is.Name] }
+
+	var created []string
+	was.Schemas = eachBlock(was.Schemas, is.Schemas, func(old *spec.Schema, next spec.Schema) {
+		if old.Name != "" {
+			return
+		}
+		newSchema(old, next)
+		if old.Name == "" {
+			return
+		}
+		present, exists := byName(found().Schemas)[next.Name]
+		if exists {
+			old.Owner = present.Owner
+			return
+		}
+		created = append(created, next.Name)
+	})
+	was.Extensions = eachBlock(was.Extensions, is.Extensions, func(old *spec.Extension, next spec.Extension) {
+		if old.Name != "" {
+			return
+		}
+		r.newExtension(old, next)
+		if old.Name == "" {
+			return
+		}
+		if present, exists := byName(found().Extensions)[next.Name]; exists {
+			old.Schema = present.Schema
+		}
+	})
+
+	// Grants have no labels, so each new one is inserted at the position that it has in the new spec.
+	was.Grants = slices.Clone(was.Grants)
+	for i, g := range is.Grants {
+		if slices.Contains(created, g.Schema) && i <= len(was.Grants) {
+			was.Grants = slices.Insert(was.Grants, i, newGrants([]spec.Grant{g})...)
+		}
+	}
 }
 
 // isSystemSchema reports whether a schema is PostgreSQL's. Even in a new database, its objects reach the whole server.

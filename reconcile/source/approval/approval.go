@@ -36,15 +36,22 @@ func MayEnd(kinds []state.EffectKind) bool {
 	return len(kinds) > 0
 }
 
-// maxJoined limits the effects in a message. A spec can lock out hundreds of kinds of client.
-const maxJoined = 20
+// A spec can lock out hundreds of kinds of client, so messages limit the number of effects.
+const (
+	maxJoined = 5  // in one sentence
+	maxListed = 20 // in a list
+)
 
-// Join returns the texts of effects as the rest of a sentence that begins with "it", for an event or a status.
-func Join(texts []string) string {
-	if extra := len(texts) - maxJoined; extra > 0 {
-		texts = append(texts[:maxJoined:maxJoined], "has "+state.Count(extra, "further effect")+", which its plan shows")
+// Join returns the texts of effects as the rest of a sentence that begins with "it", for a message of one line.
+func Join(texts []string) string { return strings.Join(shorten(texts, maxJoined), "; it ") }
+
+// shorten replaces the texts beyond a limit with one that counts them.
+func shorten(texts []string, limit int) []string {
+	if len(texts) <= limit {
+		return texts
 	}
-	return strings.Join(texts, "; it ")
+	kept := limit - 1
+	return append(texts[:kept:kept], "has "+state.Count(len(texts)-kept, "further effect"))
 }
 
 // levelOf returns require_approval_for, which has its default without a source block.
@@ -103,7 +110,7 @@ func Review(
 	return plan, effects
 }
 
-// Forecast returns a warning if next would wait for approval, and otherwise nil. plan is the plan for next, and
+// Forecast returns a warning for each reason why next would wait for approval, or nil. plan is the plan for next, and
 // planCurrent returns that for the current spec, which must exist.
 func Forecast(rec *state.Record, next *spec.Cluster, plan planner.Plan, planCurrent func() planner.Plan) []string {
 	if next.Digest() == rec.Spec.Digest() {
@@ -125,13 +132,15 @@ func Forecast(rec *state.Record, next *spec.Cluster, plan planner.Plan, planCurr
 			effects = causedWarnings(plan, sync.OnceValue(func() []string { return planCurrent().Warnings }))
 		}
 	}
-	switch {
-	case len(effects) == 0:
-		return nil
-	case MayEnd(effects.Kinds()):
-		return []string{"this change may wait for approval: it " + Join(effects.Texts())}
+	lead := "this change will wait for approval: it "
+	if MayEnd(effects.Kinds()) {
+		lead = "this change may wait for approval: it "
 	}
-	return []string{"this change will wait for approval: it " + Join(effects.Texts())}
+	var warnings []string
+	for _, text := range shorten(effects.Texts(), maxListed) {
+		warnings = append(warnings, lead+text)
+	}
+	return warnings
 }
 
 // causedWarnings returns an effect for each objection of a plan that is not among the warnings of the current spec.
@@ -183,6 +192,7 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 	}
 	// The levels are destructive, disruptive and all. Each includes the effects of those before it.
 	level := levelOf(rec.Spec)
+	gone := renamedOrDropped(rec.Spec, next)
 	for _, e := range plan.Effects {
 		if e.Cleared {
 			continue // the effect harms no client that was seen recently
@@ -190,9 +200,22 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 		if e.Kind == state.EffectInterruption && level == spec.ApproveDestructive {
 			continue // clients recover from an interruption by themselves, whereas every other effect lasts
 		}
+		if e.Kind == state.EffectPossibleLockout && gone[e.Object] {
+			continue // the rename or the drop is a reason itself, and implies this one
+		}
 		add(e.Kind, e.Text)
 	}
-	effects = append(effects, routine.Exceptions(rec.Spec, next, plan.Catalog())...)
+	exceptions := routine.Exceptions(rec.Spec, next, routine.Facts{Catalog: plan.Catalog(), Working: workingSpec(rec)})
+	// Renames come first, because they explain the lockouts.
+	renames := 0
+	for _, e := range exceptions {
+		if e.Kind != state.EffectRename {
+			effects = append(effects, e)
+			continue
+		}
+		effects = slices.Insert(effects, renames, e)
+		renames++
+	}
 	if plan.Summary.OutsideWindow {
 		add(state.EffectOutsideWindow, "interrupts clients without waiting for a maintenance window")
 	}
@@ -203,6 +226,36 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 		add(state.EffectAnyChange, "changes the spec")
 	}
 	return effects
+}
+
+// renamedOrDropped returns the roles and databases whose present names next gives up, by planner.Effect.Object.
+func renamedOrDropped(current, next *spec.Cluster) map[string]bool {
+	gone := map[string]bool{}
+	for _, r := range next.Roles {
+		isNew := !slices.ContainsFunc(current.Roles, func(old spec.Role) bool { return old.Name == r.Name })
+		isRenamed := isNew && r.RenamedFrom != ""
+		gone["role "+r.Name] = isRenamed || r.Ensure == spec.Absent
+	}
+	for _, db := range next.Databases {
+		isNew := !slices.ContainsFunc(current.Databases, func(old spec.Database) bool { return old.Name == db.Name })
+		isRenamed := isNew && db.RenamedFrom != ""
+		gone["database "+db.Name] = isRenamed || db.Ensure == spec.Absent
+	}
+	return gone
+}
+
+// workingSpec returns routine.Facts.Working.
+func workingSpec(rec *state.Record) *spec.Cluster {
+	failed := rec.Source.Failed
+	if failed == nil || failed.Digest != rec.Spec.Digest() {
+		return nil
+	}
+	for revision := range rec.RevisionsBackward() {
+		if revision.Number < rec.Revision {
+			return revision.Spec
+		}
+	}
+	return nil
 }
 
 // disrupts reports whether the plan for next has a disruptive step that is not already part of the current run, or

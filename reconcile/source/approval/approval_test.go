@@ -32,7 +32,7 @@ func TestASpecWithoutASourceHasTheDefaultLevel(t *testing.T) {
 
 func TestAnInterruptionNeedsApprovalOutsideTheWindows(t *testing.T) {
 	const base = "a b c; window=0 2 * * * for 2h"
-	w := reconciletest.ConvergedWorld(t, base)
+	w := reconciletest.ConvergedWorld(t, base+"; statement_timeout=2min")
 	next := reconciletest.MustSpec(t, base+"; statement_timeout=1min")
 	for now, want := range map[string]int{"2026-01-31 02:30:00": 0, "2026-01-31 12:00:00": 1} {
 		obs := w.Observed()

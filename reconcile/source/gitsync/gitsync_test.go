@@ -208,7 +208,9 @@ func TestEffectsThatNeedApproval(t *testing.T) {
 		{spec.ApproveDestructive, "a b c", "destroys replication slot cdc"},
 		{spec.ApproveDestructive, "a b; slot=cdc", "destroys the data on node c"},
 		{spec.ApproveDestructive, base + "; hba host all all 10.0.0.0/8 scram-sha-256", "changes postgres.hba, which is not routine"},
-		{spec.ApproveDestructive, base + "; statement_timeout=1min", ""},
+		{spec.ApproveDestructive, base + "; statement_timeout=1min", "statement_timeout, which was unlimited"},
+		{spec.ApproveDestructive, base + "; shared_buffers=16MB", "shared_buffers to less than half"},
+		{spec.ApproveDestructive, base + "; log_statement=ddl", ""},
 		{spec.ApproveDestructive, base + "; max_connections=50", "can lock out clients"},
 		{spec.ApproveDestructive, base + "; async", "recent commits can be lost"},
 		{spec.ApproveDisruptive, base + "; statement_timeout=1s", "exceed the new statement_timeout"},
@@ -379,12 +381,12 @@ func TestAForcePushNeedsApproval(t *testing.T) {
 func TestOverride(t *testing.T) {
 	overridden := func(t *testing.T) *cluster {
 		s := newCluster(t, "a b c; work_mem=4MB", spec.ApproveDestructive)
-		s.apply("a b c; work_mem=9MB")
+		s.apply("a b c; work_mem=7MB")
 		s.fetch()
 		s.push("a b c; work_mem=4MB") // does not change this cluster's spec
 		s.settle()
 		s.want(gitsync.OutOfSync, 2, "overridden by")
-		s.wantWorkMem("9MB")
+		s.wantWorkMem("7MB")
 		s.wantCommit(2, state.CommitPending)
 		return s
 	}
@@ -394,7 +396,7 @@ func TestOverride(t *testing.T) {
 	}{
 		"resume":                   {func(s *cluster) { s.propose(gitsync.Resume(s.w.Record, "admin")); s.fetch() }, "4MB"},
 		"a commit with a change":   {func(s *cluster) { s.push("a b c; work_mem=5MB") }, "5MB"},
-		"a commit of the override": {func(s *cluster) { s.push("a b c; work_mem=9MB") }, "9MB"},
+		"a commit of the override": {func(s *cluster) { s.push("a b c; work_mem=7MB") }, "7MB"},
 		"a manual revert":          {func(s *cluster) { s.apply("a b c; work_mem=4MB") }, "4MB"},
 	} {
 		t.Run("ends with "+name, func(t *testing.T) {
@@ -409,11 +411,11 @@ func TestOverride(t *testing.T) {
 		s := newCluster(t, "a b c", spec.ApproveDestructive)
 		s.propose(gitsync.Suspend(s.w.Record, state.Suspension{By: "ann", Until: s.now.Add(time.Hour)}))
 		s.push("a b c; work_mem=5MB")
-		s.apply("a b c; work_mem=9MB")
+		s.apply("a b c; work_mem=7MB")
 		s.now = s.now.Add(time.Hour)
 		s.fetch()
 		s.want(gitsync.OutOfSync, 1, "overridden by")
-		s.wantWorkMem("9MB")
+		s.wantWorkMem("7MB")
 	})
 	t.Run("is not undone destructively without approval", func(t *testing.T) {
 		s := newCluster(t, "a b c", spec.ApproveDestructive)
@@ -495,6 +497,11 @@ func TestAFailedRollout(t *testing.T) {
 		s.wantCommit(2, state.CommitFailure)
 		return s
 	}
+	t.Run("does not excuse a value below the last working one", func(t *testing.T) {
+		s := failed(t)
+		s.push("a b c; shared_buffers=16MB")
+		s.want(gitsync.AwaitingApproval, 2, "shared_buffers to less than half")
+	})
 	t.Run("is superseded by a newer commit", func(t *testing.T) {
 		s := failed(t)
 		s.push("a b c")
@@ -544,7 +551,7 @@ func TestARolloutWaitsForTheWindowOfThePreviousRevision(t *testing.T) {
 
 func TestACommitStopsWaitingWhenTheWindowOpens(t *testing.T) {
 	const base = "a b; window=0 2 * * * for 2h"
-	s := newCluster(t, base, spec.ApproveDestructive)
+	s := newCluster(t, base+"; statement_timeout=2min", spec.ApproveDestructive)
 	head := gitsync.Candidate{Commit: state.Commit{ID: id(2)}, Base: id(1), Spec: s.spec(base + "; statement_timeout=1min")}
 	fetchAt := func(now string, checks map[string]state.HostCheck) {
 		obs := s.w.Observed()
@@ -568,7 +575,7 @@ func TestACommitStopsWaitingWhenTheWindowOpens(t *testing.T) {
 // Without the kinds, nothing shows that the reasons can end by themselves.
 func TestACommitAwaitsApprovalIfTheFormatLacksTheKindsOfItsEffects(t *testing.T) {
 	const base = "a b; window=0 2 * * * for 2h"
-	s := newCluster(t, base, spec.ApproveDestructive)
+	s := newCluster(t, base+"; statement_timeout=2min", spec.ApproveDestructive)
 	s.w.Record.Format = 8
 	head := gitsync.Candidate{Commit: state.Commit{ID: id(2)}, Base: id(1), Spec: s.spec(base + "; statement_timeout=1min")}
 	for _, now := range []string{"2026-01-31 01:00:00", "2026-01-31 02:20:00"} {
