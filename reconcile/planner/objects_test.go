@@ -201,6 +201,7 @@ func TestARenameIsJudgedByItsOutcome(t *testing.T) {
 		{"a revert withdraws", []string{database, schema}, []string{database, schema}, version("orders", "", sales), ""},
 		{"both have happened", nil, nil, version("orders", "", sales), "database orders was renamed to shop"},
 		{"the outcome is unknown", []string{database}, nil, version("orders", "", sales), "orders may have been renamed"},
+		{"the remedy for an unknown outcome", []string{database}, nil, version("orders", "shop", retail), ""},
 		{"only the schema was renamed", []string{database}, []string{database}, version("orders", "", sales), "schema orders.sales was renamed"},
 		{"renamed_from is removed early", []string{database}, []string{database}, version("shop", "", retail), "has not been renamed to shop yet"},
 		{"a second rename assumes the first", []string{database}, []string{database}, version("store", "shop", retail), `use renamed_from = "orders"`},
