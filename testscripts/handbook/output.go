@@ -25,7 +25,6 @@ var omissions = []replacement{
 	{regexp.MustCompile(`(?m)(^(  (start|done |wait |skip |\.\.\.  )|Waiting:) .*\n)+`), "...\n"},
 	{regexp.MustCompile(`(?m)(^Rehearsing .*\n)(  node \w+: .*\n)+`), "$1...\n"},
 	// The known defects depend on the minor release, and the free space on the machine.
-	{regexp.MustCompile(`(?m)^PostgreSQL \S+ has \d+ known defect.*\n\n`), ""},
 	{regexp.MustCompile(`(?m)^  \w+ .* \[(known_defects|disk_space)\b.*\n`), ""},
 	{regexp.MustCompile(`\nConditions:\n(\n|$)`), "$1"},
 	// An extraction names a commit only if it has replayed one, which depends on the time since the backup.
@@ -57,7 +56,7 @@ var values = []replacement{
 	{regexp.MustCompile(`(last failover .*, from node NODE): .*`), "$1"},
 	// If the lost host was also the Raft leader, the next leader has no report from it.
 	{regexp.MustCompile(`(?m)( unreachable +\S+ +-) +- (.*) never$`), "$1 LSN $2 DURATION"},
-	{regexp.MustCompile(`has not reported yet( \[node_unreachable)`), "does not respond$1"},
+	{regexp.MustCompile(`has not reported to the current Raft leader( \[node_unreachable)`), "does not respond$1"},
 	// A fast command shows no progress.
 	{regexp.MustCompile(`(?m)^\.\.\.\n`), ""},
 	{regexp.MustCompile(` +`), " "},

@@ -28,9 +28,9 @@ func TestDeclaredSlotMayUseAnyPlugin(t *testing.T) {
 			c := cluster.NewHealthy(t, s)
 			release := pg.ParseRelease(c.Query("a", "SHOW server_version")[0])
 			for _, defect := range pg.DefectsOf(release) {
-				c.Until("an empty plan has one line, and the status has the detail: "+defect.String(), func() bool {
+				c.Until("a plan omits the defects, and the status has the detail: "+defect.String(), func() bool {
 					plan := c.CtlOK("plan")
-					return strings.Count(plan, "known defect") == 1 && strings.Contains(plan, "No changes") &&
+					return !strings.Contains(plan, "known defect") && strings.Contains(plan, "No changes") &&
 						strings.Contains(c.CtlOK("status", "--verbose"), defect.String())
 				})
 			}

@@ -78,7 +78,6 @@ func replaceAll(text string, replacements []replacement) string {
 // variableText lists the text that differs between runs, in the order in which it is replaced.
 var variableText = []replacement{
 	// The known defects depend on the minor release, and other tests may fill the disk.
-	{regexp.MustCompile(`(?m)^PostgreSQL \S+ has \d+ known defect.*\n\n`), ""},
 	{regexp.MustCompile(`(?m)^  \w+ .* \[(known_defects|disk_space)\b.*\n`), ""},
 	{regexp.MustCompile(`\nConditions:\n(\n|$)`), "$1"},
 	{regexp.MustCompile(`raft leader [a-d],`), "raft leader NODE,"},

@@ -12,12 +12,11 @@ import (
 )
 
 // Plan formats a plan for review: its changes, steps and blockers, and a one-line summary. An empty plan is a single
-// line after the known defects.
+// line.
 func Plan(p planner.Plan, style Style) string {
 	var out strings.Builder
 	r := planText{out: &out, style: style, plan: p}
 	if p.Empty() && len(p.Blocked) == 0 && len(p.Warnings) == 0 {
-		r.defects()
 		// p.Revision is higher if the spec differs only in order, but such a spec is not applied.
 		r.printf("No changes: cluster %s matches the spec (revision %d).\n", p.Cluster, p.Base.Revision)
 		return out.String()
@@ -53,14 +52,7 @@ func (r *planText) body() {
 	r.blocked()
 	r.list(r.style.Notice("Lost in the restart of the primary:"), lostState(r.plan.LostState))
 	r.list(r.style.Notice("Warnings:"), r.plan.Warnings)
-	r.defects()
 	r.printf("%s\n", r.style.Bold(PlanSummary(r.plan)))
-}
-
-func (r *planText) defects() {
-	for _, text := range r.plan.Defects {
-		r.printf("%s (see ramctrl status --verbose).\n\n", oneLine(text))
-	}
 }
 
 func revisions(p planner.Plan) string {

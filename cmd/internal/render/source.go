@@ -3,9 +3,11 @@ package render
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile/monitor/health"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
@@ -31,18 +33,55 @@ func commitLine(c state.Commit) string {
 	return c.Short() + " " + oneLine(c.Describe())
 }
 
-// statusSource writes the source's lines in the heading of a status.
-func statusSource(out *strings.Builder, s *gitsync.Status, style Style) {
+// statusSource writes the source's lines in the heading of a status, which shows conditions below.
+func statusSource(out *strings.Builder, s *gitsync.Status, conditions health.List, style Style) {
 	if s == nil {
 		return
 	}
-	if s.Reason == "" {
+	conditionHasReason := false
+	switch s.State {
+	case gitsync.Failed:
+		conditionHasReason = len(conditions.Select(health.SourceFailed)) > 0
+	case gitsync.Unreachable:
+		conditionHasReason = len(conditions.Select(health.SourceUnreachable)) > 0
+	}
+	reason := oneLine(s.Reason)
+	switch {
+	case reason == "":
 		fmt.Fprintf(out, "  source %s   commit %s\n", sourceState(s.State, style), commitLine(s.CommitInfo))
 		return
+	case conditionHasReason:
+		reason = "see the conditions below"
+	case s.State == gitsync.AwaitingApproval:
+		reason = approvalList(*s, "    ")
 	}
 	// The reason often refers to a commit other than the current one, so the current commit gets its own line.
-	fmt.Fprintf(out, "  source %s   %s\n", sourceState(s.State, style), oneLine(s.Reason))
+	fmt.Fprintf(out, "  source %s   %s\n", sourceState(s.State, style), reason)
 	fmt.Fprintf(out, "    current commit %s\n", commitLine(s.CommitInfo))
+}
+
+// approvalList returns the reasons for which the head awaits approval, one in each line, and then the command that
+// approves it. All lines but the first begin with indent, and the last one has no line break.
+func approvalList(s gitsync.Status, indent string) string {
+	lines := []string{"commit " + s.HeadInfo.Short() + " needs approval, because it"}
+	for _, effect := range s.Effects {
+		lines = append(lines, "- "+oneLine(effect))
+	}
+	lines = append(lines, "to apply it: ramctrl source approve "+s.HeadInfo.Short())
+	return strings.Join(lines, "\n"+indent)
+}
+
+// sourceHeadline returns the reason for the state of the source, unless the pending plan has it.
+func sourceHeadline(r api.SourceResponse) string {
+	s := r.Source
+	if s.State == gitsync.AwaitingApproval {
+		return approvalList(s, "  ")
+	}
+	isReason := func(b planner.Blocker) bool { return b.Rejected && strings.HasSuffix(s.Reason, b.Reason) }
+	if r.Pending != nil && slices.ContainsFunc(r.Pending.Blocked, isReason) {
+		return "commit " + s.HeadInfo.Short() + " is rejected; its plan below has the reason"
+	}
+	return cmp.Or(lineWithBlock(s.Reason), "the head is applied on all nodes")
 }
 
 // Source formats the state of the Git source. If the head commit is not applied, it also formats the plan for that
@@ -51,7 +90,7 @@ func Source(r api.SourceResponse, style Style) string {
 	var out strings.Builder
 	s := r.Source
 	line := func(name, text string) { fmt.Fprintf(&out, "  %-10s  %s\n", name, text) }
-	fmt.Fprintf(&out, "Source: %s\n", cmp.Or(lineWithBlock(s.Reason), "the head is applied on all nodes"))
+	fmt.Fprintf(&out, "Source: %s\n", sourceHeadline(r))
 	line("state", sourceState(s.State, style))
 	line("repository", oneLine(fmt.Sprintf("%s, %s, path %s", s.URL, s.Ref, s.Path)))
 	line("current", commitLine(s.CommitInfo))

@@ -62,7 +62,7 @@ func statusHeading(out *strings.Builder, s status.Status, style Style) {
 		primary, leader, state.Count(len(s.Raft.Voters), "voter"), quorum, s.Revision, runningReleases(s))
 	statusVersions(out, s)
 	statusEndpoint(out, s.Endpoint)
-	statusSource(out, s.Source, style)
+	statusSource(out, s.Source, s.Causes(), style)
 	out.WriteString("\n")
 	statusOperations(out, s)
 	statusFailover(out, s, style)

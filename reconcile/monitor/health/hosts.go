@@ -81,7 +81,7 @@ func checkHostNames(c *cluster) List {
 // MinorUpgradeCommand is the command that restarts all servers that run outdated binaries.
 const MinorUpgradeCommand = "ramctrl upgrade --minor"
 
-// OutdatedBinaries describes the servers whose running binaries differ from the installed ones. Plans show it too.
+// OutdatedBinaries describes the servers whose running binaries differ from the installed ones. Plans have it in JSON.
 func OutdatedBinaries(obs state.Observed) (found List) {
 	where := map[string][]string{} // nodes by difference
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {

@@ -2,6 +2,7 @@ package health
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -75,11 +76,25 @@ func (l List) WithoutConsequences(isSilent func(node string) bool) (kept List) {
 		switch {
 		case c.Code == connectionFailing && isSilent(c.Node) && nodeHasError:
 		case isAdvancingRun(c) && len(earlier) > 0:
+		case c.Code == SourceFailed:
+			kept = append(kept, l.withoutRepeatedCause(c))
 		default:
 			kept = append(kept, c)
 		}
 	}
 	return kept
+}
+
+// withoutRepeatedCause returns the failure of a commit without its cause, if another condition reports that cause.
+func (l List) withoutRepeatedCause(failure state.Condition) state.Condition {
+	summary, cause, _ := strings.Cut(failure.Message, ": ")
+	for _, other := range l.Errors() {
+		if other.Code != SourceFailed && other.Message != "" && strings.Contains(cause, other.Message) {
+			failure.Message = fmt.Sprintf("%s; the condition %s has the reason", summary, other.Code)
+			break
+		}
+	}
+	return failure
 }
 
 // Texts returns each condition as one line, with its node and its remedy.

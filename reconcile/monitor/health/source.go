@@ -6,16 +6,22 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
+// The conditions of the Git source.
+const (
+	SourceFailed      state.ConditionCode = "source_failed"
+	SourceUnreachable state.ConditionCode = "source_unreachable"
+)
+
 // sourceRules are about the Git source. Its state is zero if the spec has none.
 var sourceRules = []rule{
 	{
-		code:      "source_failed",
+		code:      SourceFailed,
 		meaning:   "The head of the Git source is rejected or has failed, or its branch is gone.",
 		remedy:    "See [When a commit fails](changes.md#when-a-commit-fails).",
 		onCluster: checkHead, beforeSpec: true, reason: state.CodeSpecFileProblem, delay: shortDelay,
 	},
 	{
-		code:    "source_unreachable",
+		code:    SourceUnreachable,
 		meaning: "The Git source cannot be fetched. The cluster keeps its spec.",
 		remedy: "`ramctrl source sync` shows the error. Repair the Git server, or the network or the credentials of " +
 			"the voters.",

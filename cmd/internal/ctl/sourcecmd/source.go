@@ -221,11 +221,12 @@ commit or an additional effect requires a new approval.`,
 		case !gitsync.HasPrefix(s.Head, commit):
 			return fmt.Errorf("commit %s awaits approval, not %s; review it with ramctrl source status", s.HeadInfo.Short(), commit)
 		}
-		question := fmt.Sprintf("Commit %s %s. Approve it?", s.HeadInfo.Short(), strings.Join(s.Effects, "; it "))
+		question := fmt.Sprintf("Approve commit %s?", s.HeadInfo.Short())
 		if err := a.confirm(ctx, response, question); err != nil {
 			return err
 		}
-		request := api.ApproveCommitRequest{Commit: commit, Effects: s.Effects, By: a.Sys.User}
+		// The audit log gets the full ID, even if the operator has abbreviated it.
+		request := api.ApproveCommitRequest{Commit: s.Head, Effects: s.Effects, By: a.Sys.User}
 		if err := api.ApproveCommitRoute.Call(ctx, client, request); err != nil {
 			return err
 		}
