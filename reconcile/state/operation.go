@@ -226,7 +226,7 @@ func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) {
 	}
 	r.addOperation(o)
 	started := &Event{
-		Kind: EventOperation, Severity: Info, Message: o.Title() + " started", Reason: o.Summary + ", by " + by,
+		Kind: EventOperation, Severity: Info, Message: o.Title() + " started", Reason: o.Summary + "; requested by " + by,
 	}
 	r.addEvent(at, *cmp.Or(u.Event, started))
 }

@@ -73,7 +73,7 @@ func (t Trigger) describe(by string) string {
 	case TriggerSource:
 		return "the Git source has a new commit"
 	case TriggerReconcile:
-		return "the nodes do not match their desired state"
+		return "the Raft leader has planned further steps"
 	case TriggerRotate:
 		return "a rotation of the secrets was requested by " + by
 	}

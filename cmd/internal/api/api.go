@@ -133,7 +133,7 @@ type EventsResponse struct {
 // NodesRequest names the nodes to restart, reload or reinitialize.
 type NodesRequest struct {
 	// Nodes defaults to all nodes. It is required for a reinit.
-	Nodes []string `json:"nodes,omitempty" audit:"nodes"`
+	Nodes []string `json:"nodes,omitempty" audit:"node"`
 	// Restore makes a reinit restore a backup instead of cloning the primary.
 	Restore *state.RestoreSource `json:"restore,omitempty" api:"internal"`
 	// FullCopy makes a reinit from a backup download all blocks, including those in the node's data directory.

@@ -104,7 +104,7 @@ func (p Params) summary() string {
 	if p.Site != "" {
 		return fmt.Sprintf("make site %s active, with the primary %s", p.Site, p.To)
 	}
-	return fmt.Sprintf("replace the primary %s by %s", p.From, cmp.Or(p.To, "the best standby"))
+	return fmt.Sprintf("move the primary role from %s to %s", p.From, cmp.Or(p.To, "the best standby"))
 }
 
 // stalledAfter is how long the choice of a primary may wait before that is reported as a problem.
