@@ -167,11 +167,15 @@
   when: not ansible_check_mode
   block:
     - name: Wait until ramd is a member, or has a reason not to be
+      ansible.builtin.import_tasks: wait.yml
+      vars:
+        ram_awaited: ramd is a member, or has a reason not to be
+        ram_probe: >-
+          ramd status -o json 2>/dev/null | grep -Eq '"phase":"member"|"reason":' || { ramd status; false; }
+
+    - name: Query ramd
       ansible.builtin.command: ramd status -o json
       register: ram_started
-      until: ram_started.rc == 0 and (ram_started.stdout is search('"phase":"member"|"reason":'))
-      retries: "{{ ram_timeout | int // 2 }}"
-      delay: 2
       changed_when: false
 
     - name: Require that other hosts can reach its address
