@@ -90,6 +90,5 @@ func (d *driver) Planned(rec *state.Record, obs state.Observed, _ planner.Plan) 
 	if failover.MayNeedStandIns(rec, obs) {
 		d.replan = time.After(replanDelay)
 	}
-	d.addSample(rec, obs)
 	d.endOrphanedHold(d.ctx, rec, obs)
 }

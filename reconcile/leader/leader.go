@@ -3,14 +3,12 @@ package leader
 import (
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -80,9 +78,6 @@ type Leader struct {
 	observer atomic.Pointer[observer] // nil while this node is not the leader
 	// postponed is the latest aborted planned change, or nil if another change has begun since. See postponedFor.
 	postponed atomic.Pointer[postponement]
-
-	trendMu sync.Mutex // guards trend
-	trend   status.Trend
 }
 
 // New returns a Leader that does nothing until Run is called.
@@ -152,24 +147,4 @@ func (l *Leader) ReadyToDecide() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.reports.Complete(rec, time.Now())
-}
-
-// Samples returns the load of the last hour, as measured by this node or passed to MergeSamples, oldest first.
-func (l *Leader) Samples() []status.Sample {
-	l.trendMu.Lock()
-	defer l.trendMu.Unlock()
-	return l.trend.Samples()
-}
-
-// MergeSamples stores the result of Samples on the current leader, or its latest part.
-func (l *Leader) MergeSamples(samples []status.Sample) {
-	l.trendMu.Lock()
-	defer l.trendMu.Unlock()
-	l.trend.Merge(samples)
-}
-
-func (l *Leader) addSample(rec *state.Record, obs state.Observed) {
-	l.trendMu.Lock()
-	defer l.trendMu.Unlock()
-	l.trend.Add(rec, obs)
 }

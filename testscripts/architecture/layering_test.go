@@ -39,7 +39,7 @@ var levels = [][]string{
 		"reconcile/failover/readiness", "reconcile/config/pgconf", "reconcile/routing/pooling",
 		"reconcile/routing/endpoint", "reconcile/monitor/contention",
 	},
-	4: {"reconcile/failover/liveness", "reconcile/failover/wording", "reconcile/review/lockout"},
+	4: {"reconcile/failover/liveness", "reconcile/failover/wording", "reconcile/review/lockout", "reconcile/monitor/activity"},
 	5: {
 		"reconcile/backups", "reconcile/failover", "reconcile/source/filechange", "reconcile/nodeplan",
 		"reconcile/monitor/notify",
@@ -107,7 +107,7 @@ var sameLevel = map[string]bool{
 
 // nodeLevels orders the packages below nodePrefix, which share one of the levels, in the same way.
 var nodeLevels = [][]string{
-	{"adopt", "logfiles", "memory", "repositories", "witness"},
+	{"adopt", "logfiles", "memory", "repositories", "usage", "witness"},
 	{"basebackup", "local"},
 	{"disks"},
 	{"archive", "backupcheck", "certificates", "declared", "nodetest", "pitr", "roles"},

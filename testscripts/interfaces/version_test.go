@@ -35,6 +35,11 @@ func TestOneVersion(t *testing.T) {
 		cluster.CheckContains(t, c.CtlOK("sessions"), pid+"  idle in transaction", "forgotten")
 		c.CtlOK("sessions", "terminate", "b", pid, "--auto-approve")
 	})
+	c.Part("tables are measured", func(t *testing.T) {
+		c.Exec(c.Primary(), "CREATE TABLE public.measured AS SELECT generate_series(1, 100000)")
+		c.Until("the sizes have the table", func() bool { return strings.Contains(c.CtlOK("nodes", "space"), "public.measured") })
+		c.Exec(c.Primary(), "DROP TABLE public.measured")
+	})
 	c.Part("events are streamed", func(t *testing.T) { checkStream(t, c) })
 	c.Part("roles, databases and their contents are declared and imported", func(t *testing.T) {
 		declaresObjects(t, c, base)

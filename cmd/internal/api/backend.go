@@ -35,6 +35,7 @@ type Backend struct {
 	Secrets    SecretService
 	Logs       LogService
 	Sessions   SessionService
+	Activity   ActivityService
 	Notify     NotifyService
 	Daemon     DaemonService
 	Health     HealthService
@@ -220,6 +221,17 @@ type SessionService interface {
 	RecentWork(ctx context.Context, node string, since time.Time) (WorkResponse, error)
 	// SignalSession fails with status 409 if the signal is unsafe or useless.
 	SignalSession(ctx context.Context, node string, s pg.BackendSignal) error
+}
+
+// ActivityService reports the load of the servers, and what fills their disks. The first three methods fail with status
+// 409 until all members have a ramd that supports them.
+type ActivityService interface {
+	// ActivityHistory returns the load of one node or, if node is empty, of the primary at each time.
+	ActivityHistory(ctx context.Context, node string, period time.Duration) (ActivityHistory, error)
+	TopStatements(ctx context.Context, r StatementsRequest) (TopStatements, error)
+	Sizes(ctx context.Context, r SizesRequest) (Sizes, error)
+	Locks(ctx context.Context) (Locks, error)
+	Disks(ctx context.Context) (Disks, error)
 }
 
 // NotifyService tests the delivery of notifications.

@@ -40,8 +40,6 @@ type Overview struct {
 	Source string `json:"source"`
 	// History is the output of ramctrl spec history for the latest revisions.
 	History string `json:"history"`
-	// Samples are those of the last hour that the leader has in memory, oldest first.
-	Samples []status.Sample `json:"samples,omitempty"`
 }
 
 // Tone is the severity of a text: "good", "warn", "bad", or empty for none.

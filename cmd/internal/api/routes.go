@@ -20,6 +20,8 @@ var Routes = []Route{
 	sessionsRoute.route, recentWorkRoute.route, cancelStatementRoute.route, terminateSessionRoute.route,
 	logsRoute.route, BugReportRoute.route,
 
+	activityHistoryRoute.route, topStatementsRoute.route, locksRoute.route, sizesRoute.route, DisksRoute.route,
+
 	SpecRoute.route, HistoryRoute.route, RevisionRoute.route, revisionDiffRoute.route, PlanRoute.route,
 	PendingRoute.route, ApplyRoute.route, ObservedRoute.route, TokensRoute.route, CreateTokenRoute.route,
 	RotateTokenRoute.route, RevokeTokenRoute.route, auditRoute.route, CredentialsRoute.route,
@@ -163,6 +165,35 @@ var (
 		Path: "/bug-report", Role: Admin, ServedBy: PreferLeader, Internal: true,
 		Summary: "Return the files for a bug report.",
 		wait:    planTime,
+	})
+)
+
+// The load and the disks.
+var (
+	activityHistoryRoute = query(activityHistory, Route{
+		Path: "/activity/history", Role: Viewer, ServedBy: ThisNode,
+		Query:   []string{"period", "node"},
+		Summary: "Return the commits, lag, connections and wait events of up to a day, with failovers and changes.",
+	})
+	topStatementsRoute = query(topStatements, Route{
+		Path: "/activity/statements", Role: Viewer, ServedBy: ThisNode,
+		Query:   []string{"node", "limit", "watch"},
+		Summary: "List the statements that have taken the most time, with their literals for the role admin.",
+		wait:    MaxWatch + UsageTimeout,
+	})
+	locksRoute = read(ActivityService.Locks, Route{
+		Path: "/activity/locks", Role: Viewer, ServedBy: ThisNode,
+		Summary: "List the sessions that block others, and those that wait for them.",
+	})
+	sizesRoute = query(sizes, Route{
+		Path: "/activity/sizes", Role: Viewer, ServedBy: ThisNode,
+		Query:   []string{"node", "database", "limit"},
+		Summary: "Measure the databases and their largest tables.",
+		wait:    UsageTimeout,
+	})
+	DisksRoute = read(ActivityService.Disks, Route{
+		Path: "/activity/disks", Role: Viewer, ServedBy: PreferLeader,
+		Summary: "Return the free space of the nodes, and what retains their WAL.",
 	})
 )
 

@@ -35,6 +35,15 @@ type SignalRequest struct {
 	By           string    `json:"by,omitempty"`
 }
 
+// SignalPath returns the path, after Prefix, that cancels the statement of a session or terminates the session.
+func SignalPath(node string, pid int, terminate bool) string {
+	route := cancelStatementRoute
+	if terminate {
+		route = terminateSessionRoute
+	}
+	return route.route.request(url.PathEscape(node), strconv.Itoa(pid)).path
+}
+
 func sessions(s SessionService, r *http.Request) (SessionsResponse, error) {
 	return s.Sessions(r.Context(), r.URL.Query().Get("node"))
 }

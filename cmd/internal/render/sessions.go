@@ -28,16 +28,8 @@ const (
 // Sessions formats the sessions of a node as a tree, in which each blocked session is below its blocker. Blockers come
 // first, and then the oldest transactions.
 func Sessions(node string, a pg.Activity, o SessionOptions, style Style) string {
-	t := sessionTree{activity: a, options: o, style: style, waiters: map[int][]pg.Backend{}}
-	blockers := a.Blockers()
-	var roots []pg.Backend
-	for _, b := range a.Backends {
-		if blocker, blocked := blockers[b.PID]; blocked {
-			t.waiters[blocker.PID] = append(t.waiters[blocker.PID], b)
-		} else {
-			roots = append(roots, b)
-		}
-	}
+	t := sessionTree{activity: a, options: o, style: style}
+	roots := t.arrange()
 	clients := a.Clients()
 	idle := 0
 	for _, b := range clients {
@@ -46,8 +38,8 @@ func Sessions(node string, a pg.Activity, o SessionOptions, style Style) string 
 		}
 	}
 	fmt.Fprintf(&t.out, "%s  %d of %d connections (%d reserved), %d idle, %d blocked\n",
-		style.Bold("Node "+node), len(clients), a.MaxConnections, a.ReservedConnections, idle, len(blockers))
-	for _, b := range t.blockersFirst(roots) {
+		style.Bold("Node "+node), len(clients), a.MaxConnections, a.ReservedConnections, idle, len(a.Backends)-len(roots))
+	for _, b := range roots {
 		isSession := b.Type == pg.BackendClient || b.Type == pg.BackendAutovacuum
 		isBusy := b.State != "idle" && !b.OfRamd()
 		blocksOthers := len(t.waiters[b.PID]) > 0
@@ -94,6 +86,20 @@ type sessionTree struct {
 	style    Style
 	waiters  map[int][]pg.Backend // by the PID of their blocker
 	out      strings.Builder
+}
+
+// arrange sets waiters, and returns the processes that are not blocked, blockers first.
+func (t *sessionTree) arrange() (roots []pg.Backend) {
+	t.waiters = map[int][]pg.Backend{}
+	blockers := t.activity.Blockers()
+	for _, b := range t.activity.Backends {
+		if blocker, blocked := blockers[b.PID]; blocked {
+			t.waiters[blocker.PID] = append(t.waiters[blocker.PID], b)
+		} else {
+			roots = append(roots, b)
+		}
+	}
+	return t.blockersFirst(roots)
 }
 
 // blocked returns the number of processes that wait for b, directly or through others.
@@ -144,6 +150,14 @@ func (t *sessionTree) write(b pg.Backend, depth int) {
 
 func (t *sessionTree) headline(b pg.Backend) string {
 	if b.Type == pg.BackendPrepared {
+		return t.summary(b)
+	}
+	return t.style.Bold(fmt.Sprint(b.PID)) + "  " + t.summary(b)
+}
+
+// summary describes the state of a process.
+func (t *sessionTree) summary(b pg.Backend) string {
+	if b.Type == pg.BackendPrepared {
 		return "a prepared transaction (see pg_prepared_xacts)"
 	}
 	text := b.State
@@ -168,5 +182,5 @@ func (t *sessionTree) headline(b pg.Backend) string {
 	case b.State == "active" && b.WaitEvent != "":
 		text += ", waits for " + b.WaitEvent
 	}
-	return t.style.Bold(fmt.Sprint(b.PID)) + "  " + oneLine(text)
+	return oneLine(text)
 }

@@ -48,7 +48,7 @@ func (l Load) Next(s Sample) (Load, Work) {
 	if elapsed < loadInterval {
 		return l, Work{}
 	}
-	working := slices.DeleteFunc(s.Activity.Clients(), func(b pg.Backend) bool { return !isWorking(b) })
+	working := slices.DeleteFunc(s.Activity.Clients(), func(b pg.Backend) bool { return !IsWorking(b) })
 	latest := loadSample{work: workOf(s.Activity.At, working), saturated: s.isSaturatedBy(working)}
 	if len(l.window) > 0 {
 		latest.rate = float64(max(s.Commits-l.commits, 0)) / elapsed.Seconds()
@@ -70,13 +70,15 @@ func (l Load) saturated() []loadSample {
 	return slices.DeleteFunc(slices.Clone(l.window), func(s loadSample) bool { return !s.saturated })
 }
 
-// isWorking reports whether an application waits for the server, and not by its own choice.
-func isWorking(b pg.Backend) bool {
+// IsWorking reports whether an application waits for the server, and not by its own choice.
+func IsWorking(b pg.Backend) bool {
 	waitsByChoice := b.WaitType == "Client" || b.WaitEvent == "PgSleep" || b.WaitEvent == "advisory"
-	// OfRamd would miss the session that ramd has opened on a new primary before its own role existed.
-	isOwn := b.OfRamd() || b.Application == "ramd"
-	return b.State == "active" && !waitsByChoice && !isOwn
+	return b.State == "active" && !waitsByChoice && !IsOwn(b)
 }
+
+// IsOwn reports whether a session is ramd's. Unlike pg.Backend.OfRamd, it includes the session that ramd has opened on a
+// new primary before its own role existed.
+func IsOwn(b pg.Backend) bool { return b.OfRamd() || b.Application == "ramd" }
 
 // isSaturatedBy reports whether there are more working sessions than processors, and a slow statement for each processor.
 func (s Sample) isSaturatedBy(working []pg.Backend) bool {

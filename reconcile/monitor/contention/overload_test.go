@@ -28,7 +28,7 @@ func TestStatementsLoseTheirLiterals(t *testing.T) {
 		"SELECT /*/ truncated":                               "SELECT",
 		"TABLE \"\x1b[2J\xff\"":                              `TABLE " [2J_"`,
 	} {
-		if got := withoutLiterals(statement); got != want {
+		if got := WithoutLiterals(statement, maxStatementLength); got != want {
 			t.Errorf("%q: got %q, want %q", statement, got, want)
 		}
 	}

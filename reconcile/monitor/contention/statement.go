@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// maxStatementLength limits the result of withoutLiterals, in characters.
-const maxStatementLength = 200
+// maxExaminedBytes limits the part of a statement that WithoutLiterals parses.
+const maxExaminedBytes = 4096
 
 // PostgreSQL treats every character outside ASCII as a letter.
 //
@@ -26,12 +26,14 @@ var (
 	blanks = regexp.MustCompile(`[\s\pC]+`)
 )
 
-// withoutLiterals returns a statement as one short line without comments, and with "?" for its constants. It omits
-// everything from a token whose end is uncertain, as in a statement that pg_stat_activity has truncated.
+// WithoutLiterals returns a statement as one line of about limit characters at most, without comments, and with "?" for
+// its constants. It omits everything from a token whose end is uncertain, as in a statement that pg_stat_activity has
+// truncated.
 //
 // The texts of pg_stat_statements cannot replace this: they exist only for statements that have ended, and keep comments
 // and some constants.
-func withoutLiterals(statement string) string {
+func WithoutLiterals(statement string, limit int) string {
+	statement = statement[:min(len(statement), maxExaminedBytes)]
 	var out strings.Builder
 	for rest := strings.ToValidUTF8(statement, "_"); rest != ""; {
 		shown, length := nextToken(rest)
@@ -41,11 +43,11 @@ func withoutLiterals(statement string) string {
 	text := strings.TrimSpace(blanks.ReplaceAllString(out.String(), " "))
 	text = assignment.ReplaceAllString(constantList.ReplaceAllString(text, "?"), "$1 ?")
 	characters := []rune(strings.TrimSuffix(text, ";"))
-	if len(characters) <= maxStatementLength {
+	if len(characters) <= limit {
 		return string(characters)
 	}
 	// A long list of columns must not displace the table and the conditions.
-	const half = maxStatementLength / 2
+	half := limit / 2
 	return string(characters[:half]) + " ... " + string(characters[len(characters)-half:])
 }
 

@@ -23,9 +23,10 @@ type Work struct {
 }
 
 const (
-	// maxExamined and maxExaminedBytes limit the number and the length of the statements that one sample parses.
-	maxExamined      = 30
-	maxExaminedBytes = 4096
+	// maxExamined limits the statements that one sample parses.
+	maxExamined = 30
+	// maxStatementLength limits Work.Statement, in characters.
+	maxStatementLength = 200
 	// maxPeriods limits the result of Periods, so that it fits on a screen.
 	maxPeriods = 30
 )
@@ -39,14 +40,18 @@ func workOf(at time.Time, working []pg.Backend) Work {
 	stride := 1 + len(working)/maxExamined
 	for i := 0; i < len(working); i += stride {
 		b := working[i]
-		statement := withoutLiterals(b.Statement[:min(len(b.Statement), maxExaminedBytes)])
-		w := Work{At: at, Sessions: len(working), Statement: statement, Database: b.Database, Wait: "CPU"}
-		if b.WaitEvent != "" {
-			w.Wait = b.WaitType + ":" + b.WaitEvent
-		}
-		each = append(each, w)
+		statement := WithoutLiterals(b.Statement, maxStatementLength)
+		each = append(each, Work{At: at, Sessions: len(working), Statement: statement, Database: b.Database, Wait: WaitOf(b)})
 	}
 	return periodOf(each)
+}
+
+// WaitOf returns the wait event of a working session, in the form of Work.Wait.
+func WaitOf(b pg.Backend) string {
+	if b.WaitEvent == "" {
+		return "CPU"
+	}
+	return b.WaitType + ":" + b.WaitEvent
 }
 
 // Periods summarizes consecutive samples in periods of a minute or more.

@@ -122,3 +122,37 @@ func checkRetainedWAL(c *spec.Cluster, r state.Report) List {
 	}
 	return warning(strings.Join(parts, "; "), "")
 }
+
+// WALHolder is a replication slot or the archive, which keeps a server from removing WAL.
+type WALHolder struct {
+	// Kind is "slot" or "archive".
+	Kind   string
+	Holder string
+	Bytes  pg.Bytes
+	// Remedy is empty if no action is known.
+	Remedy string
+}
+
+// WALHolders returns the holders of at least one WAL segment on a node, largest first.
+func WALHolders(c *spec.Cluster, r state.Report) []WALHolder {
+	var holders []WALHolder
+	for _, s := range slices.Concat(r.Server.Slots, r.Server.LogicalSlots) {
+		holder, remedy := describeSlot(c, r, s)
+		if node := nodeOfSlot(c, s.Name); node != "" && r.Server.Recovery && !s.Active {
+			// A standby has a slot for every other node, which follows that node's position. It need not be down.
+			holder = "replication slot " + s.Name + ", which node " + node + " would use after a failover"
+			remedy = ""
+		}
+		holders = append(holders, WALHolder{Kind: "slot", Holder: holder, Bytes: r.Server.HeldBy(s), Remedy: remedy})
+	}
+	if a := r.Archive; a != nil {
+		h := WALHolder{Kind: "archive", Holder: "the archive, which has not stored it yet", Bytes: a.Bytes}
+		if a.Failure != "" {
+			h.Remedy = "repair the archive: " + a.Failure
+		}
+		holders = append(holders, h)
+	}
+	holders = slices.DeleteFunc(holders, func(h WALHolder) bool { return h.Bytes < max(r.Data.SegmentSize, 1) })
+	slices.SortStableFunc(holders, func(a, b WALHolder) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	return holders
+}

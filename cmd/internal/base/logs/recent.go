@@ -38,7 +38,7 @@ func (l *Log) KeepRecent(path string) (stop func()) {
 		for {
 			select {
 			case line := <-l.recent:
-				AppendRecent(path, line)
+				AppendRotating(path, line, maxRecentSize)
 			case <-stopping:
 				if len(l.recent) == 0 {
 					return
@@ -55,10 +55,10 @@ func (l *Log) KeepRecent(path string) (stop func()) {
 	}
 }
 
-// AppendRecent appends a line to a file, which it first renames to path + ".1" if it is full. It ignores errors, because
-// logging them would produce more lines.
-func AppendRecent(path string, line []byte) {
-	if info, err := os.Lstat(path); err == nil && info.Size()+int64(len(line)) > maxRecentSize {
+// AppendRotating appends lines to a file, which it first renames to path + ".1" if it would exceed maxSize bytes. It
+// ignores errors, because logging them would produce more lines.
+func AppendRotating(path string, lines []byte, maxSize int64) {
+	if info, err := os.Lstat(path); err == nil && info.Size()+int64(len(lines)) > maxSize {
 		_ = os.Rename(path, path+".1")
 	}
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY|syscall.O_NOFOLLOW, 0o600)
@@ -66,5 +66,5 @@ func AppendRecent(path string, line []byte) {
 		return
 	}
 	defer f.Close()
-	_, _ = f.Write(line)
+	_, _ = f.Write(lines)
 }

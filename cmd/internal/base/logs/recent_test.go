@@ -9,7 +9,7 @@ import (
 func TestTheRecentLogIsBounded(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "recent")
 	for range 9 {
-		AppendRecent(path, make([]byte, 1<<20))
+		AppendRotating(path, make([]byte, 1<<20), maxRecentSize)
 	}
 	for file, want := range map[string]int{path: 1 << 20, path + ".1": 4 << 20} {
 		if text, err := os.ReadFile(file); len(text) != want {

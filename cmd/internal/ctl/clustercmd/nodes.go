@@ -29,7 +29,7 @@ For the current state of the nodes, use "ramctrl status".`,
 		}
 		return a.Show(cli.List("nodes", nodes), render.Nodes(nodes, a.Style()))
 	})
-	cmd.AddCommand(a.cleanCommand(), a.reserveCommand())
+	cmd.AddCommand(a.spaceCommand(), a.cleanCommand(), a.reserveCommand())
 	return cmd
 }
 

@@ -54,7 +54,7 @@ read produce a warning, and the exit code is 1 if no node can.`,
 		}
 		return a.showSessions(resp, options)
 	})
-	cmd.AddCommand(a.cancelStatementCommand(), a.terminateSessionCommand())
+	cmd.AddCommand(a.topStatementsCommand(), a.cancelStatementCommand(), a.terminateSessionCommand())
 	return cmd
 }
 
@@ -123,7 +123,7 @@ commit, which PostgreSQL would then acknowledge without a standby. On other
 servers the client receives an error, and stays connected.`,
 		Example: `  ramctrl sessions cancel a 4711`,
 		Args:    cobra.ExactArgs(2),
-		RunE:    a.Do(a.signalSession(cancellationOf)),
+		RunE:    a.Do(a.signalSession(render.Cancellation)),
 	}
 }
 
@@ -138,31 +138,8 @@ A session whose commit waits for a standby is not terminated, because other
 sessions would then see a commit that a failover could lose.`,
 		Example: `  ramctrl sessions terminate a 4711`,
 		Args:    cobra.ExactArgs(2),
-		RunE:    a.Do(a.signalSession(terminationOf)),
+		RunE:    a.Do(a.signalSession(render.Termination)),
 	}
-}
-
-// sessionSignal is the way in which a command stops a statement or a session.
-type sessionSignal struct {
-	// note explains a signal that differs from the command's name; empty otherwise.
-	note      string
-	terminate bool
-	// statement is the start of the only statement that may be stopped; zero for any.
-	statement time.Time
-}
-
-func terminationOf(pg.Activity, pg.Backend) sessionSignal { return sessionSignal{terminate: true} }
-
-// cancellationOf returns the mildest safe signal that stops the statement of a session. The server checks it again.
-func cancellationOf(activity pg.Activity, session pg.Backend) sessionSignal {
-	signal := sessionSignal{statement: session.StateChanged}
-	runsForClient := session.Type == pg.BackendClient && session.State == "active"
-	if activity.Synchronous && runsForClient {
-		signal.terminate = true
-		signal.note = "With synchronous replication, only a termination stops a statement safely:\n" +
-			"a canceled commit would be acknowledged without a standby."
-	}
-	return signal
 }
 
 // signalOutput is the JSON output of sessions cancel and sessions terminate.
@@ -174,7 +151,7 @@ type signalOutput struct {
 	Terminated bool `json:"terminated"`
 }
 
-func (a app) signalSession(choose func(pg.Activity, pg.Backend) sessionSignal) cli.Action {
+func (a app) signalSession(choose func(string, pg.Activity, pg.Backend) api.SessionAction) cli.Action {
 	return func(ctx context.Context, _ *cobra.Command, args []string) error {
 		node := args[0]
 		pid, err := strconv.ParseUint(args[1], 10, 31)
@@ -198,34 +175,32 @@ func (a app) signalSession(choose func(pg.Activity, pg.Backend) sessionSignal) c
 			return fmt.Errorf("node %s has no session %d: see ramctrl sessions", node, pid)
 		}
 		session := activity.Backends[i]
-		return a.sendSignal(ctx, client, node, activity, session, choose(activity, session))
+		return a.sendSignal(ctx, client, node, activity, session, choose(node, activity, session))
 	}
 }
 
 // sendSignal shows a session, and signals it after confirmation.
 func (a app) sendSignal(
-	ctx context.Context, client *api.Client, node string, activity pg.Activity, session pg.Backend, signal sessionSignal,
+	ctx context.Context, client *api.Client, node string, activity pg.Activity, session pg.Backend, action api.SessionAction,
 ) error {
-	question := "Cancel this statement?"
+	terminate := action.Label == api.LabelTerminate
 	result := "Canceled the statement of"
 	send := client.CancelStatement
-	if signal.terminate {
-		question = "Terminate this session, and roll back its transaction?"
+	if terminate {
 		result = "Terminated"
 		send = client.TerminateSession
 	}
-	if signal.note != "" {
-		a.Warn("%s", signal.note)
+	if action.Note != "" {
+		a.Warn("%s", action.Note)
 	}
-	if err := a.Confirm(ctx, render.Session(activity, session, a.Style())+"\n"+question); err != nil {
+	if err := a.Confirm(ctx, render.Session(activity, session, a.Style())+"\n"+action.Prompt); err != nil {
 		return err
 	}
-	// Started identifies the session that was shown, in case the PID is reused. StateChanged, unless it is zero,
-	// restricts the signal to the statement that was shown.
-	request := api.SignalRequest{Started: session.Started, StateChanged: signal.statement, By: a.Sys.User}
+	request := action.Body
+	request.By = a.Sys.User
 	if err := send(ctx, node, uint64(session.PID), request); err != nil {
 		return err
 	}
 	text := fmt.Sprintf("%s session %d on node %s.\n", result, session.PID, node)
-	return a.Show(signalOutput{cli.OutputFormat, node, session, signal.terminate}, text)
+	return a.Show(signalOutput{cli.OutputFormat, node, session, terminate}, text)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"io"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 
@@ -56,6 +57,7 @@ type Manager struct {
 	TableStats *tablestats.Restorer
 	Upgrades   *upgrades.Upgrader
 	Stager     *provision.Stager
+	WorkLog    *WorkLog
 
 	// These parts carry out actions.
 	control  *control.Controller
@@ -144,7 +146,6 @@ func New(c Config) *Manager {
 		passwords:  roles.NewPasswordKeeper(env),
 		needs:      roles.NewNeedsChecker(env.Log),
 		diagnoser:  newDiagnoser(env.Log),
-		sessions:   newSessionSampler(env),
 		stream:     newStreamWatcher(env.Log),
 		promotions: provision.NewPromotionWatcher(env.Log),
 		sync:       syncWatcher{log: env.Log},
@@ -152,6 +153,8 @@ func New(c Config) *Manager {
 
 		serverAvailable: c.ServerAvailable,
 	}
+	m.WorkLog = newWorkLog(filepath.Join(env.StateDir, workLogFile))
+	m.sessions = newSessionSampler(env, m.WorkLog)
 	policy := local.NewPolicy(env, c.Host)
 	m.Server = local.NewServer(env, local.ServerConfig{
 		GuardEnv: c.Env, Configured: c.server, Existing: c.existing,
@@ -245,6 +248,7 @@ func (m *Manager) Close() {
 	m.cancel()
 	m.data.Prover.Close()
 	m.Server.Close()
+	m.WorkLog.close()
 }
 
 // Exited implements agent.Host.

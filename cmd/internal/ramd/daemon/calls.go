@@ -50,6 +50,7 @@ func (p peers) addresses() []string {
 type requestHandlers struct {
 	host   hostChecker
 	server serverCalls
+	usage  usageCalls
 	logs   *logCalls
 	links  *linkChecks
 	agent  *agent.Agent
@@ -72,6 +73,9 @@ func (h requestHandlers) register(r peer.Router) operator.Calls {
 		ReadSessions:  peer.Register(r, "sessions", h.server.readSessions),
 		RecentWork:    peer.Register(r, "recent-work", h.server.recentWork),
 		SignalSession: peer.Register(r, "signal-session", h.server.signalSession),
+		LoadPoints:    peer.Register(r, "load-points", h.usage.loadPoints),
+		TopStatements: peer.Register(r, "top-statements", h.usage.topStatements),
+		Sizes:         peer.Register(r, "sizes", h.usage.sizes),
 		ReadAudit:     peer.Register(r, "audit", h.logs.readAudit),
 		ReadLogs:      peer.Register(r, "logs", h.logs.readLogs),
 		SetLogLevel:   peer.Register(r, "log-level", h.logs.setLogLevel),

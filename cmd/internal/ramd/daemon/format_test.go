@@ -21,7 +21,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/failover/liveness"
-	"github.com/ramhq/ram/reconcile/monitor/status"
+	"github.com/ramhq/ram/reconcile/monitor/activity"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/restore"
@@ -59,9 +59,9 @@ type formatTypes struct {
 	HotBlocks  peer.Func[prewarm.Request, prewarm.Response]          `json:"hot-blocks"`
 	Requests   requestCalls                                          `json:"requests"`
 	FindMarker peer.Func[markerRequest, bool]                        `json:"find-marker"`
-	Samples    peer.Func[time.Time, []status.Sample]                 `json:"samples"`
 
 	FirstUnarchived peer.Func[struct{}, string]                      `json:"first-unarchived" since:"9"`
+	RecentSpans     peer.Func[time.Time, []activity.Span]            `json:"recent-spans" since:"9"`
 	ComparePoolers  peer.Func[endpoint.Comparison, endpoint.Finding] `json:"compare-poolers" since:"9"`
 }
 
@@ -78,6 +78,8 @@ type extractionCalls = extraction.Calls
 var removedFields = []string{
 	// These are used only during a migration, with which ramd does not run.
 	"hold-database(", "params.cutover.", "report(request).migrations[]", "requests.CheckHost(response).migrations[]",
+	// An older ramd ignores the failure of this call, which only supplies the graphs of its page.
+	"samples(",
 }
 
 func isRemoved(line string) bool {

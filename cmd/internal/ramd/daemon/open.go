@@ -21,6 +21,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/localpg"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/cmd/internal/node/usage"
 	"github.com/ramhq/ram/cmd/internal/node/witness"
 	"github.com/ramhq/ram/cmd/internal/ramd/gitsource"
 	"github.com/ramhq/ram/cmd/internal/ramd/notifier"
@@ -230,10 +231,6 @@ func (w *wiring) openLeader() {
 	})
 	m.leaderLoops = &leaderLoops{leader: m.leader, log: d.log, createRecord: m.joiner.createRecord}
 	m.leaderLoops.deciding = append(m.leaderLoops.deciding, m.instructor.pushJobs)
-
-	samples := &sampleCopier{node: name, raft: m.raft, leader: m.leader}
-	samples.samplesOn = peer.Register(calls, "samples", samples.samplesAfter)
-	m.loops = append(m.loops, samples.copySamples)
 }
 
 // openChecks creates the periodic checks that every node has.
@@ -444,10 +441,14 @@ func (w *wiring) openRequestCalls(connections *linkChecks, git gitsource.Reader,
 	}
 	if n.host != nil {
 		w.checks = append(w.checks, directories.newCheck(n.host.CatchUp, d.log))
+		spans := &spanCopier{node: d.start.Node.Name, record: m.store.Record, log: n.host.WorkLog}
+		spans.spansOn = peer.Register(calls, "recent-spans", spans.recentSpans)
+		m.loops = append(m.loops, spans.copySpans)
 	}
 	return requestHandlers{
 		agent: m.agent, links: connections,
 		server: serverCalls{host: n.host, currentReport: m.agent.CurrentReport, log: d.log},
+		usage:  usageCalls{host: n.host, record: m.store.Record, reader: usage.NewReader()},
 		host: hostChecker{
 			node: d.start.Node, record: m.store.Record, git: git, sender: sender,
 			host: n.host, pooler: n.pooler, endpoint: n.endpoint, sharing: directories,

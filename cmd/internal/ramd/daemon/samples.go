@@ -2,48 +2,51 @@ package daemon
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/cmd/internal/node/local"
-	"github.com/ramhq/ram/raftstore"
-	"github.com/ramhq/ram/reconcile/monitor/status"
+	"github.com/ramhq/ram/cmd/internal/node/localpg"
+	"github.com/ramhq/ram/reconcile/monitor/activity"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
-// sampleCopier copies the leader's samples of the load to the other members.
-type sampleCopier struct {
-	node      string
-	raft      *raftstore.Store
-	leader    *leading
-	samplesOn peer.Func[time.Time, []status.Sample]
+// spanCopyInterval is the time between two requests for the primary's spans.
+const spanCopyInterval = 10 * time.Second
+
+// spanCopier copies the primary's history of the load to this data node, so that the history outlasts the primary's host.
+// It is not worth entries in the Raft log.
+type spanCopier struct {
+	node    string
+	record  func() *state.Record
+	log     *localpg.WorkLog
+	spansOn peer.Func[time.Time, []activity.Span]
 }
 
-// samplesAfter handles the call samples. It returns this node's samples that are later than the given time.
-func (c *sampleCopier) samplesAfter(_ context.Context, after time.Time) ([]status.Sample, error) {
-	return slices.DeleteFunc(c.leader.Samples(), func(s status.Sample) bool { return !s.At.After(after) }), nil
+// recentSpans handles the call recent-spans.
+func (c *spanCopier) recentSpans(_ context.Context, after time.Time) ([]activity.Span, error) {
+	return c.log.RecentSpans(after), nil
 }
 
-// copySamples copies the samples of the Raft leader, so that the page's graphs continue if this node succeeds it. They
-// are not worth an entry in the Raft log. It returns nil when ctx is done.
-func (c *sampleCopier) copySamples(ctx context.Context) error {
+// copySpans returns nil when ctx is done.
+func (c *spanCopier) copySpans(ctx context.Context) error {
 	var source string
 	var latest time.Time // on the clock of source
-	for local.Tick(ctx, status.SampleInterval) {
-		leader, _, _ := c.raft.Leader()
-		if leader == "" || leader == c.node {
-			continue // no other node has samples to copy
+	for local.Tick(ctx, spanCopyInterval) {
+		rec := c.record()
+		if rec.Format < activity.Format || rec.Primary == "" || rec.Primary == c.node {
+			continue // no other node has spans to copy
 		}
-		if leader != source {
-			source = leader
+		if rec.Primary != source {
+			source = rec.Primary
 			latest = time.Time{}
 		}
-		call, cancel := context.WithTimeout(ctx, status.SampleInterval)
-		samples, _ := c.samplesOn(call, leader, latest) // the next call includes the samples of a failed one
+		call, cancel := context.WithTimeout(ctx, spanCopyInterval)
+		spans, _ := c.spansOn(call, source, latest) // the next call includes the spans of a failed one
 		cancel()
-		if len(samples) > 0 {
-			c.leader.MergeSamples(samples)
-			latest = samples[len(samples)-1].At
+		if len(spans) > 0 {
+			c.log.AddCopies(spans)
+			latest = spans[len(spans)-1].To
 		}
 	}
 	return nil

@@ -115,7 +115,7 @@ func (s serverCalls) recentWork(_ context.Context, since time.Time) ([]contentio
 	if s.host == nil {
 		return nil, errWitnessHasNoServer
 	}
-	return s.host.RecentWork(since)
+	return s.host.WorkLog.RecentWork(since)
 }
 
 // signalSession handles operator.Calls.SignalSession.

@@ -20,7 +20,7 @@ func (m *methods) backend() api.Backend {
 	return api.Backend{
 		Status: m, Events: m, Page: m, Spec: m, History: m, Source: m, Nodes: m, Runs: m, Pause: m, Operations: m,
 		Failover: m, Upgrades: m, Backups: m, Jobs: m, Restore: m, Extract: m, Tokens: m, Secrets: m, Logs: m,
-		Notify: m, Sessions: m, Daemon: m, Health: m,
+		Notify: m, Sessions: m, Activity: m, Daemon: m, Health: m,
 	}
 }
 
@@ -299,6 +299,22 @@ func (m *methods) BugReport(context.Context) (api.BugReport, error) {
 func (m *methods) RecentWork(context.Context, string, time.Time) (api.WorkResponse, error) {
 	return record[api.WorkResponse](m, "RecentWork")
 }
+
+func (m *methods) ActivityHistory(context.Context, string, time.Duration) (api.ActivityHistory, error) {
+	return record[api.ActivityHistory](m, "ActivityHistory")
+}
+
+func (m *methods) TopStatements(context.Context, api.StatementsRequest) (api.TopStatements, error) {
+	return record[api.TopStatements](m, "TopStatements")
+}
+
+func (m *methods) Sizes(context.Context, api.SizesRequest) (api.Sizes, error) {
+	return record[api.Sizes](m, "Sizes")
+}
+
+func (m *methods) Locks(context.Context) (api.Locks, error) { return record[api.Locks](m, "Locks") }
+
+func (m *methods) Disks(context.Context) (api.Disks, error) { return record[api.Disks](m, "Disks") }
 
 func (m *methods) Sessions(context.Context, string) (api.SessionsResponse, error) {
 	return record[api.SessionsResponse](m, "Sessions")

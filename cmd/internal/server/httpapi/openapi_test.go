@@ -45,6 +45,7 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 // topics are the groups of routes in the document, with the first segments of their paths.
 var topics = []struct{ name, about, paths string }{
 	{"cluster", "Status, events and maintenance of the cluster and its nodes.", "status nodes overview preview events runs observed barrier restart reload reinit clean reserve pause resume cluster replication notify sessions logs bug-report"},
+	{"activity", "The load of the servers, and what fills their disks.", "activity"},
 	{"node", "The ramd that receives the request.", "info stop health node log-level"},
 	{"spec", "The desired state of the cluster, its history and plans.", "spec history drift plan pending apply"},
 	{"source", "The Git branch that the cluster follows.", "source"},
@@ -60,6 +61,9 @@ var topics = []struct{ name, about, paths string }{
 var parameters = map[string]object{
 	"pid":                 {{"description", "The process ID of the session."}, {"schema", object{{"type", "integer"}, {"minimum", 1}}}, {"example", 7}},
 	"source":              {{"description", "The program whose log is returned."}, {"schema", object{{"type", "string"}, {"enum", []string{"ramd", "postgres", "guard", "pooler"}}}}, {"example", "ramd"}},
+	"period":              {{"description", "The length of the history, from 1m to 24h; defaults to 1h."}, {"schema", object{{"type", "string"}}}, {"example", "1h"}},
+	"watch":               {{"description", "How long to observe the statements, from 1s to 10s. Without it, the figures are those since the statistics were reset."}, {"schema", object{{"type", "string"}}}, {"example", "1s"}},
+	"database":            {{"description", "The only database to measure; defaults to all."}, {"schema", object{{"type", "string"}}}, {"example", "postgres"}},
 	"cursor":              {{"description", "The cursor of an earlier response, as JSON."}, {"schema", object{{"type", "string"}}}, {"example", "{}"}},
 	"number":              {{"description", "The number of the revision, run or operation."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
 	"event":               {{"description", "The number of an event, or latest."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},
@@ -77,7 +81,7 @@ var parameters = map[string]object{
 	"limit":               {{"description", "The maximum number of entries."}, {"schema", object{{"type", "integer"}, {"minimum", 1}}}, {"example", 100}},
 	"wait":                {{"description", "How long to wait for a new event, up to a minute."}, {"schema", object{{"type", "string"}}}, {"example", "30s"}},
 	"since":               {{"description", "The time of the oldest entry."}, {"schema", object{{"type", "string"}, {"format", "date-time"}}}, {"example", "2026-01-31T03:00:00Z"}},
-	"node":                {{"description", "The node that the request is about; defaults to all nodes."}, {"schema", object{{"type", "string"}}}, {"example", "a"}},
+	"node":                {{"description", "The node that the request is about; defaults to all nodes, and below /activity to the primary."}, {"schema", object{{"type", "string"}}}, {"example", "a"}},
 	"to":                  {{"description", "The node to promote. If it is omitted, ram chooses the best one."}, {"schema", object{{"type", "string"}}}, {"example", "b"}},
 	"site":                {{"description", "The site that is to become active. It must be empty if at is given."}, {"schema", object{{"type", "string"}}}, {"example", ""}},
 	"accept_data_loss":    {{"description", "Whether acknowledged writes may be lost."}, {"schema", object{{"type", "boolean"}}}, {"example", false}},
@@ -291,6 +295,9 @@ func (w *schemaWriter) parameter(name, in string) object {
 // errorStatuses returns the statuses other than 200 that a request can have.
 func errorStatuses(r api.Route, hasBody, hasParameters bool) []int {
 	conflicts := r.Method != http.MethodGet || strings.HasPrefix(r.Path, "/source") // a cluster may have no Git source
+	if strings.HasPrefix(r.Path, "/activity/") && hasParameters {
+		conflicts = true // a member may have an older ramd
+	}
 	can := map[int]bool{
 		http.StatusBadRequest: true, http.StatusUnauthorized: r.Role != api.Public, http.StatusForbidden: true,
 		http.StatusNotFound: hasBody || hasParameters, http.StatusConflict: conflicts, http.StatusPreconditionFailed: r.Path == "/apply",

@@ -51,7 +51,11 @@ func (w *schemaWriter) of(t reflect.Type) object {
 	case reflect.Array:
 		return object{{"type", "array"}, {"items", w.of(t.Elem())}, {"minItems", t.Len()}, {"maxItems", t.Len()}}
 	case reflect.Slice:
-		return object{{"type", "array"}, {"items", w.of(t.Elem())}}
+		items := w.of(t.Elem())
+		if t.Elem() == reflect.TypeFor[*float64]() {
+			items = orNull(t.Elem(), items) // a gap in a series
+		}
+		return object{{"type", "array"}, {"items", items}}
 	case reflect.Map:
 		return object{{"type", "object"}, {"additionalProperties", w.of(t.Elem())}}
 	case reflect.Bool:

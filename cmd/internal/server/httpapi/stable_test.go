@@ -44,6 +44,11 @@ var stableFields = map[string]string{
 	"state.Event":          "seq at kind severity node run message reason topic commit",
 	"state.Reason":         "code message",
 
+	"activity.Charts":     "start end step_seconds empty commits lag_bytes connections active waits marks",
+	"activity.Series":     "values latest peak",
+	"activity.WaitSeries": "name share",
+	"activity.Mark":       "at kind text revision",
+
 	"planner.Plan":         "format cluster base revision changes steps effects blocked warnings survival window summary",
 	"planner.Change":       "action object drift attributes destroys",
 	"planner.Attribute":    "action name old new sensitive",

@@ -13,7 +13,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/monitor/status"
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
@@ -22,8 +21,6 @@ import (
 )
 
 type fixedLeader struct{ obs state.Observed }
-
-func (l fixedLeader) Samples() []status.Sample { return nil }
 
 func (l fixedLeader) Leads() bool { return true }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/monitor/activity"
 	"github.com/ramhq/ram/reconcile/monitor/contention"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -49,6 +50,12 @@ type Calls struct {
 	ReadSessions peer.Func[bool, pg.Activity]
 	// RecentWork summarizes the sessions of the node's server since a time.
 	RecentWork peer.Func[time.Time, []contention.Work] `since:"8"`
+	// LoadPoints returns the history of the load, as far as the node has it.
+	LoadPoints peer.Func[activity.Grid, []activity.Point] `since:"9"`
+	// TopStatements returns the statements of the node's server with their literals.
+	TopStatements peer.Func[api.StatementsRequest, api.TopStatements] `since:"9"`
+	// Sizes measures the databases of the node's server. The result has none if the requested one does not exist.
+	Sizes peer.Func[api.SizesRequest, api.Sizes] `since:"9"`
 	// SignalSession cancels a statement, or terminates a session.
 	SignalSession peer.Func[pg.BackendSignal, string]
 }

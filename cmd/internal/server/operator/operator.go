@@ -30,7 +30,6 @@ type Observer interface {
 	// in the result.
 	Barrier(ctx context.Context) state.Observed
 	Plan(want *spec.Cluster) planner.Plan
-	Samples() []status.Sample
 }
 
 // Notifier delivers events to the receivers in the spec's notify blocks.

@@ -56,7 +56,6 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 	}
 	style := render.Style{Color: true, Zone: zone, Now: time.Now()}
 	o := render.Overview(current, plan, style)
-	o.Samples = s.leader.Samples()
 	o.Pending, o.Rollout, o.Drift = pending, rollout, status.DriftOf(rec, obs)
 	o.History = render.RecentHistory(rec.History, style)
 	if current.Source != nil {

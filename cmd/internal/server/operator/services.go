@@ -58,6 +58,7 @@ type Services struct {
 	Secrets    *SecretService
 	Logs       *LogService
 	Sessions   *SessionService
+	Activity   *ActivityService
 	Notify     *NotifyService
 
 	// Planner and SpecFile have no routes. They serve the Git source and the nodes that watch a spec file.
@@ -93,6 +94,10 @@ func New(c Config) Services {
 	s.Sessions = &SessionService{
 		store: c.Store, callReadSessions: c.Calls.ReadSessions, callSignalSession: c.Calls.SignalSession,
 		callRecentWork: c.Calls.RecentWork,
+	}
+	s.Activity = &ActivityService{
+		store: c.Store, status: s.Status, callLoadPoints: c.Calls.LoadPoints, callTopStatements: c.Calls.TopStatements,
+		callSizes: c.Calls.Sizes, callReadSessions: c.Calls.ReadSessions,
 	}
 	s.Notify = &NotifyService{store: c.Store, notifier: c.Notifier, raft: c.Raft}
 	s.Pause = &PauseService{store: c.Store, leader: c.Leader, push: c.Push, pushPause: c.PushPause}
@@ -160,6 +165,7 @@ func (s Services) Backend() api.Backend {
 		Secrets:    s.Secrets,
 		Logs:       s.Logs,
 		Sessions:   s.Sessions,
+		Activity:   s.Activity,
 		Notify:     s.Notify,
 	}
 }
