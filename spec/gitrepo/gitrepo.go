@@ -54,6 +54,13 @@ func OpenLocal(ctx context.Context, dir string) (repo *Repo, top string, err err
 	return repo, repo.dir, nil
 }
 
+// Tracks reports whether the index of a repository from OpenLocal has a file, whose path is relative to the top
+// directory. It ignores case, as some file systems do. It returns an error if git fails.
+func (r *Repo) Tracks(ctx context.Context, path string) (bool, error) {
+	out, err := r.git(ctx, "ls-files", "--", ":(literal,icase)"+path)
+	return out != "", err
+}
+
 // command returns a command that runs in the repository. Canceling ctx kills it with all its children.
 func (r *Repo) command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)

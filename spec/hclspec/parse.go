@@ -2,7 +2,9 @@ package hclspec
 
 import (
 	"fmt"
+	"net"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/hashicorp/hcl/v2"
@@ -34,6 +36,30 @@ type Result struct {
 	// the position of its database. It also has the parts that only a server can check: "slot NAME", "postgres.locale",
 	// and each parameter by its [spec.Value.Path].
 	Positions map[string]string `json:"positions,omitempty"`
+	// Location is set even if there are errors, as far as it could be evaluated.
+	Location Location `json:"location,omitzero"`
+}
+
+// Location is the part of a spec with which a client finds the cluster.
+type Location struct {
+	// Cluster is the name of the cluster.
+	Cluster string `json:"cluster"`
+	// Addresses has host:port of each node's API. The hosts are not validated.
+	Addresses []string `json:"addresses,omitempty"`
+}
+
+// locationOf returns the location of a cluster that may be incomplete, or nil.
+func locationOf(c *spec.Cluster) Location {
+	if c == nil {
+		return Location{}
+	}
+	location := Location{Cluster: c.Name}
+	for _, n := range c.Nodes {
+		if n.Host != "" {
+			location.Addresses = append(location.Addresses, net.JoinHostPort(n.Host, strconv.Itoa(n.Ports.API)))
+		}
+	}
+	return location
 }
 
 // Evaluate is like [Parse], and also returns the values of the variables.
@@ -55,7 +81,7 @@ func Evaluate(sources []Source, opts Options) Result {
 		c = r.markSensitive(c)
 		r.addProblems(c.Validate())
 	}
-	result := Result{Diagnostics: r.diagnostics()}
+	result := Result{Diagnostics: r.diagnostics(), Location: locationOf(c)}
 	if c != nil && c.Source != nil && !r.sourceMap.failed["source.git.var_files"] {
 		result.SourceVarFiles = c.Source.VarFiles
 	}

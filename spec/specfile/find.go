@@ -1,6 +1,7 @@
 package specfile
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"io/fs"
@@ -21,12 +22,33 @@ var namedCluster = regexp.MustCompile(`(?m)^[ \t]*cluster[ \t]+"?([^\s"{=]+)`)
 // is a spec. Modules, hidden directories and links to directories are skipped. Find returns an error if a directory or
 // file cannot be read.
 func Find(dir string) ([]string, error) {
+	return find(dir, func(name string) bool { return !strings.HasPrefix(name, ".") })
+}
+
+// FindNearest is like Find, but returns the specs of one directory: dir itself or, if dir has none, its nearest parent
+// within the same Git work tree that has some. dir must be absolute.
+func FindNearest(dir string) ([]string, error) {
+	top := cmp.Or(WorkTree(dir), dir)
+	for {
+		specs, err := find(dir, func(string) bool { return false })
+		if err != nil || len(specs) > 0 {
+			return specs, err
+		}
+		if dir == top || dir == filepath.Dir(dir) {
+			return nil, nil
+		}
+		dir = filepath.Dir(dir)
+	}
+}
+
+// find implements Find. It searches only the subdirectories for whose names enters returns true.
+func find(dir string, enters func(name string) bool) ([]string, error) {
 	files, names := map[string][]string{}, map[string][]string{} // by directory
 	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && path != "." && strings.HasPrefix(entry.Name(), "."):
+		case entry.IsDir() && path != "." && !enters(entry.Name()):
 			return fs.SkipDir
 		case entry.IsDir() || !isSpecFile(entry.Name()):
 			return nil

@@ -54,6 +54,8 @@ type Options struct {
 
 	// hostVarFiles are read after VarFiles, and are never confined.
 	hostVarFiles []string
+	// isolated makes env() and file() find nothing.
+	isolated bool
 }
 
 // Loaded is a spec and the files from which it was loaded.
@@ -77,6 +79,8 @@ type Loaded struct {
 	Positions map[string]string
 	// Legacy is the result of converting an INI file of the legacy ramd. Its Spec is nil if there was no such file.
 	Legacy ramdconf.Import
+	// Location is [hclspec.Result.Location]. To connect to it, use [Locate] instead.
+	Location hclspec.Location
 }
 
 // Inputs records what an evaluation read. It contains no secrets, so it can be stored with a revision and displayed.
@@ -146,6 +150,17 @@ func Load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	}
 }
 
+// Locate returns the name and the addresses of the cluster of one spec. It ignores errors in other parts of the spec,
+// such as a variable without a value, and omits each node whose host cannot be evaluated. Its errors are those of Load.
+//
+// A client looks up these hosts and connects to them, although the spec may come from an unreviewed pull request. A host
+// name could thus carry a secret to its author. Therefore env() and file() find nothing in this evaluation.
+func Locate(ctx context.Context, path string, opts Options) (hclspec.Location, error) {
+	opts.isolated = true
+	loaded, _, err := Load(ctx, []string{path}, opts)
+	return loaded.Location, err
+}
+
 // load implements Load. It calls itself once more if only the evaluation reveals the var_files of the source block.
 func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Diagnostics, error) {
 	disk := newDisk(opts)
@@ -166,6 +181,9 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	}
 	if parse.Env == nil {
 		parse.Env = os.LookupEnv
+	}
+	if opts.isolated {
+		parse.Env, parse.ReadFile = nil, nil
 	}
 	parse.Vars, err = splitVars(opts.Vars)
 	if err != nil {
@@ -204,6 +222,7 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 		result.Diagnostics = append(result.Diagnostics, varFilesNotRead)
 	}
 	loaded := disk.loaded(result.Cluster, sources)
+	loaded.Location = result.Location
 	if loaded.Spec != nil {
 		loaded.Inputs = Inputs{Variables: result.Variables, Files: disk.digests}
 		loaded.Positions = result.Positions

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -152,6 +153,8 @@ func closeNow(conn *pgconn.PgConn) {
 	_ = conn.Close(ctx)
 }
 
+var rootCertificate = regexp.MustCompile(`sslrootcert=[^& ]*`)
+
 // Superuser returns the configuration for a session of the superuser from the client host. It uses the DSN that
 // ramctrl connect dsn prints, which tries all data nodes in turn until one accepts writes.
 func (c *Cluster) Superuser() *pgx.ConnConfig {
@@ -165,7 +168,9 @@ func (c *Cluster) Superuser() *pgx.ConnConfig {
 	if c.Net.bridged { // the spec may have an endpoint
 		args = append(args, "--nodes")
 	}
-	config, err := pgx.ParseConfig(strings.TrimSpace(c.CtlOK(args...)))
+	// The file is not needed without TLS, and the ramd of an earlier release does not supply it.
+	dsn := rootCertificate.ReplaceAllString(strings.TrimSpace(c.CtlOK(args...)), "sslrootcert=system")
+	config, err := pgx.ParseConfig(dsn)
 	c.must(err)
 	config.Password = role.Password
 	// TLS is optional for clients. Without it, measurements do not include the handshake.

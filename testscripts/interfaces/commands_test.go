@@ -124,7 +124,8 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 			{[]string{"--token-file", c.TokenFile("b")}, "f"}, // with ca.crt beside it
 		} {
 			uri := strings.TrimSpace(c.CtlOK(append([]string{"dsn", "--user", "postgres"}, test.flags...)...))
-			if strings.Contains(uri, "sslmode=verify-full") != slices.Contains(test.flags, "--token-file") {
+			if besideToken := strings.Contains(uri, c.StateDir("b")); !strings.Contains(uri, "sslmode=verify-full") ||
+				besideToken != slices.Contains(test.flags, "--token-file") {
 				t.Errorf("dsn %q: %s", test.flags, uri)
 			}
 			if got := psql(t, c, uri); got != test.want {
@@ -136,6 +137,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 			}
 		}
 	})
+	c.Part("a clone of the repository and a token are enough", func(t *testing.T) { checkClone(t, c, base.WithFailover()) })
 	checkErrorMessages(t, c, base)
 }
 

@@ -110,6 +110,8 @@ type SpecResponse struct {
 	Waiting *state.ProposedSpec `json:"waiting,omitempty" api:"internal"`
 	// TLS is set if every PostgreSQL server has a certificate signed by a CA in ca.crt.
 	TLS bool `json:"tls,omitempty"`
+	// CA is the content of ca.crt. It does not apply to the servers of a spec with its own tls_ca_file.
+	CA string `json:"ca,omitempty" api:"internal"`
 	// PublicKey is the age recipient for which the passwords of roles are encrypted.
 	PublicKey string `json:"public_key,omitempty"`
 }

@@ -27,11 +27,13 @@ the cluster's spec, shows its status, and starts operations such as switchovers
 and backups.
 
 When run on a node as the ramd user, ramctrl connects to the local ramd
-automatically. From any other host, set --addr or RAM_ADDR to a comma-separated
-list of node addresses, and provide a token: either a copy of admin.token from a
-ramd data directory, or one created by "ramctrl secrets token create". Pass the
-token file with --token-file or RAM_TOKEN_FILE, or set RAM_TOKEN to the token or
-its path. On a node of several clusters, select one with RAM_CLUSTER=NAME.
+automatically. On a node of several clusters, select one with RAM_CLUSTER=NAME.
+
+Any other host needs a token from "ramctrl secrets token create". Pass its file
+with --token-file or RAM_TOKEN_FILE, or set RAM_TOKEN to the token or its path.
+ramctrl connects to the hosts in the command's spec, or in the specs of the
+working directory, and sends the token only to the cluster that issued it.
+Without a spec, list some nodes in --addr or RAM_ADDR.
 
 Exit codes: 0 success, 1 error, 2 invalid usage.`,
 		Example: `  ramctrl validate cluster.hcl

@@ -81,6 +81,13 @@ func (c *Cluster) CtlFor(timeout time.Duration, args ...string) Result {
 	return run(c.ctlCommand(c.Running(), c.Token(), args), c.network.StartClient, timeout)
 }
 
+// CtlIn runs ramctrl in a directory, as on a workstation: it gets no address and no token, except through env.
+func (c *Cluster) CtlIn(dir string, env []string, args ...string) Result {
+	cmd := exec.Command(filepath.Join(c.programs, "ramctrl"), args...)
+	cmd.Dir, cmd.Env = dir, Environment(env...)
+	return run(cmd, c.network.StartClient, 0)
+}
+
 // CtlEnv returns the environment in which Ctl runs ramctrl.
 func (c *Cluster) CtlEnv() []string { return c.ctlCommand(c.Running(), c.Token(), nil).Env }
 
@@ -102,7 +109,8 @@ func (c *Cluster) ctlCommand(nodes []string, token string, args []string) *exec.
 	}
 	cmd := exec.Command(filepath.Join(c.programs, "ramctrl"), args...)
 	cmd.Dir = c.dir
-	cmd.Env = Environment("RAM_ADDR="+strings.Join(addrs, ","), "RAM_TOKEN="+token, "NO_COLOR=1")
+	cmd.Env = Environment("RAM_ADDR="+strings.Join(addrs, ","), "RAM_TOKEN="+token, "NO_COLOR=1",
+		"XDG_CONFIG_HOME="+filepath.Join(c.dir, "config")) // ramctrl saves the CA's certificate there
 	return cmd
 }
 

@@ -52,9 +52,9 @@ func verifyByID(certs []*x509.Certificate, ca string) error {
 			return err
 		}
 	}
-	return errors.New("its certificate does not belong to this cluster. If the cluster was rebuilt or its secrets were " +
-		"rotated, copy admin.token from the data directory of a ramd again; after a rebuild, also create the other " +
-		"tokens again with ramctrl secrets token create")
+	return errors.New("its certificate does not belong to this cluster. Each cluster has its own tokens. If the " +
+		"cluster was rebuilt or its secrets were rotated, copy admin.token from the data directory of a ramd again; " +
+		"after a rebuild, also create the other tokens again with ramctrl secrets token create")
 }
 
 // ServeTokenCAs lets this ramd authenticate itself to clients whose tokens have a separate CA. The hashOf function

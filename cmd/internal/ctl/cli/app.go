@@ -32,6 +32,15 @@ type App struct {
 	tokenFile string
 	output    string
 
+	// ctx is the context of Execute. It ends the search for the cluster, which any call of Client may begin.
+	ctx context.Context
+	// named is the spec that the command has selected with UseSpec.
+	named namedSpec
+	// located caches the result of specAddrs.
+	located []string
+	// foundNoSpec is set if a client uses defaultAddr because there is neither a local ramd nor a spec.
+	foundNoSpec bool
+
 	// input buffers standard input for prompts. It is nil until the first prompt.
 	input *bufio.Reader
 	// ran is set once a command's action has started. Earlier errors are usage errors from cobra.
@@ -64,7 +73,7 @@ func defaultTiming() Timing {
 // AddFlags adds the global flags to root.
 func (a *App) AddFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
-	flags.StringVar(&a.addr, "addr", "", "comma-separated `HOST:PORT` addresses of nodes (RAM_ADDR; default: the local ramd)")
+	flags.StringVar(&a.addr, "addr", "", "comma-separated `HOST:PORT` addresses of nodes (RAM_ADDR; default: local or from the spec)")
 	flags.StringVar(&a.tokenFile, "token-file", "", "read the API token from `FILE` (RAM_TOKEN_FILE, RAM_TOKEN)")
 	flags.BoolVar(&a.AutoApprove, "auto-approve", false, "skip interactive approval")
 	flags.StringVarP(&a.output, "output", "o", outputText, "output `FORMAT`: text or json")
@@ -72,6 +81,7 @@ func (a *App) AddFlags(root *cobra.Command) {
 
 // Execute runs the command selected by a.Sys.Args, prints its error, if any, and returns the exit code.
 func (a *App) Execute(ctx context.Context, root *cobra.Command) int {
+	a.ctx = ctx
 	root.SilenceErrors, root.SilenceUsage = true, true // finish prints them
 	rejectUnknownSubcommands(root)
 	root.SetArgs(a.Sys.Args)
@@ -117,6 +127,9 @@ func (a *App) finish(cmd *cobra.Command, err error) int {
 	}
 	if code, ok := errors.AsType[ExitCode](err); ok {
 		return int(code) // the command has already printed its outcome
+	}
+	if a.foundNoSpec && errors.Is(err, api.ErrUnreachable) {
+		err = fmt.Errorf("%w. On a workstation, run ramctrl in the directory of the cluster's spec", err)
 	}
 	exit := ExitError
 	if _, usage := errors.AsType[UsageError](err); usage || !a.ran {

@@ -18,15 +18,19 @@ import (
 
 const defaultAddr = "127.0.0.1:" + api.DefaultPort
 
-// Client returns a client for the cluster selected by the flags or the environment. It returns an error if there is no
-// readable token, or a [UsageError] if an address is invalid.
+// Client returns a client for the cluster selected by the flags, the environment or a spec. It returns an error if there
+// is no readable token or the specs yield no address, and a [UsageError] if an address is invalid.
 func (a *App) Client() (*api.Client, error) {
 	token, err := a.token()
 	if err != nil {
 		return nil, err
 	}
-	a.warnIfClearText(token)
-	return a.client(api.ClientConfig{Addrs: a.addrs(), Token: token, CurrentToken: a.token})
+	addrs, err := a.addrs(token)
+	if err != nil {
+		return nil, err
+	}
+	a.warnIfClearText(token, addrs)
+	return a.client(api.ClientConfig{Addrs: addrs, Token: token, CurrentToken: a.token})
 }
 
 // ClientWithFallback is like [App.Client], but if a request has no response within timeout, the client tries the
@@ -38,7 +42,10 @@ func (a *App) ClientWithFallback(nodes []string, timeout time.Duration) (*api.Cl
 		return nil, err
 	}
 	_, ca := transport.SplitToken(token)
-	addrs := a.addrs()
+	addrs, err := a.addrs(token)
+	if err != nil {
+		return nil, err
+	}
 	for _, addr := range nodes {
 		host, _, err := net.SplitHostPort(addr)
 		if err != nil {
@@ -53,11 +60,11 @@ func (a *App) ClientWithFallback(nodes []string, timeout time.Duration) (*api.Cl
 }
 
 // warnIfClearText warns if the token would cross the network unencrypted.
-func (a *App) warnIfClearText(token string) {
+func (a *App) warnIfClearText(token string, addrs []string) {
 	if _, ca := transport.SplitToken(token); ca != "" {
 		return
 	}
-	for _, addr := range a.addrs() {
+	for _, addr := range addrs {
 		address, _ := transport.ParseAddress(addr, api.DefaultPort) // the client reports the error
 		if host, _, err := net.SplitHostPort(address); err == nil && !transport.IsLoopback(host) {
 			a.Warn("Warning: this token is sent in clear text, because it lacks the part after the dot. " +
@@ -83,7 +90,11 @@ func (a *App) ClientAt(addrs []string, token string) (*api.Client, error) {
 
 // ClientWith is like [App.Client], but uses the given token.
 func (a *App) ClientWith(token string) (*api.Client, error) {
-	return a.client(api.ClientConfig{Addrs: a.addrs(), Token: token})
+	addrs, err := a.addrs(token)
+	if err != nil {
+		return nil, err
+	}
+	return a.client(api.ClientConfig{Addrs: addrs, Token: token})
 }
 
 func (a *App) client(config api.ClientConfig) (*api.Client, error) {
@@ -96,33 +107,74 @@ func (a *App) client(config api.ClientConfig) (*api.Client, error) {
 	return client, nil
 }
 
-// HasAddr reports whether --addr or RAM_ADDR is set. Otherwise a client connects to the local ramd.
-func (a *App) HasAddr() bool { return cmp.Or(a.addr, a.Sys.Env("RAM_ADDR")) != "" }
+// MayBeRemote reports whether a client may connect to another ramd than that of this host, because --addr or RAM_ADDR
+// is set, or because the addresses would come from the specs of the working directory.
+func (a *App) MayBeRemote() bool {
+	if len(a.givenAddrs()) > 0 {
+		return true
+	}
+	if a.tokenRamdAddr() != "" || a.localRamdAddr() != "" {
+		return false
+	}
+	paths, _ := a.specPaths()
+	return len(paths) > 0
+}
 
 // addrs returns the addresses of the cluster: those of --addr or RAM_ADDR, else that of the ramd whose directory
-// contains the token file, else that of the only ramd of this user or of the system, and else defaultAddr.
-func (a *App) addrs() []string {
-	var addrs []string
+// contains the token file, else that of the only ramd of this user or of the system, else those in the specs, and else
+// defaultAddr. The caller may append to the result.
+func (a *App) addrs(token string) ([]string, error) {
+	if addrs := a.givenAddrs(); len(addrs) > 0 {
+		return addrs, nil
+	}
+	if addr := a.tokenRamdAddr(); addr != "" {
+		return []string{addr}, nil
+	}
+	local := a.localRamdAddr()
+	if local != "" && a.named.path == "" {
+		return []string{local}, nil
+	}
+	addrs, err := a.specAddrs(token)
+	if local != "" {
+		// The named spec may belong to another cluster than the local ramd. If not, an error does not matter.
+		return append([]string{local}, addrs...), nil
+	}
+	if err == nil && len(addrs) == 0 {
+		return []string{defaultAddr}, nil
+	}
+	return slices.Clone(addrs), err
+}
+
+// givenAddrs returns the addresses of --addr or RAM_ADDR.
+func (a *App) givenAddrs() (addrs []string) {
 	for addr := range strings.SplitSeq(cmp.Or(a.addr, a.Sys.Env("RAM_ADDR")), ",") {
 		if addr = strings.TrimSpace(addr); addr != "" {
 			addrs = append(addrs, addr)
 		}
 	}
-	if len(addrs) > 0 {
-		return addrs
+	return addrs
+}
+
+// tokenRamdAddr returns the address of the ramd whose directory contains the token file, or "".
+func (a *App) tokenRamdAddr() string {
+	path, _ := a.tokenPath()
+	if path == "" {
+		return ""
 	}
-	if path, _ := a.tokenPath(); path != "" {
-		if addr := statedir.AddressIn(filepath.Dir(path)); addr != "" {
-			return []string{addr}
-		}
+	return statedir.AddressIn(filepath.Dir(path))
+}
+
+// localRamdAddr returns the address of the only ramd of this user or of the system, or "". A ramd listens only on the
+// address of its node. Any user can read that address, also from a ramd that runs as root.
+func (a *App) localRamdAddr() string {
+	if a.Sys.StateDir == "" {
+		return ""
 	}
-	// A ramd listens only on the address of its node. Any user can read that address, also from a ramd that runs as root.
-	if a.Sys.StateDir != "" {
-		if dir := cmp.Or(a.localRamd(a.Sys.StateDir), a.localRamd(statedir.System)); dir != "" {
-			return []string{cmp.Or(statedir.AddressIn(dir), defaultAddr)}
-		}
+	dir := cmp.Or(a.localRamd(a.Sys.StateDir), a.localRamd(statedir.System))
+	if dir == "" {
+		return ""
 	}
-	return []string{defaultAddr}
+	return cmp.Or(statedir.AddressIn(dir), defaultAddr)
 }
 
 // localRamd returns the directory of the ramd below parent that commands use by default, or "" if there is none.
@@ -188,8 +240,8 @@ func (a *App) token() (string, error) {
 			statedir.ClusterVariable + "=NAME or --token-file")
 	}
 	if path == "" {
-		return "", errors.New("no token: set --token-file or RAM_TOKEN_FILE to the admin.token in a ramd data directory, " +
-			"or set RAM_TOKEN; on a node, run ramctrl as the ramd user, normally root")
+		return "", errors.New("no token: set --token-file or RAM_TOKEN_FILE to a file with your token, or set RAM_TOKEN; " +
+			"an admin can create one with ramctrl secrets token create. On a node, run ramctrl as the ramd user, normally root")
 	}
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrPermission) {

@@ -31,8 +31,8 @@ func TestLocalRamdIsDiscovered(t *testing.T) {
 		if token != wantToken || (err != nil) != (wantToken == "") {
 			t.Errorf("%s: token %q, %v", rule, token, err)
 		}
-		if got := strings.Join(a.addrs(), ","); got != wantAddr {
-			t.Errorf("%s: address %s", rule, got)
+		if addrs, err := a.addrs(token); strings.Join(addrs, ",") != wantAddr {
+			t.Errorf("%s: addresses %s, %v", rule, addrs, err)
 		}
 	}
 	check("no ramd", "", defaultAddr)

@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"context"
 	"io"
+	"net"
 	"os"
 	"os/user"
 	"syscall"
@@ -10,6 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
 // System is the commands' interface to the operating system.
@@ -28,6 +31,8 @@ type System struct {
 	InteractiveIn, InteractiveOut bool
 	// StateDir is the state directory of the local ramds. If empty, local discovery is disabled.
 	StateDir string
+	// WorkDir is the absolute path of the working directory. If it is empty, no address is taken from a spec.
+	WorkDir string
 	// RawInput puts the terminal in raw mode until restore is called: keys, including Ctrl-C, are delivered immediately
 	// and are not echoed. It is nil if there is no terminal.
 	RawInput func() (restore func(), err error)
@@ -37,12 +42,15 @@ type System struct {
 	Zone *time.Location
 	// Exec replaces the current process, like execve(2). It returns only on failure.
 	Exec func(path string, argv, environ []string) error
+	// Dial opens a TCP connection to a PostgreSQL server at host:port. If it is nil, no server is contacted.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
 }
 
 // OS returns the System of the current process.
 func OS() System {
 	in, out := int(os.Stdin.Fd()), int(os.Stdout.Fd())
 	stateDir, _ := statedir.Default()
+	workDir, _ := os.Getwd()
 	return System{
 		Args: os.Args[1:], Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
 		Environ: os.Environ(), LookupEnv: os.LookupEnv, User: whoami(),
@@ -59,8 +67,8 @@ func OS() System {
 			}
 			return width, height
 		},
-		Zone: time.Local, StateDir: stateDir,
-		Exec: syscall.Exec,
+		Zone: time.Local, StateDir: stateDir, WorkDir: workDir,
+		Exec: syscall.Exec, Dial: transport.DialPostgres,
 	}
 }
 

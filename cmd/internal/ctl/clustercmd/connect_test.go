@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"errors"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -298,51 +299,104 @@ func TestPsqlThatCannotRunIsAnError(t *testing.T) {
 }
 
 func TestClientsVerifyServerCertificates(t *testing.T) {
-	withCA, withoutCA := t.TempDir(), t.TempDir()
-	for _, path := range []string{filepath.Join(withCA, "admin.token"), filepath.Join(withCA, "ca.crt"), filepath.Join(withoutCA, "admin.token")} {
-		if err := os.WriteFile(path, []byte(ctltest.Token), 0o600); err != nil {
-			t.Fatal(err)
-		}
+	const ca = "the certificate\n"
+	bin := t.TempDir()
+	if err := testenv.WriteProgram(filepath.Join(bin, "psql"), nil); err != nil {
+		t.Fatal(err)
 	}
-	caFile := filepath.Join(withCA, "ca.crt")
+	t.Setenv("PATH", bin)
 	for _, c := range []struct {
-		rule, token string
-		tls         bool
-		uri         string
-		environ     []string
+		rule string
+		// beside is the content of ca.crt beside the token, if any. sent is the certificate in the response.
+		beside, sent string
+		postgres     func(*spec.Postgres)
+		noTLS        bool
+		// wantFile is the beginning of the string's sslrootcert. psql must use it too, if it exists.
+		wantFile, wantWarning string
 	}{
-		{"verifies with the CA file beside the token", withCA, true, "&sslmode=verify-full&sslrootcert=" + caFile + "&", []string{"PGSSLMODE=verify-full", "PGSSLROOTCERT=" + caFile}},
-		{"warns if there is no CA file", withoutCA, true, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
-		{"does not verify if ramd does not manage TLS", withCA, false, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
+		{rule: "saves the cluster's certificate", sent: ca, wantFile: "/.config/ram/"},
+		{rule: "prefers the same one beside the token", beside: ca, sent: ca, wantFile: "/ca.crt"},
+		{rule: "does not trust another one beside the token", beside: ca + "another", sent: ca, wantFile: "/.config/ram/"},
+		{rule: "uses the file beside the token with an older ramd", beside: ca, wantFile: "/ca.crt"},
+		{rule: "names the missing file with an older ramd", wantFile: "/ca.crt", wantWarning: "Copy ca.crt"},
+		{
+			rule: "names the missing file of the spec", beside: ca, wantFile: "/no-such.crt", wantWarning: "Copy that file",
+			postgres: func(p *spec.Postgres) { p.TLSCAFile = "/no-such.crt" },
+		},
+		{rule: "warns while the servers lack certificates", beside: ca, noTLS: true, wantWarning: "no certificate yet"},
+		{
+			rule: "warns if ramd does not manage TLS", beside: ca, noTLS: true, wantWarning: "Set tls_ca_file",
+			postgres: func(p *spec.Postgres) { p.Parameters = map[string]string{"ssl": "on"} },
+		},
+		{rule: "is silent if TLS is off", beside: ca, noTLS: true, postgres: func(p *spec.Postgres) { p.TLS = spec.TLSOff }},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
+			home := t.TempDir()
+			for name, text := range map[string]string{"admin.token": ctltest.Token, "ca.crt": c.beside} {
+				if text == "" {
+					continue
+				}
+				if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
 			f := newCluster(t)
 			s := ctltest.Spec()
-			for i := range s.Nodes {
-				s.Nodes[i].Host = "127.0.0.1" // the warning also applies to a cluster on this machine
+			if c.postgres != nil {
+				c.postgres(&s.Postgres)
 			}
-			f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s, TLS: c.tls})
+			f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s, TLS: !c.noTLS, CA: c.sent})
 			f.Always("GET /credentials", api.Credentials{User: "postgres", Password: "s3cret"})
 			var environ []string
 			o := ctltest.Operator{
-				Cluster: f, Env: map[string]string{"RAM_TOKEN": filepath.Join(c.token, "admin.token"), "PGSSLMODE": "disable", "PGSSLROOTCERT": "mine"},
-				Exec: func(_ string, _, e []string) error { environ = e; return nil },
+				Cluster: f, Exec: func(_ string, _, e []string) error { environ = e; return nil },
+				Env: map[string]string{
+					"HOME": home, "RAM_TOKEN": filepath.Join(home, "admin.token"), "PGSSLMODE": "disable", "PGSSLROOTCERT": "mine",
+				},
 			}
-			got := o.Run(t.Context(), "dsn")
-			if got.Code != 0 || !strings.Contains(got.Stdout, c.uri) || c.uri == "" && strings.Contains(got.Stdout, "ssl") || strings.Contains(got.Stderr, "ca.crt") != (c.tls && c.uri == "") {
-				t.Errorf("%+v", got)
+			got := o.Run(t.Context(), "dsn", "--driver", "pgx")
+			uri, err := url.Parse(strings.Replace(strings.TrimSpace(got.Stdout), "10.0.0.11:5432,", "", 1))
+			if got.Code != 0 || err != nil {
+				t.Fatalf("%+v, %v", got, err)
 			}
-			if _, err := findPsql(s); err != nil {
-				t.Skip(err)
+			file := uri.Query().Get("sslrootcert")
+			if verifies := uri.Query().Get("sslmode") == "verify-full"; verifies == c.noTLS {
+				t.Errorf("wrong sslmode: %+v", got)
 			}
-			if got := o.Run(t.Context(), "psql"); got.Code != 0 {
+			if !strings.HasPrefix(strings.TrimPrefix(file, home), c.wantFile) {
+				t.Errorf("got the file %s, want %s", file, c.wantFile)
+			}
+			if warns := strings.Contains(got.Stderr, "verify"); warns != (c.wantWarning != "") || !strings.Contains(got.Stderr, c.wantWarning) {
+				t.Errorf("got %q, want the warning %q", got.Stderr, c.wantWarning)
+			}
+
+			wantEnviron := []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}
+			wantPsqlWarning := !c.noTLS && c.wantWarning != ""
+			if !c.noTLS && c.wantWarning == "" {
+				wantEnviron = []string{"PGSSLMODE=verify-full", "PGSSLROOTCERT=" + file}
+				if text, err := os.ReadFile(file); string(text) != ca {
+					t.Errorf("%s has %q, %v", file, text, err)
+				}
+			}
+			if got := o.Run(t.Context(), "psql"); got.Code != 0 || strings.Contains(got.Stderr, "does not verify") != wantPsqlWarning {
 				t.Fatalf("%+v", got)
 			}
-			for _, pair := range c.environ {
+			for _, pair := range wantEnviron {
 				if !slices.Contains(environ, pair) {
 					t.Errorf("no %s in %q", pair, environ)
 				}
 			}
 		})
+	}
+}
+
+func TestDSNFailsIfTheCertificateCannotBeSaved(t *testing.T) {
+	f := newCluster(t)
+	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: ctltest.Spec(), TLS: true, CA: "the certificate"})
+	for _, home := range []string{"", os.DevNull} {
+		got := ctltest.Operator{Cluster: f, Env: map[string]string{"HOME": home}}.Run(t.Context(), "dsn")
+		if got.Code != 1 || got.Stdout != "" || !strings.Contains(got.Stderr, "XDG_CONFIG_HOME") {
+			t.Errorf("with HOME=%s: %+v", home, got)
+		}
 	}
 }

@@ -1,11 +1,9 @@
 package clustercmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"hash/crc32"
-	"os"
 	"slices"
 	"strings"
 
@@ -42,9 +40,9 @@ By default it is a URI for libpq, which psql uses. Name any other driver with
 that the string cannot contain are printed to standard error. The drivers are
 libpq, psycopg, asyncpg, pgx, lib/pq, jdbc, postgres.js and node-postgres.
 
-If the servers use certificates issued by the cluster, the client verifies them
-against the ca.crt next to admin.token. Copy that file to clients on other
-hosts.
+The client verifies the servers with the CA certificate that the string names.
+ramctrl saves that file in ~/.config/ram, unless the current ca.crt is next to
+the token file. Copy it to clients on other hosts.
 
 With --pooled, the string points to the connection poolers. Each pooler routes
 to the primary and keeps client connections open during a switchover. With both
@@ -138,14 +136,13 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	e.workload = work
 	e.user = f.user
 	e.dbname = f.dbname
-	e.caFile = a.serverCAFile(resp)
-	s, err := format(e)
+	e.caFile, err = a.clientCAFile(resp)
 	if err != nil {
 		return err
 	}
-	if resp.TLS && e.caFile == "" {
-		missing := cmp.Or(resp.Spec.Postgres.TLSCAFile, "ca.crt from a ramd data directory to the directory of admin.token")
-		a.Warn("With this connection string, clients do not verify the server's identity. Copy %s, and run this again.", missing)
+	s, err := format(e)
+	if err != nil {
+		return err
 	}
 	if !ensuresDatabase(resp.Spec, f.dbname) {
 		a.Warn("Database %q may not exist, because the spec does not create it. Check --dbname.", f.dbname)
@@ -154,16 +151,6 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 		a.Warn("%s", note)
 	}
 	return a.Show(dsnOutput{cli.OutputFormat, s.text, s.notes, e.libpq().URI(), e.libpq().String()}, s.text+"\n")
-}
-
-// serverCAFile returns the file with which clients verify the servers. It returns an empty string if the servers do not
-// use TLS, or the file does not exist locally.
-func (a app) serverCAFile(resp api.SpecResponse) string {
-	caFile := cmp.Or(resp.Spec.Postgres.TLSCAFile, a.CAFile())
-	if _, err := os.Stat(caFile); err != nil || !resp.TLS {
-		return ""
-	}
-	return caFile
 }
 
 // ensuresDatabase reports whether a database exists in every cluster that matches the spec.

@@ -35,6 +35,9 @@ func (a app) psqlCommand() *cobra.Command {
 		Long: `Run psql as the cluster's superuser. By default, it connects to the primary. The
 password is passed in the environment, never on the command line.
 
+It needs an admin's token. PostgreSQL accepts the superuser only from the nodes,
+unless the spec's hba has a line for it.
+
 Arguments after -- are passed to psql unchanged.`,
 		Example: `  ramctrl connect psql
   ramctrl connect psql -- -c 'select pg_is_in_recovery()'
@@ -62,7 +65,11 @@ func (a app) psql(ctx context.Context, client *api.Client, f psqlFlags, args []s
 		return err
 	}
 	cluster := resp.Spec
-	info, err := psqlConninfo(cluster, f, a.serverCAFile(resp))
+	caFile, err := a.psqlCAFile(resp)
+	if err != nil {
+		return err
+	}
+	e, err := psqlDestination(cluster, f)
 	if err != nil {
 		return err
 	}
@@ -71,10 +78,25 @@ func (a app) psql(ctx context.Context, client *api.Client, f psqlFlags, args []s
 		return err
 	}
 	credentials, err := api.CredentialsRoute.Call(ctx, client)
+	if errors.Is(err, api.ErrForbidden) {
+		return fmt.Errorf("%w\nThis command opens a superuser's session. To connect with the password of another role, run:\n  %s",
+			err, psqlAsRole)
+	}
 	if err != nil {
 		return err
 	}
-	info["user"], info["password"] = credentials.User, credentials.Password
+	e.user, e.caFile = credentials.User, caFile
+	if !changesLogin(args) {
+		if err := a.checkAdmission(ctx, cluster, e); err != nil {
+			return err
+		}
+	}
+	info := e.conninfo()
+	if f.node != "" {
+		// The named node is accepted whether it is the primary or a standby.
+		info["target_session_attrs"] = "any"
+	}
+	info["password"] = credentials.Password
 	info[pg.RequireAuth] = pg.SCRAM + ",none" // never send the password in clear text; libpq before 16 ignores this
 	if err := a.Sys.Exec(path, append([]string{"psql"}, args...), psqlEnviron(a.Sys.Environ, info)); err != nil {
 		return fmt.Errorf("run %s: %w", path, err)
@@ -82,23 +104,35 @@ func (a app) psql(ctx context.Context, client *api.Client, f psqlFlags, args []s
 	return nil
 }
 
-func psqlConninfo(c *spec.Cluster, f psqlFlags, caFile string) (pg.Conninfo, error) {
+// psqlCAFile returns the file with which psql verifies the servers, or "" if there is none. The operator's own TLS
+// variables then apply.
+func (a app) psqlCAFile(cluster api.SpecResponse) (string, error) {
+	if !cluster.TLS {
+		return "", nil
+	}
+	path, exists, err := a.serverCAFile(cluster)
+	if err != nil || exists {
+		return path, err
+	}
+	if a.Sys.Env("PGSSLMODE") != "verify-full" {
+		a.Warn("Warning: psql does not verify the server's identity, because this machine lacks %s. %s",
+			path, copyAdvice(cluster.Spec))
+	}
+	return "", nil
+}
+
+func psqlDestination(c *spec.Cluster, f psqlFlags) (destination, error) {
 	nodes := dataNodes(c)
 	if f.node != "" {
 		n, ok := c.Node(f.node)
 		if !ok || !n.HasData() {
-			return nil, cli.Usagef("there is no data node %q: see ramctrl nodes", f.node)
+			return destination{}, cli.Usagef("there is no data node %q: see ramctrl nodes", f.node)
 		}
 		nodes = []spec.Node{n}
 	}
 	e := directTo(c, nodes, f.readOnly)
-	e.dbname, e.caFile = f.dbname, caFile
-	info := e.conninfo()
-	if f.node != "" {
-		// The named node is accepted whether it is the primary or a standby.
-		info["target_session_attrs"] = "any"
-	}
-	return info, nil
+	e.dbname = f.dbname
+	return e, nil
 }
 
 // libpqVariables are the environment variables for the keywords of a connection string.

@@ -58,8 +58,8 @@ the command checks again, and renews it.`,
 			return cli.Usagef("invalid --for %s: must be positive, and at most %s", request.For, api.MaxReservation)
 		}
 		// The ramd that responds at a given address may be on any host.
-		if len(args) == 0 && a.HasAddr() {
-			return cli.Usagef("with --addr or RAM_ADDR, specify the node: see ramctrl nodes")
+		if len(args) == 0 && a.MayBeRemote() {
+			return cli.Usagef("with --addr, RAM_ADDR or the hosts of a spec, specify the node: see ramctrl nodes")
 		}
 		client, err := a.Client()
 		if err != nil {

@@ -6,9 +6,9 @@ import (
 )
 
 // ServiceURI returns the string that "ramctrl connect dsn" prints by default for a role and the database of the same
-// name, but with the password. It uses only the Spec and TLS of cluster. It warns if the string does not verify servers
-// that have certificates.
-func ServiceURI(of *cli.App, cluster api.SpecResponse, name, password string) string {
+// name, but with the password. It uses only the Spec, TLS and CA of cluster. Like that command, it may save the CA's
+// certificate, and returns an error if it cannot.
+func ServiceURI(of *cli.App, cluster api.SpecResponse, name, password string) (string, error) {
 	a := app{of}
 	c := cluster.Spec
 	e := directTo(c, dataNodes(c), false)
@@ -18,12 +18,12 @@ func ServiceURI(of *cli.App, cluster api.SpecResponse, name, password string) st
 	e.workload = workloads["general"]
 	e.user = name
 	e.dbname = name
-	e.caFile = a.serverCAFile(cluster)
-	if cluster.TLS && e.caFile == "" {
-		a.Warn("With this connection string, clients do not verify the server's identity. " +
-			"Add sslmode=verify-full, and sslrootcert with the path of the cluster's CA certificate.")
+	caFile, err := a.clientCAFile(cluster)
+	if err != nil {
+		return "", err
 	}
+	e.caFile = caFile
 	info := e.libpq()
 	info["password"] = password
-	return info.URI()
+	return info.URI(), nil
 }

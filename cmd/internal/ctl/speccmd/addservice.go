@@ -116,7 +116,10 @@ func (a app) addService(ctx context.Context, name, path string, f serviceFlags) 
 			"yourself", name, path, err)
 	}
 	// The password is printed first, so that the spec never has one that was lost.
-	uri := clustercmd.ServiceURI(a.App, cluster, name, plain)
+	uri, err := clustercmd.ServiceURI(a.App, cluster, name, plain)
+	if err != nil {
+		return err
+	}
 	if err := a.Show(serviceOutput{cli.OutputFormat, name, name, plain, uri}, uri+"\n"); err != nil {
 		return err
 	}

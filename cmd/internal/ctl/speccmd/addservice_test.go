@@ -59,7 +59,8 @@ func addService(t *testing.T, text, cluster, key string, args ...string) (ctltes
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	got := ctltest.Operator{Cluster: f}.Run(t.Context(), append([]string{"spec", "add-service", "--spec", path}, args...)...)
+	o := ctltest.Operator{Cluster: f, Env: map[string]string{"HOME": t.TempDir()}}
+	got := o.Run(t.Context(), append([]string{"spec", "add-service", "--spec", path}, args...)...)
 	edited, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

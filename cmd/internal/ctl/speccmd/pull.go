@@ -70,6 +70,7 @@ values are neither compared nor written.`,
 }
 
 func (a app) pull(ctx context.Context, path string, f specFlags, force bool) error {
+	a.UseSpec(path, a.specOptions(path, f))
 	client, err := a.Client()
 	if err != nil {
 		return err

@@ -57,8 +57,10 @@ func (a app) specOptions(path string, f specFlags) specfile.Options {
 	}
 }
 
-// load reads a spec and prints its diagnostics to standard error. It returns an error if the spec is invalid.
+// load reads a spec and prints its diagnostics to standard error. It returns an error if the spec is invalid. Later
+// clients default to the hosts of this spec.
 func (a app) load(ctx context.Context, path string, f specFlags) (specfile.Loaded, error) {
+	a.UseSpec(path, a.specOptions(path, f))
 	loaded, diagnostics, err := specfile.Load(ctx, []string{path}, a.specOptions(path, f))
 	if err != nil {
 		return loaded, err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/password"
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/reconcile/monitor/health"
 	"github.com/ramhq/ram/reconcile/planner"
@@ -53,9 +54,20 @@ func (s *SpecService) Spec(context.Context) (api.SpecResponse, error) {
 	sensitive, seal := rec.SensitiveValues(), newSealer(rec).seal
 	return api.SpecResponse{
 		Revision: rec.Revision, Source: sensitive.Source(desired, source), Spec: seal(desired),
-		Waiting: sensitive.Proposal(rec.PendingSpec, seal), TLS: rec.VerifiesServers(),
+		Waiting: sensitive.Proposal(rec.PendingSpec, seal), TLS: rec.VerifiesServers(), CA: serverCAs(rec),
 		PublicKey: password.PublicKey(rec.Secrets.PasswordKey),
 	}, nil
+}
+
+// serverCAs returns the content of ca.crt.
+func serverCAs(rec *state.Record) string {
+	var secrets []string
+	for _, s := range rec.AcceptedSecrets() {
+		secrets = append(secrets, s.CASecret())
+	}
+	// It fails only for a secret from which no server can have a certificate. Clients then report the missing file.
+	bundle, _ := transport.CABundlePEM(slices.Compact(secrets))
+	return string(bundle)
 }
 
 // Plan implements api.SpecService. It decrypts and validates the request's spec, and plans the current one if there is
