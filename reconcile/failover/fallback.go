@@ -53,8 +53,8 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 // betterRemedies returns the operator's actions that lose less than the promotion of a previous primary.
 func (c *chooser) betterRemedies() string {
 	remedies := "start node " + c.in.OldPrimary.Node
-	// A standby that is neither removed nor in a passive site is assumed to be excluded by its priority, although its
-	// replay may be stuck instead.
+	// No standby could be promoted. If one is neither removed nor in a passive site, the likely reason is a priority of
+	// zero, which the operator can raise. The other possible reason is that its replay is stuck.
 	lacksPriority := func(n state.Candidate) bool {
 		isStandby := n.Store == nil && !n.NeedsRewind
 		return isStandby && !n.Removed && !n.Passive

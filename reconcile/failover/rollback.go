@@ -142,15 +142,17 @@ func otherHolders(rec *state.Record, obs state.Observed) (c *promotion.Case, sta
 }
 
 // missingForProof returns WALCheck.Missing for an old primary that has become a standby: the nodes that could have an
-// acknowledged write which the old primary lacks. The choice compares the old primary only with the nodes that have
-// disconnected from it (promised), so any other member of a sync set counts as seen only if it has no WAL.
+// acknowledged write which the old primary lacks.
 func missingForProof(rec *state.Record, obs state.Observed, in state.FailoverInput) (names []string) {
 	c, _ := otherHolders(rec, obs)
 	for i, e := range c.Holders {
 		if candidateNamed(in, e.Node).Promised {
+			// The node has disconnected, so ChoosePrimary compares its WAL with that of the old primary.
 			c.Holders[i].Standing = promotion.Promised
 			continue
 		}
+		// ChoosePrimary compares no other node. If such a node may have confirmed commits and has any WAL, it must
+		// therefore be treated like a node whose WAL is unknown.
 		hasWAL := e.End != state.Position{}
 		if hasWAL && e.Standing == promotion.Seen && c.IsMember(e.Node) {
 			c.Holders[i].Standing = promotion.Unseen

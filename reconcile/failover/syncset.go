@@ -96,13 +96,14 @@ func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 		if in.HasShutdownCheckpoint(candidateNamed(in, primary)) {
 			return false // the new primary has all its WAL
 		}
-		// An old primary that was promoted is rewound before it connects. The promotion is certain only if the node's
-		// own sync set was observed to be the only active set.
+		// A node that has run as a primary is rewound before it connects, which removes its extra WAL. But the old
+		// primary may have failed before its own promotion, and is then still a standby. That promotion is certain only
+		// if the sync sets of earlier terms have ended, and one of the old primary's term has applied.
 		return len(in.PreviousSyncSets) > 0 || !state.Synchronous(in.SyncSets)
 	}
 	if n.ReceivedUpTo != 0 {
-		// A server that ram did not control may have written the node's WAL. The node joins the sync set once it has
-		// passed rejoin.Verify (S11).
+		// ReceivedUpTo is set only if a server that ram did not control may have written the node's WAL. The node joins
+		// the sync set once it has passed rejoin.Verify (safety rule S11).
 		return true
 	}
 	if n.NeedsRewind {

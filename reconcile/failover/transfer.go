@@ -167,7 +167,7 @@ func (c *chooser) describeTransfers(to state.Candidate) {
 			continue
 		}
 		if e.Failure == "" {
-			// Only a transfer from the archive ends without a failure.
+			// The standby has exhausted the archive. A transfer from another node is listed only if it has stalled.
 			c.decision.PossibleLoss += fmt.Sprintf(" (node %s has replayed the archive to its end)", to.Node)
 		} else {
 			c.decision.PossibleLoss += fmt.Sprintf(" (%s may have more WAL, but %s)", c.sourceName(e.From), e.Failure)

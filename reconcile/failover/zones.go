@@ -79,7 +79,7 @@ func isDisabled(r state.Report) bool {
 	case r.Server.State == pg.ServerRunning:
 		return !r.Server.Recovery // a server that runs as a primary does not replicate
 	case r.Server.State == pg.ServerUnresponsive, r.Server.State == pg.ServerUnknown:
-		return true
+		return true // nothing shows that the server could replicate
 	}
 	// The server is stopped, starting or stopping.
 	if r.Data.WasPrimary() {

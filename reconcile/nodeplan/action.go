@@ -493,8 +493,8 @@ func restartIsDue(a state.Assignment, host HostState) bool {
 }
 
 // stopConflicting returns the next action to stop a running server that conflicts with its assignment, or the zero
-// Action if the server may keep running. The guard is the parent process with which ramd starts PostgreSQL. It stops a
-// primary whose lease has expired.
+// Action if the server may keep running. The guard is the parent process with which ramd starts PostgreSQL. The guard
+// stops a primary whose lease has expired.
 func stopConflicting(a state.Assignment, host HostState) Action {
 	switch {
 	case a.Draining() && !host.Server.Recovery:

@@ -127,7 +127,8 @@ func (p *primary) lostData() failure {
 		return died("PostgreSQL on node %s has stopped, and its data directory cannot be read", p.name)
 	}
 	if p.rec.PredatesRestore(data) {
-		// The server is not reported as dead, because a dead primary with a data directory may be restarted.
+		// The leader may restart a dead primary whose data directory is readable, instead of replacing it. This server
+		// would never start, so it is reported as failed, and not as dead.
 		return failed("node %s cannot start: %s", p.name, state.DataPredateRestore)
 	}
 	return failure{}

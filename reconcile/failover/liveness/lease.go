@@ -157,8 +157,10 @@ func (t *TimeoutTracker) Report(now time.Time) state.LeaseReport {
 	return state.LeaseReport{Revision: t.latest.Revision, UnchangedFor: now.Sub(t.since)}
 }
 
-// ConfirmedLease returns the command after which failovers wait only for a lowered lease, or nil. The primary must have
-// used that duration until every longer lease has expired, including one that an earlier ramd left with the guard.
+// ConfirmedLease returns the command that completes a reduction of failover.lease, or nil if that command is not due.
+// Until the command is committed, a failover waits for the earlier, longer lease. The command is due once the primary's
+// current ramd process has used the lower duration for so long that every longer lease has expired. That includes a
+// lease which an earlier process has left with the guard.
 func ConfirmedLease(rec *state.Record, obs state.Observed) *state.ConfirmLease {
 	if rec.EarlierLease == 0 {
 		// No earlier spec has a longer failover.lease that could still apply.

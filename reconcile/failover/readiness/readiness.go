@@ -192,8 +192,8 @@ type linkChecks struct {
 	connects, isReached map[end]bool
 }
 
-// collectChecks sorts the links that can be checked now into failed ones and those without a result. Of the links that
-// work, it records only the two ends, from which addFailed determines the end that is at fault for a failed link.
+// collectChecks sorts the links that can be checked now into failed ones and those without a result. For each link that
+// works, it records that its two ends are sound. addFailed uses those records to blame the other end of a failed link.
 func collectChecks(rec *state.Record, obs state.Observed) linkChecks {
 	all := linkChecks{connects: map[end]bool{}, isReached: map[end]bool{}}
 	checkable := Checkable(rec, obs)
