@@ -314,7 +314,7 @@ func finishRecovery(dir string) error {
 		err = renameAsLost(next, dir)
 	case there.from != "" && there.from == here.id, here.id != "" && there.empty:
 		// The exchange has not begun, so next is an unused new directory.
-		err = sysuser.RemoveAll(next)
+		err = removeUnused(next)
 	default:
 		return fmt.Errorf("an earlier recovery was interrupted, but neither of %s and %s was made from the other; "+
 			"rename the one that does not belong to this node", dir, next)
@@ -323,6 +323,21 @@ func finishRecovery(dir string) error {
 		return fmt.Errorf("finish an interrupted recovery: %w", err)
 	}
 	return syncDirectory(filepath.Dir(dir))
+}
+
+// removeUnused removes a directory that a recovery has created, but not activated. It can be killed at any point (S9):
+// the directory keeps its recoveryMarkFile until it is empty in the sense of directoryOrigin, and finishRecovery
+// recognizes it in both states.
+func removeUnused(dir string) error {
+	for _, name := range []string{logFile, identityFile} {
+		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if err := syncDirectory(dir); err != nil {
+		return err
+	}
+	return sysuser.RemoveAll(dir)
 }
 
 // renameAsLost gives old an unused name that marks it as a former content of dir.

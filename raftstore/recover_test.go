@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fsnotify/fsnotify"
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
@@ -265,6 +266,40 @@ func TestKilledRecoveryIsCompletedOrRolledBack(t *testing.T) {
 			}
 			c.wantWorkingGroup(n, append(want, "recovered")...)
 		})
+	}
+}
+
+// The rollback of a killed recovery can be killed too. The next one must still recognize the unused directory.
+func TestRollbackOfARecoveryRemovesTheMarkAfterTheState(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "raft")
+	synctest.Test(t, func(t *testing.T) {
+		_, n, _ := lostMajority(t, false)
+		r, machine := openRecovery(t, n)
+		createGroup(t, r, machine, "recovered")
+		must(t, r.Close())
+		must(t, os.Rename(r.dir, dir))
+		must(t, os.Rename(r.dir+recoveringSuffix, dir+recoveringSuffix))
+	})
+	watcher, err := fsnotify.NewBufferedWatcher(100)
+	must(t, err)
+	defer watcher.Close()
+	must(t, watcher.Add(dir+recoveringSuffix))
+
+	must(t, finishRecovery(dir))
+
+	remaining := map[string]bool{identityFile: true, logFile: true}
+	for event := range watcher.Events {
+		if !event.Has(fsnotify.Remove) {
+			continue
+		}
+		name := filepath.Base(event.Name)
+		if name == recoveryMarkFile {
+			break
+		}
+		delete(remaining, name)
+	}
+	if len(remaining) > 0 {
+		t.Errorf("the mark was removed before the files %v, want it removed after them", remaining)
 	}
 }
 
