@@ -9,8 +9,9 @@ import { badge, callout, faint, placeholder, spoken } from "./widgets.js";
 /**
  * Returns a panel. tools are shown beside the title. content is called with the data of the reading, once there is any.
  * Until then the panel shows why it has no data, or that it is loading, with the text progress if that takes long.
+ * isSecondary is set if another panel has the same reading, and already shows why its data is old.
  */
-export function panel({ id, title, reading, tools, progress }, content) {
+export function panel({ id, title, reading, tools, progress, isSecondary }, content) {
   const attributes = {
     id,
     class: classes("panel", reading.isOld && "old"),
@@ -18,22 +19,21 @@ export function panel({ id, title, reading, tools, progress }, content) {
   };
   const heading = element("h2", { id: `${id}-title` }, title);
   const age = reading.isOld && badge("warn", icon("clock"), `Old data from ${moment(reading.readAt)}`);
+  // An error without a response needs no reason here, because the banner of the page gives it once for all panels.
+  const hasReason = reading.data !== undefined && reading.error instanceof ResponseError;
+  const reason = hasReason && !isSecondary && callout("warn", sentence(reading.error.message));
   return element(
     "section",
     attributes,
     element("div", { class: "panel-head" }, heading, age, element("div", { class: "tools" }, tools)),
-    element("div", { class: "panel-body" }, whenRead(reading, content, progress)),
+    element("div", { class: "panel-body" }, reason, whenRead(reading, content, progress)),
   );
 }
 
 /** Returns the content for the data of a reading, or else the reason why there is none. */
 export function whenRead(reading, content, progress) {
-  if (reading.data === undefined) {
-    return reading.error ? failure(reading.error) : skeleton(progress);
-  }
-  // The banner of the page explains a lost connection once for all panels.
-  const needsReason = reading.error instanceof ResponseError;
-  return [needsReason && callout("warn", sentence(reading.error.message)), content(reading.data)];
+  if (reading.data !== undefined) return content(reading.data);
+  return reading.error ? failure(reading.error) : skeleton(progress);
 }
 
 /** Returns what stands in for content that is being loaded. progress is a text for a long wait, or undefined. */

@@ -114,3 +114,6 @@ export function part(title, content) {
 export function nothing(iconName, ...text) {
   return element("p", { class: "nothing" }, icon(iconName), element("span", {}, text));
 }
+
+/** Returns text that is cut off after one line until the user opens it. */
+export const expandable = (...text) => element("details", { class: "expandable" }, element("summary", {}, text));

@@ -5,7 +5,7 @@ import { element } from "../dom.js";
 import { count, counted, second } from "../format.js";
 import { panel } from "../panel.js";
 import { read } from "../readings.js";
-import { badge, callout, code, list, missingNodes, nothing, scroller } from "../widgets.js";
+import { badge, callout, code, expandable, list, missingNodes, nothing, scroller } from "../widgets.js";
 
 /** Deeper levels of the tree are not indented further, so that a long queue stays readable. */
 const maxIndent = 4;
@@ -58,7 +58,7 @@ function description({ node, pid, depth, blocks, summary, user, database, applic
     "div",
     { class: "session" },
     title,
-    statement && element("details", { class: "statement" }, element("summary", {}, code(statement))),
+    statement && expandable(code(statement)),
     element("p", { class: "faint small" }, origin),
   );
 }

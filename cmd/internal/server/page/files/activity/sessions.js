@@ -16,7 +16,7 @@ function stack(history) {
   const { active, waits } = history;
   // An idle server has no wait events, and its line at zero shows that it was sampled.
   const layers = waits.length > 0 ? waits : [{ name: "Active sessions", values: active.values }];
-  const top = roundTop(Math.max(active.peak, 1));
+  const top = roundTop(Math.max(1.1 * active.peak, 1));
   const entries = waits.map((wait, i) => [`series-${i}`, wait.name, faint(share(wait.share))]);
   return [
     chart({ id: "chart-sessions", label: "Active sessions", history, layers, top, format: decimal }),

@@ -2,10 +2,10 @@
 import { parameter } from "../address.js";
 import { copyable } from "../copy.js";
 import { element } from "../dom.js";
-import { count, dateAndClock, decimal, duration, second, sentence, share } from "../format.js";
+import { count, counted, dateAndClock, decimal, duration, second, sentence, share } from "../format.js";
 import { panel } from "../panel.js";
 import { read, withQuery } from "../readings.js";
-import { badge, bar, callout, choice, code, faint, placeholder, table } from "../widgets.js";
+import { badge, bar, callout, choice, code, expandable, faint, placeholder, table } from "../widgets.js";
 
 /** For how many seconds the choice "Right now" watches the server. */
 const watchSeconds = 5;
@@ -36,18 +36,25 @@ export function statementsPanel(reading) {
   const progress = isWatching() ? `Watching the server for ${watchSeconds} seconds…` : undefined;
   return panel({ id: "statements", title: "Top statements", reading, tools, progress }, (response) => {
     if (response.state !== "ok") return instructions(response);
-    if (response.statements.length === 0) return placeholder("activity", "No statements", period(response));
+    if (response.statements.length === 0)
+      return placeholder("activity", "No statements", `None has ended ${period(response)}.`);
     const keyOf = ({ id, database, user }) => `${id} ${database} ${user}`;
     return [
       table({ label: "Statements by total time", columns, rows: response.statements, keyOf }),
-      element("p", { class: "footnote" }, period(response), !response.literals && " Only an admin sees literals."),
+      footnote(response),
     ];
   });
 }
 
+/** Returns where and when the statements were counted, as in "on node a within 5 seconds". */
 function period({ node, since, watch_seconds: seconds }) {
-  if (seconds) return `Counts the statements that ended on node ${node} within ${decimal(seconds)} seconds.`;
-  return `Counts the statements on node ${node} since ${since ? dateAndClock(since) : "its statistics were reset"}.`;
+  if (seconds) return `on node ${node} within ${decimal(seconds)} seconds`;
+  return `on node ${node} since ${since ? dateAndClock(since) : "its statistics were reset"}`;
+}
+
+function footnote(response) {
+  const literals = !response.literals && " Only an admin sees their literals.";
+  return element("p", { class: "footnote" }, `These statements ended ${period(response)}.`, literals);
 }
 
 function instructions({ message, remedy, snippet }) {
@@ -58,15 +65,14 @@ function instructions({ message, remedy, snippet }) {
   ];
 }
 
-/** Returns a statement on one line. Opening it shows its whole text. */
 function statement(row) {
   const origin = element(
     "p",
     { class: "faint small" },
-    `${row.user} on ${row.database} · ${count(row.rows)} rows `,
+    `${row.user} on ${row.database} · ${counted(row.rows, "row")} `,
     row.slowdown && badge("bad", `${decimal(row.slowdown)}× slower than before`),
   );
-  return [element("details", { class: "statement" }, element("summary", {}, code(row.statement))), origin];
+  return [expandable(code(row.statement)), origin];
 }
 
 function mean(row) {

@@ -10,7 +10,7 @@ import { chooseTime, chosenTarget, chosenTime, targetLink } from "./target.js";
 /** Returns the panel for a repository of the reading of /backup/overview. */
 export function commandsPanel(reading, repository) {
   const tools = timeField(chosenTime(repository));
-  return panel({ id: "commands", title: "Go back to", reading, tools }, () => {
+  return panel({ id: "commands", title: "Go back to", reading, tools, isSecondary: true }, () => {
     const { at, point, backup, isDraft } = chosenTarget();
     if (!at && !point && !backup) {
       const advice = "Click the time axis, enter a time, or choose a backup or a restore point from the list.";
@@ -58,9 +58,9 @@ function commands(response) {
   const restoreCommand =
     restore && copyable({ id: "command-restore", label: "Copy the command to restore", text: restore });
   return [
-    part("Look at the data, without changing the cluster", openCommand),
-    part("Restore the whole cluster, which discards later changes", restoreCommand),
-    notes.map((note) => element("p", { class: "footnote" }, note)),
+    part("Look at the data", openCommand),
+    part("Restore the whole cluster", restoreCommand),
+    element("p", { class: "footnote" }, notes.join(" ")),
   ];
 }
 

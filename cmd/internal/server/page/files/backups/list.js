@@ -31,7 +31,7 @@ const columns = [
 /** Returns the panel for a repository of the reading of /backup/overview. */
 export function listPanel(reading, { name, backups, points, gaps }) {
   const tools = faint(`${counted(backups.length, "backup")} in ${name}`);
-  return panel({ id: "backup-list", title: "Backups", reading, tools }, () => [
+  return panel({ id: "backup-list", title: "Backups", reading, tools, isSecondary: true }, () => [
     table({ label: "Backups, newest first", columns, rows: backups.toReversed(), keyOf: (backup) => backup.id }),
     listPart("Restore points", points.map(point)),
     listPart("Gaps", gaps.map(gap)),

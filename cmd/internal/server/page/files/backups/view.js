@@ -2,7 +2,7 @@
 import { parameter } from "../address.js";
 import { colored } from "../ansi.js";
 import { element } from "../dom.js";
-import { exactly, minute, sentence } from "../format.js";
+import { exactly, millis, minute, second, sentence } from "../format.js";
 import { panel, refresher } from "../panel.js";
 import { read } from "../readings.js";
 import { callout, choice, code, facts, placeholder, time } from "../widgets.js";
@@ -35,7 +35,7 @@ function draw(overviewReading) {
     refresher("refresh-backups", "Read at", [reading]),
   ];
   return [
-    panel({ ...axisPanel, reading, tools }, ({ now }) => [contents(repository, now), schedule(overview.backups)]),
+    panel({ ...axisPanel, reading, tools }, () => [contents(repository, reading), schedule(overview.backups)]),
     hasBackups && [commandsPanel(reading, repository), listPanel(reading, repository)],
   ];
 }
@@ -54,26 +54,27 @@ function repositoryChoice(repositories, current) {
   return choice({ label: "Repository", name: "repository", options, current: current.name });
 }
 
-function contents(repository, now) {
+function contents(repository, reading) {
   if (!repository) return noRepository();
-  const { name, error, backups, periods, damage } = repository;
+  const { name, error, backups, damage } = repository;
   if (error) return placeholder("bad", `Repository ${name} cannot be read`, sentence(error));
   const damages = damage.map((text) => callout("bad", sentence(text)));
   if (backups.length === 0) {
     const advice = ["No moment can be restored until one is taken, as with ", code("ramctrl backup create"), "."];
     return [damages, placeholder("backups", `Repository ${name} has no backup yet`, advice)];
   }
-  return [answer(periods, repository.gaps), damages, axis(repository, now)];
+  return [answer(repository, reading.isOld), damages, axis(repository, reading.data.now)];
 }
 
 /** Returns the extent of the restorable periods in one sentence. */
-function answer(periods, gaps) {
+function answer({ periods, gaps }, isOld) {
   if (periods.length === 0) return element("p", { class: "answer bad" }, "No moment can be restored.");
   const bold = (text) => element("strong", {}, text);
   const last = periods.at(-1);
-  const from = bold(time(periods[0].since, exactly));
-  const to = bold(last.until_now ? "now" : time(last.until, exactly));
-  const hasGapWithin = gaps.some((gap) => Date.parse(gap.since) < Date.parse(last.until));
+  // Times are shown to the second, and the beginning of the first one may not be restorable.
+  const from = bold(time(Math.ceil(millis(periods[0].since) / second) * second, exactly));
+  const to = bold(last.until_now && !isOld ? "now" : time(last.until, exactly));
+  const hasGapWithin = gaps.some((gap) => millis(gap.since) < millis(last.until));
   const exception = hasGapWithin && [", ", element("strong", { class: "bad" }, "except for the gaps")];
   return element("p", { class: "answer" }, "You can go back to any moment from ", from, " to ", to, exception, ".");
 }

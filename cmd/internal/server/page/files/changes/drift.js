@@ -2,7 +2,7 @@
 import { element } from "../dom.js";
 import { ago } from "../format.js";
 import { panel } from "../panel.js";
-import { badge, code, faint, list, nothing, scroller, time } from "../widgets.js";
+import { badge, code, expandable, faint, list, nothing, scroller, time } from "../widgets.js";
 
 const states = {
   reverted: { tone: "good", text: "reverted" },
@@ -27,7 +27,7 @@ function item({ node, state, reverted_at: revertedAt, change }) {
   const description = element(
     "div",
     {},
-    element("p", {}, code(change.name), verb, value(change.have), faint(" (spec: ", value(change.want), ")")),
+    expandable(code(change.name), verb, value(change.have), faint(" (spec: ", value(change.want), ")")),
     element("p", { class: "faint small" }, node && `On node ${node}: `, change.where),
   );
   const outcome = element("span", { class: "when" }, badge(tone, text), revertedAt && time(revertedAt, ago));

@@ -30,6 +30,8 @@ const elapsed = (nanoseconds) => duration(nanoseconds * nanosecond);
 function progress(rollout) {
   const { run, revision, by, started, steps } = rollout;
   const done = steps.filter(({ state }) => state === "done").length;
+  const skipped = steps.filter(({ state }) => state === "skipped").length;
+  const needed = steps.length - skipped;
   const summary = element(
     "p",
     { class: "spread" },
@@ -39,9 +41,9 @@ function progress(rollout) {
       `Revision ${revision} `,
       faint(`· run ${run}`, by && ` by ${by}`, ", started ", time(started, ago)),
     ),
-    faint(`${done} of ${counted(steps.length, "step")} done in ${elapsed(rollout.elapsed_ns)}`),
+    faint(`${done} of ${counted(needed, "step")} done in ${elapsed(rollout.elapsed_ns)}`),
   );
-  return [summary, rollout.state === "running" && bar(done / steps.length)];
+  return [summary, rollout.state === "running" && bar(done / needed)];
 }
 
 function step({ id, text, state, note, elapsed_ns: nanoseconds }) {
@@ -52,5 +54,6 @@ function step({ id, text, state, note, elapsed_ns: nanoseconds }) {
     note && element("p", { class: "faint small" }, note),
   );
   const took = nanoseconds > 0 && faint(elapsed(nanoseconds));
-  return element("li", { class: state, "data-key": id }, icon(stepIcons[state]), body, took);
+  const result = state === "skipped" ? faint("not needed") : took;
+  return element("li", { class: state, "data-key": id }, icon(stepIcons[state]), body, result);
 }

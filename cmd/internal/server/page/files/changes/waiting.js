@@ -50,19 +50,21 @@ function description(reading, source) {
     by && element("p", { class: "subject" }, `An edit of the spec file on ${by}`),
     mayApprove && actionButton({ text: "Approve", kind: "main", onclick: () => confirmApproval(reading) }),
   );
+  const awaitsApproval = source?.state === "awaiting_approval";
+  const question = awaitsApproval ? "Why it needs approval" : "Why it has not been applied";
   const reason = (text) => element("p", {}, sentence(text));
   return [
     head,
     summary && element("p", {}, sentence(summary)),
-    command && !approval && nextStep(command, source),
-    part("Why it has not been applied", reasons.length > 0 && callout(tone || "info", reasons.map(reason))),
+    command && !approval && nextStep(command, awaitsApproval),
+    part(question, reasons.length > 0 && callout(tone || "info", reasons.map(reason))),
     plan && planParts(plan),
   ];
 }
 
 /** Returns the command that moves the change on, for a user who has no button for it. */
-function nextStep(command, source) {
-  if (source?.state === "awaiting_approval") return nothing("lock", "Only an admin can approve it: ", code(command));
+function nextStep(command, awaitsApproval) {
+  if (awaitsApproval) return nothing("lock", "Only an admin can approve it: ", code(command));
   return nothing("arrow", "Next step: ", code(command));
 }
 

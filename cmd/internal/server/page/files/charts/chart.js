@@ -2,7 +2,7 @@
 import { classes, element, shape } from "../dom.js";
 import { exactly, moment, second } from "../format.js";
 import { redraw } from "../screen.js";
-import { areaPath, linePath } from "./paths.js";
+import { areaPath, gapPath, linePath } from "./paths.js";
 import { TimeScale } from "./scale.js";
 import { timeAfterKey } from "./slider.js";
 
@@ -85,7 +85,9 @@ function areas(layers, top) {
     preserveAspectRatio: "none",
     "aria-hidden": "true",
   };
-  return shape("svg", attributes, paths, isSingle && shape("path", { class: "line", d: linePath(values, top) }));
+  const gaps = shape("path", { class: "unsampled", d: gapPath(values) });
+  const line = isSingle && shape("path", { class: "line", d: linePath(values, top) });
+  return shape("svg", attributes, gaps, paths, line);
 }
 
 function describe({ at, values, marks }) {
@@ -118,7 +120,9 @@ export function legend(entries) {
 
 const markNames = { failover: "Failover", switchover: "Switchover", change: "Change" };
 
-/** Returns the entries of a legend for the kinds of marks that a history has. */
+/** Returns the entries of a legend for the kinds of marks that a history has, and for its gaps. */
 export function markEntries(history) {
-  return Object.entries(markNames).filter(([kind]) => history.marks.some((mark) => mark.kind === kind));
+  const entries = Object.entries(markNames).filter(([kind]) => history.marks.some((mark) => mark.kind === kind));
+  const hasGaps = !history.empty && gapPath(history.active.values) !== "";
+  return hasGaps ? [...entries, ["unsampled", "No data"]] : entries;
 }

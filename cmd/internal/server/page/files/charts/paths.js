@@ -35,3 +35,12 @@ export function areaPath(lower, upper, top) {
   };
   return stretches(upper).map(area).join("");
 }
+
+/** Returns the full height of the chart wherever values were not measured. */
+export function gapPath(values) {
+  // The last value is usually missing only because its step has not ended.
+  const isGap = (value, i) => value === null && i < values.length - 1;
+  const marked = values.map((value, i) => (isGap(value, i) ? 0 : null));
+  const rectangle = (stretch) => `M${stretch[0]} 0h${stretch.length}V100h-${stretch.length}Z`;
+  return stretches(marked).map(rectangle).join("");
+}

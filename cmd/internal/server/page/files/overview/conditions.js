@@ -13,12 +13,13 @@ export function conditionsPanel(reading) {
 
 function item(condition) {
   const { node, subject, severity, since, message, remedy, detail } = condition;
+  const label = spoken(severity === "info" ? "notice: " : `${severity}: `);
+  const tag = element("span", { class: "tag faint small" }, code(condition.code), since && [", since ", time(since)]);
   const body = element(
     "div",
     {},
-    element("p", {}, spoken(severity === "info" ? "notice: " : `${severity}: `), node && `node ${node}: `, message),
+    element("p", {}, label, node && `node ${node}: `, message, " ", tag),
     remedy && element("p", { class: "remedy" }, icon("arrow"), element("span", {}, remedy)),
-    element("p", { class: "faint small" }, code(condition.code), since && [", since ", time(since)]),
     detail && element("details", {}, element("summary", {}, "Details"), detail),
   );
   return element("li", { "data-key": `${condition.code} ${node} ${subject}` }, icon(toneOf(severity)), body);

@@ -26,7 +26,7 @@ const charts = [
   },
   {
     id: "chart-connections",
-    label: "Connections",
+    label: "Client connections",
     field: "connections",
     format: count,
     formatAxis: compact,

@@ -67,7 +67,8 @@ function rowsOf(overview) {
 }
 
 function card(node, overview) {
-  const { name, role, details } = node;
+  const { name, details } = node;
+  const role = roleOf(node, overview.status);
   const site = overview.status.sites?.find(({ nodes }) => nodes.includes(name));
   const attributes = {
     id: `node-${name}`,
@@ -78,7 +79,7 @@ function card(node, overview) {
     "div",
     { class: "title" },
     element("h2", {}, name),
-    role !== "unknown" && element("span", { class: "role" }, role),
+    role !== "unknown" && element("span", { class: "role" }, role.replace("-", " ")),
     element("span", { class: "state" }, colored(details.state)),
   );
   const actions = overview.can_operate ? actionsOn(node, site) : [];
@@ -97,6 +98,12 @@ function card(node, overview) {
       actions.map((action) => buttonFor(action, name)),
     ),
   );
+}
+
+/** Returns the role to show. For a few seconds after a failover, the last report of the lost node is of a primary. */
+function roleOf({ name, role }, status) {
+  const isReplaced = role === "primary" && status.primary !== "" && status.primary !== name;
+  return isReplaced ? "former-primary" : role;
 }
 
 function factsOf(node, site) {
