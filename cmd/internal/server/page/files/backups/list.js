@@ -1,9 +1,13 @@
 // The backups of a repository with their sizes, its restore points and its gaps.
+import { link, parameter, urlWith } from "../address.js";
 import { element } from "../dom.js";
 import { ago, bytes, counted, duration, exactly, millis, sentence } from "../format.js";
 import { panel } from "../panel.js";
 import { badge, faint, list, part, scroller, table, time } from "../widgets.js";
 import { targetLink } from "./target.js";
+
+/** How many backups are listed by default. Drawing a thousand rows would make the time axis lag behind the pointer. */
+const maxRows = 50;
 
 const columns = [
   { title: "Finished", class: "wide", cell: description },
@@ -30,9 +34,12 @@ const columns = [
 
 /** Returns the panel for a repository of the reading of /backup/overview. */
 export function listPanel(reading, { name, backups, points, gaps }) {
+  const newestFirst = backups.toReversed();
+  const rows = parameter("list") === "all" ? newestFirst : newestFirst.slice(0, maxRows);
   const tools = faint(`${counted(backups.length, "backup")} in ${name}`);
   return panel({ id: "backup-list", title: "Backups", reading, tools, isSecondary: true }, () => [
-    table({ label: "Backups, newest first", columns, rows: backups.toReversed(), keyOf: (backup) => backup.id }),
+    table({ label: "Backups, newest first", columns, rows, keyOf: (backup) => backup.id }),
+    rows.length < backups.length && link(urlWith({ list: "all" }), { class: "small" }, `Show more than ${maxRows}`),
     listPart("Restore points", points.map(point)),
     listPart("Gaps", gaps.map(gap)),
   ]);
