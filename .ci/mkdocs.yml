@@ -40,6 +40,8 @@ nav:
       - examples/guides/applications.md
       - examples/guides/frameworks.md
       - examples/guides/pooling.md
+      - examples/guides/workstations.md
+      - examples/guides/web-interface.md
       - examples/guides/roles-and-databases.md
       - examples/guides/gitops.md
       - examples/guides/pull-requests.md
