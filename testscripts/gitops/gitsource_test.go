@@ -211,12 +211,17 @@ func (g gitScenario) approval(t *testing.T) {
 	first := g.Commit("drop the slot and its protection")
 	g.SyncTo(gitsync.AwaitingApproval, "destroys replication slot cdc")
 	g.awaitCommitStatus(first, "pending")
-	var overview struct{ Source, History string }
-	if err := g.Get("a", "/overview", &overview); err != nil {
+	var pending struct {
+		Title    string
+		Approval struct {
+			Commit  string
+			Effects []string
+		}
+	}
+	if err := g.Get("a", "/pending", &pending); err != nil {
 		t.Fatal(err)
 	}
-	cluster.CheckContains(t, overview.Source, "awaiting approval", "slot cdc")
-	cluster.CheckContains(t, overview.History, "add a slot")
+	cluster.CheckContains(t, fmt.Sprint(pending), "Awaiting approval", first, "slot cdc")
 
 	g.Blocks = ""
 	second := g.Commit("keep the protection")

@@ -34,12 +34,6 @@ type Overview struct {
 	Backups []OverviewLine `json:"backups"`
 	// Notes is the text that ramctrl status prints around its table, such as a failover in progress.
 	Notes string `json:"notes"`
-	// Plan is the output of ramctrl plan for the current spec.
-	Plan string `json:"plan"`
-	// Source is the output of ramctrl source status; empty if the cluster follows no Git source.
-	Source string `json:"source"`
-	// History is the output of ramctrl spec history for the latest revisions.
-	History string `json:"history"`
 }
 
 // Tone is the severity of a text: "good", "warn", "bad", or empty for none.

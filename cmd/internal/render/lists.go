@@ -85,23 +85,6 @@ func commitOf(r state.Revision) state.Commit {
 	return r.Origin.Commit
 }
 
-// RecentHistory formats the last ten revisions, newest first, for a narrow column. Unlike History, it omits the digests
-// of their specs.
-func RecentHistory(revisions []state.Revision, style Style) string {
-	var out strings.Builder
-	for _, r := range slices.Backward(revisions[max(0, len(revisions)-10):]) {
-		text := "by " + r.By
-		switch {
-		case r.Origin != nil:
-			text = commitLine(r.Origin.Commit)
-		case r.Message != "":
-			text = fmt.Sprintf("%q %s", r.Message, text)
-		}
-		fmt.Fprintf(&out, "%s %s %s\n", style.Bold(strconv.FormatUint(r.Number, 10)), style.Faint(style.stamp(r.At)), oneLine(text))
-	}
-	return out.String()
-}
-
 func shortDigest(digest string) string {
 	_, hex, _ := strings.Cut(digest, ":")
 	return hex[:min(len(hex), 12)]

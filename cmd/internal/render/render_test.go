@@ -171,7 +171,7 @@ func TestARunIsShownAsAnErrorOnlyIfItHasStalled(t *testing.T) {
 		if out := Status(s, Style{}); strings.Contains(out, "error") != stalled || !strings.Contains(out, "run 2 in progress") {
 			t.Errorf("stalled: %t\n%s", stalled, out)
 		}
-		if onPage := Overview(s, planner.Plan{}, Style{}).Status.Conditions; (len(onPage) > 0) != stalled {
+		if onPage := Overview(s, Style{}).Status.Conditions; (len(onPage) > 0) != stalled {
 			t.Errorf("stalled: %t; the page shows %v", stalled, onPage)
 		}
 	}
@@ -188,7 +188,7 @@ func TestThePageStatesALossAndTheRemainingRedundancy(t *testing.T) {
 	}
 	check := func(want string) {
 		t.Helper()
-		if got := Overview(s, planner.Plan{}, Style{Now: now}).Verdict; got != want {
+		if got := Overview(s, Style{Now: now}).Verdict; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

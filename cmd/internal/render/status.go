@@ -13,7 +13,6 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/failover/survival"
 	"github.com/ramhq/ram/reconcile/monitor/status"
-	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -141,7 +140,9 @@ func statusVerdict(s status.Status, style Style) string {
 
 // pageVerdict prefers lossVerdict to statusVerdict, because the page has no survival table.
 func pageVerdict(s status.Status, style Style) string {
-	return cmp.Or(lossVerdict(s, style), statusVerdict(s, style))
+	verdict := cmp.Or(lossVerdict(s, style), statusVerdict(s, style))
+	// Every view has the headline, but only one has the conditions.
+	return strings.NewReplacer("see the conditions below", "see the Overview", "see below", "see the Overview").Replace(verdict)
 }
 
 // lossVerdict states the loss of a node and the remaining redundancy. It is empty unless the cluster works without one of
@@ -306,8 +307,8 @@ func list(out *strings.Builder, head string, lines []string) {
 	}
 }
 
-// Overview returns the content of the web page for a status and the pending plan, worded as in [Status] and [Plan].
-func Overview(s status.Status, p planner.Plan, style Style) api.Overview {
+// Overview returns the content of the web page for a status, worded as in [Status].
+func Overview(s status.Status, style Style) api.Overview {
 	o := api.Overview{Status: s, Verdict: pageVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
 	o.Tone = toneOf(pageVerdict(s, Style{Color: true}))
 	o.Endpoint = endpointAddresses(s)
@@ -337,7 +338,7 @@ func Overview(s status.Status, p planner.Plan, style Style) api.Overview {
 	statusSites(&notes, s.Sites, style)
 	statusPoolers(&notes, s, style)
 	statusKept(&notes, s)
-	o.Notes, o.Plan = strings.Trim(notes.String(), "\n"), Plan(p, style)
+	o.Notes = strings.ReplaceAll(strings.Trim(notes.String(), "\n"), "\n\n\n", "\n\n")
 	return o
 }
 

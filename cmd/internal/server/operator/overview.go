@@ -36,7 +36,7 @@ type PageService struct {
 	hosts     *hostChecker
 }
 
-// Overview implements api.PageService. The live page polls Overview, so the plan skips the host checks.
+// Overview implements api.PageService. The live page polls Overview, so it checks no hosts.
 func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Overview, error) {
 	rec, obs := s.status.observe(ctx)
 	raft := s.raft()
@@ -44,26 +44,11 @@ func (s *PageService) Overview(ctx context.Context, zone *time.Location) (api.Ov
 	if raft.HasQuorum {
 		current.Survival = survival.Now(rec, obs) // for the headline
 	}
-	isPlanned := s.leader.Leads() && raft.HasQuorum
-	pending := ""
-	if isPlanned {
-		pending = s.pendingKey(rec, plan)
-	}
-	rollout := s.latestRollout(rec, plan)
-	if isPlanned && rec.Spec == nil {
-		// No spec has been applied yet. Show what the first apply would do.
-		plan = planner.Diff(s.startSpec, rec, obs)
-	}
-	style := render.Style{Color: true, Zone: zone, Now: time.Now()}
-	o := render.Overview(current, plan, style)
-	o.Pending, o.Rollout, o.Drift = pending, rollout, status.DriftOf(rec, obs)
-	o.History = render.RecentHistory(rec.History, style)
-	if current.Source != nil {
-		pending := pendingPlan(s.gitSource.Head(), rec, obs)
-		o.Source = render.Source(api.SourceResponse{Source: *current.Source, Pending: pending}, style)
-	}
-	if !isPlanned {
-		o.Plan = "Not known without a leader."
+	o := render.Overview(current, render.Style{Color: true, Zone: zone, Now: time.Now()})
+	o.Rollout, o.Drift = s.latestRollout(rec, plan), status.DriftOf(rec, obs)
+	// Only a leader has the reports and the fetched commit on which a pending change depends.
+	if s.leader.Leads() && raft.HasQuorum {
+		o.Pending = s.pendingKey(rec, plan)
 	}
 	holder := api.HolderIn(ctx)
 	o.Token, o.Role, o.CanOperate = holder.Token, holder.Role, holder.Role.Includes(access.Operator)

@@ -74,8 +74,8 @@ func TestOverviewShowsTheTopology(t *testing.T) {
 	if len(o.Status.Survival) == 0 {
 		t.Error("there is no survival table, from which the headline takes the redundancy")
 	}
-	if !strings.Contains(o.Verdict, "converged") || !strings.Contains(o.Plan, "No changes") {
-		t.Errorf("verdict %q, plan %q", o.Verdict, o.Plan)
+	if !strings.Contains(o.Verdict, "converged") || o.Tone != api.ToneGood || o.Pending != "" {
+		t.Errorf("verdict %q, tone %q, pending %q", o.Verdict, o.Tone, o.Pending)
 	}
 }
 
