@@ -22,3 +22,18 @@ func TestAShellReadsAQuotedWordBack(t *testing.T) {
 		}
 	}
 }
+
+func TestShellWord(t *testing.T) {
+	for word, want := range map[string]string{
+		"":                   "''",
+		"/srv/a-b_c.hcl":     "/srv/a-b_c.hcl",
+		"127.0.0.11:8080,::": "127.0.0.11:8080,::",
+		"my spec.hcl":        "'my spec.hcl'",
+		"it's":               `'it'\''s'`,
+		"$(id)":              "'$(id)'",
+	} {
+		if got := ShellWord(word); got != want {
+			t.Errorf("ShellWord(%q) = %s, want %s", word, got, want)
+		}
+	}
+}

@@ -6,13 +6,13 @@ import (
 	"context"
 	"errors"
 	"os"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/render"
 )
 
 // dev holds the state of one ramctrl dev invocation.
@@ -127,24 +127,14 @@ affected. SPEC is optional if there is only one dev cluster.`,
 	return cmd
 }
 
-var needsNoQuotes = regexp.MustCompile(`^[\w./:,=@%+-]+$`)
-
-// shellWord quotes text for a shell if necessary.
-func shellWord(text string) string {
-	if needsNoQuotes.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-}
-
 // command formats a ramctrl command line, adding --dir if this invocation had it.
 func (d *dev) command(words ...string) string {
 	line := []string{"ramctrl"}
 	for _, word := range words {
-		line = append(line, shellWord(word))
+		line = append(line, render.ShellWord(word))
 	}
 	if d.dir != "" && len(words) > 0 && words[0] == "dev" {
-		line = append(line, "--dir", shellWord(d.dir))
+		line = append(line, "--dir", render.ShellWord(d.dir))
 	}
 	return strings.Join(line, " ")
 }

@@ -13,18 +13,3 @@ func TestRamdEnviron(t *testing.T) {
 		t.Errorf("environment (-want +got):\n%s", diff)
 	}
 }
-
-func TestShellWord(t *testing.T) {
-	for word, want := range map[string]string{
-		"":                   "''",
-		"/srv/a-b_c.hcl":     "/srv/a-b_c.hcl",
-		"127.0.0.11:8080,::": "127.0.0.11:8080,::",
-		"my spec.hcl":        "'my spec.hcl'",
-		"it's":               `'it'\''s'`,
-		"$(id)":              "'$(id)'",
-	} {
-		if got := shellWord(word); got != want {
-			t.Errorf("shellWord(%q) = %s, want %s", word, got, want)
-		}
-	}
-}

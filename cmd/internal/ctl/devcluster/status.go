@@ -148,6 +148,6 @@ func (d *dev) env(args []string) error {
 		fmt.Fprintln(d.Sys.Stdout, "unset RAM_TOKEN")
 	}
 	_, err = fmt.Fprintf(d.Sys.Stdout, "export RAM_ADDR=%s\nexport RAM_TOKEN_FILE=%s\n",
-		shellWord(strings.Join(p.addresses(), ",")), shellWord(p.tokenFile()))
+		render.ShellWord(strings.Join(p.addresses(), ",")), render.ShellWord(p.tokenFile()))
 	return err
 }

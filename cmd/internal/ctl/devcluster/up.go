@@ -139,7 +139,7 @@ func (d *dev) openFor(cluster, path string, f upFlags) (p *clusterDir, isNew boo
 	if p.Cluster != cluster || !sameFile(path, p.Spec) {
 		return nil, false, fmt.Errorf("%s contains the dev cluster %s of another spec, %s: "+
 			"remove it with ramctrl dev down --dir %s, or choose another directory with --dir",
-			dir, p.Cluster, p.Spec, shellWord(dir))
+			dir, p.Cluster, p.Spec, render.ShellWord(dir))
 	}
 	// The saved nodes are kept. startMissing saves the new values.
 	p.Spec = now.Spec

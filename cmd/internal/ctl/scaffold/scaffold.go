@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -224,20 +223,11 @@ func (a app) ask(ctx context.Context, o options, q question) (options, error) {
 }
 
 func (o options) nextCommands(dir string) []string {
-	in := func(name string) string { return shellQuote(filepath.Join(dir, name)) }
+	in := func(name string) string { return render.ShellWord(filepath.Join(dir, name)) }
 	return []string{
 		fmt.Sprintf("ansible-playbook -i %s %s", in(o.Paths().Inventory), in(playbookFile)),
 		fmt.Sprintf(`psql "$(cat %s)"`, in(o.Paths().Client+"/app.uri")),
 	}
-}
-
-var plainWord = regexp.MustCompile(`^[\w./-]+$`)
-
-func shellQuote(word string) string {
-	if plainWord.MatchString(word) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
 // text describes the directory and the next steps.
