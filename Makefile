@@ -327,13 +327,21 @@ compare: ## measure ram, Patroni and pgBackRest, and write tables and charts (ro
 sim: ## simulate failover and reconciliation with SEEDS random fault schedules, beginning with SEED
 	GOGC=400 RAM_TEST_SEEDS=$(SEEDS) RAM_TEST_SEED=$(SEED) go test -count=1 -timeout 0 ./reconcile/sim
 
-.PHONY: browser
-browser: prerequisites ## test the live page in headless Chromium through a failover; screenshots in bin/page
+.PHONY: browser pictures browser-prerequisites
+browser: browser-prerequisites ## test the web interface in headless Chromium, with axe-core; screenshots in bin/page
+	RAM_BROWSER='$(CURDIR)/bin/page' go test -count=1 -v -timeout $(TIMEOUT) -run '$(RUN)' ./cmd/internal/server/page ./testscripts/browser
+
+# An old release of PostgreSQL adds a notice about its defects. RAM_TEST_BINDIR selects another installation.
+pictures: browser-prerequisites ## regenerate the pictures of the web interface, from a cluster under 15 minutes of load
+	RAM_BROWSER='$(CURDIR)/bin/page' RAM_PICTURES='$(CURDIR)/examples/images' \
+	  go test -count=1 -v -timeout 30m -run TestPictures ./testscripts/browser
+
+browser-prerequisites: prerequisites
 	@[ -n "$$(type -P chromium chromium-browser google-chrome)" ] || \
-	  { [ "$$(id -u)" = 0 ] && DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends chromium fonts-dejavu-core >/dev/null; } || \
+	  { [ "$$(id -u)" = 0 ] && DEBIAN_FRONTEND=noninteractive apt-get -q install -y -o DPkg::Lock::Timeout=300 \
+	      --no-install-recommends chromium fonts-dejavu-core fonts-inter >/dev/null; } || \
 	  { echo 'browser: install the package chromium' >&2; exit 1; }
 	@mkdir -p bin/page
-	RAM_BROWSER='$(CURDIR)/bin/page' go test -count=1 -v -timeout $(TIMEOUT) ./cmd/internal/server/page ./testscripts/browser
 
 # Go 1.26 sometimes reports the end of -fuzztime as a failure (https://go.dev/issue/75804). That target runs again.
 .PHONY: fuzz

@@ -10,10 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/browser"
 	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/cdproto/log"
+	"github.com/chromedp/cdproto/network"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
@@ -24,8 +26,9 @@ type Page struct {
 	t   testing.TB
 	ctx context.Context // the tab's context
 
-	mu     sync.Mutex // guards the following field
-	errors []string
+	mu       sync.Mutex // guards the following fields
+	errors   []string
+	requests []string
 }
 
 // timeout limits one command, and the wait for a condition.
@@ -63,6 +66,8 @@ func (p *Page) record(event any) {
 	switch event := event.(type) {
 	case *runtime.EventExceptionThrown:
 		p.errors = append(p.errors, (&chromedp.ExceptionError{ExceptionDetails: event.ExceptionDetails}).Error())
+	case *network.EventRequestWillBeSent:
+		p.requests = append(p.requests, event.Request.URL)
 	case *log.EventEntryAdded:
 		if event.Entry.Source == log.EntrySourceSecurity {
 			p.errors = append(p.errors, event.Entry.Text)
@@ -75,6 +80,13 @@ func (p *Page) Errors() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.errors)
+}
+
+// Requests returns the URLs that the tab has requested.
+func (p *Page) Requests() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Clone(p.requests)
 }
 
 // run executes an action. name identifies it in failure messages.
@@ -97,6 +109,13 @@ func call[P, R any](p *Page, command cdp.Command[P, R], params P) {
 	})
 }
 
+// In makes the methods report to a subtest, until it ends.
+func (p *Page) In(subtest testing.TB) {
+	whole := p.t
+	p.t = subtest
+	subtest.Cleanup(func() { p.t = whole })
+}
+
 // Goto opens a URL, and waits until the page has loaded.
 func (p *Page) Goto(url string) {
 	p.t.Helper()
@@ -108,6 +127,16 @@ func (p *Page) Eval(expression string) string {
 	p.t.Helper()
 	return run(p, expression, chromedp.Evaluate[string]("(async () => String(await ("+expression+")))()",
 		chromedp.EvalAwaitPromise, func(params *runtime.EvaluateParams) { params.UserGesture = new(true) }))
+}
+
+// Inject runs a script file in the page, regardless of the page's content security policy.
+func (p *Page) Inject(path string) {
+	p.t.Helper()
+	script, err := os.ReadFile(path)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	run(p, "run "+path, chromedp.Evaluate[bool](string(script)+"\n;true"))
 }
 
 // Await waits until a JavaScript expression is true.
@@ -127,10 +156,26 @@ func (p *Page) Type(text string) {
 	call(p, input.InsertText, input.InsertTextParams{Text: text})
 }
 
-// Press presses a key: Tab, Enter or Escape.
+// Press presses a key: Tab, Enter, Escape or Home.
 func (p *Page) Press(key string) {
 	p.t.Helper()
-	run(p, "press "+key, chromedp.KeyEvent(map[string]string{"Tab": kb.Tab, "Enter": kb.Enter, "Escape": kb.Escape}[key]))
+	keys := map[string]string{"Tab": kb.Tab, "Enter": kb.Enter, "Escape": kb.Escape, "Home": kb.Home}
+	run(p, "press "+key, chromedp.KeyEvent(keys[key]))
+}
+
+// Clipboard returns the text in the browser's clipboard.
+func (p *Page) Clipboard() string {
+	p.t.Helper()
+	call(p, browser.SetPermission, browser.SetPermissionParams{
+		Permission: &browser.PermissionDescriptor{Name: "clipboard-read"}, Setting: browser.PermissionSettingGranted,
+	})
+	return p.Eval("navigator.clipboard.readText()")
+}
+
+// SetTimeZone emulates a time zone, such as "Asia/Kolkata".
+func (p *Page) SetTimeZone(name string) {
+	p.t.Helper()
+	call(p, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: name})
 }
 
 // Screen describes an emulated display. Width and Height are in CSS pixels.
@@ -157,7 +202,18 @@ func (p *Page) Use(s Screen) {
 func (p *Page) Save(path string) {
 	p.t.Helper()
 	const png = 100 // any other quality selects JPEG
-	if err := os.WriteFile(path, run(p, "screenshot", chromedp.FullScreenshot(png)), 0o644); err != nil {
+	p.write(path, run(p, "screenshot", chromedp.FullScreenshot(png)))
+}
+
+// SaveVisible is like Save, but writes only the part that is visible without scrolling.
+func (p *Page) SaveVisible(path string) {
+	p.t.Helper()
+	p.write(path, run(p, "screenshot", chromedp.CaptureScreenshot()))
+}
+
+func (p *Page) write(path string, content []byte) {
+	p.t.Helper()
+	if err := os.WriteFile(path, content, 0o644); err != nil {
 		p.t.Fatal(err)
 	}
 }
