@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -161,7 +162,12 @@ func (a *App) tokenRamdAddr() string {
 	if path == "" {
 		return ""
 	}
-	return statedir.AddressIn(filepath.Dir(path))
+	dir := filepath.Dir(path)
+	// A commit could otherwise name any host, without the checks of specAddrs.
+	if tracked, _ := IsTracked(cmp.Or(a.ctx, context.Background()), statedir.RunningPath(dir)); tracked {
+		return ""
+	}
+	return statedir.AddressIn(dir)
 }
 
 // localRamdAddr returns the address of the only ramd of this user or of the system, or "". A ramd listens only on the

@@ -70,10 +70,9 @@ func (a *App) specAddrs(token string) ([]string, error) {
 		return nil, nil
 	}
 	ctx := cmp.Or(a.ctx, context.Background())
-	if path, _ := a.tokenPath(); isTracked(ctx, path) {
-		// A checkout overwrites an ignored file. A commit could thus supply both a host and a token that trusts it.
-		return nil, fmt.Errorf("the hosts in the spec are not used, because Git tracks the token file %s, and a commit may "+
-			"have replaced it: keep your token outside the repository", path)
+	tokenFile, _ := a.tokenPath()
+	if err := CheckTokenFile(ctx, tokenFile); err != nil {
+		return nil, err
 	}
 	clusters, err := a.locateAll(ctx, paths)
 	if err != nil {
@@ -83,31 +82,42 @@ func (a *App) specAddrs(token string) ([]string, error) {
 	return a.located, nil
 }
 
-// isTracked reports whether path leads to a file that is under Git's control. It returns false if git cannot be run.
-func isTracked(ctx context.Context, path string) bool {
+// CheckTokenFile returns an error if the token in a file must not be used with the hosts of a spec. A checkout
+// overwrites an ignored file, so a commit could supply both a host and a token that trusts it. An empty path is accepted.
+func CheckTokenFile(ctx context.Context, path string) error {
+	// A machine without git has no checkout.
+	if tracked, _ := IsTracked(ctx, path); !tracked {
+		return nil
+	}
+	return fmt.Errorf("the hosts in the spec are not used, because Git tracks the token file %s, and a commit may "+
+		"have replaced it: keep your token outside the repository", path)
+}
+
+// IsTracked reports whether path leads to a file that is under Git's control, or to a directory with such a file. It
+// returns false if path is empty or does not exist, and an error if path is in a work tree but git fails.
+func IsTracked(ctx context.Context, path string) (bool, error) {
 	if path == "" {
-		return false
+		return false, nil
 	}
 	// The working directory may have symbolic links too, so they are resolved last.
 	path, err := filepath.Abs(path)
 	if err != nil {
-		return false
+		return false, nil
 	}
 	path, err = filepath.EvalSymlinks(path)
 	if err != nil {
-		return false
+		return false, nil
 	}
 	top := specfile.WorkTree(path)
 	if top == "" {
-		return false
+		return false, nil
 	}
 	repo, _, err := gitrepo.OpenLocal(ctx, top)
 	if err != nil {
-		return false
+		return false, err
 	}
-	inside, _ := filepath.Rel(top, path) // top is a parent of path
-	tracked, _ := repo.Tracks(ctx, inside)
-	return tracked
+	inside, _ := filepath.Rel(top, path) // top is path or a parent of it
+	return repo.Tracks(ctx, inside)
 }
 
 // locateAll returns the clusters of the specs that yield an address, or an error if there is none. RAM_CLUSTER selects

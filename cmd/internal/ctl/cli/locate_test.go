@@ -94,6 +94,14 @@ func TestAddressesComeFromSpecs(t *testing.T) {
 			rule: "a token file from a commit", files: files{"orders.hcl": orders, "secrets/x": "", "README": token}, tokenLink: "../README",
 			wantError: "Git tracks the token file",
 		},
+		{
+			rule: "the ramd beside the token file", want: "10.9.9.9:8080",
+			files: files{"orders.hcl": orders, "secrets/ramd.json": `{"address":"10.9.9.9:8080"}`},
+		},
+		{
+			rule: "not a ramd from a commit", want: defaultAddr, token: "secret",
+			files: files{".gitignore": "", "secrets/ramd.json": `{"address":"10.9.9.9:8080"}`},
+		},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			must := func(err error) {

@@ -3,11 +3,10 @@ package fleet
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -34,7 +33,7 @@ func Visit[Out any](
 	}
 	opts.IgnoreUndeclared = true
 	return Map(Load(ctx, paths, opts), maxConnections, func(s Spec) Out {
-		client, err := tokens.connect(a, s)
+		client, err := tokens.connect(ctx, a, s, opts)
 		return visit(s, client, err)
 	}), nil
 }
@@ -76,14 +75,14 @@ func readTokens(path string) (tokens, error) {
 }
 
 // lookup returns the token of a cluster. An entry for the path of the spec takes precedence over an entry for the name
-// of the cluster.
-func (t tokens) lookup(s Spec) (string, error) {
+// of the cluster. It returns an error if Git tracks the file that contains the token.
+func (t tokens) lookup(ctx context.Context, s Spec) (string, error) {
 	value := cmp.Or(t.values[filepath.Clean(s.Path)], t.values[s.Cluster.Name])
 	if value == "" {
 		return "", fmt.Errorf("%s has no token for this cluster: add the line \"%s TOKEN\"", t.path, s.Cluster.Name)
 	}
 	if !strings.Contains(value, "/") { // a token has no slash
-		return value, nil
+		return value, cli.CheckTokenFile(ctx, t.path)
 	}
 	if !filepath.IsAbs(value) {
 		value = filepath.Join(filepath.Dir(t.path), value)
@@ -92,20 +91,26 @@ func (t tokens) lookup(s Spec) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read the token: %w", err)
 	}
-	return strings.TrimSpace(string(text)), nil
+	return strings.TrimSpace(string(text)), cli.CheckTokenFile(ctx, value)
 }
 
-func (t tokens) connect(a *cli.App, s Spec) (*api.Client, error) {
+func (t tokens) connect(ctx context.Context, a *cli.App, s Spec, opts specfile.Options) (*api.Client, error) {
 	if err := s.Problem(); err != nil {
 		return nil, err
 	}
-	token, err := t.lookup(s)
+	token, err := t.lookup(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	var addrs []string
-	for _, n := range s.Cluster.Nodes {
-		addrs = append(addrs, net.JoinHostPort(n.Host, strconv.Itoa(n.Ports.API)))
+	// The hosts of s.Cluster may contain the result of file(), such as a token, which a DNS query would reveal.
+	opts.Root = cmp.Or(opts.Root, specfile.WorkTree(s.Path))
+	location, err := specfile.Locate(ctx, s.Path, opts)
+	if err != nil {
+		return nil, fmt.Errorf("could not find the hosts in %s: %w", s.Path, err)
 	}
-	return a.ClientAt(addrs, token)
+	if len(location.Addresses) == 0 {
+		return nil, errors.New("the hosts in the spec are not used, because they depend on env() or file(): " +
+			"write them in the spec, or in a variable file")
+	}
+	return a.ClientAt(location.Addresses, token)
 }

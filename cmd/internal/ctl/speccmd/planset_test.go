@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -13,6 +14,41 @@ import (
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/planner"
 )
+
+func TestARecursivePlanDoesNotTrustACommit(t *testing.T) {
+	specWith := func(host string) string {
+		return "cluster \"orders\" {\n  postgres { version = 15 }\n  node \"a\" { host = " + host + " }\n}\n"
+	}
+	for _, c := range []struct{ rule, host, tokens, tracked, want string }{
+		{"a host cannot contain a token", `"${file("one.token")}.example.org"`, "./one.token", "orders.hcl", "env() or file()"},
+		{"a token file from a commit", `"192.0.2.1"`, "./one.token", "one.token", "Git tracks the token file one.token"},
+		{"a tokens file from a commit", `"192.0.2.1"`, "secret.ca", "tokens", "Git tracks the token file tokens"},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			files := map[string]string{"orders.hcl": specWith(c.host), "one.token": "secret.ca", "tokens": "orders " + c.tokens}
+			for path, text := range files {
+				if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for _, args := range [][]string{{"init"}, {"add", c.tracked}} {
+				if output, err := exec.Command("git", args...).CombinedOutput(); err != nil {
+					t.Fatalf("%v: %s", err, output)
+				}
+			}
+			f := newCluster(t)
+			f.On("POST /plan", func(_ int, r *http.Request) (any, error) {
+				t.Errorf("%s was contacted", r.URL.Host)
+				return api.PlanResponse{}, nil
+			})
+			got := ctltest.Operator{Cluster: f}.Run(t.Context(), "plan", "-r", ".", "--tokens-file", "tokens", "-o", "json")
+			if got.Code != 1 || !strings.Contains(got.Stdout, c.want) {
+				t.Errorf("got %+v, want the problem %q", got, c.want)
+			}
+		})
+	}
+}
 
 func TestARecursivePlanReportsEveryCluster(t *testing.T) {
 	t.Chdir(t.TempDir())
