@@ -21,6 +21,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/devcluster/localcopy"
 	"github.com/ramhq/ram/pg/backup/ident"
 	"github.com/ramhq/ram/pg/base/secretfile"
@@ -43,7 +44,7 @@ const copyDir = "copy.d"
 func (p *clusterDir) copyFile() string { return filepath.Join(p.dir, copyDir, "cluster.hcl") }
 
 // copyOf returns the copy of a spec for the dev cluster in dir. It adds the spec's new nodes and ports to at.
-func copyOf(original *spec.Cluster, dir string, at *placement) localcopy.Copy {
+func copyOf(ctx context.Context, original *spec.Cluster, dir string, at *placement) localcopy.Copy {
 	// All nodes need their addresses first, because a port must be free on each of them.
 	for _, n := range original.Nodes {
 		at.addHost(dir, n.Name)
@@ -52,9 +53,17 @@ func copyOf(original *spec.Cluster, dir string, at *placement) localcopy.Copy {
 		Dir:  filepath.Join(dir, copyDir),
 		Host: func(node string) string { return at.Hosts[node] },
 		Port: at.port,
-		HasDir: func(path string) bool {
-			info, err := os.Stat(path)
-			return err == nil && info.IsDir()
+		FindDir: func(path string) (string, bool) {
+			resolved, err := filepath.EvalSymlinks(path)
+			if err != nil {
+				return "", false
+			}
+			if info, err := os.Stat(resolved); err != nil || !info.IsDir() {
+				return "", false
+			}
+			// Git fails in a checkout of another user, as is common in a container.
+			tracked, err := cli.IsTracked(ctx, resolved)
+			return resolved, tracked || err != nil
 		},
 		HasUser: func(name string) bool {
 			_, err := user.Lookup(name)

@@ -80,7 +80,7 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	if err != nil {
 		return err
 	}
-	copied := p.chooseCopy(original.Spec, isNew)
+	copied := p.chooseCopy(ctx, original.Spec, isNew)
 	if err := d.check(ctx, p, original, copied); err != nil {
 		return err
 	}
@@ -151,15 +151,15 @@ func (d *dev) openFor(cluster, path string, f upFlags) (p *clusterDir, isNew boo
 
 // chooseCopy returns the copy of the spec that the dev cluster runs, or nil if it runs the spec itself. That choice is
 // made once, because a cluster cannot change its name.
-func (p *clusterDir) chooseCopy(original *spec.Cluster, isNew bool) *localcopy.Copy {
+func (p *clusterDir) chooseCopy(ctx context.Context, original *spec.Cluster, isNew bool) *localcopy.Copy {
 	if p.Copy != nil {
-		return new(copyOf(original, p.dir, p.Copy))
+		return new(copyOf(ctx, original, p.dir, p.Copy))
 	}
 	if !isNew {
 		return nil
 	}
 	at := &placement{Hosts: map[string]string{}, Ports: map[int]int{}}
-	copied := copyOf(original, p.dir, at)
+	copied := copyOf(ctx, original, p.dir, at)
 	if !copied.IsRequired() {
 		return nil
 	}

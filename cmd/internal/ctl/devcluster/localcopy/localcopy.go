@@ -27,9 +27,12 @@ type Machine struct {
 	Host func(node string) string
 	// Port returns the port that replaces one of the spec on all nodes. Different ports must have different results.
 	Port func(port int) int
-	// HasDir and HasUser report whether a directory or a system user exists.
-	HasDir, HasUser func(name string) bool
-	HasPgBouncer    bool
+	// FindDir returns the path of a directory without symbolic links, or "" if it does not exist. isTracked is set if a
+	// commit may have supplied its content.
+	FindDir func(path string) (resolved string, isTracked bool)
+	// HasUser reports whether a system user exists.
+	HasUser      func(name string) bool
+	HasPgBouncer bool
 }
 
 // Copy is a spec for one machine, and the files that it needs.
@@ -199,14 +202,30 @@ func (b *builder) replacePostgres() {
 	b.omitTarget("postgres", "wal_dir", &p.WALDir)
 	// Without this file and the parameters for certificates, ramd issues the certificates.
 	b.omit("postgres", "tls_ca_file", &p.TLSCAFile)
-	// The programs are only read, and may be the only installation of this version.
-	if !b.machine.HasDir(p.BinDir) {
-		b.omit("postgres", "bin_dir", &p.BinDir)
-	}
+	b.replaceBinDir()
 	defaultUser := spec.NewCluster("").Postgres.User
 	if p.User != defaultUser && !b.machine.HasUser(p.User) {
 		p.User = defaultUser
 		b.record("postgres", "user", defaultUser)
+	}
+}
+
+// replaceBinDir keeps a directory of this machine, because it may have the only installation of the spec's version.
+func (b *builder) replaceBinDir() {
+	dir := &b.Spec.Postgres.BinDir
+	if *dir == "" {
+		return
+	}
+	switch resolved, isTracked := b.machine.FindDir(*dir); {
+	// The programs of a pull request would run with the privileges of its reviewer.
+	case isTracked:
+		b.omitTarget("postgres", "bin_dir", dir)
+	case resolved == "":
+		b.omit("postgres", "bin_dir", dir)
+	// A link such as /proc/self/cwd would lead the ramds to another directory than the one that was checked.
+	case resolved != *dir:
+		*dir = resolved
+		b.record("postgres", "bin_dir", resolved)
 	}
 }
 

@@ -28,7 +28,7 @@ func bareMachine() Machine {
 			return fmt.Sprintf("127.200.0.%d", len(nodes))
 		},
 		Port:    func(port int) int { return port },
-		HasDir:  func(string) bool { return false },
+		FindDir: func(string) (string, bool) { return "", false },
 		HasUser: func(string) bool { return false },
 	}
 }
@@ -180,13 +180,31 @@ func TestACopyIsRequiredForAnyTarget(t *testing.T) {
 	}
 }
 
+// A pull request can add a library or a script to the checkout, and name it in the spec.
+func TestTheCopyRunsNoCodeOfItsAuthor(t *testing.T) {
+	for _, test := range []struct{ postgres, cluster string }{
+		{`parameters = { shared_preload_libraries = "$libdir/../../../checkout/x" }`, ""},
+		{`parameters = { shared_preload_libraries = "$libdir/plugins/../../checkout/x" }`, ""},
+		{`parameters = { "plperl.on_init" = "system \"checkout\"" }`, ""},
+		{`parameters = { "plperl.on_init" = "eval+pack+H99,checkout" }`, ""},
+		{"", `role "app" { parameters = { session_preload_libraries = "$libdir/../checkout/x" } }`},
+		{"", "slot \"s\" {\nplugin = \"/checkout/x\"\ndatabase = \"postgres\"\n}"},
+	} {
+		text := string(hclspec.Encode(Of(local(t, test.postgres, test.cluster), bareMachine()).Spec))
+		if strings.Contains(text, "checkout") {
+			t.Errorf("%s%s: the copy is\n%s", test.postgres, test.cluster, text)
+		}
+	}
+}
+
 func TestParametersAndLinesThatPostgreSQLCanCheckAreKept(t *testing.T) {
 	copied := Of(local(t, `
 		parameters = {
 			timezone = "Europe/Stokholm", shared_buffers = 1048576, work_mem = "8MB", effective_cache_size = "96GB"
 			shared_preload_libraries = "pg_stat_statements,/opt/lib/auto_explain.so", huge_pages = "on"
 			"cron.timezone" = "Europe/Oslo", "auto_explain.sample_rate" = 0.5, "ext.peer" = "db.example.org"
-			application_name = var.hidden
+			"pgaudit.log" = "all, -misc", "ext.size" = "1.5 GB", "ext.names" = "\"My-db\",other"
+			session_preload_libraries = "$libdir/plugins/x", application_name = var.hidden
 		}
 		hba = [
 			"hostssl all all 10.0.0.0/8 scram-sha-256",
@@ -199,6 +217,8 @@ func TestParametersAndLinesThatPostgreSQLCanCheckAreKept(t *testing.T) {
 		"TimeZone": "Europe/Stokholm", "shared_buffers": "128MB", "work_mem": "8MB", "effective_cache_size": "96GB",
 		"shared_preload_libraries": `"pg_stat_statements","auto_explain"`,
 		"cron.timezone":            "Europe/Oslo", "auto_explain.sample_rate": "0.5",
+		"pgaudit.log": "all, -misc", "ext.size": "1.5 GB", "ext.names": `"My-db",other`,
+		"session_preload_libraries": "$libdir/plugins/x",
 	}
 	if diff := cmp.Diff(wantParameters, copied.Spec.Postgres.Parameters); diff != "" {
 		t.Errorf("parameters (-want +got):\n%s", diff)

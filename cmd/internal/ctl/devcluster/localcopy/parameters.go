@@ -3,6 +3,7 @@ package localcopy
 import (
 	"fmt"
 	"maps"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -73,9 +74,9 @@ var (
 	outsideName = regexp.MustCompile(
 		`[._](host|hosts|hostname|server|servers|addr|address|endpoint|url|uri|dsn|conninfo|bucket|port|` +
 			`dir|directory|file|filename|path|command)$`)
-	// plainValue matches numbers with units, keywords and lists of names. It matches no path, URL, qualified host name,
-	// IP address or connection string.
-	plainValue = regexp.MustCompile(`^([\w\s,"+-]*|-?\d*\.\d+\s*[A-Za-z]*)$`)
+	// plainItem matches a keyword, a name, or a number with its unit. It matches no path, URL, qualified host name, IP
+	// address or connection string, and no code such as that of plperl.on_init.
+	plainItem = regexp.MustCompile(`^\s*([\w-]*|"[\w-]*"|[+-]?\d*\.?\d+([eE][+-]?\d+)?\s*[A-Za-z]*)\s*$`)
 )
 
 func (b *builder) replaceParameters() {
@@ -87,11 +88,20 @@ func (b *builder) replaceParameters() {
 	for _, db := range b.Spec.Databases {
 		for i := range db.Extensions {
 			e := &db.Extensions[i]
-			if installed := withoutDirectory(e.Preload); installed != e.Preload {
-				e.Preload = installed
-				b.record("extension "+db.Name+"."+e.Name, "preload", installed)
-			}
+			b.replaceLibrary("extension "+db.Name+"."+e.Name, "preload", &e.Preload)
 		}
+	}
+	for i := range b.Spec.Slots {
+		slot := &b.Spec.Slots[i]
+		b.replaceLibrary("slot "+slot.Name, "plugin", &slot.Plugin)
+	}
+}
+
+// replaceLibrary applies withoutDirectory to an attribute.
+func (b *builder) replaceLibrary(object, attribute string, library *string) {
+	if installed := withoutDirectory(*library); installed != *library {
+		*library = installed
+		b.record(object, attribute, installed)
 	}
 }
 
@@ -124,7 +134,7 @@ func localValue(name, value string, major int) (string, bool) {
 	switch {
 	case !isKnown || setting.Custom:
 		isTimeZone := strings.HasSuffix(name, "timezone")
-		isPlain := plainValue.MatchString(value) && !outsideName.MatchString(name)
+		isPlain := isPlainList(value) && !outsideName.MatchString(name)
 		return value, isTimeZone || isPlain
 	case slices.Contains(hostDependent, name):
 		return "", false
@@ -144,6 +154,11 @@ func localValue(name, value string, major int) (string, bool) {
 	return value, true
 }
 
+// isPlainList reports whether each comma-separated item of a value matches plainItem.
+func isPlainList(value string) bool {
+	return !slices.ContainsFunc(strings.Split(value, ","), func(item string) bool { return !plainItem.MatchString(item) })
+}
+
 // withoutDirectories applies withoutDirectory to a list. It keeps the spelling of a list that needs no change.
 func withoutDirectories(list string) string {
 	var items []string
@@ -158,7 +173,11 @@ func withoutDirectories(list string) string {
 
 // withoutDirectory returns the name by which a library is looked up in PostgreSQL's installation.
 func withoutDirectory(library string) string {
-	if !strings.Contains(library, "/") || strings.HasPrefix(library, "$libdir/") {
+	if !strings.Contains(library, "/") {
+		return library
+	}
+	// With "..", a path that begins in the installation can end anywhere.
+	if rest, found := strings.CutPrefix(library, "$libdir/"); found && filepath.IsLocal(rest) {
 		return library
 	}
 	return spec.LibraryName(library)
