@@ -173,6 +173,8 @@ func TestChanges(t *testing.T) {
 		{"#database", `schema "sales" { owner = "app" };` + execute(`schema = "sales"`), ""},
 		{"#database", `schema "sales" {};` + execute(`schema = "public"`), "database.orders.grant"},
 		{"#database", `schema "legacy" {}`, ""},
+		{"#database", `schema "app" { owner = "app" }`, "schema orders.app, which is in a search_path"},
+		{"#database", `schema "postgres" { owner = "app" }`, "schema orders.postgres, which is in a search_path"},
 		{"#database", `schema "archive" { owner = "app" }`, "database.orders.schema.archive.owner"},
 		{"#database", `schema "own" { owner = "app" }`, ""},
 		{"#database", `schema "legacy" {};` + execute(`schema = "legacy"`), "database.orders.grant"},
@@ -291,6 +293,18 @@ func TestTheChangeOfTheEffectiveValueDecides(t *testing.T) {
 		{``, `postgres: log_directory = "base"`, "log_directory"},
 	} {
 		t.Run(c.before+" to "+c.after, func(t *testing.T) { check(t, parse(t, c.before), parse(t, c.after), c.want) })
+	}
+}
+
+func TestANewSchemaInASearchPathIsNotRoutine(t *testing.T) {
+	const path = `parameters = { search_path = "Sales, public" }`
+	for _, level := range []string{"#postgres", "#node", "#role", "#database"} {
+		before := edited(t, level, path)
+		adding := func(schema string) *spec.Cluster {
+			return edited(t, level, path, "    grant {", fmt.Sprintf("schema %q {};grant {", schema))
+		}
+		check(t, before, adding("sales"), "schema orders.sales, which is in a search_path")
+		check(t, before, adding("other"), "")
 	}
 }
 

@@ -125,6 +125,9 @@ func (r *review) addContents(was *spec.Database, is spec.Database) {
 			old.Owner = present.Owner
 			return
 		}
+		if r.isSearched(*was, next.Name) {
+			r.except("adds schema %s.%s, which is in a search_path of existing sessions", is.Name, next.Name)
+		}
 		created = append(created, next.Name)
 	})
 	was.Extensions = eachBlock(was.Extensions, is.Extensions, func(old *spec.Extension, next spec.Extension) {
@@ -147,6 +150,32 @@ func (r *review) addContents(was *spec.Database, is spec.Database) {
 			was.Grants = slices.Insert(was.Grants, i, newGrants([]spec.Grant{g})...)
 		}
 	}
+}
+
+// isSearched reports whether existing sessions of a database may search a schema as soon as it exists. They would then
+// create their tables in it, and its owner could hide their tables and functions behind others.
+//
+// See https://www.postgresql.org/docs/current/ddl-schemas.html#DDL-SCHEMAS-PATH.
+func (r *review) isSearched(db spec.Database, schema string) bool {
+	// The default path begins with the schema that has the name of the session's role.
+	if _, isRole := r.existing().Before.Roles[schema]; isRole {
+		return true
+	}
+	levels := []map[string]string{r.before.Postgres.Parameters, db.Parameters}
+	for _, node := range r.before.Nodes {
+		levels = append(levels, node.Parameters)
+	}
+	for _, role := range r.before.Roles {
+		levels = append(levels, role.Parameters)
+	}
+	for _, settings := range db.RoleSettings {
+		levels = append(levels, settings.Parameters)
+	}
+	// PostgreSQL folds an unquoted name to lower case.
+	isSchema := func(item string) bool { return strings.EqualFold(item, schema) }
+	return slices.ContainsFunc(levels, func(parameters map[string]string) bool {
+		return slices.ContainsFunc(pg.SplitList(inLowerCase(parameters)["search_path"]), isSchema)
+	})
 }
 
 // isSystemSchema reports whether a schema is PostgreSQL's. Even in a new database, its objects reach the whole server.
