@@ -20,8 +20,9 @@ var (
 
 	// Constants that differ only in their sign or their number belong to the same statement.
 	constantList = regexp.MustCompile(`-?\?(?: ?, ?-?\?)*`)
-	// The value of a parameter needs no quotes.
-	assignment = regexp.MustCompile(`(?i)((?:^|; ?)(?:SET|ALTER (?:ROLE|USER|DATABASE|SYSTEM)))\b(?:"[^"]*"|[^;])*`)
+	// The value of a parameter needs no quotes. These are all the statements that can set one.
+	assignment = regexp.MustCompile(`(?i)((?:^|; ?)(?:SET|ALTER (?:ROLE|USER|DATABASE|SYSTEM)|` +
+		`(?:ALTER|CREATE|CREATE OR REPLACE) (?:FUNCTION|PROCEDURE|ROUTINE)\b(?:"[^"]*"|[^;"])*?\bSET))\b(?:"[^"]*"|[^;])*`)
 	// Control characters could manipulate a terminal.
 	blanks = regexp.MustCompile(`[\s\pC]+`)
 )
