@@ -30,10 +30,13 @@ const (
 	minCatalogSize = 16 << 20
 	// queryTimeout is the time of a measurement for its queries, in addition to Reader.scanTimeout.
 	queryTimeout = 5 * time.Second
-	// A measurement is reused for reuseFactor times its duration, so that repeated requests use little of one processor.
+	// A measurement is reused for reuseFactor times the duration of its listing, so that repeated requests use little of
+	// one processor. The queries do not count: a result that lacks tables because of a lock must not outlast the lock.
 	reuseFactor = 10
 	// defaultTablespace is the OID of pg_default, whose directory is base.
 	defaultTablespace = 1663
+	// firstUserNode is the least file node of a relation that initdb has not created.
+	firstUserNode = 16384
 
 	// A session in a template would make CREATE DATABASE wait.
 	databasesQuery = `
@@ -80,6 +83,8 @@ type database struct {
 	connectable bool
 	// relations has the size of all forks and segments of each relation.
 	relations map[fileNode]int64
+	// listed is set when all its files have been added.
+	listed bool
 }
 
 // Sizes returns the sizes of the databases and of their largest tables. The result has no database if the requested one
@@ -99,12 +104,11 @@ func (r *Reader) Sizes(ctx context.Context, inst *instance.Instance, request api
 		// The requests that wait for the gate can use the result, even if this one is canceled.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.scanTimeout+queryTimeout)
 		defer cancel()
-		began := time.Now()
-		measured, err := r.measure(ctx, inst, request.Database)
+		measured, listing, err := r.measure(ctx, inst, request.Database)
 		if err != nil {
 			return err
 		}
-		r.measured = measurement{request.Database, measured, time.Now().Add(reuseFactor * time.Since(began))}
+		r.measured = measurement{request.Database, measured, time.Now().Add(reuseFactor * listing)}
 		sizes = measured
 		return nil
 	})
@@ -118,16 +122,18 @@ func (r *Reader) Sizes(ctx context.Context, inst *instance.Instance, request api
 	return sizes, nil
 }
 
-// measure measures one database, or all if only is empty.
-func (r *Reader) measure(ctx context.Context, inst *instance.Instance, only string) (api.Sizes, error) {
+// measure measures one database, or all if only is empty. It also returns the duration of the listing of the files.
+func (r *Reader) measure(ctx context.Context, inst *instance.Instance, only string) (api.Sizes, time.Duration, error) {
 	sizes := api.Sizes{At: time.Now().UTC(), Databases: []api.DatabaseSize{}}
-	databases, major, err := listDatabases(ctx, inst, only)
+	databases, major, err := r.listDatabases(ctx, inst, only)
 	if err != nil {
-		return api.Sizes{}, err
+		return api.Sizes{}, 0, err
 	}
+	began := time.Now()
 	scanCtx, cancel := context.WithTimeout(ctx, r.scanTimeout)
 	defer cancel()
 	err = inst.SystemUser().Do(func() error { return scan(scanCtx, inst.DataDir(), major, databases) })
+	listing := time.Since(began)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("the listing of the files timed out after %s", r.scanTimeout)
 	}
@@ -142,17 +148,19 @@ func (r *Reader) measure(ctx context.Context, inst *instance.Instance, only stri
 	}
 	for rank, d := range databases {
 		d.Share = shareOf(d.Bytes, sizes.Bytes)
-		if err := d.addTables(ctx, inst, rank); err != nil {
+		if err := r.addTables(ctx, inst, d, rank); err != nil {
 			d.Note = "its tables were not read: " + err.Error()
 		}
 		sizes.Databases = append(sizes.Databases, d.DatabaseSize)
 	}
-	return sizes, nil
+	return sizes, listing, nil
 }
 
 // listDatabases also returns the server's major version.
-func listDatabases(ctx context.Context, inst *instance.Instance, only string) (list []*database, major int, err error) {
-	err = withSession(ctx, inst, "", func(conn *pgx.Conn) (err error) {
+func (r *Reader) listDatabases(
+	ctx context.Context, inst *instance.Instance, only string,
+) (list []*database, major int, err error) {
+	err = r.withSession(ctx, inst, "", func(conn *pgx.Conn) (err error) {
 		rows, _ := conn.Query(ctx, databasesQuery, only)
 		list, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (*database, error) {
 			d := &database{relations: map[fileNode]int64{}}
@@ -180,6 +188,7 @@ func scan(ctx context.Context, dataDir string, major int, databases []*database)
 				return err
 			}
 		}
+		d.listed = true
 	}
 	return nil
 }
@@ -244,10 +253,23 @@ func (d *database) addFile(tablespace uint32, name string, size int64) {
 	}
 }
 
-// addTables sets Tables, or returns the reason why it does not. rank is zero for the largest database.
-func (d *database) addTables(ctx context.Context, inst *instance.Instance, rank int) error {
-	if !d.connectable && d.Bytes < minCatalogSize {
-		return nil // like template0 and template1, it has little more than its catalogs
+// hasUserData reports whether a relation has data that initdb has not created.
+func (d *database) hasUserData() bool {
+	for f := range d.relations {
+		if f.node >= firstUserNode {
+			return true
+		}
+	}
+	return false
+}
+
+// addTables sets d.Tables, or returns the reason why it does not. rank is zero for the largest database.
+func (r *Reader) addTables(ctx context.Context, inst *instance.Instance, d *database, rank int) error {
+	if !d.listed && !d.hasUserData() {
+		return errors.New("the listing of its files is incomplete")
+	}
+	if !d.connectable && !d.hasUserData() {
+		return nil // like template0 and template1, it has only its catalogs
 	}
 	if !d.connectable {
 		return errors.New("it is a template, or accepts no connections")
@@ -256,7 +278,7 @@ func (d *database) addTables(ctx context.Context, inst *instance.Instance, rank 
 		return fmt.Errorf("it is not among the %d largest databases; select it by name", maxDetailed)
 	}
 	var tables map[uint32]api.TableSize
-	err := withSession(ctx, inst, d.Name, func(conn *pgx.Conn) (err error) {
+	err := r.withSession(ctx, inst, d.Name, func(conn *pgx.Conn) (err error) {
 		tables, err = d.readTables(ctx, conn)
 		return err
 	})

@@ -165,8 +165,15 @@ func (r *Reader) Statements(
 		top.Remedy, top.Snippet = remedyFor(u.state, c)
 		return top, nil
 	}
+	if session.HasCode(err, encodingErrors...) {
+		return top, fmt.Errorf("pg_stat_statements cannot convert a statement from a database with another encoding, "+
+			"until pg_stat_statements_reset() removes it: %w", err)
+	}
 	return top, err
 }
+
+// encodingErrors are the SQLSTATEs character_not_in_repertoire and untranslatable_character.
+var encodingErrors = []string{"22021", "22P05"}
 
 func (r *Reader) readStatements(
 	ctx context.Context, inst *instance.Instance, c *spec.Cluster, request api.StatementsRequest,
@@ -218,7 +225,7 @@ func (r *Reader) findExtension(
 	var searchErr error
 	for _, database := range databases[:min(len(databases), maxSearched)] {
 		found := false
-		err := withSession(ctx, inst, database, func(conn *pgx.Conn) error {
+		err := r.withSession(ctx, inst, database, func(conn *pgx.Conn) error {
 			e, err := readExtension(ctx, conn)
 			if err != nil || len(e) == 0 {
 				return err
@@ -249,7 +256,7 @@ func (r *Reader) findExtension(
 // type unavailable if the server has not loaded the library.
 func (r *Reader) searchOrder(ctx context.Context, inst *instance.Instance, c *spec.Cluster) ([]string, error) {
 	var databases []string
-	err := withSession(ctx, inst, "", func(conn *pgx.Conn) (err error) {
+	err := r.withSession(ctx, inst, "", func(conn *pgx.Conn) (err error) {
 		var loaded bool
 		if err := conn.QueryRow(ctx, loadedQuery).Scan(&loaded); err != nil {
 			return err

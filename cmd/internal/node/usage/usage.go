@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -27,6 +28,9 @@ type Reader struct {
 	measured measurement
 	// scanTimeout limits the listing of files in a measurement.
 	scanTimeout time.Duration
+
+	// logins has a channel for each database in which a login is in progress. The channel is closed when that ends.
+	logins sync.Map
 }
 
 // NewReader returns a Reader.
@@ -65,8 +69,10 @@ func (g gate) run(ctx context.Context, fn func() error) error {
 const limitSession = "SET statement_timeout = '5s'; SET lock_timeout = '1s'; SET default_transaction_read_only = on"
 
 // withSession runs fn in a new session in a database, or in ramd's usual one if the name is empty.
-func withSession(ctx context.Context, inst *instance.Instance, database string, fn func(*pgx.Conn) error) error {
-	conn, err := inst.Sessions.ConnectTo(ctx, database)
+func (r *Reader) withSession(
+	ctx context.Context, inst *instance.Instance, database string, fn func(*pgx.Conn) error,
+) error {
+	conn, err := r.login(ctx, inst, database)
 	if err != nil {
 		return fmt.Errorf("connect to the local PostgreSQL: %w", err)
 	}
@@ -75,6 +81,56 @@ func withSession(ctx context.Context, inst *instance.Instance, database string, 
 		return err
 	}
 	return fn(conn)
+}
+
+// loginTimeout limits the wait for a session, so that one database does not use up the time for the others.
+const loginTimeout = 3 * time.Second
+
+var errSlowLogin = fmt.Errorf("the login timed out after %s, as it does while a system catalog is locked", loginTimeout)
+
+// login opens a session. At most one login to a database is in progress, even if its request has ended.
+//
+// A login waits while a catalog of its database is locked, as by VACUUM FULL. No timeout of the server applies to that
+// wait, and the server's process does not notice a disconnection. If each request abandoned such a process, they would
+// use up max_connections, including the connections that are reserved for superusers.
+func (r *Reader) login(ctx context.Context, inst *instance.Instance, database string) (*pgx.Conn, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, loginTimeout, errSlowLogin)
+	defer cancel()
+	ended := make(chan struct{})
+	for {
+		earlier, inProgress := r.logins.LoadOrStore(database, ended)
+		if !inProgress {
+			break
+		}
+		select {
+		case <-earlier.(chan struct{}):
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	type result struct {
+		conn *pgx.Conn
+		err  error
+	}
+	results := make(chan result)
+	go func() {
+		conn, err := inst.Sessions.ConnectTo(context.WithoutCancel(ctx), database)
+		r.logins.Delete(database)
+		close(ended)
+		select {
+		case results <- result{conn, err}:
+		case <-ctx.Done():
+			if err == nil {
+				session.Close(conn)
+			}
+		}
+	}()
+	select {
+	case login := <-results:
+		return login.conn, login.err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
 }
 
 // shareOf returns part as a fraction of whole, rounded to four decimals, or zero if whole is.

@@ -111,20 +111,49 @@ func TestSizes(t *testing.T) {
 	t.Run("a timeout is stated", func(t *testing.T) {
 		r := NewReader()
 		r.scanTimeout = 0
-		if got := measureSizes(t, r, n, api.SizesRequest{Limit: 1}); !strings.Contains(got.Partial, "timed out") {
+		got := measureSizes(t, r, n, api.SizesRequest{Limit: 1})
+		if !strings.Contains(got.Partial, "timed out") || databaseOf(got, "shop").Note == "" {
+			t.Errorf("%+v", got)
+		}
+	})
+	t.Run("a template with tables does not appear to be empty", func(t *testing.T) {
+		n.SQL(t, "CREATE DATABASE model IS_TEMPLATE true")
+		connect(t, n, "model", "CREATE TABLE countries AS SELECT 1")
+		got := measureSizes(t, patientReader(), n, api.SizesRequest{Limit: 1})
+		if !strings.Contains(databaseOf(got, "model").Note, "template") || databaseOf(got, "template1").Note != "" {
 			t.Errorf("%+v", got)
 		}
 	})
 	t.Run("a locked catalog costs only the tables of its database", func(t *testing.T) {
-		execute(t, conn, "BEGIN; LOCK pg_index IN ACCESS EXCLUSIVE MODE")
-		defer execute(t, conn, "ROLLBACK")
+		execute(t, conn, "BEGIN; LOCK pg_class IN ACCESS EXCLUSIVE MODE")
 		r := NewReader()
-		r.scanTimeout = 2 * time.Second
-		sizes := measureSizes(t, r, n, api.SizesRequest{Database: "shop", Limit: 1})
-		if shop := sizes.Databases[0]; !strings.Contains(shop.Note, "its tables were not read") {
-			t.Errorf("%+v", sizes)
+		for _, database := range []string{"shop", ""} {
+			sizes := measureSizes(t, r, n, api.SizesRequest{Database: database, Limit: 1})
+			if !strings.Contains(databaseOf(sizes, "shop").Note, "its tables were not read") {
+				t.Errorf("%+v", sizes)
+			}
+			if note := databaseOf(sizes, "postgres").Note; note != "" {
+				t.Errorf("the database without a lock: %s", note)
+			}
 		}
+		if waiting := n.SQL(t, "SELECT count(*) FROM pg_locks WHERE NOT granted"); waiting != "1" {
+			t.Errorf("the requests have left %s processes that wait for the lock, want 1", waiting)
+		}
+		execute(t, conn, "ROLLBACK")
+		pgtest.WaitFor(t, "the tables after the end of the lock", func() bool {
+			return len(databaseOf(measureSizes(t, r, n, api.SizesRequest{Limit: 1}), "shop").Tables) > 0
+		})
 	})
+}
+
+// databaseOf returns the database with a name, or the zero value.
+func databaseOf(sizes api.Sizes, name string) api.DatabaseSize {
+	for _, d := range sizes.Databases {
+		if d.Name == name {
+			return d
+		}
+	}
+	return api.DatabaseSize{}
 }
 
 func TestSizesOfManyTables(t *testing.T) {
@@ -243,6 +272,16 @@ func TestStatements(t *testing.T) {
 			}
 			return len(top.Statements) == 1 && top.Statements[0].Calls == 1 && top.Statements[0].Slowdown >= minSlowdown
 		})
+	})
+	t.Run("a statement that cannot be converted is explained", func(t *testing.T) {
+		n.SQL(t, "CREATE DATABASE legacy ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0")
+		connect(t, n, "legacy", "SET client_encoding = 'SQL_ASCII'", "SELECT 1, 2, 3 AS caf\xe9")
+		_, err := r.Statements(t.Context(), n.Instance, &spec.Cluster{}, api.StatementsRequest{Limit: 1})
+		if !strings.Contains(fmt.Sprint(err), "pg_stat_statements_reset()") {
+			t.Errorf("want an error with the remedy, got %v", err)
+		}
+		execute(t, conn, `SELECT "My %s".pg_stat_statements_reset()`)
+		read(t, 0)
 	})
 	t.Run("the owner of the schema cannot substitute a view", func(t *testing.T) {
 		reader := connect(t, n, "shop", "SET search_path = pg_catalog")
