@@ -2,7 +2,7 @@
 // loading, errors and old data alike.
 import { NoResponseError, ResponseError } from "./cluster.js";
 import { classes, element } from "./dom.js";
-import { moment, sentence } from "./format.js";
+import { millis, moment, sentence } from "./format.js";
 import { icon } from "./icons.js";
 import { badge, callout, faint, placeholder, spoken } from "./widgets.js";
 
@@ -26,12 +26,19 @@ export function panel({ id, title, reading, tools, progress, isSecondary }, cont
     "section",
     attributes,
     element("div", { class: "panel-head" }, heading, age, element("div", { class: "tools" }, tools)),
-    element("div", { class: "panel-body" }, reason, whenRead(reading, content, progress)),
+    element("div", { class: "panel-body" }, reason, body(reading, content, progress)),
   );
 }
 
+/** Returns a part of a panel that has its own reading. The panel does not show when only that reading has failed. */
+export function whenRead(reading, content) {
+  const hasFailed = reading.data !== undefined && reading.error;
+  const reason = hasFailed && `Old data from ${moment(reading.readAt)}. ${sentence(reading.error.message)}`;
+  return [reason && callout("warn", reason), body(reading, content)];
+}
+
 /** Returns the content for the data of a reading, or else the reason why there is none. */
-export function whenRead(reading, content, progress) {
+function body(reading, content, progress) {
   if (reading.data !== undefined) return content(reading.data);
   return reading.error ? failure(reading.error) : skeleton(progress);
 }
@@ -54,7 +61,8 @@ function failure(error) {
 /** Returns a button that requests readings again, and the time of the oldest one after the text label. */
 export function refresher(id, label, readings) {
   const isLoading = readings.some((reading) => reading.isLoading);
-  const times = readings.map((reading) => reading.readAt).filter(Boolean);
+  // A route may return an earlier measurement, whose time is then in the data.
+  const times = readings.map(({ data, readAt }) => (data?.at ? millis(data.at) : readAt)).filter(Boolean);
   const onclick = () => {
     if (!isLoading) readings.forEach((reading) => reading.refresh());
   };

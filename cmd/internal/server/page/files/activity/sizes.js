@@ -55,7 +55,7 @@ function tablesOf(database, reading) {
 
 function tables({ name, tables: rows, note }) {
   const remark = note && element("p", { class: "footnote" }, `Database ${name}: ${note}.`);
-  if (rows.length === 0) return remark || nothing("info", `Database ${name} has no tables.`);
+  if (rows.length === 0) return remark || nothing("info", `Database ${name} has no table with data.`);
   const keyOf = (row) => `${row.schema}.${row.name}`;
   return [table({ label: `Largest tables of ${name}`, columns, rows, keyOf }), remark];
 }

@@ -70,7 +70,8 @@ function contents(repository, reading) {
 function answer({ periods, gaps }, isOld) {
   if (periods.length === 0) return element("p", { class: "answer bad" }, "No moment can be restored.");
   const bold = (text) => element("strong", {}, text);
-  const last = periods.at(-1);
+  // Periods overlap after a major upgrade, so the one that begins last need not end last.
+  const last = periods.reduce((a, b) => (millis(b.until) >= millis(a.until) ? b : a));
   // Times are shown to the second, and the beginning of the first one may not be restorable.
   const from = bold(time(Math.ceil(millis(periods[0].since) / second) * second, exactly));
   const to = bold(last.until_now && !isOld ? "now" : time(last.until, exactly));
