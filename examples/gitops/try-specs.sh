@@ -19,8 +19,12 @@ install_packages() {
 [ -z "${CI:-}" ] || install_packages "$@"
 dir=$(mktemp -d)
 chmod 755 "$dir" # for PostgreSQL's system user
-trap 'rmdir "$dir"' EXIT
+trap '[ ! -d "$dir/dev" ] || ramctrl dev down --dir "$dir/dev"; rmdir "$dir"' EXIT
 for spec in "$@"; do
-  ramctrl dev up --dir "$dir/dev" "$spec"
+  result=$(ramctrl dev up --dir "$dir/dev" -o json "$spec")
+  # dev up applies only the copy that it makes of a spec. A spec that needs no replacements has yet to be applied.
+  case $result in
+  *'"replaced": []'*) (eval "$(ramctrl dev env --dir "$dir/dev")" && ramctrl apply --auto-approve "$spec") ;;
+  esac
   ramctrl dev down --dir "$dir/dev"
 done

@@ -381,6 +381,17 @@ func TestDevRunsWhatInitWrites(t *testing.T) {
 	if r := try(); r.Code != 1 || !strings.Contains(r.Stderr, "no_such") {
 		t.Errorf("the job does not fail for a misspelled library: %s", r)
 	}
+
+	// dev up needs no copy of a spec that has only loopback addresses, and does not apply such a spec.
+	text, err = os.ReadFile(d.spec)
+	if err != nil {
+		t.Fatal(err)
+	}
+	misspelled := "database \"app\" {\n extension \"no_such\" {}\n}\npostgres {"
+	cluster.WriteFile(t, path, strings.Replace(string(text), "postgres {", misspelled, 1))
+	if r := try(); r.Code != 1 || !strings.Contains(r.Stdout+r.Stderr, "no_such") {
+		t.Errorf("the job does not fail for a misspelled extension in a local spec: %s", r)
+	}
 	d.CheckNoProcess("tmp")
 	w.check(t)
 }
