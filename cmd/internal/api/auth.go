@@ -82,7 +82,7 @@ func (c *client) setAuthor(request any) {
 }
 
 // setSubject stores the fields of a request that are set and have the tag audit, whose value is the noun for the field.
-// request is a pointer.
+// A boolean field is stored as its noun alone. request is a pointer.
 func (c *client) setSubject(request any) {
 	v := reflect.ValueOf(request).Elem()
 	if v.Kind() != reflect.Struct {
@@ -92,6 +92,10 @@ func (c *client) setSubject(request any) {
 	for field, value := range v.Fields() {
 		noun := field.Tag.Get("audit")
 		if noun == "" || value.IsZero() {
+			continue
+		}
+		if value.Kind() == reflect.Bool {
+			parts = append(parts, noun)
 			continue
 		}
 		text := fmt.Sprint(value.Interface())

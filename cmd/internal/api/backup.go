@@ -167,7 +167,7 @@ type ClaimRepositoryRequest struct {
 	// backup use its archive_command, endpoint and notifications, as the claim of another cluster's repository does.
 	EndIsolation bool `json:"end_isolation,omitempty"`
 	// DryRun only returns the current owner.
-	DryRun bool   `json:"dry_run,omitempty"`
+	DryRun bool   `json:"dry_run,omitempty" audit:"dry run"`
 	By     string `json:"by,omitempty"`
 }
 
@@ -204,7 +204,7 @@ type RestoreRequest struct {
 	// those after Target.
 	StopWrites bool `json:"stop_writes,omitempty"`
 	// DryRun only returns the plan.
-	DryRun bool   `json:"dry_run,omitempty"`
+	DryRun bool   `json:"dry_run,omitempty" audit:"dry run"`
 	By     string `json:"by,omitempty"`
 }
 

@@ -60,7 +60,7 @@ type TakeoverRequest struct {
 	// unavailable, because more would be lost.
 	To string `json:"to,omitempty"`
 	// DryRun returns the preview, and changes nothing.
-	DryRun bool   `json:"dry_run,omitempty"`
+	DryRun bool   `json:"dry_run,omitempty" audit:"dry run"`
 	By     string `json:"by,omitempty"`
 }
 

@@ -24,14 +24,14 @@ type OperationResponse struct {
 type CancelOperationRequest struct {
 	ID uint64 `json:"id" audit:"operation"`
 	// DryRun only checks that the operation can be canceled.
-	DryRun bool   `json:"dry_run,omitempty"`
+	DryRun bool   `json:"dry_run,omitempty" audit:"dry run"`
 	By     string `json:"by,omitempty"`
 }
 
 // MinorUpgradeRequest starts a minor upgrade.
 type MinorUpgradeRequest struct {
 	// DryRun only returns the plan.
-	DryRun bool `json:"dry_run,omitempty"`
+	DryRun bool `json:"dry_run,omitempty" audit:"dry run"`
 	// Now exempts the upgrade from maintenance windows, even if it has already started.
 	Now bool `json:"now,omitempty"`
 	// Confirmed is the plan that the operator reviewed. If it is set, the request fails if the plan has changed.

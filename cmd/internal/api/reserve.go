@@ -17,7 +17,7 @@ type ReserveRequest struct {
 	// AcceptDowntime grants the reservation even if commits would stop until the host is back.
 	AcceptDowntime bool `json:"accept_downtime,omitempty"`
 	// DryRun returns the decision, and reserves nothing.
-	DryRun bool   `json:"dry_run,omitempty"`
+	DryRun bool   `json:"dry_run,omitempty" audit:"dry run"`
 	By     string `json:"by,omitempty"`
 }
 

@@ -29,7 +29,7 @@ type RehearseResponse struct {
 // UpgradeRequest finalizes, rolls back or retries a major upgrade.
 type UpgradeRequest struct {
 	// DryRun only checks the request, and returns its effects.
-	DryRun bool `json:"dry_run,omitempty"`
+	DryRun bool `json:"dry_run,omitempty" audit:"dry run"`
 	// Operation is the ID of the upgrade that the operator reviewed. If it is set, the request fails if another upgrade
 	// is current.
 	Operation uint64 `json:"operation,omitempty"`
@@ -49,7 +49,7 @@ type UpgradeResponse struct {
 // AcknowledgeRequest accepts objects that a major upgrade may have left wrong, without a repair.
 type AcknowledgeRequest struct {
 	// DryRun only returns the objects.
-	DryRun bool `json:"dry_run,omitempty"`
+	DryRun bool `json:"dry_run,omitempty" audit:"dry run"`
 	// Objects are the paths of the objects. The default is all, except the indexes that ram is rebuilding.
 	Objects []string `json:"objects,omitempty"`
 	By      string   `json:"by,omitempty"`
