@@ -53,6 +53,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 		review.warnOfOverrides()
 		review.warnOfIncompatibleHosts()
 		review.warnOfUnadmittedRoles()
+		review.warnOfMisspelledDatabases()
 		review.checkClients()
 	}
 	out.plan.Summary = out.summary()

@@ -6,6 +6,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/agext/levenshtein"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/hba"
 	"github.com/ramhq/ram/reconcile/review/lockout"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -61,6 +65,60 @@ func (d *reviewer) warnOfUnadmittedRoles() {
 		d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf(
 			"role %s can log in only through the Unix socket, because no line of hba admits it; add one to postgres.hba", name))
 	}
+}
+
+// warnOfMisspelledDatabases names each line of hba with a password whose database is unknown, but resembles a declared
+// one. A name that the current hba already has counts as known.
+func (d *reviewer) warnOfMisspelledDatabases() {
+	if !d.out.isPreview() {
+		return
+	}
+	known := map[string]bool{pg.Database: true}
+	for _, db := range d.written.Databases {
+		known[db.Name], known[db.RenamedFrom] = true, true
+	}
+	for _, check := range d.obs.HostChecks {
+		if check.Logins == nil {
+			continue
+		}
+		for name := range check.Logins.Before.Databases {
+			known[name] = true
+		}
+	}
+	if before := d.rec.Spec; before != nil {
+		for _, line := range before.Postgres.HBA {
+			rule, _ := hba.ParsePasswordRule(line, before.Postgres.Version)
+			for _, name := range rule.Databases {
+				known[name] = true
+			}
+		}
+	}
+	for i, line := range d.written.Postgres.HBA {
+		rule, _ := hba.ParsePasswordRule(line, d.written.Postgres.Version)
+		for _, name := range rule.Databases {
+			if known[name] {
+				continue
+			}
+			// The warning omits the unknown name, because the line may be sensitive.
+			if similar := similarDatabase(d.written, name); similar != "" {
+				d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf(
+					"hba[%d] names a database that the spec does not declare; did you mean %s?", i, similar))
+			}
+		}
+	}
+}
+
+// similarDatabase returns the declared database that is nearest to name, or "" if each needs more than two edits or
+// differs in at least half of its characters.
+func similarDatabase(c *spec.Cluster, name string) string {
+	nearest, least := "", 3
+	for _, db := range c.Databases {
+		edits := levenshtein.Distance(name, db.Name, nil)
+		if db.Ensure != spec.Absent && edits < least && 2*edits < len(db.Name) {
+			nearest, least = db.Name, edits
+		}
+	}
+	return nearest
 }
 
 // admissionEffect names a client that gets its access back. That does no harm, so the effect is cleared.

@@ -191,3 +191,21 @@ func TestAWiderHBAIsShownWithoutAClientThatNeedsIt(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanWarnsOfAMisspelledDatabaseInHBA(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec, applied := *w.Record, *w.Record.Spec
+	applied.Databases = []spec.Database{{Name: "orders"}, {Name: "orders2"}}
+	applied.Postgres.HBA = []string{"host orders3 app 10.0.0.0/16 scram-sha-256"}
+	rec.Spec = &applied
+	const warning = "hba[1] names a database that the spec does not declare; did you mean orders?"
+	for database, want := range map[string]bool{
+		"order": true, "odrers": true, "stock,order": true, "orders2": false, "orders3": false, "stock": false, "all": false,
+	} {
+		next := applied
+		next.Postgres.HBA = append(slices.Clone(applied.Postgres.HBA), "host "+database+" app 10.1.0.0/16 scram-sha-256")
+		if got := planner.Diff(&next, &rec, w.Observed()).Warnings; slices.Contains(got, warning) != want {
+			t.Errorf("%s: got the warnings %q", database, got)
+		}
+	}
+}
