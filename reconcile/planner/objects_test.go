@@ -278,3 +278,20 @@ func TestAFirstGrantBlockThatRevokesManualPrivilegesIsALockout(t *testing.T) {
 		}
 	}
 }
+
+func TestAServiceThatReturnsFromAnExtractionIsNotRedeclared(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec, dropped := *w.Record, *w.Record.Spec
+	dropped.Roles = []spec.Role{{Name: "store", Ensure: spec.Absent}}
+	dropped.Databases = []spec.Database{{Name: "store", Ensure: spec.Absent}}
+	rec.Spec = &dropped
+	for renamedFrom, want := range map[string]int{"": 2, "store_restored": 0} {
+		next := dropped
+		next.Roles = []spec.Role{{Name: "store"}}
+		next.Databases = []spec.Database{{Name: "store", Owner: "store", RenamedFrom: renamedFrom}}
+		warnings := strings.Join(planner.Diff(&next, &rec, w.Observed()).Warnings, "\n")
+		if strings.Count(warnings, "does not undo its drop") != want {
+			t.Errorf("renamed_from = %q: want %d such warnings in:\n%s", renamedFrom, want, warnings)
+		}
+	}
+}

@@ -175,7 +175,8 @@ func unmanagedParts(before, after *spec.Cluster) (parts []managedPart) {
 
 // redeclared returns the titles of the objects that desired declares present, and that were absent in the last revision
 // that declared them. It omits an object whose drop is still pending, because desired then prevents the drop, and one
-// that takes the name through a rename.
+// that takes the name through a rename. If a database returns from an undeclared copy, as after an extraction, its
+// owner is omitted too.
 func redeclared(rec *state.Record, desired *spec.Cluster) (titles []string) {
 	if rec.Spec == nil || rec.Spec == desired {
 		return nil
@@ -189,6 +190,14 @@ func redeclared(rec *state.Record, desired *spec.Cluster) (titles []string) {
 			if b.from != "" {
 				delete(undecided, kind.prefix+b.name)
 			}
+		}
+	}
+	for _, db := range desired.Databases {
+		isPresent := func(old spec.Database) bool {
+			return old.Ensure != spec.Absent && (old.Name == db.Name || old.Name == db.RenamedFrom)
+		}
+		if db.RenamedFrom != "" && !slices.ContainsFunc(rec.Spec.Databases, isPresent) {
+			delete(undecided, roleKind.prefix+db.Owner)
 		}
 	}
 	maps.DeleteFunc(undecided, func(_ string, is bool) bool { return !is })

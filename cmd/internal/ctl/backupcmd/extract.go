@@ -34,7 +34,7 @@ runs as a superuser.
 With --file, nothing is loaded; ramctrl downloads a dump for pg_restore instead.
 
 Tables and schemas are named in SQL syntax. --database defaults to the only
-database in the spec, or to postgres if there is none. The recovery target is
+database in the spec apart from postgres, or else to postgres. The target is
 set as for "ramctrl backup restore", and defaults to the present.
 
 ramctrl first shows the estimated download and prompts for confirmation. Ctrl-C
@@ -153,7 +153,23 @@ func (a app) extract(ctx context.Context, f extractFlags) error {
 	if r.Dump && (end.Outcome == follow.Detached || end.Outcome == follow.TimedOut) {
 		a.Info("When it is done, run: %s", downloadCommandLine(plan.Job.ID, f.file))
 	}
-	return o.Report(a.App, last, end)
+	if err := o.Report(a.App, last, end); err != nil {
+		return err
+	}
+	if hint := renameHint(plan.Job.Extraction.Object, plan.Job.Extraction.As); hint != "" && end.Outcome == follow.Done {
+		a.Info("%s", hint)
+	}
+	return nil
+}
+
+// renameHint explains how a database that was loaded under the name as replaces the dropped original. It returns an
+// empty string for other objects, and for a database that has its original name.
+func renameHint(object, as pg.ObjectName) string {
+	if !object.IsDatabase() || as.Database == "" || as == object {
+		return ""
+	}
+	return fmt.Sprintf("If %q was dropped, the copy can take its place: declare database %[1]q with renamed_from = %q, "+
+		"and with the role and the line of hba that it had.", object.Database, as.Database)
 }
 
 func downloadCommandLine(job uint64, file string) string {
