@@ -40,7 +40,7 @@ func readKey(path string) (keyring, error) {
 	identities, err := age.ParseIdentities(bytes.NewReader(text))
 	if err != nil {
 		return keyring{}, fmt.Errorf("key file %s: %w: it must contain age identities (lines that begin with "+
-			"AGE-SECRET-KEY-1), as age-keygen writes them", path, ErrKey)
+			"AGE-SECRET-KEY-1), as `ramctrl backup keygen` and age-keygen write them", path, ErrKey)
 	}
 	recipient, err := recipientOf(identities[0])
 	if err != nil {

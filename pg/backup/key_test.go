@@ -24,7 +24,7 @@ func TestInvalidKeyFilesAreRejected(t *testing.T) {
 	}{
 		{"others can read it", key, 0o644, "chmod 0600 "},
 		{"its group can read it", key, 0o640, "chmod 0600 "},
-		{"it contains no key", "# nothing\n", 0o600, "age identities"},
+		{"it contains no key", "# nothing\n", 0o600, "ramctrl backup keygen"},
 		{"it contains a public key", "age1qqqq\n", 0o600, "age identities"},
 		{"it contains a truncated key", secret[:len(secret)-5], 0o600, "age identities"},
 	} {
