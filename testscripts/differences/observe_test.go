@@ -76,7 +76,9 @@ func startPlain(t *testing.T, dir string, declared *spec.Cluster) server {
 		s.sql(t, "postgres", "CREATE USER "+role.Name)
 	}
 	for _, db := range declared.Databases {
-		s.sql(t, "postgres", "CREATE DATABASE "+db.Name+" OWNER "+db.Owner)
+		if db.Name != "postgres" {
+			s.sql(t, "postgres", "CREATE DATABASE "+db.Name+" OWNER "+db.Owner)
+		}
 		for _, extension := range db.Extensions {
 			s.sql(t, db.Name, "CREATE EXTENSION "+extension.Name)
 		}

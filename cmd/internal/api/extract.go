@@ -17,13 +17,13 @@ import (
 type ExtractRequest struct {
 	// Table and Schema are names in SQL syntax, and are mutually exclusive. A table without a schema is in schema
 	// public. If both are empty, the whole database is extracted.
-	Table  string `json:"table,omitempty"`
-	Schema string `json:"schema,omitempty"`
-	// Database is a name without quotes. For a table or schema it defaults to the spec's only database, or to postgres
-	// if the spec has none.
-	Database string `json:"database,omitempty"`
+	Table  string `json:"table,omitempty" audit:"table"`
+	Schema string `json:"schema,omitempty" audit:"schema"`
+	// Database is a name without quotes. For a table or schema it defaults to the spec's only database apart from
+	// postgres, or to postgres if the spec has no other.
+	Database string `json:"database,omitempty" audit:"database"`
 	// As is the name of the new object, in the same syntax. It defaults to the original name followed by _restored.
-	As string `json:"as,omitempty"`
+	As string `json:"as,omitempty" audit:"as"`
 	// Dump writes a dump for download instead of loading the object.
 	Dump bool `json:"dump,omitempty"`
 	// TrustOwners is required to load a whole database, because that runs code of its objects' owners as a superuser.
@@ -37,7 +37,7 @@ type ExtractRequest struct {
 	// DiskLimit limits the scratch directory. Zero means half of the node's free space.
 	DiskLimit pg.Bytes `json:"disk_limit,omitempty"`
 	// DryRun only returns the plan.
-	DryRun bool   `json:"dry_run,omitempty"`
+	DryRun bool   `json:"dry_run,omitempty" audit:"dry run"`
 	By     string `json:"by,omitempty"`
 }
 

@@ -121,6 +121,11 @@ func (a app) initialize(ctx context.Context, dir string, given map[string]string
 	for _, path := range existing.unread {
 		a.Warn("%s is not a valid spec by itself, so check that %s has other ports and another repository.", path, o.specFile())
 	}
+	// The hosts may have a locale that this machine does not list, so it is not an error.
+	if list, err := os.ReadFile(supportedLocalesFile); err == nil && !isListedLocale(o.Locale, string(list)) {
+		a.Warn("Warning: the locale %s is not in %s. If it is misspelled, correct it in %s before the installation.",
+			o.Locale, supportedLocalesFile, o.specFile())
+	}
 	fmt.Fprint(a.Sys.Stderr, s.warnings.Text(a.Style().Color))
 	r := result{Format: cli.OutputFormat, Directory: dir, Checklist: checklist.Check(s.cluster), Next: o.nextCommands(dir)}
 	for _, f := range files {

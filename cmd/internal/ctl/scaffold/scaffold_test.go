@@ -173,6 +173,40 @@ func TestAKeywordIsQuotedInHBA(t *testing.T) {
 	}
 }
 
+func TestListedLocales(t *testing.T) {
+	const list = "en_GB.UTF-8 UTF-8\nen_GB ISO-8859-1\nen_IN UTF-8\nsr_RS@latin UTF-8\n"
+	for locale, want := range map[string]bool{
+		"": true, "C": true, "C.UTF-8": true, "en_GB.UTF-8": true, "en_GB.utf8": true, "en_GB": true,
+		"en_IN.UTF-8": true, "sr_RS.UTF-8@latin": true,
+		"en_UK.UTF-8": false, "en_GB.UFT-8": false, "en_gb.UTF-8": false, "en_GB@latin": false,
+	} {
+		if got := isListedLocale(locale, list); got != want {
+			t.Errorf("%q: got %t, want %t", locale, got, want)
+		}
+	}
+}
+
+func TestAnUnknownLocaleIsAWarning(t *testing.T) {
+	_, err := os.Stat(supportedLocalesFile)
+	got := operator(t).Run(t.Context(), arguments(t.TempDir(), "--locale en_UK.UTF-8")...)
+	if warns := strings.Contains(got.Stderr, "en_UK.UTF-8 is not in"); got.Code != 0 || warns != (err == nil) {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestStatementsAreDeclaredInDatabasePostgres(t *testing.T) {
+	for _, name := range []string{"orders", "postgres"} {
+		dir := t.TempDir()
+		operator(t).Run(t.Context(), arguments(dir, "--name "+name)...)
+		databases := readSpec(t, dir).Databases
+		last := databases[len(databases)-1]
+		isStatements := func(e spec.Extension) bool { return e.Name == "pg_stat_statements" }
+		if last.Name != "postgres" || !slices.ContainsFunc(last.Extensions, isStatements) {
+			t.Errorf("%s: got the databases %+v", name, databases)
+		}
+	}
+}
+
 func TestTooFewZonesAreReported(t *testing.T) {
 	got := operator(t).Run(t.Context(), arguments(t.TempDir(), "--zones north,north,south")...)
 	if got.Code != 0 || !strings.Contains(got.Stdout, "orders.hcl misses 1 item of the production checklist:\n  zones: ") {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -11,6 +12,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/backups/extraction"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // service starts extractions, and transfers their dumps.
@@ -46,9 +48,11 @@ func (s *service) start(ctx context.Context, r api.ExtractRequest) (api.ExtractR
 }
 
 // extractionOf returns an extraction with the source and destination names of a request. The default database is the
-// spec's only one, or pg.Database if it declares none.
+// spec's only one apart from pg.Database, or pg.Database if it declares no other.
 func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, err error) {
-	database, declared := pg.Database, rec.Spec.Databases
+	// The block of pg.Database usually only declares an extension.
+	isBuiltIn := func(db spec.Database) bool { return db.Name == pg.Database }
+	database, declared := pg.Database, slices.DeleteFunc(slices.Clone(rec.Spec.Databases), isBuiltIn)
 	if len(declared) > 0 {
 		database = declared[0].Name
 	}
@@ -57,7 +61,7 @@ func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, 
 		return e, err
 	}
 	if r.Database == "" && len(declared) > 1 {
-		return e, fmt.Errorf("the spec has %d databases: name one with --database", len(declared))
+		return e, fmt.Errorf("the spec has %d databases: name one with --database", len(rec.Spec.Databases))
 	}
 	return e, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // Status 503 of the dump's node must not reach the client, for which it means that the cluster has no leader.
@@ -38,6 +39,19 @@ func TestStatusOfADumpRequest(t *testing.T) {
 		}
 		if _, err := s.ReadDump(t.Context(), api.DumpRequest{Operation: c.job}); api.HTTPStatus(err) != c.want {
 			t.Errorf("job %d, %v on its node: %v, want status %d", c.job, c.onNode, err, c.want)
+		}
+	}
+}
+
+func TestTheDefaultDatabaseIgnoresTheBlockOfPostgres(t *testing.T) {
+	for want, declared := range map[string][]spec.Database{
+		"orders":   {{Name: "postgres"}, {Name: "orders"}},
+		"postgres": {{Name: "postgres"}},
+		"":         {{Name: "orders"}, {Name: "billing"}, {Name: "postgres"}},
+	} {
+		e, err := extractionOf(&state.Record{Spec: &spec.Cluster{Databases: declared}}, api.ExtractRequest{Table: "items"})
+		if (err != nil) != (want == "") || err == nil && e.Object.Database != want {
+			t.Errorf("%+v: got %+v, %v; want %q", declared, e.Object, err, want)
 		}
 	}
 }
