@@ -101,6 +101,34 @@ func TestDSNWarnsOfADatabaseThatTheSpecDoesNotCreate(t *testing.T) {
 	}
 }
 
+func TestDSNDefaultsToTheOnlyDatabaseOfTheRole(t *testing.T) {
+	f, s := newCluster(t), ctltest.Spec()
+	s.Databases = []spec.Database{
+		{Name: "invoices", Owner: "billing"},
+		{Name: "dropped", Owner: "billing", Ensure: spec.Absent},
+		{Name: "orders", Owner: "app"},
+		{Name: "stock", Owner: "app"},
+		{Name: "unowned"},
+	}
+	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
+	for flags, want := range map[string]string{
+		"--user billing": "invoices", "--user billing --dbname postgres": "postgres",
+		"--user app": "postgres", "--user reader": "postgres", "": "postgres",
+	} {
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), strings.Fields("dsn "+flags)...)
+		if got.Code != 0 || !strings.Contains(got.Stdout, "/"+want+"?") {
+			t.Errorf("%s: %+v, want database %s", flags, got, want)
+		}
+	}
+}
+
+func TestDSNRefersAFrameworkToItsGuide(t *testing.T) {
+	got := ctltest.Operator{Cluster: newCluster(t)}.Run(t.Context(), "dsn", "--driver", "django")
+	if got.Code != 2 || !strings.Contains(got.Stderr, "examples/guides/frameworks.md") {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestDSNSpreadsDirectReaders(t *testing.T) {
 	const random = "load_balance_hosts=random"
 	for _, c := range []struct {

@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"hash/crc32"
@@ -66,9 +67,9 @@ COPY or a large statement that a busy server does not read for so long, so
 	cmd.Flags().BoolVar(&f.pooled, "pooled", false, "connect through the connection poolers")
 	cmd.Flags().BoolVar(&f.nodes, "nodes", false, "list the nodes even if the spec has an endpoint")
 	cmd.Flags().StringVar(&f.user, "user", "", "`ROLE` to connect as (default: the client's default)")
-	cmd.Flags().StringVar(&f.dbname, "dbname", "postgres", "`NAME` of the database")
+	cmd.Flags().StringVar(&f.dbname, "dbname", "", "`NAME` of the database (default: the only one that ROLE owns, or postgres)")
 	cmd.Flags().StringVar(&f.user, "role", "", "`ROLE` to connect as; the same as --user")
-	cmd.Flags().StringVar(&f.dbname, "database", "postgres", "`NAME` of the database; the same as --dbname")
+	cmd.Flags().StringVar(&f.dbname, "database", "", "`NAME` of the database; the same as --dbname")
 	cmd.Flags().StringVar(&f.driver, "driver", "libpq", "`NAME` of the client's driver")
 	cmd.Flags().StringVar(&f.workload, "workload", "general", "`KIND` of work: general, short or bulk")
 	_ = cmd.RegisterFlagCompletionFunc("driver", cobra.FixedCompletions(driverNames(), cobra.ShellCompDirectiveNoFileComp))
@@ -92,7 +93,8 @@ type dsnOutput struct {
 func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	format, known := drivers[strings.ToLower(f.driver)]
 	if !known {
-		return cli.Usagef("--driver %q is unknown: use one of %s", f.driver, strings.Join(driverNames(), ", "))
+		return cli.Usagef("--driver %q is unknown: use one of %s. For Django, Rails, Knex and Gitea, "+
+			"see examples/guides/frameworks.md", f.driver, strings.Join(driverNames(), ", "))
 	}
 	work, known := workloads[f.workload]
 	if !known {
@@ -102,6 +104,7 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	if err != nil {
 		return err
 	}
+	f.dbname = cmp.Or(f.dbname, defaultDatabase(resp.Spec, f.user))
 	e := directTo(resp.Spec, dataNodes(resp.Spec), f.readOnly)
 	if f.readOnly && !f.pooled && sharesReads(resp.Spec) {
 		e = directTo(resp.Spec, spreadHosts(dataNodes(resp.Spec), f.user+"@"+f.dbname), true)
@@ -151,6 +154,17 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 		a.Warn("%s", note)
 	}
 	return a.Show(dsnOutput{cli.OutputFormat, s.text, s.notes, e.libpq().URI(), e.libpq().String()}, s.text+"\n")
+}
+
+// defaultDatabase returns the database that a role owns in the spec, or pg.Database unless it owns exactly one. role is
+// empty for the client's default.
+func defaultDatabase(c *spec.Cluster, role string) string {
+	isOther := func(db spec.Database) bool { return db.Owner != role || db.Ensure == spec.Absent }
+	owned := slices.DeleteFunc(slices.Clone(c.Databases), isOther)
+	if role == "" || len(owned) != 1 {
+		return pg.Database
+	}
+	return owned[0].Name
 }
 
 // ensuresDatabase reports whether a database exists in every cluster that matches the spec.

@@ -2,9 +2,11 @@
 package sourcecmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -16,6 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/base/clock"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/spec"
+	"github.com/ramhq/ram/spec/gitrepo"
 )
 
 type app struct{ *cli.App }
@@ -166,7 +169,7 @@ and the command first shows the plan and prompts for confirmation.`,
 		}
 		if o := response.Source.Override; o != nil {
 			question := fmt.Sprintf("This undoes the manual change of revision %d. Resume the source?", o.Revision)
-			if err := a.confirm(ctx, response, question); err != nil {
+			if err := a.confirm(ctx, client, response, question); err != nil {
 				return err
 			}
 		}
@@ -178,8 +181,14 @@ and the command first shows the plan and prompts for confirmation.`,
 	return cmd
 }
 
-// confirm shows the state of the source with its pending plan, and prompts for confirmation.
-func (a app) confirm(ctx context.Context, response api.SourceResponse, question string) error {
+// confirm shows the state of the source with its pending plan, and prompts for confirmation of an action that needs
+// the role admin. If the token has a lower role, it returns an error instead.
+func (a app) confirm(ctx context.Context, client *api.Client, response api.SourceResponse, question string) error {
+	// The server checks the role in any case, so an unknown role, as with an older ramd, is not an error.
+	if o, err := client.Overview(ctx, 0); err == nil && o.Role != "" && !o.Role.Includes(api.Admin) {
+		return api.Errorf(http.StatusForbidden, "this needs a token with the role %s, and token %s has the role %s",
+			api.Admin, o.Token, o.Role)
+	}
 	if err := a.Print(render.Source(response, a.Style())); err != nil {
 		return err
 	}
@@ -193,7 +202,9 @@ func (a app) approveCommand() *cobra.Command {
 		Short: "Approve a pending commit",
 		Long: `Show the plan of the commit that awaits approval, prompt for confirmation, and
 approve it. The approval covers only that commit and the effects shown. A newer
-commit or an additional effect requires a new approval.`,
+commit or an additional effect requires a new approval.
+
+COMMIT is a commit ID, or a revision of the local clone such as HEAD.`,
 		Example: `  ramctrl source approve 3f9c2a1
   ramctrl source approve 3f9c2a1 --auto-approve`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -204,7 +215,7 @@ commit or an additional effect requires a new approval.`,
 		},
 	}
 	cmd.RunE = a.DoWithClient(func(ctx context.Context, client *api.Client, args []string) error {
-		commit, err := commitID(args[0])
+		commit, err := a.commitID(ctx, args[0])
 		if err != nil {
 			return err
 		}
@@ -222,7 +233,7 @@ commit or an additional effect requires a new approval.`,
 			return fmt.Errorf("commit %s awaits approval, not %s; review it with ramctrl source status", s.HeadInfo.Short(), commit)
 		}
 		question := fmt.Sprintf("Approve commit %s?", s.HeadInfo.Short())
-		if err := a.confirm(ctx, response, question); err != nil {
+		if err := a.confirm(ctx, client, response, question); err != nil {
 			return err
 		}
 		// The audit log gets the full ID, even if the operator has abbreviated it.
@@ -235,9 +246,20 @@ commit or an additional effect requires a new approval.`,
 	return cmd
 }
 
-func commitID(text string) (string, error) {
+// commitID returns text if it is a commit ID, which may be abbreviated. Otherwise it resolves text as a revision of the
+// Git repository in the working directory.
+func (a app) commitID(ctx context.Context, text string) (string, error) {
 	if id := strings.ToLower(text); gitsync.ValidID(id) {
 		return id, nil
 	}
-	return "", cli.Usagef("%q is not a commit ID: use at least seven hexadecimal digits, as printed by git rev-parse HEAD", text)
+	const remedy = "use at least seven hexadecimal digits, or a revision such as HEAD in a clone"
+	repo, _, err := gitrepo.OpenLocal(ctx, cmp.Or(a.Sys.WorkDir, "."))
+	if err != nil {
+		return "", cli.Usagef("%q is not a commit ID: %s (%v)", text, remedy, err)
+	}
+	commit, err := repo.Resolve(ctx, text)
+	if errors.Is(err, gitrepo.ErrNotFound) {
+		return "", cli.Usagef("%q is not a commit ID or a revision of this clone: %s", text, remedy)
+	}
+	return commit.ID, err
 }

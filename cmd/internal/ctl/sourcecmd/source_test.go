@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/reconcile/planner"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec/gitrepo/gittest"
 )
 
 func TestResumePromptsBeforeUndoingAnOverride(t *testing.T) {
@@ -44,6 +45,45 @@ func TestResumePromptsBeforeUndoingAnOverride(t *testing.T) {
 				t.Errorf("%+v after %q", got, f.Calls())
 			}
 		})
+	}
+}
+
+// awaitingApproval returns a cluster in which a commit awaits approval.
+func awaitingApproval(t *testing.T, commit string) *ctltest.Cluster {
+	f := ctltest.NewCluster(t, Commands)
+	f.Always("GET /source", api.SourceResponse{
+		Source: gitsync.Status{State: gitsync.AwaitingApproval, Head: commit, Effects: []string{"drops database store"}},
+	})
+	f.Always("POST /source/approve", nil)
+	return f
+}
+
+func TestApproveResolvesARevisionOfTheClone(t *testing.T) {
+	repo := gittest.New(t)
+	repo.Write("orders.hcl", "# first")
+	repo.Commit("first")
+	repo.Write("orders.hcl", "# second")
+	head := repo.Commit("second")
+	t.Chdir(repo.Dir)
+	for revision, want := range map[string]int{"HEAD": 0, "main": 0, "HEAD~1": 1, "missing": 2} {
+		f := awaitingApproval(t, head)
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "source", "approve", revision, "--auto-approve")
+		if approved := f.Made("POST /source/approve") > 0; got.Code != want || approved != (want == 0) {
+			t.Errorf("%s: %+v after %q, want exit code %d", revision, got, f.Calls(), want)
+		}
+	}
+}
+
+func TestApproveChecksTheRoleBeforeThePrompt(t *testing.T) {
+	f := awaitingApproval(t, "50a5a57d28")
+	f.Always("GET /overview", api.Overview{Token: "bob", Role: api.Operator})
+	got := ctltest.Typing(f, "yes\n").Run(t.Context(), "source", "approve", "50a5a57")
+	if got.Code != 1 || got.Stdout != "" || !strings.Contains(got.Stderr, "token bob has the role operator") {
+		t.Errorf("%+v", got)
+	}
+	f.Always("GET /overview", api.Overview{Token: "ann", Role: api.Admin})
+	if got := ctltest.Typing(f, "yes\n").Run(t.Context(), "source", "approve", "50a5a57"); got.Code != 0 {
+		t.Errorf("%+v", got)
 	}
 }
 

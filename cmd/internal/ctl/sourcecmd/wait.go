@@ -40,7 +40,7 @@ after a descendant is applied; wait for the descendant instead.`,
 		if commit == "" {
 			return cli.Usagef("--commit is missing: specify the commit to wait for")
 		}
-		id, err := commitID(commit)
+		id, err := a.commitID(ctx, commit)
 		if err != nil {
 			return err
 		}

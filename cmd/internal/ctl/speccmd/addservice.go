@@ -51,7 +51,9 @@ The command prints the connection string for libpq, including the password.
 Save it: the spec has the password only in encrypted form, which only the
 cluster can read. For other drivers, see "ramctrl connect dsn".
 
-SPEC is a file or a directory. It defaults to --spec, RAM_SPEC or ./cluster.hcl.
+SPEC is a file or a directory. It defaults to --spec, RAM_SPEC, ./cluster.hcl
+or the only spec in the working directory.
+
 ramctrl requests the public key from the cluster, which requires the viewer
 role. With --key, no cluster is contacted.`,
 		Example: `  ramctrl spec add-service billing orders.hcl >> secrets/billing.uri
@@ -62,12 +64,13 @@ role. With --key, no cluster is contacted.`,
 	cmd.Flags().StringSliceVar(&f.clients, "clients", nil, "`NETWORKS` that may connect (default: those of the other services)")
 	cmd.Flags().StringVar(&f.key, "key", "", "encrypt for this public `KEY` (default: request it from the cluster)")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		path, err := a.path(f.specFlags, args[1:])
+		path, err := a.pathOrNearest(f.specFlags, args[1:])
 		if err != nil {
 			return err
 		}
 		if path == "" {
-			return cli.Usagef("no spec was given, and there is no ./cluster.hcl: use ramctrl spec add-service NAME SPEC")
+			return cli.Usagef("no spec was given, and the working directory has none: " +
+				"use ramctrl spec add-service NAME SPEC")
 		}
 		if !isEditable(path) {
 			return cli.Usagef("%q is not a file or directory: specify the existing spec to update", path)

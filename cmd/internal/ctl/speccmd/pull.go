@@ -43,7 +43,9 @@ writes nothing. If a single-file spec cannot be edited for another reason, it is
 replaced with the source of the current revision, and the original is saved with
 a ~ suffix.
 
-SPEC is a file or a directory. It defaults to --spec, RAM_SPEC or ./cluster.hcl.
+SPEC is a file or a directory. It defaults to --spec, RAM_SPEC, ./cluster.hcl
+or the only spec in the working directory.
+
 A spec with unapplied changes is not modified unless --force is given. Sensitive
 values are neither compared nor written.`,
 		Example: `  ramctrl spec pull cluster.hcl
@@ -53,12 +55,12 @@ values are neither compared nor written.`,
 	f.add(cmd)
 	cmd.Flags().BoolVar(&force, "force", false, "overwrite local changes that were never applied")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		path, err := a.path(f, args)
+		path, err := a.pathOrNearest(f, args)
 		if err != nil {
 			return err
 		}
 		if path == "" {
-			return cli.Usagef("no spec was given, and there is no ./cluster.hcl: " +
+			return cli.Usagef("no spec was given, and the working directory has none: " +
 				"specify the file or directory to update with ramctrl spec pull SPEC")
 		}
 		if !isEditable(path) {

@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -49,6 +52,33 @@ func (a app) path(f specFlags, args []string) (string, error) {
 		return defaultSpec, nil
 	}
 	return "", nil
+}
+
+// pathOrNearest is like path, for a command that needs spec files. Its last default is the only spec of the working
+// directory, as specfile.FindNearest defines it. It returns an empty path if there is none, and a usage error if there
+// are several.
+func (a app) pathOrNearest(f specFlags, args []string) (string, error) {
+	path, err := a.path(f, args)
+	if err != nil || path != "" || a.Sys.WorkDir == "" {
+		return path, err
+	}
+	paths, err := specfile.FindNearest(a.Sys.WorkDir)
+	if err != nil || len(paths) == 0 {
+		return "", err
+	}
+	for i := range paths {
+		// Messages are clearer with the name of a directory's only file.
+		if files, _ := fs.Glob(os.DirFS(paths[i]), "*.hcl"); len(files) == 1 {
+			paths[i] = filepath.Join(paths[i], files[0])
+		}
+		if relative, err := filepath.Rel(a.Sys.WorkDir, paths[i]); err == nil {
+			paths[i] = relative
+		}
+	}
+	if len(paths) > 1 {
+		return "", cli.Usagef("no spec was given, and there are several: specify one of %s", strings.Join(paths, ", "))
+	}
+	return paths[0], nil
 }
 
 func (a app) specOptions(path string, f specFlags) specfile.Options {

@@ -29,7 +29,8 @@ reject. Each diagnostic gives the file, line and column, and suggests a fix.
 For a valid spec, show the outcome of the loss of each node, zone and site.
 
 Each PATH is a separate spec: a file, a directory of *.hcl files, or - for
-standard input. It defaults to --spec, RAM_SPEC or ./cluster.hcl, in that order.
+standard input. It defaults to --spec, RAM_SPEC, ./cluster.hcl or the only spec
+in the working directory, in that order.
 The exit code is 1 if any spec has errors; warnings do not affect it.
 
 With --recursive, check all specs under a directory in parallel, and print the
@@ -176,12 +177,12 @@ func (a app) validatedPaths(f specFlags, dir string, args []string) ([]string, e
 	if len(args) > 0 && f.spec == "" {
 		return args, nil
 	}
-	path, err := a.path(f, args)
+	path, err := a.pathOrNearest(f, args)
 	if err != nil {
 		return nil, err
 	}
 	if path == "" {
-		return nil, cli.Usagef("no spec was given, and there is no ./%s: specify a file or a directory", defaultSpec)
+		return nil, cli.Usagef("no spec was given, and the working directory has none: specify a file or a directory")
 	}
 	return []string{path}, nil
 }
