@@ -9,6 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/reconcile/monitor/health"
 	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/source/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -64,7 +65,7 @@ func statusSource(out *strings.Builder, s *gitsync.Status, conditions health.Lis
 // approves it. All lines but the first begin with indent, and the last one has no line break.
 func approvalList(s gitsync.Status, indent string) string {
 	lines := []string{"commit " + s.HeadInfo.Short() + " needs approval, because it"}
-	for _, effect := range s.Effects {
+	for _, effect := range approval.Reasons(s.Effects) {
 		lines = append(lines, "- "+oneLine(effect))
 	}
 	lines = append(lines, "to apply it: ramctrl source approve "+s.HeadInfo.Short())

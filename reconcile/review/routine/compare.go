@@ -49,6 +49,9 @@ func (r *review) compareLists(path string, was, is reflect.Value) {
 	case hasLabel:
 		old, next := byLabel(was), byLabel(is)
 		for _, name := range keysOfBoth(old, next) {
+			if r.dropped[path+"."+name] {
+				continue
+			}
 			r.compareValue(path+"."+name, old[name], next[name])
 		}
 	case was.Len() != is.Len():

@@ -28,12 +28,15 @@ type Facts struct {
 	Catalog *state.LoginChange
 	// Working is the previous revision if the rollout of the current one has failed, and otherwise nil.
 	Working *spec.Cluster
+	// Dropped has the spec.Object.Path of each object whose drop the caller reports as a reason for approval. The other
+	// changes of such an object are omitted.
+	Dropped map[string]bool
 }
 
 // Exceptions returns the changes from before to after that are not routine, in a fixed order that begins with the
 // renames. Their texts contain no value of an attribute.
 func Exceptions(before, after *spec.Cluster, facts Facts) state.Effects {
-	r := &review{after: after, catalog: facts.Catalog}
+	r := &review{after: after, catalog: facts.Catalog, dropped: facts.Dropped}
 	r.before = r.withRenames(before, after)
 	was := *r.before
 	r.judgeEffectiveValues(facts.Working)
@@ -66,6 +69,7 @@ type review struct {
 	// before is the result of withRenames.
 	before, after *spec.Cluster
 	catalog       *state.LoginChange
+	dropped       map[string]bool
 	exceptions    state.Effects
 }
 

@@ -40,6 +40,8 @@ func (r *review) createsDatabase(name string) bool {
 
 func (r *review) role(was *spec.Role, is spec.Role) {
 	switch {
+	case r.dropped[spec.RolePath(is.Name)]:
+		return
 	case was.Name != "":
 	case is.Ensure == spec.Absent:
 		return
@@ -75,6 +77,8 @@ func connectionLimit(was, is *int) *int {
 func (r *review) database(was *spec.Database, is spec.Database) {
 	isNew := was.Name == ""
 	switch {
+	case r.dropped[spec.DatabasePath(is.Name)]:
+		return
 	case !isNew:
 		r.addContents(was, is)
 	case is.Ensure == spec.Absent:

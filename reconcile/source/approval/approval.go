@@ -205,7 +205,9 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 		}
 		add(e.Kind, e.Text)
 	}
-	exceptions := routine.Exceptions(rec.Spec, next, routine.Facts{Catalog: plan.Catalog(), Working: workingSpec(rec)})
+	exceptions := routine.Exceptions(rec.Spec, next, routine.Facts{
+		Catalog: plan.Catalog(), Working: workingSpec(rec), Dropped: reportedDrops(next, plan),
+	})
 	// Renames come first, because they explain the lockouts.
 	renames := 0
 	for _, e := range exceptions {
@@ -223,9 +225,34 @@ func Effects(rec *state.Record, next *spec.Cluster, plan planner.Plan) (effects 
 		add(state.EffectDisruptiveStep, "restarts PostgreSQL or interrupts clients")
 	}
 	if level == spec.ApproveAll {
-		add(state.EffectAnyChange, "changes the spec")
+		add(state.EffectAnyChange, anyChange)
 	}
 	return effects
+}
+
+// anyChange is the text of state.EffectAnyChange.
+const anyChange = "changes the spec"
+
+// Reasons returns the texts of effects for a reader. It omits that the spec changes if another text implies that.
+// An approval must still name all effects, because the other ones may end.
+func Reasons(texts []string) []string {
+	if len(texts) < 2 {
+		return texts
+	}
+	return slices.DeleteFunc(slices.Clone(texts), func(text string) bool { return text == anyChange })
+}
+
+// reportedDrops returns the paths of the objects for whose drop Effects has a state.EffectDestruction.
+func reportedDrops(next *spec.Cluster, plan planner.Plan) map[string]bool {
+	if !plan.Summary.Destructive {
+		return nil
+	}
+	paths := map[string]bool{}
+	for _, o := range next.Objects() {
+		destroys := func(c planner.Change) bool { return c.Object == o.Title && c.Destroys != "" }
+		paths[o.Path] = o.Absent && slices.ContainsFunc(plan.Changes, destroys)
+	}
+	return paths
 }
 
 // renamedOrDropped returns the roles and databases whose present names next gives up, by planner.Effect.Object.

@@ -127,3 +127,28 @@ func TestTheKindOfAnEffectDecidesAndNotItsText(t *testing.T) {
 		}
 	}
 }
+
+func TestADropIsTheOnlyReasonAboutItsObject(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	rec, current := *w.Record, *w.Record.Spec
+	current.Roles = []spec.Role{{Name: "app"}, {Name: "store", Login: true}}
+	current.Databases = []spec.Database{{Name: "store", Owner: "store"}}
+	rec.Spec = &current
+	next := current
+	next.Roles = []spec.Role{{Name: "app", Login: true}, {Name: "store", Ensure: spec.Absent}}
+	next.Databases = []spec.Database{{Name: "store", Ensure: spec.Absent}}
+
+	got := approval.Effects(&rec, &next, planner.Diff(&next, &rec, w.Observed())).Texts()
+	want := []string{
+		"destroys role store, if it exists", "destroys database store, if it exists",
+		"changes role.app.login, which is not routine",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	// A plan that lacks the drop must not let it pass.
+	got = approval.Effects(&rec, &next, planner.Plan{}).Texts()
+	if !slices.Contains(got, "changes database.store.ensure, which is not routine") {
+		t.Errorf("without a destructive plan, got %q", got)
+	}
+}
