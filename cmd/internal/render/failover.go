@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,4 +55,34 @@ func Planned(p state.ScheduledSwitchover, style Style) string {
 		text += " to " + p.To
 	}
 	return fmt.Sprintf("%s at %s, by %s", text, style.Moment(p.At), oneLine(p.By))
+}
+
+// failoverOutcome states whether the recent failover has lost commits, and whether writes work again. It is empty if
+// there was none, or if another is in progress.
+func failoverOutcome(s status.Status, style Style) string {
+	last := s.RecentFailover
+	if last == nil || s.Failover != nil {
+		return ""
+	}
+	loss := style.Notice("It is unknown whether the failover lost commits: see the events.")
+	switch {
+	case last.Lossless:
+		loss = "No synchronous commit was lost in the failover."
+	case last.PossibleLoss != "":
+		loss = style.Bad("The failover may have lost commits: " + oneLine(last.PossibleLoss) + ".")
+	}
+	if !acceptsWrites(s) {
+		return loss
+	}
+	return fmt.Sprintf("Node %s accepts writes. %s", s.Primary, loss)
+}
+
+// acceptsWrites reports whether the primary is known to commit.
+func acceptsWrites(s status.Status) bool {
+	if !s.Raft.HasQuorum || s.NoPrimary != "" || s.WritesWait != "" {
+		return false
+	}
+	return slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool {
+		return n.Name == s.Primary && n.Role == "primary" && n.Healthy && !n.DiskFull
+	})
 }

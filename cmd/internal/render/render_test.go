@@ -177,6 +177,27 @@ func TestARunIsShownAsAnErrorOnlyIfItHasStalled(t *testing.T) {
 	}
 }
 
+func TestThePageStatesTheOutcomeOfAFailover(t *testing.T) {
+	s := status.Status{
+		Revision: 1, Primary: "b", Raft: status.RaftStatus{HasQuorum: true},
+		Nodes: []status.NodeStatus{{Name: "b", Role: "primary", Healthy: true}},
+	}
+	for want, last := range map[string]status.RecentFailover{
+		"Node b accepts writes. No synchronous commit was lost":            {Lossless: true},
+		"Node b accepts writes. The failover may have lost commits: 16 kB": {PossibleLoss: "16 kB"},
+		"Node b accepts writes. It is unknown whether":                     {},
+	} {
+		s.RecentFailover = &last
+		if got := Overview(s, Style{}).Notes; !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	s.WritesWait = "no standby"
+	if got := Overview(s, Style{}).Notes; strings.Contains(got, "accepts writes") {
+		t.Errorf("while commits wait, got %q", got)
+	}
+}
+
 func TestThePageStatesALossAndTheRemainingRedundancy(t *testing.T) {
 	now := time.Unix(1000, 0)
 	s := status.Status{

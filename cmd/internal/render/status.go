@@ -309,6 +309,7 @@ func list(out *strings.Builder, head string, lines []string) {
 
 // Overview returns the content of the web page for a status, worded as in [Status].
 func Overview(s status.Status, style Style) api.Overview {
+	style.timeLayout = pageTimeLayout
 	o := api.Overview{Status: s, Verdict: pageVerdict(s, style), Nodes: []api.OverviewNode{}, Backups: []api.OverviewLine{}}
 	o.Tone = toneOf(pageVerdict(s, Style{Color: true}))
 	o.Endpoint = endpointAddresses(s)
@@ -329,11 +330,14 @@ func Overview(s status.Status, style Style) api.Overview {
 	}
 	if s.Backups != nil {
 		for _, line := range statusBackupLines(s.Backups, style) {
-			o.Backups = append(o.Backups, api.OverviewLine{Name: line.name, Text: line.text})
+			o.Backups = append(o.Backups, api.OverviewLine{Name: line.name, Text: pageAdvice.Replace(line.text)})
 		}
 	}
 	var notes strings.Builder
 	statusOperations(&notes, s)
+	if outcome := failoverOutcome(s, style); outcome != "" {
+		fmt.Fprintf(&notes, "  %s\n", outcome)
+	}
 	statusFailover(&notes, s, style)
 	statusSites(&notes, s.Sites, style)
 	statusPoolers(&notes, s, style)
@@ -341,6 +345,16 @@ func Overview(s status.Status, style Style) api.Overview {
 	o.Notes = strings.ReplaceAll(strings.Trim(notes.String(), "\n"), "\n\n\n", "\n\n")
 	return o
 }
+
+// pageTimeLayout is the format of the times that the page formats itself.
+const pageTimeLayout = "Jan 2, 15:04:05"
+
+// pageAdvice spells out the next actions in the lines about backups, which a terminal shows as bare commands.
+var pageAdvice = strings.NewReplacer(
+	": ramctrl backup create", "; to take a backup, run ramctrl backup create",
+	": ramctrl backup verify", "; to test a backup, run ramctrl backup verify",
+	": ramctrl operation list", "; for the reason, run ramctrl operation list",
+)
 
 // toneOf returns the most severe color of a text with ANSI escapes.
 func toneOf(text string) api.Tone {

@@ -14,6 +14,9 @@ type Style struct {
 	Width int
 	// Verbose makes a status show the details of conditions, and all columns despite Width.
 	Verbose bool
+
+	// timeLayout is the layout of a time with its date; empty for time.DateTime.
+	timeLayout string
 }
 
 type ink string

@@ -43,7 +43,7 @@ func (s Style) stamp(t time.Time) string {
 	if t.IsZero() {
 		return "-"
 	}
-	return t.In(cmp.Or(s.Zone, time.UTC)).Format(time.DateTime)
+	return t.In(cmp.Or(s.Zone, time.UTC)).Format(cmp.Or(s.timeLayout, time.DateTime))
 }
 
 // oneLine removes line breaks and control characters from untrusted text, so that it cannot manipulate the terminal.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/state/promotion"
 )
 
 // CompletedFailover is a failover or switchover that has a new primary.
@@ -56,6 +57,10 @@ type RecentFailover struct {
 	At         time.Time `json:"at"`
 	OldPrimary string    `json:"old_primary"`
 	Reason     string    `json:"reason"`
+	// Lossless is set if the stored decision proves that the new primary has every synchronous commit.
+	Lossless bool `json:"lossless,omitempty"`
+	// PossibleLoss describes the commits that may have been lost. If neither field is set, the loss is unknown.
+	PossibleLoss string `json:"possible_loss,omitempty"`
 }
 
 // recentFailover returns the latest failover of the last failoverMemory, or nil. A switchover since then, as back to the
@@ -70,6 +75,7 @@ func recentFailover(rec *state.Record, now time.Time) (latest *RecentFailover) {
 		case e.Kind == state.EventPrimary:
 			if first != nil && !first.Planned {
 				latest = &RecentFailover{At: first.At, OldPrimary: first.Node, Reason: first.Reason}
+				latest.Lossless, latest.PossibleLoss = lossOf(rec, e)
 			}
 			first = nil
 		}
@@ -78,4 +84,21 @@ func recentFailover(rec *state.Record, now time.Time) (latest *RecentFailover) {
 		return nil
 	}
 	return latest
+}
+
+// lossOf returns RecentFailover.Lossless and PossibleLoss for the event that reports the choice of a primary.
+func lossOf(rec *state.Record, choice state.Event) (lossless bool, possibleLoss string) {
+	i := slices.IndexFunc(rec.Decisions, func(d state.DecisionRecord) bool { return d.Event == choice.Seq })
+	if i < 0 {
+		return false, ""
+	}
+	d := rec.Decisions[i].Decision
+	if d.PossibleLoss != "" {
+		return false, d.PossibleLoss
+	}
+	if d.Warning != "" || rec.Decisions[i].Input.AcceptLoss {
+		return false, ""
+	}
+	proofs := []promotion.Grounds{promotion.Quorum, promotion.ShutdownCheckpoint, promotion.OwnWAL}
+	return slices.Contains(proofs, d.Grounds), ""
 }
