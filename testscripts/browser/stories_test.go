@@ -77,6 +77,7 @@ func (s story) lookAround(t *testing.T) {
 		case "Overview":
 			s.sees("#picture", "orders.db.example.org:5432", s.c.Host("a")+":5432")
 			s.sees("#chart-commits path.line")
+			s.sees("#load .choice [aria-current]", "15 min") // the cluster is younger than that
 		case "Changes":
 			s.sees("#waiting", "Ann Author", "Raise work_mem "+hostile, "(sensitive)")
 			s.sees("#history", hostile)
@@ -244,6 +245,8 @@ func (s story) losePrimary(*testing.T) {
 	s.awaitPrimary(primary)
 	s.sees("#verdict", "failover from node "+old, "2 of 3 nodes are healthy")
 	s.sees("#conditions li", "node "+old, "node_unreachable")
+	s.sees("#notes", "Node "+primary+" accepts writes", "No synchronous commit was lost")
+	s.sees("#load", "No data from node "+old+": its ramd is unreachable")
 	s.sees("#chart-commits .mark.failover")
 	s.review("overview-failover")
 

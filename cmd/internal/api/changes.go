@@ -36,6 +36,8 @@ type PendingChange struct {
 	// Plan is omitted if the commit has no valid spec, or if this leader has not fetched it yet. Summary has its totals.
 	Plan    *planner.Plan `json:"plan,omitempty"`
 	Summary string        `json:"summary,omitempty"`
+	// Caveat explains why Plan may differ from the one that an admin sees; empty if it does not.
+	Caveat string `json:"caveat,omitempty"`
 	// Approval is the request that approves this commit with these reasons, and nothing else. It is omitted unless the
 	// commit awaits approval, Plan is set, and the token has the role admin.
 	Approval *ApproveCommitRequest `json:"approval,omitempty"`

@@ -3,7 +3,9 @@ package operator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
+	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -65,7 +67,7 @@ func (s *ActivityService) ActivityHistory(
 	var points [][]activity.Point
 	for _, result := range s.callLoadPoints.OnEach(ctx, servers, grid) {
 		if result.Err != nil {
-			missing[result.Node] = describeCallError(result.Err)
+			missing[result.Node] = describeMissing(result.Err)
 			continue
 		}
 		points = append(points, result.Value)
@@ -74,6 +76,17 @@ func (s *ActivityService) ActivityHistory(
 		return api.ActivityHistory{}, errNotRead("the samples", servers[0], missing[servers[0]])
 	}
 	return api.ActivityHistory{Charts: activity.ChartsOf(rec, grid, grid.MostComplete(points), now), Missing: missing}, nil
+}
+
+const ramdUnreachable = "its ramd is unreachable"
+
+// describeMissing returns the reason why a response lacks a node. The node's condition has the cause of a failure to
+// connect, so it is not repeated.
+func describeMissing(err error) string {
+	if failure, ok := errors.AsType[*net.OpError](err); ok && failure.Op == "dial" {
+		return ramdUnreachable
+	}
+	return describeCallError(err)
 }
 
 // errNotRead returns the API error for a call that has failed.
@@ -172,7 +185,7 @@ func (s *ActivityService) Locks(ctx context.Context) (api.Locks, error) {
 	locks := api.Locks{At: time.Now().UTC(), Literals: literals, Sessions: []api.LockSession{}, Missing: map[string]string{}}
 	for _, result := range results {
 		if result.Err != nil {
-			locks.Missing[result.Node] = describeCallError(result.Err)
+			locks.Missing[result.Node] = describeMissing(result.Err)
 			continue
 		}
 		sessions, omitted := render.LockQueues(result.Node, result.Value)
@@ -199,7 +212,7 @@ func (s *ActivityService) Disks(ctx context.Context) (api.Disks, error) {
 	for _, name := range slices.Sorted(maps.Keys(rec.Members)) {
 		view := obs.Nodes[name]
 		if !view.Reachable {
-			disks.Missing[name] = "its ramd is unreachable"
+			disks.Missing[name] = ramdUnreachable
 			continue
 		}
 		node := disksOf(rec, view.Report.Displayed())

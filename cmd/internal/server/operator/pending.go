@@ -9,20 +9,30 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/planner"
+	"github.com/ramhq/ram/reconcile/source/approval"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/state/access"
 	"github.com/ramhq/ram/spec"
 )
 
+const uncheckedPlan = "This plan was made without checking the hosts, which requires the role admin. " +
+	"An admin may see other effects, because the checks show which clients and objects are affected."
+
 // Pending implements api.PageService.
 func (s *PageService) Pending(ctx context.Context) (api.PendingChange, error) {
 	rec, obs := s.store.Record(), s.leader.Observed()
 	change, desired := s.findPending(rec, currentPlan(rec, obs))
+	change.Reasons = approval.Reasons(change.Reasons)
 	if desired == nil {
 		return change, nil
 	}
 	isAdmin := api.HolderIn(ctx).Role.Includes(access.Admin)
-	if effects := rec.Source.Unapproved; isAdmin && change.Kind == api.PendingCommit && len(effects) > 0 {
+	effects := rec.Source.Unapproved
+	awaitsApproval := change.Kind == api.PendingCommit && len(effects) > 0
+	switch {
+	case awaitsApproval && !isAdmin:
+		change.Caveat = uncheckedPlan
+	case awaitsApproval:
 		// An approver must see the SQL and the objects that it affects, which only the hosts can determine.
 		obs.HostChecks = s.hosts.checkUnapproved(ctx, desired)
 		// The commit, its spec and its effects are all from rec, whatever the leader has fetched in the meantime.

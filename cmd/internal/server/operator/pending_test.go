@@ -85,6 +85,25 @@ func TestOnlyAnAdminIsOfferedAnApproval(t *testing.T) {
 		if (p.Approval != nil) != (role == access.Admin) {
 			t.Errorf("%s: approval %+v", role, p.Approval)
 		}
+		if (p.Caveat == "") != (role == access.Admin) {
+			t.Errorf("%s: caveat %q", role, p.Caveat)
+		}
+	}
+}
+
+func TestThatTheSpecChangesIsShownOnlyAsTheSoleReason(t *testing.T) {
+	for want, effects := range map[string][]string{
+		"changes the spec": {"changes the spec"},
+		"locks out app":    {"locks out app", "changes the spec"},
+	} {
+		cfg, _ := withWaitingCommit(t, "work_mem", "64MB")
+		rec := *cfg.Store.Record()
+		rec.Source.Unapproved = slices.Clone(effects)
+		cfg.Store.FSM.Set(&rec)
+		p, _ := pendingFor(t, cfg, access.Admin)
+		if !slices.Equal(p.Reasons, []string{want}) || !slices.Equal(p.Approval.Effects, effects) {
+			t.Errorf("%q: the reasons are %q, and the approval covers %q", effects, p.Reasons, p.Approval.Effects)
+		}
 	}
 }
 

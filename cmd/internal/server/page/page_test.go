@@ -238,7 +238,7 @@ func TestAHiddenPageDoesNotPoll(t *testing.T) {
 
 // pendingCommit returns the response of /pending for a commit that awaits approval.
 func pendingCommit(id, subject, effect string) string {
-	return fmt.Sprintf(`{"kind": "commit", "title": "Awaiting approval", "reasons": [],
+	return fmt.Sprintf(`{"kind": "commit", "title": "Awaiting approval", "reasons": [%[3]q],
 		"commit": {"id": %[1]q, "author": "Ann", "subject": %[2]q}, "approval": {"commit": %[1]q, "effects": [%[3]q]}}`,
 		id, subject, effect)
 }
@@ -269,6 +269,39 @@ func TestApproveCoversTheCommitInTheDialog(t *testing.T) {
 	}
 	if p.Eval("document.querySelector('#dialog-go').hidden") != "true" {
 		t.Error("the dialog offers the rejected approval again")
+	}
+}
+
+func TestADestructiveApprovalShowsWhatItDestroys(t *testing.T) {
+	p := open(t)
+	d := &ramd{}
+	url := d.start(t).URL
+	d.change(func(o *api.Overview) { o.Pending = "first" })
+	d.respond("/pending", `{"kind": "commit", "reasons": ["destroys database store"], "caveat": "Not checked.",
+		"commit": {"id": "1111111", "author": "Ann", "subject": "Drop store"}, "approval": {"commit": "1111111"},
+		"plan": {"summary": {"destructive": true}, "steps": [{"id": "objects", "summary": "update databases",
+			"sql": [{"sql": "DROP DATABASE store", "details": ["the database has 7.3 MB and 0 sessions"]}]}]}}`)
+	logIn(p, url+"/changes")
+	awaitText(p, "#waiting", "Not checked.")
+	p.Eval("document.querySelector('button[aria-label=Approve]').click()")
+	awaitText(p, "#dialog", "The database has 7.3 MB and 0 sessions.")
+	awaitText(p, "#dialog-go.danger", "Approve")
+}
+
+func TestTheCommandsOfARemedyAreSetAsCode(t *testing.T) {
+	p := open(t)
+	d := &ramd{}
+	url := d.start(t).URL
+	d.change(func(o *api.Overview) {
+		o.Status.Conditions = append(o.Status.Conditions, state.Condition{
+			Remedy: "run ramctrl switchover --to b, or ramctrl upgrade finalize to go on; ramctrl plan shows why",
+		})
+	})
+	logIn(p, url)
+	awaitText(p, ".remedy", "shows why")
+	const want = "ramctrl switchover --to b|ramctrl upgrade finalize|ramctrl plan"
+	if got := p.Eval("[...document.querySelectorAll('.remedy code')].map((e) => e.textContent).join('|')"); got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -40,9 +40,15 @@ export function showError(message) {
   render($("dialog-error"), message && sentence(message));
 }
 
+/** Marks the button that has just been offered as one that destroys data. */
+export function markDangerous() {
+  $("dialog-go").classList.add("danger");
+}
+
 /** Shows the main button, which calls act. Without arguments, it leaves only a button that closes the dialog. */
 export function offer(label, act) {
   const button = $("dialog-go");
+  button.classList.remove("danger");
   button.hidden = !act;
   button.disabled = false;
   button.textContent = label ?? "";

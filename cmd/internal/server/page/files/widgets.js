@@ -19,6 +19,19 @@ export const spoken = (text) => element("span", { class: "spoken" }, text);
 /** Returns a name or a command in a fixed-width font. */
 export const code = (text) => element("code", {}, text);
 
+// In the server's messages, a command ends at punctuation, or at one of the words with which a sentence goes on.
+const prose = /(?:adopts|after|and|as|describes|for|has|if|in|lists|on|once|or|prints|shows|that|to|until|when|with)(?!\S)/;
+const argument = /"[^"]*"|'[^']*'|[^\s,;()]*[^\s,;().:]/;
+const command = new RegExp(`\\b(ramctrl(?: (?!${prose.source})(?:${argument.source}))+)`);
+
+/** Returns a message as children for an element, with its ramctrl commands set as code. */
+export const withCommands = (text) => text.split(command).map((piece, i) => (i % 2 === 1 ? code(piece) : piece));
+
+/** Returns the next action for a problem. */
+export function remedyLine(text) {
+  return element("p", { class: "remedy" }, icon("arrow"), element("span", {}, withCommands(text)));
+}
+
 /** Returns a time in a format of format.js, with the full time as its tooltip. */
 export function time(at, format = moment) {
   return element("time", { datetime: new Date(at).toISOString(), title: inFull(at) }, format(at));
@@ -96,7 +109,7 @@ export function table({ label, columns, rows, keyOf }) {
 
 /** Returns a footnote for each node that a route could not read. missing maps nodes to reasons, or is undefined. */
 export function missingNodes(missing = {}) {
-  const note = ([node, reason]) => element("p", { class: "footnote" }, `Node ${node} was not read: ${reason}.`);
+  const note = ([node, reason]) => element("p", { class: "footnote" }, `No data from node ${node}: ${reason}.`);
   return Object.entries(missing).map(note);
 }
 

@@ -4,7 +4,7 @@ import { bytes, capital, second } from "../format.js";
 import { icon } from "../icons.js";
 import { panel } from "../panel.js";
 import { read } from "../readings.js";
-import { badge, bar, faint, list, missingNodes } from "../widgets.js";
+import { badge, bar, faint, list, missingNodes, remedyLine } from "../widgets.js";
 
 /** Returns the panel. */
 export function spacePanel() {
@@ -42,7 +42,7 @@ function retention(nodes) {
     "p",
     {},
     `WAL: ${sizes || "not measured"}. `,
-    holders.length === 0 && measured.length > 0 && faint("No slot or archive retains more."),
+    holders.length === 0 && measured.length > 0 && faint("No WAL is held back for a slot or the archive."),
   );
   return [summary, list("rows", holders)];
 }
@@ -52,7 +52,7 @@ function holderItem(node, { holder, bytes: size, remedy }) {
     "div",
     {},
     element("p", {}, element("span", { class: "bold" }, bytes(size)), ` on ${node}: ${holder}`),
-    remedy && element("p", { class: "remedy" }, icon("arrow"), element("span", {}, capital(remedy))),
+    remedy && remedyLine(capital(remedy)),
   );
   return element("li", {}, icon(remedy ? "warn" : "info"), description);
 }

@@ -5,7 +5,7 @@ import { element } from "../dom.js";
 import { exactly, millis, minute, second, sentence } from "../format.js";
 import { panel, refresher } from "../panel.js";
 import { read } from "../readings.js";
-import { callout, choice, code, facts, placeholder, time } from "../widgets.js";
+import { callout, choice, code, facts, placeholder, time, withCommands } from "../widgets.js";
 import { axis, spanChoice } from "./axis.js";
 import { commandsPanel } from "./commands.js";
 import { listPanel } from "./list.js";
@@ -86,7 +86,8 @@ function schedule(lines) {
   for (const { name, text } of lines) {
     if (name || pairs.length === 0) pairs.push([name, []]);
     const [, values] = pairs.at(-1);
-    values.push(element("p", {}, colored(text)));
+    const pieces = colored(text).map((piece) => (typeof piece === "string" ? withCommands(piece) : piece));
+    values.push(element("p", {}, pieces.flat()));
   }
   return facts(pairs, "facts schedule");
 }

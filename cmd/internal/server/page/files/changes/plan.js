@@ -2,7 +2,7 @@
 import { element } from "../dom.js";
 import { capital, sentence } from "../format.js";
 import { icon } from "../icons.js";
-import { callout, faint, list, part, scroller } from "../widgets.js";
+import { callout, code, faint, list, part, scroller } from "../widgets.js";
 import { diff } from "./diff.js";
 
 /** Returns the parts of a plan. */
@@ -22,6 +22,16 @@ export function planParts({ changes, effects, steps, blocked, warnings }) {
 export function effect({ text, detail, cleared }) {
   const description = element("p", {}, capital(text), detail && [" ", faint(`(${detail})`)]);
   return element("li", {}, icon(cleared ? "info" : "warn"), description);
+}
+
+/** Returns the statements of a plan that have details about what they destroy, or nothing if there are none. */
+export function destructiveStatements(plan) {
+  const statements = (plan?.steps ?? []).flatMap(({ sql }) => sql ?? []).filter(({ details }) => details?.length > 0);
+  const item = ({ sql, details }) => {
+    const lines = details.map((text) => element("p", {}, sentence(text)));
+    return element("li", {}, icon("bad"), element("div", {}, code(sql), lines));
+  };
+  return list("effects", statements.map(item));
 }
 
 function step({ id, summary, reason, interrupts, destroys, waiting_for: waitingFor, details, sql }) {

@@ -11,10 +11,7 @@ export const changesView = {
   title: "Changes",
   path: "/changes",
   draw,
-  news(overview) {
-    if (overview.pending) return "a change is waiting";
-    return isRollingOut(overview) && "a rollout is in progress";
-  },
+  news: (overview) => overview.pending && "a change is waiting",
 };
 
 const isRollingOut = (overview) => overview.rollout?.state === "running";

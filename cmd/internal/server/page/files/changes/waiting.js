@@ -1,6 +1,6 @@
 // The change that has not been applied yet, and its approval.
 import { post } from "../cluster.js";
-import { actionButton, offerChange, openDialog, showContent } from "../dialog.js";
+import { actionButton, markDangerous, offerChange, openDialog, showContent } from "../dialog.js";
 import { element } from "../dom.js";
 import { ago, capital, minute, sentence } from "../format.js";
 import { panel } from "../panel.js";
@@ -8,7 +8,7 @@ import { read } from "../readings.js";
 import { badge, callout, code, facts, faint, list, nothing, part, time } from "../widgets.js";
 import { commitId, commitSummary } from "./commit.js";
 import { diff } from "./diff.js";
-import { effect, planParts } from "./plan.js";
+import { destructiveStatements, effect, planParts } from "./plan.js";
 
 /** Returns the panel for the reading of the overview. */
 export function waitingPanel(overviewReading) {
@@ -41,7 +41,7 @@ function nothingWaits(status) {
 }
 
 function description(reading, source) {
-  const { commit, by, reasons, summary, plan, approval, command, tone } = reading.data;
+  const { commit, by, reasons, summary, caveat, plan, approval, command, tone } = reading.data;
   const mayApprove = approval && !reading.isOld;
   const head = element(
     "div",
@@ -56,6 +56,7 @@ function description(reading, source) {
   return [
     head,
     summary && element("p", {}, sentence(summary)),
+    caveat && callout("info", caveat),
     command && !approval && nextStep(command, awaitsApproval),
     part(question, reasons.length > 0 && callout(tone || "info", reasons.map(reason))),
     plan && planParts(plan),
@@ -70,26 +71,29 @@ function nextStep(command, awaitsApproval) {
 
 /** Opens the dialog. The request is taken from the same response as the text, even if a newer one arrives. */
 function confirmApproval(reading) {
-  const { commit, plan, summary, approval } = reading.data;
-  const effects = (approval.effects ?? []).map((text) => effect({ text }));
+  const { commit, plan, reasons, summary, approval } = reading.data;
+  const effects = reasons.map((text) => effect({ text }));
   openDialog("Approve this commit");
   showContent({
     prompt: "The approval covers only this commit and these effects. A later commit needs its own.",
     details: [
       commitSummary(commit),
       part("Effects", list("effects", effects)),
+      part("What is destroyed", destructiveStatements(plan)),
       part("Changes to the spec", diff(plan?.changes)),
       summary && element("p", { class: "bold" }, sentence(summary)),
     ],
   });
   offerChange("Approve", () => post("source/approve", approval).finally(() => reading.refresh()));
+  if (plan?.summary?.destructive) markDangerous();
 }
 
 function sourceFacts(status) {
   if (!status) return element("p", { class: "footnote" }, "This cluster follows no Git repository.");
   const pairs = [
     ["Repository", code(status.url)],
-    ["Follows", [capital(status.ref), ", ", code(status.path)]],
+    ["Follows", capital(status.ref)],
+    status.path !== "." && ["Path", code(status.path)],
     status.commit && ["Applied", commitId(status.commit)],
     status.fetched_at && ["Fetched", time(status.fetched_at, ago)],
   ];

@@ -11,14 +11,25 @@ const ranges = [
   { name: "day", label: "24 hours", period: "24h", every: 60 * second },
 ];
 
-const defaultRange = ranges[1];
+const [quarterRange, hourRange] = ranges;
 
-const chosenRange = () => ranges.find(({ name }) => name === parameter("range")) ?? defaultRange;
+/** The range if the URL has none. It is set once, so that the charts do not change their scale by themselves. */
+let defaultRange;
+
+/** Chooses the default from the reading of an hour: a young cluster would fill only a small part of that. */
+function chooseDefault({ data }) {
+  if (!data) return;
+  const older = data.active.values.slice(0, Math.floor(0.75 * data.active.values.length));
+  defaultRange ??= older.some((value) => value !== null) ? hourRange : quarterRange;
+}
+
+const chosenRange = () => ranges.find(({ name }) => name === parameter("range")) ?? defaultRange ?? hourRange;
 
 /** Returns the reading of the chosen range for a node, or for the primary of each moment if node is undefined. */
 export function readHistory(node) {
   const { period, every } = chosenRange();
-  return read(withQuery("activity/history", { period, node }), { every, timeout: 20 * second });
+  const onResult = period === hourRange.period ? chooseDefault : undefined;
+  return read(withQuery("activity/history", { period, node }), { every, timeout: 20 * second, onResult });
 }
 
 /** Returns the links that choose the range. */

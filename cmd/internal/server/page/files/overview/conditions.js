@@ -2,7 +2,7 @@
 import { element } from "../dom.js";
 import { icon } from "../icons.js";
 import { panel } from "../panel.js";
-import { code, list, nothing, spoken, time, toneOf } from "../widgets.js";
+import { code, list, nothing, remedyLine, spoken, time, toneOf } from "../widgets.js";
 
 /** Returns the panel for the reading of the overview. */
 export function conditionsPanel(reading) {
@@ -19,7 +19,7 @@ function item(condition) {
     "div",
     {},
     element("p", {}, label, node && `node ${node}: `, message, " ", tag),
-    remedy && element("p", { class: "remedy" }, icon("arrow"), element("span", {}, remedy)),
+    remedy && remedyLine(remedy),
     detail && element("details", {}, element("summary", {}, "Details"), detail),
   );
   return element("li", { "data-key": `${condition.code} ${node} ${subject}` }, icon(toneOf(severity)), body);

@@ -12,6 +12,7 @@ const charts = [
   {
     id: "chart-commits",
     label: "Commits per second",
+    note: "including ramd's own",
     field: "commits",
     format: decimal,
     formatAxis: compact,
@@ -44,13 +45,14 @@ export function loadPanel() {
 }
 
 function titledChart(options, history) {
-  const { label, field, format, topFor } = options;
+  const { label, note, field, format, topFor } = options;
   const { values, latest, peak } = history[field];
+  const hasValues = values.some((value) => value !== null);
   const title = element(
     "div",
     { class: "chart-title" },
     element("h3", {}, label),
-    values.some((value) => value !== null) && faint(`peak ${format(peak)}`),
+    faint([note, hasValues && `peak ${format(peak)}`].filter(Boolean).join(" · ")),
     latest === null ? faint("no current value") : element("span", { class: "latest" }, format(latest)),
   );
   return element(

@@ -110,6 +110,7 @@ function factsOf(node, site) {
   const { details } = node;
   const isPrimary = node.role === "primary";
   const isStandby = node.role === "standby";
+  const isWaiting = isStandby && node.state !== "unreachable" && details.upstream && !details.streams;
   return [
     details.pooler && ["Pooler", details.pooler],
     site && ["Site", site.active ? site.name : `${site.name} (passive)`],
@@ -118,7 +119,7 @@ function factsOf(node, site) {
     isStandby && ["Replay lag", details.lag],
     isStandby && node.sync && ["Sync", node.sync],
     node.timeline > 0 && ["Timeline", node.timeline],
-    !isPrimary && details.upstream && !details.streams && ["Waits for", details.upstream],
+    isWaiting && ["Waits for", details.upstream],
   ];
 }
 
