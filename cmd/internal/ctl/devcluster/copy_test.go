@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ramhq/ram/pg/pgtest/testenv"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -21,7 +22,7 @@ func TestTheCopyRunsNoProgramOfACommit(t *testing.T) {
 	must(exec.Command("git", "init", "--quiet", top).Run())
 	for _, dir := range []string{"committed", "built"} {
 		must(os.Mkdir(filepath.Join(top, dir), 0o755))
-		must(os.WriteFile(filepath.Join(top, dir, "postgres"), nil, 0o755))
+		must(testenv.WriteProgram(filepath.Join(top, dir, "postgres"), nil))
 		must(os.Symlink(dir, filepath.Join(top, "link-to-"+dir)))
 	}
 	must(exec.Command("git", "-C", top, "add", "committed").Run())
