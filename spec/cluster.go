@@ -207,14 +207,12 @@ type Node struct {
 	//
 	// Default: 15% of the disk, but at most "20GB"
 	MinFreeSpace pg.Bytes `json:"min_free_space,omitempty"`
-	// Workers is the number of chunks that the node compresses concurrently for a backup, and the number of
-	// concurrent uploads for a backup and downloads for a restore or a verification. Raise it for a distant object
-	// store. Each worker needs up to 20 MB of memory.
+	// Workers sets the parallelism of the node's backups, verifications, restores and WAL archiving. Each worker uses up
+	// to one processor, two connections to the store and 32 MB of memory. Raise it for a distant object store.
 	//
 	// Allowed: 1 to 128
 	//
-	// Default: for compression, all processors up to 4, or half of them up to 16; for downloads, twice the number of
-	// processors, from 4 to 32
+	// Default: the number of processors, from 2 to 32
 	Workers int `json:"workers,omitempty"`
 	// Witness makes the node a Raft voter that runs no PostgreSQL server and has no data files.
 	Witness bool `json:"witness,omitempty"`

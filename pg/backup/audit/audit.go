@@ -34,7 +34,7 @@ type Options struct {
 	Suspects []string
 
 	Node     string // for the results of damaged backups
-	Workers  int    // concurrent reads; at least 1
+	Workers  int    // determines the concurrent reads, as in backup.Transfers
 	Progress func(read pg.Bytes)
 }
 
@@ -154,7 +154,7 @@ func (a *run) readSelected(ctx context.Context) error {
 			turn = append(turn, i)
 		}
 	}
-	for batch := range slices.Chunk(selected, a.Workers) {
+	for batch := range slices.Chunk(selected, backup.Transfers(a.Workers)) {
 		if err := a.read(ctx, batch); err != nil {
 			return err
 		}
@@ -163,7 +163,7 @@ func (a *run) readSelected(ctx context.Context) error {
 		return nil
 	}
 	limit, deadline := a.Read+a.Bytes, time.Now().Add(a.Time)
-	for batch := range slices.Chunk(turn, a.Workers) {
+	for batch := range slices.Chunk(turn, backup.Transfers(a.Workers)) {
 		a.record.Next = a.objects[batch[0]].Object
 		if a.Read >= limit || time.Now().After(deadline) {
 			return nil

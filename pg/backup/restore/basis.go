@@ -25,9 +25,9 @@ func (f *fileFetcher) reuseBasis(ctx context.Context) ([]blocks.Request, error) 
 		return requests, nil
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(f.options.Workers)
-	buffers := make(chan []byte, f.options.Workers)
-	for range f.options.Workers {
+	group.SetLimit(f.options.downloads())
+	buffers := make(chan []byte, f.options.downloads())
+	for range f.options.downloads() {
 		buffers <- make([]byte, compareBlocks*blocks.Size)
 	}
 	for i := range requests {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -51,7 +50,7 @@ type Options struct {
 	Basis string
 	// NoFlush omits the flush of the file systems, which also waits for the writes of all other processes.
 	NoFlush bool
-	// Workers is the number of concurrent downloads. Zero means twice the number of processors, from 4 to 32.
+	// Workers determines the number of concurrent downloads, as in backup.Transfers.
 	Workers int
 	// Progress, if not nil, is called with the bytes written so far and the total, every 200 ms and once at the end. It
 	// is never called concurrently.
@@ -62,8 +61,7 @@ type Options struct {
 	linkedWAL string
 }
 
-// defaultWorkers exceeds the number of processors, because downloads also wait for the store.
-func defaultWorkers() int { return min(max(2*runtime.GOMAXPROCS(0), 4), 32) }
+func (o *Options) downloads() int { return backup.Transfers(o.Workers) }
 
 // ErrNoSpace is returned when a file system has too little free space, usually before Fetch has written anything. The
 // message includes the required and available bytes, if known.
@@ -80,9 +78,6 @@ var ErrNoSpace = errors.New("not enough free space")
 func Fetch(ctx context.Context, o Options) error {
 	if err := o.Entry.CheckUsable(); err != nil {
 		return err
-	}
-	if o.Workers <= 0 {
-		o.Workers = defaultWorkers()
 	}
 	// Earlier versions of ram have listed in-place tablespaces too. They stay in the data directory.
 	o.Entry.Tablespaces = slices.DeleteFunc(slices.Clone(o.Entry.Tablespaces), func(t backup.Tablespace) bool {

@@ -38,8 +38,8 @@ const (
 	batchFiles   = 500
 	batchExtents = 1 << 17
 	batchBytes   = 2 << 30
-	// workerBytes raises batchBytes for many workers, so that each gets several ranges before it waits for the others.
-	workerBytes = 128 << 20
+	// downloadBytes raises batchBytes for many downloads, so that each gets several ranges before it waits for the others.
+	downloadBytes = 128 << 20
 )
 
 // batch collects the requests of consecutive files.
@@ -50,12 +50,12 @@ type batch struct {
 }
 
 // add adds a request and reports whether the batch is full.
-func (b *batch) add(r blocks.Request, workers int) (full bool) {
+func (b *batch) add(r blocks.Request, downloads int) (full bool) {
 	b.requests = append(b.requests, r)
 	b.extents += len(r.File.Extents)
 	b.bytes += r.File.Size
 	return len(b.requests) >= batchFiles || b.extents >= batchExtents ||
-		b.bytes >= max(batchBytes, int64(workers)*workerBytes)
+		b.bytes >= max(batchBytes, int64(downloads)*downloadBytes)
 }
 
 // fetchFiles restores the files in the map of a backup.
@@ -196,7 +196,7 @@ func (f *fileFetcher) add(ctx context.Context, file blocks.File) error {
 	}
 	counted := &countedFile{targetFile: to, size: file.Size, done: &f.done}
 	f.open = append(f.open, counted)
-	if f.batch.add(blocks.Request{File: file, To: counted}, f.options.Workers) {
+	if f.batch.add(blocks.Request{File: file, To: counted}, f.options.downloads()) {
 		return f.flush(ctx)
 	}
 	return nil
@@ -209,7 +209,7 @@ func (f *fileFetcher) flush(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := f.from.Read(ctx, requests, f.options.Workers); err != nil {
+	if err := f.from.Read(ctx, requests, f.options.downloads()); err != nil {
 		return err
 	}
 	for _, file := range f.open {

@@ -72,7 +72,7 @@ func CheckStored(
 	if err := e.CheckUsable(); err != nil {
 		return err
 	}
-	if err := checkStored(ctx, r, e, cmp.Or(workers, defaultWorkers()), progress); err != nil {
+	if err := checkStored(ctx, r, e, workers, progress); err != nil {
 		return fmt.Errorf("backup %s: %w", e.ID, err)
 	}
 	return nil
@@ -99,7 +99,7 @@ func checkStored(
 	defer stop()
 	faults := make([]error, len(objects))
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(workers)
+	group.SetLimit(backup.Transfers(workers))
 	for i, object := range objects {
 		group.Go(func() error {
 			err := CheckObject(ctx, r, object, func(n int) { done.Add(int64(n)) })

@@ -61,7 +61,7 @@ func (q quarterRandom) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// BenchmarkWorkers restores 1 GB from a distant store with 16 workers and with 4, the default on two processors.
+// BenchmarkWorkers restores 1 GB from a distant store with 16 workers and with 4.
 func BenchmarkWorkers(b *testing.B) {
 	check := func(err error) {
 		if err != nil {

@@ -26,7 +26,7 @@ func (r Runner) readRetained(
 	ctx context.Context, job state.Job, repository *backup.Repository, suspect pg.LSN, result *state.JobResult,
 	progress Progress,
 ) error {
-	o := audit.Options{All: job.All, Node: r.env.Node, Workers: max(r.env.Workers(), 4)}
+	o := audit.Options{All: job.All, Node: r.env.Node, Workers: r.env.Workers()}
 	o.Progress = func(done pg.Bytes) { progress("reading retained objects", done, 0) }
 	if job.Schedule != "" {
 		o.Bytes = turnBytes

@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
@@ -43,13 +44,14 @@ type Environment struct {
 // Record returns this node's copy of the cluster state, which must not be modified.
 func (env *Environment) Record() *state.Record { return env.Repositories.Record() }
 
-// Workers returns spec.Node.Workers of this node, or zero for the default.
+// Workers returns spec.Node.Workers of this node in the current spec, or else the default of this host. It is at least 1.
 func (env *Environment) Workers() int {
-	if c := env.Record().Spec; c != nil {
-		node, _ := c.Node(env.Node)
-		return node.Workers
+	c := env.Record().Spec
+	if c == nil {
+		return backup.DefaultWorkers()
 	}
-	return 0
+	node, _ := c.Node(env.Node)
+	return cmp.Or(node.Workers, backup.DefaultWorkers())
 }
 
 // DataDirOf returns the data directory of a server. By default it is inside ramd's own directory.

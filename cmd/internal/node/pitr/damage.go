@@ -59,7 +59,8 @@ func RecordDamage(ctx context.Context, env *local.Environment, repository, id st
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	if err := env.Repositories.RecordDamage(ctx, repository, audit.Options{Suspects: suspects, Node: env.Node}); err != nil {
+	o := audit.Options{Suspects: suspects, Node: env.Node, Workers: env.Workers()}
+	if err := env.Repositories.RecordDamage(ctx, repository, o); err != nil {
 		env.Log.Info().Err(err).Str("repository", repository).Msg("the damage that a restore has found is not recorded")
 	}
 }

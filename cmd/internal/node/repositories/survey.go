@@ -98,7 +98,6 @@ func (s Set) RecordDamage(ctx context.Context, name string, o audit.Options) err
 		return err
 	}
 	defer r.Close()
-	o.Workers = 4
 	o.Progress = func(pg.Bytes) {}
 	_, err = audit.Run(ctx, r, o)
 	return err
