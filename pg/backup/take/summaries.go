@@ -105,7 +105,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func (r *receiver) receiveChanges(tablespace uint32, sent string, h *tar.Header, content io.Reader) error {
 	dir, base := path.Split(path.Clean(sent))
 	name := dir + strings.TrimPrefix(base, incrementalPrefix)
-	relation, segment, ok := pg.ParseMainFork(name)
+	file, ok := pg.ParseRelationFile(name)
+	relation, segment := file.Relation, file.Segment
 	if !ok {
 		return fmt.Errorf("the server sent only changes of %s, which is not a main fork", name)
 	}
