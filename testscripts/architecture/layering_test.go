@@ -25,8 +25,8 @@ const modulePath = "github.com/ramhq/ram"
 // A name that ends in "/..." stands for everything below it.
 var levels = [][]string{
 	0: {
-		"pg", "pg/hba", "pg/base/backoff", "pg/base/clock", "pg/base/sysuser", "pg/base/secretfile", "pg/base/strictjson",
-		"pg/backup/objstore", "pg/backup/zstdenc",
+		"pg", "pg/hba", "pg/base/backoff", "pg/base/clock", "pg/base/pace", "pg/base/sysuser", "pg/base/secretfile",
+		"pg/base/strictjson", "pg/backup/objstore", "pg/backup/zstdenc",
 		"reconcile/config", "reconcile/monitor", "reconcile/review", "reconcile/routing", "reconcile/source", // only documentation
 	},
 	1: {
