@@ -45,6 +45,8 @@ type Command struct {
 	LeavesProcesses bool
 	// MinStallTimeout raises Runner.StallTimeout for a program that legitimately waits for a long time.
 	MinStallTimeout time.Duration
+	// LowPriority makes the program and its children yield the processors and the disks to other processes.
+	LowPriority bool
 }
 
 // Runner runs the programs of one installation as one system user.
@@ -112,6 +114,9 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 			return
 		}
 		go r.watchProgress(running, c, cmd.Process.Pid, kill)
+		if c.LowPriority {
+			go keepPriorityLow(running, cmd.Process.Pid)
+		}
 		// The process is reaped only after killGroup, which needs its ID to stay reserved.
 		awaitExit(cmd.Process.Pid)
 		_ = stderrPipe.SetReadDeadline(time.Now().Add(outputDelay))
