@@ -9,7 +9,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"sync/atomic"
 	"testing"
 
 	"github.com/ramhq/ram/pg/backup"
@@ -137,14 +136,14 @@ func TestBlocksThatChangeBeforeTheyAreSharedAreOverwritten(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		to, content := &countedFile{targetFile: &diskFile{File: file}, done: new(atomic.Int64)}, want[blocks.Size:]
+		to, content := &countedFile{targetFile: &diskFile{File: file}, add: func(int64) {}}, want[blocks.Size:]
 		if err := errors.Join(to.copyFrom(copyingFile{bytes.NewReader(present)}, content, blocks.Size), file.Close()); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := os.ReadFile(file.Name()); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s: the file differs from the backup: %v", name, err)
 		}
-		if got := to.done.Load(); got != int64(len(content)) {
+		if got := to.written.Load(); got != int64(len(content)) {
 			t.Errorf("%s: %d bytes were counted, want %d", name, got, len(content))
 		}
 	}

@@ -55,7 +55,10 @@ type Options struct {
 	// Progress, if not nil, is called with the bytes written so far and the total, every 200 ms and once at the end. It
 	// is never called concurrently.
 	Progress func(done, total pg.Bytes)
-	Logger   zerolog.Logger
+	// Pace, if not nil, is called concurrently after about each megabyte with its size, and may delay the work. It must
+	// return when ctx is done.
+	Pace   func(ctx context.Context, bytes int) error
+	Logger zerolog.Logger
 
 	// linkedWAL is the target of the link pg_wal in Dir, or empty. Fetch sets it.
 	linkedWAL string

@@ -194,7 +194,7 @@ func (f *fileFetcher) add(ctx context.Context, file blocks.File) error {
 	if err != nil {
 		return err
 	}
-	counted := &countedFile{targetFile: to, size: file.Size, done: &f.done}
+	counted := &countedFile{targetFile: to, size: file.Size, add: func(n int64) { f.advance(ctx, n) }}
 	f.open = append(f.open, counted)
 	if f.batch.add(blocks.Request{File: file, To: counted}, f.options.downloads()) {
 		return f.flush(ctx)
@@ -220,12 +220,24 @@ func (f *fileFetcher) flush(ctx context.Context) error {
 	return err
 }
 
-// countedFile is a file that adds the number of bytes written to done.
+// paceBytes is the interval between calls of Options.Pace.
+const paceBytes = 1 << 20
+
+// advance counts restored bytes, and waits until the work may continue. It is safe for concurrent use.
+func (f *fileFetcher) advance(ctx context.Context, bytes int64) {
+	done := f.done.Add(bytes)
+	intervals := done/paceBytes - (done-bytes)/paceBytes
+	if f.options.Pace != nil && intervals > 0 {
+		_ = f.options.Pace(ctx, int(intervals*paceBytes)) // the readers detect a cancellation themselves
+	}
+}
+
+// countedFile is a file that passes the number of bytes written to add.
 type countedFile struct {
 	targetFile
 	size    int64
 	written atomic.Int64
-	done    *atomic.Int64
+	add     func(bytes int64)
 }
 
 // WriteAt implements io.WriterAt.
@@ -237,5 +249,5 @@ func (c *countedFile) WriteAt(p []byte, offset int64) (int, error) {
 
 func (c *countedFile) count(n int) {
 	c.written.Add(int64(n))
-	c.done.Add(int64(n))
+	c.add(int64(n))
 }
