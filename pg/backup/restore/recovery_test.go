@@ -2,8 +2,10 @@ package restore
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -11,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
@@ -228,6 +231,41 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 			t.Errorf("remaining: %v", beside)
 		}
 	})
+	t.Run("a second recovery begins with exactly the files of the backup", func(t *testing.T) {
+		var fetched []map[string][sha256.Size]byte
+		o := inScratch
+		o.Fetch = func(ctx context.Context, dir string) error {
+			scratch := filepath.Dir(dir)
+			if _, err := os.Stat(filepath.Join(dir, "base", "1", "1259")); (err == nil) != (len(fetched) > 0) {
+				t.Errorf("after %d fetches, the file of a catalog gives %v; want it to be reused", len(fetched), err)
+			}
+			err := Fetch(ctx, Options{
+				Repository: r, Entry: e, Dir: dir, User: a.SystemUser(), Resume: true, Logger: zerolog.Nop(),
+				Tablespace: func(backup.Tablespace) string { return filepath.Join(scratch, "tablespaces", "only") },
+			})
+			fetched = append(fetched, digestsBelow(t, dir, filepath.Join(scratch, "tablespaces")))
+			return err
+		}
+		err := a.Recovery.WithVerifier(t.Context(), "", func(v *recovery.Verifier) error {
+			if _, err := v.Verify(t.Context(), o); err != nil {
+				return err
+			}
+			// Replay can also extend, shorten, create and remove files.
+			base := a.DataDir() + ".ram-verify/data/base"
+			if err := errors.Join(os.Truncate(base+"/1/1259", 1<<20), os.Truncate(base+"/1/1249", 8192), os.Remove(base+"/1/1247"),
+				a.SystemUser().WriteFile(base+"/1/99999", nil), a.SystemUser().MakeDir(base+"/99999")); err != nil {
+				return err
+			}
+			_, err := v.Verify(t.Context(), o)
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if diff := cmp.Diff(fetched[0], fetched[1]); diff != "" {
+			t.Errorf("(-first +second):\n%s", diff)
+		}
+	})
 	t.Run("verification does not overwrite the server's tablespace", func(t *testing.T) {
 		o := inScratch
 		o.Fetch = func(ctx context.Context, dir string) error {
@@ -266,4 +304,25 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 			t.Error("the failed restore left a data directory")
 		}
 	})
+}
+
+// digestsBelow returns the digest of each file below some directories, and zero for any other entry.
+func digestsBelow(t *testing.T, dirs ...string) map[string][sha256.Size]byte {
+	t.Helper()
+	digests := map[string][sha256.Size]byte{}
+	add := func(path string, entry fs.DirEntry, err error) error {
+		digests[path] = [sha256.Size]byte{}
+		if err != nil || !entry.Type().IsRegular() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		digests[path] = sha256.Sum256(content)
+		return err
+	}
+	for _, dir := range dirs {
+		if err := filepath.WalkDir(dir, add); err != nil {
+			t.Error(err)
+		}
+	}
+	return digests
 }

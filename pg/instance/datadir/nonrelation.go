@@ -31,7 +31,18 @@ func PostgresFilePattern() string { return relationName.String() + "|" + without
 //
 // See https://www.postgresql.org/docs/current/storage-file-layout.html.
 func NonRelationFiles(as sysuser.User, dir string, major int) ([]string, error) {
-	l := &foreignLister{as: as}
+	l := listDatabaseFiles(as, dir, major)
+	return l.foreign, l.err
+}
+
+// RelationFiles is like NonRelationFiles, but returns the files of the relations, sorted by name within each directory.
+func RelationFiles(as sysuser.User, dir string, major int) ([]string, error) {
+	l := listDatabaseFiles(as, dir, major)
+	return l.relations, l.err
+}
+
+func listDatabaseFiles(as sysuser.User, dir string, major int) *fileLister {
+	l := &fileLister{as: as}
 	l.addRelations(filepath.Join(dir, "global"))
 	l.addDatabases(filepath.Join(dir, "base"))
 	tablespaces := filepath.Join(dir, "pg_tblspc")
@@ -43,18 +54,18 @@ func NonRelationFiles(as sysuser.User, dir string, major int) ([]string, error) 
 			}
 		}
 	}
-	return l.found, l.err
+	return l
 }
 
-// foreignLister collects the results of NonRelationFiles.
-type foreignLister struct {
-	as    sysuser.User
-	found []string
-	err   error
+// fileLister collects the results of NonRelationFiles and RelationFiles.
+type fileLister struct {
+	as                 sysuser.User
+	foreign, relations []string
+	err                error
 }
 
 // entries follows a link to a directory. A directory that was removed meanwhile is empty.
-func (l *foreignLister) entries(dir string) []fs.DirEntry {
+func (l *fileLister) entries(dir string) []fs.DirEntry {
 	entries, err := l.as.ReadDir(dir)
 	if !errors.Is(err, fs.ErrNotExist) {
 		l.err = errors.Join(l.err, err)
@@ -62,14 +73,14 @@ func (l *foreignLister) entries(dir string) []fs.DirEntry {
 	return entries
 }
 
-func (l *foreignLister) add(path string) {
+func (l *fileLister) add(path string) {
 	if !withoutPages.MatchString(filepath.Base(path)) {
-		l.found = append(l.found, path)
+		l.foreign = append(l.foreign, path)
 	}
 }
 
 // addDatabases searches a directory that has a subdirectory for each database.
-func (l *foreignLister) addDatabases(dir string) {
+func (l *fileLister) addDatabases(dir string) {
 	for _, entry := range l.entries(dir) {
 		path := filepath.Join(dir, entry.Name())
 		if oidName.MatchString(entry.Name()) {
@@ -81,10 +92,12 @@ func (l *foreignLister) addDatabases(dir string) {
 }
 
 // addRelations searches the directory of one database, or that of the shared catalogs.
-func (l *foreignLister) addRelations(dir string) {
+func (l *fileLister) addRelations(dir string) {
 	for _, entry := range l.entries(dir) {
 		if entry.IsDir() || !relationName.MatchString(entry.Name()) {
 			l.add(filepath.Join(dir, entry.Name()))
+		} else {
+			l.relations = append(l.relations, filepath.Join(dir, entry.Name()))
 		}
 	}
 }

@@ -5,18 +5,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"golang.org/x/sync/errgroup"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// indexesQuery lists the B-tree indexes that have storage, the largest first. It omits those of temporary tables, whose
-// sessions have ended.
+// indexesQuery lists the B-tree indexes that have storage, with the bytes of the index and its table. It omits those of
+// temporary tables, whose sessions have ended. relpages may be outdated, and pg_relation_size would open each relation,
+// so the size of the first file is the lower limit.
 const indexesQuery = `
-SELECT i.indexrelid, format('%I.%I', n.nspname, c.relname)
+SELECT i.indexrelid, format('%I.%I', n.nspname, c.relname),
+  greatest(c.relpages * current_setting('block_size')::int8, (pg_stat_file(pg_relation_filepath(c.oid), true)).size) +
+  greatest(t.relpages * current_setting('block_size')::int8, (pg_stat_file(pg_relation_filepath(t.oid), true)).size)
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_class t ON t.oid = i.indrelid
   JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_am a ON a.oid = c.relam
 WHERE a.amname = 'btree' AND i.indisvalid AND i.indisready AND c.relkind = 'i'
@@ -26,7 +33,13 @@ ORDER BY c.relpages DESC, i.indexrelid`
 type btreeIndex struct {
 	OID  uint32
 	Name string
+	// Bytes is the size of the index and its table, both of which its check reads.
+	Bytes int64
 }
+
+// sessionMemory is the maintenance_work_mem of a session. It limits the Bloom filter with which amcheck compares an index
+// with its table, and so determines how likely a missing entry is found in an index of many million rows.
+const sessionMemory = 128 * pg.MB
 
 // session opens a superuser session on the temporary server, in a default database if database is empty. It leaves
 // search_path unchanged, because index expressions may depend on it. Event triggers do not fire.
@@ -40,7 +53,7 @@ func (s *tempServer) session(ctx context.Context, database string) (*pgx.Conn, e
 		config.Port = uint16(s.port)
 		delete(config.RuntimeParams, "search_path")
 		config.RuntimeParams["session_replication_role"] = "replica"
-		config.RuntimeParams["maintenance_work_mem"] = "128MB"
+		config.RuntimeParams["maintenance_work_mem"] = sessionMemory.String()
 		return pgx.ConnectConfig(ctx, config)
 	})
 	if err != nil {
@@ -49,32 +62,139 @@ func (s *tempServer) session(ctx context.Context, database string) (*pgx.Conn, e
 	return conn, nil
 }
 
-// checkAllIndexes compares every index in every database with its table.
-func (s *tempServer) checkAllIndexes(ctx context.Context, progress func(RecoveryProgress), checked *Checked) error {
-	report(progress, RecoveryProgress{Phase: PhaseIndexes})
-	databases, err := s.databases(ctx)
+// checkAllIndexes compares every index in every database with its table, in concurrent sessions.
+func (s *tempServer) checkAllIndexes(ctx context.Context, sessions int, checked *Checked) error {
+	report(s.progress, RecoveryProgress{Phase: PhaseIndexes})
+	databases, err := s.prepareDatabases(ctx, sessions)
 	if err != nil {
 		return err
 	}
-	var failed failedIndexes
-	for _, database := range databases {
-		if err := s.checkDatabase(ctx, database, progress, checked, &failed); err != nil {
-			return err
+	var checks []*indexCheck
+	for _, d := range databases {
+		if d.function == "" {
+			checked.Skipped = append(checked.Skipped, d.name)
+			s.r.dir.Logger.Warn().Str("database", d.name).Msg("extension amcheck is not available: the indexes of the backup are not checked")
+			continue
+		}
+		for _, index := range d.indexes {
+			checks = append(checks, &indexCheck{database: d, index: index})
 		}
 	}
-	if len(failed.damaged) > 0 {
-		return fmt.Errorf("%w: %s", ErrCorrupt, listIndexes(failed.damaged))
+	err = s.runChecks(ctx, largestFirst(checks), sessions)
+	// The results are in the order of the databases, whichever session has checked them.
+	var damaged, unchecked, interrupted []string
+	for _, c := range checks {
+		switch pgErr, fromServer := errors.AsType[*pgconn.PgError](c.err); {
+		case c.passed:
+			checked.Indexes++
+		case c.interrupted:
+			interrupted = append(interrupted, c.String())
+		case isCorrupt(c.err):
+			damaged = append(damaged, c.String()+": "+describePgError(pgErr))
+		case fromServer:
+			unchecked = append(unchecked, c.String()+": "+describePgError(pgErr))
+		}
 	}
-	if len(failed.unchecked) > 0 {
-		return fmt.Errorf("%w: could not check %s", ErrUnchecked, listIndexes(failed.unchecked))
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil {
+		// The crash of one session ends all others, so any of these indexes may be the cause.
+		return fmt.Errorf("%s: %w", strings.Join(interrupted, "; "), err)
+	}
+	checked.Databases = len(databases) - len(checked.Skipped)
+	if len(damaged) > 0 {
+		return fmt.Errorf("%w: %s", ErrCorrupt, listIndexes(damaged))
+	}
+	if len(unchecked) > 0 {
+		return fmt.Errorf("%w: could not check %s", ErrUnchecked, listIndexes(unchecked))
 	}
 	return nil
 }
 
-// failedIndexes describes the indexes that have not passed their check.
-type failedIndexes struct {
-	// damaged are those for which PostgreSQL has reported corruption, and unchecked those with any other error.
-	damaged, unchecked []string
+// indexCheck is the check of one index. It has no result if it has not begun.
+type indexCheck struct {
+	database *checkedDatabase
+	index    btreeIndex
+
+	passed bool
+	// interrupted is set if the session has failed, and err is the error that PostgreSQL has reported for the index.
+	interrupted bool
+	err         error
+}
+
+func (c *indexCheck) String() string {
+	return fmt.Sprintf("database %s, index %s", c.database.name, c.index.Name)
+}
+
+// smallIndex is the btreeIndex.Bytes below which a check takes about as long as a new session.
+const smallIndex = 4 << 20
+
+// largestFirst returns the checks in the order in which they begin, so that no long one runs alone at the end. Small ones
+// stay in the order of their databases, because a session must reconnect to change its database.
+func largestFirst(checks []*indexCheck) []*indexCheck {
+	return slices.SortedStableFunc(slices.Values(checks), func(a, b *indexCheck) int {
+		return cmp.Compare(max(b.index.Bytes, smallIndex), max(a.index.Bytes, smallIndex))
+	})
+}
+
+// runChecks runs the checks, and stores their results in them. It stops at the first failure of a session.
+func (s *tempServer) runChecks(ctx context.Context, checks []*indexCheck, sessions int) error {
+	queue := queueOf(checks)
+	var reporting sync.Mutex
+	progress := RecoveryProgress{Phase: PhaseIndexes, Total: int64(len(checks))}
+	group, ctx := errgroup.WithContext(ctx)
+	for range sessions {
+		group.Go(func() error {
+			checker := indexChecker{server: s}
+			defer checker.close()
+			for c := range queue {
+				if err := checker.run(ctx, c); err != nil {
+					c.interrupted = true
+					return err
+				}
+				reporting.Lock()
+				progress.Done++
+				report(s.progress, progress)
+				reporting.Unlock()
+			}
+			return nil
+		})
+	}
+	return group.Wait()
+}
+
+// indexChecker runs one check at a time. It keeps its session until a check needs another database.
+type indexChecker struct {
+	server   *tempServer
+	conn     *pgx.Conn
+	database *checkedDatabase // of conn
+}
+
+// run stores the result of a check in it. It returns an error if the session fails.
+func (w *indexChecker) run(ctx context.Context, c *indexCheck) error {
+	if w.database != c.database || w.conn.IsClosed() {
+		w.close()
+		conn, err := w.server.session(ctx, c.database.name)
+		if err != nil {
+			return err
+		}
+		w.conn, w.database = conn, c.database
+	}
+	err := checkIndex(ctx, w.conn, c.database.function, c.index)
+	if _, fromServer := errors.AsType[*pgconn.PgError](err); err != nil && !fromServer {
+		return err
+	}
+	c.passed = err == nil
+	c.err = err
+	return nil
+}
+
+func (w *indexChecker) close() {
+	if w.conn != nil {
+		session.Close(w.conn)
+	}
+	w.conn, w.database = nil, nil
 }
 
 // listIndexes returns the number of the descriptions of indexes, and the first of them.
@@ -100,55 +220,59 @@ func (s *tempServer) databases(ctx context.Context) (names []string, err error) 
 	return session.Databases(ctx, conn)
 }
 
-// checkDatabase checks the indexes of a database, and adds the results to checked and failed. Without amcheck, it checks
-// only that the files exist, and lists the database as skipped.
-func (s *tempServer) checkDatabase(
-	ctx context.Context, database string, progress func(RecoveryProgress), checked *Checked, failed *failedIndexes,
-) error {
-	conn, err := s.session(ctx, database)
+// checkedDatabase is a database that is ready for the checks of its indexes.
+type checkedDatabase struct {
+	name string
+	// function is the result of amcheckFunction. There are no indexes if it is empty.
+	function string
+	indexes  []btreeIndex
+}
+
+// prepareDatabases calls prepareDatabase for all databases, in concurrent sessions. It returns the error of the first
+// database that has one.
+func (s *tempServer) prepareDatabases(ctx context.Context, sessions int) ([]*checkedDatabase, error) {
+	names, err := s.databases(ctx)
+	if err != nil {
+		return nil, err
+	}
+	databases, errs := make([]*checkedDatabase, len(names)), make([]error, len(names))
+	var group errgroup.Group
+	group.SetLimit(sessions)
+	for i, name := range names {
+		group.Go(func() error {
+			databases[i], errs[i] = s.prepareDatabase(ctx, name)
+			return nil // the others continue, so that the reported error does not depend on timing
+		})
+	}
+	_ = group.Wait()
+	return databases, cmp.Or(errs...)
+}
+
+// prepareDatabase checks that the files of a database exist, installs amcheck, and lists the indexes.
+func (s *tempServer) prepareDatabase(ctx context.Context, name string) (*checkedDatabase, error) {
+	conn, err := s.session(ctx, name)
 	if session.HasCode(err, "3D000", "58P01") { // the database has no directory, or a catalog has no file
-		return fmt.Errorf("%w: %w", ErrMissingFiles, err)
+		return nil, fmt.Errorf("%w: %w", ErrMissingFiles, err)
 	}
 	if err != nil {
-		return asCorrupt(err)
+		return nil, asCorrupt(err)
 	}
 	defer session.Close(conn)
 	if err := checkFiles(ctx, conn); err != nil {
-		return asCorrupt(fmt.Errorf("database %s: %w", database, err))
+		return nil, asCorrupt(fmt.Errorf("database %s: %w", name, err))
 	}
-	function, err := amcheckFunction(ctx, conn)
-	if err != nil {
-		return asCorrupt(fmt.Errorf("database %s: %w", database, err))
+	d := &checkedDatabase{name: name}
+	if d.function, err = amcheckFunction(ctx, conn); err != nil {
+		return nil, asCorrupt(fmt.Errorf("database %s: %w", name, err))
 	}
-	if function == "" {
-		checked.Skipped = append(checked.Skipped, database)
-		s.r.dir.Logger.Warn().Str("database", database).Msg("extension amcheck is not available: the indexes of the backup are not checked")
-		return nil
+	if d.function == "" {
+		return d, nil
 	}
 	rows, _ := conn.Query(ctx, indexesQuery)
-	indexes, err := pgx.CollectRows(rows, pgx.RowToStructByPos[btreeIndex])
-	if err != nil {
-		return asCorrupt(fmt.Errorf("database %s: %w", database, err))
+	if d.indexes, err = pgx.CollectRows(rows, pgx.RowToStructByPos[btreeIndex]); err != nil {
+		return nil, asCorrupt(fmt.Errorf("database %s: %w", name, err))
 	}
-	for n, index := range indexes {
-		err := checkIndex(ctx, conn, function, index)
-		name := fmt.Sprintf("database %s, index %s", database, index.Name)
-		switch pgErr, fromServer := errors.AsType[*pgconn.PgError](err); {
-		case err == nil:
-			checked.Indexes++
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case isCorrupt(err):
-			failed.damaged = append(failed.damaged, name+": "+describePgError(pgErr))
-		case fromServer:
-			failed.unchecked = append(failed.unchecked, name+": "+describePgError(pgErr))
-		default:
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		report(progress, RecoveryProgress{Phase: PhaseIndexes, Done: int64(n + 1), Total: int64(len(indexes))})
-	}
-	checked.Databases++
-	return nil
+	return d, nil
 }
 
 // missingFilesQuery lists the permanent relations with storage whose first file does not exist.
@@ -159,7 +283,7 @@ WHERE c.relpersistence = 'p' AND path IS NOT NULL AND (pg_catalog.pg_stat_file(p
 ORDER BY c.oid LIMIT $1`
 
 // checkFiles returns ErrMissingFiles unless every relation of a database has a file. No other check finds that, because
-// the manifest and pg_checksums cover only the files that the server has sent.
+// the checksums cover only the files that the backup has.
 func checkFiles(ctx context.Context, conn *pgx.Conn) error {
 	rows, _ := conn.Query(ctx, missingFilesQuery, maxNamed)
 	missing, err := pgx.CollectRows(rows, pgx.RowTo[string])

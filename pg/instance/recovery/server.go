@@ -48,6 +48,8 @@ type tempServer struct {
 	logIsTemporary bool
 	// downloadsReads is CopyOptions.DownloadsReads.
 	downloadsReads bool
+	// lowPriority is program.Command.LowPriority.
+	lowPriority bool
 
 	// The following fields are set by start.
 	process    *private.Server
@@ -168,8 +170,8 @@ func (s *tempServer) startOnce(ctx context.Context) error {
 	}
 	s.process = private.Start(private.Options{
 		Programs: s.r.dir.Runner, DataDir: s.dir, SocketDir: s.r.dir.State.SocketDir(), Port: s.port,
-		Overrides: overrides, Command: program.Command{Env: preferForOOMKill, Line: line, DeathSignal: syscall.SIGQUIT},
-		OnExit: func() { file.Close() }, Logger: s.r.dir.Logger,
+		Overrides: overrides, OnExit: func() { file.Close() }, Logger: s.r.dir.Logger,
+		Command: program.Command{Env: preferForOOMKill, Line: line, DeathSignal: syscall.SIGQUIT, LowPriority: s.lowPriority},
 	})
 	err = s.process.AwaitReady(waiting)
 	if errors.Is(err, private.ErrExited) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -14,8 +15,8 @@ import (
 
 // VerifyOptions specify the backup to verify and the checks to run.
 type VerifyOptions struct {
-	// Dir is the scratch directory, which Verify creates and removes. By default it is beside
-	// the data directory.
+	// Dir is the scratch directory, which Recoverer.Verify creates and removes. By default it is beside the data
+	// directory.
 	Dir string
 	// SystemID is the system identifier of the cluster. Zero accepts any backup.
 	SystemID pg.SystemID
@@ -24,6 +25,12 @@ type VerifyOptions struct {
 	Fetch FetchFunc `json:"-"`
 	// ReplayOnly omits the checks that follow the recovery.
 	ReplayOnly bool
+	// Workers is the number of files, and then of indexes, that are checked concurrently. Zero means one.
+	Workers int
+	// Memory, if not nil, returns the memory that the checks of indexes may use together. One check always runs.
+	Memory func() pg.Bytes `json:"-"`
+	// Pace, if not nil, is called concurrently with the bytes of pages that have been checked, and may delay the check.
+	Pace func(ctx context.Context, bytes int) error `json:"-"`
 	// RecoveryOptions specify the recovery target. Unlike in Restore, the default is the end of the backup.
 	RecoveryOptions
 }
@@ -71,29 +78,73 @@ var ErrMissingFiles = errors.New("the backup lacks the files of relations")
 // if the available WAL does not contain the target, and ErrScratchBusy if another verification is running. The result
 // reflects the checks completed so far, even on error.
 func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checked, err error) {
+	err = r.WithVerifier(ctx, o.Dir, func(v *Verifier) error {
+		checked, err = v.Verify(ctx, o)
+		return err
+	})
+	return checked, err
+}
+
+// Verifier recovers one backup repeatedly in one scratch directory. It is valid only during WithVerifier, and is not
+// safe for concurrent use.
+type Verifier struct {
+	dir *scratchDir
+	// fetched are the relation files of the backup, or nil before the first fetch.
+	fetched []relationFile
+}
+
+// WithVerifier calls use with a Verifier, and removes its directory afterwards, as Verify does. dir is
+// VerifyOptions.Dir. It returns ErrScratchBusy if another verification is running.
+func (r *Recoverer) WithVerifier(ctx context.Context, dir string, use func(*Verifier) error) error {
+	return r.useScratch(ctx, dir, func(s *scratchDir) error {
+		r.dir.Failpoint("verifying")
+		return use(&Verifier{dir: s})
+	})
+}
+
+// Verify is like Recoverer.Verify, but ignores o.Dir and keeps the files. After a success, it may be called again for
+// the same backup. o.Fetch must then continue as with the files of an interrupted call: it compares them with the
+// backup, and need only download the blocks that have changed.
+func (v *Verifier) Verify(ctx context.Context, o VerifyOptions) (checked Checked, err error) {
 	if o.Target.Kind == "" {
 		o.Target.Kind = TargetImmediate
 	}
+	o.Workers = max(o.Workers, 1)
 	if err := o.check(); err != nil {
 		return Checked{}, err
 	}
-	err = r.useScratch(ctx, o.Dir, func(s *scratchDir) error {
-		r.dir.Failpoint("verifying")
-		server := s.server(o.Progress)
-		checked.Recovered, err = s.restore(ctx, server, o.SystemID, o.Fetch, o.RecoveryOptions)
-		if err != nil {
-			// Add advice if the cause is a CREATE TABLESPACE, which checkTablespaces has made fail.
-			return r.explainTablespaces(err, s.data())
+	r, data := v.dir.r, v.dir.data()
+	server := v.dir.server(o.Progress)
+	server.lowPriority = true
+	checked.Recovered, err = v.dir.restore(ctx, server, o.SystemID, v.refetching(o.Fetch), o.RecoveryOptions)
+	if err != nil {
+		// Add advice if the cause is a CREATE TABLESPACE, which checkTablespaces has made fail.
+		return checked, r.explainTablespaces(err, data)
+	}
+	if o.ReplayOnly {
+		return checked, nil
+	}
+	if err := r.checkPages(ctx, data, o, &checked); err != nil {
+		return checked, err
+	}
+	err = server.checkIndexes(ctx, o, &checked)
+	return checked, err
+}
+
+// refetching returns a FetchFunc that calls fetch with the reusable files of the previous recovery, if there was one.
+func (v *Verifier) refetching(fetch FetchFunc) FetchFunc {
+	return func(ctx context.Context, dir string) (err error) {
+		if v.fetched != nil {
+			if err := v.dir.keepForRefetch(v.fetched); err != nil {
+				return fmt.Errorf("reset the scratch directory: %w", err)
+			}
 		}
-		if o.ReplayOnly {
-			return nil
-		}
-		if err := r.checkPages(ctx, s.data(), o.Progress, &checked); err != nil {
+		if err := fetch(ctx, dir); err != nil {
 			return err
 		}
-		return r.checkIndexes(ctx, server, o.Progress, &checked)
-	})
-	return checked, err
+		v.fetched, err = v.dir.r.relationFiles(dir)
+		return err
+	}
 }
 
 // server returns the directory's temporary server, which is not running.
@@ -157,14 +208,27 @@ func (s *scratchDir) checkTablespaces() error {
 	return datadir.AllowTablespaces(s.r.dir.User, s.data(), false)
 }
 
+// spareConnections is added to two connections for each session, because a closed connection occupies its slot until
+// its process has exited.
+const spareConnections = 20
+
 // checkIndexes starts the recovered server again and checks all indexes.
-func (r *Recoverer) checkIndexes(ctx context.Context, s *tempServer, progress func(RecoveryProgress), checked *Checked) error {
+func (s *tempServer) checkIndexes(ctx context.Context, o VerifyOptions, checked *Checked) error {
+	sessions := o.Workers
+	if o.Memory != nil {
+		// Less memory for each session would weaken its check.
+		sessions = max(min(sessions, int(o.Memory()/sessionMemory)), 1)
+	}
+	// The WAL of this run is never replayed, so these settings need not be those of the backup.
+	connections, _ := strconv.Atoi(s.settings["max_connections"])
+	s.settings["max_connections"] = strconv.Itoa(max(connections, 2*sessions+spareConnections))
+	s.settings["wal_log_hints"] = "off"
 	// The functions of an index may need a preloaded library.
 	omitted, err := s.startWithLibraries(ctx, s.knownLibraries())
 	if err != nil {
 		return fmt.Errorf("start the recovered server: %w", err)
 	}
-	err = s.checkAllIndexes(ctx, progress, checked)
+	err = s.checkAllIndexes(ctx, sessions, checked)
 	if errors.Is(err, ErrUnchecked) {
 		err = fmt.Errorf("%w; %s", err, strings.Join(append(omitted, repairCheck), "; "))
 	}

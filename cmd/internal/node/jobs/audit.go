@@ -14,7 +14,7 @@ import (
 )
 
 // The budget of a scheduled verification for the objects that it does not restore. Object stores charge for downloads, and
-// no backup can begin meanwhile.
+// retention waits meanwhile.
 const (
 	turnBytes = 100 * pg.GB
 	turnTime  = 30 * time.Minute
@@ -27,7 +27,10 @@ func (r Runner) readRetained(
 	progress Progress,
 ) error {
 	o := audit.Options{All: job.All, Node: r.env.Node, Workers: r.env.Workers()}
-	o.Progress = func(done pg.Bytes) { progress("reading retained objects", done, 0) }
+	o.Progress = func(done pg.Bytes) {
+		progress("reading retained objects", done, 0)
+		_ = r.pacer.Wait(ctx, 0) // the next read detects a cancellation
+	}
 	if job.Schedule != "" {
 		o.Bytes = turnBytes
 		o.Time = turnTime

@@ -22,6 +22,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/base/pace"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/reconcile/config/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
@@ -41,6 +42,8 @@ type Runner struct {
 	// of the Runner runs.
 	watches *sync.Map
 	stalls  *pitr.StallWatch
+	// pacer makes a verification yield to the database. It is nil in other jobs.
+	pacer *pace.Pacer
 }
 
 // Config is the argument of NewRunner. All fields are required.
@@ -149,6 +152,7 @@ func (r Runner) RunJob(
 		}
 		return result, err
 	case state.JobVerify:
+		r.pacer = pace.New(pace.Options{})
 		return r.verify(ctx, job, r.watched(progress))
 	case state.JobPrune:
 		return r.prune(ctx, job, r.watchedCoarsely(progress))

@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/restore"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/recovery"
@@ -27,12 +28,14 @@ type restoreTest struct {
 	name       string // of the repository
 	entry      backup.Entry
 	progress   Progress
+	inst       *instance.Instance // of the backup's version; set by run
 
 	// walErr is the reason why the backup cannot be recovered to the end of the archive. It is no fault of the backup.
 	walErr error
 	// phase is the last recovery phase that the latest attempt has begun.
 	phase string
-	// fetchTime and replayTime are those of backup.Verification, for the last successful attempt.
+	// fetchTime and replayTime are those of backup.Verification. Only the first attempt fetches the whole backup, and
+	// the last successful one replays the most.
 	fetchTime, replayTime time.Duration
 }
 
@@ -46,15 +49,26 @@ func (t *restoreTest) run(ctx context.Context) (recovery.Checked, error) {
 			"or check only the stored files with --quick", t.entry.ID, t.entry.Version, err)
 	}
 	defer release()
+	t.inst = inst
+	var checked recovery.Checked
+	err = inst.Recovery.WithVerifier(ctx, "", func(v *recovery.Verifier) (err error) {
+		checked, err = t.runAttempts(ctx, v)
+		return err
+	})
+	return checked, err
+}
+
+// runAttempts implements run. The second attempt reuses the files of the first.
+func (t *restoreTest) runAttempts(ctx context.Context, v *recovery.Verifier) (recovery.Checked, error) {
 	var target recovery.Target
 	target, t.walErr = t.findTarget(ctx)
-	checked, err := t.attempt(ctx, inst, recovery.RecoveryOptions{})
+	checked, err := t.attempt(ctx, v, recovery.RecoveryOptions{})
 	// Without a target, there is no archived WAL to replay.
 	if err != nil || target.LSN == 0 {
 		return checked, err
 	}
 
-	replayed, err := t.attemptWithWAL(ctx, inst, target)
+	replayed, err := t.attemptWithWAL(ctx, v, target)
 	switch {
 	case err == nil:
 		checked.Recovered = replayed.Recovered
@@ -96,7 +110,7 @@ func (t *restoreTest) findTarget(ctx context.Context) (recovery.Target, error) {
 }
 
 func (t *restoreTest) attemptWithWAL(
-	ctx context.Context, inst *instance.Instance, target recovery.Target,
+	ctx context.Context, v *recovery.Verifier, target recovery.Target,
 ) (checked recovery.Checked, err error) {
 	needed := func(segment pg.WALFile) bool {
 		start := segment.StartLSN(t.entry.SegmentSize)
@@ -107,13 +121,13 @@ func (t *restoreTest) attemptWithWAL(
 		return checked, err
 	}
 	defer source.Close()
-	checked, err = t.attempt(ctx, inst, recovery.RecoveryOptions{Target: target, RestoreCommand: source.RestoreCommand})
+	checked, err = t.attempt(ctx, v, recovery.RecoveryOptions{Target: target, RestoreCommand: source.RestoreCommand})
 	return checked, source.Explain(err)
 }
 
 // attempt restores the backup and recovers it, and records the duration of the phases. Without a target, it then checks
 // pages and indexes. It returns disks.ErrNearlyFull before it fills a disk.
-func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o recovery.RecoveryOptions) (recovery.Checked, error) {
+func (t *restoreTest) attempt(ctx context.Context, v *recovery.Verifier, o recovery.RecoveryOptions) (recovery.Checked, error) {
 	began := map[string]time.Time{}
 	report := t.ofRecovery(t.progress)
 	o.Progress = func(p recovery.RecoveryProgress) {
@@ -125,18 +139,18 @@ func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o re
 	o.Buffers = pitr.Buffers(&t.env, t.entry, o.Target.LSN)
 	// The node was chosen for the size of the backup, but its WAL may go to another disk, and a little WAL can copy a
 	// whole database.
-	written := []string{filepath.Dir(inst.DataDir())}
-	if inst.Data.WALDir != "" {
-		written = append(written, inst.Data.WALDir)
+	written := []string{filepath.Dir(t.inst.DataDir())}
+	if t.inst.Data.WALDir != "" {
+		written = append(written, t.inst.Data.WALDir)
 	}
 	if o.RestoreCommand != "" {
 		written = append(written, pitr.CacheDir(&t.env, pitr.ScratchService))
 	}
 	var checked recovery.Checked
 	err := disks.WhileSpare(ctx, func() []string { return written }, func(ctx context.Context) (err error) {
-		checked, err = inst.Recovery.Verify(ctx, recovery.VerifyOptions{
+		checked, err = v.Verify(ctx, recovery.VerifyOptions{
 			SystemID: t.entry.SystemID, RecoveryOptions: o, ReplayOnly: o.Target.LSN != 0,
-			Fetch: pitr.FetchBackup(t.env, inst, t.repository, t.entry, scratchTablespaces, "", t.progress.In("restoring")),
+			Fetch: t.fetch, Workers: t.env.Workers(), Memory: pitr.Memory(&t.env), Pace: t.pacer.Wait,
 		})
 		return err
 	})
@@ -145,6 +159,16 @@ func (t *restoreTest) attempt(ctx context.Context, inst *instance.Instance, o re
 	}
 	fetched := began[recovery.PhaseRecover]
 	replayed := cmp.Or(began[recovery.PhasePages], began[recovery.PhaseIndexes], time.Now())
-	t.fetchTime, t.replayTime = fetched.Sub(began[recovery.PhaseFetch]), replayed.Sub(fetched)
+	t.fetchTime = cmp.Or(t.fetchTime, fetched.Sub(began[recovery.PhaseFetch]))
+	t.replayTime = replayed.Sub(fetched)
 	return checked, nil
+}
+
+// fetch implements recovery.FetchFunc.
+func (t *restoreTest) fetch(ctx context.Context, dir string) error {
+	o := pitr.FetchOptions(t.env, t.inst, t.repository, t.entry, scratchTablespaces, dir)
+	o.Progress = t.progress.In("restoring")
+	o.Pace = t.pacer.Wait
+	o.NoFlush = true // the files need not survive a crash
+	return restore.Fetch(ctx, o)
 }

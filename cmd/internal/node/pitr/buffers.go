@@ -32,13 +32,25 @@ func spareBuffers(own pg.Bytes, e backup.Entry, end pg.LSN) pg.Bytes {
 // buffersFor returns the shared_buffers for the replay of an amount of WAL. own is the setting of the server that runs
 // beside the recovery.
 func buffersFor(wal, spare, own pg.Bytes) pg.Bytes {
-	// That server may not have touched its buffers yet, in which case the kernel counts them as free.
-	spare = max(spare-own, 0)
-	// A restore and a job can recover at the same time. The last third is left for sessions and the page cache.
-	affordable := spare / 3
 	// The WAL has an image of most pages that it changes, but that image may be compressed.
 	useful := 2 * wal
-	return min(useful, affordable, maxBuffers)
+	return min(useful, affordable(spare, own), maxBuffers)
+}
+
+// Memory returns recovery.VerifyOptions.Memory.
+func Memory(env *local.Environment) func() pg.Bytes {
+	return func() pg.Bytes {
+		available, _ := memory.Read(os.DirFS("/")) // zero selects one session
+		return affordable(available.Spare, ownBuffers(env.Record(), env.Node))
+	}
+}
+
+// affordable returns the memory that a temporary server may use. own is as in buffersFor.
+func affordable(spare, own pg.Bytes) pg.Bytes {
+	// The host's own server may not have touched its buffers yet, in which case the kernel counts them as free.
+	spare = max(spare-own, 0)
+	// A restore and a job can recover at the same time. The last third is left for sessions and the page cache.
+	return spare / 3
 }
 
 // ownBuffers returns the shared_buffers that are assigned to a node. It returns zero for PostgreSQL's small default, and

@@ -23,11 +23,21 @@ func FetchBackup(
 	basis string, progress func(done, total pg.Bytes),
 ) recovery.FetchFunc {
 	return func(ctx context.Context, dir string) error {
-		return restore.Fetch(ctx, restore.Options{
-			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir),
-			MakeTablespace: tablespaceMaker(inst, e.Version), Basis: basis, Progress: progress, Logger: env.Log,
-			Workers: env.Workers(), Resume: true,
-		})
+		o := FetchOptions(env, inst, r, e, tablespaces, dir)
+		o.Basis = basis
+		o.Progress = progress
+		return restore.Fetch(ctx, o)
+	}
+}
+
+// FetchOptions returns the options with which FetchBackup fills a directory, without a basis or a report of progress.
+func FetchOptions(
+	env local.Environment, inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces TablespaceMapper,
+	dir string,
+) restore.Options {
+	return restore.Options{
+		Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir),
+		MakeTablespace: tablespaceMaker(inst, e.Version), Logger: env.Log, Workers: env.Workers(), Resume: true,
 	}
 }
 
