@@ -110,6 +110,8 @@ func deploy(t *testing.T, c *contender, o Options) *deployment {
 	}
 	d.setup.Data = fmt.Sprintf("scale %d (about %d MB)", scale, 15*scale)
 	switch {
+	case c.load != nil:
+		c.load(d)
 	case c.accounts != "":
 		d.SetTimeout(d.dataTimeout())
 		d.Pgbench("--initialize", "--quiet")

@@ -17,6 +17,8 @@ type contender struct {
 	gigabytes int
 	// accounts, unless it is empty, replaces realisticAccounts. pgbench's own database is then small, which loads sooner.
 	accounts string
+	// load, if not nil, creates the data in place of pgbench. All runs then share one deployment too.
+	load func(d *deployment)
 	// once is set if there is one run, whatever Options.Runs is.
 	once bool
 	// overrides replace the common parameters of the servers.
@@ -132,7 +134,7 @@ var contenders = []*contender{
 	ramBackup, earlierBackup, pgBackRest, baseBackup, ramSmall, ramLarge, ramStaged, earlierStaged,
 	ramRecovery, earlierRecovery, pgBackRestRecovery, baseBackupRecovery, ramRemote, pgBackRestRemote,
 	ramOpenSmall, ramOpen, pgBackRestOpen, ramOpenRemote, pgBackRestOpenRemote,
-	ramText, pgBackRestText, ramPgbench, pgBackRestPgbench, ramNewNode, manualNewNode,
+	ramText, pgBackRestText, ramPgbench, pgBackRestPgbench, ramVerify, pgBackRestVerify, ramNewNode, manualNewNode,
 	ramBusy, earlierBusy, patroniBusy,
 }
 
@@ -236,6 +238,7 @@ var sections = []section{
 		},
 	},
 	dataKindSection,
+	verificationSection,
 	scalingSection,
 	newNodeSection,
 	stagedSection,

@@ -75,7 +75,7 @@ func schedule(o Options) ([]turn, error) {
 				continue
 			}
 			switch {
-			case c.gigabytes == 0:
+			case c.gigabytes == 0 && c.load == nil:
 				turns = append(turns, turn{run, c, rows})
 			case run > 1: // all runs are in the first turn
 			case c.once:

@@ -111,14 +111,6 @@ func (d *deployment) ensureBackup() {
 	}
 }
 
-func (d *deployment) measureVerification() sample {
-	d.ensureBackup()
-	d.drainArchive()
-	begun := time.Now()
-	ramCluster{d}.ctl(delta, "backup", "verify")
-	return sample{elapsedMetric: time.Since(begun).Seconds()}
-}
-
 // measureRestoreAndFreeSpace deletes the old data directory that the restore keeps, to make room for a clone.
 func (d *deployment) measureRestoreAndFreeSpace() sample {
 	measured := d.measureRestore(full)
