@@ -13,7 +13,7 @@ const (
 	// delayNotice is how long a scheduled backup may be due before its delay is reported.
 	delayNotice = 5 * time.Minute
 	// A job is stopped when a scheduled backup has waited for it for maxDelay, or for maxStalledDelay without any
-	// progress. The first limit leaves time for the verification of a large backup.
+	// progress. The first limit leaves time for another backup of a large database.
 	maxDelay        = 24 * time.Hour
 	maxStalledDelay = time.Hour
 )

@@ -45,7 +45,7 @@ func NextJob(rec *state.Record, obs state.Observed) (*state.BeginJob, *state.End
 	if rec.SystemID == 0 || !rec.Admits(state.ToScheduleJob) {
 		return nil, nil
 	}
-	admitted := func(begin *state.BeginJob) bool { return begin != nil && rec.Admits(begin.Job.Claim()) }
+	admitted := func(begin *state.BeginJob) bool { return begin != nil && rec.AdmitJob(begin.Job) == nil }
 	for _, b := range dueBackups(rec, obs) {
 		if begin, _ := b.begin(rec, obs); admitted(begin) { // the job stays due until a node can run it
 			return begin, nil
@@ -221,6 +221,12 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 	}
 	attempt, _ := due(rec, b, state.JobVerify, b.Verify.Schedule, name, obs.Now)
 	if attempt == 0 {
+		return nil
+	}
+	isBackup := func(o state.Operation) bool { return o.Job.Kind == state.JobBackup && o.Job.Repository == b.Repository }
+	if slices.ContainsFunc(rec.ActiveJobs(), isBackup) {
+		// That backup will be the newest. Retention also needs a moment without either job, which overlapping schedules
+		// might never leave.
 		return nil
 	}
 	newest, ok := newestOf(rec.Catalogs[b.Repository].Backups, b.Name)

@@ -214,7 +214,7 @@ func TestSchedulesAndRetriesIgnoreUnrelatedJobs(t *testing.T) {
 	begin(state.Job{Kind: state.JobRestorePoint, Node: "a"})
 	c.want("the retry is on another node", c.at("2026-11-23 02:02:00"), "verify nightly on a, attempt 2")
 	c.want("the retry begins once", c.at("2026-11-23 02:30:00"), "")
-	c.want("a backup waits for the verification", c.at("2026-11-24 02:00:00"), "")
+	c.want("during the verification", c.at("2026-11-24 02:00:00"), "backup nightly on b, attempt 1")
 }
 
 func TestAPausedClusterBeginsNoScheduledJob(t *testing.T) {
@@ -556,7 +556,7 @@ func TestAJobDelaysAScheduledBackupOnlyForALimitedTime(t *testing.T) {
 	} {
 		c := scheduled(t, "2026-01-01 12:00:00", spec.Backup{Name: "nightly", Schedule: "0 0 * * *", Timezone: "UTC", From: spec.FromStandby})
 		c.obs.Now = reconciletest.ParseTime(t, "2026-01-"+rule.began)
-		c.do(state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobVerify, Repository: "main", Node: "a"}}})
+		c.do(state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobPrune, Repository: "main", Node: "a"}}})
 		if v := c.obs.Nodes["a"]; rule.stalled != 0 {
 			v.Report.Jobs = []state.JobReport{{ID: c.job().ID, Stall: &state.Stall{For: rule.stalled}}}
 			c.obs.Nodes["a"] = v

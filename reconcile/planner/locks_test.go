@@ -124,9 +124,9 @@ func TestWhichJobsRunTogether(t *testing.T) {
 	// Rows and columns are in the order of kinds. Two jobs conflict if they have the same repository (r), the same node
 	// (n), either of them (x), or never (-).
 	conflicts := []string{
-		"xrrr--",
-		"rxrrn-",
-		"rrrr--",
+		"x-rr--",
+		"-x-rn-",
+		"r-rr--",
 		"rrrrr-",
 		"-n-rn-",
 		"------",

@@ -2,6 +2,7 @@ package state
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -147,6 +148,39 @@ func (b CatalogBackup) RelativeTo(r *Record) CatalogBackup {
 func (r *Record) setCatalog(repository string, c Catalog) {
 	c.Backups = mapped(c.Backups, func(b CatalogBackup) CatalogBackup { return b.RelativeTo(r) })
 	r.Catalogs = withEntry(r.Catalogs, repository, c)
+}
+
+// catalogAfter returns the catalog to store when a job ends that has listed its repository.
+//
+// A verification and a holder of LockCatalog may end in another order than they have listed the repository. The job that
+// ends later therefore contributes only the part that it has locked. Otherwise a new backup could leave the catalog, and
+// retention could delete the newest verified backup (S7).
+func (r *Record) catalogAfter(job Job, listed Catalog) Catalog {
+	stored, exists := r.Catalogs[job.Repository]
+	ranAlone := r.Format < findingsFormat || stored.At.Equal(job.CatalogAt)
+	if !exists || ranAlone {
+		return listed
+	}
+	if job.Kind == JobVerify {
+		return Catalog{At: listed.At, Backups: withFindings(stored.Backups, listed.Backups)}
+	}
+	return Catalog{At: listed.At, Backups: withFindings(listed.Backups, stored.Backups)}
+}
+
+// withFindings returns backups with the results of verifications as in verified. It does not modify its arguments.
+func withFindings(backups, verified []CatalogBackup) []CatalogBackup {
+	return mapped(backups, func(b CatalogBackup) CatalogBackup {
+		i := slices.IndexFunc(verified, func(v CatalogBackup) bool { return v.ID == b.ID })
+		if i < 0 {
+			return b
+		}
+		b.VerifiedAt = verified[i].VerifiedAt
+		b.FetchRate = verified[i].FetchRate
+		b.ReplayRate = verified[i].ReplayRate
+		b.Invalid = verified[i].Invalid
+		b.DatabaseDamage = verified[i].DatabaseDamage
+		return b
+	})
 }
 
 // DescribeMethod returns CatalogBackup.Method in words.

@@ -21,10 +21,10 @@ const (
 	JobExtract      JobKind = "extract" // recover one table, schema or database in a scratch directory
 )
 
-// JobPhases has the phase in which each kind of job runs. It must not be modified.
+// JobPhases has the phase in which each kind of job runs in the current format. It must not be modified.
 var JobPhases = map[JobKind]Phase{
 	JobBackup:       jobPhase("taking a backup", Locks{Exclusive: LockCatalog | LockSender, Shared: LockBackups}),
-	JobVerify:       jobPhase("verifying a backup", Locks{Exclusive: LockCatalog | LockScratch, Shared: LockBackups}),
+	JobVerify:       jobPhase("verifying a backup", Locks{Exclusive: LockFindings | LockScratch, Shared: LockBackups}),
 	JobPrune:        jobPhase("deleting backups and WAL", Locks{Exclusive: LockCatalog | LockBackups}),
 	JobRestorePoint: jobPhase("creating a restore point", Locks{}),
 	JobKeep:         jobPhase("changing the retention of a backup", Locks{Exclusive: LockCatalog}),
@@ -33,6 +33,19 @@ var JobPhases = map[JobKind]Phase{
 
 func jobPhase(summary string, locks Locks) Phase {
 	return Phase{Name: "run", Summary: summary, Locks: locks.With(Locks{Shared: LockData}), Cancel: true}
+}
+
+// findingsFormat is the first format in which a verification runs beside the jobs that change the catalog.
+const findingsFormat = 9
+
+// phaseOf returns the phase in which a new job runs in the cluster's format.
+func (r *Record) phaseOf(j Job) Phase {
+	phase := JobPhases[j.Kind]
+	if j.Kind == JobVerify && r.Format < findingsFormat {
+		// An older ramd rejects the name of LockFindings, and does not merge the catalogs of concurrent jobs.
+		phase.Locks.Exclusive = LockCatalog | LockScratch
+	}
+	return phase
 }
 
 // Job is a backup task that one node carries out in the background. It belongs to an Operation, which has its state.
@@ -45,6 +58,8 @@ type Job struct {
 	Repository string `json:"repository"`
 	// SystemID is the cluster's system identifier when the job began.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
+	// CatalogAt is the Catalog.At of the repository when the job began.
+	CatalogAt time.Time `json:"catalog_at,omitzero" since:"9"`
 	// Backup is the ID of the backup that is taken or verified; the node chooses the ID of a new one. Name is the
 	// user-chosen part of that ID, or the name of a restore point.
 	Backup string `json:"backup,omitempty"`
@@ -140,9 +155,14 @@ type EndJob struct {
 	Result  JobResult `json:"result,omitzero"`
 }
 
-// Claim returns the locks that the job holds while it runs.
+// Claim returns the locks that the job holds while it runs, in the current format.
 func (j Job) Claim() Claim {
 	return Claim{Locks: JobPhases[j.Kind].Locks, Scope: Scope{Repository: j.Repository, Node: j.Node}}
+}
+
+// claimOf is Job.Claim in the cluster's format.
+func (r *Record) claimOf(j Job) Claim {
+	return Claim{Locks: r.phaseOf(j).Locks, Scope: j.Claim().Scope}
 }
 
 // AdmitJob is Admit for the start of a job.
@@ -151,12 +171,12 @@ func (r *Record) AdmitJob(j Job) error {
 	if j.Schedule != "" {
 		request = ToScheduleJob
 	}
-	return cmp.Or(r.Admit(request), r.Admit(j.Claim()))
+	return cmp.Or(r.Admit(request), r.Admit(r.claimOf(j)))
 }
 
 // JobExcluding returns the oldest operation in progress whose job prevents the start of j.
 func (r *Record) JobExcluding(j Job) (Operation, bool) {
-	if o := r.findActive(func(o *Operation) bool { return o.Job != nil && j.Claim().conflictsWith(o.claim()) }); o != nil {
+	if o := r.findActive(func(o *Operation) bool { return o.Job != nil && r.claimOf(j).conflictsWith(o.claim()) }); o != nil {
 		return *o, true
 	}
 	return Operation{}, false
@@ -178,11 +198,14 @@ func (r *Record) beginJob(at time.Time, cmd BeginJob) error {
 		return fmt.Errorf("%w: node %s is not a member", ErrStale, job.Node)
 	}
 	o := r.newOperation(at, job.By, OperationUpdate{
-		Kind: OperationKind(job.Kind), Summary: job.Summary(), Scope: job.Claim().Scope, Phase: JobPhases[job.Kind],
+		Kind: OperationKind(job.Kind), Summary: job.Summary(), Scope: job.Claim().Scope, Phase: r.phaseOf(job),
 	})
 	job.ID = o.ID
 	job.Started = at
 	job.SystemID = r.SystemID
+	if r.Format >= findingsFormat {
+		job.CatalogAt = r.Catalogs[job.Repository].At
+	}
 	o.Job = &job
 	r.addOperation(o)
 	if cmd.ScheduleName != "" {
@@ -207,7 +230,7 @@ func (r *Record) endJob(at time.Time, cmd EndJob) error {
 	// The catalog is stored once for its repository, not with each finished job.
 	job.Result.Catalog = nil
 	if c := cmd.Result.Catalog; c != nil {
-		r.setCatalog(job.Repository, *c)
+		r.setCatalog(job.Repository, r.catalogAfter(job, *c))
 	}
 	job.Result.Survey = nil
 	if s := cmd.Result.Survey; s != nil {

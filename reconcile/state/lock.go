@@ -26,25 +26,28 @@ const (
 	LockSecrets
 	// LockBackups is the backups and the WAL in one repository. Only an exclusive holder deletes them (S7).
 	LockBackups
-	// LockCatalog is the list of backups in one repository. Only its holder changes the list and reports it, so
-	// catalogs are recorded in order, and an incomplete backup of another job is a leftover.
+	// LockCatalog is the list of backups in one repository, with their retention. Only its holder changes them, so an
+	// incomplete backup of another job is a leftover.
 	LockCatalog
 	// LockSender is the capacity of one node's server to send a backup.
 	LockSender
 	// LockScratch is the scratch directory of one node.
 	LockScratch
+	// LockFindings is the results of the verifications and the audit in one repository. LockCatalog includes them
+	// before findingsFormat.
+	LockFindings
 )
 
 // The resources of which each repository, and each node, has its own.
 const (
-	perRepository = LockBackups | LockCatalog
+	perRepository = LockBackups | LockCatalog | LockFindings
 	perNode       = LockSender | LockScratch
 )
 
 // resourceNames is in the order of the constants.
 var resourceNames = []string{
 	"automation", "management", "term", "primary", "servers", "data", "secrets", "backups", "catalog", "sender",
-	"scratch",
+	"scratch", "findings",
 }
 
 // String returns the names of the resources, or an empty string for the empty set.

@@ -77,8 +77,8 @@ func TestADelayedBackupIsReported(t *testing.T) {
 	initial := *w.Record
 	schedule, _ := state.ScheduleNames(block)
 	initial.Spec, initial.LastScheduled = &withBackups, map[string]time.Time{schedule: midnight.Add(-time.Hour)}
-	verifying, err := state.Transition(&initial, state.Command{At: midnight.Add(-time.Minute), BeginJob: &state.BeginJob{
-		Job: state.Job{Kind: state.JobVerify, Repository: "main", Backup: "first", Node: "b"},
+	pruning, err := state.Transition(&initial, state.Command{At: midnight.Add(-time.Minute), BeginJob: &state.BeginJob{
+		Job: state.Job{Kind: state.JobPrune, Repository: "main", Delete: []string{"first"}, Node: "b"},
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -89,8 +89,8 @@ func TestADelayedBackupIsReported(t *testing.T) {
 		after      time.Duration
 		want       string
 	}{
-		{"a short delay is normal", "", verifying, time.Minute, ""},
-		{"another job", "", verifying, 10 * time.Minute, "(verify) on node b"},
+		{"a short delay is normal", "", pruning, time.Minute, ""},
+		{"another job", "", pruning, 10 * time.Minute, "(prune) on node b"},
 		{"no source", "b stopped", &initial, 10 * time.Minute, "no backup can be taken from node b"},
 		{"a backup that is about to begin", "", &initial, 10 * time.Minute, ""},
 	} {

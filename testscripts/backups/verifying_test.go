@@ -1,0 +1,81 @@
+package backups
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/pg/pgtest/testenv"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/testscripts/harness/cluster"
+)
+
+// holdReplay makes the restore_command of a node's temporary servers wait until release is called. isHeld reports
+// whether one has begun to wait.
+func holdReplay(t *testing.T, c *cluster.Cluster, node string) (isHeld func() bool, release func()) {
+	t.Helper()
+	const script = `#!/bin/sh
+case "$*" in "wal fetch --strict "*) touch '%[1]s/held'; while [ -e '%[1]s/gate' ] && kill -0 $PPID; do sleep 0.1; done; esac
+exec '%[1]s/ramd' "$@"
+`
+	dir, err := os.MkdirTemp(c.Dir(node), "hold")
+	gate, wrapper := filepath.Join(dir, "gate"), filepath.Join(dir, "wrapper")
+	err = errors.Join(err, os.Chmod(dir, 0o777), os.WriteFile(gate, nil, 0o644),
+		os.Link(filepath.Join(c.Dir(node), "ramd"), filepath.Join(dir, "ramd")),
+		testenv.WriteProgram(wrapper, fmt.Appendf(nil, script, dir)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Install(node, wrapper)
+	isHeld = func() bool {
+		_, err := os.Stat(filepath.Join(dir, "held"))
+		return err == nil
+	}
+	return isHeld, func() {
+		if err := os.Remove(gate); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestBackupsRunDuringAVerificationAndRetentionWaits(t *testing.T) {
+	t.Parallel()
+	_, url := cluster.EmptyRepository(t)
+	spec := cluster.OneNode.WithBackups(cluster.RepositoryAt(url))
+	spec.Cluster = strings.Replace(spec.Cluster, "schedule =", keepLast(1)+"\nschedule =", 1)
+	c := cluster.NewIdle(t, spec.String())
+	c.Start("a")
+	c.Apply("")
+	c.CheckHealthy()
+	first := c.BackUp() // it begins the period of the schedule, and so is kept
+	verified := c.BackUp()
+	c.Write()
+	c.ArchiveWAL()
+
+	isHeld, release := holdReplay(t, c, "a")
+	id := c.RunJob("verify", verified, "--detach").ID
+	verification := func() state.Operation {
+		jobs := c.Jobs()
+		return jobs[slices.IndexFunc(jobs, func(o state.Operation) bool { return o.ID == id })]
+	}
+	c.Until("the verification waits for archived WAL", isHeld)
+	// Each of these backups makes its predecessor expire.
+	c.BackUp()
+	newest := c.BackUp("--full")
+	c.CtlFails([]string{"(verify) is in progress"}, "backup", "delete", verified, "--auto-approve")
+	if o, listed := verification(), backups(c); !o.InProgress() || len(listed) != 4 {
+		t.Fatalf("the verification is %+v, and the backups are %+v; want it in progress, and four", o, listed)
+	}
+
+	release()
+	c.Until("the verification ends", func() bool { return !verification().InProgress() })
+	if o := verification(); o.Outcome != state.OutcomeDone || o.Job.Result.LSN <= backupOf(c, verified).StopLSN {
+		t.Fatalf("the verification is %+v with %+v, want a success with the WAL after the backup", o, o.Job.Result)
+	}
+	awaitBackups(c, first, verified, newest)
+	checkNoSiblingDirs(t, c)
+}
