@@ -349,6 +349,13 @@ func (o options) HBA() []string {
 // SlotLimit returns max_slot_wal_keep_size.
 func (o options) SlotLimit() pg.Bytes { return roundDown(o.disk / 4) }
 
+// largeDisk is the smallest disk whose standbys are cloned from backups. pg_basebackup needs over an hour for half of it
+// at 1 Gbit/s.
+const largeDisk = 1000 * pg.GB
+
+// ClonesFromBackup reports whether the spec sets clone_from. Until a backup exists, ram still clones from a server.
+func (o options) ClonesFromBackup() bool { return o.disk >= largeDisk }
+
 // maxTempLimit is below the maximum of temp_file_limit, which is 2^31 - 1 kB.
 const maxTempLimit = 2000 * pg.GB
 

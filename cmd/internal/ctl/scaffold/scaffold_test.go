@@ -116,6 +116,16 @@ func TestTheSpecHasTheLocaleTheTimeZoneAndTheEndpoint(t *testing.T) {
 	}
 }
 
+func TestOnlyALargeDiskIsClonedFromBackups(t *testing.T) {
+	for disk, want := range map[string]spec.CloneSource{"999GB": "", "1000GB": spec.CloneFromBackup} {
+		dir := t.TempDir()
+		operator(t).Run(t.Context(), arguments(dir, "--disk "+disk)...)
+		if got := readSpec(t, dir).Replication.CloneFrom; got != want {
+			t.Errorf("with --disk %s, clone_from is %q, want %q", disk, got, want)
+		}
+	}
+}
+
 func TestFurtherClustersShareNoPortAndNoFile(t *testing.T) {
 	dir := t.TempDir()
 	operator(t).Run(t.Context(), arguments(dir, "--endpoint 10.0.0.10")...)
