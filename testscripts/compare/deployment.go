@@ -35,6 +35,8 @@ type deployment struct {
 	nodeLines map[string]string
 	// wan is nil if all hosts are near each other.
 	wan *faults.WAN
+	// link shapes the traffic to the store of startDistantStore.
+	link storeLink
 	// cascaded is the number of standbys that do not stream from the primary.
 	cascaded int
 	// witnesses are the nodes without PostgreSQL.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/testscripts/harness/s3server"
 )
 
@@ -86,9 +87,9 @@ func deployPgBackRestWith(d *deployment, options string) string {
 	if major > 2 || minor >= 46 {
 		options += "repo1-block=y"
 	}
-	home, cores := d.home(backupNode), runtime.GOMAXPROCS(0)
+	home := d.home(backupNode)
 	p := pgBackRestTool{d, d.writeFile(backupNode, "pgbackrest.conf", fmt.Sprintf(pgBackRestConfig,
-		home, d.DataDir(backupNode), options, min(cores, max(cores/2, 4), 16), min(max(2*cores, 4), 32)))}
+		home, d.DataDir(backupNode), options, backup.DefaultWorkers(), backup.Transfers(0)))}
 	d.backups = p
 	program, err := exec.LookPath("pgbackrest") // the server may have another PATH
 	d.must(err)

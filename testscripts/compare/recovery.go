@@ -99,8 +99,14 @@ func (d *deployment) startDistantStore(latency time.Duration) (store s3server.Se
 	proxy := httputil.NewSingleHostReverseProxy(target) // it keeps the Host header, which is signed
 	proxy.Transport = &http.Transport{MaxIdleConnsPerHost: 64, DisableCompression: true}
 	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) }
+	proxy.ModifyResponse = func(r *http.Response) error {
+		r.Body = d.link.limit(r.Body)
+		return nil
+	}
 	delayed := func(w http.ResponseWriter, r *http.Request) {
+		d.link.awaitGate()
 		time.Sleep(latency)
+		r.Body = d.link.limit(r.Body)
 		proxy.ServeHTTP(w, r)
 	}
 	// On the node's own loopback interface, the switch in user space does not limit the bandwidth.

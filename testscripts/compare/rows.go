@@ -135,7 +135,7 @@ var contenders = []*contender{
 	ramRecovery, earlierRecovery, pgBackRestRecovery, baseBackupRecovery, ramRemote, pgBackRestRemote,
 	ramOpenSmall, ramOpen, pgBackRestOpen, ramOpenRemote, pgBackRestOpenRemote,
 	ramText, pgBackRestText, ramPgbench, pgBackRestPgbench, ramVerify, pgBackRestVerify, ramNewNode, manualNewNode,
-	ramBusy, earlierBusy, patroniBusy,
+	ramBusy, earlierBusy, patroniBusy, ramSlowStore,
 }
 
 // The keys of a sample.
@@ -239,6 +239,8 @@ var sections = []section{
 	},
 	dataKindSection,
 	verificationSection,
+	interferenceSection,
+	workersSection,
 	scalingSection,
 	newNodeSection,
 	stagedSection,
