@@ -207,8 +207,8 @@ type Node struct {
 	//
 	// Default: 15% of the disk, but at most "20GB"
 	MinFreeSpace pg.Bytes `json:"min_free_space,omitempty"`
-	// Workers sets the parallelism of the node's backups, verifications, restores and WAL archiving. Each worker uses up
-	// to one processor, two connections to the store and 32 MB of memory. Raise it for a distant object store.
+	// Workers sets the parallelism of the node's backups, verifications, restores and archiving. Each of these needs up
+	// to 32 MB of memory for each worker. Raise it for a distant object store. A running job keeps its value.
 	//
 	// Allowed: 1 to 128
 	//

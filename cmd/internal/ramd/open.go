@@ -94,7 +94,7 @@ func requestFor(ctx context.Context, f recoveryflags.Source, source state.Restor
 	return r, err
 }
 
-// completeFromNode adds the repository and the installation of the running ramd to a request.
+// completeFromNode adds the repository, the installation and the workers of the running ramd to a request.
 func completeFromNode(ctx context.Context, f recoveryflags.Source, r *opening.Request) error {
 	var l localRamd
 	l.DataDir = f.DataDir
@@ -116,6 +116,8 @@ func completeFromNode(ctx context.Context, f recoveryflags.Source, r *opening.Re
 	}
 	r.NodeBinDir, r.User = current.Spec.Postgres.BinDir, cmp.Or(r.User, current.Spec.Postgres.User)
 	r.NodeSettings = librarySettings(current.Spec)
+	node, _ := current.Spec.Node(running.Node)
+	r.Workers = node.Workers
 	if r.Source.Target.RestorePoint != "" {
 		// Without a leader, PostgreSQL searches the WAL for the name.
 		observed, _ := api.ObservedRoute.Call(ctx, client)

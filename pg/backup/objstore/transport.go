@@ -15,7 +15,7 @@ const (
 	responseTimeout = time.Minute
 	// connections is the number of idle connections kept per host. It covers the maximum number of concurrent WAL
 	// uploads, and of downloads for a restore.
-	connections = 160
+	connections = 256
 	// bufferSize saves system calls for objects of many megabytes.
 	bufferSize = 64 << 10
 )

@@ -79,6 +79,8 @@ type ArchiverConfig struct {
 	// then released nevertheless, after a call of Unread.
 	ShortOfSpace func() bool
 	Unread       func(file string, cause error)
+	// Workers determines the number of concurrent requests to the repository, and their memory.
+	Workers Workers
 	// Wait is how long a standby waits for the primary before Push returns ErrNotYetArchived. Zero means five seconds.
 	Wait time.Duration
 	// Batch is the longest time by which PushBatch delays a success. Zero means one second.
@@ -146,7 +148,7 @@ func NewArchiver(cfg ArchiverConfig) (*Archiver, error) {
 
 func newArchiver(cfg ArchiverConfig) *Archiver {
 	return &Archiver{
-		cfg: cfg, repository: newRepositoryCache(cfg.Open), throttle: newThrottle(),
+		cfg: cfg, repository: newRepositoryCache(cfg.Open), throttle: &throttle{workers: cfg.Workers},
 		requests: make(chan pushRequest), done: make(chan struct{}), newTimeline: make(chan struct{}, 1),
 	}
 }

@@ -144,7 +144,7 @@ func (a *Archiver) release(ctx context.Context, files []string, overdue bool, ne
 		return err
 	})
 	for _, file := range skipped {
-		if err := a.store(ctx, file, compressors); err != nil {
+		if err := a.store(ctx, file, a.cfg.Workers.compressors()); err != nil {
 			return released, err
 		}
 		a.cfg.Logger.Info().Str("file", file).Msg("archived a WAL segment that the primary had skipped")

@@ -32,7 +32,9 @@ type FetcherConfig struct {
 	// Shared is set if the command of RecoveryCommand takes prefetched segments out of CacheDir. User must then be
 	// PostgreSQL's user. PostgreSQL then needs no request to ramd for them.
 	Shared bool
-	Logger zerolog.Logger
+	// Workers determines the number of segments that are prefetched.
+	Workers Workers
+	Logger  zerolog.Logger
 }
 
 // Fetcher fetches WAL files from a repository. While Run is running and segments are requested in

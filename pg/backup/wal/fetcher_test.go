@@ -28,6 +28,7 @@ func newTestFetcher(t *testing.T, n int) (f *Fetcher, repo string) {
 		storeFile(t, repo, segmentFile(i), segment(t, segmentFile(i), systemID, uint64(i)))
 	}
 	cfg := FetcherConfig{Open: opener(repo), CacheDir: filepath.Join(testenv.TempDir(t), "cache"), Logger: zerolog.Nop()}
+	cfg.Workers = fixedWorkers(2)
 	f, err := NewFetcher(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -146,10 +147,10 @@ func TestPrefetchingPassesTheEndOnlyAfterARequestHasSucceededThere(t *testing.T)
 }
 
 func TestARecoveryTakesPrefetchedSegmentsWithoutRamd(t *testing.T) {
-	const count = sharedWindow + 6
+	const count = 30 // more than the window
 	_, repo := newTestFetcher(t, count)
 	cache := filepath.Join(testenv.TempDir(t), "it's shared")
-	f, err := NewFetcher(FetcherConfig{Open: opener(repo), CacheDir: cache, Shared: true, Logger: zerolog.Nop()})
+	f, err := NewFetcher(FetcherConfig{Open: opener(repo), CacheDir: cache, Shared: true, Workers: fixedWorkers(2), Logger: zerolog.Nop()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,13 +214,16 @@ func TestCacheIsEmptiedAtStartAndEnd(t *testing.T) {
 func TestPrefetchingIsLimitedInBytes(t *testing.T) {
 	last, _ := pg.ParseWALFile("00000001000000000000003E")
 	s := sequence{segmentSize: 64 << 20, last: last}
-	names := s.next(8)
+	names := s.next(8, 2)
 	if len(names) != 2 || names[0] != "00000001000000000000003F" || names[1] != "000000010000000100000000" {
 		t.Error(names)
 	}
+	if names := s.next(8, 16); len(names) != 4 {
+		t.Error("with 16 workers:", names)
+	}
 	s.segmentSize = 1 << 30
 	s.last, _ = pg.ParseWALFile("000000010000000000000003")
-	if names := s.next(8); len(names) != 1 || names[0] != "000000010000000100000000" {
+	if names := s.next(8, 2); len(names) != 1 || names[0] != "000000010000000100000000" {
 		t.Error(names)
 	}
 }

@@ -38,7 +38,9 @@ type ForwarderConfig struct {
 	User    sysuser.User
 	// ListInterval is the time between two listings of the archive, which find the files that other nodes have stored.
 	ListInterval time.Duration
-	Logger       zerolog.Logger
+	// Workers determines how many segments a destination with a URL receives concurrently.
+	Workers Workers
+	Logger  zerolog.Logger
 }
 
 // SentSuffix turns the path of a file into that of the mark which shows that a command has succeeded for it.
@@ -113,7 +115,7 @@ func (f *Forwarder) Run(ctx context.Context) error {
 
 // Drain sends the named destination every file of the archive that it lacks, regardless of the node's role. It is for
 // an archive that no primary continues, and may be called with or without Run. It returns the first error, or ErrNoRole
-// if maySend, which it calls before each file, returns false.
+// if maySend, which it calls before each batch of files, returns false.
 func (f *Forwarder) Drain(ctx context.Context, destination string, maySend func() bool) error {
 	for _, s := range f.all() {
 		if s.destination.Name == destination {

@@ -166,6 +166,8 @@ func newTestArchiver(t testing.TB, s Role, change ...func(*ArchiverConfig)) *tes
 	return b
 }
 
+func fixedWorkers(count int) Workers { return func() int { return count } }
+
 // open starts the archiver on a repository, with a new pg_wal.
 func (b *testArchiver) open(t testing.TB, s Role, repo string, change ...func(*ArchiverConfig)) {
 	t.Helper()
@@ -179,6 +181,7 @@ func (b *testArchiver) open(t testing.TB, s Role, repo string, change ...func(*A
 	cfg := ArchiverConfig{
 		Open: opener(repo), Dir: func() string { return b.dir }, Role: b.role.get,
 		MarkerDir: filepath.Join(home, "markers"), Wait: 300 * time.Millisecond, Logger: zerolog.Nop(),
+		Workers: fixedWorkers(2),
 	}
 	for _, f := range change {
 		f(&cfg)

@@ -155,7 +155,7 @@ func (a *Archiver) StoreLost(ctx context.Context, last string) error {
 		return err
 	}
 	for _, file := range lost {
-		if err := a.store(ctx, file, compressors); err != nil {
+		if err := a.store(ctx, file, a.cfg.Workers.compressors()); err != nil {
 			failures = errors.Join(failures, err)
 			continue
 		}

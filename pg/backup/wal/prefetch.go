@@ -10,17 +10,16 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
 )
 
 const (
-	// prefetchWindow is the number of segments to prefetch, and prefetchWorkers the number fetched concurrently.
-	prefetchWindow, prefetchWorkers = 8, 4
-	// sharedWindow and sharedWorkers apply with FetcherConfig.Shared. They hide 100 ms of latency at 300 MB/s.
-	sharedWindow, sharedWorkers = 24, 8
 	// takenInterval is how often a shared cache is checked for the segments that PostgreSQL has taken.
 	takenInterval = 25 * time.Millisecond
-	// maxPrefetchBytes limits the total size of the prefetched segments. At least one segment is always prefetched.
-	maxPrefetchBytes = 128 << 20
+	// workerDisk is the disk space in bytes that each worker may use for the segments that it prefetches or forwards.
+	workerDisk = 16 << 20
+	// minPrefetchBytes is the disk space for prefetched segments if that of the workers is less.
+	minPrefetchBytes = 128 << 20
 	// idleTimeout is how long prefetched segments are kept after the last request.
 	idleTimeout = 30 * time.Second
 )
@@ -41,9 +40,11 @@ func (s *sequence) continuedBy(f pg.WALFile, now time.Time) bool {
 	return s.segmentSize > 0 && sameTimeline && f.Number(s.segmentSize) == last.Number(s.segmentSize)+1
 }
 
-// next returns the names of the segments to prefetch after the last requested one.
-func (s *sequence) next(window int) []string {
-	window = min(window, max(1, int(maxPrefetchBytes/s.segmentSize)))
+// next returns the names of the segments to prefetch after the last requested one: at least one, and at most window, or
+// as many as fit into the disk space of the workers.
+func (s *sequence) next(window, workers int) []string {
+	space := max(minPrefetchBytes, int64(workers)*workerDisk)
+	window = min(window, max(1, int(space/s.segmentSize)))
 	names := make([]string, window)
 	for i := range names {
 		names[i] = pg.SegmentName(s.last.Timeline, s.last.Number(s.segmentSize)+1+uint64(i), s.segmentSize)
@@ -64,17 +65,19 @@ type plan struct {
 }
 
 // limits returns the number of segments to prefetch, and the number to fetch concurrently.
-func (f *Fetcher) limits() (window, workers int) {
+func (f *Fetcher) limits() (window, downloads int) {
+	downloads = backup.Transfers(f.cfg.Workers.count())
 	if f.cfg.Shared {
-		return sharedWindow, sharedWorkers
+		// An operator is waiting for this recovery. With two workers, this hides 100 ms of latency at 300 MB/s.
+		return 6 * downloads, 2 * downloads
 	}
-	return prefetchWindow, prefetchWorkers
+	return 2 * downloads, downloads
 }
 
 // observeTaken records the segments that have left a shared cache as requests. The caller holds mu.
 func (f *Fetcher) observeTaken() {
 	for f.cfg.Shared && len(f.prefetches) > 0 {
-		name := f.sequence.next(1)[0]
+		name := f.sequence.next(1, 1)[0]
 		p := f.prefetches[name]
 		if p == nil || !p.isDone() {
 			return
@@ -104,7 +107,8 @@ func (f *Fetcher) observe(segment pg.WALFile) {
 	}
 	size := f.sequence.segmentSize
 	window, _ := f.limits()
-	p := plan{current: pg.SegmentName(segment.Timeline, segment.Number(size), size), next: f.sequence.next(window)}
+	next := f.sequence.next(window, f.cfg.Workers.count())
+	p := plan{current: pg.SegmentName(segment.Timeline, segment.Number(size), size), next: next}
 	select {
 	case <-f.plans: // discard the pending plan
 	default:
@@ -164,10 +168,10 @@ func (p *prefetcher) awaitAll() {
 	}
 }
 
-// startAll assigns queued segments to idle workers.
+// startAll starts the downloads of queued segments, as far as the limit allows.
 func (p *prefetcher) startAll(ctx context.Context) {
-	_, workers := p.limits()
-	for len(p.queue) > 0 && p.running < workers {
+	_, downloads := p.limits()
+	for len(p.queue) > 0 && p.running < downloads {
 		name := p.queue[0]
 		p.queue = p.queue[1:]
 		started := &prefetch{done: make(chan struct{})}

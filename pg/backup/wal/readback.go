@@ -37,7 +37,7 @@ func (a *Archiver) readBack(ctx context.Context, r *cachedRepository, files []st
 	}
 	errs := make([]error, len(files))
 	var reads errgroup.Group
-	reads.SetLimit(maxBatch)
+	reads.SetLimit(a.cfg.Workers.maxRequests())
 	for i, file := range files {
 		reads.Go(func() error {
 			errs[i] = a.readBackFile(limited, r, file)
@@ -72,10 +72,15 @@ func (a *Archiver) readBackFile(ctx context.Context, r *cachedRepository, file s
 		return err
 	}
 	defer f.Close()
+	memory, err := a.throttle.reserveRead(ctx)
+	if err != nil {
+		return err
+	}
 	fault := compare(ctx, r.Repository, object, f)
 	if errors.Is(fault, ErrContentMismatch) {
 		fault = chooseCopy(ctx, r, file, f)
 	}
+	memory.release() // replace makes its own reservation
 	if !IsUnusable(fault) {
 		return fault
 	}

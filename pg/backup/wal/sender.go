@@ -22,7 +22,8 @@ import (
 	"github.com/ramhq/ram/pg/base/flock"
 )
 
-// sender sends files to one destination, one at a time and in the order of their names.
+// sender sends files to one destination in the order of their names. A command receives one at a time, and a
+// repository batches of segments.
 type sender struct {
 	cfg         ForwarderConfig
 	destination Destination
@@ -37,6 +38,8 @@ type sender struct {
 	listAt   time.Time // of the next listing
 	unsaved  bool      // the stored position is outdated
 	term     uint64    // in which position was read
+	// batchLimit is the largest number of files in the next step. Zero means one.
+	batchLimit int
 
 	mu         sync.Mutex
 	position   *position // nil until this primary has read it
@@ -62,7 +65,7 @@ func newSender(cfg ForwarderConfig, d Destination) *sender {
 			Open: func(ctx context.Context) (*backup.Repository, error) {
 				return cfg.OpenDestination(ctx, d.Name, s.state().Last != "")
 			},
-			Dir: s.dir, User: cfg.User, Logger: s.cfg.Logger,
+			Dir: s.dir, User: cfg.User, Workers: cfg.Workers, Logger: s.cfg.Logger,
 		})
 	}
 	return s
@@ -72,7 +75,7 @@ func newSender(cfg ForwarderConfig, d Destination) *sender {
 // skip it, and the server empties it when it starts.
 const tempDir = "base/pgsql_tmp"
 
-// relativeDir returns the directory for the file that is being sent, which is laid out like pg_wal. It is inside the
+// relativeDir returns the directory for the files that are being sent, which is laid out like pg_wal. It is inside the
 // data directory, because pgBackRest's asynchronous mode reads nothing else.
 func (s *sender) relativeDir() string {
 	source := sha256.Sum256([]byte(s.cfg.URL)) // a previous archive may be drained meanwhile
@@ -140,7 +143,7 @@ func (s *sender) wake() {
 	}
 }
 
-// step sends the first pending placeholder or else the first file of the backlog, and reports whether there was one. A
+// step sends the first pending placeholder or else a batch of the backlog, and reports whether there was one. A
 // file that the archive lacks is skipped and recorded as a gap, because waiting would block all later ones.
 func (s *sender) step(ctx context.Context) (sent bool, err error) {
 	if s.mayHaveSuccessor() {
@@ -169,43 +172,91 @@ func (s *sender) step(ctx context.Context) (sent bool, err error) {
 	if s.position != nil && len(s.position.Placeholders) > 0 {
 		return true, s.sendPlaceholder(ctx)
 	}
-	s.mu.Lock()
-	if len(s.backlog) == 0 {
-		s.mu.Unlock()
+	batch := s.nextBatch()
+	if len(batch) == 0 {
 		return false, nil
 	}
-	next := s.backlog[0]
-	s.mu.Unlock()
+	return s.send(ctx, batch)
+}
 
+// nextBatch returns the first file of the backlog, and the segments that may be sent together with it.
+func (s *sender) nextBatch() []waitingFile {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	batch := s.backlog[:min(len(s.backlog), max(s.batchLimit, 1))]
+	// A history file is sent alone, so that a destination has it before any segment of its timeline.
+	if i := slices.IndexFunc(batch, func(w waitingFile) bool { return !isSegment(w.name) }); i >= 0 {
+		batch = batch[:max(i, 1)]
+	}
+	return slices.Clone(batch)
+}
+
+// send sends a batch concurrently, and advances the position up to the first file that fails. It returns an error only
+// for the first file of the batch. A later one that fails is the first of the next batch.
+func (s *sender) send(ctx context.Context, batch []waitingFile) (sent bool, err error) {
 	defer s.cleanUp(ctx)
-	size, err := s.fetch(ctx, next)
+	s.batchLimit = 1
+	first := batch[0].name
+	if err := s.prepareDir(first); err != nil {
+		return false, fmt.Errorf("read %s from the archive: %w", first, err)
+	}
+	sizes := make([]int64, len(batch))
+	fetched, err := leadingSuccesses(len(batch), func(i int) (err error) {
+		sizes[i], err = s.fetch(ctx, batch[i])
+		return err
+	})
 	if errors.Is(err, ErrNotFound) {
-		s.dequeue(next.name, func(p position) position { return s.withGap(p, next.name) })
+		s.dequeue(first, func(p position) position { return s.withGap(p, first) })
 		return true, s.save(ctx)
 	} else if errors.Is(err, backup.ErrDamaged) {
 		return false, fmt.Errorf("read %s from the archive: %w; replace that object with an intact copy, or delete it "+
-			"and take new backups", next.name, err)
+			"and take new backups", first, err)
 	} else if err != nil {
-		return false, fmt.Errorf("read %s from the archive: %w", next.name, err)
+		return false, fmt.Errorf("read %s from the archive: %w", first, err)
 	}
 	// These are the unused timeline numbers before a history file. withSkipped queues their placeholders.
-	skipped, err := s.skippedBefore(ctx, next.name)
+	skipped, err := s.skippedBefore(ctx, first)
 	if err != nil {
 		return false, fmt.Errorf("read the archive: %w", err)
 	}
-	if err := s.deliver(ctx, next.name); err != nil {
-		return false, fmt.Errorf("send %s: %w", next.name, err)
+	delivered, err := leadingSuccesses(fetched, func(i int) error { return s.deliver(ctx, batch[i].name) })
+	if err != nil {
+		return false, fmt.Errorf("send %s: %w", first, err)
 	}
-	s.dequeue(next.name, func(p position) position {
-		if missing := p.missingBefore(s.destination, next.name, size); missing != "" && time.Since(next.archived) > maxDisorder {
-			p = s.withGap(p, missing) // it was deleted before this primary listed the archive
-		}
-		return s.withSkipped(p, next.name, skipped).with(next.name, size)
-	})
+	for i, w := range batch[:delivered] {
+		s.dequeue(w.name, func(p position) position {
+			missing := p.missingBefore(s.destination, w.name, sizes[i])
+			if missing != "" && time.Since(w.archived) > maxDisorder {
+				p = s.withGap(p, missing) // it was deleted before this primary listed the archive
+			}
+			return s.withSkipped(p, w.name, skipped).with(w.name, sizes[i])
+		})
+	}
+	// A command expects its files one at a time.
+	if s.target != nil && delivered == len(batch) && isSegment(first) {
+		workers := s.cfg.Workers.count()
+		// Batches grow gradually, so that a slow link does not run into uploadTimeout with each.
+		s.batchLimit = min(2*delivered, backup.Transfers(workers), int(int64(workers)*workerDisk/sizes[0]))
+	}
 	// Some commands reject a file that they have, so the position is stored even if ramd is stopping.
-	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	return true, s.save(ctx)
+}
+
+// leadingSuccesses calls f concurrently with 0 to count-1, and returns the lowest number for which f has failed, or else
+// count. The error is that of f(0).
+func leadingSuccesses(count int, f func(int) error) (int, error) {
+	errs := make([]error, count)
+	var calls sync.WaitGroup
+	for i := range count {
+		calls.Go(func() { errs[i] = f(i) })
+	}
+	calls.Wait()
+	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
+		return i, errs[0]
+	}
+	return count, nil
 }
 
 // mayHaveSuccessor reports whether another primary may have advanced the position. The role alone does not show that,
@@ -365,9 +416,6 @@ func (s *sender) prepareDir(file string) error {
 func (s *sender) fetch(ctx context.Context, w waitingFile) (size int64, err error) {
 	as := s.cfg.User
 	to := filepath.Join(s.dir(), w.name)
-	if err := s.prepareDir(w.name); err != nil {
-		return 0, err
-	}
 	var file *os.File
 	if err := as.At(to, func(to string) (err error) {
 		file, err = os.OpenFile(to, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
@@ -405,7 +453,7 @@ func (s *sender) fetch(ctx context.Context, w waitingFile) (size int64, err erro
 // deliver passes a file in s.dir to the destination.
 func (s *sender) deliver(ctx context.Context, name string) error {
 	if s.target != nil {
-		return s.target.store(ctx, name, compressors)
+		return s.target.store(ctx, name, s.cfg.Workers.compressors())
 	}
 	if s.wasSent(name) {
 		return nil // by a command that has outlived the previous sender

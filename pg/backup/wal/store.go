@@ -178,7 +178,7 @@ func checkHistory(f io.ReaderAt, size int64, t pg.Timeline) error {
 
 // replace overwrites a damaged or unauthenticated object, which would otherwise block archiving permanently. It keeps a
 // copy of the old object.
-func (a *Archiver) replace(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt, workers int) error {
+func (a *Archiver) replace(ctx context.Context, r *cachedRepository, object string, f *os.File, workers int) error {
 	if err := r.checkOwner(ctx); err != nil {
 		return err
 	}
@@ -190,7 +190,11 @@ func (a *Archiver) replace(ctx context.Context, r *cachedRepository, object stri
 
 // create stores a file, unless another cluster has claimed the repository. With IfAbsent it returns backup.ErrExists if
 // the object exists. The owner is checked while the file is compressed.
-func (a *Archiver) create(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt, o backup.CreateOptions) error {
+func (a *Archiver) create(ctx context.Context, r *cachedRepository, object string, f *os.File, o backup.CreateOptions) error {
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
 	var memory reservation
 	var owner errgroup.Group
 	// Once the file is compressed, most of its memory is free for other uploads. The object must not become visible
@@ -204,7 +208,7 @@ func (a *Archiver) create(ctx context.Context, r *cachedRepository, object strin
 		return cmp.Or(r.checkOwner(ctx), err) // a foreign or unmounted repository is the more useful error
 	}
 	defer w.Abort()
-	if memory, err = a.throttle.reserve(ctx); err != nil {
+	if memory, err = a.throttle.reserveUpload(ctx, info.Size()); err != nil {
 		return err
 	}
 	defer memory.release()

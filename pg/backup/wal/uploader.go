@@ -255,7 +255,7 @@ func (u *uploader) unmark(file string) {
 func (u *uploader) start(ctx context.Context, file string, waiters ...chan error) {
 	u.running[file] = &upload{waiters: waiters}
 	// Divide the compression workers among the pending files. A single file gets all of them.
-	workers := max(1, compressors/(len(u.running)+len(u.queue)+len(u.ready)))
+	workers := max(1, u.cfg.Workers.compressors()/(len(u.running)+len(u.queue)+len(u.ready)))
 	go func() {
 		ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 		defer cancel()

@@ -78,7 +78,7 @@ func (x *extractor) open(
 	e.Source.PointLSN = point.LSN
 	request := opening.Request{
 		Repository: repository, Source: e.Source, Database: e.Object.Database, RetryFor: run.Env.Repositories.Retry.For,
-		Ramd: x.env.Executable(), BinDir: inst.Binaries().Dir, User: inst.SystemUser().Name,
+		Ramd: x.env.Executable(), BinDir: inst.Binaries().Dir, User: inst.SystemUser().Name, Workers: x.env.Workers(),
 		ScratchDir: dir, CacheSize: min(maxCacheSize, e.DiskLimit/4), NodeSettings: x.latest.Assignment().Settings,
 	}
 	ctx, cancel := context.WithCancelCause(ctx) // it ends with the workspace at the latest

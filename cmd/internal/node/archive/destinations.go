@@ -38,7 +38,7 @@ func (s *walService) newForwarder(c *spec.Cluster) *wal.Forwarder {
 		Destinations: repositories.Destinations(c), URL: first.URL, Open: open, OpenDestination: s.openDestination,
 		RunCommand: s.runCommand, Role: s.role, ListInterval: repositories.ListInterval(first),
 		Term:    func() uint64 { return s.archive.latest.Assignment().Term },
-		DataDir: s.archive.server.DataDir, User: s.user, Logger: s.archive.archiveLog,
+		DataDir: s.archive.server.DataDir, User: s.user, Workers: s.archive.env.Workers, Logger: s.archive.archiveLog,
 	})
 }
 

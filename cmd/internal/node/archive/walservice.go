@@ -69,7 +69,7 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 	s.archiver, err = wal.NewArchiver(wal.ArchiverConfig{
 		Open: s.openForWriting, Forwarder: s.forwarder,
 		Dir: ar.server.WALDir, Role: s.role, MarkerDir: filepath.Join(ar.env.RunDir(), local.ArchivedMarkers),
-		User: user, Logger: log, Wake: ar.wakeArchiver,
+		User: user, Logger: log, Wake: ar.wakeArchiver, Workers: ar.env.Workers,
 		StandbyReadsBack: ar.standbyReadsBack, ShortOfSpace: ar.shortOfSpace, Unread: ar.recordUnread,
 	})
 	if err != nil {
@@ -77,7 +77,7 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 	}
 	s.fetcher, err = wal.NewFetcher(wal.FetcherConfig{
 		Open:     func(ctx context.Context) (*backup.Repository, error) { return s.repositories.Open(ctx, s.repository()) },
-		CacheDir: filepath.Join(ar.env.StateDir, "wal-cache"), Logger: log,
+		CacheDir: filepath.Join(ar.env.StateDir, "wal-cache"), Workers: ar.env.Workers, Logger: log,
 	})
 	if err != nil {
 		return nil, err

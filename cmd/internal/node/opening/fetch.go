@@ -61,7 +61,8 @@ func (o *opening) fetcher(ctx context.Context) (fetch recovery.FetchFunc, releas
 // restoreOptions returns the options for a restore of all files. A directory that is kept is flushed at the end.
 func (o *opening) restoreOptions(dir string) restore.Options {
 	return restore.Options{
-		Repository: o.repository, Entry: o.entry, Dir: dir, User: o.user, NoFlush: true, Logger: zerolog.Nop(),
+		Repository: o.repository, Entry: o.entry, Dir: dir, User: o.user, NoFlush: true,
+		Workers: o.Workers, Logger: zerolog.Nop(),
 		Tablespace: func(t backup.Tablespace) string { return filepath.Join(o.dirs.tablespaces, fmt.Sprint(t.OID)) },
 		Progress: func(done, total pg.Bytes) {
 			o.observer.progress(recovery.RecoveryProgress{Phase: recovery.PhaseFetch, Done: int64(done), Total: int64(total)})

@@ -53,6 +53,8 @@ type Request struct {
 	Keep string
 	// RetryFor is how long a request to the repository is retried. Zero means retryTimeout.
 	RetryFor time.Duration
+	// Workers is as in spec.Node. Zero means backup.DefaultWorkers.
+	Workers int
 	// Ramd is the program for restore_command. The default is that of this process.
 	Ramd string
 	// NodeSettings and Settings are as in recovery.CopyOptions.
@@ -296,6 +298,7 @@ func (o *opening) recover(ctx context.Context, inst *instance.Instance, fetch re
 	}
 	archive := wal.FetcherConfig{
 		Open: o.reopen, CacheDir: filepath.Join(o.dirs.cache, "wal"), User: o.user, Logger: zerolog.Nop(),
+		Workers: func() int { return cmp.Or(o.Workers, backup.DefaultWorkers()) },
 	}
 	replaying, abort := context.WithCancelCause(ctx)
 	defer abort(nil)

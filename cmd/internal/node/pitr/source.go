@@ -64,7 +64,7 @@ func NewSource(
 	}
 	archive := wal.FetcherConfig{
 		Open:     func(ctx context.Context) (*backup.Repository, error) { return from.Open(ctx, repository) },
-		CacheDir: CacheDir(env, name), User: user, Logger: env.Log,
+		CacheDir: CacheDir(env, name), User: user, Workers: env.Workers, Logger: env.Log,
 	}
 	return Serve(ctx, archive, env.Executable(), filepath.Join(env.RunDir(), name+".sock"), needed)
 }
