@@ -218,14 +218,16 @@ func TestTurnsReadEverythingAlthoughTheArchiveGrowsFaster(t *testing.T) {
 	s := newShelf(t)
 	s.damage("backups/*-a/map.*", flipLast) // the last object of a pass
 	const objects = 8 + 4 + 3
-	for turn := range objects {
-		s.want(fmt.Sprint("2-", 9+2*turn))
+	// Each turn reads two objects, and the archive grows by three.
+	for turn := range (objects + 1) / 2 {
+		s.want(fmt.Sprint("2-", 9+3*turn))
 		s.audit(audit.Options{Bytes: 1, Time: time.Hour})
-		s.archive(s.r, 2, 10+2*turn)
-		s.archive(s.r, 2, 11+2*turn)
-		s.last += 2
+		for n := range 3 {
+			s.archive(s.r, 2, 10+3*turn+n)
+		}
+		s.last += 3
 	}
-	s.want("4-39 damage")
+	s.want("4-33 damage")
 }
 
 func TestWhatCannotBeReadIsNeitherDamagedNorIntact(t *testing.T) {
