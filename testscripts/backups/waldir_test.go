@@ -109,8 +109,13 @@ func TestWALOnItsOwnDisk(t *testing.T) {
 			t.Errorf("the WAL is in %s instead of %s, so the node was cloned", now, wal)
 		}
 	})
-	c.Part("a verification and a clone from a backup leave no other WAL there", func(*testing.T) {
-		c.CtlOK("backup", "verify", c.BackUp())
+	c.Part("a verification and a clone from a backup leave no other WAL there", func(t *testing.T) {
+		id := c.BackUp()
+		c.Write() // the verification replays this commit in a second recovery, which reuses the directories
+		c.ArchiveWAL()
+		if reached := c.RunJob("verify", id).Result.LSN; reached <= backupOf(c, id).StopLSN {
+			t.Errorf("the verification ends at %s, without the WAL after the backup", reached)
+		}
 		c.CtlOK("nodes", "reinit", "c", "--from", "backup", "--auto-approve")
 		c.CheckHealthy()
 		awaitWALIn(c, second)
