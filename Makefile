@@ -216,7 +216,8 @@ integration-versions: integration-prerequisites
 	@RUN='$(filter-out .,$(RUN))' .ci/versions.sh
 	@postgres=$$(.ci/postgres.sh 14.23); [ -z "$$postgres" ] || [ '$(RUN)' != . ] || \
 	  RAM_TEST_BINDIR=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) \
-	    -run '^(TestOneVersion|TestOpenEqualsRestore)$$' ./testscripts/interfaces ./testscripts/opening
+	    -run '^(TestOneVersion|TestOpenEqualsRestore|TestBackupEqualsBaseBackup)$$' \
+	    ./testscripts/interfaces ./testscripts/opening ./pg/backup/take
 	@[ '$(RUN)' != . ] || .ci/internals.sh
 
 integration-sim:

@@ -1,7 +1,7 @@
 #!/bin/bash
-# Runs TestOneVersion and TestOpenEqualsRestore on the oldest and the newest supported PostgreSQL, alongside the installed
-# version that all other tests use. With RAM_TEST_NIGHTLY=1 it runs more tests, and upgrades a cluster from 18 to 19. It
-# fails if a version cannot be installed.
+# Runs TestOneVersion, TestOpenEqualsRestore and TestBackupEqualsBaseBackup on the oldest and the newest supported
+# PostgreSQL, alongside the installed version that all other tests use. With RAM_TEST_NIGHTLY=1 it runs more tests, and
+# upgrades a cluster from 18 to 19. It fails if a version cannot be installed.
 #
 # Each version comes from the Debian release that ships it. Its packages are unpacked into a directory, which is cached
 # for a week. The tests run in a chroot of that directory, with their own network, PID and IPC namespaces.
@@ -24,7 +24,7 @@ done
 export is_soak=${soak_flags[*]:+1} # the download runs in a new shell
 
 readonly nightly='|TestMajorUpgradeFrom18To19$|TestFailoverWithStuckStandby$|TestRestoreAroundStatements|RetainedDeadTuples|ShutdownTimeoutOfWAL|ForTwentyRounds'
-readonly run=${RUN:-TestOneVersion\$|TestOpenEqualsRestore\$${RAM_TEST_NIGHTLY:+$nightly}}
+readonly run=${RUN:-TestOneVersion\$|TestOpenEqualsRestore\$|TestBackupEqualsBaseBackup\$${RAM_TEST_NIGHTLY:+$nightly}}
 readonly download_timeout=600 # seconds, for one version
 readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test${is_soak:+/soak}
 
@@ -103,10 +103,10 @@ fetch() {
   mv "$work/$1" "$root"
 }
 
-# test_packages prints the directories that have a selected test, among PACKAGES or else in testscripts.
+# test_packages prints the directories that have a selected test, among PACKAGES or else the usual ones.
 test_packages() {
   local dir
-  for dir in ${PACKAGES:-testscripts/*}; do
+  for dir in ${PACKAGES:-testscripts/* pg/backup/take}; do
     if grep -hsoP '^func \KTest\w+' "$dir"/*_test.go | grep -E "${run%%/*}" >/dev/null; then echo "$dir"; fi
   done
 }

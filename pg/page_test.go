@@ -16,8 +16,8 @@ func BenchmarkPageChecksum(b *testing.B) {
 
 func TestParseRelationFile(t *testing.T) {
 	for name, want := range map[string]pg.RelationFile{
-		"global/1262":                              {Relation: pg.Relation{Tablespace: 1664, FileNumber: 1262}},
-		"base/5/16400_vm.2":                        {Relation: pg.Relation{Tablespace: 1663, Database: 5, FileNumber: 16400}, Fork: "_vm", Segment: 2},
+		"global/1262":       {Relation: pg.Relation{Tablespace: 1664, FileNumber: 1262}},
+		"base/5/16400_vm.2": {Relation: pg.Relation{Tablespace: 1663, Database: 5, FileNumber: 16400}, Fork: "_vm", Segment: 2},
 		"pg_tblspc/7/PG_15_202209061/5/16400_init": {Relation: pg.Relation{Tablespace: 7, Database: 5, FileNumber: 16400}, Fork: pg.InitFork},
 		"base/5/t3_16400":                          {},
 		"base/5/pg_filenode.map":                   {},

@@ -1,6 +1,6 @@
 package pg
 
-// WALSummaryMajor is the first major version that can summarize WAL and send incremental backups.
+// WALSummaryMajor is the first major version that can summarize WAL.
 //
 // See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-INCREMENTAL-BACKUP.
 const WALSummaryMajor = 17
@@ -16,10 +16,6 @@ type WALSummary struct {
 type Relation struct {
 	Tablespace, Database, FileNumber uint32
 }
-
-// Truncations holds the smallest length, in blocks, to which the main fork of each relation was truncated within a
-// range of WAL. Relations that were not truncated, or were truncated to zero, are absent.
-type Truncations map[Relation]uint32
 
 // BackupSource is the server state that determines the method of a backup.
 type BackupSource struct {

@@ -245,7 +245,7 @@ func (c *Cluster) validateBackups(p *problems) {
 		c.validateBackupSource(p, at+".from", b.From)
 		if b.MaxRate != 0 && (b.MaxRate < minRate || b.MaxRate > maxRate) {
 			p.errorf(at+".max_rate", "leave it out for no limit",
-				"max_rate %s cannot be used: PostgreSQL accepts %s to %s per second", b.MaxRate, minRate, maxRate)
+				"max_rate %s cannot be used: the limit must be from %s to %s per second", b.MaxRate, minRate, maxRate)
 		}
 		location := validateTimezone(p, at+".timezone", b.Timezone)
 		validateSchedule(p, at+".schedule", b.Schedule, location)

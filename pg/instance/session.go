@@ -91,6 +91,9 @@ func (ss *Sessions) DelegateLease(ctx context.Context, d guard.Delegation) (left
 	})
 }
 
+// Connect opens a superuser session in a default database. The caller must close it.
+func (ss *Sessions) Connect(ctx context.Context) (*pgx.Conn, error) { return ss.login().Connect(ctx) }
+
 // ConnectTo opens a superuser session in the given database. The caller must close it.
 func (ss *Sessions) ConnectTo(ctx context.Context, database string) (*pgx.Conn, error) {
 	return ss.login().ConnectTo(ctx, database)

@@ -125,34 +125,3 @@ func (repl *Replication) BackupSource(ctx context.Context) (pg.BackupSource, err
 	}
 	return s, nil
 }
-
-// Truncations returns the truncations that the given summaries record. It returns an error if a summary is missing or
-// damaged. For each relation, the result has the lowest number of blocks, other than zero, to which its main fork was
-// truncated.
-func (repl *Replication) Truncations(ctx context.Context, summaries []pg.WALSummary) (pg.Truncations, error) {
-	found := pg.Truncations{}
-	err := repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		for _, s := range summaries {
-			rows, _ := conn.Query(ctx, `SELECT reltablespace, reldatabase, relfilenode, relblocknumber
-				FROM pg_wal_summary_contents($1, $2::text::pg_lsn, $3::text::pg_lsn)
-				WHERE is_limit_block AND relforknumber = 0 AND relblocknumber > 0`,
-				int64(s.Timeline), s.Start.String(), s.End.String())
-			var r pg.Relation
-			var blocks uint32
-			_, err := pgx.ForEachRow(rows, []any{&r.Tablespace, &r.Database, &r.FileNumber, &blocks}, func() error {
-				if earlier, ok := found[r]; !ok || blocks < earlier {
-					found[r] = blocks
-				}
-				return nil
-			})
-			if err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("read the WAL summaries: %w", err)
-	}
-	return found, nil
-}

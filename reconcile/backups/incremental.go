@@ -67,10 +67,10 @@ func (p Parent) IsAncestorOf(source pg.BackupSource) bool {
 // Method is the way in which a backup finds the blocks that have changed since its parent.
 type Method struct {
 	// Summaries lists the WAL summaries that the server uses to select the blocks, if UseSummaries is set. Otherwise
-	// the server sends all pages, and they are compared with the parent's.
+	// all pages are read, and compared with the parent's.
 	UseSummaries bool
 	Summaries    []pg.WALSummary
-	// Fallback is the reason why a server that supports WAL summaries must send all pages. It is empty otherwise.
+	// Fallback is the reason why a server that supports WAL summaries must have all pages read. It is empty otherwise.
 	Fallback string
 }
 

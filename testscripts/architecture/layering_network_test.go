@@ -29,7 +29,6 @@ var ownConnections = map[string]string{
 	"pg/base/socket":                        "Unix sockets of the local programs",
 	"cmd/internal/routing/endpoint":         "a raw socket, which resets the connections to a lost host; the session check",
 	"pg/backup/wal":                         "passes WAL from and to PostgreSQL's commands over a Unix socket",
-	"pg/backup/take":                        "uses PostgreSQL's replication protocol, which has its own encryption (sslmode)",
 
 	"pg/backup/objstore":       "object stores",
 	"pg/backup/objstore/s3":    "object stores: validates endpoints",

@@ -32,7 +32,7 @@ var levels = [][]string{
 	1: {
 		"spec", "reconcile/state/access", "reconcile/state/promotion", "reconcile/state/rejoin", "pg/base/flock", "pg/base/socket",
 		"pg/internal/...",
-		"pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/...",
+		"pg/backup/ident", "pg/backup/objstore/...",
 	},
 	2: {"reconcile/state", "examples"},
 	3: {

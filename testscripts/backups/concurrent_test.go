@@ -27,8 +27,8 @@ func TestConcurrentJobs(t *testing.T) {
 	const slow = `max_rate = "32kB"` // a backup takes a quarter of an hour
 	c.Apply(scheduled(url, schedule(cluster.Never), slow))
 	long := c.RunJob("create", "--full", "--from", primary, "--detach")
-	c.Until("the server sends the backup", func() bool {
-		return len(c.Query(primary, "SELECT phase FROM pg_stat_progress_basebackup WHERE phase LIKE 'streaming%'")) > 0
+	c.Until("the backup has begun", func() bool {
+		return len(c.Query(primary, "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'backup%'")) > 0
 	})
 
 	c.Part("a restore point and an extraction run on the node of a long backup", func(t *testing.T) {

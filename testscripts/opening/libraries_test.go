@@ -32,7 +32,6 @@ func TestOpenLoadsTheLibrariesOfTheData(t *testing.T) {
 	o.restartWith("standin")
 	o.sql("postgres", pgtest.StandInObjects...)
 	o.sql("postgres", "SELECT standin_set(1)", "CREATE DATABASE shop")
-	o.hasOtherFiles = true
 	o.backUp()
 	o.restartWith("standin, pg_stat_statements")
 	o.sql("postgres", "SELECT standin_set(2)")

@@ -2,6 +2,7 @@ package opening
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -35,8 +38,6 @@ type origin struct {
 	repository  *backup.Repository
 	latest      *backup.Entry
 	serial      int // makes names unique
-	// hasOtherFiles is take.Options.NonRelationFiles.
-	hasOtherFiles bool
 }
 
 func newOrigin(t *testing.T, binDir string) *origin {
@@ -154,8 +155,11 @@ func (o *origin) backUp() string {
 	id, err := ident.NewID(time.Now(), o.newName("test"))
 	o.must(err)
 	entry, err := take.Take(o.t.Context(), take.Options{
-		Repository: o.repository, Conninfo: pg.Conninfo{"host": o.primary, "port": "5432", "user": "postgres"}, ID: id,
-		Cluster: "shop", SystemID: o.system, Parent: o.latest, PackSize: 4 * pg.MB, NonRelationFiles: o.hasOtherFiles,
+		Repository: o.repository, ID: id,
+		Connect: func(ctx context.Context) (*pgx.Conn, error) {
+			return pgx.Connect(ctx, pg.Conninfo{"host": o.primary, "port": "5432", "user": "postgres"}.String())
+		},
+		Cluster: "shop", SystemID: o.system, Parent: o.latest, PackSize: 4 * pg.MB, Workers: 2,
 	})
 	o.must(err)
 	o.latest = &entry

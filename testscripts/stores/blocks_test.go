@@ -29,7 +29,7 @@ func backUpFile(t *testing.T, r *backup.Repository, id string, parent *backup.En
 		t.Fatal(err)
 	}
 	defer w.Close()
-	if _, err = w.AddFile("file", int64(len(content)), bytes.NewReader(content)); err == nil {
+	if err = w.AddFile("file", int64(len(content)), bytes.NewReader(content)); err == nil {
 		err = w.Finish()
 	}
 	if err != nil {

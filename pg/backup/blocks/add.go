@@ -1,247 +1,278 @@
 package blocks
 
 import (
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
 	"slices"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backup"
 )
 
 // firstLSN is a lower bound for the position of a WAL record, because the first segment is never used. Lower values mark
 // pages that were not logged.
 const firstLSN = pg.LSN(pg.MB)
 
-// fileWriter adds one file to a backup.
-type fileWriter struct {
+// PartSize is the size in bytes of the parts of a file, which can be stored concurrently. The last part may be shorter.
+const PartSize = partBlocks * Size
+
+const partBlocks = 4096
+
+// Source is a file to store.
+type Source struct {
+	// Path is as in File.
+	Path string
+	Size int64 // bytes
+	// Content must supply all bytes before Size. It is read in whole blocks, except at the end of the file.
+	Content io.ReaderAt
+	// Unchanged, if not nil, reports whether the parent's copy of a block is valid for the new backup. Such a block is
+	// read only if the parent lacks it, or if compaction stores it again.
+	Unchanged func(block uint32) bool
+}
+
+// Parts returns the number of parts of a file with the given size in bytes. An empty file has one.
+func Parts(size int64) int { return int(max(size-1, 0)/PartSize) + 1 }
+
+// Part describes where a part of a file is stored.
+type Part struct {
+	size   int64  // bytes
+	crc32c uint32 // of the stored blocks, which can differ from the source's if pages were reused by their LSN
+	runs   []run
+	// changed is the number of the parent's blocks that were replaced, which determines how much later backups compact.
+	changed int64
+}
+
+// run is an Extent whose pack has no number yet.
+type run struct {
+	location
+	block, count uint32
+}
+
+// AddFile stores all parts of a file, and adds it to the map. It returns the errors of Store.
+func (w *Writer) AddFile(path string, size int64, content io.ReaderAt) error {
+	parts, err := w.StoreAll(Source{Path: path, Size: size, Content: content})
+	if err != nil {
+		return err
+	}
+	return w.AddParts(path, parts)
+}
+
+// StoreAll stores all parts of a file, one after another. It is otherwise like Store.
+func (w *Writer) StoreAll(s Source) (parts []Part, err error) {
+	for n := range Parts(s.Size) {
+		part, err := w.Store(s, n)
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, part)
+	}
+	return parts, nil
+}
+
+// Store stores those blocks of a part of a file that differ from the parent's at the same position. Parts are numbered
+// from 0. Store returns an error if the path or size is invalid, if the content cannot be read, or if the blocks cannot be
+// stored.
+//
+// Store may be called concurrently, also with the Add methods. Each concurrent call writes to its own pack, and needs up to
+// 30 MB of memory until Finish.
+func (w *Writer) Store(s Source, number int) (Part, error) {
+	if err := checkFile(s.Path, s.Size); err != nil {
+		return Part{}, err
+	}
+	p := &partWriter{Writer: w, lane: w.packs.acquire(), source: s, first: uint32(number) * partBlocks}
+	defer w.packs.release(p.lane)
+	p.part.size = min(s.Size-int64(number)*PartSize, PartSize)
+	if err := p.findCandidates(); err != nil {
+		return Part{}, err
+	}
+	for start := 0; start < len(p.blocks); {
+		end := start
+		for end < len(p.blocks) && end-start < bufferBlocks && p.mustRead(end) {
+			end++
+		}
+		if err := p.read(start, end); err != nil {
+			return Part{}, err
+		}
+		start = max(end, start+1)
+	}
+	return p.finish(), nil
+}
+
+// AddParts adds a file to the map. parts must be the results of Store for all parts of the file, in order. The map lists
+// files in the order of these calls, which should be the same in every backup, because compaction continues from a
+// position in the map.
+func (w *Writer) AddParts(path string, parts []Part) error {
+	f := File{Path: path}
+	for _, part := range parts {
+		f.Size += part.size
+		f.CRC32C = concat(f.CRC32C, part.crc32c, part.size)
+		w.changed += part.changed
+		for _, r := range part.runs {
+			w.stored += int64(r.count)
+			f.Extents = appendExtent(f.Extents, Extent{Block: r.block, Count: r.count, Pack: w.number(r.pack), Slot: r.slot})
+		}
+	}
+	w.size += f.Size
+	return w.mapLines.Encode(encodeFile(f))
+}
+
+// appendExtent appends next, or extends the last extent if next continues it.
+func appendExtent(extents []Extent, next Extent) []Extent {
+	if len(extents) == 0 {
+		return append(extents, next)
+	}
+	last := &extents[len(extents)-1]
+	if last.Pack != next.Pack || last.Block+last.Count != next.Block || last.Slot+last.Count != next.Slot {
+		return append(extents, next)
+	}
+	last.Count += next.Count
+	return extents
+}
+
+// partWriter stores one part of a file.
+type partWriter struct {
 	*Writer
-	file File
-	old  File // the parent's version, if there is one
-	// blocks initially holds the parent's blocks. Each is replaced when the new file's block at that position is
-	// stored.
+	lane   *lane
+	source Source
+	first  uint32 // the number of the part's first block in the file
+	// blocks initially holds the parent's blocks. Each is replaced when the source's block at that position is stored.
 	blocks    []candidate
+	oldSize   int64 // of the parent's version of the file, in bytes; zero if there is none
+	byLSN     bool  // a page with the parent's LSN can be reused even if its bytes differ
 	resumable map[slot]location
+	tail      uint32 // the CRC of a short last block
+	part      Part
 }
 
-// beginFile returns the writer for a file. found reports whether the parent has it. Each block starts as the parent's
-// block at that position, or else as zeros.
-func (w *Writer) beginFile(path string, size int64) (f *fileWriter, found bool, err error) {
-	if err := checkFile(path, size); err != nil {
-		return nil, false, err
+// findCandidates sets each block to the parent's block at its position, or else to zeros.
+func (p *partWriter) findCandidates() (err error) {
+	path := p.source.Path
+	p.blocks = p.lane.candidates[:File{Size: p.part.size}.Blocks()]
+	for i := range p.blocks {
+		p.blocks[i] = candidate{digest: zeroDigest}
 	}
-	f = &fileWriter{Writer: w, file: File{Path: path, Size: size}}
-	w.candidates = slices.Grow(w.candidates[:0], int(f.file.Blocks()))
-	f.blocks = w.candidates[:f.file.Blocks()]
-	for i := range f.blocks {
-		f.blocks[i] = candidate{digest: zeroDigest}
+	p.resumable, err = p.leftovers.of(p.ctx, path, p.first, uint32(len(p.blocks)))
+	if err != nil || p.parent == nil {
+		return err
 	}
-	f.resumable, err = w.leftovers.of(w.ctx, path)
-	if err != nil || w.parent == nil {
-		return f, false, err
-	}
-	f.old, found, err = w.parent.file(path)
+	old, err := p.parent.file(path)
 	if err != nil {
-		return nil, false, err
+		return err
 	}
-	err = w.parent.fill(w.ctx, f.old, f.blocks)
-	w.compaction.mark(path, f.blocks)
-	return f, found, err
-}
-
-// AddFile adds a file by reading size bytes from content. It stores the blocks that differ from those at the same
-// position in the parent, and returns the CRC-32C of the content. It returns an error if the path or size is invalid,
-// if content is too short, or if the blocks cannot be stored.
-func (w *Writer) AddFile(path string, size int64, content io.Reader) (crc32c uint32, err error) {
-	f, _, err := w.beginFile(path, size)
-	if err != nil {
-		return 0, err
-	}
+	p.oldSize = old.Size
 	// A partially written page has the same LSN as the complete page, so LSNs are compared only if both versions of the
 	// file consist of whole pages. A backup can read a partial page while CREATE DATABASE copies the file. Pages of
 	// the free space map and the visibility map change without a new LSN.
-	wholePages := size%Size == 0 && f.old.Size%Size == 0
-	byLSN := w.trustLSNs && wholePages && pg.IsMainFork(path)
-	var tail uint32 // the CRC of a short last block
-	for block, rest := uint32(0), size; rest > 0; {
-		read := w.buffer[:min(rest, int64(len(w.buffer)))]
-		if _, err := io.ReadFull(content, read); err != nil {
-			return 0, fmt.Errorf("read %s: %w", path, err)
-		}
-		rest -= int64(len(read))
-		for data := range slices.Chunk(read, Size) {
-			digest := Sum(data)
-			if len(data) == Size {
-				// concat computes the CRC of two consecutive pieces from their CRCs.
-				crc32c = concat(crc32c, digest.CRC, Size)
-			} else {
-				// A short block is digested and stored with a padding of zeros, which the file's CRC must not cover.
-				tail = crc32.Checksum(data, castagnoli)
-				crc32c = concat(crc32c, tail, int64(len(data)))
-				data = append(slices.Clip(data), zeroBlock[len(data):]...)
-			}
-			if err := f.put(block, digest, data, byLSN); err != nil {
-				return 0, err
-			}
-			block++
-		}
-	}
-	return crc32c, f.finish(tail)
-}
-
-// AddChanges adds a file of the given length in blocks. content supplies only some blocks. changed lists the numbers of
-// the supplied blocks in ascending order. Any other block is taken from the parent if its number is below keep and the
-// parent has it, and is otherwise filled with zeros.
-//
-// CanInherit must be true. AddChanges returns an error if the parent lacks the file or any of its blocks, or if changed
-// is out of range or out of order.
-func (w *Writer) AddChanges(path string, blocks, keep uint32, changed []uint32, content io.Reader) error {
-	f, found, err := w.beginFile(path, int64(blocks)*Size)
-	if err != nil {
+	p.byLSN = p.trustLSNs && p.hasWholePages() && pg.IsMainFork(path)
+	if err := p.parent.fill(p.ctx, old, p.first, p.blocks); err != nil {
 		return err
 	}
-	if !found || slices.ContainsFunc(f.blocks, func(c candidate) bool { return c.lost }) {
-		return fmt.Errorf("the previous backup does not have all of %s; take a full backup", path)
-	}
-	// pending lists the blocks to store next. Blocks that compaction rewrites are read from the repository in batches.
-	// Changed blocks are stored between them in block order, so that a rewritten region is contiguous.
-	var pending, moved []uint32
-	for block := range blocks {
-		switch c := &f.blocks[block]; {
-		case len(changed) > 0 && changed[0] == block:
-			pending, changed = append(pending, block), changed[1:]
-			if c.pack != nil {
-				w.changed++
-			}
-			*c = candidate{digest: zeroDigest}
-		case block >= keep:
-			// The relation was truncated, so the parent's block is obsolete.
-			*c = candidate{digest: zeroDigest}
-		case c.pack != nil && w.compaction.rewrites(*c):
-			pending, moved = append(pending, block), append(moved, block)
-		}
-		// Limit the blocks that are fetched into memory at a time.
-		if len(moved) == regionBlocks || block == blocks-1 {
-			if err := f.storePending(pending, moved, content); err != nil {
-				return err
-			}
-			pending, moved = pending[:0], moved[:0]
-		}
-	}
-	if len(changed) > 0 {
-		return fmt.Errorf("block %d of %s is out of range or out of order", changed[0], path)
-	}
-	return f.finish(0)
+	p.compaction.mark(path, p.first, p.blocks)
+	return nil
 }
 
-// storePending stores the blocks in pending. It reads the subset in moved from the parent, and the others from content.
-func (f *fileWriter) storePending(pending, moved []uint32, content io.Reader) error {
-	fetched, err := f.fetch(moved)
-	if err != nil {
-		return err
+func (p *partWriter) hasWholePages() bool { return p.source.Size%Size == 0 && p.oldSize%Size == 0 }
+
+// mustRead reports whether the source has to supply a block. i is the block's position in the part.
+func (p *partWriter) mustRead(i int) bool {
+	if p.source.Unchanged == nil || !p.hasWholePages() {
+		return true
 	}
-	for _, block := range pending {
-		data := f.buffer[:Size]
-		if len(moved) > 0 && moved[0] == block {
-			data = fetched[:Size]
-			fetched = fetched[Size:]
-			moved = moved[1:]
-		} else if _, err := io.ReadFull(content, data); err != nil {
-			return fmt.Errorf("read %s: %w", f.file.Path, err)
+	block := p.first + uint32(i)
+	if int64(block) >= p.oldSize/Size {
+		return true // the parent lacks the block
+	}
+	if p.blocks[i].lost || p.blocks[i].rewrite {
+		return true
+	}
+	return !p.source.Unchanged(block)
+}
+
+// read reads and stores the blocks from start up to end, which are positions in the part.
+func (p *partWriter) read(start, end int) error {
+	if start == end {
+		return nil
+	}
+	content := p.lane.buffer[:min(int64(end)*Size, p.part.size)-int64(start)*Size]
+	if n, err := p.source.Content.ReadAt(content, (int64(p.first)+int64(start))*Size); n < len(content) {
+		return fmt.Errorf("read %s: %w", p.source.Path, err)
+	}
+	i := start
+	for data := range slices.Chunk(content, Size) {
+		if len(data) < Size {
+			// A short block is digested and stored with a padding of zeros, which the file's CRC must not cover.
+			p.tail = crc32.Checksum(data, castagnoli)
+			data = append(slices.Clip(data), zeroBlock[len(data):]...)
 		}
-		if err := f.store(block, Sum(data), data); err != nil {
+		if err := p.put(i, data); err != nil {
 			return err
 		}
+		i++
 	}
 	return nil
 }
 
-// concurrentFetches is the number of packs from which compaction reads concurrently.
-const concurrentFetches = 8
-
-// fetch returns blocks of the parent's version of the file. If a pack turns out to be damaged, fetch marks it in the
-// repository, so that the next backup does not depend on that pack.
-func (f *fileWriter) fetch(blocks []uint32) ([]byte, error) {
-	if len(blocks) == 0 {
-		return nil, nil
+// put stores a block unless the parent's block at the same position can be reused.
+func (p *partWriter) put(i int, data []byte) error {
+	digest, old := Sum(data), p.blocks[i]
+	if old.pack == nil {
+		return p.store(i, digest, data)
 	}
-	to := &Buffer{Blocks: blocks, Data: make([]byte, len(blocks)*Size)}
-	err := f.parent.Read(f.ctx, []Request{{File: f.old, Blocks: blocks, To: to}}, concurrentFetches)
-	if failed, ok := errors.AsType[*PackError](err); ok && errors.Is(err, backup.ErrDamaged) {
-		err = errors.Join(err, f.repository.MarkDamaged(f.ctx, failed.Pack.Data.Object, err))
+	same := old.digest == digest || (p.byLSN && p.samePage(old.digest, digest))
+	if same && !old.rewrite {
+		return nil
 	}
-	return to.Data, err
-}
-
-// Buffer is an io.WriterAt that collects the blocks of a Request in memory.
-type Buffer struct {
-	Blocks []uint32 // as in the request
-	Data   []byte   // Size bytes for each of Blocks
-}
-
-// WriteAt implements io.WriterAt for the writes of Backup.Read. It returns an error if the block at offset is not in
-// Blocks.
-func (b *Buffer) WriteAt(p []byte, offset int64) (int, error) {
-	i, found := slices.BinarySearch(b.Blocks, uint32(offset/Size))
-	if !found {
-		return 0, fmt.Errorf("block %d was not requested", offset/Size)
+	if !same {
+		p.part.changed++
 	}
-	return copy(b.Data[i*Size:], p), nil
-}
-
-// put stores a block unless the parent's block at the same position can be reused. With byLSN, a page with the same LSN
-// can be reused even if its bytes differ. f.changed counts the replaced blocks, which determine how much later backups
-// compact.
-func (f *fileWriter) put(block uint32, digest Digest, data []byte, byLSN bool) error {
-	if old := f.blocks[block]; old.pack != nil {
-		same := old.digest == digest || (byLSN && f.samePage(old.digest, digest))
-		if same && !f.compaction.rewrites(old) {
-			return nil
-		}
-		if !same {
-			f.changed++
-		}
-	}
-	return f.store(block, digest, data)
+	return p.store(i, digest, data)
 }
 
 // samePage reports whether no WAL record has modified a page since the parent stored it. See TrustPageLSNs.
-func (f *fileWriter) samePage(old, current Digest) bool {
+func (p *partWriter) samePage(old, current Digest) bool {
 	if old.LSN != current.LSN || old.AllVisible != current.AllVisible {
 		return false
 	}
 	// A page that was modified after the parent's start may be torn in the parent.
-	return old.LSN >= firstLSN && old.LSN <= f.parent.entry.StartLSN
+	return old.LSN >= firstLSN && old.LSN <= p.parent.entry.StartLSN
 }
 
 // store sets the location of a block. It writes the block to a new pack, unless the block contains only zeros or an
 // interrupted backup has already stored it.
-func (f *fileWriter) store(block uint32, digest Digest, data []byte) (err error) {
-	s := slot{Digest: digest, block: block}
-	at, found := f.resumable[s]
+func (p *partWriter) store(i int, digest Digest, data []byte) (err error) {
+	s := slot{Digest: digest, block: p.first + uint32(i)}
+	at, found := p.resumable[s]
 	if !found && digest != zeroDigest {
-		at, err = f.packs.add(f.file.Path, s, data)
+		at, err = p.lane.add(p.source.Path, s, data)
 	}
-	f.blocks[block] = candidate{location: at, digest: digest}
+	p.blocks[i] = candidate{location: at, digest: digest}
 	return err
 }
 
-// finish adds the file to the map. tail is the CRC of a short last block.
-func (f *fileWriter) finish(tail uint32) error {
-	// The CRC is that of the stored blocks, which can differ from the source's if pages were reused by their LSN.
-	for i, c := range f.blocks {
-		if rest := f.file.Size - int64(i)*Size; rest < Size {
-			f.file.CRC32C = concat(f.file.CRC32C, tail, rest)
+// finish returns the part, after all blocks have been stored.
+func (p *partWriter) finish() Part {
+	part := p.part
+	for i, c := range p.blocks {
+		if rest := part.size - int64(i)*Size; rest < Size {
+			part.crc32c = concat(part.crc32c, p.tail, rest)
 		} else {
-			f.file.CRC32C = concat(f.file.CRC32C, c.digest.CRC, Size)
+			part.crc32c = concat(part.crc32c, c.digest.CRC, Size)
 		}
 		if c.pack != nil {
-			f.stored++
-			f.file.Extents = appendBlock(f.file.Extents, uint32(i), f.number(c.pack), c.slot)
+			part.runs = appendToRuns(part.runs, p.first+uint32(i), c.location)
 		}
 	}
-	f.size += f.file.Size
-	return f.mapLines.Encode(encodeFile(f.file))
+	return part
+}
+
+// appendToRuns appends a run for a block, or extends the last run if the block continues it.
+func appendToRuns(runs []run, block uint32, at location) []run {
+	if len(runs) > 0 {
+		last := &runs[len(runs)-1]
+		if last.pack == at.pack && last.block+last.count == block && last.slot+last.count == at.slot {
+			last.count++
+			return runs
+		}
+	}
+	return append(runs, run{location: at, block: block, count: 1})
 }

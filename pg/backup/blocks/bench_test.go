@@ -25,12 +25,12 @@ func BenchmarkMemory(b *testing.B) {
 			var last *backup.Entry
 			for version, name := range []string{"full-MB", "incremental-MB"} {
 				b.ReportMetric(peakHeap(func() {
-					o := Options{ID: fmt.Sprintf("2026010%dT000000Z-bench", version+1), Parent: last, Workers: 2}
+					o := Options{ID: fmt.Sprintf("2026010%dT000000Z-bench", version+1), Parent: last}
 					w, err := Begin(b.Context(), r.Repository, o)
 					must(b, err)
 					source := &numberedBlocks{version: uint64(version)}
 					for file := range c.files {
-						_, err := w.AddFile(fmt.Sprint("base/16384/", 16385+file), int64(c.size), source)
+						err := w.AddFile(fmt.Sprint("base/16384/", 16385+file), int64(c.size), source)
 						must(b, err)
 					}
 					last = new(r.publish(w))
@@ -65,7 +65,7 @@ func (discard) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
 // numberedBlocks is an endless sequence of blocks that contain their number. Every hundredth also contains a version.
 type numberedBlocks struct{ number, version uint64 }
 
-func (s *numberedBlocks) Read(p []byte) (int, error) {
+func (s *numberedBlocks) ReadAt(p []byte, _ int64) (int, error) {
 	clear(p)
 	for at := 0; at < len(p); at += Size {
 		s.number++

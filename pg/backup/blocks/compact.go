@@ -3,6 +3,7 @@ package blocks
 import (
 	"cmp"
 	"slices"
+	"sync"
 )
 
 // Each incremental backup scatters the changed blocks over another pack, and leaves dead blocks in the older ones.
@@ -182,29 +183,32 @@ func (p *parent) cost(pack, slot uint32) (cost int64, alike uint32) {
 
 // compaction holds the unchanged blocks that a backup stores again.
 type compaction struct {
-	parent   *parent
-	spans    map[string][]span // by path
-	forPacks int64             // stored bytes that may still be moved out of retired packs
-	cursor   int64             // where the next backup continues, as a span.position
+	parent *parent
+	spans  map[string][]span // by path
+	cursor int64             // where the next backup continues, as a span.position
+
+	mu       sync.Mutex
+	forPacks int64 // stored bytes that may still be moved out of retired packs
 }
 
-// mark sets the rewrite flag of those blocks of a file that were chosen for compaction.
-func (c *compaction) mark(path string, blocks []candidate) {
+// mark sets the rewrite flag of the blocks that were chosen for compaction. blocks are consecutive blocks of a file, from
+// the block first on. Those of a retired pack are charged to the allowance. mark is safe for concurrent use.
+func (c *compaction) mark(path string, first uint32, blocks []candidate) {
 	for _, s := range c.spans[path] {
-		for block := s.first; block < min(s.end, uint32(len(blocks))); block++ {
-			blocks[block].rewrite = true
+		for block := max(s.first, first); block < min(s.end, first+uint32(len(blocks))); block++ {
+			blocks[block-first].rewrite = true
 		}
 	}
-}
-
-// rewrites reports whether to store an unchanged block again. A block of a retired pack is charged to the allowance.
-func (c *compaction) rewrites(block candidate) bool {
-	if block.rewrite || !block.pack.retired {
-		return block.rewrite
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := 0; i < len(blocks) && c.forPacks > 0; i++ {
+		block := &blocks[i]
+		if block.rewrite || block.pack == nil || !block.pack.retired {
+			continue
+		}
+		// inherited is the pack's position in the parent's list, counting from 1.
+		cost, _ := c.parent.cost(block.pack.inherited-1, block.slot)
+		c.forPacks -= cost
+		block.rewrite = true
 	}
-	allowed := c.forPacks > 0
-	// inherited is the pack's position in the parent's list, counting from 1.
-	cost, _ := c.parent.cost(block.pack.inherited-1, block.slot)
-	c.forPacks -= cost
-	return allowed
 }

@@ -105,7 +105,7 @@ func (r *testRepository) begin(parent *backup.Entry) *Writer {
 func (r *testRepository) addAll(w *Writer, files tree) {
 	r.t.Helper()
 	for _, path := range slices.Sorted(maps.Keys(files)) {
-		_, err := w.AddFile(path, int64(len(files[path])), bytes.NewReader(files[path]))
+		err := w.AddFile(path, int64(len(files[path])), bytes.NewReader(files[path]))
 		must(r.t, err)
 	}
 }
@@ -132,15 +132,12 @@ func (r *testRepository) addChanges(w *Writer, old, files tree) {
 // addBlocks adds a file of which only some blocks are sent.
 func (r *testRepository) addBlocks(w *Writer, path string, content []byte, changed []bool) {
 	r.t.Helper()
-	var numbers []uint32
-	var data bytes.Buffer
-	for block := range changed {
-		if changed[block] {
-			numbers = append(numbers, uint32(block))
-			data.Write(content[block*Size:][:Size])
-		}
-	}
-	must(r.t, w.AddChanges(path, uint32(len(changed)), uint32(len(changed)), numbers, &data))
+	parts, err := w.StoreAll(Source{
+		Path: path, Size: int64(len(content)), Content: bytes.NewReader(content),
+		Unchanged: func(block uint32) bool { return !changed[block] },
+	})
+	must(r.t, err)
+	must(r.t, w.AddParts(path, parts))
 }
 
 // testStart is the StartLSN of every backup.

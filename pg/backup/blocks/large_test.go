@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -47,9 +48,9 @@ func TestParentLargerThanTheCache(t *testing.T) {
 
 	r.edit(r.packs(full)[4].Index.Object, flipMiddle)
 	w = begin(second)
-	r.addAll(w, changed)
+	r.addChanges(w, changed, changed)
 	r.wantFiles(r.publish(w), changed)
-	if begin(second).CanInherit() {
+	if !slices.Contains(begin(second).parent.refs, nil) {
 		t.Error("a later backup would depend on the damaged index")
 	}
 }
@@ -95,7 +96,10 @@ func BenchmarkLargeParent(b *testing.B) {
 				defer w.Close()
 				first = bucket.indexes.Load()
 				for file := range added {
-					must(b, w.AddChanges(fmt.Sprint("base/5/", file), fileBlocks, fileBlocks, nil, nil))
+					path := fmt.Sprint("base/5/", file)
+					parts, err := w.StoreAll(Source{Path: path, Size: int64(pg.GB), Unchanged: func(uint32) bool { return true }})
+					must(b, err)
+					must(b, w.AddParts(path, parts))
 					scratch = max(scratch, w.parent.scratch.size+w.parent.extents.size)
 				}
 			}), "heap-MB")

@@ -3,18 +3,19 @@ package blocks
 import (
 	"context"
 	"fmt"
+	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg/backup"
 )
 
-const (
-	// frameBlocks is the number of blocks in a frame, which is the smallest unit that can be downloaded.
-	frameBlocks = 16
-	// maxOpenPacks limits the number of uncommitted packs: one is written while the previous one finishes uploading.
-	maxOpenPacks = 2
-)
+// frameBlocks is the number of blocks in a frame, which is the smallest unit that can be downloaded.
+const frameBlocks = 16
+
+// bufferBlocks is the number of blocks that are read from a source at a time. They fit in the processor's cache.
+const bufferBlocks = 32
 
 // packRef is a pack that a new backup may refer to.
 type packRef struct {
@@ -26,6 +27,8 @@ type packRef struct {
 	inherited uint32
 	// retired is set if compaction is to move the blocks out of the pack.
 	retired bool
+	// lost is set once the index of an inherited pack has turned out to be unusable.
+	lost atomic.Bool
 }
 
 // location is the position of a block in the repository. The zero value stands for a block of zeros.
@@ -34,26 +37,34 @@ type location struct {
 	slot uint32
 }
 
-// packWriter stores blocks in new packs. A single goroutine writes; full packs are committed in the background.
+// packWriter stores blocks in new packs. Each goroutine that writes acquires a lane of its own, so comparison,
+// compression, encryption and upload all run in parallel. acquire and release are safe for concurrent use.
 type packWriter struct {
 	repository *backup.Repository
 	id         string
-	limit      int // blocks in each of the first packs
-	inherited  int // the packs of other backups that may be reused
-	workers    int
+	limit      int          // blocks in each of the first packs
+	inherited  int          // the packs of other backups that may be reused
+	count      atomic.Int64 // the packs that have been begun
 
-	ctx     context.Context // canceled by the first failed commit, with its error as the cause
-	cancel  context.CancelFunc
-	commits *errgroup.Group
-	open    chan struct{} // semaphore: one value per uncommitted pack
+	ctx    context.Context // canceled by abort
+	cancel context.CancelFunc
 
-	current *openPack
-	count   int
+	mu   sync.Mutex
+	idle []*lane
 }
 
-// openPack is the pack that is being written.
+// lane writes one pack at a time, and holds the buffers of the goroutine that has acquired it.
+type lane struct {
+	*packWriter
+	current    *openPack
+	buffer     [bufferBlocks * Size]byte
+	candidates [partBlocks]candidate
+}
+
+// openPack is a pack that is being written.
 type openPack struct {
 	name   string
+	number int
 	ref    *packRef
 	object *backup.Writer
 	index  index
@@ -62,11 +73,25 @@ type openPack struct {
 // newPackWriter returns an empty packWriter. The caller must call abort.
 func newPackWriter(ctx context.Context, r *backup.Repository, o Options) *packWriter {
 	ctx, cancel := context.WithCancel(ctx)
-	commits, ctx := errgroup.WithContext(ctx)
-	return &packWriter{
-		repository: r, id: o.ID, limit: max(int(o.PackSize/Size), 1), workers: o.Workers,
-		ctx: ctx, cancel: cancel, commits: commits, open: make(chan struct{}, maxOpenPacks),
+	return &packWriter{repository: r, id: o.ID, limit: max(int(o.PackSize/Size), 1), ctx: ctx, cancel: cancel}
+}
+
+// acquire returns the lane that was released last, or a new one. Consecutive small files thus stay in one pack.
+func (p *packWriter) acquire() *lane {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.idle) == 0 {
+		return &lane{packWriter: p}
 	}
+	l := p.idle[len(p.idle)-1]
+	p.idle = p.idle[:len(p.idle)-1]
+	return l
+}
+
+func (p *packWriter) release(l *lane) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.idle = append(p.idle, l)
 }
 
 // packBlocks returns the number of blocks in the n-th pack of a backup. It doubles three times, after 2, 6 and 14 TB
@@ -74,14 +99,14 @@ func newPackWriter(ctx context.Context, r *backup.Repository, o Options) *packWr
 func packBlocks(initial, n int) int { return initial << min(n/16384, 3) }
 
 // add stores a block of a file. The content must have Size bytes. s is the block's entry in the pack's index: its
-// digest and its number in the file. add commits the pack in the background once it is full.
-func (p *packWriter) add(path string, s slot, content []byte) (location, error) {
-	if p.current == nil {
-		if err := p.begin(); err != nil {
+// digest and its number in the file. add commits the pack once it is full.
+func (l *lane) add(path string, s slot, content []byte) (location, error) {
+	if l.current == nil {
+		if err := l.begin(); err != nil {
 			return location{}, err
 		}
 	}
-	c := p.current
+	c := l.current
 	if _, err := c.object.Write(content); err != nil {
 		return location{}, err
 	}
@@ -91,45 +116,35 @@ func (p *packWriter) add(path string, s slot, content []byte) (location, error) 
 	c.index.Files[len(c.index.Files)-1].Blocks++
 	at := location{c.ref, uint32(len(c.index.slots))}
 	c.index.slots = append(c.index.slots, s)
-	if len(c.index.slots) == packBlocks(p.limit, p.inherited+p.count) {
-		p.flush()
+	if len(c.index.slots) == packBlocks(l.limit, l.inherited+c.number) {
+		return at, l.flush()
 	}
 	return at, nil
 }
 
-// begin starts a pack, waiting until fewer than maxOpenPacks are open.
-func (p *packWriter) begin() error {
-	select {
-	case p.open <- struct{}{}:
-	case <-p.ctx.Done():
-		return context.Cause(p.ctx)
-	}
-	p.count++
-	name := backup.NewPackName(p.id, p.count)
-	options := backup.CreateOptions{Workers: p.workers, FrameSize: frameBlocks * Size}
-	object, err := p.repository.Create(p.ctx, name+backup.PackSuffix, options)
+// begin starts a pack.
+func (l *lane) begin() error {
+	number := int(l.count.Add(1))
+	name := backup.NewPackName(l.id, number)
+	object, err := l.repository.Create(l.ctx, name+backup.PackSuffix, backup.CreateOptions{FrameSize: frameBlocks * Size})
 	if err != nil {
-		// The place in p.open is not released, because any error ends the backup.
-		return fmt.Errorf("begin pack %d: %w", p.count, err)
+		return fmt.Errorf("begin pack %d: %w", number, err)
 	}
-	p.current = &openPack{name: name, ref: &packRef{}, object: object}
+	l.current = &openPack{name: name, number: number, ref: &packRef{}, object: object}
 	return nil
 }
 
-// flush commits the current pack, if there is one, in the background.
-func (p *packWriter) flush() {
-	c, n := p.current, p.count
+// flush commits the current pack, if there is one.
+func (l *lane) flush() error {
+	c := l.current
 	if c == nil {
-		return
-	}
-	p.current = nil
-	p.commits.Go(func() error {
-		if err := p.commit(c); err != nil {
-			return fmt.Errorf("write pack %d: %w", n, err)
-		}
-		<-p.open
 		return nil
-	})
+	}
+	l.current = nil
+	if err := l.commit(c); err != nil {
+		return fmt.Errorf("write pack %d: %w", c.number, err)
+	}
+	return nil
 }
 
 // commit stores a pack and then its index, so a pack with an index is complete.
@@ -150,18 +165,22 @@ func (p *packWriter) commit(c *openPack) (err error) {
 	return err
 }
 
-// wait commits the last pack, waits for all commits, and returns the first error.
+// wait commits the last pack of every lane, and returns the first error. No lane may be in use.
 func (p *packWriter) wait() error {
-	p.flush()
-	return p.commits.Wait()
+	var commits errgroup.Group
+	for _, l := range p.idle {
+		commits.Go(l.flush)
+	}
+	return commits.Wait()
 }
 
-// abort cancels all uploads and waits for them to stop.
+// abort cancels all uploads and waits for them to stop. No lane may be in use.
 func (p *packWriter) abort() {
 	p.cancel()
-	if p.current != nil {
-		p.current.object.Abort()
-		p.current = nil
+	for _, l := range p.idle {
+		if l.current != nil {
+			l.current.object.Abort()
+		}
 	}
-	_ = p.commits.Wait() // the caller already has the error
+	p.idle = nil
 }

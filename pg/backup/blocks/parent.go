@@ -120,26 +120,26 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 	return survey.plan(), nil
 }
 
-// file returns a file of the parent, without its CRC.
-func (p *parent) file(path string) (f File, found bool, err error) {
-	stored, found := p.files[path]
+// file returns a file of the parent, without its CRC. A file that the parent lacks is empty.
+func (p *parent) file(path string) (File, error) {
+	stored := p.files[path]
 	extents, err := p.extents.readExtents(stored.offset, stored.extents)
-	return File{Path: path, Size: stored.size, Extents: extents}, found, err
+	return File{Path: path, Size: stored.size, Extents: extents}, err
 }
 
-// fill sets the candidates for the blocks of one of the parent's files. Blocks of zeros are left unchanged. A pack
-// whose index turns out to be unusable is lost from then on, and is marked, so that the next backup
-// requests all pages.
-func (p *parent) fill(ctx context.Context, f File, candidates []candidate) error {
+// fill sets the candidates for consecutive blocks of one of the parent's files, from the block first on. Blocks of zeros
+// are left unchanged. A pack whose index turns out to be unusable is lost from then on, and is marked in the repository.
+// fill is safe for concurrent use.
+func (p *parent) fill(ctx context.Context, f File, first uint32, candidates []candidate) error {
 	for {
-		err := p.fillFromIntact(ctx, f, candidates)
+		err := p.fillFromIntact(ctx, f, first, candidates)
 		failed, ok := errors.AsType[*PackError](err)
 		if !ok || !unusable(err) || errors.Is(err, backup.ErrFormat) { // a newer version can still read the pack
 			return err
 		}
-		for i, pack := range p.packs {
-			if pack == failed.Pack {
-				p.refs[i] = nil
+		for _, ref := range p.refs {
+			if ref != nil && ref.Pack == failed.Pack {
+				ref.lost.Store(true)
 			}
 		}
 		if err := p.repository.MarkDamaged(ctx, failed.Pack.Index.Object, err); err != nil {
@@ -148,22 +148,23 @@ func (p *parent) fill(ctx context.Context, f File, candidates []candidate) error
 	}
 }
 
-// fillFromIntact is one attempt of fill. It marks the blocks of lost packs as lost. Blocks beyond the candidates are
-// ignored, because the file may have shrunk since the parent.
-func (p *parent) fillFromIntact(ctx context.Context, f File, candidates []candidate) error {
+// fillFromIntact is one attempt of fill. It marks the blocks of lost packs as lost.
+func (p *parent) fillFromIntact(ctx context.Context, f File, first uint32, candidates []candidate) error {
 	var intact []Extent
 	for _, e := range f.Extents {
-		if p.refs[e.Pack] != nil {
-			intact = append(intact, e)
+		start, end := max(e.Block, first), min(e.Block+e.Count, first+uint32(len(candidates)))
+		if start >= end {
 			continue
 		}
-		for block := e.Block; block < min(e.Block+e.Count, uint32(len(candidates))); block++ {
-			candidates[block] = candidate{lost: true}
+		if ref := p.refs[e.Pack]; ref != nil && !ref.lost.Load() {
+			intact = append(intact, Extent{Block: start, Count: end - start, Pack: e.Pack, Slot: e.Slot + start - e.Block})
+			continue
+		}
+		for block := start; block < end; block++ {
+			candidates[block-first] = candidate{lost: true}
 		}
 	}
 	return p.eachDigest(ctx, intact, func(e Extent, i uint32, d Digest) {
-		if int(e.Block+i) < len(candidates) {
-			candidates[e.Block+i] = candidate{location: location{p.refs[e.Pack], e.Slot + i}, digest: d}
-		}
+		candidates[e.Block+i-first] = candidate{location: location{p.refs[e.Pack], e.Slot + i}, digest: d}
 	})
 }

@@ -163,20 +163,9 @@ func (r Request) selection() (extents []Extent, zeros []uint32, err error) {
 			zeros = append(zeros, block) // no extent contains the block
 			continue
 		}
-		extents = appendBlock(extents, block, rest[0].Pack, rest[0].Slot+block-rest[0].Block)
+		extents = appendExtent(extents, Extent{Block: block, Count: 1, Pack: rest[0].Pack, Slot: rest[0].Slot + block - rest[0].Block})
 	}
 	return extents, zeros, nil
-}
-
-// appendBlock adds a block to a list of extents, extending the last one if possible.
-func appendBlock(extents []Extent, block, pack, slot uint32) []Extent {
-	if n := len(extents); n > 0 {
-		if e := &extents[n-1]; e.Pack == pack && e.Block+e.Count == block && e.Slot+e.Count == slot {
-			e.Count++
-			return extents
-		}
-	}
-	return append(extents, Extent{Block: block, Count: 1, Pack: pack, Slot: slot})
 }
 
 // planPack splits pieces at the boundaries of frames, and divides the frames into jobs.
@@ -284,4 +273,20 @@ func (r *reading) finish(request Request, change uint32) error {
 		}
 	}
 	return nil
+}
+
+// Buffer is an io.WriterAt that collects the blocks of a Request in memory.
+type Buffer struct {
+	Blocks []uint32 // as in the request
+	Data   []byte   // Size bytes for each of Blocks
+}
+
+// WriteAt implements io.WriterAt for the writes of Backup.Read. It returns an error if the block at offset is not in
+// Blocks.
+func (b *Buffer) WriteAt(p []byte, offset int64) (int, error) {
+	i, found := slices.BinarySearch(b.Blocks, uint32(offset/Size))
+	if !found {
+		return 0, fmt.Errorf("block %d was not requested", offset/Size)
+	}
+	return copy(b.Data[i*Size:], p), nil
 }

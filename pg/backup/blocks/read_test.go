@@ -74,8 +74,10 @@ func TestCheckPacksFindsShortFrames(t *testing.T) {
 	for frame, wantErr := range map[int]string{frameBlocks: "", 12: "a frame has 65536 bytes", 8: "does not describe 20"} {
 		r := newRepository(t, "lz4", true)
 		w := r.begin(nil)
-		must(t, w.packs.begin())
-		pack := w.packs.current
+		lane := w.packs.acquire()
+		must(t, lane.begin())
+		w.packs.release(lane)
+		pack := lane.current
 		pack.object.Abort()
 		var err error
 		pack.object, err = r.Create(t.Context(), pack.name+backup.PackSuffix, backup.CreateOptions{FrameSize: frame * Size})

@@ -75,8 +75,9 @@ func (l *leftovers) loadPack(ctx context.Context, r *backup.Repository, inventor
 	return nil
 }
 
-// of returns the locations of the stored versions of a file's blocks.
-func (l *leftovers) of(ctx context.Context, path string) (map[slot]location, error) {
+// of returns the locations of the stored versions of count blocks of a file, from the block first on. It is safe for
+// concurrent use.
+func (l *leftovers) of(ctx context.Context, path string, first, count uint32) (map[slot]location, error) {
 	if len(l.runs[path]) == 0 {
 		return nil, nil
 	}
@@ -95,7 +96,9 @@ func (l *leftovers) of(ctx context.Context, path string) (map[slot]location, err
 			return nil, err
 		}
 		for i := range run.count {
-			found[rows.at(i)] = location{run.pack, run.first + i}
+			if s := rows.at(i); s.block >= first && s.block < first+count {
+				found[s] = location{run.pack, run.first + i}
+			}
 		}
 	}
 	return found, nil

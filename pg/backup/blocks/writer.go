@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 
 	"github.com/rs/zerolog"
@@ -26,14 +25,12 @@ const MaxSize = 64 << 10 * pg.GB
 type Options struct {
 	// ID is the new backup's identifier.
 	ID string
-	// Parent is the backup whose blocks are reused, or nil for a full backup. With AddFile, any backup is a valid
-	// parent.
+	// Parent is the backup whose blocks are reused, or nil for a full backup. Without Source.Unchanged, any backup is a
+	// valid parent.
 	Parent *backup.Entry
 	// PackSize is the uncompressed size of a pack. Zero means DefaultPackSize. A backup with very many packs uses up to
 	// eight times this size.
 	PackSize pg.Bytes
-	// Workers is the number of chunks that are compressed concurrently. Zero means one.
-	Workers int
 	// ScratchDir is the directory for temporary files of 0.3 % of the parent's size, up to about 1 GB, and 16 bytes
 	// for each of its extents. If it is empty, os.TempDir is used.
 	ScratchDir string
@@ -44,7 +41,7 @@ type Options struct {
 }
 
 // Writer stores one backup. Call Begin, the Add methods, Finish and Publish in that order, and always call Close. After
-// an error, only Close may be called. A Writer is not safe for concurrent use.
+// an error, only Close may be called. Only Store and StoreAll are safe for concurrent use.
 type Writer struct {
 	ctx        context.Context // passed to Begin
 	repository *backup.Repository
@@ -64,13 +61,7 @@ type Writer struct {
 	stored    int64 // blocks of all files that are not zeros
 	changed   int64 // blocks of the parent that were replaced
 	written   *Backup
-
-	buffer     []byte
-	candidates []candidate // reused for each file
 }
-
-// bufferBlocks is the number of blocks that are read from the source at a time. They fit in the processor's cache.
-const bufferBlocks = 32
 
 // Begin claims the backup's ID, protects the parent's packs from deletion, and reads the parent's map and digests. It
 // also finds the blocks that interrupted backups have stored. A parent that cannot be used is logged and ignored. Begin
@@ -80,7 +71,7 @@ func Begin(ctx context.Context, r *backup.Repository, o Options) (*Writer, error
 		o.PackSize = DefaultPackSize
 	}
 	r = r.Strict() // the new backup's HMAC would authenticate any forged object that it reused
-	w := &Writer{ctx: ctx, repository: r, options: o, packs: newPackWriter(ctx, r, o), buffer: make([]byte, bufferBlocks*Size)}
+	w := &Writer{ctx: ctx, repository: r, options: o, packs: newPackWriter(ctx, r, o)}
 	if err := w.begin(); err != nil {
 		w.Close()
 		return nil, err
@@ -126,7 +117,7 @@ func (w *Writer) begin() (err error) {
 			return err
 		}
 	}
-	if w.parent != nil && !w.CanInherit() {
+	if w.parent != nil && slices.Contains(w.parent.refs, nil) {
 		o.Logger.Warn().Str("parent", parentID).
 			Msg("the previous backup has missing or damaged packs; storing their blocks again")
 	}
@@ -156,10 +147,6 @@ func (w *Writer) dropParent(err error) error {
 	return nil
 }
 
-// Context returns a context that is done once an upload has failed, with the error as its cause, so that the caller can
-// stop waiting for the source. It is also done after Finish and Close.
-func (w *Writer) Context() context.Context { return w.packs.ctx }
-
 // Parent returns the parent, which is valid until Close. It returns nil if there is none, or if the parent has format
 // 1, has another key or compression method, is unreadable or was deleted.
 func (w *Writer) Parent() *Backup {
@@ -169,22 +156,7 @@ func (w *Writer) Parent() *Backup {
 	return w.parent.Backup
 }
 
-// CanInherit reports whether AddChanges may be used: there is a parent, and none of its packs is known to be damaged or
-// missing.
-func (w *Writer) CanInherit() bool { return w.parent != nil && !slices.Contains(w.parent.refs, nil) }
-
-// ParentFiles yields the path and size of each of the parent's files, in no particular order. There must be a parent.
-func (w *Writer) ParentFiles() iter.Seq2[string, int64] {
-	return func(yield func(string, int64) bool) {
-		for path, f := range w.parent.files {
-			if !yield(path, f.size) {
-				return
-			}
-		}
-	}
-}
-
-// TrustPageLSNs lets AddFile reuse the parent's copy of a page of a main fork if both copies have the same LSN, even if
+// TrustPageLSNs lets Store reuse the parent's copy of a page of a main fork if both copies have the same LSN, even if
 // their bytes differ, as they do between a primary and its standby. The caller must have established that:
 //
 //   - the parent's timeline up to its StopLSN is part of the source's history,

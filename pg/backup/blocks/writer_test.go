@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"maps"
 	"math/rand/v2"
@@ -15,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -102,10 +103,7 @@ func TestOnlyChangedBlocksAreStored(t *testing.T) {
 	changePage(random, files["base/5/100"][7*Size:])
 	w := r.begin(&full)
 	for path, content := range files {
-		sum, err := w.AddFile(path, int64(len(content)), bytes.NewReader(content))
-		if err != nil || sum != crc32.Checksum(content, castagnoli) {
-			t.Errorf("%s has CRC %08x, %v", path, sum, err)
-		}
+		must(t, w.AddFile(path, int64(len(content)), bytes.NewReader(content)))
 	}
 	e := r.publish(w)
 	if n := r.newBlocks(e); n != 1 || e.Method != backup.MethodPages || e.Parent != full.ID || e.Size != full.Size ||
@@ -115,17 +113,40 @@ func TestOnlyChangedBlocksAreStored(t *testing.T) {
 	r.wantFiles(e, files)
 }
 
-func TestUnchangedBlocksBeyondKeepAreZeroed(t *testing.T) {
+func TestAnUnchangedBlockIsReadOnlyIfTheParentLacksIt(t *testing.T) {
 	random := newRandom(1)
-	r, old, page := newRepository(t, "zstd", false), pages(random, 4), pages(random, 1)
-	w := r.begin(new(r.backUp(nil, tree{"f": old})))
-	must(t, w.AddChanges("f", 6, 2, []uint32{3}, bytes.NewReader(page)))
-	r.wantFiles(r.publish(w), tree{"f": slices.Concat(old[:2*Size], zeroBlock[:], page, zeroBlock[:], zeroBlock[:])})
+	r, old, current := newRepository(t, "zstd", false), pages(random, 4), pages(random, 6)
+	w := r.begin(new(r.backUp(nil, tree{"f": old, "partial": old[:Size+10]})))
+	for _, path := range []string{"f", "partial", "new"} {
+		r.addBlocks(w, path, current, []bool{1: true, 5: false})
+	}
+	r.wantFiles(r.publish(w), tree{
+		"f": slices.Concat(old[:Size], current[Size:2*Size], old[2*Size:], current[4*Size:]), "partial": current, "new": current,
+	})
+}
 
-	for name, changed := range map[string][]uint32{"unknown": nil, "f": {2, 1}} {
-		w := r.begin(new(r.backUp(nil, tree{"f": old})))
-		if err := w.AddChanges(name, 4, 4, changed, bytes.NewReader(old)); err == nil {
-			t.Errorf("blocks %v of file %q were accepted", changed, name)
+func TestPartsAreStoredConcurrently(t *testing.T) {
+	random := newRandom(1)
+	r, content := newRepository(t, "lz4", false), append(pages(random, 2*partBlocks+3), "tail"...)
+	var parent *backup.Entry
+	for _, wantStored := range []int{2*partBlocks + 4, 3} {
+		w, parts := r.begin(parent), make([]Part, Parts(int64(len(content))))
+		var group errgroup.Group
+		for n := range parts {
+			group.Go(func() (err error) {
+				parts[n], err = w.Store(Source{Path: "f", Size: int64(len(content)), Content: bytes.NewReader(content)}, n)
+				return err
+			})
+		}
+		must(t, group.Wait())
+		must(t, w.AddParts("f", parts))
+		parent = new(r.publish(w))
+		r.wantFiles(*parent, tree{"f": content})
+		if n := r.newBlocks(*parent); int(n) != wantStored {
+			t.Errorf("stored %d blocks, want %d", n, wantStored)
+		}
+		for _, block := range []int{partBlocks - 1, partBlocks, 2*partBlocks + 2} {
+			changePage(random, content[block*Size:])
 		}
 	}
 }
@@ -255,10 +276,9 @@ func TestNextBackupDoesNotDependOnALostPack(t *testing.T) {
 			if _, err := r.restore(parent); !errors.Is(err, backup.ErrDamaged) {
 				t.Errorf("restore: %v", err)
 			}
-			if w := r.begin(&parent); w.CanInherit() || w.AddChanges("f", 600, 600, nil, nil) == nil {
-				t.Error("lost blocks can be inherited")
-			}
-			e := r.backUp(&parent, files)
+			w := r.begin(&parent)
+			r.addChanges(w, files, files)
+			e := r.publish(w)
 			if n := r.newBlocks(e); n != 256 {
 				t.Errorf("stored %d blocks, want the 256 of the lost pack", n)
 			}

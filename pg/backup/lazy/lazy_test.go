@@ -44,7 +44,7 @@ func backUp(t *testing.T, content []byte) (open func() *file, packs []string) {
 	w, err := blocks.Begin(ctx, r, blocks.Options{ID: "20260102T020000Z-test", PackSize: 2 * chunkSize})
 	must(t, err)
 	defer w.Close()
-	_, err = w.AddFile("base/5/16400", int64(len(content)), bytes.NewReader(content))
+	err = w.AddFile("base/5/16400", int64(len(content)), bytes.NewReader(content))
 	must(t, errors.Join(err, w.Finish()))
 	entry, err := w.Publish(backup.Entry{})
 	must(t, err)

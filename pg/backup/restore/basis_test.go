@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/ramhq/ram/pg/backup"
@@ -80,7 +81,17 @@ func testBasis(t *testing.T, r *backup.Repository, repository string, e backup.E
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, pack := range list.Packs[1:] { // the first has tablespace_map, which is read but not restored
+		stored, err := blocks.Open(t.Context(), r, e)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stored.Close()
+		for file := range stored.Files(t.Context()) {
+			if file.Path == "tablespace_map" { // it is read but not restored
+				list.Packs = slices.Delete(list.Packs, int(file.Extents[0].Pack), int(file.Extents[0].Pack)+1)
+			}
+		}
+		for _, pack := range list.Packs {
 			path := filepath.Join(repository, pack.Data.Object)
 			if err := os.Rename(path, path+".away"); err != nil {
 				t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/pg"
@@ -113,7 +114,10 @@ func (e fetchRequest) take(b *testing.B, s *benchmark.Server, id string, parent 
 	}
 	defer r.Close()
 	entry, err := take.Take(b.Context(), take.Options{
-		Repository: r, Conninfo: pg.Conninfo{"host": benchmark.Address, "port": "5432", "user": "postgres"},
+		Repository: r, Workers: 2,
+		Connect: func(ctx context.Context) (*pgx.Conn, error) {
+			return pgx.Connect(ctx, "port=5432 user=postgres host="+benchmark.Address)
+		},
 		ID: id, Parent: parent, SystemID: system, Logger: zerolog.Nop(),
 	})
 	if err != nil {

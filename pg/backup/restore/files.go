@@ -11,9 +11,9 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/blocks"
-	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
 // Choice is the result of Options.Select for one file.
@@ -102,7 +102,7 @@ func fetchFiles(ctx context.Context, o Options) error {
 // the start to the end of the backup.
 func neededSpace(ctx context.Context, o Options, from *blocks.Backup) (map[uint32]int64, error) {
 	needed := map[uint32]int64{}
-	var segments manifest.Received
+	walFiles := map[string]int64{}
 	missing := slices.Clone(writtenLast)
 	for f, err := range from.Files(ctx) {
 		if err != nil {
@@ -117,19 +117,33 @@ func neededSpace(ctx context.Context, o Options, from *blocks.Backup) (map[uint3
 		}
 		missing = slices.DeleteFunc(missing, func(name string) bool { return name == f.Path })
 		if path.Dir(f.Path) == "pg_wal" {
-			segments.Add(manifest.File{Path: f.Path, Size: f.Size})
+			walFiles[path.Base(f.Path)] = f.Size
 		}
 	}
-	if e := o.Entry; e.SegmentSize > 0 && e.StopLSN > e.StartLSN {
-		wal := manifest.WALRange{Timeline: e.Timeline, Start: e.StartLSN, End: e.StopLSN}
-		if err := segments.CheckWAL(wal, e.SegmentSize); err != nil {
-			return nil, fmt.Errorf("%w: %w", backup.ErrDamaged, err)
-		}
+	if err := checkWAL(o.Entry, walFiles); err != nil {
+		return nil, err
 	}
 	if len(missing) > 0 {
 		return nil, fmt.Errorf("%w: the backup has no %s", backup.ErrDamaged, missing[0])
 	}
 	return needed, nil
+}
+
+// checkWAL returns an error unless a backup has every WAL segment from its start to its end. sizes has the size in bytes of
+// each file in its pg_wal.
+func checkWAL(e backup.Entry, sizes map[string]int64) error {
+	if e.SegmentSize <= 0 || e.StopLSN <= e.StartLSN {
+		return nil
+	}
+	// A backup that ends on a segment boundary does not need the following segment.
+	first, last := uint64(e.StartLSN)/uint64(e.SegmentSize), uint64(e.StopLSN-1)/uint64(e.SegmentSize)
+	for number := first; number <= last; number++ {
+		if name := pg.SegmentName(e.Timeline, number, e.SegmentSize); sizes[name] != e.SegmentSize {
+			return fmt.Errorf("%w: WAL segment %s, which the backup needs, has %d bytes instead of %d", backup.ErrDamaged,
+				name, sizes[name], e.SegmentSize)
+		}
+	}
+	return nil
 }
 
 // locate returns the tablespace of a path in a backup, and the path relative to the directory of that tablespace. It

@@ -46,7 +46,7 @@ func TestInvalidMapIsRejectedBeforeAnythingIsCreated(t *testing.T) {
 		"is in a tablespace":                   append(sample(), item{"pg_tblspc/16400/10-own.conf", "x"}),
 		"WAL segment 000000010000000000000001": sampleWithout(walSegment(1).name),
 		"WAL segment 000000010000000000000002": sampleWithout(walSegment(2).name),
-		"with 1 bytes instead of":              append(sampleWithout(walSegment(2).name), item{walSegment(2).name, "x"}),
+		"has 1 bytes instead of":               append(sampleWithout(walSegment(2).name), item{walSegment(2).name, "x"}),
 		"has no PG_VERSION":                    sampleWithout("PG_VERSION"),
 		"has no global/pg_control":             sampleWithout("global/pg_control"),
 	} {

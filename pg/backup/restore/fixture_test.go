@@ -95,7 +95,7 @@ func addBackup(t *testing.T, r *backup.Repository, id string, parent *backup.Ent
 		if name, isDir := strings.CutSuffix(i.name, "/"); isDir {
 			err = w.AddDir(name)
 		} else {
-			_, err = w.AddFile(name, int64(len(i.content)), strings.NewReader(i.content))
+			err = w.AddFile(name, int64(len(i.content)), strings.NewReader(i.content))
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -157,7 +157,9 @@ func takeBackup(t *testing.T) (a *server, r *backup.Repository, dir string, e ba
 	}
 	e, err = take.Take(t.Context(), take.Options{
 		Repository: r, ID: testID, Cluster: "test", Node: "a", By: "test", SystemID: id, PackSize: 4 * pg.MB, Logger: zerolog.Nop(),
-		Conninfo: pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(a.port), "user": "postgres"},
+		Connect: func(ctx context.Context) (*pgx.Conn, error) {
+			return pgx.Connect(ctx, "host=127.0.0.1 user=postgres port="+strconv.Itoa(a.port))
+		},
 	})
 	if err != nil {
 		t.Fatal(err)

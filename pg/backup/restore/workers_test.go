@@ -53,7 +53,7 @@ func (f *slowFile) Close() error { return f.file.Close() }
 // quarterRandom is an endless sequence of blocks that compress to a quarter.
 type quarterRandom struct{ random *rand.ChaCha8 }
 
-func (q quarterRandom) Read(p []byte) (int, error) {
+func (q quarterRandom) ReadAt(p []byte, _ int64) (int, error) {
 	clear(p)
 	for at := 0; at < len(p); at += blocks.Size {
 		_, _ = q.random.Read(p[at:min(at+blocks.Size/4, len(p))])
@@ -73,15 +73,15 @@ func BenchmarkWorkers(b *testing.B) {
 	check(err)
 	defer local.Close()
 	check(local.Claim(b.Context(), backup.Owner{ClusterID: "1", SystemID: 1}))
-	w, err := blocks.Begin(b.Context(), local, blocks.Options{ID: testID, Workers: 2})
+	w, err := blocks.Begin(b.Context(), local, blocks.Options{ID: testID})
 	check(err)
 	defer w.Close()
 	check(errors.Join(w.AddDir("global"), w.AddDir("base"), w.AddDir("base/5")))
 	for _, name := range writtenLast {
-		_, err = w.AddFile(name, 2, strings.NewReader("15"))
+		err = w.AddFile(name, 2, strings.NewReader("15"))
 		check(err)
 	}
-	_, err = w.AddFile("base/5/16384", int64(pg.GB), quarterRandom{rand.NewChaCha8([32]byte{})})
+	err = w.AddFile("base/5/16384", int64(pg.GB), quarterRandom{rand.NewChaCha8([32]byte{})})
 	check(errors.Join(err, w.Finish()))
 	e, err := w.Publish(backup.Entry{})
 	check(err)

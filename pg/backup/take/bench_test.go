@@ -77,7 +77,7 @@ func BenchmarkTakeInProcess(b *testing.B) {
 	}
 	defer repository.Close()
 	o := Options{
-		Repository: repository, Conninfo: benchConninfo(), ID: testID, SystemID: benchSystemID(b, s),
+		Repository: repository, Connect: connector(benchConninfo()), ID: testID, SystemID: benchSystemID(b, s),
 		Workers: runtime.GOMAXPROCS(0), Logger: zerolog.Nop(),
 	}
 	var plain pg.Bytes

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -79,8 +80,8 @@ func TestFailureDuringABackup(t *testing.T) {
 		entry, err := Take(ctx, o)
 		wantError(t, err, cause, testID, "was canceled")
 		wantNoBackup(t, repository, entry)
-		waitFor(t, "the walsender to exit and its slot to be dropped", func() bool {
-			return s.sql(t, "SELECT (SELECT count(*) FROM pg_stat_replication) + (SELECT count(*) FROM pg_replication_slots)") == "0"
+		waitFor(t, "the session to end and its slot to be dropped", func() bool {
+			return s.sql(t, "SELECT (SELECT count(*) FROM pg_stat_activity WHERE application_name = 'backup') + (SELECT count(*) FROM pg_replication_slots)") == "0"
 		})
 	})
 	t.Run("a server that crashes", func(t *testing.T) {
@@ -98,40 +99,38 @@ func TestFailureDuringABackup(t *testing.T) {
 		repository, _ := newRepository(t, "zstd", false)
 		o := options(t, s, repository)
 		o.MaxRate = 8 * pg.MB
-		o.Progress = during(func() { s.sql(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_replication") })
-		entry, err := Take(t.Context(), o)
-		wantError(t, err, nil, "take another backup")
-		wantNoBackup(t, repository, entry)
-	})
-	t.Run("WAL that exceeds max_slot_wal_keep_size", func(t *testing.T) {
-		s := startPrimary(t, "max_slot_wal_keep_size=16MB", "max_wal_size=32MB")
-		s.sql(t, "CREATE TABLE t AS SELECT repeat('x', 1000) FROM generate_series(1, 60000)")
-		repository, _ := newRepository(t, "zstd", false)
-		o := options(t, s, repository)
-		o.MaxRate = 8 * pg.MB
 		o.Progress = during(func() {
-			for range 4 {
-				s.sql(t, "SELECT pg_logical_emit_message(false, '', 'x')", "SELECT pg_switch_wal()")
-			}
-			s.sql(t, "CHECKPOINT")
+			s.sql(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'backup'")
 		})
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, nil, "take another backup")
 		wantNoBackup(t, repository, entry)
-		terminated := regexp.MustCompile("terminating process [0-9]+ (to release|because) replication slot")
-		if log, err := os.ReadFile(filepath.Join(s.dir, "log")); err != nil || !terminated.Match(log) {
-			t.Errorf("the server did not terminate the walsender to release its slot: %v", err)
-		}
 	})
-	t.Run("a standby that is promoted", func(t *testing.T) {
-		primary := startPrimary(t)
-		s := startStandby(t, primary)
+	t.Run("WAL that exceeds max_slot_wal_keep_size before it is stored", func(t *testing.T) {
+		s := startPrimary(t, "max_slot_wal_keep_size=16MB", "max_wal_size=32MB")
 		repository, _ := newRepository(t, "zstd", false)
 		o := options(t, s, repository)
-		o.MaxRate = 8 * pg.MB
-		o.Progress = during(func() { s.sql(t, "SELECT pg_promote()") })
+		o.Progress = during(func() {
+			// The suspended session keeps the backup from following the WAL.
+			pid, _ := strconv.Atoi(s.sql(t, "SELECT active_pid FROM pg_replication_slots"))
+			if pid == 0 || syscall.Kill(pid, syscall.SIGSTOP) != nil {
+				t.Error("cannot suspend the backup's session")
+				return
+			}
+			for range 4 {
+				s.sql(t, "SELECT pg_logical_emit_message(false, '', 'x')", "SELECT pg_switch_wal()")
+			}
+			checkpoint := s.connect(t).PgConn().Exec(t.Context(), "CHECKPOINT")
+			waitFor(t, "the server to release the slot", func() bool {
+				log, _ := os.ReadFile(filepath.Join(s.dir, "log"))
+				return regexp.MustCompile("terminating process [0-9]+ (to release|because) replication slot").Match(log)
+			})
+			if err := errors.Join(syscall.Kill(pid, syscall.SIGCONT), checkpoint.Close()); err != nil {
+				t.Error(err)
+			}
+		})
 		entry, err := Take(t.Context(), o)
-		wantError(t, err, nil, "promoted during", "take another backup")
+		wantError(t, err, nil, "take another backup")
 		wantNoBackup(t, repository, entry)
 	})
 	t.Run("a repository that disappears", func(t *testing.T) {
@@ -149,7 +148,7 @@ func TestFailureDuringABackup(t *testing.T) {
 			}
 		})
 		var log strings.Builder
-		o.Logger = zerolog.New(&log)
+		o.Logger = zerolog.New(zerolog.SyncWriter(&log))
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, backup.ErrUnavailable, "make sure that the repository can be reached")
 		if entry.ID != "" || strings.Contains(log.String(), context.DeadlineExceeded.Error()) {
@@ -207,14 +206,51 @@ func TestFailureDuringABackup(t *testing.T) {
 		repository, _ := newRepository(t, "zstd", false)
 		var log strings.Builder
 		o := options(t, s, repository)
-		o.Logger = zerolog.New(&log)
+		o.Logger = zerolog.New(zerolog.SyncWriter(&log))
 		entry, err := Take(t.Context(), o)
-		wantError(t, err, nil, "checksum", "data pages of the server are damaged")
+		wantError(t, err, nil, "block 1 of base/", "wrong checksum", "data pages of the server are damaged")
 		wantNoBackup(t, repository, entry)
 		if !strings.Contains(log.String(), "checksum verification failed in file") {
 			t.Errorf("the log does not name the file: %s", &log)
 		}
 	})
+}
+
+func TestALongBackupOutlastsTheRetentionOfItsWAL(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	settings := []string{"max_slot_wal_keep_size=48MB", "min_wal_size=32MB", "wal_keep_size=0"}
+	primary := startPrimary(t, settings...)
+	primary.sql(t, "CREATE TABLE t (n int)")
+	standby := startStandby(t, primary, settings...)
+	for _, s := range []*server{primary, standby} {
+		repository, _ := newRepository(t, "zstd", false)
+		o := options(t, s, repository)
+		o.Progress = during(func() {
+			for range 8 {
+				primary.sql(t, "INSERT INTO t VALUES (1)")
+				written := primary.sql(t, "SELECT pg_current_wal_lsn()")
+				primary.sql(t, "SELECT pg_switch_wal()", "CHECKPOINT")
+				standby.catchUp(t, primary)
+				waitFor(t, "the backup to release its WAL", func() bool {
+					return s.sql(t, "SELECT bool_and(restart_lsn >= '"+written+"') FROM pg_replication_slots") != "f"
+				})
+			}
+		})
+		entry, err := Take(t.Context(), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		first := pg.SegmentName(1, uint64(entry.StartLSN)/uint64(entry.SegmentSize), entry.SegmentSize)
+		if _, err := os.Stat(filepath.Join(s.data(), "pg_wal", first)); err == nil {
+			t.Errorf("the %s has retained the backup's first segment", entry.Role)
+		}
+		const count = "SELECT count(*) FROM t"
+		if got, want := restore(t, repository, entry).sql(t, count), primary.sql(t, count); got != want {
+			t.Errorf("the backup of the %s has %s rows, want %s", entry.Role, got, want)
+		}
+	}
 }
 
 func TestKilledBackupIsIncompleteAndDeletable(t *testing.T) {
@@ -250,8 +286,8 @@ func TestKilledBackupIsIncompleteAndDeletable(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantNoBackup(t, repository, backup.Entry{})
-	waitFor(t, "the walsender to exit and its slot to be dropped", func() bool {
-		return s.sql(t, "SELECT (SELECT count(*) FROM pg_stat_replication) + (SELECT count(*) FROM pg_replication_slots)") == "0"
+	waitFor(t, "the session to end and its slot to be dropped", func() bool {
+		return s.sql(t, "SELECT (SELECT count(*) FROM pg_stat_activity WHERE application_name = 'backup') + (SELECT count(*) FROM pg_replication_slots)") == "0"
 	})
 	if _, err := Take(t.Context(), options(t, s, repository)); err != nil {
 		t.Errorf("the next attempt: %v", err)

@@ -51,7 +51,7 @@ func TestManualRestoreOfAnIncrementalBackup(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	restored := newServer(t)
+	restored := newServer(t, s.bin)
 	if account := owner(t); account != nil {
 		script += "chown -R postgres $work\n"
 	}

@@ -1,7 +1,7 @@
 package take
 
 import (
-	"io"
+	"sync"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -10,26 +10,26 @@ import (
 // progressInterval is the minimum interval between progress reports.
 const progressInterval = 200 * time.Millisecond
 
-// progressReader counts the bytes that are read through it and reports them.
-type progressReader struct {
-	from     io.Reader
-	report   func(done, total pg.Bytes) // may be nil
-	now      func() time.Time
+// progress counts the bytes that are done, and reports them. It is safe for concurrent use.
+type progress struct {
+	report func(done, total pg.Bytes) // may be nil
+	now    func() time.Time
+	total  pg.Bytes
+
+	mu       sync.Mutex
 	done     pg.Bytes
-	total    pg.Bytes
 	reported time.Time
 }
 
-// Read implements io.Reader.
-func (p *progressReader) Read(b []byte) (int, error) {
-	n, err := p.from.Read(b)
-	p.done += pg.Bytes(n)
-	if p.report != nil {
-		if now := p.now(); p.reported.IsZero() || now.Sub(p.reported) >= progressInterval {
-			p.reported = now
-			// The server's estimate includes neither WAL nor the growth of files.
-			p.report(p.done, max(p.done, p.total))
-		}
+func (p *progress) add(bytes int64) {
+	if p.report == nil || bytes == 0 {
+		return
 	}
-	return n, err
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.done += pg.Bytes(bytes)
+	if now := p.now(); p.reported.IsZero() || now.Sub(p.reported) >= progressInterval {
+		p.reported = now
+		p.report(p.done, max(p.done, p.total)) // files may have grown
+	}
 }

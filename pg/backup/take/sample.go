@@ -2,7 +2,6 @@ package take
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -29,7 +28,7 @@ const (
 	sampledFiles = 1000
 )
 
-// Sample compares an incremental backup with the files of a server, independently of the replication protocol and of
+// Sample compares an incremental backup with the files of a server, independently of the reader and of
 // WAL summaries. The server may be any node whose history includes the backup, and may have changed since.
 //
 // The bytes of a page differ between nodes, so page LSNs are compared: if the server last modified a page between Since
@@ -131,6 +130,5 @@ func readPageHeader(f *os.File, block uint32) (lsn pg.LSN, isEmpty bool, err err
 	if _, err := f.ReadAt(header[:], int64(block)*blocks.Size); err != nil {
 		return 0, false, err
 	}
-	lsn = pg.LSN(binary.NativeEndian.Uint32(header[:]))<<32 | pg.LSN(binary.NativeEndian.Uint32(header[4:]))
-	return lsn, header == [16]byte{}, nil
+	return pg.PageLSN(header[:]), header == [16]byte{}, nil
 }

@@ -33,7 +33,9 @@ func TestMain(m *testing.M) {
 		os.Exit(takeRequested())
 	}
 	code := m.Run()
-	os.RemoveAll(template.dir)
+	for _, dir := range templates.dirs {
+		os.RemoveAll(dir)
+	}
 	os.Exit(code)
 }
 
@@ -75,8 +77,8 @@ func takeRequested() int {
 	repository, err := backup.Open(context.Background(), r.Repository)
 	if err == nil {
 		_, err = Take(context.Background(), Options{
-			Repository: repository, Conninfo: r.Options.Conninfo, ID: r.Options.ID, SystemID: r.Options.SystemID,
-			MaxRate: r.Options.MaxRate, PackSize: r.Options.PackSize,
+			Repository: repository, Connect: connector(r.Options.Conninfo), ID: r.Options.ID, SystemID: r.Options.SystemID,
+			MaxRate: r.Options.MaxRate, PackSize: r.Options.PackSize, Workers: runtime.GOMAXPROCS(0),
 		})
 	}
 	if err != nil {
@@ -86,22 +88,28 @@ func takeRequested() int {
 	return 0
 }
 
+// connector returns the function for Options.Connect.
+func connector(c pg.Conninfo) func(context.Context) (*pgx.Conn, error) {
+	return func(ctx context.Context) (*pgx.Conn, error) {
+		return pgx.Connect(ctx, c.String()+" dbname=postgres sslmode=disable application_name=backup")
+	}
+}
+
 // server is a PostgreSQL server that listens on a Unix socket only.
 type server struct {
+	bin     string // the directory of its programs
 	dir     string // holds data and the socket
 	process *os.Process
 	exited  chan struct{} // closed when the postmaster exits
 }
 
-// template is an initialized data directory. Tests copy it, because initdb is slow.
-var template struct {
-	once sync.Once
-	dir  string
-}
+// templates holds an initialized data directory for each directory of programs. Tests copy it, because initdb is slow.
+var templates = struct {
+	sync.Mutex
+	dirs map[string]string
+}{dirs: map[string]string{}}
 
-const hba = `local replication,all guarded scram-sha-256
-local replication,all plain trust
-local replication,all postgres trust
+const hba = `local replication,all postgres trust
 host replication postgres 127.0.0.0/8 trust
 `
 
@@ -128,9 +136,9 @@ func owner(t testing.TB) *syscall.Credential {
 }
 
 // run runs a PostgreSQL program as PostgreSQL's user.
-func run(t testing.TB, program string, args ...string) {
+func (s *server) run(t testing.TB, program string, args ...string) {
 	t.Helper()
-	cmd := exec.Command(filepath.Join(testenv.BinDir(t), program), args...)
+	cmd := exec.Command(filepath.Join(s.bin, program), args...)
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: owner(t)}
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -155,36 +163,58 @@ func scratch(t testing.TB, pattern string) string {
 }
 
 // newServer returns a server without a data directory.
-func newServer(t testing.TB) *server {
+func newServer(t testing.TB, bin string) *server {
 	t.Helper()
-	s := &server{dir: scratch(t, "ramtake")}
+	s := &server{bin: bin, dir: scratch(t, "ramtake")}
 	t.Cleanup(func() { os.RemoveAll(s.dir) })
 	return s
 }
 
-// startPrimary starts a server on a copy of the template.
+// startPrimary starts a server of the default version.
 func startPrimary(t testing.TB, settings ...string) *server {
 	t.Helper()
-	template.once.Do(func() {
-		template.dir = scratch(t, "ramtaketemplate")
-		data := filepath.Join(template.dir, "data")
-		run(t, "initdb", "-D", data, "-N", "-k", "-U", "postgres", "--locale=C", "--encoding=UTF8", "-A", "trust")
+	return startPrimaryOf(t, testenv.BinDir(t), settings...)
+}
+
+// template returns the template for the server's version.
+func (s *server) template(t testing.TB) string {
+	t.Helper()
+	templates.Lock()
+	defer templates.Unlock()
+	if templates.dirs[s.bin] == "" {
+		templates.dirs[s.bin] = scratch(t, "ramtaketemplate")
+		data := filepath.Join(templates.dirs[s.bin], "data")
+		s.run(t, "initdb", "-D", data, "-N", "-k", "-U", "postgres", "--locale=C", "--encoding=UTF8", "-A", "trust")
 		if err := os.WriteFile(filepath.Join(data, "pg_hba.conf"), []byte(hba), 0o600); err != nil {
 			t.Fatal(err)
 		}
-	})
-	s := newServer(t)
-	if out, err := exec.Command("cp", "-a", filepath.Join(template.dir, "data"), s.data()).CombinedOutput(); err != nil {
+	}
+	return filepath.Join(templates.dirs[s.bin], "data")
+}
+
+// startPrimaryOf starts a server on a copy of the template.
+func startPrimaryOf(t testing.TB, bin string, settings ...string) *server {
+	t.Helper()
+	s := newServer(t, bin)
+	if out, err := exec.Command("cp", "-a", s.template(t), s.data()).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	return s.start(t, settings...)
 }
 
+// clone copies a server with pg_basebackup. The copy of the tablespace in the directory space is in the clone's.
+func (s *server) clone(t testing.TB, options ...string) *server {
+	t.Helper()
+	clone := newServer(t, s.bin)
+	s.run(t, "pg_basebackup", append(options, "-D", clone.data(), "-d", s.conninfo("postgres").String(), "-c", "fast", "-N",
+		"-T", filepath.Join(s.dir, "space")+"="+filepath.Join(clone.dir, "space"))...)
+	return clone
+}
+
 // startStandby clones a server and starts the clone as its standby.
 func startStandby(t testing.TB, upstream *server, settings ...string) *server {
 	t.Helper()
-	s := newServer(t)
-	run(t, "pg_basebackup", "-D", s.data(), "-d", upstream.conninfo("postgres").String(), "-R", "-c", "fast", "-N")
+	s := upstream.clone(t, "-R")
 	return s.start(t, append([]string{"hot_standby_feedback=on"}, settings...)...)
 }
 
@@ -208,7 +238,7 @@ func (s *server) start(t testing.TB, settings ...string) *server {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	cmd := exec.Command(filepath.Join(testenv.BinDir(t), "postgres"), args...)
+	cmd := exec.Command(filepath.Join(s.bin, "postgres"), args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = s.dir, log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: owner(t), Pdeathsig: syscall.SIGQUIT, Setpgid: true}
 	started := make(chan error)

@@ -56,7 +56,8 @@ func newRepository(t testing.TB, compression string, encrypted bool) (*backup.Re
 func options(t testing.TB, s *server, repository *backup.Repository) Options {
 	t.Helper()
 	return Options{
-		Repository: repository, Conninfo: s.conninfo("postgres"), ID: testID, Cluster: "orders", Node: "a", By: "test",
+		Repository: repository, Connect: connector(s.conninfo("postgres")), User: systemUser(t), Workers: 3,
+		ID: testID, Cluster: "orders", Node: "a", By: "test",
 		SystemID: s.systemID(t), PackSize: 4 * pg.MB, Logger: zerolog.Nop(),
 	}
 }
@@ -112,12 +113,7 @@ func TestBackupRestoresToItsEnd(t *testing.T) {
 	}
 	primary := startPrimary(t)
 	fill(t, primary)
-	// The standby maps the tablespace to a separate directory.
-	standby := newServer(t)
-	mkdir(t, filepath.Join(standby.dir, "space"), 0o700)
-	run(t, "pg_basebackup", "-D", standby.data(), "-d", primary.conninfo("postgres").String(), "-R", "-c", "fast", "-N",
-		"-T", filepath.Join(primary.dir, "space")+"="+filepath.Join(standby.dir, "space"))
-	standby.start(t)
+	standby := startStandby(t, primary)
 	committed := load(t, primary)
 	want := contents(t, primary)
 
@@ -217,7 +213,7 @@ func checkEntry(t *testing.T, s *server, o Options, e backup.Entry, role, compre
 	}
 }
 
-func TestServerEnforcesMaxRate(t *testing.T) {
+func TestMaxRateIsEnforced(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -239,6 +235,7 @@ func TestServerEnforcesMaxRate(t *testing.T) {
 		t.Fatal(err)
 	}
 	took := time.Since(begun)
+	entry.Size -= entry.SegmentSize // the WAL is not limited
 	if atLeast := time.Duration(float64(entry.Size) / float64(16*pg.MB) * 0.8 * float64(time.Second)); took < atLeast {
 		t.Errorf("%d bytes arrived in %s, faster than allowed", entry.Size, took)
 	}

@@ -1,5 +1,5 @@
-// Package replication implements the commands and messages of PostgreSQL's physical replication protocol that backups,
-// clones and WAL stores have in common.
+// Package replication implements the commands and messages of PostgreSQL's physical replication protocol that clones
+// and WAL stores have in common.
 //
 // See https://www.postgresql.org/docs/current/protocol-replication.html.
 package replication

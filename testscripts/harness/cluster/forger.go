@@ -77,7 +77,7 @@ func (f Forger) Publish(original, name, location, file string) (id string) {
 	if location != "" {
 		const content = "[Service]\nExecStartPre=/tmp/own\n"
 		e.Tablespaces = append(e.Tablespaces, backup.Tablespace{OID: 99999, Location: location})
-		_, err := w.AddFile("pg_tblspc/99999/"+file, int64(len(content)), strings.NewReader(content))
+		err := w.AddFile("pg_tblspc/99999/"+file, int64(len(content)), strings.NewReader(content))
 		f.Must(err)
 	}
 	f.Must(w.Finish())
@@ -96,6 +96,6 @@ func (f Forger) copy(from *blocks.Backup, to *blocks.Writer, file blocks.File) e
 		content.Blocks = append(content.Blocks, block)
 	}
 	f.Must(from.Read(f.t.Context(), []blocks.Request{{File: file, To: content}}, 1))
-	_, err := to.AddFile(file.Path, file.Size, bytes.NewReader(content.Data))
+	err := to.AddFile(file.Path, file.Size, bytes.NewReader(content.Data))
 	return err
 }

@@ -19,13 +19,12 @@ import (
 	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/instance"
-	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/reconcile/backups"
 )
 
 // Request describes a backup.
 type Request struct {
-	// Server is the running server. Options.Conninfo must connect to it.
+	// Server is the running server.
 	Server *instance.Instance
 	// Primary is the address of the primary if the server is a standby, and otherwise nil.
 	Primary pg.Conninfo
@@ -39,29 +38,22 @@ type Request struct {
 	Full bool
 	// SummariesRequested permits WAL summaries on a release that has pg.DefectWALSummaries.
 	SummariesRequested bool
-	// Options are passed to take.Take, with the ID, the parent and the method filled in.
+	// Options are passed to take.Take, with the server, the ID, the parent and the method filled in.
 	Options take.Options
 }
 
 // Result is a published backup.
 type Result struct {
 	backup.Entry
-	// Fallback is the reason why a server that supports WAL summaries had to send all pages. It may be empty.
+	// Fallback is the reason why a server that supports WAL summaries had all its pages read. It may be empty.
 	Fallback string
 }
 
 // Take takes and publishes a backup. It returns an error if a query of the server or take.Take fails. If the WAL
-// summaries are unusable, it retries once without them. It also retries once after a torn control file.
+// summaries are unusable, it retries once without them.
 func (r Request) Take(ctx context.Context) (Result, error) {
 	r.Options.ScratchDir = filepath.Dir(r.Server.DataDir())
-	inPlace, err := datadir.HasInPlaceTablespaces(r.Server.SystemUser(), r.Server.DataDir())
-	if err != nil {
-		return Result{}, err
-	}
-	r.Options.InPlaceTablespaces = inPlace
-	// The server reports an unreadable directory itself, with better advice.
-	foreign, _ := datadir.NonRelationFiles(r.Server.SystemUser(), r.Server.DataDir(), r.Server.Data.Major)
-	r.Options.NonRelationFiles = len(foreign) > 0
+	r.Options.Connect, r.Options.User = r.Server.Sessions.Connect, r.Server.SystemUser()
 	fallback, err := r.prepare(ctx)
 	if err != nil {
 		return Result{}, fmt.Errorf("prepare the server for a backup: %w", err)
@@ -70,10 +62,6 @@ func (r Request) Take(ctx context.Context) (Result, error) {
 	if errors.Is(err, take.ErrSummaries) && ctx.Err() == nil {
 		fallback = take.SummariesReason(err)
 		r.Options.Summaries, r.Options.Descendant = nil, 0 // rely only on the content of pages
-		entry, err = r.takeWithNewID(ctx)
-	}
-	if errors.Is(err, take.ErrTornControlFile) && ctx.Err() == nil {
-		r.Options.Logger.Warn().Err(err).Msg("repeating the base backup")
 		entry, err = r.takeWithNewID(ctx)
 	}
 	return Result{Entry: entry, Fallback: fallback}, err
@@ -114,9 +102,7 @@ func (r *Request) prepare(ctx context.Context) (fallback string, err error) {
 	}
 	method := backups.ChooseMethod(parent, source, source.Redo)
 	if method.UseSummaries {
-		r.Options.Summaries = &take.Summaries{
-			SegmentBlocks: source.SegmentBlocks, Check: r.checkSummaries(parent), Open: opener(r.Server),
-		}
+		r.Options.Summaries = &take.Summaries{Covering: r.summariesSince(parent), Open: opener(r.Server)}
 	}
 	return method.Fallback, nil
 }
@@ -173,10 +159,13 @@ func (r *Request) catchUp(ctx context.Context, parent backups.Parent, source pg.
 	return r.source(ctx)
 }
 
-// checkSummaries returns the function for take.Summaries.Check. It chooses the method again, because the backup's own
+// summariesSince returns the function for take.Summaries.Covering. It chooses the method again, because the backup's own
 // checkpoint has added summaries and the server may have been promoted.
-func (r *Request) checkSummaries(parent backups.Parent) func(context.Context, pg.Timeline, pg.LSN) (pg.Truncations, error) {
-	return func(ctx context.Context, timeline pg.Timeline, start pg.LSN) (pg.Truncations, error) {
+func (r *Request) summariesSince(parent backups.Parent) func(context.Context, pg.Timeline, pg.LSN) ([]pg.WALSummary, error) {
+	return func(ctx context.Context, timeline pg.Timeline, start pg.LSN) ([]pg.WALSummary, error) {
+		if err := r.Server.Replication.AwaitSummaries(ctx, start); err != nil {
+			return nil, err
+		}
 		source, err := r.source(ctx)
 		if err != nil {
 			return nil, err
@@ -188,7 +177,7 @@ func (r *Request) checkSummaries(parent backups.Parent) func(context.Context, pg
 		if !method.UseSummaries {
 			return nil, errors.New(method.Fallback)
 		}
-		return r.Server.Replication.Truncations(ctx, method.Summaries)
+		return method.Summaries, nil
 	}
 }
 

@@ -75,10 +75,8 @@ func (f *fixture) request(t *testing.T, n *pgtest.Node) basebackup.Request {
 		t.Fatal(err)
 	}
 	r := basebackup.Request{Server: n.Instance, Name: "test", Existing: existing, SummariesRequested: true, Options: take.Options{
-		Repository: f.repository, Conninfo: address(n), Password: pgtest.ReplicatorPassword,
-		SystemID: pgtest.Inspect(t, n).SystemID,
+		Repository: f.repository, SystemID: pgtest.Inspect(t, n).SystemID, Workers: 2,
 	}}
-	r.Options.Conninfo["user"] = pgtest.Replicator
 	if n != f.primary {
 		r.Primary = address(f.primary)
 	}
@@ -246,10 +244,10 @@ func detectsWrongSummary(t *testing.T, f *fixture) {
 	r := f.request(t, f.primary)
 	o := r.Options
 	o.ID, o.Parent, o.Descendant = "20200101T000000Z-unchecked", &r.Existing[len(r.Existing)-1], 1
+	o.Connect = f.primary.Sessions.Connect
 	o.Summaries = &take.Summaries{
-		SegmentBlocks: 131072,
-		Check:         func(context.Context, pg.Timeline, pg.LSN) (pg.Truncations, error) { return nil, nil },
-		Open:          func(string) (*os.File, error) { return nil, fs.ErrNotExist },
+		Covering: func(context.Context, pg.Timeline, pg.LSN) ([]pg.WALSummary, error) { return nil, nil },
+		Open:     func(string) (*os.File, error) { return nil, fs.ErrNotExist },
 	}
 	wrong, err := take.Take(t.Context(), o)
 	if err != nil {

@@ -1,6 +1,7 @@
 package basebackup_test
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/ramhq/ram/pg"
@@ -9,7 +10,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// The server sends pg_control last, and cannot get that far while the receiver is in its progress callback.
+// A backup reads pg_control last, and cannot get that far during its progress callback.
 func TestBackupHasValidControlFile(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
@@ -21,10 +22,10 @@ func TestBackupHasValidControlFile(t *testing.T) {
 			torn = f.primary.TearControlFile() == nil
 		}
 	}
-	e := backUp(t, r, backup.MethodFull, "")
-	if !torn {
-		t.Fatal("the control file was not changed")
+	if _, err := r.Take(t.Context()); !errors.Is(err, pg.ErrControlDamaged) {
+		t.Fatalf("a backup with a damaged control file returned %v", err)
 	}
+	e := backUp(t, r, backup.MethodFull, "") // its checkpoint rewrites the file
 	restored := pgtest.New(t, "restored", pgtest.WithVersion(t, 17))
 	if err := restored.Programs.User.MakeDir(restored.DataDir()); err != nil {
 		t.Fatal(err)

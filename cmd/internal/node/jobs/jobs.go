@@ -17,7 +17,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/local"
 	"github.com/ramhq/ram/cmd/internal/node/pitr"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
-	"github.com/ramhq/ram/cmd/internal/node/roles"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/take"
@@ -31,11 +30,10 @@ import (
 // Runner runs the backup jobs that the leader assigns to this node. It implements agent.JobRunner. Each job relies on
 // its locks in state.JobPhases.
 type Runner struct {
-	env       local.Environment
-	server    *local.Server
-	latest    *local.Latest
-	passwords *roles.PasswordKeeper
-	archive   *archive.Archive
+	env     local.Environment
+	server  *local.Server
+	latest  *local.Latest
+	archive *archive.Archive
 	// features has the kinds of job that the Runner does not implement itself.
 	features map[state.JobKind]Func
 	// watches has the *pitr.StallWatch of each running job, by ID. stalls is that of the job which this copy
@@ -48,16 +46,15 @@ type Runner struct {
 
 // Config is the argument of NewRunner. All fields are required.
 type Config struct {
-	Server    *local.Server
-	Latest    *local.Latest
-	Passwords *roles.PasswordKeeper
-	Archive   *archive.Archive
+	Server  *local.Server
+	Latest  *local.Latest
+	Archive *archive.Archive
 }
 
 // NewRunner returns the Runner of the local server.
 func NewRunner(env local.Environment, c Config) Runner {
 	return Runner{
-		env: env, server: c.Server, latest: c.Latest, passwords: c.Passwords, archive: c.Archive,
+		env: env, server: c.Server, latest: c.Latest, archive: c.Archive,
 		features: map[state.JobKind]Func{}, watches: &sync.Map{},
 	}
 }
@@ -172,10 +169,6 @@ func (r Runner) RunJob(
 // A failure of that maintenance does not fail the job.
 func (r Runner) backUp(ctx context.Context, job state.Job, progress Progress) (state.JobResult, error) {
 	var result state.JobResult
-	secrets, ok := r.passwords.Secrets()
-	if !ok {
-		return result, roles.ErrNoSecrets
-	}
 	repository, err := r.env.Repositories.OpenForWriting(ctx, job.Repository)
 	if err != nil {
 		return result, err
@@ -201,7 +194,7 @@ func (r Runner) backUp(ctx context.Context, job state.Job, progress Progress) (s
 	entry, exists := backupOfJob(backups, r.env.Repositories.Owner().ClusterID, job)
 	taken := basebackup.Result{Entry: entry}
 	if !exists {
-		taken, err = r.takeBackup(ctx, repository, backups, secrets, job, progress)
+		taken, err = r.takeBackup(ctx, repository, backups, job, progress)
 	}
 	if err != nil {
 		return result, err
@@ -280,15 +273,12 @@ func backupOfJob(backups []backup.Entry, clusterID string, job state.Job) (backu
 }
 
 func (r Runner) takeBackup(
-	ctx context.Context, repository *backup.Repository, existing []backup.Entry, secrets state.Secrets, job state.Job,
-	progress Progress,
+	ctx context.Context, repository *backup.Repository, existing []backup.Entry, job state.Job, progress Progress,
 ) (basebackup.Result, error) {
 	inst, err := r.server.Instance(ctx)
 	if err != nil {
 		return basebackup.Result{}, err
 	}
-	source := r.server.BackupSource(r.latest)
-	source["application_name"] = "ramd backup"
 	rec := r.env.Record()
 	node, _ := rec.Spec.Node(r.env.Node)
 	request := basebackup.Request{
@@ -297,7 +287,7 @@ func (r Runner) takeBackup(
 		Options: take.Options{
 			Repository: repository, Cluster: rec.Cluster, ClusterID: r.env.Repositories.Owner().ClusterID,
 			Node: r.env.Node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
-			Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate, Workers: r.env.Workers(),
+			MaxRate: job.MaxRate, Workers: r.env.Workers(),
 			Progress: progress.In("backing up"), Logger: r.env.Log,
 		},
 	}

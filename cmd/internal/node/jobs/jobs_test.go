@@ -10,7 +10,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/cmd/internal/node/nodetest"
-	"github.com/ramhq/ram/cmd/internal/node/roles"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/reconcile/state"
@@ -20,7 +19,7 @@ import (
 func newJobRunner(t *testing.T) (Runner, *backup.Repository) {
 	t.Helper()
 	env, repository := nodetest.EmptyRepository(t)
-	return Runner{env: env, passwords: roles.NewPasswordKeeper(env), watches: &sync.Map{}}, repository
+	return Runner{env: env, watches: &sync.Map{}}, repository
 }
 
 func TestABackupThatIsCanceledAfterItWasPublishedSucceeds(t *testing.T) {

@@ -293,19 +293,6 @@ func (s *Server) Address() state.Server {
 	return s.configuredServer()
 }
 
-// BackupSource returns the connection parameters for a backup of the local server. If remote connections require TLS,
-// the replication role may use the Unix socket, which avoids the cost of encryption.
-func (s *Server) BackupSource(latest *Latest) pg.Conninfo {
-	server := s.Address()
-	server.Host = s.env.Resolver.Address(server.Host)
-	inst, a := s.Opened(), latest.Assignment()
-	// The socket admits that role only once the server has loaded the assignment's configuration.
-	if inst != nil && a.TLS >= state.TLSRequired && latest.Observation().LoadedSerial == a.Serial {
-		server.Host = inst.SocketDir()
-	}
-	return pg.NodeConninfo(server.Host, server.Port, state.ReplicationRole)
-}
-
 // watchExit signals Exited when the postmaster exits, and again when the server's last process does. The caller must
 // hold mu.
 func (s *Server) watchExit(inst *instance.Instance) {

@@ -193,7 +193,7 @@ func New(c Config) *Manager {
 		Latest: m.latest, Lease: m.Lease, Passwords: m.passwords, Control: m.control, Archive: m.Archive,
 	})
 	m.Jobs = jobs.NewRunner(env, jobs.Config{
-		Server: m.Server, Latest: m.latest, Passwords: m.passwords, Archive: m.Archive,
+		Server: m.Server, Latest: m.latest, Archive: m.Archive,
 	})
 	return m
 }

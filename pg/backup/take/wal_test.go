@@ -3,7 +3,6 @@ package take
 import (
 	"bytes"
 	"encoding/binary"
-	"io"
 	"slices"
 	"testing"
 
@@ -11,7 +10,7 @@ import (
 )
 
 func TestOnlyStalePagesOfWALAreReplaced(t *testing.T) {
-	const segment, start = "pg_wal/000000010000000000000005", 5 * 4 * blocks.Size
+	const start = 5 * 4 * blocks.Size
 	page := func(address uint64, size uint32) []byte {
 		b := bytes.Repeat([]byte{7}, blocks.Size)
 		binary.NativeEndian.PutUint64(b[pageAddressOffset:], address)
@@ -19,23 +18,24 @@ func TestOnlyStalePagesOfWALAreReplaced(t *testing.T) {
 		return b
 	}
 	for _, c := range []struct {
-		rule, name string
-		first      []byte
-		replaced   bool
+		rule     string
+		first    []byte
+		replaced bool
 	}{
-		{"a recycled segment", segment, page(start, blocks.Size), true},
-		{"a different page size", segment, page(start, 2*blocks.Size), false},
-		{"a first page with another address", segment, page(0, blocks.Size), false},
-		{"not a segment", "base/000000010000000000000005", page(start, blocks.Size), false},
+		{"a recycled segment", page(start, blocks.Size), true},
+		{"a different page size", page(start, 2*blocks.Size), false},
 	} {
 		content := slices.Concat(c.first, page(start+blocks.Size, 1), page(2*blocks.Size, 1), page(3*blocks.Size, 1))
 		want := bytes.Clone(content)
 		if c.replaced {
 			clear(want[2*blocks.Size:])
 		}
-		got, err := io.ReadAll(withoutStaleWAL(c.name, int64(len(content)), bytes.NewReader(content)))
-		if err != nil || !bytes.Equal(got, want) {
+		r, got := &segmentReader{from: bytes.NewReader(content), start: start}, make([]byte, len(content))
+		if _, err := r.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s: wrong content (error: %v)", c.rule, err)
+		}
+		if r.lacks(start+2*blocks.Size) || r.lacks(start+2*blocks.Size+1) != c.replaced {
+			t.Errorf("%s: the WAL is valid up to %s", c.rule, r.validUpTo)
 		}
 	}
 }
