@@ -231,8 +231,9 @@ func (w *Writer) Publish(e backup.Entry) (backup.Entry, error) {
 	}
 	// DeleteIncomplete first removes the pin, the record that protects a running backup's packs, and then checks for
 	// the catalog entry. If the pin still exists now, any such deletion will find the entry and keep the backup.
-	if err := w.checkPinned(); err != nil {
-		if errors.Is(err, backup.ErrNotFound) {
+	// Likewise, a verification first marks a damaged pack, and then looks for the entries that use it.
+	if err := w.checkStored(); err != nil {
+		if errors.Is(err, backup.ErrNotFound) || errors.Is(err, errChanged) {
 			err = errors.Join(err, w.repository.DeleteBackup(context.WithoutCancel(w.ctx), e.ID))
 		}
 		return backup.Entry{}, err
@@ -266,6 +267,8 @@ func (w *Writer) complete(e backup.Entry) backup.Entry {
 	return e
 }
 
+var errChanged = errors.New("was stored and has disappeared from the repository, or was changed; take another backup")
+
 // checkStored returns an error if an object is missing, has the wrong size or was found to be damaged meanwhile. That
 // happens if the repository's file system was temporarily unmounted, or if another node considered this one dead and
 // deleted the incomplete backup.
@@ -274,16 +277,15 @@ func (w *Writer) checkStored() error {
 	if err != nil {
 		return err
 	}
-	const changed = "object %s was stored and has disappeared from the repository, or was changed; take another backup"
 	for _, ref := range w.used {
 		if !inventory.Intact(ref.Pack) {
-			return fmt.Errorf(changed, ref.Data.Object)
+			return fmt.Errorf("object %s %w", ref.Data.Object, errChanged)
 		}
 	}
 	object, err := w.repository.Stat(w.ctx, backup.MapName(w.options.ID))
 	wrongSize := err == nil && object.Size != w.mapStored.Size
 	if errors.Is(err, backup.ErrNotFound) || wrongSize {
-		return fmt.Errorf(changed, w.mapStored.Object)
+		return fmt.Errorf("object %s %w", w.mapStored.Object, errChanged)
 	}
 	if err != nil {
 		return err

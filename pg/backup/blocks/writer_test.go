@@ -367,3 +367,23 @@ func TestBackupThatLosesItsPinDuringPublicationIsWithdrawn(t *testing.T) {
 	r.wantFiles(parent, files)
 	r.wantOnly(parent)
 }
+
+func TestBackupWhosePackIsMarkedDuringPublicationIsWithdrawn(t *testing.T) {
+	r, files := newRepository(t, "zstd", false), tree{"f": pages(newRandom(1), 10)}
+	parent := r.backUp(nil, files)
+	w := r.begin(&parent)
+	r.addAll(w, files)
+	must(t, w.Finish())
+	w.ctx = hookedContext{w.ctx, func() {
+		if _, err := r.Backup(t.Context(), w.options.ID); err == nil {
+			must(t, r.MarkDamaged(t.Context(), r.packs(parent)[0].Data.Object, backup.ErrDamaged))
+		}
+	}}
+
+	if _, err := w.Publish(backup.Entry{}); !errors.Is(err, errChanged) {
+		t.Errorf("Publish: %v, want errChanged", err)
+	}
+	if entries, err := r.Backups(t.Context()); len(entries) != 1 {
+		t.Errorf("the catalog has %+v, %v; want only the parent", entries, err)
+	}
+}
