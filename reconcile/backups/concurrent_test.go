@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -35,6 +36,18 @@ func TestAScheduledBackupBeginsDuringAVerification(t *testing.T) {
 			t.Errorf("format 8 has the locks %q, want those of 0.3.0", locks)
 		}
 		c.want("at its time", c.at("2026-11-23 02:00:00"), want)
+	}
+}
+
+func TestAVerificationThatHangsIsStopped(t *testing.T) {
+	for stalled, want := range map[time.Duration]bool{23 * time.Hour: false, 24 * time.Hour: true} {
+		c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
+		id, node := c.begin(state.JobVerify), c.obs.Nodes["b"]
+		node.Report.Jobs = []state.JobReport{{ID: id, Stall: &state.Stall{For: stalled}}}
+		c.obs.Nodes["b"] = node
+		if stop := backups.JobToStop(c.rec, c.obs); (stop != nil) != want {
+			t.Errorf("after %s without progress: JobToStop() = %+v", stalled, stop)
+		}
 	}
 }
 

@@ -60,7 +60,7 @@ func describeWait(blocker state.Operation) string {
 		blocker.Title(), blocker.Job.Node, spec.Duration(maxDelay), spec.Duration(maxStalledDelay), blocker.ID)
 }
 
-// JobToStop returns the cancellation of a job that has delayed a scheduled backup for too long, or nil.
+// JobToStop returns the cancellation of a job that has delayed a scheduled backup or retention for too long, or nil.
 func JobToStop(rec *state.Record, obs state.Observed) *state.OperationUpdate {
 	if !rec.Admits(state.ToScheduleJob) {
 		return nil
@@ -83,6 +83,20 @@ func JobToStop(rec *state.Record, obs state.Observed) *state.OperationUpdate {
 		if waited >= maxDelay || min(waited, stalled) >= maxStalledDelay {
 			return blocker.CancelJob(fmt.Sprintf("the schedule, because backup %s has waited for it for %s", b.Name,
 				spec.Duration(waited.Round(time.Minute))))
+		}
+	}
+	return verificationToStop(rec, obs)
+}
+
+// verificationToStop returns the cancellation of a verification that hangs, or nil. No backup waits for a verification, but
+// retention does, so the repository would fill up. The limit is long, because the check of one index shows no progress.
+func verificationToStop(rec *state.Record, obs state.Observed) *state.OperationUpdate {
+	for _, op := range rec.ActiveJobs() {
+		if op.Job.Kind != state.JobVerify || !op.Phase.Cancel {
+			continue
+		}
+		if r := obs.ReportOf(op.Job); r != nil && r.Stall != nil && r.Stall.For >= maxDelay {
+			return op.CancelJob(fmt.Sprintf("the schedule, because it has made no progress for %s", spec.Duration(maxDelay)))
 		}
 	}
 	return nil
