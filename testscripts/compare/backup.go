@@ -77,6 +77,9 @@ func (d *deployment) createCopies(count int, accounts string) {
 	d.execIn(template, "CREATE TABLE pgbench_accounts (aid int NOT NULL, bid int, abalance int, filler char(84))")
 	d.execIn(template, accounts)
 	d.execIn(template, "ALTER TABLE pgbench_accounts ADD PRIMARY KEY (aid)")
+	d.execIn(template, fmt.Sprintf(`DO $$BEGIN FOR n IN 1..%d LOOP
+		EXECUTE format('CREATE TABLE small_%%s AS SELECT md5(n::text) FROM generate_series(1, 10) n', n); END LOOP; END$$`,
+		d.contender.smallTables))
 	d.execIn(template, "VACUUM (FREEZE, ANALYZE)")
 	d.copies = []string{template}
 	strategy := ""

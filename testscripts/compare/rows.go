@@ -12,6 +12,8 @@ type contender struct {
 	nodes    []string
 	// archives is set if the contender has a backup repository. The default data size is then Options.BackupScale.
 	archives bool
+	// smallTables is the number of further tables in each database that createCopies creates. Each has five files.
+	smallTables int
 	// gigabytes, unless it is zero, is the size of data that compresses like real data; see loadRealisticData. Loading it
 	// takes minutes, so all runs share one deployment.
 	gigabytes int

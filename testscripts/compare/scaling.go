@@ -19,14 +19,15 @@ var ramSmall, ramLarge = ramWithData(2), ramWithData(20)
 func ramWithData(gigabytes int) *contender {
 	return &contender{
 		name: fmt.Sprintf("ram-%dgb", gigabytes), label: fmt.Sprintf("ram, %d GB", gigabytes), nodes: threeNodes,
-		archives: true, gigabytes: gigabytes, once: true,
+		archives: true, gigabytes: gigabytes, smallTables: 500, once: true,
 		deploy: func(d *deployment) string {
 			// One node begins alone, so that the disk need not hold more than two copies of the data.
 			d.absent = []string{"b", "c"}
 			d.witnesses = []string{"c"}
 			d.nodeLines = map[string]string{"c": "witness = true\nwal = true"}
-			d.manager = ramCluster{d}
-			return deployRamBackup(d)
+			r := ramCluster{d}
+			d.manager, d.backups = r, r
+			return r.form(r.createArchive() + "replication {\nclone_from = \"backup\"\n}\n")
 		},
 		settings: "One node with a repository on the same file system. The clone adds a standby and a WAL witness.",
 	}
@@ -36,10 +37,12 @@ const memoryMetric = "memory_mb"
 
 var scalingSection = section{
 	title: "Scaling",
-	method: "The data is of the same kind as for the backups above. pgbench commits 20 transactions per second in one of " +
+	method: "The data is of the same kind as for the backups above, with small tables that bring it to over 5,000 " +
+		"files per GB. pgbench commits 20 transactions per second in one of " +
 		"the databases throughout. The incremental backup follows a change of 1 % of the pages. The verification restores " +
 		"the last backup and checks it. The restore is of all files, and ends when the server commits a write. The clone " +
-		"is the whole `ramctrl apply` that adds a standby. For the rewind, the primary writes WAL that no standby receives, " +
+		"is the whole `ramctrl apply` that adds a standby from the repository. " +
+		"For the rewind, the primary writes WAL that no standby receives, " +
 		"20 s after a checkpoint, and is killed; the time ends when it streams again.\n\nThe memory is the highest sum " +
 		"of the anonymous memory of ram's processes on one host, in four samples per second. It excludes PostgreSQL's " +
 		"programs.",
