@@ -252,7 +252,7 @@ const barrierWaitEvent = "ProcSignalBarrier"
 
 // unblockBarrier deals with the processes that cannot respond to a barrier by themselves. It resumes those that a
 // signal has stopped. It terminates those whose peer does not read or respond, such as the WAL sender of a throttled
-// backup. Otherwise the promotion would end with ErrReplayStuck, and the restart that follows would replay all WAL
+// clone. Otherwise the promotion would end with ErrReplayStuck, and the restart that follows would replay all WAL
 // since the last restartpoint.
 func (p *promotion) unblockBarrier(ctx context.Context) error {
 	var pids []int

@@ -97,7 +97,7 @@ WHERE name IN ('max_connections', 'max_locks_per_transaction', 'max_prepared_tra
 SELECT array_agg(name), (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size')
 FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'`
 
-	// Only client sessions are considered, because the WAL sender of a base backup also has an open transaction.
+	// Only client sessions are considered, because the WAL sender of pg_basebackup also has an open transaction.
 	// Package recount repeats an interrupted command, so its sessions are of no concern either.
 	transactionsQuery = `
 SELECT coalesce(a.pid, 0), coalesce(a.usename, ''), coalesce(extract(epoch FROM clock_timestamp() - a.xact_start), 0)::float8,

@@ -29,7 +29,7 @@ const (
 	// LockCatalog is the list of backups in one repository, with their retention. Only its holder changes them, so an
 	// incomplete backup of another job is a leftover.
 	LockCatalog
-	// LockSender is the capacity of one node's server to send a backup.
+	// LockSender is the capacity of one node to read a backup from its disks.
 	LockSender
 	// LockScratch is the scratch directory of one node.
 	LockScratch

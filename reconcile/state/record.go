@@ -207,7 +207,7 @@ func (r *Record) ToRelease() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.Assignments)), func(name string) bool { return r.Assignments[name].Release() == nil })
 }
 
-// ReplicationRole is the database role used for replication and base backups.
+// ReplicationRole is the database role used for replication and clones.
 const ReplicationRole = "ram_replication"
 
 // PoolerRole is the role with which poolers look up password verifiers. It has no other privileges.

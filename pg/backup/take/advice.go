@@ -18,6 +18,16 @@ var (
 	errDamagedPages    = errors.New("data pages of the server are damaged")
 )
 
+// recoveryConflict is the SQLSTATE of a statement that a standby has canceled in order to continue replay.
+const recoveryConflict = "40001"
+
+// IsRecoveryConflict reports whether a backup has failed because its standby canceled one of its statements. Another
+// attempt usually succeeds, because those statements are short.
+func IsRecoveryConflict(err error) bool {
+	serverError, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && serverError.Code == recoveryConflict
+}
+
 // advise appends the operator's next action to an error of the server, its files or the repository.
 func advise(err error) error {
 	if action := nextAction(err); action != "" {
@@ -55,6 +65,8 @@ func nextAction(err error) string {
 // https://www.postgresql.org/docs/current/errcodes-appendix.html.
 func serverAction(err *pgconn.PgError) string {
 	switch err.Code {
+	case recoveryConflict:
+		return "take another backup when the standby has caught up, or take it from another node"
 	case "53300":
 		return "raise superuser_reserved_connections, or end some sessions"
 	case "53400":

@@ -49,6 +49,9 @@ func (c *copier) run(ctx context.Context) (err error) {
 	if c.start, err = c.source.start(ctx, "ram "+c.ID); err != nil {
 		return err
 	}
+	if c.mayComparePageLSNs() {
+		c.writer.TrustPageLSNs()
+	}
 	var control []byte
 	if c.mistake == readControlFileFirst {
 		control, _ = c.readControlFile(ctx)
@@ -91,17 +94,19 @@ func (c *copier) addContent(name string, content []byte) error {
 	return c.writer.AddFile(name, int64(len(content)), bytes.NewReader(content))
 }
 
-// chooseReusableBlocks establishes which blocks of the parent can be reused.
-func (c *copier) chooseReusableBlocks(ctx context.Context) (err error) {
-	if parent := c.Parent; parent != nil {
-		// Descendant is a timeline whose history includes all of the parent's WAL. If the backup also starts after
-		// the parent's end, pages may be compared by their LSNs, even if they come from different nodes.
-		continuesParent := c.start.timeline == c.Descendant && c.start.lsn >= parent.StopLSN
-		// Without checksums, hint bits can change a page without a new LSN.
-		if continuesParent && parent.Checksums && c.source.checksums {
-			c.writer.TrustPageLSNs()
-		}
+// mayComparePageLSNs reports whether the conditions of blocks.Writer.TrustPageLSNs hold.
+func (c *copier) mayComparePageLSNs() bool {
+	// Without checksums, hint bits can change a page without a new LSN.
+	if c.Parent == nil || !c.Parent.Checksums || !c.source.checksums {
+		return false
 	}
+	// Descendant is a timeline whose history includes all of the parent's WAL. If the backup also starts after the
+	// parent's end, equal LSNs denote equal pages, even if they come from different nodes.
+	return c.start.timeline == c.Descendant && c.start.lsn >= c.Parent.StopLSN
+}
+
+// useSummaries sets c.changes if the backup uses WAL summaries.
+func (c *copier) useSummaries(ctx context.Context) (err error) {
 	if c.Summaries == nil {
 		return nil
 	}
@@ -124,7 +129,7 @@ func (c *copier) copyFiles(ctx context.Context, wal <-chan func()) error {
 		return fmt.Errorf("the server has %s of data, but a backup holds at most %s; move some databases to another cluster",
 			size.Human(), blocks.MaxSize.Human())
 	}
-	if err := c.chooseReusableBlocks(ctx); err != nil {
+	if err := c.useSummaries(ctx); err != nil {
 		return err
 	}
 	c.tablespaces = files.tablespaces
@@ -180,7 +185,11 @@ func (c *copier) store(ctx context.Context, p *piece) error {
 	r := &fileReader{copier: c, ctx: ctx, path: p.path}
 	// Bytes that need not be read count as done too.
 	listed := p.listedSize()
-	defer func() { c.progress.add(max(listed-r.done, 0)) }()
+	defer func() {
+		if ctx.Err() == nil {
+			c.progress.add(max(listed-r.done, 0))
+		}
+	}()
 	source := blocks.Source{Path: p.path, Size: p.size, Content: r}
 	var err error
 	r.file, err = c.open(p.path)

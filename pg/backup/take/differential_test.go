@@ -111,6 +111,28 @@ func (tr *trial) run(t *testing.T) {
 	t.Run("interruptions", tr.interrupt)
 }
 
+func TestATablespaceWithinTheDataDirectoryIsStoredOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	s := startPrimary(t)
+	mkdir(t, filepath.Join(s.data(), "inside"), 0o700)
+	s.sql(t, "CREATE TABLESPACE inside LOCATION '"+s.data()+"/inside'", "CREATE TABLE t TABLESPACE inside AS SELECT 1")
+	repository, _ := newRepository(t, "lz4", false)
+	stored, err := blocks.Open(t.Context(), repository, take(t, options(t, s, repository)))
+	must(t, err)
+	defer stored.Close()
+	table := s.sql(t, "SELECT pg_relation_filepath('t')")
+	var copies []string
+	for f, err := range stored.Files(t.Context()) {
+		must(t, err)
+		if filepath.Base(f.Path) == filepath.Base(table) {
+			copies = append(copies, f.Path)
+		}
+	}
+	wantSame(t, cmp.Diff([]string{table}, copies))
+}
+
 func wantSame(t *testing.T, difference string) {
 	t.Helper()
 	if difference != "" {

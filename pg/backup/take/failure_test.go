@@ -84,6 +84,19 @@ func TestFailureDuringABackup(t *testing.T) {
 			return s.sql(t, "SELECT (SELECT count(*) FROM pg_stat_activity WHERE application_name = 'backup') + (SELECT count(*) FROM pg_replication_slots)") == "0"
 		})
 	})
+	t.Run("cancellation does not wait for a worker that is blocked", func(t *testing.T) {
+		s := startPrimary(t)
+		repository, _ := newRepository(t, "zstd", false)
+		o := options(t, s, repository)
+		ctx, cancel := context.WithCancel(t.Context())
+		o.Progress = during(func() {
+			cancel()
+			<-t.Context().Done()
+		})
+		_, err := Take(ctx, o)
+		wantError(t, err, context.Canceled)
+		waitFor(t, "the slot to be dropped", func() bool { return s.sql(t, "SELECT count(*) FROM pg_replication_slots") == "0" })
+	})
 	t.Run("a server that crashes", func(t *testing.T) {
 		s := startPrimary(t)
 		repository, _ := newRepository(t, "zstd", false)
@@ -91,7 +104,7 @@ func TestFailureDuringABackup(t *testing.T) {
 		o.MaxRate = 8 * pg.MB
 		o.Progress = during(s.kill)
 		entry, err := Take(t.Context(), o)
-		wantError(t, err, nil, "lost the connection to PostgreSQL", "make sure that the server is running")
+		wantError(t, err, nil, "make sure that the server is running")
 		wantNoBackup(t, repository, entry)
 	})
 	t.Run("a server that terminates the connection", func(t *testing.T) {
@@ -251,6 +264,34 @@ func TestALongBackupOutlastsTheRetentionOfItsWAL(t *testing.T) {
 			t.Errorf("the backup of the %s has %s rows, want %s", entry.Role, got, want)
 		}
 	}
+}
+
+func TestASlowRestartpointCausesNoRecoveryConflict(t *testing.T) {
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	primary := startPrimary(t)
+	primary.sql(t, "CREATE TABLE t AS SELECT generate_series(1, 1000) n")
+	standby := startStandby(t, primary, "hot_standby_feedback=off", "max_standby_streaming_delay=0")
+	pid, err := strconv.Atoi(standby.sql(t, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))
+	must(t, err)
+	must(t, syscall.Kill(pid, syscall.SIGSTOP))
+	repository, _ := newRepository(t, "zstd", false)
+	o, done := options(t, standby, repository), make(chan error)
+	go func() {
+		_, err := Take(t.Context(), o)
+		done <- err
+	}()
+	waitFor(t, "the backup to wait for a restartpoint", func() bool {
+		return standby.sql(t, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'CheckpointStart'") == "1"
+	})
+	end := primary.sql(t, "DELETE FROM t WHERE n % 2 = 0", "VACUUM t", "CHECKPOINT", "SELECT pg_current_wal_flush_lsn()")
+	conn := standby.connect(t)
+	waitFor(t, "the replay of the vacuum", func() (replayed bool) {
+		return conn.QueryRow(t.Context(), "SELECT pg_last_wal_replay_lsn() >= '"+end+"'").Scan(&replayed) == nil && replayed
+	})
+	must(t, syscall.Kill(pid, syscall.SIGCONT))
+	must(t, <-done)
 }
 
 func TestKilledBackupIsIncompleteAndDeletable(t *testing.T) {

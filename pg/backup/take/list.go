@@ -72,13 +72,38 @@ type lister struct {
 	source  *source
 	logger  zerolog.Logger
 	mistake mistake
+	// linked are the directories that are reached through the links in pg_tblspc.
+	linked []fs.FileInfo
 }
 
 // list lists the data directory. The backup must have started, so that the WAL has every file that is created later.
 func (o Options) list(src *source) (listing, error) {
 	l := lister{source: src, logger: o.Logger, mistake: o.mistake}
-	err := o.User.Do(func() error { return l.addContent(".") })
+	err := o.User.Do(func() error {
+		l.findLinkedDirs()
+		return l.addContent(".")
+	})
 	return l.listing, err
+}
+
+// findLinkedDirs sets l.linked. It ignores errors, which the listing of pg_tblspc reports later.
+func (l *lister) findLinkedDirs() {
+	dir := filepath.Join(l.source.dataDir, tablespacesDir)
+	links, _ := os.ReadDir(dir)
+	for _, link := range links {
+		if _, isTablespace := tablespaceOID(path.Join(tablespacesDir, link.Name())); !isTablespace {
+			continue
+		}
+		if info, err := os.Stat(filepath.Join(dir, link.Name(), l.source.tablespaceDir)); err == nil {
+			l.linked = append(l.linked, info)
+		}
+	}
+}
+
+// isLinked reports whether a directory belongs to a tablespace whose location is within the data directory.
+func (l *lister) isLinked(dir fs.DirEntry) bool {
+	info, err := dir.Info()
+	return err == nil && slices.ContainsFunc(l.linked, func(linked fs.FileInfo) bool { return os.SameFile(linked, info) })
 }
 
 // addContent adds the content of a directory.
@@ -143,6 +168,8 @@ func (l *lister) add(name string, child fs.DirEntry) error {
 	case slices.Contains(emptyDirs, child.Name()):
 		l.addDir(name)
 		return nil
+	case child.IsDir() && l.isLinked(child):
+		return nil // it is stored below pg_tblspc
 	case child.IsDir():
 		l.addDir(name)
 		return l.addContent(name)

@@ -42,11 +42,11 @@ func (r *fileReader) ReadAt(p []byte, offset int64) (int, error) {
 			offset += int64(size)
 		}
 	}
-	r.done += int64(len(p))
-	r.progress.add(int64(len(p)))
 	if err := r.pacer.Wait(r.ctx, len(p)); err != nil {
 		return 0, err
 	}
+	r.done += int64(len(p))
+	r.progress.add(int64(len(p)))
 	return len(p), nil
 }
 

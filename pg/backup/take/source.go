@@ -97,6 +97,13 @@ func (s *source) close() {
 
 // start puts the server into backup mode, after an immediate checkpoint.
 func (s *source) start(ctx context.Context, label string) (start position, err error) {
+	if s.isStandby {
+		// The function below holds a snapshot while it waits for a restartpoint, which would delay replay and end in a
+		// recovery conflict. This command has no snapshot, and leaves the function little to wait for.
+		if _, err := s.conn.Exec(ctx, "CHECKPOINT"); err != nil {
+			return start, fmt.Errorf("begin the backup: %w", err)
+		}
+	}
 	call := "pg_backup_start($1, true)"
 	if s.major < renamedFunctionsMajor {
 		call = "pg_start_backup($1, true, false)"
@@ -121,7 +128,7 @@ FROM pg_is_in_recovery() r`
 func (s *source) poll(ctx context.Context) (walEnd pg.LSN, err error) {
 	var isStandby, checksums bool
 	if err := s.conn.QueryRow(ctx, stateQuery).Scan(&isStandby, &walEnd, &checksums); err != nil {
-		return 0, fmt.Errorf("lost the connection to PostgreSQL: %w", err)
+		return 0, fmt.Errorf("check the backup's session: %w", err)
 	}
 	if isStandby != s.isStandby {
 		return 0, errors.New("the standby was promoted during the backup; take another backup")

@@ -80,7 +80,7 @@ func Take(ctx context.Context, o Options) (backup.Entry, error) {
 	if err != nil {
 		return backup.Entry{}, err
 	}
-	entry, err := o.take(ctx)
+	entry, err := o.takeInterruptibly(ctx)
 	if err == nil {
 		return entry, nil
 	}
@@ -111,6 +111,34 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
+// abandonDelay is how long a canceled backup may take to stop.
+const abandonDelay = 5 * time.Second
+
+// takeInterruptibly is take, but returns after a cancellation even if the server's disk hangs. A read cannot be interrupted,
+// so the backup is then abandoned. It stops when the read returns, and its context keeps it from being published.
+func (o Options) takeInterruptibly(ctx context.Context) (backup.Entry, error) {
+	type outcome struct {
+		entry backup.Entry
+		err   error
+	}
+	done := make(chan outcome, 1)
+	go func() {
+		entry, err := o.take(ctx)
+		done <- outcome{entry, err}
+	}()
+	select {
+	case result := <-done:
+		return result.entry, result.err
+	case <-ctx.Done():
+	}
+	select {
+	case result := <-done:
+		return result.entry, result.err
+	case <-time.After(abandonDelay):
+		return backup.Entry{}, context.Cause(ctx)
+	}
+}
+
 func (o Options) take(ctx context.Context) (entry backup.Entry, err error) {
 	started := o.Now()
 	src, err := o.connect(ctx)
@@ -118,6 +146,9 @@ func (o Options) take(ctx context.Context) (entry backup.Entry, err error) {
 		return entry, advise(err)
 	}
 	defer src.close()
+	// An abandoned backup must not keep its slot.
+	socket := src.conn.PgConn().Conn()
+	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
 	w, err := o.begin(ctx)
 	if err != nil {
 		return entry, advise(err)

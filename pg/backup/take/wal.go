@@ -33,9 +33,10 @@ type walCopier struct {
 
 // storedSegment is a segment that is not in the map yet.
 type storedSegment struct {
-	name  string
-	parts []blocks.Part
-	err   error
+	name    string
+	content segmentReader
+	parts   []blocks.Part
+	err     error
 }
 
 func newWALCopier(c *copier) *walCopier {
@@ -75,10 +76,22 @@ func (w *walCopier) finish(ctx context.Context) error {
 	if err := w.storeUpTo(ctx, w.stop, w.Workers); err != nil {
 		return err
 	}
+	files, err := w.User.WithoutRoot().ReadDir(filepath.Join(w.source.dataDir, walDir))
+	if err != nil {
+		return err
+	}
+	if err := w.checkLastSegment(files); err != nil {
+		return err
+	}
 	for _, segment := range w.stored {
 		// A standby can have replayed WAL beyond the end of the backup.
-		if file, _ := pg.ParseWALFile(segment.name); file.StartLSN(w.source.segmentSize) >= w.stop {
+		if segment.content.start >= w.stop {
 			break
+		}
+		// An earlier segment may end early, with a switch. The last one must reach the end of the backup.
+		isLast := w.stop < segment.content.start+pg.LSN(w.source.segmentSize)
+		if !segment.content.isCurrent || isLast && segment.content.lacks(w.stop) {
+			return fmt.Errorf("WAL segment %s lacks WAL that the backup needs; take another backup", segment.name)
 		}
 		w.sizes[0] += w.source.segmentSize
 		if err := w.writer.AddParts(path.Join(walDir, segment.name), segment.parts); err != nil {
@@ -88,7 +101,23 @@ func (w *walCopier) finish(ctx context.Context) error {
 			return err
 		}
 	}
-	return w.addHistories()
+	return w.addHistories(files)
+}
+
+// checkLastSegment returns an error if pg_wal, whose files are given, also has the backup's last segment on a later timeline.
+// A standby may have replayed the end of the backup from that file, and its own timeline's file is then incomplete.
+func (w *walCopier) checkLastSegment(files []fs.DirEntry) error {
+	last := uint64(w.stop-1) / uint64(w.source.segmentSize)
+	for _, f := range files {
+		file, err := pg.ParseWALFile(f.Name())
+		if err != nil || file.Kind != pg.WALSegment {
+			continue
+		}
+		if w.source.isStandby && file.Timeline > w.start.timeline && file.Number(w.source.segmentSize) == last {
+			return fmt.Errorf("%w: the standby has received timeline %d; take another backup", errTimelineChanged, file.Timeline)
+		}
+	}
+	return nil
 }
 
 // markArchived keeps a restored server from archiving a file again.
@@ -96,19 +125,13 @@ func (w *walCopier) markArchived(name string) error {
 	return w.addContent(path.Join(walDir, "archive_status", name+".done"), nil)
 }
 
-// addHistories adds the history files of all timelines, as pg_basebackup does.
-func (w *walCopier) addHistories() error {
-	user := w.User.WithoutRoot()
-	dir := filepath.Join(w.source.dataDir, walDir)
-	files, err := user.ReadDir(dir)
-	if err != nil {
-		return err
-	}
+// addHistories adds the history files among the given files of pg_wal, as pg_basebackup does.
+func (w *walCopier) addHistories(files []fs.DirEntry) error {
 	for _, f := range files {
 		if file, err := pg.ParseWALFile(f.Name()); err != nil || file.Kind != pg.TimelineHistoryFile {
 			continue
 		}
-		content, exists, err := user.ReadFile(filepath.Join(dir, f.Name()))
+		content, exists, err := w.User.WithoutRoot().ReadFile(filepath.Join(w.source.dataDir, walDir, f.Name()))
 		if err != nil {
 			return err
 		}
@@ -134,12 +157,13 @@ func (w *walCopier) storeUpTo(ctx context.Context, end pg.LSN, goroutines int) e
 		var all sync.WaitGroup
 		free := make(chan struct{}, goroutines)
 		for ; w.next*size < uint64(end) && len(w.stored)-first < maxRetainedSegments; w.next++ {
-			segment, start := &storedSegment{name: pg.SegmentName(w.start.timeline, w.next, int64(size))}, pg.LSN(w.next*size)
+			segment := &storedSegment{name: pg.SegmentName(w.start.timeline, w.next, int64(size))}
+			segment.content.start = pg.LSN(w.next * size)
 			w.stored = append(w.stored, segment)
 			all.Add(1)
 			store := func() {
 				defer all.Done()
-				segment.parts, segment.err = w.storeSegment(ctx, segment.name, start, end)
+				segment.parts, segment.err = w.storeSegment(ctx, segment.name, &segment.content)
 			}
 			select {
 			case w.helpers <- store:
@@ -162,8 +186,8 @@ func (w *walCopier) storeUpTo(ctx context.Context, end pg.LSN, goroutines int) e
 	return nil
 }
 
-// storeSegment stores the segment that begins at start. The server's WAL is complete up to end.
-func (w *walCopier) storeSegment(ctx context.Context, name string, start, end pg.LSN) ([]blocks.Part, error) {
+// storeSegment stores a segment, which it reads through content.
+func (w *walCopier) storeSegment(ctx context.Context, name string, content *segmentReader) ([]blocks.Part, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
@@ -176,17 +200,9 @@ func (w *walCopier) storeSegment(ctx context.Context, name string, start, end pg
 		return nil, fmt.Errorf("read the backup's WAL: %w", err)
 	}
 	defer f.Close()
-	content := &segmentReader{from: f, start: start}
-	parts, err := w.writer.StoreAll(blocks.Source{Path: path.Join(walDir, name), Size: w.source.segmentSize, Content: content})
-	if err != nil {
-		return nil, err
-	}
-	// A complete segment may end early, with a switch. The last one must reach the end of the backup.
-	isLast := end < start+pg.LSN(w.source.segmentSize)
-	if !content.isCurrent || isLast && content.lacks(end) {
-		return nil, fmt.Errorf("WAL segment %s lacks WAL that the backup needs; take another backup", name)
-	}
-	return parts, nil
+	content.from = f
+	defer func() { content.from = nil }()
+	return w.writer.StoreAll(blocks.Source{Path: path.Join(walDir, name), Size: w.source.segmentSize, Content: content})
 }
 
 // Offsets in XLogLongPageHeaderData, the header of a segment's first page. The page address is in every page header.

@@ -185,7 +185,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase, poolers state.PoolerAdmission) 
 	host := "host"
 	if tls >= state.TLSRequired {
 		host = "hostssl"
-		// for backups, which need no TLS on their own host
+		// The backups of 0.3.0 and earlier use this line, and a node may return to such a version.
 		lines = append(lines, "local replication "+state.ReplicationRole+" scram-sha-256")
 	}
 	var addresses, witnesses []string

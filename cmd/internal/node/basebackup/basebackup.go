@@ -58,11 +58,11 @@ func (r Request) Take(ctx context.Context) (Result, error) {
 	if err != nil {
 		return Result{}, fmt.Errorf("prepare the server for a backup: %w", err)
 	}
-	entry, err := r.takeWithNewID(ctx)
+	entry, err := r.takeDespiteConflicts(ctx)
 	if errors.Is(err, take.ErrSummaries) && ctx.Err() == nil {
 		fallback = take.SummariesReason(err)
 		r.Options.Summaries, r.Options.Descendant = nil, 0 // rely only on the content of pages
-		entry, err = r.takeWithNewID(ctx)
+		entry, err = r.takeDespiteConflicts(ctx)
 	}
 	return Result{Entry: entry, Fallback: fallback}, err
 }
@@ -178,6 +178,20 @@ func (r *Request) summariesSince(parent backups.Parent) func(context.Context, pg
 			return nil, errors.New(method.Fallback)
 		}
 		return method.Summaries, nil
+	}
+}
+
+// maxAttempts limits the attempts of a backup that ends in recovery conflicts.
+const maxAttempts = 3
+
+// takeDespiteConflicts repeats a backup after a recovery conflict. Each attempt reuses the blocks of the earlier ones.
+func (r *Request) takeDespiteConflicts(ctx context.Context) (backup.Entry, error) {
+	for attempt := 1; ; attempt++ {
+		entry, err := r.takeWithNewID(ctx)
+		if !take.IsRecoveryConflict(err) || attempt == maxAttempts {
+			return entry, err
+		}
+		r.Options.Logger.Warn().Err(err).Msg("repeating the base backup")
 	}
 }
 

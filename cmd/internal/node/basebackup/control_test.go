@@ -25,7 +25,8 @@ func TestBackupHasValidControlFile(t *testing.T) {
 	if _, err := r.Take(t.Context()); !errors.Is(err, pg.ErrControlDamaged) {
 		t.Fatalf("a backup with a damaged control file returned %v", err)
 	}
-	e := backUp(t, r, backup.MethodFull, "") // its checkpoint rewrites the file
+	f.exec(t, "CHECKPOINT") // rewrites the file
+	e := backUp(t, r, backup.MethodFull, "")
 	restored := pgtest.New(t, "restored", pgtest.WithVersion(t, 17))
 	if err := restored.Programs.User.MakeDir(restored.DataDir()); err != nil {
 		t.Fatal(err)
