@@ -15,8 +15,7 @@ const (
 	uploadPart = 8 << 20
 	// firstBuffer is the initial buffer size in bytes. Most objects are small.
 	firstBuffer = 64 << 10
-	// concurrentParts is the minimum number of concurrent requests per object. Each holds one part in memory, in addition
-	// to the part being filled.
+	// concurrentParts is the minimum number of concurrent requests per object, and of the parts that it holds in memory.
 	concurrentParts = 2
 	// cancelTimeout limits the cleanup of a failed upload.
 	cancelTimeout = 10 * time.Second
@@ -29,21 +28,22 @@ type parts struct {
 	key     string
 	options objstore.WriteOptions
 	part    []byte // buffered data not yet sent
+	buffers int    // number of buffers that exist
 	number  int    // number of parts sent or in flight
 
 	upload  objstore.Upload // nil until the first part is full
 	sending *errgroup.Group // requests in flight
 	sendCtx context.Context // canceled when a part fails
-	free    chan []byte     // buffers available for reuse
+	free    chan []byte     // buffers available for reuse; its capacity limits their number
 }
 
 func (b *bucket) parts(ctx context.Context, key string, o objstore.WriteOptions, workers int) *parts {
-	concurrency := max(workers, concurrentParts)
+	buffers := max(workers, concurrentParts)
+	concurrency := buffers
 	if b.sequential {
 		concurrency = 1
 	}
-	// free has room for the buffers in flight and the buffer being filled, so that returning a buffer never blocks.
-	p := &parts{ctx: ctx, client: b.client, key: key, options: o, free: make(chan []byte, concurrency+1)}
+	p := &parts{ctx: ctx, client: b.client, key: key, options: o, buffers: 1, free: make(chan []byte, buffers)}
 	p.sending, p.sendCtx = errgroup.WithContext(ctx)
 	p.sending.SetLimit(concurrency)
 	return p
@@ -69,7 +69,7 @@ func (p *parts) Write(content []byte) (int, error) {
 	return written, nil
 }
 
-// send starts uploading the current part, which is full. It blocks while too many parts are in flight.
+// send starts uploading the current part, which is full. It blocks until a buffer is free for the next part.
 func (p *parts) send() error {
 	if p.upload == nil {
 		upload, err := p.client.Begin(p.ctx, p.key, p.options)
@@ -84,10 +84,13 @@ func (p *parts) send() error {
 		if err := p.sendCtx.Err(); err != nil {
 			return err
 		}
-		err := p.upload.Send(p.sendCtx, number, part)
+		if err := p.upload.Send(p.sendCtx, number, part); err != nil {
+			return err
+		}
 		p.free <- part[:0]
-		return err
+		return nil
 	})
+	p.part = p.nextBuffer()
 	// If a part has failed, report its error instead of the cancellation that it has caused.
 	if err := p.sendCtx.Err(); err != nil {
 		if first := p.sending.Wait(); first != nil {
@@ -95,12 +98,21 @@ func (p *parts) send() error {
 		}
 		return err
 	}
-	select {
-	case p.part = <-p.free:
-	default:
-		p.part = make([]byte, 0, uploadPart)
-	}
 	return nil
+}
+
+// nextBuffer returns an empty buffer, or nil once the upload has failed.
+func (p *parts) nextBuffer() []byte {
+	if p.buffers < cap(p.free) && len(p.free) == 0 {
+		p.buffers++
+		return make([]byte, 0, uploadPart)
+	}
+	select {
+	case buffer := <-p.free:
+		return buffer
+	case <-p.sendCtx.Done():
+		return nil
+	}
 }
 
 // finish completes the upload and makes the object visible, unless the context is done.

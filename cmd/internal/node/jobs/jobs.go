@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -40,6 +39,7 @@ type Runner struct {
 	// of the Runner runs.
 	watches *sync.Map
 	stalls  *pitr.StallWatch
+	heap    *heap
 	// pacer makes a verification yield to the database. It is nil in other jobs.
 	pacer *pace.Pacer
 }
@@ -55,7 +55,7 @@ type Config struct {
 func NewRunner(env local.Environment, c Config) Runner {
 	return Runner{
 		env: env, server: c.Server, latest: c.Latest, archive: c.Archive,
-		features: map[state.JobKind]Func{}, watches: &sync.Map{},
+		features: map[state.JobKind]Func{}, watches: &sync.Map{}, heap: &heap{},
 	}
 }
 
@@ -128,8 +128,7 @@ func (r Runner) RunJob(
 	ctx context.Context, job state.Job, progress func(phase string, done, total pg.Bytes),
 ) (state.JobResult, error) {
 	r.env.CatchUp.Wait(ctx) // an earlier spec may have other repositories and destinations
-	// A job needs much more memory than ramd needs otherwise.
-	defer debug.FreeOSMemory()
+	defer r.heap.beginJob()()
 	// r is a copy, so these changes apply only to this job.
 	r.env.Repositories.Retry = backup.Retry{For: outageLimit, Notify: func(err error) {
 		r.env.Log.Warn().Err(err).Str("repository", job.Repository).Msg("the repository is unavailable; retrying")

@@ -19,7 +19,7 @@ import (
 func newJobRunner(t *testing.T) (Runner, *backup.Repository) {
 	t.Helper()
 	env, repository := nodetest.EmptyRepository(t)
-	return Runner{env: env, watches: &sync.Map{}}, repository
+	return Runner{env: env, watches: &sync.Map{}, heap: &heap{}}, repository
 }
 
 func TestABackupThatIsCanceledAfterItWasPublishedSucceeds(t *testing.T) {
@@ -86,7 +86,7 @@ func TestBackupOfJobFindsUnreportedBackup(t *testing.T) {
 }
 
 func TestPruneDeletesWALOfEarlierSystem(t *testing.T) {
-	r := Runner{env: nodetest.UpgradedRepository(t), watches: &sync.Map{}}
+	r := Runner{env: nodetest.UpgradedRepository(t), watches: &sync.Map{}, heap: &heap{}}
 	for _, step := range []struct {
 		delete   []string
 		segments int
