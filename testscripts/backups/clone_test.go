@@ -113,7 +113,7 @@ func TestNewNodeIsClonedFromABackupAndResumes(t *testing.T) {
 	})
 	c.KillTree("b")
 	// The open file keeps its inode from being used again.
-	file := c.Query("a", "SELECT pg_relation_filepath('accounts')")[0] // tablespaces are fetched first
+	const file = "base/1/1259" // pg_class of template1, which is among the first files of a backup
 	partial, err := os.Open(filepath.Join(c.DataDir("b")+".ram-new", "data", file))
 	if err != nil {
 		t.Fatal(err)
