@@ -103,6 +103,9 @@ func Review(
 		if len(effects) == 0 {
 			effects = causedWarnings(plan, knownWarnings)
 		}
+		if len(effects) == 0 {
+			effects = causedSpecWarnings(rec.Spec, next)
+		}
 		if !permits(effects) {
 			break
 		}
@@ -131,6 +134,9 @@ func Forecast(rec *state.Record, next *spec.Cluster, plan planner.Plan, planCurr
 			// Review has omitted the warnings, because the spec had another effect.
 			effects = causedWarnings(plan, sync.OnceValue(func() []string { return planCurrent().Warnings }))
 		}
+		if len(effects) == 0 {
+			effects = causedSpecWarnings(rec.Spec, next)
+		}
 	}
 	lead := "this change will wait for approval: it "
 	if MayEnd(effects.Kinds()) {
@@ -149,6 +155,22 @@ func causedWarnings(plan planner.Plan, known func() []string) (effects state.Eff
 		if !slices.Contains(known(), warning) {
 			effects = append(effects, state.Effect{Kind: state.EffectWarning, Text: "causes a warning: " + warning})
 		}
+	}
+	return effects
+}
+
+// causedSpecWarnings returns an effect for each warning that ramctrl validate prints for next, but not for current.
+func causedSpecWarnings(current, next *spec.Cluster) (effects state.Effects) {
+	known := current.Validate()
+	for _, problem := range next.Validate() {
+		if problem.Severity != spec.SeverityWarning || slices.Contains(known, problem) {
+			continue
+		}
+		text := problem.Summary
+		if problem.Secret {
+			text = problem.Path
+		}
+		effects = append(effects, state.Effect{Kind: state.EffectWarning, Text: "causes a warning: " + text})
 	}
 	return effects
 }

@@ -107,6 +107,28 @@ func TestOnlyAWarningThatTheSpecCausesNeedsApproval(t *testing.T) {
 	}
 }
 
+func TestAWarningOfTheValidationNeedsApprovalOnce(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	withWorkMem := func(parameters string) *spec.Cluster {
+		c := reconciletest.MustSpec(t, "a b c; "+parameters)
+		c.Postgres.Resources = spec.Resources{Memory: 512 << 20}
+		return c
+	}
+	for _, c := range []struct{ from, to, want string }{
+		{"work_mem=2MB", "work_mem=4MB", ""},
+		{"work_mem=4MB", "work_mem=8MB", "causes a warning: work_mem = 8MB"},
+		{"work_mem=8MB", "work_mem=8MB; log_checkpoints=on", ""},
+	} {
+		rec := *w.Record
+		rec.Spec = withWorkMem(c.from)
+		noWarnings := func(*spec.Cluster, approval.Stage) planner.Plan { return planner.Plan{} }
+		_, effects := approval.Review(&rec, withWorkMem(c.to), noWarnings, func(state.Effects) bool { return true })
+		if got := approval.Join(effects.Texts()); (got == "") != (c.want == "") || !strings.HasPrefix(got, c.want) {
+			t.Errorf("from %s to %s: got %q, want %q", c.from, c.to, got, c.want)
+		}
+	}
+}
+
 func TestTheKindOfAnEffectDecidesAndNotItsText(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	next := reconciletest.MustSpec(t, "a b c; work_mem=8MB")
