@@ -189,7 +189,7 @@ type RestoreRequest struct {
 	// Backup is an ID, or a name, which selects the newest backup with that name. If it is empty or "latest", the
 	// newest backup from which the target can be reached is used.
 	Backup string               `json:"backup,omitempty"`
-	Target state.RecoveryTarget `json:"target,omitzero"`
+	Target state.RecoveryTarget `json:"target,omitzero" audit:"target"`
 	// Node is the node that becomes the primary. The default is the present primary.
 	Node string `json:"node,omitempty"`
 	// BackupName is an alias for Backup, and TargetNode for Node.

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -182,12 +181,11 @@ and the command first shows the plan and prompts for confirmation.`,
 }
 
 // confirm shows the state of the source with its pending plan, and prompts for confirmation of an action that needs
-// the role admin. If the token has a lower role, it returns an error instead.
+// the role admin. With a lower role it does neither, so that the server rejects the action and records the attempt.
 func (a app) confirm(ctx context.Context, client *api.Client, response api.SourceResponse, question string) error {
-	// The server checks the role in any case, so an unknown role, as with an older ramd, is not an error.
+	// An older ramd reports no role.
 	if o, err := client.Overview(ctx, 0); err == nil && o.Role != "" && !o.Role.Includes(api.Admin) {
-		return api.Errorf(http.StatusForbidden, "this needs a token with the role %s, and token %s has the role %s",
-			api.Admin, o.Token, o.Role)
+		return nil
 	}
 	if err := a.Print(render.Source(response, a.Style())); err != nil {
 		return err

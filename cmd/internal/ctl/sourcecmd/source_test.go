@@ -1,6 +1,7 @@
 package sourcecmd
 
 import (
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -77,10 +78,14 @@ func TestApproveResolvesARevisionOfTheClone(t *testing.T) {
 func TestApproveChecksTheRoleBeforeThePrompt(t *testing.T) {
 	f := awaitingApproval(t, "50a5a57d28")
 	f.Always("GET /overview", api.Overview{Token: "bob", Role: api.Operator})
+	f.On("POST /source/approve", func(int, *http.Request) (any, error) {
+		return nil, api.Errorf(http.StatusForbidden, "token bob has the role operator")
+	})
 	got := ctltest.Typing(f, "yes\n").Run(t.Context(), "source", "approve", "50a5a57")
 	if got.Code != 1 || got.Stdout != "" || !strings.Contains(got.Stderr, "token bob has the role operator") {
 		t.Errorf("%+v", got)
 	}
+	f.Always("POST /source/approve", nil)
 	f.Always("GET /overview", api.Overview{Token: "ann", Role: api.Admin})
 	if got := ctltest.Typing(f, "yes\n").Run(t.Context(), "source", "approve", "50a5a57"); got.Code != 0 {
 		t.Errorf("%+v", got)
