@@ -72,7 +72,8 @@ func requestFor(ctx context.Context, f recoveryflags.Source, source state.Restor
 		r.Repository.URL = "file://" + dir
 	default:
 		if err := completeFromNode(ctx, f, &r); err != nil {
-			return r, fmt.Errorf("%w; or specify --repository URL, and --repository-key if it is encrypted", err)
+			return r, fmt.Errorf("%w; or specify --repository URL, and --repository-key if it is encrypted. This command reads "+
+				"the repository itself, so it needs a node or those flags, not a token", err)
 		}
 	}
 	if f.KeyFile != "" {

@@ -154,6 +154,10 @@ func (a app) encryptingCluster(ctx context.Context, c *spec.Cluster, key string)
 	switch {
 	case err != nil:
 		return current, err
+	case current.Revision > 0 && current.Spec.Name == c.Name+"-dev":
+		return current, fmt.Errorf("ramctrl has reached %s, the local copy, but the password must be encrypted for cluster %s: "+
+			"run this in a shell without ramctrl dev env, or use --key; then update the copy with ramctrl dev up",
+			current.Spec.Name, c.Name)
 	case current.Revision > 0 && current.Spec.Name != c.Name:
 		// The spec's cluster could not decrypt the password.
 		return current, fmt.Errorf("the spec is for cluster %s, but ramctrl has reached cluster %s: correct --addr, or use --key",

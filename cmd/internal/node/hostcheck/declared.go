@@ -91,7 +91,8 @@ func findExtension(dirs []string, e spec.Extension) error {
 		}
 		return nil
 	}
-	return fmt.Errorf("extension %s is not installed in %s: install its package on every node", e.Name, dirs[0])
+	return fmt.Errorf("extension %s is not installed in %s: correct the name, or install its package on every node",
+		e.Name, dirs[0])
 }
 
 // checkPlugins checks that the output plugins of the declared slots are installed on this host. A standby needs them
