@@ -23,8 +23,8 @@ type Repository struct {
 // Overview converts the content for the time axis of the web page.
 func (r Repository) Overview() api.RepositoryOverview {
 	o := api.RepositoryOverview{
-		Name: r.Name, Periods: []api.OverviewPeriod{}, Gaps: r.gaps(), Backups: []api.OverviewBackup{},
-		Points: []api.OverviewPoint{}, Damage: []string{},
+		Name: r.Name, Periods: []api.OverviewPeriod{}, Gaps: slices.DeleteFunc(r.gaps(), r.isTimelineSwitch),
+		Backups: []api.OverviewBackup{}, Points: []api.OverviewPoint{}, Damage: []string{},
 	}
 	for _, p := range r.Periods {
 		o.Periods = append(o.Periods, api.OverviewPeriod{
@@ -83,6 +83,24 @@ func (r Repository) gaps() []api.OverviewGap {
 	}
 	addGapUntil(r.Now)
 	return gaps
+}
+
+// maxTimelineSwitch is the longest time between two timelines that is not shown as a gap. A longer one may be a time in
+// which the old primary did not archive.
+const maxTimelineSwitch = time.Minute
+
+// isTimelineSwitch reports whether a gap is only the time between the last commit of a timeline and the beginning of a
+// later one, as after a restore.
+func (r Repository) isTimelineSwitch(gap api.OverviewGap) bool {
+	before := slices.IndexFunc(r.Periods, func(p api.Period) bool { return r.end(p).Equal(gap.Since) })
+	after := slices.IndexFunc(r.Periods, func(p api.Period) bool { return p.Since.Equal(gap.Until) })
+	if before < 0 || after < 0 || gap.Until.Sub(gap.Since) > maxTimelineSwitch {
+		return false
+	}
+	old, next := r.Periods[before], r.Periods[after]
+	// A period that begins with its own backup does not show that the archive leads to its timeline.
+	isReachedByWAL := r.backup(next.Backup).Finished.Before(next.Since)
+	return old.Gap == "" && next.Timeline > old.Timeline && isReachedByWAL
 }
 
 // periodOfPoint returns the period whose WAL contains a restore point.

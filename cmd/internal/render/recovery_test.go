@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -61,6 +62,30 @@ func TestTheAxisHasTheGapsBetweenPeriods(t *testing.T) {
 	missing.Until = r.Now
 	if diff := cmp.Diff([]api.OverviewGap{missing}, r.Overview().Gaps); diff != "" {
 		t.Errorf("gaps without a period up to the present (-want +got):\n%s", diff)
+	}
+}
+
+func TestTheSwitchToANewTimelineIsNotAGap(t *testing.T) {
+	for _, test := range []struct {
+		name, missing, backup string
+		timeline              pg.Timeline
+		pause                 time.Duration
+		gaps                  int
+	}{
+		{"a restore", "", "first", 2, 300 * time.Millisecond, 0},
+		{"a missing file", "000000010000000000000009", "first", 2, 300 * time.Millisecond, 1},
+		{"a long time without WAL", "", "first", 2, time.Hour, 1},
+		{"the same timeline", "", "first", 1, 10 * time.Second, 1},
+		{"only a new backup leads to the timeline", "", "last", 2, 10 * time.Second, 1},
+	} {
+		r := repositoryWithAGap()
+		old, next := r.Periods[1], r.Periods[3]
+		old.Until, old.Gap = next.Since.Add(-test.pause), test.missing
+		next.Backup, next.Timeline = test.backup, test.timeline
+		r.Periods = []api.Period{old, next}
+		if gaps := r.Overview().Gaps; len(gaps) != test.gaps {
+			t.Errorf("%s: the gaps are %+v, want %d", test.name, gaps, test.gaps)
+		}
 	}
 }
 
