@@ -183,12 +183,13 @@ func (e *extraction) connect(ctx context.Context) error {
 }
 
 func (e *extraction) absent(object pg.ObjectName) error {
-	where := ""
-	if !object.IsDatabase() {
-		where = " in " + pg.ObjectName{Database: object.Database}.String()
+	const remedy = "check the name, or choose a --to-time before it was dropped"
+	if object.IsDatabase() {
+		return fmt.Errorf("%w: %s did not exist at %s; %s; if it has been renamed since, use its old name, with --file",
+			ErrNoObject, object, e.Target, remedy)
 	}
-	return fmt.Errorf("%w: %s did not exist%s at %s; check the name, or choose a --to-time before it was dropped",
-		ErrNoObject, object, where, e.Target)
+	database := pg.ObjectName{Database: object.Database}
+	return fmt.Errorf("%w: %s did not exist in %s at %s; %s", ErrNoObject, object, database, e.Target, remedy)
 }
 
 // report returns a writer that discards its input, and reports the number of bytes as the progress of a phase.
