@@ -73,7 +73,8 @@ func objectChanges(rec *state.Record, after *spec.Cluster, revision uint64) (cha
 	return changes, warnings
 }
 
-// previousPathsIn returns the path that each renamed role and database had, by its new path.
+// previousPathsIn returns the path that each renamed role and database had, and each object in such a database, by its
+// new path.
 func previousPathsIn(c *spec.Cluster) map[string]string {
 	paths := map[string]string{}
 	for _, r := range c.Roles {
@@ -82,8 +83,12 @@ func previousPathsIn(c *spec.Cluster) map[string]string {
 		}
 	}
 	for _, db := range c.Databases {
-		if db.RenamedFrom != "" {
-			paths[spec.DatabasePath(db.Name)] = spec.DatabasePath(db.RenamedFrom)
+		if db.RenamedFrom == "" {
+			continue
+		}
+		alone := spec.Cluster{Databases: []spec.Database{db}}
+		for _, o := range alone.Objects() {
+			paths[o.Path] = spec.DatabasePath(db.RenamedFrom) + strings.TrimPrefix(o.Path, spec.DatabasePath(db.Name))
 		}
 	}
 	return paths

@@ -262,6 +262,21 @@ func TestARenameIsShownAsAnUpdate(t *testing.T) {
 	}
 }
 
+func TestARenamedDatabaseAddsOnlyItsNewContents(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	rec := *w.Record
+	rec.Spec = withDatabase(rec.Spec, spec.Database{Name: "orders", Extensions: []spec.Extension{{Name: "pg_trgm"}}})
+	extensions := []spec.Extension{{Name: "pg_trgm"}, {Name: "citext"}}
+	next := withDatabase(rec.Spec, spec.Database{Name: "shop", RenamedFrom: "orders", Extensions: extensions})
+	var got []string
+	for _, c := range planner.Diff(next, &rec, w.Observed()).Changes {
+		got = append(got, fmt.Sprint(c.Action, " ", c.Object))
+	}
+	if want := []string{"update database shop", "create extension shop.citext"}; !slices.Equal(got, want) {
+		t.Errorf("the changes are %q, want %q", got, want)
+	}
+}
+
 func TestAFirstGrantBlockThatRevokesManualPrivilegesIsALockout(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	rec := *w.Record
