@@ -14,6 +14,7 @@ import (
 // direct lists the functions that may access files without a User, each with the reason why that is safe.
 var direct = map[string]string{
 	"pg/backup/wal/fetcher.go createTemp":                "within User.At",
+	"pg/backup/take/layout.go readLayout":                "within User.Do",
 	"pg/backup/take/list.go":                             "within User.Do",
 	"pg/backup/wal/client.go writeFile":                  "runs as the user",
 	"pg/backup/wal/sender.go fetch":                      "within User.At",
@@ -67,7 +68,9 @@ var direct = map[string]string{
 	"pg/instance/program/loaded.go Refresh":              "PostgreSQL's programs",
 	"pg/instance/program/loaded.go isScript":             "within User.Do",
 	"pg/instance/program/loaded.go loadedBy":             "/proc",
-	"pg/instance/recovery/pages.go checkPages":           "PostgreSQL's programs",
+	"pg/instance/program/priority.go":                    "/proc",
+	"pg/instance/recovery/pages.go relationFiles":        "within User.Do",
+	"pg/instance/recovery/refetch.go shorten":            "within User.Do",
 	"pg/instance/recovery/recover.go recoverTo":          "ramd's directory",
 	"pg/instance/recovery/server.go startOnce":           "ramd's directory",
 	"pg/instance/recovery/verify.go checkTablespaces":    "only resolves links",
@@ -95,7 +98,7 @@ var usesFiles = regexp.MustCompile(`^(os\.(Chmod|Chown|Chtimes|Create|CreateTemp
 
 func TestPostgreSQLsDirectoriesAreAccessedWithItsPrivileges(t *testing.T) {
 	top, used := filepath.Join("..", "..", ".."), map[string]bool{}
-	for _, dir := range []string{"pg/guard", "pg/instance", "pg/backup/wal"} {
+	for _, dir := range []string{"pg/guard", "pg/instance", "pg/backup/take", "pg/backup/wal"} {
 		err := filepath.WalkDir(filepath.Join(top, dir), func(path string, entry os.DirEntry, err error) error {
 			if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") {
 				return err
