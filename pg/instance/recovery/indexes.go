@@ -251,7 +251,9 @@ func (s *tempServer) prepareDatabases(ctx context.Context, sessions int) ([]*che
 // prepareDatabase checks that the files of a database exist, installs amcheck, and lists the indexes.
 func (s *tempServer) prepareDatabase(ctx context.Context, name string) (*checkedDatabase, error) {
 	conn, err := s.session(ctx, name)
-	if session.HasCode(err, "3D000", "58P01") { // the database has no directory, or a catalog has no file
+	// The code for a directory without PG_VERSION is also that of an invalid setting. The server's messages are in English.
+	isEmptyDir := session.HasCode(err, "22023") && strings.Contains(err.Error(), "is not a valid data directory")
+	if isEmptyDir || session.HasCode(err, "3D000", "58P01") { // the database has no directory, or a catalog has no file
 		return nil, fmt.Errorf("%w: %w", ErrMissingFiles, err)
 	}
 	if err != nil {
