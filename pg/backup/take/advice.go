@@ -55,7 +55,8 @@ func nextAction(err error) string {
 	}
 	_, isNetwork := errors.AsType[net.Error](err)
 	if isNetwork || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) {
-		return "make sure that the server is running (see its log for why it stopped), then take another backup"
+		return "make sure that the server is running (its log shows why it stopped, or ended the backup's session), " +
+			"then take another backup"
 	}
 	return ""
 }

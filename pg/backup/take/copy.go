@@ -46,6 +46,7 @@ func (o Options) copy(ctx context.Context, w *blocks.Writer, src *source) (resul
 }
 
 func (c *copier) run(ctx context.Context) (err error) {
+	before := c.readLayout()
 	if c.start, err = c.source.start(ctx, "ram "+c.ID); err != nil {
 		return err
 	}
@@ -73,8 +74,13 @@ func (c *copier) run(ctx context.Context) (err error) {
 	}
 	c.stop = end.lsn
 	// Pages can look damaged for reasons that stop has just ruled out.
-	if err := c.damage.err(); err != nil {
+	if err := c.checkPages(); err != nil {
 		return err
+	}
+	if doubt := c.readLayout().doubtSince(before); doubt != "" && c.Doubt != nil {
+		if err := c.Doubt(doubt); err != nil {
+			return err
+		}
 	}
 	if err := wal.finish(ctx); err != nil {
 		return err

@@ -146,6 +146,15 @@ func TestFailureDuringABackup(t *testing.T) {
 		wantError(t, err, nil, "take another backup")
 		wantNoBackup(t, repository, entry)
 	})
+	t.Run("a database behind a link", func(t *testing.T) {
+		s := startPrimary(t)
+		dir := filepath.Join(s.data(), "base", "1")
+		must(t, errors.Join(os.Rename(dir, s.dir+"/moved"), os.Symlink(s.dir+"/moved", dir)))
+		repository, _ := newRepository(t, "zstd", false)
+		entry, err := Take(t.Context(), options(t, s, repository))
+		wantError(t, err, nil, dir+" is a link")
+		wantNoBackup(t, repository, entry)
+	})
 	t.Run("a repository that disappears", func(t *testing.T) {
 		s := startPrimary(t)
 		repository, c := newRepository(t, "zstd", false)
@@ -237,6 +246,9 @@ func TestALongBackupOutlastsTheRetentionOfItsWAL(t *testing.T) {
 	primary := startPrimary(t, settings...)
 	primary.sql(t, "CREATE TABLE t (n int)")
 	standby := startStandby(t, primary, settings...)
+	for range 5 { // the WAL from before the backup must not count either
+		primary.sql(t, "INSERT INTO t VALUES (0)", "SELECT pg_switch_wal()")
+	}
 	for _, s := range []*server{primary, standby} {
 		repository, _ := newRepository(t, "zstd", false)
 		o := options(t, s, repository)

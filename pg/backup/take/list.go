@@ -2,6 +2,7 @@ package take
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -36,6 +37,8 @@ var (
 		"backup_label", "backup_manifest", "tablespace_map", "postmaster.opts", "postmaster.pid",
 		"current_logfiles.tmp", "postgresql.auto.conf.tmp",
 	}
+	// dataPath matches the paths without which a backup cannot be restored.
+	dataPath = regexp.MustCompile(`^(base|global|pg_commit_ts|pg_multixact(/\w+)?|pg_tblspc|pg_twophase|pg_xact)(/(.*/)?\d[^/]*)?$`)
 	// temporaryFile matches the paths of the files of queries, of the cache of relation descriptors, and of temporary
 	// relations.
 	temporaryFile = regexp.MustCompile(`(^|/)(pgsql_tmp|pg_internal\.init)[^/]*$|` +
@@ -175,6 +178,10 @@ func (l *lister) add(name string, child fs.DirEntry) error {
 		return l.addContent(name)
 	case child.Type().IsRegular():
 		return l.addFile(name, child)
+	}
+	if dataPath.MatchString(name) {
+		return fmt.Errorf("%s is a link or special file, so the backup would lack that data; put the data itself there, "+
+			"or use a tablespace", filepath.Join(l.source.dataDir, name))
 	}
 	l.logger.Warn().Str("file", name).Msg("the base backup skips a link or special file, as pg_basebackup does")
 	return nil

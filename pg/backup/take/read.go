@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -88,7 +89,9 @@ func (r *fileReader) verify(page []byte, offset int64) error {
 			return nil
 		}
 		if pg.PageLSN(page) >= r.start.lsn {
-			return nil // the backup's WAL has an image of the whole page
+			// The backup's WAL has an image of the whole page, unless the LSN itself is damaged.
+			r.damage.excuse(excusedPage{path: r.path, block: block, lsn: pg.PageLSN(page)})
+			return nil
 		}
 	}
 	r.recordDamage(r.path, block)
@@ -144,6 +147,32 @@ func sleep(ctx context.Context, d time.Duration) error {
 type damage struct {
 	pages atomic.Int64
 	first atomic.Pointer[string]
+
+	mu      sync.Mutex
+	excused excusedPage // the one with the highest LSN
+}
+
+// excusedPage is a page with a wrong checksum that has been modified since the start of the backup, according to its LSN.
+type excusedPage struct {
+	path  string
+	block int64
+	lsn   pg.LSN
+}
+
+func (d *damage) excuse(page excusedPage) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if page.lsn > d.excused.lsn {
+		d.excused = page
+	}
+}
+
+// checkPages returns an error if a page is damaged. The backup must have ended.
+func (c *copier) checkPages() error {
+	if page := c.damage.excused; page.lsn > c.stop {
+		c.recordDamage(page.path, page.block)
+	}
+	return c.damage.err()
 }
 
 // maxLoggedPages limits the damaged pages that a backup logs.

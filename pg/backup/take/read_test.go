@@ -33,6 +33,7 @@ func TestAPageWithAWrongChecksumIsReadAgain(t *testing.T) {
 		{"a write that ends", page(1, false), page(2, true), false},
 		{"a truncation", page(1, false), nil, false},
 		{"a page that the WAL replaces", page(start, false), page(start, false), false},
+		{"a damaged LSN", page(3*start, false), page(3*start, false), true},
 		{"damage", page(start-1, false), page(start-1, false), true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -42,7 +43,7 @@ func TestAPageWithAWrongChecksumIsReadAgain(t *testing.T) {
 			must(t, err)
 			defer file.Close()
 			backup := &copier{source: &source{pageSize: blocks.Size}, pacer: pace.New(pace.Options{}), progress: &progress{}}
-			backup.start.lsn = start
+			backup.start.lsn, backup.stop = start, 2*start
 			write := time.AfterFunc(100*time.Millisecond, func() { _ = os.WriteFile(path, c.later, 0o600) })
 			defer write.Stop()
 
@@ -51,7 +52,7 @@ func TestAPageWithAWrongChecksumIsReadAgain(t *testing.T) {
 			r := &fileReader{copier: backup, ctx: t.Context(), file: file, hasChecksums: true, firstPage: firstPage}
 			_, err = r.ReadAt(got, 0)
 			must(t, err)
-			if isDamaged := backup.damage.err() != nil; isDamaged != c.wantIsDamaged || !bytes.Equal(got, want) {
+			if isDamaged := backup.checkPages() != nil; isDamaged != c.wantIsDamaged || !bytes.Equal(got, want) {
 				t.Errorf("%s: damaged = %v, and the page has LSN %s", c.rule, isDamaged, pg.PageLSN(got))
 			}
 		})

@@ -41,7 +41,7 @@ type position struct {
 // that prefix unless they belong to a cluster member.
 const slotName = "('backup_' || pg_backend_pid())::name"
 
-// connect opens the session, identifies the server, and creates a temporary slot that retains the backup's WAL.
+// connect opens the session and identifies the server.
 func (o Options) connect(ctx context.Context) (*source, error) {
 	conn, err := o.Connect(ctx)
 	if err != nil {
@@ -82,9 +82,6 @@ func (s *source) prepare(ctx context.Context, cluster pg.SystemID) error {
 		return fmt.Errorf("the server in %s has system identifier %s, but the cluster has %s: it belongs to another "+
 			"cluster; check the node's data directory", s.dataDir, s.systemID, cluster)
 	}
-	if _, err := s.conn.Exec(ctx, "SELECT pg_create_physical_replication_slot("+slotName+", true, true)"); err != nil {
-		return fmt.Errorf("create a replication slot: %w", err)
-	}
 	return nil
 }
 
@@ -95,14 +92,16 @@ func (s *source) close() {
 	_ = s.conn.Close(ctx)
 }
 
-// start puts the server into backup mode, after an immediate checkpoint.
+// start puts the server into backup mode, after an immediate checkpoint, and creates a temporary slot that retains the WAL.
 func (s *source) start(ctx context.Context, label string) (start position, err error) {
-	if s.isStandby {
-		// The function below holds a snapshot while it waits for a restartpoint, which would delay replay and end in a
-		// recovery conflict. This command has no snapshot, and leaves the function little to wait for.
-		if _, err := s.conn.Exec(ctx, "CHECKPOINT"); err != nil {
-			return start, fmt.Errorf("begin the backup: %w", err)
-		}
+	// A slot begins at the previous checkpoint, so the backup's own checkpoint could exceed max_slot_wal_keep_size. The
+	// function below also holds a snapshot while it waits, which on a standby would delay replay and end in a recovery
+	// conflict. This command has no snapshot, and leaves the function little to wait for.
+	if _, err := s.conn.Exec(ctx, "CHECKPOINT"); err != nil {
+		return start, fmt.Errorf("begin the backup: %w", err)
+	}
+	if _, err := s.conn.Exec(ctx, "SELECT pg_create_physical_replication_slot("+slotName+", true, true)"); err != nil {
+		return start, fmt.Errorf("create a replication slot: %w", err)
 	}
 	call := "pg_backup_start($1, true)"
 	if s.major < renamedFunctionsMajor {

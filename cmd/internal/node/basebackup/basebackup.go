@@ -40,6 +40,8 @@ type Request struct {
 	SummariesRequested bool
 	// Options are passed to take.Take, with the server, the ID, the parent and the method filled in.
 	Options take.Options
+
+	warning string // as in Result
 }
 
 // Result is a published backup.
@@ -47,6 +49,8 @@ type Result struct {
 	backup.Entry
 	// Fallback is the reason why a server that supports WAL summaries had all its pages read. It may be empty.
 	Fallback string
+	// Warning, if not empty, is the reason why the backup may not be restorable.
+	Warning string
 }
 
 // Take takes and publishes a backup. It returns an error if a query of the server or take.Take fails. If the WAL
@@ -58,13 +62,13 @@ func (r Request) Take(ctx context.Context) (Result, error) {
 	if err != nil {
 		return Result{}, fmt.Errorf("prepare the server for a backup: %w", err)
 	}
-	entry, err := r.takeDespiteConflicts(ctx)
+	entry, err := r.takeWithRetries(ctx)
 	if errors.Is(err, take.ErrSummaries) && ctx.Err() == nil {
 		fallback = take.SummariesReason(err)
 		r.Options.Summaries, r.Options.Descendant = nil, 0 // rely only on the content of pages
-		entry, err = r.takeDespiteConflicts(ctx)
+		entry, err = r.takeWithRetries(ctx)
 	}
-	return Result{Entry: entry, Fallback: fallback}, err
+	return Result{Entry: entry, Fallback: fallback, Warning: r.warning}, err
 }
 
 // checkpointTimeout is how long a standby waits for a checkpoint that would only make the backup cheaper.
@@ -181,14 +185,27 @@ func (r *Request) summariesSince(parent backups.Parent) func(context.Context, pg
 	}
 }
 
-// maxAttempts limits the attempts of a backup that ends in recovery conflicts.
+// maxAttempts limits the attempts of a backup that ends in a recovery conflict or in doubt.
 const maxAttempts = 3
 
-// takeDespiteConflicts repeats a backup after a recovery conflict. Each attempt reuses the blocks of the earlier ones.
-func (r *Request) takeDespiteConflicts(ctx context.Context) (backup.Entry, error) {
+var errDoubt = errors.New("the backup may not be restorable")
+
+// takeWithRetries repeats a backup after a recovery conflict, or if its result is in doubt. Each attempt reuses the blocks of
+// the earlier ones.
+func (r *Request) takeWithRetries(ctx context.Context) (backup.Entry, error) {
 	for attempt := 1; ; attempt++ {
+		r.warning = ""
+		r.Options.Doubt = func(reason string) error {
+			if attempt < maxAttempts {
+				return fmt.Errorf("%w: %s", errDoubt, reason)
+			}
+			// A server whose databases change all the time would otherwise never have a backup.
+			r.warning = reason + "; run ramctrl backup verify, or take another backup"
+			return nil
+		}
 		entry, err := r.takeWithNewID(ctx)
-		if !take.IsRecoveryConflict(err) || attempt == maxAttempts {
+		mayPass := take.IsRecoveryConflict(err) || errors.Is(err, errDoubt)
+		if !mayPass || attempt == maxAttempts {
 			return entry, err
 		}
 		r.Options.Logger.Warn().Err(err).Msg("repeating the base backup")
