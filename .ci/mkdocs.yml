@@ -49,6 +49,7 @@ nav:
       - examples/guides/backups.md
       - examples/guides/open.md
       - examples/guides/object-stores.md
+      - examples/guides/large-databases.md
       - examples/guides/wal-disk.md
       - examples/guides/standbys.md
       - examples/guides/witness.md
