@@ -37,12 +37,11 @@ const memoryMetric = "memory_mb"
 
 var scalingSection = section{
 	title: "Scaling",
-	method: "The data is of the same kind as for the backups above, with small tables that bring it to over 5,000 " +
-		"files per GB. pgbench commits 20 transactions per second in one of " +
+	method: "The data is of the same kind as for the backups above. From ram 0.4 on, it has over 5,000 files per GB, " +
+		"and the clone is from the repository. pgbench commits 20 transactions per second in one of " +
 		"the databases throughout. The incremental backup follows a change of 1 % of the pages. The verification restores " +
 		"the last backup and checks it. The restore is of all files, and ends when the server commits a write. The clone " +
-		"is the whole `ramctrl apply` that adds a standby from the repository. " +
-		"For the rewind, the primary writes WAL that no standby receives, " +
+		"is the whole `ramctrl apply` that adds a standby. For the rewind, the primary writes WAL that no standby receives, " +
 		"20 s after a checkpoint, and is killed; the time ends when it streams again.\n\nThe memory is the highest sum " +
 		"of the anonymous memory of ram's processes on one host, in four samples per second. It excludes PostgreSQL's " +
 		"programs.",
