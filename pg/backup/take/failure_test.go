@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -24,7 +25,10 @@ func during(act func()) func(done, total pg.Bytes) {
 	return func(done, total pg.Bytes) {
 		if !called && done > 0 {
 			called = true
-			act()
+			// If act fails the test, it ends its goroutine. That must not be a worker, for which the backup would wait.
+			var acting sync.WaitGroup
+			acting.Go(act)
+			acting.Wait()
 		}
 	}
 }
@@ -246,8 +250,16 @@ func TestALongBackupOutlastsTheRetentionOfItsWAL(t *testing.T) {
 	primary := startPrimary(t, settings...)
 	primary.sql(t, "CREATE TABLE t (n int)")
 	standby := startStandby(t, primary, settings...)
+	// The standby has no slot, so it must receive each segment before a checkpoint of the primary removes it.
+	switchSegment := func() {
+		end := primary.sql(t, "SELECT pg_switch_wal()", "SELECT pg_current_wal_flush_lsn()")
+		waitFor(t, "the standby to receive "+end, func() bool {
+			return standby.sql(t, "SELECT pg_last_wal_receive_lsn() >= '"+end+"'") == "t"
+		})
+	}
 	for range 5 { // the WAL from before the backup must not count either
-		primary.sql(t, "INSERT INTO t VALUES (0)", "SELECT pg_switch_wal()")
+		primary.sql(t, "INSERT INTO t VALUES (0)")
+		switchSegment()
 	}
 	for _, s := range []*server{primary, standby} {
 		repository, _ := newRepository(t, "zstd", false)
@@ -256,7 +268,8 @@ func TestALongBackupOutlastsTheRetentionOfItsWAL(t *testing.T) {
 			for range 8 {
 				primary.sql(t, "INSERT INTO t VALUES (1)")
 				written := primary.sql(t, "SELECT pg_current_wal_lsn()")
-				primary.sql(t, "SELECT pg_switch_wal()", "CHECKPOINT")
+				switchSegment()
+				primary.sql(t, "CHECKPOINT")
 				standby.catchUp(t, primary)
 				waitFor(t, "the backup to release its WAL", func() bool {
 					return s.sql(t, "SELECT bool_and(restart_lsn >= '"+written+"') FROM pg_replication_slots") != "f"
