@@ -193,7 +193,7 @@ func TestARebuildFromABackupAndPruningExcludeEachOther(t *testing.T) {
 
 // The document has the result for every pair, so a change of any rule must be reviewed there.
 func TestLockTableIsUpToDate(t *testing.T) {
-	const file, begin, end = "../../ARCHITECTURE.md", "<!-- begin locks -->\n", "<!-- end locks -->"
+	const file, begin, end = "../DESIGN.md", "<!-- begin locks -->\n", "<!-- end locks -->"
 	page, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)

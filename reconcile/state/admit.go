@@ -7,7 +7,7 @@ import (
 
 // Claim is a set of locks that an activity holds or requests.
 type Claim struct {
-	// Name is the claim's row in the lock table of ARCHITECTURE.md.
+	// Name is the claim's row in the lock table of reconcile/DESIGN.md.
 	Name  string
 	Locks Locks
 	Scope Scope

@@ -46,6 +46,7 @@ func TestArchitectureNamesExist(t *testing.T) {
 		"ARCHITECTURE.md", "CONTRIBUTING.md", "findings/README.md", "examples/guides/reference/internals.md",
 		"cmd/CHECKLISTS.md", "reconcile/CHECKLISTS.md", "spec/CHECKLISTS.md", "testscripts/README.md",
 		"testscripts/compare/README.md", "testscripts/faults/README.md", "testscripts/release/README.md",
+		"reconcile/DESIGN.md",
 	} {
 		page, err := os.ReadFile(filepath.Join("../..", document))
 		if err != nil {
